@@ -32,7 +32,7 @@ class Worker {
     this.name = name
     this.child = fork(WORKER, [], {
       // As the guide "Deploy" starts nodes.
-      execArgv: [...process.execArgv, "--max-semi-space-size=16"],
+      execArgv: [...process.execArgv, `--max-semi-space-size=${process.env.SS ?? 16}`],
       // Results go to standard output, so the output of nodes must not.
       stdio: ["ignore", "ignore", "inherit", "ipc"]
     })

@@ -34,9 +34,17 @@ export const NO_BYTES: Uint8Array = new Uint8Array(0)
 export const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => {
   if (a === b) return true
   if (a.length !== b.length) return false
-  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
+  let at = 0
+  if (a.length >= WORDS_BYTES_MIN) {
+    const one = new DataView(a.buffer, a.byteOffset, a.length)
+    const other = new DataView(b.buffer, b.byteOffset, b.length)
+    while (at + 4 <= a.length && one.getInt32(at, true) === other.getInt32(at, true)) at += 4
+  }
+  for (; at < a.length; at++) if (a[at] !== b[at]) return false
   return true
 }
+/** For fewer bytes, a view of their words costs more than it saves. */
+export const WORDS_BYTES_MIN = 256
 
 /** Takes the same time whichever byte differs, so that nobody can guess a secret byte by byte. */
 export const secretsEqual = (a: Uint8Array, b: Uint8Array): boolean => {

@@ -2,6 +2,8 @@
  * CRC-32C (Castagnoli), eight bytes a step ("slicing by 8", Kounavis and Berry, ISCC 2005).
  * Checks for accidents, not for forgers.
  */
+import { WORDS_BYTES_MIN } from "./bytes.ts"
+
 const POLYNOMIAL = 0x82f6_3b78
 
 /** Row k: the checksum of a byte followed by k zero bytes. */
@@ -21,8 +23,6 @@ const TABLE = ((): Int32Array => {
 
 /** A machine that is not little-endian reads byte by byte. */
 const READS_WORDS = new Uint8Array(Int32Array.of(1).buffer)[0] === 1
-/** For fewer bytes, a view of their words costs more than it saves. */
-const WORDS_BYTES_MIN = 256
 
 /**
  * Returns the checksum of `bytes` from `start` to `end`.

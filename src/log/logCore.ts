@@ -21,10 +21,12 @@ import {
   blockSeed,
   encodeBlock,
   encodeSegmentHeader,
+  LOG_VERSION,
   SEGMENT_HEADER_BYTES,
   type SplitRecord,
   segmentName,
-  splitRecord
+  splitRecord,
+  versionFor
 } from "./logFormat.ts"
 import {
   diskRefused,
@@ -48,6 +50,8 @@ export interface LogOptions {
   readonly init: boolean
   /** 16 random bytes: the id of a new store. */
   readonly storeId: Uint8Array
+  /** The format of a new store. Default: the newest. */
+  readonly version?: number | undefined
   /**
    * The node that writes the log, e.g. `node 3 of group "reg"`: at most 96 characters of ASCII. The
    * store of another owner is refused, so that no node sends the messages of another.
@@ -101,6 +105,8 @@ const PACE_BYTES_MAX = 2 ** 20
 
 export class LogCore {
   readonly storeId: Uint8Array
+  /** The format in which it writes. */
+  readonly version: number
   /** `open` has created the store. */
   readonly made: boolean
 
@@ -147,6 +153,7 @@ export class LogCore {
 
   private constructor(options: LogOptions, store: Store, made: boolean) {
     this.storeId = store.storeId
+    this.version = versionFor(store.segments[0]!.header!.version)
     this.made = made
     this.disk = options.disk
     this.limits = options.limits
@@ -461,9 +468,8 @@ export class LogCore {
     const roomless = this.segmentBytes + length > this.limits.logSegmentBytes
     if (roomless && this.segmentBytes > SEGMENT_HEADER_BYTES) this.beginSegment()
     if (this.segmentBytes === 0) {
-      const header = { storeId: this.storeId, owner: this.owner, number: this.segment }
-      const start = this.start
-      chunks.unshift(encodeSegmentHeader({ ...header, start, sequence: this.block }))
+      const { version, storeId, owner, segment: number, start, block: sequence } = this
+      chunks.unshift(encodeSegmentHeader({ version, storeId, owner, number, start, sequence }))
     }
     const bytes = bytesIn(chunks)
     for (const record of records) this.allBytes -= record.bytes
@@ -528,13 +534,14 @@ export class LogCore {
   }
 }
 
-const make = ({ disk, owner, storeId: drawn }: LogOptions): Store | StoreInvalid => {
+const make = (options: LogOptions): Store | StoreInvalid => {
+  const { disk, owner, version = LOG_VERSION } = options
   const foreign = foreignFile(disk)
   if (typeof foreign === "string") return storeForeign(disk.where, foreign)
   if (foreign !== undefined) return foreign
-  const storeId = drawn.slice()
+  const storeId = options.storeId.slice()
   const name = segmentName(1)
-  const header = { storeId, owner, number: 1, start: 1, sequence: 1 }
+  const header = { version, storeId, owner, number: 1, start: 1, sequence: 1 }
   try {
     disk.create(name, encodeSegmentHeader(header))
   } catch (thrown) {

@@ -10,17 +10,24 @@ import { Reader, SHARED_BYTES_MAX, Writer } from "../base/wire.ts"
 import { EPOCH_STATES, type EpochState } from "../messages/epochState.ts"
 import { isSession, type LaneKey, SESSION_BYTES } from "../messages/laneKey.ts"
 import type { PhaseMessage } from "../messages/Message.ts"
-import type { Batch, Item } from "../server/types/batch.ts"
+import type { Batch, CallName, Item } from "../server/types/batch.ts"
 import type { Installed, LogEntry, LogRecord } from "../server/types/LogRecord.ts"
 import { decodeMessage, laneAt, phaseMessageWire } from "../wire/envelope.ts"
+import { type Place, type Repeat, Repeats } from "./repeats.ts"
 
 /** First byte of every record. */
-export const RECORD_VERSION = 4
+export const RECORD_VERSION = 5
 /** Records without new entries have this version, so an older node can read them. */
 const RECORD_VERSION_MIN = 2
 /** The first versions that have some entries. */
-const VERSIONS: { readonly [kind: string]: number } = { part: 3, recovered: 3, snapshotDue: 4 }
-const versionOf = ({ kind }: LogEntry): number => VERSIONS[kind] ?? RECORD_VERSION_MIN
+const VERSIONS: { readonly [kind: string]: number } = {
+  part: 3,
+  recovered: 3,
+  snapshotDue: 4,
+  storedSent: 5,
+  decidedStored: 5
+}
+const versionOf = ({ kind }: LogEntry | Repeat): number => VERSIONS[kind] ?? RECORD_VERSION_MIN
 
 /** No field of a record is longer than a segment of the log could be. */
 const BLOCK_BYTES_MAX = 0x7fff_ffff
@@ -135,9 +142,9 @@ const rising: Field<ReadonlyArray<number>> = {
     return number <= Number.MAX_SAFE_INTEGER ? numbers : refuse(from)
   }
 }
-const items: Field<Batch> = list<Item>({
-  write: (to, { command, call }) => {
-    block.write(to, command)
+/** The call that a command answers, if there is one. */
+const called: Field<{ readonly call?: CallName }> = {
+  write: (to, { call }) => {
     uint.write(to, call === undefined ? 0 : 1)
     if (call === undefined) return
     session.write(to, call.session)
@@ -145,17 +152,31 @@ const items: Field<Batch> = list<Item>({
     text.write(to, call.method)
   },
   read: (from) => {
-    const command = block.read(from)
     const calls = from.uint()
-    if (calls === 0) return { command }
+    if (calls === 0) return {}
     if (calls > 1) return refuse(from)
     const call = { session: session.read(from), index: index.read(from), method: text.read(from) }
-    return { command, call }
+    return { call }
   }
+}
+const items: Field<Batch> = list<Item>({
+  write: (to, item) => {
+    block.write(to, item.command)
+    called.write(to, item)
+  },
+  read: (from) => ({ command: block.read(from), ...called.read(from) })
+})
+const places: Field<ReadonlyArray<Place>> = list<Place>({
+  write: (to, place) => {
+    uint.write(to, place.start)
+    uint.write(to, place.length)
+    called.write(to, place)
+  },
+  read: (from) => ({ start: from.uint(), length: from.uint(), ...called.read(from) })
 })
 
 type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | "snapshot">]-?: Field<E[K]> }
-type OtherEntry = Exclude<LogEntry, PhaseMessage>
+type OtherEntry = Exclude<LogEntry, PhaseMessage> | Repeat
 type Entries = {
   readonly [K in OtherEntry["kind"]]: readonly [
     number: number,
@@ -183,7 +204,9 @@ const ENTRIES: Entries = {
   offered: [17, { protocol, index: uint }],
   part: [18, { protocol, place: uint, body: block }],
   recovered: [19, { name: text }],
-  snapshotDue: [20, { protocol, index }]
+  snapshotDue: [20, { protocol, index }],
+  storedSent: [21, { protocol, head: block }],
+  decidedStored: [22, { protocol, lane, index: uint, back: index, places }]
 }
 
 interface Layout {
@@ -199,13 +222,17 @@ const byNumber = new Map(layouts.map((layout) => [layout.number, layout]))
 
 const scratch = new Writer(4096, SHARED_BYTES_MAX)
 
-/** The caller may keep the bytes. */
-export const encodeRecord = ({ entries }: LogRecord): Uint8Array => {
+/**
+ * The caller may keep the bytes.
+ * @param repeats what the log has already. Without it, each entry has all of its bytes
+ */
+export const encodeRecord = ({ entries }: LogRecord, repeats?: Repeats): Uint8Array => {
   begin(scratch)
   let version = RECORD_VERSION_MIN
   for (const entry of entries) {
-    writeEntry(scratch, entry)
-    version = Math.max(version, versionOf(entry))
+    const shortest = repeats?.shorten(entry) ?? entry
+    writeEntry(scratch, shortest)
+    version = Math.max(version, versionOf(shortest))
   }
   return take(scratch, version)
 }
@@ -262,7 +289,7 @@ const take = (from: Writer, version: number): Uint8Array => {
   return record
 }
 
-const writeEntry = (to: Writer, entry: LogEntry): void => {
+const writeEntry = (to: Writer, entry: LogEntry | Repeat): void => {
   if (entry.kind === "phase") return writePhaseMessage(to, entry)
   const { number, fields } = byKind.get(entry.kind)!
   uint.write(to, number)
@@ -282,8 +309,9 @@ const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
 /**
  * Returns a record that shares no memory with `bytes`, or `undefined` if it is malformed or of
  * another version.
+ * @param repeats has seen the records before it
  */
-export const decodeRecord = (bytes: Uint8Array): LogRecord | undefined => {
+export const decodeRecord = (bytes: Uint8Array, repeats = new Repeats()): LogRecord | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   const version = reader.byte()
@@ -291,14 +319,15 @@ export const decodeRecord = (bytes: Uint8Array): LogRecord | undefined => {
   const entries: Array<LogEntry> = []
   while (reader.more) {
     const number = reader.uint()
-    const entry = number === PHASE ? readPhaseMessage(reader) : readEntry(reader, number)
+    const read = number === PHASE ? readPhaseMessage(reader) : readEntry(reader, number)
+    const entry = read && repeats.restore(read)
     if (entry === undefined || !reader.ok) return undefined
     entries.push(entry)
   }
   return reader.ok ? { entries } : undefined
 }
 
-const readEntry = (from: Reader, number: number): LogEntry | undefined => {
+const readEntry = (from: Reader, number: number): LogEntry | Repeat | undefined => {
   const layout = byNumber.get(number)
   if (layout === undefined) return undefined
   const entry: Record<string, unknown> = { kind: layout.kind }
@@ -306,7 +335,7 @@ const readEntry = (from: Reader, number: number): LogEntry | undefined => {
     const value = field.read(from)
     if (value !== undefined) entry[name] = value
   }
-  return entry as unknown as LogEntry
+  return entry as unknown as LogEntry | Repeat
 }
 
 const readPhaseMessage = (from: Reader): PhaseMessage | undefined => {

@@ -4,6 +4,7 @@ import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { LogCore } from "../../src/log/logCore.ts"
 import { decodeRecord } from "../../src/log/recordCodec.ts"
+import { Repeats } from "../../src/log/repeats.ts"
 import { methodId, type PeerMessage, type Reply } from "../../src/messages/Message.ts"
 import { NodeCore } from "../../src/node/nodeCore.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
@@ -54,8 +55,9 @@ class Watched {
     const log = LogCore.open({ ...open, storeId: this.log.storeId })
     if (!(log instanceof LogCore)) throw new Error(log.what)
     let count = 0
+    const repeats = new Repeats()
     log.replay((record) => {
-      if (++count <= this.log.durable) entries.push(...decodeRecord(record)!.entries)
+      if (++count <= this.log.durable) entries.push(...decodeRecord(record, repeats)!.entries)
     })
     return entries
   }

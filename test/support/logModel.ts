@@ -36,7 +36,7 @@ export const modelHeader = (
   number: number,
   sequence: number,
   start = 1,
-  version = 2
+  version = 3
 ): Array<number> => {
   const head = [
     ...SEGMENT_MAGIC,
@@ -147,7 +147,7 @@ export const modelOpen = (
 /** Returns true for a whole header of another segment, and for one of a newer version. */
 const headerDiffers = (file: ReadonlyArray<number>): boolean => {
   if (!same(file.slice(0, 8), SEGMENT_MAGIC) || file.length < 12) return false
-  if (numberOf(file.slice(8, 12)) > 2) return true
+  if (numberOf(file.slice(8, 12)) > 3) return true
   return (
     file.length >= MODEL_HEADER &&
     numberOf(file.slice(8, 12)) > 0 &&

@@ -5,6 +5,7 @@
 import type { DescService } from "@bufbuild/protobuf"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { Prng } from "../../src/base/prng.ts"
+import { Repeats } from "../../src/log/repeats.ts"
 import { isSession } from "../../src/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/messages/Message.ts"
 import { NodeObservers } from "../../src/node/nodeObservers.ts"
@@ -179,8 +180,9 @@ class Run {
   private memory(id: NodeId): LogMemory {
     const known = this.memories.get(id)
     if (known !== undefined) return known
+    const repeats = new Repeats()
     const memory = new LogMemory({
-      durable: (parts) => this.checkers.durable(id, decodeParts(parts)),
+      durable: (parts) => this.checkers.durable(id, decodeParts(parts, repeats)),
       checkpoint: () => {},
       broken: (what) => this.checkers.fail(`the log of node ${id}: ${what}`)
     })

@@ -1,6 +1,7 @@
 import { bytesEqual, joinPieces } from "../../base/bytes.ts"
 import type { LogCore } from "../../log/logCore.ts"
 import { decodeRecord } from "../../log/recordCodec.ts"
+import type { Repeats } from "../../log/repeats.ts"
 import type { LogEntry, LogRecord } from "../../server/types/LogRecord.ts"
 
 /** Gets the events of a node's log, also after restarts. */
@@ -136,9 +137,15 @@ function* noted(parts: Iterable<Uint8Array>, written: Written): Generator<Uint8A
   written.isWhole = true
 }
 
-/** Joins what `encodeParts` has made of one record. */
-export const decodeParts = (parts: ReadonlyArray<Uint8Array>): LogRecord | undefined => {
-  const records = parts.map(decodeRecord)
+/**
+ * Joins what `encodeParts` has made of one record.
+ * @param repeats has seen the records before it
+ */
+export const decodeParts = (
+  parts: ReadonlyArray<Uint8Array>,
+  repeats: Repeats
+): LogRecord | undefined => {
+  const records = parts.map((part) => decodeRecord(part, repeats))
   const entries: Array<LogEntry> = []
   let bodies: Array<Uint8Array> = []
   for (const entry of records.flatMap((record) => record?.entries ?? [])) {

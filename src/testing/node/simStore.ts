@@ -2,6 +2,7 @@ import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Prng } from "../../base/prng.ts"
 import { LogCore } from "../../log/logCore.ts"
+import { Repeats } from "../../log/repeats.ts"
 import type { Checkers } from "../checkers/Checkers.ts"
 import { decodeParts, LogMemory } from "../checkers/checkLog.ts"
 import type { World } from "../network/world.ts"
@@ -84,8 +85,9 @@ export class SimStore {
 
   private remember(): LogMemory {
     const { checkers, node, world } = this.options
+    const repeats = new Repeats()
     return new LogMemory({
-      durable: (parts) => checkers.durable(node, decodeParts(parts)),
+      durable: (parts) => checkers.durable(node, decodeParts(parts, repeats)),
       checkpoint: () => world.happened("checkpoint", node, 0),
       broken: (what) => checkers.fail(`the log of node ${node}: ${what}`)
     })

@@ -321,13 +321,23 @@ describe("opening", () => {
     }
     expect(replayed(opened(disk))).toEqual([[101], [102], [4]])
   })
+  it("keeps the format of its store, which the release before can read", () => {
+    const id = [...STORE_ID]
+    const first = Uint8Array.from(modelHeader(id, OWNER, 1, 1, 1, 2))
+    const disk = new SteppedDisk(new Map([["log-0000000001", first]]))
+    const log = opened(disk)
+    log.checkpoint([recordOf(1)])
+    log.flush()
+    disk.settle()
+    expect([disk.list(), opened(disk).version]).toEqual([["log-0000000002"], 2])
+  })
   it("refuses a newer format, also in a later segment", () => {
     const files = written([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
     for (const name of files.keys()) {
-      const later = changed(files, name, (file) => file.fill(3, 11, 12))
+      const later = changed(files, name, (file) => file.fill(4, 11, 12))
       expect(invalid(open(new SteppedDisk(later)))).toEqual({
         where: `memory/${name}`,
-        what: "written in format 3, this program reads formats up to 2",
+        what: "written in format 4, this program reads formats up to 3",
         remedy: "start it with the newer version of Quorate that wrote it"
       })
     }

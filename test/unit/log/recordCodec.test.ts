@@ -3,6 +3,8 @@ import { describe, expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../../../src/log/recordCodec.ts"
+import { Repeats } from "../../../src/log/repeats.ts"
+import { laneOfBytes, SESSION_BYTES } from "../../../src/messages/laneKey.ts"
 import type { PhaseMessage } from "../../../src/messages/Message.ts"
 import type { LogEntry, LogRecord } from "../../../src/server/types/LogRecord.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
@@ -79,7 +81,7 @@ describe("the record codec", () => {
     const recovered = encodeRecord({ entries: [message, { kind: "recovered", name: "a" }] })
     expect(recovered[0]).toBe(3)
     const due = encodeRecord({ entries: [{ kind: "snapshotDue", protocol: 1, index: 1 }, message] })
-    expect(due[0]).toBe(RECORD_VERSION)
+    expect(due[0]).toBe(4)
     bytes[0] = RECORD_VERSION + 1
     expect(decodeRecord(bytes)).toBeUndefined()
   })
@@ -112,10 +114,66 @@ describe("the record codec", () => {
   })
 })
 
+describe("an entry with bytes that the log has already", () => {
+  const body = Uint8Array.from({ length: 3000 }, (_, i) => i)
+  const call = { session: laneOfBytes(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
+  const stored: LogEntry = { kind: "stored", protocol: 1, body }
+  const decided = (...commands: ReadonlyArray<Uint8Array>): LogEntry => {
+    const items = commands.map((command) => ({ command, call }))
+    return { kind: "decided", protocol: 1, lane: "slots", index: 9, items }
+  }
+  const own = decided(body.subarray(10, 1500), body.subarray(1500, 2990))
+  /** Writes each entry as a record, and reads all again. */
+  const through = (entries: ReadonlyArray<LogEntry>, written = new Repeats()) => {
+    const records = entries.map((entry) => encodeRecord({ entries: [entry] }, written))
+    const read = new Repeats()
+    return { records, entries: records.flatMap((one) => decodeRecord(one, read)?.entries) }
+  }
+
+  it("names its commands in that record, and is read as if it had them", () => {
+    const { records, entries } = through([stored, own])
+    expect(entries).toEqual([stored, own])
+    expect(records[1]!.length).toBeLessThan(120)
+    expect(decodeRecord(records[1]!), "without that record").toBeUndefined()
+  })
+
+  it("finds the record although others came between, but only the last 16", () => {
+    const between = (count: number): Array<LogEntry> =>
+      Array.from({ length: count }, () => ({ ...stored, body: body.slice() }))
+    for (const count of [15, 16]) {
+      const { records, entries } = through([stored, ...between(count), own])
+      expect(entries.at(-1)).toEqual(own)
+      expect(records.at(-1)!.length < 120).toBe(count === 15)
+    }
+  })
+
+  it("has commands of its own where not all lie in one record", () => {
+    const mixed = decided(body.subarray(0, 1100), new Uint8Array(9))
+    const other = decided(body.slice())
+    expect(through([stored, mixed, other]).entries).toEqual([stored, mixed, other])
+  })
+
+  it("is stored as the end of the message that the node has sent, if that is equal", () => {
+    const [sent] = withoutWire({ entries: [{ ...message, body: body.slice(4) }] }).entries
+    const other = { ...stored, body: body.with(2999, 0) }
+    const { records, entries } = through([sent!, stored, own, other])
+    expect(entries.slice(1)).toEqual([stored, own, other])
+    expect(records.map(({ length }) => length > 2000)).toEqual([true, false, false, true])
+    expect(decodeRecord(records[1]!), "without that message").toBeUndefined()
+  })
+
+  it("names nothing from before a checkpoint", () => {
+    const written = new Repeats()
+    through([stored], written)
+    written.clear()
+    expect(through([own], written).entries).toEqual([own])
+  })
+})
+
 describe("random and mutated records", () => {
   it("never throw; accepted ones can be written and read again", () => {
     const prng = new Prng(13)
-    const valid = fc.sample(record, { seed: 13, numRuns: 300 }).map(encodeRecord)
+    const valid = fc.sample(record, { seed: 13, numRuns: 300 }).map((it) => encodeRecord(it))
     const small = valid.filter((bytes) => bytes.length < 1000)
     let taken = 0
     for (let i = 0; i < 60_000; i++) {
