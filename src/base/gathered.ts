@@ -1,12 +1,15 @@
 import { NO_BYTES } from "./bytes.ts"
 
-/**
- * Joins bytes that arrive in parts. It takes at most twice the memory of the bytes that have
- * arrived, and never more than `bytesMax`.
- */
+/** Joins bytes that arrive in parts. A sender cannot make it take much memory with few bytes. */
 export class Gathered {
   length = 0
   private bytes = NO_BYTES
+  private readonly growth: number
+
+  /** @param growth it takes at most so many times the memory of the bytes that have arrived */
+  constructor(growth = 2) {
+    this.growth = growth
+  }
 
   /** Bytes of memory that it takes. */
   get size(): number {
@@ -17,7 +20,7 @@ export class Gathered {
   add(part: Uint8Array, bytesMax: number): void {
     const length = this.length + part.length
     if (length > this.bytes.length) {
-      const grown = new Uint8Array(Math.min(bytesMax, Math.max(length, 2 * this.bytes.length)))
+      const grown = new Uint8Array(Math.min(bytesMax, this.growth * length))
       grown.set(this.bytes.subarray(0, this.length))
       this.bytes = grown
     }

@@ -2,9 +2,9 @@ import { expect, it } from "vitest"
 import { Gathered } from "../../../src/base/gathered.ts"
 import { Prng } from "../../../src/base/prng.ts"
 
-it("joins parts of any size, with little more memory than they have", () => {
+it.each([2, 16])("joins parts of any size, with at most %i times their memory", (growth) => {
   const random = new Prng(5)
-  const gathered = new Gathered()
+  const gathered = new Gathered(growth)
   for (let i = 0; i < 200; i++) {
     const whole = Uint8Array.from({ length: random.below(400) }, () => random.below(256))
     const bytesMax = whole.length + random.pick([0, 0, 1000])
@@ -13,7 +13,7 @@ it("joins parts of any size, with little more memory than they have", () => {
       gathered.add(whole.subarray(at, next), bytesMax)
       at = Math.min(next, whole.length)
       expect(gathered.length).toBe(at)
-      expect(gathered.size).toBeLessThanOrEqual(Math.min(2 * at, bytesMax))
+      expect(gathered.size).toBeLessThanOrEqual(Math.min(growth * at, bytesMax))
     }
     expect(gathered.take()).toEqual(whole)
     expect([gathered.length, gathered.size]).toEqual([0, 0])

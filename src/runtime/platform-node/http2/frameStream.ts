@@ -88,7 +88,15 @@ export class FrameStream implements Connection {
 
   send(packet: Packet): void {
     if (this.closing || this.over) return
-    this.stream.write(encodeMessage(packet), this.onWritten)
+    const { stream, onWritten } = this
+    const { frame, tag } = packet
+    if (frame.length <= COPIED_BYTES_MAX) return void stream.write(encodeMessage(packet), onWritten)
+    stream.cork()
+    stream.write(encodeMessage(packet, "head"))
+    stream.write(frame, onWritten)
+    if (tag !== undefined)
+      stream.write(Uint8Array.of(PACKET_TAG_FIELD, tag.length, ...tag), onWritten)
+    stream.uncork()
   }
 
   trust(): void {
@@ -172,12 +180,18 @@ const closeText = (stream: Stream): string =>
     ? `the stream was reset (${errorCodeText(stream.rstCode)})`
     : "the stream was closed"
 
-/** Encodes a packet with its prefix into one array, for one write. */
-const encodeMessage = ({ frame, tag }: Packet): Uint8Array => {
+/**
+ * A larger frame is written from where it is. V8 collects all garbage after each 64 MiB of new
+ * arrays, so a copy costs far more than the time to make it.
+ */
+const COPIED_BYTES_MAX = 4_000
+
+/** Encodes a packet with its prefix into one array, or only what stands before its frame. */
+const encodeMessage = ({ frame, tag }: Packet, only?: "head"): Uint8Array => {
   const lengthBytes = varintBytes(frame.length)
   const tagBytes = tag === undefined ? 0 : 2 + tag.length
   const length = 1 + lengthBytes + frame.length + tagBytes
-  const bytes = Buffer.allocUnsafe(PREFIX_BYTES + length)
+  const bytes = Buffer.allocUnsafe(PREFIX_BYTES + (only ? 1 + lengthBytes : length))
   bytes[0] = 0
   bytes.writeUInt32BE(length, 1)
   bytes[PREFIX_BYTES] = PACKET_FRAME_FIELD
@@ -189,6 +203,7 @@ const encodeMessage = ({ frame, tag }: Packet): Uint8Array => {
     }
     bytes[at++] = (rest & 0x7f) | 0x80
   }
+  if (only) return bytes
   bytes.set(frame, at)
   if (tag === undefined) return bytes
   at += frame.length
@@ -225,9 +240,9 @@ interface MessageReaderOptions {
 }
 
 /**
- * Splits chunks into Connect messages. Each message is a copy, because a vote may be kept for long,
- * and must not keep the socket's memory. A message takes as much memory as has arrived of it, not
- * as much as its prefix promises.
+ * Splits chunks into Connect messages. A message that is small beside its chunk is a copy, because
+ * a vote may be kept for long. The memory of a message depends on what has arrived of it, not on
+ * what its prefix promises.
  */
 class MessageReader {
   bytesMax: number
@@ -235,7 +250,7 @@ class MessageReader {
   private readonly prefix = new Uint8Array(PREFIX_BYTES)
   private prefixBytes = 0
   /** The bytes so far of a message that has `length` bytes. */
-  private readonly bytes = new Gathered()
+  private readonly bytes = new Gathered(4)
   private length = 0
   private dead = false
 
@@ -253,11 +268,13 @@ class MessageReader {
         if (this.prefixBytes < PREFIX_BYTES || !this.begin()) return
       }
       const part = Math.min(this.length - this.bytes.length, chunk.length - at)
-      this.bytes.add(chunk.subarray(at, at + part), this.length)
+      const arrived = new Uint8Array(chunk.buffer, chunk.byteOffset + at, part)
       at += part
-      if (this.bytes.length < this.length) return
+      const isKept = part === this.length && 4 * part >= chunk.buffer.byteLength
+      if (!isKept) this.bytes.add(arrived, this.length)
+      if (!isKept && this.bytes.length < this.length) return
       this.prefixBytes = 0
-      this.options.message(this.prefix[0]!, this.bytes.take())
+      this.options.message(this.prefix[0]!, isKept ? arrived : this.bytes.take())
     }
   }
 
