@@ -1,4 +1,4 @@
-import { expect, it } from "vitest"
+import { expect, it, onTestFinished, vi } from "vitest"
 import { Turn } from "../../../src/runtime/carrier/turn.ts"
 
 const eventLoopRound = (): Promise<void> => new Promise((done) => setImmediate(done))
@@ -22,4 +22,18 @@ it("work that wakes itself lets the event loop go round", async () => {
   turn.wake()
   await eventLoopRound()
   isBusy = false
+})
+
+it("what comes right after a turn shares the next one", async () => {
+  vi.spyOn(performance, "now").mockReturnValue(1)
+  onTestFinished(() => void vi.restoreAllMocks())
+  let turns = 0
+  const turn = new Turn(() => turns++)
+  // Node runs what waits for the next tick after each socket that it has read.
+  for (let socket = 0; socket < 100; socket++) {
+    turn.wake()
+    await new Promise((done) => process.nextTick(done))
+  }
+  await eventLoopRound()
+  expect(turns).toBe(2)
 })
