@@ -167,6 +167,10 @@ const writesTwice = (operations: ReadonlyArray<Operation>): boolean => {
 
 /** A byte becomes a character from U+0000 to U+00FF, so that the order stays the same. */
 export const charsOf = (bytes: Uint8Array): string =>
-  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1")
+  bytes.length <= SHORT_BYTES
+    ? String.fromCharCode.apply(undefined, bytes as unknown as Array<number>)
+    : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1")
+/** V8 keeps such arrays on its heap. A Buffer of one would move it out, which takes far longer. */
+const SHORT_BYTES = 64
 /** The opposite of {@link charsOf}. */
 export const bytesOfChars = (chars: string): Uint8Array => Buffer.from(chars, "latin1")

@@ -17,20 +17,69 @@ interface Ran {
   below: number
   /** The calls that have run, from `below` on. */
   readonly above: Set<number>
-  /** The answers that are kept, by index. */
-  readonly answers: Map<number, Answer>
 }
 
-/** Answers in the order in which they came. A snapshot encodes a full page once. */
-interface Page {
-  readonly answers: Array<readonly [session: LaneKey, index: number, answer: Answer]>
-  bytes: number
+type Entry = readonly [session: LaneKey, index: number, answer: Answer]
+
+/**
+ * Answers in the order in which they came. They stay for a second or so, and few are ever asked
+ * for. So small ones share one array: the garbage collector would move each object twice.
+ */
+class Page {
+  /** What the answers count for. */
+  bytes = 0
+  private readonly sessions: Array<LaneKey> = []
+  private readonly indexes: Array<number> = []
+  /** A number: it has only a body, which begins there in `bodies`, after a byte with its length. */
+  private readonly answers: Array<Answer | number> = []
+  private readonly bodies = new Uint8Array(PAGE_BYTES + SMALL_BYTES_MAX)
   /** Absent: no snapshot has it yet, or it is not full. */
-  encoded: Encoded | undefined
+  private encoded: Encoded | undefined
+
+  get isFull(): boolean {
+    return this.bytes >= PAGE_BYTES
+  }
+
+  add(session: LaneKey, index: number, answer: Answer): void {
+    const { body, code } = answer
+    const isSmall = code === undefined && body.length <= SMALL_BYTES_MAX
+    if (isSmall) {
+      this.bodies[this.bytes] = body.length
+      this.bodies.set(body, this.bytes + 1)
+    }
+    this.sessions.push(session)
+    this.indexes.push(index)
+    this.answers.push(isSmall ? this.bytes : answer)
+    this.bytes += ENTRY_BYTES + body.length
+  }
+
+  find(session: LaneKey, index: number): Answer | undefined {
+    const { indexes, sessions } = this
+    for (let at = indexes.indexOf(index); at >= 0; at = indexes.indexOf(index, at + 1))
+      if (sessions[at] === session) return this.answerAt(at)
+    return undefined
+  }
+
+  get entries(): ReadonlyArray<Entry> {
+    return this.sessions.map((session, at) => [session, this.indexes[at]!, this.answerAt(at)])
+  }
+
+  /** Plain data. A snapshot encodes a full page once. */
+  get kept(): object {
+    return this.isFull ? (this.encoded ??= new Encoded(this.entries)) : this.entries
+  }
+
+  private answerAt(at: number): Answer {
+    const answer = this.answers[at]!
+    if (typeof answer !== "number") return answer
+    return { body: this.bodies.slice(answer + 1, answer + 1 + this.bodies[answer]!) }
+  }
 }
+/** Its length fits a byte. */
+const SMALL_BYTES_MAX = 255
 /** A page with so many bytes is full. */
 const PAGE_BYTES = 16_384
-/** The name of the call, and what the map takes for an entry. */
+/** What an answer counts for beside its body. */
 const ENTRY_BYTES = 64
 
 export class RanCalls {
@@ -49,20 +98,20 @@ export class RanCalls {
     assert(isKept(kept), "the caller has looked at the bytes of others")
     this.expiredMs = kept.expiredMs
     for (const [session, { below, above }] of kept.sessions) {
-      this.sessions.set(session, { below, above: new Set(above), answers: new Map() })
+      this.sessions.set(session, { below, above: new Set(above) })
       if (isLastSession(session)) this.last = { session, index: Math.max(below - 1, ...above) }
     }
     for (const [session, index, answer] of kept.answers.flat()) this.keep(session, index, answer)
   }
 
-  /** Both share the answers, which never change. So this takes a moment, however many there are. */
+  /** Both share the full pages, which never change. So this takes a moment. */
   copy(): RanCalls {
     const copy = new RanCalls()
-    for (const [session, { below, above, answers }] of this.sessions)
-      copy.sessions.set(session, { below, above: new Set(above), answers: new Map(answers) })
+    for (const [session, { below, above }] of this.sessions)
+      copy.sessions.set(session, { below, above: new Set(above) })
     for (const page of this.pages) {
-      const isFull = page.bytes >= PAGE_BYTES
-      copy.pages.push(isFull ? page : { ...page, answers: [...page.answers] })
+      if (page.isFull) copy.pages.push(page)
+      else for (const entry of page.entries) copy.keep(...entry)
     }
     copy.bytes = this.bytes
     copy.expiredMs = this.expiredMs
@@ -77,18 +126,25 @@ export class RanCalls {
       sessions,
       ([key, { below, above }]) => [key, { below, above }] as const
     )
-    const answers = pages.map((page) =>
-      page.bytes < PAGE_BYTES ? page.answers : (page.encoded ??= new Encoded(page.answers))
-    )
-    return { sessions: new Map(indexes), answers, expiredMs }
+    return { sessions: new Map(indexes), answers: pages.map(({ kept }) => kept), expiredMs }
+  }
+
+  /** False if the call has run, or never will. */
+  mayRun({ session, index }: Pick<CallName, "session" | "index">): boolean {
+    const ran = this.sessions.get(session)
+    if (ran === undefined) return openedMs(session) > this.expiredMs
+    return index >= ran.below && !ran.above.has(index)
   }
 
   /** Returns the answer of a call that must not run. `undefined`: it may run. */
-  answer({ session, index }: Pick<CallName, "session" | "index">): Answer | undefined {
-    const ran = this.sessions.get(session)
-    if (ran === undefined) return openedMs(session) <= this.expiredMs ? EXPIRED : undefined
-    if (index >= ran.below && !ran.above.has(index)) return undefined
-    return ran.answers.get(index) ?? FORGOTTEN
+  answer(call: Pick<CallName, "session" | "index">): Answer | undefined {
+    if (this.mayRun(call)) return undefined
+    if (!this.sessions.has(call.session)) return EXPIRED
+    for (let at = this.pages.length - 1; at >= 0; at--) {
+      const answer = this.pages[at]!.find(call.session, call.index)
+      if (answer !== undefined) return answer
+    }
+    return FORGOTTEN
   }
 
   /** Returns the session of the epoch's last call, if that has run. */
@@ -129,7 +185,7 @@ export class RanCalls {
       ran.below = index - REPLICATED.callsMax + 1
       for (const at of above) if (at < ran.below) above.delete(at)
     }
-    while (above.delete(ran.below)) ran.below++
+    while (above.size > 0 && above.delete(ran.below)) ran.below++
     if (answer !== undefined) this.keep(session, index, answer)
   }
 
@@ -137,7 +193,7 @@ export class RanCalls {
     const { sessions } = this
     const known = sessions.get(key)
     if (known !== undefined) return known
-    const ran: Ran = { below: 1, above: new Set(), answers: new Map() }
+    const ran: Ran = { below: 1, above: new Set() }
     sessions.set(key, ran)
     if (sessions.size > REPLICATED.sessionsMax) this.evictOldest()
     return ran
@@ -153,28 +209,16 @@ export class RanCalls {
 
   private keep(session: LaneKey, index: number, answer: Answer): void {
     let page = this.pages.at(-1)
-    if (page === undefined || page.bytes >= PAGE_BYTES) {
-      page = { answers: [], bytes: 0, encoded: undefined }
-      this.pages.push(page)
-    }
-    const bytes = ENTRY_BYTES + answer.body.length
-    page.answers.push([session, index, answer])
-    page.bytes += bytes
-    this.bytes += bytes
-    this.sessions.get(session)?.answers.set(index, answer)
-    while (this.bytes > REPLICATED.answerBytesMax) this.forgetOldest()
-  }
-
-  private forgetOldest(): void {
-    const { answers, bytes } = this.pages.shift()!
-    this.bytes -= bytes
-    for (const [session, index] of answers) this.sessions.get(session)?.answers.delete(index)
+    if (page === undefined || page.isFull) this.pages.push((page = new Page()))
+    page.add(session, index, answer)
+    this.bytes += ENTRY_BYTES + answer.body.length
+    while (this.bytes > REPLICATED.answerBytesMax) this.bytes -= this.pages.shift()!.bytes
   }
 }
 
 interface Kept {
-  readonly sessions: ReadonlyMap<LaneKey, Pick<Ran, "below" | "above">>
-  readonly answers: ReadonlyArray<Page["answers"]>
+  readonly sessions: ReadonlyMap<LaneKey, Ran>
+  readonly answers: ReadonlyArray<ReadonlyArray<Entry>>
   readonly expiredMs: number
 }
 /** True if the bytes of another node held what {@link RanCalls.kept} returns. */

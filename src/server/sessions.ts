@@ -216,8 +216,8 @@ export class Session extends Lane {
       if (call !== undefined) call.route = 0
     }
     this.ackedBelow = below
-    for (const index of this.late) {
-      if (this.late.size <= this.window) break
+    while (this.late.size > this.window) {
+      const index = this.lowest
       this.lose(index)
       lost.low = Math.min(lost.low, index)
       lost.count++
@@ -494,12 +494,17 @@ export interface CallState {
   dueMs: number
 }
 
+/** More open calls than this are rare, and cost more. */
+const RING_CALLS = 4_096
+
 /**
  * The calls of one protocol that its handlers have accepted and not answered, in the order in which
  * they came. A refused call is none of them, because its client asks again.
  */
 export class OpenCalls {
-  private readonly byNumber = new Map<number, CallState>()
+  private readonly byNumber = new IndexTable<CallState>(RING_CALLS)
+  /** The number of the oldest open call, or else of the next one. */
+  private first = 1
   /** The number of the last one that came. */
   newest = 0
 
@@ -512,6 +517,7 @@ export class OpenCalls {
   delete(call: CallState): void {
     this.byNumber.delete(call.number)
     call.number = 0
+    while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
   }
 
   get count(): number {
@@ -521,13 +527,12 @@ export class OpenCalls {
     return this.newest - this.byNumber.size
   }
   get oldest(): CallState | undefined {
-    for (const call of this.byNumber.values()) return call
-    return undefined
+    return this.byNumber.get(this.first)
   }
 
   /** The calls that came after the one with this number, oldest first. */
   *after(number: number): Generator<CallState> {
-    for (let at = Math.max(number + 1, this.oldest?.number ?? 1); at <= this.newest; at++) {
+    for (let at = Math.max(number + 1, this.first); at <= this.newest; at++) {
       const call = this.byNumber.get(at)
       if (call !== undefined) yield call
     }

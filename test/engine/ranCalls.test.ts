@@ -25,6 +25,16 @@ describe("the calls that have run", () => {
     expect([ran.answer(name(2)), ran.answer(name(1, 2))]).toEqual([undefined, undefined])
   })
 
+  it("keep answers of each size, and failures, among those of other sessions", () => {
+    const ran = new RanCalls()
+    const answers = Array.from({ length: 300 }, (_, length) => ({
+      body: new Uint8Array(length).fill(length),
+      ...(length % 7 === 0 && { code: "poisoned" as const })
+    }))
+    for (const [client, one] of answers.entries()) ran.add(name(1, 1, client + 1), one)
+    expect(answers.map((_, client) => ran.answer(name(1, 1, client + 1)))).toEqual(answers)
+  })
+
   it("are forgotten beyond the window of a client, and never run again", () => {
     const ran = new RanCalls()
     ran.add(name(3), answer("a"))
