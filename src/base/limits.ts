@@ -383,6 +383,10 @@ export const REPLICATED = {
   answerBytesMax: 1_048_576
 } as const
 
+/** Time between two ticks of a node or client that rests: a second, unless limits are changed. */
+export const restTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
+  Math.max(tickMs, Math.min(20 * tickMs, keepAliveMs / 15))
+
 /** Connections of a node: links of clients and members, and as many without a link. */
 export const portConnectionsMax = ({ clientLinksMax, membersMax }: Limits): number =>
   2 * (clientLinksMax + membersMax)

@@ -10,6 +10,7 @@ import type { System } from "../../quorum/QuorumSystem.ts"
 import { KEY_BYTES } from "../../signatures/signedBytes.ts"
 import type { Carrier } from "../carrier/Carrier.ts"
 import { makeClock, randomBelow, randomBytes } from "../carrier/clocks.ts"
+import { Ticker } from "../carrier/ticker.ts"
 import { Turn } from "../carrier/turn.ts"
 import type { Group } from "../group/Group.ts"
 import { type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
@@ -38,6 +39,7 @@ export class GroupClient implements CallPort {
   private readonly turn = new Turn(() => {
     for (const calls of this.live.values()) calls.flush()
     this.links.flush()
+    this.ticker.look()
   })
   private readonly links: LinkPool
   private readonly parts: ClientParts
@@ -48,7 +50,7 @@ export class GroupClient implements CallPort {
   private readonly signed = new Set<MethodId>()
   /** "package.Service/Method" of each called method. */
   private readonly names = new Map<MethodId, string>()
-  private readonly ticker: ReturnType<typeof setInterval>
+  private readonly ticker: Ticker
   /** Later epochs are in the view of the same learner. */
   private readonly view = (next: Group["Service"]) => viewedBy(next, this.system.learner)
 
@@ -87,7 +89,12 @@ export class GroupClient implements CallPort {
       open: (plan) => this.open(plan as GroupPlan),
       close: (number) => this.letGo(number)
     })
-    this.ticker = setInterval(() => this.tick(), limits.tickMs)
+    this.ticker = new Ticker(
+      limits,
+      () => this.tick(),
+      () => this.rests
+    )
+    this.ticker.start()
   }
 
   /** The quorum system of the newest epoch. */
@@ -128,7 +135,7 @@ export class GroupClient implements CallPort {
 
   /** Fails open calls with `cancelled`, and closes all links. */
   close(): void {
-    clearInterval(this.ticker)
+    this.ticker.stop()
     for (const [number, { core }] of this.live) {
       core.close()
       this.letGo(number)
@@ -149,6 +156,12 @@ export class GroupClient implements CallPort {
   private letGo(number: number): void {
     this.live.get(number)?.close()
     this.live.delete(number)
+  }
+
+  /** Calls have timers of their own. Ticks open channels again, and close old epochs. */
+  private get rests(): boolean {
+    const [calls, other] = this.live.values()
+    return other === undefined && calls?.isLinked === true && this.parts.carrier.unary === undefined
   }
 
   private tick(): void {

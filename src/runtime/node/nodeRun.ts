@@ -137,7 +137,7 @@ export class NodeRun {
       led: (by) =>
         remember("Info", `node ${member.id}: ${by === 0 ? "nobody" : `node ${by}`} leads`)
     })
-    const unwatch = host.every(() => watch.tick(preciseMs()))
+    const unwatch = host.every({ tick: () => watch.tick(preciseMs()), rests: true })
     const { log } = this
     const stateBytesMax = limits.fetchBytesMax
     const unobserve = this.observed.begin(this.hosted, { watch, log, disk, stateBytesMax })

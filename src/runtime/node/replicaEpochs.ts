@@ -89,7 +89,7 @@ export class ReplicaEpochs implements Operator {
       for (const digest of this.store?.digests ?? []) this.refuseEnded(digest)
       for (const run of this.runs.values()) yield* run.listen
       const { host } = this.parts.sharedHost
-      this.stopTicks = host.every(() => this.core.tick())
+      this.stopTicks = host.every(this.core)
     }.bind(this)
   )
 

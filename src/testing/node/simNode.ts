@@ -1,4 +1,5 @@
 import * as Context from "effect/Context"
+import { restTickMs } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../link/link.ts"
 import { isHealthy } from "../../link/linkPool.ts"
@@ -102,9 +103,12 @@ export class SimNode {
       this.checkedPort(group.port(node === undefined ? node : { node, address: `node ${node}` }))
     )
     world.fetches.attach(this.node, this, serveFetches(core, this.options))
+    let skippedMs = 0
     const tick = (): void => {
       if (incarnation !== this.incarnation) return
-      core.tick()
+      skippedMs += limits.tickMs
+      if (!core.rests || skippedMs >= restTickMs(limits)) skippedMs = 0
+      if (skippedMs === 0) core.tick()
       world.time.after(limits.tickMs, tick)
     }
     world.time.after(random.below(limits.tickMs), tick)

@@ -1,5 +1,5 @@
 /** The turns of a host, which its nodes share equally. */
-import { assert, describe, it } from "vitest"
+import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { STOPPING } from "../../../src/node/groupNode.ts"
 import { makeMemoryNetwork } from "../../../src/runtime/carrier/memoryCarrier.ts"
@@ -23,7 +23,8 @@ const hosted = (host: Host, log: Array<string>, name: string, turns: number): Ho
       log.push(name)
       if (--left > 0) host.wake(node)
     },
-    tick: () => {}
+    tick: () => {},
+    rests: false
   }
   host.join(node)
   return node
@@ -44,5 +45,29 @@ describe("a host", () => {
     host.leave(busy)
     assert.strictEqual(host.size, 2)
     for (const node of [other, idle]) host.leave(node)
+  })
+
+  it("ticks once a second while all of it rests, and as before after a turn", async () => {
+    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] })
+    onTestFinished(() => void vi.useRealTimers())
+    const host = hostOf()
+    const log: Array<string> = []
+    const node = Object.assign(hosted(host, log, "node", 1), { rests: true })
+    const other = { tick: vi.fn(), rests: false }
+    host.every(other)
+    const ticksIn = (ms: number): number => {
+      other.tick.mockClear()
+      vi.advanceTimersByTime(ms)
+      return other.tick.mock.calls.length
+    }
+    assert.strictEqual(ticksIn(1_000), 20)
+    other.rests = true
+    assert.strictEqual(ticksIn(10_000), 10)
+    other.rests = false
+    host.wake(node)
+    await eventually(() => assert.lengthOf(log, 1))
+    assert.strictEqual(ticksIn(1_000), 20)
+    host.leave(node)
+    assert.strictEqual(ticksIn(1_000), 0)
   })
 })

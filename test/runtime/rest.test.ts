@@ -1,0 +1,30 @@
+/** Nodes tick less often while nothing happens. */
+import { assert, it, onTestFinished } from "vitest"
+import { ReplicatedStore } from "../../apps/paxos/replicatedStore.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { NodeObservers } from "../../src/node/nodeObservers.ts"
+import { eventually } from "../support/eventually.ts"
+import { RealGroup } from "../support/realGroup.ts"
+
+it("nodes of Paxos rest although their leader shows that it is alive, until one is away", async () => {
+  const group = await RealGroup.open({
+    transport: "tcp",
+    nodes: 3,
+    model: "crash",
+    spec: ReplicatedStore.spec,
+    descriptor: Paxos.descriptor,
+    seed: 1,
+    watch: () => new NodeObservers({}),
+    over: (spec) => spec,
+    log: (log) => log,
+    synced: (done) => setImmediate(done),
+    halted: (_, reason) => assert.fail(reason)
+  })
+  onTestFinished(() => group.close())
+  const resting = () => [...group.running.values()].map(({ hosted }) => hosted.rests)
+  for (const id of group.ids) await group.start(id)
+  await eventually(() => assert.deepEqual(resting(), [true, true, true]))
+  await group.kill(3)
+  // Ticks dial it again.
+  await eventually(() => assert.deepEqual(resting(), [false, false]))
+})
