@@ -326,13 +326,13 @@ export class LogCore {
   }
 
   /**
-   * The log has grown by a segment, and by twice the size of the last checkpoint, since that
-   * checkpoint. So checkpoints are at most a third of the bytes written. But one is due before the
-   * log is full, however large the last one was: nothing else makes room.
+   * The log has grown by a segment, and by half the size of the last checkpoint, since that
+   * checkpoint. A start needs about as long to run these commands again as to read the checkpoint.
+   * One is also due before the log is full, however large the last was: nothing else makes room.
    */
   get checkpointDue(): boolean {
     const { logSegmentBytes, logBytesMax } = this.limits
-    const enough = Math.min(Math.max(logSegmentBytes, 2 * this.checkpointBytes), logBytesMax / 2)
+    const enough = Math.min(Math.max(logSegmentBytes, this.checkpointBytes / 2), logBytesMax / 2)
     const busy = this.checkpointing || this.old.length > 0
     const isDue = this.checkpointWanted || this.newBytes >= enough
     return !busy && this.failed === undefined && isDue

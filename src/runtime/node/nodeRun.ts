@@ -253,7 +253,7 @@ const limitsIn = ({ voteFanOut, stateBytesMax }: Group["Service"], limits: Limit
     stateBytesMax,
     // Text may take two bytes for each that the application counts, and the node keeps more.
     fetchBytesMax: 2 * stateBytesMax + 2 ** 25,
-    // A checkpoint is due once the log has twice as much, which is half of this.
+    // The log goes on while a checkpoint is written, which takes long for a large state.
     logBytesMax: Math.max(limits.logBytesMax, 4 * stateBytesMax)
   })
 })

@@ -258,7 +258,7 @@ describe("a log with a checkpoint", () => {
     expect(name).toBe(last)
   })
 
-  it("is due for the next after a segment, and after twice the size of the last", () => {
+  it("is due for the next after a segment, and after half the size of the last", () => {
     const disk = new SteppedDisk()
     const log = opened(disk, { init: true, segment: 1000 })
     log.append(new Uint8Array(700))
@@ -266,7 +266,7 @@ describe("a log with a checkpoint", () => {
     expect(log.checkpointDue).toBe(false)
     log.append(new Uint8Array(300))
     expect(log.checkpointDue).toBe(true)
-    log.checkpoint([new Uint8Array(1200)])
+    log.checkpoint([new Uint8Array(4800)])
     expect(log.checkpointDue).toBe(false)
     log.flush()
     disk.settle()
