@@ -1,4 +1,7 @@
-/** A client of examples/queue. */
+/** A client of examples/queue. With `fetch` it would need as much CPU as an instance. */
+import { once } from "node:events"
+import { type IncomingMessage, request } from "node:http"
+import { text } from "node:stream/consumers"
 import { setTimeout as sleep } from "node:timers/promises"
 
 export class HttpQueue {
@@ -11,23 +14,25 @@ export class HttpQueue {
 
   add = (id: string, payload: unknown) => this.post("/jobs", { id, payload })
   take = async (worker: string, leaseMs: number) => {
-    const response = await this.post("/take", { worker, leaseMs })
-    return response.status === 204 ? undefined : response.json()
+    const job = await this.post("/take", { worker, leaseMs })
+    return job === "" ? undefined : JSON.parse(job)
   }
   finish = (id: string, lease: number) => this.post(`/jobs/${id}/finish`, { lease })
 
   /** Each command may run again, so it goes to the next instance when one fails. */
-  private async post(path: string, body: object): Promise<Response> {
-    for (;;) {
+  private async post(path: string, body: object): Promise<string> {
+    for (; ; await sleep(50)) {
       const url = this.urls[this.current++ % this.urls.length]!
-      const response = await fetch(url + path, {
-        method: "POST",
-        headers: { "content-type": "application/json" },
-        body: JSON.stringify(body),
-        signal: AbortSignal.timeout(3_000)
-      }).catch(() => undefined)
-      if (response !== undefined && response.status < 500) return response
-      await sleep(50)
+      const headers = { "content-type": "application/json" }
+      const sent = request(url + path, { method: "POST", headers, timeout: 3_000 })
+      sent.on("timeout", () => sent.destroy()).on("error", () => {})
+      try {
+        const [response] = (await once(sent.end(JSON.stringify(body)), "response")) as [
+          IncomingMessage
+        ]
+        const answer = await text(response)
+        if (response.statusCode! < 500) return answer
+      } catch {}
     }
   }
 }
