@@ -69,6 +69,8 @@ interface Common {
   readonly nodes: number
   readonly inflight: number
   readonly payloadBytes: number
+  /** The least time of its warm-up. Default: what Node needs. */
+  readonly warmupSeconds?: number
   /** Node 1 can suffer these faults. Default: it dies or hangs, if nodes are processes. */
   readonly faults?: ReadonlyArray<Fault>
 }

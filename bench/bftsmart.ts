@@ -25,6 +25,7 @@ export const bftsmart = peerBench({
   about: "BFT-SMaRt: puts into a replicated store, with logs in memory; needs BFT_SMART",
   name: "bftsmart",
   nodes: 4,
+  warmupSeconds: 40,
   closedLoop: true,
   build: (name, folder) => {
     if (BFT_SMART === "") throw new Error(MISSING)

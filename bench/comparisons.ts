@@ -29,7 +29,7 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
   "compare-idle": {
     about: "the nodes of apps/paxos with nothing to do, beside those of etcd",
     runs: [
-      { bench: "idle", inflight: 1 },
+      { bench: "idle", transport: "tcp", inflight: 1 },
       { bench: "etcd-idle", inflight: 1 }
     ]
   },

@@ -308,7 +308,9 @@ const common = {
   transports: ["tcp"],
   nodes: 3,
   inflight: 64,
-  payloadBytes: 16
+  payloadBytes: 16,
+  // It has few functions to compile.
+  warmupSeconds: 2
 } as const
 const lowest = "by hand on bare sockets: as little as it can cost"
 

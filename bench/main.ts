@@ -54,14 +54,21 @@ const measureOnce = async (
   return results
 }
 
+const FLOOR_ROUNDS = 3
+
 /** Returns the results of each benchmark. */
-const measureAll = async (command: Command): Promise<ReadonlyArray<ReadonlyArray<Result>>> => {
+const measureAll = async (
+  command: Command,
+  isRow: boolean
+): Promise<ReadonlyArray<ReadonlyArray<Result>>> => {
   const { runs, rounds, json } = command
   const results = runs.map((): Array<Result> => [])
   for (let round = 1; round <= rounds; round++) {
     const order = [...runs.entries()]
     // Whatever the first one does to the machine, the others have to bear it only half of the time.
     for (const [i, run] of round % 2 === 1 ? order : order.toReversed()) {
+      // A row shows no ratio to its floor, so a few runs of that are enough.
+      if (isRow && i > 1 && round > FLOOR_ROUNDS) continue
       const { settings, bench } = run
       const turn = rounds > 1 ? `${round}/${rounds} ` : ""
       if (!json) process.stderr.write(`${turn}${settings.bench}: ${bench.about}\n`)
@@ -77,9 +84,9 @@ const measureAll = async (command: Command): Promise<ReadonlyArray<ReadonlyArray
 const run = async (command: Command, isRow: boolean): Promise<number> => {
   const { compare, json, profileFolder } = command
   if (profileFolder !== undefined) mkdirSync(profileFolder, { recursive: true })
-  const results = await measureAll(command)
+  const results = await measureAll(command, isRow)
   const [first, ...others] = results
-  const ratios = compare ? others.map((other) => ratioOf(first!, other)) : []
+  const ratios = compare ? others.map((other) => ratioOf(first!.slice(0, other.length), other)) : []
   if (json) for (const ratio of ratios) print(JSON.stringify(ratio))
   else if (isRow) print(rowOf(results.map(medianOf), ratios[0]!))
   else {

@@ -125,7 +125,7 @@ const settingsOf = (name: string, bench: Bench, values: Values): Settings => {
     inflight: whole("inflight", values.inflight, 1, INFLIGHT_MAX) ?? bench.inflight,
     ratePerSec: whole("rate", values.rate, 1, 10_000_000),
     seconds: seconds("seconds", values.seconds, SECONDS),
-    warmupSeconds: seconds("warmup", values.warmup, WARMUP_SECONDS),
+    warmupSeconds: seconds("warmup", values.warmup, bench.warmupSeconds ?? WARMUP_SECONDS),
     runs: whole("runs", values.runs, 1, 100) ?? 1,
     payloadBytes: whole("payload", values.payload, 0, PAYLOAD_BYTES_MAX) ?? bench.payloadBytes,
     logs: logsOf(values.logs),
@@ -237,9 +237,9 @@ Options
   --keep FILE       puts results there, and measures only what the file lacks of this commit: so a
                     command that was stopped goes on
   --seconds S       measured time, default ${SECONDS}
-  --warmup S        least time before it, default ${WARMUP_SECONDS}. It takes up to 6 times as long,
-                    until its last quarter has as many operations as the one before, to 5 %.
-                    If that never happens, the result counts as "not warm"
+  --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and the floors, more
+                    for Java. It takes up to 6 times as long, until its last quarter has as many
+                    operations as the one before, to 5 %. Else the result counts as "not warm"
   --logs WHERE      where nodes have their data folders: memory (${FOLDERS.memory}), or
                     disk (${FOLDERS.disk}), which is the default without ${FOLDERS.memory}
   --transport T     one of those that the benchmark has

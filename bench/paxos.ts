@@ -52,6 +52,8 @@ export const idle: ClusterBench = {
   ...paxos,
   about: "CPU and memory of the same store while its client does nothing: an operation is a second",
   inflight: 1,
+  // The leader rests after ten seconds without a call.
+  warmupSeconds: 15,
   client: async (settings) => ({
     ...(await paxos.client(settings)),
     operation: (done) => void setTimeout(done, 1000, false)

@@ -27,7 +27,7 @@ interface Parts {
   readonly folder: string
 }
 
-interface PeerBench extends Pick<LocalBench, "about"> {
+interface PeerBench extends Pick<LocalBench, "about" | "warmupSeconds"> {
   readonly name: string
   readonly nodes?: number
   readonly payloadBytes?: number
@@ -74,6 +74,8 @@ export const peerBench = ({
   name,
   nodes = 3,
   payloadBytes = 16,
+  // Go compiles nothing while it runs.
+  warmupSeconds = 2,
   closedLoop = false,
   more = [],
   build = goProgram,
@@ -86,6 +88,7 @@ export const peerBench = ({
   nodes,
   inflight: 64,
   payloadBytes,
+  warmupSeconds,
   run: async (settings) => {
     if (closedLoop && settings.ratePerSec !== undefined)
       throw new Error(`a client of ${name} has one call under way: leave --rate out`)

@@ -11,6 +11,7 @@ export interface Result {
   readonly links: string
   readonly nodes: number
   readonly inflight: number
+  readonly clients: number
   readonly payloadBytes: number
   readonly logs: string
   readonly seconds: number
@@ -48,6 +49,7 @@ export const resultOf = (settings: Settings, measured: Measured): Result => {
     links: settings.links,
     nodes: settings.nodes,
     inflight: settings.inflight,
+    clients: settings.clients,
     ...(settings.ratePerSec !== undefined && { ratePerSec: settings.ratePerSec }),
     payloadBytes: settings.payloadBytes,
     logs: settings.logs,
@@ -147,7 +149,7 @@ const COLUMNS: ReadonlyArray<
   ["errors", "errors", 0],
   ["not warm", "notWarm", 0]
 ]
-const HIDDEN = ["seconds", "logs", "p999Us", "maxUs", "operations"]
+const HIDDEN = ["seconds", "clients", "logs", "p999Us", "maxUs", "operations"]
 const SHOWN = new Set([...HIDDEN, ...COLUMNS.map(([, field]) => field)])
 
 const cell = (value: string | number, digits: number): string =>
@@ -179,6 +181,7 @@ export const tableOf = (results: ReadonlyArray<Result>): string => {
 const ROW: ReadonlyArray<readonly [title: string, field: keyof Result & string]> = [
   ["benchmarks", "bench"],
   ["under way", "inflight"],
+  ["clients", "clients"],
   ["bytes", "payloadBytes"],
   ["logs", "logs"],
   ["a second", "opsPerSec"],
