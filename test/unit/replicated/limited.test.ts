@@ -5,7 +5,11 @@ import { limited, TooLong } from "../../../apps/replicated/limited.ts"
 /** Uses the processor for so long. */
 const work = (ms: number) => {
   const before = process.threadCpuUsage()
-  const usedMs = () => process.threadCpuUsage(before).user / 1_000
+  const usedMs = () => {
+    // Most of this loop runs in the kernel.
+    const { user, system } = process.threadCpuUsage(before)
+    return (user + system) / 1_000
+  }
   while (usedMs() < ms);
   return "done"
 }
