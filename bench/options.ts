@@ -237,7 +237,7 @@ Options
   --keep FILE       puts results there, and measures only what the file lacks of this commit: so a
                     command that was stopped goes on
   --seconds S       measured time, default ${SECONDS}
-  --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and the floors, more
+  --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and floors, more
                     for Java. It takes up to 6 times as long, until its last quarter has as many
                     operations as the one before, to 5 %. Else the result counts as "not warm"
   --logs WHERE      where nodes have their data folders: memory (${FOLDERS.memory}), or

@@ -1,6 +1,6 @@
 /**
- * Lets the log hold a command once. In Paxos a leader sends its proposal, each node stores it, and a
- * moment later it is decided: three entries with the same bytes. The later ones only name them.
+ * Lets the log hold a command once. In Paxos a leader sends its proposal, each node stores it, and
+ * a moment later it is decided: three entries with the same bytes. The later ones only name them.
  */
 import { bytesEqual, joinBytes } from "../base/bytes.ts"
 import type { CallName, Item } from "../server/types/batch.ts"

@@ -6,7 +6,7 @@ import { NodeObservers } from "../../src/node/nodeObservers.ts"
 import { eventually } from "../support/eventually.ts"
 import { RealGroup } from "../support/realGroup.ts"
 
-it("nodes of Paxos rest although their leader shows that it is alive, until one is away", async () => {
+it("nodes rest although their leader shows that it is alive, until one is away", async () => {
   const group = await RealGroup.open({
     transport: "tcp",
     nodes: 3,

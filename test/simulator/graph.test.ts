@@ -43,13 +43,16 @@ const run = (seed: number) => {
 }
 
 it("every correct node gets all messages of correct nodes, after all that these name", () => {
-  const marks = recordMarks(() => {
-    for (let seed = 1; seed <= seedsOf(1); seed++) {
+  // Not in each run does somebody name a second value.
+  let seconds = 0
+  for (let seed = 1; seed <= seedsOf(1) || (seconds === 0 && seed <= 10); seed++) {
+    const marks = recordMarks(() => {
       const { failure, kept, needed } = run(seed)
       expect([seed, failure]).toEqual([seed, undefined])
       expect(needed.length).toBeGreaterThan(0)
       for (const names of kept) expect(needed.every(({ name }) => names.has(name))).toBe(true)
-    }
-  })
-  expect(marks.get("named: a second value")).toBeGreaterThan(0)
+    })
+    seconds += marks.get("named: a second value") ?? 0
+  }
+  expect(seconds).toBeGreaterThan(0)
 })

@@ -67,10 +67,10 @@ describe("finds", () => {
     }
     const scenario = { ...SCENARIOS["state transfer"]!(13), decorate: stale }
     // Only the last ones show it.
-    const last = crashPoints(scenario)
+    const points = crashPoints(scenario)
       .filter(({ node }) => node === 3)
       .slice(-60)
-    const points = last.filter((_, i) => i % 4 === 0)
+      .reverse()
     expect(points.some((point) => crashAt(scenario, point).failure)).toBe(true)
   })
 })

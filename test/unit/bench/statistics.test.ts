@@ -36,12 +36,19 @@ it("a ratio is that of each round, and an interval that has 1 shows no differenc
 })
 
 it("a row of the table has what all share once", () => {
-  const point = { inflight: 64, payloadBytes: 16, logs: "disk", cpuUsPerOpNodes: 2, rssMiB: 70 }
+  const point = {
+    inflight: 64,
+    clients: 1,
+    payloadBytes: 16,
+    logs: "disk",
+    cpuUsPerOpNodes: 2,
+    rssMiB: 70
+  }
   const [one, other] = ["one", "other"].map((bench, i) =>
     resultsOf(bench, [3000 - i * 1000]).map((result) => ({ ...result, ...point }))
   ) as [Array<Result>, Array<Result>]
   expect(rowOf([one[0]!, other[0]!], ratioOf(one, other))).toBe(
-    "| one / other | 64 | 16 | disk | 3,000 / 2,000 | 2 | 70 | 0 | 1.5 |"
+    "| one / other | 64 | 1 | 16 | disk | 3,000 / 2,000 | 2 | 70 | 0 | 1.5 |"
   )
 })
 
