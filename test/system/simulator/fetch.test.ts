@@ -101,7 +101,7 @@ const each = (
 
 describe("a state of several messages", () => {
   it("is fetched while links break, nodes crash and requests are lost", () => {
-    each()
+    each(undefined, () => counts.fetched > SEEDS / 4 && counts.chunks > 20)
     expect(counts.fetched).toBeGreaterThan(SEEDS / 4)
     expect(counts.chunks).toBeGreaterThan(20)
   })
