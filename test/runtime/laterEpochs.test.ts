@@ -1,5 +1,5 @@
-/** A later epoch has a group file of its own, which says anew who may call. */
-import { writeFileSync } from "node:fs"
+/** A later epoch has a log of its own, and a group file that says anew who may call. */
+import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
@@ -12,6 +12,10 @@ import { assert, it, onTestFinished } from "vitest"
 import { put } from "../../apps/paxos/commands.ts"
 import { store } from "../../apps/paxos/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { LogCore } from "../../src/log/logCore.ts"
+import { ownerOf } from "../../src/runtime/node/nodeRun.ts"
+import { openedDisk } from "../../src/runtime/platform-node/epochFolder.ts"
 import { eventually, PATIENT } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 
@@ -32,10 +36,10 @@ const start = async (first: object, options?: (port: number) => NodeGroup.Member
   } as const
   const { promise, resolve } = Promise.withResolvers<Operator>()
   const member = NodeGroup.layerMember({ ...group, ...first }, 1, {
+    dataFolder: join(folder, "data"),
     ...options?.(port),
     key,
     init: true,
-    dataFolder: join(folder, "data"),
     operator: resolve
   })
   const scope = Scope.makeUnsafe()
@@ -67,4 +71,25 @@ it("does not open links to other machines by a file that forgets them", async ()
   const next = operator.announce({ ...group, epoch: 2 })
   const told = await Effect.runPromise(next).then(() => "done", String)
   assert.match(told, /is reached from other machines, and links are plaintext by default only/)
+})
+
+it.each([
+  [2, 3],
+  [3, 1]
+])("keeps format %i of its folder, whose logs hold a command %i times", async (version, times) => {
+  const dataFolder = join(temporaryFolder(), "data")
+  const disk = openedDisk(dataFolder, true)
+  const made = { init: true, storeId: new Uint8Array(16), owner: ownerOf(1, "epochs"), version }
+  LogCore.open({ disk, limits: LIMITS, ...made })
+  disk.close()
+  const { address, group, operator } = await start({}, () => ({ dataFolder }))
+  const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
+  const value = "a value of some length".repeat(10)
+  const { submit } = createClient(Paxos, transport)
+  // After the second one the log has the decision of the first.
+  for (const one of [value, ""]) await submit(Application.operationOf(store, put("a", one)), PATIENT)
+  const logIn = (folder: string) => readFileSync(join(dataFolder, folder, "log-0000000001"))
+  assert.lengthOf(logIn(".").toString().split(value), times + 1)
+  await Effect.runPromise(operator.announce({ ...group, epoch: 2 }))
+  assert.strictEqual(logIn("epoch-2").readUInt32BE(8), version)
 })
