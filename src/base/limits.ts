@@ -271,7 +271,10 @@ export const LIMITS = {
   drainInputsMax: 1024,
   /** Longest time of such a turn. */
   turnMs: 5,
-  /** Time between two ticks, at which a host sends progress and checks links and deadlines. */
+  /**
+   * Time between two ticks, at which a host sends progress and checks links and deadlines. See also
+   * {@link restTickMs}.
+   */
   tickMs: 50,
   /** A stopping node waits for its connections so long. Then it closes them. */
   shutdownMs: 1_000,
