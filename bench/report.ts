@@ -112,7 +112,7 @@ export const ratioOf = (one: ReadonlyArray<Result>, other: ReadonlyArray<Result>
 /** A median with its interval. An interval that has 1 shows no difference. */
 const intervalText = ({ median, low, high }: Interval): string => {
   const [middle, from, to] = [median, low, high].map((value) => Number(value.toPrecision(3)))
-  const equal = low <= 1 && high >= 1 ? ", no difference shown" : ""
+  const equal = low <= 1 && high >= 1 ? ": equal" : ""
   return low === high ? `${middle}` : `${middle} (${from} to ${to}${equal})`
 }
 
@@ -184,13 +184,14 @@ const ROW: ReadonlyArray<readonly [title: string, field: keyof Result & string]>
   ["clients", "clients"],
   ["bytes", "payloadBytes"],
   ["logs", "logs"],
-  ["a second", "opsPerSec"],
-  ["CPU of the nodes for one, µs", "cpuUsPerOpNodes"],
-  ["MiB of a node", "rssMiB"],
-  ["not warm", "notWarm"]
+  ["throughput (op/s)", "opsPerSec"],
+  ["CPU of all nodes per operation (µs)", "cpuUsPerOpNodes"],
+  ["CPU of a node (% of a core)", "corePercent"],
+  ["memory of a node (MiB)", "rssMiB"],
+  ["starts that were not warm", "notWarm"]
 ]
 const markdown = (cells: ReadonlyArray<string>): string => `| ${cells.join(" | ")} |`
-export const ROW_TITLES = [[...ROW.map(([title]) => title), "ratio of the first two"]]
+export const ROW_TITLES = [[...ROW.map(([title]) => title), "throughput, first to second"]]
   .flatMap((titles) => [titles, titles.map(() => "---")])
   .map(markdown)
   .join("\n")
@@ -198,7 +199,8 @@ export const ROW_TITLES = [[...ROW.map(([title]) => title), "ratio of the first 
 /** Returns a row of a table in Markdown: the medians of a comparison. */
 export const rowOf = (results: ReadonlyArray<Result>, { opsPerSec }: Ratio): string => {
   const cells = ROW.map(([, field]) => {
-    const texts = results.map((result) => cell(result[field]!, 0))
+    const digits = field === "corePercent" ? 1 : 0
+    const texts = results.map((result) => cell(result[field]!, digits))
     return new Set(texts).size === 1 ? texts[0]! : texts.join(" / ")
   })
   return markdown([...cells, intervalText(opsPerSec)])

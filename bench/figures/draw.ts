@@ -1,97 +1,127 @@
-/** Draws a figure, and writes its table. */
+/** The picture of a figure. */
 import { init, type SeriesOption } from "echarts"
-import type { Figure, Measure } from "./list.ts"
+import type { Row } from "./csv.ts"
+import type { Figure } from "./list.ts"
+import { measured, runsAt } from "./table.ts"
 
-/** A line of the CSV file: one run of one benchmark. */
-export type Row = Readonly<Record<string, string>>
-
-/** The lowest, the middle and the highest value of some runs. */
-type Interval = readonly [low: number, median: number, high: number]
-
-const intervalOf = (
-  rows: ReadonlyArray<Row>,
-  curve: string,
-  x: number | string,
-  { field, scale }: Measure
-): Interval | undefined => {
-  const found = rows.filter((row) => row["curve"] === curve && row["x"] === `${x}`)
-  const values = found.map((row) => Number(row[field]) * scale).sort((a, b) => a - b)
-  const { length } = values
-  const median = (values[(length - 1) >> 1]! + values[length >> 1]!) / 2
-  return length === 0 ? undefined : [values[0]!, median, values[length - 1]!]
-}
-
-const WIDTH = 340
+const WIDTH = 360
 const HEIGHT = 300
 /** Curves differ without colours too: in print, and for people who see fewer of them. */
 const STYLES = [
-  { color: "#0072b2", symbol: "circle", type: "solid" },
-  { color: "#d55e00", symbol: "emptyRect", type: "dashed" },
-  { color: "#009e73", symbol: "triangle", type: "dotted" }
+  { color: "#0072b2", symbol: "circle", type: "solid", opacity: 1 },
+  { color: "#d55e00", symbol: "emptyRect", type: "dashed", opacity: 0.45 },
+  { color: "#009e73", symbol: "triangle", type: "dotted", opacity: 0.7 }
 ] as const
 
 /** A part of a picture, with axes of its own. */
 interface Part {
   readonly title: string
-  readonly xLabel: string
-  readonly xValues: ReadonlyArray<number | string>
-  readonly yType: "log" | "value"
+  readonly xAxis: object
+  readonly isLogarithmic: boolean
   /** By curve. */
   readonly series: ReadonlyArray<ReadonlyArray<SeriesOption>>
 }
 
-/** Has a part for each measure: medians, and bars from the lowest to the highest value. */
-const partsOf = (figure: Figure, rows: ReadonlyArray<Row>): ReadonlyArray<Part> => {
-  const { x, measures, curves } = figure
-  return measures.map((measure) => ({
-    title: measure.label,
-    xLabel: x.label,
-    xValues: x.values,
-    yType: isWide(figure, rows, measure) ? "log" : "value",
-    series: Object.keys(curves).map((name) => {
-      const intervals = x.values.map((value) => intervalOf(rows, name, value, measure))
-      const medians = intervals.map((interval) => interval?.[1] ?? null)
-      return [
-        { type: "line", symbolSize: 8, data: medians },
-        {
-          type: "custom",
-          data: barsOf(intervals),
-          encode: { x: 0, y: [1, 2, 3] },
-          renderItem: drawBar
-        }
-      ]
-    })
-  }))
+/** Small and large values are only both legible on a logarithmic scale. */
+const isWide = (values: ReadonlyArray<number>): boolean =>
+  Math.min(...values) > 0 && Math.max(...values) > 10 * Math.min(...values)
+
+const named = (label: string, isLogarithmic: boolean): string =>
+  isLogarithmic ? `${label}, log scale` : label
+
+/** Numbers stand true to scale, so that slopes mean something. */
+const xAxisOf = ({ label, values }: Figure["x"]): object => {
+  const numbers = values.filter((value) => typeof value === "number")
+  if (numbers.length === 0)
+    return { type: "category", name: label, data: values, axisLabel: { interval: 0, fontSize: 11 } }
+  const [first, last] = [numbers[0]!, numbers.at(-1)!]
+  // No logarithmic scale has it, and the labels of small numbers would touch.
+  if (first === 0) return { type: "value", name: label, splitNumber: 3, splitLine: { show: false } }
+  const room = (last - first) / 12 || 1
+  const scale = isWide(numbers)
+    ? { type: "log", min: first / 1.3, max: last * 1.3 }
+    : { type: "value", min: first - room, max: last + room }
+  return {
+    ...scale,
+    name: named(label, isWide(numbers)),
+    axisLabel: { customValues: numbers },
+    axisTick: { customValues: numbers },
+    axisLine: { onZero: false },
+    splitLine: { show: false }
+  }
 }
 
-/** Has a part for each value of x: what happened in each tenth of a second of a median run. */
-const timesOf = ({ x, curves, measures }: Figure, rows: ReadonlyArray<Row>): ReadonlyArray<Part> =>
-  x.values.map((value) => {
-    const counts = Object.keys(curves).map((name) => medianRun(rows, name, value, measures[0]!))
-    const tenths = Math.max(...counts.map(({ length }) => length))
+/** Has a part for each measure: medians and intervals. Between regions or such there is no line. */
+const partsOf = (
+  { x, measures, curves }: Figure,
+  rows: ReadonlyArray<Row>
+): ReadonlyArray<Part> => {
+  const names = Object.keys(curves)
+  const isBars = typeof x.values[0] === "string"
+  return measures.map((measure) => {
+    const points = names.map((name) =>
+      x.values.flatMap((value) => {
+        const at = measured(runsAt(rows, name, value), measure)
+        return at === undefined ? [] : [[value, at.median, at.low, at.high] as const]
+      })
+    )
     return {
-      title: `a second, when ${x.label} ${value}`,
-      xLabel: "seconds",
-      xValues: Array.from({ length: tenths }, (_, tenth) => tenth / 10),
-      yType: "value",
-      series: counts.map((data) => [
-        { type: "line", showSymbol: false, data: data.map((count) => 10 * count) }
-      ])
+      title: measure.label,
+      xAxis: xAxisOf(x),
+      isLogarithmic: !isBars && isWide(points.flat().map(([, median]) => median)),
+      series: points.map((own, curve): ReadonlyArray<SeriesOption> => {
+        const data = own.map((point) => [...point])
+        const { opacity } = STYLES[curve]!
+        const renderItem = whisker(isBars ? { curve, count: names.length } : undefined)
+        return [
+          isBars
+            ? { type: "bar", data, itemStyle: { opacity }, ...BARS }
+            : { type: "line", data, symbolSize: 8 },
+          { type: "custom", data, encode: { x: 0, y: [1, 2, 3] }, renderItem, z: 3 }
+        ]
+      })
     }
   })
-
-/** Returns the operations in each tenth of a second of the run with the median. */
-const medianRun = (
-  rows: ReadonlyArray<Row>,
-  curve: string,
-  x: number | string,
-  { field }: Measure
-): ReadonlyArray<number> => {
-  const found = rows.filter((row) => row["curve"] === curve && row["x"] === `${x}`)
-  found.sort((a, b) => Number(a[field]) - Number(b[field]))
-  const median = found[found.length >> 1]
-  return median === undefined ? [] : median["perTenth"]!.split(" ").map(Number)
 }
+
+const BARS = { barGap: "10%", barCategoryGap: "30%" } as const
+
+type Draw = NonNullable<Extract<SeriesOption, { type?: "custom" }>["renderItem"]>
+/** Draws an interval. @param bar which of the bars beside each other it belongs to */
+const whisker =
+  (bar: { readonly curve: number; readonly count: number } | undefined): Draw =>
+  (_, api) => {
+    const [middle, top] = api.coord([api.value(0), api.value(3)]) as [number, number]
+    const [, bottom] = api.coord([api.value(0), api.value(2)]) as [number, number]
+    const x = middle + (bar ? api.barLayout({ ...BARS, ...bar })![bar.curve]!.offsetCenter : 0)
+    const style = { stroke: bar ? "#000" : (api.visual("color") as string), lineWidth: 1.2 }
+    const line = (x1: number, y1: number, x2: number, y2: number) =>
+      ({ type: "line", shape: { x1, y1, x2, y2 }, style }) as const
+    const ends = [top, bottom].map((y) => line(x - 4, y, x + 4, y))
+    return { type: "group", children: [line(x, top, x, bottom), ...ends] }
+  }
+
+/** In shorter steps, batches of 64 operations would look like noise. */
+const STEP_TENTHS = 5
+
+/** Has a part for each value of x, with a line for each run. */
+const timesOf = ({ x, curves }: Figure, rows: ReadonlyArray<Row>): ReadonlyArray<Part> =>
+  x.values.map((value) => ({
+    title: `throughput (op/s), when ${x.label} ${value}`,
+    xAxis: { type: "value", name: "time (s)" },
+    isLogarithmic: false,
+    series: Object.keys(curves).map((name) =>
+      runsAt(rows, name, value).map((run): SeriesOption => {
+        const tenths = run["perTenth"]!.split(" ").map(Number)
+        const data = Array.from({ length: Math.floor(tenths.length / STEP_TENTHS) }, (_, step) => {
+          const counts = tenths.slice(step * STEP_TENTHS, (step + 1) * STEP_TENTHS)
+          const seconds = STEP_TENTHS / 10
+          return [(step + 0.5) * seconds, counts.reduce((sum, count) => sum + count) / seconds]
+        })
+        return { type: "line", showSymbol: false, data }
+      })
+    )
+  }))
 
 export const drawFigure = (figure: Figure, rows: ReadonlyArray<Row>): string => {
   const names = Object.keys(figure.curves)
@@ -108,8 +138,8 @@ export const drawFigure = (figure: Figure, rows: ReadonlyArray<Row>): string => 
       backgroundColor: "#fff",
       textStyle: { fontFamily: "sans-serif", color: "#000" },
       legend: { top: 0, itemGap: 30, data: names },
-      title: parts.map(({ title }, part) => ({
-        text: title,
+      title: parts.map(({ title, isLogarithmic }, part) => ({
+        text: named(title, isLogarithmic),
         left: part * WIDTH + 12,
         top: 28,
         textStyle: { fontSize: 13, fontWeight: "normal" }
@@ -120,25 +150,24 @@ export const drawFigure = (figure: Figure, rows: ReadonlyArray<Row>): string => 
         top: 60,
         bottom: 48
       })),
-      xAxis: parts.map(({ xLabel, xValues }, gridIndex) => ({
+      xAxis: parts.map(({ xAxis }, gridIndex) => ({
         gridIndex,
-        type: "category",
-        data: xValues.map(String),
-        name: xLabel,
         nameLocation: "middle",
         nameGap: 28,
-        axisLabel: { interval: xValues.length > 20 ? 19 : 0, color: "#000", fontSize: 11 }
+        ...xAxis
       })),
-      yAxis: parts.map(({ yType }, gridIndex) => ({
+      yAxis: parts.map(({ isLogarithmic }, gridIndex) => ({
         gridIndex,
-        type: yType,
-        axisLabel: { color: "#000" }
+        type: isLogarithmic ? "log" : "value",
+        axisLine: { show: false },
+        axisTick: { show: false }
       })),
       series: parts.flatMap(({ series }, part) =>
         series.flatMap((layers, i) => {
           const { color, symbol, type } = STYLES[i]!
           const axes = { name: names[i], xAxisIndex: part, yAxisIndex: part, color }
-          return layers.map((layer) => ({ symbol, lineStyle: { type }, ...axes, ...layer }))
+          const lineStyle = { type, width: figure.overTime === true ? 1 : 2 }
+          return layers.map((layer) => ({ symbol, lineStyle, ...axes, ...layer }))
         })
       ) as Array<SeriesOption>
     })
@@ -146,72 +175,4 @@ export const drawFigure = (figure: Figure, rows: ReadonlyArray<Row>): string => 
   } finally {
     chart.dispose()
   }
-}
-
-/** Small and large values are only both legible on a logarithmic scale. */
-const isWide = ({ x, curves }: Figure, rows: ReadonlyArray<Row>, measure: Measure): boolean => {
-  const medians = Object.keys(curves).flatMap((curve) =>
-    x.values.flatMap((value) => intervalOf(rows, curve, value, measure)?.[1] ?? [])
-  )
-  return Math.max(...medians) > 10 * Math.min(...medians)
-}
-
-const barsOf = (intervals: ReadonlyArray<Interval | undefined>) =>
-  intervals.flatMap((interval, i) => (interval === undefined ? [] : [[i, ...interval]]))
-
-type DrawBar = NonNullable<Extract<SeriesOption, { type?: "custom" }>["renderItem"]>
-const drawBar: DrawBar = (_, api) => {
-  const [x, top] = api.coord([api.value(0), api.value(3)]) as [number, number]
-  const [, bottom] = api.coord([api.value(0), api.value(1)]) as [number, number]
-  const style = { stroke: api.visual("color") as string, lineWidth: 1.5 }
-  const line = (x1: number, y1: number, x2: number, y2: number) =>
-    ({ type: "line", shape: { x1, y1, x2, y2 }, style }) as const
-  const ends = [top, bottom].map((y) => line(x - 4, y, x + 4, y))
-  return { type: "group", children: [line(x, top, x, bottom), ...ends] }
-}
-
-const number = (value: number): string =>
-  value.toLocaleString("en-US", { maximumSignificantDigits: 3 })
-
-const intervalText = (interval: Interval | undefined): string => {
-  if (interval === undefined) return "not measured"
-  const [low, median, high] = interval.map(number)
-  return low === high ? median! : `${median} (${low} to ${high})`
-}
-
-/** Has a row for each curve, and says how the first compares with the others, whoever wins. */
-const tableOf = ({ x, measures, curves }: Figure, rows: ReadonlyArray<Row>): string => {
-  const names = Object.keys(curves)
-  const lines = x.values.flatMap((value) => {
-    const columns = measures.map((measure) =>
-      names.map((name) => intervalOf(rows, name, value, measure))
-    )
-    const texts = names.map((name, i) => [name, ...columns.map((each) => intervalText(each[i]))])
-    const ratios = names.slice(1).map((name, i) => [
-      names.length === 2 ? "ratio" : `ratio to ${name}`,
-      ...columns.map(([one, ...others]) => {
-        const other = others[i]
-        return one === undefined || other === undefined ? "" : `**${number(one[1] / other[1])}**`
-      })
-    ])
-    return [...texts, ...ratios].map((row, i) => [i === 0 ? `${value}` : "", ...row])
-  })
-  const titles = [x.label, "", ...measures.map(({ label }) => label)]
-  return [titles, titles.map(() => "---"), ...lines]
-    .map((row) => `| ${row.join(" | ")} |`)
-    .join("\n")
-}
-
-const different = (rows: ReadonlyArray<Row>, field: string): string =>
-  [...new Set(rows.map((row) => row[field]))].join("; ")
-
-/** Returns Markdown: the picture, a table, and how to repeat it. */
-export const figureText = (figure: Figure, rows: ReadonlyArray<Row>): string => {
-  const { name, title } = figure
-  return `![${title}](figures/${name}.svg)
-
-${tableOf(figure, rows)}
-
-[${rows.length} runs](figures/${name}.csv) on ${different(rows, "machine")}, commit
-${different(rows, "commit")}. Repeat them with \`npm run figures -- --only ${name} --again\`.`
 }

@@ -7,12 +7,16 @@ export interface Measure {
   readonly field: keyof Result & string
   readonly scale: number
 }
-const PER_SECOND: Measure = { label: "a second", field: "opsPerSec", scale: 1 }
-const MEDIAN: Measure = { label: "median, ms", field: "p50Us", scale: 1e-3 }
-const SLOW: Measure = { label: "99 % are faster than, ms", field: "p99Us", scale: 1e-3 }
-const MESSAGES: Measure = { label: "messages for one", field: "messagesPerOp", scale: 1 }
-const SLOWEST: Measure = { label: "the slowest put, ms", field: "maxUs", scale: 1e-3 }
-const CPU: Measure = { label: "CPU of the nodes for one, µs", field: "cpuUsPerOpNodes", scale: 1 }
+const PER_SECOND: Measure = { label: "throughput (op/s)", field: "opsPerSec", scale: 1 }
+const MEDIAN: Measure = { label: "median latency (ms)", field: "p50Us", scale: 1e-3 }
+const SLOW: Measure = { label: "99th percentile of latency (ms)", field: "p99Us", scale: 1e-3 }
+const MESSAGES: Measure = { label: "messages per operation", field: "messagesPerOp", scale: 1 }
+const SLOWEST: Measure = { label: "longest latency (ms)", field: "maxUs", scale: 1e-3 }
+const CPU: Measure = {
+  label: "CPU of all nodes per operation (µs)",
+  field: "cpuUsPerOpNodes",
+  scale: 1
+}
 
 export interface Figure {
   /** Names its files. */
@@ -68,25 +72,10 @@ export const FIGURES: ReadonlyArray<Figure> = [
     curves: { "nodes tell all": ["paxos"], "nodes tell the leader": ["paxos-leader"] }
   },
   {
-    name: "puts",
-    title: "The key-value store beside etcd",
-    x: { label: "puts under way", option: "inflight", values: [1, 64, 256] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["paxos", "--transport=tcp"], etcd: ["etcd"] }
-  },
-  {
     name: "puts-nodes",
     title: "More members, also beside etcd",
     inOneStart: true,
     x: { label: "members", option: "nodes", values: [3, 5, 7] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["paxos", "--transport=tcp"], etcd: ["etcd"] }
-  },
-  {
-    name: "puts-bytes",
-    title: "Larger values, also beside etcd",
-    inOneStart: true,
-    x: { label: "bytes of a value", option: "payload", values: [0, 1024, 16_384] },
     measures: [PER_SECOND, MEDIAN, CPU],
     curves: { Quorate: ["paxos", "--transport=tcp"], etcd: ["etcd"] }
   },
@@ -99,13 +88,6 @@ export const FIGURES: ReadonlyArray<Figure> = [
     x: { label: "puts a second", option: "rate", values: [500, 2000, 4000] },
     measures: [MEDIAN, SLOW],
     curves: { Quorate: ["paxos", "--transport=tcp"], etcd: ["etcd"] }
-  },
-  {
-    name: "calls",
-    title: "A quorum call beside Gorums",
-    x: { label: "calls under way", option: "inflight", values: [1, 64, 1024] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["quorum-call", "--transport=tcp"], Gorums: ["gorums"] }
   },
   {
     name: "calls-nodes",
@@ -156,18 +138,9 @@ export const FIGURES: ReadonlyArray<Figure> = [
     curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
   },
   {
-    name: "pbft",
-    title: "PBFT beside BFT-SMaRt",
-    // Java needs longer than Node.
-    warmupSeconds: 20,
-    inOneStart: true,
-    x: { label: "puts under way", option: "inflight", values: [1, 64, 200] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
-  },
-  {
     name: "pbft-bytes",
     title: "Larger values, also beside BFT-SMaRt",
+    // Java needs longer than Node.
     warmupSeconds: 20,
     inOneStart: true,
     x: { label: "bytes of a value", option: "payload", values: [0, 1024, 16_384] },

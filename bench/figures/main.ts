@@ -1,27 +1,31 @@
 /** `npm run figures`: measures the figures of docs/evaluation.md, and puts them into the page. */
 import { execFile } from "node:child_process"
 import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { parseArgs, promisify } from "node:util"
 import { machineOf } from "../report.ts"
-import { drawFigure, figureText, type Row } from "./draw.ts"
+import { rowsIn } from "./csv.ts"
+import { drawFigure } from "./draw.ts"
 import { FIGURES, type Figure } from "./list.ts"
+import { PEERS_ARGS, peersCsv, peersText } from "./peers.ts"
 import { libraryTable, sizeTable } from "./size.ts"
+import { figureText } from "./table.ts"
 
-const PARTS = [...FIGURES.map(({ name }) => name), "size"]
+const PARTS = ["peers", ...FIGURES.map(({ name }) => name), "size"]
 const HELP = `npm run figures -- [options]
 
-Measures the figures of docs/evaluation.md, draws them, and puts them into the page. It takes two
+Measures the figures of docs/evaluation.md, draws them, and puts them into the page. It takes three
 hours, and nothing else should run meanwhile. Stopped, it goes on where it was: runs that the CSV
 files have are not repeated.
 
 Options
-  --only NAMES   some parts, such as wan,puts: ${PARTS.join(", ")}
+  --only NAMES   some parts, such as peers,wan: ${PARTS.join(", ")}
   --runs N       runs of each point, default 5
   --again        deletes earlier runs first
   --quick        one short run of the first point of each curve, in the folder tmp/figures: shows in
-                 two minutes that all works. Repeat it with --again
+                 two minutes that all works. It leaves peers out. Repeat it with --again
   --out DIR      the folder of the page, default docs
   --help         this text
 
@@ -58,16 +62,7 @@ const PAGE = "docs/evaluation.md"
 
 const read = (file: string): string => readFileSync(file, "utf8")
 
-const csvOf = ({ name }: Figure): string => join(out, "figures", `${name}.csv`)
-
-const rowsOf = (figure: Figure): ReadonlyArray<Row> => {
-  if (!existsSync(csvOf(figure))) return []
-  const [, ...lines] = read(csvOf(figure)).trimEnd().split("\n")
-  return lines.map((line) => {
-    const cells = line.split(",")
-    return Object.fromEntries(columnsOf(figure).map((column, i) => [column, cells[i]!]))
-  })
-}
+const csvOf = ({ name }: Pick<Figure, "name">): string => join(out, "figures", `${name}.csv`)
 
 const BENCH = fileURLToPath(new URL("../main.ts", import.meta.url))
 const bench = async (
@@ -92,7 +87,7 @@ const measure = async (figure: Figure): Promise<ReadonlyMap<string, string>> => 
     Object.keys(figure.curves).map((curve) => [curve, x])
   )
   const runs = Array.from({ length: figure.isVirtual === true ? 1 : RUNS }, (_, run) => [run + 1])
-  const known = new Set(rowsOf(figure).map(({ curve, x, run }) => `${[curve, x, run]}`))
+  const known = new Set(rowsIn(csvOf(figure)).map(({ curve, x, run }) => `${[curve, x, run]}`))
   // A run has all points, one soon after the other: what else the machine does meets them all.
   const wanted = (figure.inOneStart === true ? [runs.flat()] : runs)
     .flatMap((some) => points.map(([curve, x]) => ({ curve: `${curve}`, x, some })))
@@ -118,6 +113,20 @@ const measure = async (figure: Figure): Promise<ReadonlyMap<string, string>> => 
     }
   }
   return failed
+}
+
+/** Measures unless the CSV file is there. Until then the runs of this commit are kept elsewhere. */
+const measurePeers = async (): Promise<string> => {
+  const csv = csvOf({ name: "peers" })
+  if (values.again) rmSync(csv, { force: true })
+  if (!existsSync(csv)) {
+    const kept = join(tmpdir(), `quorate-peers-${machineOf().commit}.jsonl`)
+    process.stderr.write(`peers: this takes an hour, and ${kept} has the runs so far\n`)
+    await bench([...PEERS_ARGS, `--keep=${kept}`])
+    writeFileSync(csv, peersCsv(read(kept)))
+    rmSync(kept)
+  }
+  return peersText(rowsIn(csv))
 }
 
 const firstPoints = (figure: Figure): Figure => ({
@@ -149,9 +158,17 @@ const main = async (): Promise<number> => {
       process.stderr.write(`${figure.name} lacks runs of ${curve}: ${why.trim()}\n`)
       isWhole = false
     }
-    const rows = rowsOf(figure)
+    const rows = rowsIn(csvOf(figure))
     writeFileSync(join(out, "figures", `${figure.name}.svg`), drawFigure(figure, rows))
     texts.set(figure.name, figureText(figure, rows))
+  }
+  if (ASKED.includes("peers") && !quick) {
+    try {
+      texts.set("peers", await measurePeers())
+    } catch (error) {
+      process.stderr.write(`peers lacks runs: ${error}\n`)
+      isWhole = false
+    }
   }
   if (ASKED.includes("size")) {
     try {

@@ -87,7 +87,8 @@ it.each([
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)
   // After the second one the log has the decision of the first.
-  for (const one of [value, ""]) await submit(Application.operationOf(store, put("a", one)), PATIENT)
+  for (const one of [value, ""])
+    await submit(Application.operationOf(store, put("a", one)), PATIENT)
   const logIn = (folder: string) => readFileSync(join(dataFolder, folder, "log-0000000001"))
   assert.lengthOf(logIn(".").toString().split(value), times + 1)
   await Effect.runPromise(operator.announce({ ...group, epoch: 2 }))

@@ -28,9 +28,9 @@ const resultsOf = (bench: string, rates: ReadonlyArray<number>) =>
 it("a ratio is that of each round, and an interval that has 1 shows no difference", () => {
   const [one, other] = [resultsOf("one", [10, 30, 20]), resultsOf("other", [20, 20, 20])]
   expect(ratioText(ratioOf(one, other))).toBe(
-    "one/other: 1 (0.5 to 1.5, no difference shown) times the operations per second, " +
+    "one/other: 1 (0.5 to 1.5: equal) times the operations per second, " +
       "1 times the CPU of one, " +
-      "1 (0.5 to 1.5, no difference shown) times the latency of the slowest percent"
+      "1 (0.5 to 1.5: equal) times the latency of the slowest percent"
   )
   expect(ratioText(ratioOf(other, resultsOf("slow", [10, 5, 8])))).toMatch(/: 2.5 \(2 to 4\) times/)
 })
@@ -42,13 +42,14 @@ it("a row of the table has what all share once", () => {
     payloadBytes: 16,
     logs: "disk",
     cpuUsPerOpNodes: 2,
+    corePercent: 0.5,
     rssMiB: 70
   }
   const [one, other] = ["one", "other"].map((bench, i) =>
     resultsOf(bench, [3000 - i * 1000]).map((result) => ({ ...result, ...point }))
   ) as [Array<Result>, Array<Result>]
   expect(rowOf([one[0]!, other[0]!], ratioOf(one, other))).toBe(
-    "| one / other | 64 | 1 | 16 | disk | 3,000 / 2,000 | 2 | 70 | 0 | 1.5 |"
+    "| one / other | 64 | 1 | 16 | disk | 3,000 / 2,000 | 2 | 0.5 | 70 | 0 | 1.5 |"
   )
 })
 

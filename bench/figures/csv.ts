@@ -1,0 +1,20 @@
+/** The runs of a figure, as a file. No cell has a comma. */
+import { existsSync, readFileSync } from "node:fs"
+
+/** A line of the file: one run of one benchmark. */
+export type Row = Readonly<Record<string, string>>
+
+/** Returns none if there is no such file. */
+export const rowsIn = (file: string): ReadonlyArray<Row> => {
+  if (!existsSync(file)) return []
+  const lines = readFileSync(file, "utf8").trimEnd().split("\n")
+  const [columns, ...runs] = lines.map((line) => line.split(","))
+  return runs.map((cells) => Object.fromEntries(columns!.map((column, i) => [column, cells[i]!])))
+}
+
+/** Says where the runs are, and how to repeat them. */
+export const sourceText = (name: string, rows: ReadonlyArray<Row>): string => {
+  const all = (field: string): string => [...new Set(rows.map((row) => row[field]))].join("; ")
+  return `[${rows.length} runs](figures/${name}.csv) on ${all("machine")}, commit
+${all("commit")}. Repeat them with \`npm run figures -- --only ${name} --again\`.`
+}
