@@ -309,7 +309,7 @@ const common = {
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,
-  // It has few functions to compile.
+  // A floor has few functions to compile.
   warmupSeconds: 2
 } as const
 const lowest = "by hand on bare sockets: as little as it can cost"

@@ -63,7 +63,7 @@ export class Repeats {
     return entry
   }
 
-  /** What follows names nothing that came before, because a checkpoint takes its place. */
+  /** Later entries name no earlier bodies, because a checkpoint takes their place. */
   clear(): void {
     this.sent = undefined
     this.stored = []

@@ -26,7 +26,7 @@ type Entry = readonly [session: LaneKey, index: number, answer: Answer]
  * for. So small ones share one array: the garbage collector would move each object twice.
  */
 class Page {
-  /** What the answers count for. */
+  /** The answers count for so many of `answerBytesMax`. */
   bytes = 0
   private readonly sessions: Array<LaneKey> = []
   private readonly indexes: Array<number> = []
@@ -79,7 +79,7 @@ class Page {
 const SMALL_BYTES_MAX = 255
 /** A page with so many bytes is full. */
 const PAGE_BYTES = 16_384
-/** What an answer counts for beside its body. */
+/** An answer counts for so many bytes beside its body. */
 const ENTRY_BYTES = 64
 
 export class RanCalls {

@@ -27,4 +27,7 @@ it("nodes rest although their leader shows that it is alive, until one is away",
   await group.kill(3)
   // Ticks dial it again.
   await eventually(() => assert.deepEqual(resting(), [false, false]))
+  // The broken link alone would wake them only for a moment.
+  for (const { hosted } of group.running.values())
+    await eventually(() => assert.isFalse(hosted.node.core.engine.rests))
 })
