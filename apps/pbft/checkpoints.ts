@@ -3,12 +3,26 @@
  * @source Castro and Liskov, OSDI 1999, section 4.3
  */
 import * as Stream from "effect/Stream"
-import { Batches, Failed, Proof, type Service } from "quorate"
+import { Batches, Failed, Proof, type Service, type System } from "quorate"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { On, When } from "./state.ts"
 
-/** The distance between the water marks: the highest slot is the stable one + WINDOW. */
+/** The most slots between the water marks. */
 export const WINDOW = 128
+
+/**
+ * The distance between the water marks. A new view shows what a quorum has prepared between them,
+ * each slot with the votes of a quorum. With 128 slots, the signatures of eleven nodes would not
+ * fit one message, and no view would begin.
+ */
+export const windowOf = ({ size }: System): number =>
+  size <= 10 ? WINDOW : size <= 16 ? 48 : size <= 22 ? 24 : 14
+
+/** The slots between the water marks (4.3). In a large group the lane has room for more. */
+export const marksOf = ({ lanes, system }: Pick<Parameters<When>[0], "lanes" | "system">) => {
+  const { firstUnfinished, last } = lanes.slots
+  return { firstUnfinished, last: Math.min(last, firstUnfinished + windowOf(system) - 1) }
+}
 
 export const snapshotTaken: When<Service.FetchedState> = ({ index, digest, length, forward }) =>
   forward.checkpoint({ slot: index, digest, length })

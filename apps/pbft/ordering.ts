@@ -5,6 +5,7 @@
 import type { DescMessage } from "@bufbuild/protobuf"
 import { Application, Batches, Proof, type ReadOnly, type System } from "quorate"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
+import { marksOf } from "./checkpoints.ts"
 import {
   batchOf,
   digested,
@@ -86,7 +87,8 @@ export const propose =
     const { state, system, self, lanes, calls, clock, bodyBytesMax, set, forward, wait } = context
     const { view, active } = state
     if (!active || primaryOf(view, system) !== self) return wait
-    const { firstUnfinished, last, applied } = lanes.slots
+    const { firstUnfinished, last } = marksOf(context)
+    const { applied } = lanes.slots
     const steps = []
     let slot = Math.max(state.next, firstUnfinished)
     for (; slot <= last; slot++) {
@@ -125,8 +127,7 @@ export const relay: On<"relay"> = {
 
 /**
  * Why a backup refuses a pre-prepare (4.2). Quorate has checked the rest: who sent it, the
- * signatures of the clients, that the slot is between the water marks, and that the primary has
- * sent no other batch for this view and slot.
+ * signatures of the clients, and that the primary has sent no other batch for this view and slot.
  */
 const refusalOf = (
   { view, slot, batch }: PrePrepare,
@@ -160,7 +161,7 @@ export const prePrepare = <Op extends DescMessage>(
     (context) => {
       const { message, state, bodyBytesMax, store, admit, wait, ignore } = context
       const { view, slot, batch = NO_BATCH } = message
-      if (isEarly(state, view)) return wait
+      if (isEarly(state, view) || slot > marksOf(context).last) return wait
       const refusal = refusalOf(message, state, bodyBytesMax)
       if (refusal !== undefined) return ignore(refusal)
       const { digest } = digested(batch)
@@ -175,7 +176,7 @@ export const prePrepare = <Op extends DescMessage>(
     (context) => {
       const { message, state, bodyBytesMax, forward, wait } = context
       const { view, slot, batch = NO_BATCH } = message
-      if (isEarly(state, view)) return wait
+      if (isEarly(state, view) || slot > marksOf(context).last) return wait
       if (refusalOf(message, state, bodyBytesMax) !== undefined) return []
       const prepares = forward.prepare({ view, slot, digest: digested(batch).digest })
       if (firstIn(state, slot) !== undefined) return prepares
@@ -210,10 +211,11 @@ export const prepare = (application: Application.Versioned, canUndo: boolean): O
       if (batch === undefined || slot >= state.next) return wait
       return Batches.isCurrent(application, batch) ? forward.prepare(votes.value) : []
     },
-    quorum: ({ votes, round: view, state, store, forward, apply, wait }) => {
+    quorum: (context) => {
+      const { votes, round: view, index: slot, state, store, forward, apply, wait } = context
       if (view < state.view) return []
       const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
-      if (batch === undefined) return wait
+      if (batch === undefined || slot > marksOf(context).last) return wait
       return [
         store.prepared(votes.certificate),
         forward.commit(votes.value),
@@ -225,7 +227,8 @@ export const prepare = (application: Application.Versioned, canUndo: boolean): O
 
 export const commit: On<"commit"> = {
   ...slots,
-  agreed: ({ votes, round: view, index: slot, state, lanes, clock, apply, store, wait }) => {
+  agreed: (context) => {
+    const { votes, round: view, index: slot, state, lanes, clock, apply, store, wait } = context
     const batch = batchOf(state, votes.value)
     if (batch === undefined) return wait
     if (slot <= lanes.slots.applied) return []
@@ -234,7 +237,7 @@ export const commit: On<"commit"> = {
     const { commands, backsUp } = decoded(batch)
     // After the last call no checkpoint would come, and nodes that lack a batch need the state.
     const isLast = batch.requests.some(isLastCall)
-    const snapshot = backsUp || isLast || Batches.isCheckpoint(slot, lanes.slots)
+    const snapshot = backsUp || isLast || Batches.isCheckpoint(slot, marksOf(context))
     return [apply(commands, { snapshot }), timed ?? wait]
   }
 }

@@ -5,7 +5,7 @@
 import { fromBinary } from "@bufbuild/protobuf"
 import { Proof, type System } from "quorate"
 import { type Change, type Changes, ChoiceSchema, Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { WINDOW } from "./checkpoints.ts"
+import { windowOf } from "./checkpoints.ts"
 import { NO_DIGEST } from "./state.ts"
 
 /**
@@ -15,9 +15,10 @@ import { NO_DIGEST } from "./state.ts"
 export const isProven = (system: System, { view, stable, prepared }: Change): boolean => {
   if (stable !== undefined && agreed(system, "checkpoint", stable) === undefined) return false
   const above = stable?.round ?? 0
+  const last = above + windowOf(system)
   const slots = prepared.map(({ index }) => Number(index))
   return (
-    slots.every((slot, i) => slot > (slots[i - 1] ?? above) && slot <= above + WINDOW) &&
+    slots.every((slot, i) => slot > (slots[i - 1] ?? above) && slot <= last) &&
     prepared.every((one) => (agreed(system, "prepare", one)?.round ?? view) < view)
   )
 }

@@ -71,11 +71,8 @@ export type On<Method extends keyof Service.MethodsOf<Pbft>> = Service.HandlerOf
 /** A hook or a timer. */
 export type When<Event = unknown> = Service.HookOf<Pbft, Declared, Event>
 
-/**
- * A new view shows what a quorum has prepared in a whole window, each with the votes of a quorum.
- * With more members it would have too many signatures for one message, and no view would begin.
- */
-export const MEMBERS_MAX = 10
+/** A larger group would have very few slots between its water marks: see `windowOf`. */
+export const MEMBERS_MAX = 31
 
 /** @throws Error in a group that is too large */
 export const stateOf = ({ system: { size } }: { readonly system: System }): State => {

@@ -2,8 +2,9 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import { allAnswered, Simulation } from "quorate/testing"
 import { ATTACKS } from "../../../apps/pbft/attacks.ts"
-import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
+import { WINDOW, windowOf } from "../../../apps/pbft/checkpoints.ts"
 import { batched } from "../../../apps/pbft/ordering.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { MEMBERS_MAX, stateOf } from "../../../apps/pbft/state.ts"
@@ -163,19 +164,38 @@ it("a batch of large calls has few, so that the primary can serve it in time", (
   assert.deepStrictEqual([16_384, 500_000].map(batchOf), [15, 1])
 })
 
-it("a new view fits a message, also if all slots of the window are prepared", () => {
-  const group = (size: number) =>
-    makeSystem(
-      Array.from({ length: size }, (_, at) => at + 1),
-      "byzantine"
-    )
-  const system = group(MEMBERS_MAX)
-  assert.strictEqual(stateOf({ system }).view, 0)
-  assert.throws(() => stateOf({ system: group(MEMBERS_MAX + 1) }), /at most 10/)
+it.effect("eleven nodes replace a primary that proposes for more slots than they have", () => {
+  const turnEnd = ({ state, forward, wait }: any) =>
+    state.next > 1
+      ? wait
+      : [2, 49, WINDOW].map((slot) => forward.prePrepare({ view: 0, slot, batch: {} }))
+  const protocol = pbft(store)
+  const byzantine = { nodes: [1], runs: evil({ turnEnd }, protocol) }
+  const clients = [Effect.andThen(put("x", "a"), expectView(1))]
+  const options = { nodes: 11, runs: 1, faults: "none", mayLag: true, byzantine, clients } as const
+  return Simulation.check(protocol, options, (run) => allAnswered(run.operations, run.faultsEndMs))
+})
+
+const group = (size: number) =>
+  makeSystem(
+    Array.from({ length: size }, (_, at) => at + 1),
+    "byzantine"
+  )
+
+it("a group that is too large refuses to start", () => {
+  assert.strictEqual(stateOf({ system: group(MEMBERS_MAX) }).view, 0)
+  assert.throws(() => stateOf({ system: group(MEMBERS_MAX + 1) }), /at most 31/)
+})
+
+const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)
+
+it.each(SIZES)("a new view of %i nodes fits a message, with all slots prepared", (size) => {
+  const system = group(size)
+  const window = windowOf(system)
   const { needed } = system.quorum
   const [lane, digest] = [new Uint8Array(22), new Uint8Array(32)]
   // The longest that a node makes: all prepared in one turn.
-  const tree = signatureTree(Array.from({ length: WINDOW }, () => digest).slice(0, TOGETHER_MAX))
+  const tree = signatureTree(Array.from({ length: window }, () => digest).slice(0, TOGETHER_MAX))
   const signature = tree.signatures(new Uint8Array(64))[0]!
   const [method, view, slot] = [2 ** 32 - 1, 2 ** 32 - 1, 2 ** 32 - 1]
   const signed = (body: Uint8Array) =>
@@ -191,12 +211,12 @@ it("a new view fits a message, also if all slots of the window are prepared", ()
   const change = create(ChangeSchema, {
     view,
     stable: choice,
-    prepared: new Array(WINDOW).fill(choice)
+    prepared: new Array(window).fill(choice)
   })
   const body = toBinary(ChangeSchema, change)
   const changes = signed(new Uint8Array())
   for (const vote of changes.votes) vote.body = body
   const bytes = toBinary(ChangesSchema, create(ChangesSchema, { view, changes })).length
   assert.isAtMost(bytes, bodyBytesMax)
-  assert.isAtMost(needed * (1 + needed * (1 + WINDOW)), LIMITS.signaturesPerMessageMax)
+  assert.isAtMost(needed * (1 + needed * (1 + window)), LIMITS.signaturesPerMessageMax)
 })
