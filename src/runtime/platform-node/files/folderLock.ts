@@ -33,9 +33,14 @@ export const lockFolder = (folder: string): (() => void) | StoreInvalid => {
   } catch (thrown) {
     if (systemErrorCode(thrown) !== "EEXIST") throw thrown
   }
+  const module = sqlite()
+  if (module === undefined) {
+    const what = "it cannot be locked, because this Node.js has no SQLite"
+    return { where: folder, what, remedy: "use Node 22.19 or newer" }
+  }
   let database: DatabaseSync | undefined
   try {
-    database = new (sqlite().DatabaseSync)(path, { timeout: WAIT_MS })
+    database = new module.DatabaseSync(path, { timeout: WAIT_MS })
     database.exec("PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE")
     const locked = database
     return () => locked.close()
@@ -58,13 +63,11 @@ export const lockFolder = (folder: string): (() => void) | StoreInvalid => {
 }
 
 /** Node.js 22 prints a warning when it loads the module, because its functions may still change. */
-const sqlite = (): typeof import("node:sqlite") => {
+const sqlite = (): typeof import("node:sqlite") | undefined => {
   const { emitWarning } = process
   process.emitWarning = () => {}
   try {
-    const module = process.getBuiltinModule("node:sqlite")
-    if (module === undefined) throw new Error("this Node.js was built without SQLite")
-    return module
+    return process.getBuiltinModule("node:sqlite")
   } finally {
     process.emitWarning = emitWarning
   }
