@@ -24,9 +24,18 @@ import { booted, look, newView, viewChange } from "./viewChange.ts"
 
 export { Pbft }
 
+export interface PbftOptions {
+  /**
+   * The time between two looks for calls that wait too long. After two to three looks a node wants
+   * another primary, and gives that one twice the time. Default: 250
+   */
+  readonly lookMs?: number
+}
+
 /** @param application what the group replicates */
 export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>
+  application: Application.Application<State, Op, Res>,
+  { lookMs = 250 }: PbftOptions = {}
 ) =>
   Pbft.protocol(
     {
@@ -40,9 +49,9 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
         relays: { rounds: "latest" }
       },
       application: Application.hosted(application),
-      timers: { look },
+      timers: { look: look(lookMs) },
       leader: ({ state, system }) => (state.active ? primaryOf(state.view, system) : 0),
-      booted,
+      booted: booted(lookMs),
       turnEnd: propose(application),
       snapshotTaken,
       installed

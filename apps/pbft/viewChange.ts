@@ -10,20 +10,17 @@ import { isProven, shortest, viewFrom } from "./proofs.ts"
 import { isEarly, type On, primaryOf, type State, type When } from "./state.ts"
 
 /**
- * Time between two looks for calls that wait too long. After two to three a node leaves its view.
- */
-const LOOK_MS = 250
-
-/**
  * After a change of members a node begins with the last state of the epoch before. It vouches for
  * that state, which new members need, and with which view changes begin.
  */
-export const booted: When = (context) => {
-  const { state, lanes, arm, wait } = context
-  const hasBegun = state.batches.size > 0 || state.stable !== undefined
-  const isInherited = lanes.slots.applied > 0 && !hasBegun
-  return [arm("look", LOOK_MS), isInherited ? installed(context) : wait].flat()
-}
+export const booted =
+  (lookMs: number): When =>
+  (context) => {
+    const { state, lanes, arm, wait } = context
+    const hasBegun = state.batches.size > 0 || state.stable !== undefined
+    const isInherited = lanes.slots.applied > 0 && !hasBegun
+    return [arm("look", lookMs), isInherited ? installed(context) : wait].flat()
+  }
 
 /** Returns the proofs that the node shows when it leaves for another view. */
 const shownFor = (view: number, { prepared, stable }: ReadOnly<State>) => ({
@@ -36,36 +33,38 @@ const shownFor = (view: number, { prepared, stable }: ReadOnly<State>) => ({
  * The node relays calls that have waited since its last look to the primary. If they still wait at
  * the next look, it leaves the view.
  */
-export const look: When = ({ state, system, self, lanes: { slots }, calls, ...say }) => {
-  const { view, awaited, offered, patience } = state
-  const { applied } = slots
-  const { oldest, ended, count } = calls
-  const { requests, last } = batched(calls.after(0), say.bodyBytesMax)
-  // The primary owes all calls that fit a batch. To serve one after the other would be too slow.
-  const isLate = oldest !== undefined && oldest.number <= awaited.lastCall
-  const looks = isLate ? awaited.looks + 1 : 0
-  // A new primary can begin once a quorum has left the last view.
-  const canServe = state.active || state.gathered >= view
-  const lastCall = isLate ? awaited.lastCall : canServe ? last : 0
-  // The pace counts looks, which take longer while the node is patient.
-  const pace = paceAfter(state.pace, ended, patience === 0 ? count : 0)
-  const steps = [
-    say.set.awaited({ looks, applied, lastCall, pace }),
-    say.arm("look", LOOK_MS * 2 ** patience)
-  ]
-  // Others are ahead, so this node lacks messages, and the primary is not to blame.
-  if (offered !== undefined && offered.round > applied)
-    return awaited.applied === applied ? [...steps, say.fetch(stateIn(offered))] : steps
-  if (looks > 1 || (state.active && pace.slow)) {
-    const left = say.store.leftFor(view + 1)
-    return [...steps, left, say.forward.viewChange(shownFor(view + 1, state))]
+export const look =
+  (lookMs: number): When =>
+  ({ state, system, self, lanes: { slots }, calls, ...say }) => {
+    const { view, awaited, offered, patience } = state
+    const { applied } = slots
+    const { oldest, ended, count } = calls
+    const { requests, last } = batched(calls.after(0), say.bodyBytesMax)
+    // The primary owes all calls that fit a batch. To serve one after the other would be too slow.
+    const isLate = oldest !== undefined && oldest.number <= awaited.lastCall
+    const looks = isLate ? awaited.looks + 1 : 0
+    // A new primary can begin once a quorum has left the last view.
+    const canServe = state.active || state.gathered >= view
+    const lastCall = isLate ? awaited.lastCall : canServe ? last : 0
+    // The pace counts looks, which take longer while the node is patient.
+    const pace = paceAfter(state.pace, ended, patience === 0 ? count : 0)
+    const steps = [
+      say.set.awaited({ looks, applied, lastCall, pace }),
+      say.arm("look", lookMs * 2 ** patience)
+    ]
+    // Others are ahead, so this node lacks messages, and the primary is not to blame.
+    if (offered !== undefined && offered.round > applied)
+      return awaited.applied === applied ? [...steps, say.fetch(stateIn(offered))] : steps
+    if (looks > 1 || (state.active && pace.slow)) {
+      const left = say.store.leftFor(view + 1)
+      return [...steps, left, say.forward.viewChange(shownFor(view + 1, state))]
+    }
+    const primary = primaryOf(view, system)
+    if (looks === 0 || !state.active || primary === self) return steps
+    const number = state.relayed + 1
+    const relayed = say.store.relayed(number)
+    return [...steps, relayed, say.forward.relay({ number, requests }, { to: primary })]
   }
-  const primary = primaryOf(view, system)
-  if (looks === 0 || !state.active || primary === self) return steps
-  const number = state.relayed + 1
-  const relayed = say.store.relayed(number)
-  return [...steps, relayed, say.forward.relay({ number, requests }, { to: primary })]
-}
 
 const views = { lane: "views", index: () => 1, round: (m: { view: number }) => m.view } as const
 

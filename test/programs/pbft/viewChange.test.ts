@@ -41,7 +41,7 @@ it("4.3: a stable checkpoint replaces what came before it, and a view begins abo
 
 it("a node that starts vouches for the last state of the epoch before, but no later one", () => {
   const boot = (state: State) =>
-    booted({
+    booted(250)({
       state,
       lanes: { slots: { applied: 17 } },
       arm: () => "looks",
@@ -49,7 +49,7 @@ it("a node that starts vouches for the last state of the epoch before, but no la
       snapshot: () => ({ index: 17 }),
       offer: () => "offers",
       forward: { checkpoint: () => "vouches" }
-    } as unknown as Parameters<typeof booted>[0])
+    } as unknown as Parameters<ReturnType<typeof booted>>[0])
   assert.deepStrictEqual(boot(initial()), ["looks", "offers", "vouches"] as never)
   // It has run slots of this epoch. A view that began later proposes from the first one on.
   const state = initial()
