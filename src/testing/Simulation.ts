@@ -23,7 +23,7 @@ import { methodOf, type Run } from "./run/Run.ts"
 import type { Faults, LearnerOptions, NetworkKind, SimulateOptions } from "./run/simulateOptions.ts"
 import { cpuMs } from "./time/cpuMs.ts"
 
-export { type Costs, type Measured, type MeasureOptions, measure } from "./measure.ts"
+export { type Costs, type Fault, type Measured, type MeasureOptions, measure } from "./measure.ts"
 
 /** Names of the calls of a service that the simulator's clients can make. */
 type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">

@@ -12,11 +12,12 @@ import { NodeSet } from "../base/nodeSet.ts"
 import { Prng } from "../base/prng.ts"
 import { sessionKey } from "../messages/laneKey.ts"
 import type { ClientMessage, Message, PeerMessage, Reply } from "../messages/Message.ts"
-import { NodeCore } from "../node/nodeCore.ts"
+import { NodeCore, type NodeCoreOptions } from "../node/nodeCore.ts"
 import { CallTable } from "../quorum/calls/callTable.ts"
 import type { CallSpec } from "../quorum/calls/callTypes.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
 import { makeSystem, type System } from "../quorum/QuorumSystem.ts"
+import { type Attack, attackedPorts } from "../runtime/node/Attack.ts"
 import type { Protocol } from "../runtime/Service.ts"
 import type { ProtocolSpec } from "../server/types/Protocol.ts"
 import type { Keyring } from "../signatures/signedBytes.ts"
@@ -61,24 +62,40 @@ export interface MeasureOptions {
   readonly warmupSeconds?: number
   /** Virtual time that it measures; default 5. */
   readonly seconds?: number
+  /** Default: nothing fails. */
+  readonly fault?: Fault
+}
+
+/** A node fails while it measures. */
+export interface Fault {
+  readonly node: NodeId
+  /** From the end of the warm-up. */
+  readonly afterSeconds: number
+  /** What the node does from then on. Default: its process ends, and its connections close. */
+  readonly attack?: Attack
 }
 
 /** A flat record, so that it makes a line of a CSV file. `Load.measure` uses the same names. */
 export interface Measured {
   readonly opsPerSec: number
+  /** Calls that began in the measured time, and were answered. */
   readonly operations: number
+  /** Calls that failed, or had no answer a minute after the measured time. */
   readonly errors: number
   readonly p50Us: number
   readonly p99Us: number
-  /** Messages that nodes sent for one call. */
+  readonly maxUs: number
+  /** Messages of phases, and replies, that nodes sent for one call. */
   readonly messagesPerOp: number
+  /** All other messages, in a second. Nodes send them by time, to tell how far they are. */
+  readonly timedMessagesPerSec: number
   /** The time that all nodes together were busy for one call. */
   readonly nodesUsPerOp: number
 }
 
 /**
- * Runs `call` again and again on a group in virtual time. The client costs nothing, disks take no
- * time, and nothing fails.
+ * Runs `call` again and again on a group in virtual time. The client costs nothing, and disks take
+ * no time.
  */
 export const measure = <Self, R, A, E, RC>(
   protocol: Protocol<Self, R>,
@@ -106,6 +123,8 @@ export const measure = <Self, R, A, E, RC>(
 /** Messages that leave together for one endpoint: a node, or 0 for the client. */
 type Frame = Array<Message>
 const CLIENT = 0
+/** Calls that count have so long to end after the measured time. */
+const AFTER_MS_MAX = 60_000
 
 class Group {
   readonly system: System
@@ -118,12 +137,14 @@ class Group {
   readonly nodes: ReadonlyArray<Node>
   readonly signs: SimProofs | undefined
   private readonly paths = new Map<number, Path>()
-  messages = 0
-  busyMs = 0
+  /** What all nodes have done so far. */
+  readonly work = { messages: 0, timedMessages: 0, busyMs: 0 }
 
   constructor(spec: ProtocolSpec, options: MeasureOptions, services: Context.Context<never>) {
-    const { nodes, model = "crash", sites } = options
+    const { nodes, model = "crash", sites, fault } = options
     if (sites !== undefined) checkSites(sites)
+    if (fault !== undefined && !(fault.node >= 1 && fault.node <= nodes))
+      throw new RangeError(`the node of "fault" is one of 1 to ${nodes}, not ${fault.node}`)
     this.options = options
     this.limits = { ...LIMITS, ...options.limits }
     const { time, random, limits } = this
@@ -190,37 +211,63 @@ class Group {
   /** @param start starts a call, and tells later whether it was answered */
   measure(start: (done: (isAnswered: boolean) => void) => void): Measured {
     const { time } = this
-    const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5 } = this.options
+    const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, fault } = this.options
     const fromMs = warmupSeconds * 1000
     const toMs = fromMs + seconds * 1000
     const takenMs: Array<number> = []
-    let errors = 0
+    let [errors, open] = [0, 0]
     const next = (): void => {
       const beganMs = time.nowMs
+      const counts = beganMs >= fromMs && beganMs < toMs
+      if (counts) open++
       if (ratePerSec !== undefined) time.at(beganMs + 1000 / ratePerSec, next)
       start((isAnswered) => {
+        if (counts) open--
         if (!isAnswered) errors++
-        else if (time.nowMs >= fromMs) takenMs.push(time.nowMs - beganMs)
+        else if (counts) takenMs.push(time.nowMs - beganMs)
         if (ratePerSec === undefined) time.at(time.nowMs, next)
       })
     }
     for (let i = ratePerSec === undefined ? inflight : 1; i > 0; i--) time.at(0, next)
-    time.at(fromMs, () => {
-      this.messages = this.busyMs = 0
-    })
-    while (time.nowMs < toMs && time.next());
-    const operations = takenMs.length
-    takenMs.sort((a, b) => a - b)
-    const us = (share: number) => Math.round(1000 * (takenMs[Math.floor(share * operations)] ?? 0))
-    return {
-      opsPerSec: operations / seconds,
-      operations,
-      errors,
-      p50Us: us(0.5),
-      p99Us: us(0.99),
-      messagesPerOp: this.messages / Math.max(1, operations),
-      nodesUsPerOp: (1000 * this.busyMs) / Math.max(1, operations)
+    if (fault) time.at(fromMs + fault.afterSeconds * 1000, () => this.fail(fault))
+    const workUntil = (ms: number) => {
+      while (time.nowMs < ms && time.next());
+      return { ...this.work }
     }
+    const [before, after] = [workUntil(fromMs), workUntil(toMs)]
+    while (open > 0 && time.nowMs < toMs + AFTER_MS_MAX && time.next());
+    const operations = takenMs.length
+    // As in `Load.measure`, the time of a closed loop is that of its calls.
+    const sumMs = takenMs.reduce((sum, ms) => sum + ms, 0)
+    const isClosed = ratePerSec === undefined && sumMs > 0
+    const opsPerSec = operations / (isClosed ? sumMs / inflight / 1000 : seconds)
+    const perSec = (part: keyof typeof before) => (after[part] - before[part]) / seconds
+    const perOp = (part: keyof typeof before) => (operations === 0 ? 0 : perSec(part) / opsPerSec)
+    takenMs.sort((a, b) => a - b)
+    const us = (place: number) => Math.round(1000 * (takenMs[Math.floor(place)] ?? 0))
+    return {
+      opsPerSec,
+      operations,
+      errors: errors + open,
+      p50Us: us(0.5 * operations),
+      p99Us: us(0.99 * operations),
+      maxUs: us(operations - 1),
+      messagesPerOp: perOp("messages"),
+      timedMessagesPerSec: perSec("timedMessages"),
+      nodesUsPerOp: 1000 * perOp("busyMs")
+    }
+  }
+
+  private fail({ node, attack }: Fault): void {
+    const faulty = this.nodes[node - 1]!
+    faulty.hasFailed = true
+    if (attack !== undefined) return
+    faulty.core.stop()
+    // The others notice once all has arrived that it sent before.
+    const closed = (to: NodeId, then: () => void) =>
+      this.time.at(this.arrivalMs(node, to, [], Math.max(faulty.freeMs, this.time.nowMs)), then)
+    closed(CLIENT, () => this.calls.linkDown(node, "its process has ended"))
+    for (const { id, core } of this.nodes) if (id !== node) closed(id, () => core.peerDown(node))
   }
 }
 
@@ -237,7 +284,8 @@ class Node {
   /** The time that it needs for frames which have arrived. */
   private owedMs = 0
   /** It is busy until then. */
-  private freeMs = 0
+  freeMs = 0
+  hasFailed = false
 
   constructor(
     id: NodeId,
@@ -249,7 +297,7 @@ class Node {
     this.group = group
     const { time, clock, system, random, limits } = group
     const keyring = group.signs?.keyringOf(id, (then) => time.at(time.nowMs, then))
-    this.core = new NodeCore({
+    const options: NodeCoreOptions = {
       self: id,
       system,
       protocols: [spec],
@@ -275,12 +323,33 @@ class Node {
         wake: () => time.at(time.nowMs, () => this.turn()),
         wakeAt: (atMs) => time.at(Math.max(atMs - START_MS, time.nowMs), () => this.core.timeUp())
       }
-    })
+    }
+    this.core = new NodeCore({ ...options, ports: this.portsOf(options) })
     const tick = (): void => {
       this.core.tick()
       time.at(time.nowMs + limits.tickMs, tick)
     }
     time.at((limits.tickMs * id) / system.size, tick)
+  }
+
+  /** A node that is going to attack sends what a correct one sends until then. */
+  private portsOf(options: NodeCoreOptions): NodeCoreOptions["ports"] {
+    const { ports } = options
+    const { time } = this.group
+    const { node, attack } = this.group.options.fault ?? {}
+    if (node !== this.id || attack === undefined) return ports
+    const attacking = attackedPorts(attack, options, (delayMs, send) =>
+      time.at(time.nowMs + delayMs, () => {
+        send()
+        this.turn()
+      })
+    )
+    const now = () => (this.hasFailed ? attacking : ports)
+    return {
+      ...ports,
+      sendToPeer: (peer, message) => now().sendToPeer(peer, message),
+      sendToClient: (route, reply) => now().sendToClient(route, reply)
+    }
   }
 
   /** Signatures take time. */
@@ -323,7 +392,7 @@ class Node {
 
   /** Handles what has arrived. Then the answers leave, one after the other. */
   private turn(): void {
-    const { time } = this.group
+    const { time, work } = this.group
     if (time.nowMs < this.freeMs) return time.at(this.freeMs, () => this.turn())
     this.core.drain()
     const { turn = 0 } = this.group.options.costUs
@@ -332,11 +401,12 @@ class Node {
     this.owedMs = 0
     for (const [to, frame] of this.frames) {
       atMs += this.costMs(frame)
-      this.group.messages += frame.length
+      for (const { kind } of frame)
+        work[to === CLIENT || kind === "phase" ? "messages" : "timedMessages"]++
       this.group.carry(this.id, to, frame, atMs)
     }
     this.frames.clear()
-    this.group.busyMs += atMs - time.nowMs
+    work.busyMs += atMs - time.nowMs
     this.freeMs = atMs
   }
 
