@@ -23,8 +23,6 @@ export interface Settings {
   readonly seconds: number
   /** The least time. It takes longer until the load is steady. */
   readonly warmupSeconds: number
-  /** How often it measures, one time after the other, with the same processes. */
-  readonly runs: number
   readonly payloadBytes: number
   /** Where the nodes have their data folders. */
   readonly logs: "memory" | "disk"
@@ -40,7 +38,19 @@ export interface Settings {
   readonly fault?: Fault
   /** The processes are at these sites, and the client at one of them. Absent: all in one place. */
   readonly sites?: (Sites & { readonly client: number }) | undefined
+  /** The processes run on the hosts of this file. Absent: on this machine. */
+  readonly hosts?: string
+  /** Nodes run in virtual time, and not as processes. */
+  readonly isVirtual?: boolean
+  /** A node looks so often whether the primary serves it. Default: that of the system. */
+  readonly timeoutMs?: number
 }
+
+/**
+ * What one start measures, one after the other. The points differ in what the client does:
+ * `inflight`, `ratePerSec` or its site.
+ */
+export type Points = readonly [Settings, ...ReadonlyArray<Settings>]
 
 /** `hangs`: its process stands still. `lies`: it sends different messages to different nodes. */
 export type Fault = "dies" | "hangs" | "lies"
@@ -49,9 +59,7 @@ export type Fault = "dies" | "hangs" | "lies"
 export interface ClusterSettings extends Settings {
   /** `host:port` of node 1, 2, 3 …, at which this process reaches them. */
   readonly addresses: ReadonlyArray<string>
-  /** The same for each process; 0 is the client. */
-  readonly views: ReadonlyArray<ReadonlyArray<string>>
-  /** An empty folder, which is deleted after the run. */
+  /** A folder with the files of `prepare`, which is deleted after the run. */
   readonly folder: string
 }
 
@@ -87,13 +95,17 @@ export interface ClusterBench extends Common {
   readonly node: (settings: ClusterSettings, id: number) => Promise<number | void>
   /** Makes the client. Resolves once its first operation has been answered. */
   readonly client: (settings: ClusterSettings) => Promise<Client>
+  /** Measures the same in virtual time. */
+  readonly virtual?: (settings: Settings) => Promise<Measured>
 }
 
 /** A benchmark in the process that starts it. */
 export interface LocalBench extends Common {
   readonly kind: "local"
-  /** Returns a result for each of `settings.runs`, if the benchmark can measure several times. */
-  readonly run: (settings: Settings) => Promise<Measured | ReadonlyArray<Measured>>
+  /** It starts its processes on hosts, and may take sites. */
+  readonly needsHosts?: boolean
+  /** Returns the result of the first point, or those of all. */
+  readonly run: (...points: Points) => Promise<Measured | ReadonlyArray<Measured>>
 }
 
 export type Bench = ClusterBench | LocalBench
@@ -106,8 +118,6 @@ export interface Measured extends Load.Measured {
   readonly rssBytes: number
   /** The load was steady before it was measured. Absent: the warm-up takes a fixed time. */
   readonly warm?: boolean
-  /** Operations that ended in each tenth of a second. */
-  readonly perTenth?: ReadonlyArray<number>
   /** Further figures of this benchmark. */
   readonly more?: { readonly [name: string]: number }
 }

@@ -1,28 +1,30 @@
 /** Reliable broadcast: all nodes talk to each other in two phases before they answer. */
+import type { FaultModel } from "quorate"
 import { Bracha } from "../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import type { ClusterBench } from "./Bench.ts"
-import { connect, serve, writeGroup } from "./quorate.ts"
+import { benchOf } from "./program.ts"
 
-export const allToAll: ClusterBench = {
-  kind: "cluster",
-  about: "reliable broadcast (two phases, all to all) in a Byzantine group that keeps nothing",
+const broadcastOf = (faults: FaultModel, about: string): ClusterBench => ({
+  ...benchOf(about, {
+    service: ReliableBroadcast,
+    protocol: Bracha,
+    faults,
+    durable: false,
+    call: ({ payloadBytes }) => {
+      const text = "a".repeat(payloadBytes)
+      return ReliableBroadcast.use((rb) => rb.broadcast({ text }))
+    }
+  }),
   transports: ["link", "tcp", "unary", "unary-alone"],
   links: ["plaintext", "encrypted"],
-  nodes: 4,
-  inflight: 64,
-  payloadBytes: 16,
-  prepare: (settings) => writeGroup(settings, { faults: "byzantine", durable: false }),
-  node: (settings, id) => serve(settings, id, Bracha),
-  client: (settings) => {
-    const text = "a".repeat(settings.payloadBytes)
-    return connect(settings, ReliableBroadcast, (rb) => rb.broadcast({ text }))
-  }
-}
+  nodes: 4
+})
+
+export const allToAll = broadcastOf(
+  "byzantine",
+  "reliable broadcast (two phases, all to all) in a Byzantine group that keeps nothing"
+)
 
 /** Here votes may go through others, with `--fan-out`. */
-export const crashBroadcast: ClusterBench = {
-  ...allToAll,
-  about: "the same in a group whose nodes may only crash",
-  prepare: (settings) => writeGroup(settings, { faults: "crash", durable: false })
-}
+export const crashBroadcast = broadcastOf("crash", "the same in a group whose nodes may only crash")

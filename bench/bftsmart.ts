@@ -8,13 +8,11 @@ import { type ChildProcess, execFileSync } from "node:child_process"
 import { appendFileSync, cpSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
-import { freeAddresses } from "./cluster.ts"
+import { freeAddresses } from "./freePorts.ts"
 import { folderOf, peerBench } from "./peerBench.ts"
 
 const { BFT_SMART = "" } = process.env
-const MISSING = `set BFT_SMART to the folder of BFT-SMaRt, which these commands make:
-  git clone https://github.com/bft-smart/library && cd library && ./gradlew installDist
-  export BFT_SMART=$PWD/build/install/library`
+const MISSING = "set BFT_SMART to a folder with lib and config of bft-smart/library at 681cec8"
 
 /** BFT-SMaRt itself prints something before. */
 const ready = async ({ stdout }: ChildProcess): Promise<void> => {
@@ -41,7 +39,7 @@ export const bftsmart = peerBench({
     execFileSync("javac", ["-cp", libraries, "-d", folder, program], { stdio: "inherit" })
     return ["java", ...options, "-cp", `${folder}:${libraries}`, "Store"]
   },
-  serve: async ({ addresses, start, program, folder }) => {
+  serve: async ({ addresses, start, program, folder, settings: { timeoutMs } }) => {
     // A replica has a port for clients, and one for other replicas.
     const others = await freeAddresses(addresses.length)
     const hosts = addresses.map((address, id) => {
@@ -53,7 +51,8 @@ export const bftsmart = peerBench({
     const group = [
       `system.servers.num = ${hosts.length}`,
       `system.servers.f = ${Math.floor((hosts.length - 1) / 3)}`,
-      `system.initial.view = ${hosts.map((_, id) => id).join()}`
+      `system.initial.view = ${hosts.map((_, id) => id).join()}`,
+      ...(timeoutMs === undefined ? [] : [`system.totalordermulticast.timeout = ${timeoutMs}`])
     ]
     appendFileSync(join(folder, "config", "system.config"), `\n${group.join("\n")}\n`)
     const replicas = hosts.map((_, id) => start(...program, `${id}`))

@@ -1,11 +1,16 @@
-/** Runs a benchmark with processes: nodes on free loopback ports, and a client. */
-import { type ChildProcess, fork } from "node:child_process"
+/** Runs a benchmark with processes: nodes and a client, on this machine or on hosts. */
+import { type ChildProcess, spawn } from "node:child_process"
+import { readdirSync, readFileSync } from "node:fs"
 import { mkdtemp, rm } from "node:fs/promises"
 import { join } from "node:path"
+import { createInterface } from "node:readline"
+import type { Readable } from "node:stream"
 import { fileURLToPath } from "node:url"
-import type { ClusterBench, Measured, Settings } from "./Bench.ts"
-import { freePorts } from "./freePorts.ts"
-import { viewsOf } from "./sites.ts"
+import type { ClusterBench, Measured, Points, Settings } from "./Bench.ts"
+import { freeAddresses } from "./freePorts.ts"
+import { type Host, type Hosts, quoted, startOn, withHosts } from "./hosts.ts"
+import { headOf } from "./report.ts"
+import { viewOf } from "./sites.ts"
 import { usedBetween } from "./usage.ts"
 import type { FromWorker, ToWorker } from "./worker.ts"
 
@@ -21,22 +26,55 @@ export const SIGNALS = { dies: "SIGKILL", hangs: "SIGSTOP", lies: "SIGUSR2" } as
 
 type Answer<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
 
+/** As the guide "Deploy" starts nodes. */
+const OPTIONS = [...process.execArgv, "--max-semi-space-size=16"]
+
+/** The host of a process, with the repository there, and the folder of the run. */
+interface Remote {
+  readonly host: Host
+  readonly repository: string
+  readonly folder: string
+}
+
+/** A process answers on a file of its own, because nodes write to their standard output. */
+const startWorker = (remote: Remote | undefined): readonly [ChildProcess, answers: Readable] => {
+  if (remote === undefined) {
+    const stdio = ["pipe", "ignore", "inherit", "pipe"] as const
+    const child = spawn(process.execPath, [...OPTIONS, WORKER], { stdio: [...stdio] })
+    return [child, child.stdio[3] as Readable]
+  }
+  const { host, repository, folder } = remote
+  const node = ["node_modules/.bin/node", ...OPTIONS, "bench/worker.ts"].map(quoted).join(" ")
+  const other = `echo "the clone on $(hostname) is not at commit ${headOf()}" >&2; exit 1`
+  const script = [
+    `cd ${quoted(repository)} || exit`,
+    `test "$(git rev-parse --short=8 HEAD)" = ${headOf()} || { ${other}; }`,
+    `mkdir -m 700 ${folder} || exit`,
+    // The shell would report a node that is killed on purpose.
+    `{ ${node} 3>&1 >/dev/null 2>&4; } 4>&2 2>/dev/null`,
+    `rm -r ${folder}`
+  ]
+  const child = startOn(host, script.join("; "))
+  return [child, child.stdout]
+}
+
 class Worker {
   private readonly name: string
+  private readonly remote: Remote | undefined
   private readonly child: ChildProcess
   private readonly exited: Promise<void>
   private waiting: { kind: string; resolve: (m: any) => void; reject: (e: Error) => void }[] = []
   private why: Error | undefined
+  /** On its host. */
+  private pid: number | undefined
 
-  constructor(name: string) {
+  constructor(name: string, remote: Remote | undefined) {
     this.name = name
-    this.child = fork(WORKER, [], {
-      // As the guide "Deploy" starts nodes.
-      execArgv: [...process.execArgv, `--max-semi-space-size=${process.env.SS ?? 16}`],
-      // Results go to standard output, so the output of nodes must not.
-      stdio: ["ignore", "ignore", "inherit", "ipc"]
-    })
-    this.child.on("message", (message: FromWorker) => this.heard(message))
+    this.remote = remote
+    const [child, answers] = startWorker(remote)
+    this.child = child
+    child.stdin!.on("error", () => {})
+    createInterface(answers).on("line", (line) => this.heard(JSON.parse(line)))
     this.exited = new Promise((resolve) => {
       this.child.once("exit", (code, signal) => {
         this.fail(`ended early (${signal ?? `exit code ${code}`})`)
@@ -60,7 +98,7 @@ class Worker {
         settled(value)
       }
       this.waiting.push({ kind, resolve: settle(resolve), reject: settle(reject) })
-      this.child.send(message)
+      this.child.stdin!.write(`${JSON.stringify(message)}\n`)
     })
   }
 
@@ -71,20 +109,22 @@ class Worker {
   }
 
   signal(signal: NodeJS.Signals): void {
-    this.child.kill(signal)
+    const { remote, pid } = this
+    if (remote === undefined || pid === undefined) this.child.kill(signal)
+    else startOn(remote.host, `kill -${signal.slice("SIG".length)} ${pid}`)
   }
 
   /** Ends the process. Kills it after `STOP_MS_MAX`. */
   async stop(): Promise<void> {
-    const timer = setTimeout(() => this.child.kill("SIGKILL"), STOP_MS_MAX)
-    if (this.child.connected) this.child.send({ kind: "stop" } satisfies ToWorker)
-    else this.child.kill("SIGKILL")
+    const timer = setTimeout(() => this.signal("SIGKILL"), STOP_MS_MAX)
+    this.child.stdin!.end()
     await this.exited
     clearTimeout(timer)
   }
 
   private heard(message: FromWorker): void {
     if (message.kind === "failed") return this.fail(message.why)
+    if (message.kind === "started") this.pid = message.pid
     const index = this.waiting.findIndex(({ kind }) => kind === message.kind)
     const [answered] = index < 0 ? [] : this.waiting.splice(index, 1)
     answered?.resolve(message)
@@ -96,10 +136,6 @@ class Worker {
   }
 }
 
-/** Returns loopback addresses whose ports were free a moment ago. */
-export const freeAddresses = async (count: number): Promise<ReadonlyArray<string>> =>
-  (await freePorts(count)).map((port) => `127.0.0.1:${port}`)
-
 export interface RunOptions {
   /** Gets a CPU profile of each process, of the measured time. */
   readonly profileFolder: string | undefined
@@ -108,26 +144,51 @@ export interface RunOptions {
 }
 
 /**
+ * Returns a result for each point.
  * @throws if a process fails or does not answer, or if `signal` aborts; all processes have ended
  */
-export const runCluster = async (
+export const runCluster = (
   bench: ClusterBench,
-  settings: Settings,
+  points: Points,
+  options: RunOptions
+): Promise<ReadonlyArray<Measured>> => {
+  const [{ hosts, nodes }] = points
+  const run = (found?: Hosts) => runOn(found, bench, points, options)
+  return hosts === undefined ? run() : withHosts(hosts, nodes, run)
+}
+
+/** Starts the process of a node, or with 0 that of the client. Returns it with its folder. */
+type Start = (id: number) => readonly [Worker, folder: string]
+
+const runOn = async (
+  hosts: Hosts | undefined,
+  bench: ClusterBench,
+  points: Points,
   { profileFolder, signal }: RunOptions
 ): Promise<ReadonlyArray<Measured>> => {
+  const [settings] = points
   const folder = await mkdtemp(join(FOLDERS[settings.logs], "quorate-bench-"))
   const workers: Array<Worker> = []
-  const start = (name: string): Worker => {
+  const start: Start = (id) => {
     signal.throwIfAborted()
-    const worker = new Worker(name)
-    workers.unshift(worker)
-    return worker
+    // One host may have several processes.
+    const remote = hosts && {
+      host: hosts.nodes[id - 1] ?? hosts.client,
+      repository: hosts.folder,
+      folder: `${folder}-${id}`
+    }
+    workers.unshift(new Worker(id === 0 ? "client" : `node-${id}`, remote))
+    return [workers[0]!, remote?.folder ?? folder]
   }
   const ended = new Promise<never>((_, reject) => {
     signal.addEventListener("abort", () => reject(signal.reason))
   })
   try {
-    return await Promise.race([ended, runIn(folder, bench, settings, start, profileFolder)])
+    const addresses = hosts?.nodes.map((it) => it.address) ?? (await freeAddresses(settings.nodes))
+    await bench.prepare?.({ ...settings, addresses, folder })
+    const names = hosts === undefined ? [] : readdirSync(folder)
+    const files = names.map((name) => [name, readFileSync(join(folder, name), "utf8")] as const)
+    return await Promise.race([ended, runWith(start, points, { addresses, files, profileFolder })])
   } finally {
     // The client ends first: without nodes its last calls would fail.
     const [client, ...nodes] = workers
@@ -137,31 +198,37 @@ export const runCluster = async (
   }
 }
 
-const runIn = async (
-  folder: string,
-  bench: ClusterBench,
-  settings: Settings,
-  start: (name: string) => Worker,
-  profileFolder: string | undefined
+interface Prepared extends Pick<RunOptions, "profileFolder"> {
+  readonly addresses: ReadonlyArray<string>
+  /** What the folder of a process lacks. */
+  readonly files: ReadonlyArray<readonly [name: string, text: string]>
+}
+
+const runWith = async (
+  start: Start,
+  points: Points,
+  { addresses, files, profileFolder }: Prepared
 ): Promise<ReadonlyArray<Measured>> => {
-  const addresses = await freeAddresses(settings.nodes)
-  const views = await viewsOf(settings, addresses)
-  const given = { ...settings, addresses, views, folder }
-  await bench.prepare?.(given)
-  const begin = (id: number) =>
-    ({ kind: "begin", id, settings: { ...given, addresses: views[id]! } }) as const
-  const nodes = Array.from({ length: settings.nodes }, (_, i) => start(`node-${i + 1}`))
-  await Promise.all(nodes.map((node, i) => node.ask(begin(i + 1), "ready", START_MS_MAX)))
-  const client = start("client")
+  const [first] = points
   // The warm-up ends by itself before.
-  const warmMsMax = settings.warmupSeconds * 10_000 + START_MS_MAX
-  await client.ask(begin(0), "ready", warmMsMax)
-  const workers = [client, ...nodes]
-  if (profileFolder !== undefined) await Promise.all(workers.map((one) => one.profile(undefined)))
+  const msMax = first.warmupSeconds * 10_000 + START_MS_MAX
+  const begin = async ([worker, folder]: ReturnType<Start>, id: number, point: Settings) => {
+    const settings = { ...point, folder, addresses: await viewOf(point, addresses, id) }
+    await worker.ask({ kind: "begin", id, settings, files }, "ready", msMax)
+    return worker
+  }
+  const started = addresses.map((_, i) => start(i + 1))
+  const client = start(0)
+  const nodes = await Promise.all(started.map((node, i) => begin(node, i + 1, first)))
+  const workers = [client[0], ...nodes]
   const measured: Array<Measured> = []
-  while (measured.length < settings.runs) measured.push(await measure(settings, client, nodes))
-  if (profileFolder !== undefined)
-    await Promise.all(workers.map((one) => one.profile(profileFolder)))
+  for (const point of points) {
+    await begin(client, 0, point)
+    if (profileFolder !== undefined) await Promise.all(workers.map((one) => one.profile(undefined)))
+    measured.push(await measure(point, client[0], nodes))
+    if (profileFolder !== undefined)
+      await Promise.all(workers.map((one) => one.profile(profileFolder)))
+  }
   return measured
 }
 

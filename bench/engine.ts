@@ -41,6 +41,7 @@ export const engine: LocalBench = {
   run: (settings) => Promise.resolve(run(settings))
 }
 
+const SERVICE = "rb.v1.ReliableBroadcast"
 const codec: Codec = {
   decode: (body) => ({ body }),
   encode: (message) => (message as { readonly body: Uint8Array }).body
@@ -51,7 +52,7 @@ const method = (
   forwards: ReadonlyArray<string>
 ): MethodSpec => ({
   name,
-  fullName: `rb/${name}`,
+  fullName: `${SERVICE}/${name[0]!.toUpperCase()}${name.slice(1)}`,
   call: name === "broadcast" ? "multiparty" : "phase",
   input: codec,
   output: codec,
@@ -60,8 +61,8 @@ const method = (
   handler
 })
 /** @source Bracha, Asynchronous Byzantine agreement protocols, 1987 */
-const protocol: ProtocolSpec = {
-  name: "rb",
+export const untypedBracha: ProtocolSpec = {
+  name: SERVICE,
   methods: [
     method("broadcast", ({ message, forward }) => forward.echo(message), ["echo"]),
     method("echo", { agreed: ({ votes, forward }) => forward.ready(votes.value) }, ["ready"]),
@@ -77,7 +78,7 @@ const protocol: ProtocolSpec = {
     )
   ]
 }
-const [BROADCAST, ECHO, READY] = protocol.methods.map((m) => methodId(m.fullName)) as [
+const [BROADCAST, ECHO, READY] = untypedBracha.methods.map((m) => methodId(m.fullName)) as [
   number,
   number,
   number
@@ -103,7 +104,7 @@ class Group {
     this.engine = new Engine({
       self: SELF,
       system: this.system,
-      protocols: [protocol],
+      protocols: [untypedBracha],
       limits: LIMITS,
       isEffect: () => false
     })

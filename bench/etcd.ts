@@ -4,7 +4,7 @@
  */
 import { once } from "node:events"
 import { join } from "node:path"
-import { peerBench } from "./peerBench.ts"
+import { goProgram, peerBench } from "./peerBench.ts"
 
 const etcdBench = (about: string, more: ReadonlyArray<string>) =>
   peerBench({
@@ -12,6 +12,7 @@ const etcdBench = (about: string, more: ReadonlyArray<string>) =>
     more,
     name: "etcd",
     serve: async ({ addresses, start, folder }) => {
+      const server = goProgram("etcd/server")
       const peers = addresses.map(
         (address) => `http://${address.replace("127.0.0.1", "127.0.0.2")}`
       )
@@ -28,12 +29,10 @@ const etcdBench = (about: string, more: ReadonlyArray<string>) =>
           "initial-cluster": cluster,
           // It keeps old values, and refuses puts at 2 GB: after a minute of large ones.
           "quota-backend-bytes": `${2 ** 33}`,
-          // The default of older versions prints what the level leaves out.
-          logger: "zap",
           "log-level": "error"
         }
         return start(
-          "etcd",
+          ...server,
           ...Object.entries(options).map(([name, value]) => `--${name}=${value}`)
         )
       })

@@ -60,11 +60,14 @@ const read = (socket: Socket, take: Take, after: () => void): Socket => {
   return socket
 }
 
-const portOf = (address: string): number => Number(address.split(":").at(-1))
+const placeOf = (address: string) => {
+  const { hostname, port } = new URL(`tcp://${address}`)
+  return { host: hostname, port: Number(port) }
+}
 
 const listen = (address: string, accept: (socket: Socket) => void): Promise<void> =>
   new Promise((resolve) => {
-    createServer({ noDelay: true }, accept).listen(portOf(address), "127.0.0.1", resolve)
+    createServer({ noDelay: true }, accept).listen(placeOf(address), resolve)
   })
 
 /**
@@ -73,7 +76,7 @@ const listen = (address: string, accept: (socket: Socket) => void): Promise<void
  */
 const dial = async (address: string): Promise<Socket> => {
   for (;;) {
-    const socket = connect({ port: portOf(address), host: "127.0.0.1", noDelay: true })
+    const socket = connect({ ...placeOf(address), noDelay: true })
     const isOpen = await new Promise<boolean>((resolve) => {
       socket.once("connect", () => resolve(true))
       socket.once("error", () => resolve(false))

@@ -29,6 +29,10 @@ export const freePorts = async (
   return ports
 }
 
+/** Returns loopback addresses whose ports were free a moment ago. */
+export const freeAddresses = async (count: number): Promise<ReadonlyArray<string>> =>
+  (await freePorts(count)).map((port) => `127.0.0.1:${port}`)
+
 const isFree = (port: number, host: string): Promise<boolean> =>
   new Promise((found) => {
     const server = createServer()

@@ -9,7 +9,7 @@ export const gorumsPaxos = peerBench({
   about: "one phase of Paxos for each call, as a quorum call through Gorums, in Go, durable",
   name: "gorums-paxos",
   payloadBytes: 0,
-  build: (_, folder) => goProgram("gorums/paxos", folder),
+  build: () => goProgram("gorums/paxos"),
   serve: async ({ addresses, start, program }) => {
     const replicas = addresses.map((_, place) => start(...program, `${place}`, addresses.join()))
     await Promise.all(replicas.map((replica) => once(replica.stdout!, "data")))

@@ -1,33 +1,30 @@
 /** Measures Heterogeneous Paxos: the log of four nodes, and its rules alone. */
-import { Effect } from "effect"
 import { Load } from "quorate/platform-node"
+import { Attack } from "quorate/testing"
 import { clientOf } from "../apps/hetpaxos/client.ts"
 import { combine, type LearnerGraph } from "../apps/hetpaxos/learnerGraph.ts"
 import { log } from "../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos as protocol } from "../apps/hetpaxos/protocol.ts"
 import { add, type Draft, emptySlot, promise, vote } from "../apps/hetpaxos/slot.ts"
-import type { ClusterBench, LocalBench, Measured } from "./Bench.ts"
-import { connect, serve, writeGroup } from "./quorate.ts"
+import type { LocalBench, Measured } from "./Bench.ts"
+import { benchOf } from "./program.ts"
 import { usageNow } from "./usage.ts"
 
-export const hetpaxos: ClusterBench = {
-  kind: "cluster",
-  about: "apps/hetpaxos: appends to the log, durable",
-  transports: ["link", "tcp"],
-  links: ["encrypted"],
-  nodes: 4,
-  inflight: 64,
-  payloadBytes: 16,
-  prepare: (settings) => writeGroup(settings, { faults: "byzantine", durable: true }),
-  node: (settings, id) => serve(settings, id, protocol(log)),
-  client: (settings) => {
-    const value = "a".repeat(settings.payloadBytes)
-    const append = clientOf(log).submit({ operation: { case: "append", value } })
-    return connect(settings, HetPaxos, (hetpaxos) =>
-      Effect.provideService(append, HetPaxos, hetpaxos)
-    )
-  }
-}
+export const hetpaxos = benchOf("apps/hetpaxos: appends to the log, durable", {
+  service: HetPaxos,
+  protocol: protocol(log),
+  faults: "byzantine",
+  call: ({ payloadBytes }) =>
+    clientOf(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
+  // As a leader it shows half of the nodes a batch without its first call.
+  attack: Attack.equivocate(HetPaxos, {
+    propose: ({ value }) => {
+      if (value.case !== "batch") return undefined
+      const batch = { ...value.value, requests: value.value.requests.slice(1) }
+      return { value: { case: "batch" as const, value: batch } }
+    }
+  })
+})
 
 /** A slot has so many messages only if nothing is decided for a long time. */
 const MESSAGES = 100_000

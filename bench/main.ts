@@ -1,5 +1,6 @@
 /** `npm run bench -- NAME`: runs a benchmark and prints its result. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync } from "node:fs"
+import type { Measured, Points } from "./Bench.ts"
 import { runCluster } from "./cluster.ts"
 import { type Command, helpText, readCommands, Usage } from "./options.ts"
 import {
@@ -26,15 +27,23 @@ const print = (text: string): void => void process.stdout.write(`${text}\n`)
 type Run = Command["runs"][number]
 
 const measure = async (
-  { bench, settings }: Run,
+  { bench, points }: Run,
   { profileFolder }: Command
 ): Promise<ReadonlyArray<Result>> => {
   interrupt.signal.throwIfAborted()
-  const measured =
-    bench.kind === "local"
-      ? await bench.run(settings)
-      : await runCluster(bench, settings, { profileFolder, signal: interrupt.signal })
-  return [measured].flat().map((one) => resultOf(settings, one))
+  const measured: Array<Measured> = []
+  // Some benchmarks measure all points in one start, and others one.
+  while (measured.length < points.length) {
+    const left = points.slice(measured.length) as unknown as Points
+    const found =
+      bench.kind === "local"
+        ? bench.run(...left)
+        : left[0].isVirtual
+          ? bench.virtual!(left[0])
+          : runCluster(bench, left, { profileFolder, signal: interrupt.signal })
+    measured.push(...[await found].flat())
+  }
+  return measured.map((one, i) => resultOf(points[i]!, one))
 }
 
 /** Measures, unless the file has the results of such a run already. */
@@ -45,7 +54,7 @@ const measureOnce = async (
 ): Promise<ReadonlyArray<Result>> => {
   const { keptFile } = command
   if (keptFile === undefined) return measure(run, command)
-  const key = JSON.stringify([where, run.settings, round])
+  const key = JSON.stringify([where, run.points, round])
   const lines = existsSync(keptFile) ? readFileSync(keptFile, "utf8").trimEnd().split("\n") : []
   const kept = lines.map((line) => JSON.parse(line)).find((line) => line.key === key)
   if (kept !== undefined) return kept.results
@@ -69,9 +78,9 @@ const measureAll = async (
     for (const [i, run] of round % 2 === 1 ? order : order.toReversed()) {
       // A row shows no ratio to its floor, so a few runs of that are enough.
       if (isRow && i > 1 && round > FLOOR_ROUNDS) continue
-      const { settings, bench } = run
+      const { points, bench } = run
       const turn = rounds > 1 ? `${round}/${rounds} ` : ""
-      if (!json) process.stderr.write(`${turn}${settings.bench}: ${bench.about}\n`)
+      if (!json) process.stderr.write(`${turn}${points[0].bench}: ${bench.about}\n`)
       const found = await measureOnce(run, round, command)
       if (json) for (const result of found) print(JSON.stringify(result))
       results[i]!.push(...found)

@@ -9,9 +9,9 @@ import { mkdtemp, rm } from "node:fs/promises"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import type { LocalBench, Measured, Settings } from "./Bench.ts"
-import { FOLDERS, freeAddresses } from "./cluster.ts"
+import { FOLDERS } from "./cluster.ts"
+import { freeAddresses } from "./freePorts.ts"
 import type { FromObserved, Round, ToObserved, Variant } from "./observeWorker.ts"
-import { viewsOf } from "./sites.ts"
 
 const WORKER = fileURLToPath(new URL("./observeWorker.ts", import.meta.url))
 const VARIANTS: ReadonlyArray<Variant> = ["nothing", "metrics", "traces"]
@@ -35,8 +35,7 @@ export const observe: LocalBench = {
       for (const [place, variant] of PLACES.entries()) {
         const addresses = await freeAddresses(settings.nodes)
         const own = await mkdtemp(join(folder, `${variant}-`))
-        const views = await viewsOf(settings, addresses)
-        const given = { ...settings, addresses, views, folder: own }
+        const given = { ...settings, addresses, folder: own }
         await ask(child, { kind: "begin", place, variant, settings: given })
       }
       return await measure(settings, child)

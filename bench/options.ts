@@ -1,15 +1,17 @@
 /** Parses the command line, and has the text of `--help`. */
 import { existsSync } from "node:fs"
 import { parseArgs } from "node:util"
-import type { Bench, Fault, Links, Settings, Transport } from "./Bench.ts"
+import type { Bench, Fault, Links, Points, Settings, Transport } from "./Bench.ts"
 import { FOLDERS } from "./cluster.ts"
 import { COMPARISONS, PEERS } from "./comparisons.ts"
-import { loadBench, NAMES } from "./registry.ts"
+import { NAMESPACES, readHosts } from "./hosts.ts"
+import { isFile, loadBench, NAMES } from "./registry.ts"
 import { readSites } from "./sites.ts"
 
 const SECONDS = 5
 /** Node compiles a function well once it has run some thousand times. */
 const WARMUP_SECONDS = 10
+const VIRTUAL_WARMUP_SECONDS = 1
 const INFLIGHT_MAX = 32_768
 const PAYLOAD_BYTES_MAX = 1_000_000
 const NODES_MAX = 1024
@@ -19,7 +21,7 @@ export class Usage extends Error {}
 
 export interface Command {
   /** In the order in which they run. */
-  readonly runs: ReadonlyArray<{ readonly bench: Bench; readonly settings: Settings }>
+  readonly runs: ReadonlyArray<{ readonly bench: Bench; readonly points: Points }>
   readonly compare: boolean
   /** How often each benchmark of a comparison is started and measured. */
   readonly rounds: number
@@ -35,7 +37,6 @@ const OPTIONS = {
   seconds: { type: "string" },
   warmup: { type: "string" },
   payload: { type: "string" },
-  runs: { type: "string" },
   pairs: { type: "string" },
   logs: { type: "string" },
   keep: { type: "string" },
@@ -49,6 +50,9 @@ const OPTIONS = {
   clients: { type: "string" },
   sites: { type: "string" },
   site: { type: "string" },
+  hosts: { type: "string" },
+  virtual: { type: "boolean", default: false },
+  timeout: { type: "string" },
   profile: { type: "string" },
   json: { type: "boolean", default: false },
   help: { type: "boolean", short: "h", default: false }
@@ -86,15 +90,17 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
   if (more.length > 0) throw new Usage(`one benchmark a run, not "${positionals.join(" ")}"`)
   const comparison = COMPARISONS[name]
   const compare = comparison !== undefined
-  if (!compare && !NAMES.includes(name)) throw new Usage(`no benchmark "${name}"; ${known}`)
+  if (!compare && !NAMES.includes(name) && !(isFile(name) && existsSync(name)))
+    throw new Usage(`no benchmark "${name}"; ${known}`)
   if (compare && (values.transport ?? values.links) !== undefined) {
     const option = values.transport === undefined ? "--links" : "--transport"
     throw new Usage(`${name} sets the links of each benchmark: leave ${option} out`)
   }
-  if (compare && values.runs !== undefined)
-    throw new Usage(`${name} starts each benchmark anew: set --pairs instead of --runs`)
   if (!compare && values.pairs !== undefined)
-    throw new Usage(`${name} is no comparison: set --runs instead of --pairs`)
+    throw new Usage(`${name} is no comparison: leave --pairs out`)
+  const listed = listedIn(values)
+  if (listed.length > 1 && (compare || (values.fault ?? values.profile) !== undefined))
+    throw new Usage("a comparison, --fault and --profile take one point, and no list")
   if (values.site !== undefined && values.sites === undefined)
     throw new Usage("--site names one of --sites FILE")
   const runs = await Promise.all(
@@ -102,7 +108,8 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
       const bench = await loadBench(each)
       const asked = Object.keys(values).filter((key) => values[key as keyof Values] !== undefined)
       const kept = Object.fromEntries(Object.entries(own).filter(([key]) => !asked.includes(key)))
-      return { bench, settings: { ...settingsOf(each, bench, values), ...kept } }
+      const [first, ...more] = listed.map((it) => ({ ...settingsOf(each, bench, it), ...kept }))
+      return { bench, points: [first!, ...more] as const }
     })
   )
   return {
@@ -115,8 +122,38 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
   }
 }
 
+/** Returns the options of each point: some may be lists, such as `--inflight 1,16,64`. */
+const listedIn = (values: Values): ReadonlyArray<Values> =>
+  (["inflight", "rate", "site"] as const).reduce(
+    (points, option) =>
+      points.flatMap((it) => it[option]?.split(",").map((one) => ({ ...it, [option]: one })) ?? it),
+    [values]
+  )
+
+/** @throws Usage if the benchmark cannot run in the network that the options name */
+const checkNetwork = (name: string, bench: Bench, values: Values, nodes: number): void => {
+  const { virtual, hosts, sites, fault, profile } = values
+  const refuse = (why: string): never => {
+    throw new Usage(why)
+  }
+  const needsHosts = bench.kind === "local" && bench.needsHosts === true
+  if (virtual && (bench.kind === "local" || bench.virtual === undefined))
+    refuse(`${name} cannot run in virtual time: leave --virtual out`)
+  if (virtual && (hosts !== undefined || fault === "hangs"))
+    refuse("--virtual has no processes: leave --hosts and --fault hangs out")
+  if (needsHosts && hosts === undefined) refuse(`${name} needs --hosts FILE, or ${NAMESPACES}`)
+  if (bench.kind === "local" && !needsHosts && (hosts ?? sites) !== undefined)
+    refuse(`${name} runs in one place: leave --sites and --hosts out`)
+  if (!needsHosts && hosts !== undefined && (sites ?? profile) !== undefined)
+    refuse("--sites and --profile are for one machine: leave them or --hosts out")
+  if (hosts !== undefined && hosts !== NAMESPACES) asUsage(() => readHosts(hosts, nodes))
+}
+
 const settingsOf = (name: string, bench: Bench, values: Values): Settings => {
+  const { sites, site, hosts, virtual, timeout } = values
   const nodes = whole("nodes", values.nodes, 1, NODES_MAX) ?? bench.nodes
+  checkNetwork(name, bench, values, nodes)
+  const warmup = virtual ? VIRTUAL_WARMUP_SECONDS : (bench.warmupSeconds ?? WARMUP_SECONDS)
   return {
     bench: name,
     transport: transportOf(name, bench, values.transport),
@@ -125,8 +162,7 @@ const settingsOf = (name: string, bench: Bench, values: Values): Settings => {
     inflight: whole("inflight", values.inflight, 1, INFLIGHT_MAX) ?? bench.inflight,
     ratePerSec: whole("rate", values.rate, 1, 10_000_000),
     seconds: seconds("seconds", values.seconds, SECONDS),
-    warmupSeconds: seconds("warmup", values.warmup, bench.warmupSeconds ?? WARMUP_SECONDS),
-    runs: whole("runs", values.runs, 1, 100) ?? 1,
+    warmupSeconds: seconds("warmup", values.warmup, warmup),
     payloadBytes: whole("payload", values.payload, 0, PAYLOAD_BYTES_MAX) ?? bench.payloadBytes,
     logs: logsOf(values.logs),
     stopped: whole("stopped", values.stopped, 0, NODES_MAX) ?? 0,
@@ -134,7 +170,10 @@ const settingsOf = (name: string, bench: Bench, values: Values): Settings => {
     voteFanOut: fanOutOf(values["fan-out"], nodes),
     ...(values.hedge !== undefined && { hedgeMs: whole("hedge", values.hedge, 0, 60_000)! }),
     clients: whole("clients", values.clients, 1, INFLIGHT_MAX) ?? 1,
-    ...(values.sites !== undefined && { sites: sitesOf(name, bench, values.sites, values.site) })
+    ...(sites !== undefined && { sites: asUsage(() => readSites(sites, site)) }),
+    ...(hosts !== undefined && { hosts }),
+    ...(virtual && { isVirtual: true }),
+    ...(timeout !== undefined && { timeoutMs: whole("timeout", timeout, 1, 10_000)! })
   }
 }
 
@@ -147,10 +186,10 @@ const logsOf = (given: string | undefined): Settings["logs"] => {
   return "memory"
 }
 
-const sitesOf = (name: string, bench: Bench, file: string, client: string | undefined) => {
-  if (bench.kind === "local") throw new Usage(`${name} runs in one place: leave --sites out`)
+/** A file that is wrong counts as a mistake on the command line. */
+const asUsage = <A>(read: () => A): A => {
   try {
-    return readSites(file, client)
+    return read()
   } catch (error) {
     throw new Usage((error as Error).message)
   }
@@ -217,7 +256,8 @@ export const helpText = async (): Promise<string> => {
     .join("\n")
   return `npm run bench -- NAME [options]
 
-Measures one benchmark, each node and the client in a process of its own on this machine.
+Measures one benchmark, each node and the client in a process of its own on this machine. NAME is
+one of these, or a file with a protocol of your own, such as examples/tendermint/bench.ts.
 
 ${names.join("\n")}
 
@@ -227,11 +267,11 @@ ${comparisons}
 
 Options
   --nodes N         nodes of the group
-  --inflight K      operations under way at once (closed loop)
+  --inflight K      operations under way at once (closed loop). A list, such as 1,16,64, measures
+                    one after the other in one start. So does one of --rate or --site
   --rate R          begin R operations a second instead (open loop)
   --payload BYTES   bytes of one request, or of one text
   --stopped N       stops so many nodes (SIGSTOP) while it measures
-  --runs N          measures so often with the same processes, default 1
   --pairs N         starts each benchmark of a comparison so often, every second time in the other
                     order, default 1. Shows medians, and from 6 on how sure they are
   --keep FILE       puts results there, and measures only what the file lacks of this commit: so a
@@ -250,6 +290,10 @@ Options
   --clients N       paxos, etcd: operations take turns with so many clients
   --sites FILE      puts the nodes at these sites, such as bench/world.json, with their round trips
   --site NAME       the site of the client, default the first
+  --hosts FILE      starts the processes on these machines, over ssh. With "${NAMESPACES}" in place
+                    of a file these are network namespaces of this one, which needs root and sshd
+  --virtual         runs the nodes in virtual time, each with a core of its own
+  --timeout MS      pbft, bftsmart: the time between two looks whether the primary serves a node
   --profile DIR     writes a CPU profile of the measured time of each process to DIR
   --json            one JSON object a line, instead of a table
   --help            this text

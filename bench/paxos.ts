@@ -2,39 +2,33 @@
  * Measures the replicated key-value store: each command is ordered, logged at a majority, and run.
  */
 import { Effect } from "effect"
+import { LEAD_MS_MAX, makeLeader } from "../apps/paxos/cli/lead.ts"
 import { put } from "../apps/paxos/commands.ts"
 import { Paxos } from "../apps/paxos/protocol.ts"
 import { requestOf } from "../apps/paxos/replicatedStore.ts"
 import type { ClusterBench } from "./Bench.ts"
-import { connect, serve, writeGroup } from "./quorate.ts"
+import { benchOf } from "./program.ts"
 import { WAYS } from "./ways.ts"
 
 const KEYS = 1000
 
 const paxosBy = (way: keyof typeof WAYS, about: string): ClusterBench => ({
-  kind: "cluster",
-  about,
-  transports: ["link", "tcp", "unary"],
-  nodes: 3,
-  inflight: 64,
-  payloadBytes: 16,
-  prepare: (settings) => writeGroup(settings, { faults: "crash", durable: true }),
-  node: (settings, id) => serve(settings, id, WAYS[way]),
-  client: async (settings) => {
-    const { payloadBytes, hedgeMs } = settings
-    const value = "a".repeat(payloadBytes)
-    const options = hedgeMs === undefined ? {} : { hedgeMs }
-    let last = 0
-    const next = (paxos: Paxos["Service"]) =>
-      Effect.suspend(() => {
-        const request = requestOf(put(`key-${++last % KEYS}`, value))
-        return paxos.submit(request, undefined, options)
-      })
-    if (settings.sites === undefined) return connect(settings, Paxos, next)
-    // Far from each other, it matters who leads: the node of the first site.
-    const { LEAD_MS_MAX, makeLeader } = await import("../apps/paxos/cli/lead.ts")
-    return connect(settings, Paxos, next, { first: makeLeader(1, LEAD_MS_MAX) })
-  }
+  ...benchOf(about, {
+    service: Paxos,
+    protocol: WAYS[way],
+    faults: "crash",
+    call: ({ payloadBytes, hedgeMs }) => {
+      const value = "a".repeat(payloadBytes)
+      const options = hedgeMs === undefined ? {} : { hedgeMs }
+      let last = 0
+      return Paxos.use((paxos) =>
+        paxos.submit(requestOf(put(`key-${++last % KEYS}`, value)), undefined, options)
+      )
+    },
+    // Far from each other, or if node 1 is to fail, it matters who leads.
+    first: ({ sites, fault }) => (sites || fault ? makeLeader(1, LEAD_MS_MAX) : Effect.void)
+  }),
+  transports: ["link", "tcp", "unary"]
 })
 
 export const paxos = paxosBy("all-to-all", "apps/paxos: puts into the replicated store, durable")

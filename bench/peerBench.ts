@@ -11,7 +11,8 @@ import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
 import { Load } from "quorate/platform-node"
 import type { LocalBench, Measured, Settings } from "./Bench.ts"
-import { FOLDERS, freeAddresses, SIGNALS } from "./cluster.ts"
+import { FOLDERS, SIGNALS } from "./cluster.ts"
+import { freeAddresses } from "./freePorts.ts"
 import { type Usage, usageOf, usedBetween } from "./usage.ts"
 
 /** A program and its first arguments. */
@@ -25,6 +26,7 @@ interface Parts {
   readonly program: Command
   /** The working folder of all processes. It is empty at first, and deleted after the run. */
   readonly folder: string
+  readonly settings: Settings
 }
 
 interface PeerBench extends Pick<LocalBench, "about" | "warmupSeconds"> {
@@ -43,7 +45,6 @@ interface PeerBench extends Pick<LocalBench, "about" | "warmupSeconds"> {
 
 /** The packages of Debian that have the programs of peers. */
 const PACKAGES: { readonly [program: string]: string } = {
-  etcd: "etcd-server",
   go: "golang",
   java: "default-jdk",
   javac: "default-jdk"
@@ -56,14 +57,11 @@ const explain = (error: unknown): unknown => {
 }
 
 /** The first build downloads what the program needs. */
-export const goProgram = (name: string, folder: string, env: NodeJS.ProcessEnv = {}): Command => {
-  const program = join(folder, "program")
-  const options = {
-    cwd: folderOf(name),
-    stdio: "inherit",
-    env: { ...process.env, ...env }
-  } as const
-  execFileSync("go", ["build", "-o", program, "."], options)
+export const goProgram = (name: string): Command => {
+  // Go leaves a program alone that is up to date.
+  const program = folderOf(`../node_modules/.cache/peers/${name.replace("/", "-")}`)
+  const build = ["build", "-buildvcs=false", "-o", program, "."]
+  execFileSync("go", build, { cwd: folderOf(name), stdio: "inherit" })
   return [program]
 }
 
@@ -107,7 +105,7 @@ export const peerBench = ({
     try {
       const program = build(name, folder)
       const addresses = await freeAddresses(settings.nodes)
-      const members = await serve({ addresses, start, program, folder })
+      const members = await serve({ addresses, start, program, folder, settings })
       return await measure(settings, members, (...args) =>
         start(...program, addresses.join(), ...args, ...more)
       )
@@ -124,9 +122,9 @@ const measure = async (
   settings: Settings,
   nodes: ReadonlyArray<ChildProcess>,
   load: (...args: ReadonlyArray<string>) => ChildProcess
-): Promise<ReadonlyArray<Measured>> => {
-  const { payloadBytes, seconds, ratePerSec = 0, clients, fault, runs } = settings
-  const client = load(...[payloadBytes, runs * seconds, ratePerSec, clients].map(String))
+): Promise<Measured> => {
+  const { payloadBytes, seconds, ratePerSec = 0, clients, fault } = settings
+  const client = load(...[payloadBytes, seconds, ratePerSec, clients].map(String))
   const exited = once(client, "exit")
   const counted = [client, ...(fault === "dies" ? nodes.slice(1) : nodes)]
   const usages = (): ReadonlyArray<Usage> => counted.map(({ pid }) => usageOf(pid!))
@@ -139,46 +137,26 @@ const measure = async (
     if (done) throw new Error("the client ended before it measured")
     return Number(value)
   })
-  const calls = Array.from({ length: runs }, () => new Calls(seconds))
-  /** At the beginning of each run, and at the end of the last one. */
-  const marks = [usages()]
+  const durations = new Load.Durations()
+  const before = usages()
+  let after: ReadonlyArray<Usage> | undefined
   client.stdin!.write("measure\n")
-  for (let run = 1; run < runs; run++) setTimeout(() => marks.push(usages()), run * seconds * 1000)
   if (fault) setTimeout(() => nodes[0]!.kill(SIGNALS[fault]), (seconds * 1000) / 3)
-  for await (const line of lines) {
+  for await (const ns of lines) {
     // The client prints all calls after the load.
-    if (marks.length === runs) marks.push(usages())
-    const [ns, endNs] = line.split(" ").map(Number) as [number, number]
-    const run = Math.min(runs - 1, Math.floor(endNs / (seconds * 1e9)))
-    calls[run]!.add(ns, endNs - run * seconds * 1e9)
+    after ??= usages()
+    durations.add(Number(ns))
   }
   const [code] = await exited
   if (code !== 0) throw new Error(`the client ended with exit code ${code}`)
-  if (marks.length <= runs)
+  if (after === undefined)
     throw new Error("no call began and ended while it measured: set --seconds and --warmup higher")
-  return calls.map(({ durations, perTenth }, run) => ({
+  return {
     operations: durations.count,
     errors: 0,
     elapsedUs: seconds * 1e6,
     ...durations.latencies(),
     warm,
-    perTenth,
-    ...usedBetween(marks[run]!, marks[run + 1]!)
-  }))
-}
-
-/** The calls of a run. */
-class Calls {
-  readonly durations = new Load.Durations()
-  readonly perTenth: Array<number>
-
-  constructor(seconds: number) {
-    this.perTenth = Array.from({ length: 10 * seconds }, () => 0)
-  }
-
-  add(ns: number, endNs: number): void {
-    this.durations.add(ns)
-    const tenth = Math.floor(endNs / 1e8)
-    if (tenth < this.perTenth.length) this.perTenth[tenth]!++
+    ...usedBetween(before, after)
   }
 }

@@ -8,7 +8,8 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { queue } from "../examples/queue/queue.ts"
-import { FOLDERS, freeAddresses } from "./cluster.ts"
+import { FOLDERS } from "./cluster.ts"
+import { freeAddresses } from "./freePorts.ts"
 
 const [INSTANCES = 3, WORKERS = 96] = process.argv.slice(2).map(Number)
 const WARMUP_MS = 20_000

@@ -1,18 +1,25 @@
 /** Starts nodes and clients of Quorate for a benchmark. */
-import { writeFileSync } from "node:fs"
+import { readFileSync, writeFileSync } from "node:fs"
 import { writeFile } from "node:fs/promises"
 import { join } from "node:path"
 import { type Context, Effect, Exit, Layer, Scope } from "effect"
-import type { CallFailed, FaultModel, Protocol } from "quorate"
+import type { FaultModel, Protocol } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { Attack } from "quorate/testing"
 import type { Client, ClusterSettings } from "./Bench.ts"
 
 const keyFile = ({ folder }: ClusterSettings, id: number): string => join(folder, `node-${id}.pem`)
-/** Each process has a group file of its own: it may reach the nodes at other addresses. */
-const groupFile = ({ folder }: ClusterSettings, id: number): string =>
-  join(folder, `group-${id}.json`)
+const GROUP = "group.json"
+
+/** Writes a group file for one process, which may reach the nodes at other addresses. */
+const groupFile = ({ folder, addresses }: ClusterSettings, id: number): string => {
+  const group = JSON.parse(readFileSync(join(folder, GROUP), "utf8"))
+  for (const [i, address] of addresses.entries()) group.nodes[i].address = address
+  const file = join(folder, `group-${id}.json`)
+  writeFileSync(file, JSON.stringify(group))
+  return file
+}
 
 export const writeGroup = async (
   settings: ClusterSettings,
@@ -30,12 +37,10 @@ export const writeGroup = async (
   const among = { link: "link", tcp: "tcp", unary: "link", "unary-alone": "unary" } as const
   const transport = among[settings.transport]
   const { voteFanOut = 0 } = settings
-  const own = { group: settings.bench, faults, durable, links, transport, voteFanOut }
+  const own = { group: "bench", faults, durable, links, transport, voteFanOut }
   const shape = { ...own, ...(few && { f: 0 }) }
-  for (const [id, view] of settings.views.entries()) {
-    const nodes = view.map((address, i) => ({ id: i + 1, address, ...keys[i] }))
-    await writeFile(groupFile(settings, id), JSON.stringify({ ...shape, nodes }))
-  }
+  const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
+  await writeFile(join(settings.folder, GROUP), JSON.stringify({ ...shape, nodes }))
 }
 
 interface ServeOptions {
@@ -61,8 +66,8 @@ export const serve = async <Self>(
 }
 
 /** A service class that the generator has made. */
-interface ServiceKey<Self, C, R> extends Context.Service<Self, C> {
-  readonly layer: Layer.Layer<Self, never, R>
+export interface ServiceKey<Self, C> extends Context.Service<Self, C> {
+  readonly layer: Layer.Layer<Self, never, Provided>
 }
 type Provided = Layer.Success<ReturnType<typeof NodeGroup.layerFile>>
 
@@ -75,8 +80,8 @@ interface ConnectOptions<Self> {
 /** Makes a client. Each operation runs the Effect that `call` returns. */
 export const connect = async <Self, C>(
   settings: ClusterSettings,
-  service: ServiceKey<Self, C, Provided>,
-  call: (client: C) => Effect.Effect<unknown, CallFailed>,
+  service: ServiceKey<Self, C>,
+  call: (client: C) => Effect.Effect<unknown, unknown, Self>,
   { observed = Layer.empty, first = Effect.void }: ConnectOptions<Self> = {}
 ): Promise<Client> => {
   const scope = Scope.makeUnsafe()
@@ -89,7 +94,7 @@ export const connect = async <Self, C>(
     const context = await Effect.runPromise(Layer.buildWithScope(Layer.fresh(layer), scope))
     const client = await Effect.runPromise(Effect.provideContext(service, context))
     await Effect.runPromise(Effect.provideContext(first, context))
-    await Effect.runPromise(call(client))
+    await Effect.runPromiseWith(context)(call(client))
     const run = Effect.runForkWith(context)
     return () => run(call(client))
   }

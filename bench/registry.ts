@@ -7,11 +7,11 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   "hedged-call": async () => (await import("./quorumCall.ts")).hedgedCall,
   "all-to-all": async () => (await import("./allToAll.ts")).allToAll,
   "crash-broadcast": async () => (await import("./allToAll.ts")).crashBroadcast,
-  "virtual-broadcast": async () => (await import("./virtual.ts")).virtualBroadcast,
-  "virtual-pbft": async () => (await import("./virtual.ts")).virtualPbft,
+  "untyped-broadcast": async () => (await import("./ablations.ts")).untyped,
   paxos: async () => (await import("./paxos.ts")).paxos,
   "paxos-leader": async () => (await import("./paxos.ts")).paxosLeader,
   "paxos-call": async () => (await import("./paxos.ts")).paxosCall,
+  "paxos-no-sessions": async () => (await import("./ablations.ts")).noSessions,
   idle: async () => (await import("./paxos.ts")).idle,
   "simple-paxos": async () => (await import("./simplePaxos.ts")).simplePaxos,
   etcd: async () => (await import("./etcd.ts")).etcd,
@@ -21,7 +21,10 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   nats: async () => (await import("./nats.ts")).nats,
   "nats-delivery": async () => (await import("./nats.ts")).natsDelivery,
   bftsmart: async () => (await import("./bftsmart.ts")).bftsmart,
-  "thesis-pbft": async () => (await import("./thesisPbft.ts")).thesisPbft,
+  "classic-paxos": async () => (await import("./outsidePeers.ts")).swiftPaxosPeers["classic-paxos"],
+  n2paxos: async () => (await import("./outsidePeers.ts")).swiftPaxosPeers.n2paxos,
+  epaxos: async () => (await import("./outsidePeers.ts")).swiftPaxosPeers.epaxos,
+  "relab-hotstuff": async () => (await import("./outsidePeers.ts")).relabHotstuff,
   gorums: async () => (await import("./gorums.ts")).gorums,
   "gorums-paxos": async () => (await import("./gorumsPaxos.ts")).gorumsPaxos,
   "floor-call": async () => (await import("./floors.ts")).floors["floor-call"],
@@ -29,6 +32,7 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   "floor-paxos": async () => (await import("./floors.ts")).floors["floor-paxos"],
   "floor-pbft": async () => (await import("./floors.ts")).floors["floor-pbft"],
   pbft: async () => (await import("./pbft.ts")).pbft,
+  "pbft-unsigned": async () => (await import("./ablations.ts")).unsigned,
   hetpaxos: async () => (await import("./hetpaxos.ts")).hetpaxos,
   "hetpaxos-rules": async () => (await import("./hetpaxos.ts")).hetpaxosRules,
   link: async () => (await import("./link.ts")).link,
@@ -40,7 +44,11 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
 
 export const NAMES: ReadonlyArray<string> = Object.keys(loaders)
 
+/** In place of a name: the file of a program. */
+export const isFile = (name: string): boolean => /\.[jt]s$/.test(name)
+
 export const loadBench = async (name: string): Promise<Bench> => {
+  if (isFile(name)) return (await import("./program.ts")).loadProgram(name)
   const load = loaders[name]
   if (load === undefined) throw new Error(`no benchmark is called "${name}"`)
   return load()

@@ -1,8 +1,8 @@
 /** Prints results as a table and as JSON. */
 import { execFileSync } from "node:child_process"
 import { cpus } from "node:os"
+import { type Interval, intervalOf, SURE } from "quorate/chart"
 import type { Measured, Settings } from "./Bench.ts"
-import { type Interval, intervalOf, SURE } from "./statistics.ts"
 
 /** A line of `--json`. */
 export interface Result {
@@ -51,6 +51,7 @@ export const resultOf = (settings: Settings, measured: Measured): Result => {
     inflight: settings.inflight,
     clients: settings.clients,
     ...(settings.ratePerSec !== undefined && { ratePerSec: settings.ratePerSec }),
+    ...(settings.sites && { site: settings.sites.names[settings.sites.client]! }),
     payloadBytes: settings.payloadBytes,
     logs: settings.logs,
     seconds: round(elapsedUs / 1e6, 3),
@@ -67,7 +68,6 @@ export const resultOf = (settings: Settings, measured: Measured): Result => {
     operations,
     errors,
     notWarm: measured.warm === false ? 1 : 0,
-    ...(settings.fault && { perTenth: measured.perTenth!.join(" ") }),
     ...measured.more
   }
 }
@@ -219,10 +219,14 @@ export const machineOf = (): { readonly machine: string; readonly commit: string
 const git = (...args: ReadonlyArray<string>): string =>
   execFileSync("git", args, { encoding: "utf8", stdio: ["ignore", "pipe", "ignore"] }).trim()
 
+let head: string | undefined
+/** @throws outside a clone */
+export const headOf = (): string => (head ??= git("rev-parse", "--short=8", "HEAD"))
+
 const commit = (): string => {
   try {
     const changed = git("status", "--porcelain", "--untracked-files=no", "--", ":!docs") !== ""
-    return `${git("rev-parse", "--short", "HEAD")}${changed ? " with changes" : ""}`
+    return `${headOf()}${changed ? " with changes" : ""}`
   } catch {
     return "unknown"
   }

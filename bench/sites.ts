@@ -16,24 +16,20 @@ export const readSites = (file: string, client?: string) => {
   }
 }
 
-/** Returns the addresses at which each process reaches the nodes; 0 is the client. */
-export const viewsOf = async (
+/** Returns the addresses at which a process reaches the nodes; 0 is the client. */
+export const viewOf = async (
   { sites }: Pick<Settings, "sites">,
-  addresses: ReadonlyArray<string>
-): Promise<ReadonlyArray<ReadonlyArray<string>>> => {
-  const processes = [0, ...addresses.map((_, i) => i + 1)]
-  if (sites === undefined) return processes.map(() => addresses)
+  addresses: ReadonlyArray<string>,
+  from: number
+): Promise<ReadonlyArray<string>> => {
+  if (sites === undefined) return addresses
+  const near = from === 0 ? sites.client : siteOf(sites, from)
   return Promise.all(
-    processes.map((from) =>
-      Promise.all(
-        addresses.map((address, i) => {
-          const near = from === 0 ? sites.client : siteOf(sites, from)
-          const far = siteOf(sites, i + 1)
-          const isDirect = from === i + 1 || sites.roundTripMs[near]![far] === 0
-          return isDirect ? address : distant(address, sites, near, far)
-        })
-      )
-    )
+    addresses.map((address, i) => {
+      const far = siteOf(sites, i + 1)
+      const isDirect = from === i + 1 || sites.roundTripMs[near]![far] === 0
+      return isDirect ? address : distant(address, sites, near, far)
+    })
   )
 }
 

@@ -1,32 +1,51 @@
-/** A process of a run: a node, or the client with its load. cluster.ts starts it. */
+/**
+ * A process of a run: a node, or the client with its load. cluster.ts starts it, perhaps over ssh.
+ * It reads a message from each line of its input, and ends with that input.
+ */
+import { writeFileSync, writeSync } from "node:fs"
 import { writeFile } from "node:fs/promises"
 import { Session } from "node:inspector/promises"
+import { join } from "node:path"
+import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
 import { Load } from "quorate/platform-node"
-import type { ClusterBench, ClusterSettings, Measured } from "./Bench.ts"
+import type { Client, ClusterBench, ClusterSettings, Measured } from "./Bench.ts"
 import { loadBench } from "./registry.ts"
 import { type Usage, usageNow, usageOf } from "./usage.ts"
 
 export type ToWorker =
-  /** Starts the node `id`, or the client if it is 0. */
-  | { readonly kind: "begin"; readonly id: number; readonly settings: ClusterSettings }
+  /** Starts the node `id`. With 0 it starts the client, or gives it its next point. */
+  | {
+      readonly kind: "begin"
+      readonly id: number
+      readonly settings: ClusterSettings
+      readonly files: ReadonlyArray<readonly [name: string, text: string]>
+    }
   | { readonly kind: "usage" }
   /** Starts a CPU profile, or writes it to `file`. */
   | { readonly kind: "profile"; readonly file: string | undefined }
   /** Makes the client measure. */
   | { readonly kind: "measure" }
-  | { readonly kind: "stop" }
 
 export type FromWorker =
+  | { readonly kind: "started"; readonly pid: number }
   /** The node takes calls, or the client's warm-up is over. */
   | { readonly kind: "ready" }
   | ({ readonly kind: "usage" } & Usage)
   | { readonly kind: "profiled" }
-  | ({ readonly kind: "measured" } & Load.Measured & Pick<Measured, "perTenth" | "warm">)
+  | ({ readonly kind: "measured" } & Load.Measured & Pick<Measured, "warm">)
   | { readonly kind: "failed"; readonly why: string }
 
+const STOP_MS_MAX = 1_000
+/** The file to which it writes its answers. */
+const ANSWERS = 3
 const tell = (message: FromWorker): void => {
-  process.send?.(message)
+  try {
+    writeSync(ANSWERS, `${JSON.stringify(message)}\n`)
+  } catch {
+    // Nobody listens any more.
+    process.exit(1)
+  }
 }
 const fail = (thrown: unknown): void => {
   tell({ kind: "failed", why: thrown instanceof Error ? `${thrown.stack}` : String(thrown) })
@@ -37,27 +56,34 @@ let warm = false
 let settings: ClusterSettings | undefined
 /** The node, if it runs in a process of its own. */
 let nodePid: number | undefined
-let close = async (): Promise<void> => {}
+let client: Client | undefined
 
-const begin = async (id: number, given: ClusterSettings): Promise<void> => {
-  settings = given
+const begin = async ({ id, settings: given, files }: ToWorker & { kind: "begin" }) => {
+  for (const [name, text] of files) writeFileSync(join(given.folder, name), text, { mode: 0o600 })
   const bench = (await loadBench(given.bench)) as ClusterBench
-  if (id > 0) {
-    nodePid = (await bench.node(given, id)) ?? undefined
-  } else {
-    const client = await bench.client(given)
-    close = client.close
-    load = new Load.Loop(given, client.operation)
-    warm = await load.warmUp()
-  }
+  if (id > 0) nodePid = (await bench.node(given, id)) ?? undefined
+  else await beginLoad(bench, given)
+  settings = given
   tell({ kind: "ready" })
+}
+
+/** The first point warms the processes up for all. */
+const beginLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<void> => {
+  await load?.stop()
+  if (client === undefined || given.sites?.client !== settings?.sites?.client) {
+    await client?.close()
+    client = await bench.client(given)
+  }
+  load = new Load.Loop(given, client.operation)
+  if (settings === undefined) warm = await load.warmUp()
+  await load.settle()
 }
 
 const measure = async (): Promise<void> => {
   load!.measure()
   await sleep(settings!.seconds * 1000)
   await load!.some()
-  tell({ kind: "measured", ...(await load!.measured()), perTenth: load!.perTenth, warm })
+  tell({ kind: "measured", ...(await load!.measured()), warm })
 }
 
 const inspector = new Session()
@@ -75,15 +101,17 @@ const profile = async (file: string | undefined): Promise<void> => {
 }
 
 const stop = async (): Promise<void> => {
-  await load?.stop()
-  await close()
+  // Without nodes, or without the process that stops them, calls may never end.
+  await Promise.race([load?.stop().then(client!.close), sleep(STOP_MS_MAX)])
   process.exit(0)
 }
 
-process.on("message", (message: ToWorker) => {
+const input = createInterface(process.stdin)
+input.on("line", (line) => {
+  const message: ToWorker = JSON.parse(line)
   switch (message.kind) {
     case "begin":
-      begin(message.id, message.settings).catch(fail)
+      begin(message).catch(fail)
       return
     case "usage":
       tell({ kind: "usage", ...(nodePid ? usageOf(nodePid) : usageNow()) })
@@ -93,12 +121,10 @@ process.on("message", (message: ToWorker) => {
       return
     case "measure":
       measure().catch(fail)
-      return
-    case "stop":
-      stop().catch(fail)
   }
 })
-process.on("disconnect", () => process.exit(1))
+input.on("close", () => stop().catch(fail))
+tell({ kind: "started", pid: process.pid })
 process.on("uncaughtException", fail)
 process.on("unhandledRejection", fail)
 // Ctrl-C reaches all processes of the terminal. The parent ends this one.

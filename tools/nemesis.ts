@@ -9,7 +9,7 @@ import { parseArgs } from "node:util"
 import * as Effect from "effect/Effect"
 import { History, linearizable, Models } from "quorate/testing"
 import { clientOf } from "../apps/paxos/cli/connect.ts"
-import { freeAddresses } from "../bench/cluster.ts"
+import { freeAddresses } from "../bench/freePorts.ts"
 import { Paxos } from "../gen/paxos/v1/paxos_quorate.ts"
 import { Prng } from "../src/base/prng.ts"
 import {

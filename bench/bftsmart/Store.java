@@ -88,7 +88,7 @@ public class Store extends DefaultSingleRecoverable {
   }
 
   static class Loop extends Thread {
-    final List<String> calls = new ArrayList<>();
+    final List<Long> calls = new ArrayList<>();
     final int place;
     final int size;
 
@@ -110,7 +110,7 @@ public class Store extends DefaultSingleRecoverable {
         }
         ended.incrementAndGet();
         var end = System.nanoTime();
-        if (start > measuring) calls.add((end - start) + " " + (end - measuring));
+        if (start > measuring) calls.add(end - start);
       }
     }
   }

@@ -1,111 +1,210 @@
 /** The figures of docs/evaluation.md, which says what each of them means. */
-import type { Result } from "../report.ts"
+import type { Axis } from "quorate/chart"
 
-/** A measure takes a field of the result of a run, times `scale`. */
-export interface Measure {
-  readonly label: string
-  readonly field: keyof Result & string
-  readonly scale: number
-}
-const PER_SECOND: Measure = { label: "throughput (op/s)", field: "opsPerSec", scale: 1 }
-const MEDIAN: Measure = { label: "median latency (ms)", field: "p50Us", scale: 1e-3 }
-const SLOW: Measure = { label: "99th percentile of latency (ms)", field: "p99Us", scale: 1e-3 }
-const MESSAGES: Measure = { label: "messages per operation", field: "messagesPerOp", scale: 1 }
-const SLOWEST: Measure = { label: "longest latency (ms)", field: "maxUs", scale: 1e-3 }
-const CPU: Measure = {
-  label: "CPU of all nodes per operation (µs)",
-  field: "cpuUsPerOpNodes",
-  scale: 1
-}
+type Args = ReadonlyArray<string>
+export type X = number | string
 
 export interface Figure {
   /** Names its files. */
   readonly name: string
   readonly title: string
-  /** An option of `npm run bench`, and its values. */
-  readonly x: {
+  /** An option of `npm run bench`, and its values. Absent: each curve is one point. */
+  readonly x?: {
     readonly label: string
     readonly option: string
-    readonly values: ReadonlyArray<number | string>
+    readonly values: ReadonlyArray<X>
   }
-  /** Default: 5. */
-  readonly warmupSeconds?: number
-  /** Default: 3. */
-  readonly seconds?: number
-  /** The runs of a point follow each other in one start, because processes need long to warm up. */
-  readonly inOneStart?: boolean
-  /** In virtual time all runs are equal, so one is enough. */
-  readonly isVirtual?: boolean
-  /** The picture shows a run over time. */
-  readonly overTime?: boolean
-  /** A part of the picture for each. */
-  readonly measures: ReadonlyArray<Measure>
-  /** The arguments of `npm run bench`, by curve. The first curve is compared with the others. */
-  readonly curves: { readonly [name: string]: ReadonlyArray<string> }
+  /** Fields of the results. The picture has a panel for each. */
+  readonly measures: ReadonlyArray<string | Axis>
+  /** The picture has this field on its x-axis, and the first measure on its y-axis. */
+  readonly against?: string
+  /** Arguments of `npm run bench` for all curves. */
+  readonly args?: Args
+  /** The benchmark of each curve, with further arguments. No name has a comma. */
+  readonly curves: { readonly [name: string]: Args }
+  /** Each curve is measured in each of them, with these arguments. Default: one without a name. */
+  readonly networks?: { readonly [name: string]: Args }
+  /** False: there is no such point. */
+  readonly has?: (point: { network: string; curve: string; x: X }) => boolean
+  /** Pairs of curves that the table divides. Default: the first curve by each other one. */
+  readonly ratios?: ReadonlyArray<readonly [string, string]>
 }
+
+const NODES_CPU = { field: "cpuUsPerOpNodes", label: "CPU of all nodes per operation (µs)" }
+const WORLD = "--sites=bench/world.json"
+const SITES = ["Ireland", "Frankfurt", "Virginia", "Oregon", "Tokyo"]
+const REGION = { label: "region of the client", option: "site", values: SITES }
+const under = (...values: ReadonlyArray<number>) =>
+  ({ label: "operations under way", option: "inflight", values }) as const
+
+export const VIRTUAL = "virtual time"
+export const DELAYED = "processes behind delays"
+const HOSTS = "hosts"
+const ON_HOSTS = "--hosts=namespaces"
+/** Where messages travel for 100 ms, it matters little how well V8 has compiled. */
+const WAITING = [WORLD, "--warmup=1"]
+const FAR = { [VIRTUAL]: [WORLD, "--virtual", "--warmup=3"], [DELAYED]: WAITING }
+
+export const PROTOCOLS = {
+  Paxos: ["paxos"],
+  "Paxos through the leader": ["paxos-leader"],
+  PBFT: ["pbft"],
+  HotStuff: ["examples/hotstuff/bench.ts"],
+  Tendermint: ["examples/tendermint/bench.ts"],
+  "Heterogeneous Paxos": ["hetpaxos"]
+}
+const FIVE = {
+  curves: PROTOCOLS,
+  ratios: [["Paxos", "Paxos through the leader"]]
+} as const
+const FOUR_NODES = ["--nodes=4", "--transport=tcp"]
+
+const STORE = ["paxos", "--transport=tcp"]
+const NO_DISK = "… nor a disk"
+const LADDER = {
+  "Paxos with all parts": ["paxos", "--logs=disk", "--links=encrypted"],
+  "… without encryption": ["paxos", "--logs=disk"],
+  "… nor HTTP/2": [...STORE, "--logs=disk"],
+  [NO_DISK]: STORE,
+  "… nor sessions": ["paxos-no-sessions", "--transport=tcp"],
+  "Paxos by hand": ["floor-paxos"]
+}
+const SIGNED = {
+  "PBFT without HTTP/2 and a disk": ["pbft", "--transport=tcp"],
+  "… nor signatures": ["pbft-unsigned", "--transport=tcp"],
+  "PBFT by hand": ["floor-pbft"]
+}
+const TYPED = {
+  "reliable broadcast": ["all-to-all", "--transport=tcp"],
+  "… without the typed layer": ["untyped-broadcast", "--transport=tcp"],
+  "broadcast by hand": ["floor-broadcast"]
+}
+const UNBATCHED = "Paxos without a disk and batches"
+/** Each step by the one before. */
+const stepsOf = (ladder: object) =>
+  Object.keys(ladder).flatMap((name, i, all) => (i === 0 ? [] : [[name, all[i - 1]!] as const]))
 
 export const FIGURES: ReadonlyArray<Figure> = [
   {
-    name: "wan",
-    title: "A put from far away",
-    x: {
-      label: "region of the client",
-      option: "site",
-      values: ["Ireland", "Frankfurt", "Virginia", "Oregon", "Tokyo"]
-    },
-    measures: [MEDIAN],
+    ...FIVE,
+    name: "protocols",
+    title: "One program, three networks, five protocols",
+    // The first point warms up.
+    x: under(512, 64, 4),
+    measures: ["p50Us", "opsPerSec"],
+    against: "opsPerSec",
+    args: [...FOUR_NODES, "--seconds=2"],
+    networks: { ...FAR, [DELAYED]: [WORLD, "--warmup=4"], [HOSTS]: [ON_HOSTS, "--warmup=5"] }
+  },
+  {
+    ...FIVE,
+    name: "protocols-regions",
+    title: "Five protocols, by the region of the client",
+    x: REGION,
+    measures: ["p50Us"],
+    args: [...FOUR_NODES, "--inflight=1", "--seconds=3"],
+    networks: FAR
+  },
+  {
+    ...FIVE,
+    name: "protocols-nodes",
+    title: "Five protocols in larger groups",
+    x: { label: "nodes", option: "nodes", values: [4, 7, 10, 16, 22, 31] },
+    measures: ["p50Us"],
+    args: ["--transport=tcp", "--inflight=1", "--seconds=4"],
+    networks: FAR,
+    has: ({ network, curve, x }) =>
+      network === VIRTUAL ? Number(x) <= 10 || curve !== "Heterogeneous Paxos" : x === 4 || x === 10
+  },
+  {
+    ...FIVE,
+    name: "protocols-faults",
+    title: "Five protocols while node 1 fails",
+    x: { label: "node 1", option: "fault", values: ["dies", "lies"] },
+    measures: ["maxUs", "opsPerSec"],
+    args: [...FOUR_NODES, "--inflight=16", "--seconds=6"],
+    networks: FAR,
+    has: ({ curve, x }) => x === "dies" || !curve.startsWith("Paxos")
+  },
+  {
+    name: "regions",
+    title: "A put from far away, beside the protocols of the authors of SwiftPaxos",
+    x: REGION,
+    measures: ["p50Us"],
+    args: ["--nodes=5", "--inflight=1", ...WAITING, "--seconds=3"],
     curves: {
-      "nodes tell all": ["paxos", "--nodes=5", "--inflight=1", "--sites=bench/world.json"],
-      "nodes tell the leader": [
-        "paxos-leader",
-        "--nodes=5",
-        "--inflight=1",
-        "--sites=bench/world.json"
-      ]
+      "ours all to all": ["paxos"],
+      "ours through the leader": ["paxos-leader"],
+      "N²Paxos": ["n2paxos", ON_HOSTS],
+      "their Paxos": ["classic-paxos", ON_HOSTS],
+      EPaxos: ["epaxos", ON_HOSTS]
     }
+  },
+  {
+    name: "ablations",
+    title: "What each part costs",
+    measures: ["cpuUsPerOp", "opsPerSec"],
+    args: ["--seconds=2"],
+    curves: { ...LADDER, [UNBATCHED]: ["paxos-call", "--transport=tcp"], ...SIGNED, ...TYPED },
+    ratios: [...stepsOf(LADDER), [UNBATCHED, NO_DISK], ...stepsOf(SIGNED), ...stepsOf(TYPED)]
+  },
+
+  // The appendix
+  {
+    name: "hotstuff",
+    title: "HotStuff beside relab/hotstuff",
+    x: under(512, 64),
+    measures: ["opsPerSec"],
+    args: [ON_HOSTS, "--seconds=2"],
+    curves: {
+      Quorate: [...PROTOCOLS.HotStuff, "--transport=tcp"],
+      "relab/hotstuff": ["relab-hotstuff", "--payload=4"]
+    }
+  },
+  {
+    name: "failover",
+    title: "The primary dies, beside BFT-SMaRt with the same time-out",
+    x: { label: "time between two looks (ms)", option: "timeout", values: [500, 2000] },
+    measures: ["maxUs"],
+    // Only timers count here, so nothing has to be warm.
+    args: ["--fault=dies", "--inflight=16", "--warmup=1.5", "--seconds=3"],
+    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
+  },
+  {
+    name: "pbft-bytes",
+    title: "Values of 16 KiB, beside BFT-SMaRt",
+    measures: ["opsPerSec", "p50Us", NODES_CPU],
+    args: ["--payload=16384"],
+    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
+  },
+  {
+    name: "puts-nodes",
+    title: "More members, beside etcd",
+    x: { label: "members", option: "nodes", values: [5, 7] },
+    measures: ["opsPerSec", NODES_CPU],
+    args: ["--seconds=2"],
+    curves: { Quorate: [...STORE, "--hedge=500"], etcd: ["etcd"] }
+  },
+  {
+    name: "load",
+    title: "How long a put takes under a steady load",
+    // The first point warms up, and V8 compiles late what runs seldom.
+    x: { label: "offered load (op/s)", option: "rate", values: [4000, 2000, 500] },
+    measures: ["p50Us", "p99Us"],
+    curves: { Quorate: STORE, etcd: ["etcd"] }
   },
   {
     name: "ways",
     title: "What all-to-all phases cost on one machine",
     x: { label: "nodes", option: "nodes", values: [3, 5, 7] },
-    measures: [PER_SECOND, MEDIAN, CPU],
+    measures: ["opsPerSec", "p50Us", NODES_CPU],
     curves: { "nodes tell all": ["paxos"], "nodes tell the leader": ["paxos-leader"] }
-  },
-  {
-    name: "puts-nodes",
-    title: "More members, also beside etcd",
-    inOneStart: true,
-    x: { label: "members", option: "nodes", values: [3, 5, 7] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["paxos", "--transport=tcp"], etcd: ["etcd"] }
-  },
-  {
-    name: "load",
-    title: "How long a put takes under a steady load",
-    // So few puts run little code, and V8 compiles it late.
-    warmupSeconds: 20,
-    inOneStart: true,
-    x: { label: "puts a second", option: "rate", values: [500, 2000, 4000] },
-    measures: [MEDIAN, SLOW],
-    curves: { Quorate: ["paxos", "--transport=tcp"], etcd: ["etcd"] }
-  },
-  {
-    name: "calls-nodes",
-    title: "A quorum call to more nodes, also beside plain Connect",
-    inOneStart: true,
-    x: { label: "nodes", option: "nodes", values: [3, 5, 9] },
-    measures: [PER_SECOND, CPU],
-    curves: {
-      Quorate: ["quorum-call", "--transport=tcp"],
-      Gorums: ["gorums"],
-      "plain Connect": ["unary"]
-    }
   },
   {
     name: "forms",
     title: "A phase of Paxos all to all, and as a quorum call",
-    x: { label: "calls under way", option: "inflight", values: [1, 64, 256] },
-    measures: [PER_SECOND, MEDIAN, CPU],
+    x: under(1, 64, 256),
+    measures: ["opsPerSec", "p50Us", NODES_CPU],
     curves: {
       "all to all in Quorate": ["simple-paxos", "--transport=tcp"],
       "quorum call in Gorums": ["gorums-paxos"]
@@ -114,139 +213,29 @@ export const FIGURES: ReadonlyArray<Figure> = [
   {
     name: "bus",
     title: "An event bus beside NATS JetStream",
-    x: { label: "publishes under way", option: "inflight", values: [1, 64, 256] },
-    measures: [PER_SECOND, MEDIAN, CPU],
+    x: under(1, 64, 256),
+    measures: ["opsPerSec", "p50Us", NODES_CPU],
     curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
-  },
-  {
-    name: "bus-disk",
-    title: "The same with logs on a disk",
-    inOneStart: true,
-    x: { label: "publishes under way", option: "inflight", values: [1, 64, 256] },
-    measures: [PER_SECOND, MEDIAN],
-    curves: {
-      Quorate: ["bus", "--transport=tcp", "--logs=disk"],
-      NATS: ["nats", "--logs=disk"]
-    }
-  },
-  {
-    name: "bus-nodes",
-    title: "More members, also beside NATS JetStream",
-    inOneStart: true,
-    x: { label: "members", option: "nodes", values: [3, 5] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
-  },
-  {
-    name: "pbft-bytes",
-    title: "Larger values, also beside BFT-SMaRt",
-    // Java needs longer than Node.
-    warmupSeconds: 20,
-    inOneStart: true,
-    x: { label: "bytes of a value", option: "payload", values: [0, 1024, 16_384] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
-  },
-  {
-    name: "faults",
-    title: "Puts while the primary fails",
-    warmupSeconds: 20,
-    seconds: 12,
-    overTime: true,
-    x: { label: "the primary", option: "fault", values: ["dies", "hangs"] },
-    measures: [SLOWEST],
-    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
-  },
-  {
-    name: "faults-nodes",
-    title: "The primary of seven replicas dies",
-    warmupSeconds: 20,
-    seconds: 12,
-    overTime: true,
-    x: { label: "the primary", option: "fault", values: ["dies"] },
-    measures: [SLOWEST],
-    curves: {
-      Quorate: ["pbft", "--transport=tcp", "--nodes=7"],
-      "BFT-SMaRt": ["bftsmart", "--nodes=7"]
-    }
-  },
-  {
-    name: "pbft-nodes",
-    title: "PBFT in larger groups",
-    warmupSeconds: 20,
-    inOneStart: true,
-    x: { label: "nodes", option: "nodes", values: [4, 7, 10] },
-    measures: [PER_SECOND, MEDIAN, CPU],
-    curves: {
-      Quorate: ["pbft", "--transport=tcp", "--inflight=64"],
-      "BFT-SMaRt": ["bftsmart", "--inflight=64"],
-      "the thesis": ["thesis-pbft", "--inflight=64"]
-    }
-  },
-  {
-    name: "pbft-many",
-    title: "PBFT among many nodes, in virtual time",
-    isVirtual: true,
-    warmupSeconds: 0.2,
-    seconds: 0.3,
-    x: { label: "nodes", option: "nodes", values: [4, 10, 31, 100] },
-    measures: [MEDIAN, CPU, MESSAGES],
-    curves: { "PBFT with 64 puts under way": ["virtual-pbft", "--inflight=64"] }
   },
   {
     name: "routes",
     title: "A broadcast among many nodes, in virtual time",
-    isVirtual: true,
-    warmupSeconds: 0.2,
-    seconds: 0.3,
-    x: { label: "nodes", option: "nodes", values: [4, 16, 31, 100, 300] },
-    measures: [MEDIAN, CPU, MESSAGES],
+    x: { label: "nodes", option: "nodes", values: [4, 16, 31, 100] },
+    measures: ["p50Us", NODES_CPU, "messagesPerOp"],
+    args: ["--virtual", "--inflight=1", "--warmup=0.05"],
+    // Each has time for more than 100 broadcasts among 100 nodes.
     curves: {
-      "all to all": ["virtual-broadcast"],
-      "through one node": ["virtual-broadcast", "--fan-out=one"],
-      "along a tree": ["virtual-broadcast", "--fan-out=tree"]
+      "all to all": ["crash-broadcast", "--seconds=0.7"],
+      "through one node": ["crash-broadcast", "--fan-out=one", "--seconds=2.5"],
+      "along a tree": ["crash-broadcast", "--fan-out=tree", "--seconds=0.5"]
     }
-  },
-  {
-    name: "broadcast",
-    title: "Reliable broadcast in larger groups",
-    // Sixteen nodes share two cores, so V8 compiles their code late.
-    warmupSeconds: 30,
-    inOneStart: true,
-    x: { label: "nodes", option: "nodes", values: [4, 7, 16] },
-    measures: [PER_SECOND, CPU],
-    curves: { Quorate: ["all-to-all", "--transport=tcp"], floor: ["floor-broadcast"] }
-  },
-  {
-    name: "model",
-    title: "Virtual time beside real nodes",
-    warmupSeconds: 30,
-    inOneStart: true,
-    x: { label: "nodes", option: "nodes", values: [4, 16] },
-    measures: [CPU],
-    curves: {
-      "virtual time": ["virtual-broadcast", "--inflight=64", "--warmup=0.2", "--seconds=0.3"],
-      "real nodes": ["crash-broadcast", "--transport=tcp"]
-    }
-  },
-  {
-    name: "transports",
-    title: "What HTTP/2 and streams cost",
-    inOneStart: true,
-    x: { label: "links between nodes", option: "transport", values: ["tcp", "link", "unary"] },
-    measures: [PER_SECOND, CPU],
-    curves: { "reliable broadcast among four nodes": ["all-to-all"] }
-  },
-  {
-    name: "protection",
-    title: "What proofs of identity and encryption cost",
-    inOneStart: true,
-    x: {
-      label: "protection of links",
-      option: "links",
-      values: ["plaintext", "encrypted"]
-    },
-    measures: [PER_SECOND, CPU],
-    curves: { "reliable broadcast among four nodes": ["all-to-all", "--transport=tcp"] }
   }
 ]
+
+/** The names of the networks of a figure. */
+export const networksOf = ({ networks = { "": [] } }: Figure): ReadonlyArray<string> =>
+  Object.keys(networks)
+
+/** The values of x at which a curve has points. */
+export const valuesOf = ({ x, has }: Figure, network: string, curve: string): ReadonlyArray<X> =>
+  (x?.values ?? [""]).filter((x) => has?.({ network, curve, x }) ?? true)

@@ -41,12 +41,12 @@ func number(text string) float64 {
 
 // Measure runs calls, each with a number of its own. A line of the standard input says how many are
 // to be under way, and Measure prints how many have ended. After the line "measure" it prints how
-// long each call took, and when it ended, in nanoseconds.
+// long each call took, in nanoseconds.
 func Measure(options Options, call func(number int) error) {
 	var numbers, ended, inflight atomic.Int64
 	var stopped atomic.Bool
 	var measuring atomic.Pointer[time.Time]
-	var latencies [][2]time.Duration
+	var latencies []time.Duration
 	var lock sync.Mutex
 	run := func(due time.Time) {
 		if err := call(int(numbers.Add(1))); err != nil {
@@ -54,7 +54,7 @@ func Measure(options Options, call func(number int) error) {
 		}
 		ended.Add(1)
 		if from := measuring.Load(); from != nil && due.After(*from) {
-			latency := [2]time.Duration{time.Since(due), time.Since(*from)}
+			latency := time.Since(due)
 			lock.Lock()
 			latencies = append(latencies, latency)
 			lock.Unlock()
@@ -92,7 +92,7 @@ func Measure(options Options, call func(number int) error) {
 	calls.Wait()
 	output := bufio.NewWriter(os.Stdout)
 	for _, latency := range latencies {
-		fmt.Fprintln(output, latency[0].Nanoseconds(), latency[1].Nanoseconds())
+		fmt.Fprintln(output, latency.Nanoseconds())
 	}
 	output.Flush()
 }

@@ -1,18 +1,15 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Attack, Exhaustive, Simulation } from "quorate/testing"
-import { HotStuff } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
+import { Exhaustive, Simulation } from "quorate/testing"
+import { equivocating } from "./faulty.ts"
 import { HotStuffNode } from "./hotstuff.ts"
-
-/** As the leader, it shows some nodes the commands, and others an empty block. */
-const attack = Attack.equivocate(HotStuff, { propose: () => ({ requests: [] }) })
 
 it.effect("all nodes run the same commands in one order, although one node lies", () =>
   Simulation.check(
     HotStuffNode,
     {
       nodes: 4,
-      byzantine: { nodes: [1], attack },
+      byzantine: { nodes: [1], attack: equivocating },
       runs: 5,
       mayLag: true,
       calls: { submit: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] }

@@ -46,7 +46,7 @@ it("npm run figures measures what the CSV file lacks, draws it and writes the pa
   const rows = await read("figures/ways.csv")
   expect(rows.trimEnd().split("\n")).toHaveLength(3)
   expect(await read("figures/ways.svg")).toMatch(/^<svg .*nodes tell the leader.*<\/svg>$/s)
-  expect(await read("evaluation.md")).toMatch(/^\| 3 \| nodes tell all \| [\d.,]+ \| /m)
+  expect(await read("evaluation.md")).toMatch(/^\| nodes tell all \| [\d.,]+ \|$/m)
 
   expect((await figures()).stderr).toMatch(/^wrote /)
   expect(await read("figures/ways.csv")).toBe(rows)
@@ -122,7 +122,7 @@ describe("npm run bench", () => {
   it("peers has a row for each point", async () => {
     const rows = await readCommands(["peers", "--pairs", "10", "--logs", "memory"])
     for (const { rounds, compare } of rows) expect([rounds, compare]).toEqual([10, true])
-    expect(new Set(rows.map(({ runs }) => JSON.stringify(runs[0]!.settings))).size).toBe(13)
+    expect(new Set(rows.map(({ runs }) => JSON.stringify(runs[0]!.points))).size).toBe(13)
   })
 
   it.each([

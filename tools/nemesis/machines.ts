@@ -3,7 +3,7 @@
  * They take Linux, root, and the programs of util-linux and iproute2.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process"
-import { freeAddresses } from "../../bench/cluster.ts"
+import { freeAddresses } from "../../bench/freePorts.ts"
 
 const NETWORK = `set -e
 mount -t tmpfs machines /run
@@ -14,6 +14,8 @@ for i; do
   ip -n $i link set lo up
   ip -n $i link set eth0 up
   ip -n $i address add 10.0.0.$i/24 dev eth0
+  # It leads nowhere. Some programs find their own address by it.
+  ip -n $i route add default dev eth0
 done
 echo ready
 exec cat`

@@ -27,12 +27,14 @@ export class Durations {
   private readonly counts = new Float64Array(Math.ceil(STEPS * Math.log(MAX_NS)) + 1)
   private maxNs = 0
   count = 0
+  sumNs = 0
 
   add(ns: number): void {
     const given = Math.min(Math.max(1, ns), MAX_NS)
     this.counts[Math.round(STEPS * Math.log(given))]!++
     this.maxNs = Math.max(this.maxNs, ns)
     this.count++
+    this.sumNs += ns
   }
 
   latencies(): Latencies {
@@ -124,8 +126,6 @@ export class Loop {
   private endedEver = 0
   /** Failed calls, including those of the warm-up: after a failure the figures mean little. */
   private errors = 0
-  /** Calls that have ended well in each tenth of a second since `measure`. */
-  readonly perTenth: Array<number> = []
   private waiting: Array<() => void> = []
 
   constructor(options: LoopOptions, operation: Operation) {
@@ -138,19 +138,26 @@ export class Loop {
 
   /** Starts calls that do not count yet. Returns whether their number became steady. */
   warmUp(): Promise<boolean> {
-    const { ratePerSec } = this.options
-    if (ratePerSec !== undefined) this.openLoop(ratePerSec)
     return warmUp(this.options, (inflight) => {
-      this.inflight = inflight
-      if (ratePerSec === undefined) for (let i = this.open; i < inflight; i++) this.next()
+      this.keepUp(inflight)
       return this.endedEver
     })
+  }
+
+  /**
+   * Starts calls without a warm-up, or goes on after one. Resolves once the calls so far have
+   * ended, and `inflight` more. Among continents, the last 64 calls of a warm-up take a second.
+   */
+  settle(): Promise<void> {
+    const { inflight } = this.options
+    const enough = this.endedEver + this.open + inflight
+    this.keepUp(inflight)
+    return this.until(() => this.endedEver >= enough)
   }
 
   /** Counts calls that are due from now on. */
   measure(): void {
     this.durations = new Durations()
-    this.perTenth.length = 0
     this.fromMs = performance.now()
     this.toMs = Number.POSITIVE_INFINITY
   }
@@ -166,9 +173,12 @@ export class Loop {
    */
   async measured(): Promise<Measured> {
     this.toMs = performance.now()
-    const elapsedUs = (this.toMs - this.fromMs) * 1000
     await this.until(() => this.counted === 0)
-    const { errors, durations } = this
+    const { errors, durations, options } = this
+    const isClosed = options.ratePerSec === undefined && durations.count > 0
+    const elapsedUs = isClosed
+      ? durations.sumNs / options.inflight / 1000
+      : (this.toMs - this.fromMs) * 1000
     return { operations: durations.count, errors, elapsedUs, ...durations.latencies() }
   }
 
@@ -180,6 +190,14 @@ export class Loop {
 
   private async until(holds: () => boolean): Promise<void> {
     while (!holds()) await new Promise<void>((resolve) => this.waiting.push(resolve))
+  }
+
+  private keepUp(inflight: number): void {
+    const { ratePerSec } = this.options
+    const hasBegun = this.inflight > 0
+    this.inflight = inflight
+    if (ratePerSec === undefined) for (let i = this.open; i < inflight; i++) this.next()
+    else if (!hasBegun) this.openLoop(ratePerSec)
   }
 
   private next(): void {
@@ -203,15 +221,6 @@ export class Loop {
     turn()
   }
 
-  private ended(dueMs: number, counts: boolean): void {
-    const nowMs = performance.now()
-    if (counts) this.durations.add((nowMs - dueMs) * NS_PER_MS)
-    if (nowMs < this.fromMs || this.toMs < Number.POSITIVE_INFINITY) return
-    const tenth = Math.floor((nowMs - this.fromMs) / 100)
-    while (this.perTenth.length <= tenth) this.perTenth.push(0)
-    this.perTenth[tenth]!++
-  }
-
   private run(dueMs: number, then: (() => void) | undefined): void {
     const counts = dueMs >= this.fromMs && dueMs < this.toMs
     let within = true
@@ -222,7 +231,7 @@ export class Loop {
       this.endedEver++
       if (counts) this.counted--
       if (failed) this.errors++
-      else this.ended(dueMs, counts)
+      else if (counts) this.durations.add((performance.now() - dueMs) * NS_PER_MS)
       if (this.waiting.length > 0) for (const resolve of this.waiting.splice(0)) resolve()
       // A call that fails at once must neither recurse nor block the event loop.
       if (then !== undefined) within || failed ? setImmediate(then) : then()
@@ -236,6 +245,11 @@ export interface Measured extends Latencies {
   readonly operations: number
   /** Failed calls, including those of the warm-up. */
   readonly errors: number
+  /**
+   * The time of these calls. In a closed loop that is the sum of their latencies, divided by
+   * `inflight`. Calls that end together each 0.8 s begin three or four times in 3 s, so these 3 s
+   * would make the throughput wrong by up to a fifth.
+   */
   readonly elapsedUs: number
 }
 
@@ -271,6 +285,7 @@ export const measure = <A, E, R>(
     })
     const result = Effect.promise(async () => {
       const warm = await loop.warmUp()
+      await loop.settle()
       const before = process.cpuUsage()
       loop.measure()
       await sleep(seconds * 1000)

@@ -2,7 +2,7 @@
 import { mkdtemp, rm } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { freeAddresses } from "../../../bench/cluster.ts"
+import { freeAddresses } from "../../../bench/freePorts.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { Machines } from "../machines.ts"
 import { BankGroup } from "./BankGroup.ts"

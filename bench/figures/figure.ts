@@ -1,0 +1,148 @@
+/** The picture and the tables of a figure. */
+import { type Axis, axisOf, drawChart, type Interval, intervalOf } from "quorate/chart"
+import { type Row, sourceText } from "./csv.ts"
+import { DELAYED, type Figure, networksOf, VIRTUAL, valuesOf, type X } from "./list.ts"
+
+type Runs = ReadonlyArray<Row>
+
+export const runsAt = (rows: Runs, network: string, curve: string, x: X): Runs =>
+  rows.filter(
+    (row) => (row["network"] ?? "") === network && row["curve"] === curve && row["x"] === `${x}`
+  )
+
+/** Has a column for each network, or else for each measure. */
+export const pictureOf = (figure: Figure, rows: Runs): string => {
+  const { x, measures, against, curves } = figure
+  const networks = networksOf(figure)
+  const runsIn = (network: string) =>
+    Object.keys(curves).flatMap((curve) =>
+      valuesOf(figure, network, curve).flatMap((value) => runsAt(rows, network, curve, value))
+    )
+  const across =
+    x === undefined
+      ? { x: { field: "curve", label: "" } }
+      : { curves: "curve", x: against ?? { field: "x", label: x.label } }
+  const panels = (against === undefined ? measures : measures.slice(0, 1)).flatMap((y) =>
+    networks.map((title) => ({
+      ...{ runs: runsIn(title), y, title, ...across },
+      ...(against !== undefined && { points: "x" })
+    }))
+  )
+  return drawChart(panels, networks.length > 1 ? networks.length : panels.length)
+}
+
+const intervalOrNone = (values: ReadonlyArray<number>): Interval | undefined =>
+  values.length === 0 ? undefined : intervalOf(values)
+
+const measured = (runs: Runs, { field, scale }: Required<Axis>) =>
+  intervalOrNone(runs.map((run) => Number(run[field]) * scale))
+
+/** Runs with the same number came one soon after the other, so the machine was alike for both. */
+const ratioOf = (ones: Runs, others: Runs, { field }: Axis) =>
+  intervalOrNone(
+    ones.flatMap((one) => {
+      const other = others.find(({ run }) => run === one["run"])
+      return other === undefined ? [] : Number(one[field]) / Number(other[field])
+    })
+  )
+
+const number = (value: number): string =>
+  value.toLocaleString("en-US", { maximumSignificantDigits: 3 })
+
+const rangeText = ({ low, high }: Interval): string =>
+  number(low) === number(high) ? "" : ` (${number(low)} to ${number(high)})`
+
+const valueText = (value: Interval | undefined): string =>
+  value === undefined ? "" : number(value.median) + rangeText(value)
+
+const ratioText = (ratio: Interval | undefined): string => {
+  if (ratio === undefined) return ""
+  const isEqual = ratio.low <= 1 && ratio.high >= 1
+  return `**${isEqual ? "equal" : number(ratio.median)}**${rangeText(ratio)}`
+}
+
+const markdown = ([titles, ...lines]: ReadonlyArray<ReadonlyArray<X>>): string =>
+  [titles!, titles!.map(() => "---"), ...lines].map((row) => `| ${row.join(" | ")} |`).join("\n")
+
+/** The runs and the measure of a column, for the curve of each row. */
+type Column = readonly [title: X, runsOf: (curve: string) => Runs, measure: Required<Axis>]
+
+/** Has a row for each curve, and says how they compare, whoever wins. */
+const tableOf = (figure: Figure, corner: string, columns: ReadonlyArray<Column>): string => {
+  const [first, ...others] = Object.keys(figure.curves) as [string]
+  const { ratios = others.map((other) => [first, other] as const) } = figure
+  return markdown([
+    [corner, ...columns.map(([title]) => title)],
+    ...[first, ...others].map((curve) => [
+      curve,
+      ...columns.map(([, runsOf, measure]) => valueText(measured(runsOf(curve), measure)))
+    ]),
+    ...ratios.map(([one, other]) => [
+      `${one} / ${other}`,
+      ...columns.map(([, runsOf, by]) => ratioText(ratioOf(runsOf(one), runsOf(other), by)))
+    ])
+  ])
+}
+
+const tablesOf = (figure: Figure, rows: Runs): ReadonlyArray<string> => {
+  const { x } = figure
+  const measures = figure.measures.map(axisOf)
+  const column = (title: X, network: string, value: X, measure: Required<Axis>): Column => [
+    title,
+    (curve) => runsAt(rows, network, curve, value),
+    measure
+  ]
+  if (x === undefined) {
+    const columns = measures.map((measure) => column(measure.label, "", "", measure))
+    return [tableOf(figure, "", columns)]
+  }
+  return networksOf(figure).flatMap((network) => {
+    const has = (value: X) =>
+      Object.keys(figure.curves).some((curve) => runsAt(rows, network, curve, value).length > 0)
+    return measures.map((measure) => {
+      const corner = `${network === "" ? "" : `${network}: `}${measure.label}, by ${x.label}`
+      const columns = x.values.filter(has).map((value) => column(value, network, value, measure))
+      return tableOf(figure, corner, columns)
+    })
+  })
+}
+
+/** Returns Markdown: the picture, its tables, and how to repeat it. */
+export const figureText = (figure: Figure, rows: Runs): string =>
+  [
+    `![${figure.title}](figures/${figure.name}.svg)`,
+    "<details><summary>Tables and runs</summary>",
+    ...tablesOf(figure, rows),
+    sourceText(figure.name, rows),
+    "</details>"
+  ].join("\n\n")
+
+/**
+ * Returns a table of how far virtual time is off, in the first measure of each figure: the median
+ * over its points, and the point where it is worst.
+ */
+export const predictionText = (figures: ReadonlyArray<readonly [Figure, Runs]>): string => {
+  const predicted = figures.filter(([{ networks = {} }]) => VIRTUAL in networks)
+  const percent = (share: number): string => `${(100 * share).toFixed(1)} %`
+  const cellOf = (figure: Figure, rows: Runs, curve: string): string => {
+    const errors = valuesOf(figure, DELAYED, curve).flatMap((x) => {
+      const [virtual, real] = [VIRTUAL, DELAYED].map((network) =>
+        measured(runsAt(rows, network, curve, x), axisOf(figure.measures[0]!))
+      )
+      return virtual && real ? virtual.median / real.median - 1 : []
+    })
+    if (errors.length === 0) return ""
+    const worst = errors.reduce((a, b) => (Math.abs(a) >= Math.abs(b) ? a : b))
+    const { median } = intervalOf(errors.map(Math.abs))
+    return `${percent(median)} (${worst > 0 ? "+" : "−"}${percent(Math.abs(worst))})`
+  }
+  const titleOf = ({ measures, x }: Figure) =>
+    `${axisOf(measures[0]!).label.replace(" (ms)", "")}, by ${x!.label}`
+  return markdown([
+    ["", ...predicted.map(([figure]) => titleOf(figure))],
+    ...Object.keys(predicted[0]![0].curves).map((curve) => [
+      curve,
+      ...predicted.map(([figure, rows]) => cellOf(figure, rows, curve))
+    ])
+  ])
+}

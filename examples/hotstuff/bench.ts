@@ -1,0 +1,12 @@
+/** `npm run bench -- examples/hotstuff/bench.ts` measures it. */
+import { equivocating } from "./faulty.ts"
+import { HotStuff } from "./gen/hotstuff/v1/hotstuff_quorate.ts"
+import { HotStuffNode } from "./hotstuff.ts"
+
+export default {
+  service: HotStuff,
+  protocol: HotStuffNode,
+  faults: "byzantine",
+  call: HotStuff.use((hotStuff) => hotStuff.submit({ amount: 1 })),
+  attack: equivocating
+}

@@ -1,0 +1,86 @@
+/** Turns runs into the points of curves. */
+import { type Interval, intervalOf } from "./statistics.ts"
+
+/** A field of the runs, as an axis shows it. */
+export interface Axis {
+  readonly field: string
+  /** With the unit. */
+  readonly label: string
+  /** The axis shows the field times this. Default: 1 */
+  readonly scale?: number
+}
+
+/** A part of a picture, with axes of its own. */
+export interface Panel {
+  /** Flat records, such as the results of `Load.measure` with fields of your own beside them. */
+  readonly runs: ReadonlyArray<object>
+  /** A field with numbers gives lines, true to scale. A field with names gives bars. */
+  readonly x: string | Axis
+  readonly y: string | Axis
+  /** The field that names the curve of a run. Default: there is one curve. */
+  readonly curves?: string
+  /**
+   * Runs of a curve that are equal in this field make one point: their median, with its interval.
+   * Default: `x`. For latency against throughput it is `"inflight"`.
+   */
+  readonly points?: string
+  readonly title?: string
+}
+
+const MS = 1e-3
+const KNOWN: { readonly [field: string]: Omit<Axis, "field"> } = {
+  opsPerSec: { label: "throughput (op/s)" },
+  p50Us: { label: "median latency (ms)", scale: MS },
+  p99Us: { label: "99th percentile of latency (ms)", scale: MS },
+  p999Us: { label: "99.9th percentile of latency (ms)", scale: MS },
+  maxUs: { label: "longest latency (ms)", scale: MS },
+  cpuUsPerOp: { label: "CPU per operation (µs)" },
+  nodesUsPerOp: { label: "CPU of all nodes per operation (µs)" },
+  messagesPerOp: { label: "messages per operation" },
+  inflight: { label: "operations under way" },
+  ratePerSec: { label: "offered load (op/s)" }
+}
+
+/** Fields of `Load.measure` and `Simulation.measure` get their usual labels, others their name. */
+export const axisOf = (axis: string | Axis): Required<Axis> => ({
+  scale: 1,
+  ...(typeof axis === "string" ? { field: axis, label: axis, ...KNOWN[axis] } : axis)
+})
+
+export interface Point {
+  readonly x: number | string
+  readonly y: Interval
+}
+
+/** @throws RangeError if a run lacks the field */
+const cellOf = (run: object, field: string): string => {
+  if (Object.hasOwn(run, field)) return `${(run as Record<string, unknown>)[field]}`
+  throw new RangeError(`a run has no field "${field}": take one of ${Object.keys(run).join(", ")}`)
+}
+
+const groupsOf = (runs: ReadonlyArray<object>, field: string | undefined) => {
+  const groups = new Map<string, Array<object>>()
+  for (const run of runs) {
+    const key = field === undefined ? "" : cellOf(run, field)
+    if (groups.get(key)?.push(run) === undefined) groups.set(key, [run])
+  }
+  return groups
+}
+
+/** Returns the points by curve, both in the order of their first runs. Numbers may be texts. */
+export const curvesOf = (panel: Panel): ReadonlyMap<string, ReadonlyArray<Point>> => {
+  const [x, y] = [axisOf(panel.x), axisOf(panel.y)]
+  const hasNames = panel.runs.some((run) => Number.isNaN(Number(cellOf(run, x.field))))
+  const intervalIn = (runs: ReadonlyArray<object>, { field, scale }: Required<Axis>) =>
+    intervalOf(runs.map((run) => Number(cellOf(run, field)) * scale))
+  const pointOf = (runs: ReadonlyArray<object>): Point => ({
+    x: hasNames ? cellOf(runs[0]!, x.field) : intervalIn(runs, x).median,
+    y: intervalIn(runs, y)
+  })
+  return new Map(
+    Array.from(groupsOf(panel.runs, panel.curves), ([name, runs]) => [
+      name,
+      Array.from(groupsOf(runs, panel.points ?? x.field).values(), pointOf)
+    ])
+  )
+}
