@@ -125,8 +125,8 @@ const putsIn = (log: string): Measured => {
   for (const [, ms] of log.matchAll(/ latency ([\d.]+)/g)) durations.add(Number(ms) * 1e6)
   if (durations.count < PUTS)
     throw new Error(`a client of swiftpaxos has ended: ${log.slice(-300)}`)
-  const elapsedUs = durations.sumNs / 1000
-  return { ...UNKNOWN, operations: durations.count, elapsedUs, ...durations.latencies() }
+  const [operations, latencies] = [durations.count, durations.latencies()]
+  return { ...UNKNOWN, operations, elapsedUs: operations * latencies.meanUs, ...latencies }
 }
 
 export const swiftPaxosPeers = {

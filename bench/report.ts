@@ -16,6 +16,7 @@ export interface Result {
   readonly logs: string
   readonly seconds: number
   readonly opsPerSec: number
+  readonly meanUs: number
   readonly p50Us: number
   readonly p99Us: number
   readonly p999Us: number
@@ -55,7 +56,8 @@ export const resultOf = (settings: Settings, measured: Measured): Result => {
     payloadBytes: settings.payloadBytes,
     logs: settings.logs,
     seconds: round(elapsedUs / 1e6, 3),
-    opsPerSec: round((operations * 1e6) / elapsedUs, 1),
+    opsPerSec: round((operations * 1e6) / elapsedUs, 3),
+    meanUs: round(measured.meanUs, 3),
     p50Us: round(measured.p50Us, 3),
     p99Us: round(measured.p99Us, 3),
     p999Us: round(measured.p999Us, 3),
@@ -149,7 +151,7 @@ const COLUMNS: ReadonlyArray<
   ["errors", "errors", 0],
   ["not warm", "notWarm", 0]
 ]
-const HIDDEN = ["seconds", "clients", "logs", "p999Us", "maxUs", "operations"]
+const HIDDEN = ["seconds", "clients", "logs", "meanUs", "p999Us", "maxUs", "operations"]
 const SHOWN = new Set([...HIDDEN, ...COLUMNS.map(([, field]) => field)])
 
 const cell = (value: string | number, digits: number): string =>

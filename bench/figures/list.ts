@@ -101,7 +101,8 @@ export const FIGURES: ReadonlyArray<Figure> = [
     name: "protocols-regions",
     title: "Five protocols, by the region of the client",
     x: REGION,
-    measures: ["p50Us"],
+    // Where the leader changes with each slot, the median jumps between the sites of the leaders.
+    measures: ["meanUs"],
     args: [...FOUR_NODES, "--inflight=1", "--seconds=3"],
     networks: FAR
   },
@@ -110,7 +111,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     name: "protocols-nodes",
     title: "Five protocols in larger groups",
     x: { label: "nodes", option: "nodes", values: [4, 7, 10, 16, 22, 31] },
-    measures: ["p50Us"],
+    measures: ["meanUs"],
     args: ["--transport=tcp", "--inflight=1", "--seconds=4"],
     networks: FAR,
     has: ({ network, curve, x }) =>

@@ -65,7 +65,7 @@ const WHERE = machineOf()
 const env = { ...process.env, NODE_COMPILE_CACHE: resolve("node_modules/.cache/bench") }
 
 const PLACE = ["network", "curve", "x", "run", "machine", "commit"]
-const TIMES = ["opsPerSec", "p50Us", "p99Us", "maxUs", "cpuUsPerOp", "cpuUsPerOpNodes"]
+const TIMES = ["opsPerSec", "meanUs", "p50Us", "p99Us", "maxUs", "cpuUsPerOp", "cpuUsPerOpNodes"]
 const COLUMNS = [...PLACE, ...TIMES, "messagesPerOp", "operations", "errors", "notWarm"]
 
 /** People write this page. The command puts pictures and tables into it. */
@@ -172,13 +172,16 @@ const measurePeers = async (): Promise<string> => {
   return peersText(rowsIn(csv))
 }
 
+/** The curve of raft/bench.ts, and that of raft.ts, is called "raft". */
+const nameOf = (file: string): string => basename(resolve(file).replace(/(\/bench)?\.[jt]s$/, ""))
+
 /** The figure as the command line wants it. */
 const asAsked = (figure: Figure): Figure => {
   const { x, curves } = figure
   return {
     ...figure,
     ...(quick && x && { x: { ...x, values: x.values.slice(0, 1) } }),
-    ...(own && curves === PROTOCOLS && { curves: { ...curves, [basename(own)]: [own] } })
+    ...(own && curves === PROTOCOLS && { curves: { ...curves, [nameOf(own)]: [own] } })
   }
 }
 

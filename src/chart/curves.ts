@@ -30,6 +30,7 @@ export interface Panel {
 const MS = 1e-3
 const KNOWN: { readonly [field: string]: Omit<Axis, "field"> } = {
   opsPerSec: { label: "throughput (op/s)" },
+  meanUs: { label: "mean latency (ms)", scale: MS },
   p50Us: { label: "median latency (ms)", scale: MS },
   p99Us: { label: "99th percentile of latency (ms)", scale: MS },
   p999Us: { label: "99.9th percentile of latency (ms)", scale: MS },

@@ -82,6 +82,7 @@ export interface Measured {
   readonly operations: number
   /** Calls that failed, or had no answer a minute after the measured time. */
   readonly errors: number
+  readonly meanUs: number
   readonly p50Us: number
   readonly p99Us: number
   readonly maxUs: number
@@ -249,6 +250,7 @@ class Group {
       opsPerSec,
       operations,
       errors: errors + open,
+      meanUs: Math.round((1000 * sumMs) / Math.max(1, operations)),
       p50Us: us(0.5 * operations),
       p99Us: us(0.99 * operations),
       maxUs: us(operations - 1),

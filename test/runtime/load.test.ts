@@ -22,6 +22,25 @@ it("counts the calls that were due, and waits for them", async () => {
   assert.deepInclude(await measured, { operations: 2, errors: 0 })
 })
 
+it("settles once earlier calls have ended, and takes its time from those that count", async () => {
+  const ends: Array<(failed: boolean) => void> = []
+  const loop = new Load.Loop({ inflight: 2, warmupSeconds: 1 }, (done) => void ends.push(done))
+  let isSettled = false
+  const settled = loop.settle().then(() => (isSettled = true))
+  assert.lengthOf(ends, 2)
+  ends[0]!(false)
+  await Promise.resolve()
+  assert.isFalse(isSettled)
+  ends[1]!(false)
+  await settled
+  loop.measure()
+  for (const end of ends.slice(2)) end(false)
+  const measured = loop.measured()
+  for (const end of ends.slice(4)) end(false)
+  const { operations, elapsedUs, meanUs } = await measured
+  assert.deepStrictEqual([operations, elapsedUs], [2, meanUs])
+})
+
 it("warms up with many calls, then with those asked for, until as many end as before", async () => {
   const asked: Array<number> = []
   const options = { inflight: 1, warmupSeconds: 0.04 }
@@ -44,14 +63,14 @@ it("refuses a load without calls", () => {
 it("durations are exact to a thousandth", () => {
   const durations = new Load.Durations()
   for (let us = 1; us <= 10_000; us++) durations.add(us * 1000)
-  const { p50Us, p99Us, p999Us, maxUs } = durations.latencies()
+  const { meanUs, p50Us, p99Us, p999Us, maxUs } = durations.latencies()
   for (const [found, expected] of [
     [p50Us, 5_000],
     [p99Us, 9_900],
     [p999Us, 9_990]
   ] as const)
     assert.approximately(found, expected, expected / 1000)
-  assert.strictEqual(maxUs, 10_000)
+  assert.deepStrictEqual([meanUs, maxUs], [5_000.5, 10_000])
 })
 
 it.live("counts failed calls apart", () =>

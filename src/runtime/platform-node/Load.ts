@@ -16,6 +16,7 @@ const STEPS = 1000
 const MAX_NS = 3600e9
 
 export interface Latencies {
+  readonly meanUs: number
   readonly p50Us: number
   readonly p99Us: number
   readonly p999Us: number
@@ -26,8 +27,8 @@ export interface Latencies {
 export class Durations {
   private readonly counts = new Float64Array(Math.ceil(STEPS * Math.log(MAX_NS)) + 1)
   private maxNs = 0
+  private sumNs = 0
   count = 0
-  sumNs = 0
 
   add(ns: number): void {
     const given = Math.min(Math.max(1, ns), MAX_NS)
@@ -39,7 +40,8 @@ export class Durations {
 
   latencies(): Latencies {
     const us = (share: number) => Math.min(this.maxNs, this.quantileNs(share)) / 1000
-    return { p50Us: us(0.5), p99Us: us(0.99), p999Us: us(0.999), maxUs: this.maxNs / 1000 }
+    const [meanUs, maxUs] = [this.sumNs / Math.max(1, this.count) / 1000, this.maxNs / 1000]
+    return { meanUs, p50Us: us(0.5), p99Us: us(0.99), p999Us: us(0.999), maxUs }
   }
 
   private quantileNs(share: number): number {
@@ -175,11 +177,12 @@ export class Loop {
     this.toMs = performance.now()
     await this.until(() => this.counted === 0)
     const { errors, durations, options } = this
-    const isClosed = options.ratePerSec === undefined && durations.count > 0
+    const [operations, latencies] = [durations.count, durations.latencies()]
+    const isClosed = options.ratePerSec === undefined && operations > 0
     const elapsedUs = isClosed
-      ? durations.sumNs / options.inflight / 1000
+      ? (operations * latencies.meanUs) / options.inflight
       : (this.toMs - this.fromMs) * 1000
-    return { operations: durations.count, errors, elapsedUs, ...durations.latencies() }
+    return { operations, errors, elapsedUs, ...latencies }
   }
 
   /** Starts no more calls, and waits for the running ones. */
