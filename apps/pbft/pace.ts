@@ -5,12 +5,12 @@
  */
 import type { Pace as Message } from "../../gen/pbft/v1/pbft_quorate.ts"
 
-export type Pace = Pick<Message, "ended" | "looks" | "most" | "open" | "slow">
+export type Pace = Pick<Message, "ended" | "looks" | "most" | "open" | "slow" | "waited">
 
 /** Looks in a row, all with open calls, whose sum a node compares with earlier ones. */
 const LOOKS = 8
 
-export const initialPace: Pace = { ended: 0, looks: 0, most: 0, open: 0, slow: false }
+export const initialPace: Pace = { ended: 0, looks: 0, most: 0, open: 0, slow: false, waited: 0 }
 
 /**
  * @param ended calls that have ended at this node since it started
@@ -18,18 +18,22 @@ export const initialPace: Pace = { ended: 0, looks: 0, most: 0, open: 0, slow: f
  */
 export const paceAfter = (pace: Pace, ended: number, open: number): Pace => {
   const { most } = pace
-  if (open === 0) return { ...pace, ended, looks: 0, slow: false }
-  if (pace.looks < LOOKS) return { ...pace, looks: pace.looks + 1, slow: false }
+  const next = { ...pace, ended, looks: 0, waited: 0, slow: false }
+  if (open === 0) return next
+  const waited = pace.waited + open
+  if (pace.looks < LOOKS) return { ...pace, looks: pace.looks + 1, waited, slow: false }
   const done = ended - pace.ended
-  if (done >= most) return { ended, looks: 0, most: done, open, slow: false }
-  // With fewer clients it is natural that fewer calls end.
-  return { ...pace, ended, looks: 0, slow: open >= pace.open && 4 * done < most }
+  if (done >= most) return { ...next, most: done, open: waited }
+  // With fewer clients it is natural that fewer calls end. All looks count: 63 of 64 clients may
+  // have left just before the last one, and the one that stayed did not make all those calls.
+  return { ...next, slow: waited >= pace.open && 4 * done < most }
 }
 
 /** The next primary is held to half of it, because the calls or the machines may have changed. */
 export const paceExpected = (pace: Pace): Pace => ({
   ...pace,
   looks: 0,
+  waited: 0,
   most: Math.floor(pace.most / 2),
   slow: false
 })

@@ -5,6 +5,10 @@ import { expect } from "vitest"
 import { put } from "../../apps/paxos/commands.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
+import { ATTACKS } from "../../apps/pbft/attacks.ts"
+import { clientOf } from "../../apps/pbft/client.ts"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
 import { readSites } from "../../bench/sites.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
@@ -59,5 +63,75 @@ it.effect("a put takes as long as the network between the sites needs", () =>
     // To the leader in Ireland, from there to Virginia, and from both to Tokyo.
     expect(p50Us).toBeGreaterThan(1000 * (100 + 34 + 72))
     expect(p50Us).toBeLessThan(1000 * (100 + 34 + 72 + 5))
+  })
+)
+
+const ordered = (options: Partial<Simulation.MeasureOptions>, lookMs = 250) =>
+  Simulation.measure(
+    pbft(store, { lookMs }),
+    clientOf(store).submit({ operation: { case: "put", value: { key: "key", value: "value" } } }),
+    { ...group, inflight: 1, costUs: { message: 4 }, sites: world, seconds: 2, ...options }
+  )
+
+it.effect("a call takes as many messages on a slow network, and those by time count apart", () =>
+  Effect.gen(function* () {
+    const near = { ...world, roundTripMs: world.roundTripMs.map((row) => row.map((ms) => ms / 10)) }
+    const [fast, slow] = [yield* ordered({ sites: near }), yield* ordered({ site: "Tokyo" })]
+    expect(slow.messagesPerOp / fast.messagesPerOp).toBeCloseTo(1, 0.7)
+    expect(slow.timedMessagesPerSec).toBeGreaterThan(slow.opsPerSec * 10)
+  })
+)
+
+it.effect("calls that end together have the throughput of their latency", () =>
+  Effect.gen(function* () {
+    const { opsPerSec, meanUs } = yield* ordered({ inflight: 4, site: "Tokyo", seconds: 0.6 })
+    expect(opsPerSec * meanUs).toBeCloseTo(4e6, -2)
+  })
+)
+
+it.effect("a primary that dies or lies holds calls up for two to three looks", () =>
+  Effect.gen(function* () {
+    const dies = { node: 1, afterSeconds: 0.5 }
+    expect((yield* ordered({})).maxUs).toBeLessThan(100_000)
+    for (const fault of [dies, { ...dies, attack: ATTACKS["equivocate"]! }])
+      for (const lookMs of [250, 1_000]) {
+        const { maxUs, errors } = yield* ordered({ fault }, lookMs)
+        expect(errors).toBe(0)
+        expect(maxUs / 1000).toBeGreaterThan(2 * lookMs)
+        // The view change takes two round trips.
+        expect(maxUs / 1000).toBeLessThan(3 * lookMs + 400)
+      }
+  })
+)
+
+it.effect("31 nodes of PBFT take checkpoints, and replace their primary", () =>
+  Effect.gen(function* () {
+    const fault = { node: 1, afterSeconds: 1.5 }
+    const { operations, errors, maxUs } = yield* ordered({ nodes: 31, fault, seconds: 2.5 })
+    expect(errors).toBe(0)
+    // Their water marks are 14 slots apart.
+    expect(operations).toBeGreaterThan(7)
+    expect(maxUs).toBeGreaterThan(500_000)
+  })
+)
+
+it.effect("a call that never ends counts as an error", () =>
+  Effect.gen(function* () {
+    const options = { ...group, warmupSeconds: 0, inflight: 2, costUs: { message: 4 } }
+    const measured = yield* Simulation.measure(Bracha, Effect.never, options)
+    expect(measured).toMatchObject({ operations: 0, errors: 2, opsPerSec: 0 })
+  })
+)
+
+it.effect("PBFT keeps a correct primary if one client goes on after many", () =>
+  Effect.gen(function* () {
+    const { submit } = clientOf(store)
+    const one = submit({ operation: { case: "put", value: { key: "key", value: "value" } } })
+    const many = Effect.all(new Array(32).fill(one), { concurrency: "unbounded", discard: true })
+    let calls = 0
+    const call = Effect.suspend(() => (++calls <= 10 ? many : Effect.asVoid(one)))
+    const options = { ...group, inflight: 1, costUs: { message: 4 }, sites: world, seconds: 6 }
+    const { maxUs } = yield* Simulation.measure(pbft(store), call, options)
+    expect(maxUs).toBeLessThan(100_000)
   })
 )
