@@ -283,11 +283,13 @@ const headerMismatch = (
 
 /** Bytes of a file that are read at once, unless a block has more. */
 const WINDOW_BYTES = 1_048_576
+/** Tests open thousands of short logs. To clear a whole window for each took them a minute. */
+const FIRST_BYTES = 4_096
 
 /** Reads files piece by piece into the same memory, so that a long log takes no more of it. */
 class Window {
   private readonly disk: Disk
-  private memory = new Uint8Array(WINDOW_BYTES)
+  private memory = new Uint8Array(FIRST_BYTES)
   private name = ""
   private from = 0
   private length = 0
@@ -303,7 +305,8 @@ class Window {
   at(name: string, at: number, least = BLOCK_HEADER_BYTES + 1): Uint8Array {
     const isHere = name === this.name && at >= this.from && at + least <= this.from + this.length
     if (!isHere) {
-      if (least > this.memory.length) this.memory = new Uint8Array(least)
+      const wanted = Math.max(least, this.length < FIRST_BYTES ? 0 : WINDOW_BYTES)
+      if (wanted > this.memory.length) this.memory = new Uint8Array(wanted)
       this.length = onDisk(this.disk, name, () => this.disk.readInto(name, at, this.memory))
       this.name = name
       this.from = at
