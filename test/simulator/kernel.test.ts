@@ -328,6 +328,11 @@ describe("the memory of a log", () => {
     ])
   })
 
+  it("accepts a restart without a checkpoint that has the bytes with which the log begins", () => {
+    expect(restarted([1, 2, 3], 1)).toEqual({ durable: [1, 2, 3], broken: [] })
+    expect(restarted([1], 1)).toEqual({ durable: [1, 2, 3, 4, 0], broken: [] })
+  })
+
   it("finds a durable record that is missing, one that changed, and one that nobody wrote", () => {
     expect(restarted([1]).broken).toEqual(["1 of 2 durable records are missing"])
     expect(restarted([1, 9]).broken).toEqual(["record 2 came back with other bytes"])

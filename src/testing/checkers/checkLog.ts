@@ -101,13 +101,22 @@ export class LogMemory {
     this.watch.checkpoint()
   }
 
+  /** What the log must have, and what it may have. */
+  private expected() {
+    const kept = [...this.checkpoint, ...this.kept.flatMap((record) => record.parts)]
+    return { kept, expected: [...kept, ...this.pending.flatMap((record) => record.parts)] }
+  }
+
   private replayed(found: ReadonlyArray<Uint8Array>): void {
     // It may be durable although nobody was told.
     const { parts = [], isWhole = false } = this.begun?.written ?? {}
-    if (isWhole && parts.every((part, i) => found[i] && bytesEqual(part, found[i]))) this.begin()
+    // Records may have changed nothing. Then it has the bytes of the checkpoint before it, and only
+    // what follows tells them apart.
+    const before = this.expected()
+    const isAsBefore = startsWith(found, before.kept) && startsWith(before.expected, found)
+    if (isWhole && startsWith(found, parts) && !isAsBefore) this.begin()
     this.begun = undefined
-    const kept = [...this.checkpoint, ...this.kept.flatMap((record) => record.parts)]
-    const expected = [...kept, ...this.pending.flatMap((record) => record.parts)]
+    const { kept, expected } = this.expected()
     if (found.length < kept.length) {
       const lost = kept.length - found.length
       this.watch.broken(`${lost} of ${kept.length} durable records are missing`)
@@ -128,6 +137,9 @@ export class LogMemory {
     this.pending = []
   }
 }
+
+const startsWith = (all: ReadonlyArray<Uint8Array>, first: ReadonlyArray<Uint8Array>): boolean =>
+  first.every((record, i) => all[i] !== undefined && bytesEqual(record, all[i]))
 
 function* noted(parts: Iterable<Uint8Array>, written: Written): Generator<Uint8Array> {
   for (const part of parts) {
