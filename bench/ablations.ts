@@ -39,7 +39,10 @@ const changed = (
 export const noSessions = changed(
   paxos,
   "paxos, but nodes keep neither calls that have run nor answers: a repeated call runs twice",
-  () => Object.assign(RanCalls.prototype, { add: () => {}, isSettled: () => true })
+  () => {
+    const yes = () => true
+    Object.assign(RanCalls.prototype, { add: () => {}, mayRun: yes, isSettled: yes })
+  }
 )
 
 export const unsigned = changed(

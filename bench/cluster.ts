@@ -5,6 +5,7 @@ import { mkdtemp, rm } from "node:fs/promises"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import type { Readable } from "node:stream"
+import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 import type { ClusterBench, Measured, Points, Settings } from "./Bench.ts"
 import { freeAddresses } from "./freePorts.ts"
@@ -112,6 +113,12 @@ class Worker {
     const { remote, pid } = this
     if (remote === undefined || pid === undefined) this.child.kill(signal)
     else startOn(remote.host, `kill -${signal.slice("SIG".length)} ${pid}`)
+  }
+
+  /** @throws if the process still runs, for example because no signal has reached its host */
+  async died(): Promise<void> {
+    const late = sleep(START_MS_MAX, true, { ref: false })
+    if (await Promise.race([this.exited, late])) throw new Error(`${this.name} has not died`)
   }
 
   /** Ends the process. Kills it after `STOP_MS_MAX`. */
@@ -248,6 +255,7 @@ const measure = async (
   const begins = fault && setTimeout(() => nodes[0]!.signal(SIGNALS[fault]), (seconds * 1000) / 3)
   const measured = await client.ask({ kind: "measure" }, "measured", measureMsMax)
   clearTimeout(begins)
+  if (fault === "dies") await nodes[0]!.died()
   for (const node of fault === "hangs" ? [nodes[0]!, ...stopped] : stopped) node.signal("SIGCONT")
   const { kind: _, ...found } = measured
   return { ...found, ...usedBetween(before, await usages()) }
