@@ -66,8 +66,12 @@ const LADDER = {
   "… without encryption": ["paxos", "--logs=disk"],
   "… nor HTTP/2": [...STORE, "--logs=disk"],
   [NO_DISK]: STORE,
-  "… nor sessions": ["paxos-no-sessions", "--transport=tcp"],
   "Paxos by hand": ["floor-paxos"]
+}
+/** Without sessions, a follower would wait for ever with a call that comes after its command. */
+const SESSIONS = {
+  "Paxos whose client asks the leader alone": [...STORE, "--hedge=500"],
+  "… without sessions": ["paxos-no-sessions", "--transport=tcp", "--hedge=500"]
 }
 const SIGNED = {
   "PBFT without HTTP/2 and a disk": ["pbft", "--transport=tcp"],
@@ -121,7 +125,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     ...FIVE,
     name: "protocols-faults",
     title: "Five protocols while node 1 fails",
-    x: { label: "node 1", option: "fault", values: ["dies", "lies"] },
+    x: { label: "fault of node 1", option: "fault", values: ["dies", "lies"] },
     measures: ["maxUs", "opsPerSec"],
     args: [...FOUR_NODES, "--inflight=16", "--seconds=6"],
     networks: FAR,
@@ -146,8 +150,18 @@ export const FIGURES: ReadonlyArray<Figure> = [
     title: "What each part costs",
     measures: ["cpuUsPerOp", "opsPerSec"],
     args: ["--seconds=2"],
-    curves: { ...LADDER, [UNBATCHED]: ["paxos-call", "--transport=tcp"], ...SIGNED, ...TYPED },
-    ratios: [...stepsOf(LADDER), [UNBATCHED, NO_DISK], ...stepsOf(SIGNED), ...stepsOf(TYPED)]
+    curves: {
+      ...LADDER,
+      [UNBATCHED]: ["paxos-call", "--transport=tcp"],
+      ...SESSIONS,
+      ...SIGNED,
+      ...TYPED
+    },
+    ratios: [
+      ...stepsOf(LADDER),
+      [UNBATCHED, NO_DISK],
+      ...[SESSIONS, SIGNED, TYPED].flatMap(stepsOf)
+    ]
   },
 
   // The appendix
@@ -169,13 +183,6 @@ export const FIGURES: ReadonlyArray<Figure> = [
     measures: ["maxUs"],
     // Only timers count here, so nothing has to be warm.
     args: ["--fault=dies", "--inflight=16", "--warmup=1.5", "--seconds=3"],
-    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
-  },
-  {
-    name: "pbft-bytes",
-    title: "Values of 16 KiB, beside BFT-SMaRt",
-    measures: ["opsPerSec", "p50Us", NODES_CPU],
-    args: ["--payload=16384"],
     curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
   },
   {
