@@ -84,6 +84,9 @@ const tableOf = (figure: Figure, corner: string, columns: ReadonlyArray<Column>)
   ])
 }
 
+/** Names keep their order. */
+const rising = (values: ReadonlyArray<X>) => values.toSorted((a, b) => Number(a) - Number(b) || 0)
+
 const tablesOf = (figure: Figure, rows: Runs): ReadonlyArray<string> => {
   const { x } = figure
   const measures = figure.measures.map(axisOf)
@@ -101,7 +104,9 @@ const tablesOf = (figure: Figure, rows: Runs): ReadonlyArray<string> => {
       Object.keys(figure.curves).some((curve) => runsAt(rows, network, curve, value).length > 0)
     return measures.map((measure) => {
       const corner = `${network === "" ? "" : `${network}: `}${measure.label}, by ${x.label}`
-      const columns = x.values.filter(has).map((value) => column(value, network, value, measure))
+      const columns = rising(x.values.filter(has)).map((value) =>
+        column(value, network, value, measure)
+      )
       return tableOf(figure, corner, columns)
     })
   })
@@ -118,28 +123,27 @@ export const figureText = (figure: Figure, rows: Runs): string =>
   ].join("\n\n")
 
 /**
- * Returns a table of how far virtual time is off, in the first measure of each figure: the median
- * over its points, and the point where it is worst.
+ * Returns a table of how far the mean latency in virtual time is off: the median over the points of
+ * each figure, and the point where it is worst.
  */
 export const predictionText = (figures: ReadonlyArray<readonly [Figure, Runs]>): string => {
   const predicted = figures.filter(([{ networks = {} }]) => VIRTUAL in networks)
-  const percent = (share: number): string => `${(100 * share).toFixed(1)} %`
+  const percent = (share: number): string => `${Math.round(100 * Math.abs(share))} %`
   const cellOf = (figure: Figure, rows: Runs, curve: string): string => {
     const errors = valuesOf(figure, DELAYED, curve).flatMap((x) => {
       const [virtual, real] = [VIRTUAL, DELAYED].map((network) =>
-        measured(runsAt(rows, network, curve, x), axisOf(figure.measures[0]!))
+        measured(runsAt(rows, network, curve, x), axisOf("opsPerSec"))
       )
-      return virtual && real ? virtual.median / real.median - 1 : []
+      // In a closed loop the mean latency is the number under way, divided by the throughput.
+      return virtual && real ? real.median / virtual.median - 1 : []
     })
     if (errors.length === 0) return ""
     const worst = errors.reduce((a, b) => (Math.abs(a) >= Math.abs(b) ? a : b))
     const { median } = intervalOf(errors.map(Math.abs))
-    return `${percent(median)} (${worst > 0 ? "+" : "−"}${percent(Math.abs(worst))})`
+    return `${percent(median)} (${worst > 0 ? "+" : "−"}${percent(worst)})`
   }
-  const titleOf = ({ measures, x }: Figure) =>
-    `${axisOf(measures[0]!).label.replace(" (ms)", "")}, by ${x!.label}`
   return markdown([
-    ["", ...predicted.map(([figure]) => titleOf(figure))],
+    ["", ...predicted.map(([{ x }]) => `by ${x!.label}`)],
     ...Object.keys(predicted[0]![0].curves).map((curve) => [
       curve,
       ...predicted.map(([figure, rows]) => cellOf(figure, rows, curve))

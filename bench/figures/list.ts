@@ -30,7 +30,7 @@ export interface Figure {
   readonly ratios?: ReadonlyArray<readonly [string, string]>
 }
 
-const NODES_CPU = { field: "cpuUsPerOpNodes", label: "CPU of all nodes per operation (µs)" }
+const NODES_CPU = { field: "cpuUsPerOpNodes", label: "CPU of nodes per op (µs)" }
 const WORLD = "--sites=bench/world.json"
 const SITES = ["Ireland", "Frankfurt", "Virginia", "Oregon", "Tokyo"]
 const REGION = { label: "region of the client", option: "site", values: SITES }

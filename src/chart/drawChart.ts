@@ -22,8 +22,8 @@ const BARS = { barGap: "10%", barCategoryGap: "25%" } as const
 
 /**
  * Returns a picture as SVG, with panels beside each other, `columns` in a row. Those of a row that
- * show the same field have the same scale. An axis whose values differ more than tenfold is
- * logarithmic, and says so.
+ * show like values of one field have the same scale. An axis whose values differ more than tenfold
+ * is logarithmic, and says so.
  *
  * ```ts
  * const runs = [{ nodes: 4, ...four }, { nodes: 7, ...seven }]
@@ -37,12 +37,14 @@ export const drawChart = (panels: ReadonlyArray<Panel>, columns = panels.length)
   const names = [...new Set(curves.flatMap((each) => [...each.keys()]))]
   const shown = names.filter((name) => name !== "")
   const top = shown.length > 0 ? LEGEND_HEIGHT : 0
-  const legendWidth = shown.reduce((sum, name) => sum + 56 + LETTER * name.length, 0)
+  const legendWidth = shown.reduce((sum, name) => sum + 64 + LETTER * name.length, 0)
   const width = Math.max(WIDTH, Math.ceil(legendWidth / columns))
   const rowOf = (index: number): number => Math.floor(index / columns)
   const plots = panels.map((panel, index) => {
     const isAlike = (other: Panel, at: number) =>
-      rowOf(at) === rowOf(index) && axisOf(other.y).field === axisOf(panel.y).field
+      rowOf(at) === rowOf(index) &&
+      axisOf(other.y).field === axisOf(panel.y).field &&
+      !isWide([at, index].map((it) => Math.min(...pointsOf(curves[it]!).map(({ y }) => y.median))))
     const alike = curves.filter((_, at) => isAlike(panels[at]!, at))
     return plotOf(panel, curves[index]!, alike.flatMap(pointsOf), names)
   })
@@ -61,7 +63,7 @@ export const drawChart = (panels: ReadonlyArray<Panel>, columns = panels.length)
       animation: false,
       backgroundColor: "#fff",
       textStyle: { fontFamily: "sans-serif", color: "#000" },
-      legend: { top: 4, itemGap: 20, data: shown },
+      legend: { top: 4, itemGap: 28, data: shown },
       title: panels.map(({ title = "" }, index) => ({
         text: title,
         left: corner(index).left + 66,
@@ -159,16 +161,29 @@ const named = (label: string, isLogarithmic: boolean) => ({
   nameLocation: "middle"
 })
 
-/** An axis from 0, or from a power of ten, that holds the values. */
+/** 1, 2, 5, 10, 20 … over all powers of ten that anybody measures. */
+const ROUND = Array.from({ length: 24 }, (_, i) =>
+  [1, 2, 5].map((it) => Number(`${it}e${i - 9}`))
+).flat()
+
+/** An axis that holds the values. A linear one begins at 0. */
 const scaleOf = (label: string, values: ReadonlyArray<number>, isLogarithmic: boolean): object => {
   const [least, most] = [Math.min(...values), Math.max(...values)]
-  const below = (value: number): number => 10 ** Math.floor(Math.log10(value))
-  const step = below(most) * (most / below(most) > 6 ? 2 : most / below(most) > 3 ? 1 : 0.5)
-  const range = isLogarithmic
-    ? { min: below(least), max: 1.4 * most, axisLabel: { showMaxLabel: false } }
-    : { min: 0, max: step * Math.ceil(most / step), interval: step }
-  const plain = { axisLine: { show: false }, axisTick: { show: false } }
-  return { ...named(label, isLogarithmic), ...plain, ...(most > 0 && range) }
+  const axis = {
+    ...named(label, isLogarithmic),
+    axisLine: { show: false },
+    axisTick: { show: false }
+  }
+  if (!(most > 0)) return axis
+  if (!isLogarithmic) {
+    const interval = ROUND.find((step) => 6 * step >= most)!
+    return { ...axis, min: 0, max: interval * Math.ceil(most / interval), interval }
+  }
+  const [min, max] = [ROUND.findLast((it) => it <= least)!, ROUND.find((it) => it >= most)!]
+  const all = ROUND.filter((it) => it >= min && it <= max)
+  const customValues = all.length > 7 ? all.filter((it) => Math.log10(it) % 1 === 0) : all
+  const marks = { axisLabel: { customValues }, axisTick: { show: false, customValues } }
+  return { ...axis, min, max, ...marks }
 }
 
 /** An axis with a mark at each of the numbers. They stand true to scale, so slopes have meaning. */

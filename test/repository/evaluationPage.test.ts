@@ -3,8 +3,8 @@ import { readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
 import { rowsIn } from "../../bench/figures/csv.ts"
-import { figureText, pictureOf } from "../../bench/figures/figure.ts"
-import { FIGURES } from "../../bench/figures/list.ts"
+import { figureText, pictureOf, predictionText, runsAt } from "../../bench/figures/figure.ts"
+import { FIGURES, networksOf, VIRTUAL, valuesOf } from "../../bench/figures/list.ts"
 import { peersText } from "../../bench/figures/peers.ts"
 import { ROOT } from "./sources.ts"
 
@@ -15,15 +15,36 @@ const onPage = (name: string): string | undefined =>
 /** ECharts numbers its names through all pictures of a process. */
 const unnumbered = (svg: string): string => svg.replace(/zr\d+-(cls-|c)\d+/g, "")
 
-const files = readdirSync(join(ROOT, "docs/figures"))
-const measured = FIGURES.filter(({ name }) => files.includes(`${name}.csv`))
-
-it.each(measured)("$name has the table and the picture of its runs", (figure) => {
+it.each(FIGURES)("$name has the table and the picture of its runs", (figure) => {
   const runs = runsOf(figure.name)
   expect(onPage(figure.name)).toBe(figureText(figure, runs))
   expect(unnumbered(read(`figures/${figure.name}.svg`))).toBe(unnumbered(pictureOf(figure, runs)))
 })
 
-it("so has the table of all peers", () => {
+it.each(FIGURES)("$name has five runs of each point, and no others", (figure) => {
+  const runs = runsOf(figure.name)
+  const counts = networksOf(figure).flatMap((network) => {
+    const isVirtual = network === VIRTUAL || figure.args?.includes("--virtual")
+    return Object.keys(figure.curves).flatMap((curve) =>
+      valuesOf(figure, network, curve).map((x) => {
+        const { length } = runsAt(runs, network, curve, x)
+        expect(length, `${[network, curve, x]}`).toBe(isVirtual ? 1 : 5)
+        return length
+      })
+    )
+  })
+  expect(runs).toHaveLength(counts.reduce((sum, count) => sum + count))
+})
+
+it("the folder has no figure that the page lacks", () => {
+  const files = FIGURES.flatMap(({ name }) => [`${name}.csv`, `${name}.svg`])
+  expect(readdirSync(join(ROOT, "docs/figures")).sort()).toEqual([...files, "peers.csv"].sort())
+})
+
+it("the errors of virtual time are those of the runs", () => {
+  expect(onPage("prediction")).toBe(predictionText(FIGURES.map((it) => [it, runsOf(it.name)])))
+})
+
+it("so is the table of all peers", () => {
   expect(onPage("peers")).toBe(peersText(runsOf("peers")))
 })

@@ -1,10 +1,13 @@
 /** Runs every benchmark for a moment, and checks its fields. The figures do not matter. */
 import { execFile } from "node:child_process"
-import { mkdtemp, readFile, rm } from "node:fs/promises"
+import { cp, mkdtemp, readFile, rm, writeFile } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { promisify } from "node:util"
 import { describe, expect, it, onTestFinished } from "vitest"
+import { rowsIn } from "../../bench/figures/csv.ts"
+import { DELAYED, VIRTUAL } from "../../bench/figures/list.ts"
+import { withHosts } from "../../bench/hosts.ts"
 import { readCommand, readCommands } from "../../bench/options.ts"
 import { NAMES } from "../../bench/registry.ts"
 import { ROOT } from "../repository/sources.ts"
@@ -33,23 +36,53 @@ const measure = async (...args: ReadonlyArray<string>): Promise<Record<string, u
 }
 const POSITIVE = ["opsPerSec", "p50Us", "p99Us", "cpuUsPerOp", "rssMiB"]
 
-it("npm run figures measures what the CSV file lacks, draws it and writes the page", async () => {
-  const folder = await mkdtemp(join(tmpdir(), "quorate-figures-"))
+/** Returns a folder that ends with the test. */
+const newFolder = async (): Promise<string> => {
+  const folder = await mkdtemp(join(tmpdir(), "quorate-bench-"))
   onTestFinished(() => rm(folder, { recursive: true }))
-  const options = ["--quick", "--only", "ways", "--out", folder]
-  const command = ["--conditions=quorate-source", "bench/figures/main.ts", ...options]
-  const figures = () => promisify(execFile)(process.execPath, command, { cwd: ROOT })
-  const read = (file: string) => readFile(join(folder, file), "utf8")
+  return folder
+}
 
-  const { stderr } = await figures()
-  expect(stderr).toMatch(/^ways 1\/2: nodes tell all, 3\nways 2\/2: .*\nwrote .*evaluation\.md\n$/)
-  const rows = await read("figures/ways.csv")
-  expect(rows.trimEnd().split("\n")).toHaveLength(3)
-  expect(await read("figures/ways.svg")).toMatch(/^<svg .*nodes tell the leader.*<\/svg>$/s)
-  expect(await read("evaluation.md")).toMatch(/^\| nodes tell all \| [\d.,]+ \|$/m)
+/** Copies Tendermint to where no package can be found, and returns its file for the benchmarks. */
+const ownProtocol = async (): Promise<string> => {
+  const folder = join(await newFolder(), "mine")
+  await cp(join(ROOT, "examples/tendermint"), folder, { recursive: true })
+  await writeFile(join(folder, "package.json"), '{ "type": "module" }')
+  return join(folder, "bench.ts")
+}
 
-  expect((await figures()).stderr).toMatch(/^wrote /)
-  expect(await read("figures/ways.csv")).toBe(rows)
+describe("npm run figures", () => {
+  const figures = async (...options: ReadonlyArray<string>): Promise<string> => {
+    const command = ["--conditions=quorate-source", "bench/figures/main.ts", "--quick", ...options]
+    return (await promisify(execFile)(process.execPath, command, { cwd: ROOT })).stderr
+  }
+
+  it("measures what the CSV file lacks, draws it and writes the page", async () => {
+    const folder = await newFolder()
+    const read = (file: string) => readFile(join(folder, file), "utf8")
+    await cp(join(ROOT, "docs/figures"), join(folder, "figures"), { recursive: true })
+    const lines = (await read("figures/routes.csv")).split("\n")
+    const others = lines.filter((line) => !line.startsWith(",along a tree,4,"))
+    await writeFile(join(folder, "figures/routes.csv"), others.join("\n"))
+
+    const printed = await figures("--only", "routes", "--out", folder)
+    expect(printed).toMatch(/^routes 1\/1: along a tree, 4\nwrote .*evaluation\.md\n$/)
+    expect((await read("figures/routes.csv")).split("\n")).toHaveLength(lines.length)
+    expect(await read("figures/routes.svg")).toMatch(/^<svg .*along a tree.*<\/svg>$/s)
+    expect(await read("evaluation.md")).toMatch(/^\| along a tree \| [\d.,]+ \|$/m)
+  })
+
+  it("adds the curves of a protocol of another project, behind delays and in virtual time", async () => {
+    const folder = await newFolder()
+    await figures("--only", "protocols-regions", "--with", await ownProtocol(), "--out", folder)
+    const runs = rowsIn(join(folder, "figures/protocols-regions.csv"))
+    const own = runs.filter(({ curve }) => curve === "mine")
+    expect(own.map(({ network }) => network)).toEqual([VIRTUAL, DELAYED])
+    // A quorum is not nearer to Ireland than Virginia.
+    for (const { meanUs } of own) expect(Number(meanUs)).toBeGreaterThan(68_000)
+    const picture = await readFile(join(folder, "figures/protocols-regions.svg"), "utf8")
+    expect(picture).toMatch(/>PBFT<.*>mine</s)
+  })
 })
 
 describe("npm run bench", () => {
@@ -66,9 +99,8 @@ describe("npm run bench", () => {
   })
 
   it("a comparison starts two in turns, prints how they compare, and goes on", async () => {
-    const folder = await mkdtemp(join(tmpdir(), "quorate-bench-"))
-    onTestFinished(() => rm(folder, { recursive: true }))
-    const pairs = ["--pairs", "2", "--keep", join(folder, "kept.jsonl"), "--json"]
+    const kept = join(await newFolder(), "kept.jsonl")
+    const pairs = ["--pairs", "2", "--nodes", "1", "--keep", kept, "--json"]
     const compare = () => bench("compare-broadcast", ...MOMENT, ...pairs)
     const first = await compare()
     expect(first).toMatchObject({ code: 0, errors: "" })
@@ -89,8 +121,32 @@ describe("npm run bench", () => {
     expect(await compare()).toEqual(first)
   })
 
-  it.each(["floor-call", "floor-paxos", "floor-pbft", "idle"])("%s", async (name) => {
-    expect(await measure(name)).toMatchObject({ bench: name, errors: 0 })
+  // Each node is a process, and takes a second to start.
+  it.each([
+    ["floor-call", 1],
+    ["floor-pbft", 2],
+    ["paxos-no-sessions", 1],
+    ["pbft-unsigned", 1],
+    ["untyped-broadcast", 1]
+  ])("%s", async (name, nodes) => {
+    expect(await measure(name, "--nodes", `${nodes}`)).toMatchObject({ bench: name, errors: 0 })
+  })
+
+  it("starts nodes on the hosts of a file, and kills the leader there", async () => {
+    const file = join(await newFolder(), "hosts.json")
+    const result = await withHosts("namespaces", 3, async (hosts) => {
+      await writeFile(file, JSON.stringify(hosts))
+      const options = ["--fault", "dies", "--warmup", "0.1", "--seconds", "1", "--rate", "20"]
+      return bench("paxos", "--hosts", file, ...options, "--json")
+    })
+    expect(result.code, result.errors).toBe(0)
+    expect(JSON.parse(result.lines[0]!).operations).toBeGreaterThan(0)
+  })
+
+  it("measures a list of loads in one start", async () => {
+    const { code, lines } = await bench("floor-paxos", "--inflight", "8,1", ...MOMENT, "--json")
+    expect(code).toBe(0)
+    expect(lines.map((line) => JSON.parse(line).inflight)).toEqual([8, 1])
   })
 
   it("an open loop measures from when an operation was due", async () => {
@@ -139,6 +195,13 @@ describe("npm run bench", () => {
     [["compare-link", "--links", "encrypted"], "leave --links out"],
     [["raw", "--logs", "tape"], "--logs is memory or disk"],
     [["raw", "--pairs", "2"], "raw is no comparison"],
+    [["compare-etcd", "--inflight", "1,64"], "take one point, and no list"],
+    [["raw", "--virtual"], "raw cannot run in virtual time"],
+    [["pbft", "--virtual", "--fault", "hangs"], "--virtual has no processes"],
+    [["epaxos"], "epaxos needs --hosts"],
+    [["pbft", "--hosts", "bench/world.json"], 'needs "folder", "client" with "ssh"'],
+    [["pbft", "--hosts", "namespaces", "--sites", "bench/world.json"], "are for one machine"],
+    [["bench/usage.ts"], "lacks service, protocol, faults, call"],
     [["raw", "--speed", "9"], "Unknown option '--speed'"]
   ])("explains what is wrong with %j", async (args, what) => {
     await expect(readCommand(args)).rejects.toThrow(what)
