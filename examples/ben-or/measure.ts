@@ -1,19 +1,25 @@
-/** Prints a CSV file: how long agreement takes if so many of five nodes say yes, and others no. */
-import { Console, Effect } from "effect"
+/** Draws how long agreement takes if so many of five nodes say yes, and the others no. */
+import { writeFileSync } from "node:fs"
+import { Effect } from "effect"
+import { drawChart } from "quorate/chart"
 import { Load, NodeGroup, runMain } from "quorate/platform-node"
+import { Simulation } from "quorate/testing"
+import { BenOrNode } from "./benOr.ts"
 import { BenOr } from "./gen/benor/v1/benor_quorate.ts"
 
 const seconds = Number(process.argv[2] ?? 10)
-const VOTERS = [[], [1], [1, 2]]
+const load = { inflight: 1, warmupSeconds: seconds, seconds }
+const costUs = { turn: 60, frame: 12, message: 1.5 }
+const virtual = { nodes: 5, costUs, inflight: 1, warmupSeconds: 0, seconds: seconds / 10 }
 
-BenOr.use((benOr) =>
-  Effect.gen(function* () {
-    yield* Console.log("yes,opsPerSec,p50Us,p99Us,errors")
-    for (const yes of VOTERS) {
-      const options = { inflight: 1, warmupSeconds: seconds, seconds }
-      const measured = yield* Load.measure(benOr.agree({ yes }), options)
-      const { opsPerSec, p50Us, p99Us, errors } = measured
-      yield* Console.log([yes.length, opsPerSec, p50Us, p99Us, errors].join())
-    }
-  })
-).pipe(Effect.provide(BenOr.layer), Effect.provide(NodeGroup.layerFile("group.json")), runMain)
+Effect.gen(function* () {
+  const runs = []
+  for (const voters of [[], [1], [1, 2]]) {
+    const [yes, call] = [voters.length, BenOr.use((benOr) => benOr.agree({ yes: voters }))]
+    runs.push({ yes, on: "processes", ...(yield* Load.measure(call, load)) })
+    runs.push({ yes, on: "virtual time", ...(yield* Simulation.measure(BenOrNode, call, virtual)) })
+  }
+  console.table(runs, ["yes", "on", "p50Us", "p99Us", "errors"])
+  const panel = { runs, x: { field: "yes", label: "nodes that say yes" }, curves: "on" }
+  writeFileSync("opinions.svg", drawChart(["p50Us", "p99Us"].map((y) => ({ ...panel, y }))))
+}).pipe(Effect.provide(BenOr.layer), Effect.provide(NodeGroup.layerFile("group.json")), runMain)
