@@ -127,7 +127,7 @@ it.effect("PBFT keeps a correct primary if one client goes on after many", () =>
   Effect.gen(function* () {
     const { submit } = clientOf(store)
     const one = submit({ operation: { case: "put", value: { key: "key", value: "value" } } })
-    const many = Effect.all(new Array(32).fill(one), { concurrency: "unbounded", discard: true })
+    const many = Effect.replicateEffect(one, 32, { concurrency: "unbounded", discard: true })
     let calls = 0
     const call = Effect.suspend(() => (++calls <= 10 ? many : Effect.asVoid(one)))
     const options = { ...group, inflight: 1, costUs: { message: 4 }, sites: world, seconds: 6 }

@@ -72,7 +72,7 @@ describe("npm run figures", () => {
     expect(await read("evaluation.md")).toMatch(/^\| along a tree \| [\d.,]+ \|$/m)
   })
 
-  it("adds the curves of a protocol of another project, behind delays and in virtual time", async () => {
+  it("adds a protocol of another project, behind delays and in virtual time", async () => {
     const folder = await newFolder()
     await figures("--only", "protocols-regions", "--with", await ownProtocol(), "--out", folder)
     const runs = rowsIn(join(folder, "figures/protocols-regions.csv"))
