@@ -47,8 +47,8 @@ export interface Settings {
 }
 
 /**
- * What one start measures, one after the other. The points differ in what the client does:
- * `inflight`, `ratePerSec` or its site.
+ * One start measures these points, one after the other. They differ in `inflight`, `ratePerSec` or
+ * the site of the client.
  */
 export type Points = readonly [Settings, ...ReadonlyArray<Settings>]
 
@@ -102,7 +102,7 @@ export interface ClusterBench extends Common {
 /** A benchmark in the process that starts it. */
 export interface LocalBench extends Common {
   readonly kind: "local"
-  /** It starts its processes on hosts, and may take sites. */
+  /** The benchmark starts its processes on hosts, and may take sites. */
   readonly needsHosts?: boolean
   /** Returns the result of the first point, or those of all. */
   readonly run: (...points: Points) => Promise<Measured | ReadonlyArray<Measured>>

@@ -40,8 +40,9 @@ export const noSessions = changed(
   paxos,
   "paxos, but nodes keep neither calls that have run nor answers: a repeated call runs twice",
   () => {
-    const yes = () => true
-    Object.assign(RanCalls.prototype, { add: () => {}, mayRun: yes, isSettled: yes })
+    RanCalls.prototype.add = () => {}
+    RanCalls.prototype.mayRun = () => true
+    RanCalls.prototype.isSettled = () => true
   }
 )
 

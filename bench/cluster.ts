@@ -27,7 +27,7 @@ export const SIGNALS = { dies: "SIGKILL", hangs: "SIGSTOP", lies: "SIGUSR2" } as
 
 type Answer<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
 
-/** As the guide "Deploy" starts nodes. */
+/** The guide "Deploy" starts nodes with this option, too. */
 const OPTIONS = [...process.execArgv, "--max-semi-space-size=16"]
 
 /** The host of a process, with the repository there, and the folder of the run. */
@@ -66,7 +66,7 @@ class Worker {
   private readonly exited: Promise<void>
   private waiting: { kind: string; resolve: (m: any) => void; reject: (e: Error) => void }[] = []
   private why: Error | undefined
-  /** On its host. */
+  /** The process has this id on its host. */
   private pid: number | undefined
 
   constructor(name: string, remote: Remote | undefined) {
@@ -207,7 +207,7 @@ const runOn = async (
 
 interface Prepared extends Pick<RunOptions, "profileFolder"> {
   readonly addresses: ReadonlyArray<string>
-  /** What the folder of a process lacks. */
+  /** A process on a host needs these files in its folder. */
   readonly files: ReadonlyArray<readonly [name: string, text: string]>
 }
 

@@ -34,7 +34,7 @@ const measure = async (
   const measured: Array<Measured> = []
   // Some benchmarks measure all points in one start, and others one.
   while (measured.length < points.length) {
-    const left = points.slice(measured.length) as unknown as Points
+    const left: Points = [points[measured.length]!, ...points.slice(measured.length + 1)]
     const found =
       bench.kind === "local"
         ? bench.run(...left)

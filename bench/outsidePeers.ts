@@ -1,6 +1,6 @@
 /**
- * Peers that are whole programs, with clients of their own. They must be on the PATH of the hosts.
- * They listen on all addresses, so they run with `--hosts` only.
+ * These peers are whole programs, with clients of their own. The hosts need them on their PATH.
+ * The programs listen on all addresses, so they run with `--hosts` only.
  */
 import { once } from "node:events"
 import { createInterface } from "node:readline"
@@ -76,7 +76,7 @@ const swiftPaxosWith = (protocol: string, about: string): LocalBench =>
         `-- Proxy --\n${each((_, i) => `server_alias node${i}\nclient${i} (local)`)}\n---`
       ].join("\n"),
       latency: each((ip, i) => each((to, k) => `${ip} ${to} ${sites.roundTripMs[i]![k]}ms`)),
-      // It names the leader of N²Paxos.
+      // This file names the leader of N²Paxos.
       quorum: "l node0"
     }
     const options = "-config config -latency latency -quorum quorum"
@@ -168,7 +168,7 @@ export const relabHotstuff = outsidePeer(
 
 const INTERVAL_SECONDS = 0.5
 
-/** What its client tells about an interval. Numbers that are 0 are left out. */
+/** The client of hotstuff tells this about an interval. A count of 0 is left out. */
 interface Interval {
   readonly "@type": string
   readonly Event: { readonly Timestamp: string }

@@ -2,7 +2,6 @@
  * Measures the replicated key-value store: each command is ordered, logged at a majority, and run.
  */
 import { Effect } from "effect"
-import { LEAD_MS_MAX, makeLeader } from "../apps/paxos/cli/lead.ts"
 import { put } from "../apps/paxos/commands.ts"
 import { Paxos } from "../apps/paxos/protocol.ts"
 import { requestOf } from "../apps/paxos/replicatedStore.ts"
@@ -11,6 +10,12 @@ import { benchOf } from "./program.ts"
 import { WAYS } from "./ways.ts"
 
 const KEYS = 1000
+
+/** Only a client loads the command line: in a node it would count as the memory of the store. */
+const leadFirst = Effect.flatMap(
+  Effect.promise(() => import("../apps/paxos/cli/lead.ts")),
+  ({ makeLeader, LEAD_MS_MAX }) => makeLeader(1, LEAD_MS_MAX)
+)
 
 const paxosBy = (way: keyof typeof WAYS, about: string): ClusterBench => ({
   ...benchOf(about, {
@@ -25,8 +30,8 @@ const paxosBy = (way: keyof typeof WAYS, about: string): ClusterBench => ({
         paxos.submit(requestOf(put(`key-${++last % KEYS}`, value)), undefined, options)
       )
     },
-    // Far from each other, or if node 1 is to fail, it matters who leads.
-    first: ({ sites, fault }) => (sites || fault ? makeLeader(1, LEAD_MS_MAX) : Effect.void)
+    // The leader matters if nodes are far from each other, or if node 1 is to fail.
+    first: ({ sites, fault }) => (sites || fault ? leadFirst : Effect.void)
   }),
   transports: ["link", "tcp", "unary"]
 })

@@ -11,18 +11,18 @@ import { connect, type ServiceKey, serve, writeGroup } from "./quorate.ts"
 /** The same for all runs, or made of their settings. */
 type BySettings<A> = A | ((settings: Settings) => A)
 
-/** A file that `npm run bench` gets in place of a name exports this as its default. */
+/** `npm run bench -- FILE` measures the program that the file exports as its default. */
 export interface Program<Self> {
   /** The class that the generator has made. */
   readonly service: ServiceKey<Self, any>
   readonly protocol: BySettings<Protocol<Self, never>>
-  /** As in a group file. */
+  /** The group file gets it. */
   readonly faults: FaultModel
-  /** As in a group file. Default: true */
+  /** Nodes keep logs. Default: true */
   readonly durable?: boolean
-  /** One operation. */
+  /** The client runs it again and again. Each time is one operation. */
   readonly call: BySettings<Effect.Effect<unknown, unknown, Self>>
-  /** What node 1 does with `--fault lies`. */
+  /** Node 1 attacks so with `--fault lies`. */
   readonly attack?: Attack.Attack
   /** A client that is a process runs it before its calls. */
   readonly first?: BySettings<Effect.Effect<unknown, unknown, Self>>
@@ -57,18 +57,15 @@ export const benchOf = <Self>(about: string, program: Program<Self>): ClusterBen
 }
 
 /** The node tells the truth until it gets a signal. */
-const later = ({ toMember, toClient }: Attack.Attack): Attack.Attack => {
+const later = (attack: Attack.Attack): Attack.Attack => {
   let lies = false
   process.once("SIGUSR2", () => (lies = true))
-  return {
-    toMember: (message) => (lies && toMember ? toMember(message) : message.body),
-    toClient: (body) => (lies && toClient ? toClient(body) : body)
-  }
+  return { ...attack, hasBegun: () => lies }
 }
 
 /**
- * They fit `crash-broadcast` on 4 and 16 real nodes to a third. They are the same for all programs,
- * and were fitted to no other one.
+ * These costs fit `crash-broadcast` on 4 and 16 real nodes to a third. All programs have the same
+ * costs, and none was fitted to another program.
  */
 const COST_US = { turn: 60, frame: 12, message: 1.5, vote: 1, signature: 80 }
 
@@ -77,8 +74,13 @@ const inVirtualTime = async <Self>(program: Program<Self>, given: Settings): Pro
   const attack = given.fault === "lies" ? { attack: program.attack! } : {}
   const { opsPerSec, nodesUsPerOp, messagesPerOp, ...measured } = await Effect.runPromise(
     Simulation.measure(made(program.protocol, given), made(program.call, given), {
-      ...{ nodes, inflight, seconds, warmupSeconds, costUs: COST_US },
-      ...{ model: program.faults, limits: { voteFanOut } },
+      nodes,
+      inflight,
+      seconds,
+      warmupSeconds,
+      costUs: COST_US,
+      model: program.faults,
+      limits: { voteFanOut },
       ...(ratePerSec !== undefined && { ratePerSec }),
       ...(sites && { sites, site: sites.names[sites.client]! }),
       ...(given.fault && { fault: { node: 1, afterSeconds: seconds / 3, ...attack } })
@@ -88,7 +90,6 @@ const inVirtualTime = async <Self>(program: Program<Self>, given: Settings): Pro
   if (operations === 0) throw new Error("no call was answered: set --seconds higher")
   return {
     ...measured,
-    p999Us: measured.maxUs,
     elapsedUs: (1e6 * operations) / opsPerSec,
     cpuUs: { client: 0, nodes: nodesUsPerOp * operations },
     rssBytes: process.memoryUsage.rss(),

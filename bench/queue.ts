@@ -28,7 +28,7 @@ import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import { linesOf } from "./figures/size.ts"
 import { freePorts } from "./freePorts.ts"
-import { machineOf } from "./report.ts"
+import { machineOf, markdown } from "./report.ts"
 
 const WORKERS = 20
 /** Each job adds the next one, so there are always so many. */
@@ -327,9 +327,8 @@ for (const { system, jobs, rates } of all) {
   ])
 }
 const titles = ["", "lines", "jobs a second", "lost", "done twice", "pause, s"]
-const table = [titles, titles.map(() => "---"), ...rows].map((row) => `| ${row.join(" | ")} |`)
 const { machine, commit } = machineOf()
 const busy = loadavg()[1]!.toFixed(1)
 const when = new Date().toISOString().slice(0, 10)
-console.log(`${table.join("\n")}\n\n${when}, ${machine}, commit ${commit}, load ${busy}`)
+console.log(`${markdown([titles, ...rows])}\n\n${when}, ${machine}, commit ${commit}, load ${busy}`)
 process.exit()

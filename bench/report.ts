@@ -1,7 +1,8 @@
 /** Prints results as a table and as JSON. */
 import { execFileSync } from "node:child_process"
 import { cpus } from "node:os"
-import { type Interval, intervalOf, SURE } from "quorate/chart"
+// The entry point would load ECharts, which each start of a benchmark would wait for.
+import { type Interval, intervalOf, SURE } from "../src/chart/statistics.ts"
 import type { Measured, Settings } from "./Bench.ts"
 
 /** A line of `--json`. */
@@ -192,11 +193,15 @@ const ROW: ReadonlyArray<readonly [title: string, field: keyof Result & string]>
   ["memory of a node (MiB)", "rssMiB"],
   ["starts that were not warm", "notWarm"]
 ]
-const markdown = (cells: ReadonlyArray<string>): string => `| ${cells.join(" | ")} |`
-export const ROW_TITLES = [[...ROW.map(([title]) => title), "throughput, first to second"]]
-  .flatMap((titles) => [titles, titles.map(() => "---")])
-  .map(markdown)
-  .join("\n")
+type Cells = ReadonlyArray<string | number>
+const markdownRow = (cells: Cells): string => `| ${cells.join(" | ")} |`
+/** Returns a table in Markdown. Its first row has the titles. */
+export const markdown = ([titles = [], ...rows]: ReadonlyArray<Cells>): string =>
+  [titles, titles.map(() => "---"), ...rows].map(markdownRow).join("\n")
+
+export const ROW_TITLES = markdown([
+  [...ROW.map(([title]) => title), "throughput, first to second"]
+])
 
 /** Returns a row of a table in Markdown: the medians of a comparison. */
 export const rowOf = (results: ReadonlyArray<Result>, { opsPerSec }: Ratio): string => {
@@ -205,7 +210,7 @@ export const rowOf = (results: ReadonlyArray<Result>, { opsPerSec }: Ratio): str
     const texts = results.map((result) => cell(result[field]!, digits))
     return new Set(texts).size === 1 ? texts[0]! : texts.join(" / ")
   })
-  return markdown([...cells, intervalText(opsPerSec)])
+  return markdownRow([...cells, intervalText(opsPerSec)])
 }
 
 /** The machine and the commit, without which figures mean nothing. */

@@ -1,6 +1,6 @@
 /**
  * A process of a run: a node, or the client with its load. cluster.ts starts it, perhaps over ssh.
- * It reads a message from each line of its input, and ends with that input.
+ * The process reads a message from each line of its input, and ends with that input.
  */
 import { writeFileSync, writeSync } from "node:fs"
 import { writeFile } from "node:fs/promises"

@@ -1,5 +1,6 @@
 /** The picture and the tables of a figure. */
 import { type Axis, axisOf, drawChart, type Interval, intervalOf } from "quorate/chart"
+import { markdown } from "../report.ts"
 import { type Row, sourceText } from "./csv.ts"
 import { DELAYED, type Figure, networksOf, VIRTUAL, valuesOf, type X } from "./list.ts"
 
@@ -10,7 +11,7 @@ export const runsAt = (rows: Runs, network: string, curve: string, x: X): Runs =
     (row) => (row["network"] ?? "") === network && row["curve"] === curve && row["x"] === `${x}`
   )
 
-/** Has a column for each network, or else for each measure. */
+/** The picture has a column for each network, or else for each measure. */
 export const pictureOf = (figure: Figure, rows: Runs): string => {
   const { x, measures, against, curves } = figure
   const networks = networksOf(figure)
@@ -24,7 +25,10 @@ export const pictureOf = (figure: Figure, rows: Runs): string => {
       : { curves: "curve", x: against ?? { field: "x", label: x.label } }
   const panels = (against === undefined ? measures : measures.slice(0, 1)).flatMap((y) =>
     networks.map((title) => ({
-      ...{ runs: runsIn(title), y, title, ...across },
+      runs: runsIn(title),
+      y,
+      title,
+      ...across,
       ...(against !== undefined && { points: "x" })
     }))
   )
@@ -61,13 +65,10 @@ const ratioText = (ratio: Interval | undefined): string => {
   return `**${isEqual ? "equal" : number(ratio.median)}**${rangeText(ratio)}`
 }
 
-const markdown = ([titles, ...lines]: ReadonlyArray<ReadonlyArray<X>>): string =>
-  [titles!, titles!.map(() => "---"), ...lines].map((row) => `| ${row.join(" | ")} |`).join("\n")
-
 /** The runs and the measure of a column, for the curve of each row. */
 type Column = readonly [title: X, runsOf: (curve: string) => Runs, measure: Required<Axis>]
 
-/** Has a row for each curve, and says how they compare, whoever wins. */
+/** The table has a row for each curve, and says how they compare, whoever wins. */
 const tableOf = (figure: Figure, corner: string, columns: ReadonlyArray<Column>): string => {
   const [first, ...others] = Object.keys(figure.curves) as [string]
   const { ratios = others.map((other) => [first, other] as const) } = figure

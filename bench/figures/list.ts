@@ -41,7 +41,7 @@ export const VIRTUAL = "virtual time"
 export const DELAYED = "processes behind delays"
 const HOSTS = "hosts"
 const ON_HOSTS = "--hosts=namespaces"
-/** Where messages travel for 100 ms, it matters little how well V8 has compiled. */
+/** A short warm-up is enough: beside messages that travel for 100 ms, cold code matters little. */
 const WAITING = [WORLD, "--warmup=1"]
 const FAR = { [VIRTUAL]: [WORLD, "--virtual", "--warmup=3"], [DELAYED]: WAITING }
 
@@ -84,7 +84,7 @@ const TYPED = {
   "broadcast by hand": ["floor-broadcast"]
 }
 const UNBATCHED = "Paxos without a disk and batches"
-/** Each step by the one before. */
+/** The table divides each step by the one before. */
 const stepsOf = (ladder: object) =>
   Object.keys(ladder).flatMap((name, i, all) => (i === 0 ? [] : [[name, all[i - 1]!] as const]))
 
@@ -105,7 +105,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     name: "protocols-regions",
     title: "Five protocols, by the region of the client",
     x: REGION,
-    // Where the leader changes with each slot, the median jumps between the sites of the leaders.
+    // The median jumps between the sites of the leaders, if each slot has another one.
     measures: ["meanUs"],
     args: [...FOUR_NODES, "--inflight=1", "--seconds=3"],
     networks: FAR
@@ -231,7 +231,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     x: { label: "nodes", option: "nodes", values: [4, 16, 31, 100] },
     measures: ["p50Us", NODES_CPU, "messagesPerOp"],
     args: ["--virtual", "--inflight=1", "--warmup=0.05"],
-    // Each has time for more than 100 broadcasts among 100 nodes.
+    // Each curve has time for more than 100 broadcasts among 100 nodes.
     curves: {
       "all to all": ["crash-broadcast", "--seconds=0.7"],
       "through one node": ["crash-broadcast", "--fan-out=one", "--seconds=2.5"],

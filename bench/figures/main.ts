@@ -101,7 +101,7 @@ const argsOf = (figure: Figure, { network, curve, xs }: Start): ReadonlyArray<st
   const { x, args = [], curves, networks } = figure
   const given = ["--seconds=3", ...args, ...curves[curve]!, ...(networks?.[network] ?? [])]
   const hasHosts = values.hosts !== undefined && given.some((arg) => arg.startsWith("--hosts"))
-  // Of two equal options the last one counts.
+  // The benchmark takes the last of two equal options.
   return [
     ...given,
     ...(x === undefined ? [] : [`--${x.option}=${xs}`]),

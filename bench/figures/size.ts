@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
+import { markdown } from "../report.ts"
 
 interface Program {
   readonly protocol: string
@@ -174,16 +175,13 @@ const sizeIn = (cwd: string, { files }: Pick<Program, "files">): Size => {
 
 export const linesOf = (files: ReadonlyArray<string>): number => sizeIn(".", { files }).lines
 
-const markdown = (titles: ReadonlyArray<string>, rows: ReadonlyArray<ReadonlyArray<string>>) =>
-  [titles, titles.map(() => "---"), ...rows].map((row) => `| ${row.join(" | ")} |`).join("\n")
-
 const number = (value: number): string => value.toLocaleString("en-US")
 
 export const libraryTable = (): string =>
-  markdown(
+  markdown([
     ["part", "lines", "without the library it is written by"],
-    LIBRARY.map(([part, who, ...files]) => [part, number(sizeIn(".", { files }).lines), who])
-  )
+    ...LIBRARY.map(([part, who, ...files]) => [part, number(sizeIn(".", { files }).lines), who])
+  ])
 
 /** Returns a table. @throws if a repository cannot be cloned */
 export const sizeTable = (): string => {
@@ -209,7 +207,7 @@ export const sizeTable = (): string => {
       const name = repository ? `[${by}](${linkOf(repository)})` : own
       return [protocol, name, number(lines), number(tokens)]
     })
-    return markdown(["protocol", "by", "lines", "tokens"], rows)
+    return markdown([["protocol", "by", "lines", "tokens"], ...rows])
   } finally {
     rmSync(folder, { recursive: true })
   }

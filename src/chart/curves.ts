@@ -4,7 +4,7 @@ import { type Interval, intervalOf } from "./statistics.ts"
 /** A field of the runs, as an axis shows it. */
 export interface Axis {
   readonly field: string
-  /** With the unit. */
+  /** The label names the unit, too. */
   readonly label: string
   /** The axis shows the field times this. Default: 1 */
   readonly scale?: number

@@ -5,7 +5,7 @@ import { axisOf, curvesOf, type Panel, type Point } from "./curves.ts"
 const WIDTH = 400
 const HEIGHT = 290
 const LEGEND_HEIGHT = 32
-/** About what a letter takes. No browser measures it here. */
+/** A letter is about so wide. No browser measures it here. */
 const LETTER = 6.6
 
 /** Curves differ without colours too. The colours are those of Okabe and Ito, 2008. */

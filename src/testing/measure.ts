@@ -69,9 +69,9 @@ export interface MeasureOptions {
 /** A node fails while it measures. */
 export interface Fault {
   readonly node: NodeId
-  /** From the end of the warm-up. */
+  /** The time counts from the end of the warm-up. */
   readonly afterSeconds: number
-  /** What the node does from then on. Default: its process ends, and its connections close. */
+  /** The node attacks so from then on. Default: its process ends, and its connections close. */
   readonly attack?: Attack
 }
 
@@ -85,6 +85,7 @@ export interface Measured {
   readonly meanUs: number
   readonly p50Us: number
   readonly p99Us: number
+  readonly p999Us: number
   readonly maxUs: number
   /** Messages of phases, and replies, that nodes sent for one call. */
   readonly messagesPerOp: number
@@ -138,7 +139,7 @@ class Group {
   readonly nodes: ReadonlyArray<Node>
   readonly signs: SimProofs | undefined
   private readonly paths = new Map<number, Path>()
-  /** What all nodes have done so far. */
+  /** All nodes together have done so much. */
   readonly work = { messages: 0, timedMessages: 0, busyMs: 0 }
 
   constructor(spec: ProtocolSpec, options: MeasureOptions, services: Context.Context<never>) {
@@ -253,6 +254,7 @@ class Group {
       meanUs: Math.round((1000 * sumMs) / Math.max(1, operations)),
       p50Us: us(0.5 * operations),
       p99Us: us(0.99 * operations),
+      p999Us: us(0.999 * operations),
       maxUs: us(operations - 1),
       messagesPerOp: perOp("messages"),
       timedMessagesPerSec: perSec("timedMessages"),
@@ -334,24 +336,16 @@ class Node {
     time.at((limits.tickMs * id) / system.size, tick)
   }
 
-  /** A node that is going to attack sends what a correct one sends until then. */
   private portsOf(options: NodeCoreOptions): NodeCoreOptions["ports"] {
-    const { ports } = options
     const { time } = this.group
     const { node, attack } = this.group.options.fault ?? {}
-    if (node !== this.id || attack === undefined) return ports
-    const attacking = attackedPorts(attack, options, (delayMs, send) =>
+    if (node !== this.id || attack === undefined) return options.ports
+    return attackedPorts({ ...attack, hasBegun: () => this.hasFailed }, options, (delayMs, send) =>
       time.at(time.nowMs + delayMs, () => {
         send()
         this.turn()
       })
     )
-    const now = () => (this.hasFailed ? attacking : ports)
-    return {
-      ...ports,
-      sendToPeer: (peer, message) => now().sendToPeer(peer, message),
-      sendToClient: (route, reply) => now().sendToClient(route, reply)
-    }
   }
 
   /** Signatures take time. */

@@ -104,6 +104,16 @@ it.effect("a primary that dies or lies holds calls up for two to three looks", (
   })
 )
 
+it.effect("a node that is going to hold its messages back sends them at once until then", () =>
+  Effect.gen(function* () {
+    const attack = ATTACKS["delay"]!
+    const longestAfter = (afterSeconds: number) =>
+      Effect.map(ordered({ fault: { node: 1, afterSeconds, attack } }), ({ maxUs }) => maxUs)
+    expect(yield* longestAfter(60)).toBeLessThan(100_000)
+    expect(yield* longestAfter(0.5)).toBeGreaterThan(500_000)
+  })
+)
+
 it.effect("31 nodes of PBFT take checkpoints, and replace their primary", () =>
   Effect.gen(function* () {
     const fault = { node: 1, afterSeconds: 1.5 }

@@ -143,7 +143,7 @@ describe("npm run bench", () => {
     expect(JSON.parse(result.lines[0]!).operations).toBeGreaterThan(0)
   })
 
-  it("measures a list of loads in one start", async () => {
+  it("measures a list of loads, one after the other", async () => {
     const { code, lines } = await bench("floor-paxos", "--inflight", "8,1", ...MOMENT, "--json")
     expect(code).toBe(0)
     expect(lines.map((line) => JSON.parse(line).inflight)).toEqual([8, 1])

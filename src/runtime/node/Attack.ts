@@ -23,6 +23,8 @@ export interface Attack {
   readonly delayMs?: number
   /** Sends each phase message so often. Default: 1 */
   readonly copies?: number
+  /** The node is correct while this function returns false. Default: it attacks from its start. */
+  readonly hasBegun?: () => boolean
 }
 export interface AttackedMessage {
   readonly to: NodeId
@@ -117,7 +119,7 @@ const phaseNames = (protocols: ReadonlyArray<ProtocolSpec>): ReadonlyMap<MethodI
 
 /** The ports of a node that attacks. `later` runs a function after a delay. */
 export const attackedPorts = (
-  { toMember, toClient, delayMs = 0, copies = 1 }: Attack,
+  { toMember, toClient, delayMs = 0, copies = 1, hasBegun = () => true }: Attack,
   { ports, self, system, keyring, protocols }: NodeCoreOptions,
   later: (delayMs: number, then: () => void) => void
 ): NodePorts => {
@@ -126,7 +128,7 @@ export const attackedPorts = (
   return {
     ...ports,
     sendToPeer: (to, message) => {
-      if (message.kind !== "phase") return ports.sendToPeer(to, message)
+      if (message.kind !== "phase" || !hasBegun()) return ports.sendToPeer(to, message)
       const { body: truth, lane, index, round } = message
       const about = { to, phase: names.get(message.method)!, rank: system.rank(to) }
       const body = toMember
@@ -152,7 +154,7 @@ export const attackedPorts = (
       else later(delayMs, send)
     },
     sendToClient: (route, reply) => {
-      const body = toClient === undefined ? reply.body : toClient(reply.body)
+      const body = toClient === undefined || !hasBegun() ? reply.body : toClient(reply.body)
       if (body !== undefined) ports.sendToClient(route, { ...reply, body })
     }
   }

@@ -101,7 +101,7 @@ export class LogMemory {
     this.watch.checkpoint()
   }
 
-  /** What the log must have, and what it may have. */
+  /** The log must have `kept`, and may have all of `expected`. */
   private expected() {
     const kept = [...this.checkpoint, ...this.kept.flatMap((record) => record.parts)]
     return { kept, expected: [...kept, ...this.pending.flatMap((record) => record.parts)] }
@@ -110,8 +110,8 @@ export class LogMemory {
   private replayed(found: ReadonlyArray<Uint8Array>): void {
     // It may be durable although nobody was told.
     const { parts = [], isWhole = false } = this.begun?.written ?? {}
-    // Records may have changed nothing. Then it has the bytes of the checkpoint before it, and only
-    // what follows tells them apart.
+    // Records may have changed nothing. Then a checkpoint has the bytes of the one before, and only
+    // the records after it tell them apart.
     const before = this.expected()
     const isAsBefore = startsWith(found, before.kept) && startsWith(before.expected, found)
     if (isWhole && startsWith(found, parts) && !isAsBefore) this.begin()

@@ -1,0 +1,16 @@
+/** The lock of a data folder. Tests with processes show that it keeps a second node out. */
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { expect, it, onTestFinished, vi } from "vitest"
+import { lockFolder } from "../../../src/runtime/platform-node/files/folderLock.ts"
+
+it("tells whoever runs a Node.js without SQLite to take a newer one", () => {
+  const folder = mkdtempSync(join(tmpdir(), "quorate-lock-"))
+  const modules = vi.spyOn(process, "getBuiltinModule").mockReturnValue(undefined as never)
+  onTestFinished(() => {
+    modules.mockRestore()
+    rmSync(folder, { recursive: true })
+  })
+  expect(lockFolder(folder)).toMatchObject({ remedy: "use Node 22.19 or newer" })
+})
