@@ -30,7 +30,8 @@ export const bftsmart = peerBench({
     cpSync(join(BFT_SMART, "config"), join(folder, "config"), { recursive: true })
     writeFileSync(join(folder, "silent.xml"), '<configuration><root level="OFF"/></configuration>')
     const options = [
-      "-Xmx1g",
+      // With 1 GiB its replicas run out of memory if values have 16 KiB.
+      "-Xmx4g",
       "-Djava.security.properties=config/java.security",
       "-Dlogback.configurationFile=silent.xml"
     ]
