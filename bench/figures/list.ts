@@ -186,6 +186,13 @@ export const FIGURES: ReadonlyArray<Figure> = [
     curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
   },
   {
+    name: "pbft-bytes",
+    title: "Values of 16 KiB, beside BFT-SMaRt",
+    measures: ["opsPerSec", "p50Us", NODES_CPU],
+    args: ["--payload=16384"],
+    curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
+  },
+  {
     name: "puts-nodes",
     title: "More members, beside etcd",
     x: { label: "members", option: "nodes", values: [5, 7] },
@@ -223,6 +230,14 @@ export const FIGURES: ReadonlyArray<Figure> = [
     title: "An event bus beside NATS JetStream",
     x: under(1, 64, 256),
     measures: ["opsPerSec", "p50Us", NODES_CPU],
+    curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
+  },
+  {
+    name: "bus-disk",
+    title: "The same with logs on a disk",
+    x: under(64, 1),
+    measures: ["opsPerSec", "p50Us"],
+    args: ["--logs=disk"],
     curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
   },
   {
