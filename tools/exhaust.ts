@@ -34,9 +34,12 @@ const exhaust = (name: string, seconds: number): Promise<boolean> =>
     const worker = new Worker(new URL("./exhaustWorker.ts", import.meta.url), { workerData })
     const startMs = performance.now()
     const secondsSoFar = (): number => (performance.now() - startMs) / 1000
+    let reports = 0
     worker.once("error", reject)
     worker.on("message", (news: News) => {
       if (news.kind === "progress") {
+        // A line in each second would push the table out of sight.
+        if (++reports % 5 !== 0) return
         const { states, depth, waiting } = news.soFar
         const rate = number(states / secondsSoFar())
         const rest = `${number(waiting)} wait for more than ${depth} events`

@@ -69,7 +69,7 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
   readonly clock?: { readonly stepMs: number; readonly steps: number }
   /** The search ends after so many seconds of CPU time. Default: 10 */
   readonly seconds?: number
-  /** Called about every five seconds. */
+  /** Called about once a second. */
   readonly onProgress?: (soFar: Progress) => void
   /** The search ends after so many states, some 50 bytes each. Default: 20 million */
   readonly states?: number
@@ -105,7 +105,7 @@ export class OrderFound extends Data.TaggedError("OrderFound")<{
   readonly message: string
 }> {}
 
-const PROGRESS_MS = 5_000
+const PROGRESS_MS = 1_000
 
 /**
  * Checks `property` in every state that the group can reach, and `atRest` where all messages of

@@ -47,6 +47,8 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   readonly seed?: number
   /** Starts no run after this many seconds of CPU time; default: all runs. */
   readonly seconds?: number
+  /** Called after each run that has passed. */
+  readonly onProgress?: (soFar: Simulated) => void
   /** A folder that keeps the seeds of failed runs. They run first the next time. */
   readonly corpus?: string
   /** The folder for the page that shows a failed run. Default: the system's temporary folder. */
@@ -142,13 +144,20 @@ export const check = <Self, R, RC = never>(
         return yield* new SimulationFailed({ seed, ...explained })
       }
       evidence.add(checked)
+      options.onProgress?.(sizeOf(evidence))
       // Runs are synchronous, so the check can be interrupted only between two of them.
       yield* Effect.yieldNow
     }
     const why = evidence.missing()
     if (why !== undefined) return yield* new SimulationFailed({ seed: first, why, message: why })
-    return { runs: evidence.runs, decided: evidence.answered, steps: evidence.steps }
+    return sizeOf(evidence)
   })
+
+const sizeOf = ({ runs, answered, steps }: Evidence): Simulated => ({
+  runs,
+  decided: answered,
+  steps
+})
 
 export const simulateOptionsOf = <Self, R, RC>(
   protocol: Protocol<Self, R>,
