@@ -3,7 +3,7 @@ import type { RecordedRun } from "../src/observe/recordedRun.ts"
 import { byId, element } from "./elements.ts"
 import { localName, placeName } from "./names.ts"
 import { Page } from "./page.ts"
-import { readRun, timeOf } from "./run.ts"
+import { type Call, type Run, readRun, timeOf } from "./run.ts"
 import { groupsOf } from "./theme.ts"
 
 const scroll = byId("scroll")
@@ -82,6 +82,12 @@ const listen = (page: Page): void => {
   matchMedia("(prefers-color-scheme: dark)").onchange = () => page.recolour()
 }
 
+/** Returns the call that the first line of a failure names. The others would hide it. */
+const callIn = (failure: string, { calls }: Run): Call | undefined => {
+  const [, index, session] = /^.*?call (\d+) of session (\w+)/.exec(failure) ?? []
+  return calls.find(({ instances }) => instances.has(`${session}/${index}`))
+}
+
 const start = (recorded: RecordedRun): void => {
   const { title, failure } = recorded
   document.title = title
@@ -93,6 +99,7 @@ const start = (recorded: RecordedRun): void => {
   listen(page)
   page.describe()
   page.resize()
+  page.showCall(callIn(failure ?? "", page.run))
   // The end of a run that failed is the moment of its failure.
   if (failure !== undefined) scroll.scrollTop = scroll.scrollHeight
   scroll.focus()

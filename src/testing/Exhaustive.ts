@@ -157,7 +157,8 @@ export const explore = <Self, R = never>(
       // The search has tables of its own, so that people can go on meanwhile.
       const { search } = yield* prepare(protocol, options, property, atRest)
       const { found, states, isComplete, reached } = yield* run(search, options)
-      if (found !== undefined) return { address: exploration.addressOf(found.schedule) }
+      if (found !== undefined)
+        return { address: exploration.addressOf([...found.schedule, ...found.untilRest]) }
       const all = isComplete ? "No order breaks the property in all" : "No violation in"
       const more = reached.length === 0 ? "" : ` There are more: raise ${reached.join(" and ")}.`
       const note = `${all} ${states} situations.${more}`

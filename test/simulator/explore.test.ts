@@ -73,8 +73,8 @@ it.live("a seed that failed opens where it breaks the property, without needless
     const agreed = (group: Pick<Exhaustive.Group<any>, "agreement">) =>
       group.agreement("broadcast", ({ text }: any) => text)
     const { seed, message } = yield* Effect.flip(Simulation.check(Hasty, options, agreed))
-    const url = yield* Exhaustive.replay(Hasty, { ...options, seed })
-    expect(message).toContain(`Exhaustive.replay(${Hasty.spec.name}, { …, seed: ${seed} })`)
+    const url = yield* Exhaustive.replay(Hasty, { ...options, seed }, agreed)
+    expect(message).toContain(`Exhaustive.replay(${Hasty.spec.name}, { …, seed: ${seed} }, …)`)
     expect(stepsOf(url)).toBeLessThan(10)
     expect(yield* textAt(url)).toContain("agreement: node")
   })
@@ -114,5 +114,39 @@ it.live("a port that is taken is named, with a remedy", () =>
     expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toMatch(
       `127.0.0.1:${port}; give Exhaustive.explore another port`
     )
+  })
+)
+
+it.live("a violation at rest is shown with the last messages, which only count as votes", () =>
+  Effect.gen(function* () {
+    const WithoutJoining = ReliableBroadcast.protocol({
+      broadcast: ({ message, forward }) => forward.echo(message),
+      echo: { agreed: ({ votes, forward }) => forward.ready(votes.value) },
+      ready: { agreed: ({ votes, reply }) => reply({ text: votes.value.text }) }
+    })
+    const calls = { broadcast: [{ text: "a" }] }
+    const url = yield* Exhaustive.explore(
+      WithoutJoining,
+      { nodes: 4, byzantine: [4], calls, reaches: () => [1, 2], seconds: 60 },
+      undefined,
+      (group) => group.totality("broadcast")
+    )
+    expect(yield* textAt(`${url}find`)).toContain("correct nodes ever do")
+  })
+)
+
+it.live("a seed that failed opens with the property of its test", () =>
+  Effect.gen(function* () {
+    const Silent = ReliableBroadcast.protocol({
+      broadcast: ({ message, forward }) => forward.echo(message),
+      echo: ({ message, self, reply, wait }) => (self === 2 ? wait : reply({ text: message.text })),
+      ready: ({ wait }) => wait
+    })
+    const options = { nodes: 4, byzantine: [1], calls: { broadcast: [{ text: "a" }] }, seed: 1 }
+    const url = yield* Exhaustive.replay(Silent, options, (run) => [run.answered("broadcast", 3)])
+    const page = yield* textAt(url)
+    expect(page).toContain("The run ended so: ")
+    // The node that lies has invented calls.
+    expect(page).not.toContain("undefined")
   })
 )

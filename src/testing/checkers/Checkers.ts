@@ -349,9 +349,9 @@ export class Checkers {
       (call) => call.demanded && call.result === undefined && !this.lost(call)
     )
     if (open !== undefined) {
-      const name = open.key === undefined ? "it was never sent" : callText(open.key)
+      const name = open.key === undefined ? "a call that was never sent" : callText(open.key)
       const stuck = [...this.stuck].map(([node, why]) => `; node ${node} is stuck: ${why}`)
-      return `no answer to call ${open.number} of client ${open.client} (${name})${stuck.join("")}`
+      return `no answer to ${name}, of client ${open.client}${stuck.join("")}`
     }
     if (this.options.epoch?.brief) return undefined
     return this.messages.missing() ?? this.partlyDone()

@@ -57,6 +57,9 @@ export const explorerPage = (
 `
 }
 
+/** A simulated run has dozens of calls. They would push the votes of a node out of sight. */
+const CHOICES_SHOWN = 6
+
 const isExpected = ({ isFault, address }: StepView): boolean => !isFault && address !== undefined
 
 /** Writes the parts of the page for one group. */
@@ -100,11 +103,16 @@ class Parts {
       })
       return `<h3>Votes of ${safe(place)}</h3><table>${rows.join("")}</table>`
     })
-    const list = (some: (step: StepView) => boolean): string =>
-      steps
-        .filter(some)
-        .map((step) => this.choice(step, step === next))
-        .join("")
+    const list = (some: (step: StepView) => boolean): string => {
+      const all = steps.filter(some)
+      const shown = all.filter((step, i) => i < CHOICES_SHOWN || step === next)
+      const more = all.filter((step) => !shown.includes(step))
+      const [first, others] = [shown, more].map((part) =>
+        part.map((step) => this.choice(step, step === next)).join("")
+      )
+      if (more.length === 0) return first!
+      return `${first}<details><summary>${more.length} more</summary>${others}</details>`
+    }
     const faults = list(({ isFault, address }) => isFault && address !== undefined)
     return `<section aria-label="${name}">
       ${states.map((state) => `<pre>${safe(withoutDigests(state))}</pre>`).join("")}

@@ -14,6 +14,7 @@ import { HOLDS, type Verdict } from "../history/properties.ts"
 import { START_MS } from "../network/world.ts"
 import { checkRun } from "../run/checkRun.ts"
 import { drawWindows } from "../run/drawGroup.ts"
+import type { Run } from "../run/Run.ts"
 import { shrink } from "../run/shrink.ts"
 import type { SimulateOptions, SimulationRun } from "../run/simulateOptions.ts"
 import { type Options, simulateOptionsOf } from "../Simulation.ts"
@@ -37,12 +38,14 @@ import { Texts } from "./texts.ts"
  * them, the page has the whole run.
  * @param options those of `Simulation.check`, with the seed that failed; `port`: on 127.0.0.1,
  * default a free one
+ * @param property that of `Simulation.check`. If it breaks only at the end, for example because an
+ * answer never comes, the page has the whole run
  * @returns the address of the last step
  */
 export const replay = <Self, RC = never>(
   protocol: Protocol<Self, never>,
   options: Options<Self, RC> & { readonly seed: number; readonly port?: number },
-  property: (group: Group<MethodsOf<Self>>) => Verdict = () => HOLDS
+  property: (run: Run<MethodsOf<Self>>) => Verdict | ReadonlyArray<Verdict> = () => HOLDS
 ): Effect.Effect<string, never, Exclude<RC, Self> | Scope> =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<RC, Self>>()
@@ -52,7 +55,7 @@ export const replay = <Self, RC = never>(
     const smallest = { ...seeded, drop: shrink(seeded, check)?.drop ?? new Set() }
     const happened: Array<Repeated> = []
     const { run, why } = check({ ...smallest, decorate: noteIn(happened, given.spec) })
-    const { exploration, spec } = groupAfter(run, smallest, happened, property)
+    const { exploration, spec } = groupAfter(run, smallest, happened, soFar(run, property))
     // A node may crash while it starts.
     const isWhole = ({ event, inputs }: Repeated): boolean =>
       event.kind !== "restart" || inputs.some(({ kind }) => kind === "booted")
@@ -66,6 +69,19 @@ export const replay = <Self, RC = never>(
     )
     return `${url}${last}`
   })
+
+/** Lets a property of whole runs check one situation. What may still come is not missing there. */
+const soFar =
+  <M>(
+    { seed, byzantine, faultsEndMs }: SimulationRun,
+    property: (run: Run<M>) => Verdict | ReadonlyArray<Verdict>
+  ) =>
+  (group: Group<M>): Verdict => {
+    const about = { seed, byzantine, faultsEndMs, learners: [], calls: [] }
+    const later = { answered: () => HOLDS, totality: () => HOLDS, nothingOpen: () => HOLDS }
+    const verdicts = [property({ ...group, ...about, ...later })].flat()
+    return verdicts.find((verdict) => !verdict.holds && verdict.yet !== true) ?? HOLDS
+  }
 
 /** Notes what the engines of the first epoch take in, in order. */
 const noteIn =

@@ -26,6 +26,8 @@ export interface Choice {
 export interface Found {
   readonly why: string
   readonly schedule: ReadonlyArray<Choice>
+  /** If it is wrong at rest: the messages that arrive until then. They only count as votes. */
+  readonly untilRest: ReadonlyArray<Choice>
 }
 
 /** Events that bring a part into the state `to`. Others can see only the last one. */
@@ -50,10 +52,10 @@ interface Steps {
   /** Steps lead to these states. */
   readonly ends: Set<number>
   /**
-   * The state after all that is expected, if that takes no step; -1: it takes one. Absent: nobody
-   * has looked yet.
+   * The way to the state after all that is expected, if that takes no step; false: it takes one.
+   * Absent: nobody has looked yet.
    */
-  rest?: number
+  rest?: Step | false
 }
 
 export class Search {
@@ -146,8 +148,14 @@ export class Search {
     }
     const more = all.some(({ edge, found }) => edge.length > 0 || found.length > before + 1)
     if (more) this.dueAt(depth + 1).add(at)
-    else if (all.every((found) => (found.rest ??= this.restOf(found)) >= 0))
-      return this.check(at, row, "at rest", atRest, all)
+    else if (all.every((found) => (found.rest ??= this.restOf(found))))
+      return this.check(
+        at,
+        row,
+        "at rest",
+        atRest,
+        all.flatMap(({ rest }) => rest || [])
+      )
     return false
   }
 
@@ -160,26 +168,20 @@ export class Search {
     row: Int32Array,
     name: string,
     property: Property,
-    resting: ReadonlyArray<Steps> = []
+    resting: ReadonlyArray<Step> = []
   ): boolean {
     const { situations, steps, table } = this
     const wrong = situations.wrongIn(row, name, property)
     if (wrong === undefined) return false
-    const idle = resting.filter(({ part, rest }) => {
-      return situations.parts[part]!.states[rest!]!.hasIdleTimer
-    })
+    const idle = resting.filter(({ part, to }) => situations.parts[part]!.states[to]!.hasIdleTimer)
     const why =
       idle.length === 0
         ? wrong
         : `${wrong}\n${idleText(idle.map(({ part }) => situations.ends[part]!))}`
-    const schedule = table.path(at).flatMap((number) => {
-      const { part, events } = steps[number]!
-      return events.map((event) => ({
-        to: situations.ends[part]!,
-        event: situations.events.all[event]!
-      }))
-    })
-    this.found = { why, schedule }
+    const choicesOf = ({ part, events }: Step): ReadonlyArray<Choice> =>
+      events.map((event) => ({ to: situations.ends[part]!, event: situations.events.all[event]! }))
+    const schedule = table.path(at).flatMap((number) => choicesOf(steps[number]!))
+    this.found = { why, schedule, untilRest: resting.flatMap(choicesOf) }
     return true
   }
 
@@ -260,16 +262,17 @@ export class Search {
     return a.seen === b.seen && a.says === b.says && a.moments.length === b.moments.length
   }
 
-  private restOf({ part, from, expected }: Steps): number {
+  private restOf({ part, from, expected }: Steps): Step | false {
     const automaton = this.situations.parts[part]!
-    const ways = new Set([from])
-    for (const at of ways) {
+    const ways = new Map<number, ReadonlyArray<number>>([[from, []]])
+    for (const [at, way] of ways) {
       const events = [...expected, ...automaton.states[at]!.timers]
       const nexts = events.map((event) => automaton.next(at, event))
-      if (nexts.every((to) => to === at)) return at
-      for (const to of nexts) if (this.isAlike(part, at, to)) ways.add(to)
+      if (nexts.every((to) => to === at)) return { part, events: way, to: at }
+      for (const [i, to] of nexts.entries())
+        if (!ways.has(to) && this.isAlike(part, at, to)) ways.set(to, [...way, events[i]!])
     }
-    return -1
+    return false
   }
 }
 

@@ -104,6 +104,8 @@ export class Texts {
   place(lane: LaneKey, index: number): string {
     if (!isSession(lane)) return `${laneText(lane)}/${index}`
     const owner = this.identities.ownerOf(lane, index)
+    // A Byzantine node of a simulated run may name any call.
+    if (owner === undefined) return "an invented call"
     return owner < 0 ? `${endText(owner)}, call ${index}` : `call ${owner}`
   }
 

@@ -151,8 +151,8 @@ const answeredBy = (calls: ReadonlyArray<ShownCall>, needed: number): Verdict =>
     const got = answers.size + silent.filter((n) => agreement.decisions.ranAt(n, key)).length
     // A node that was away may have given the call up.
     if (got >= needed || checkers.sessions.outrun(key)) continue
-    const name = key === "" ? "" : ` (${callText(key)})`
-    const why = `answered: call ${call.number}${name} has ${got} of ${needed} answers`
+    const name = key === "" ? "a call that was never sent" : callText(key)
+    const why = `answered: ${name} has ${got} of ${needed} answers`
     return { holds: false, why, yet: true }
   }
   return HOLDS

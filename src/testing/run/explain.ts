@@ -49,7 +49,7 @@ export const explain = (
   const message = [
     failure,
     `Repeat it: Simulation.check(${spec.name}, { …, seed: ${seed}, runs: 1 })`,
-    `Step through it: Exhaustive.replay(${spec.name}, { …, seed: ${seed} })`,
+    `Step through it: Exhaustive.replay(${spec.name}, { …, seed: ${seed} }, …)`,
     `Look at it: ${writePage(folder, `${spec.name}-${seed}`, page)}`
   ]
   return { why, message: message.join("\n") }
