@@ -1,0 +1,37 @@
+/**
+ * Each node proposes a time for a text, and the latest one gives it its place (Skeen's algorithm).
+ * @source Birman and Joseph, Reliable communication in the presence of failures, 1987 (ABCAST)
+ */
+import { AtomicBroadcast, type Stamped, StampedSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+
+export const Skeen = AtomicBroadcast.protocol(
+  {
+    // In the order in which they have come.
+    state: () => ({ queue: new Map<string, Stamped>() }),
+    record: StampedSchema,
+    evolve: ({ queue }, stamped) => void queue.set(stamped.text, stamped)
+  },
+  {
+    broadcast: ({ message: { text }, state, set, forward }) => {
+      const time = 1 + Math.max(0, ...Array.from(state.queue.values(), (it) => it.time))
+      return [set({ text, time }), forward.propose({ text, time })]
+    },
+    propose: {
+      agreeOn: ({ text }) => text,
+      agreed: {
+        all: [
+          ({ votes, set }) => {
+            const time = Math.max(...votes.matching.map(({ message }) => message.time))
+            return set({ text: votes.value, time, final: true })
+          },
+          ({ votes, state, reply, wait }) => {
+            const order = [...state.queue.values()]
+            order.sort((a, b) => a.time - b.time || (a.text < b.text ? -1 : 1))
+            const place = order.findIndex((it) => it.text === votes.value)
+            return order.slice(0, place).every((it) => it.final) ? reply({ place }) : wait
+          }
+        ]
+      }
+    }
+  }
+)

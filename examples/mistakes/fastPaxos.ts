@@ -1,0 +1,66 @@
+/**
+ * In round 0 each node accepts what a client brings. Later rounds are those of Paxos.
+ * @source Lamport, Fast Paxos, 2006
+ */
+import { Ballot } from "quorate"
+import { Paxos } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { decision, newest, stateful, VOTER } from "./oneText.ts"
+
+/** Counts the votes of round 0. Later on the node that has proposed counts them. */
+const LEARNER = 3
+
+export const FastPaxos = Paxos.protocol(
+  {
+    ...stateful,
+    booted: ({ arm }) => arm("propose", 1000),
+    timers: {
+      propose: ({ state, self, system, forward, arm }) => [
+        forward.prepare({ round: Ballot.after(state.round, self, system) }, { to: [self, VOTER] }),
+        arm("propose", 1000)
+      ]
+    }
+  },
+  {
+    propose: ({ message: { text }, state, store, forward, wait }) => {
+      const proposal = { round: 0, text }
+      return state.round > 0 || state.proposal !== undefined
+        ? wait
+        : [store.proposal(proposal), forward.accepted(proposal, { to: LEARNER })]
+    },
+    prepare: {
+      ...decision,
+      each: ({ message: { round }, author, state, store, forward, ignore }) => {
+        if (round <= state.round) return ignore("an old round")
+        const { proposal } = state
+        return [store.round(round), forward.promise({ round, proposal }, { to: author })]
+      }
+    },
+    promise: {
+      ...decision,
+      agreeOn: () => true,
+      agreed: ({ votes, round, self, calls, forward, wait }) => {
+        const accepted = votes.matching.flatMap(({ message }) => message.proposal ?? [])
+        const text = newest(accepted)?.text ?? calls.oldest?.message.text
+        return text === undefined ? wait : forward.accept({ round, text }, { to: [self, VOTER] })
+      }
+    },
+    accept: {
+      ...decision,
+      each: ({ message, author, state, store, forward, ignore }) =>
+        message.round < state.round
+          ? ignore("an old round")
+          : [
+              store.round(message.round),
+              store.proposal(message),
+              forward.accepted(message, { to: author })
+            ]
+    },
+    accepted: {
+      ...decision,
+      each: ({ votes, round, system, calls, reply, wait }) =>
+        votes.agreed(round === 0 ? system.all : system.quorum)
+          ? [...calls.after(0)].map(({ call }) => reply({ text: votes.value.text }, { call }))
+          : wait
+    }
+  }
+)

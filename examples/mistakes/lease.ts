@@ -1,0 +1,42 @@
+/**
+ * Node 1 keeps a total, and lends it for a second. The holder adds 1, and writes it back.
+ * @source Gray and Cheriton, Leases, 1989; Burrows, The Chubby lock service, 2006, section 2.4
+ */
+import { Account, AccountRecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+
+const BANK = 1
+
+export const Leases = Account.protocol(
+  {
+    state: () => ({ number: 0, total: 0, leased: false }),
+    record: AccountRecordSchema,
+    timers: {
+      // The holder may be slow, and not know that its time is over.
+      lease: ({ set }) => set.leased(false)
+    }
+  },
+  {
+    add: ({ forward }) => forward.acquire({}, { to: BANK }),
+    acquire: {
+      each: ({ state: { number, total, leased }, author, store, set, forward, arm, wait }) =>
+        leased
+          ? wait
+          : [
+              store.number(number + 1),
+              set.leased(true),
+              forward.grant({ number: number + 1, total }, { to: author }),
+              arm("lease", 1000)
+            ]
+    },
+    grant: {
+      each: ({ message: { number, total }, forward }) =>
+        forward.write({ number, total: total + 1 }, { to: BANK })
+    },
+    write: {
+      each: ({ message: { number, total }, state, store, reply, ignore }) =>
+        number < state.number
+          ? ignore("the holder of an earlier lease")
+          : [store.total(total), reply({ total })]
+    }
+  }
+)

@@ -1,0 +1,30 @@
+/**
+ * A node enters once all have allowed it. Who has asked at an earlier time goes first.
+ * @source Ricart and Agrawala, An optimal algorithm for mutual exclusion in computer networks, 1981
+ */
+import { Exclusion, ExclusionRecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+
+export const Lock = Exclusion.protocol(
+  {
+    state: () => ({ clock: 0, asked: 0 }),
+    record: ExclusionRecordSchema
+  },
+  {
+    enter: ({ state, set, forward }) => {
+      const time = state.clock + 1
+      return [set.asked(time), forward.request({ time })]
+    },
+    request: {
+      each: ({ message: { time }, author, self, state, set, forward, wait }) => {
+        const { clock, asked } = state
+        const isFirst = asked < time || (asked === time && self < author)
+        return asked > 0 && isFirst
+          ? wait
+          : [set.clock(Math.max(clock, time)), forward.allow({}, { to: author })]
+      }
+    },
+    allow: {
+      agreed: { all: ({ reply }) => reply({}) }
+    }
+  }
+)

@@ -1,0 +1,65 @@
+/**
+ * Raft, with a log that has room for one entry.
+ * @source Ongaro and Ousterhout, In search of an understandable consensus algorithm, 2014
+ */
+import { Ballot } from "quorate"
+import { Raft } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { decision, stateful, VOTER } from "./oneText.ts"
+
+export const RaftNode = Raft.protocol(
+  {
+    ...stateful,
+    booted: ({ self, system, arm }) => arm("election", 100 + 100 * system.rank(self)),
+    timers: {
+      // A term belongs to one node, so nobody votes twice in it.
+      election: ({ state: { round, proposal }, self, system, forward, arm }) => [
+        forward.requestVote(
+          { round: Ballot.after(round, self, system), proposal },
+          { to: [self, VOTER] }
+        ),
+        arm("election", 200 + 100 * system.rank(self) + 20 * round)
+      ]
+    }
+  },
+  {
+    // The next leader writes it into its log.
+    propose: ({ wait }) => wait,
+    requestVote: {
+      ...decision,
+      each: ({ message: { round, proposal }, author, state, store, forward, ignore }) =>
+        round <= state.round || (proposal?.round ?? 0) < (state.proposal?.round ?? 0)
+          ? ignore("an old term or log")
+          : [store.round(round), forward.vote({ round }, { to: author })]
+    },
+    vote: {
+      ...decision,
+      agreed: ({ round, self, state, calls, forward, wait }) => {
+        const text = calls.oldest?.message.text
+        const proposal = state.proposal ?? (text === undefined ? undefined : { round, text })
+        return proposal === undefined
+          ? wait
+          : forward.appendEntry({ round, proposal }, { to: [self, VOTER] })
+      }
+    },
+    appendEntry: {
+      ...decision,
+      each: ({ message, author, state, store, forward, ignore }) =>
+        message.round < state.round
+          ? ignore("an old term")
+          : [
+              store.round(message.round),
+              store.proposal(message.proposal!),
+              forward.appended(message, { to: author })
+            ]
+    },
+    appended: {
+      ...decision,
+      agreed: ({ votes, round, calls, reply, wait }) => {
+        const entry = votes.value.proposal!
+        return entry.round < round
+          ? wait
+          : [...calls.after(0)].map(({ call }) => reply({ text: entry.text }, { call }))
+      }
+    }
+  }
+)

@@ -1,0 +1,37 @@
+/**
+ * Three-phase commit: a node commits once it knows that all know that all can.
+ * @source Bernstein, Hadzilacos and Goodman, Concurrency control and recovery in database systems,
+ * 1987, section 7.5
+ */
+import { Commitment, OutcomeSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { decision, transaction } from "./transaction.ts"
+
+export const ThreePhases = Commitment.protocol(
+  {
+    state: () => ({ committed: false }),
+    record: OutcomeSchema,
+    evolve: (state, { committed }) => void (state.committed = committed),
+    lanes: { transaction: { window: 1, rounds: 2 } },
+    booted: ({ arm }) => arm("patience", 1000),
+    timers: {
+      // The node has heard nothing for a second.
+      patience: ({ wait }) => wait
+    }
+  },
+  {
+    transact: ({ forward }) => forward.vote({}),
+    vote: {
+      ...transaction,
+      agreed: { all: ({ store, forward }) => [store({ committed: true }), forward.prepared({})] }
+    },
+    prepared: {
+      ...transaction,
+      agreed: { all: ({ self, forward }) => forward.decide({ committed: true }, { to: self }) }
+    },
+    decide: {
+      ...decision,
+      each: ({ message, calls, reply }) =>
+        [...calls.after(0)].map(({ call }) => reply(message, { call }))
+    }
+  }
+)

@@ -1,0 +1,44 @@
+/**
+ * Two-phase commit: the coordinator commits if all nodes can, and aborts if that takes too long.
+ * @source Bernstein, Hadzilacos and Goodman, Concurrency control and recovery in database systems,
+ * 1987, section 7.4
+ */
+import { Commitment, OutcomeSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { decision, transaction } from "./transaction.ts"
+
+const COORDINATOR = 1
+
+export const TwoPhases = Commitment.protocol(
+  {
+    state: (): { committed: boolean | undefined } => ({ committed: undefined }),
+    record: OutcomeSchema,
+    evolve: (state, { committed }) => void (state.committed = committed),
+    lanes: { transaction: { window: 1, rounds: 2 } },
+    booted: ({ self, arm, wait }) => (self === COORDINATOR ? arm("patience", 1000) : wait),
+    timers: {
+      patience: ({ state, store, forward, wait }) => {
+        const outcome = { committed: false }
+        return state.committed === undefined ? [store(outcome), forward.decide(outcome)] : wait
+      }
+    }
+  },
+  {
+    transact: ({ forward }) => forward.vote({}, { to: COORDINATOR }),
+    vote: {
+      ...transaction,
+      each: ({ votes, state, system, store, forward, wait }) => {
+        const outcome = { committed: true }
+        return votes.agreed(system.all) && state.committed === undefined
+          ? [store(outcome), forward.decide(outcome)]
+          : wait
+      }
+    },
+    // Only three phases need it.
+    prepared: { ...transaction, each: ({ wait }) => wait },
+    decide: {
+      ...decision,
+      each: ({ message, calls, reply }) =>
+        [...calls.after(0)].map(({ call }) => reply(message, { call }))
+    }
+  }
+)
