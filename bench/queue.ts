@@ -222,7 +222,7 @@ const startRedis = async (): Promise<System> => {
   await prints(start("redis-server", [file, "--sentinel"]), "+slave")
   const { BullQueue } = await load("bullmq")
   return {
-    name: "BullMQ on Redis, with a replica and Sentinel",
+    name: "BullMQ on Redis, with a standby and Sentinel",
     code: ["bench/queue/bullmq.ts"],
     queue: new BullQueue(sentinel),
     kill: () => kill(first)

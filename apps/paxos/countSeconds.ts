@@ -1,4 +1,4 @@
-/** Each replica counts the seconds of the store while it has temporary keys: temporaryKeys.ts. */
+/** Each node counts the seconds of the store while it has temporary keys: temporaryKeys.ts. */
 import * as Effect from "effect/Effect"
 import { commandOf } from "./commands.ts"
 import { readStale, SIZE, submit } from "./storeClient.ts"
@@ -7,12 +7,12 @@ const SECOND_MS = 1_000
 
 /** Runs for ever. It needs a client of the group, and survives whatever fails. */
 export const countSeconds = Effect.suspend(() => {
-  /** What the store had counted when this replica looked last, a second ago. */
+  /** What the store had counted when this node looked last, a second ago. */
   let seen = -1
   const look = Effect.gen(function* () {
     const { answers } = yield* readStale(SIZE)
     const { seconds = 0, temporary = 0 } = answers[0]?.size ?? {}
-    // If another replica has counted meanwhile, it does so next time, too.
+    // If another node has counted meanwhile, it does so next time, too.
     const isDue = temporary > 0 && seconds === seen
     if (isDue) yield* submit(commandOf({ case: "second", value: seconds }))
     seen = isDue ? seconds + 1 : seconds

@@ -44,7 +44,7 @@ export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
       slots: { window: WINDOW, rounds: "latest", finishBelow: true },
       ballots: { rounds: "latest" },
       questions: { rounds: "latest" },
-      // Each node that asks has an instance of its own.
+      // Each node that asks has an index of its own.
       answers: { rounds: "latest", window: 1_024 }
     },
     // A slot is chosen once a quorum has accepted it, durably.

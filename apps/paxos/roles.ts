@@ -1,5 +1,5 @@
 /**
- * Which clients may read and write which keys. The rules are a part of the store, so all replicas
+ * Which clients may read and write which keys. The rules are a part of the store, so all nodes
  * decide alike, and whoever changes them stands in the store too.
  */
 import type { Application, ReadOnly } from "quorate"

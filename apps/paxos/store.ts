@@ -1,6 +1,6 @@
 /**
  * The key-value store that the group replicates: a sorted map, its revision, and its last changes.
- * Every replica runs the same commands in the same order, so all of them are in the same state.
+ * Every node runs the same commands in the same order, so all of them are in the same state.
  */
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { type Application, type ReadOnly, Table } from "quorate"

@@ -1,11 +1,11 @@
 /**
  * The store deletes temporary keys after their time. It counts the seconds itself, with commands
- * like any others. So all replicas delete a key at the same place of the one order.
+ * like any others. So all nodes delete a key at the same place of the one order.
  *
- * Why does no key go too early? A replica sees how many seconds the store has counted, waits for a
- * second by its own clock, and submits `second` with that number. If another replica was faster,
+ * Why does no key go too early? A node sees how many seconds the store has counted, waits for a
+ * second by its own clock, and submits `second` with that number. If another node was faster,
  * the number is an old one, and nothing happens. So the store never counts faster than a clock
- * that runs right, whoever leads, whatever date a machine has, and however many replicas count.
+ * that runs right, whoever leads, whatever date a machine has, and however many nodes count.
  * While the group has no quorum, its time stands still.
  *
  * The time in commands (`timeMs`) would need no counting. But it is that of the leader, and may be

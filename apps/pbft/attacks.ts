@@ -1,4 +1,4 @@
-/** Lies and delays of a Byzantine replica. `pbft attack` shows that its group survives them. */
+/** Lies and delays of a Byzantine node. `pbft attack` shows that its group survives them. */
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import { ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { Attack } from "quorate/testing"

@@ -1,5 +1,5 @@
 /**
- * `npm run demo:pbft`: four replicas on this machine keep a ledger. The primary lies, then the next
+ * `npm run demo:pbft`: four nodes on this machine keep a ledger. The primary lies, then the next
  * one is killed, and no token is made or lost. Ends with a page that shows the second view change.
  */
 import { type ChildProcess, spawn } from "node:child_process"
@@ -36,8 +36,8 @@ const freeAddress = async (): Promise<string> => {
   return `127.0.0.1:${port}`
 }
 
-/** The replicas, as processes that end with this one. */
-class Replicas {
+/** The nodes, as processes that end with this one. */
+class Nodes {
   readonly folder = mkdtempSync(join(tmpdir(), "quorate-pbft-"))
   group = ""
   private readonly running = new Map<number, ChildProcess>()
@@ -59,7 +59,7 @@ class Replicas {
       }
     )
     this.running.set(id, child)
-    // A replica prints its first line once it serves.
+    // A node prints its first line once it serves.
     await once(child.stdout!, "data")
     child.stdout!.resume()
   }
@@ -103,41 +103,41 @@ const pay = Effect.fnUntraced(function* (forMs: number) {
   return `transfers answered: ${count}; the longest took ${longestMs} ms`
 })
 
-const replicas = new Replicas()
+const nodes = new Nodes()
 const eventLog = new Observe.EventLog()
 
 const program = Effect.gen(function* () {
   yield* open("ann")
   yield* open("bob")
   tell(yield* pay(1_500))
-  yield* Effect.promise(() => replicas.stop(1, "SIGTERM"))
-  yield* Effect.promise(() => replicas.start(1))
+  yield* Effect.promise(() => nodes.stop(1, "SIGTERM"))
+  yield* Effect.promise(() => nodes.start(1))
   const { primary } = yield* Pbft.use((pbft) => pbft.status(3, {}))
   tell(`node 1 is correct again. Now somebody kills node ${primary}, the primary`)
   const killedMs = Date.now()
-  yield* Effect.promise(() => replicas.stop(primary, "SIGKILL"))
+  yield* Effect.promise(() => nodes.stop(primary, "SIGKILL"))
   tell(yield* pay(0))
   const answeredMs = Date.now()
-  yield* Effect.promise(() => replicas.start(primary))
+  yield* Effect.promise(() => nodes.start(primary))
   const { tokens } = yield* bank.submit({ operation: { case: "total", value: {} } })
   tell(`${tokens} tokens: ${tokens === TOKENS ? "none was made or lost" : "THAT IS WRONG"}`)
   if (tokens !== TOKENS) process.exitCode = 1
   return [killedMs - SHOWN_MS, answeredMs + SHOWN_MS] as const
 })
 
-await replicas.open()
-await Promise.all(NODES.map((id) => replicas.start(id, id === 1 ? "equivocate" : undefined)))
-tell("four replicas run. Node 1, the primary, proposes different batches to different nodes")
+await nodes.open()
+await Promise.all(NODES.map((id) => nodes.start(id, id === 1 ? "equivocate" : undefined)))
+tell("four nodes run. Node 1, the primary, proposes different batches to different nodes")
 
 const links = Pbft.layer.pipe(
-  Layer.provide(NodeGroup.layerFile(replicas.group)),
+  Layer.provide(NodeGroup.layerFile(nodes.group)),
   Layer.provide(Observe.layerEventLog(eventLog))
 )
 program.pipe(
   Effect.provide(links),
   Effect.flatMap(([fromMs, toMs]) =>
     Effect.promise(async () => {
-      const all = [...(await replicas.close()), ...eventLog.events()]
+      const all = [...(await nodes.close()), ...eventLog.events()]
       const events = all
         .filter(({ atMs }) => atMs >= fromMs && atMs <= toMs)
         .sort((a, b) => a.atMs - b.atMs)

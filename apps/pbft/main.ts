@@ -1,4 +1,4 @@
-/** The command `pbft`: runs replicas and clients, and attacks them. */
+/** The command `pbft`: runs nodes and clients, and attacks them. */
 import { writeFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -34,7 +34,7 @@ const serve = (values: Values, member = memberOf(values)): void => {
   sessionOf(values)
   const protocol = values.app === "store" ? pbft(store) : pbft(ledger)
   const eventLog = values.events === undefined ? undefined : new Observe.EventLog()
-  // With a parent that started it over a channel, a replica does not outlive the parent.
+  // With a parent that started it over a channel, a node does not outlive the parent.
   process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
   const save = (): void => {
     if (eventLog === undefined) return
@@ -122,7 +122,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
     run: keygen
   },
   serve: {
-    about: "runs one replica until it is told to stop",
+    about: "runs one node until it is told to stop",
     needs: node,
     takes: ["init", "app", "events", ...tls, "client-ca"],
     run: serve
@@ -152,7 +152,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
     runWords: async (args) => (await import("./members.ts")).runMembers(args).pipe(runMain)
   },
   attack: {
-    about: "runs a replica that attacks its group: apps/pbft/README.md has the attacks",
+    about: "runs a node that attacks its group: apps/pbft/README.md has the attacks",
     needs: [...node, "as"],
     takes: ["init", "app", "events", ...tls, "client-ca"],
     run: attack

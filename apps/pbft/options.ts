@@ -11,7 +11,7 @@ const FLAGS = {
   ca: "FILE     TLS: the authorities that this side trusts",
   cert: "FILE     TLS: the certificate of this side",
   "cert-key": "FILE  TLS: the private key of that certificate",
-  "client-ca": "FILE TLS: all who dial the replica must show a certificate of these authorities",
+  "client-ca": "FILE TLS: all who dial the node must show a certificate of these authorities",
   app: "NAME     ledger (default) or store",
   as: "NAME     the attack",
   file: "FILE     the backup",

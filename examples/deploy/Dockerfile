@@ -9,6 +9,6 @@ FROM node:24-slim
 COPY --from=build /quorate/dist/bin /opt/quorate-kv
 # Kubernetes only knows that a number is not root. 1000 is the user `node`.
 USER 1000
-# Node gets SIGTERM itself, so the replica hands over before it stops.
+# Node gets SIGTERM itself, so the node hands over before it stops.
 # Without the option Node takes 100 MiB more for young objects under load, and is no faster.
 ENTRYPOINT ["node", "--max-semi-space-size=16", "/opt/quorate-kv/quorate-kv.cjs"]

@@ -1,4 +1,4 @@
-/** `quorate-kv debug`: what a replica can tell about itself, for a report of a bug. */
+/** `quorate-kv debug`: what a node can tell about itself, for a report of a bug. */
 import * as Console from "effect/Console"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
@@ -10,7 +10,7 @@ export const DEBUG = Command.make(
   "debug",
   {
     address: Argument.String("address").pipe(
-      Argument.withDescription("what the replica got as --metrics: a port, or HOST:PORT")
+      Argument.withDescription("what the node got as --metrics: a port, or HOST:PORT")
     )
   },
   ({ address }) =>
@@ -21,6 +21,4 @@ export const DEBUG = Command.make(
       Effect.flatMap(Console.log),
       Effect.catch((message) => Effect.andThen(Console.error(message), new NotDone()))
     )
-).pipe(
-  Command.withDescription("Prints what a replica can tell about itself, for a report of a bug.")
-)
+).pipe(Command.withDescription("Prints what a node can tell about itself, for a report of a bug."))

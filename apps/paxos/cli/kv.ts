@@ -20,7 +20,7 @@ import { STATUS } from "./status.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
 
 const KV = Command.make("quorate-kv").pipe(
-  Command.withDescription("A replicated key-value store: its replicas, and its clients."),
+  Command.withDescription("A replicated key-value store: its nodes, and its clients."),
   Command.withSubcommands([
     Command.provide(GET, Client),
     Command.provide(PUT, Client),

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** `quorate-kv`. Node keeps compiled modules between starts, for this process and its replicas. */
+/** `quorate-kv`. Node keeps compiled modules between starts, for this process and its nodes. */
 import { enableCompileCache } from "node:module"
 
 const { directory } = enableCompileCache()

@@ -1,4 +1,4 @@
-/** `quorate-kv serve`: one replica as a process. */
+/** `quorate-kv serve`: one node as a process. */
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
@@ -39,14 +39,14 @@ export const SERVE = Command.make(
   Effect.fnUntraced(function* ({ id, data, init, metrics, clientCa, listen }) {
     const [group, { key, ...files }] = [yield* GroupFile, yield* access]
     const tls = CommandLine.tlsOptions({ ...files, clientCa: Option.getOrUndefined(clientCa) })
-    // With a parent that started it over a channel, a replica does not outlive the parent.
+    // With a parent that started it over a channel, a node does not outlive the parent.
     process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
     const { changes, operator } = changingMembers()
     const options = { init, key, operator, listen: Option.getOrUndefined(listen), ...tls }
-    const replica = Replica.layer(ReplicatedStore, changes).pipe(
+    const server = Replica.layer(ReplicatedStore, changes).pipe(
       Layer.provide(NodeGroup.layerMember(group, id, { dataFolder: data, ...options }))
     )
-    // The node hands over before it stops. The replicas of one parent all stop at once.
+    // The node hands over before it stops. The nodes of one parent all stop at once.
     const stopping = process.connected
       ? Effect.void
       : handOver(id).pipe(
@@ -65,13 +65,13 @@ export const SERVE = Command.make(
     })
     yield* Layer.effectDiscard(beside).pipe(
       Layer.provide(StoreClient),
-      Layer.provide(replica),
+      Layer.provide(server),
       Layer.provide(scraped),
       Layer.launch
     )
   })
 ).pipe(
   Command.withDescription(
-    "Runs one replica until it is told to stop. With QUORATE_LOG=json it prints JSON."
+    "Runs one node until it is told to stop. With QUORATE_LOG=json it prints JSON."
   )
 )

@@ -1,4 +1,4 @@
-# Replicas make their data folders. Later a replica without one has lost its disk, and must not start.
+# Nodes make their data folders. Later a node without one has lost its disk, and must not start.
 resources: [../kubernetes]
 patches:
   - target: { kind: StatefulSet, name: quorate-kv }

@@ -1,11 +1,11 @@
-# The name of each replica: quorate-kv-1.quorate-kv, and so on.
+# The name of each node: quorate-kv-1.quorate-kv, and so on.
 apiVersion: v1
 kind: Service
 metadata:
   name: quorate-kv
 spec:
   clusterIP: None
-  # Replicas become ready together, so they must find each other before.
+  # Nodes become ready together, so they must find each other before.
   publishNotReadyAddresses: true
   selector: { app: quorate-kv }
   ports:
@@ -17,7 +17,7 @@ kind: PodDisruptionBudget
 metadata:
   name: quorate-kv
 spec:
-  # Two of three replicas must run.
+  # Two of three nodes must run.
   maxUnavailable: 1
   selector:
     matchLabels: { app: quorate-kv }
@@ -63,11 +63,11 @@ spec:
           ports:
             - { name: group, containerPort: 7001 }
             - { name: metrics, containerPort: 9464 }
-          # On a busy machine a replica may begin late. Until it answers nothing else probes it.
+          # On a busy machine a node may begin late. Until it answers nothing else probes it.
           startupProbe:
             httpGet: { path: /healthz, port: metrics }
             failureThreshold: 60
-          # A restart does not help a replica that is not ready, so only this probe restarts it.
+          # A restart does not help a node that is not ready, so only this probe restarts it.
           livenessProbe:
             httpGet: { path: /healthz, port: metrics }
           readinessProbe:
@@ -83,7 +83,7 @@ spec:
         - name: group
           configMap: { name: quorate-kv }
         - name: keys
-          # Mode 440: a replica refuses a key that others can read. It reads its own by the fsGroup.
+          # Mode 440: a node refuses a key that others can read. It reads its own by the fsGroup.
           secret: { secretName: quorate-kv, defaultMode: 288 }
   volumeClaimTemplates:
     - metadata:

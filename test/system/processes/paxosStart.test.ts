@@ -1,4 +1,4 @@
-/** `npm start` runs three replicas and a client, and leaves no files or processes. */
+/** `npm start` runs three nodes and a client, and leaves no files or processes. */
 import { existsSync, readdirSync } from "node:fs"
 import { assert, it } from "vitest"
 import { KV } from "../../runtime/support/spawn.ts"
@@ -37,9 +37,9 @@ const start = (): { program: Program; folder: string } => {
   return { program, folder }
 }
 
-/** Waits until the replicas are ready, and returns their process ids. */
+/** Waits until the nodes are ready, and returns their process ids. */
 const replicasOf = async (program: Program): Promise<ReadonlyArray<number>> => {
-  const [line] = await program.prints(/^3 replicas ready after .*$/m)
+  const [line] = await program.prints(/^3 nodes ready after .*$/m)
   return Array.from(line.matchAll(/is process (\d+)/g), ([, pid]) => Number(pid))
 }
 
@@ -49,7 +49,7 @@ it("executes the lines of standard input and prints one line for each", async ()
   assert.strictEqual(stdout, "ok\n1\nok\n2\n(nil)\n", stderr)
   assert.strictEqual(code, 0)
   const [ready, head, ...rows] = stderr.trimEnd().split("\n")
-  assert.match(ready!, /^3 replicas ready after \d+ ms: node 1 is process \d+, /)
+  assert.match(ready!, /^3 nodes ready after \d+ ms: node 1 is process \d+, /)
   assert.match(head!, /^command +count +min +median +p99 +max +\(ms\)$/)
   assert.deepEqual(
     rows.map((row) => row.split(/ +/).slice(0, 2)),
@@ -92,7 +92,7 @@ it("reports lines that it cannot execute, goes on, and exits with 1", async () =
 })
 
 it.each([
-  [["--help"], 0, /^DESCRIPTION\n {2}Starts three replicas on this machine, and a shell\.\n/, /^$/],
+  [["--help"], 0, /^DESCRIPTION\n {2}Starts three nodes on this machine, and a shell\.\n/, /^$/],
   [
     ["--nodes", "3"],
     2,
@@ -109,14 +109,14 @@ it.each([
 
 it("stops all within 2 s on SIGTERM and removes its folder", async () => {
   const { program, folder } = start()
-  const replicas = await replicasOf(program)
+  const nodes = await replicasOf(program)
   program.child.stdin!.write("put a 1\n")
   await program.prints(/^ok$/m)
   const startMs = performance.now()
   const ended = await program.stop("SIGTERM")
   assert.isBelow(performance.now() - startMs, STOP_MS_MAX)
   assert.strictEqual(ended.code, 0, ended.stderr)
-  assert.deepEqual(replicas.filter(isAlive), [])
+  assert.deepEqual(nodes.filter(isAlive), [])
   assert.deepEqual(leftIn(folder), [])
 })
 
@@ -129,7 +129,7 @@ it.runIf(existsSync(SCRIPT))("is a prompt on a terminal, where Ctrl-C stops all"
   const env = { TMPDIR: folder, TERM: "dumb" }
   const program = new Program(SCRIPT, ["-qec", command, "/dev/null"], { input: "open", env })
   const type = (text: string): void => void program.child.stdin!.write(text)
-  const replicas = await replicasOf(program)
+  const nodes = await replicasOf(program)
   await program.prints(/> /)
   type("put a 1\r")
   await program.prints(/^ok\r$/m)
@@ -139,11 +139,11 @@ it.runIf(existsSync(SCRIPT))("is a prompt on a terminal, where Ctrl-C stops all"
   const { code, stdout } = await program.ended
   assert.strictEqual(code, 130)
   assert.match(stdout, /> \r?\n/)
-  assert.deepEqual(replicas.filter(isAlive), [])
+  assert.deepEqual(nodes.filter(isAlive), [])
   assert.deepEqual(leftIn(folder), [])
 })
 
-it("stops while its replicas still start", async () => {
+it("stops while its nodes still start", async () => {
   const { program, folder } = start()
   await eventually(() => assert.lengthOf(leftIn(folder), 1))
   await program.stop("SIGINT")
@@ -151,22 +151,22 @@ it("stops while its replicas still start", async () => {
   assert.deepEqual(leftIn(folder), [])
 })
 
-it("its replicas end too when it is killed", async () => {
+it("its nodes end too when it is killed", async () => {
   const { program } = start()
-  const replicas = await replicasOf(program)
-  assert.lengthOf(replicas.filter(isAlive), 3)
+  const nodes = await replicasOf(program)
+  assert.lengthOf(nodes.filter(isAlive), 3)
   await program.stop("SIGKILL")
-  await eventually(() => assert.deepEqual(replicas.filter(isAlive), []))
+  await eventually(() => assert.deepEqual(nodes.filter(isAlive), []))
 })
 
-it("goes on with one replica killed, and reports in one line that two are", async () => {
+it("goes on with one node killed, and reports in one line that two are", async () => {
   const { program } = start()
-  const replicas = await replicasOf(program)
-  process.kill(replicas[2]!, "SIGKILL")
+  const nodes = await replicasOf(program)
+  process.kill(nodes[2]!, "SIGKILL")
   await program.prints(/^node 3 \(process \d+\) ended: SIGKILL$/m)
   program.child.stdin!.write("put a 1\nget a\n")
   await program.prints(/^ok\n1$/m)
-  process.kill(replicas[1]!, "SIGKILL")
+  process.kill(nodes[1]!, "SIGKILL")
   program.child.stdin!.end("put a 2\n")
   const { code, stdout, stderr } = await program.ended
   const [, , error, ...more] = stdout.trimEnd().split("\n")

@@ -1,4 +1,4 @@
-/** Starts the replicas of the demo as processes, on free loopback ports. */
+/** Starts the nodes of the demo as processes, on free loopback ports. */
 import { type ChildProcess, spawn } from "node:child_process"
 import { once } from "node:events"
 import { mkdirSync, writeFileSync } from "node:fs"
@@ -7,60 +7,60 @@ import { join } from "node:path"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 
-/** The replicas could not be started; `what` is the first one's error. */
+/** The nodes could not be started; `what` is the first one's error. */
 export class ReplicasFailed extends Data.TaggedError("ReplicasFailed")<{ readonly what: string }> {
   override get message(): string {
-    return `the replicas do not start: ${this.what}`
+    return `the nodes do not start: ${this.what}`
   }
 }
 
-export interface Replicas {
+export interface Nodes {
   readonly groupFile: string
   /** In the order of the node ids: 1, 2, 3 … */
   readonly processes: ReadonlyArray<ChildProcess>
 }
 
-/** Another program may take a free port before the replica listens on it. */
+/** Another program may take a free port before the node listens on it. */
 const ATTEMPTS_MAX = 5
 const IN_USE = /address is in use/
 const START_MS_MAX = 30_000
-/** A replica stops in less by itself; the whole program has two seconds. */
+/** A node stops in less by itself; the whole program has two seconds. */
 const STOP_MS_MAX = 1_500
-/** The end of a replica's output is kept, to explain its end. */
+/** The end of a node's output is kept, to explain its end. */
 const OUTPUT_CHARS_MAX = 4_096
 
 /**
- * Starts `count` replicas with data under `folder`. They stop with the scope. If one ends earlier,
+ * Starts `count` nodes with data under `folder`. They stop with the scope. If one ends earlier,
  * `lost` gets a line about it.
  */
-export const startReplicas = Effect.fnUntraced(function* (
+export const startNodes = Effect.fnUntraced(function* (
   folder: string,
   count: number,
   lost: (what: string) => void
 ) {
   const running = yield* Effect.acquireRelease(
-    Effect.sync(() => new Set<Replica>()),
-    (replicas) => Effect.promise(() => stopAll(replicas))
+    Effect.sync(() => new Set<NodeProcess>()),
+    (nodes) => Effect.promise(() => stopAll(nodes))
   )
   for (let attempt = 1; ; attempt++) {
     const place = join(folder, `try-${attempt}`)
     const groupFile = yield* Effect.promise(() => writeGroup(place, count))
-    const replicas = Array.from({ length: count }, (_, i) => new Replica(groupFile, place, i + 1))
-    for (const replica of replicas) running.add(replica)
+    const nodes = Array.from({ length: count }, (_, i) => new NodeProcess(groupFile, place, i + 1))
+    for (const node of nodes) running.add(node)
     const refused = yield* Effect.all(
-      replicas.map((replica) => replica.started),
+      nodes.map((node) => node.started),
       { concurrency: "unbounded" }
     ).pipe(
       Effect.as(undefined),
       Effect.catchTag("ReplicasFailed", (failed) => Effect.succeed(failed))
     )
     if (refused === undefined) {
-      for (const replica of replicas) {
-        replica.ended.then(() => {
-          if (running.has(replica)) lost(replica.end)
+      for (const node of nodes) {
+        node.ended.then(() => {
+          if (running.has(node)) lost(node.end)
         })
       }
-      return { groupFile, processes: replicas.map(({ child }) => child) } satisfies Replicas
+      return { groupFile, processes: nodes.map(({ child }) => child) } satisfies Nodes
     }
     yield* Effect.promise(() => stopAll(running))
     if (attempt === ATTEMPTS_MAX || !IN_USE.test(refused.what)) return yield* refused
@@ -90,7 +90,7 @@ const freePorts = async (count: number): Promise<ReadonlyArray<number>> => {
   return ports
 }
 
-class Replica {
+class NodeProcess {
   readonly id: number
   readonly child: ChildProcess
   /** Resolves when the process has ended and its output was read. */
@@ -104,12 +104,12 @@ class Replica {
     this.id = id
     // They may name the certificates of another group. This one has no TLS.
     const none = { QUORATE_CA: undefined, QUORATE_CERT: undefined, QUORATE_CERT_KEY: undefined }
-    // Over a channel, so that the replica ends when this process ends, however it ends.
+    // Over a channel, so that the node ends when this process ends, however it ends.
     this.child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...args], {
       env: { ...process.env, ...none },
       stdio: ["ignore", "pipe", "pipe", "ipc"]
     })
-    // Read to the end: a full pipe would stop the replica.
+    // Read to the end: a full pipe would stop the node.
     const read = (chunk: Buffer): void => {
       this.output = (this.output + chunk.toString()).slice(-OUTPUT_CHARS_MAX)
     }
@@ -124,7 +124,7 @@ class Replica {
     })
   }
 
-  /** Waits for the line that a replica prints once it serves; fails with any other output. */
+  /** Waits for the line that a node prints once it serves; fails with any other output. */
   get started(): Effect.Effect<void, ReplicasFailed> {
     const fail = (what: string) => Effect.fail(new ReplicasFailed({ what }))
     return Effect.callback<void, ReplicasFailed>((resume) => {
@@ -140,7 +140,7 @@ class Replica {
     )
   }
 
-  /** How the replica ended, in one line. */
+  /** How the node ended, in one line. */
   get end(): string {
     const { pid, exitCode, signalCode } = this.child
     const how = this.failure || (signalCode ?? `exit code ${exitCode}`)
@@ -156,9 +156,9 @@ class Replica {
   }
 }
 
-/** Empties the set first: the end of a replica in it is reported as a loss. */
-const stopAll = async (running: Set<Replica>): Promise<void> => {
-  const replicas = [...running]
+/** Empties the set first: the end of a node in it is reported as a loss. */
+const stopAll = async (running: Set<NodeProcess>): Promise<void> => {
+  const nodes = [...running]
   running.clear()
-  await Promise.all(replicas.map((replica) => replica.stop()))
+  await Promise.all(nodes.map((node) => node.stop()))
 }
