@@ -10,7 +10,7 @@ import {
 import { isOurs, Problems, readService } from "./options.ts"
 import { printDts, printJs, printMessages, printTs, type Service } from "./print.ts"
 
-const VERSION = "0.1.0"
+const VERSION = "0.2.0"
 
 /** A mistake in the proto file: reported to the user, not as a crash of the plugin. */
 class Refused extends Error {}

@@ -13,7 +13,7 @@ export const file_quorate_v1_error: GenFile = /*@__PURE__*/
   fileDesc("ChZxdW9yYXRlL3YxL2Vycm9yLnByb3RvEgpxdW9yYXRlLnYxKpIECglFcnJvckNvZGUSBgoCT0sQABILCgdJTlZBTElEEAESDQoJTk9UX0ZPVU5EEAISDAoIQ09ORkxJQ1QQAxIPCgtVTkFWQUlMQUJMRRAEEgwKCElOVEVSTkFMEAUSDAoIUE9JU09ORUQQBhIYChRBTFJFQURZX0FDS05PV0xFREdFRBAHEhMKD1NFU1NJT05fRVhQSVJFRBAIEhIKDlVOS05PV05fTUVUSE9EEAkSDQoJTUFMRk9STUVEEAoSDQoJVE9PX0xBUkdFEAsSFQoRREVBRExJTkVfRVhDRUVERUQQDBINCglDQU5DRUxMRUQQDRITCg9PVVRDT01FX1VOS05PV04QDhIOCgpPVkVSTE9BREVEEBQSDQoJVE9PX0VBUkxZEBUSDAoIUkVESVJFQ1QQFhIKCgZXSU5ET1cQFxINCglOT1RfUkVBRFkQGBIPCgtXUk9OR19HUk9VUBAeEhcKE1VOU1VQUE9SVEVEX1ZFUlNJT04QHxITCg9VTkFVVEhFTlRJQ0FURUQQIBIQCgxMSU5LX09WRVJSVU4QIRIMCghSRVBMQUNFRBAiEg8KC1dST05HX1NUT1JFECMSCwoHQUxURVJFRBAlEhEKDUVQT0NIX0NMT1NJTkcQLRIPCgtFUE9DSF9FTkRFRBAuEg4KCkVQT0NIX0dPTkUQLxIRCg1CQURfU0lHTkFUVVJFEDJiBnByb3RvMw");
 
 /**
- * All error codes. docs/PROTOCOL.md 12 has the sender, reason and remedy of each.
+ * All error codes. docs/reference/errors.md has the reason and the remedy of each.
  *
  * @generated from enum quorate.v1.ErrorCode
  */
@@ -189,7 +189,7 @@ export const ErrorCode = {
 } as const;
 
 /**
- * All error codes. docs/PROTOCOL.md 12 has the sender, reason and remedy of each.
+ * All error codes. docs/reference/errors.md has the reason and the remedy of each.
  *
  * @generated from enum quorate.v1.ErrorCode
  */

@@ -1,0 +1,30 @@
+/** tools/install.js, in a small repository whose only package is a folder. */
+import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { expect, it } from "vitest"
+import { Program, temporaryFolder } from "../support/processes.ts"
+import { ROOT } from "./sources.ts"
+
+it("a script installs what is missing or old, says so, and keeps its input", async () => {
+  const cwd = temporaryFolder()
+  cpSync(join(ROOT, "tools/install.js"), join(cwd, "tools/install.js"))
+  writeFileSync(join(cwd, ".npmrc"), "install-links=true\n")
+  const lock = (version: string): void => {
+    mkdirSync(join(cwd, version))
+    writeFileSync(join(cwd, version, "package.json"), JSON.stringify({ name: "node", version }))
+    const scripts = { prestart: "node tools/install.js", start: "cat" }
+    const manifest = { type: "module", scripts, devDependencies: { node: `file:${version}` } }
+    writeFileSync(join(cwd, "package.json"), JSON.stringify(manifest))
+    const packages = { "node_modules/node": { version, resolved: `file:${version}`, dev: true } }
+    writeFileSync(join(cwd, "package-lock.json"), JSON.stringify({ lockfileVersion: 3, packages }))
+  }
+  const start = () => new Program("npm", ["start", "--silent"], { cwd, input: "get a\n" }).ended
+  const installs = { code: 0, stdout: "get a\n", stderr: expect.stringContaining("Installing") }
+
+  lock("1.0.0")
+  expect(await start()).toMatchObject(installs)
+  expect(existsSync(join(cwd, "node_modules/node"))).toBe(true)
+  expect(await start()).toMatchObject({ code: 0, stdout: "get a\n", stderr: "" })
+  lock("2.0.0")
+  expect(await start()).toMatchObject(installs)
+})

@@ -1,0 +1,47 @@
+// Runs before the scripts of this repository, and installs the packages that are missing: those of
+// the repository, and those of the folders that it is given. One of them is the Node.js that the
+// scripts run in, because `npm run` puts node_modules/.bin first in PATH. This is plain JavaScript
+// without packages, because an old Node.js must run it in a new clone.
+import { spawnSync } from "node:child_process"
+import { existsSync, readFileSync } from "node:fs"
+import { join } from "node:path"
+import { fileURLToPath } from "node:url"
+
+const ROOT = fileURLToPath(new URL("..", import.meta.url))
+const shell = process.platform === "win32"
+
+const fail = (text) => {
+  process.stderr.write(`${text}\n`)
+  process.exit(1)
+}
+
+const jsonIn = (...path) => JSON.parse(readFileSync(join(...path)))
+
+/** After `git pull` the lock file may ask for other versions than those that are here. */
+const isInstalled = (folder) =>
+  // npm writes this file last.
+  existsSync(join(folder, "node_modules/.package-lock.json")) &&
+  Object.entries(jsonIn(folder, "package-lock.json").packages).every(([path, wanted]) => {
+    if (!path.includes("node_modules") || wanted.optional) return true
+    if (!existsSync(join(folder, path, "package.json"))) return false
+    return wanted.link || jsonIn(folder, path, "package.json").version === wanted.version
+  })
+
+for (const folder of [".", ...process.argv.slice(2)]) {
+  if (isInstalled(join(ROOT, folder))) continue
+  const whose = folder === "." ? "this repository" : folder
+  process.stderr.write(`Packages of ${whose} are missing or old. Installing them: npm ci\n`)
+  // The input and the output belong to the script: `echo get a | npm start --silent > value`.
+  const options = { cwd: join(ROOT, folder), stdio: ["ignore", 2, 2], shell }
+  const args = ["ci", "--include=dev", "--loglevel=error", "--no-audit", "--no-fund"]
+  if (spawnSync("npm", args, options).status !== 0)
+    fail(`npm could not install the packages of ${whose}. Mend what it says above, and try again.`)
+}
+
+const pinned = jsonIn(ROOT, "package.json").devDependencies.node
+const found = spawnSync("node", ["--version"], { encoding: "utf8", shell }).stdout.trim().slice(1)
+if (Number.parseInt(found, 10) < Number.parseInt(pinned, 10))
+  fail(
+    `This repository runs on its own Node ${pinned}; here runs Node ${found}. If npm was told not` +
+      " to run install scripts: npm rebuild node --ignore-scripts=false"
+  )
