@@ -2,9 +2,9 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { createServer } from "node:net"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { assert, it, onTestFinished } from "@effect/vitest"
 import { Refused } from "quorate/replicated"
 import { checkReplicated } from "quorate/testing"
+import { assert, it, onTestFinished } from "vitest"
 import { seats } from "./seats.ts"
 
 const freePort = (): Promise<number> =>

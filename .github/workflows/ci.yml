@@ -1,0 +1,27 @@
+name: ci
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+permissions:
+  contents: read
+jobs:
+  gate:
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    # The gate installs Debian's packages, and tests make network namespaces.
+    container:
+      image: node:24-bookworm
+      options: --privileged --init
+    env:
+      PIP_BREAK_SYSTEM_PACKAGES: 1
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Some tests run an older commit beside this one.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get -qq update && apt-get -qq install -y python3-pip
+      - run: .ci/run

@@ -1,0 +1,141 @@
+#!/usr/bin/env node
+// `npm create quorate`. This is plain JavaScript without packages, so that it starts at once, also
+// in a Node.js that is too old for Quorate.
+import { spawnSync } from "node:child_process"
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  writeFileSync
+} from "node:fs"
+import { basename, join, resolve } from "node:path"
+import { createInterface } from "node:readline"
+import { fileURLToPath } from "node:url"
+import { parseArgs } from "node:util"
+
+const HELP = `npm create quorate [service|protocol] [FOLDER] -- [options]
+
+Makes a project in a new folder, installs its packages, and runs its test.
+It asks for what you leave out.
+
+  service    a replicated service: its state outlives a machine
+  protocol   a protocol of your own, with a test in the simulator
+
+Options
+  --no-install     only writes the files
+  --archives DIR   takes Quorate from the archives of \`npm pack\`, not from the registry
+  --help           this text
+`
+
+const fail = (text, code = 1) => {
+  process.stderr.write(`${text}\n`)
+  process.exit(code)
+}
+
+const commandLine = () => {
+  const options = {
+    "no-install": { type: "boolean" },
+    archives: { type: "string" },
+    help: { type: "boolean", short: "h" }
+  }
+  try {
+    return parseArgs({ options, allowPositionals: true })
+  } catch (error) {
+    return fail(`${error.message}\n\n${HELP}`, 2)
+  }
+}
+
+/** Returns the kind of project and its folder. */
+const wishes = async ([kind, folder]) => {
+  const terminal = createInterface({ input: process.stdin, output: process.stdout })
+  const lines = terminal[Symbol.asyncIterator]()
+  const ask = async (question, usual) => {
+    terminal.setPrompt(`${question} [${usual}] `)
+    terminal.prompt()
+    const { value, done } = await lines.next()
+    return done
+      ? fail(`\nNobody answers. Give the answers as arguments:\n\n${HELP}`, 2)
+      : value.trim() || usual
+  }
+  kind ??= await ask("A replicated service (service), or a protocol (protocol)?", "service")
+  if (kind !== "service" && kind !== "protocol") fail(`Write service or protocol, not ${kind}.`, 2)
+  folder ??= await ask("In which folder?", `my-${kind}`)
+  terminal.close()
+  return { kind, folder }
+}
+
+const isEmpty = (folder) =>
+  !existsSync(folder) ||
+  (statSync(folder).isDirectory() && readdirSync(folder).every((name) => name === ".git"))
+
+/** The package manager that runs this program. */
+const MANAGER = /^(pnpm|yarn)\//.exec(process.env.npm_config_user_agent ?? "")?.[1] ?? "npm"
+
+/** Each manager has its own way to let packages install their programs. */
+const allowPrograms = (project, folder) => {
+  const programs = ["node", "@bufbuild/buf"].filter((name) => name in project.devDependencies)
+  const allowed = Object.fromEntries(programs.map((name) => [name, true]))
+  if (MANAGER === "npm") project.allowScripts = allowed
+  if (MANAGER === "pnpm")
+    writeFileSync(join(folder, "pnpm-workspace.yaml"), `allowBuilds: ${JSON.stringify(allowed)}\n`)
+  if (MANAGER === "yarn") {
+    project.dependenciesMeta = Object.fromEntries(programs.map((name) => [name, { built: true }]))
+    // buf reads Quorate's .proto files in node_modules.
+    writeFileSync(join(folder, ".yarnrc.yml"), "nodeLinker: node-modules\n")
+    writeFileSync(join(folder, "yarn.lock"), "")
+  }
+}
+
+const write = (kind, folder, archives) => {
+  cpSync(fileURLToPath(new URL(`dist/${kind}`, import.meta.url)), folder, { recursive: true })
+  // npm leaves a file with this name out of a package.
+  renameSync(join(folder, "gitignore"), join(folder, ".gitignore"))
+  const manifest = join(folder, "package.json")
+  const name = basename(resolve(folder))
+    .toLowerCase()
+    .replace(/[^a-z0-9-]+/g, "-")
+  const project = { name, ...JSON.parse(readFileSync(manifest, "utf8")) }
+
+  const needed = project.engines.node.replace(">=", "")
+  const { node } = process.versions
+  if (node.localeCompare(needed, "en", { numeric: true }) >= 0) delete project.devDependencies.node
+  else
+    console.log(
+      `Quorate needs Node ${needed}, and this is ${node}. So the project gets its own.\n` +
+        "npm may still warn of this one (EBADENGINE), which does no harm."
+    )
+
+  for (const list of archives === undefined ? [] : [project.dependencies, project.devDependencies])
+    for (const name of Object.keys(list).filter((name) => name.endsWith("quorate"))) {
+      const file = `${name}-${list[name]}.tgz`
+      cpSync(join(archives, file), join(folder, "archives", file))
+      list[name] = `file:archives/${file}`
+    }
+  allowPrograms(project, folder)
+  writeFileSync(manifest, `${JSON.stringify(project, undefined, 2)}\n`)
+}
+
+const run = (script, folder) => {
+  console.log(`\n${MANAGER} ${script}`)
+  const options = { cwd: folder, stdio: "inherit", shell: process.platform === "win32" }
+  if (spawnSync(MANAGER, [script], options).status !== 0)
+    fail(`\n"${MANAGER} ${script}" has failed. The files are in ${folder}: run it there again.`)
+}
+
+const { values, positionals } = commandLine()
+if (values.help) process.stdout.write(HELP)
+else {
+  if (positionals.length > 2) fail(HELP, 2)
+  const { kind, folder } = await wishes(positionals)
+  if (!isEmpty(folder)) fail(`${folder} is not an empty folder. Name another one.`)
+  write(kind, folder, values.archives)
+  const left = values["no-install"] ? ["install", "test", "start"] : ["start"]
+  if (!values["no-install"]) for (const script of ["install", "test"]) run(script, folder)
+  const commands = left.map((script) => `  ${MANAGER} ${script}\n`).join("")
+  console.log(
+    `\nYour ${kind} is in ${folder}. Its README tells more. Next:\n\n  cd ${folder}\n${commands}`
+  )
+}

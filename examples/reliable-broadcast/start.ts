@@ -1,0 +1,23 @@
+/** Starts the nodes of group.json, lets the client make its call, and stops them. */
+import { fork } from "node:child_process"
+import { once } from "node:events"
+import group from "./group.json" with { type: "json" }
+
+const options = { cwd: import.meta.dirname }
+const nodes = group.nodes.map(({ id }) =>
+  fork("server.ts", [`${id}`], { ...options, silent: true })
+)
+process.once("exit", () => nodes.forEach((node) => node.kill()))
+for (const node of nodes) {
+  node.stdout!.pipe(process.stdout)
+  node.stderr!.pipe(process.stderr)
+  // Another program has its port, for example.
+  node.once("exit", () => process.exit(1))
+}
+
+// A node prints a line once it listens.
+await Promise.all(
+  nodes.map((node) => Promise.race([once(node.stdout!, "data"), once(node.stderr!, "data")]))
+)
+const [code] = await once(fork("client.ts", options), "exit")
+process.exit(code ?? 1)

@@ -1,0 +1,141 @@
+/**
+ * A slice of `npm run release`: one machine follows the first pages, with the packages from a
+ * registry. Then the tests look at what it has installed.
+ */
+import {
+  existsSync,
+  globSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync
+} from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { gzipSync } from "node:zlib"
+import { build } from "rolldown"
+import { afterAll, expect, it } from "vitest"
+import { VERSION } from "../../../src/base/version.ts"
+import { runJson } from "../../../src/observe/recordedRun.ts"
+import { Newcomer } from "../../../tools/release/newcomer.ts"
+import { pack, publish } from "../../../tools/release/registry.ts"
+import { sh } from "../../../tools/release/shell.ts"
+import { checkLinks } from "../../repository/checkTidy.ts"
+import { readSource } from "../../repository/sources.ts"
+import { execute } from "../../support/processes.ts"
+
+const folder = mkdtempSync(join(tmpdir(), "quorate-release-"))
+const archives = await pack(join(folder, "archives"))
+const { url: registry, stop } = await publish(archives, folder)
+afterAll(() => {
+  stop()
+  rmSync(folder, { recursive: true, force: true })
+})
+
+const newcomer = new Newcomer({ node: 22, manager: "npm", registry, home: join(folder, "home") })
+const project = join(newcomer.shell.cwd, "my-protocol")
+const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: project })
+
+it("a newcomer has a green test of a service, and books a seat", () => newcomer.service())
+
+it("he has one of a protocol, and starts its nodes", async () => {
+  await newcomer.protocol()
+  await inProject("npx buf lint")
+})
+
+it("create-quorate asks what it is not told, and overwrites nothing", async () => {
+  const create = (answers: string) =>
+    sh(`printf '${answers}' | npm create quorate -- --no-install`, newcomer.shell)
+  expect(await create("protocol\\nasked\\n")).toContain("Your protocol is in asked")
+  await expect(create("protocol\\nasked\\n")).rejects.toThrow("asked is not an empty folder")
+})
+
+it("the packages have nothing that publint or the types object to", async () => {
+  for (const archive of archives) await execute("npx", ["publint", archive, "--strict"])
+  await execute("npx", ["attw", archives.at(-1)!, "--profile", "esm-only"])
+})
+
+it("whoever reads the pages in the package can follow their links", () => {
+  const installed = join(project, "node_modules/quorate")
+  const read = (path: string): string | undefined => {
+    const at = join(installed, path)
+    if (!existsSync(at)) return undefined
+    return statSync(at).isFile() ? readFileSync(at, "utf8") : ""
+  }
+  const pages = globSync("**/*.md", { cwd: installed })
+  expect(pages.length).toBeGreaterThan(50)
+  expect(pages.flatMap((path) => checkLinks({ path, text: read(path)! }, read))).toEqual([])
+})
+
+it("its programs run, also where it is installed for all users", async () => {
+  writeFileSync(join(project, "run.json"), runJson({ title: "no events", events: [] }))
+  expect(await inProject("npx quorate diagram run.json")).toBe("run.html\n")
+  await inProject("npx quorate keygen --group demo --nodes 4 --out keys && ls keys/node-4.pem")
+  const printed = await inProject(`npm install --global --prefix ../all quorate >/dev/null
+    ../all/bin/quorate-kv --version
+    printf 'put a 1\\nget a\\n' | ../all/bin/quorate-kv demo 2>/dev/null`)
+  expect(printed).toContain(`quorate-kv v${VERSION}\nok\n1\n`)
+})
+
+const megabytesIn = (cwd: string): number =>
+  globSync("**/*", { cwd }).reduce((sum, path) => sum + statSync(join(cwd, path)).size, 0) / 1e6
+
+// docs/reference/limits.md has these limits.
+it("it takes less than 14 MB, and 110 MB with all that it needs", () => {
+  const all = join(newcomer.shell.cwd, "all/lib/node_modules")
+  const sizes = [join(project, "node_modules/quorate"), all].map(megabytesIn)
+  expect(sizes[0]).toBeLessThan(14)
+  expect(sizes[1]).toBeLessThan(110)
+})
+
+it("a client needs nothing of Node, and less than 120 kB in a browser", async () => {
+  const { output } = await build({
+    input: join(project, "gen/rb/v1/broadcast_quorate.ts"),
+    platform: "browser",
+    checks: { emptyImportMeta: false },
+    write: false,
+    output: { minify: true }
+  })
+  expect(output[0].imports).toEqual([])
+  expect(gzipSync(output[0].code).length).toBeLessThan(120_000)
+})
+
+/** Prints how many files a program loads, when it ends. */
+const COUNTING = `import { registerHooks } from "node:module"
+const loaded = new Set()
+registerHooks({ load: (url, context, next) => next(loaded.add(url) && url, context) })
+process.on("exit", () => {
+  const files = [...loaded].filter((url) => !url.startsWith("node:")).length
+  console.log(JSON.stringify({ files, cpuMs: process.cpuUsage().user / 1000 }))
+})`
+
+// The time of the clock would tell how busy this machine is.
+it.each([
+  ["quorate-kv", "node_modules/.bin/quorate-kv --version", 10, 1_500],
+  ["an instance", `--input-type=module -e 'import "quorate/replicated"'`, 700, 3_000]
+])("%s starts with few files, and little CPU time", async (_, args, filesMax, msMax) => {
+  writeFileSync(join(project, "counting.js"), COUNTING)
+  const printed = await inProject(`node --import ./counting.js ${args} | tail -1`)
+  const { files, cpuMs } = JSON.parse(printed)
+  expect(files).toBeLessThan(filesMax)
+  expect(cpuMs).toBeLessThan(msMax)
+})
+
+it("it runs with the lowest versions of its peers", async () => {
+  const { peerDependencies } = JSON.parse(readSource("package.json").text)
+  const lowest = ["effect", "@bufbuild/protobuf"].map(
+    (name) => `${name}@${peerDependencies[name].replace("^", "")}`
+  )
+  // The library for tests that belongs to the newest version would refuse this one.
+  await inProject(`npm install --legacy-peer-deps ${lowest.join(" ")}`)
+  expect(await newcomer.alone("my-protocol", ["node start.ts"])).toContain("hello\n")
+})
+
+it.each([
+  ["github-workflows", ".github/workflows/*.yml"],
+  ["github-issue-forms", ".github/ISSUE_TEMPLATE/*.yml"],
+  ["citation-file-format", "CITATION.cff"]
+])("the files for %s fit their schema", async (schema, files) => {
+  await execute("check-jsonschema", ["--builtin-schema", `vendor.${schema}`, ...globSync(files)])
+})

@@ -1,0 +1,102 @@
+/** Does what a new user does: he has a registry, an empty folder, and the pages of docs/learn. */
+import assert from "node:assert/strict"
+import { cpSync, mkdirSync, readFileSync, realpathSync } from "node:fs"
+import { delimiter, dirname, join } from "node:path"
+import { ROOT, type Shell, sh } from "./shell.ts"
+
+const PROGRAMS = join(import.meta.dirname, "node_modules/.bin")
+
+/** The oldest Node that Quorate runs on, and that of the repository. */
+export const NODES = { 22: join(PROGRAMS, "node"), 24: process.execPath }
+export const MANAGERS = ["npm", "pnpm", "yarn"] as const
+
+export interface Machine {
+  readonly node: keyof typeof NODES
+  readonly manager: (typeof MANAGERS)[number]
+  readonly registry: string
+  /** An empty folder. Caches are there too, so that none has an older build of this version. */
+  readonly home: string
+}
+
+/** The guides show programs of these examples. */
+const EXAMPLES = ["booking", "bus", "counter", "register", "single-decree", "ben-or", "tendermint"]
+
+export class Newcomer {
+  readonly shell: Shell
+  private readonly manager: string
+
+  constructor({ node, manager, registry, home }: Machine) {
+    mkdirSync(home, { recursive: true })
+    const outside = process.env["PATH"]!.split(delimiter).filter((it) => !it.startsWith(ROOT))
+    const env = {
+      HOME: home,
+      PATH: [dirname(realpathSync(NODES[node])), PROGRAMS, ...outside].join(delimiter),
+      NO_COLOR: "1",
+      npm_config_registry: registry,
+      npm_config_audit: "false",
+      pnpm_config_registry: registry,
+      YARN_NPM_REGISTRY_SERVER: registry,
+      YARN_UNSAFE_HTTP_WHITELIST: "127.0.0.1",
+      // These two refuse packages that were published today.
+      pnpm_config_minimum_release_age: "0",
+      YARN_NPM_MINIMAL_AGE_GATE: "0"
+    }
+    this.shell = { cwd: home, env }
+    this.manager = manager
+  }
+
+  /** Follows "A service on three machines". Returns the seconds to a green test. */
+  async service(): Promise<number> {
+    const [create, start, book] = this.commandsOf("service.md")
+    const seconds = await this.create(create!)
+    const isUp = (port: number) => `until curl -s 127.0.0.1:${port}; do sleep 0.2; done >/dev/null`
+    const booked = await this.alone("my-seats", [`${start} &`, isUp(8001), isUp(8002), book!])
+    assert.match(booked, /{"seat":"A1","number":1}.*{"error":"A1 is taken"}/s)
+    return seconds
+  }
+
+  /** Follows "Your first protocol". Returns the seconds to a green test. */
+  async protocol(): Promise<number> {
+    const [create, start] = this.commandsOf("first-protocol.md")
+    const seconds = await this.create(create!)
+    assert.match(await this.alone("my-protocol", [start!]), /hello\n/)
+    return seconds
+  }
+
+  /** Generates, compiles and tests the programs of other guides, in the second project. */
+  async examples(): Promise<void> {
+    const cwd = join(this.shell.cwd, "my-protocol")
+    for (const name of EXAMPLES) {
+      const filter = (path: string): boolean => !/\/(gen|data-\d|buf\.gen\.yaml)$/.test(path)
+      cpSync(join(ROOT, "examples", name), join(cwd, name), { recursive: true, filter })
+    }
+    const commands = `rm ben-or/measure.ts
+      for proto in */proto; do
+        cp -r $proto .
+        rm -r $proto
+        ln -s ../gen $(dirname $proto)/gen
+      done
+      ${this.manager} test`
+    await sh(commands, { ...this.shell, cwd })
+  }
+
+  private commandsOf(page: string): ReadonlyArray<string> {
+    const text = readFileSync(join(ROOT, "docs/learn", page), "utf8")
+    return Array.from(text.matchAll(/^```sh\n(.*?)\n```$/gms), ([, commands]) =>
+      commands!.replace(/^npm /gm, `${this.manager} `)
+    )
+  }
+
+  private async create(commands: string): Promise<number> {
+    const startMs = performance.now()
+    assert.match(await sh(commands, this.shell), /Tests +\d+ passed/)
+    return Math.round((performance.now() - startMs) / 1000)
+  }
+
+  /** The projects listen at fixed ports. In a network of their own these are free. */
+  alone(folder: string, commands: ReadonlyArray<string>): Promise<string> {
+    const env = { ...this.shell.env, COMMANDS: ["/sbin/ip link set lo up", ...commands].join("\n") }
+    const cwd = join(this.shell.cwd, folder)
+    return sh('unshare --map-root-user --net bash -ec "$COMMANDS"', { cwd, env })
+  }
+}

@@ -1,0 +1,57 @@
+/** A registry on this machine. It has Quorate's packages, and gets all others from that of npm. */
+import { spawn } from "node:child_process"
+import { mkdirSync, readdirSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { setTimeout as sleep } from "node:timers/promises"
+import { freePorts } from "../../bench/freePorts.ts"
+import { ROOT, sh } from "./shell.ts"
+
+const here = { cwd: ROOT, env: process.env }
+
+/** Builds the three packages. Returns their archives. */
+export const pack = async (folder: string): Promise<ReadonlyArray<string>> => {
+  mkdirSync(folder, { recursive: true })
+  await sh(`npm pack --workspaces --include-workspace-root --pack-destination '${folder}'`, here)
+  return readdirSync(folder).map((name) => join(folder, name))
+}
+
+export interface Registry {
+  readonly url: string
+  stop(): void
+}
+
+/** Starts Verdaccio with its files in `folder`, and publishes the archives there. */
+export const publish = async (
+  archives: ReadonlyArray<string>,
+  folder: string
+): Promise<Registry> => {
+  const [port] = await freePorts(1)
+  const address = `127.0.0.1:${port}`
+  const config = {
+    storage: join(folder, "storage"),
+    listen: address,
+    uplinks: { npm: { url: (await sh("npm config get registry", here)).trim(), maxage: "1h" } },
+    packages: {
+      "*quorate": { access: "$all", publish: "$all" },
+      "**": { access: "$all", proxy: "npm" }
+    },
+    web: { enable: false },
+    log: { type: "stdout", level: "fatal" }
+  }
+  const file = join(folder, "verdaccio.yaml")
+  writeFileSync(file, JSON.stringify(config))
+  const program = join(import.meta.dirname, "node_modules/.bin/verdaccio")
+  const server = spawn(process.execPath, ["--no-warnings", program, "--config", file], {
+    stdio: "inherit"
+  })
+  const stop = (): void => void server.kill()
+  process.once("exit", stop)
+  const url = `http://${address}/`
+  while (!(await fetch(`${url}-/ping`).then(Boolean, () => false))) {
+    if (server.exitCode !== null) throw new Error("Verdaccio has ended: see its output")
+    await sleep(100)
+  }
+  for (const archive of archives)
+    await sh(`npm publish '${archive}' --registry ${url} --//${address}/:_authToken=none`, here)
+  return { url, stop }
+}
