@@ -95,7 +95,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
     check: (limits) => Exhaustive.check(DecreeNode, { ...TWO_PROPOSE, ...limits }, oneText)
   },
   "decree-restart": {
-    about: "the same, and a node starts again",
+    about: "single-decree Paxos, 3 nodes: two propose, and one restarts",
     check: (limits) =>
       Exhaustive.check(DecreeNode, { ...TWO_PROPOSE, crashes: 1, ...limits }, oneText)
   },

@@ -1,6 +1,6 @@
 /**
  * `npm run year`: what an operator does in a year, with real processes, while a client writes.
- * docs/guide/a-year.md tells about each job.
+ * docs/do/change-a-group.md tells about each job.
  */
 import { type ChildProcess, spawn } from "node:child_process"
 import { once } from "node:events"

@@ -52,12 +52,12 @@ tests:
             exp_annotations:
               summary: "Group kv decides nothing: it has no leader, or no quorum."
               action: Start the nodes that are down, and check the network between them.
-              guide: docs/guide/operating.md#quorategroupstopped
+              guide: docs/do/alerts.md#quorategroupstopped
           - exp_labels: { severity: critical, group: broadcast }
             exp_annotations:
               summary: "Group broadcast decides nothing: it has no leader, or no quorum."
               action: Start the nodes that are down, and check the network between them.
-              guide: docs/guide/operating.md#quorategroupstopped
+              guide: docs/do/alerts.md#quorategroupstopped
       - eval_time: 15m
         alertname: QuorateNodeDown
         exp_alerts:
@@ -65,7 +65,7 @@ tests:
             exp_annotations:
               summary: a does not answer.
               action: Read the last lines that the node has printed, and start it again.
-              guide: docs/guide/operating.md#quoratenodedown
+              guide: docs/do/alerts.md#quoratenodedown
       - eval_time: 15m
         alertname: QuorateNodeBehind
         exp_alerts:
@@ -73,7 +73,7 @@ tests:
             exp_annotations:
               summary: Node 2 of kv is more than a minute behind.
               action: Compare its disk, its CPU and its network with those of the other nodes.
-              guide: docs/guide/operating.md#quoratenodebehind
+              guide: docs/do/alerts.md#quoratenodebehind
       - eval_time: 15m
         alertname: QuorateDiskSlow
         exp_alerts:
@@ -81,7 +81,7 @@ tests:
             exp_annotations:
               summary: The disk of node 1 of kv needs half a second.
               action: Find what else uses the disk, or give the node a faster one.
-              guide: docs/guide/operating.md#quoratediskslow
+              guide: docs/do/alerts.md#quoratediskslow
       - eval_time: 15m
         alertname: QuorateStoreFull
         exp_alerts:
@@ -89,7 +89,7 @@ tests:
             exp_annotations:
               summary: The store of kv is 81% full.
               action: Delete what nobody needs, before the store refuses to write.
-              guide: docs/guide/operating.md#quoratestorefull
+              guide: docs/do/alerts.md#quoratestorefull
       - eval_time: 15m
         alertname: QuorateCertificateExpires
         exp_alerts:
@@ -97,4 +97,4 @@ tests:
             exp_annotations:
               summary: ca.pem of a expires in 1d 0h 0m 0s.
               action: Put the new certificate in the place of the old one. Nothing has to restart.
-              guide: docs/guide/operating.md#quoratecertificateexpires
+              guide: docs/do/alerts.md#quoratecertificateexpires

@@ -1,4 +1,4 @@
-# What to do is in docs/guide/operating.md, under the name of each alert.
+# What to do is in docs/do/alerts.md, under the name of each alert.
 groups:
   - name: quorate
     rules:
@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} decides nothing: it has no leader, or no quorum."
           action: Start the nodes that are down, and check the network between them.
-          guide: docs/guide/operating.md#quorategroupstopped
+          guide: docs/do/alerts.md#quorategroupstopped
 
       - alert: QuorateNodeDown
         expr: up{job="quorate"} == 0
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer."
           action: Read the last lines that the node has printed, and start it again.
-          guide: docs/guide/operating.md#quoratenodedown
+          guide: docs/do/alerts.md#quoratenodedown
 
       # Compares with the past, because Prometheus does not ask all nodes at once.
       - alert: QuorateNodeBehind
@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.group }} is more than a minute behind."
           action: Compare its disk, its CPU and its network with those of the other nodes.
-          guide: docs/guide/operating.md#quoratenodebehind
+          guide: docs/do/alerts.md#quoratenodebehind
 
       - alert: QuorateDiskSlow
         expr: >-
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: "The disk of node {{ $labels.node }} of {{ $labels.group }} needs half a second."
           action: Find what else uses the disk, or give the node a faster one.
-          guide: docs/guide/operating.md#quoratediskslow
+          guide: docs/do/alerts.md#quoratediskslow
 
       - alert: QuorateStoreFull
         expr: quorate_node_store_bytes / quorate_node_store_limit_bytes > 0.8
@@ -53,7 +53,7 @@ groups:
         annotations:
           summary: "The store of {{ $labels.group }} is {{ $value | humanizePercentage }} full."
           action: Delete what nobody needs, before the store refuses to write.
-          guide: docs/guide/operating.md#quoratestorefull
+          guide: docs/do/alerts.md#quoratestorefull
 
       - alert: QuorateCertificateExpires
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -61,4 +61,4 @@ groups:
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           action: Put the new certificate in the place of the old one. Nothing has to restart.
-          guide: docs/guide/operating.md#quoratecertificateexpires
+          guide: docs/do/alerts.md#quoratecertificateexpires

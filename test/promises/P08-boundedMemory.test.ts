@@ -37,7 +37,7 @@ describe("P8", () => {
   it("the guide has the table of the worst case with default limits", () => {
     const table = worstCaseTable(worstCase(LIMITS, GROUP))
     console.log(`the worst case of one node of four, with two phases:\n${table}`)
-    expect(readSource("docs/guide/running-groups.md").text).toContain(table)
+    expect(readSource("docs/reference/limits.md").text).toContain(table)
   })
 
   it("every table of the engine has a row in it", () => {

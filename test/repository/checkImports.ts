@@ -47,6 +47,8 @@ const refusal = ({ tree, from, specifier, row, names }: Asked): string | undefin
       ? undefined
       : `${row.name} may not import the package or entry point ${specifier}`
   }
+  // These are data, and import nothing.
+  if (/\.(json|css)$|\?raw$/.test(specifier)) return undefined
   const path = posix.join(posix.dirname(from), specifier)
   if (!tree.sources.has(path)) return `${path} does not exist`
   return allowsPath(row, path, names) ? undefined : `${row.name} may not import ${path}`

@@ -79,7 +79,10 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
   withoutFences(source.text).flatMap((line, at) =>
     [...line.matchAll(/\[[^\]]*\]\(([^)\s]+)\)/g)].flatMap(([, target]) => {
       if (/^[a-z]+:/.test(target!)) return []
-      const [file, anchor] = target!.split("#") as [string, string | undefined]
+      const [file, anchor] = target!.replace(/\?[^#]*/, "").split("#") as [
+        string,
+        string | undefined
+      ]
       const path = file === "" ? source.path : posix.join(posix.dirname(source.path), file)
       const text = file === "" ? source.text : read(path)
       const broken = (what: string) => [{ path: source.path, line: at + 1, what }]
@@ -89,7 +92,7 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
     })
   )
 
-const FOLDERS = "src|test|docs|proto|plugin|gen|apps|diagram|examples|bench|tools"
+const FOLDERS = "src|test|docs|proto|plugin|gen|apps|diagram|examples|bench|tools|site|create"
 const MENTION = new RegExp(
   `(?<![\\w./@-])((?:${FOLDERS})/[\\w./-]+\\.(?:ts|md|proto|json|js|yaml)|[A-Z]{4,}\\.md)\\b`,
   "g"

@@ -1,10 +1,12 @@
-/** The programs of docs/guide that stand nowhere else. */
+/** The programs of the guides that stand nowhere else. */
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Effect, Layer, Stream } from "effect"
+import { Console, Context, Deferred, Effect, Layer, Stream } from "effect"
 import { Configuration, Failed, Quorum } from "quorate"
-import { Simulation } from "quorate/testing"
+import { Exhaustive, Simulation } from "quorate/testing"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Kv } from "../plugin/golden/ts/kv/v1/kv_quorate.ts"
+import { blocksOf } from "./pages.ts"
+import { readSource } from "./sources.ts"
 
 class Cells extends Context.Service<Cells, Map<string, Uint8Array>>()("Cells") {}
 
@@ -172,29 +174,56 @@ describe("the calls of the guide", () => {
   )
 })
 
-const Hasty = ReliableBroadcast.protocol({
+const Bracha = ReliableBroadcast.protocol({
   broadcast: ({ message, forward }) => forward.echo(message),
   echo: {
     agreeOn: (m) => m.text,
-    // The mistake: one correct echo is enough, so two texts can pass.
-    agreed: { oneCorrect: ({ votes, forward }) => forward.ready({ text: votes.value }) }
+    agreed: ({ votes, forward }) => forward.ready({ text: votes.value })
   },
-  ready: {
-    agreeOn: (m) => m.text,
-    agreed: { oneCorrect: ({ votes, reply }) => reply({ text: votes.value }) }
-  }
+  // The mistake: one message is enough, also that of the node that lies.
+  ready: ({ message, reply }) => reply({ text: message.text })
 })
 
-describe("the first protocol", () => {
-  it.effect("broken, fails the test that it passes", () =>
+const stepThrough = () =>
+  Effect.gen(function* () {
+    const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
+    const options = { nodes: 4, byzantine: 1, calls, seed: 2 }
+    const url = yield* Exhaustive.replay(Bracha, options, (run) => [
+      run.agreement("broadcast", (d) => d.text),
+      run.answered("broadcast", 3)
+    ])
+    yield* Console.log(`Open ${url}`)
+    yield* Effect.never
+  })
+
+describe("the first protocol, broken,", () => {
+  it.effect("fails its test as the page says", () =>
     Effect.gen(function* () {
       const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
-      const check = Simulation.check(Hasty, { nodes: 4, byzantine: 1, runs: 200, calls }, (run) => [
+      const check = Simulation.check(Bracha, { nodes: 4, byzantine: 1, runs: 30, calls }, (run) => [
         run.agreement("broadcast", (d) => d.text),
         run.answered("broadcast", 3)
       ])
       const { message } = yield* Effect.flip(check)
-      assert.match(message, /Repeat it: Simulation\.check\(rb\.v1\.ReliableBroadcast, /)
+      const blocks = blocksOf(readSource("docs/learn/first-protocol.md").text)
+      const shown = blocks.find(({ language }) => language === "text")!.code
+      for (const part of shown.split(/\n?…\n?/)) assert.include(message, part)
+    })
+  )
+
+  it.effect("has a page with the steps that matter", () =>
+    Effect.gen(function* () {
+      const told = yield* Deferred.make<string>()
+      const log = (line: string) => Deferred.doneUnsafe(told, Effect.succeed(line))
+      yield* Effect.forkChild(
+        Effect.provideService(stepThrough(), Console.Console, { ...console, log })
+      )
+      const url = (yield* Deferred.await(told)).replace("Open ", "")
+      assert.match(url, /~\d$/)
+      assert.include(
+        yield* Effect.promise(async () => (await fetch(url)).text()),
+        "agreement: node"
+      )
     })
   )
 })

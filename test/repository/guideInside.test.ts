@@ -1,4 +1,4 @@
-/** The commands in docs/guide/replicated.md that look into a service, as they stand there. */
+/** The commands in docs/do/look-inside.md that look into a service, as they stand there. */
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { CommandLine } from "quorate/platform-node"
@@ -14,8 +14,7 @@ import { readSource } from "./sources.ts"
 const COMMANDS = { state, sql, backup, restore }
 
 it("the commands of the guide look into a queue, and back it up", async () => {
-  const page = readSource("docs/guide/replicated.md").text
-  const section = page.slice(page.indexOf("\n## Look inside\n"), page.indexOf("\n## Updates\n"))
+  const page = readSource("docs/do/look-inside.md").text
   const folder = temporaryFolder()
   const [port] = await freePorts(1)
   const address = `127.0.0.1:${port}`
@@ -34,7 +33,7 @@ it("the commands of the guide look into a queue, and back it up", async () => {
     assert.strictEqual(code, 0, stderr)
     return stdout.replaceAll(address, "10.0.0.1:7100")
   }
-  const blocks = blocksOf(section)
+  const blocks = blocksOf(page)
   const lines = blocks.flatMap(({ language, code }) => (language === "sh" ? code.split("\n") : []))
   const shown = blocks.find(({ language }) => language === "text")!.code
   const outputs: Array<string> = []

@@ -1,24 +1,18 @@
 /** What the README shows is what the repository holds: its programs, its commands, its limits. */
 import { describe, expect, it } from "vitest"
+import { ERROR_CODES } from "../../src/base/errorCode.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import {
-  blocksOf,
-  checkCommands,
-  checkLimitsShown,
-  checkPrograms,
-  checkVersions,
-  SET_UP,
-  setUpOf
-} from "./pages.ts"
+import { blocksOf, checkCommands, checkLimitsShown, checkPrograms } from "./pages.ts"
 import { PATHS, printed, readSource, type Violation } from "./sources.ts"
 
 const docs = PATHS.filter((path) => /\.md$/.test(path)).map(readSource)
-const readmes = docs.filter(({ path }) =>
-  /^(plugin\/|examples\/[^/]+\/|apps\/[^/]+\/)?README\.md$|^docs\/guide\//.test(path)
+const GUIDE = /^docs\/((?:learn|do|protocols|reference)\/.*\.md|gorums\.md)$/
+const readmes = docs.filter(
+  ({ path }) =>
+    /^(plugin\/|examples\/[^/]+\/|apps\/[^/]+\/)?README\.md$/.test(path) || GUIDE.test(path)
 )
-const { scripts, devDependencies, engines } = JSON.parse(readSource("package.json").text) as {
+const { scripts, engines } = JSON.parse(readSource("package.json").text) as {
   scripts: object
-  devDependencies: { [name: string]: string }
   engines: { node: string }
 }
 
@@ -34,50 +28,52 @@ describe("a README", () => {
   })
 })
 
-describe("the set-up", () => {
-  const { text } = readSource(SET_UP)
-
-  it("installs the versions that the tests run with, on every page", () => {
-    expect(printed(docs.flatMap((source) => checkVersions(source, devDependencies)))).toEqual([])
+describe("a new project", () => {
+  it("needs the Node that the pages name", () => {
+    const node = `${engines.node.replace(">=", "Node ")} or newer`
+    for (const path of ["README.md", "docs/learn/service.md"])
+      expect(readSource(path).text, path).toContain(node)
   })
 
-  it("asks for the Node that package.json asks for, on every page", () => {
-    const node = engines.node.replace(">=", "Node ")
-    expect(text).toContain(`${node} or newer`)
-    for (const path of ["README.md", "plugin/README.md"]) {
-      expect(readSource(path).text, path).toMatch(new RegExp(`Node (22|${node.slice(5)}) or newer`))
-    }
-  })
-
-  it("is how every page installs", () => {
-    const shown = docs.flatMap((source) =>
-      blocksOf(source.text).flatMap(({ language, code }) =>
-        language === "sh" && code.includes("npm install") ? code.split("\n") : []
-      )
-    )
-    const followed = ["install", "check", "run"].flatMap((name) => setUpOf(text, name).split("\n"))
-    expect(shown.length).toBeGreaterThan(0)
-    expect(followed).toEqual(expect.arrayContaining(shown))
-  })
-
-  it("is that of the plugin's README", () => {
-    const [template] = blocksOf(readSource("plugin/README.md").text)
-    expect(template?.code).toBe(`# buf.gen.yaml\n${setUpOf(text, "buf.gen.yaml")}`)
+  it("generates as the plugin's README says", () => {
+    const [shown] = blocksOf(readSource("plugin/README.md").text)
+    const { text } = readSource("create/files/protocol/buf.gen.yaml")
+    expect(`${shown?.code}\n`).toBe(`# buf.gen.yaml\n${text}`)
   })
 
   it("excepts the lint rules that quorate excepts for phases", () => {
-    const ours = readSource("buf.yaml").text.match(/(?<=^ {4}- )(RPC|SERVICE)_\w+/gm)
-    expect(setUpOf(text, "buf.yaml").match(/(?<=^ {4}- )[A-Z]\w+/gm)).toEqual(ours)
+    const excepted = (path: string) =>
+      readSource(path).text.match(/(?<=^ {4}- )(RPC|SERVICE)_\w+/gm)
+    expect(excepted("create/files/protocol/buf.yaml")).toEqual(excepted("buf.yaml"))
   })
 })
 
+it("the README has fewer than 120 lines", () => {
+  expect(readSource("README.md").text.split("\n").length).toBeLessThan(120)
+})
+
+it("the list of all pages has each guide", () => {
+  const { text } = readSource("docs/README.md")
+  const guides = PATHS.flatMap((path) => GUIDE.exec(path)?.[1] ?? [])
+  expect(guides.filter((guide) => !text.includes(`](${guide})`))).toEqual([])
+})
+
+it("each error code has its remedy", () => {
+  const rows = readSource("docs/reference/errors.md").text.matchAll(
+    /^\| `(\w+)` \| (again )?\| .+ \| .+ \|$/gm
+  )
+  expect(Array.from(rows, ([, code, again]) => [code, again !== undefined])).toEqual(
+    Object.entries(ERROR_CODES).map(([code, { retry }]) => [code, retry])
+  )
+})
+
 it("pages give limits their values", () => {
-  expect(readSource("docs/guide/running-groups.md").text).toMatch(/^\| `bodyBytesMax` \|/m)
+  expect(readSource("docs/reference/limits.md").text).toMatch(/^\| `bodyBytesMax` \|/m)
   expect(printed(docs.flatMap((source) => checkLimitsShown(source, { ...LIMITS })))).toEqual([])
 })
 
 it("every guarantee has tests of its number, and every such test a guarantee", () => {
-  const listed = readSource("docs/guide/guarantees.md").text.matchAll(/^\| P(\d+) \|/gm)
+  const listed = readSource("docs/reference/guarantees.md").text.matchAll(/^\| P(\d+) \|/gm)
   const tested = PATHS.flatMap((path) => /^test\/promises\/P(\d+)-/.exec(path)?.[1] ?? [])
   expect(Array.from(listed, ([, number]) => Number(number))).toEqual(tested.map(Number))
 })
@@ -106,27 +102,6 @@ describe("the check of READMEs", () => {
     expect(programs(block("<!-- file: b.ts -->", ""))).toEqual(["b.ts does not exist"])
     expect(programs(block("", "const b = 2"))).toHaveLength(1)
     expect(programs("```sh\nnpm ci\n```")).toEqual([])
-  })
-
-  it("refuses other versions than those tested with", () => {
-    const versions = (code: string) =>
-      whats(
-        checkVersions(
-          { path: "a.md", text: `\`\`\`sh\n${code}\n\`\`\`` },
-          { effect: "4.1.0", "@a/b-c": "1.0.0" }
-        )
-      )
-    expect(versions("npm install ./x-0.1.0.tgz effect@4.1.0 @a/b-c@1.0.0")).toEqual([])
-    expect(versions("npm install effect@4.0.0")).toEqual(["effect is 4.1.0"])
-    expect(versions("npm install @a/b-d@1.0.0")).toEqual(["@a/b-d is not used here"])
-  })
-
-  it("refuses a set-up with a block twice, or none", () => {
-    const twice = block("<!-- set-up: a -->", "a")
-    expect(setUpOf(twice, "a")).toBe("a")
-    expect(() => setUpOf(`${twice}\n${twice}`, "a")).toThrow("2 blocks")
-    expect(() => setUpOf("", "a")).toThrow("0 blocks")
-    expect(programs(twice)).toHaveLength(1)
   })
 
   it("refuses limits of another value", () => {

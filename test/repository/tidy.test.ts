@@ -39,8 +39,8 @@ const NAMES_THE_BANNED = /^test\/repository\/(tidy\.test|tidyRules)\.ts$/
  * Nothing imports an entry: a command line, a test or its setup, a configuration, what is only
  * compiled.
  */
-const FOLDERS = /^(apps|examples|bench|tools|test\/types)\/|^plugin\/bin\//
-const ENTRY = /\.(test|setup)\.ts$|^[^/]+$|\/main\.ts$/
+const FOLDERS = /^(apps|examples|bench|tools|create|test\/types|plugin\/bin|site\/\.vitepress)\//
+const ENTRY = /\.(test|setup|d)\.ts$|^[^/]+$|\/main\.ts$/
 
 describe("every file", () => {
   it("has lines that fit beside another file", () => {
@@ -87,7 +87,8 @@ describe("every file", () => {
 
 describe("package-lock.json", () => {
   it("holds every package that it asks for, so that npm ci takes it", () => {
-    expect(printed(checkLock(readSource("package-lock.json")))).toEqual([])
+    const locks = PATHS.filter((path) => path.endsWith("package-lock.json")).map(readSource)
+    expect(broken(locks, checkLock)).toEqual([])
   })
 })
 

@@ -122,6 +122,12 @@ const MACHINE_WORDS = new RegExp(
 /** Text that may stand in no file: what a reader of the repository cannot follow. */
 export const TEXT_BANS: ReadonlyArray<TextBan> = [
   ...RETIRED.map(([names, instead]) => ({ names, instead, except: NOT_CHECKED })),
+  {
+    names: /\breplicas?\b/,
+    // The program that this page ports has its own names.
+    except: /(?<!\.md)$|^CHANGELOG|^docs\/(gorums|evaluation)\.md$/,
+    instead: "instance of a service, node of a protocol"
+  },
   { names: /\bwords?\b/i, instead: "phase message", except: MACHINE_WORDS },
   {
     names: /\/work\/|\.\.\/shared\b(?!\.|\/\w+\.ts)/,

@@ -5,7 +5,7 @@ import { signedMessage } from "../../messages/SignedMessage.ts"
 import type { PenaltyOptions, PenaltyPolicy } from "../../node/penalties.ts"
 import type { Evidence } from "../protocol/Proof.ts"
 
-/** docs/guide/running-groups.md explains the values. */
+/** docs/reference/options.md explains the values. */
 export interface Penalties extends Partial<PenaltyPolicy> {
   /** Called for each member that sent two values where it may send one. It must not throw. */
   readonly onEvidence?: (evidence: Evidence) => void

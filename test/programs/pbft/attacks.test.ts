@@ -1,4 +1,4 @@
-/** Attacks of one Byzantine node on a group of four. docs/guide/pbft-attacks.md lists them all. */
+/** Attacks of one Byzantine node of four. docs/protocols/pbft-attacks.md has them. */
 import { create, toBinary } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"

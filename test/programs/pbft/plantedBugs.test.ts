@@ -1,6 +1,6 @@
 /**
- * The simulator finds bugs that were planted into PBFT. docs/guide/pbft-attacks.md lists them, with
- * those of view changes, by the part of the protocol that they break.
+ * The simulator finds bugs that were planted into PBFT. docs/protocols/pbft-attacks.md lists them,
+ * with those of view changes, by the part of the protocol that they break.
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"

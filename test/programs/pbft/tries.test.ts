@@ -1,4 +1,4 @@
-/** Attacks that never harmed a group of four. docs/guide/pbft-attacks.md says why. */
+/** Attacks that never harmed a group of four. docs/protocols/pbft-attacks.md says why. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { it } from "@effect/vitest"
 import { ATTACKS } from "../../../apps/pbft/attacks.ts"

@@ -46,7 +46,7 @@ it("no seat is sold twice or lost while instances are killed, and disks are lost
 
 it("has three machines, then five, then three, by the commands of the guide", async () => {
   const [make, start, begin, join, remove] = blocksOf(
-    readSource("docs/guide/replicated.md").text
+    readSource("docs/do/three-machines.md").text
   ).flatMap(({ language, code }) => (language === "sh" && /secret/.test(code) ? [code] : []))
   const ports = await freePorts(10)
   const run = (file: string) => [process.execPath, ...programOf(file)].join(" ")

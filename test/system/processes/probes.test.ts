@@ -8,7 +8,7 @@ import { eventually } from "../../support/eventually.ts"
 import { execute } from "../../support/processes.ts"
 
 const PLACE = "127.0.0.1:7001"
-const PAGE = readSource("docs/guide/deploy.md").text
+const PAGE = readSource("docs/do/deploy.md").text
 const COMMANDS = blocksOf(PAGE).flatMap(({ code }) =>
   code.split("\n").filter((line) => line.startsWith("npx buf curl"))
 )

@@ -1,4 +1,4 @@
-/** The promise of docs/guide/deploy.md about versions. */
+/** The promise of docs/do/change-a-group.md about versions. */
 import { assert, it } from "vitest"
 import { checkOutStore, storeIn } from "../../support/checkOut.ts"
 import { eventually } from "../../support/eventually.ts"

@@ -40,6 +40,30 @@ it("run in the check of a service, and never too early", async () => {
   assert.match(found, /the invariant is false for .*"lost":1/)
 })
 
+const theatre = replicated({
+  name: "theatre",
+  state: () => ({ holds: {} as Record<string, number> }),
+  commands: {
+    hold: ({ holds }, seat: string) => {
+      holds[seat] ??= Date.now() + 10 * 60_000
+    },
+    release: ({ holds }) => {
+      for (const [seat, untilMs] of Object.entries(holds))
+        if (untilMs <= Date.now()) delete holds[seat]
+    }
+  },
+  timed: { release: ({ holds }) => Object.values(holds) }
+})
+
+it("end the holds of the guide", async () => {
+  const held: Array<number> = []
+  await checkReplicated(theatre, inputs, {
+    invariant: ({ holds }) => held.push(Object.keys(holds).length)
+  })
+  // A new run begins without any, so only `release` makes one of two.
+  assert.include(held.join(), "2,1")
+})
+
 it("warn where nobody can tell when they are due, and go on", async () => {
   const over = new AbortController()
   const warnings: Array<unknown> = []

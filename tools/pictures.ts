@@ -1,0 +1,137 @@
+/**
+ * `npm run pictures`: draws the pictures of docs/protocols. Each shows the messages of one call in
+ * a simulated run without faults.
+ */
+import { writeFileSync } from "node:fs"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { Protocol } from "quorate"
+import { hetpaxosClient, paxosClient } from "quorate/consensus"
+import { type LoggedEvent, recordRun, Simulation } from "quorate/testing"
+import { log } from "../apps/hetpaxos/log.ts"
+import { hetpaxos } from "../apps/hetpaxos/protocol.ts"
+import { paxos } from "../apps/paxos/protocol.ts"
+import { NormalCase } from "../apps/pbft/normal.ts"
+import { BenOrNode } from "../examples/ben-or/benOr.ts"
+import { BenOr } from "../examples/ben-or/gen/benor/v1/benor_quorate.ts"
+import { FastPaxosNode } from "../examples/fast-paxos/fastPaxos.ts"
+import { FastPaxos } from "../examples/fast-paxos/gen/fastpaxos/v1/fastpaxos_quorate.ts"
+import hotstuff from "../examples/hotstuff/bench.ts"
+import { Raft } from "../examples/raft/gen/raft/v1/raft_quorate.ts"
+import { RaftNode } from "../examples/raft/raft.ts"
+import { RegisterNode } from "../examples/register/node.ts"
+import { read } from "../examples/register/register.ts"
+import { Bracha } from "../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { DecreeNode } from "../examples/single-decree/decree.ts"
+import { Decree } from "../examples/single-decree/gen/decree/v1/decree_quorate.ts"
+import tendermint from "../examples/tendermint/bench.ts"
+import { Normal } from "../gen/pbft/v1/normal_quorate.ts"
+
+type Run = readonly [
+  Protocol<any, never>,
+  Effect.Effect<unknown, unknown, any>,
+  Simulation.Options<any>
+]
+
+const [CRASH, BYZANTINE] = [{ nodes: 3 }, { nodes: 4, byzantine: 0 }]
+const [text, amount] = ["a", 1]
+const append = { operation: { case: "append", value: text } } as const
+const of = [1, 2, 3, 4]
+const quorums = { fast: { needed: 3, of }, classic: { needed: 3, of } }
+
+const RUNS: { readonly [page: string]: Run } = {
+  bracha: [Bracha, ReliableBroadcast.use((it) => it.broadcast({ text })), BYZANTINE],
+  abd: [RegisterNode, read, CRASH],
+  "ben-or": [BenOrNode, BenOr.use((it) => it.agree({ yes: [1, 2, 3] })), CRASH],
+  paxos: [DecreeNode, Decree.use((it) => it.propose({ text })), CRASH],
+  "fast-paxos": [FastPaxosNode, FastPaxos.use((it) => it.propose({ text })), { nodes: 4, quorums }],
+  "multi-paxos": [paxos(log), paxosClient(log).submit(append), CRASH],
+  raft: [RaftNode, Raft.use((it) => it.add({ amount })), CRASH],
+  pbft: [NormalCase, Normal.use((it) => it.add({ amount })), BYZANTINE],
+  tendermint: [tendermint.protocol, tendermint.call, BYZANTINE],
+  hotstuff: [hotstuff.protocol, hotstuff.call, BYZANTINE],
+  hetpaxos: [hetpaxos(log), hetpaxosClient(log).submit(append), BYZANTINE]
+}
+
+/** By then the nodes have a leader, and no heartbeat is under way. */
+const BEGIN_MS = 2_075
+/** Slow nodes send their messages after the client has its answer. */
+const AFTER_MS = 20
+
+/** The first messages of a method between any two lines, or the second ones, and so on. */
+interface Column {
+  readonly name: string
+  /** From a line to a line. That of the client is 0. */
+  readonly arrows: Array<readonly [number, number]>
+}
+
+const eventsOf = ([protocol, call, options]: Run, seed: number): ReadonlyArray<LoggedEvent> => {
+  const sites = { names: ["here"], roundTripMs: [[0]] }
+  const clients = [Effect.delay(call, BEGIN_MS)]
+  const calm = { ...options, faults: "none", sites, clients } as const
+  const given = Simulation.simulateOptionsOf(protocol, calm, Context.empty())
+  return recordRun({ ...given, seed, crash: false }, { title: "" }).events
+}
+
+const columnsOf = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Column> => {
+  const first = events.findIndex(({ kind }) => kind === "called")
+  const endMs = events.findLast(({ kind }) => kind === "ended")!.atMs + AFTER_MS
+  const lineOf = (who: number | string): number => (typeof who === "number" ? who : 0)
+  const columns: Array<Column> = []
+  for (const event of events.slice(first)) {
+    if (event.kind !== "sent" || event.at === event.to || event.atMs > endMs) continue
+    const { message, method = "", code } = event
+    if (!["request", "reply", "phase"].includes(message) || code !== undefined) continue
+    const name =
+      message === "reply" ? message : method.replace(/.*\/(.)/, (_, c) => c.toLowerCase())
+    const [from, to] = [lineOf(event.at), lineOf(event.to)]
+    const free = columns.find(
+      (it) => it.name === name && !it.arrows.some(([a, b]) => a === from && b === to)
+    )
+    if (free === undefined) columns.push({ name, arrows: [[from, to]] })
+    else free.arrows.push([from, to])
+    // A leader replies first, and the others after one more message.
+    if (free?.name === "reply" && free.arrows.length === 2)
+      columns.push(...columns.splice(columns.indexOf(free), 1))
+  }
+  // What nodes do after they have replied is no part of the call.
+  return columns.slice(0, columns.findLastIndex(({ name }) => name === "reply") + 1)
+}
+
+const [WIDTH, LEFT, ROW] = [720, 70, 44]
+
+const svgOf = (columns: ReadonlyArray<Column>, nodes: number): string => {
+  const x = (column: number) => Math.round(LEFT + (column / columns.length) * (WIDTH - LEFT - 12))
+  const y = (line: number) => 42 + line * ROW
+  const lines = Array.from(
+    { length: nodes + 1 },
+    (_, i) =>
+      `<text x="10" y="${y(i) + 4}">${i === 0 ? "client" : `node ${i}`}</text>` +
+      `<path d="M${LEFT} ${y(i)}H${WIDTH - 8}" stroke="#aeb5bd"/>`
+  )
+  const steps = columns.map(({ name, arrows }, i) => {
+    const paths = arrows.map(
+      ([from, to]) => `<path d="M${x(i + 0.05)} ${y(from)}L${x(i + 0.95)} ${y(to)}"/>`
+    )
+    return `<text x="${x(i + 0.5)}" y="22" text-anchor="middle" font-weight="bold">${name}</text>
+<g stroke="#0072b2" marker-end="url(#tip)">${paths.join("")}</g>`
+  })
+  return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" viewBox="0 0 ${WIDTH} ${y(nodes) + 20}"
+  font-family="sans-serif" font-size="13" fill="#1c2126">
+<rect width="100%" height="100%" fill="#fff"/>
+<marker id="tip" refX="8" refY="3" markerWidth="8" markerHeight="6" orient="auto">
+<path d="M0 0L8 3L0 6z" fill="#0072b2"/></marker>
+${[...lines, ...steps].join("\n")}
+</svg>
+`
+}
+
+for (const [page, run] of Object.entries(RUNS)) {
+  const file = new URL(`../docs/protocols/${page}.svg`, import.meta.url)
+  // Disks take different times. In the best run none is so slow that a node is left out.
+  const runs = Array.from({ length: 20 }, (_, i) => columnsOf(eventsOf(run, i + 1)))
+  const count = (columns: ReadonlyArray<Column>) => columns.flatMap(({ arrows }) => arrows).length
+  const [best] = runs.sort((a, b) => a.length - b.length || count(b) - count(a))
+  writeFileSync(file, svgOf(best!, run[2].nodes))
+}
