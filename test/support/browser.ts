@@ -1,5 +1,5 @@
 /** Opens pages in the Chromium of this machine. */
-import { chromium, type Page } from "playwright-core"
+import { type BrowserContextOptions, chromium, type Page } from "playwright-core"
 import { onTestFinished } from "vitest"
 import { execute } from "./processes.ts"
 
@@ -7,14 +7,21 @@ import { execute } from "./processes.ts"
 export const openFile = (path: string): Promise<Page> => open(`file://${path}`, "file:")
 
 /** Opens a page of a server on this machine. */
-export const openUrl = (url: string): Promise<Page> => open(url, "http://127.0.0.1:")
+export const openUrl = (url: string, options?: BrowserContextOptions): Promise<Page> =>
+  open(url, "http://127.0.0.1:", options)
 
 /** The page has a window of 1280 x 800, and must throw no error. It may ask for `allowed` alone. */
-const open = async (url: string, allowed: string): Promise<Page> => {
+const open = async (
+  url: string,
+  allowed: string,
+  options?: BrowserContextOptions
+): Promise<Page> => {
   const found = await execute("sh", ["-c", "command -v chromium"])
   const browser = await chromium.launch({ executablePath: found.trim() })
   onTestFinished(() => browser.close())
-  const page = await browser.newPage({ viewport: { width: 1280, height: 800 } })
+  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, ...options })
+  // Tests wait for conditions, also on a busy machine.
+  page.setDefaultTimeout(0)
   const errors: Array<string> = []
   page.on("pageerror", ({ message }) => errors.push(message))
   page.on("request", (request) => {

@@ -1,0 +1,7 @@
+import { join } from "node:path"
+
+export const ROOT = join(import.meta.dirname, "..")
+/** The package as its users' editors see it: package.json, and the declarations in `dist`. */
+export const PACKAGE = join(ROOT, "site/tmp/package")
+/** VitePress reads these pages. */
+export const PAGES = join(ROOT, "site/tmp/pages")

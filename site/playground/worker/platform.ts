@@ -1,0 +1,38 @@
+/**
+ * The simulator needs Node in a few small modules. In a browser this one takes their place:
+ * site/.vitepress/config.ts lists them.
+ */
+import * as Effect from "effect/Effect"
+import type * as Server from "../../../src/testing/exhaustive/serve.ts"
+import type * as Files from "../../../src/testing/run/files.ts"
+
+/** What would be on the disk, and behind a port. */
+export const kept: {
+  page?: string
+  answer?: (path: string) => Effect.Effect<Server.Answer>
+} = {}
+
+export const keptSeeds: typeof Files.keptSeeds = () => []
+export const keepSeed: typeof Files.keepSeed = () => {}
+
+export const writePage: typeof Files.writePage = (_folder, name, page) => {
+  kept.page = page
+  return name
+}
+
+export const serve: typeof Server.serve = <R>(
+  _port: number,
+  answers: (path: string) => Effect.Effect<Server.Answer, never, R>
+) =>
+  Effect.map(Effect.context<R>(), (context) => {
+    kept.answer = (path) => Effect.provideContext(answers(path), context)
+    return ""
+  })
+
+/** A browser tells no CPU time. */
+export const cpuMs = (): number => performance.now()
+
+/** Only replicated services have commands, and the playground has none. */
+export const checkReplicated = (): never => {
+  throw new Error("checkReplicated needs Node: make a project with `npm create quorate`")
+}
