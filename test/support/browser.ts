@@ -20,8 +20,8 @@ const open = async (
   const browser = await chromium.launch({ executablePath: found.trim() })
   onTestFinished(() => browser.close())
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, ...options })
-  // Tests wait for conditions, also on a busy machine.
-  page.setDefaultTimeout(0)
+  // The default of 30 seconds is too short for a busy machine.
+  page.setDefaultTimeout(120_000)
   const errors: Array<string> = []
   page.on("pageerror", ({ message }) => errors.push(message))
   page.on("request", (request) => {

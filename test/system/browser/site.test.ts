@@ -102,10 +102,6 @@ describe("the playground", () => {
       await page.locator("[name=runs]").fill("1000")
       expect(await press(page, "#random"), name).toMatch(/^failed: Seed \d+ fails: /)
       await page.frameLocator("iframe").locator("canvas").waitFor()
-      await page.locator("summary").click()
-      await page.locator("#mend").click()
-      await page.locator("[name=runs]").fill("3")
-      expect(await press(page, "#random"), name).toMatch(/^passed: 3 runs/)
     }
     const table = readSource("docs/protocols/mistakes.md").text
     for (const { name } of FROM_PAPERS) {
@@ -117,6 +113,11 @@ describe("the playground", () => {
         new RegExp(`^failed: These ${count} steps`)
       )
     }
+    // The tests of the examples run the right forms of the others.
+    await page.locator("#example").selectOption("lock")
+    await page.locator("summary").click()
+    await page.locator("#mend").click()
+    expect(await press(page, "#search")).toMatch(/^passed: No order breaks/)
   })
 
   it("steps through a run that has failed, and through any order", async () => {
@@ -149,9 +150,15 @@ describe("the playground", () => {
     await write(page, "bracha.ts", example("bracha.ts").replaceAll("echo", "shout"))
     await page.locator(".squiggly-error").first().waitFor({ state: "detached" })
 
-    await page.locator(".view-line").getByText("shout").first().click()
-    await page.keyboard.press("Control+Space")
-    await page.locator(".suggest-widget").getByText("shout").first().waitFor()
+    // To the end of `forward.shout`.
+    const keys = [
+      "Control+Home",
+      ...Array(3).fill("ArrowDown"),
+      "End",
+      ...Array(10).fill("ArrowLeft")
+    ]
+    for (const key of [...keys, "Control+Space"]) await page.keyboard.press(key)
+    await page.locator(".suggest-widget .monaco-list-row", { hasText: "shout" }).waitFor()
 
     await page.locator("#share").click()
     await page.getByText("The link is copied").waitFor()
