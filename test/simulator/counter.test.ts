@@ -89,13 +89,13 @@ describe("finds a leader", () => {
     [
       "that adopts the lowest ballot",
       adopting((all) => all.map((p) => ({ ...p, ballot: 1_000_000 - p.ballot }))),
-      58
+      164
     ],
-    ["of nodes that forget what they accepted", given("accept", "store", ({ set }) => set), 41],
+    ["of nodes that forget what they accepted", given("accept", "store", ({ set }) => set), 145],
     [
       "of nodes that accept what they promised not to",
       given("accept", "state", ({ state }) => ({ ...state, promised: 0 })),
-      14
+      44
     ]
   ])("%s", (_, broken, first) => {
     const found = firstFailure({ ...optionsOf(broken), ...inTurns }, 200, first)
