@@ -57,7 +57,7 @@ export const BANS: ReadonlyArray<Ban> = [
   },
   {
     where: /^test\/(?!support\/eventually\.ts)/,
-    names: /^vi\.wait(For|Until)$/,
+    names: /^(vi\.wait(For|Until)|expect\.poll)$/,
     instead: "eventually, of test/support/eventually.ts: it gives up on no slow machine"
   },
   {

@@ -7,6 +7,7 @@ import { replicated } from "quorate/replicated"
 import { expect, it, onTestFinished } from "vitest"
 import { restore } from "../../apps/replicated/cli/backup.ts"
 import { encodePieces } from "../../src/base/plainData.ts"
+import { eventually } from "../support/eventually.ts"
 import { freePorts, runMeasured, runSource, temporaryFolder } from "../support/processes.ts"
 
 const ENTRIES = 1_000
@@ -58,7 +59,7 @@ it("a large state is restored and backed up in little memory, and only as a whol
 
   const killed = join(folder, "killed")
   const program = runSource("apps/quorate.ts", ["backup", address, killed])
-  await expect.poll(() => existsSync(`${killed}.new`), { interval: 1 }).toBe(true)
+  await eventually(() => existsSync(`${killed}.new`), 1)
   await program.stop("SIGKILL")
   expect(existsSync(killed)).toBe(false)
   truncateSync(again!, ENTRY_BYTES)

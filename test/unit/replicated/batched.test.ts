@@ -1,5 +1,6 @@
 import { expect, it } from "vitest"
 import { batched } from "../../../apps/replicated/batched.ts"
+import { eventually } from "../../support/eventually.ts"
 
 it("sends the parts of a turn in one message, if it has room for them", async () => {
   const sent: Array<ReadonlyArray<number>> = []
@@ -20,7 +21,7 @@ it("waits while enough messages are under way, and goes on if one fails", async 
     return sent.length === 1 ? first.promise : Promise.resolve(parts.map(String))
   }, 1)
   const failing = add(1, 1)
-  await expect.poll(() => sent).toEqual([[1]])
+  await eventually(() => expect(sent).toEqual([[1]]))
   const later = [add(2, 1), add(3, 1)]
   await new Promise((go) => setImmediate(go))
   expect(sent).toEqual([[1]])
