@@ -1,3 +1,4 @@
+import { readFileSync } from "node:fs"
 import { join } from "node:path"
 
 export const ROOT = join(import.meta.dirname, "..")
@@ -5,3 +6,6 @@ export const ROOT = join(import.meta.dirname, "..")
 export const PACKAGE = join(ROOT, "site/tmp/package")
 /** VitePress reads these pages. */
 export const PAGES = join(ROOT, "site/tmp/pages")
+
+/** Returns the text of a file of the repository. */
+export const read = (path: string): string => readFileSync(join(ROOT, path), "utf8")

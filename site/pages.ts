@@ -2,21 +2,12 @@
  * Gathers the pages of the site. The pages of the repository stay as GitHub shows them. What they
  * link to, such as the file of a program, becomes a page too. So the site needs no other host.
  */
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  statSync,
-  writeFileSync
-} from "node:fs"
+import { cpSync, existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from "node:fs"
 import { dirname, extname, join, posix } from "node:path"
-import { PAGES, ROOT } from "./folders.ts"
+import { PAGES, ROOT, read } from "./folders.ts"
 
 const LANGUAGES = /^(ts|js|json|proto|yaml|go|sh|html)$/
 
-const read = (path: string): string => readFileSync(join(ROOT, path), "utf8")
 const isFolder = (path: string): boolean => statSync(join(ROOT, path)).isDirectory()
 
 /** Returns where a file or folder of the repository is on the site. */
@@ -65,7 +56,7 @@ export const writePages = (): void => {
       wanted.add(shown)
       return `](/${routeOf(shown)}`
     }
-    // What looks like a link in a program is none.
+    // A program may have text that looks like a link, so the pattern skips blocks of code.
     writeFileSync(
       file,
       textOf(path).replace(/^(`{3,})[\s\S]*?^\1$|\]\(([^)\s#?]+)/gm, (all, _, target) =>

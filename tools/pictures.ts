@@ -95,7 +95,7 @@ const columnsOf = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Column> =>
     if (free?.name === "reply" && free.arrows.length === 2)
       columns.push(...columns.splice(columns.indexOf(free), 1))
   }
-  // What nodes do after they have replied is no part of the call.
+  // Messages after the last reply are no part of the call.
   return columns.slice(0, columns.findLastIndex(({ name }) => name === "reply") + 1)
 }
 

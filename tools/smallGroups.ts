@@ -12,6 +12,7 @@ import { store } from "../apps/pbft/store.ts"
 import { SimpleNode } from "../examples/counter/simple.ts"
 import { FastPaxosNode } from "../examples/fast-paxos/fastPaxos.ts"
 import { HotStuffNode } from "../examples/hotstuff/hotstuff.ts"
+import { oneText } from "../examples/mistakes/oneText.ts"
 import { RegisterNode } from "../examples/register/node.ts"
 import { read, write } from "../examples/register/register.ts"
 import { Bracha } from "../examples/reliable-broadcast/bracha.ts"
@@ -43,11 +44,6 @@ export const PRIMARY_LIES = {
   calls: { submit: puts }
 }
 
-/** All nodes answer with one text, whatever they were asked. */
-export const oneText = (group: Exhaustive.Group<any>): Verdict => {
-  const texts = new Set(group.replies("propose").map(({ message }: any) => message.text))
-  return texts.size < 2 ? HOLDS : { holds: false, why: `chosen: ${[...texts].join()}` }
-}
 /** Node 1 proposes at once, and the second one when its timer fires. */
 export const TWO_PROPOSE = {
   nodes: 3,

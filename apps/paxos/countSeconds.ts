@@ -7,7 +7,7 @@ const SECOND_MS = 1_000
 
 /** Runs for ever. It needs a client of the group, and survives whatever fails. */
 export const countSeconds = Effect.suspend(() => {
-  /** What the store had counted when this node looked last, a second ago. */
+  /** The store had counted so many seconds when this node looked last, a second ago. */
   let seen = -1
   const look = Effect.gen(function* () {
     const { answers } = yield* readStale(SIZE)

@@ -1,4 +1,4 @@
-/** What the protocols share in which three nodes choose one text. */
+/** In several protocols three nodes choose one text. They share these parts. */
 import type { Exhaustive, Verdict } from "quorate/testing"
 import { type Proposal, RecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
 

@@ -1,13 +1,11 @@
-import { globSync, readFileSync } from "node:fs"
+import { globSync } from "node:fs"
 import { join, posix } from "node:path"
 import { type DefaultTheme, defineConfig, type Plugin } from "vitepress"
 import manifest from "../../package.json" with { type: "json" }
 import { declarations } from "../declarations.ts"
-import { PAGES, ROOT } from "../folders.ts"
+import { PAGES, ROOT, read } from "../folders.ts"
 import { routeOf } from "../pages.ts"
 import { FROM_PAPERS, PROTOCOLS } from "../playground/examples.ts"
-
-const read = (path: string): string => readFileSync(join(ROOT, path), "utf8")
 
 const apiPages = (): Array<DefaultTheme.SidebarItem> =>
   globSync("**/*.md", { cwd: join(PAGES, "reference/api") })

@@ -11,7 +11,7 @@ export interface Example {
   readonly files: ReadonlyArray<string>
   /** The mistake replaces these texts of the first file: each right one by the wrong one. */
   readonly mistake: ReadonlyArray<readonly [right: string, wrong: string]>
-  /** What the mistake is, for people who give up. */
+  /** This text explains the mistake to people who give up. */
   readonly solution: string
 }
 

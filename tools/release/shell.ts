@@ -4,7 +4,7 @@ import { join } from "node:path"
 
 export const ROOT = join(import.meta.dirname, "../..")
 
-/** Where commands run. `env` is all of their environment. */
+/** Commands run in `cwd`. `env` is all of their environment. */
 export interface Shell {
   readonly cwd: string
   readonly env: NodeJS.ProcessEnv

@@ -61,7 +61,7 @@ typed(process.argv.slice(2)).pipe(
     Denied: ({ message }) => end(1, message),
     ChangesForgotten: ({ message }) => end(1, message),
     NotLeading: ({ message }) => end(1, message),
-    ReplicasFailed: ({ message }) => end(1, message),
+    NodesFailed: ({ message }) => end(1, message),
     WrongUsage: ({ message }) => end(2, message)
   }),
   runMain

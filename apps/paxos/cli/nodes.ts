@@ -8,7 +8,7 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 
 /** The nodes could not be started; `what` is the first one's error. */
-export class ReplicasFailed extends Data.TaggedError("ReplicasFailed")<{ readonly what: string }> {
+export class NodesFailed extends Data.TaggedError("NodesFailed")<{ readonly what: string }> {
   override get message(): string {
     return `the nodes do not start: ${this.what}`
   }
@@ -52,7 +52,7 @@ export const startNodes = Effect.fnUntraced(function* (
       { concurrency: "unbounded" }
     ).pipe(
       Effect.as(undefined),
-      Effect.catchTag("ReplicasFailed", (failed) => Effect.succeed(failed))
+      Effect.catchTag("NodesFailed", (failed) => Effect.succeed(failed))
     )
     if (refused === undefined) {
       for (const node of nodes) {
@@ -125,9 +125,9 @@ class NodeProcess {
   }
 
   /** Waits for the line that a node prints once it serves; fails with any other output. */
-  get started(): Effect.Effect<void, ReplicasFailed> {
-    const fail = (what: string) => Effect.fail(new ReplicasFailed({ what }))
-    return Effect.callback<void, ReplicasFailed>((resume) => {
+  get started(): Effect.Effect<void, NodesFailed> {
+    const fail = (what: string) => Effect.fail(new NodesFailed({ what }))
+    return Effect.callback<void, NodesFailed>((resume) => {
       this.child.stdout?.on("data", () => {
         if (/node \d+: group .*\n/m.test(this.output)) resume(Effect.void)
       })

@@ -150,7 +150,7 @@ export const descriptorOf = (
   })
 }
 
-const inside = <T>(scope: protobuf.NamespaceBase, kind: new (...args: any) => T): Array<T> =>
+const inside = <T>(scope: protobuf.NamespaceBase, kind: new (...args: never) => T): Array<T> =>
   scope.nestedArray.filter((it) => it instanceof kind) as Array<T>
 
 const enumOf = ({ name, values }: protobuf.Enum) => ({

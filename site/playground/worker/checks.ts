@@ -23,8 +23,8 @@ export const checksIn = (program: Files): Checks => {
   const checks: Checks = {}
   // A test ends at its check. The page runs that, with the options that people have chosen.
   const noting =
-    (kind: keyof Checks) =>
-    (...args: any) => {
+    <Kind extends keyof Checks>(kind: Kind) =>
+    (...args: NonNullable<Checks[Kind]>) => {
       checks[kind] ??= args
       return Effect.interrupt
     }

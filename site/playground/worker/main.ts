@@ -69,7 +69,7 @@ const explore = (checks: Checks, path: string): Effect.Effect<News> => {
   return Effect.scoped(Effect.andThen(served, follow(path)))
 }
 
-/** People can also step through the group of random runs. There the last nodes lie. */
+/** People can also step through the group of random runs. If any node lies, it is the last. */
 const withoutSearch = ({ random: check }: Checks): NonNullable<Checks["everyOrder"]> => {
   if (check === undefined) throw new Error("no test calls Simulation.check or Exhaustive.check")
   const [protocol, { nodes, calls = {}, clients = [], byzantine }] = check

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import type * as Server from "../../../src/testing/exhaustive/serve.ts"
 import type * as Files from "../../../src/testing/run/files.ts"
 
-/** What would be on the disk, and behind a port. */
+/** A browser has no disk and no port, so the diagram and the server are kept here. */
 export const kept: {
   page?: string
   answer?: (path: string) => Effect.Effect<Server.Answer>

@@ -107,7 +107,7 @@ describe("the playground", () => {
     for (const { name } of FROM_PAPERS) {
       await page.locator("#example").selectOption(name)
       const [, steps] = new RegExp(`example=${name}\\) \\|[^|]+\\| (\\d+) \\|`).exec(table)!
-      // What is wrong only at rest also needs the messages that change nothing.
+      // Totality breaks only at rest, so its page also has the last votes.
       const count = name === "totality" ? "\\d+" : steps
       expect(await press(page, "#search"), name).toMatch(
         new RegExp(`^failed: These ${count} steps`)
