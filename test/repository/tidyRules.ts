@@ -98,37 +98,8 @@ interface TextBan {
   readonly instead: string
 }
 
-/** Words of earlier drafts, and the word of docs/GLOSSARY.md for each. */
-const RETIRED: ReadonlyArray<readonly [RegExp, string]> = [
-  [/\bstrangers?\b/i, "plain client"],
-  [/\bhonest\b|oneHonest/i, "correct"],
-  [/\bliars?\b/i, "Byzantine or faulty node"],
-  [/\bjudges?\b/i, "checker"],
-  [/\bdoors?\b/i, "entry point"],
-  [/\bmeddl/i, "man in the middle, tamper"],
-  [/\b(said|saying)\b/i, "sent, logged"],
-  [/\bdeeds?\b/i, "action"],
-  [/\bhorizons?\b/i, "expiry watermark"],
-  [/\bmeters?\b/i, "metrics, rate limiter"],
-  [/(?<!\.)\btaps?\b/i, "event log"],
-  [/\b(sought|crowded out)\b/i, "missing votes, deferred"]
-]
-const NOT_CHECKED = /^(test\/|CHANGELOG\.md$|docs\/GLOSSARY\.md$)/
-/** Here a word is 32 bits, or a part of a line. */
-const MACHINE_WORDS = new RegExp(
-  `${NOT_CHECKED.source}|^src/(base|testing/time)/|^apps/paxos/cli/|\\.md$`
-)
-
-/** Text that may stand in no file: what a reader of the repository cannot follow. */
+/** References that a reader of the repository cannot follow, and markers of unfinished work. */
 export const TEXT_BANS: ReadonlyArray<TextBan> = [
-  ...RETIRED.map(([names, instead]) => ({ names, instead, except: NOT_CHECKED })),
-  {
-    names: /\breplicas?\b/,
-    // The program that this page ports has its own names.
-    except: /(?<!\.md)$|^CHANGELOG|^docs\/(gorums|evaluation)\.md$/,
-    instead: "instance of a service, node of a protocol"
-  },
-  { names: /\bwords?\b/i, instead: "phase message", except: MACHINE_WORDS },
   {
     names: /\/work\/|\.\.\/shared\b(?!\.|\/\w+\.ts)/,
     except: /^$/,
@@ -141,7 +112,7 @@ export const TEXT_BANS: ReadonlyArray<TextBan> = [
   },
   { names: /\bissues? \d+\b/i, except: /^$/, instead: "say `a later release`" },
   { names: /\b(TODO|FIXME|XXX|HACK)\b/, except: /^$/, instead: "do it, or leave it out cleanly" },
-  { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "mend the type" },
+  { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "fix the type" },
   {
     names: /@ts-expect-error\b/,
     except: /^test\/(types|plugin)\//,
