@@ -15,7 +15,6 @@ quorate diagram    makes a page that shows a recorded run
 quorate begin      begins a new group of quorate/replicated
 quorate remove     takes stopped instances out of such a group
 quorate state      shows the state of a service with quorate/replicated
-quorate sql        asks this state in SQL
 quorate backup     writes it to a file
 quorate restore    makes a data folder of that file
 quorate recover    lets a group go on after most members are lost
@@ -38,7 +37,6 @@ const run = ([command, ...args]: ReadonlyArray<string>): Ended | Promise<Ended> 
     return import("./replicated/cli/remove.ts").then(({ remove }) => remove(args))
   if (command === "state")
     return import("./replicated/cli/state.ts").then(({ state }) => state(args))
-  if (command === "sql") return import("./replicated/cli/sql.ts").then(({ sql }) => sql(args))
   if (command === "backup" || command === "restore")
     return import("./replicated/cli/backup.ts").then((made) => made[command](args))
   if (command === "--help" || command === "-h") return { code: 0, stdout: HELP }

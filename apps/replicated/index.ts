@@ -4,7 +4,6 @@
  */
 export { type Acquired, acquire } from "./acquire.ts"
 export { type CheckedCommand, command, type Schema } from "./command.ts"
-export { type CopyOptions, copyTo, type Query } from "./copyTo.ts"
 export { OutcomeUnknown, Refused } from "./errors.ts"
 export type { CallOptions } from "./instance.ts"
 export {

@@ -37,7 +37,7 @@ export interface Surroundings {
 /** Bytes of a message. The instance does other work between two of them. */
 const PIECE_BYTES = 524_288
 /** A state with more parts than this is a collection itself. */
-export const PARTS_MAX = 100
+const PARTS_MAX = 100
 
 export const inspectionOf = <State>(
   instance: Instance<State>,

@@ -1,22 +1,17 @@
 /**
  * One instance: PORT=8001 SELF=1 NODES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103. On several
- * machines all of them need the same QUORATE_SECRET. With DATABASE_URL they copy the jobs into
- * PostgreSQL.
+ * machines all of them need the same QUORATE_SECRET.
  */
 import Fastify from "fastify"
 import { byTime, type Job, queue } from "./queue.ts"
-import { report } from "./reports.ts"
 
-const { PORT = "8001", SELF = "1", NODES, DATA = `data-${SELF}`, DATABASE_URL } = process.env
+const { PORT = "8001", SELF = "1", NODES, DATA = `data-${SELF}` } = process.env
 const node = await queue.start({ nodes: NODES, self: SELF, data: DATA })
 // An instance cannot go on if its disk is full, for example. Something must start it again.
 node.stopped.catch(({ message }) => {
   console.error(message)
   process.exit(1)
 })
-
-// Without reports the queue goes on.
-if (DATABASE_URL) report(node, DATABASE_URL).catch(({ message }) => console.error(message))
 
 const text = { type: "string", minLength: 1, maxLength: 200 }
 const natural = { type: "integer", minimum: 0 }

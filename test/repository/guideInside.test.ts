@@ -4,14 +4,13 @@ import { join } from "node:path"
 import { CommandLine } from "quorate/platform-node"
 import { assert, it, onTestFinished } from "vitest"
 import { backup, restore } from "../../apps/replicated/cli/backup.ts"
-import { sql } from "../../apps/replicated/cli/sql.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
 import { queue } from "../../examples/queue/queue.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 import { blocksOf } from "./pages.ts"
 import { readSource } from "./sources.ts"
 
-const COMMANDS = { state, sql, backup, restore }
+const COMMANDS = { state, backup, restore }
 
 it("the commands of the guide look into a queue, and back it up", async () => {
   const page = readSource("docs/do/look-inside.md").text
@@ -42,7 +41,5 @@ it("the commands of the guide look into a queue, and back it up", async () => {
   const [seen, wanted] = [outputs[0]!, `${shown}\n`].map((text) => text.replaceAll(/ +/g, " "))
   assert.strictEqual(seen, wanted)
   assert.match(outputs[1]!, /"worker": "bob"/)
-  assert.strictEqual(outputs[2], "worker  jobs\n           2\nbob        1\n")
-  assert.match(outputs[4]!, /^mail-7 +1$/m)
   assert.isTrue(existsSync(join(folder, "data-1", "place.json")))
 })

@@ -1,10 +1,8 @@
 /** `quorate state` and its like ask a service that runs as a process. */
 import { statSync } from "node:fs"
 import { join } from "node:path"
-import { DatabaseSync } from "node:sqlite"
 import { assert, it, onTestFinished, vi } from "vitest"
 import { backup, restore } from "../../apps/replicated/cli/backup.ts"
-import { sql } from "../../apps/replicated/cli/sql.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
 import { seats } from "../../examples/booking/seats.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
@@ -68,43 +66,12 @@ ${address}  leads        3
   assert.strictEqual(stderr, "", "the service says nothing of a visitor who leaves")
 })
 
-it("answers in SQL, and writes tables for other programs", async () => {
-  const { address, node } = await startHere({ A1: "ann", A2: "bob", A3: "ann" })
-  const folder = temporaryFolder()
-  const file = join(folder, "seats.backup")
-  assert.match((await backup([address, file])).stdout!, /the state of seats after command 4, 20/)
-  await node.book({ seat: "A4", user: "eve" })
-  const count = "select value as user, count(*) as seats from owners group by user order by user"
-  const answer = async (from: string, ...args: ReadonlyArray<string>) => {
-    const { stdout, stderr } = await sql([from, ...args])
-    return stdout ?? stderr
-  }
-  assert.strictEqual(
-    await answer(address, count),
-    "user  seats\nann       2\nbob       1\neve       1\n"
-  )
-  assert.strictEqual(await answer(file, count, "--csv"), "user,seats\r\nann,2\r\nbob,1\r\n")
-  const joined = "select o.key, s.value from owners o join state s on s.key = 'bookings' limit 1"
-  assert.strictEqual(await answer(file, joined, "--json"), '[\n{"key":"A1","value":3}\n]\n')
-  assert.match((await answer(address, "delete from owners"))!, /this is a copy: only commands/)
-  assert.match((await answer(address, "select x from owners"))!, /no such column: x; there are\n/)
-
-  const out = join(folder, "report.db")
-  assert.strictEqual(
-    await answer(address, "--out", out),
-    "table   rows  columns\nowners     4  key value\nstate      1  key value\n"
-  )
-  const report = new DatabaseSync(out)
-  assert.deepEqual({ ...report.prepare("select count(*) as n from owners").get() }, { n: 4 })
-  report.close()
-  assert.strictEqual(statSync(out).mode & 0o077, 0, "no other user can read it")
-})
-
 it("lets a service begin anew with a backup", async () => {
   const { address } = await startHere({ A1: "ann" })
   const folder = temporaryFolder()
   const [file, out] = [join(folder, "seats.backup"), join(folder, "data-1")]
-  await backup([address, file])
+  assert.match((await backup([address, file])).stdout!, /the state of seats after command 2, 20/)
+  assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
   const nodes = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
   const recovered = ["--backup", file, "--out", out, "--group", "package.json", "--id", "1"]
   assert.match(recover(recovered).stderr!, /is of quorate\/replicated: see quorate restore --help/)
@@ -129,8 +96,8 @@ it("says that an instance is cut off, also where a program asks", async () => {
   await Promise.all(others.map((node) => node.stop()))
   const said = vi.spyOn(process.stderr, "write").mockReturnValue(true)
   onTestFinished(() => said.mockRestore())
-  const { stdout } = await sql([nodes[0]!, "select value from owners", "--json"])
-  assert.strictEqual(stdout, '[\n{"value":"ann"}\n]\n')
+  const { stdout } = await state([nodes[0]!, "owners", "--csv"])
+  assert.strictEqual(stdout, "key,value\r\nA1,ann\r\n")
   assert.match(String(said.mock.calls), /is cut off from the others: .* Ask another instance/)
 })
 
@@ -139,8 +106,4 @@ it("tells what there is if somebody has mistyped it", async () => {
   const told = async (...args: ReadonlyArray<string>) => (await state([address, ...args])).stderr!
   assert.match(await told("owner"), /there is no part owner; there are: owners, bookings/)
   assert.match(await told("owners", "A2"), /owners has no A2 now; to see what there is: quorate/)
-  assert.strictEqual(
-    (await sql([address, "select * from owners where key = 'B'"])).stdout,
-    "no rows\n"
-  )
 })

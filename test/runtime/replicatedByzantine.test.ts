@@ -6,7 +6,6 @@ import { Schema } from "effect"
 import { type GroupConfig, Table } from "quorate"
 import { assert, it, onTestFinished } from "vitest"
 import { backup } from "../../apps/replicated/cli/backup.ts"
-import { sql } from "../../apps/replicated/cli/sql.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
 import { command, Refused, replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { keygen } from "../../src/runtime/platform-node/keygen.ts"
@@ -140,7 +139,6 @@ it("goes on with a new instance in the place of one that has lost its disk", asy
   const saved = join(folder, "seats.backup")
   const made = await backup([saved, "--group", file, "--key", join(keys, "node-1.pem")])
   assert.match(made.stdout!, /the state after slot \d+/)
-  assert.strictEqual((await sql([saved, "select * from owners"])).stdout, "key  value\n1A   ann\n")
   await bob!.stop()
   const next = join(folder, "next")
   assert.deepInclude(keygen(["--from", file, "--replace", "2", "--out", next]), { code: 0 })

@@ -46,7 +46,7 @@ const BACKUP_HELP = `quorate backup: writes the state of a service to a file, as
       FILE                   an older backup stays until the new one is on disk. Links are followed;
                              "-" is the standard output
 ${SOURCE_HELP}
-The service goes on meanwhile. To look into the file, run: quorate sql FILE
+The service goes on meanwhile.
 Where instances may lie, more than two thirds of them agree on the state. Then begin anew with
 quorate recover --backup. Groups with learners have no backup.
 

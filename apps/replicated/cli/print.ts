@@ -1,7 +1,21 @@
-/** Output of `quorate state` and `quorate sql`, for people and for programs. */
+/** Output of `quorate state`, for people and for programs. */
 import { Table } from "../../../src/base/Table.ts"
 import { shown } from "../../../src/runtime/platform-node/CommandLine.ts"
-import type { Row } from "../tables.ts"
+import { isRecord } from "../changes.ts"
+
+type Row = Readonly<Record<string, unknown>>
+
+/** Returns the row for an entry. A field that is named `key` becomes the column `key_`. */
+export const rowOf = (key: string | number, value: unknown): Row => {
+  if (!isRecord(value)) return { key, value }
+  if (!Object.hasOwn(value, "key")) return { key, ...value }
+  const { key: own, ...fields } = value
+  return { key, key_: own, ...fields }
+}
+
+export const columnsOf = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => [
+  ...new Set(rows.flatMap((row) => Object.keys(row)))
+]
 
 /** Data of users may hold orders for the terminal, which would follow them. */
 const HIDDEN = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_C}\uFEFF]/gu
@@ -18,9 +32,6 @@ export const jsonOf = (value: unknown, indent = 0): string => {
   // It escapes line breaks in texts itself. Those that are left part its own lines.
   return (JSON.stringify(value, plain, indent) ?? "null").split("\n").map(visible).join("\n")
 }
-
-export const jsonRows = (rows: ReadonlyArray<Row>): string =>
-  rows.length === 0 ? "[]\n" : `[\n${rows.map((row) => jsonOf(row)).join(",\n")}\n]\n`
 
 const CHARS_MAX = 40
 

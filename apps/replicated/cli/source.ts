@@ -1,4 +1,4 @@
-/** The instance at which `quorate state`, `quorate sql` and `quorate backup` look. */
+/** The instance at which `quorate state` and `quorate backup` look. */
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import * as Effect from "effect/Effect"
@@ -61,10 +61,7 @@ export class Source {
   /** @throws Stop */
   constructor(address: string, values: Values) {
     if (!isAddress(address))
-      throw new Stop(
-        2,
-        `"${address}" must be HOST:PORT, the address of an instance; quorate sql reads backups, too`
-      )
+      throw new Stop(2, `invalid address "${address}": expected the HOST:PORT of a replica`)
     const { group, key } = values
     this.address = address
     this.tls = group === undefined ? dialWith(values) : undefined

@@ -3,6 +3,7 @@ import { parseArgs } from "node:util"
 import { type About, Role } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { errorText } from "../../../src/base/errorText.ts"
 import { decodePlain } from "../../../src/base/plainData.ts"
+import { Table } from "../../../src/base/Table.ts"
 import { shown } from "../../../src/runtime/platform-node/CommandLine.ts"
 import {
   type Ended,
@@ -15,8 +16,7 @@ import {
   lookingTextOf
 } from "../../../src/runtime/platform-node/keys/sharedSecret.ts"
 import { NOT_OWNER } from "../inspection.ts"
-import { columnsOf, entriesOf, rowOf } from "../tables.ts"
-import { csv, jsonOf, textTable } from "./print.ts"
+import { columnsOf, csv, jsonOf, rowOf, textTable } from "./print.ts"
 import { OLDER, SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
 
 const HELP = `quorate state: shows the state of a service, while it runs
@@ -73,9 +73,12 @@ export const state = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     const columns = columnsOf(rows)
     if (values.csv === true) return { code: 0, stdout: csv(columns, rows) }
     const left = Number(got.about.size) - rows.length
-    const more = left > 0 ? `${left} more: --all shows them, and quorate sql finds some\n` : ""
+    const more = left > 0 ? `${left} more: --all shows them\n` : ""
     return { code: 0, stderr: more + stderr, stdout: textTable(columns, rows) }
   })
+
+const entriesOf = (part: object): Iterable<readonly [string | number, unknown]> =>
+  part instanceof Table || Array.isArray(part) ? part.entries() : Object.entries(part)
 
 const makeKey = (): Ended => {
   const secret = environmentSecret()

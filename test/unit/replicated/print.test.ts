@@ -1,0 +1,20 @@
+import { assert, describe, it } from "vitest"
+import { csv, jsonOf, rowOf, textTable } from "../../../apps/replicated/cli/print.ts"
+
+describe("output of quorate state", () => {
+  it("quotes CSV fields that contain separators", () => {
+    const rows = [{ text: 'a,"b"\n', none: null }]
+    assert.strictEqual(csv(["text", "none"], rows), 'text,none\r\n"a,""b""\n",\r\n')
+  })
+
+  it("escapes terminal control characters in JSON and in tables", () => {
+    const row = { hidden: "\u009b2J\u202e" }
+    assert.include(jsonOf(row), "\\u009b2J\\u202e")
+    assert.deepEqual(JSON.parse(jsonOf(row)), row)
+    assert.notMatch(textTable(["hidden"], [row]), /[\u009b\u202e]/)
+  })
+
+  it("keeps a field named key apart from the key of its entry", () => {
+    assert.deepEqual(rowOf("a", { key: "own" }), { key: "a", key_: "own" })
+  })
+})
