@@ -21,12 +21,10 @@ import {
   blockSeed,
   encodeBlock,
   encodeSegmentHeader,
-  LOG_VERSION,
   SEGMENT_HEADER_BYTES,
   type SplitRecord,
   segmentName,
-  splitRecord,
-  versionFor
+  splitRecord
 } from "./logFormat.ts"
 import {
   diskRefused,
@@ -50,8 +48,6 @@ export interface LogOptions {
   readonly init: boolean
   /** 16 random bytes: the id of a new store. */
   readonly storeId: Uint8Array
-  /** The format of a new store. Default: the newest. */
-  readonly version?: number | undefined
   /**
    * The node that writes the log, e.g. `node 3 of group "reg"`: at most 96 characters of ASCII. The
    * store of another owner is refused, so that no node sends the messages of another.
@@ -105,8 +101,6 @@ const PACE_BYTES_MAX = 2 ** 20
 
 export class LogCore {
   readonly storeId: Uint8Array
-  /** The format in which it writes. */
-  readonly version: number
   /** `open` has created the store. */
   readonly made: boolean
 
@@ -153,7 +147,6 @@ export class LogCore {
 
   private constructor(options: LogOptions, store: Store, made: boolean) {
     this.storeId = store.storeId
-    this.version = versionFor(store.segments[0]!.header!.version)
     this.made = made
     this.disk = options.disk
     this.limits = options.limits
@@ -468,8 +461,8 @@ export class LogCore {
     const roomless = this.segmentBytes + length > this.limits.logSegmentBytes
     if (roomless && this.segmentBytes > SEGMENT_HEADER_BYTES) this.beginSegment()
     if (this.segmentBytes === 0) {
-      const { version, storeId, owner, segment: number, start, block: sequence } = this
-      chunks.unshift(encodeSegmentHeader({ version, storeId, owner, number, start, sequence }))
+      const { storeId, owner, segment: number, start, block: sequence } = this
+      chunks.unshift(encodeSegmentHeader({ storeId, owner, number, start, sequence }))
     }
     const bytes = bytesIn(chunks)
     for (const record of records) this.allBytes -= record.bytes
@@ -535,13 +528,13 @@ export class LogCore {
 }
 
 const make = (options: LogOptions): Store | StoreInvalid => {
-  const { disk, owner, version = LOG_VERSION } = options
+  const { disk, owner } = options
   const foreign = foreignFile(disk)
   if (typeof foreign === "string") return storeForeign(disk.where, foreign)
   if (foreign !== undefined) return foreign
   const storeId = options.storeId.slice()
   const name = segmentName(1)
-  const header = { version, storeId, owner, number: 1, start: 1, sequence: 1 }
+  const header = { storeId, owner, number: 1, start: 1, sequence: 1 }
   try {
     disk.create(name, encodeSegmentHeader(header))
   } catch (thrown) {

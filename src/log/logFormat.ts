@@ -34,15 +34,8 @@ import { crc32c } from "../base/crc32c.ts"
 import { Gathered } from "../base/gathered.ts"
 import { STORE_ID_BYTES } from "../wire/channelHello.ts"
 
-/**
- * The format of a new store. A store keeps its format, so the release that has made it can go on
- * with it: see `versionFor`.
- */
-export const LOG_VERSION = 3
-/** From this format on, records may name bytes of earlier ones: see repeats.ts. */
-export const REPEATS_VERSION = 3
-/** The format in which a store of this one goes on. Format 1 had no large checkpoints. */
-export const versionFor = (found: number): number => Math.max(found, 2)
+/** The format version in every segment header. A log with any other version is rejected. */
+export const LOG_VERSION = 1
 /** Enough for the longest name of a group, 64 characters, and the largest node id: 85. */
 const OWNER_BYTES = 96
 const OWNER_AT = 44
@@ -101,7 +94,6 @@ export const segmentNumber = (name: string): number | undefined =>
   /^log-\d{10}$/.test(name) ? Number(name.slice(4)) : undefined
 
 export interface SegmentHeader {
-  readonly version: number
   readonly storeId: Uint8Array
   /** Printable ASCII. */
   readonly owner: string
@@ -116,7 +108,7 @@ export const encodeSegmentHeader = (header: SegmentHeader): Uint8Array => {
   assert(header.storeId.length === STORE_ID_BYTES, "a storeId has 16 bytes")
   const bytes = new Uint8Array(SEGMENT_HEADER_BYTES)
   bytes.set(SEGMENT_MAGIC, 0)
-  put4(bytes, 8, header.version)
+  put4(bytes, 8, LOG_VERSION)
   bytes.set(header.storeId, 12)
   put4(bytes, 28, header.number)
   put4(bytes, 32, header.start)
@@ -144,7 +136,6 @@ export const decodeSegmentHeader = (bytes: Uint8Array): SegmentHeader | number |
   if (bytes.length < SEGMENT_HEADER_BYTES || version === 0) return undefined
   if (get4(bytes, HEADER_CRC_AT) !== crc32c(bytes, 0, HEADER_CRC_AT)) return undefined
   return {
-    version,
     storeId: new Uint8Array(bytes.subarray(12, 28)),
     owner: getOwner(bytes),
     number: get4(bytes, 28),

@@ -113,8 +113,8 @@ const wrongOwner = (where: string, found: string, ours: string): StoreInvalid =>
 
 const newer = (where: string, version: number): StoreInvalid => ({
   where,
-  what: `written in format ${version}, this program reads formats up to ${LOG_VERSION}`,
-  remedy: "start it with the newer version of Quorate that wrote it"
+  what: `unsupported log format version ${version} (expected ${LOG_VERSION})`,
+  remedy: "start the node with the version of Quorate that wrote this log"
 })
 
 export const undecodable = (recordNumber: number): StoreInvalid => ({

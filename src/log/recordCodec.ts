@@ -16,18 +16,7 @@ import { decodeMessage, laneAt, phaseMessageWire } from "../wire/envelope.ts"
 import { type Place, type Repeat, Repeats } from "./repeats.ts"
 
 /** First byte of every record. */
-export const RECORD_VERSION = 5
-/** Records without new entries have this version, so an older node can read them. */
-const RECORD_VERSION_MIN = 2
-/** The first versions that have some entries. */
-const VERSIONS: { readonly [kind: string]: number } = {
-  part: 3,
-  recovered: 3,
-  snapshotDue: 4,
-  storedSent: 5,
-  decidedStored: 5
-}
-const versionOf = ({ kind }: LogEntry | Repeat): number => VERSIONS[kind] ?? RECORD_VERSION_MIN
+export const RECORD_VERSION = 1
 
 /** No field of a record is longer than a segment of the log could be. */
 const BLOCK_BYTES_MAX = 0x7fff_ffff
@@ -228,13 +217,8 @@ const scratch = new Writer(4096, SHARED_BYTES_MAX)
  */
 export const encodeRecord = ({ entries }: LogRecord, repeats?: Repeats): Uint8Array => {
   begin(scratch)
-  let version = RECORD_VERSION_MIN
-  for (const entry of entries) {
-    const shortest = repeats?.shorten(entry) ?? entry
-    writeEntry(scratch, shortest)
-    version = Math.max(version, versionOf(shortest))
-  }
-  return take(scratch, version)
+  for (const entry of entries) writeEntry(scratch, repeats?.shorten(entry) ?? entry)
+  return scratch.take()
 }
 
 /**
@@ -245,20 +229,17 @@ export const encodeRecord = ({ entries }: LogRecord, repeats?: Repeats): Uint8Ar
 export function* encodeParts({ entries }: LogRecord, partBytes: number): Generator<Uint8Array> {
   const writer = new Writer(4096, SHARED_BYTES_MAX)
   begin(writer)
-  let version = RECORD_VERSION_MIN
   for (const entry of entries) {
     const smaller = entry.kind === "installed" ? partsOf(entry, partBytes) : [entry]
     for (const one of smaller) {
       if (writer.length >= partBytes) {
-        yield take(writer, version)
+        yield writer.take()
         begin(writer)
-        version = RECORD_VERSION_MIN
       }
       writeEntry(writer, one)
-      version = Math.max(version, versionOf(one))
     }
   }
-  yield take(writer, version)
+  yield writer.take()
 }
 
 /** A small state stays in one entry. */
@@ -281,12 +262,6 @@ const begin = (to: Writer): void => {
   to.clear()
   to.reserve(1)
   to.byte(RECORD_VERSION)
-}
-
-const take = (from: Writer, version: number): Uint8Array => {
-  const record = from.take()
-  record[0] = version
-  return record
 }
 
 const writeEntry = (to: Writer, entry: LogEntry | Repeat): void => {
@@ -314,8 +289,7 @@ const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
 export const decodeRecord = (bytes: Uint8Array, repeats = new Repeats()): LogRecord | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
-  const version = reader.byte()
-  if (version < RECORD_VERSION_MIN || version > RECORD_VERSION) return undefined
+  if (reader.byte() !== RECORD_VERSION) return undefined
   const entries: Array<LogEntry> = []
   while (reader.more) {
     const number = reader.uint()

@@ -28,8 +28,6 @@ export interface SigningOptions {
 }
 
 export class Signing {
-  /** The most messages under one signature: 1 while a member has link version 2. */
-  togetherMax = TOGETHER_MAX
   private readonly options: SigningOptions
   private due: Array<Outgoing> = []
 
@@ -61,8 +59,8 @@ export class Signing {
 
   private sign(messages: ReadonlyArray<PhaseMessage>): void {
     const { keyring, self } = this.options
-    for (let from = 0; from < messages.length; from += this.togetherMax) {
-      const some = messages.slice(from, from + this.togetherMax)
+    for (let from = 0; from < messages.length; from += TOGETHER_MAX) {
+      const some = messages.slice(from, from + TOGETHER_MAX)
       const tree = signatureTree(
         some.map((message) => phasePreimage(keyring.scope, { ...message, author: self }))
       )

@@ -124,8 +124,5 @@ describe("P11", () => {
     expect(leaves()).toEqual([])
     while (node.writes.length > 0) node.writes.shift()!()
     expect(leaves()).toEqual(["ready 1", "echo 2"])
-    node.core.workWith(true)
-    node.core.fromClient(7, rb(3))
-    expect(leaves(), "a member is older").toEqual([])
   })
 })

@@ -35,12 +35,11 @@ export const modelHeader = (
   owner: string,
   number: number,
   sequence: number,
-  start = 1,
-  version = 3
+  start = 1
 ): Array<number> => {
   const head = [
     ...SEGMENT_MAGIC,
-    ...numberBytes(version, 4),
+    ...numberBytes(1, 4),
     ...storeId,
     ...numberBytes(number, 4),
     ...numberBytes(start, 4),
@@ -147,7 +146,7 @@ export const modelOpen = (
 /** Returns true for a whole header of another segment, and for one of a newer version. */
 const headerDiffers = (file: ReadonlyArray<number>): boolean => {
   if (!same(file.slice(0, 8), SEGMENT_MAGIC) || file.length < 12) return false
-  if (numberOf(file.slice(8, 12)) > 3) return true
+  if (numberOf(file.slice(8, 12)) > 1) return true
   return (
     file.length >= MODEL_HEADER &&
     numberOf(file.slice(8, 12)) > 0 &&

@@ -47,8 +47,6 @@ export interface NodeRunOptions {
   readonly disk: Disk | undefined
   /** True: makes a store where there is none. */
   readonly init: boolean
-  /** The format of such a store. Default: the newest. */
-  readonly logVersion: number | undefined
   readonly state: () => EpochState | undefined
   readonly ports: Pick<GroupNodePorts, "halt" | "epoch" | "epochEnded">
 }
@@ -278,14 +276,13 @@ export const protocolFailed = (error: unknown, where: string): ReplicaFailed => 
 export const ownerOf = (id: NodeId, group: string): string => `node ${id} of group "${group}"`
 
 const openLog = (
-  { group, parts, disk, init, logVersion }: NodeRunOptions,
+  { group, parts, disk, init }: NodeRunOptions,
   times: DiskTimes
 ): LogCore | undefined => {
   if (!group.durable || disk === undefined) return undefined
   const log = LogCore.open({
     disk,
     init,
-    version: logVersion,
     limits: parts.limits,
     storeId: randomBytes(STORE_ID_BYTES),
     owner: ownerOf(parts.member.id, group.name),

@@ -292,8 +292,6 @@ export class ReplicaEpochs implements Operator {
       parts,
       group,
       init,
-      // The release that has made the data folder can go on with it after a change of members.
-      logVersion: [...this.runs.values()][0]?.log?.version,
       disk: store === undefined ? parts.member.disk : this.diskOf(number, store),
       state: () => this.core.stateOf(number),
       ports: {

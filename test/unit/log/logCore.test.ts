@@ -302,10 +302,10 @@ describe("opening", () => {
     const one = changed(written([[1]]), "log-0000000001", (file) => file.fill(0, 0, HEADER))
     expect(invalid(open(new SteppedDisk(one), { init: true })).what).toContain("damaged")
   })
-  it("goes on with a log of format 1, which begins with a checkpoint", () => {
+  it("resumes a log whose first segment begins with a single-block checkpoint", () => {
     const id = [...STORE_ID]
-    const first = [...modelHeader(id, OWNER, 3, 7, 3, 1), ...modelBlock(id, 7, [[100]])]
-    const second = [...modelHeader(id, OWNER, 4, 8, 3, 1), ...modelBlock(id, 8, [[1], [2]])]
+    const first = [...modelHeader(id, OWNER, 3, 7, 3), ...modelBlock(id, 7, [[100]])]
+    const second = [...modelHeader(id, OWNER, 4, 8, 3), ...modelBlock(id, 8, [[1], [2]])]
     const disk = new SteppedDisk(
       new Map([first, second].map((file, i) => [`log-000000000${3 + i}`, Uint8Array.from(file)]))
     )
@@ -321,24 +321,14 @@ describe("opening", () => {
     }
     expect(replayed(opened(disk))).toEqual([[101], [102], [4]])
   })
-  it("keeps the format of its store, which the release before can read", () => {
-    const id = [...STORE_ID]
-    const first = Uint8Array.from(modelHeader(id, OWNER, 1, 1, 1, 2))
-    const disk = new SteppedDisk(new Map([["log-0000000001", first]]))
-    const log = opened(disk)
-    log.checkpoint([recordOf(1)])
-    log.flush()
-    disk.settle()
-    expect([disk.list(), opened(disk).version]).toEqual([["log-0000000002"], 2])
-  })
   it("refuses a newer format, also in a later segment", () => {
     const files = written([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
     for (const name of files.keys()) {
-      const later = changed(files, name, (file) => file.fill(4, 11, 12))
+      const later = changed(files, name, (file) => file.fill(2, 11, 12))
       expect(invalid(open(new SteppedDisk(later)))).toEqual({
         where: `memory/${name}`,
-        what: "written in format 4, this program reads formats up to 3",
-        remedy: "start it with the newer version of Quorate that wrote it"
+        what: "unsupported log format version 2 (expected 1)",
+        remedy: "start the node with the version of Quorate that wrote this log"
       })
     }
   })

@@ -75,14 +75,10 @@ describe("the record codec", () => {
     )
   })
 
-  it("refuses a newer version, and writes an older one where that is enough", () => {
+  it.each([0, RECORD_VERSION + 1])("rejects a record with unknown version %i", (version) => {
     const bytes = encodeRecord({ entries: [message] })
-    expect(bytes[0]).toBe(2)
-    const recovered = encodeRecord({ entries: [message, { kind: "recovered", name: "a" }] })
-    expect(recovered[0]).toBe(3)
-    const due = encodeRecord({ entries: [{ kind: "snapshotDue", protocol: 1, index: 1 }, message] })
-    expect(due[0]).toBe(4)
-    bytes[0] = RECORD_VERSION + 1
+    expect(bytes[0]).toBe(1)
+    bytes[0] = version
     expect(decodeRecord(bytes)).toBeUndefined()
   })
 
