@@ -93,7 +93,6 @@ export const epochsOf = (answers: Iterable<Here>, needed = 1): ReadonlyArray<Kno
       if (group === undefined || state === undefined) return []
       const linked = agreed((epoch) => epoch.linked)
       const seen = agreed((epoch) => epoch.seen)
-      // Nodes of earlier versions do not tell who is starting.
       const begun = agreed((epoch) => epoch.linked.filter((id) => !epoch.starting.includes(id)))
       return [{ number, state, linked, seen, begun, group: JSON.parse(group) }]
     })

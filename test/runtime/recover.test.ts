@@ -63,9 +63,4 @@ it("reads a backup as it was written, and no other bytes", () => {
   bytes[bytes.length - 5]! ^= 1
   writeFileSync(file, bytes)
   assert.throws(() => Backup.read(file), "it is damaged, or no backup; take another one")
-  // Earlier versions wrote the digest into the first line.
-  const { state: _, ...about } = backup
-  const digest = Buffer.from(Backup.digestOf(state)).toString("hex")
-  Backup.writeFile(file, [`${JSON.stringify({ ...about, digest })}\n`, state])
-  assert.deepStrictEqual(Backup.read(file), backup)
 })

@@ -163,32 +163,25 @@ export const BACKUP = Command.make(
 interface Survey {
   readonly count: number
   readonly highest: number
-  /** Earlier versions wrote what had changed meanwhile behind the others. */
-  readonly strays: ReadonlyMap<string, Buffer>
 }
 
 /** @throws Error if the file is damaged, or no backup */
 const surveyOf = (file: string): Survey => {
   // Nobody looks into a damaged one.
   for (const _ of Backup.unsealed(file));
-  const strays = new Map<string, Buffer>()
   let [count, highest, last] = [0, 0, ""]
   for (const line of linesIn(file)) {
     const { key, revision } = headIn(line)
-    if (key > last) last = key
-    else strays.set(key, Buffer.from(line))
+    if (key <= last) throw new Error(`invalid backup: item ${count + 1} is not in key order`)
+    last = key
     highest = Math.max(highest, revision)
     count++
   }
-  return { count, highest, strays }
+  return { count, highest }
 }
 
-function* itemsIn(file: string, { strays }: Survey): Generator<Item, void> {
-  const ordered = function* () {
-    for (const line of linesIn(file))
-      if (strays.size === 0 || !strays.has(headIn(line).key)) yield line
-  }
-  for (const line of merged(ordered(), strays)) yield itemIn(line)
+function* itemsIn(file: string): Generator<Item, void> {
+  for (const line of linesIn(file)) yield itemIn(line)
 }
 
 const OTHERS = "the store has items that the backup lacks; restore into an empty one"
@@ -202,7 +195,7 @@ export const RESTORE = Command.make(
     const survey = yield* onFile(file, () => surveyOf(file))
     yield* groupAnswers
     // An earlier start may have written a part: the first ones, and perhaps some others.
-    const known = itemsIn(file, survey)
+    const known = itemsIn(file)
     let [passed, first] = [0, 0]
     const compare = (there: Item) => {
       for (;;) {
@@ -225,7 +218,7 @@ export const RESTORE = Command.make(
       const message = "restoring needs all nodes on this version; see status"
       return yield* new BackupFailed({ message })
     }
-    const parts = partsOf(itemsIn(file, survey), first)
+    const parts = partsOf(itemsIn(file), first)
     const writeParts = Effect.gen(function* () {
       for (;;) {
         const { value: part } = yield* onFile(file, () => parts.next())

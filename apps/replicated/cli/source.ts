@@ -156,15 +156,12 @@ const LATE = new ConnectError("late", Code.DeadlineExceeded)
 /** A connection without calls ends after so long, and the process with it. */
 const IDLE_MS = 50
 
-export const OLDER = "it has an older version, which shows no state"
-
 const whyOf = (error: unknown, tls: DialTls | undefined): string => {
   if (!(error instanceof ConnectError)) return systemErrorText(error)
   const { cause, code, rawMessage } = error
   const why = dialFailureText(cause, tls)
   if (why !== undefined) return why
   if (code === Code.DeadlineExceeded) return "it does not answer in time"
-  if (code === Code.Unimplemented) return OLDER
   if (code === Code.Canceled && tls === undefined) return NO_TLS
   if (rawMessage === "Protocol error") return NOT_BEGUN
   return cause === undefined ? rawMessage : networkErrorText(cause)

@@ -17,7 +17,7 @@ import {
 } from "../../../src/runtime/platform-node/keys/sharedSecret.ts"
 import { NOT_OWNER } from "../inspection.ts"
 import { columnsOf, csv, jsonOf, rowOf, textTable } from "./print.ts"
-import { OLDER, SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
+import { SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
 
 const HELP = `quorate state: shows the state of a service, while it runs
 
@@ -115,7 +115,6 @@ const overview = async (source: Source): Promise<Ended> => {
         return { instance, is: ROLES[role], command: Number(index) }
       } catch (stop) {
         const why = stop instanceof Stop ? stop.line : ""
-        if (why.includes(OLDER)) return { instance, is: "has an older version" }
         return { instance, is: why.includes(NOT_OWNER) ? "is not yours" : "does not answer" }
       }
     })

@@ -3,15 +3,13 @@
  * one index. `quorate recover` makes a new group of such a file.
  *
  * A file has a line of JSON, the state, and the digest of both. It is written and read piece by
- * piece, so a large state needs no more memory than a small one. Files of earlier versions have the
- * digest of the state in their first line.
+ * piece, so a large state needs no more memory than a small one.
  */
 import { createHash } from "node:crypto"
 import {
   closeSync,
   fsyncSync,
   openSync,
-  readFileSync,
   readSync,
   realpathSync,
   renameSync,
@@ -20,7 +18,7 @@ import {
   writeSync
 } from "node:fs"
 import { blobOf } from "../../base/blob.ts"
-import { hexOf, joinBytes, joinPieces, NO_BYTES } from "../../base/bytes.ts"
+import { joinBytes, joinPieces, NO_BYTES } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { SavedState } from "../../node/recovery.ts"
 import { systemErrorCode } from "./files/systemError.ts"
@@ -197,11 +195,11 @@ export const open = <A extends WithState = SavedState>(file: string): Opened<A> 
     first = joinBytes(first, value)
     end = first.indexOf(LINE_END)
   }
-  const line = aboutIn(first.subarray(0, end))
-  if (line === undefined || line.digest !== undefined) pieces.return()
-  if (line === undefined) throw new Error(DAMAGED)
-  const { digest, ...about } = line
-  if (digest !== undefined) return { about, state: olderState(file, end + 1, digest) }
+  const about = aboutIn(first.subarray(0, end))
+  if (about === undefined) {
+    pieces.return()
+    throw new Error(DAMAGED)
+  }
   function* state(): Generator<Uint8Array, void> {
     yield first.subarray(end + 1)
     yield* pieces
@@ -216,13 +214,6 @@ const aboutIn = (line: Uint8Array) => {
   } catch {
     return undefined
   }
-}
-
-/** The state in a file of an earlier version, which is read as a whole. */
-function* olderState(file: string, from: number, digest: string): Generator<Uint8Array, void> {
-  const state = new Uint8Array(readFileSync(file).subarray(from))
-  if (hexOf(digestOf(state)) !== digest) throw new Error(DAMAGED)
-  for (let at = 0; at < state.length; at += READ_BYTES) yield state.subarray(at, at + READ_BYTES)
 }
 
 /** Returns all of a backup at once. @throws Error if the file is damaged, or no backup */
