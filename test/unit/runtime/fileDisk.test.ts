@@ -53,7 +53,7 @@ const append = (disk: FileDisk, name: string, ...chunks: Array<string>) =>
   })
 const text = (disk: FileDisk, name: string): string => Buffer.from(disk.read(name)).toString()
 /** Replaces a function of node:fs, also for those who imported it by name. */
-const patch = <K extends "writev" | "writevSync" | "fsync">(
+const patch = <K extends "writev" | "writevSync" | "fsync" | "fsyncSync">(
   name: K,
   by: (...args: Array<any>) => void
 ) => {
@@ -224,18 +224,19 @@ describe("a folder belongs to one process", () => {
     expect(what).toBe("no space left on device (ENOSPC)")
     expect(remedy).toBe("make room on that disk, but delete nothing in a data folder")
   })
-  it("makes the folder itself, and no folder above it", () => {
-    const above = freshFolder()
-    expect(refusedAt(join(above, "data"))).toEqual({
-      where: join(above, "data"),
-      what: `there is no folder ${above} to make it in`,
-      remedy: "check that the disk is mounted and the path is right, or make that folder first"
-    })
-    expect(existsSync(above)).toBe(false)
+  it("creates missing parent directories and syncs each new entry, but only with init", () => {
+    const top = freshFolder()
+    const folder = join(top, "a", "data")
+    refusedAt(folder, false)
+    expect(existsSync(top)).toBe(false)
+    const synced: Array<number> = []
+    patch("fsyncSync", (fd) => synced.push(fs.fstatSync(fd).ino))
+    expect(diskAt(folder).list()).toEqual([])
+    expect(synced).toEqual([root, top, join(top, "a")].map((path) => fs.statSync(path).ino))
   })
   it.runIf(existsSync("/proc/self/stat"))("refuses to be where no folder can be made", () => {
     expect(refusedAt("/proc/foo").what).toBe("no such file or directory (ENOENT)")
-    expect(refusedAt("/proc/foo/bar").what).toBe("there is no folder /proc/foo to make it in")
+    expect(refusedAt("/proc/foo/bar").what).toBe("no such file or directory (ENOENT)")
   })
   it("with init takes a folder that a crash left empty", () => {
     const folder = freshFolder()

@@ -19,7 +19,7 @@ interface Handle {
 
 export interface FileDiskOptions {
   readonly folder: string
-  /** Makes the folder if it is missing, but none above it. */
+  /** Creates the directory and its parents if they are missing. */
   readonly init: boolean
   /** Nothing waits for a disk, so the main thread writes by itself. Default: what is the case. */
   readonly inMemory?: boolean
@@ -35,9 +35,6 @@ export const openFileDisk = (options: FileDiskOptions): FileDisk | StoreInvalid 
     const stat = fs.statSync(folder, { throwIfNoEntry: false })
     if (stat === undefined) {
       if (!options.init) return storeMissing(folder)
-      const above = dirname(folder)
-      if (fs.statSync(above, { throwIfNoEntry: false }) === undefined)
-        return parentMissing(folder, above)
       makeFolder(folder)
     } else if (!stat.isDirectory()) return notAFolder(folder)
     // Nothing changes in a folder that is not ours.
@@ -71,13 +68,6 @@ const closeToOthers = (folder: string, { mode }: fs.Stats): void => {
 
 /** The type of a file system in memory (Linux, statfs(2)). */
 const TMPFS = 0x01021994
-
-/** The path is wrong, or a disk is not mounted. Making the whole path would hide that. */
-const parentMissing = (folder: string, above: string): StoreInvalid => ({
-  where: folder,
-  what: `there is no folder ${above} to make it in`,
-  remedy: "check that the disk is mounted and the path is right, or make that folder first"
-})
 
 const notAFolder = (folder: string): StoreInvalid => ({
   where: folder,
@@ -350,10 +340,16 @@ const syncFolderSoon = (folder: string, ended: fs.NoParamCallback): void => {
   })
 }
 
+/** Durably creates a directory and its missing parents, accessible only to the current user. */
 export const makeFolder = (folder: string): void => {
   const parent = dirname(folder)
-  if (!fs.existsSync(parent)) throw new Error(`${parent} does not exist: make it first`)
-  // Not recursive: below /proc, Node.js would never return.
-  fs.mkdirSync(folder, { mode: 0o700 })
-  syncFolder(dirname(folder))
+  // The `recursive` option would not sync the parents, and never returns for a path below /proc.
+  if (parent !== folder && !fs.existsSync(parent)) makeFolder(parent)
+  try {
+    fs.mkdirSync(folder, { mode: 0o700 })
+  } catch (thrown) {
+    // Nodes that start together on one machine race to create the parents that they share.
+    if (systemErrorCode(thrown) !== "EEXIST" || !fs.statSync(folder).isDirectory()) throw thrown
+  }
+  syncFolder(parent)
 }
