@@ -13,8 +13,8 @@ export interface Clock {
 export type DiskFailure = string
 
 /**
- * A folder of append-only files. Reads are synchronous, and happen only at boot. A write calls back
- * after the call has returned. Each file has at most one write at a time.
+ * A folder of append-only files. Synchronous reads happen only at boot. A write calls back after
+ * the call has returned. Each file has at most one write at a time.
  */
 export interface Disk {
   /** Names the folder in messages. */
@@ -31,6 +31,21 @@ export interface Disk {
    * number. Throws as `read` does.
    */
   readonly readInto: (name: string, from: number, into: Uint8Array) => number
+  /**
+   * Reads as `readInto` does, without blocking. Later calls `done` with the number of bytes read,
+   * which may be fewer than the file contains, or with the Error that `readInto` would throw.
+   */
+  readonly readAsync: (
+    name: string,
+    from: number,
+    into: Uint8Array,
+    done: (result: number | Error) => void
+  ) => void
+  /**
+   * Makes the file and its directory entry durable, including whatever a killed process wrote
+   * without syncing it. Only at boot. Throws as `read` does.
+   */
+  readonly sync: (name: string) => void
   /** Creates a file with `bytes`, and syncs it and the folder. Only at boot. */
   readonly create: (name: string, bytes: Uint8Array) => void
   /** Cuts the file to `length` bytes, and syncs it. Only at boot. */

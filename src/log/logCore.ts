@@ -179,8 +179,8 @@ export class LogCore {
 
   /**
    * Hands every record to `each`, which may not keep the bytes: first those of the checkpoint, then
-   * the others, in order. Checks every byte meanwhile, and then cuts off a torn write. All records
-   * are durable when it returns, also those that a killed process did not sync.
+   * the others, in order. Checks every byte meanwhile, and then cuts off a torn write. Every record
+   * is durable before `each` receives it, even if a killed process did not sync it.
    * @returns why the store is refused: it is damaged, and stays as it is. Then the records mean
    * nothing
    */
@@ -193,16 +193,22 @@ export class LogCore {
     assert(this.lastAppended === 0, "replay comes before append")
     // A new store has no records.
     if (found === undefined) return undefined
-    const scan = yield* readStore(disk, found, each)
-    if ("what" in scan) return scan
+    // Only one write is in flight at a time, so only the last segment can contain unsynced bytes.
     const { name, number } = found.segments.at(-1)!
-    const end = scan.ends.get(number)!
     try {
-      disk.truncate(name, end)
+      disk.sync(name)
     } catch (thrown) {
       return diskRefused(`${disk.where}/${name}`, thrown)
     }
+    const scan = yield* readStore(disk, found, each)
+    if ("what" in scan) return scan
+    const end = scan.ends.get(number)!
     if (end < scan.lastSize) {
+      try {
+        disk.truncate(name, end)
+      } catch (thrown) {
+        return diskRefused(`${disk.where}/${name}`, thrown)
+      }
       mark(end === 0 ? "log: torn segment header" : "log: torn write")
       this.cut =
         `${disk.where}/${name}: cut ${scan.lastSize - end} bytes at byte ${end}, ` +

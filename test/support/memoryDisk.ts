@@ -43,6 +43,14 @@ export class MemoryDisk implements Disk {
     return bytes.length
   }
 
+  readAsync(...[name, from, into, done]: Parameters<Disk["readAsync"]>): void {
+    this.later(() =>
+      done(this.files.has(name) ? this.readInto(name, from, into) : new Error("no such file"))
+    )
+  }
+
+  sync(): void {}
+
   create(name: string, bytes: Uint8Array): void {
     this.files.set(name, [bytes.slice()])
   }

@@ -233,6 +233,7 @@ const parsed = (config: GroupConfig): GroupPlan["group"] => {
 /** Opening a log repairs it, and deletes what is left over. This disk stays as it is. */
 const unchanged = (disk: Disk): Disk =>
   Object.assign(Object.create(disk), {
+    sync: () => {},
     truncate: () => {},
     remove: () => {},
     removeFolder: () => {},

@@ -73,10 +73,21 @@ export class SimDisk {
       },
       readInto: (name, from, into) => {
         open()
+        return readInto(this.existing(name), from, into)
+      },
+      readAsync: (name, from, into, done) => {
+        open()
+        this.time.after(1, () => {
+          if (mount !== this.mounts) return
+          const file = this.files.get(name)
+          done(file === undefined ? new Error(`${name}: no such file`) : readInto(file, from, into))
+        })
+      },
+      sync: (name) => {
+        open()
         const file = this.existing(name)
-        const bytes = file.bytes.subarray(from, Math.min(file.length, from + into.length))
-        into.set(bytes)
-        return bytes.length
+        file.synced = file.length
+        this.operated()
       },
       create: (name, bytes) => {
         open()
@@ -234,6 +245,12 @@ export class SimDisk {
     if (file === undefined) throw new Error(`${name}: no such file`)
     return file
   }
+}
+
+const readInto = (file: SimFile, from: number, into: Uint8Array): number => {
+  const bytes = file.bytes.subarray(from, Math.min(file.length, from + into.length))
+  into.set(bytes)
+  return bytes.length
 }
 
 const write = (file: SimFile, chunk: Uint8Array): void => {

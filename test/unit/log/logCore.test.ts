@@ -4,6 +4,8 @@ import { recordMarks } from "../../../src/base/mark.ts"
 import type { Disk } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { LogCore, type StoreInvalid } from "../../../src/log/logCore.ts"
+import { SimDisk } from "../../../src/testing/node/simDisk.ts"
+import { VirtualTime } from "../../../src/testing/time/virtualTime.ts"
 import {
   MODEL_HEADER as HEADER,
   modelBlock,
@@ -356,8 +358,9 @@ describe("opening", () => {
     expect(invalid(open(files(one, gap))).what).toContain("begins with block 3")
   })
   it("reports the error of the disk, and the file", () => {
-    const broken = (what: "list" | "read" | "truncate" | "create") => {
-      const disk = new SteppedDisk(what === "create" ? undefined : written([[1]]))
+    const broken = (what: "list" | "read" | "sync" | "truncate" | "create") => {
+      const torn = changed(written([[1]]), "log-0000000001", (file) => file.slice(0, -1))
+      const disk = new SteppedDisk(what === "create" ? undefined : torn)
       Object.assign(disk, {
         [what]: () => {
           throw new Error("input/output error (EIO)")
@@ -366,15 +369,24 @@ describe("opening", () => {
       return invalid(open(disk, { init: true }))
     }
     expect(broken("list").where).toBe("memory")
-    for (const what of ["read", "truncate", "create"] as const) {
+    for (const what of ["read", "sync", "truncate", "create"] as const) {
       expect(broken(what).where).toBe("memory/log-0000000001")
       expect(broken(what).what).toBe("input/output error (EIO)")
     }
   })
-  it("syncs the log, because the last process may have died between write and sync", () => {
-    const files = written([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
-    const disk = new SteppedDisk(files)
-    opened(disk)
-    expect(disk.truncated).toEqual([`log-0000000002 ${files.get("log-0000000002")!.length}`])
+  it("replays only records that survive a power cut, after a kill between write and sync", () => {
+    for (let seed = 1; seed <= 20; seed++) {
+      const timing = { syncMsMax: 1, slowPerMille: 0, slowMsMax: 0 }
+      const disk = new SimDisk(new VirtualTime(), new Prng(seed), timing)
+      disk.stall(1_000)
+      opened(disk.mount(), { init: true }).append(recordOf(7))
+      expect(disk.unsyncedBytes).toBeGreaterThan(0)
+      // The next process finds the record in the page cache, and loses power during the replay.
+      const exposed: Array<Array<number>> = []
+      const log = unread(disk.mount()) as LogCore
+      log.replaying((record) => exposed.push([...record])).next()
+      disk.crash()
+      expect([exposed, replayed(opened(disk.mount()))]).toEqual([[[7]], [[7]]])
+    }
   })
 })

@@ -115,6 +115,24 @@ export class FileDisk implements Disk {
     })
   }
 
+  readAsync(
+    name: string,
+    from: number,
+    into: Uint8Array,
+    done: (result: number | Error) => void
+  ): void {
+    fs.open(join(this.where, name), "r", (unopened, fd) => {
+      if (unopened !== null) return done(diskError(unopened))
+      fs.read(fd, into, 0, into.length, from, (unread, length) =>
+        fs.close(fd, () => done(unread === null ? length : diskError(unread)))
+      )
+    })
+  }
+
+  sync(name: string): void {
+    this.changeDurably(name, () => {})
+  }
+
   create(name: string, bytes: Uint8Array): void {
     this.withSystemErrors(() => {
       const path = join(this.where, name)
@@ -132,11 +150,18 @@ export class FileDisk implements Disk {
   }
 
   truncate(name: string, length: number): void {
+    this.changeDurably(name, (fd) => {
+      if (length > fs.fstatSync(fd).size) throw new Error(`${name} became shorter meanwhile`)
+      fs.ftruncateSync(fd, length)
+    })
+  }
+
+  /** Opens an existing file for `change`, then syncs the file and the directory. */
+  private changeDurably(name: string, change: (fd: number) => void): void {
     this.withSystemErrors(() => {
       const fd = fs.openSync(join(this.where, name), "r+")
       try {
-        if (length > fs.fstatSync(fd).size) throw new Error(`${name} became shorter meanwhile`)
-        fs.ftruncateSync(fd, length)
+        change(fd)
         fs.fsyncSync(fd)
       } finally {
         fs.closeSync(fd)
@@ -250,11 +275,14 @@ export class FileDisk implements Disk {
     try {
       return work()
     } catch (thrown) {
-      const remedy = systemErrorRemedy(thrown)
-      throw Object.assign(new Error(systemErrorText(thrown)), { remedy })
+      throw diskError(thrown)
     }
   }
 }
+
+/** Converts a system error into the Error that {@link Disk.read} describes. */
+const diskError = (thrown: unknown): Error =>
+  Object.assign(new Error(systemErrorText(thrown)), { remedy: systemErrorRemedy(thrown) })
 
 const namesIn = (folder: string): ReadonlyArray<string> =>
   fs
