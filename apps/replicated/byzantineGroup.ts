@@ -1,6 +1,5 @@
 /** An instance of a group some of whose instances may lie. */
-import { createPublicKey, randomUUID } from "node:crypto"
-import { existsSync, readdirSync, readFileSync } from "node:fs"
+import { randomUUID } from "node:crypto"
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -9,8 +8,7 @@ import type { Told } from "../../gen/replicated/v1/replicated_pb.ts"
 import { learnerOf } from "../../src/quorum/learners.ts"
 import { type GroupConfig, GroupInvalid, parseGroup } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
-import { readJson } from "../../src/runtime/platform-node/files/readText.ts"
-import { rawOf } from "../../src/runtime/platform-node/keys/nodeKeys.ts"
+import { HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../src/runtime/platform-node/NodeGroup.ts"
 import { clientOf as hetpaxosClient } from "../hetpaxos/client.ts"
 import { HetPaxos, hetpaxos } from "../hetpaxos/protocol.ts"
@@ -22,6 +20,7 @@ import { digestOf, type Everywhere, everywhere } from "./everywhere.ts"
 import { inspectionOf } from "./inspection.ts"
 import { EVERYBODY, type GroupPort, Instance, type Order, type Outcome } from "./instance.ts"
 import type { Machine } from "./machine.ts"
+import type { Platform } from "./platform.ts"
 import { type RunningNode, runNode } from "./runNode.ts"
 import type { Program } from "./versions.ts"
 
@@ -37,16 +36,16 @@ interface ByzantineOptions {
   /** The instance has never run. Default: true where all addresses are on this machine. */
   readonly begin: boolean | undefined
   readonly context: Context.Context<never>
+  readonly platform: Platform
 }
 
 /** An instance that begins again has forgotten its votes, and could contradict them. */
 const mayInit = (
-  { group, self, data, begin }: ByzantineOptions,
+  { group, self, data, begin, platform }: ByzantineOptions,
   addresses: ReadonlyArray<string>
 ): boolean => {
   const mayBegin = begin ?? addresses.every(isLoopback)
-  const isEmpty = !existsSync(data) || readdirSync(data).length === 0
-  if (mayBegin || !isEmpty) return mayBegin
+  if (mayBegin || platform.openDirectory(data).list().length > 0) return mayBegin
   const first = `if instance ${self} has never run, give "begin: true"`
   const lost = `npx quorate keygen --from ${group} --replace ${self} --out next`
   throw new Error(`${data} is empty: ${first}; if it has lost its disk, run: ${lost}`)
@@ -57,7 +56,7 @@ export const joinByzantineGroup = async <State>(
   options: ByzantineOptions,
   warn: (line: string) => void
 ): Promise<RunningNode<State>> => {
-  const { group, self, data, key, context } = options
+  const { group, self, data, key, context, platform } = options
   const stopping = new AbortController()
   let isReady = false
   let latest: Machine<State> | undefined
@@ -77,8 +76,8 @@ export const joinByzantineGroup = async <State>(
       if (isReady) warn(message)
     }
   )
-  const { protocol, calls, addresses } = consensusOf(application, group, { key, self })
-  const config = (): GroupConfig => readJson(group) as GroupConfig
+  const { protocol, calls, addresses } = consensusOf(application, group, { key, self }, platform)
+  const config = (): GroupConfig => platform.readJson(group) as GroupConfig
   const init = mayInit(options, addresses)
   const instance: Instance<State> = new Instance(
     program,
@@ -89,7 +88,7 @@ export const joinByzantineGroup = async <State>(
     version: program.version,
     address: config().nodes.find(({ id }) => id === self)!.address,
     group: config,
-    ownerKey: rawOf(createPublicKey(readFileSync(key)))
+    ownerKey: platform.readKey(key).publicKey
   })
   return runNode({
     instance,
@@ -122,14 +121,21 @@ export interface Calls {
 }
 
 /** Returns what a group runs, and how its clients call it. */
-const consensusOf = (application: Everywhere<any>, group: string, client: Client) => {
-  const parsed = parseGroup(readJson(group), group)
+const consensusOf = (
+  application: Everywhere<any>,
+  group: string,
+  client: Client,
+  ports: HostPorts
+) => {
+  const parsed = parseGroup(ports.readJson(group), group)
   if (parsed instanceof GroupInvalid) throw parsed
   // Learners trust different instances. PBFT needs one number of faulty ones for all.
   const { learners } = parsed.system
   const addresses = [...parsed.addresses.values()]
   const { key, self = 0, learner = learners && learnerOf(learners, self) } = client
-  const links = NodeGroup.layerFile(group, { key, learner, watch: true })
+  const links = NodeGroup.layerFile(group, { key, learner, watch: true }).pipe(
+    Layer.provide(Layer.succeed(HostPorts, ports))
+  )
   const callsOf = <R>(
     runtime: ManagedRuntime.ManagedRuntime<R, unknown>,
     submit: (order: Asked) => Effect.Effect<Told, Error, R>
@@ -168,7 +174,7 @@ export const callsTo = <State>(program: Program<State>, group: string, client: C
     () => {},
     () => {}
   )
-  return consensusOf(application, group, client).calls
+  return consensusOf(application, group, client, nodeHostPorts).calls
 }
 
 class ByzantineCalls implements GroupPort {

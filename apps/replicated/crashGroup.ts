@@ -1,13 +1,14 @@
 /** An instance of a group whose instances may die, and never lie. */
 import { join } from "node:path"
-import * as Context from "effect/Context"
+import type * as Context from "effect/Context"
+import type { Disk } from "../../src/base/ports.ts"
 import { changingMembers } from "../paxos/members.ts"
+import type { ControlPlane } from "./controlPlane.ts"
 import { GroupCalls } from "./groupCalls.ts"
 import { inspectionOf } from "./inspection.ts"
 import { Instance } from "./instance.ts"
-import { InstanceTls } from "./instanceTls.ts"
 import { toldOutcome } from "./outcomes.ts"
-import { enterGroup, keepPlace, type Place } from "./place.ts"
+import { enterGroup, keepPlace, type Place, removeFormerMembers } from "./place.ts"
 import { protocolsOf } from "./protocol.ts"
 import { type RunningNode, runNode } from "./runNode.ts"
 import { gaugesOf, type Program } from "./versions.ts"
@@ -17,11 +18,13 @@ export const joinCrashGroup = <State>(
   place: Place,
   {
     data,
+    control,
     listen,
     context,
     report
   }: {
-    readonly data: string
+    readonly data: Disk
+    readonly control: ControlPlane
     readonly listen: string | undefined
     readonly context: Context.Context<never>
     readonly report: (line: string) => void
@@ -60,7 +63,7 @@ export const joinCrashGroup = <State>(
       group,
       id,
       {
-        dataFolder: join(data, `${id}`),
+        dataFolder: join(data.where, `${id}`),
         listen,
         // Whoever may connect is trusted. New instances ask for a place without knowing the group.
         plainClients: true,
@@ -72,10 +75,12 @@ export const joinCrashGroup = <State>(
       }
     ],
     enter: async () => {
-      if (!isTaken) await enterGroup(place, Context.get(context, InstanceTls))
+      if (!isTaken) await enterGroup(place, control)
     },
-    entered: () => {
-      if (!isTaken) keepPlace(data, { ...place, isTaken: true })
+    entered: async () => {
+      if (isTaken) return
+      keepPlace(data, { ...place, isTaken: true })
+      await removeFormerMembers(data, place)
     },
     leave: () => calls.handOver()
   })

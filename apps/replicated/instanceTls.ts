@@ -11,7 +11,7 @@ import type { GroupInvalid } from "../../src/runtime/group/Errors.ts"
 import { makePrint } from "../../src/runtime/observe/operatorLog.ts"
 import type { DialTlsFiles } from "../../src/runtime/platform-node/files/tlsFiles.ts"
 import { type LiveTls, openTls, reporting } from "../../src/runtime/platform-node/files/watchTls.ts"
-import { makeConnectCarrier } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
+import type { HostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import { keysOf, lookingKeyOf } from "../../src/runtime/platform-node/keys/sharedSecret.ts"
 
 /** The paths of an instance's files, in PEM. */
@@ -62,8 +62,8 @@ export const layerSecret = (secret: string, name: string): Layer.Layer<never> =>
   )
 
 /** Uses TLS for all connections, whatever their addresses say. */
-export const secureCarrier = (tls: Required<LiveTls>): Carrier["Service"] => {
-  const carrier = makeConnectCarrier(undefined, tls)
+export const secureCarrier = (tls: Required<LiveTls>, ports: HostPorts): Carrier["Service"] => {
+  const carrier = ports.makeCarrier(tls)
   return {
     ...carrier,
     isSecure: true,

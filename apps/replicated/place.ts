@@ -2,20 +2,17 @@
  * The place of an instance in its group. Each instance keeps its place beside its log. One that has
  * lost its disk takes a new place, because the old one has voted, and does not know for what.
  */
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs"
-import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
-import { Code, type ConnectError, createClient } from "@connectrpc/connect"
-import { type Here, Members, type Step } from "../../gen/paxos/v1/members_pb.ts"
+import type { Here, Step } from "../../gen/paxos/v1/members_pb.ts"
+import { errorText } from "../../src/base/errorText.ts"
+import type { Disk } from "../../src/base/ports.ts"
 import { faultsMax } from "../../src/quorum/FaultModel.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { SET_ASIDE } from "../../src/runtime/node/epochStore.ts"
-import { makeFolder, syncFolder } from "../../src/runtime/platform-node/files/fileDisk.ts"
 import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
-import { dialFailureText } from "../../src/runtime/platform-node/http2/tls.ts"
 import { epochsOf, type Known } from "../paxos/members.ts"
+import type { ControlPlane } from "./controlPlane.ts"
 import { FirstStart } from "./firstStart.ts"
-import { transportTo } from "./transport.ts"
 
 export interface Place {
   /** The member that this instance is. */
@@ -28,15 +25,14 @@ export interface Place {
   readonly isTaken: boolean
 }
 
-/** How to call the other instances, if they use TLS. */
-type Dial = Pick<Required<LiveTls>, "dial"> | undefined
-
 interface Options {
   /** The group as it begins. */
   readonly first: GroupConfig
   /** The place of this instance in the list of addresses. */
   readonly self: number
-  readonly data: string
+  /** The data directory, which contains one subdirectory for each member id. */
+  readonly data: Disk
+  readonly control: ControlPlane
   /** Where this instance listens. Default: its address */
   readonly listen?: string | undefined
   /** The group begins once all instances wait for it. Otherwise a person must order it, too. */
@@ -49,8 +45,6 @@ interface Options {
 }
 
 const FILE = "place.json"
-/** An instance that runs answers within this time. */
-const ANSWER_MS = 1_000
 const LOOK_MS = 200
 /** Several instances may wait for one that takes a place. Each waits for a random part of this. */
 const TURN_MS_MAX = 10_000
@@ -60,52 +54,59 @@ const ENTER_MS_MAX = 30_000
 const QUIET_MS_MAX = 3_000
 
 /** Keeps the place durably, before the instance says anything in it. */
-export const keepPlace = (data: string, place: Place): void => {
-  if (!existsSync(data)) makeFolder(data)
-  const file = join(data, FILE)
-  writeFileSync(`${file}.new`, JSON.stringify(place), { flush: true, mode: 0o600 })
-  renameSync(`${file}.new`, file)
-  syncFolder(data)
-  if (!place.isTaken || place.before === undefined) return
-  for (const name of readdirSync(data)) {
-    const isMember = /^\d+$/.test(name) && name !== `${place.id}`
-    // What was set aside may be the only copy of something: see docs/decisions/0038-recovery.md.
-    if (isMember && !existsSync(join(data, name, SET_ASIDE)))
-      rmSync(join(data, name), { recursive: true })
+export const keepPlace = (data: Disk, place: Place): void => {
+  try {
+    data.create(FILE, new TextEncoder().encode(JSON.stringify(place)))
+  } catch (cause) {
+    throw new Error(`failed to write ${data.where}/${FILE}: ${errorText(cause)}`, { cause })
   }
 }
 
-/** The group has gone on without the member of this folder, which takes part in nothing now. */
-const hasLeft = (folder: string): boolean => {
-  const file = join(folder, "epochs")
-  return existsSync(file) && JSON.parse(readFileSync(file, "utf8")).live.length === 0
+/** Deletes the logs of the members that this replica was before it took `place`. */
+export const removeFormerMembers = async (data: Disk, place: Place): Promise<void> => {
+  if (place.before === undefined) return
+  for (const name of data.list()) {
+    const isMember = /^\d+$/.test(name) && name !== `${place.id}`
+    // What was set aside may be the only copy of something: see docs/decisions/0038-recovery.md.
+    if (!isMember || data.folder!(name).list().includes(SET_ASIDE)) continue
+    const failure = await new Promise<string | undefined>((done) => data.removeFolder!(name, done))
+    if (failure !== undefined) throw new Error(`failed to delete ${failure}`)
+  }
 }
+
+/** Parses a JSON file, or returns `undefined` if the file is missing. */
+const readIfPresent = <A>(disk: Disk, name: string): A | undefined =>
+  disk.list().includes(name) ? JSON.parse(new TextDecoder().decode(disk.read(name))) : undefined
+
+/** The group has gone on without this member, which takes part in nothing now. */
+const hasLeft = (data: Disk, id: number): boolean =>
+  data.list().includes(`${id}`) &&
+  readIfPresent<{ live: ReadonlyArray<unknown> }>(data.folder!(`${id}`), "epochs")?.live.length ===
+    0
 
 /** Finds the place of this instance, or takes one. */
 export const findPlace = async (options: Options): Promise<Place> => {
-  const file = join(options.data, FILE)
-  const kept: Place | undefined = existsSync(file)
-    ? JSON.parse(readFileSync(file, "utf8"))
-    : undefined
+  const { data, control } = options
+  const kept = readIfPresent<Place>(data, FILE)
   const [own, service] = [options.first.group, kept?.group.group]
   if (service !== undefined && service !== own)
-    throw new Error(`${options.data} has the state of "${service}": give "${own}" a folder`)
+    throw new Error(`${data.where} has the state of "${service}": give "${own}" a folder`)
   const { address } = options.first.nodes[options.self - 1]!
   const other = kept?.group.nodes.find(({ id }) => id === kept.id)?.address
   if (other !== undefined && other !== address)
-    throw new Error(`${options.data} is the folder of ${other}: give each instance its own`)
-  const isLeft = kept !== undefined && hasLeft(join(options.data, `${kept.id}`))
+    throw new Error(`${data.where} is the folder of ${other}: give each instance its own`)
+  const isLeft = kept !== undefined && hasLeft(data, kept.id)
   if (kept?.isTaken === true && !isLeft) {
     // Some of the others only dial this instance: it would never hear that they refuse it.
-    void ask(othersOf(options), { case: undefined }, options.tls, openTo(options, 1))
+    void ask(othersOf(options), { case: undefined }, control, openTo(options, 1))
     return kept
   }
-  const firstStart = new FirstStart(options.first, address, options.tls)
-  await firstStart.listen(options.listen)
+  const firstStart = new FirstStart(options.first, address, control)
+  const close = await control.serveBootstrap(options.listen ?? address, firstStart)
   try {
     return await look(options, kept, isLeft, address, firstStart)
   } finally {
-    await firstStart.close()
+    await close()
   }
 }
 
@@ -135,14 +136,14 @@ const look = async (
   address: string,
   firstStart: FirstStart
 ): Promise<Place> => {
-  const { first, self, data, mayBegin, report, tls, signal } = options
+  const { first, self, data, mayBegin, report, tls, control, signal } = options
   const [others, closed] = [othersOf(options), openTo(options, 2)]
   let quietUntilMs = performance.now() + QUIET_MS_MAX
   for (;;) {
     const news = firstStart.news()
     // The first of them to begin waits for the others, and would answer them late.
     const nobody = firstStart.ordered.then((): ReadonlyArray<Here> => [])
-    const answers = await Promise.race([ask(others, { case: undefined }, tls, closed), nobody])
+    const answers = await Promise.race([ask(others, { case: undefined }, control, closed), nobody])
     if (mayBegin && self === 1 && kept === undefined) await firstStart.begin()
     const { isOrdered } = firstStart
     const epochs = epochsOf(answers)
@@ -152,7 +153,7 @@ const look = async (
     const hasMost = newest !== undefined && answers.length * 2 > newest.group.nodes.length
     if (hasMost && isLeft && place === undefined) checkRoom(newest.group, options, address)
     if (hasMost && !isNew) {
-      const taken = await takePlace(epochs, newest, { address, others, tls })
+      const taken = await takePlace(epochs, newest, { address, others, control })
       if (taken !== undefined) return { ...taken, ...(kept && { before: kept.id }) }
     } else if (kept && !isLeft && !hasMost) return kept
     else if (isNew && (hasMost || isOrdered))
@@ -169,7 +170,7 @@ const look = async (
           : mayBegin
             ? "the group begins once all instances run: start the others"
             : `if this is the first start of all instances, ${command}`
-      report(`${data} holds no state; ${what}`)
+      report(`${data.where} holds no state; ${what}`)
     }
     await Promise.race([news, sleep(LOOK_MS, undefined, { signal })])
   }
@@ -196,8 +197,8 @@ const takePlace = async (
   {
     address,
     others,
-    tls
-  }: Pick<Options, "tls"> & { readonly address: string; readonly others: ReadonlyArray<string> }
+    control
+  }: Pick<Options, "control"> & { readonly address: string; readonly others: ReadonlyArray<string> }
 ): Promise<Place | undefined> => {
   const last = epochs.at(-1)!
   if (last.state === "announced") {
@@ -206,7 +207,7 @@ const takePlace = async (
     if (last.linked.some((id) => !isMember(id))) return undefined
     // It has not come yet, or died.
     await sleep(TURN_MS_MAX * Math.random())
-    const now = epochsOf(await ask(others, { case: undefined }, tls)).at(-1)
+    const now = epochsOf(await ask(others, { case: undefined }, control)).at(-1)
     // The group has gone on: look again who is in it.
     if (now?.number !== last.number || now.state !== "announced") return undefined
   }
@@ -214,12 +215,12 @@ const takePlace = async (
   const unlisted = group.nodes.flatMap((node) =>
     node.address === address || others.includes(node.address) ? [] : [node.address]
   )
-  const gone = (await ask(unlisted, { case: undefined }, tls)).length === 0 ? unlisted : []
+  const gone = (await ask(unlisted, { case: undefined }, control)).length === 0 ? unlisted : []
   const staying = group.nodes.filter(
     (node) => node.address !== address && !gone.includes(node.address)
   )
   const next = nextGroup(group, [...staying, { id, address }], last.number + 1)
-  const answers = await ask(others, { case: "announce", value: JSON.stringify(next) }, tls)
+  const answers = await ask(others, { case: "announce", value: JSON.stringify(next) }, control)
   const isAnnounced = answers.filter(({ problem }) => problem === "").length * 2 > staying.length
   return isAnnounced ? { id, group: next, isTaken: false } : undefined
 }
@@ -237,14 +238,14 @@ export class Overtaken extends Error {}
 /** Resolves once the group has begun to count on this instance. Call it when the instance runs. */
 export const enterGroup = async (
   { id, group }: Pick<Place, "id" | "group">,
-  tls: Dial
+  control: ControlPlane
 ): Promise<void> => {
   const { epoch = 1, nodes } = group
   if (epoch === 1) return
   const others = nodes.flatMap((node) => (node.id === id ? [] : [node.address]))
   for (let untilMs = performance.now() + ENTER_MS_MAX; ; await sleep(LOOK_MS)) {
-    await ask(others, { case: "activate", value: epoch }, tls)
-    const answers = await ask(others, { case: undefined }, tls)
+    await ask(others, { case: "activate", value: epoch }, control)
+    const answers = await ask(others, { case: undefined }, control)
     const here = epochsOf(answers).find(({ number }) => number === epoch)
     if (here !== undefined && here.state !== "announced" && here.state !== "cancelled") return
     if (here?.state === "cancelled")
@@ -260,22 +261,11 @@ export const enterGroup = async (
 export const ask = async (
   addresses: ReadonlyArray<string>,
   step: Step["step"],
-  tls: Dial,
+  control: ControlPlane,
   closed?: (address: string) => void
 ): Promise<ReadonlyArray<Here>> => {
   const answers = await Promise.allSettled(
-    addresses.map(async (address) => {
-      // Each question has a connection of its own.
-      const transport = transportTo(address, tls?.dial, ANSWER_MS)
-      try {
-        return await createClient(Members, transport).change({ step }, { timeoutMs: ANSWER_MS })
-      } catch (error) {
-        const why = dialFailureText((error as Error).cause, tls?.dial)
-        if (why !== undefined) tls?.dial.failed?.(address, why)
-        if (tls === undefined && (error as ConnectError).code === Code.Canceled) closed?.(address)
-        throw error
-      }
-    })
+    addresses.map((address) => control.changeMembers(address, step, closed))
   )
   return answers.flatMap((it) => (it.status === "fulfilled" ? [it.value] : []))
 }

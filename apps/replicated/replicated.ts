@@ -9,6 +9,7 @@ import { decodePlain } from "../../src/base/plainData.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import { layerEnvironment } from "../../src/runtime/observe/environment.ts"
+import { HostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import { hostAndPort } from "../../src/runtime/platform-node/http2/http2Sessions.ts"
 import { environmentSecret } from "../../src/runtime/platform-node/keys/sharedSecret.ts"
 import { layerPrometheus } from "../../src/runtime/platform-node/Metrics.ts"
@@ -21,6 +22,7 @@ import { digestOf } from "./everywhere.ts"
 import type { CallOptions } from "./instance.ts"
 import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./instanceTls.ts"
 import { findPlace, Overtaken } from "./place.ts"
+import { nodePlatform, type Platform } from "./platform.ts"
 import type { RunningNode } from "./runNode.ts"
 import { callWhenDue, type Due, guarded, type Timed } from "./timed.ts"
 import type { ProgramWith } from "./versions.ts"
@@ -145,6 +147,11 @@ export interface StartOptions {
   readonly report?: ((line: string) => void) | undefined
   /** Ends the wait for others. */
   readonly signal?: AbortSignal | undefined
+}
+
+/** The options of `start()`, including the one that only the simulator sets. */
+export interface InternalStartOptions extends StartOptions {
+  readonly platform?: Platform
 }
 
 type Call<Command, Options = CallOptions> = Command extends {
@@ -276,21 +283,23 @@ export const replicated = <State, C extends Commands<State>>(
   }
   const join = async (
     options: StartOptions,
+    platform: Platform,
     context: Context.Context<never>
   ): Promise<RunningNode<State>> => {
     if (options.group !== undefined)
-      return joinByzantineGroup(program, { ...byzantine(name, options), context }, warn)
+      return joinByzantineGroup(program, { ...byzantine(name, options), context, platform }, warn)
     const { group, self } = groupOf(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
-    const { data, listen, begin: mayBegin = isLocal, report = warn, signal, links } = options
+    const { listen, begin: mayBegin = isLocal, report = warn, signal, links } = options
     const tls = Context.get(context, InstanceTls)
     const isOpen = !isLocal || (listen !== undefined && !isLoopback(listen))
     if (isOpen && tls === undefined && links !== "plaintext") throw new TypeError(OPEN)
-    const here = { first: group, self, data, listen }
+    const data = platform.openDirectory(options.data)
+    const here = { data, control: platform.controlPlane(tls), listen, report }
     for (;;) {
-      const place = await findPlace({ ...here, mayBegin, report, tls, signal })
+      const place = await findPlace({ ...here, first: group, self, mayBegin, tls, signal })
       try {
-        return await joinCrashGroup(program, place, { data, listen, context, report })
+        return await joinCrashGroup(program, place, { ...here, context })
       } catch (error) {
         if (!(error instanceof Overtaken)) throw error
       }
@@ -298,16 +307,17 @@ export const replicated = <State, C extends Commands<State>>(
   }
   return {
     program,
-    start: async (given) => {
+    start: async ({ platform = nodePlatform(), ...given }: InternalStartOptions) => {
       const options = { ...given, listen: await withPort(given.listen) }
       if (typeof options.data !== "string")
         throw new TypeError('"data" is missing: the folder in which this instance keeps its state')
       checkTls(options)
-      const secret = secretOf(options)
+      const secret = secretOf(options, platform)
       // An instance that waits for others answers probes, too.
       const { metrics, tls, self = 1, report = warn } = options
-      const observers = Layer.merge(
-        layerEnvironment(process.env),
+      const observers = Layer.mergeAll(
+        Layer.succeed(HostPorts, platform),
+        layerEnvironment(platform.environment),
         metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
       )
       const who = `instance ${self}`
@@ -320,7 +330,7 @@ export const replicated = <State, C extends Commands<State>>(
       )
       const running = await observed
         .context()
-        .then((context) => join(options, context))
+        .then((context) => join(options, platform, context))
         .catch(async (error) => {
           await observed.dispose()
           throw error
@@ -360,8 +370,11 @@ const OPEN =
   "to trust everybody"
 
 /** The text of a variable that nobody has set may be empty. That is no secret. */
-const secretOf = ({ secret, tls, group, links }: StartOptions): string | undefined => {
-  const given = secret || (tls || group ? undefined : environmentSecret())
+const secretOf = (
+  { secret, tls, group, links }: StartOptions,
+  { environment }: Platform
+): string | undefined => {
+  const given = secret || (tls || group ? undefined : environmentSecret(environment))
   const ways = [
     given && (secret ? '"secret"' : "QUORATE_SECRET"),
     tls && '"tls"',

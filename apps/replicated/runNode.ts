@@ -9,6 +9,7 @@ import { Carrier } from "../../src/runtime/carrier/Carrier.ts"
 import { Member } from "../../src/runtime/node/Member.ts"
 import * as Replica from "../../src/runtime/node/Replica.ts"
 import { CurrentMetrics } from "../../src/runtime/observe/Observe.ts"
+import { HostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../src/runtime/platform-node/NodeGroup.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { OutcomeUnknown } from "./errors.ts"
@@ -28,7 +29,7 @@ export interface RunningNode<State> {
 
 interface NodeParts<State> {
   readonly instance: Instance<State>
-  /** What observes the node, and its TLS. */
+  /** The observers, TLS files and host ports of the node. */
   readonly context: Context.Context<never>
   readonly stopping: AbortController
   readonly protocols: ReadonlyArray<Protocol<any, never>>
@@ -38,7 +39,7 @@ interface NodeParts<State> {
   /** Runs when the node listens. */
   readonly enter?: () => Promise<void>
   /** Runs when the instance has all that the group had decided. */
-  readonly entered?: () => void
+  readonly entered?: () => void | Promise<void>
   /** Runs before the node stops, if it is not dead already. */
   readonly leave?: () => Promise<void>
   /** Runs when the node has ended, however it did. */
@@ -88,7 +89,9 @@ export const runNode = async <State>({
     ),
     Layer.effect(
       Carrier,
-      Effect.map(Carrier, (it) => (tls === undefined ? it : secureCarrier(tls)))
+      Effect.map(Carrier, (it) =>
+        tls === undefined ? it : secureCarrier(tls, Context.get(context, HostPorts))
+      )
     )
   ).pipe(Layer.provide(member))
   // The node is ready before the service is: that listens once it has started.
@@ -104,7 +107,7 @@ export const runNode = async <State>({
     await enter?.()
     // A node that halts never gets ready.
     await Promise.race([instance.ready(), stopped])
-    entered?.()
+    await entered?.()
   } catch (error) {
     // The program may try again, with the same data folder.
     await close(error as Error)

@@ -1,17 +1,19 @@
 import { expect, it } from "vitest"
+import { httpControlPlane } from "../../apps/replicated/controlPlane.ts"
 import { FirstStart } from "../../apps/replicated/firstStart.ts"
 import { freePorts } from "../support/processes.ts"
 
 it("wakes the first instance when one comes, and that one when the group begins", async () => {
   const nodes = (await freePorts(2)).map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
   const group = { group: "seats", faults: "crash", f: 0, durable: true, nodes } as const
-  const [first, last] = nodes.map(({ address }) => new FirstStart(group, address, undefined))
-  await first!.listen()
-  await last!.listen()
+  const control = httpControlPlane(undefined)
+  const [first, last] = nodes.map(({ address }) => new FirstStart(group, address, control))
+  const closeFirst = await control.serveBootstrap(nodes[0]!.address, first!)
+  const closeLast = await control.serveBootstrap(nodes[1]!.address, last!)
   const [mayBegin, begins] = [first!.news(), last!.news().then(() => last!.isOrdered)]
   await fetch(`http://${nodes[0]!.address}`)
   await mayBegin
   expect(await first!.begin()).toBeUndefined()
   expect(await begins).toBe(true)
-  await Promise.all([first!.close(), last!.close()])
+  await Promise.all([closeFirst(), closeLast()])
 })

@@ -24,7 +24,7 @@ import {
   Stop
 } from "../../../src/runtime/platform-node/command.ts"
 import { makeEpoch } from "../../../src/runtime/platform-node/epochFolder.ts"
-import { makeFolder } from "../../../src/runtime/platform-node/files/fileDisk.ts"
+import { makeFolder, openDirectory } from "../../../src/runtime/platform-node/files/fileDisk.ts"
 import {
   systemErrorRemedy,
   systemErrorText
@@ -203,7 +203,7 @@ const begin = (
     for (const record of restoredLog(installed, pieces())) append(record)
     return [installed]
   })
-  keepPlace(folder, { id: 1, group: configOf(plan), isTaken: true })
+  keepPlace(openDirectory(folder), { id: 1, group: configOf(plan), isTaken: true })
 }
 const NAME_BYTES = 6
 

@@ -18,17 +18,15 @@ import type { Operator } from "../node/Operator.ts"
 import { penaltiesProblem } from "../node/Penalties.ts"
 import { makeSharedHost, SharedHost } from "../node/SharedHost.ts"
 import { makePrint } from "../observe/operatorLog.ts"
-import { FileDisk, openFileDisk } from "./files/fileDisk.ts"
-import { checked, checkPrivate, readJson, readText } from "./files/readText.ts"
+import { checked } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 import { followGroup, watchGroup } from "./files/watchGroup.ts"
 import { openTls } from "./files/watchTls.ts"
-import { makeConnectCarrier } from "./http2/connectCarrier.ts"
+import { HostPorts } from "./hostPorts.ts"
 import { overHttp2 } from "./http2/tcpLinks.ts"
 import { isSecure } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
-import { nodeVerifier, readSigner } from "./keys/nodeKeys.ts"
 
 export type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
@@ -125,7 +123,7 @@ const makeCarrier = Effect.fnUntraced(function* (
     }),
     isNode
   })
-  const carrier = makeConnectCarrier(undefined, {
+  const carrier = (yield* HostPorts).makeCarrier({
     dial,
     listen,
     sharedAddress: options?.sharedAddress
@@ -223,7 +221,7 @@ export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupIn
       const print = makePrint(yield* Effect.context<never>(), { host: address })
       const files = { dial: tls, listen: listenTls }
       const { dial, listen } = yield* openTls(files, { name, print, isNode: true })
-      const carrier = makeConnectCarrier(undefined, { dial, listen, sharedAddress })
+      const carrier = (yield* HostPorts).makeCarrier({ dial, listen, sharedAddress })
       return yield* makeSharedHost({ carrier, signer, address, name, print })
     })
   )
@@ -299,7 +297,7 @@ const makeMember = Effect.fnUntraced(function* (
     id,
     init,
     halted,
-    verifier: nodeVerifier,
+    verifier: (yield* HostPorts).verifier,
     sha256: nodeSha256,
     ...listen,
     development: process.env["NODE_ENV"] === "development",
@@ -320,18 +318,18 @@ const makeMember = Effect.fnUntraced(function* (
 })
 
 /** Lets the node follow its group file, from when it listens until the scope ends. */
-const followed = (path: string, { operator }: MemberOptions) =>
-  Effect.map(
-    Effect.acquireRelease(
-      Effect.sync(() => new AbortController()),
-      (over) => Effect.sync(() => over.abort())
-    ),
-    (over) => (running: Operator) => {
-      const warn = (message: string) => void process.emitWarning(message)
-      void followGroup(path, running, over.signal, warn)
-      operator?.(running)
-    }
+const followed = Effect.fnUntraced(function* (path: string, { operator }: MemberOptions) {
+  const { readJson } = yield* HostPorts
+  const over = yield* Effect.acquireRelease(
+    Effect.sync(() => new AbortController()),
+    (over) => Effect.sync(() => over.abort())
   )
+  return (running: Operator) => {
+    const warn = (message: string) => void process.emitWarning(message)
+    void followGroup(() => readJson(path), running, over.signal, warn)
+    operator?.(running)
+  }
+})
 
 /** Checks that the node listens as others dial it: with TLS, or without. */
 const checkListen = (
@@ -364,15 +362,7 @@ const unusable = (path: string, what: string, remedy: string) =>
 
 /** Reads a private key from a file. */
 const readKey = (path: string): Effect.Effect<Signer, GroupInvalid> =>
-  checked(() => {
-    const signer = readSigner(readText(path, "name the file of a private key"))
-    if (signer === undefined) {
-      const remedy = "make one with npx quorate keygen"
-      throw unusable(path, "it holds no ed25519 private key in PEM", remedy)
-    }
-    checkPrivate(path)
-    return signer
-  })
+  Effect.flatMap(HostPorts, (ports) => checked(() => ports.readKey(path)))
 
 const checkMemberKey = Effect.fnUntraced(function* (
   group: Group["Service"],
@@ -390,9 +380,9 @@ const checkMemberKey = Effect.fnUntraced(function* (
 
 const openDisk = (folder: string, init: boolean) =>
   Effect.acquireRelease(
-    Effect.suspend(() => {
-      const disk = openFileDisk({ folder, init })
-      return disk instanceof FileDisk ? Effect.succeed(disk) : Effect.fail(new StoreInvalid(disk))
+    Effect.flatMap(HostPorts, (ports) => {
+      const disk = ports.openDisk({ folder, init })
+      return "what" in disk ? Effect.fail(new StoreInvalid(disk)) : Effect.succeed(disk)
     }),
     (disk) =>
       Effect.callback<void>((resume) => {
@@ -413,14 +403,16 @@ const groupOf = (
   source: string | GroupConfig,
   learner: string | undefined
 ): Effect.Effect<Group["Service"], GroupInvalid> =>
-  checked(() => {
-    const where = typeof source === "string" ? source : VALUE
-    const group = parseGroup(typeof source === "string" ? readJson(source) : source, where)
-    if (group instanceof GroupInvalid) throw group
-    const problem = learnerProblem(group, learner)
-    if (problem !== undefined) throw new GroupInvalid({ where, ...problem })
-    return viewedBy(group, learner)
-  })
+  Effect.flatMap(HostPorts, ({ readJson }) =>
+    checked(() => {
+      const where = typeof source === "string" ? source : VALUE
+      const group = parseGroup(typeof source === "string" ? readJson(source) : source, where)
+      if (group instanceof GroupInvalid) throw group
+      const problem = learnerProblem(group, learner)
+      if (problem !== undefined) throw new GroupInvalid({ where, ...problem })
+      return viewedBy(group, learner)
+    })
+  )
 
 const watchedGroup = (
   path: string,

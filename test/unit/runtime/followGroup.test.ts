@@ -4,6 +4,7 @@ import { join } from "node:path"
 import { Effect } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
 import type { EpochHere, Operator } from "../../../src/runtime/node/Operator.ts"
+import { readJson } from "../../../src/runtime/platform-node/files/readText.ts"
 import { followGroup } from "../../../src/runtime/platform-node/files/watchGroup.ts"
 import { eventually } from "../../support/eventually.ts"
 import { temporaryFolder } from "../../support/processes.ts"
@@ -41,7 +42,12 @@ const begins = async (
     activate: () => Effect.sync(() => void (isActivated = true))
   } as Partial<Operator> as Operator
   const over = new AbortController()
-  const following = followGroup(path, operator, over.signal, () => {})
+  const following = followGroup(
+    () => readJson(path),
+    operator,
+    over.signal,
+    () => {}
+  )
   await eventually(() => looks > 1)
   over.abort()
   await following

@@ -50,6 +50,12 @@ export const openFileDisk = (options: FileDiskOptions): FileDisk | StoreInvalid 
   }
 }
 
+/** Opens a directory without locking it, and creates the directory if it is missing. */
+export const openDirectory = (path: string): Disk => {
+  if (!fs.existsSync(path)) makeFolder(path)
+  return new FileDisk(path, () => {}, false)
+}
+
 /** The files hold all that users have stored. */
 const PRIVATE_FILE = 0o600
 

@@ -3,7 +3,9 @@ import { readFileSync, type Stats, statSync } from "node:fs"
 import { resolve } from "node:path"
 import * as Effect from "effect/Effect"
 import { errorText } from "../../../base/errorText.ts"
+import type { Signer } from "../../../base/ports.ts"
 import { GroupInvalid, groupInvalid } from "../../group/Errors.ts"
+import { readSigner } from "../keys/nodeKeys.ts"
 import { systemErrorRemedy, systemErrorText } from "./systemError.ts"
 
 /**
@@ -17,6 +19,17 @@ export const readText = (path: string, wrongPath: string): string => {
     const what = `it cannot be read: ${systemErrorText(error)}`
     throw groupInvalid(resolve(path), what, systemErrorRemedy(error, wrongPath))
   }
+}
+
+/** Reads a private key from a file. @throws GroupInvalid */
+export const readKeyFile = (path: string): Signer => {
+  const signer = readSigner(readText(path, "name the file of a private key"))
+  if (signer === undefined) {
+    const remedy = "make one with npx quorate keygen"
+    throw groupInvalid(resolve(path), "it holds no ed25519 private key in PEM", remedy)
+  }
+  checkPrivate(path)
+  return signer
 }
 
 /** @throws GroupInvalid if other users can read the file of a private key */

@@ -7,7 +7,6 @@ import { GroupInvalid, groupInvalid } from "../../group/Errors.ts"
 import type { Group, GroupConfig } from "../../group/Group.ts"
 import { planOf } from "../../group/groupDescription.ts"
 import type { EpochHere, Operator } from "../../node/Operator.ts"
-import { readJson } from "./readText.ts"
 
 /** A client that watches its group file reads it again after so long. */
 export const FILE_MS = 2_000
@@ -67,7 +66,7 @@ const MISSING_MS = 10_000
  * @param warn gets one line about a file that cannot be used
  */
 export const followGroup = async (
-  path: string,
+  readFile: () => unknown,
   operator: Operator,
   over: AbortSignal,
   warn: (message: string) => void
@@ -80,7 +79,7 @@ export const followGroup = async (
     const last = epochs.at(-1)
     if (last === undefined || over.aborted) return
     try {
-      const next = readJson(path) as GroupConfig
+      const next = readFile() as GroupConfig
       const { epoch = 1 } = next
       const isWaiting = epoch === last.epoch && last.state === "announced"
       if (epoch <= last.epoch && !isWaiting) continue

@@ -5,8 +5,8 @@ import type { SharedKey } from "../http2/tls.ts"
 const CHARS_MIN = 16
 
 /** The secret of the environment, for whoever was given none. An empty variable counts as none. */
-export const environmentSecret = (): string | undefined =>
-  process.env["QUORATE_SECRET"] || undefined
+export const environmentSecret = (environment = process.env): string | undefined =>
+  environment["QUORATE_SECRET"] || undefined
 
 /**
  * @param secret several are parted by commas: this host proves the first one, and accepts all

@@ -1,0 +1,27 @@
+/**
+ * Everything through which a replica reaches the network, the file system and the environment.
+ *
+ * `start()` takes the platform as an internal option, so that the simulator can run the production
+ * code on a simulated machine. A replica must perform no I/O outside these ports, apart from TLS
+ * files and metrics, which the simulator does not enable. Timers, clocks and randomness need no
+ * port, because the simulator intercepts their globals.
+ */
+import type { Disk } from "../../src/base/ports.ts"
+import { openDirectory } from "../../src/runtime/platform-node/files/fileDisk.ts"
+import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
+import { type HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
+import { type ControlPlane, httpControlPlane } from "./controlPlane.ts"
+
+export interface Platform extends HostPorts {
+  /** Opens a data directory without locking it, and creates the directory if it is missing. */
+  readonly openDirectory: (path: string) => Disk
+  readonly controlPlane: (tls: LiveTls | undefined) => ControlPlane
+  readonly environment: NodeJS.ProcessEnv
+}
+
+export const nodePlatform = (): Platform => ({
+  ...nodeHostPorts,
+  openDirectory,
+  controlPlane: httpControlPlane,
+  environment: process.env
+})
