@@ -90,6 +90,46 @@ describe("the durability gate", () => {
     expect(node.queues()["gate"]).toBe(0)
   })
 
+  it.each([true, false])(
+    "P11: does not apply a decision before the node's own vote is durable (mayForget: %s)",
+    (mayForget) => {
+      const applied: Array<unknown> = []
+      // The node's own vote is sufficient to decide a slot.
+      const alone = protocolOf(
+        "alone",
+        {
+          submit: ["multiparty", ({ forward }) => forward.vote({ slot: 1 })],
+          vote: [
+            "phase",
+            {
+              lane: "slots",
+              index: ({ slot }: { slot: number }) => slot,
+              each: ({ message, apply }: any) => apply(message)
+            }
+          ]
+        },
+        {
+          lanes: { slots: { window: 4 } },
+          application: {
+            command: json,
+            initial: () => ({}),
+            apply: (_, command) => void applied.push(command),
+            mayForget
+          }
+        }
+      )
+      const disk = new SlowDisk()
+      const { node } = nodeOn(openLog(disk), { protocols: [alone] })
+      node.boot()
+      node.fromClient(7, request("alone", "submit", {}))
+      node.drain()
+      expect(applied).toEqual([])
+      disk.writes.shift()!()
+      node.drain()
+      expect(applied).toEqual([{ slot: 1 }])
+    }
+  )
+
   it("writes all records of a turn at once", () => {
     const disk = new SlowDisk()
     const { node } = nodeOn(openLog(disk))
