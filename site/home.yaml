@@ -1,11 +1,11 @@
 layout: home
-title: Consensus for Node.js
+title: All-to-all multiparty RPC for TypeScript
 hero:
-  text: Several machines, one answer.
+  text: All-to-all multiparty RPC for TypeScript
   tagline: >-
-    Quorate brings consensus to Node.js. Keep the state of your service when a machine dies, or
-    write a protocol of your own.
+    Declare phases in Protobuf and write one quorum function per phase. Quorate delivers the
+    messages, counts the votes and recovers from crashes.
   actions:
-    - { theme: brand, text: Replicate a service, link: /learn/service }
-    - { theme: alt, text: Write a protocol, link: /learn/first-protocol }
-    - { theme: alt, text: Break one in the playground, link: /playground }
+    - { theme: brand, text: Write a protocol, link: /learn/first-protocol }
+    - { theme: alt, text: Replicate a service, link: /learn/service }
+    - { theme: alt, text: Open the playground, link: /playground }
