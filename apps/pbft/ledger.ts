@@ -45,6 +45,7 @@ export const ledger: Application.Application<
 > = {
   operation: LedgerOperationSchema,
   result: LedgerResultSchema,
+  tentative: true,
   initial: () => new Table<Account>().set(TREASURY, { owner: "", tokens: TOKENS, changedMs: 0 }),
   apply: (state, message, { clientKey, timeMs: changedMs }) => {
     const { operation } = message

@@ -198,10 +198,12 @@ const unknownIn = ({ requests }: Batch, { calls }: Judging) =>
   requests.filter((request) => !calls.knows(request))
 
 /**
- * The node runs the batch at once, if it can take back what that changes. The client believes the
- * result if a quorum gives the same (5.1).
+ * If the application enables tentative execution, a replica executes the batch as soon as it is
+ * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
-export const prepare = (application: Application.Versioned, canUndo: boolean): On<"prepare"> => ({
+export const prepare = (
+  application: Application.Versioned & { readonly tentative?: boolean }
+): On<"prepare"> => ({
   ...slots,
   agreed: {
     // The node has the primary's proposal. A correct node knows all of its clients.
@@ -219,7 +221,7 @@ export const prepare = (application: Application.Versioned, canUndo: boolean): O
       return [
         store.prepared(votes.certificate),
         forward.commit(votes.value),
-        canUndo ? apply(decoded(batch).commands, { tentative: true }) : wait
+        application.tentative ? apply(decoded(batch).commands, { tentative: true }) : wait
       ]
     }
   }

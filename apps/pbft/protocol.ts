@@ -70,7 +70,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       offered,
       download,
       prePrepare: prePrepare(application),
-      prepare: prepare(application, Application.canUndo(application)),
+      prepare: prepare(application),
       commit,
       want,
       give,

@@ -10,6 +10,7 @@ export const store: Application.Application<
   operation: StoreOperationSchema,
   result: StoreResultSchema,
   initial: () => new Table(),
+  tentative: true,
   apply: (state, { operation }) => {
     if (operation.case === "get") return found(state.get(operation.value))
     if (operation.case === "put") state.set(operation.value.key, operation.value.value)

@@ -128,13 +128,15 @@ describe("a tentative apply", () => {
     expect(nodes.run(1)).toBe(true)
   })
 
-  it("needs a state that is made of tables", () => {
-    const initial = () => ({ text: "" })
-    const nodes = new Nodes(ledgerOf(script, { initial }), 1, "crash")
+  it.each([
+    ["the application has not opted in", { tentative: false }],
+    ["the state is not made of tables", { initial: () => ({ text: "" }) }]
+  ])("is rejected if %s", (_, application) => {
+    const nodes = new Nodes(ledgerOf(script, application), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))
     expect(nodes.outputs.at(-1)).toMatchObject({
       output: {
-        detail: "ledger/slot applies tentatively, but its application's state is not made of tables"
+        detail: expect.stringContaining('ledger/slot applies tentatively, which requires "tentative')
       }
     })
   })

@@ -41,6 +41,7 @@ export const ledgerOf = (
       application: {
         command: json,
         initial: (): Ledger => new Table(),
+        tentative: true,
         apply: (state: Ledger, { value }: Put) => write(state, value),
         ...application
       },

@@ -144,6 +144,7 @@ const wild: ProtocolSpec = protocolOf(
     application: {
       command: json,
       membersChange: true,
+      tentative: true,
       initial: () => ({}),
       apply: () => ({ text: "applied" }),
       read: () => ({ text: "read" })

@@ -24,11 +24,18 @@ import type { ReadOnly } from "./Stateful.ts"
 export interface Application<State, Op extends DescMessage, Res extends DescMessage> {
   readonly operation: Op
   readonly result: Res
-  /**
-   * Makes the first state: plain data. PBFT runs operations one message earlier if it is a `Table`,
-   * or an object of them.
-   */
+  /** Creates the initial state, which must be plain data. */
   readonly initial: () => State
+  /**
+   * Enables tentative execution: PBFT executes an operation as soon as it is prepared, which saves
+   * one message delay, and rolls it back if a different operation commits. The state must be a
+   * `Table` or an object of tables. `apply` must have no side effects, because it can see
+   * operations that never commit. Paxos and Heterogeneous Paxos ignore this option.
+   *
+   * @defaultValue false
+   * @source Castro and Liskov, Practical Byzantine Fault Tolerance, OSDI 1999, section 5.1
+   */
+  readonly tentative?: boolean
   /**
    * Tells what is wrong with an operation, which then fails with that text, and does not
    * run. It depends on the operation alone. `reads`: the operation must change nothing.
@@ -41,8 +48,10 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
    */
   readonly version?: (timeMs: number) => number
   /**
-   * Runs an operation, which changes the state in place. It must do the same at every node. A throw
-   * halts the node.
+   * Executes a committed operation and changes the state in place. It must be deterministic, and a
+   * throw halts the node. Unless {@link tentative} is set, it sees an operation only once a power
+   * failure can no longer undo it. A restarted node executes its log again, so side effects can
+   * repeat.
    */
   readonly apply: (state: State, operation: MessageShape<Op>, about: About) => MessageInitShape<Res>
   /**
@@ -139,15 +148,23 @@ class AboutCommand implements About {
   }
 }
 
-/** The application as a protocol declares it. */
+/**
+ * Converts an application to the form in which a protocol declares it.
+ *
+ * @throws TypeError if `tentative` is set for a state that cannot be rolled back
+ */
 export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
   application: Application<State, Op, Res>
 ) => {
   const { operation, result, initial, apply, read, gauges, size, recovered } = application
+  const { tentative = false } = application
+  if (tentative && !isMadeOfTables(initial()))
+    throw new TypeError('"tentative" requires a state that is a Table or an object of Tables')
   const { encode } = codecOf(result)
   return {
     command: CommandSchema,
     initial,
+    tentative,
     apply: (
       state: State,
       command: Command,
@@ -193,10 +210,6 @@ const callerOf = ({ clientKey, operator }: Called): Caller => ({
   clientKey,
   operator: operator === true && clientKey.length > 0
 })
-
-/** True if nodes can take back what an operation has changed, so that it may run tentatively. */
-export const canUndo = ({ initial }: Pick<Application<unknown, never, never>, "initial">) =>
-  isMadeOfTables(initial())
 
 /** Tells what is wrong with the content of an operation. */
 export const wrongWith = <Op extends DescMessage>(

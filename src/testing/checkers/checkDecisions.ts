@@ -220,7 +220,7 @@ export class DecisionChecker {
           // Nodes refuse such a command alike, and it changes nothing.
           if (command === undefined) continue
           const { stateBytesMax } = LIMITS
-          const context = { lane, index, call, stateBytesMax }
+          const context = { lane, index, call, stateBytesMax, tentative: false }
           const ended = this.end(application.apply(state, command, context))
           const result = typeof ended === "function" ? ended(state) : ended
           if (call !== undefined) this.compare(call, result, answer)
