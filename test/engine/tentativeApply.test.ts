@@ -136,7 +136,9 @@ describe("a tentative apply", () => {
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))
     expect(nodes.outputs.at(-1)).toMatchObject({
       output: {
-        detail: expect.stringContaining('ledger/slot applies tentatively, which requires "tentative')
+        detail: expect.stringContaining(
+          'ledger/slot applies tentatively, which requires "tentative'
+        )
       }
     })
   })

@@ -115,3 +115,15 @@ export const noting = (node: NodeId, events: Array<string>): PortTo => {
 /** A message between nodes that has only a number. */
 export const numbered = (sequence: number): Uint8Array =>
   encodeMessage({ kind: "retransmit", sequence })
+
+/** A node that applies each decision immediately, without waiting for the durability barrier. */
+export const applyBeforeDurable: Decorate = {
+  engine: stepping(
+    (step) => (input) =>
+      [...step(input)].flatMap((output) =>
+        output.kind === "barrier" && "atMs" in input
+          ? [...step({ kind: "durable", atMs: input.atMs, token: output.token })]
+          : [output]
+      )
+  )
+}

@@ -169,7 +169,22 @@ export class Checkers {
   /** Wraps the protocol of a node until its next restart. Checks all messages that handlers get. */
   wrap(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
     if (!this.isCorrect(node)) return spec
-    return this.deliveries.wrap(seenOnce((what) => this.fail(what), spec, node))
+    const checked = seenOnce((what) => this.fail(what), spec, node)
+    return this.deliveries.wrap(this.checkApply(checked, node))
+  }
+
+  /** Checks that the state machine sees only durable decisions, because it may publish them. */
+  private checkApply(spec: ProtocolSpec, node: NodeId): ProtocolSpec {
+    const application = spec.stateful?.application
+    if (application === undefined) return spec
+    const apply: typeof application.apply = (state, command, context) => {
+      if (!context.tentative && this.isCorrect(node)) {
+        this.agreementOf(node).decisions.applied(node, command, context)
+        this.quorum(node, context.lane, context.index)
+      }
+      return application.apply(state, command, context)
+    }
+    return { ...spec, stateful: { ...spec.stateful, application: { ...application, apply } } }
   }
 
   /** A message reached a node's engine. */

@@ -5,10 +5,17 @@ import { decodePlain, encodePlain } from "../../base/plainData.ts"
 import { isLastSession, type LaneKey, laneOfBytes, laneText } from "../../messages/laneKey.ts"
 import { type CallName, CallView, type Item, sameBatch } from "../../server/types/batch.ts"
 import type { Decided, Installed, LowWaterMark } from "../../server/types/LogRecord.ts"
-import { decoded, type ProtocolSpec } from "../../server/types/Protocol.ts"
+import { type ApplyContext, decoded, type ProtocolSpec } from "../../server/types/Protocol.ts"
 import { type CallKey, callKey, callText } from "./checkAnswers.ts"
 import type { Place } from "./checkRealTime.ts"
 import { difference } from "./difference.ts"
+
+/** A call of a state machine's `apply` function. */
+interface Execution {
+  readonly node: NodeId
+  readonly call: CallKey | undefined
+  readonly command: Uint8Array
+}
 
 /**
  * Checks that correct nodes decide the same commands at each index of a lane, each node once, and
@@ -33,6 +40,8 @@ export class DecisionChecker {
   private readonly undecided = new Set<CallKey>()
   /** Where a command of each call was first decided. */
   private readonly called = new Map<CallKey, Pick<Decided, "lane" | "index">>()
+  /** Executions at indexes whose decision no log has persisted yet, by lane and index. */
+  private readonly unconfirmed = new Map<string, Array<Execution>>()
   /** States that nodes installed during the run, and states that they hold at its end. */
   private readonly states: Array<{
     readonly node: NodeId
@@ -79,11 +88,41 @@ export class DecisionChecker {
     if (before === undefined) {
       indexes.set(index, decided)
       this.deciders.set(decided, node)
+      for (const execution of this.unconfirmed.get(where) ?? []) this.confirm(execution, decided)
+      this.unconfirmed.delete(where)
     } else if (!sameDecision(before, decided)) {
       const [mine, others] = [decided, before].map((it) => this.commandsOf(it))
       const first = `node ${this.deciders.get(before)}`
       this.fail(difference(`agreement: node ${node} decided ${where} as`, mine, first, others))
     }
+  }
+
+  /**
+   * Records that a node's state machine has seen a command. The command must appear at the same
+   * index in the final history, even if the node crashes before it persists the decision.
+   */
+  applied(node: NodeId, command: object, { lane, index, call }: ApplyContext): void {
+    const codec = this.spec.stateful!.application!.command
+    const execution = { node, call: call && keyOf(call), command: codec.encode(command) }
+    const decided = this.lanes.get(lane)?.get(index)
+    if (decided !== undefined) return this.confirm(execution, decided)
+    const where = `${laneText(lane)}/${index}`
+    this.unconfirmed.set(where, [...(this.unconfirmed.get(where) ?? []), execution])
+  }
+
+  private confirm(execution: Execution, decided: Decided): void {
+    const codec = this.spec.stateful!.application!.command
+    const isDecided = decided.items.some(({ call, command }) => {
+      if ((call && callKey(call.session, call.index)) !== execution.call) return false
+      // A faulty client may have used a different encoding of the same message.
+      const message = decoded(codec, command)
+      return message !== undefined && bytesEqual(codec.encode(message), execution.command)
+    })
+    if (isDecided) return
+    const where = `${laneText(decided.lane)}/${decided.index}`
+    const applied = `durability: at ${where}, node ${execution.node} applied`
+    const command = codec.decode(execution.command)
+    this.fail(difference(applied, command, "the group decided", this.commandsOf(decided)))
   }
 
   /** For people to read. */
@@ -150,6 +189,8 @@ export class DecisionChecker {
   /** Finds an index that some correct nodes never decided, or a hole below a decided index. */
   missing(correct: ReadonlyArray<NodeId>): string | undefined {
     for (const call of this.undecided) if (!this.called.has(call)) return this.lost(call)
+    for (const [where, [first]] of this.unconfirmed)
+      return `durability: node ${first!.node} applied ${where}, which the group never decided`
     for (const [lane, all] of this.lanes) {
       const [first, last = Number.POSITIVE_INFINITY] = [this.first(lane), this.last(lane)]
       const indexes = [...all.keys()].filter((index) => index <= last)

@@ -6,7 +6,7 @@ import { ReplicatedStore, requestOf } from "../../../apps/paxos/replicatedStore.
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { checkRun, choicesOf, Exhaustive } from "../../../src/testing/index.ts"
 import { PROTOCOLS, RUNS } from "../../../tools/protocols.ts"
-import { firstFailure } from "../../simulator/support.ts"
+import { applyBeforeDurable, firstFailure } from "../../simulator/support.ts"
 import { acting } from "../../support/acting.ts"
 import { brokenBy } from "../../support/paxosRun.ts"
 import { seedsOf } from "../../support/seeds.ts"
@@ -81,6 +81,13 @@ it.each(Object.entries(bugs))("finds %s", (_, { changes, sign, first }) => {
   const choices = choicesOf(spec, calls)
   const options = { spec: planted, model, nodes, promises, choices, byzantine: 0, crash: true }
   expect(firstFailure({ ...options, faults: "all" }, 300, first)?.failure).toMatch(sign)
+})
+
+it("finds a node that applies a decision before its own vote is durable", () => {
+  const choices = choicesOf(spec, calls)
+  const faults = { byzantine: 0, crash: true, faults: "all" } as const
+  const options = { spec, model, nodes, promises, choices, ...faults, decorate: applyBeforeDurable }
+  expect(firstFailure(options, 20)?.failure).toMatch(/quorum: node \d finished slots/)
 })
 
 it("the clients of the store notice nodes that answer every read as they are", () => {
