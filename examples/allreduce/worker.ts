@@ -12,10 +12,10 @@ export const Worker = AllReduce.protocol({
   share: {
     agreeOn: (m) => m.workers,
     // All workers add the gradients in the same order, so their sums are equal to the last bit.
-    each: ({ votes, reply, wait }) =>
+    each: ({ votes, reply }) =>
       votes.count === votes.value
         ? reply(votes.matching.map(({ message }) => message.gradient!).reduce(add, NOTHING))
-        : wait
+        : []
   },
   sumAlong: ({ message: { weights, workers, sum }, self, reply }) =>
     Effect.gen(function* () {

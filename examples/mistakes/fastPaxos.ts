@@ -57,10 +57,10 @@ export const FastPaxos = Paxos.protocol(
     },
     accepted: {
       ...decision,
-      each: ({ votes, round, system, calls, reply, wait }) =>
+      each: ({ votes, round, system, calls, reply }) =>
         votes.agreed(round === 0 ? system.all : system.quorum)
           ? [...calls.after(0)].map(({ call }) => reply({ text: votes.value.text }, { call }))
-          : wait
+          : []
     }
   }
 )

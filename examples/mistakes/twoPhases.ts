@@ -26,11 +26,11 @@ export const TwoPhases = Commitment.protocol(
     transact: ({ forward }) => forward.vote({}, { to: COORDINATOR }),
     vote: {
       ...transaction,
-      each: ({ votes, state, system, store, forward, wait }) => {
+      each: ({ votes, state, system, store, forward }) => {
         const outcome = { committed: true }
         return votes.agreed(system.all) && state.committed === undefined
           ? [store(outcome), forward.decide(outcome)]
-          : wait
+          : []
       }
     },
     // Only three phases need it.

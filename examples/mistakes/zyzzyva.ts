@@ -36,12 +36,12 @@ export const ZyzzyvaNode = Zyzzyva.protocol(
     },
     accepted: {
       ...decision,
-      each: ({ votes, system, calls, store, reply, wait }) =>
+      each: ({ votes, system, calls, store, reply }) =>
         votes.agreed(system.all)
           ? [...calls.after(0)].map(({ call }) => reply({ text: votes.value.text }, { call }))
           : votes.agreed(system.quorum)
             ? store.certificate(votes.value)
-            : wait
+            : []
     },
     viewChange: {
       ...decision,

@@ -107,6 +107,28 @@ describe("a rule that waits", () => {
     expect(delivered(nodes)).toEqual([1])
   })
 
+  it.each<[string, (context: any) => boolean]>([
+    ["votes.agreed", ({ votes, system }) => votes.agreed(system.all)],
+    ["votes.count", ({ votes }) => votes.count === 3],
+    ["votes.all", ({ votes }) => votes.all.length === 3],
+    ["votes.matching", ({ votes }) => votes.matching.length === 3],
+    ["votes.for", ({ votes, message }) => votes.for(message).count === 3]
+  ])("runs again under each, once per message, when %s changes", (_, isComplete) => {
+    const authors: Array<number> = []
+    const nodes = fresh({
+      each: (it) => {
+        if (!isComplete(it)) return it.wait
+        if (it.self === 1) authors.push(it.author)
+        return []
+      }
+    })
+    for (const id of [1, 2, 3]) {
+      nodes.call(id, propose(1, 0))
+      nodes.settle()
+    }
+    expect([authors.sort(), waiting(nodes)]).toEqual([[1, 2, 3], 0])
+  })
+
   it("is forgotten with its slot", () => {
     const nodes = fresh({ each: [inView, ({ message, deliver }) => deliver(message)] }, 2)
     nodes.call(2, propose(1, 5))
