@@ -81,10 +81,6 @@ const submit = ({ revision: last, changes, seconds, ends }: State, command: Comm
   const operations = held ? command.operations : command.otherwise
   const raised = operations.flatMap(({ operation: it }) => (it.case === "raise" ? it.value : []))
   const before = [last, ...raised].reduce((a, b) => (a > b ? a : b))
-  if (seconds === 0 && operations.some(({ operation }) => operation.case === "temporary")) {
-    const output = create(ResultSchema, { outcome: Result_Outcome.TOO_EARLY, revision: before })
-    return { state: { revision: before, changes, seconds, ends }, output }
-  }
   const revision = before + 1n
   const counts = operations.some(
     ({ operation: it }) => it.case === "second" && it.value === seconds

@@ -16,14 +16,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import { type Data as Bytes, charsOf, dataBytes, del, putTemporary, renew } from "./commands.ts"
-import {
-  isUnanswered,
-  type Revision,
-  readPages,
-  submit,
-  watch,
-  whenPossible
-} from "./storeClient.ts"
+import { isUnanswered, type Revision, readPages, submit, watch } from "./storeClient.ts"
 
 /** The store has deleted the key of an owner, or may do so soon. */
 export class KeyLost extends Data.TaggedError("KeyLost")<{ readonly message: string }> {}
@@ -67,13 +60,10 @@ export const own = Effect.fnUntraced(function* (key: Bytes, value: Bytes, ttlSec
   const ttlMs = 1_000 * ttlSeconds
   /** The key lives for `ttlMs` at least from this time on. */
   let aliveMs = 0
-  const write = Effect.gen(function* () {
-    aliveMs = yield* nowMs
-    return yield* submit(putTemporary(key, value, ttlSeconds))
-  })
   const owned = yield* Effect.acquireRelease(
     Effect.gen(function* () {
-      const result = yield* whenPossible(write)
+      aliveMs = yield* nowMs
+      const result = yield* submit(putTemporary(key, value, ttlSeconds))
       if (result.outcome !== Result_Outcome.DONE) return yield* new NotWritten({ result })
       return { key: dataBytes(key), revision: result.revision, origin: result.origin }
     }),

@@ -41,9 +41,8 @@ export const lookUp = (
   if (kind === "range") return fill(itemsIn(state, value), value.limit, room)
   if (kind === "changes") return changesAfter(state, value, room)
   if (kind === "size") {
-    const { items, bytes, seconds = 0, temporary } = state
-    const size = { keys: items.size, bytes, seconds, temporary: temporary?.size ?? 0 }
-    return { size: { ...size, raises: true } }
+    const { items, bytes, seconds, temporary } = state
+    return { size: { keys: items.size, bytes, seconds, temporary: temporary.size } }
   }
   if (kind === "roles") return rolesIn(state.rules)
   if (kind !== "get") return {}

@@ -42,10 +42,10 @@ export interface State {
   readonly changes: Table<ReadonlyArray<Change>>
   /** The size of `changes`. */
   changesBytes: number
-  /** The store counts them: see temporaryKeys.ts. 0: there are no temporary keys yet. */
+  /** The store counts them: see temporaryKeys.ts. */
   seconds: number
   /** The temporary keys, in the order in which they go. */
-  temporary: Table<0>
+  readonly temporary: Table<0>
   /** The rights of each user. Without rules everybody may do all. */
   rules?: Rules
 }
@@ -85,9 +85,6 @@ export const apply = (
   command: Command,
   about: Omit<Application.About, "version">
 ): Result => {
-  // A checkpoint of an older version has neither.
-  state.seconds ??= 0
-  state.temporary ??= new Table()
   const refusal = denied(state.rules, command, about)
   if (refusal !== undefined) return { outcome: Result_Outcome.DENIED, denied: refusal }
   const short = putOne(state, command, about)
@@ -98,8 +95,6 @@ export const apply = (
   }
   // No key is in two of them.
   const changes = branch.operations.flatMap(({ operation }) => changesOf(state, operation))
-  if (state.seconds === 0 && changes.some(({ ttl }) => ttl !== undefined))
-    return { outcome: Result_Outcome.TOO_EARLY, revision: BigInt(state.revision) }
   const growth = changes.reduce((sum, change) => sum + growthOf(state, change), 0)
   // Commands that need no more room always run, so that one can delete.
   if (growth > 0 && state.bytes + growth > about.stateBytesMax) {

@@ -4,16 +4,14 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import { Application, type CallFailed, Quorum } from "quorate"
-import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+import type { CallFailed } from "quorate"
 import {
   type Answer,
   type Item,
   type Range,
   type RangeSchema,
   type Result,
-  Result_Outcome,
-  type Size
+  Result_Outcome
 } from "../../gen/paxos/v1/store_pb.ts"
 import { type CallOptions, clientOf } from "./client.ts"
 import { type CommandInit, charsOf, commandOf } from "./commands.ts"
@@ -48,42 +46,6 @@ export const read = (command: CommandInit, options?: CallOptions) =>
   )
 
 export const SIZE = commandOf({ case: "size", value: {} })
-
-/**
- * Writes temporary keys. Before the first ones all nodes must answer: one with an older version
- * would keep such keys, and so differ from the others for good.
- */
-export const whenPossible = <E, R>(write: Effect.Effect<Result, E, R>) =>
-  Effect.flatMap(write, (result) =>
-    result.outcome === Result_Outcome.TOO_EARLY
-      ? Effect.andThen(beginToCount, write)
-      : Effect.succeed(result)
-  )
-
-/** Tells what each node knows. Fails if one does not answer. */
-const allKnow = Effect.fnUntraced(function* (isKnown: (size: Size | undefined) => boolean) {
-  const { read } = yield* Paxos
-  const nodes = yield* read(Application.operationOf(store, SIZE), Quorum.all())
-  return nodes.every(({ message }) =>
-    isKnown(Application.resultOf(store, message).answers[0]?.size)
-  )
-})
-
-const beginToCount = Effect.gen(function* () {
-  if (yield* allKnow((size) => size?.seconds !== undefined))
-    yield* submit(commandOf({ case: "second", value: 0 }))
-})
-
-/**
- * All later revisions are above this one. So they are above those of a lost store, and locks have
- * higher numbers. Returns false, and does nothing, if a node has an older version: its revisions
- * would differ from those of the others for good.
- */
-export const raise = Effect.fnUntraced(function* (revision: bigint) {
-  const isPossible = yield* allKnow((size) => size?.raises === true)
-  if (isPossible) yield* submit(commandOf({ case: "raise", value: revision }))
-  return isPossible
-})
 
 const UNANSWERED: ReadonlyArray<string> = [
   "deadline_exceeded",

@@ -28,14 +28,7 @@ import {
   wrongWith
 } from "../commands.ts"
 import { LOST_MAX } from "../store.ts"
-import {
-  raise,
-  readInOrder,
-  readPages,
-  revisionText,
-  submit,
-  whenPossible
-} from "../storeClient.ts"
+import { readInOrder, readPages, revisionText, submit } from "../storeClient.ts"
 import { groupAnswers, patientRead, untilAnswered } from "./longJob.ts"
 
 export class BackupFailed extends Data.TaggedError("BackupFailed")<{ readonly message: string }> {}
@@ -214,10 +207,7 @@ export const RESTORE = Command.make(
     )
     known.return()
     // Before the first item is there, so that no lock gets a lower number.
-    if (!(yield* raise(yield* aboveAll(survey)))) {
-      const message = "restoring needs all nodes on this version; see status"
-      return yield* new BackupFailed({ message })
-    }
+    yield* submit(commandOf({ case: "raise", value: yield* aboveAll(survey) }))
     const parts = partsOf(itemsIn(file), first)
     const writeParts = Effect.gen(function* () {
       for (;;) {
@@ -237,9 +227,7 @@ export const RESTORE = Command.make(
 /** Writes what the store lacks of some items. */
 const write = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {
   for (let left = items; left.length > 0; ) {
-    const { outcome, answers } = yield* untilAnswered((options) =>
-      whenPossible(submit(putNew(left), options))
-    )
+    const { outcome, answers } = yield* untilAnswered((options) => submit(putNew(left), options))
     if (outcome === Result_Outcome.FULL)
       return yield* new BackupFailed({ message: "the store is full" })
     if (outcome !== Result_Outcome.OTHERWISE) return

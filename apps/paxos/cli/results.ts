@@ -28,8 +28,7 @@ const OUTCOMES: { readonly [outcome: number]: string } = {
   [Result_Outcome.DONE]: "ok",
   [Result_Outcome.OTHERWISE]: "conflict",
   [Result_Outcome.FULL]: "full",
-  [Result_Outcome.TOO_LARGE]: "too large",
-  [Result_Outcome.TOO_EARLY]: "too early: temporary keys need all nodes on this version; see status"
+  [Result_Outcome.TOO_LARGE]: "too large"
 }
 export const outcomeText = ({ outcome }: Result) => Effect.succeed([OUTCOMES[outcome]!])
 

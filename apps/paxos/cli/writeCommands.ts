@@ -5,12 +5,12 @@ import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { type CommandInit, compareAndSet, del, get, put, putTemporary } from "../commands.ts"
-import { submit, whenPossible } from "../storeClient.ts"
+import { submit } from "../storeClient.ts"
 import { bytesOf, revisionOf, secondsOf, usageError, wordsOf } from "./data.ts"
 import { itemsText, outcomeText, print } from "./results.ts"
 
 const run = (command: CommandInit) =>
-  Effect.flatMap(whenPossible(submit(command)), (result) => print(result, outcomeText))
+  Effect.flatMap(submit(command), (result) => print(result, outcomeText))
 
 const KEY = Argument.String("key")
 

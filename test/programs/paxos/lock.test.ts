@@ -14,7 +14,7 @@ import {
 import { countSeconds } from "../../../apps/paxos/countSeconds.ts"
 import { type Owned, own, whileOwned, withLock } from "../../../apps/paxos/lock.ts"
 import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
-import { read, submit, whenPossible } from "../../../apps/paxos/storeClient.ts"
+import { read, submit } from "../../../apps/paxos/storeClient.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import { seedsOf } from "../../support/seeds.ts"
@@ -83,7 +83,7 @@ const renewer = (key: string) =>
       operation(
         name,
         key,
-        Effect.map(whenPossible(submit(command)), ({ outcome }) => outcome === Result_Outcome.DONE)
+        Effect.map(submit(command), ({ outcome }) => outcome === Result_Outcome.DONE)
       ).pipe(Effect.orElseSucceed(() => undefined))
     let isThere: boolean | undefined = false
     for (let i = 0; i < RENEWALS; i++) {

@@ -30,7 +30,7 @@ import { decodePlain, encodePlain } from "../../../src/base/plainData.ts"
 import { plainText } from "../../../src/testing/history/plainText.ts"
 import { ORIGIN, storeModel } from "../../../tools/storeModel.ts"
 
-const { DONE, FULL, TOO_EARLY, TOO_LARGE } = Result_Outcome
+const { DONE, FULL, TOO_LARGE } = Result_Outcome
 const SIZE = commandOf({ case: "size", value: {} })
 
 /** It gives the store the origin of the model. */
@@ -138,16 +138,13 @@ describe("the store", () => {
     expect([state.bytes, state.items.size]).toEqual([0, 0])
   })
 
-  it("can have temporary keys after a checkpoint of an older version", () => {
-    const { seconds, temporary, ...older } = initial()
-    const state = older as State
+  it("reports temporary keys in its size until they expire", () => {
+    const state = initial()
     const size = () => read(state, create(CommandSchema, SIZE), NOBODY)!.answers![0]!.size
     expect(size()).toMatchObject({ seconds: 0, temporary: 0 })
-    expect(run(state, putTemporary("a", "", 1)).outcome).toBe(TOO_EARLY)
-    run(state, second(0))
     expect(run(state, putTemporary("a", "", 1)).outcome).toBe(DONE)
-    expect(size()).toMatchObject({ seconds: 1, temporary: 1 })
-    for (const passed of [1, 2]) run(state, second(passed))
+    expect(size()).toMatchObject({ seconds: 0, temporary: 1 })
+    for (const passed of [0, 1]) run(state, second(passed))
     expect([state.bytes, size()]).toMatchObject([0, { keys: 0, temporary: 0 }])
   })
 
