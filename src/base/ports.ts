@@ -100,11 +100,8 @@ export const CIPHER_KEY_BYTES = 32
 export const NONCE_BYTES = 12
 export const TAG_BYTES = 16
 
-/** Each nonce may be used only once with a key, to make a tag or to encrypt. */
+/** Each nonce may be used only once with a key. */
 export interface Cipher {
-  /** Returns the tag of bytes that are sent without encryption. */
-  readonly tag: (nonce: Uint8Array, bytes: Uint8Array) => Uint8Array
-  readonly tagFits: (nonce: Uint8Array, bytes: Uint8Array, tag: Uint8Array) => boolean
   readonly encrypt: (nonce: Uint8Array, bytes: Uint8Array) => Sealed
   /** Returns `undefined` if the tag does not fit. */
   readonly decrypt: (nonce: Uint8Array, sealed: Sealed) => Uint8Array | undefined

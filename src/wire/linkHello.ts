@@ -12,14 +12,8 @@ import { decodeFields, encodeFields } from "./smallMessageCodec.ts"
  */
 export type LinkStrength = "plaintext" | "encrypted"
 
-/**
- * Link version 2 has a third strength, `authenticated`: others can read such links. Files of that
- * time ask for it, and mean `encrypted` now. Members of version 2 know it by this name alone.
- */
-export type OldStrength = LinkStrength | "authenticated"
-
 /** On the wire a strength is its place here, from 1 on. */
-export const STRENGTHS: ReadonlyArray<OldStrength> = ["plaintext", "authenticated", "encrypted"]
+export const STRENGTHS: ReadonlyArray<LinkStrength> = ["plaintext", "encrypted"]
 
 export const LINK_NONCE_BYTES = 32
 const MAC_BYTES = 32
@@ -30,7 +24,7 @@ const VERSIONS_MAX = 16
 
 export interface LinkHello {
   readonly version: number
-  readonly strength: OldStrength
+  readonly strength: LinkStrength
   /** 32 bytes each, or none on a plaintext link. */
   readonly hostKey: Uint8Array
   readonly nonce: Uint8Array

@@ -20,16 +20,14 @@ const partOf = ({ name, methods, stateful }: ProtocolSpec): Part => [
   name,
   methods
     .map((m): Part => {
-      const part = [m.fullName, m.call, m.signed === true, [...m.forwards].sort()] as const
       const { rounds = 1 } = typeof m.handler === "function" ? {} : m.handler
-      return rounds === 1 ? part : [...part, rounds]
+      return [m.fullName, m.call, m.signed === true, [...m.forwards].sort(), rounds]
     })
     .sort(byName),
   Object.entries(stateful?.lanes ?? {})
     .map(([lane, spec]): Part => {
       const { window = 0, rounds = 1, finishBelow = false } = spec
-      // The texts of earlier versions.
-      return [lane, window, rounds, finishBelow ? "set" : ""]
+      return [lane, window, rounds, finishBelow]
     })
     .sort(byName)
 ]

@@ -1,7 +1,4 @@
-/**
- * A group in one process with its attackers, which may change the code of their clients. Attacks
- * also run in the folder of an older version, so they import only what that has, too.
- */
+/** A group in one process, with attackers that may change the code of their clients. */
 import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import type { DescService } from "@bufbuild/protobuf"
@@ -13,7 +10,7 @@ import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { freePorts } from "../../bench/freePorts.ts"
 
-/** A folder for the attack, and what its group file says in this version alone. */
+/** A folder for the attack, and additional fields for its group file. */
 const [folder = "", more = "{}"] = process.argv.slice(2)
 
 /** Longer than any machine takes. */
@@ -53,7 +50,7 @@ export class AttackedGroup {
   }
 
   /**
-   * Makes the keys and the group file. Old files have "authenticated" links: see finding 2.
+   * Makes the keys and the group file.
    * @param first the key of node 1
    */
   static async make(
@@ -66,7 +63,7 @@ export class AttackedGroup {
     const nodes = ports.map((port, i) => {
       return { id: i + 1, address: `127.0.0.1:${port}`, key: keys[i]!.publicKey }
     })
-    const file = { group: "attacked", faults, durable: true, links: "authenticated", nodes }
+    const file = { group: "attacked", faults, durable: true, links: "encrypted", nodes }
     return new AttackedGroup(protocol, keys, { ...file, ...JSON.parse(more) })
   }
 

@@ -77,8 +77,7 @@ const findPair = (digestBytes: number): readonly [number, number] => {
   return [START_MS, START_MS + 1]
 }
 
-// The last byte of a newer signature is its version.
-const digestBytes = (signed(2, voteFor(START_MS)).length - SIGNATURE_BYTES) & ~1
+const digestBytes = signed(2, voteFor(START_MS)).length - SIGNATURE_BYTES
 const [first, second] = findPair(digestBytes).map((timeMs) => voteFor(timeMs)) as [
   Uint8Array,
   Uint8Array
@@ -86,14 +85,14 @@ const [first, second] = findPair(digestBytes).map((timeMs) => voteFor(timeMs)) a
 const ofNode2 = signed(2, first)
 
 /** Says whether node 2 and two others have prepared the batch, for everybody who has the group. */
-const certified = (body: Uint8Array, others: ReadonlyArray<number>, signature = ofNode2) => {
+const certified = (body: Uint8Array, others: ReadonlyArray<number>) => {
   const votes = others.map((author) => ({ author, signature: signed(author, body) }))
   const certificate = {
     ...place,
     lane: Buffer.from(place.lane),
     index: BigInt(SLOT),
     body,
-    votes: [{ author: 2, signature }, ...votes]
+    votes: [{ author: 2, signature: ofNode2 }, ...votes]
   }
   const verdict = Proof.verifyCertificate(group, certificate as any, { verify, method: PREPARE })
   return verdict.holds ? "prepared" : verdict.why
@@ -103,7 +102,5 @@ show({
   digestBytes,
   // Node 1 is faulty, and signs both.
   first: certified(first, [1, 4]),
-  second: certified(second, [1, 3]),
-  // Without its version a newer signature has the form of an older one.
-  older: certified(first, [1, 4], ofNode2.subarray(0, SIGNATURE_BYTES + digestBytes))
+  second: certified(second, [1, 3])
 })

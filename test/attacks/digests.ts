@@ -1,12 +1,11 @@
 /**
- * Runs collision.ts with digests that are 12 bytes shorter in all signature trees. So 2^16 tries do
+ * Runs collision.ts with digests that are 12 bytes shorter in the signature tree. So 2^16 tries do
  * what 2^64 would.
  */
 import { registerHooks } from "node:module"
 
 const CUT = 12
-/** Where the length of a digest stands, in either version. */
-const LENGTH = /(?<=DIGEST_BYTES = |quorate-branch\/\d"\), )\d+/g
+const LENGTH = /(?<=DIGEST_BYTES = )\d+/g
 
 registerHooks({
   load: (url, context, next) => {

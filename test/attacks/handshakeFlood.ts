@@ -1,7 +1,6 @@
 /**
  * Attacks a node: one connection begins handshake after handshake, each with the same hello. So the
- * attacker computes nothing. It has the bytes of docs/PROTOCOL.md and nothing of src, so it can
- * attack other versions too.
+ * attacker computes nothing. It follows docs/PROTOCOL.md and imports nothing from src.
  */
 import { randomBytes } from "node:crypto"
 import { connect } from "node:http2"
@@ -11,11 +10,9 @@ const field = (number: number, bytes: Uint8Array): Uint8Array =>
   Buffer.concat([Uint8Array.of((number << 3) | 2, bytes.length), bytes])
 
 const firstMessage = (): Uint8Array => {
-  // Links that prove keys, in all versions.
-  const versionAndStrength = Uint8Array.of(0x08, 2, 0x10, 2)
+  const versionAndStrength = Uint8Array.of(0x08, 1, 0x10, 2)
   const keys = [3, 4, 5].map((number) => field(number, randomBytes(32)))
-  const otherVersions = Uint8Array.of(0x32, 2, 3, 4)
-  const hello = Buffer.concat([versionAndStrength, ...keys, otherVersions])
+  const hello = Buffer.concat([versionAndStrength, ...keys])
   const frame = Buffer.concat([Uint8Array.of(0x08, 1), field(9, hello)])
   const packet = field(1, frame)
   return Buffer.concat([Uint8Array.of(0, 0, 0, 0, packet.length), packet])

@@ -14,7 +14,6 @@ const optionsOf = (sequence: number, method: string) => ({
   route: { link: LINK, group: "g", from: 1, to: 2 },
   limits: LIMITS,
   sequence,
-  readable: true,
   methodName: (id: number) => (id === methodId(method) ? method : undefined)
 })
 

@@ -39,7 +39,7 @@ describe("the protocol page", () => {
     expect(hello).toEqual({ sequence: 1, credit: 0, content: linkHello() })
     expect(open).toMatchObject({
       sequence: 2,
-      content: { kind: "open", channel: 1, hello: { version: 2, group: "demo", node: 2 } }
+      content: { kind: "open", channel: 1, hello: { version: 1, group: "demo", node: 2 } }
     })
     expect(request).toMatchObject({
       sequence: 3,

@@ -25,19 +25,17 @@ import {
 
 const channel = fc.integer({ min: 1, max: 0xffff_ffff })
 const anyChannel = fc.oneof(channel, fc.constant(0))
-const linkHello = fc
-  .constantFrom("plaintext" as const, "authenticated" as const, "encrypted" as const)
-  .chain((strength) => {
-    const keyed = strength === "plaintext" ? empty : exactly(32)
-    return fc.record({
-      version: fc.integer({ min: 1, max: 9 }),
-      strength: fc.constant(strength),
-      hostKey: keyed,
-      nonce: keyed,
-      ephemeralKey: keyed,
-      versions: fc.array(fc.integer({ min: 1, max: 300 }), { maxLength: 3 })
-    })
+const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((strength) => {
+  const keyed = strength === "plaintext" ? empty : exactly(32)
+  return fc.record({
+    version: fc.integer({ min: 1, max: 9 }),
+    strength: fc.constant(strength),
+    hostKey: keyed,
+    nonce: keyed,
+    ephemeralKey: keyed,
+    versions: fc.array(fc.integer({ min: 1, max: 300 }), { maxLength: 3 })
   })
+})
 const parts = fc.oneof(
   fc.record({ hello: linkHello.map(encodeLinkHello) }),
   fc.record({ proof: fc.record({ signature, mac: exactly(32) }).map(encodeLinkProof) }),

@@ -29,7 +29,7 @@ export const accepting = (options?: Partial<AcceptorOptions>): Handshake =>
   acceptorHandshake({
     suite: nodeCrypto,
     signer: bob,
-    strengths: ["authenticated", "encrypted"],
+    strengths: ["encrypted"],
     allow: () => undefined,
     ...options
   })

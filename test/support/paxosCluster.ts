@@ -15,7 +15,6 @@ import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import type { Limits } from "../../src/base/limits.ts"
 import { keygen } from "../../src/runtime/platform-node/keygen.ts"
 import { ROOT } from "../repository/sources.ts"
-import { storeIn } from "./checkOut.ts"
 import { freePorts, Program, programOf, temporaryFolder } from "./processes.ts"
 
 const KV = "apps/paxos/cli/main.ts"
@@ -23,8 +22,8 @@ const KV = "apps/paxos/cli/main.ts"
 const CALL_MS_MAX = 300_000
 
 /** Sets the limits of a process before its program starts. */
-const limitsOption = (limits: Partial<Limits>, folder = ROOT): string => {
-  const module = pathToFileURL(join(folder, "src/base/limits.ts"))
+const limitsOption = (limits: Partial<Limits>): string => {
+  const module = pathToFileURL(join(ROOT, "src/base/limits.ts"))
   const change = `Object.assign(LIMITS, ${JSON.stringify(limits)})`
   const text = `import { LIMITS } from "${module}"; ${change}`
   return `--import=data:text/javascript,${encodeURIComponent(text)}`
@@ -39,8 +38,6 @@ export class PaxosCluster {
   private readonly programs = new Map<number, Program>()
   /** Replicas that start from now on have these limits. */
   limits: Partial<Limits> | undefined
-  /** Replicas that start from now on run from this folder, with another version. */
-  versionFolder: string | undefined
 
   private constructor(ports: ReadonlyArray<number>, limits?: Partial<Limits>, links?: string) {
     this.limits = limits
@@ -72,10 +69,9 @@ export class PaxosCluster {
   run(id: number, ...more: ReadonlyArray<string>): Program {
     const group = more.includes("--group") ? [] : ["--group", this.groupFile]
     const options = [...group, "--id", String(id), "--data", this.dataFolder(id)]
-    const program = this.versionFolder === undefined ? programOf(KV) : [storeIn(this.versionFolder)]
     if (this.keys !== undefined) options.push("--key", join(this.keys, `node-${id}.pem`))
-    const args = [...program, "serve", ...options, ...more]
-    const env = this.limits && { NODE_OPTIONS: limitsOption(this.limits, this.versionFolder) }
+    const args = [...programOf(KV), "serve", ...options, ...more]
+    const env = this.limits && { NODE_OPTIONS: limitsOption(this.limits) }
     return new Program(process.execPath, args, { env: env ?? {} })
   }
 

@@ -132,13 +132,13 @@ const TELLS_MEMORY = `data:text/javascript,${encodeURIComponent(
 /** The arguments with which Node runs a program of this repository. */
 export const programOf = (file: string): ReadonlyArray<string> => {
   const bundle = inject("bundles")?.[file]
-  return bundle === undefined ? sourceOf(file, ROOT) : [bundle]
+  return bundle === undefined ? sourceOf(file) : [bundle]
 }
 
-/** The same for a folder with the sources of any version. */
-export const sourceOf = (file: string, folder: string): ReadonlyArray<string> => [
+/** The arguments that run a program from its sources, never from a bundle. */
+export const sourceOf = (file: string): ReadonlyArray<string> => [
   "--conditions=quorate-source",
-  join(folder, file)
+  join(ROOT, file)
 ]
 
 export const isAlive = (pid: number): boolean => {

@@ -24,7 +24,7 @@ import {
   type HandshakeParts,
   LINK_NONCE_BYTES,
   type LinkHello,
-  type OldStrength
+  type LinkStrength
 } from "../../wire/linkHello.ts"
 import { type LinkRole, linkKeys, proofPreimage, sessionOf } from "./linkKeys.ts"
 import { Sealing } from "./sealing.ts"
@@ -37,23 +37,20 @@ interface Common {
   readonly versions?: ReadonlyArray<number>
 }
 export interface DialerOptions extends Common {
-  /** By the name that hosts of version 2 know. */
-  readonly strength: OldStrength
+  readonly strength: LinkStrength
   /** The key of the host to reach. Absent: any host may answer. */
   readonly expected?: Uint8Array
 }
 export interface AcceptorOptions extends Common {
-  /** By the names that hosts of version 2 know. */
-  readonly strengths: ReadonlyArray<OldStrength>
+  readonly strengths: ReadonlyArray<LinkStrength>
   /** Returns a goodbye to refuse a host, before it has proven its key. */
-  readonly allow: (hostKey: Uint8Array, version: number) => Goodbye | undefined
+  readonly allow: (hostKey: Uint8Array) => Goodbye | undefined
 }
 
 /** The result of a handshake. */
 export interface LinkSession {
   readonly version: number
-  /** `authenticated` only with a host of version 2. */
-  readonly strength: OldStrength
+  readonly strength: LinkStrength
   /** Absent on a plaintext link. */
   readonly proven?: Proven
 }
@@ -97,16 +94,12 @@ const wrongVersion = (theirs: ReadonlyArray<number>, ours: ReadonlyArray<number>
   const what = `the other side speaks link version ${they}, this one ${we}`
   return refusal("unsupported_version", what, "run one version of Quorate on both")
 }
-const wrongStrength = (theirs: OldStrength, ours: ReadonlyArray<OldStrength>): Refusal => {
+const wrongStrength = (theirs: LinkStrength, ours: ReadonlyArray<LinkStrength>): Refusal => {
   // A member that has left its group still listens until it stops.
   if (ours.length === 0) return refusal("not_ready", "this host has no group now", "try again")
   const what = `the other side wants its link ${theirs}, this one ${ours.join(" or ")}`
   return refusal("unauthenticated", what, 'write the same "links" in both group files')
 }
-
-/** Since version 3 all links that prove keys are encrypted. */
-const meant = (version: number, strength: OldStrength): OldStrength =>
-  version > 2 && strength === "authenticated" ? "encrypted" : strength
 
 /** Nothing revives a handshake that has failed. */
 const guarded = (
@@ -131,14 +124,13 @@ const guarded = (
 }
 
 export const dialerHandshake = (options: DialerOptions): Handshake => {
-  const { strength: asked, expected, versions = LINK_VERSIONS } = options
+  const { strength, expected, versions = LINK_VERSIONS } = options
   const [version, ...others] = versions
-  const own = makeSide("dialer", options, { version: version!, versions: others, strength: asked })
+  const own = makeSide("dialer", options, { version: version!, versions: others, strength })
   const take = (parts: HandshakeParts): HandshakeStep => {
     const theirs = helloIn(parts)
     if (!versions.includes(theirs.version)) throw wrongVersion([theirs.version], versions)
-    if (theirs.strength !== asked) throw wrongStrength(theirs.strength, [asked])
-    const strength = meant(theirs.version, asked)
+    if (theirs.strength !== strength) throw wrongStrength(theirs.strength, [strength])
     if ((parts.proof === undefined) !== (strength === "plaintext")) {
       throw malformed("a missing or unexpected proof")
     }
@@ -151,7 +143,7 @@ export const dialerHandshake = (options: DialerOptions): Handshake => {
       const remedy = "check its address and key in the group file"
       throw refusal("unauthenticated", what, remedy)
     }
-    const exchanged = exchange(options, own, theirs, parts.hello!, strength)
+    const exchanged = exchange(options, own, theirs, parts.hello!)
     exchanged.check(parts.proof!)
     const proof = exchanged.prove()
     return { send: { proof }, session: { ...session, proven: exchanged.proven } }
@@ -173,19 +165,17 @@ export const acceptorHandshake = (options: AcceptorOptions): Handshake => {
     const theirs = helloIn(parts)
     if (parts.proof !== undefined) throw malformed("an unexpected proof")
     const version = choose(options.versions ?? LINK_VERSIONS, theirs)
-    const strength = meant(version, theirs.strength)
-    const accepted = options.strengths.map((one) => meant(version, one))
-    if (!accepted.includes(strength)) throw wrongStrength(strength, accepted)
+    const { strength } = theirs
+    if (!options.strengths.includes(strength)) throw wrongStrength(strength, options.strengths)
     if (strength !== "plaintext") {
       checkKey(theirs.hostKey)
-      const no = options.allow(theirs.hostKey, version)
+      const no = options.allow(theirs.hostKey)
       if (no !== undefined) throw new Refusal(no)
     }
     session = { version, strength }
-    const answer = { version, versions: [], strength: theirs.strength }
-    const own = makeSide("acceptor", options, answer)
+    const own = makeSide("acceptor", options, { version, versions: [], strength })
     if (strength === "plaintext") return { send: { hello: own.hello }, session }
-    exchanged = exchange(options, own, theirs, parts.hello!, strength)
+    exchanged = exchange(options, own, theirs, parts.hello!)
     return { send: { hello: own.hello, proof: exchanged.prove() } }
   }
   return guarded(() => undefined, take)
@@ -234,8 +224,7 @@ const exchange = (
   options: Common,
   { role, pair, hello }: Side,
   theirs: LinkHello,
-  theirBytes: Uint8Array,
-  strength: OldStrength
+  theirBytes: Uint8Array
 ): Exchanged => {
   const { suite, signer } = keyed(options)
   const { hostKey: peerKey, ephemeralKey } = theirs
@@ -248,7 +237,7 @@ const exchange = (
   const [dialer, acceptor] = role === "dialer" ? [hello, theirBytes] : [theirBytes, hello]
   const session = sessionOf({ dialer, acceptor })
   const keys = linkKeys(suite, session, secret)
-  const sealing = (of: LinkRole): Sealing => new Sealing(strength, suite.cipher(keys[of].sealing))
+  const sealing = (of: LinkRole): Sealing => new Sealing(suite.cipher(keys[of].sealing))
   return {
     proven: {
       peerKey,

@@ -18,12 +18,10 @@ export interface Transcript {
   readonly dialer: Uint8Array
   readonly acceptor: Uint8Array
 }
-/** The length of bytes that bind a link to a secure channel below it. No link has any. */
-const NO_BINDING = bigEndian(0, 2)
 
 /** 32 bytes that name a link. No other link has the same hellos. */
 export const sessionOf = ({ dialer, acceptor }: Transcript): Uint8Array =>
-  sha256(joinBytes(TRANSCRIPT, sized(dialer), sized(acceptor), NO_BINDING))
+  sha256(joinBytes(TRANSCRIPT, sized(dialer), sized(acceptor)))
 
 /** The bytes that a side signs, to prove that it has this host key. */
 export const proofPreimage = (

@@ -1,7 +1,6 @@
 import { assert } from "../../base/assert.ts"
 import { bigEndian } from "../../base/bytes.ts"
 import { type Cipher, NONCE_BYTES, type Sealed, TAG_BYTES } from "../../base/ports.ts"
-import type { OldStrength } from "../../wire/linkHello.ts"
 
 /**
  * Protects the frames of one direction of a link with AES-GCM. A frame's sequence number is its
@@ -9,29 +8,22 @@ import type { OldStrength } from "../../wire/linkHello.ts"
  */
 export class Sealing {
   private readonly cipher: Cipher
-  /** False only for a member of link version 2. */
-  private readonly encrypts: boolean
   private last = 0
 
-  constructor(strength: OldStrength, cipher: Cipher) {
+  constructor(cipher: Cipher) {
     this.cipher = cipher
-    this.encrypts = strength === "encrypted"
   }
 
   /** A second frame with the same sequence would reveal the key. */
   seal(sequence: number, frame: Uint8Array): Sealed {
     assert(Number.isSafeInteger(sequence) && sequence > this.last, "a sequence seals one frame")
     this.last = sequence
-    const nonce = bigEndian(sequence, NONCE_BYTES)
-    if (this.encrypts) return this.cipher.encrypt(nonce, frame)
-    return { frame, tag: this.cipher.tag(nonce, frame) }
+    return this.cipher.encrypt(bigEndian(sequence, NONCE_BYTES), frame)
   }
 
   /** The frame, or `undefined` when it is not the one that the peer sealed as `sequence`. */
   open(sequence: number, { frame, tag }: Sealed): Uint8Array | undefined {
     if (tag.length !== TAG_BYTES) return undefined
-    const nonce = bigEndian(sequence, NONCE_BYTES)
-    if (this.encrypts) return this.cipher.decrypt(nonce, { frame, tag })
-    return this.cipher.tagFits(nonce, frame, tag) ? frame : undefined
+    return this.cipher.decrypt(bigEndian(sequence, NONCE_BYTES), { frame, tag })
   }
 }

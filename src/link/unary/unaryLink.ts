@@ -14,14 +14,12 @@ import { mark } from "../../base/mark.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import type { MethodId } from "../../messages/Message.ts"
 import {
-  decodeFrame,
   decodePacket,
   encodeFrame,
   encodePacket,
   LINK_CHANNEL,
   PACKET_EXTRA_BYTES_MAX
 } from "../../wire/frame.ts"
-import { decodeLinkHello } from "../../wire/linkHello.ts"
 import {
   callOf,
   LINK_HEADER,
@@ -89,7 +87,6 @@ export class UnaryLink implements Connection {
   private readonly limits: Limits
   private state: "open" | "closing" | "over" = "open"
   private trusted = false
-  private encrypted = false
   /** The sequence of the last frame that was sent, packets without a call, calls in flight. */
   private sent = 0
   private readonly queue = new Fifo<{ readonly sequence: number; readonly packet: Packet }>()
@@ -121,7 +118,7 @@ export class UnaryLink implements Connection {
 
   send(packet: Packet): void {
     if (this.state !== "open") return
-    if (++this.sent === 1) this.encrypted = isEncrypted(packet, this.limits)
+    this.sent++
     if (!this.options.dialled && (this.sent === 1 || !this.trusted)) {
       this.answers.push(packet)
       this.answerShake()
@@ -192,8 +189,7 @@ export class UnaryLink implements Connection {
       if (next === undefined) return
       const { sequence, packet } = next
       const { route, methodName } = this.options
-      const readable = packet.tag === undefined || !this.encrypted
-      const call = callOf(packet, { route, limits: this.limits, sequence, readable, methodName })
+      const call = callOf(packet, { route, limits: this.limits, sequence, methodName })
       const isShake = call.headers[LINK_HEADER.call] === "shake"
       this.inFlight++
       this.options.call(call, (reply) => this.answered(sequence, isShake, reply))
@@ -280,13 +276,6 @@ export class UnaryLink implements Connection {
     this.options.ended()
     this.events?.closed(why)
   }
-}
-
-/** The first frame of a link holds a hello that tells. */
-const isEncrypted = ({ frame }: Packet, limits: Limits): boolean => {
-  const content = decodeFrame(frame, limits)?.content
-  const hello = content?.kind === "handshake" ? content.parts.hello : undefined
-  return hello !== undefined && decodeLinkHello(hello)?.strength === "encrypted"
 }
 
 const DONE: LinkReply = { body: NO_BYTES }

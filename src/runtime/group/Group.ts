@@ -6,7 +6,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { Agreement, Learner } from "../../quorum/learners.ts"
 import type { QuorumRules, System } from "../../quorum/QuorumSystem.ts"
-import type { LinkStrength, OldStrength } from "../../wire/linkHello.ts"
+import type { LinkStrength } from "../../wire/linkHello.ts"
 import { GroupInvalid } from "./Errors.ts"
 import { type Addresses, nodesOf } from "./nodeLists.ts"
 import { parseGroup } from "./parseGroup.ts"
@@ -99,8 +99,6 @@ export interface GroupValue {
   /** Ed25519 public keys, 32 bytes each: of all members, or of none. */
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
   readonly links: LinkStrength
-  /** What members of link version 2 call it: see src/wire/linkHello.ts. */
-  readonly oldLinks: OldStrength
   /** False: `links` is the default, not a value of the file. */
   readonly linksGiven: boolean
   readonly transport: Transport

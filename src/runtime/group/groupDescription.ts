@@ -17,7 +17,7 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
     epoch,
     faults,
     durable,
-    oldLinks,
+    links,
     linksGiven,
     transport,
     voteFanOut,
@@ -36,8 +36,7 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
     durable,
     ...(learners && { learners: learners.named, agree: learners.agree, follows: learners.follows }),
     ...(Object.keys(system.rules).length > 0 && { quorums: system.rules }),
-    // Members of link version 2 compare this text, and know the old name.
-    ...(linksGiven && { links: oldLinks }),
+    ...(linksGiven && { links }),
     transport,
     ...(voteFanOut > 0 && { voteFanOut }),
     ...(stateBytesMax !== LIMITS.stateBytesMax && { stateBytesMax }),

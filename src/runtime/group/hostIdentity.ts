@@ -47,25 +47,16 @@ export const linkTarget = (
 export const acceptsLinks = (groups: ReadonlyArray<Linked>, identity: Identity): Handshake =>
   acceptorHandshake({
     ...keyed(identity),
-    strengths: [...new Set(groups.map(({ oldLinks }) => oldLinks))],
-    allow: (key, version) => {
-      if (version === 2 && !groups.some((group) => isMember(group.keys, key))) return OLD_CLIENT
-      return groups.some((group) => mayLink(group, key)) ? undefined : unlisted(key)
-    }
+    strengths: [...new Set(groups.map(({ links }) => links))],
+    allow: (key) => (groups.some((group) => mayLink(group, key)) ? undefined : unlisted(key))
   })
-
-/** Clients of version 2 do not show whose their sessions are, so others could call in them. */
-const OLD_CLIENT: Goodbye = {
-  code: "unsupported_version",
-  detail: "the client has an older version of Quorate: update clients before nodes"
-}
 
 /** Makes the handshake for links to a member. */
 export const dialsMember = (group: Linked, node: NodeId, identity: Identity): Handshake => {
   const expected = group.keys.get(node)
   return dialerHandshake({
     ...keyed(identity),
-    strength: group.oldLinks,
+    strength: group.links,
     ...(expected && { expected })
   })
 }
@@ -77,22 +68,18 @@ export const checkIdentity = (
   session: LinkSession | undefined
 ): Goodbye | undefined => {
   if (group.links === "plaintext") return undefined
-  const { strength = "plaintext", version, proven } = session ?? {}
-  if (strength !== "encrypted" && strength !== group.oldLinks) {
-    const what = `the group's links are ${group.links}, and this one is ${strength}`
+  const shown = session?.proven?.peerKey
+  if (shown === undefined) {
+    const what = "the group's links are encrypted, and this one is plaintext"
     return unproven(`${what}: write the same "links" in every group file`)
   }
-  const shown = proven!.peerKey
   if (theirs.node === 0) {
-    const isOld = version === 2
-    if (!isOld && bytesEqual(shown, theirs.clientKey))
+    if (bytesEqual(shown, theirs.clientKey))
       return mayLink(group, shown) ? undefined : unlisted(shown)
-    const brings = isOld || bytesEqual(plainClientsKey(shown), theirs.clientKey)
+    const brings = bytesEqual(plainClientsKey(shown), theirs.clientKey)
     if (!brings || !isMember(group.keys, shown))
       return unproven(`the client's key is ${hexOf(theirs.clientKey)}, and its host's is another`)
-    // A member of version 2 does not tell for whom it calls. A faulty one could call for others.
-    if (servesPlainClients(group) && !(isOld && group.faults === "byzantine")) return undefined
-    if (isOld) return OLD_CLIENT
+    if (servesPlainClients(group)) return undefined
     return unproven(`the member brings a call of a plain client: ${NO_PLAIN_CLIENTS}`)
   }
   const key = group.keys.get(theirs.node)

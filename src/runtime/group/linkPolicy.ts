@@ -9,7 +9,7 @@ export const isLoopback = (address: string): boolean => LOOPBACK.test(address)
 
 export type Linked = Pick<
   Group["Service"],
-  "addresses" | "clients" | "faults" | "keys" | "links" | "oldLinks" | "operators" | "plainClients"
+  "addresses" | "clients" | "faults" | "keys" | "links" | "operators" | "plainClients"
 >
 
 /** True where a host that proved this key may link and call: it is listed, or a member. */

@@ -7,7 +7,7 @@ import { isSmallOrder } from "../../base/smallOrder.ts"
 import { type FaultModel, faultsMax, isFaultModel, membersMin } from "../../quorum/FaultModel.ts"
 import { makeSystem, type System } from "../../quorum/QuorumSystem.ts"
 import { KEY_BYTES } from "../../signatures/signedBytes.ts"
-import type { LinkStrength, OldStrength } from "../../wire/linkHello.ts"
+import type { LinkStrength } from "../../wire/linkHello.ts"
 import { GroupInvalid, groupInvalid, shown } from "./Errors.ts"
 import { type Fields, fieldsOf } from "./fields.ts"
 import type { Group, Transport } from "./Group.ts"
@@ -99,8 +99,8 @@ const isStateSize = (value: unknown): value is number =>
   Number.isInteger(value) &&
   (value as number) >= STATE_BYTES_MIN &&
   (value as number) <= STATE_BYTES_MOST
-const isStrength = (value: unknown): value is OldStrength =>
-  value === "plaintext" || value === "encrypted" || value === "authenticated"
+const isStrength = (value: unknown): value is LinkStrength =>
+  value === "plaintext" || value === "encrypted"
 const isList = (value: unknown): value is ReadonlyArray<unknown> => Array.isArray(value)
 
 const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]+):([0-9]{1,5})$/
@@ -127,8 +127,7 @@ const groupOf = (value: unknown, where: string): Parsed => {
   }
   const system = systemOf([...addresses.keys()], faults, config, where)
   const linksGiven = config["links"] !== undefined
-  const oldLinks = linksOf(config, addresses, keys, where)
-  const links = oldLinks === "authenticated" ? "encrypted" : oldLinks
+  const links = linksOf(config, addresses, keys, where)
   const clients = keysIn(config, "clients", links, where)
   const operators = keysIn(config, "operators", links, where)
   const plainClients = plainClientsOf(config, clients, where)
@@ -142,7 +141,6 @@ const groupOf = (value: unknown, where: string): Parsed => {
     durable,
     keys,
     links,
-    oldLinks,
     linksGiven,
     transport,
     voteFanOut,
@@ -236,9 +234,9 @@ const linksOf = (
   addresses: Parsed["addresses"],
   keys: Parsed["keys"],
   where: string
-): OldStrength => {
+): LinkStrength => {
   const remote = [...addresses].find(([, address]) => !isLoopback(address))
-  const byDefault = remote === undefined ? "plaintext" : "authenticated"
+  const byDefault = remote === undefined ? "plaintext" : "encrypted"
   const links = field(config, "links", where, isStrength, byDefault)
   if (links === "plaintext" || keys.size > 0) return links
   const remedy = "make keys with npx quorate keygen --from FILE --out DIR"
@@ -291,17 +289,15 @@ const digestOf = (group: Digested): Uint8Array => {
   const text = JSON.stringify([
     "quorate-group/1",
     name,
+    epoch,
     faults,
     system.faults,
     durable,
     members,
-    ...(keys.size === 0 ? [] : [members.map((node) => hexOf(keys.get(node)!))]),
-    ...(Object.keys(system.rules).length === 0 ? [] : [system.rules]),
-    ...(system.learners === undefined ? [] : [{ learners: system.learners }]),
-    // Files that do not name it keep their digest.
-    ...(stateBytesMax === LIMITS.stateBytesMax ? [] : [{ stateBytesMax }]),
-    // The first epoch has the digest of files without epochs.
-    ...(epoch === 1 ? [] : [epoch])
+    keys.size === 0 ? [] : members.map((node) => hexOf(keys.get(node)!)),
+    system.rules,
+    system.learners ?? null,
+    stateBytesMax
   ])
   return sha256(new TextEncoder().encode(text))
 }

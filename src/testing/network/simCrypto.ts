@@ -61,23 +61,19 @@ class SimCipher implements Cipher {
     this.key = key
   }
 
-  tag(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {
-    const hash = new EventHash()
-    for (const part of [this.key, nonce, bytes]) hash.bytes(part)
-    return asciiBytes(hash.digest()).subarray(0, TAG_BYTES)
-  }
-
-  tagFits(nonce: Uint8Array, bytes: Uint8Array, tag: Uint8Array): boolean {
-    return bytesEqual(this.tag(nonce, bytes), tag)
-  }
-
   encrypt(nonce: Uint8Array, bytes: Uint8Array): Sealed {
     const frame = this.masked(nonce, bytes)
     return { frame, tag: this.tag(nonce, frame) }
   }
 
   decrypt(nonce: Uint8Array, { frame, tag }: Sealed): Uint8Array | undefined {
-    return this.tagFits(nonce, frame, tag) ? this.masked(nonce, frame) : undefined
+    return bytesEqual(this.tag(nonce, frame), tag) ? this.masked(nonce, frame) : undefined
+  }
+
+  private tag(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {
+    const hash = new EventHash()
+    for (const part of [this.key, nonce, bytes]) hash.bytes(part)
+    return asciiBytes(hash.digest()).subarray(0, TAG_BYTES)
   }
 
   private masked(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {

@@ -199,10 +199,9 @@ describe("bugs planted in links", () => {
 
   it("tags that are not checked", () => {
     const unchecked = (cipher: Cipher): Cipher => ({
-      tag: (nonce, bytes) => cipher.tag(nonce, bytes),
-      tagFits: () => true,
       encrypt: (nonce, bytes) => cipher.encrypt(nonce, bytes),
-      decrypt: (nonce, { frame }) => cipher.decrypt(nonce, { frame, tag: cipher.tag(nonce, frame) })
+      // The simulated cipher masks with XOR, so encrypting again restores the frame.
+      decrypt: (nonce, { frame }) => cipher.encrypt(nonce, frame).frame
     })
     plant(
       SimCrypto.prototype,

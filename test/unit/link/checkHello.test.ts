@@ -16,7 +16,7 @@ describe("two hellos", () => {
       "versions",
       helloOf(2, { version: 9 }),
       "unsupported_version",
-      "node 2 speaks link version 9, node 1 speaks 3 and 2: run one version of Quorate on both"
+      "node 2 speaks link version 9, node 1 speaks 1: run one version of Quorate on both"
     ],
     [
       "groups",

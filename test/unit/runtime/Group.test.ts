@@ -79,9 +79,15 @@ it("an epoch has a digest of its own, and without one a file is of the first", (
     Buffer.from(parsed({ ...config, ...change }).digest).toString("hex")
   const of = (text: string) => createHash("sha256").update(text).digest("hex")
   assert.equal(parsed(config).epoch, 1)
-  assert.equal(hex({}), of('["quorate-group/1","demo","crash",1,false,[1,2,3]]'))
+  assert.equal(
+    hex({}),
+    of('["quorate-group/1","demo",1,"crash",1,false,[1,2,3],[],{},null,117440512]')
+  )
   assert.equal(hex({ epoch: 1 }), hex({}))
-  assert.equal(hex({ epoch: 7 }), of('["quorate-group/1","demo","crash",1,false,[1,2,3],7]'))
+  assert.equal(
+    hex({ epoch: 7 }),
+    of('["quorate-group/1","demo",7,"crash",1,false,[1,2,3],[],{},null,117440512]')
+  )
   for (const epoch of [0, -1, 1.5, "2", 2 ** 32, null]) {
     assert.match(refusal({ ...config, epoch }), /^g\.json: "epoch": .* is no epoch; write a whole/)
   }
@@ -267,8 +273,6 @@ it("has plaintext links on one machine, encrypted ones elsewhere, or what it ask
   assert.equal(links(near, true, { links: "encrypted" }), "encrypted")
   assert.equal(links(far, true), "encrypted")
   assert.equal(links(far, true, { links: "encrypted" }), "encrypted")
-  // Files of older versions ask for it.
-  assert.equal(links(far, true, { links: "authenticated" }), "encrypted")
   assert.equal(links(far, true, { links: "plaintext" }), "plaintext")
   assert.equal(links(far, false, { links: "plaintext" }), "plaintext")
   const elsewhere = [

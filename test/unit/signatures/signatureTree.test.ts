@@ -47,8 +47,8 @@ describe("a signature tree", () => {
     expect(isValid(messages[0]!, first!.subarray(0, SIGNATURE_BYTES))).toBe(false)
   })
 
-  it("has one length for each height", () => {
-    const lengths = [0, 63, 64, 65, 80, 64 + 8 * 16, 64 + 9 * 16]
-    expect(lengths.filter((length) => isSignature(new Uint8Array(length)))).toEqual([64, 80, 192])
+  it("accepts only signatures with up to eight 32-byte digests", () => {
+    const lengths = [0, 63, 64, 65, 64 + 16, 64 + 32, 64 + 33, 64 + 8 * 32, 64 + 9 * 32]
+    expect(lengths.filter((length) => isSignature(new Uint8Array(length)))).toEqual([64, 96, 320])
   })
 })

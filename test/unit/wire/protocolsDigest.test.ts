@@ -17,9 +17,9 @@ describe("the digest of protocols", () => {
   it("is the hash of the text on the protocol page", () => {
     const text =
       '["quorate-protocols/1",["rb.v1.ReliableBroadcast",' +
-      '[["rb.v1.ReliableBroadcast/Broadcast","multiparty",false,["echo"]],' +
-      '["rb.v1.ReliableBroadcast/Echo","phase",false,["ready"]],' +
-      '["rb.v1.ReliableBroadcast/Ready","phase",false,["ready"]]],[]]]'
+      '[["rb.v1.ReliableBroadcast/Broadcast","multiparty",false,["echo"],1],' +
+      '["rb.v1.ReliableBroadcast/Echo","phase",false,["ready"],1],' +
+      '["rb.v1.ReliableBroadcast/Ready","phase",false,["ready"],1]],[]]]'
     expect(digest(Bracha.spec)).toBe(hexOf(sha256(new TextEncoder().encode(text))))
   })
 

@@ -49,29 +49,19 @@ const exchangeOf = ({
   }
 })
 
-const cipherOf = (key: KeyObject): Cipher => {
-  const decipher = (nonce: Uint8Array, tag: Uint8Array) =>
-    createDecipheriv(GCM, key, nonce, TAG).setAuthTag(tag)
-  return {
-    tag: (nonce, bytes) => {
-      const cipher = createCipheriv(GCM, key, nonce, TAG).setAAD(bytes)
-      cipher.final()
-      return viewOf(cipher.getAuthTag())
-    },
-    tagFits: (nonce, bytes, tag) => ended(decipher(nonce, tag).setAAD(bytes)) !== undefined,
-    encrypt: (nonce, bytes) => {
-      const cipher = createCipheriv(GCM, key, nonce, TAG)
-      const frame = cipher.update(bytes)
-      cipher.final()
-      return { frame: viewOf(frame), tag: viewOf(cipher.getAuthTag()) }
-    },
-    decrypt: (nonce, { frame, tag }) => {
-      const opening = decipher(nonce, tag)
-      const bytes = opening.update(frame)
-      return ended(opening) && viewOf(bytes)
-    }
+const cipherOf = (key: KeyObject): Cipher => ({
+  encrypt: (nonce, bytes) => {
+    const cipher = createCipheriv(GCM, key, nonce, TAG)
+    const frame = cipher.update(bytes)
+    cipher.final()
+    return { frame: viewOf(frame), tag: viewOf(cipher.getAuthTag()) }
+  },
+  decrypt: (nonce, { frame, tag }) => {
+    const opening = createDecipheriv(GCM, key, nonce, TAG).setAuthTag(tag)
+    const bytes = opening.update(frame)
+    return ended(opening) && viewOf(bytes)
   }
-}
+})
 
 /** Returns `undefined` if the tag is wrong: then `final` throws. */
 const ended = (opening: { readonly final: () => Buffer }): Buffer | undefined => {

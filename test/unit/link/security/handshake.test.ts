@@ -117,35 +117,6 @@ describe("the acceptor", () => {
   })
 })
 
-describe("a host of version 2, whose file asks for authenticated links", () => {
-  const file = { strength: "authenticated", strengths: ["authenticated"] } as const
-  const old = { ...file, versions: [2] }
-
-  it("gets them from either side", () => {
-    const taken = [shake(dialing(old), accepting(file)), shake(dialing(file), accepting(old))]
-    for (const { dialer, acceptor, refused } of taken) {
-      expect(refused).toEqual([])
-      expect(dialer).toMatchObject({ version: 2, strength: "authenticated" })
-      expect(acceptor).toMatchObject({ version: 2, strength: "authenticated" })
-    }
-  })
-
-  it("is the only one that does: later versions encrypt with the same file", () => {
-    const { dialer, acceptor } = shake(dialing(file), accepting(file))
-    expect([dialer?.strength, acceptor?.strength]).toEqual(["encrypted", "encrypted"])
-    const { refused } = shake(dialing(old), accepting({ strengths: ["encrypted"] }))
-    expect(refused).toEqual(["unauthenticated"])
-  })
-
-  it("can be told from others before it proves its key", () => {
-    const allow = (_: Uint8Array, version: number) =>
-      version === 2 ? ({ code: "unsupported_version", detail: "old" } as const) : undefined
-    expect(shake(dialing(old), accepting({ ...file, allow })).refused).toEqual([
-      "unsupported_version"
-    ])
-  })
-})
-
 describe("a handshake that is over", () => {
   it("stays refused, whatever comes", () => {
     const [hello] = recorded(dialing(), accepting())

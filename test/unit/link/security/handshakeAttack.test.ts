@@ -87,10 +87,8 @@ describe("downgrades", () => {
     expect(unknown.refused).toEqual(["unsupported_version"])
   })
 
-  it("of the strength fail, to a weaker one and to none", () => {
+  it("to plaintext fail", () => {
     for (const place of [0, 1]) {
-      const weaker = rewriting(place, { strength: "authenticated" })
-      expect(shake(dialing({ strength: "encrypted" }), accepting(), weaker)).toEqual(NOBODY)
       const none = encodeLinkHello({
         version: LINK_VERSION,
         strength: "plaintext",
@@ -107,7 +105,7 @@ describe("downgrades", () => {
         )
       ).toEqual(NOBODY)
       // An acceptor of plaintext links has one more unknown client. The dialer has no link.
-      const lax = accepting({ strengths: ["plaintext", "authenticated"] })
+      const lax = accepting({ strengths: ["plaintext", "encrypted"] })
       const { dialer, acceptor } = shake(
         dialing(),
         lax,

@@ -4,25 +4,23 @@ import { describe, expect, it } from "vitest"
 import { TAG_BYTES } from "../../../../src/base/ports.ts"
 import { Sealing } from "../../../../src/link/security/sealing.ts"
 import { nodeCrypto } from "../../../../src/runtime/platform-node/keys/nodeCrypto.ts"
-import type { OldStrength } from "../../../../src/wire/linkHello.ts"
 
 const key = nodeCrypto.random(32)
-const sealer = (strength: OldStrength, k = key) => new Sealing(strength, nodeCrypto.cipher(k))
-const opener = (strength: OldStrength, k = key) => new Sealing(strength, nodeCrypto.cipher(k))
+const sealer = (k = key) => new Sealing(nodeCrypto.cipher(k))
+const opener = (k = key) => new Sealing(nodeCrypto.cipher(k))
 
-describe.each(["authenticated", "encrypted"] as const)("%s packets", (strength) => {
+describe("encrypted packets", () => {
   it.each([0, 1, 100, 16_384, 100_000])("of %d bytes open to the same bytes", (length) => {
     const frame = nodeCrypto.random(length)
-    const sealed = sealer(strength).seal(7, frame)
+    const sealed = sealer().seal(7, frame)
     expect(sealed.tag).toHaveLength(TAG_BYTES)
     expect(new Uint8Array(sealed.frame)).toHaveLength(length)
-    if (strength === "authenticated") expect(sealed.frame).toBe(frame)
-    else if (length > 1) expect(Buffer.from(sealed.frame).equals(frame)).toBe(false)
-    expect(Buffer.from(opener(strength).open(7, sealed)!).equals(frame)).toBe(true)
+    if (length > 1) expect(Buffer.from(sealed.frame).equals(frame)).toBe(false)
+    expect(Buffer.from(opener().open(7, sealed)!).equals(frame)).toBe(true)
   })
 
   it("open in order up to the highest sequence", () => {
-    const [sealing, opening] = [sealer(strength), opener(strength)]
+    const [sealing, opening] = [sealer(), opener()]
     for (const sequence of [1, 2, 3, 2 ** 32 - 1, 2 ** 32, 2 ** 32 + 1, 2 ** 53 - 1]) {
       const sealed = sealing.seal(sequence, Uint8Array.of(sequence & 255))
       expect(opening.open(sequence, sealed)?.[0]).toBe(sequence & 255)
@@ -32,13 +30,13 @@ describe.each(["authenticated", "encrypted"] as const)("%s packets", (strength) 
 
   it("do not open with one bit changed, or with another length", () => {
     const frame = nodeCrypto.random(20)
-    const { frame: body, tag } = sealer(strength).seal(1, frame)
+    const { frame: body, tag } = sealer().seal(1, frame)
     const flipped = (bytes: Uint8Array, bit: number): Uint8Array => {
       const copy = new Uint8Array(bytes)
       copy[bit >> 3]! ^= 1 << (bit & 7)
       return copy
     }
-    const opening = opener(strength)
+    const opening = opener()
     for (let bit = 0; bit < 8 * body.length; bit++) {
       expect(opening.open(1, { frame: flipped(body, bit), tag })).toBeUndefined()
     }
@@ -55,15 +53,13 @@ describe.each(["authenticated", "encrypted"] as const)("%s packets", (strength) 
     expect(opening.open(1, { frame: body, tag })).toBeDefined()
   })
 
-  it("do not open under another key or as the other strength", () => {
-    const sealed = sealer(strength).seal(1, Uint8Array.of(1, 2, 3))
-    const other = strength === "encrypted" ? "authenticated" : "encrypted"
-    expect(opener(strength, nodeCrypto.random(32)).open(1, sealed)).toBeUndefined()
-    expect(opener(other).open(1, sealed)).toBeUndefined()
+  it("do not open under another key", () => {
+    const sealed = sealer().seal(1, Uint8Array.of(1, 2, 3))
+    expect(opener(nodeCrypto.random(32)).open(1, sealed)).toBeUndefined()
   })
 
   it("never use a sequence twice", () => {
-    const sealing = sealer(strength)
+    const sealing = sealer()
     sealing.seal(2, Uint8Array.of(1))
     expect(() => sealing.seal(2, Uint8Array.of(1))).toThrow(/sequence/)
     expect(() => sealing.seal(1, Uint8Array.of(1))).toThrow(/sequence/)

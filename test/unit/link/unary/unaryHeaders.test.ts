@@ -1,11 +1,9 @@
 /** Frames as calls and back: docs/PROTOCOL.md 18, byte for byte. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../../src/base/limits.ts"
-import { Sealing } from "../../../../src/link/security/sealing.ts"
 import { callOf, LINK_HEADER, packetOf, routeOf } from "../../../../src/link/unary/unaryHeaders.ts"
 import { sessionKey } from "../../../../src/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../../../src/messages/Message.ts"
-import { nodeCrypto } from "../../../../src/runtime/platform-node/keys/nodeCrypto.ts"
 import { decodeFrame, encodeFrame } from "../../../../src/wire/frame.ts"
 import { vectorsOf } from "../../../support/vectors.ts"
 
@@ -15,7 +13,6 @@ const options = {
   route,
   limits: LIMITS,
   sequence: 3,
-  readable: true,
   methodName: (method: number) => (method === methodId(NAME) ? NAME : undefined)
 }
 const messageWith = (more: Partial<PhaseMessage> = {}): PhaseMessage => ({
@@ -36,14 +33,11 @@ const frameOf = (message: PhaseMessage, credit = 0): Uint8Array => {
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 
 describe("a phase message as a call", () => {
-  it("is the example of the protocol page, and a tag of version 2 fits its frame", () => {
+  it("is the example of the protocol page", () => {
     const vectors = vectorsOf("18.")
     const frame = frameOf(messageWith())
     expect(hex(frame)).toBe(vectors["frame of the phase message"])
-    const packet = new Sealing("authenticated", nodeCrypto.cipher(nodeCrypto.random(32))).seal(
-      3,
-      frame
-    )
+    const packet = { frame }
     const call = callOf(packet, options)
     expect(call.method).toBe(NAME)
     expect(hex(call.body)).toBe("0a0161")
@@ -53,7 +47,6 @@ describe("a phase message as a call", () => {
       "quorate-from": "1",
       "quorate-to": "2",
       "quorate-frame": "3",
-      "quorate-auth": hex(packet.tag!),
       "quorate-channel": "1",
       "quorate-sequence": "5",
       "quorate-lane": "slots",
@@ -73,17 +66,15 @@ describe("a phase message as a call", () => {
     })
     const frame = frameOf(full, 5_000_000)
     const call = callOf({ frame }, options)
-    expect(Object.keys(call.headers).length).toBe(Object.keys(LINK_HEADER).length - 2)
+    expect(Object.keys(call.headers).length).toBe(Object.keys(LINK_HEADER).length - 1)
     expect(packetOf(call, LIMITS)!.packet.frame).toEqual(frame)
     expect(decodeFrame(frame)).toMatchObject({ credit: 5_000_000 })
   })
 
-  it("is sent as a whole frame if its method is unknown, or its bytes have another form", () => {
+  it("is sent as a whole frame if its method is unknown, or its packet is encrypted", () => {
     const frame = frameOf(messageWith({ method: 7 }))
     expect(callOf({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Tell" })
-    // An unknown field is skipped, but the tag covers it.
-    const longer = Uint8Array.of(...frameOf(messageWith()), 0x78, 1)
-    const packet = { frame: longer, tag: new Uint8Array(16) }
+    const packet = { frame: frameOf(messageWith()), tag: new Uint8Array(16) }
     const call = callOf(packet, options)
     expect(call.method).toBe("quorate.v1.Peer/Tell")
     expect(packetOf(call, LIMITS)).toEqual({ sequence: 3, packet })
@@ -103,7 +94,6 @@ describe("a malformed call", () => {
     ["lane", "00".repeat(21)],
     ["signature", "00"],
     ["trace", "xx"],
-    ["auth", ""],
     ["call", "tell"],
     ["call", "shake"]
   ] as const)("is refused: %s %s", (name, value) => {

@@ -47,8 +47,6 @@ describe.each(["plaintext", "encrypted"] as const)("a %s link", (strength) => {
     else {
       expect(call!.method).toBe(PHASE)
       expect(call!.body).toEqual(new Uint8Array(2000))
-      const auth = call!.headers["quorate-auth"]
-      expect(auth === undefined).toBe(strength === "plaintext")
     }
     expect(net.dialer.channel!.queuedBytes).toBe(0)
   })
@@ -240,39 +238,24 @@ describe("a link of calls", () => {
         replies.push(code)
       )
     take({ "quorate-frame": "1000" })
-    for (const header of ["sequence", "sequence", "index", "lane", "channel", "credit", "auth"]) {
+    for (const header of ["sequence", "sequence", "index", "lane", "channel", "credit"]) {
       take({ [`quorate-${header}`]: "-1" })
     }
-    expect(replies).toEqual(["overloaded", ...Array(7).fill("malformed")])
+    expect(replies).toEqual(["overloaded", ...Array(6).fill("malformed")])
     net.settle()
     expect(sequences(net.acceptor)).toEqual([1])
   })
 
-  it("closes when a call was changed on its way", () => {
-    for (const [header, value] of [
-      ["sequence", "9"],
-      ["index", "7"],
-      ["lane", "other"],
-      ["round", "1"],
-      ["acknowledged", "1"],
-      ["author", "1"],
-      ["channel", "2"],
-      ["credit", "4000000"],
-      ["auth", "00".repeat(16)],
-      ["body", ""]
-    ] as const) {
-      // The frames of encrypted links have no headers that could be changed.
-      const old = { strength: "authenticated", versions: [2] } as const
-      const net = open({ dialer: () => dialing(old), acceptor: accepting })
-      net.dialer.channel!.send(wordOf(1))
-      net.turn()
-      const { call } = net.moving.shift()!
-      const link = [...net.acceptor.unary.values()][0]!
-      const headers = header === "body" ? {} : { [`quorate-${header}`]: value }
-      const body = header === "body" ? new Uint8Array(11) : call.body
-      link.take({ ...call, body, headers: { ...call.headers, ...headers } }, () => {})
-      expect(sequences(net.acceptor), header).toEqual([])
-      expect(net.acceptor.ends.map(({ goodbye }) => goodbye?.code)).toEqual(["altered"])
-    }
+  it("closes when an encrypted call is modified in transit", () => {
+    const net = open(proven("encrypted"))
+    net.dialer.channel!.send(wordOf(1))
+    net.turn()
+    const { call } = net.moving.shift()!
+    const link = [...net.acceptor.unary.values()][0]!
+    const body = call.body.slice()
+    body[body.length >> 1]! ^= 1
+    link.take({ ...call, body }, () => {})
+    expect(sequences(net.acceptor)).toEqual([])
+    expect(net.acceptor.ends.map(({ goodbye }) => goodbye?.code)).toEqual(["altered"])
   })
 })
