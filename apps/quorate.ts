@@ -2,7 +2,6 @@
 /** The command `quorate`. */
 import { VERSION } from "../src/base/version.ts"
 import { outliveReaders } from "../src/runtime/observe/standardOutput.ts"
-import { begin } from "../src/runtime/platform-node/begin.ts"
 import type { Ended } from "../src/runtime/platform-node/command.ts"
 import { debug } from "../src/runtime/platform-node/debug.ts"
 import { diagram } from "../src/runtime/platform-node/diagram.ts"
@@ -30,7 +29,8 @@ const run = ([command, ...args]: ReadonlyArray<string>): Ended | Promise<Ended> 
   if (altered !== undefined) return { code: 2, stderr: `quorate: ${altered} is no UTF-8\n` }
   if (command === "keygen") return keygen(args)
   if (command === "diagram") return diagram(args)
-  if (command === "begin") return begin(args)
+  if (command === "begin")
+    return import("./replicated/cli/begin.ts").then(({ begin }) => begin(args))
   if (command === "recover") return recover(args)
   if (command === "debug") return debug(args)
   if (command === "remove")

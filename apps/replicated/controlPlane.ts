@@ -3,41 +3,32 @@
  * bootstrap requests and membership changes. This file only transports them. The decisions are in
  * firstStart.ts and place.ts.
  */
-import { once } from "node:events"
-import { createServer, type RequestListener, type Server } from "node:http"
-import { createServer as createSecureServer } from "node:https"
-import { Code, type ConnectError, createClient } from "@connectrpc/connect"
+import { create, toBinary } from "@bufbuild/protobuf"
+import { createClient } from "@connectrpc/connect"
+import * as Effect from "effect/Effect"
 import { type Here, Members, type Step } from "../../gen/paxos/v1/members_pb.ts"
-import { askWaiting } from "../../src/runtime/platform-node/begin.ts"
-import { listenRemedy } from "../../src/runtime/platform-node/files/systemError.ts"
+import { Bootstrap, BootstrapReplySchema } from "../../gen/replicated/v1/bootstrap_pb.ts"
+import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { type HostServices, refusal } from "../../src/runtime/carrier/Carrier.ts"
 import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
+import { makeConnectCarrier } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
 import {
-  hostAndPort,
-  networkErrorText
-} from "../../src/runtime/platform-node/http2/http2Sessions.ts"
-import {
-  dialFailureText,
-  keepRenewed,
-  type ListenTls,
-  mayAsk,
-  serverOptions
-} from "../../src/runtime/platform-node/http2/tls.ts"
-import { transportTo } from "./transport.ts"
+  mayRequireTls,
+  transportTo
+} from "../../src/runtime/platform-node/http2/connectTransport.ts"
 
 /** The timeout of a membership call. */
 export const MEMBERSHIP_TIMEOUT_MS = 1_000
 /** The timeout of a bootstrap request. */
 export const BOOTSTRAP_TIMEOUT_MS = 2_000
 
-/**
- * `/begin` asks a replica to bootstrap the group, and `/go` announces the bootstrap to its peers.
- * `undefined` only asks which group the replica is waiting for.
- */
-export type BootstrapOrder = "/begin" | "/go" | undefined
+/** A method of the `Bootstrap` service. */
+export type BootstrapOrder = keyof typeof Bootstrap.method
 
 /** A replica that is waiting for its group to be bootstrapped. */
 export interface BootstrapHandler {
-  /** Called for every incoming connection, including one that carries a membership call. */
+  /** Called when another replica probes this one with a membership call. */
   readonly connected: () => void
   readonly handle: (
     order: BootstrapOrder
@@ -65,58 +56,54 @@ export interface ControlPlane {
 
 export const httpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
   changeMembers: async (address, step, closed) => {
-    // Each call has its own connection.
-    const transport = transportTo(address, tls?.dial, MEMBERSHIP_TIMEOUT_MS)
-    const options = { timeoutMs: MEMBERSHIP_TIMEOUT_MS }
+    const members = createClient(Members, transportTo(address, tls?.dial))
     try {
-      return await createClient(Members, transport).change({ step }, options)
+      return await members.change({ step }, { timeoutMs: MEMBERSHIP_TIMEOUT_MS })
     } catch (error) {
-      const why = dialFailureText((error as Error).cause, tls?.dial)
-      if (why !== undefined) tls?.dial?.failed?.(address, why)
-      if (tls === undefined && (error as ConnectError).code === Code.Canceled) closed?.(address)
+      if (mayRequireTls(error)) closed?.(address)
       throw error
     }
   },
   askWaiting: async (address, order) => {
-    const signal = AbortSignal.timeout(BOOTSTRAP_TIMEOUT_MS)
-    return (await askWaiting(address, { order, signal, tls: tls?.dial })).told
+    const bootstrap = createClient(Bootstrap, transportTo(address, tls?.dial))
+    return (await bootstrap[order]({}, { timeoutMs: BOOTSTRAP_TIMEOUT_MS })).message
   },
-  serveBootstrap: (address, handler) => serveBootstrap(address, handler, tls?.listen)
+  serveBootstrap: async (address, handler) => {
+    const addressHint = 'name another port, or take any free one with listen: "127.0.0.1:0"'
+    const carrier = makeConnectCarrier(LIMITS, { listen: tls?.listen, addressHint })
+    const listener = await carrier.listen(address, bootstrapHost(handler)).pipe(
+      Effect.mapError(({ what, remedy }) => new Error(`${address}: ${what}; ${remedy}`)),
+      Effect.runPromise
+    )
+    return () => Effect.runPromise(listener.close)
+  }
 })
 
-const serveBootstrap = async (
-  address: string,
-  handler: BootstrapHandler,
-  tls: ListenTls | undefined
-): Promise<() => Promise<void>> => {
-  const serve: RequestListener = async ({ method, url, socket }, response) => {
-    const respond = (status: number, text: string) => void response.writeHead(status).end(text)
-    if (!mayAsk(tls, socket, url)) return respond(403, "this key may only look")
-    // A proxy's health check with HEAD or OPTIONS must not bootstrap a group.
-    const order = method === "POST" && (url === "/begin" || url === "/go") ? url : undefined
-    if (order === undefined && method !== "GET") return respond(404, "")
-    const { isDone, told } = await handler.handle(order)
-    respond(isDone ? 200 : 409, told)
-  }
-  const server = tls === undefined ? createServer(serve) : secureServer(tls, serve)
-  server.on("connection", () => handler.connected())
-  server.listen(hostAndPort(address))
-  await once(server, "listening").catch((error) => {
-    const other = 'name another port, or take any free one with listen: "127.0.0.1:0"'
-    throw new Error(`${address}: ${networkErrorText(error)}; ${listenRemedy(error, other)}`)
-  })
-  return async () => {
-    server.close()
-    server.closeAllConnections()
-    await once(server, "close")
-  }
-}
+const WAITING = {
+  code: "not_ready",
+  detail: "the replica has no state and is waiting to join a group; see quorate begin --help"
+} as const
 
-const secureServer = (tls: ListenTls, serve: RequestListener): Server => {
-  // Membership calls use HTTP/2, and their callers must not mistake this server for a rejection.
-  const ALPNProtocols = ["http/1.1", "h2"]
-  const options = { ...serverOptions(tls, BOOTSTRAP_TIMEOUT_MS), ALPNProtocols }
-  const server = createSecureServer(options, serve)
-  keepRenewed(server, tls, BOOTSTRAP_TIMEOUT_MS)
-  return server
-}
+/** Serves the `Bootstrap` service, and rejects links and all other calls. */
+const bootstrapHost = (handler: BootstrapHandler): HostServices => ({
+  services: [Bootstrap, Members, Inspection],
+  unary: ({ method }, done) => {
+    const rpc = Bootstrap.methods.find(({ name }) => method === `${Bootstrap.typeName}/${name}`)
+    if (rpc === undefined) {
+      handler.connected()
+      done(refusal(WAITING.code, WAITING.detail))
+    } else {
+      void handler.handle(rpc.localName as BootstrapOrder).then(({ isDone: ok, told: message }) => {
+        const reply = create(BootstrapReplySchema, { ok, message })
+        done({ body: toBinary(BootstrapReplySchema, reply) })
+      })
+    }
+    return () => {}
+  },
+  accept: (connection) => {
+    connection.close()
+    return { packet: () => {}, drained: () => {}, leaving: () => {}, closed: () => {} }
+  },
+  greet: () => WAITING,
+  garbage: () => {}
+})

@@ -60,14 +60,14 @@ export class FirstStart implements BootstrapHandler {
   }
 
   async handle(order: BootstrapOrder): ReturnType<BootstrapHandler["handle"]> {
-    const problem = order === "/begin" ? await this.begin() : undefined
+    const problem = order === "begin" ? await this.begin() : undefined
     if (problem !== undefined) return { isDone: false, told: problem }
-    if (order !== undefined) this.order()
+    if (order !== "status") this.order()
     return { isDone: true, told: this.addresses.join() }
   }
 
   private async problemAt(address: string): Promise<string | undefined> {
-    const text = await this.control.askWaiting(address, undefined).catch(() => undefined)
+    const text = await this.control.askWaiting(address, "status").catch(() => undefined)
     if (text === undefined) {
       const remedy = "start all instances, and delete no disk: one with a state is of an old group"
       return `${address} does not wait for a first start: ${remedy}`
@@ -82,7 +82,7 @@ export class FirstStart implements BootstrapHandler {
 
   private go(address: string, tries: number): Promise<unknown> {
     return this.control
-      .askWaiting(address, "/go")
+      .askWaiting(address, "announce")
       .catch(() => (tries > 1 ? this.go(address, tries - 1) : undefined))
   }
 }

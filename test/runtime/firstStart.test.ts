@@ -11,7 +11,9 @@ it("wakes the first instance when one comes, and that one when the group begins"
   const closeFirst = await control.serveBootstrap(nodes[0]!.address, first!)
   const closeLast = await control.serveBootstrap(nodes[1]!.address, last!)
   const [mayBegin, begins] = [first!.news(), last!.news().then(() => last!.isOrdered)]
-  await fetch(`http://${nodes[0]!.address}`)
+  await expect(control.changeMembers(nodes[0]!.address, { case: undefined })).rejects.toThrow(
+    /waiting to join a group/
+  )
   await mayBegin
   expect(await first!.begin()).toBeUndefined()
   expect(await begins).toBe(true)

@@ -1,8 +1,8 @@
 /** TLS between the instances of a service, over real sockets. */
 import { assert, it, onTestFinished } from "vitest"
+import { begin } from "../../apps/replicated/cli/begin.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
 import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
-import { begin } from "../../src/runtime/platform-node/begin.ts"
 import { makeAuthority } from "../support/certificates.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"

@@ -4,11 +4,12 @@
  */
 import { EventEmitter, once } from "node:events"
 import { createServer, type ServerHttp2Session } from "node:http2"
-import { type AddressInfo, connect } from "node:net"
+import type { AddressInfo } from "node:net"
 import { setTimeout } from "node:timers/promises"
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect"
 import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node"
 import { type ConsensusMessage, Acceptor as Service } from "../../../gen/hetpaxosref/messages_pb.ts"
+import { dialOptionsFor } from "../../../src/runtime/platform-node/http2/connectTransport.ts"
 import { type Acceptor, Connection, type Entry, MESSAGES_MAX } from "./acceptor.ts"
 import type { Address } from "./config.ts"
 import { type Message, readMessage } from "./message.ts"
@@ -109,11 +110,11 @@ export class Streams {
 
   /** Keeps a stream to an acceptor until all streams end. */
   async dial(address: Place): Promise<void> {
+    // The reference refuses the name that Node.js gives to IPv6 addresses in requests.
+    const baseUrl = `http://localhost:${address.port}`
     const transport = createGrpcTransport({
-      // The reference refuses the name that Node.js gives to IPv6 addresses in requests.
-      baseUrl: `http://localhost:${address.port}`,
-      ...READ,
-      nodeOptions: { createConnection: () => connect(address.port, hostOf(address)) }
+      ...dialOptionsFor(`${address.hostname}:${address.port}`, undefined, baseUrl),
+      ...READ
     })
     const client = createClient(Service, transport)
     while (!this.stop.aborted) {

@@ -20,10 +20,13 @@ import { Stop } from "../../../src/runtime/platform-node/command.ts"
 import { dialWith, TLS_HELP, TLS_OPTIONS } from "../../../src/runtime/platform-node/dialInstance.ts"
 import { readJson } from "../../../src/runtime/platform-node/files/readText.ts"
 import { systemErrorText } from "../../../src/runtime/platform-node/files/systemError.ts"
+import {
+  mayRequireTls,
+  transportTo
+} from "../../../src/runtime/platform-node/http2/connectTransport.ts"
 import { networkErrorText } from "../../../src/runtime/platform-node/http2/http2Sessions.ts"
-import { type DialTls, dialFailureText } from "../../../src/runtime/platform-node/http2/tls.ts"
+import type { DialTls } from "../../../src/runtime/platform-node/http2/tls.ts"
 import * as NodeGroup from "../../../src/runtime/platform-node/NodeGroup.ts"
-import { transportTo } from "../transport.ts"
 
 export const SOURCE_OPTIONS = {
   ...TLS_OPTIONS,
@@ -67,7 +70,7 @@ export class Source {
     this.tls = group === undefined ? dialWith(values) : undefined
     this.lineTo =
       group === undefined
-        ? (at) => createClient(Described, transportTo(at, this.tls, IDLE_MS))
+        ? (at) => createClient(Described, transportTo(at, this.tls))
         : (at) => linkTo(at, group, key)
   }
 
@@ -141,7 +144,7 @@ export class Source {
     try {
       yield* items(this.lineTo(at))
     } catch (error) {
-      throw error instanceof Stop ? error : new Stop(1, `${at}: ${whyOf(error, this.tls)}`)
+      throw error instanceof Stop ? error : new Stop(1, `${at}: ${whyOf(error)}`)
     }
   }
 }
@@ -153,23 +156,16 @@ async function* bytesOf(pieces: AsyncIterable<Piece>): AsyncGenerator<Uint8Array
 /** An instance that is cut off looks for the others first: see `STALE_MS_MAX`. */
 const ANSWER_MS_MAX = 10_000
 const LATE = new ConnectError("late", Code.DeadlineExceeded)
-/** A connection without calls ends after so long, and the process with it. */
-const IDLE_MS = 50
 
-const whyOf = (error: unknown, tls: DialTls | undefined): string => {
+const whyOf = (error: unknown): string => {
   if (!(error instanceof ConnectError)) return systemErrorText(error)
   const { cause, code, rawMessage } = error
-  const why = dialFailureText(cause, tls)
-  if (why !== undefined) return why
   if (code === Code.DeadlineExceeded) return "it does not answer in time"
-  if (code === Code.Canceled && tls === undefined) return NO_TLS
-  if (rawMessage === "Protocol error") return NOT_BEGUN
+  if (mayRequireTls(error)) return NO_TLS
+  if (rawMessage === "Protocol error") return NOT_HTTP2
   return cause === undefined ? rawMessage : networkErrorText(cause)
 }
-/** A web server of the same program often does, and an instance that waits for the others. */
-const NOT_BEGUN =
-  "it speaks HTTP/1: take an address from the list of nodes, not that of a web server; if it is " +
-  "one, the group has not begun: see quorate begin --help"
+const NOT_HTTP2 = 'it speaks HTTP/1: use an address from "nodes", not that of a web server'
 const NO_TLS =
   "it ends connections without TLS; if it has a secret, set QUORATE_SECRET; if certificates, " +
   "give --ca, --cert and --cert-key"

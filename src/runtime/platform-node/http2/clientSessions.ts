@@ -5,9 +5,10 @@ import {
   connect,
   type OutgoingHttpHeaders
 } from "node:http2"
-import { connect as connectSocket, type Socket } from "node:net"
-import { connect as connectTls, TLSSocket } from "node:tls"
+import type { Socket } from "node:net"
+import { TLSSocket } from "node:tls"
 import type { Limits } from "../../../base/limits.ts"
+import { dialSocket } from "./dialer.ts"
 import {
   hostAndPort,
   isBreak,
@@ -16,14 +17,7 @@ import {
   sessionOptions,
   widenWindow
 } from "./http2Sessions.ts"
-import {
-  type DialTls,
-  dialFailureText,
-  dialOptions,
-  isSecure,
-  NO_HTTP2,
-  unbegunText
-} from "./tls.ts"
+import { type DialTls, dialFailureText, isSecure, NO_HTTP2, unbegunText } from "./tls.ts"
 
 /** Far below the 2^30 stream ids that HTTP/2 gives a client. */
 const SESSION_STREAMS_MAX = 1_000_000
@@ -87,9 +81,7 @@ export class ClientSessions {
     const { address, limits, tls, idleMs, leaving, closed } = this.options
     const { host, port } = hostAndPort(address)
     const secure = isSecure(address)
-    const socket = secure
-      ? connectTls(dialOptions(host, port, tls ?? {}))
-      : connectSocket({ host, port })
+    const socket = dialSocket(address, secure ? (tls ?? {}) : undefined)
     const session = connect(secure ? address : `http://${address}`, {
       ...sessionOptions(limits),
       createConnection: () => socket

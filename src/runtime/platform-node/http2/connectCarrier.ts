@@ -59,6 +59,8 @@ export interface CarrierOptions {
   readonly dial?: DialTls | undefined
   /** TLS for listening. Absent: the host listens without TLS. */
   readonly listen?: ListenTls | undefined
+  /** How the operator changes the listen address. Default: by editing the group file. */
+  readonly addressHint?: string | undefined
 }
 
 export const makeConnectCarrier = (
@@ -75,7 +77,7 @@ export const makeConnectCarrier = (
     listen: (address, host) =>
       Effect.callback((resume) => {
         const server = new NodeServer(host, limits, { ...options, unary })
-        server.listen(address, (failure) =>
+        server.listen(address, options.addressHint ?? OTHER_ADDRESS, (failure) =>
           resume(failure === undefined ? Effect.succeed(server) : Effect.fail(failure))
         )
       }),
@@ -199,10 +201,10 @@ class NodeServer implements Listener {
     http.on("session", (session) => this.opened(session))
   }
 
-  listen(address: string, done: (failure: NotListening | undefined) => void): void {
+  listen(address: string, hint: string, done: (failure: NotListening | undefined) => void): void {
     const { server } = this
     const refused = (error: Error): void =>
-      done({ what: networkErrorText(error), remedy: listenRemedy(error, OTHER_ADDRESS) })
+      done({ what: networkErrorText(error), remedy: listenRemedy(error, hint) })
     server.once("error", refused)
     server.listen(hostAndPort(address), () => {
       server.off("error", refused)

@@ -3,12 +3,12 @@
  * takes them at the same port as HTTP/2, and tells both apart by the first byte.
  */
 import type { Http2Server } from "node:http2"
-import { connect, createServer, type Server, type Socket } from "node:net"
+import { createServer, type Server, type Socket } from "node:net"
 import type { Limits } from "../../../base/limits.ts"
 import type { Connection, ConnectionEvents } from "../../../base/ports.ts"
 import type { Carrier } from "../../carrier/Carrier.ts"
+import { dialSocket } from "./dialer.ts"
 import { FrameStream } from "./frameStream.ts"
-import { hostAndPort } from "./http2Sessions.ts"
 
 /** The flags of a link's first message. HTTP/2 begins with "P", TLS with 0x16. */
 const FIRST_BYTE = 0
@@ -25,7 +25,7 @@ export const overHttp2 = (carrier: Carrier["Service"]): Carrier["Service"] => ({
 
 /** Opens a link's connection without HTTP/2. */
 export const dialTcp = (address: string, events: ConnectionEvents, limits: Limits): Connection => {
-  const socket = connect({ ...hostAndPort(address), noDelay: true })
+  const socket = dialSocket(address)
   const frames = new FrameStream(socket, {
     server: false,
     remote: address,
