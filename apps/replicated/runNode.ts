@@ -34,12 +34,14 @@ interface NodeParts<State> {
   readonly stopping: AbortController
   readonly protocols: ReadonlyArray<Protocol<any, never>>
   readonly member: Parameters<typeof NodeGroup.layerMember>
-  /** Gets a line when the instance meets others that `quorate recover` has left behind. */
-  readonly report?: (line: string) => void
+  /** Receives warnings about the replica's stored data. */
+  readonly report: (line: string) => void
   /** Runs when the node listens. */
   readonly enter?: () => Promise<void>
   /** Runs when the instance has all that the group had decided. */
   readonly entered?: () => void | Promise<void>
+  /** Runs when the node halts, before the application learns of the failure. */
+  readonly halting?: (failure: Error) => void
   /** Runs before the node stops, if it is not dead already. */
   readonly leave?: () => Promise<void>
   /** Runs when the node has ended, however it did. */
@@ -55,6 +57,7 @@ export const runNode = async <State>({
   report,
   enter,
   entered,
+  halting,
   leave,
   ended
 }: NodeParts<State>): Promise<RunningNode<State>> => {
@@ -72,6 +75,7 @@ export const runNode = async <State>({
     return closed
   }
   const halted = (failure: Error): void => {
+    halting?.(failure)
     reject(failure)
     void close(failure)
   }
@@ -84,7 +88,7 @@ export const runNode = async <State>({
         ...it,
         halted,
         left: halted,
-        ...(report && { parted: report })
+        warn: report
       }))
     ),
     Layer.effect(

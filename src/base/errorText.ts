@@ -14,3 +14,7 @@ export const errorText = (thrown: unknown): string =>
 /** The remedy that an error of a disk has for the operator, or `otherwise`. */
 export const remedyOf = (thrown: unknown, otherwise: string): string =>
   thrown instanceof Error && "remedy" in thrown ? String(thrown.remedy) : otherwise
+
+/** Whether an error of a disk means that the stored data is unreadable or missing. */
+export const isDataLoss = (thrown: unknown): boolean =>
+  thrown instanceof Error && "dataLoss" in thrown && thrown.dataLoss === true

@@ -293,6 +293,8 @@ export const LIMITS = {
    * milliseconds, in which the node does nothing else.
    */
   logPartBytes: 524_288,
+  /** The pause before each background pass that verifies the checksums of the log. */
+  scrubPauseMs: 60_000,
 
   // ---------------------------------------------------------------- States of applications
   /**

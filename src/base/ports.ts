@@ -23,7 +23,7 @@ export interface Disk {
   readonly list: () => ReadonlyArray<string>
   /**
    * Returns the whole file. Throws an Error whose message is for an operator. A `remedy` of the
-   * Error says what to do.
+   * Error says what to do, and its `dataLoss` is true if the data is unreadable or missing.
    */
   readonly read: (name: string) => Uint8Array
   /**

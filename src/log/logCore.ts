@@ -122,7 +122,7 @@ export class LogCore {
   private segmentBytes = 0
   /** Number of the segment at which the log begins. */
   private start = 1
-  /** Bytes of each segment by number, oldest first. */
+  /** Durable bytes of each segment by number, oldest first. */
   private readonly sizes = new Map<number, number>()
   /** Sequence number of the next block. */
   private block = 1
@@ -136,6 +136,8 @@ export class LogCore {
   private recordBytes = 0
   /** A checkpoint is due, however little the log has grown. */
   private checkpointWanted = false
+  /** The newest segment that is known to be corrupt; 0 if there is none. */
+  private corruptSegment = 0
   private deleting = false
   /** A write is under way. */
   private writing = false
@@ -211,8 +213,9 @@ export class LogCore {
       }
       mark(end === 0 ? "log: torn segment header" : "log: torn write")
       this.cut =
-        `${disk.where}/${name}: cut ${scan.lastSize - end} bytes at byte ${end}, ` +
-        "a write that a crash interrupted before it was durable"
+        `log tail truncated: ${disk.where}/${name}: cut ${scan.lastSize - end} bytes at byte ` +
+        `${end}, which a crash left incomplete or the disk corrupted; unless the node crashed, ` +
+        "check the disk"
     }
     this.goOn(found, scan)
     return undefined
@@ -236,7 +239,7 @@ export class LogCore {
     this.deleteOld()
   }
 
-  /** Tells the operator which torn write {@link replay} has cut off. */
+  /** The warning for the operator if {@link replay} has truncated an invalid last write. */
   get repaired(): string | undefined {
     return this.cut
   }
@@ -324,6 +327,16 @@ export class LogCore {
     return !isMissing
   }
 
+  /** Makes checkpoints due until the log no longer depends on a corrupt segment. */
+  replaceSegment(segment: number): void {
+    this.corruptSegment = Math.max(this.corruptSegment, segment)
+  }
+
+  /** The durable size in bytes of each segment that a restart would read, by segment number. */
+  get segmentSizes(): ReadonlyMap<number, number> {
+    return this.sizes
+  }
+
   /**
    * The log has grown by a segment, and by half the size of the last checkpoint, since that
    * checkpoint. A start needs about as long to run these commands again as to read the checkpoint.
@@ -333,7 +346,8 @@ export class LogCore {
     const { logSegmentBytes, logBytesMax } = this.limits
     const enough = Math.min(Math.max(logSegmentBytes, this.checkpointBytes / 2), logBytesMax / 2)
     const busy = this.checkpointing || this.old.length > 0
-    const isDue = this.checkpointWanted || this.newBytes >= enough
+    const isCorrupt = this.corruptSegment >= this.start
+    const isDue = this.checkpointWanted || isCorrupt || this.newBytes >= enough
     return !busy && this.failed === undefined && isDue
   }
   /** A checkpoint is queued or being written. */
@@ -474,7 +488,6 @@ export class LogCore {
     for (const record of records) this.allBytes -= record.bytes
     this.allBytes += bytes
     this.segmentBytes += bytes
-    this.sizes.set(this.segment, this.segmentBytes)
     this.block += 1
     this.writing = true
     const name = segmentName(this.segment)
@@ -489,6 +502,7 @@ export class LogCore {
     assert(this.writing, "a write ends once")
     if (failure !== undefined) return this.fail(failure)
     this.lastDurable += count
+    this.sizes.set(this.segment, this.segmentBytes)
     this.writing = false
     if (isCheckpoint) this.dropOldSegments()
     // Start the next write first, so that the disk and the listener work at the same time. A part

@@ -130,11 +130,11 @@ const getOwner = (from: Uint8Array): string => {
 
 /** Returns the version number of a newer format, or `undefined` for an unreadable header. */
 export const decodeSegmentHeader = (bytes: Uint8Array): SegmentHeader | number | undefined => {
-  if (bytes.length < 12 || !magicAt(bytes, 0, SEGMENT_MAGIC)) return undefined
-  const version = get4(bytes, 8)
-  if (version > LOG_VERSION) return version
-  if (bytes.length < SEGMENT_HEADER_BYTES || version === 0) return undefined
+  if (bytes.length < SEGMENT_HEADER_BYTES || !magicAt(bytes, 0, SEGMENT_MAGIC)) return undefined
+  // Every format keeps this checksum, so that a corrupt version is not mistaken for a newer one.
   if (get4(bytes, HEADER_CRC_AT) !== crc32c(bytes, 0, HEADER_CRC_AT)) return undefined
+  const version = get4(bytes, 8)
+  if (version !== LOG_VERSION) return version
   return {
     storeId: new Uint8Array(bytes.subarray(12, 28)),
     owner: getOwner(bytes),
@@ -245,6 +245,8 @@ export interface BlockHeader {
   readonly sequence: number
   /** Where the block ends in the file, if the file is that long. */
   readonly end: number
+  /** The expected CRC-32C of the payload. */
+  readonly checksum: number
 }
 
 /** Returns the header of the block at `at`, or `undefined` if its checksum is wrong. */
@@ -255,7 +257,8 @@ export const blockHeaderAt = (
 ): BlockHeader | undefined => {
   if (at + BLOCK_HEADER_BYTES > bytes.length || !magicAt(bytes, at, BLOCK_MAGIC)) return undefined
   if (get4(bytes, at + 24) !== crc32c(bytes, at, at + 24, seed)) return undefined
-  return { sequence: get8(bytes, at + 8), end: at + BLOCK_HEADER_BYTES + get4(bytes, at + 16) }
+  const end = at + BLOCK_HEADER_BYTES + get4(bytes, at + 16)
+  return { sequence: get8(bytes, at + 8), end, checksum: get4(bytes, at + 20) }
 }
 
 /** Returns true if the payload of the block at `at` has the right checksum. */
@@ -266,7 +269,7 @@ export const blockWhole = (
   seed: number
 ): boolean =>
   header.end <= bytes.length &&
-  get4(bytes, at + 20) === crc32c(bytes, at + BLOCK_HEADER_BYTES, header.end, seed)
+  header.checksum === crc32c(bytes, at + BLOCK_HEADER_BYTES, header.end, seed)
 
 /** Returns true if the whole block at `at` has parts of a large checkpoint. */
 export const isOfCheckpoint = (bytes: Uint8Array, at: number): boolean =>

@@ -6,7 +6,7 @@
  * The log is read once: its records are handed over while it is checked. A node acts on them only
  * when all of it has been read.
  */
-import { errorText, remedyOf } from "../base/errorText.ts"
+import { errorText, isDataLoss, remedyOf } from "../base/errorText.ts"
 import type { Disk } from "../base/ports.ts"
 import {
   BLOCK_HEADER_BYTES,
@@ -30,6 +30,16 @@ export interface StoreInvalid {
   readonly where: string
   readonly what: string
   readonly remedy: string
+  /** True if data that was durable is corrupt or missing, so the node may have forgotten votes. */
+  readonly dataLoss?: boolean
+  /** The start of the corrupt or unreadable part of a log. */
+  readonly corruptAt?: LogPosition
+}
+
+/** A byte offset in a segment. */
+export interface LogPosition {
+  readonly segment: number
+  readonly offset: number
 }
 
 /** Stops the reading of a store. */
@@ -88,14 +98,16 @@ const INIT = "start with init only if this member has never run"
 export const storeMissing = (where: string): StoreInvalid => ({
   where,
   what: "the folder is empty or missing",
-  remedy: `check that the disk is mounted and the path is right; ${INIT}`
+  remedy: `check that the disk is mounted and the path is right; ${INIT}`,
+  dataLoss: true
 })
 
 /** A crash came before the header of the first segment was durable. */
 export const storeUnfinished = (where: string): StoreInvalid => ({
   where,
   what: "a crash interrupted the making of the store; it holds nothing",
-  remedy: INIT
+  remedy: INIT,
+  dataLoss: true
 })
 
 /** `init` is set, and the folder has files that no store writes. */
@@ -127,15 +139,19 @@ const damaged = (disk: Disk, name: string, offset: number, what: string): Refuse
   new Refused({
     where: `${disk.where}/${name} at byte ${offset}`,
     what: `the log is damaged: ${what}`,
-    remedy: RESTORE
+    remedy: RESTORE,
+    dataLoss: true,
+    corruptAt: { segment: segmentNumber(name)!, offset }
   })
 
 /** @throws Refused if the disk cannot read the file */
-const onDisk = <A>(disk: Disk, name: string, read: () => A): A => {
+const onDisk = <A>(disk: Disk, name: string, offset: number, read: () => A): A => {
   try {
     return read()
   } catch (thrown) {
-    throw new Refused(diskRefused(`${disk.where}/${name}`, thrown))
+    const why = readFailed(`${disk.where}/${name}`, thrown)
+    const corruptAt = { segment: segmentNumber(name)!, offset }
+    throw new Refused(why.dataLoss === true ? { ...why, corruptAt } : why)
   }
 }
 
@@ -145,8 +161,17 @@ export const diskRefused = (where: string, thrown: unknown): StoreInvalid => ({
   remedy: remedyOf(thrown, "check the disk")
 })
 
-/** Files of this store, of an interrupted `create`, of other epochs, and what was set aside. */
-const OF_STORE = /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside)$/
+/** Describes a failed read. Unlike a failed write, it can mean that durable data is lost. */
+export const readFailed = (where: string, thrown: unknown): StoreInvalid => ({
+  ...diskRefused(where, thrown),
+  dataLoss: isDataLoss(thrown)
+})
+
+/** The subdirectory of a data directory that receives corrupt data. No node ever reads it. */
+export const QUARANTINE = "quarantine"
+
+/** Files of this store, of an interrupted `create`, of other epochs, and what was moved aside. */
+const OF_STORE = /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside|quarantine)$/
 /** A new file system has this folder. */
 const isForeign = (name: string): boolean => !OF_STORE.test(name) && name !== "lost+found"
 
@@ -254,7 +279,7 @@ const headerOf = (
   const into = new Uint8Array(SEGMENT_HEADER_BYTES + 1)
   const bytes = into.subarray(
     0,
-    onDisk(disk, name, () => disk.readInto(name, 0, into))
+    onDisk(disk, name, 0, () => disk.readInto(name, 0, into))
   )
   const header = decodeSegmentHeader(bytes)
   if (typeof header === "number") throw new Refused(newer(`${disk.where}/${name}`, header))
@@ -307,7 +332,7 @@ class Window {
     if (!isHere) {
       const wanted = Math.max(least, this.length < FIRST_BYTES ? 0 : WINDOW_BYTES)
       if (wanted > this.memory.length) this.memory = new Uint8Array(wanted)
-      this.length = onDisk(this.disk, name, () => this.disk.readInto(name, at, this.memory))
+      this.length = onDisk(this.disk, name, at, () => this.disk.readInto(name, at, this.memory))
       this.name = name
       this.from = at
     }
@@ -373,7 +398,7 @@ class StoreReader {
     const ends = new Map<number, number>()
     for (const [i, { name, number, header }] of segments.entries()) {
       if (header === undefined) {
-        const bytes = onDisk(disk, name, () => disk.read(name))
+        const bytes = onDisk(disk, name, 0, () => disk.read(name))
         if (blockBehind(bytes, 0, seed, blocks) >= 0) throw unreadable(disk, name)
         ends.set(number, 0)
         lastSize = bytes.length
@@ -417,7 +442,8 @@ class StoreReader {
 
   /**
    * Checks the blocks of a segment, and hands over their records: only parts of the checkpoint, or
-   * only the others. What the other pass checks is left out.
+   * only the others. The first pass verifies every block, because a corrupt flag could otherwise
+   * hide a part of the checkpoint. The second pass skips the parts.
    */
   private *readBlocks(i: number, ofParts: boolean, most = Infinity): Generator<number, Blocks> {
     const { disk, file, seed, segments } = this
@@ -434,7 +460,7 @@ class StoreReader {
         throw damaged(disk, name, at, what)
       }
       const isPart = isOfCheckpoint(beginning, 0)
-      const isLeft = ofParts ? !isPart : isPart && sequence <= this.lastPart
+      const isLeft = !ofParts && isPart && sequence <= this.lastPart
       const block = header === undefined || isLeft ? beginning : file.at(name, at, header.end)
       if (header !== undefined && (isLeft || blockWhole(block, 0, header, seed))) {
         count += 1
@@ -449,7 +475,7 @@ class StoreReader {
       }
       if (!last) throw damaged(disk, name, at, `block ${sequence} does not read`)
       // One write runs at a time. So a block with another one behind it was durable once.
-      const bytes = onDisk(disk, name, () => disk.read(name))
+      const bytes = onDisk(disk, name, at, () => disk.read(name))
       const next = at + (header?.end ?? 0)
       const behind =
         header === undefined

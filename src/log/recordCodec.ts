@@ -11,7 +11,7 @@ import { EPOCH_STATES, type EpochState } from "../messages/epochState.ts"
 import { isSession, type LaneKey, SESSION_BYTES } from "../messages/laneKey.ts"
 import type { PhaseMessage } from "../messages/Message.ts"
 import type { Batch, CallName, Item } from "../server/types/batch.ts"
-import type { Installed, LogEntry, LogRecord } from "../server/types/LogRecord.ts"
+import type { Decided, Installed, LogEntry, LogRecord } from "../server/types/LogRecord.ts"
 import { decodeMessage, laneAt, phaseMessageWire } from "../wire/envelope.ts"
 import { type Place, type Repeat, Repeats } from "./repeats.ts"
 
@@ -286,7 +286,10 @@ const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
  * another version.
  * @param repeats has seen the records before it
  */
-export const decodeRecord = (bytes: Uint8Array, repeats = new Repeats()): LogRecord | undefined => {
+export const decodeRecord = (
+  bytes: Uint8Array,
+  repeats: Pick<Repeats, "restore"> = new Repeats()
+): LogRecord | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   if (reader.byte() !== RECORD_VERSION) return undefined
@@ -299,6 +302,15 @@ export const decodeRecord = (bytes: Uint8Array, repeats = new Repeats()): LogRec
     entries.push(entry)
   }
   return reader.ok ? { entries } : undefined
+}
+
+/** Returns the positions that a record decides, without needing the records that it refers to. */
+export const decisionsIn = (bytes: Uint8Array): ReadonlyArray<Pick<Decided, "lane" | "index">> => {
+  const restore = (read: LogEntry | Repeat): LogEntry => {
+    if (read.kind === "decidedStored") return { ...read, kind: "decided", items: [] }
+    return read.kind === "storedSent" ? { ...read, kind: "stored", body: read.head } : read
+  }
+  return decodeRecord(bytes, { restore })?.entries.filter((it) => it.kind === "decided") ?? []
 }
 
 const readEntry = (from: Reader, number: number): LogEntry | Repeat | undefined => {

@@ -24,8 +24,11 @@ export interface NodePorts {
   readonly report: (what: Report, detail: string, about?: ReportAbout) => void
   /** Absent: members and clients are only reported. */
   readonly penalise?: (penalty: Penalty) => void
-  /** The node has stopped, and sends nothing any more. `remedy`: if there is a particular one. */
-  readonly halt: (reason: string, remedy?: string) => void
+  /**
+   * Reports that the node has stopped and sends nothing more.
+   * @param dataLoss true if the node's log lacks messages that the node has sent
+   */
+  readonly halt: (reason: string, remedy?: string, dataLoss?: boolean) => void
   /** Calls `NodeCore.drain` once, soon, but not before it returns. */
   readonly wake: () => void
   /** Calls `NodeCore.timeUp` at this time of `clock`. Replaces an earlier request. */

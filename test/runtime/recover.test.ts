@@ -10,6 +10,7 @@ import {
 } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
+import { encodeMetadata } from "../../src/log/metadataFile.ts"
 import * as Backup from "../../src/runtime/platform-node/Backup.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
 import { temporaryFolder } from "../support/processes.ts"
@@ -33,7 +34,10 @@ it("says what is wrong, and makes nothing", () => {
   const { data, out, write, run } = folder()
   assert.match(run()!, /data: the folder is empty or missing/)
   mkdirSync(data)
-  writeFileSync(join(data, "epochs"), '{"ended":0,"digests":[],"live":[]}')
+  writeFileSync(
+    join(data, "epochs"),
+    encodeMetadata({ ended: 0, digests: [], live: [], cancelled: [] })
+  )
   assert.match(run()!, /data: the folder is empty or missing/)
   assert.match(run("7")!, /group "g" has no node 7; its nodes are 1, 2, 3, 4/)
   write({ faults: "byzantine" })

@@ -233,6 +233,30 @@ describe("a durable node", () => {
     }).pipe(Effect.scoped)
   )
 
+  it.live("repairs corruption that the scrubber finds, and restarts from the repaired log", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup("memory", alone)
+      const client = Layer.provide(ReliableBroadcast.layer, testGroup.client)
+      const disk = new MemoryDisk({ later: setImmediate })
+      const warnings: Array<string> = []
+      const warn = (line: string) => void warnings.push(line)
+      const scrubbed = Member.of({ id: 1, disk, init: true, warn, limits: { scrubPauseMs: 0 } })
+      const node = Replica.layer(Bracha).pipe(
+        Layer.provide(Layer.succeed(Member, scrubbed)),
+        Layer.provide(testGroup.layer)
+      )
+      yield* Effect.gen(function* () {
+        yield* call
+        const name = "log-0000000001"
+        disk.create(name, disk.read(name).with(0, 0))
+        yield* Effect.promise(() => eventually(() => assert.notInclude(disk.list(), name)))
+      }).pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
+      assert.match(warnings.join(), /^log corruption detected: memory\/log-0000000001: /)
+      const reply = yield* call.pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
+      assert.strictEqual(reply.text, "a")
+    }).pipe(Effect.scoped)
+  )
+
   it.live("halts when its disk fails, and calls `halted`", () =>
     Effect.gen(function* () {
       const testGroup = yield* makeTestGroup("memory", alone)

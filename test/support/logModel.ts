@@ -145,11 +145,9 @@ export const modelOpen = (
 
 /** Returns true for a whole header of another segment, and for one of a newer version. */
 const headerDiffers = (file: ReadonlyArray<number>): boolean => {
-  if (!same(file.slice(0, 8), SEGMENT_MAGIC) || file.length < 12) return false
-  if (numberOf(file.slice(8, 12)) > 1) return true
+  if (!same(file.slice(0, 8), SEGMENT_MAGIC)) return false
   return (
     file.length >= MODEL_HEADER &&
-    numberOf(file.slice(8, 12)) > 0 &&
     numberOf(file.slice(MODEL_HEADER - 4, MODEL_HEADER)) ===
       modelCrc(file.slice(0, MODEL_HEADER - 4))
   )

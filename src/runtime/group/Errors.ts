@@ -9,7 +9,9 @@ interface Line {
   readonly what: string
   readonly remedy: string
 }
-export const line = ({ where, what, remedy }: Line): string => `${where}: ${what}; ${remedy}`
+/** Describes a problem without its remedy, for a caller that knows a better remedy. */
+export const causeOf = ({ where, what }: Line): string => `${where}: ${what}`
+export const line = (problem: Line): string => `${causeOf(problem)}; ${problem.remedy}`
 
 /** A group file or value that cannot be used. */
 export class GroupInvalid extends Data.TaggedError("GroupInvalid")<Line> {
@@ -20,19 +22,31 @@ export class GroupInvalid extends Data.TaggedError("GroupInvalid")<Line> {
 export const groupInvalid = (where: string, what: string, remedy: string): GroupInvalid =>
   new GroupInvalid({ where, what, remedy })
 
+interface NodeLine extends Line {
+  /**
+   * True if the node's data is corrupt, missing or stale. The node may have forgotten votes that it
+   * sent, so it must be replaced instead of restarted.
+   */
+  readonly dataLoss?: boolean
+}
+
 /** A node that cannot start, or had to stop. */
-export class ReplicaFailed extends Data.TaggedError("ReplicaFailed")<Line> {
+export class ReplicaFailed extends Data.TaggedError("ReplicaFailed")<NodeLine> {
   override get message(): string {
     return line(this)
   }
 }
 
 /** A data folder that cannot be used as it is. Nothing in it was changed. */
-export class StoreInvalid extends Data.TaggedError("StoreInvalid")<Line> {
+export class StoreInvalid extends Data.TaggedError("StoreInvalid")<NodeLine> {
   override get message(): string {
     return line(this)
   }
 }
+
+/** Whether a node failed because its data is corrupt, missing or stale. */
+export const isNodeDataLoss = (error: unknown): error is ReplicaFailed | StoreInvalid =>
+  (error instanceof ReplicaFailed || error instanceof StoreInvalid) && error.dataLoss === true
 
 /** An endpoint for metrics that cannot listen. */
 export class MetricsFailed extends Data.TaggedError("MetricsFailed")<Line> {

@@ -47,8 +47,11 @@ export class Member extends Context.Service<
     readonly makeCore?: (options: NodeCoreOptions) => NodeCore
     /** Called when the node has halted: its disk failed, or its application threw. */
     readonly halted?: (failure: ReplicaFailed) => void
-    /** Gets a line when members meet that `quorate recover` has parted. */
-    readonly parted?: (line: string) => void
+    /**
+     * Receives the warnings that concern stored data, in addition to the logger: a truncated or
+     * corrupt log, and contact between members that `quorate recover` has separated.
+     */
+    readonly warn?: (line: string) => void
     /** Called when the last epoch of the node has ended, so that it takes part in nothing. */
     readonly left?: (failure: ReplicaFailed) => void
   }

@@ -171,9 +171,8 @@ const startLine = ({ group, log, disk }: NodeRun, parts: NodeParts): string => {
   const { address } = parts.sharedHost
   const made = log?.made === true ? " (made)" : ""
   const store = log === undefined ? "none" : `${disk?.where}${made}`
-  const repaired = log?.repaired === undefined ? "" : `, repaired: ${log.repaired}`
   const name = group.epoch === 1 ? group.name : `${group.name}, epoch ${group.epoch}`
-  return `node ${id}: group ${name}, address ${address}, store ${store}${repaired}`
+  return `node ${id}: group ${name}, address ${address}, store ${store}`
 }
 
 const POLL_MS = 5

@@ -7,9 +7,10 @@
  * built like a data folder, so `quorate recover` reads it.
  */
 import { bytesOfHex, hexOf } from "../../base/bytes.ts"
-import { errorText, remedyOf } from "../../base/errorText.ts"
+import { errorText, isDataLoss, remedyOf } from "../../base/errorText.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import type { StoreInvalid } from "../../log/logCore.ts"
+import { encodeMetadata, readMetadata } from "../../log/metadataFile.ts"
 import { type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
 
 /** The third argument of {@link readPlan}. */
@@ -37,6 +38,15 @@ interface Kept {
   readonly recovered?: WentOn | undefined
 }
 
+/** {@link Kept} as it is stored, with digests in hex and each epoch as its group file. */
+interface EpochsFile {
+  readonly ended: number
+  readonly digests: ReadonlyArray<string>
+  readonly live: ReadonlyArray<unknown>
+  readonly cancelled: ReadonlyArray<unknown>
+  readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
+}
+
 /** The group has lost members, and went on without them: see src/node/recovery.ts. */
 export interface WentOn {
   /** The last index that the group had run, as far as it knew. */
@@ -59,11 +69,12 @@ export class EpochStore {
   /** Reads the file, and deletes the stores of ended epochs that a crash has left behind. */
   static open(disk: Disk, group: string, view?: View): EpochStore | StoreInvalid {
     const where = `${disk.where}/${FILE}`
+    const file = readMetadata<EpochsFile>(disk, FILE)
+    if ("what" in file) return file
+    if (file.value === undefined)
+      return new EpochStore(disk, group, { ended: 0, digests: [], live: [], cancelled: [] })
     try {
-      if (!disk.list().includes(FILE)) {
-        return new EpochStore(disk, group, { ended: 0, digests: [], live: [], cancelled: [] })
-      }
-      const kept = keptOf(disk.read(FILE), group, view)
+      const kept = keptOf(file.value, group, view)
       if (kept === undefined) {
         const what = `it does not say which epochs of group "${group}" this node is in`
         return { where, what, remedy: "put it back as it was" }
@@ -72,7 +83,8 @@ export class EpochStore {
       for (const number of store.leftovers()) store.remove(number, () => {})
       return store
     } catch (thrown) {
-      return { where, what: errorText(thrown), remedy: remedyOf(thrown, "check the disk") }
+      const remedy = remedyOf(thrown, "check the disk")
+      return { where, what: errorText(thrown), remedy, dataLoss: isDataLoss(thrown) }
     }
   }
 
@@ -158,7 +170,7 @@ export class EpochStore {
 
   private write(kept: Kept): void {
     const { ended, digests, live, cancelled, recovered } = kept
-    const text = JSON.stringify({
+    const file: EpochsFile = {
       ended,
       digests: digests.map(hexOf),
       live: live.map(fileOf),
@@ -166,8 +178,8 @@ export class EpochStore {
       ...(recovered && {
         recovered: { index: recovered.index, digests: recovered.digests.map(hexOf) }
       })
-    })
-    this.disk.create(FILE, new TextEncoder().encode(text))
+    }
+    this.disk.create(FILE, encodeMetadata(file))
     this.kept = kept
   }
 
@@ -213,35 +225,25 @@ export class EpochStore {
 const openedAside = (disk: Disk, group: string): EpochStore => {
   const store = EpochStore.open(disk, group)
   if (store instanceof EpochStore) return store
-  throw Object.assign(new Error(`${store.where}: ${store.what}`), { remedy: store.remedy })
+  throw Object.assign(new Error(`${store.where}: ${store.what}`), store)
 }
 
 const fileOf = ({ group }: GroupPlan): unknown =>
   JSON.parse(new TextDecoder().decode(planOf(group).description))
 const folderOf = (number: number): string => `epoch-${number}`
 
-const keptOf = (bytes: Uint8Array, group: string, view?: View): Kept | undefined => {
-  let value: { readonly [name: string]: unknown } | null
-  try {
-    value = JSON.parse(new TextDecoder().decode(bytes))
-  } catch {
-    return undefined
+/** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
+const keptOf = (file: EpochsFile, group: string, view?: View): Kept | undefined => {
+  const plan = (config: unknown) =>
+    readPlan(new TextEncoder().encode(JSON.stringify(config)), group, view)
+  const [live, cancelled] = [file.live.map(plan), file.cancelled.map(plan)]
+  if (!isWhole(live) || !isWhole(cancelled)) return undefined
+  const digestsOf = (hexes: ReadonlyArray<string>) => hexes.map((hex) => bytesOfHex(hex)!)
+  const recovered = file.recovered && {
+    index: file.recovered.index,
+    digests: digestsOf(file.recovered.digests)
   }
-  const { ended, digests: hexes, live: files, cancelled: others = [] } = value ?? {}
-  if (!Number.isInteger(ended) || !Array.isArray(hexes)) return undefined
-  if (!Array.isArray(files) || !Array.isArray(others)) return undefined
-  const digests = hexes.map((hex) => (typeof hex === "string" ? bytesOfHex(hex) : undefined))
-  const plan = (file: unknown) =>
-    readPlan(new TextEncoder().encode(JSON.stringify(file)), group, view)
-  const [live, cancelled] = [files.map(plan), others.map(plan)]
-  if (!isWhole(live) || !isWhole(cancelled) || !isWhole(digests)) return undefined
-  return { ended: ended as number, digests, live, cancelled, recovered: wentOnOf(value) }
-}
-
-const wentOnOf = (value: { readonly [name: string]: unknown } | null): WentOn | undefined => {
-  const { index, digests } = (value?.["recovered"] ?? {}) as { [name: string]: unknown }
-  if (typeof index !== "number" || !Array.isArray(digests)) return undefined
-  return { index, digests: digests.flatMap((hex) => bytesOfHex(String(hex)) ?? []) }
+  return { ended: file.ended, digests: digestsOf(file.digests), live, cancelled, recovered }
 }
 
 const isWhole = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>

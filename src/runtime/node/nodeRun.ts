@@ -6,6 +6,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk } from "../../base/ports.ts"
 import type { Channel } from "../../link/link.ts"
 import { LogCore } from "../../log/logCore.ts"
+import { LogScrubber } from "../../log/logScrubber.ts"
 import type { EpochState } from "../../messages/epochState.ts"
 import type { GroupNode, GroupNodePorts } from "../../node/groupNode.ts"
 import { DiskTimes } from "../../observe/diskTimes.ts"
@@ -68,6 +69,7 @@ export class NodeRun {
   private readonly fibers: HandlerFibers
   private readonly observed: ReturnType<typeof observeNode>
   private unobserve = (): void => {}
+  private stopScrubbing = (): void => {}
   private leave: (() => void) | undefined
 
   /**
@@ -82,7 +84,9 @@ export class NodeRun {
     // A node that is alone begins at once, and may run Effects.
     const invalid = yield* run.node.booting()
     if (invalid !== undefined) throw new ReplicaFailed(invalid)
+    if (run.log?.repaired !== undefined) run.warn("log_truncated", run.log.repaired)
     run.observe(times)
+    run.scrub()
     return run
   }
 
@@ -145,6 +149,27 @@ export class NodeRun {
     }
   }
 
+  /** Verifies the log in the background until the epoch ends. */
+  private scrub(): void {
+    const { log, disk } = this
+    if (log === undefined || disk === undefined) return
+    const { limits, sharedHost } = this.options.parts
+    const warn = (line: string) => this.warn("log_corrupt", line)
+    const scrubber = new LogScrubber({ log, disk, pauseMs: limits.scrubPauseMs, warn })
+    const stopTicks = sharedHost.host.every({ tick: () => scrubber.tick(preciseMs()), rests: true })
+    this.stopScrubbing = () => {
+      stopTicks()
+      scrubber.stop()
+    }
+  }
+
+  /** Bypasses the host's rate limit for log lines, because no such warning may be dropped. */
+  private warn(reason: string, line: string): void {
+    const { print, member } = this.options.parts
+    print("Warn", `node ${member.id}: ${line}`, { reason })
+    member.warn?.(line)
+  }
+
   /** Serves the node at its host's address, and connects it to the other members. */
   readonly listen: Effect.Effect<void, ReplicaFailed> = Effect.suspend(() => {
     const { parts, group, state } = this.options
@@ -185,6 +210,7 @@ export class NodeRun {
     this.hosted.stop(why)
     this.leave?.()
     this.unobserve()
+    this.stopScrubbing()
     if (this.disk !== this.options.parts.member.disk) this.disk?.close()
   }
 

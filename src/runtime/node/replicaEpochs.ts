@@ -295,7 +295,7 @@ export class ReplicaEpochs implements Operator {
       disk: store === undefined ? parts.member.disk : this.diskOf(number, store),
       state: () => this.core.stateOf(number),
       ports: {
-        halt: (reason, remedy) => this.halt(reason, remedy),
+        halt: (reason, remedy, dataLoss) => this.halt(reason, remedy, dataLoss),
         epoch: (of, status) => this.heard(number, of, status),
         epochEnded: (member, { detail, nextEpoch }) => {
           // One that has only heard of the end knows less about it.
@@ -392,12 +392,13 @@ export class ReplicaEpochs implements Operator {
     parts.sharedHost.host.reporter.log(`group ${group.name}: ${what}`, about, `epoch: ${what}`)
   }
 
-  private halt(reason: string, remedy = "remove the cause"): void {
+  private halt(reason: string, remedy = "remove the cause", dataLoss = false): void {
     const { print, member, sharedHost } = this.parts
     const failure = new ReplicaFailed({
       where: this.where,
       what: `halted: ${reason}`,
-      remedy: `${remedy}, then start the node again`
+      remedy: `${remedy}, then start the node again`,
+      dataLoss
     })
     print("Error", failure.message, { reason: "halted" })
     // The nodes of other groups go on without it.
@@ -407,7 +408,7 @@ export class ReplicaEpochs implements Operator {
 
   private parted(line: string): void {
     this.report(line)
-    this.parts.member.parted?.(line)
+    this.parts.member.warn?.(line)
   }
 
   /** Tells the program that this node takes part in nothing any more. */

@@ -234,7 +234,8 @@ it("stops with open streams, repairs a torn write, and refuses a damaged log", a
   cpSync(copy, segment)
   // What was written whole, other members may have heard: only more than that can be torn.
   appendFileSync(segment, whole.subarray(0, 3))
-  assert.match(await cluster.start(3), /, store .*node-3, repaired: .*$/)
+  await cluster.start(3)
+  await cluster.program(3).prints(/WARN node 3: log tail truncated: .*: cut 3 bytes at byte /)
   await Promise.all([cluster.start(1), cluster.start(2)])
   const client = cluster.client()
   assert.strictEqual(await client.execute("cas a 20 21"), "ok")

@@ -326,7 +326,11 @@ describe("opening", () => {
   it("refuses a newer format, also in a later segment", () => {
     const files = written([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
     for (const name of files.keys()) {
-      const later = changed(files, name, (file) => file.fill(2, 11, 12))
+      const later = changed(files, name, (file) => {
+        file[11] = 2
+        new DataView(file.buffer).setUint32(HEADER - 4, crc32c(file, 0, HEADER - 4))
+        return file
+      })
       expect(invalid(open(new SteppedDisk(later)))).toEqual({
         where: `memory/${name}`,
         what: "unsupported log format version 2 (expected 1)",

@@ -36,6 +36,7 @@ const bootTwice = (files: Files): Array<Array<number>> | undefined => {
   if (!(log instanceof LogCore)) {
     expect(disk.snapshot()).toEqual(new Map(files))
     expect(disk.truncated).toEqual([])
+    expect(log.dataLoss, log.what).toBe(true)
     return undefined
   }
   const records = replayed(log)
@@ -152,7 +153,9 @@ describe("damage", () => {
       what: `the log is damaged: block 4 does not read, and more was written at byte ${LAST_BLOCK}`,
       remedy:
         "delete nothing; restore this folder exactly as it last was (an older copy lacks " +
-        "messages that this node has sent), or replace this node by a member with a new id"
+        "messages that this node has sent), or replace this node by a member with a new id",
+      dataLoss: true,
+      corruptAt: { segment: 2, offset: HEADER }
     })
   })
   it("is refused in a block with bytes behind it, which prove that it was durable", () => {

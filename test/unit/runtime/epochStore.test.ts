@@ -165,15 +165,11 @@ describe("a data folder", () => {
     const good = readFileSync(join(folder, "epochs"), "utf8")
     const foreign = EpochStore.open(disk, "other")
     assert.isFalse(foreign instanceof EpochStore)
-    for (const wrong of [
-      "",
-      "null",
-      "[]",
-      '{"ended":1}',
-      good.replace('"ended":0', '"ended":"0"')
-    ]) {
+    assert.notProperty(foreign, "dataLoss")
+    for (const wrong of ["", "null", '{"ended":1}', good.replace('"ended":0', '"ended":1')]) {
       writeFileSync(join(folder, "epochs"), wrong)
-      assert.include(EpochStore.open(disk, "demo"), { remedy: "put it back as it was" })
+      const corrupt = { what: "the file is corrupt: checksum mismatch", dataLoss: true }
+      assert.include(EpochStore.open(disk, "demo"), corrupt)
     }
     disk.close()
   })

@@ -288,7 +288,10 @@ export class FileDisk implements Disk {
 
 /** Converts a system error into the Error that {@link Disk.read} describes. */
 const diskError = (thrown: unknown): Error =>
-  Object.assign(new Error(systemErrorText(thrown)), { remedy: systemErrorRemedy(thrown) })
+  Object.assign(new Error(systemErrorText(thrown)), {
+    remedy: systemErrorRemedy(thrown),
+    dataLoss: ["EIO", "ENOENT"].includes(systemErrorCode(thrown))
+  })
 
 const namesIn = (folder: string): ReadonlyArray<string> =>
   fs
