@@ -6,6 +6,7 @@ import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import type { Told } from "../../gen/replicated/v1/replicated_pb.ts"
 import { learnerOf } from "../../src/quorum/learners.ts"
+import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import { type GroupConfig, GroupInvalid, parseGroup } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import { HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
@@ -37,7 +38,12 @@ interface ByzantineOptions {
   readonly begin: boolean | undefined
   readonly context: Context.Context<never>
   readonly platform: Platform
+  /** Receives warnings about the replica's stored data. */
+  readonly report: (line: string) => void
 }
+
+const replaceCommand = (group: string, self: number): string =>
+  `npx quorate keygen --from ${group} --replace ${self} --out next`
 
 /** An instance that begins again has forgotten its votes, and could contradict them. */
 const mayInit = (
@@ -47,7 +53,7 @@ const mayInit = (
   const mayBegin = begin ?? addresses.every(isLoopback)
   if (mayBegin || platform.openDirectory(data).list().length > 0) return mayBegin
   const first = `if instance ${self} has never run, give "begin: true"`
-  const lost = `npx quorate keygen --from ${group} --replace ${self} --out next`
+  const lost = replaceCommand(group, self)
   throw new Error(`${data} is empty: ${first}; if it has lost its disk, run: ${lost}`)
 }
 
@@ -56,7 +62,7 @@ export const joinByzantineGroup = async <State>(
   options: ByzantineOptions,
   warn: (line: string) => void
 ): Promise<RunningNode<State>> => {
-  const { group, self, data, key, context, platform } = options
+  const { group, self, data, key, context, platform, report } = options
   const stopping = new AbortController()
   let isReady = false
   let latest: Machine<State> | undefined
@@ -93,6 +99,7 @@ export const joinByzantineGroup = async <State>(
   return runNode({
     instance,
     context,
+    report,
     stopping,
     protocols: [comparing(protocol, () => latest, differs), inspection],
     member: [
@@ -110,6 +117,12 @@ export const joinByzantineGroup = async <State>(
       isReady = true
     },
     ended: () => calls.close()
+  }).catch((error) => {
+    if (!isNodeDataLoss(error)) throw error
+    // The identity is a key in the group file, which only the group's owners can replace. Voting
+    // under the old key could equivocate, and would use up one of the faults that are tolerated.
+    const remedy = `replace this replica with a new key: ${replaceCommand(group, self)}`
+    throw new Error(`${causeOf(error)}; ${remedy}`, { cause: error })
   })
 }
 

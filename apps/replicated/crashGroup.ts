@@ -1,7 +1,9 @@
 /** An instance of a group whose instances may die, and never lie. */
 import { join } from "node:path"
 import type * as Context from "effect/Context"
+import { errorText } from "../../src/base/errorText.ts"
 import type { Disk } from "../../src/base/ports.ts"
+import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import { changingMembers } from "../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { GroupCalls } from "./groupCalls.ts"
@@ -81,6 +83,16 @@ export const joinCrashGroup = <State>(
       if (isTaken) return
       keepPlace(data, { ...place, isTaken: true })
       await removeFormerMembers(data, place)
+    },
+    halting: (failure) => {
+      if (!isNodeDataLoss(failure)) return
+      // The next start would find local corruption again, but may not reach the peer that knows
+      // this log to be stale.
+      try {
+        keepPlace(data, { ...place, dataLoss: causeOf(failure) })
+      } catch (error) {
+        report(`failed to quarantine stale data: ${errorText(error)}; replace the disk`)
+      }
     },
     leave: () => calls.handOver()
   })

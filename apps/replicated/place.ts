@@ -1,12 +1,22 @@
 /**
  * The place of an instance in its group. Each instance keeps its place beside its log. One that has
  * lost its disk takes a new place, because the old one has voted, and does not know for what.
+ *
+ * The same applies to a replica whose data is corrupt or stale, which is quarantined:
+ * - It runs only under a new member id, which a majority of the group must announce first.
+ * - It never takes part in a bootstrap, so a service whose disks are all damaged stays down instead
+ *   of starting over with an empty state.
+ * - Its data is never deleted, and stays in place until the new id is announced, so that
+ *   `quorate recover` can salvage the data if no majority is left.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Here, Step } from "../../gen/paxos/v1/members_pb.ts"
 import { errorText } from "../../src/base/errorText.ts"
 import type { Disk } from "../../src/base/ports.ts"
+import { QUARANTINE } from "../../src/log/logScan.ts"
+import { encodeMetadata, readMetadata } from "../../src/log/metadataFile.ts"
 import { faultsMax } from "../../src/quorum/FaultModel.ts"
+import { causeOf, StoreInvalid } from "../../src/runtime/group/Errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { SET_ASIDE } from "../../src/runtime/node/epochStore.ts"
 import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
@@ -23,6 +33,8 @@ export interface Place {
   readonly before?: number
   /** The group has accepted this member, which has all that it needs on its disk. */
   readonly isTaken: boolean
+  /** Why this member must never run again, once it is quarantined. */
+  readonly dataLoss?: string
 }
 
 interface Options {
@@ -40,6 +52,8 @@ interface Options {
   /** Gets a line that tells for what the instance waits. */
   readonly report: (line: string) => void
   readonly tls: Required<LiveTls> | undefined
+  /** Why the member in the data directory cannot run, if starting it has revealed data loss. */
+  readonly dataLoss?: string | undefined
   /** Ends the search. */
   readonly signal?: AbortSignal | undefined
 }
@@ -56,17 +70,19 @@ const QUIET_MS_MAX = 3_000
 /** Keeps the place durably, before the instance says anything in it. */
 export const keepPlace = (data: Disk, place: Place): void => {
   try {
-    data.create(FILE, new TextEncoder().encode(JSON.stringify(place)))
+    data.create(FILE, encodeMetadata(place))
   } catch (cause) {
     throw new Error(`failed to write ${data.where}/${FILE}: ${errorText(cause)}`, { cause })
   }
 }
 
+const isMemberDirectory = (name: string): boolean => /^\d+$/.test(name)
+
 /** Deletes the logs of the members that this replica was before it took `place`. */
 export const removeFormerMembers = async (data: Disk, place: Place): Promise<void> => {
   if (place.before === undefined) return
   for (const name of data.list()) {
-    const isMember = /^\d+$/.test(name) && name !== `${place.id}`
+    const isMember = isMemberDirectory(name) && name !== `${place.id}`
     // What was set aside may be the only copy of something: see docs/decisions/0038-recovery.md.
     if (!isMember || data.folder!(name).list().includes(SET_ASIDE)) continue
     const failure = await new Promise<string | undefined>((done) => data.removeFolder!(name, done))
@@ -74,20 +90,20 @@ export const removeFormerMembers = async (data: Disk, place: Place): Promise<voi
   }
 }
 
-/** Parses a JSON file, or returns `undefined` if the file is missing. */
-const readIfPresent = <A>(disk: Disk, name: string): A | undefined =>
-  disk.list().includes(name) ? JSON.parse(new TextDecoder().decode(disk.read(name))) : undefined
-
 /** The group has gone on without this member, which takes part in nothing now. */
-const hasLeft = (data: Disk, id: number): boolean =>
-  data.list().includes(`${id}`) &&
-  readIfPresent<{ live: ReadonlyArray<unknown> }>(data.folder!(`${id}`), "epochs")?.live.length ===
-    0
+const hasLeft = (data: Disk, id: number): boolean => {
+  if (!data.list().includes(`${id}`)) return false
+  const file = readMetadata<{ live: ReadonlyArray<unknown> }>(data.folder!(`${id}`), "epochs")
+  // The node reports a corrupt file when it starts.
+  return "value" in file && file.value?.live.length === 0
+}
 
 /** Finds the place of this instance, or takes one. */
 export const findPlace = async (options: Options): Promise<Place> => {
   const { data, control } = options
-  const kept = readIfPresent<Place>(data, FILE)
+  const file = readMetadata<Place>(data, FILE)
+  if ("what" in file && file.dataLoss !== true) throw new StoreInvalid(file)
+  const kept = "what" in file ? undefined : file.value
   const [own, service] = [options.first.group, kept?.group.group]
   if (service !== undefined && service !== own)
     throw new Error(`${data.where} has the state of "${service}": give "${own}" a folder`)
@@ -95,6 +111,8 @@ export const findPlace = async (options: Options): Promise<Place> => {
   const other = kept?.group.nodes.find(({ id }) => id === kept.id)?.address
   if (other !== undefined && other !== address)
     throw new Error(`${data.where} is the folder of ${other}: give each instance its own`)
+  const dataLoss = "what" in file ? causeOf(file) : (options.dataLoss ?? kept?.dataLoss)
+  if (dataLoss !== undefined) return quarantine({ ...options, dataLoss }, kept, address)
   const isLeft = kept !== undefined && hasLeft(data, kept.id)
   if (kept?.isTaken === true && !isLeft) {
     // Some of the others only dial this instance: it would never hear that they refuse it.
@@ -108,6 +126,34 @@ export const findPlace = async (options: Options): Promise<Place> => {
   } finally {
     await close()
   }
+}
+
+/** Waits for a new place, then moves the damaged data into the quarantine directory. */
+const quarantine = async (
+  options: Options & { readonly dataLoss: string },
+  kept: Place | undefined,
+  address: string
+): Promise<Place> => {
+  const { first, data, control, dataLoss, report } = options
+  const salvage = `npx quorate recover --data ${data.where} --out NEW`
+  if (first.nodes.length === 1)
+    throw new Error(`${dataLoss}; no other replica exists, so restore a backup or run: ${salvage}`)
+  report(
+    `replica data quarantined: ${dataLoss}; rejoining as a new member once a majority is running ` +
+      `(if most disks are damaged, stop the replicas and run: ${salvage})`
+  )
+  // Nothing serves this bootstrap, so no peer can count this replica as one without a state.
+  const place = await look(options, kept, true, address, new FirstStart(first, address, control))
+  const moved = data.folder!(QUARANTINE)
+  if (kept !== undefined) {
+    // After a crash during the move, the old member must not start again with an empty log.
+    keepPlace(data, { ...kept, dataLoss })
+    // With its own copy of the old place, the directory is valid input for `quorate recover`.
+    keepPlace(moved, kept)
+  }
+  data.moveInto!(QUARANTINE, data.list().filter(isMemberDirectory))
+  report(`quarantined data moved: delete ${moved.where} once member ${place.id} is ready`)
+  return place
 }
 
 const othersOf = ({ first, self }: Options): ReadonlyArray<string> => {
@@ -137,19 +183,20 @@ const look = async (
   firstStart: FirstStart
 ): Promise<Place> => {
   const { first, self, data, mayBegin, report, tls, control, signal } = options
+  const isQuarantined = options.dataLoss !== undefined
   const [others, closed] = [othersOf(options), openTo(options, 2)]
-  let quietUntilMs = performance.now() + QUIET_MS_MAX
+  let quietUntilMs = isQuarantined ? Number.POSITIVE_INFINITY : performance.now() + QUIET_MS_MAX
   for (;;) {
     const news = firstStart.news()
     // The first of them to begin waits for the others, and would answer them late.
     const nobody = firstStart.ordered.then((): ReadonlyArray<Here> => [])
     const answers = await Promise.race([ask(others, { case: undefined }, control, closed), nobody])
-    if (mayBegin && self === 1 && kept === undefined) await firstStart.begin()
+    if (mayBegin && self === 1 && kept === undefined && !isQuarantined) await firstStart.begin()
     const { isOrdered } = firstStart
     const epochs = epochsOf(answers)
     const newest = epochs.findLast(({ state }) => state === "active")
     const place = newest?.group.nodes.find((node) => node.address === address)
-    const isNew = place !== undefined && !newest!.seen.includes(place.id)
+    const isNew = !isQuarantined && place !== undefined && !newest!.seen.includes(place.id)
     const hasMost = newest !== undefined && answers.length * 2 > newest.group.nodes.length
     if (hasMost && isLeft && place === undefined) checkRoom(newest.group, options, address)
     if (hasMost && !isNew) {

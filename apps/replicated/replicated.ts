@@ -6,6 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import { decodePlain } from "../../src/base/plainData.ts"
+import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import { layerEnvironment } from "../../src/runtime/observe/environment.ts"
@@ -141,8 +142,9 @@ export interface StartOptions {
    */
   readonly stateBytesMax?: number | undefined
   /**
-   * Gets a line if the instance has to wait for others, if it meets some that `quorate recover` has
-   * left behind, and if a certificate expires or is refused. Default: a warning of the process.
+   * Receives a warning when the replica has to wait for others, finds corrupt data, truncates its
+   * log, meets replicas that `quorate recover` has left behind, or has a certificate that expires
+   * or is rejected. Default: `process.emitWarning`.
    */
   readonly report?: ((line: string) => void) | undefined
   /** Ends the wait for others. */
@@ -286,22 +288,35 @@ export const replicated = <State, C extends Commands<State>>(
     platform: Platform,
     context: Context.Context<never>
   ): Promise<RunningNode<State>> => {
-    if (options.group !== undefined)
-      return joinByzantineGroup(program, { ...byzantine(name, options), context, platform }, warn)
+    const { report = warn } = options
+    if (options.group !== undefined) {
+      const given = { ...byzantine(name, options), context, platform, report }
+      return joinByzantineGroup(program, given, warn)
+    }
     const { group, self } = groupOf(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
-    const { listen, begin: mayBegin = isLocal, report = warn, signal, links } = options
+    const { listen, begin: mayBegin = isLocal, signal, links } = options
     const tls = Context.get(context, InstanceTls)
     const isOpen = !isLocal || (listen !== undefined && !isLoopback(listen))
     if (isOpen && tls === undefined && links !== "plaintext") throw new TypeError(OPEN)
     const data = platform.openDirectory(options.data)
     const here = { data, control: platform.controlPlane(tls), listen, report }
+    let dataLoss: string | undefined
     for (;;) {
-      const place = await findPlace({ ...here, first: group, self, mayBegin, tls, signal })
+      const place = await findPlace({
+        ...here,
+        first: group,
+        self,
+        mayBegin,
+        tls,
+        signal,
+        dataLoss
+      })
       try {
         return await joinCrashGroup(program, place, { ...here, context })
       } catch (error) {
-        if (!(error instanceof Overtaken)) throw error
+        dataLoss = isNodeDataLoss(error) ? causeOf(error) : undefined
+        if (dataLoss === undefined && !(error instanceof Overtaken)) throw error
       }
     }
   }

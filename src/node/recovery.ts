@@ -16,6 +16,8 @@ export interface EpochLog {
   readonly number: number
   /** Hands all records to `each`, in order. */
   readonly replay: (each: (record: LogRecord) => void) => void
+  /** The end of the log is missing because of corruption. */
+  readonly isSalvaged?: boolean
 }
 
 /** The last index that the application of a lane has run. */
@@ -122,6 +124,8 @@ const neededOf = (logs: ReadonlyArray<EpochLog>): Array<EpochLog> => {
         hasStates ||= kind === "checkpoint"
       }
     })
+    // Later epochs build on the end of this log, and would apply their commands to a wrong state.
+    if (log.isSalvaged === true) needed.length = 0
     if (hasBegun || needed.length > 0) needed.unshift(log)
     if (hasBegun && hasStates) break
   }

@@ -1,6 +1,6 @@
 /** A service on four instances, of which one may lie. */
 import { generateKeyPairSync, sign, verify } from "node:crypto"
-import { readFileSync, renameSync, writeFileSync } from "node:fs"
+import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { Schema } from "effect"
 import { type GroupConfig, Table } from "quorate"
@@ -149,6 +149,17 @@ it("goes on with a new instance in the place of one that has lost its disk", asy
   await cid.book({ seat: "1B", user: "cid" })
   const refused = await ann!.book({ seat: "1B", user: "ann" }).then(String, (error) => error)
   assert.instanceOf(refused, Refused)
+})
+
+it("refuses to start from a corrupt log, and names the command that replaces its key", async () => {
+  const { file, folder, start } = await makeGroup()
+  const [log, garbage] = [join(folder, "data-1", "log-0000000001"), "x".repeat(200)]
+  mkdirSync(join(folder, "data-1"))
+  writeFileSync(log, garbage)
+  const why = await start(1, seats).then(String, String)
+  assert.include(why, `${log} at byte 0: the log is damaged`)
+  assert.include(why, `with a new key: npx quorate keygen --from ${file} --replace 1`)
+  assert.strictEqual(readFileSync(log, "utf8"), garbage)
 })
 
 it("begins on several machines only where a person says that it never ran", async () => {

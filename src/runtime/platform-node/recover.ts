@@ -7,24 +7,23 @@ import * as fs from "node:fs"
 import { basename, dirname, join, resolve } from "node:path"
 import { parseArgs } from "node:util"
 import { hexOf, joinBytes } from "../../base/bytes.ts"
-import { lastOf } from "../../base/lastOf.ts"
 import type { Disk } from "../../base/ports.ts"
-import { replayLog } from "../../node/nodeCore.ts"
-import { type EpochLog, restoredLog, survivingLog } from "../../node/recovery.ts"
+import { encodeMetadata, readMetadata } from "../../log/metadataFile.ts"
+import { restoredLog, survivingLog } from "../../node/recovery.ts"
 import { endedEpochs } from "../../server/application.ts"
-import type { LogRecord } from "../../server/types/LogRecord.ts"
 import { randomBytes } from "../carrier/clocks.ts"
-import { GroupInvalid, StoreInvalid } from "../group/Errors.ts"
+import { causeOf, GroupInvalid, StoreInvalid } from "../group/Errors.ts"
 import { type GroupConfig, parseGroup } from "../group/Group.ts"
 import { configOf, type GroupPlan, planOf } from "../group/groupDescription.ts"
 import { EpochStore, SET_ASIDE } from "../node/epochStore.ts"
 import { digestOf, read } from "./Backup.ts"
 import { type Ended, readOptions, runCommand, Stop } from "./command.ts"
-import { makeEpoch, openedDisk, openLog, valid } from "./epochFolder.ts"
-import { makeFolder } from "./files/fileDisk.ts"
+import { makeEpoch, openedDisk, valid } from "./epochFolder.ts"
+import { makeFolder, openDirectory } from "./files/fileDisk.ts"
 import { readJson } from "./files/readText.ts"
 import { systemErrorRemedy, systemErrorText } from "./files/systemError.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
+import { SurvivorLogs } from "./survivorLogs.ts"
 
 export const RECOVER_HELP = `quorate recover: lets a group go on after most members are lost
 
@@ -42,6 +41,7 @@ export const RECOVER_HELP = `quorate recover: lets a group go on after most memb
 
 Can a majority start with its data folders? Then start it instead, and nothing is lost.
 If several members are left, take the one that wrote last.
+A corrupt log is salvaged up to the corruption, and the output states what is missing.
 
 A member that was left behind, and comes back, sets its data aside. To read them, give the folder
 "set-aside" as --data, and a free address.
@@ -104,7 +104,9 @@ const survivorIn = (folder: string, file?: string, id?: string): Survivor => {
   const isAside = basename(folder) === SET_ASIDE && fs.existsSync(join(member, "..", PLACE))
   const place = isAside ? join(member, "..", PLACE) : join(folder, PLACE)
   if (!fs.existsSync(place)) return { ...memberIn(file, id), folder, isInstance: false }
-  const kept = JSON.parse(fs.readFileSync(place, "utf8"))
+  const read = readMetadata<Member>(unchanged(openDirectory(dirname(place))), PLACE)
+  if ("what" in read) throw new Stop(1, `${causeOf(read)}; use another member's data directory`)
+  const kept = read.value!
   if (isAside) return { id: Number(basename(member)), group: kept.group, folder, isInstance: true }
   return { id: kept.id, group: kept.group, folder: join(folder, `${kept.id}`), isInstance: true }
 }
@@ -127,26 +129,27 @@ const goOn = (survivor: Survivor, making: string, out: string): string => {
     const plans = store.live.length > 0 ? store.live : [given]
     const before = [...plans, ...store.cancelled]
     const plan = aloneIn(before, id, address)
-    const logs = plans.map(({ number }): EpochLog => {
-      const replay = (each: (record: LogRecord) => void): void => {
-        const log = openLog(unchanged(store.diskOf(number)), id, name)
-        const invalid = lastOf(replayLog(log, each))
-        if (invalid !== undefined) throw new StoreInvalid(invalid)
-      }
-      return { number, replay }
-    })
+    const disks = new Map(plans.map(({ number }) => [number, unchanged(store.diskOf(number))]))
+    const source = new SurvivorLogs(disks, id, name)
     const epoch = { id, plan, before, name: hexOf(randomBytes(NAME_BYTES)) }
     const made = isInstance ? join(making, `${id}`) : making
-    const applied = makeEpoch(made, epoch, (append) => survivingLog(logs, append))
+    const applied = makeEpoch(made, epoch, (append) => survivingLog(source.logs, append))
+    const [corruption] = source.corruptions
+    if (corruption !== undefined && (applied ?? []).length === 0) {
+      const remedy = "use another member's data directory, or restore a backup"
+      throw new Stop(1, `${corruption}; no complete state precedes the corruption: ${remedy}`)
+    }
     if (applied === undefined)
       throw new Stop(1, `${folder} has no state yet; take the folder of another member`)
-    if (isInstance) writeJson(join(making, PLACE), { id, group: configOf(plan), isTaken: true })
+    const place = { id, group: configOf(plan), isTaken: true }
+    if (isInstance) openDirectory(making).create(PLACE, encodeMetadata(place))
     else writeJson(`${out}.json`, configOf(plan))
     const ran = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
     const highest = Math.max(...before.flatMap(({ system }) => system.members))
+    const losses = source.describeLosses(applied)
     return `Group "${name}" goes on with node ${id} alone, which last wrote at
-${lastWriteIn(plans.map(({ number }) => store.diskOf(number)))}, and had run ${ran || "nothing"}.
-
+${lastWriteIn([...disks.values()])}, and had run ${ran || "nothing"}.
+${losses.length > 0 ? `\n${losses.join("\n")}\n` : ""}
 Lost: what never reached this node, even if clients were told that it took effect.
 Uncertain: commands that had reached it, and were not decided as far as it knew. They take effect
 now, even if clients were told nothing.

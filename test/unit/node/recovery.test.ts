@@ -160,6 +160,25 @@ class Member {
 }
 const ACTIVE = { kind: "epoch", state: "active", next: NO_BYTES } as const
 
+it("survivingLog drops the epochs that build on the missing end of a salvaged log", () => {
+  const member = new Member()
+  member.decide(0, 0)
+  member.decide(0, 0)
+  member.goOn()
+  member.decide(0, 0)
+  const [first, second] = member.logs
+  const salvaged = first!.records.slice(0, 1)
+  const records: Array<LogRecord> = []
+  survivingLog(
+    [
+      { number: 1, replay: (each) => salvaged.forEach(each), isSalvaged: true },
+      { number: 2, replay: (each) => second!.records.forEach(each) }
+    ],
+    (record) => records.push(record)
+  )
+  expect(records).toEqual(salvaged)
+})
+
 it("a member that goes on alone has all that it had run, in whichever epochs", () => {
   const [which, isInParts] = [fc.nat(1), fc.boolean()]
   const step = fc.oneof(
