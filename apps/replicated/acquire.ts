@@ -23,7 +23,8 @@ export const acquire = <State, C extends Commands<State>>(
   Effect.acquireRelease(
     Effect.tryPromise({
       try: async (signal) => {
-        const node = await service.start({ ...options, signal })
+        const signals = options.signal === undefined ? [signal] : [signal, options.signal]
+        const node = await service.start({ ...options, signal: AbortSignal.any(signals) })
         if (signal.aborted) await node.stop()
         return node
       },

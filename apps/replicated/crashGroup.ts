@@ -77,7 +77,7 @@ export const joinCrashGroup = <State>(
       }
     ],
     enter: async () => {
-      if (!isTaken) await enterGroup(place, control)
+      if (!isTaken) await enterGroup(place, control, stopping.signal)
     },
     entered: async () => {
       if (isTaken) return

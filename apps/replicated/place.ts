@@ -23,6 +23,7 @@ import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
 import { epochsOf, type Known } from "../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { FirstStart } from "./firstStart.ts"
+import { REPORT_AFTER_MS } from "./startup.ts"
 
 export interface Place {
   /** The member that this instance is. */
@@ -64,8 +65,6 @@ const LOOK_MS = 200
 const TURN_MS_MAX = 10_000
 /** The others answer, and are connected to a new instance, within this time. */
 const ENTER_MS_MAX = 30_000
-/** An instance that waits for so long tells why. */
-const QUIET_MS_MAX = 3_000
 
 /** Keeps the place durably, before the instance says anything in it. */
 export const keepPlace = (data: Disk, place: Place): void => {
@@ -185,7 +184,7 @@ const look = async (
   const { first, self, data, mayBegin, report, tls, control, signal } = options
   const isQuarantined = options.dataLoss !== undefined
   const [others, closed] = [othersOf(options), openTo(options, 2)]
-  let quietUntilMs = isQuarantined ? Number.POSITIVE_INFINITY : performance.now() + QUIET_MS_MAX
+  let quietUntilMs = isQuarantined ? Number.POSITIVE_INFINITY : performance.now() + REPORT_AFTER_MS
   for (;;) {
     const news = firstStart.news()
     // The first of them to begin waits for the others, and would answer them late.
@@ -200,7 +199,7 @@ const look = async (
     const hasMost = newest !== undefined && answers.length * 2 > newest.group.nodes.length
     if (hasMost && isLeft && place === undefined) checkRoom(newest.group, options, address)
     if (hasMost && !isNew) {
-      const taken = await takePlace(epochs, newest, { address, others, control })
+      const taken = await takePlace(epochs, newest, { address, others, control, signal })
       if (taken !== undefined) return { ...taken, ...(kept && { before: kept.id }) }
     } else if (kept && !isLeft && !hasMost) return kept
     else if (isNew && (hasMost || isOrdered))
@@ -244,8 +243,12 @@ const takePlace = async (
   {
     address,
     others,
-    control
-  }: Pick<Options, "control"> & { readonly address: string; readonly others: ReadonlyArray<string> }
+    control,
+    signal
+  }: Pick<Options, "control" | "signal"> & {
+    readonly address: string
+    readonly others: ReadonlyArray<string>
+  }
 ): Promise<Place | undefined> => {
   const last = epochs.at(-1)!
   if (last.state === "announced") {
@@ -253,7 +256,7 @@ const takePlace = async (
     // Another instance takes a place now, and fetches the state.
     if (last.linked.some((id) => !isMember(id))) return undefined
     // It has not come yet, or died.
-    await sleep(TURN_MS_MAX * Math.random())
+    await sleep(TURN_MS_MAX * Math.random(), undefined, { signal })
     const now = epochsOf(await ask(others, { case: undefined }, control)).at(-1)
     // The group has gone on: look again who is in it.
     if (now?.number !== last.number || now.state !== "announced") return undefined
@@ -285,12 +288,17 @@ export class Overtaken extends Error {}
 /** Resolves once the group has begun to count on this instance. Call it when the instance runs. */
 export const enterGroup = async (
   { id, group }: Pick<Place, "id" | "group">,
-  control: ControlPlane
+  control: ControlPlane,
+  signal?: AbortSignal
 ): Promise<void> => {
   const { epoch = 1, nodes } = group
   if (epoch === 1) return
   const others = nodes.flatMap((node) => (node.id === id ? [] : [node.address]))
-  for (let untilMs = performance.now() + ENTER_MS_MAX; ; await sleep(LOOK_MS)) {
+  for (
+    let untilMs = performance.now() + ENTER_MS_MAX;
+    ;
+    await sleep(LOOK_MS, undefined, { signal })
+  ) {
     await ask(others, { case: "activate", value: epoch }, control)
     const answers = await ask(others, { case: undefined }, control)
     const here = epochsOf(answers).find(({ number }) => number === epoch)

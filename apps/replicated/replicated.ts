@@ -25,6 +25,7 @@ import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./ins
 import { findPlace, Overtaken } from "./place.ts"
 import { nodePlatform, type Platform } from "./platform.ts"
 import type { RunningNode } from "./runNode.ts"
+import { CurrentStartup, Startup } from "./startup.ts"
 import { callWhenDue, type Due, guarded, type Timed } from "./timed.ts"
 import type { ProgramWith } from "./versions.ts"
 
@@ -147,7 +148,10 @@ export interface StartOptions {
    * or is rejected. Default: `process.emitWarning`.
    */
   readonly report?: ((line: string) => void) | undefined
-  /** Ends the wait for others. */
+  /**
+   * Cancels the start. `start` then releases the address and the data directory, and rejects with
+   * the signal's reason. The signal has no effect once `start` has resolved.
+   */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -329,9 +333,11 @@ export const replicated = <State, C extends Commands<State>>(
       checkTls(options)
       const secret = secretOf(options, platform)
       // An instance that waits for others answers probes, too.
-      const { metrics, tls, self = 1, report = warn } = options
+      const { metrics, tls, self = 1, report = warn, signal } = options
+      signal?.throwIfAborted()
       const observers = Layer.mergeAll(
         Layer.succeed(HostPorts, platform),
+        Layer.succeed(CurrentStartup, new Startup(report, signal)),
         layerEnvironment(platform.environment),
         metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
       )
@@ -348,6 +354,7 @@ export const replicated = <State, C extends Commands<State>>(
         .then((context) => join(options, platform, context))
         .catch(async (error) => {
           await observed.dispose()
+          signal?.throwIfAborted()
           throw error
         })
       running.stopped.catch(() => {}).then(() => observed.dispose())
@@ -473,10 +480,7 @@ const nodeOf = <State, C extends Commands<State>>(
     whileLeader: (job: (signal: AbortSignal, fence: number) => Promise<unknown>) =>
       instance.whileLeader(job, stopping, () => pulse?.isStale() === true),
     read: async <A>(of: (state: State) => A) => {
-      await instance.catchUp().catch((error) => {
-        if (error instanceof OutcomeUnknown) throw error
-        throw new OutcomeUnknown("no read: less than half of the other instances answer")
-      })
+      await instance.confirmRead()
       return of(instance.state)
     }
   }

@@ -16,6 +16,7 @@ import { OutcomeUnknown } from "./errors.ts"
 import type { Instance } from "./instance.ts"
 import { InstanceTls, secureCarrier } from "./instanceTls.ts"
 import { Pulse } from "./pulse.ts"
+import { CurrentStartup } from "./startup.ts"
 
 export interface RunningNode<State> {
   readonly instance: Instance<State>
@@ -104,16 +105,23 @@ export const runNode = async <State>({
   const unobserve = Context.get(context, CurrentMetrics)?.add(() => [], about)
   stopping.signal.addEventListener("abort", () => unobserve?.())
   const node = Replica.layer(...protocols).pipe(Layer.provide(own), Layer.provide(member))
+  const startup = Context.get(context, CurrentStartup)
+  // A node that halts never becomes ready.
+  const waitFor = (what: string, promise: Promise<unknown>) =>
+    startup.waitFor(what, Promise.race([promise, stopped]))
+  const building = Layer.buildWithScope(node, scope).pipe(
+    Effect.provideContext(context),
+    Effect.provide(Logger.layer([startup.logger])),
+    (effect) => Effect.runPromise(effect, { signal: startup.signal })
+  )
   try {
-    const built = Layer.buildWithScope(node, scope)
-    const observed = Effect.provideContext(built, context)
-    await Effect.runPromise(Effect.provide(observed, Logger.layer([])))
-    await enter?.()
-    // A node that halts never gets ready.
-    await Promise.race([instance.ready(), stopped])
+    await startup.waitFor("the write-ahead log to be replayed", building)
+    if (enter !== undefined) await waitFor("the group to add this replica as a member", enter())
+    await waitFor("a quorum of replicas to respond, and for the latest state", instance.ready())
     await entered?.()
   } catch (error) {
-    // The program may try again, with the same data folder.
+    // The caller may retry with the same data directory, so every lock must be released first.
+    await building.catch(() => {})
     await close(error as Error)
     throw error
   }
