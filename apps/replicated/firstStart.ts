@@ -17,11 +17,14 @@ export class FirstStart implements BootstrapHandler {
   private readonly order: () => void
   private readonly addresses: ReadonlyArray<string>
   private readonly address: string
+  /** The service name and the addresses, on which all replicas must agree. */
+  private readonly identity: string
   private readonly control: ControlPlane
 
-  constructor({ nodes }: GroupConfig, address: string, control: ControlPlane) {
+  constructor({ group, nodes }: GroupConfig, address: string, control: ControlPlane) {
     this.addresses = nodes.map((node) => node.address)
     this.address = address
+    this.identity = `service "${group}" at ${this.addresses.join()}`
     this.control = control
     const { promise, resolve } = Promise.withResolvers<void>()
     this.ordered = promise
@@ -63,17 +66,35 @@ export class FirstStart implements BootstrapHandler {
     const problem = order === "begin" ? await this.begin() : undefined
     if (problem !== undefined) return { isDone: false, told: problem }
     if (order !== "status") this.order()
-    return { isDone: true, told: this.addresses.join() }
+    return { isDone: true, told: this.identity }
   }
 
   private async problemAt(address: string): Promise<string | undefined> {
-    const text = await this.control.askWaiting(address, "status").catch(() => undefined)
+    const text = await this.identityAt(address)
     if (text === undefined) {
       const remedy = "start all instances, and delete no disk: one with a state is of an old group"
       return `${address} does not wait for a first start: ${remedy}`
     }
-    if (text === this.addresses.join()) return undefined
-    return `${address} waits for ${text}: give all instances one list of addresses`
+    return this.conflictWith(address, text)
+  }
+
+  /** Describes each peer that is waiting for a different service or list of addresses. */
+  async conflicts(): Promise<ReadonlyArray<string>> {
+    const conflicts = await this.eachOther(async (address) => {
+      const identity = await this.identityAt(address)
+      return identity && this.conflictWith(address, identity)
+    })
+    return conflicts.filter((conflict) => conflict !== undefined)
+  }
+
+  private identityAt(address: string): Promise<string | undefined> {
+    return this.control.askWaiting(address, "status").catch(() => undefined)
+  }
+
+  private conflictWith(address: string, identity: string): string | undefined {
+    if (identity === this.identity) return undefined
+    const what = `${address} is waiting for ${identity}, but this replica for ${this.identity}`
+    return `configuration mismatch: ${what}; use the same name and "nodes" on every replica`
   }
 
   private eachOther<A>(ask: (address: string) => Promise<A>): Promise<ReadonlyArray<A>> {

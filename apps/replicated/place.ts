@@ -217,6 +217,9 @@ const look = async (
             ? "the group begins once all instances run: start the others"
             : `if this is the first start of all instances, ${command}`
       report(`${data.where} holds no state; ${what}`)
+      void firstStart.conflicts().then((conflicts) => {
+        for (const line of conflicts) report(line)
+      })
     }
     await Promise.race([news, sleep(LOOK_MS, undefined, { signal })])
   }
@@ -309,6 +312,31 @@ export const enterGroup = async (
     if (here?.linked.includes(id)) untilMs = performance.now() + ENTER_MS_MAX
     if (performance.now() > untilMs)
       throw new Error("the group did not answer in time: start the others, and try again")
+  }
+}
+
+/**
+ * Restricts membership calls to replicas of the service `name`. A replica of any other service is
+ * reported once and then treated as unreachable, so that this replica never joins the wrong group.
+ */
+export const onlyService = (
+  control: ControlPlane,
+  name: string,
+  report: (line: string) => void
+): ControlPlane => {
+  const reported = new Set<string>()
+  return {
+    ...control,
+    changeMembers: async (address, ...rest) => {
+      const here = await control.changeMembers(address, ...rest)
+      const other = epochsOf([here]).find(({ group }) => group.group !== name)?.group.group
+      if (other === undefined) return here
+      const what = `${address} runs service "${other}", not "${name}"`
+      const line = `configuration mismatch: ${what}; give each service its own addresses`
+      if (!reported.has(address)) report(line)
+      reported.add(address)
+      throw new Error(line)
+    }
   }
 }
 

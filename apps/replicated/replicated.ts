@@ -22,7 +22,7 @@ import { errorOf, OutcomeUnknown } from "./errors.ts"
 import { digestOf } from "./everywhere.ts"
 import type { CallOptions } from "./instance.ts"
 import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./instanceTls.ts"
-import { findPlace, Overtaken } from "./place.ts"
+import { findPlace, Overtaken, onlyService } from "./place.ts"
 import { nodePlatform, type Platform } from "./platform.ts"
 import type { RunningNode } from "./runNode.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
@@ -304,7 +304,8 @@ export const replicated = <State, C extends Commands<State>>(
     const isOpen = !isLocal || (listen !== undefined && !isLoopback(listen))
     if (isOpen && tls === undefined && links !== "plaintext") throw new TypeError(OPEN)
     const data = platform.openDirectory(options.data)
-    const here = { data, control: platform.controlPlane(tls), listen, report }
+    const control = onlyService(platform.controlPlane(tls), name, report)
+    const here = { data, control, listen, report }
     let dataLoss: string | undefined
     for (;;) {
       const place = await findPlace({

@@ -1,0 +1,87 @@
+/** The waits inside `start()`: what they report, and how an AbortSignal ends them. */
+import { writeFileSync } from "node:fs"
+import { join } from "node:path"
+import * as Effect from "effect/Effect"
+import { describe, expect, it, onTestFinished } from "vitest"
+import { acquire, replicated, type StartOptions } from "../../apps/replicated/index.ts"
+import { keygen } from "../../src/runtime/platform-node/keygen.ts"
+import { eventually } from "../support/eventually.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+
+const serviceNamed = (name: string) =>
+  replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
+const carts = serviceNamed("carts")
+const addresses = async (count: number) => (await freePorts(count)).map((it) => `127.0.0.1:${it}`)
+
+/** Starts a replica, waits for a report that matches `pattern`, and then aborts the start. */
+const expectWait = async (options: StartOptions, pattern: RegExp, service = carts) => {
+  const lines: Array<string> = []
+  const abort = new AbortController()
+  const report = (line: string) => void lines.push(line)
+  const outcome = service.start({ ...options, report, signal: abort.signal }).catch((it) => it)
+  await eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
+  const reason = new Error("the caller gave up")
+  abort.abort(reason)
+  expect(await outcome).toBe(reason)
+}
+
+const QUORUM = /^start is waiting for a quorum of replicas/
+
+describe("start", () => {
+  it("reports a missing quorum after a restart, and releases its data when aborted", async () => {
+    const nodes = await addresses(3)
+    const options = [1, 2, 3].map((self) => ({ nodes, self, data: temporaryFolder() }))
+    const startAll = () => Promise.all(options.map((it) => carts.start({ ...it, report() {} })))
+    const first = await startAll()
+    await Promise.all(first.map((node) => node.stop()))
+    await expectWait(options[0]!, QUORUM)
+    const second = await startAll()
+    await Promise.all(second.map((node) => node.stop()))
+  })
+
+  it("reports a missing quorum in Byzantine mode, and rejects when aborted", async () => {
+    const folder = temporaryFolder()
+    const nodes = (await addresses(4)).map((address, at) => ({ id: at + 1, address }))
+    const [from, keys] = [join(folder, "group.json"), join(folder, "keys")]
+    writeFileSync(
+      from,
+      JSON.stringify({ group: "carts", faults: "byzantine", durable: true, nodes })
+    )
+    keygen(["--from", from, "--out", keys])
+    const [group, key] = [join(keys, "group.json"), join(keys, "node-1.pem")]
+    await expectWait({ group, key, data: join(folder, "data") }, QUORUM)
+  })
+
+  it("reports a peer that is waiting to bootstrap a different service", async () => {
+    const nodes = await addresses(2)
+    const abort = new AbortController()
+    const other = { nodes, self: 2, data: temporaryFolder(), signal: abort.signal, report() {} }
+    const users = serviceNamed("users")
+      .start(other)
+      .catch(() => {})
+    onTestFinished(async () => {
+      abort.abort()
+      await users
+    })
+    const mismatch = /^configuration mismatch: \S+ is waiting for service "users"/
+    await expectWait({ nodes, data: temporaryFolder() }, mismatch)
+  })
+
+  it("reports a running replica of a different service instead of joining its group", async () => {
+    const nodes = await addresses(2)
+    const users = await serviceNamed("users").start({ nodes: [nodes[0]!], data: temporaryFolder() })
+    onTestFinished(() => users.stop())
+    const mismatch = /^configuration mismatch: \S+ runs service "users", not "carts"/
+    await expectWait({ nodes, self: 2, data: temporaryFolder() }, mismatch)
+    expect(await users.add(undefined)).toBe(1)
+  })
+})
+
+describe("acquire", () => {
+  it("passes the caller's signal to start", async () => {
+    const reason = new Error("the caller gave up")
+    const options = { nodes: await addresses(3), data: temporaryFolder() }
+    const acquired = acquire(carts, { ...options, signal: AbortSignal.abort(reason) })
+    expect(await Effect.runPromise(Effect.flip(Effect.scoped(acquired)))).toBe(reason)
+  })
+})
