@@ -10,7 +10,7 @@ export const LIMITS = {
   clientsListedMax: 65_536,
   /**
    * Epochs of one group that run at a node at once, each with tables of its own. One more is
-   * refused when it is announced.
+   * rejected when it is announced. A lagging node runs up to twice as many to follow the group.
    */
   epochsMax: 4,
   /**

@@ -77,7 +77,8 @@ export class ReplicaEpochs implements Operator {
    */
   *opening(): Generator<number, void> {
     for (const plan of this.plans()) {
-      this.core.announce(plan)
+      if (this.store?.live.some(({ number }) => number === plan.number)) this.core.add(plan)
+      else this.core.announce(plan)
       for (const next of this.unopened.splice(0)) yield* this.run(next)
     }
     this.starting = false
@@ -161,7 +162,8 @@ export class ReplicaEpochs implements Operator {
     return new ReplicaFailed({ where: `${this.where}, epoch ${epoch}`, what, remedy })
   }
 
-  private problemOf({ number, group, description }: GroupPlan): ReplicaFailed | undefined {
+  private problemOf(plan: GroupPlan): ReplicaFailed | undefined {
+    const { number, group, description } = plan
     const { parts, group: ours, store } = this
     const fail = (what: string, remedy: string) => this.failed(number, what, remedy)
     if (group.name !== ours.name) {
@@ -171,20 +173,20 @@ export class ReplicaEpochs implements Operator {
       return fail("it has ended here", "give the next epoch a higher number")
     }
     const known = [...this.core.plans, ...this.core.cancelled]
-    const before = known.find((plan) => plan.number === number)
-    const last = Math.max(...known.map((plan) => plan.number))
+    const before = known.find((it) => it.number === number)
+    const last = Math.max(...known.map((it) => it.number))
     const another = `give the next change another number: "epoch": ${last + 1}`
     if (before !== undefined && !bytesEqual(before.description, description))
       return fail("other members were announced under this number", another)
-    const isKnown = this.core.plans.some((plan) => plan.number === number)
+    const isKnown = this.core.plans.some((it) => it.number === number)
     if (!isKnown && number <= last)
       return fail("it is cancelled, or another change took its place", another)
     const specs = parts.protocols.map(({ spec }) => spec)
     const inherits = inheritsState(specs)
-    if (before === undefined && this.runs.size >= parts.limits.epochsMax) {
+    if (before === undefined && !this.core.hasRoomFor(plan)) {
       const { callTimeoutMs, epochLingerMs } = parts.limits
       const seconds = (inherits ? callTimeoutMs : epochLingerMs) / 1_000
-      return fail(`${this.runs.size} epochs run here`, `try again after ${seconds} seconds`)
+      return fail(`${this.core.plans.length} epochs run here`, `try again after ${seconds} seconds`)
     }
     const fixed = specs.find(({ stateful, methods }) => {
       const hasLanes = Object.keys(stateful?.lanes ?? {}).length > 0
