@@ -18,7 +18,7 @@ import { Waiting } from "./waiting.ts"
 export interface SimulatedProtocol
   extends Pick<
       SimulateOptions,
-      "spec" | "model" | "promises" | "leader" | "epochs" | "limits" | "givesUp"
+      "spec" | "model" | "promises" | "leader" | "epochs" | "limits" | "givesUp" | "decommissions"
     >,
     Pick<SimulateOptions, "learners" | "agree" | "follows" | "mayWait" | "programs" | "windows"> {
   readonly nodes: number
@@ -132,6 +132,8 @@ const pbftStore: SimulatedProtocol = {
   limits: { bodyBytesMax: 1_048_576 }
 }
 
+const CHANGES = { epochs: 3, decommissions: true }
+
 /** The runs that `npm run sim` knows. In one of them members join and leave while clients call. */
 export const RUNS: typeof PROTOCOLS = {
   ...PROTOCOLS,
@@ -185,11 +187,11 @@ export const RUNS: typeof PROTOCOLS = {
     // A node answers alone.
     promises: { totality: false, quorums: false }
   },
-  "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, epochs: 3, givesUp: true },
-  "paxos-members": { ...PROTOCOLS["paxos"]!, epochs: 3, givesUp: true },
+  "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...CHANGES, givesUp: true },
+  "paxos-members": { ...PROTOCOLS["paxos"]!, ...CHANGES, givesUp: true },
   // A change that some members never hear of, and others begin, can leave too few for a quorum.
-  "pbft-members": { ...pbftStore, epochs: 3 },
-  "hetpaxos-members": { ...hetpaxos, epochs: 3 }
+  "pbft-members": { ...pbftStore, ...CHANGES },
+  "hetpaxos-members": { ...hetpaxos, ...CHANGES }
 }
 
 /** A run without faults: three calls of one client. */

@@ -57,12 +57,13 @@ const SEEDS_MAX = 60
 /** Runs some seeds, and more until they had `enough` of the events that the test needs. */
 const runSeeds = (
   limits: Partial<Limits>,
-  enough: (runs: ReadonlyArray<SimulationRun>) => boolean
+  enough: (runs: ReadonlyArray<SimulationRun>) => boolean,
+  more: Partial<SimulateOptions> = {}
 ): ReadonlyArray<SimulationRun> => {
   const runs: Array<SimulationRun> = []
   for (let seed = 1; runs.length < SEEDS || !enough(runs); seed++) {
     expect(runs.length, "it is too rare").toBeLessThan(Math.max(SEEDS, SEEDS_MAX))
-    const run = simulate(optionsOf(seed, limits))
+    const run = simulate({ ...optionsOf(seed, limits), ...more })
     expect(run.failure, `seed ${seed}`).toBeUndefined()
     runs.push(run)
   }
@@ -85,6 +86,13 @@ describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
   it("runs no call twice where epochs end faster than clients hear of it", () => {
     // Calls did come to nothing, and calls were made again in the next epoch.
     runSeeds(HASTY, (some) => sum(some, unknown) > 2 && sum(some, moved) > 0)
+  })
+
+  it("ends old epochs that lose their quorum when removed members are shut down", () => {
+    const lostQuorum = ({ epochs }: SimulationRun): boolean =>
+      epochs.some(({ plan, checkers }) => checkers.live.length < plan.system.quorum.needed)
+    const more = { decommissions: true, callsPerClient: 3 }
+    runSeeds(HASTY, (runs) => runs.filter(lostQuorum).length >= 5, more)
   })
 
   it("is one run for one seed, to the byte", () => {

@@ -100,6 +100,11 @@ export const drawGivenUp = (
   })
 export const isGhost = (node: NodeId): boolean => node >= GHOSTS_FROM
 
+/** Decides whether the operator of this run shuts down removed members. */
+export const drawDecommissions = ({ decommissions, faults, seed }: SimulateOptions): boolean =>
+  // A separate generator keeps the schedules of all other runs unchanged.
+  decommissions === true && faults !== "none" && new Prng(seed).fork().fork().chance(500)
+
 /** Replaces, adds or removes a member from one epoch to the next. */
 const changeOneByOne = (
   random: Prng,

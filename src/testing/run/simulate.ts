@@ -25,6 +25,7 @@ import { machineOf } from "../time/machine.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
 import {
   checkOptions,
+  drawDecommissions,
   drawFaulty,
   drawGivenUp,
   drawLimits,
@@ -71,6 +72,8 @@ class Run {
   private readonly clients: ReadonlyArray<SimClient>
   private readonly planned: ReadonlyArray<PlannedFault>
   private readonly operator: Operator
+  /** The operator shuts down removed members, so old epochs may lose their quorum. */
+  private readonly decommissions: boolean
   /** The time at which faults end. */
   private readonly calmMs: number
   private readonly operations = new History(() => this.time.nowMs)
@@ -87,6 +90,7 @@ class Run {
     const random = this.random
     this.limits = drawLimits(random, options)
     this.calmMs = faults === "none" ? 0 : 2750 + 750 * epochs
+    this.decommissions = drawDecommissions(options)
     const members = drawMembers(random, options)
     const all = [...new Set(members.flat())]
     this.signs = SimProofs.of(spec, all)
@@ -106,7 +110,7 @@ class Run {
       const { epochLingerMs, epochsMax } = this.limits
       // With so many epochs the first ones make room for others.
       const makesRoom = inheritsState([spec]) && changes.length >= epochsMax
-      const isHasty = givenUp || makesRoom || epochLingerMs < this.calmMs
+      const isHasty = givenUp || makesRoom || this.decommissions || epochLingerMs < this.calmMs
       const epoch = {
         number: i + 1,
         ...shared,
@@ -143,6 +147,9 @@ class Run {
       hosts: this.hosts,
       epochs: this.epochs,
       calmMs: this.calmMs,
+      decommissions: this.decommissions,
+      faulty: this.faulty,
+      lingerMs: this.limits.epochLingerMs,
       random: random.fork()
     })
   }
@@ -219,8 +226,9 @@ class Run {
     const { crash, durable = true, model, network, faults, script } = this.options
     const random = this.random.fork()
     const restores = crash && durable && model === "crash" && random.chance(700)
-    // All members must meet before the node begins. A script may disturb them after the faults.
-    const meet = script === undefined && this.limits.startWaitMs === LIMITS.startWaitMs
+    // All members must meet before the node begins. Scripts and operators may disturb them later.
+    const isUndisturbed = script === undefined && !this.decommissions
+    const meet = isUndisturbed && this.limits.startWaitMs === LIMITS.startWaitMs
     const restored = restores && meet ? [random.pick(nodes)] : []
     // Byzantine nodes may crash at any time.
     const crashing = durable ? nodes : [...this.byzantine, ...this.forgetting]

@@ -64,6 +64,11 @@ export interface SimulateOptions extends LearnerOptions {
    * name a member that does not exist. It counts as an epoch of the run.
    */
   readonly givesUp?: boolean | undefined
+  /**
+   * In half of the runs with faults, the operator permanently shuts down removed members soon after
+   * each change and restarts other members. Old epochs can then lose their quorum before they end.
+   */
+  readonly decommissions?: boolean | undefined
   /** The requests that clients send, in turns. May be empty if there are `programs`. */
   readonly choices: ReadonlyArray<CallChoice>
   /** Programs that call the group, each in a client of its own. */
