@@ -59,15 +59,14 @@ const mayInit = (
 
 export const joinByzantineGroup = async <State>(
   program: Program<State>,
-  options: ByzantineOptions,
-  warn: (line: string) => void
+  options: ByzantineOptions
 ): Promise<RunningNode<State>> => {
   const { group, self, data, key, context, platform, report } = options
   const stopping = new AbortController()
   let isReady = false
   let latest: Machine<State> | undefined
   const differs = (commands: ReadonlyArray<string>): void =>
-    warn(
+    report(
       `others have another state after ${commands.join(", ")}: a command must do the same on ` +
         'every machine, and checkReplicated with faults: "byzantine" finds what does not'
     )
@@ -79,7 +78,7 @@ export const joinByzantineGroup = async <State>(
     },
     (message) => {
       // Before that the instance runs commands of earlier days again.
-      if (isReady) warn(message)
+      if (isReady) report(message)
     }
   )
   const { protocol, calls, addresses } = consensusOf(application, group, { key, self }, platform)

@@ -28,6 +28,7 @@ import type { RunningNode } from "./runNode.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { callWhenDue, type Due, guarded, type Timed } from "./timed.ts"
 import type { ProgramWith } from "./versions.ts"
+import { guardReport, processWarnings } from "./warnings.ts"
 
 /** Each command has an input type of its own. */
 export type Commands<State> = { readonly [name: string]: (state: State, input: any) => Answered }
@@ -282,20 +283,16 @@ export const replicated = <State, C extends Commands<State>>(
     commands: guarded(commands, timed) as C,
     ...(before && { before: before.program, sinceMs: since!.getTime() })
   }
-  const warnings = new Set<string>()
-  const warn = (line: string): void => {
-    if (!warnings.has(line)) process.emitWarning(`${name}: ${line}`)
-    warnings.add(line)
-  }
+  const warn = processWarnings(name)
   const join = async (
-    options: StartOptions,
+    options: StartOptions & { readonly report: (line: string) => void },
     platform: Platform,
     context: Context.Context<never>
   ): Promise<RunningNode<State>> => {
-    const { report = warn } = options
+    const { report } = options
     if (options.group !== undefined) {
       const given = { ...byzantine(name, options), context, platform, report }
-      return joinByzantineGroup(program, given, warn)
+      return joinByzantineGroup(program, given)
     }
     const { group, self } = groupOf(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
@@ -328,13 +325,14 @@ export const replicated = <State, C extends Commands<State>>(
   return {
     program,
     start: async ({ platform = nodePlatform(), ...given }: InternalStartOptions) => {
-      const options = { ...given, listen: await withPort(given.listen) }
+      const report = guardReport(given.report ?? warn, warn)
+      const options = { ...given, report, listen: await withPort(given.listen) }
       if (typeof options.data !== "string")
         throw new TypeError('"data" is missing: the folder in which this instance keeps its state')
       checkTls(options)
       const secret = secretOf(options, platform)
       // An instance that waits for others answers probes, too.
-      const { metrics, tls, self = 1, report = warn, signal } = options
+      const { metrics, tls, self = 1, signal } = options
       signal?.throwIfAborted()
       const observers = Layer.mergeAll(
         Layer.succeed(HostPorts, platform),
@@ -360,7 +358,7 @@ export const replicated = <State, C extends Commands<State>>(
         })
       running.stopped.catch(() => {}).then(() => observed.dispose())
       const { instance, stopping } = running
-      if (definition.timed !== undefined) void callWhenDue(instance, timed, stopping, warn)
+      if (definition.timed !== undefined) void callWhenDue(instance, timed, stopping, report)
       return nodeOf(commands, running, options.group !== undefined)
     },
     connect: ({ group, ...client }) => connectedTo(commands, callsTo(program, group, client))

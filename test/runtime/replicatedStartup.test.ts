@@ -17,7 +17,11 @@ const addresses = async (count: number) => (await freePorts(count)).map((it) => 
 const expectWait = async (options: StartOptions, pattern: RegExp, service = carts) => {
   const lines: Array<string> = []
   const abort = new AbortController()
-  const report = (line: string) => void lines.push(line)
+  const report = (line: string) => {
+    lines.push(line)
+    // An exception in a timer would surface as an unhandled error and fail the test run.
+    throw new Error("the logger is broken")
+  }
   const outcome = service.start({ ...options, report, signal: abort.signal }).catch((it) => it)
   await eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
   const reason = new Error("the caller gave up")
