@@ -160,7 +160,7 @@ const firstOf = (part: Record<string, unknown>, count: number) =>
 async function* follow<State>(
   instance: Instance<State>
 ): AsyncGenerator<MessageInitShape<typeof RanSchema>, void> {
-  for await (const change of instance.changes(instance.index))
+  for await (const change of instance.changes(instance.position))
     yield "reset" in change
       ? { index: BigInt(change.index) }
       : {

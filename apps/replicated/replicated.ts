@@ -24,6 +24,7 @@ import type { CallOptions } from "./instance.ts"
 import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./instanceTls.ts"
 import { findPlace, Overtaken, onlyService } from "./place.ts"
 import { nodePlatform, type Platform } from "./platform.ts"
+import { FIRST_POSITION } from "./position.ts"
 import type { RunningNode } from "./runNode.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
 import { callWhenDue, type Due, guarded, type Timed } from "./timed.ts"
@@ -170,10 +171,11 @@ type Call<Command, Options = CallOptions> = Command extends {
     : never
 
 type Change<State, C> =
-  | { readonly index: number; readonly reset: State }
+  | { readonly index: number; readonly position: string; readonly reset: State }
   | {
       readonly [Name in keyof C]: {
         readonly index: number
+        readonly position: string
         readonly reset?: undefined
         readonly command: Name
         readonly answer: C[Name] extends (...args: never) => infer Answer ? Answer : never
@@ -189,6 +191,8 @@ export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
   readonly state: ReadOnly<State>
   /** The number of the last command in {@link state}, as in {@link changes}. */
   readonly index: number
+  /** The position of {@link state} in the change feed. Pass it to {@link changes} to resume. */
+  readonly position: string
   /**
    * The age of {@link state} in milliseconds: this instance then had all that the group had
    * decided. It rises while the instance is cut off. `undefined` where instances may lie.
@@ -199,12 +203,17 @@ export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
   /** Emits the state now, and after each change. Who is slow misses some, but never the last. */
   readonly states: () => AsyncGenerator<State, void>
   /**
-   * Emits each command that has run, with its answer, in the order of the group. `after` is the
-   * `index` of the last one that you have dealt with; default: the last one until now. The group
-   * remembers the last 65,536 commands, at most 32 MiB of them. Who has missed more gets the state
-   * as `reset` first.
+   * Yields each committed command and its result, in log order.
+   *
+   * If the feed cannot continue from a position, it yields the current state as a `reset` event and
+   * continues from that state. This happens when the position has left the group's history (the
+   * last 65,536 commands, up to 32 MiB), or when this group did not issue the position, for example
+   * because the group has since been bootstrapped again, recovered or restored from a backup.
+   *
+   * @param after the `position` of the last event that you processed, or 0 to start with the first
+   * command. By default the feed starts after the current {@link position}.
    */
-  readonly changes: (after?: number) => AsyncGenerator<Change<State, C>, void>
+  readonly changes: (after?: string | 0) => AsyncGenerator<Change<State, C>, void>
   /**
    * Runs a job at one instance at a time. `job` starts whenever that is this one, and must end when
    * the signal aborts. That happens also when this instance has heard less than half of the others
@@ -224,6 +233,7 @@ export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
 const OWN: ReadonlyArray<string> = [
   "state",
   "index",
+  "position",
   "staleMs",
   "states",
   "changes",
@@ -475,7 +485,8 @@ const nodeOf = <State, C extends Commands<State>>(
     stop,
     stopped,
     states: () => instance.states(),
-    changes: (after = instance.index) => instance.changes(after),
+    changes: (after: string | 0 = instance.position) =>
+      instance.changes(after === 0 ? FIRST_POSITION : String(after)),
     whileLeader: (job: (signal: AbortSignal, fence: number) => Promise<unknown>) =>
       instance.whileLeader(job, stopping, () => pulse?.isStale() === true),
     read: async <A>(of: (state: State) => A) => {
@@ -486,6 +497,7 @@ const nodeOf = <State, C extends Commands<State>>(
   return Object.defineProperties(node, {
     state: { get: () => instance.state },
     index: { get: () => instance.index },
+    position: { get: () => instance.position },
     staleMs: { get: () => pulse?.staleMs }
   }) as Node<State, C>
 }

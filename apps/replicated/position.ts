@@ -1,0 +1,52 @@
+/**
+ * Positions in the change feed.
+ *
+ * An index alone does not identify a command, because a group that is bootstrapped again or
+ * restored from a backup reuses indexes. A position therefore pairs the index with an ID of the
+ * history that it belongs to, as in `21@9f86d081884c`.
+ *
+ * Invariant: two positions are equal only if the same commands led up to them.
+ */
+import { hexOf } from "../../src/base/bytes.ts"
+import { encodePlain } from "../../src/base/plainData.ts"
+import { sha256 } from "../../src/base/sha256.ts"
+
+/** Identifies a group's history since its bootstrap or its latest recovery. */
+export interface Lineage {
+  /** The index of the state that the group started from. */
+  readonly startIndex: number
+  /** Identifies that state. It is empty after a bootstrap. */
+  readonly startId: string
+  /**
+   * Identifies the entries after that state, and is empty until the first entry is applied.
+   * `startId` cannot serve this purpose, because it repeats when a backup is restored twice.
+   */
+  readonly id: string
+}
+
+export const BOOTSTRAPPED: Lineage = { startIndex: 0, startId: "", id: "" }
+
+/** The position before the first command of any group. */
+export const FIRST_POSITION = "0@"
+
+const ID_BYTES = 6
+
+/** Returns the lineage after an entry has been applied. Only the first entry changes it. */
+export const lineageAfter = (
+  lineage: Lineage,
+  entry: { readonly id: string; readonly timeMs: number }
+): Lineage => {
+  if (lineage.id !== "") return lineage
+  // In Byzantine mode a client chooses the entry's ID, and may send it to a later group again.
+  const digest = sha256(encodePlain([entry.id, entry.timeMs]))
+  return { ...lineage, id: hexOf(digest.subarray(0, ID_BYTES)) }
+}
+
+export const positionAt = ({ startIndex, startId, id }: Lineage, index: number): string =>
+  `${index}@${index > startIndex ? id : startId}`
+
+/** Returns the index that a position refers to, or `undefined` if it is not of this lineage. */
+export const indexAt = (lineage: Lineage, position: string): number | undefined => {
+  const index = Number.parseInt(position, 10)
+  return index >= 0 && positionAt(lineage, index) === position ? index : undefined
+}
