@@ -17,6 +17,7 @@ import { clientOf as pbftClient } from "../pbft/client.ts"
 import { Pbft, pbft } from "../pbft/protocol.ts"
 import { after, pause } from "./clock.ts"
 import { comparing } from "./differing.ts"
+import { errorOf, OutcomeUnknown } from "./errors.ts"
 import { digestOf, type Everywhere, everywhere } from "./everywhere.ts"
 import { inspectionOf } from "./inspection.ts"
 import { EVERYBODY, type GroupPort, Instance, type Order, type Outcome } from "./instance.ts"
@@ -201,9 +202,13 @@ class ByzantineCalls implements GroupPort {
   }
 
   readonly leader = (): number => EVERYBODY
-  readonly ask = async (_: number, { call, name, input }: Order): Promise<Outcome> => {
-    const { index } = await this.calls.run({ call, name, input })
-    return { kind: "ran", index: Number(index) }
+  readonly ask = async (_: number, { call, name, input, again }: Order): Promise<Outcome> => {
+    const { index, rejection } = await this.calls.run({ call, name, input })
+    if (rejection === undefined) return { kind: "ran", index: Number(index) }
+    if (!again) return { kind: "failed", error: errorOf(rejection) }
+    // The group does not record a rejection, so an attempt that timed out can still be executed.
+    const error = new OutcomeUnknown(`${name} timed out, and its retry failed: ${rejection.message}`)
+    return { kind: "failed", error }
   }
   readonly nameOf = (once: string, name: string, input: Uint8Array): string =>
     once + digestOf(name, input)
@@ -228,5 +233,6 @@ class ByzantineCalls implements GroupPort {
   readonly submit = () => Promise.reject(new Error("no instance leads"))
   readonly versions = async () => new Map<number, number>()
   readonly makeLeader = async () => {}
+  readonly stateBytesMax = 0
   readonly setClock = async () => {}
 }

@@ -4,6 +4,7 @@
  * updated. The log itself is taken for granted: the simulator checks the protocol that keeps it.
  */
 import { bytesEqual } from "../../src/base/bytes.ts"
+import { LIMITS } from "../../src/base/limits.ts"
 import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { Table } from "../../src/base/Table.ts"
@@ -290,6 +291,7 @@ class Run<State> {
       },
       now: () => this.timeMs,
       setClock: async () => {},
+      stateBytesMax: LIMITS.stateBytesMax,
       makeName: () => this.makeName(),
       nameOf,
       pause: () => new Promise((go) => void this.pauses.push(go)),

@@ -34,7 +34,7 @@ export const joinCrashGroup = <State>(
 ): Promise<RunningNode<State>> => {
   const { id, group, isTaken } = place
   const stopping = new AbortController()
-  const calls = new GroupCalls(id, stopping.signal)
+  const calls = new GroupCalls(id, group, stopping.signal)
   const instance = new Instance(program, calls)
   const protocols = protocolsOf<State>({
     version: program.version,

@@ -53,6 +53,7 @@ export const logOf = <State>(
       return told(machine)
     },
     read: (machine) => told(machine as Machine<State>),
+    size: ({ stateBytes }) => stateBytes,
     recovered: recover
   }
 }

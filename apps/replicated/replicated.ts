@@ -140,8 +140,12 @@ export interface StartOptions {
    */
   readonly metrics?: string | number | undefined
   /**
-   * Bytes of the state for which the group makes room, from 1 MiB to 2 GiB; default: 112 MiB. Give
-   * all instances the same when the group begins. With a group file it stands there.
+   * The maximum size of the state in bytes, from 1 MiB to 2 GiB; default: 112 MiB. Each replica
+   * reports a warning at 80% of the limit. A command that would grow the state beyond the limit is
+   * rejected with status 507, but commands that shrink the state still succeed.
+   *
+   * The value is fixed when the group is bootstrapped, and must be the same at every replica. In
+   * Byzantine mode, set it in the group file instead.
    */
   readonly stateBytesMax?: number | undefined
   /**
@@ -428,10 +432,11 @@ const connectedTo = <C extends Commands<any>>(commands: C, { run, close }: Calls
     async (given: unknown, { once = randomUUID() }: Pick<CallOptions, "once"> = {}) => {
       const input = await checkInput(command, given, true)
       const call = once + digestOf(name, input)
-      const { answer, failure } = await run({ call, name, input }).catch((error: Error) => {
+      const { answer, failure, rejection } = await run({ call, name, input }).catch((error: Error) => {
         throw new OutcomeUnknown(`${name}: ${error.message}`)
       })
-      if (failure !== undefined) throw errorOf(failure)
+      const failed = rejection ?? failure
+      if (failed !== undefined) throw errorOf(failed)
       return decodePlain(answer)
     }
   ])

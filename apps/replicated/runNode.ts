@@ -4,6 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
+import * as References from "effect/References"
 import * as Scope from "effect/Scope"
 import { Carrier } from "../../src/runtime/carrier/Carrier.ts"
 import { Member } from "../../src/runtime/node/Member.ts"
@@ -48,6 +49,13 @@ interface NodeParts<State> {
   /** Runs when the node has ended, however it did. */
   readonly ended?: () => Promise<void>
 }
+
+/** Forwards the warning that the state is nearly full from the node's log. */
+const fullStateWarningsTo = (report: (line: string) => void) =>
+  Logger.make(({ message, fiber }) => {
+    const { reason } = fiber.getRef(References.CurrentLogAnnotations)
+    if (reason === "state_filled") report(String(message))
+  })
 
 export const runNode = async <State>({
   instance,
@@ -111,7 +119,7 @@ export const runNode = async <State>({
     startup.waitFor(what, Promise.race([promise, stopped]))
   const building = Layer.buildWithScope(node, scope).pipe(
     Effect.provideContext(context),
-    Effect.provide(Logger.layer([startup.logger])),
+    Effect.provide(Logger.layer([startup.logger, fullStateWarningsTo(report)])),
     (effect) => Effect.runPromise(effect, { signal: startup.signal })
   )
   try {

@@ -276,7 +276,8 @@ const limitsIn = ({ voteFanOut, stateBytesMax }: Group["Service"], limits: Limit
   ...(stateBytesMax !== limits.stateBytesMax && {
     stateBytesMax,
     // Text may take two bytes for each that the application counts, and the node keeps more.
-    fetchBytesMax: 2 * stateBytesMax + 2 ** 25,
+    // What the node keeps, such as recent results, does not shrink with a small limit.
+    fetchBytesMax: Math.max(limits.fetchBytesMax, 2 * stateBytesMax + 2 ** 25),
     // The log goes on while a checkpoint is written, which takes long for a large state.
     logBytesMax: Math.max(limits.logBytesMax, 4 * stateBytesMax)
   })

@@ -52,7 +52,7 @@ class Node {
     const about = { call: "", clientKey: new Uint8Array(), operator: false, timeMs }
     const version = this.application.version!(timeMs)
     const order = create(OrderSchema, { call, name, input })
-    this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 1 })
+    this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 2 ** 20 })
     return answerOf(this.machine, call)!
   }
   get state(): unknown {

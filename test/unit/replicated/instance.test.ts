@@ -19,6 +19,7 @@ const instanceOf = (port: Partial<GroupPort>) => {
     makeLeader: never,
     setClock: async () => {},
     now: never,
+    stateBytesMax: 2 ** 20,
     makeName: never,
     limited: never,
     nameOf: (once) => once,
