@@ -4,7 +4,7 @@ import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
-import type { Told } from "../../gen/replicated/v1/replicated_pb.ts"
+import type { Order as Sent, Told } from "../../gen/replicated/v1/replicated_pb.ts"
 import { learnerOf } from "../../src/quorum/learners.ts"
 import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import { type GroupConfig, GroupInvalid, parseGroup } from "../../src/runtime/group/Group.ts"
@@ -18,7 +18,8 @@ import { Pbft, pbft } from "../pbft/protocol.ts"
 import { after, pause } from "./clock.ts"
 import { comparing } from "./differing.ts"
 import { errorOf, OutcomeUnknown } from "./errors.ts"
-import { digestOf, type Everywhere, everywhere } from "./everywhere.ts"
+import { type Everywhere, everywhere } from "./everywhere.ts"
+import { digestOf } from "./idempotency.ts"
 import { inspectionOf } from "./inspection.ts"
 import { EVERYBODY, type GroupPort, Instance, type Order, type Outcome } from "./instance.ts"
 import type { Machine } from "./machine.ts"
@@ -126,7 +127,7 @@ export const joinByzantineGroup = async <State>(
   })
 }
 
-type Asked = Partial<Pick<Order, "call" | "name" | "input">>
+type Asked = Partial<Pick<Sent, "call" | "name" | "input" | "since" | "keyTtlMs">>
 export interface Calls {
   /** Runs a command, or none. */
   readonly run: (order: Asked) => Promise<Told>
@@ -190,7 +191,7 @@ export const callsTo = <State>(program: Program<State>, group: string, client: C
   return consensusOf(application, group, client, nodeHostPorts).calls
 }
 
-class ByzantineCalls implements GroupPort {
+export class ByzantineCalls implements GroupPort {
   readonly self: number
   private readonly stopping: AbortSignal
   private readonly calls: Calls
@@ -202,16 +203,21 @@ class ByzantineCalls implements GroupPort {
   }
 
   readonly leader = (): number => EVERYBODY
-  readonly ask = async (_: number, { call, name, input, again }: Order): Promise<Outcome> => {
-    const { index, rejection } = await this.calls.run({ call, name, input })
+  readonly ask = async (_: number, order: Order): Promise<Outcome> => {
+    const { call, name, input, again, since, keyTtlMs } = order
+    const asked = { call, name, input, since: BigInt(since), keyTtlMs }
+    const { index, rejection, forgotten } = await this.calls.run(asked)
+    if (forgotten) return { kind: "forgotten" }
     if (rejection === undefined) return { kind: "ran", index: Number(index) }
     if (!again) return { kind: "failed", error: errorOf(rejection) }
     // The group does not record a rejection, so an attempt that timed out can still be executed.
-    const error = new OutcomeUnknown(`${name} timed out, and its retry failed: ${rejection.message}`)
+    const error = new OutcomeUnknown(
+      `${name} timed out, and its retry failed: ${rejection.message}`
+    )
     return { kind: "failed", error }
   }
-  readonly nameOf = (once: string, name: string, input: Uint8Array): string =>
-    once + digestOf(name, input)
+  readonly nameOf = (id: string, name: string, input: Uint8Array): string =>
+    id + digestOf(name, input)
   /** A read without a place in the order would find no quorum while others write. */
   readonly newest = async (): Promise<number> => {
     for (;;) {

@@ -220,10 +220,10 @@ class Run<State> {
     )
   }
   private call(instance: Instance<State>, name: string, given: unknown): void {
-    const once = this.makeName()
-    const call: Call = { text: `${name}(${textOf(given)})`, name: nameOf(once, name) }
+    const id = this.makeName()
+    const call: Call = { text: `${name}(${textOf(given)})`, name: id }
     this.calls.push(call)
-    instance.call(name, encodePlain(given), { once }).then(
+    instance.call(name, encodePlain(given), {}, id).then(
       (answer) => (call.end = { answer }),
       (error) => (call.end = { error })
     )
@@ -293,7 +293,7 @@ class Run<State> {
       setClock: async () => {},
       stateBytesMax: LIMITS.stateBytesMax,
       makeName: () => this.makeName(),
-      nameOf,
+      nameOf: (id) => id,
       pause: () => new Promise((go) => void this.pauses.push(go)),
       after: () => () => {}
     }
@@ -340,8 +340,6 @@ class Run<State> {
     return undefined
   }
 }
-
-const nameOf = (once: string, name: string): string => `${name} ${once}`
 
 interface Simulated<State> {
   readonly instance: Instance<State>

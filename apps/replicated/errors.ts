@@ -12,6 +12,9 @@ export class Refused extends Error {
   }
 }
 
+/** The leader did not execute a call, because an earlier attempt may have left the history. */
+export class Forgotten extends Error {}
+
 /** An error of a command, as logs and messages hold it. */
 export interface Failure {
   readonly message: string

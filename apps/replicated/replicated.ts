@@ -19,7 +19,7 @@ import { type Calls, callsTo, joinByzantineGroup } from "./byzantineGroup.ts"
 import { checkInput, type Schema } from "./command.ts"
 import { joinCrashGroup } from "./crashGroup.ts"
 import { errorOf, OutcomeUnknown } from "./errors.ts"
-import { digestOf } from "./everywhere.ts"
+import { digestOf, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, keyedCall } from "./idempotency.ts"
 import type { CallOptions } from "./instance.ts"
 import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./instanceTls.ts"
 import { findPlace, Overtaken, onlyService } from "./place.ts"
@@ -78,6 +78,14 @@ export interface Definition<State, C extends Commands<State>> {
    * somebody reads the metrics.
    */
   readonly gauges?: (state: State) => { readonly [metric: string]: number }
+  /**
+   * The minimum time for which the group keeps an idempotency key (see {@link CallOptions.once}),
+   * in milliseconds of cluster time, up to seven days. Each key is kept for the time configured in
+   * the process that first sent it, so a rolling upgrade can change this value.
+   *
+   * @defaultValue 600,000 (10 minutes)
+   */
+  readonly idempotencyKeyTtlMs?: number
   /**
    * Only where instances may lie: the version before this one, whose commands run until `since`.
    * Update all instances before that time.
@@ -277,7 +285,7 @@ export const replicated = <State, C extends Commands<State>>(
   definition: Definition<State, C>
 ): Replicated<State, C> => {
   const { name, commands, state: initial, version = 1, migrate = {}, before, since } = definition
-  const { gauges } = definition
+  const { gauges, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = definition
   const timed = (definition.timed ?? {}) as Timed<State>
   const taken = OWN.find((own) => Object.hasOwn(commands, own))
   if (taken !== undefined)
@@ -288,12 +296,17 @@ export const replicated = <State, C extends Commands<State>>(
     if (migrate[next] === undefined) throw new TypeError(`version ${next} needs "migrate.${next}"`)
   if (before !== undefined && since === undefined)
     throw new TypeError('"before" needs "since", the time at which this version takes over')
+  if (!Number.isInteger(keyTtlMs) || keyTtlMs < 1 || keyTtlMs > KEY_TTL_MS_MAX)
+    throw new TypeError(
+      `invalid idempotencyKeyTtlMs ${keyTtlMs}: expected an integer from 1 to ${KEY_TTL_MS_MAX}`
+    )
   const program = {
     version,
     initial,
     migrate,
     timed,
     gauges,
+    keyTtlMs,
     commands: guarded(commands, timed) as C,
     ...(before && { before: before.program, sinceMs: since!.getTime() })
   }
@@ -375,7 +388,8 @@ export const replicated = <State, C extends Commands<State>>(
       if (definition.timed !== undefined) void callWhenDue(instance, timed, stopping, report)
       return nodeOf(commands, running, options.group !== undefined)
     },
-    connect: ({ group, ...client }) => connectedTo(commands, callsTo(program, group, client))
+    connect: ({ group, ...client }) =>
+      connectedTo(commands, keyTtlMs, callsTo(program, group, client))
   }
 }
 
@@ -426,13 +440,22 @@ const warningsTo = (report: (line: string) => void) =>
     if (logLevel === "Warn") report(String(message))
   })
 
-const connectedTo = <C extends Commands<any>>(commands: C, { run, close }: Calls): Connected<C> => {
+/** A client submits each call once, so the call is safe to execute however short the history is. */
+const NEVER_RETRIED = BigInt(Number.MAX_SAFE_INTEGER)
+
+const connectedTo = <C extends Commands<any>>(
+  commands: C,
+  keyTtlMs: number,
+  { run, close }: Calls
+): Connected<C> => {
   const calls = Object.entries(commands).map(([name, command]) => [
     name,
-    async (given: unknown, { once = randomUUID() }: Pick<CallOptions, "once"> = {}) => {
+    async (given: unknown, { once }: Pick<CallOptions, "once"> = {}) => {
       const input = await checkInput(command, given, true)
-      const call = once + digestOf(name, input)
-      const { answer, failure, rejection } = await run({ call, name, input }).catch((error: Error) => {
+      const call =
+        once === undefined ? randomUUID() + digestOf(name, input) : keyedCall(name, once, input)
+      const order = { call, name, input, keyTtlMs, since: NEVER_RETRIED }
+      const { answer, failure, rejection } = await run(order).catch((error: Error) => {
         throw new OutcomeUnknown(`${name}: ${error.message}`)
       })
       const failed = rejection ?? failure

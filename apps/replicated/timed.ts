@@ -73,16 +73,16 @@ export const callWhenDue = async <State>(
     const due = dues
       // All instances of a Byzantine group call it, and by this name it runs once.
       .map(({ name, atMs }) => {
-        return { name, atMs, once: `${name} ${atMs} ${Math.floor((nowMs - atMs) / AGAIN_MS)}` }
+        return { name, atMs, id: `due ${name} ${atMs} ${Math.floor((nowMs - atMs) / AGAIN_MS)}` }
       })
-      .find(({ name, atMs, once }) => atMs <= nowMs && last.get(name) !== once)
+      .find(({ name, atMs, id }) => atMs <= nowMs && last.get(name) !== id)
     if (due === undefined) {
       const waits = dues.map(({ atMs }) => Math.abs(atMs - nowMs))
       await instance.movedWithin(Math.min(AGAIN_MS, ...waits))
       continue
     }
-    last.set(due.name, due.once)
-    await instance.call(due.name, NO_INPUT, { once: due.once }).catch((error) => {
+    last.set(due.name, due.id)
+    await instance.call(due.name, NO_INPUT, {}, due.id).catch((error) => {
       if (!over.aborted) warn(`"${due.name}" was due, and failed: ${thrownText(error)}`)
     })
   }

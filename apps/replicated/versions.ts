@@ -18,6 +18,8 @@ export interface Program<State> {
   readonly migrate: { readonly [version: number]: (old: any) => unknown }
   readonly commands: { readonly [name: string]: (state: State, input: any) => unknown }
   readonly timed?: Timed<State>
+  /** The retention time that this program requests for its callers' idempotency keys. */
+  readonly keyTtlMs?: number
   /** Numbers for an operator, by the names of their metrics. */
   readonly gauges?: ((state: State) => Gauges) | undefined
   /** The version before, where instances may lie. Its commands run until `sinceMs`. */

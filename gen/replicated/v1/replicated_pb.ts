@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIhYKBVBsYWNlEg0KBWluZGV4GAEgASgEIjIKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0SDwoHdGltZV9tcxgCIAEoASKWAQoFT3JkZXISDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEg0KBWZlbmNlGAQgASgEEg0KBWFnYWluGAUgASgIEg0KBXNpbmNlGAYgASgEEg8KB3ZlcnNpb24YByABKA0SJAoGb3RoZXJzGAggAygLMhQucmVwbGljYXRlZC52MS5PcmRlciKiAQoHT3V0Y29tZRIPCgVpbmRleBgBIAEoBEgAEikKB2ZhaWx1cmUYAiABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmVIABITCgllbHNld2hlcmUYAyABKAhIABITCglmb3Jnb3R0ZW4YBCABKAhIABImCgZvdGhlcnMYBSADKAsyFi5yZXBsaWNhdGVkLnYxLk91dGNvbWVCCQoHb3V0Y29tZSJOCgRUb2xkEg0KBWluZGV4GAEgASgEEg4KBmFuc3dlchgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlIi8KB0ZhaWx1cmUSDwoHbWVzc2FnZRgBIAEoCRITCgtzdGF0dXNfY29kZRgCIAEoDTKOAQoJSW5zdGFuY2VzEjkKA1J1bhIULnJlcGxpY2F0ZWQudjEuT3JkZXIaFi5yZXBsaWNhdGVkLnYxLk91dGNvbWUiBPjjGAESRgoHVmVyc2lvbhIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRodLnJlcGxpY2F0ZWQudjEuUHJvZ3JhbVZlcnNpb24iBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIhYKBVBsYWNlEg0KBWluZGV4GAEgASgEIjIKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0SDwoHdGltZV9tcxgCIAEoASKqAQoFT3JkZXISDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEg0KBWZlbmNlGAQgASgEEg0KBWFnYWluGAUgASgIEg0KBXNpbmNlGAYgASgEEg8KB3ZlcnNpb24YByABKA0SJAoGb3RoZXJzGAggAygLMhQucmVwbGljYXRlZC52MS5PcmRlchISCgprZXlfdHRsX21zGAkgASgNIqIBCgdPdXRjb21lEg8KBWluZGV4GAEgASgESAASKQoHZmFpbHVyZRgCIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhMKCWVsc2V3aGVyZRgDIAEoCEgAEhMKCWZvcmdvdHRlbhgEIAEoCEgAEiYKBm90aGVycxgFIAMoCzIWLnJlcGxpY2F0ZWQudjEuT3V0Y29tZUIJCgdvdXRjb21lIowBCgRUb2xkEg0KBWluZGV4GAEgASgEEg4KBmFuc3dlchgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIRCglmb3Jnb3R0ZW4YBSABKAgiLwoHRmFpbHVyZRIPCgdtZXNzYWdlGAEgASgJEhMKC3N0YXR1c19jb2RlGAIgASgNMo4BCglJbnN0YW5jZXMSOQoDUnVuEhQucmVwbGljYXRlZC52MS5PcmRlchoWLnJlcGxpY2F0ZWQudjEuT3V0Y29tZSIE+OMYARJGCgdWZXJzaW9uEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Gh0ucmVwbGljYXRlZC52MS5Qcm9ncmFtVmVyc2lvbiIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * What commands have changed, in their order. Each is plain data: see apps/replicated/machine.ts.
@@ -115,7 +115,8 @@ export type Order = Message<"replicated.v1.Order"> & {
   again: boolean;
 
   /**
-   * The number of the last entry that the caller's instance had when the call began.
+   * An index by which the call had not been executed. The group executes the call only while its
+   * history reaches back to this index.
    *
    * @generated from field: uint64 since = 6;
    */
@@ -134,6 +135,13 @@ export type Order = Message<"replicated.v1.Order"> & {
    * @generated from field: repeated replicated.v1.Order others = 8;
    */
   others: Order[];
+
+  /**
+   * How long the group keeps the call's idempotency key, if the call has a key.
+   *
+   * @generated from field: uint32 key_ttl_ms = 9;
+   */
+  keyTtlMs: number;
 };
 
 /**
@@ -223,6 +231,21 @@ export type Told = Message<"replicated.v1.Told"> & {
    * @generated from field: replicated.v1.Failure failure = 3;
    */
   failure?: Failure | undefined;
+
+  /**
+   * The group did not admit the command. Unlike a failure, a rejection is not recorded, so a retry
+   * can succeed.
+   *
+   * @generated from field: replicated.v1.Failure rejection = 4;
+   */
+  rejection?: Failure | undefined;
+
+  /**
+   * The group did not execute the command, because an earlier attempt may have left the history.
+   *
+   * @generated from field: bool forgotten = 5;
+   */
+  forgotten: boolean;
 };
 
 /**

@@ -2,7 +2,8 @@
 import { create } from "@bufbuild/protobuf"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { agreed } from "../../../apps/replicated/agreed.ts"
-import { digestOf, everywhere } from "../../../apps/replicated/everywhere.ts"
+import { everywhere } from "../../../apps/replicated/everywhere.ts"
+import { digestOf } from "../../../apps/replicated/idempotency.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
 import { answerOf, type Machine, stateOf } from "../../../apps/replicated/machine.ts"
 import { OrderSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
@@ -51,7 +52,7 @@ class Node {
     const call = `${once}${digestOf(name, input)}`
     const about = { call: "", clientKey: new Uint8Array(), operator: false, timeMs }
     const version = this.application.version!(timeMs)
-    const order = create(OrderSchema, { call, name, input })
+    const order = create(OrderSchema, { call, name, input, since: BigInt(this.machine.index) })
     this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 2 ** 20 })
     return answerOf(this.machine, call)!
   }

@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest"
+import { expect, it } from "vitest"
 import { OutcomeUnknown } from "../../../apps/replicated/errors.ts"
 import { type GroupPort, Instance } from "../../../apps/replicated/instance.ts"
 import { makeMachine, take } from "../../../apps/replicated/machine.ts"
@@ -22,7 +22,7 @@ const instanceOf = (port: Partial<GroupPort>) => {
     stateBytesMax: 2 ** 20,
     makeName: never,
     limited: never,
-    nameOf: (once) => once,
+    nameOf: (id) => id,
     pause: never,
     after: () => () => {},
     ...port
@@ -50,7 +50,7 @@ it("tells whether it has the newest state, also while nobody answers", async () 
 
 it("answers a caller once it has the entry, also before the leader has told", async () => {
   const instance = instanceOf({ leader: () => 2, ask: () => new Promise(() => {}) })
-  const call = instance.call("book", encodePlain(null), { once: "1" })
+  const call = instance.call("book", encodePlain(null), {}, "1")
   const machine = makeMachine<{ bookings: number }>()
   const entry = { id: "a", after: "", timeMs: 1, call: "1", name: "book", answer: "A1", begins: 1 }
   take(machine, { ...entry, changes: [] })
@@ -58,20 +58,7 @@ it("answers a caller once it has the entry, also before the leader has told", as
   expect(await call).toBe("A1")
 })
 
-describe("a command of which the group has forgotten whether it ran", () => {
-  const order = { call: "1", name: "book", input: encodePlain(null), fence: 0, version: 1 }
-
-  it("does not run again at the instance that leads", async () => {
-    const instance = instanceOf({ leader: () => 1 })
-    // The group has taken ten entries, and remembers none.
-    instance.follow(Object.assign(makeMachine<{ bookings: number }>(), { index: 10 }))
-    const again = { ...order, again: true, since: 3 }
-    expect(await instance.lead(again)).toEqual({ kind: "forgotten" })
-  })
-
-  it("ends for its caller", async () => {
-    const instance = instanceOf({ leader: () => 2, ask: async () => ({ kind: "ran", index: 0 }) })
-    const call = instance.call(order.name, order.input, { once: "1" })
-    await expect(call).rejects.toThrow(OutcomeUnknown)
-  })
+it("fails a call with OutcomeUnknown if its result has left the history", async () => {
+  const instance = instanceOf({ leader: () => 2, ask: async () => ({ kind: "ran", index: 0 }) })
+  await expect(instance.call("book", encodePlain(null), {}, "1")).rejects.toThrow(OutcomeUnknown)
 })

@@ -1,0 +1,169 @@
+/**
+ * Idempotency keys, which let a caller retry a command without executing it twice.
+ *
+ * The group stores each key with a digest of the command's input and with the command's result.
+ * The store is part of the replicated state, and is separate from the group's history of recent
+ * commands, so that commands without a key neither evict keys nor wait for space.
+ *
+ * Invariants:
+ * - A key is kept at least until it expires. If the store is full, new keys are rejected.
+ * - Until a key expires, it admits no other input for the same command.
+ * - Expiry times are in cluster time and come from the log, never from a replica's configuration.
+ */
+import { hexOf, joinBytes } from "../../src/base/bytes.ts"
+import { encodePlain } from "../../src/base/plainData.ts"
+import { sha256 } from "../../src/base/sha256.ts"
+import type { Table } from "../../src/base/Table.ts"
+import { type Failure, Refused } from "./errors.ts"
+import { sizeOf } from "./stateSize.ts"
+
+export const KEY_TTL_MS_DEFAULT = 600_000
+/** Seven days. The limit keeps a faulty client from occupying the store indefinitely. */
+export const KEY_TTL_MS_MAX = 604_800_000
+const KEY_LENGTH_MAX = 255
+
+/** The store's capacity, as a share of `stateBytesMax`. A snapshot has room for both. */
+const CAPACITY_SHARE = 0.5
+/** Each entry frees up to this many expired bytes beyond what it adds, which bounds its cost. */
+const SWEEP_BYTES = 16_384
+
+/** The part of the replicated state that holds the keys. Only {@link retain} modifies it. */
+export interface KeyStore {
+  readonly keys: Table<KeyRecord>
+  /** The size of each record, ordered by expiry time. See {@link expiryKeyOf}. */
+  readonly keyExpiries: Table<number>
+  /** The total size of the records, including expired records that have not been swept. */
+  keyBytes: number
+}
+
+/** The outcome of a command that was executed. */
+export interface Executed {
+  readonly index: number
+  /** The encoded result. */
+  readonly answer: Uint8Array
+  readonly failure?: Failure | undefined
+}
+
+interface KeyRecord extends Executed {
+  readonly digest: string
+  readonly expiresMs: number
+}
+
+/** Returns the suffix of a call name, which binds the name to one command and one input. */
+export const digestOf = (name: string, input: Uint8Array): string =>
+  ` ${hexOf(sha256(joinBytes(encodePlain(name), input)))}`
+const DIGEST_LENGTH = 65
+const KEYED = "key:"
+
+/**
+ * Returns the name that a call with an idempotency key has in the log. Retries have the same name,
+ * and calls that reuse the key with a different input differ only in the digest.
+ *
+ * @throws Refused with status 400 if the key is invalid
+ */
+export const keyedCall = (name: string, key: unknown, input: Uint8Array): string => {
+  if (typeof key === "string" && key !== "" && key.length <= KEY_LENGTH_MAX && key.isWellFormed())
+    return `${KEYED}${name} ${key}${digestOf(name, input)}`
+  const shown = typeof key === "string" ? JSON.stringify(key.slice(0, KEY_LENGTH_MAX)) : String(key)
+  const expected = `a string of 1 to ${KEY_LENGTH_MAX} characters, or undefined for no key`
+  throw new Refused(`invalid idempotency key ${shown}: expected ${expected}`, 400)
+}
+
+export const isKeyed = (call: string): boolean => call.startsWith(KEYED)
+const keyOf = (call: string): string => call.slice(KEYED.length, -DIGEST_LENGTH)
+
+/** Returns the outcome of a keyed call, if the store still has it. */
+export const retained = ({ keys }: KeyStore, call: string): Executed | undefined => {
+  const record = isKeyed(call) ? keys.get(keyOf(call)) : undefined
+  return record !== undefined && call.endsWith(record.digest) ? record : undefined
+}
+
+/** A keyed call that the leader has executed, and that is not committed yet. */
+export interface PendingKey {
+  readonly call: string
+  readonly bytes: number
+}
+
+/**
+ * Checks that a keyed call, which has not been executed, may be executed now.
+ *
+ * @throws Refused with status 422 if its key belongs to a different input, or with status 503 if
+ * the store is full
+ */
+export const checkKey = (
+  store: KeyStore,
+  call: string,
+  { timeMs, stateBytesMax }: { readonly timeMs: number; readonly stateBytesMax: number },
+  pending: ReadonlyArray<PendingKey> = []
+): void => {
+  const key = keyOf(call)
+  const isLive = (store.keys.get(key)?.expiresMs ?? 0) > timeMs
+  if (isLive || pending.some((other) => keyOf(other.call) === key)) {
+    const shown = JSON.stringify(key.slice(0, 2 * KEY_LENGTH_MAX))
+    throw new Refused(`idempotency key reused with a different input: ${shown}; use a new key`, 422)
+  }
+  const capacity = Math.floor(CAPACITY_SHARE * stateBytesMax)
+  let used = pending.reduce((sum, { bytes }) => sum + bytes, store.keyBytes)
+  // Expired records do not count, because only an admitted command would sweep them.
+  for (const [, bytes] of expired(store, timeMs)) {
+    if (used < capacity) break
+    used -= bytes
+  }
+  if (used < capacity) return
+  const remedy = "retry when older keys have expired, or lower idempotencyKeyTtlMs"
+  throw new Refused(`idempotency key store is full (limit: ${capacity} bytes): ${remedy}`, 503)
+}
+
+/** Returns when a key expires that is stored at `timeMs`. A client chooses `ttlMs`. */
+export const expiryOf = (timeMs: number, ttlMs: number): number =>
+  Math.ceil(timeMs) + Math.min(ttlMs, KEY_TTL_MS_MAX)
+
+/** The size of a record's field names and numbers, and of its place in both tables. */
+const RECORD_BYTES = 96
+
+/** Returns the bytes that a keyed call occupies in the store. */
+export const keyBytesOf = (call: string, answer: Uint8Array, failure?: Failure): number =>
+  RECORD_BYTES + sizeOf(call) + sizeOf(keyOf(call)) + answer.length + sizeOf(failure)
+
+/**
+ * Stores the key of an applied entry, if the entry has one, and sweeps expired keys. The sweep
+ * frees at least as much as the entry adds, so expired keys never make the store grow.
+ */
+export const retain = (
+  store: KeyStore,
+  entry: { readonly call: string; readonly timeMs: number; readonly keyExpiresMs?: number },
+  executed: Executed
+): void => {
+  const { call, timeMs, keyExpiresMs: expiresMs } = entry
+  const targetBytes = store.keyBytes - SWEEP_BYTES
+  if (expiresMs !== undefined) {
+    const key = keyOf(call)
+    const bytes = keyBytesOf(call, executed.answer, executed.failure)
+    remove(store, key)
+    store.keys.set(key, { ...executed, digest: call.slice(-DIGEST_LENGTH), expiresMs })
+    store.keyExpiries.set(expiryKeyOf(expiresMs, key), bytes)
+    store.keyBytes += bytes
+  }
+  for (const [expiryKey] of expired(store, timeMs)) {
+    if (store.keyBytes <= targetBytes) break
+    remove(store, expiryKey.slice(TIME_DIGITS))
+  }
+}
+
+const remove = (store: KeyStore, key: string): void => {
+  const record = store.keys.get(key)
+  if (record === undefined) return
+  const expiryKey = expiryKeyOf(record.expiresMs, key)
+  store.keyBytes -= store.keyExpiries.get(expiryKey)!
+  store.keyExpiries.delete(expiryKey)
+  store.keys.delete(key)
+}
+
+const TIME_DIGITS = 16
+/** Times are padded to one length, so that the table sorts them numerically. */
+const expiryKeyOf = (expiresMs: number, key: string): string =>
+  String(expiresMs).padStart(TIME_DIGITS, "0") + key
+
+/** Iterates over the expiry entries of the keys that have expired by `timeMs`, oldest first. */
+const expired = ({ keyExpiries }: KeyStore, timeMs: number) =>
+  keyExpiries.entries({ to: expiryKeyOf(Math.floor(timeMs) + 1, "") })
