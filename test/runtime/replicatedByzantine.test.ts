@@ -10,6 +10,7 @@ import { state } from "../../apps/replicated/cli/state.ts"
 import { command, Refused, replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { keygen } from "../../src/runtime/platform-node/keygen.ts"
 import { eventually } from "../support/eventually.ts"
+import { statusOf } from "../support/memoryGroup.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 
 const Note = Schema.toStandardSchemaV1(
@@ -112,11 +113,13 @@ it("sells each seat once, although one instance follows other rules", async () =
     assert.deepEqual(await node.read(({ notes }) => [...notes.entries()].length), 20)
   const long = await ann!.note({ text: "too long" }).then(String, (error) => error)
   assert.instanceOf(long, Refused)
-  // The same name with other input is another command.
-  assert.notStrictEqual(
-    await ann!.book({ seat: "1E", user: "ann" }, { once: "1" }),
-    await bob!.book({ seat: "1D", user: "bob" }, { once: "1" })
-  )
+  // An idempotency key is shared by replicas and by clients.
+  const [order, once] = [{ seat: "1E", user: "ann" }, "request 7"]
+  assert.strictEqual(await visitor.run.book(order, { once }), await ann!.book(order, { once }))
+  for (const book of [bob!.book, visitor.run.book]) {
+    assert.strictEqual(await statusOf(book({ seat: "1D", user: "bob" }, { once })), 422)
+    assert.strictEqual(await statusOf(book({ seat: "1D", user: "bob" }, { once: "" })), 400)
+  }
   assert.strictEqual(state.tickets[0], ticket)
 })
 

@@ -1,0 +1,147 @@
+/**
+ * Three replicas of a service that share an in-memory log. The replicas and their state machines
+ * are real, and consensus is replaced by applying each operation at all replicas in turn.
+ */
+import { create, type Message } from "@bufbuild/protobuf"
+import { ByzantineCalls } from "../../apps/replicated/byzantineGroup.ts"
+import { everywhere } from "../../apps/replicated/everywhere.ts"
+import {
+  type CallOptions,
+  type GroupPort,
+  Instance,
+  type Order,
+  type Outcome
+} from "../../apps/replicated/instance.ts"
+import type { Machine } from "../../apps/replicated/machine.ts"
+import { logOf } from "../../apps/replicated/protocol.ts"
+import type { Program } from "../../apps/replicated/versions.ts"
+import {
+  EntriesSchema,
+  OrderSchema,
+  type Told,
+  ToldSchema
+} from "../../gen/replicated/v1/replicated_pb.ts"
+import { NO_BYTES } from "../../src/base/bytes.ts"
+import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
+import type { Application } from "../../src/runtime/protocol/Application.ts"
+
+export const MODES = ["crash", "byzantine"] as const
+type Mode = (typeof MODES)[number]
+
+interface Service<State> {
+  readonly program: Program<State>
+}
+interface Replica<State> {
+  readonly program: Program<State>
+  readonly application: Application<Machine<State>, any, any>
+  readonly machine: Machine<State>
+  readonly instance: Instance<State>
+  readonly port: GroupPort
+}
+
+export class MemoryGroup<State> {
+  timeMs = Date.UTC(2030, 0)
+  /** The leader in crash mode. */
+  leader = 1
+  /** The last order that a replica sent to the group. */
+  lastOrder: Order | undefined
+  private readonly mode: Mode
+  private readonly stateBytesMax: number
+  private readonly replicas: Array<Replica<State>>
+
+  constructor(mode: Mode, service: Service<State>, stateBytesMax = 2 ** 20) {
+    this.mode = mode
+    this.stateBytesMax = stateBytesMax
+    this.replicas = [1, 2, 3].map((id) => this.start(id, service.program))
+  }
+
+  replica(id: number): Replica<State> {
+    return this.replicas[id - 1]!
+  }
+
+  call(id: number, name: string, input: unknown, options?: CallOptions): Promise<unknown> {
+    return this.replica(id).instance.call(name, encodePlain(input), options)
+  }
+
+  /** Delivers an order again, as the network might. */
+  resend(order: Order): Promise<Outcome> {
+    return this.replica(1).port.ask(this.leader, order)
+  }
+
+  snapshot(id = 1): Uint8Array {
+    return encodePlain(this.replica(id).machine)
+  }
+
+  /** Restarts a replica from its snapshot, optionally with another version of the service. */
+  restart(id: number, { program }: Service<State> = this.replica(id)): void {
+    this.replicas[id - 1] = this.start(id, program, this.snapshot(id))
+  }
+
+  /** Restarts all replicas from a snapshot, as `quorate recover` does. */
+  recover(snapshot: Uint8Array, name: string): void {
+    for (const [at, { program }] of this.replicas.entries())
+      this.replicas[at] = this.start(at + 1, program, snapshot, name)
+  }
+
+  private start(
+    id: number,
+    program: Program<State>,
+    snapshot?: Uint8Array,
+    recovery?: string
+  ): Replica<State> {
+    const base = this.mode === "crash" ? this.crashPort(id) : this.byzantinePort(id)
+    const ask: GroupPort["ask"] = (to, order) => base.ask(to, (this.lastOrder = order))
+    const port = { ...base, ask }
+    const instance = new Instance(program, port)
+    const follow = (machine: Machine<State>) => instance.follow(machine)
+    const application =
+      this.mode === "crash" ? logOf(follow) : everywhere(program, follow, () => {})
+    const machine = snapshot ? (decodePlain(snapshot) as Machine<State>) : application.initial()
+    if (recovery !== undefined) application.recovered?.(machine, recovery)
+    follow(machine)
+    return { program, application, machine, instance, port }
+  }
+
+  private async commit(operation: Message): Promise<Told> {
+    // A replica never applies an operation within the call that submits it.
+    await Promise.resolve()
+    const { timeMs, stateBytesMax } = this
+    const about = { call: "", clientKey: NO_BYTES, operator: false, timeMs, stateBytesMax }
+    const [result] = this.replicas.map(({ application, machine }) => {
+      const version = application.version?.(timeMs) ?? 0
+      return application.apply(machine, operation, { ...about, version })
+    })
+    return create(ToldSchema, result as Told)
+  }
+
+  private crashPort(self: number): GroupPort {
+    return {
+      ...this.byzantinePort(self),
+      stateBytesMax: this.stateBytesMax,
+      leader: () => this.leader,
+      submit: async (entry) => {
+        const { index } = await this.commit(
+          create(EntriesSchema, { entries: [encodePlain(entry)] })
+        )
+        return Number(index)
+      },
+      newest: async () => this.replica(1).machine.index,
+      ask: (to, order) => this.replica(to).instance.lead(order),
+      now: () => this.timeMs
+    }
+  }
+
+  private byzantinePort(self: number): GroupPort {
+    return new ByzantineCalls(self, new AbortController().signal, {
+      run: (order) => this.commit(create(OrderSchema, order)),
+      close: async () => {}
+    })
+  }
+}
+
+/** Resolves with the status code that a call is rejected with, or with "ok" if it succeeds. */
+export const statusOf = (call: Promise<unknown>): Promise<unknown> =>
+  call.then(
+    () => "ok",
+    (error) => error.statusCode ?? error
+  )
