@@ -172,8 +172,9 @@ export const QUARANTINE = "quarantine"
 
 /** Files of this store, of an interrupted `create`, of other epochs, and what was moved aside. */
 const OF_STORE = /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside|quarantine)$/
+export const isOfStore = (name: string): boolean => OF_STORE.test(name)
 /** A new file system has this folder. */
-const isForeign = (name: string): boolean => !OF_STORE.test(name) && name !== "lost+found"
+const isForeign = (name: string): boolean => !isOfStore(name) && name !== "lost+found"
 
 /** Returns the name of a file in the folder that no store writes, if there is one. */
 export const foreignFile = (disk: Disk): string | StoreInvalid | undefined => {
@@ -190,7 +191,7 @@ export const storeAbsent = (
   names: ReadonlyArray<string>,
   init: boolean
 ): StoreInvalid | undefined => {
-  if (names.some((name) => OF_STORE.test(name))) return undefined
+  if (names.some(isOfStore)) return undefined
   if (!init) return storeMissing(where)
   const foreign = names.find(isForeign)
   return foreign === undefined ? undefined : storeForeign(where, foreign)

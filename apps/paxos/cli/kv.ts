@@ -14,7 +14,7 @@ import { MEMBERS, MembersClient } from "./members.ts"
 import { GET, RANGE, WATCH } from "./readCommands.ts"
 import { ROLES } from "./roles.ts"
 import { runWords, WrongUsage } from "./run.ts"
-import { SERVE } from "./serve.ts"
+import { REJOIN, SERVE } from "./serve.ts"
 import { SHELL } from "./shell.ts"
 import { STATUS } from "./status.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
@@ -39,6 +39,7 @@ const KV = Command.make("quorate-kv").pipe(
     Command.provide(RESTORE, Client),
     Command.provide(SHELL, Client),
     SERVE,
+    REJOIN,
     DEBUG,
     DEMO
   ]),

@@ -5,6 +5,7 @@ import * as Context from "effect/Context"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -27,7 +28,7 @@ const PUBLIC_KEY = Flag.String("public-key").pipe(
   Flag.optional,
   Flag.withDescription("the public key of the new member, for groups that list keys")
 )
-const WAIT = Flag.String("wait").pipe(
+export const WAIT = Flag.String("wait").pipe(
   Flag.withDefault("1h"),
   Flag.withDescription("gives the change up if the member does not come in time; default: 1h")
 )
@@ -130,7 +131,7 @@ const change = Effect.fnUntraced(function* (left?: number, added?: Node, wait = 
   yield* Console.log(`the members are ${ids}${stops}`)
 })
 
-const notMember = (id: number, { group }: Known) =>
+export const notMember = (id: number, { group }: Known) =>
   usageError(`node ${id} is no member; the members are ${membersOf(group)}`)
 
 /** The epochs that most members know, and the one that takes calls. */
@@ -150,11 +151,14 @@ export const currentMembers = Effect.gen(function* () {
   }
 })
 
-/** A member that somebody has to start. */
+/** A member that must start before the change can take effect. */
 interface Awaited {
   readonly id: number
-  /** Tells how, with the command that serves it. */
-  readonly start: (serve: string) => string
+  /**
+   * Tells the operator how to start the member, given the command that serves it. If this process
+   * starts the member itself, the Deferred receives the next group, and no group file is written.
+   */
+  readonly start: ((serve: string) => string) | Deferred.Deferred<GroupConfig>
   /** The change is given up if the member does not come in this time, for example `1h`. */
   readonly wait: string
 }
@@ -170,12 +174,15 @@ export const complete = Effect.fnUntraced(function* (
 ) {
   const path = yield* GroupFile
   const lateMs = awaited && performance.now() + 1_000 * (yield* secondsOf(awaited.wait))
-  const same = known.find((it) => isAnnounced(it) && isSame(it.group, next))
+  const isLocal = awaited !== undefined && typeof awaited.start !== "function"
+  // A local member starts with an empty log, so it must not reuse an epoch that it may have joined.
+  const same = known.find((it) => !isLocal && isAnnounced(it) && isSame(it.group, next))
   const epoch = same?.number ?? known.at(-1)!.number + 1
-  const text = `${JSON.stringify({ ...next, epoch }, undefined, 2)}\n`
+  const text = fileOf({ ...next, epoch })
   const least = yield* needed
   const agree = (epochs: ReadonlyArray<Epoch>): boolean => epochs.length >= least
   let [isReady, told] = [false, ""]
+  let waiting: string | undefined
   for (;;) {
     const answers = yield* tell({ case: "announce", value: text })
     if (isReady) yield* tell({ case: "activate", value: epoch })
@@ -192,21 +199,32 @@ export const complete = Effect.fnUntraced(function* (
     if (awaited !== undefined && !isReady && performance.now() > lateMs!)
       return yield* giveUp(epoch, awaited)
     if (awaited !== undefined && agree(here) && (!isReady || wasReady)) {
-      const file = `${path.replace(/\.json$/, "")}.epoch-${epoch}.json`
-      // The member reads it as soon as somebody has started it.
-      if (told === "") writeFileSync(file, text)
-      const serve = `${yield* Serve} --group ${file} --id ${awaited.id} --data FOLDER`
+      waiting ??= yield* requestStart(awaited, { ...next, epoch })
       const line = isReady
         ? `node ${awaited.id} fetches the state; the members change once it has that`
-        : `waiting for node ${awaited.id}; ${awaited.start(serve)}`
+        : waiting
       if (line !== told) yield* Console.error(line)
       told = line
     }
     yield* Effect.sleep(LOOK_MS)
   }
-  writeFileSync(path, text)
+  if (!isLocal) writeFileSync(path, text)
   if (awaited !== undefined) yield* fetched(awaited.id, epoch)
 })
+
+/** Hands the next group to whoever starts the member, and returns the line for the operator. */
+const requestStart = Effect.fnUntraced(function* ({ id, start }: Awaited, group: GroupConfig) {
+  if (typeof start !== "function") {
+    yield* Deferred.succeed(start, group)
+    return `starting node ${id} in epoch ${group.epoch}`
+  }
+  const file = `${(yield* GroupFile).replace(/\.json$/, "")}.epoch-${group.epoch}.json`
+  writeFileSync(file, fileOf(group))
+  const serve = `${yield* Serve} --group ${file} --id ${id} --data FOLDER`
+  return `waiting for node ${id}; ${start(serve)}`
+})
+
+const fileOf = (group: GroupConfig): string => `${JSON.stringify(group, undefined, 2)}\n`
 
 const giveUp = Effect.fnUntraced(function* (epoch: number, { id, wait }: Awaited) {
   yield* tell({ case: "cancel", value: epoch })

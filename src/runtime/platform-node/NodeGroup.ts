@@ -8,6 +8,7 @@ import { brokenBy } from "../../base/checkLimits.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { isNodeId, type NodeId } from "../../base/NodeId.ts"
 import type { Signer } from "../../base/ports.ts"
+import { diskRefused, isOfStore, QUARANTINE } from "../../log/logScan.ts"
 import { Carrier, type NodeChannelOptions } from "../carrier/Carrier.ts"
 import { GroupInvalid, groupInvalid, type ReplicaFailed, StoreInvalid } from "../group/Errors.ts"
 import { Group, type GroupConfig, isAddress, parseGroup, type Transport } from "../group/Group.ts"
@@ -377,6 +378,30 @@ const checkMemberKey = Effect.fnUntraced(function* (
   const remedy = `name node ${id}'s own file, or write "key": "${key}" in every group file`
   return yield* unusable(path, what, remedy)
 })
+
+/**
+ * Moves the contents of a data directory into its subdirectory `quarantine`, which no node reads.
+ * Use it before a node with corrupt or stale data joins the next epoch with `init: true`. The node
+ * must never start with `init` in an epoch in which it has run, because it could vote twice.
+ *
+ * Fails with `StoreInvalid` if a node is using the directory, or if the disk rejects the move.
+ * @returns the path of the subdirectory, or `undefined` if there was nothing to move
+ */
+export const quarantine = (dataFolder: string): Effect.Effect<string | undefined, StoreInvalid> =>
+  Effect.scoped(
+    Effect.flatMap(openDisk(dataFolder, true), (disk) =>
+      Effect.try({
+        try: () => {
+          const names = disk.list().filter((name) => isOfStore(name) && name !== QUARANTINE)
+          if (names.length === 0) return undefined
+          const { where } = disk.folder!(QUARANTINE)
+          disk.moveInto!(QUARANTINE, names)
+          return where
+        },
+        catch: (thrown) => new StoreInvalid(diskRefused(disk.where, thrown))
+      })
+    )
+  )
 
 const openDisk = (folder: string, init: boolean) =>
   Effect.acquireRelease(

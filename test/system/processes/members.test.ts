@@ -1,5 +1,5 @@
 /** The members of the key-value store change while clients write. */
-import { copyFileSync, readFileSync, rmSync } from "node:fs"
+import { copyFileSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { KV } from "../../runtime/support/spawn.ts"
@@ -129,6 +129,33 @@ it("takes a member that has lost its disk in again under its number", async () =
   // It has the state, so the others need not.
   await cluster.kill(1)
   await check(cluster, [counter])
+})
+
+it("quorate-kv rejoin quarantines a corrupt log and restores the node in one command", async () => {
+  const cluster = await PaxosCluster.make()
+  await cluster.startAll("--init")
+  const client = cluster.client()
+  assert.deepEqual(await client.everywhere("put a 1"), ["ok", "ok", "ok"])
+  const data = cluster.dataFolder(2)
+  const rejoin = () =>
+    runSource(KV, ["rejoin", "--group", cluster.groupFile, "--id", "2", "--data", data])
+  assert.match((await rejoin().ended).stderr, /has it open; stop that process first/)
+
+  await cluster.kill(2)
+  const log = join(data, "log-0000000001")
+  const corrupt = readFileSync(log).fill(0, 0, 1)
+  writeFileSync(log, corrupt)
+  assert.match((await cluster.run(2).ended).stderr, /is damaged: .* with "rejoin" instead of/)
+  const rejoining = rejoin()
+  await rejoining.prints(/node 2 has rejoined/)
+  assert.deepEqual(readFileSync(join(data, "quarantine", "log-0000000001")), corrupt)
+  assert.strictEqual(await client.execute("cas a 1 2"), "ok")
+
+  // The node restarts with its usual command, and completes a quorum.
+  await rejoining.stop("SIGKILL")
+  await cluster.start(2)
+  await cluster.kill(1)
+  assert.strictEqual(await client.execute("get a"), "2")
 })
 
 it("changes the members once the new one has the state", async () => {
