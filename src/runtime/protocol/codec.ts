@@ -294,6 +294,7 @@ interface Value {
 const NUMBER = { wireType: 0, zero: "0", write: "to.uint(v)", room: "8" } as const
 
 const codeOf = (field: DescField, inner: number): Value | undefined => {
+  if (field.fieldKind === "map") return undefined
   if (field.message !== undefined) {
     if ("delimitedEncoding" in field && field.delimitedEncoding) return undefined
     return {
@@ -307,7 +308,7 @@ const codeOf = (field: DescField, inner: number): Value | undefined => {
     }
   }
   if (field.enum !== undefined) return int32
-  if (field.fieldKind === "map" || field.scalar === undefined) return undefined
+  if (field.scalar === undefined) return undefined
   return "longAsString" in field && field.longAsString ? undefined : SCALARS[field.scalar]
 }
 
