@@ -37,7 +37,7 @@ const decode = (bytes: Uint8Array): Metadata | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   while (reader.more) {
-    const tag = reader.uint32()
+    const tag = reader.tag()
     if (tag !== ENTRY) {
       reader.skip(tag & 7)
       continue
@@ -47,7 +47,7 @@ const decode = (bytes: Uint8Array): Metadata | undefined => {
     entry.set(body, 0, body.length)
     let [name, text] = ["", ""]
     while (entry.more) {
-      const field = entry.uint32()
+      const field = entry.tag()
       if (field === NAME) name = entry.text(LIMITS.metadataBytesMax)
       else if (field === TEXT) text = entry.text(LIMITS.metadataBytesMax)
       else entry.skip(field & 7)

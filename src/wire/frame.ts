@@ -130,7 +130,7 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
   let blocks: Map<number, Uint8Array> | undefined
   const messages: Array<Message> = []
   while (reader.more) {
-    const tag = reader.uint32()
+    const tag = reader.tag()
     if (tag === TAG.envelope) {
       const message = readMessage(reader, options)
       if (message !== undefined) messages.push(message)

@@ -36,7 +36,7 @@ export const decodeFields = <T extends object>(
   const names = Object.keys(absent)
   const message = { ...absent } as Record<string, Value>
   while (reader.more) {
-    const tag = reader.uint32()
+    const tag = reader.tag()
     const name = names[(tag >>> 3) - 1]
     const type = name && typeof message[name]
     if (name === undefined && tag >= 8) reader.skip(tag & 7)
