@@ -42,7 +42,7 @@ const keptOf = ({ slot, layer, refs }: Told, proof: Proof.SignedMessage): Kept =
 }
 const signedOf = ({ slot, signed, bytes }: Kept): Proof.SignedMessage => ({
   ...signed,
-  index: BigInt(slot),
+  index: slot,
   lane: bytesOf(bytes.lane),
   body: bytesOf(bytes.body),
   signature: bytesOf(bytes.signature)

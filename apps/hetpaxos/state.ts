@@ -129,10 +129,10 @@ export const signedOf = ({ open, decided }: ReadOnly<State>, slot: number) =>
 /** All messages that this one names have come before. */
 const receive = (state: State, signed: Proof.SignedMessage): void => {
   const name = hexOf(Proof.nameOf(signed))
-  const decided = state.decided.get(Number(signed.index))
+  const decided = state.decided.get(signed.index)
   // Others may lack it.
   if (decided !== undefined) return void decided.set(name, signed)
-  const { slot, signed: known, proposals } = openAt(state, Number(signed.index))
+  const { slot, signed: known, proposals } = openAt(state, signed.index)
   // After a restart, others send their messages again.
   if (known.has(name)) return
   known.set(name, signed)

@@ -16,7 +16,7 @@ export const isProven = (system: System, { view, stable, prepared }: Change): bo
   if (stable !== undefined && agreed(system, "checkpoint", stable) === undefined) return false
   const above = stable?.round ?? 0
   const last = above + windowOf(system)
-  const slots = prepared.map(({ index }) => Number(index))
+  const slots = prepared.map(({ index }) => index)
   return (
     slots.every((slot, i) => slot > (slots[i - 1] ?? above) && slot <= last) &&
     prepared.every((one) => (agreed(system, "prepare", one)?.round ?? view) < view)
@@ -60,7 +60,7 @@ export const viewFrom = (system: System, { view, changes }: Changes) => {
   const above = stable?.round ?? 0
   const highest = new Map<number, Proof.Certificate>()
   for (const one of shown.flatMap(({ prepared }) => prepared)) {
-    const slot = Number(one.index)
+    const slot = one.index
     if (slot > above && one.round >= (highest.get(slot)?.round ?? 0)) highest.set(slot, one)
   }
   const last = Math.max(above, ...highest.keys())

@@ -111,8 +111,7 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   },
   // A primary still has to propose what another node gave it.
   given: (state, { proposal, digest }) => keep(state, proposal!, digest),
-  prepared: ({ prepared }, certificate) =>
-    void prepared.set(Number(certificate.index), certificate),
+  prepared: ({ prepared }, certificate) => void prepared.set(certificate.index, certificate),
   stable: (state, certificate) => {
     state.stable = certificate
     forget(state, certificate.round)

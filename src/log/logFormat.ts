@@ -106,6 +106,7 @@ export interface SegmentHeader {
 
 export const encodeSegmentHeader = (header: SegmentHeader): Uint8Array => {
   assert(header.storeId.length === STORE_ID_BYTES, "a storeId has 16 bytes")
+  assert(header.number < 2 ** 32, "a segment number fits in 32 bits")
   const bytes = new Uint8Array(SEGMENT_HEADER_BYTES)
   bytes.set(SEGMENT_MAGIC, 0)
   put4(bytes, 8, LOG_VERSION)

@@ -11,7 +11,7 @@ import type { MethodId, PhaseMessage } from "./Message.ts"
 /** `quorate.v1.SignedMessage` */
 export interface SignedMessage {
   readonly lane: Uint8Array
-  readonly index: bigint
+  readonly index: number
   readonly method: MethodId
   readonly round: number
   readonly author: NodeId
@@ -22,7 +22,7 @@ export interface SignedMessage {
 /** `quorate.v1.Certificate` */
 export interface Certificate {
   readonly lane: Uint8Array
-  readonly index: bigint
+  readonly index: number
   readonly method: MethodId
   readonly round: number
   readonly body: Uint8Array
@@ -65,7 +65,7 @@ export const signedFields = (message: Omit<Signed, "signature">): Uint8Array => 
     lane,
     bigEndian(message.index, 8),
     bigEndian(message.method, 4),
-    bigEndian(message.round, 4),
+    bigEndian(message.round, 8),
     bigEndian(message.author, 4),
     message.body
   )
@@ -77,13 +77,15 @@ export const NAME_BYTES = 32
 export const nameOf = (message: Omit<Signed, "signature">): Uint8Array =>
   sha256(signedFields(message))
 
-/** The messages of a proof; `undefined`: its index is too high. */
+const isInRange = (value: number): boolean =>
+  Number.isInteger(value) && value >= 0 && value <= COUNT_MAX
+
+/** Returns the messages of a proof, or `undefined` if its index or round is out of range. */
 export const messagesIn = (
   proof: SignedMessage | Certificate
 ): ReadonlyArray<Signed> | undefined => {
-  const index = Number(proof.index)
-  if (!(index >= 1 && index <= COUNT_MAX)) return undefined
-  const { method, round } = proof
+  const { index, method, round } = proof
+  if (!isInRange(index) || !isInRange(round) || index === 0) return undefined
   const at = { lane: laneOfBytes(proof.lane), index, method, round }
   if (!("votes" in proof)) {
     return [{ ...at, author: proof.author, body: proof.body, signature: proof.signature }]
@@ -98,7 +100,7 @@ export const messagesIn = (
 
 export const signedMessage = ({ lane, index, ...message }: Signed): SignedMessage => ({
   lane: laneBytes(lane),
-  index: BigInt(index),
+  index,
   method: message.method,
   round: message.round,
   author: message.author,
@@ -111,7 +113,7 @@ export const certificateOf = (messages: ReadonlyArray<Signed>): Certificate => {
   const { lane, index, method, round, body } = messages[0]!
   return {
     lane: laneBytes(lane),
-    index: BigInt(index),
+    index,
     method,
     round,
     body,

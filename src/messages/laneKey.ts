@@ -11,11 +11,11 @@ export type LaneKey = string
 export const SESSION_BYTES = 22
 const OPENED_BYTES = 6
 /**
- * Highest sequence number or index in a message. No correct member comes so far, and sums of
- * smaller numbers stay exact.
+ * The highest sequence number, index or round in a message. A million increments per second take
+ * 142 years to reach it, and the sum of two such numbers is still exact.
  */
 export const COUNT_MAX = 2 ** 52
-/** Highest index of a call: a CallId holds 32 bits. */
+/** The highest index of a call in its session. A client then opens a new session. */
 export const CALL_INDEX_MAX = 2 ** 32 - 1
 export const LANE_NAME = /^[a-z][a-zA-Z0-9]{0,19}$/
 

@@ -62,7 +62,7 @@ const BLOCKS: ReadonlySet<number> = new Set([
 ])
 export const ENVELOPE_TAG = TAG.envelope
 /** The most that sequence, channel and credit take. */
-export const FRAME_HEADER_BYTES_MAX = 24
+export const FRAME_HEADER_BYTES_MAX = 27
 
 const scratch = new Writer(1024, SHARED_BYTES_MAX)
 
@@ -135,7 +135,7 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
       const message = readMessage(reader, options)
       if (message !== undefined) messages.push(message)
     } else if (tag === TAG.sequence) sequence = reader.uint()
-    else if (tag === TAG.channel) channel = reader.uint32()
+    else if (tag === TAG.channel) channel = reader.uint()
     else if (tag === TAG.credit) credit = reader.uint()
     else if (tag === TAG.fragmentLeft) left = reader.uint32()
     else if (tag >>> 3 > FIELD_MAX) reader.skip(tag & 7)

@@ -90,7 +90,7 @@ const certified = (body: Uint8Array, others: ReadonlyArray<number>) => {
   const certificate = {
     ...place,
     lane: Buffer.from(place.lane),
-    index: BigInt(SLOT),
+    index: SLOT,
     body,
     votes: [{ author: 2, signature: ofNode2 }, ...votes]
   }

@@ -215,7 +215,7 @@ class Fuzz {
     const keyed: KeyedHandler = typeof phase.handler === "function" ? {} : phase.handler
     const lane = keyed.lane ?? random.pick(this.sessions)
     const near = lane === "views" ? 1 : (this.own.get(lane) ?? 1) + random.below(3)
-    const [index, round] = wild ? [this.index(), random.pick([1, 2 ** 32 - 1])] : [near, this.round]
+    const [index, round] = wild ? [this.index(), random.pick([1, 2 ** 52 - 1])] : [near, this.round]
     const decides = phase.name === "slot" && random.chance(400) && { text: "apply" }
     return {
       kind: "phase",

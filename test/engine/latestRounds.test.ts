@@ -1,6 +1,8 @@
 /** Lanes with `rounds: "latest"`: views and ballots, in an instance that never finishes. */
 import { describe, expect, it } from "vitest"
 import { isSession } from "../../src/messages/laneKey.ts"
+import { ProtocolLane } from "../../src/server/lanes.ts"
+import { SentMessages } from "../../src/server/sentMessages.ts"
 import { json, Nodes, protocolOf, request } from "../support/engines.ts"
 
 /** `vote` sends a value in a view. Each node reports when two agree on it. */
@@ -67,6 +69,15 @@ describe("latest rounds", () => {
     vote(nodes, 1, view(2))
     nodes.settle()
     for (const id of nodes.ids) expect(agreed(nodes, id)).toEqual(["2a"])
+  })
+
+  it.each([2 ** 32, 2 ** 43, 2 ** 52 - 2])("keeps phases and rounds apart in round %i", (round) => {
+    const instance = new ProtocolLane("views", { rounds: "latest" }).instance(1)
+    const node = { self: 1, rank: 0, sent: new SentMessages(), system: { size: 3 } }
+    instance.voteSet(0, round + 1, 0, node)
+    instance.voteSet(1, round, 1, node)
+    instance.voteSet(0, round, 1, node)
+    expect(instance.votes.map(({ phase }) => phase)).toEqual([0, 1, 0])
   })
 
   it("a node never sends in a lower round again, also after a restart", () => {

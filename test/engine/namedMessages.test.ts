@@ -32,7 +32,7 @@ const graph = (handler: KeyedHandler = tell, rounds: number | "latest" = 8, name
       record: json,
       evolve: ({ messages }: { messages: Messages }, signed: SignedMessage) => {
         const { lane, index, ...place } = signed
-        const name = nameOf({ ...place, lane: laneOfBytes(lane), index: Number(index) })
+        const name = nameOf({ ...place, lane: laneOfBytes(lane), index })
         messages.set(laneOfBytes(name), signed)
       },
       ...(named && { named: ({ state, name }) => state.messages.get(laneOfBytes(name)) })

@@ -11,7 +11,7 @@ const call = { session: laneBytes(session(1)), index: 1, method: "ask" }
 const other = { ...call, index: 2 }
 const signed = {
   lane: laneBytes("slots"),
-  index: 5n,
+  index: 5,
   method: methodId("all/vote"),
   round: 0,
   author: 2,

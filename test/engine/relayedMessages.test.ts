@@ -121,7 +121,7 @@ describe("proofs in handlers", () => {
       .at(-1) as PhaseMessage
     expect(json.decode(show.body)).toMatchObject({
       proof: {
-        index: 1n,
+        index: 1,
         round: 0,
         votes: [{ author: 1, signature }, { author: 2, signature }, { author: 3 }]
       }

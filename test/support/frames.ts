@@ -23,7 +23,7 @@ import {
   wireCode
 } from "./wire.ts"
 
-const channel = fc.integer({ min: 1, max: 0xffff_ffff })
+const channel = counter(1)
 const anyChannel = fc.oneof(channel, fc.constant(0))
 const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((strength) => {
   const keyed = strength === "plaintext" ? empty : exactly(32)
@@ -86,7 +86,7 @@ export const frameProtobufBytes = ({ sequence, credit, content }: Frame): Uint8A
     create(FrameSchema, {
       sequence: BigInt(sequence),
       credit: BigInt(credit),
-      channel: "channel" in content ? content.channel : 0,
+      channel: BigInt("channel" in content ? content.channel : 0),
       ...(content.kind === "fragment"
         ? { fragment: content.bytes, fragmentLeft: content.left }
         : {}),

@@ -76,7 +76,7 @@ const STATES = [
 ]
 const at = (message: any) => ({
   lane: bytesOf(message.lane ?? "slots"),
-  index: BigInt(message.slot)
+  index: message.slot
 })
 const proofOf = (message: any): object => {
   const method = methodId(`w/${message.to ?? "slot"}`)

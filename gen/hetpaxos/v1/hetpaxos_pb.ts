@@ -17,7 +17,7 @@ import type { Message as Message$1 } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiVgoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoARIPCgd2ZXJzaW9uGAMgASgNIiYKBkJhbGxvdBIMCgRzbG90GAEgASgNEg4KBmJhbGxvdBgCIAEoDSJpCghQcm9wb3NhbBIMCgRzbG90GAEgASgNEg4KBmJhbGxvdBgCIAEoDRIjCgViYXRjaBgDIAEoCzISLmhldHBheG9zLnYxLkJhdGNoSAASEQoHcmVwZWF0cxgEIAEoDEgAQgcKBXZhbHVlIkUKB01lc3NhZ2USDAoEc2xvdBgBIAEoDRINCgVwbGFjZRgCIAEoDRIMCgRyZWZzGAMgAygMEg8KB2Fuc3dlcnMYBCABKAwiJgoIRGVjaXNpb24SDAoEc2xvdBgBIAEoDRIMCgRyZWZzGAIgAygMIjUKBVN0YXRlEgwKBHNsb3QYASABKA0SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI4CgVPZmZlchIhCgVzdGF0ZRgBIAEoCzISLmhldHBheG9zLnYxLlN0YXRlEgwKBGZyb20YAiADKA0i1wEKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEiUKBnR1cm5lZBgCIAEoCzITLmhldHBheG9zLnYxLkJhbGxvdEgAEhEKB2RlY2lkZWQYAyABKA1IABIQCgZzdGFibGUYBCABKA1IABIlCgdvZmZlcmVkGAUgASgLMhIuaGV0cGF4b3MudjEuT2ZmZXJIABIhCgR0aW1lGAYgASgLMhEuaGV0cGF4b3MudjEuVGltZUgAQggKBnJlY29yZCImCgRUaW1lEg8KB3RpbWVfbXMYASABKAESDQoFYXRfbXMYAiABKAEy8AMKCEhldFBheG9zEkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESNwoEUmVhZBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAQSSgoHUHJvcG9zZRIVLmhldHBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkYKBFRlbGwSFC5oZXRwYXhvcy52MS5NZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkUKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSQQoEVHVybhITLmhldHBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARUdXJuEkYKCkNoZWNrcG9pbnQSEi5oZXRwYXhvcy52MS5TdGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiVgoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoARIPCgd2ZXJzaW9uGAMgASgNIiwKBkJhbGxvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDSJvCghQcm9wb3NhbBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDRIjCgViYXRjaBgDIAEoCzISLmhldHBheG9zLnYxLkJhdGNoSAASEQoHcmVwZWF0cxgEIAEoDEgAQgcKBXZhbHVlIksKB01lc3NhZ2USEgoEc2xvdBgBIAEoAUIEmOQYARINCgVwbGFjZRgCIAEoDRIMCgRyZWZzGAMgAygMEg8KB2Fuc3dlcnMYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI4CgVPZmZlchIhCgVzdGF0ZRgBIAEoCzISLmhldHBheG9zLnYxLlN0YXRlEgwKBGZyb20YAiADKA0i4wEKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEiUKBnR1cm5lZBgCIAEoCzITLmhldHBheG9zLnYxLkJhbGxvdEgAEhcKB2RlY2lkZWQYAyABKAFCBJjkGAFIABIWCgZzdGFibGUYBCABKAFCBJjkGAFIABIlCgdvZmZlcmVkGAUgASgLMhIuaGV0cGF4b3MudjEuT2ZmZXJIABIhCgR0aW1lGAYgASgLMhEuaGV0cGF4b3MudjEuVGltZUgAQggKBnJlY29yZCImCgRUaW1lEg8KB3RpbWVfbXMYASABKAESDQoFYXRfbXMYAiABKAEy8AMKCEhldFBheG9zEkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESNwoEUmVhZBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAQSSgoHUHJvcG9zZRIVLmhldHBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkYKBFRlbGwSFC5oZXRwYXhvcy52MS5NZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkUKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSQQoEVHVybhITLmhldHBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARUdXJuEkYKCkNoZWNrcG9pbnQSEi5oZXRwYXhvcy52MS5TdGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * As their clients signed them: no leader can invent one.
@@ -57,7 +57,7 @@ export const BatchSchema: GenMessage<Batch> = /*@__PURE__*/
  */
 export type Ballot = Message$1<"hetpaxos.v1.Ballot"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -79,7 +79,7 @@ export const BallotSchema: GenMessage<Ballot> = /*@__PURE__*/
  */
 export type Proposal = Message$1<"hetpaxos.v1.Proposal"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -122,7 +122,7 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
  */
 export type Message = Message$1<"hetpaxos.v1.Message"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -160,7 +160,7 @@ export const MessageSchema: GenMessage<Message> = /*@__PURE__*/
  */
 export type Decision = Message$1<"hetpaxos.v1.Decision"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -182,7 +182,7 @@ export const DecisionSchema: GenMessage<Decision> = /*@__PURE__*/
  */
 export type State = Message$1<"hetpaxos.v1.State"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -259,7 +259,7 @@ export type Record = Message$1<"hetpaxos.v1.Record"> & {
     /**
      * The slot is decided.
      *
-     * @generated from field: uint32 decided = 3;
+     * @generated from field: double decided = 3;
      */
     value: number;
     case: "decided";
@@ -267,7 +267,7 @@ export type Record = Message$1<"hetpaxos.v1.Record"> & {
     /**
      * A quorum has the state after this slot.
      *
-     * @generated from field: uint32 stable = 4;
+     * @generated from field: double stable = 4;
      */
     value: number;
     case: "stable";

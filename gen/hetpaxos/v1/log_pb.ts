@@ -4,13 +4,14 @@
 
 import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import { file_quorate_v1_options } from "../../quorate/v1/options_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file hetpaxos/v1/log.proto.
  */
 export const file_hetpaxos_v1_log: GenFile = /*@__PURE__*/
-  fileDesc("ChVoZXRwYXhvcy92MS9sb2cucHJvdG8SC2hldHBheG9zLnYxIj4KDExvZ09wZXJhdGlvbhIQCgZhcHBlbmQYASABKAlIABIPCgVwbGFjZRgCIAEoDUgAQgsKCW9wZXJhdGlvbiI2CglMb2dSZXN1bHQSDQoFcGxhY2UYASABKA0SEQoEdGV4dBgCIAEoCUgAiAEBQgcKBV90ZXh0YgZwcm90bzM");
+  fileDesc("ChVoZXRwYXhvcy92MS9sb2cucHJvdG8SC2hldHBheG9zLnYxIkQKDExvZ09wZXJhdGlvbhIQCgZhcHBlbmQYASABKAlIABIVCgVwbGFjZRgCIAEoAUIEmOQYAUgAQgsKCW9wZXJhdGlvbiI8CglMb2dSZXN1bHQSEwoFcGxhY2UYASABKAFCBJjkGAESEQoEdGV4dBgCIAEoCUgAiAEBQgcKBV90ZXh0YgZwcm90bzM", [file_quorate_v1_options]);
 
 /**
  * A log of texts.
@@ -33,7 +34,7 @@ export type LogOperation = Message<"hetpaxos.v1.LogOperation"> & {
     /**
      * Answers with the text at this place, once the log is that long.
      *
-     * @generated from field: uint32 place = 2;
+     * @generated from field: double place = 2;
      */
     value: number;
     case: "place";
@@ -54,7 +55,7 @@ export type LogResult = Message<"hetpaxos.v1.LogResult"> & {
   /**
    * From 1.
    *
-   * @generated from field: uint32 place = 1;
+   * @generated from field: double place = 1;
    */
   place: number;
 

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/paxos.proto.
  */
 export const file_paxos_v1_paxos: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIjcKCFByb3Bvc2FsEg4KBmJhbGxvdBgBIAEoDRIMCgRzbG90GAIgASgNEg0KBWJhdGNoGAMgASgMIigKCEFjY2VwdGVkEg4KBmJhbGxvdBgBIAEoDRIMCgRzbG90GAIgASgNIksKCFF1ZXN0aW9uEg4KBm51bWJlchgBIAEoDRIMCgRzbG90GAIgASgNEhAKCHByb21pc2VkGAMgASgNEg8KB29yZGVyZWQYBCABKAgieAoFUmVwbHkSDQoFcGxhY2UYASABKA0SDgoGbnVtYmVyGAIgASgNEg4KBnNpbGVudBgDIAEoCBIQCghwcm9taXNlZBgEIAEoDRIeCgVzdGF0ZRgFIAEoCzIPLnBheG9zLnYxLlN0YXRlEg4KBnlpZWxkcxgGIAEoCCI1CgVTdGF0ZRIMCgRzbG90GAEgASgNEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0iNAoGQmFsbG90Eg4KBmJhbGxvdBgBIAEoDRIMCgRzbG90GAIgASgNEgwKBG92ZXIYAyABKA0iQAoIUmVwb3J0ZWQSDgoGYmFsbG90GAEgASgNEiQKCHByb3Bvc2FsGAIgASgLMhIucGF4b3MudjEuUHJvcG9zYWwiQAoIUHJvbWlzZWQSDgoGYmFsbG90GAEgASgNEiQKCGFjY2VwdGVkGAIgAygLMhIucGF4b3MudjEuQWNjZXB0ZWQi/QIKBlJlY29yZBISCghwcm9taXNlZBgBIAEoDUgAEiYKCGFjY2VwdGVkGAIgASgLMhIucGF4b3MudjEuUHJvcG9zYWxIABIPCgVhc2tlZBgDIAEoDUgAEhAKBmFza2luZxgEIAEoDUgAEhMKCXByZXBhcmluZxgFIAEoDUgAEiYKCHJlcG9ydGVkGAYgASgLMhIucGF4b3MudjEuUHJvcG9zYWxIABIUCgpsZWFkc19mcm9tGAcgASgNSAASJgoIcHJvcG9zZWQYCCABKAsyEi5wYXhvcy52MS5Qcm9wb3NlZEgAEiAKBmxvb2tlZBgJIAEoCzIOLnBheG9zLnYxLkxvb2tIABITCglrZXB0X2Zyb20YCiABKA1IABIVCgtmb2xsb3dlZF9tcxgLIAEoAUgAEh4KBHNlbnQYDCABKAsyDi5wYXhvcy52MS5TZW50SAASDgoEb3ZlchgNIAEoDUgAEhEKB2J1c3lfbXMYDiABKAFIAEIICgZyZWNvcmQiLAoIUHJvcG9zZWQSEQoJbGFzdF9jYWxsGAEgASgNEg0KBWF0X21zGAIgASgBIicKBFNlbnQSDAoEc2xvdBgBIAEoDRIRCgl1cHRpbWVfbXMYAiABKAEiJQoETG9vaxIPCgdhcHBsaWVkGAEgASgNEgwKBGlkbGUYAiABKA0iUAoKTm9kZVN0YXR1cxIOCgZsZWFkZXIYASABKA0SEAoIYWNjZXB0ZWQYAiABKA0SDwoHYXBwbGllZBgDIAEoDRIPCgd2ZXJzaW9uGAQgASgJMrsGCgVQYXhvcxJBCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0Igz44xgFguQYBG5vbmUSNAoEUmVhZBIPLnBheG9zLnYxLlF1ZXJ5GhIucXVvcmF0ZS52MS5SZXN1bHQiB5ACAfjjGAQSPwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhQucGF4b3MudjEuTm9kZVN0YXR1cyIHkAIB+OMYBBI8CgRMZWFkEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgBEkMKBkFjY2VwdBISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig344xgGguQYBUxlYXJuEkMKBUxlYXJuEhIucGF4b3MudjEuQWNjZXB0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuEkwKA0FzaxISLnBheG9zLnYxLlF1ZXN0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYBkNob3NlboLkGAdQcmVWb3RlEkIKBkNob3NlbhISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSQwoHUHJlVm90ZRIPLnBheG9zLnYxLlJlcGx5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSTgoHUHJlcGFyZRIQLnBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZSZXBvcnSC5BgHUHJvbWlzZRJCCgZSZXBvcnQSEi5wYXhvcy52MS5SZXBvcnRlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkUKB1Byb21pc2USEi5wYXhvcy52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHRiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
+  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBIl0KCFF1ZXN0aW9uEhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEg8KB29yZGVyZWQYBCABKAgihAEKBVJlcGx5Eg0KBXBsYWNlGAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIOCgZzaWxlbnQYAyABKAgSFgoIcHJvbWlzZWQYBCABKAFCBJjkGAESHgoFc3RhdGUYBSABKAsyDy5wYXhvcy52MS5TdGF0ZRIOCgZ5aWVsZHMYBiABKAgiOwoFU3RhdGUSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIkYKBkJhbGxvdBIUCgZiYWxsb3QYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARISCgRvdmVyGAMgASgBQgSY5BgBIkYKCFJlcG9ydGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghwcm9wb3NhbBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsIkYKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghhY2NlcHRlZBgCIAMoCzISLnBheG9zLnYxLkFjY2VwdGVkIqcDCgZSZWNvcmQSGAoIcHJvbWlzZWQYASABKAFCBJjkGAFIABImCghhY2NlcHRlZBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsSAASFQoFYXNrZWQYAyABKAFCBJjkGAFIABIWCgZhc2tpbmcYBCABKAFCBJjkGAFIABIZCglwcmVwYXJpbmcYBSABKAFCBJjkGAFIABImCghyZXBvcnRlZBgGIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsSAASGgoKbGVhZHNfZnJvbRgHIAEoAUIEmOQYAUgAEiYKCHByb3Bvc2VkGAggASgLMhIucGF4b3MudjEuUHJvcG9zZWRIABIgCgZsb29rZWQYCSABKAsyDi5wYXhvcy52MS5Mb29rSAASGQoJa2VwdF9mcm9tGAogASgBQgSY5BgBSAASFQoLZm9sbG93ZWRfbXMYCyABKAFIABIeCgRzZW50GAwgASgLMg4ucGF4b3MudjEuU2VudEgAEhQKBG92ZXIYDSABKAFCBJjkGAFIABIRCgdidXN5X21zGA4gASgBSABCCAoGcmVjb3JkIjIKCFByb3Bvc2VkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVhdF9tcxgCIAEoASItCgRTZW50EhIKBHNsb3QYASABKAFCBJjkGAESEQoJdXB0aW1lX21zGAIgASgBIjEKBExvb2sSFQoHYXBwbGllZBgBIAEoAUIEmOQYARISCgRpZGxlGAIgASgBQgSY5BgBIlwKCk5vZGVTdGF0dXMSDgoGbGVhZGVyGAEgASgNEhYKCGFjY2VwdGVkGAIgASgBQgSY5BgBEhUKB2FwcGxpZWQYAyABKAFCBJjkGAESDwoHdmVyc2lvbhgEIAEoCTK7BgoFUGF4b3MSQQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIM+OMYBYLkGARub25lEjQKBFJlYWQSDy5wYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEj8KBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnBheG9zLnYxLk5vZGVTdGF0dXMiB5ACAfjjGAQSPAoETGVhZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYARJDCgZBY2NlcHQSEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIN+OMYBoLkGAVMZWFybhJDCgVMZWFybhISLnBheG9zLnYxLkFjY2VwdGVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkNob3NlbhJMCgNBc2sSEi5wYXhvcy52MS5RdWVzdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZDaG9zZW6C5BgHUHJlVm90ZRJCCgZDaG9zZW4SEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkMKB1ByZVZvdGUSDy5wYXhvcy52MS5SZXBseRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEk4KB1ByZXBhcmUSEC5wYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgGUmVwb3J0guQYB1Byb21pc2USQgoGUmVwb3J0EhIucGF4b3MudjEuUmVwb3J0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJFCgdQcm9taXNlEhIucGF4b3MudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
 
 /**
  * An operation that changes nothing.
@@ -58,14 +58,14 @@ export type Proposal = Message<"paxos.v1.Proposal"> & {
   /**
    * A number that belongs to one leader.
    *
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
   /**
    * 1, 2, 3 ...
    *
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 
@@ -91,12 +91,12 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
  */
 export type Accepted = Message<"paxos.v1.Accepted"> & {
   /**
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
   /**
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 };
@@ -115,21 +115,21 @@ export type Question = Message<"paxos.v1.Question"> & {
   /**
    * Rises with every question of this node.
    *
-   * @generated from field: uint32 number = 1;
+   * @generated from field: double number = 1;
    */
   number: number;
 
   /**
    * The first slot that the node has not run.
    *
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 
   /**
    * The node has promised this ballot. It cannot follow the leader of a lower one.
    *
-   * @generated from field: uint32 promised = 3;
+   * @generated from field: double promised = 3;
    */
   promised: number;
 
@@ -160,7 +160,7 @@ export type Reply = Message<"paxos.v1.Reply"> & {
   place: number;
 
   /**
-   * @generated from field: uint32 number = 2;
+   * @generated from field: double number = 2;
    */
   number: number;
 
@@ -172,7 +172,7 @@ export type Reply = Message<"paxos.v1.Reply"> & {
   silent: boolean;
 
   /**
-   * @generated from field: uint32 promised = 4;
+   * @generated from field: double promised = 4;
    */
   promised: number;
 
@@ -205,7 +205,7 @@ export const ReplySchema: GenMessage<Reply> = /*@__PURE__*/
  */
 export type State = Message<"paxos.v1.State"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -232,21 +232,21 @@ export const StateSchema: GenMessage<State> = /*@__PURE__*/
  */
 export type Ballot = Message<"paxos.v1.Ballot"> & {
   /**
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
   /**
    * The first slot that the node has not run.
    *
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 
   /**
    * The last leader has made room for the node. No leader below this ballot has a lease.
    *
-   * @generated from field: uint32 over = 3;
+   * @generated from field: double over = 3;
    */
   over: number;
 };
@@ -265,7 +265,7 @@ export type Reported = Message<"paxos.v1.Reported"> & {
   /**
    * The ballot in which the node promises.
    *
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
@@ -287,7 +287,7 @@ export const ReportedSchema: GenMessage<Reported> = /*@__PURE__*/
  */
 export type Promised = Message<"paxos.v1.Promised"> & {
   /**
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
@@ -319,7 +319,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     /**
      * Logged: this node accepts nothing below the ballot.
      *
-     * @generated from field: uint32 promised = 1;
+     * @generated from field: double promised = 1;
      */
     value: number;
     case: "promised";
@@ -335,7 +335,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     /**
      * Logged: the number of this node's last question.
      *
-     * @generated from field: uint32 asked = 3;
+     * @generated from field: double asked = 3;
      */
     value: number;
     case: "asked";
@@ -343,13 +343,13 @@ export type Record = Message<"paxos.v1.Record"> & {
     /**
      * Not logged: this node waits for answers to the question, or for promises in the ballot.
      *
-     * @generated from field: uint32 asking = 4;
+     * @generated from field: double asking = 4;
      */
     value: number;
     case: "asking";
   } | {
     /**
-     * @generated from field: uint32 preparing = 5;
+     * @generated from field: double preparing = 5;
      */
     value: number;
     case: "preparing";
@@ -365,7 +365,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     /**
      * Not logged: this node leads, and proposes this slot next.
      *
-     * @generated from field: uint32 leads_from = 7;
+     * @generated from field: double leads_from = 7;
      */
     value: number;
     case: "leadsFrom";
@@ -389,7 +389,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     /**
      * Logged: this node has forgotten the slots below this one.
      *
-     * @generated from field: uint32 kept_from = 10;
+     * @generated from field: double kept_from = 10;
      */
     value: number;
     case: "keptFrom";
@@ -411,7 +411,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     /**
      * Not logged: the leader has made room for this node, and has promised this ballot.
      *
-     * @generated from field: uint32 over = 13;
+     * @generated from field: double over = 13;
      */
     value: number;
     case: "over";
@@ -440,7 +440,7 @@ export type Proposed = Message<"paxos.v1.Proposed"> & {
   /**
    * The leader has proposed the open calls up to this number.
    *
-   * @generated from field: uint32 last_call = 1;
+   * @generated from field: double last_call = 1;
    */
   lastCall: number;
 
@@ -464,7 +464,7 @@ export const ProposedSchema: GenMessage<Proposed> = /*@__PURE__*/
  */
 export type Sent = Message<"paxos.v1.Sent"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -488,14 +488,14 @@ export type Look = Message<"paxos.v1.Look"> & {
   /**
    * The last slot that the node had run.
    *
-   * @generated from field: uint32 applied = 1;
+   * @generated from field: double applied = 1;
    */
   applied: number;
 
   /**
    * How many looks in a row have found nothing new.
    *
-   * @generated from field: uint32 idle = 2;
+   * @generated from field: double idle = 2;
    */
   idle: number;
 };
@@ -521,12 +521,12 @@ export type NodeStatus = Message<"paxos.v1.NodeStatus"> & {
   /**
    * The last slot that the node has accepted, and the last one that it has run.
    *
-   * @generated from field: uint32 accepted = 2;
+   * @generated from field: double accepted = 2;
    */
   accepted: number;
 
   /**
-   * @generated from field: uint32 applied = 3;
+   * @generated from field: double applied = 3;
    */
   applied: number;
 

@@ -17,14 +17,14 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEiXAoKTm9kZVN0YXR1cxIMCgR2aWV3GAEgASgNEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEg8KB2FwcGxpZWQYBCABKA0SDgoGc3RhYmxlGAUgASgNIkYKB1JlbGF5ZWQSDgoGbnVtYmVyGAEgASgNEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJFCghQcm9wb3NhbBIMCgR2aWV3GAEgASgNEgwKBHNsb3QYAiABKA0SHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIjQKBkNob2ljZRIMCgR2aWV3GAEgASgNEgwKBHNsb3QYAiABKA0SDgoGZGlnZXN0GAMgASgMIjUKBVN0YXRlEgwKBHNsb3QYASABKA0SDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJqCgZDaGFuZ2USDAoEdmlldxgBIAEoDRInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJBCgdDaGFuZ2VzEgwKBHZpZXcYASABKA0SKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiNAoEVmlldxIMCgR2aWV3GAEgASgNEg0KBWFib3ZlGAIgASgNEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI0CgRUaW1lEgwKBHZpZXcYASABKA0SDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASJZCgdBd2FpdGVkEhEKCWxhc3RfY2FsbBgBIAEoDRINCgVsb29rcxgCIAEoDRIPCgdhcHBsaWVkGAMgASgNEhsKBHBhY2UYBCABKAsyDS5wYmZ0LnYxLlBhY2UiXgoEUGFjZRINCgVlbmRlZBgBIAEoDRIMCgRtb3N0GAIgASgNEgwKBG9wZW4YAyABKA0SDQoFbG9va3MYBCABKA0SDAoEc2xvdxgFIAEoCBIOCgZ3YWl0ZWQYBiABKA0iLAoIUHJvcG9zZWQSEQoJbGFzdF9jYWxsGAEgASgNEg0KBWF0X21zGAIgASgBIsoDCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEhIKCGxlZnRfZm9yGAQgASgNSAASHgoFYmVndW4YBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIRCgdyZWxheWVkGAYgASgNSAASJQoIcHJvcG9zZWQYByABKAsyES5wYmZ0LnYxLlByb3Bvc2VkSAASIQoGd2FudGVkGAggASgLMg8ucGJmdC52MS5DaG9pY2VIABIjCgdhd2FpdGVkGAkgASgLMhAucGJmdC52MS5Bd2FpdGVkSAASKgoHb2ZmZXJlZBgKIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABISCghnYXRoZXJlZBgLIAEoDUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyvgcKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlEkgKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSUQoHUHJlcGFyZRIPLnBiZnQudjEuQ2hvaWNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih344xgGguQYB1ByZXBhcmWC5BgGQ29tbWl0iOQYARI/CgZDb21taXQSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEj0KBFdhbnQSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARHaXZlEj8KBEdpdmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSRgoKQ2hlY2twb2ludBIOLnBiZnQudjEuU3RhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESWAoKVmlld0NoYW5nZRIPLnBiZnQudjEuQ2hhbmdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiH44xgGguQYClZpZXdDaGFuZ2WC5BgHTmV3Vmlld4jkGAESQQoHTmV3VmlldxIQLnBiZnQudjEuQ2hhbmdlcxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARXYW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASJlCgdBd2FpdGVkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVsb29rcxgCIAEoDRIVCgdhcHBsaWVkGAMgASgBQgSY5BgBEhsKBHBhY2UYBCABKAsyDS5wYmZ0LnYxLlBhY2UiZAoEUGFjZRITCgVlbmRlZBgBIAEoAUIEmOQYARIMCgRtb3N0GAIgASgNEgwKBG9wZW4YAyABKA0SDQoFbG9va3MYBCABKA0SDAoEc2xvdxgFIAEoCBIOCgZ3YWl0ZWQYBiABKA0iMgoIUHJvcG9zZWQSFwoJbGFzdF9jYWxsGAEgASgBQgSY5BgBEg0KBWF0X21zGAIgASgBItwDCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEhgKCGxlZnRfZm9yGAQgASgBQgSY5BgBSAASHgoFYmVndW4YBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJQoIcHJvcG9zZWQYByABKAsyES5wYmZ0LnYxLlByb3Bvc2VkSAASIQoGd2FudGVkGAggASgLMg8ucGJmdC52MS5DaG9pY2VIABIjCgdhd2FpdGVkGAkgASgLMhAucGJmdC52MS5Bd2FpdGVkSAASKgoHb2ZmZXJlZBgKIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghnYXRoZXJlZBgLIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyvgcKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlEkgKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSUQoHUHJlcGFyZRIPLnBiZnQudjEuQ2hvaWNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih344xgGguQYB1ByZXBhcmWC5BgGQ29tbWl0iOQYARI/CgZDb21taXQSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEj0KBFdhbnQSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARHaXZlEj8KBEdpdmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSRgoKQ2hlY2twb2ludBIOLnBiZnQudjEuU3RhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESWAoKVmlld0NoYW5nZRIPLnBiZnQudjEuQ2hhbmdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiH44xgGguQYClZpZXdDaGFuZ2WC5BgHTmV3Vmlld4jkGAESQQoHTmV3VmlldxIQLnBiZnQudjEuQ2hhbmdlcxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARXYW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
  */
 export type NodeStatus = Message<"pbft.v1.NodeStatus"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
@@ -45,14 +45,14 @@ export type NodeStatus = Message<"pbft.v1.NodeStatus"> & {
   /**
    * The last slot that has run.
    *
-   * @generated from field: uint32 applied = 4;
+   * @generated from field: double applied = 4;
    */
   applied: number;
 
   /**
    * The slot of the last stable checkpoint.
    *
-   * @generated from field: uint32 stable = 5;
+   * @generated from field: double stable = 5;
    */
   stable: number;
 };
@@ -71,7 +71,7 @@ export type Relayed = Message<"pbft.v1.Relayed"> & {
   /**
    * Rises with each message of the node.
    *
-   * @generated from field: uint32 number = 1;
+   * @generated from field: double number = 1;
    */
   number: number;
 
@@ -124,12 +124,12 @@ export const BatchSchema: GenMessage<Batch> = /*@__PURE__*/
  */
 export type Proposal = Message<"pbft.v1.Proposal"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
   /**
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 
@@ -151,12 +151,12 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
  */
 export type Choice = Message<"pbft.v1.Choice"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
   /**
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 
@@ -180,7 +180,7 @@ export const ChoiceSchema: GenMessage<Choice> = /*@__PURE__*/
  */
 export type State = Message<"pbft.v1.State"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -207,7 +207,7 @@ export const StateSchema: GenMessage<State> = /*@__PURE__*/
  */
 export type Change = Message<"pbft.v1.Change"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
@@ -238,7 +238,7 @@ export const ChangeSchema: GenMessage<Change> = /*@__PURE__*/
  */
 export type Changes = Message<"pbft.v1.Changes"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
@@ -264,14 +264,14 @@ export const ChangesSchema: GenMessage<Changes> = /*@__PURE__*/
  */
 export type View = Message<"pbft.v1.View"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
   /**
    * The digests belong to the slots after this one.
    *
-   * @generated from field: uint32 above = 2;
+   * @generated from field: double above = 2;
    */
   above: number;
 
@@ -319,7 +319,7 @@ export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
  */
 export type Time = Message<"pbft.v1.Time"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
@@ -350,7 +350,7 @@ export type Awaited = Message<"pbft.v1.Awaited"> & {
   /**
    * The primary owes the open calls up to this number.
    *
-   * @generated from field: uint32 last_call = 1;
+   * @generated from field: double last_call = 1;
    */
   lastCall: number;
 
@@ -364,7 +364,7 @@ export type Awaited = Message<"pbft.v1.Awaited"> & {
   /**
    * The last slot that had run.
    *
-   * @generated from field: uint32 applied = 3;
+   * @generated from field: double applied = 3;
    */
   applied: number;
 
@@ -390,7 +390,7 @@ export type Pace = Message<"pbft.v1.Pace"> & {
   /**
    * Calls that had ended when the node began to count.
    *
-   * @generated from field: uint32 ended = 1;
+   * @generated from field: double ended = 1;
    */
   ended: number;
 
@@ -442,7 +442,7 @@ export type Proposed = Message<"pbft.v1.Proposed"> & {
   /**
    * The primary has proposed the open calls up to this number.
    *
-   * @generated from field: uint32 last_call = 1;
+   * @generated from field: double last_call = 1;
    */
   lastCall: number;
 
@@ -496,7 +496,7 @@ export type Record = Message<"pbft.v1.Record"> & {
     /**
      * Stored: the node takes part in no view below this one.
      *
-     * @generated from field: uint32 left_for = 4;
+     * @generated from field: double left_for = 4;
      */
     value: number;
     case: "leftFor";
@@ -512,7 +512,7 @@ export type Record = Message<"pbft.v1.Record"> & {
     /**
      * Stored: how often the node has relayed.
      *
-     * @generated from field: uint32 relayed = 6;
+     * @generated from field: double relayed = 6;
      */
     value: number;
     case: "relayed";
@@ -552,7 +552,7 @@ export type Record = Message<"pbft.v1.Record"> & {
     /**
      * Noted: a quorum takes part in no view below this one.
      *
-     * @generated from field: uint32 gathered = 11;
+     * @generated from field: double gathered = 11;
      */
     value: number;
     case: "gathered";

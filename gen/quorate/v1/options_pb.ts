@@ -4,7 +4,7 @@
 
 import type { GenEnum, GenExtension, GenFile } from "@bufbuild/protobuf/codegenv2";
 import { enumDesc, extDesc, fileDesc } from "@bufbuild/protobuf/codegenv2";
-import type { MethodOptions } from "@bufbuild/protobuf/wkt";
+import type { FieldOptions, MethodOptions } from "@bufbuild/protobuf/wkt";
 import { file_google_protobuf_descriptor } from "@bufbuild/protobuf/wkt";
 import type { UnknownEnum } from "@bufbuild/protobuf";
 
@@ -12,7 +12,7 @@ import type { UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/options.proto.
  */
 export const file_quorate_v1_options: GenFile = /*@__PURE__*/
-  fileDesc("ChhxdW9yYXRlL3YxL29wdGlvbnMucHJvdG8SCnF1b3JhdGUudjEqaAoEQ2FsbBIUChBDQUxMX1VOU1BFQ0lGSUVEEAASBwoDUlBDEAESCwoHVU5JQ0FTVBACEg0KCU1VTFRJQ0FTVBADEgoKBlFVT1JVTRAEEg4KCk1VTFRJUEFSVFkQBRIJCgVQSEFTRRAGKjIKCE9uQ2FuY2VsEhkKFU9OX0NBTkNFTF9VTlNQRUNJRklFRBAAEgsKB0FCQU5ET04QATpGCgRjYWxsEh4uZ29vZ2xlLnByb3RvYnVmLk1ldGhvZE9wdGlvbnMYv4wDIAEoDjIQLnF1b3JhdGUudjEuQ2FsbFIEY2FsbDo8Cghmb3J3YXJkcxIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMCMAyADKAlSCGZvcndhcmRzOjgKBnNpZ25lZBIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMGMAyABKAhSBnNpZ25lZDpTCglvbl9jYW5jZWwSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjCjAMgASgOMhQucXVvcmF0ZS52MS5PbkNhbmNlbFIIb25DYW5jZWxiBnByb3RvMw", [file_google_protobuf_descriptor]);
+  fileDesc("ChhxdW9yYXRlL3YxL29wdGlvbnMucHJvdG8SCnF1b3JhdGUudjEqaAoEQ2FsbBIUChBDQUxMX1VOU1BFQ0lGSUVEEAASBwoDUlBDEAESCwoHVU5JQ0FTVBACEg0KCU1VTFRJQ0FTVBADEgoKBlFVT1JVTRAEEg4KCk1VTFRJUEFSVFkQBRIJCgVQSEFTRRAGKjIKCE9uQ2FuY2VsEhkKFU9OX0NBTkNFTF9VTlNQRUNJRklFRBAAEgsKB0FCQU5ET04QATpGCgRjYWxsEh4uZ29vZ2xlLnByb3RvYnVmLk1ldGhvZE9wdGlvbnMYv4wDIAEoDjIQLnF1b3JhdGUudjEuQ2FsbFIEY2FsbDo8Cghmb3J3YXJkcxIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMCMAyADKAlSCGZvcndhcmRzOjgKBnNpZ25lZBIeLmdvb2dsZS5wcm90b2J1Zi5NZXRob2RPcHRpb25zGMGMAyABKAhSBnNpZ25lZDpTCglvbl9jYW5jZWwSHi5nb29nbGUucHJvdG9idWYuTWV0aG9kT3B0aW9ucxjCjAMgASgOMhQucXVvcmF0ZS52MS5PbkNhbmNlbFIIb25DYW5jZWw6OQoHY291bnRlchIdLmdvb2dsZS5wcm90b2J1Zi5GaWVsZE9wdGlvbnMYw4wDIAEoCFIHY291bnRlcmIGcHJvdG8z", [file_google_protobuf_descriptor]);
 
 /**
  * How a method is called.
@@ -148,4 +148,15 @@ export const signed: GenExtension<MethodOptions, boolean> = /*@__PURE__*/
  */
 export const on_cancel: GenExtension<MethodOptions, OnCancel> = /*@__PURE__*/
   extDesc(file_quorate_v1_options, 3);
+
+/**
+ * Declares a `double` field to be a counter: an integer from 0 to 2^53 - 1. Use it for slots,
+ * indexes and every other number that grows for as long as a group runs. The field is 64 bits
+ * wide and, unlike a `uint64`, is a `number` in generated code. Quorate rejects a message in
+ * which it has any other value.
+ *
+ * @generated from extension: bool counter = 50755;
+ */
+export const counter: GenExtension<FieldOptions, boolean> = /*@__PURE__*/
+  extDesc(file_quorate_v1_options, 4);
 

@@ -4,13 +4,14 @@
 
 import type { GenFile, GenMessage } from "@bufbuild/protobuf/codegenv2";
 import { fileDesc, messageDesc } from "@bufbuild/protobuf/codegenv2";
+import { file_quorate_v1_options } from "./options_pb.ts";
 import type { Message } from "@bufbuild/protobuf";
 
 /**
  * Describes the file quorate/v1/proof.proto.
  */
 export const file_quorate_v1_proof: GenFile = /*@__PURE__*/
-  fileDesc("ChZxdW9yYXRlL3YxL3Byb29mLnByb3RvEgpxdW9yYXRlLnYxInwKDVNpZ25lZE1lc3NhZ2USDAoEbGFuZRgBIAEoDBINCgVpbmRleBgCIAEoBBIOCgZtZXRob2QYAyABKAcSDQoFcm91bmQYBCABKA0SDgoGYXV0aG9yGAUgASgNEgwKBGJvZHkYBiABKAwSEQoJc2lnbmF0dXJlGAcgASgMIssBCgtDZXJ0aWZpY2F0ZRIMCgRsYW5lGAEgASgMEg0KBWluZGV4GAIgASgEEg4KBm1ldGhvZBgDIAEoBxINCgVyb3VuZBgEIAEoDRIMCgRib2R5GAUgASgMEisKBXZvdGVzGAYgAygLMhwucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZS5Wb3RlGkUKBFZvdGUSDgoGYXV0aG9yGAEgASgNEhEKBGJvZHkYAiABKAxIAIgBARIRCglzaWduYXR1cmUYAyABKAxCBwoFX2JvZHkigwEKDVNpZ25lZFJlcXVlc3QSDwoHc2Vzc2lvbhgBIAEoDBINCgVpbmRleBgCIAEoDRIOCgZtZXRob2QYAyABKAcSDAoEYm9keRgEIAEoDBISCgpjbGllbnRfa2V5GAUgASgMEg0KBW5vbmNlGAYgASgMEhEKCXNpZ25hdHVyZRgHIAEoDGIGcHJvdG8z");
+  fileDesc("ChZxdW9yYXRlL3YxL3Byb29mLnByb3RvEgpxdW9yYXRlLnYxIogBCg1TaWduZWRNZXNzYWdlEgwKBGxhbmUYASABKAwSEwoFaW5kZXgYAiABKAFCBJjkGAESDgoGbWV0aG9kGAMgASgHEhMKBXJvdW5kGAQgASgBQgSY5BgBEg4KBmF1dGhvchgFIAEoDRIMCgRib2R5GAYgASgMEhEKCXNpZ25hdHVyZRgHIAEoDCLXAQoLQ2VydGlmaWNhdGUSDAoEbGFuZRgBIAEoDBITCgVpbmRleBgCIAEoAUIEmOQYARIOCgZtZXRob2QYAyABKAcSEwoFcm91bmQYBCABKAFCBJjkGAESDAoEYm9keRgFIAEoDBIrCgV2b3RlcxgGIAMoCzIcLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUuVm90ZRpFCgRWb3RlEg4KBmF1dGhvchgBIAEoDRIRCgRib2R5GAIgASgMSACIAQESEQoJc2lnbmF0dXJlGAMgASgMQgcKBV9ib2R5IoMBCg1TaWduZWRSZXF1ZXN0Eg8KB3Nlc3Npb24YASABKAwSDQoFaW5kZXgYAiABKA0SDgoGbWV0aG9kGAMgASgHEgwKBGJvZHkYBCABKAwSEgoKY2xpZW50X2tleRgFIAEoDBINCgVub25jZRgGIAEoDBIRCglzaWduYXR1cmUYByABKAxiBnByb3RvMw", [file_quorate_v1_options]);
 
 /**
  * A message of a signed phase, as its author signed it.
@@ -26,9 +27,9 @@ export type SignedMessage = Message<"quorate.v1.SignedMessage"> & {
   lane: Uint8Array;
 
   /**
-   * @generated from field: uint64 index = 2;
+   * @generated from field: double index = 2;
    */
-  index: bigint;
+  index: number;
 
   /**
    * FNV-1a of "package.Service/Method".
@@ -38,7 +39,7 @@ export type SignedMessage = Message<"quorate.v1.SignedMessage"> & {
   method: number;
 
   /**
-   * @generated from field: uint32 round = 4;
+   * @generated from field: double round = 4;
    */
   round: number;
 
@@ -84,9 +85,9 @@ export type Certificate = Message<"quorate.v1.Certificate"> & {
   lane: Uint8Array;
 
   /**
-   * @generated from field: uint64 index = 2;
+   * @generated from field: double index = 2;
    */
-  index: bigint;
+  index: number;
 
   /**
    * @generated from field: fixed32 method = 3;
@@ -94,7 +95,7 @@ export type Certificate = Message<"quorate.v1.Certificate"> & {
   method: number;
 
   /**
-   * @generated from field: uint32 round = 4;
+   * @generated from field: double round = 4;
    */
   round: number;
 

@@ -52,15 +52,15 @@ export const read = <M, K extends KeyOf<M, "phase"> & string>(
 ): Proven<Input<M, K>> | undefined => {
   const message = decode(service.descriptor, phase, proof)
   const { index, round } = proof
-  return message && { message: message as Input<M, K>, index: Number(index), round }
+  return message && { message: message as Input<M, K>, index, round }
 }
 
 /**
  * The name of a signed message, by which others can refer to it: SHA-256 (32 bytes) of its place
  * and body. Nobody can give one message two names, because the signature is no part of it.
  */
-export const nameOf = ({ lane, index, ...message }: Omit<SignedMessage, "signature">): Uint8Array =>
-  digestOf({ ...message, lane: laneOfBytes(lane), index: Number(index) })
+export const nameOf = ({ lane, ...message }: Omit<SignedMessage, "signature">): Uint8Array =>
+  digestOf({ ...message, lane: laneOfBytes(lane) })
 
 /** What a certificate says: `message` is the first vote. */
 export interface Agreed<Message> extends Proven<Message> {

@@ -11,6 +11,7 @@ import {
 import { NO_BYTES } from "../../base/bytes.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/wire.ts"
 import type { Codec } from "../../server/types/Protocol.ts"
+import { counterCheckOf, isCount, isCounter } from "./counters.ts"
 
 // Votes are compared as decoded: unknown fields must neither count nor travel on.
 const READ = { readUnknownFields: false }
@@ -23,13 +24,31 @@ export const codecOf = (schema: DescMessage): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {
     const fast = compileCodec(schema)
+    const library = libraryCodecOf(schema)
     codec = {
-      decode: (bytes) => fast?.decode(bytes) ?? fromBinary(schema, bytes, READ),
-      encode: (init) => fast?.encode(init) ?? encode(schema, init)
+      decode: (bytes) => fast?.decode(bytes) ?? library.decode(bytes),
+      encode: (init) => fast?.encode(init) ?? library.encode(init)
     }
     codecs.set(schema, codec)
   }
   return codec
+}
+
+/** Wraps `@bufbuild/protobuf`, which would accept any double as a counter. */
+const libraryCodecOf = (schema: DescMessage): Codec => {
+  const checkCounters = counterCheckOf(schema)
+  return {
+    decode: (bytes) => {
+      const message = fromBinary(schema, bytes, READ)
+      checkCounters?.(message)
+      return message
+    },
+    encode: (init) => {
+      const bytes = encode(schema, init)
+      checkCounters?.(fromBinary(schema, bytes, READ))
+      return bytes
+    }
+  }
 }
 
 const encode = (schema: DescMessage, init: Partial<Message>): Uint8Array => {
@@ -136,9 +155,7 @@ const build = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compile
   const read = `
     const m = { $typeName: ${text(schema.typeName)}, ${blankFields(schema)} }
     while (from.at < end) {
-      const start = from.at
-      const tag = from.uint32()
-      if (from.at > start + 5) from.fail()
+      const tag = from.tag()
       switch (tag) {
         ${reads.join("\n")}
         default:
@@ -160,7 +177,9 @@ const build = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compile
     int32: int32Of,
     unzigzag,
     double,
-    putDouble
+    putDouble,
+    count,
+    isCount
   }
   const code = `"use strict"; const { ${Object.keys(tools)} } = tools
     return { read: (from, end) => {${read}}, write: (to, m) => {${write}} }`
@@ -271,6 +290,12 @@ const double = (from: Reader): number => {
   from.at += 8
   return eight.getFloat64(0, true)
 }
+const count = (from: Reader): number => {
+  const value = double(from)
+  if (!isCount(value)) return from.fail()
+  // V8 stores a small integer in place, but allocates a double on the heap.
+  return value <= 0x7fff_ffff ? value | 0 : value
+}
 const putDouble = (to: Writer, value: number): void => {
   eight.setFloat64(0, value, true)
   to.raw(eightBytes)
@@ -309,6 +334,7 @@ const codeOf = (field: DescField, inner: number): Value | undefined => {
   }
   if (field.enum !== undefined) return int32
   if (field.scalar === undefined) return undefined
+  if (isCounter(field)) return counter
   return "longAsString" in field && field.longAsString ? undefined : SCALARS[field.scalar]
 }
 
@@ -323,6 +349,13 @@ const uint64: Value = {
   read: "BigInt(from.uint())",
   unusual: "typeof v !== 'bigint' || v < 0n || v > 9007199254740991n",
   write: "to.uint(Number(v))"
+}
+const counter: Value = {
+  ...NUMBER,
+  wireType: 1,
+  read: "count(from)",
+  unusual: "!isCount(v)",
+  write: "putDouble(to, v)"
 }
 const SCALARS: { readonly [type in ScalarType]?: Value } = {
   [ScalarType.INT32]: int32,

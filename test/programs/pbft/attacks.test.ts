@@ -148,7 +148,7 @@ it("a batch fits a message, however long its signatures are", () => {
   const proof = { ...signed, signature: new Uint8Array(SIGNATURE_BYTES_MAX) }
   const calls = Array.from({ length: 1_000 }, (_, at) => ({ number: at + 1, proof }))
   const { requests } = batched(calls, 100_000)
-  const [view, slot, timeMs] = [2 ** 32 - 1, 2 ** 32 - 1, START_MS]
+  const [view, slot, timeMs] = [2 ** 52 - 1, 2 ** 52, START_MS]
   const proposal = create(ProposalSchema, { view, slot, batch: { requests, timeMs } })
   assert.isAtMost(toBinary(ProposalSchema, proposal).length, 100_000)
   assert.isAtLeast(requests.length, 40)
@@ -197,11 +197,11 @@ it.each(SIZES)("a new view of %i nodes fits a message, with all slots prepared",
   // The longest that a node makes: all prepared in one turn.
   const tree = signatureTree(Array.from({ length: window }, () => digest).slice(0, TOGETHER_MAX))
   const signature = tree.signatures(new Uint8Array(64))[0]!
-  const [method, view, slot] = [2 ** 32 - 1, 2 ** 32 - 1, 2 ** 32 - 1]
+  const [method, view, slot] = [2 ** 32 - 1, 2 ** 52 - 1, 2 ** 52]
   const signed = (body: Uint8Array) =>
     create(CertificateSchema, {
       lane,
-      index: BigInt(slot),
+      index: slot,
       method,
       round: view,
       body,

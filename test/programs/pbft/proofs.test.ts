@@ -96,7 +96,7 @@ const certificate = (
     method: methodId(`pbft.v1.Pbft/${phase}`),
     body,
     round: place.round,
-    index: BigInt(place.index),
+    index: place.index,
     votes: authors.map((author) => ({ author, signature }))
   })
 

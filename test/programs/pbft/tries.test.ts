@@ -53,7 +53,8 @@ const client = new Accomplice()
 const request = client.put(client.session(1), 1, "y", "a")
 const undecodable = client.submit(client.session(2), 1, new Uint8Array(50).fill(255))
 const digest = new Uint8Array(32)
-const LAST = 2 ** 32 - 1
+/** The highest round that a node accepts. */
+const LAST = 2 ** 52 - 1
 
 const YEAR_MS = 31_536_000_000
 
@@ -148,7 +149,7 @@ const TRIES: { readonly [name: string]: Tried } = {
     forward.viewChange({ view: state.view + 1 })
   ),
   "has a checkpoint of 4 GiB far ahead": repeats(({ forward }) =>
-    forward.checkpoint({ slot: LAST, digest, length: LAST })
+    forward.checkpoint({ slot: LAST, digest, length: 2 ** 32 - 1 })
   ),
   "sends each message a hundred times": { node: 4, attack: ATTACKS["flood"]! }
 }

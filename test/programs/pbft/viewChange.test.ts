@@ -25,7 +25,7 @@ it("4.3: a stable checkpoint replaces what came before it, and a view begins abo
   const state = initial()
   for (let slot = 1; slot <= 6; slot++) {
     add(state, { record: { case: "accepted", value: { proposal: { slot } } } })
-    add(state, { record: { case: "prepared", value: { index: BigInt(slot) } } })
+    add(state, { record: { case: "prepared", value: { index: slot } } })
   }
   add(state, { record: { case: "proposed", value: { lastCall: 9, atMs: 5 } } })
   add(state, { record: { case: "stable", value: { round: 4 } } })

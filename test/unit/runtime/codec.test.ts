@@ -18,6 +18,7 @@ import { file_quorate_v1_application } from "../../../gen/quorate/v1/application
 import { file_quorate_v1_proof } from "../../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { codecOf, compileCodec } from "../../../src/runtime/protocol/codec.ts"
+import { counterCheckOf, isCounter } from "../../../src/runtime/protocol/counters.ts"
 
 const schemas = [
   file_hetpaxosref_messages,
@@ -59,6 +60,7 @@ const scalar = (type: ScalarType, random: Prng): unknown => {
 const drawnOf = (field: DescField, random: Prng): unknown => {
   if (field.message !== undefined) return drawn(field.message, random)
   if (field.enum !== undefined) return random.pick(field.enum.values).number
+  if (isCounter(field)) return random.pick([...NUMBERS, 2 ** 32, Number.MAX_SAFE_INTEGER])
   return scalar(field.scalar!, random)
 }
 
@@ -118,6 +120,7 @@ describe("compiled codecs", () => {
   it("accept and refuse the same bytes as the library", () => {
     const random = new Prng(2)
     for (const schema of schemas) {
+      const checkCounters = counterCheckOf(schema)
       for (let i = 0; i < 300; i++) {
         const whole = toBinary(schema, create(schema, drawn(schema, random)))
         const bytes = random.chance(300) ? stretched(whole, random) : whole
@@ -127,7 +130,11 @@ describe("compiled codecs", () => {
           0,
           random.chance(300) ? random.below(bytes.length + 1) : undefined
         )
-        const expected = read(() => fromBinary(schema, cut, READ))
+        const expected = read(() => {
+          const message = fromBinary(schema, cut, READ)
+          checkCounters?.(message)
+          return message
+        })
         expect(read(() => codecOf(schema).decode(cut))).toEqual(expected)
       }
     }

@@ -84,7 +84,7 @@ describe("a certificate for a third party", () => {
     const change = random.below(4)
     return {
       ...one,
-      index: random.pick([one.index, two.index, 0n, 2n ** 64n - 1n]),
+      index: random.pick([one.index, two.index, 0, one.index + 0.5, 2 ** 64]),
       round: random.chance(100) ? 1 : 0,
       lane: random.chance(100) ? new Uint8Array(random.below(400)) : one.lane,
       body: random.pick([one.body, two.body]),

@@ -62,3 +62,10 @@ describe("the vectors of the protocol page", () => {
     expect(opens(scope, session, new Uint8Array(32), nonce)).toBe(false)
   })
 })
+
+describe("phasePreimage", () => {
+  it.each(["index", "round"] as const)("covers the bits of the %s above 2^32", (field) => {
+    const moved = { ...phaseMessage, [field]: phaseMessage[field] + 2 ** 32 }
+    expect(hex(phasePreimage(scope, moved))).not.toBe(hex(message))
+  })
+})

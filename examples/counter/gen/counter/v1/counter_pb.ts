@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file counter/v1/counter.proto.
  */
 export const file_counter_v1_counter: GenFile = /*@__PURE__*/
-  fileDesc("Chhjb3VudGVyL3YxL2NvdW50ZXIucHJvdG8SCmNvdW50ZXIudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI5CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDgoGYW1vdW50GAIgASgRIkoKCFByb3Bvc2FsEg4KBmJhbGxvdBgBIAEoDRIMCgRzbG90GAIgASgNEiAKBWVudHJ5GAMgASgLMhEuY291bnRlci52MS5FbnRyeSIYCgZCYWxsb3QSDgoGYmFsbG90GAEgASgNIkIKCFByb21pc2VkEg4KBmJhbGxvdBgBIAEoDRImCghhY2NlcHRlZBgCIAMoCzIULmNvdW50ZXIudjEuUHJvcG9zYWwijwEKBlJlY29yZBISCghwcm9taXNlZBgBIAEoDUgAEigKCGFjY2VwdGVkGAIgASgLMhQuY291bnRlci52MS5Qcm9wb3NhbEgAEhMKCXByZXBhcmluZxgDIAEoDUgAEhQKCmxlYWRzX2Zyb20YBCABKA1IABISCghwcm9wb3NlZBgFIAEoDUgAQggKBnJlY29yZDKyAwoHQ291bnRlchI6CgNBZGQSEi5jb3VudGVyLnYxLkFtb3VudBoRLmNvdW50ZXIudjEuVG90YWwiDPjjGAWC5BgEbm9uZRJGCgdQcmVwYXJlEhIuY291bnRlci52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiD/jjGAaC5BgHUHJvbWlzZRJHCgdQcm9taXNlEhQuY291bnRlci52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSSAoGQWNjZXB0EhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJICghBY2NlcHRlZBIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuEkYKBkNob3NlbhIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("Chhjb3VudGVyL3YxL2NvdW50ZXIucHJvdG8SCmNvdW50ZXIudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI5CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDgoGYW1vdW50GAIgASgRIlYKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEiAKBWVudHJ5GAMgASgLMhEuY291bnRlci52MS5FbnRyeSIeCgZCYWxsb3QSFAoGYmFsbG90GAEgASgBQgSY5BgBIkgKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARImCghhY2NlcHRlZBgCIAMoCzIULmNvdW50ZXIudjEuUHJvcG9zYWwipwEKBlJlY29yZBIYCghwcm9taXNlZBgBIAEoAUIEmOQYAUgAEigKCGFjY2VwdGVkGAIgASgLMhQuY291bnRlci52MS5Qcm9wb3NhbEgAEhkKCXByZXBhcmluZxgDIAEoAUIEmOQYAUgAEhoKCmxlYWRzX2Zyb20YBCABKAFCBJjkGAFIABIYCghwcm9wb3NlZBgFIAEoAUIEmOQYAUgAQggKBnJlY29yZDKyAwoHQ291bnRlchI6CgNBZGQSEi5jb3VudGVyLnYxLkFtb3VudBoRLmNvdW50ZXIudjEuVG90YWwiDPjjGAWC5BgEbm9uZRJGCgdQcmVwYXJlEhIuY291bnRlci52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiD/jjGAaC5BgHUHJvbWlzZRJHCgdQcm9taXNlEhQuY291bnRlci52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSSAoGQWNjZXB0EhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJICghBY2NlcHRlZBIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuEkYKBkNob3NlbhIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message counter.v1.Amount
@@ -80,12 +80,12 @@ export const EntrySchema: GenMessage<Entry> = /*@__PURE__*/
  */
 export type Proposal = Message<"counter.v1.Proposal"> & {
   /**
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
   /**
-   * @generated from field: uint32 slot = 2;
+   * @generated from field: double slot = 2;
    */
   slot: number;
 
@@ -109,7 +109,7 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
  */
 export type Ballot = Message<"counter.v1.Ballot"> & {
   /**
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 };
@@ -126,7 +126,7 @@ export const BallotSchema: GenMessage<Ballot> = /*@__PURE__*/
  */
 export type Promised = Message<"counter.v1.Promised"> & {
   /**
-   * @generated from field: uint32 ballot = 1;
+   * @generated from field: double ballot = 1;
    */
   ballot: number;
 
@@ -156,7 +156,7 @@ export type Record = Message<"counter.v1.Record"> & {
     /**
      * Stored: the node accepts nothing below this ballot.
      *
-     * @generated from field: uint32 promised = 1;
+     * @generated from field: double promised = 1;
      */
     value: number;
     case: "promised";
@@ -172,7 +172,7 @@ export type Record = Message<"counter.v1.Record"> & {
     /**
      * Noted: the node asked for promises in this ballot.
      *
-     * @generated from field: uint32 preparing = 3;
+     * @generated from field: double preparing = 3;
      */
     value: number;
     case: "preparing";
@@ -180,7 +180,7 @@ export type Record = Message<"counter.v1.Record"> & {
     /**
      * Noted: the node has a quorum of promises and leads. It proposes this slot next.
      *
-     * @generated from field: uint32 leads_from = 4;
+     * @generated from field: double leads_from = 4;
      */
     value: number;
     case: "leadsFrom";
@@ -188,7 +188,7 @@ export type Record = Message<"counter.v1.Record"> & {
     /**
      * Noted: the leader has proposed the open calls up to this number.
      *
-     * @generated from field: uint32 proposed = 5;
+     * @generated from field: double proposed = 5;
      */
     value: number;
     case: "proposed";

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file counter/v1/simple.proto.
  */
 export const file_counter_v1_simple: GenFile = /*@__PURE__*/
-  fileDesc("Chdjb3VudGVyL3YxL3NpbXBsZS5wcm90bxIKY291bnRlci52MSIXCgVBZGRlZBIOCgZhbW91bnQYASABKBEiEgoDU3VtEgsKA3N1bRgBIAEoESJGCgRTbG90EgwKBHNsb3QYASABKA0SIAoEY2FsbBgCIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg4KBmFtb3VudBgDIAEoETLUAQoNU2ltcGxlQ291bnRlchI5CgNBZGQSES5jb3VudGVyLnYxLkFkZGVkGg8uY291bnRlci52MS5TdW0iDvjjGAWC5BgGQWNjZXB0EkQKBkFjY2VwdBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJCCghBY2NlcHRlZBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("Chdjb3VudGVyL3YxL3NpbXBsZS5wcm90bxIKY291bnRlci52MSIXCgVBZGRlZBIOCgZhbW91bnQYASABKBEiEgoDU3VtEgsKA3N1bRgBIAEoESJMCgRTbG90EhIKBHNsb3QYASABKAFCBJjkGAESIAoEY2FsbBgCIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg4KBmFtb3VudBgDIAEoETLUAQoNU2ltcGxlQ291bnRlchI5CgNBZGQSES5jb3VudGVyLnYxLkFkZGVkGg8uY291bnRlci52MS5TdW0iDvjjGAWC5BgGQWNjZXB0EkQKBkFjY2VwdBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJCCghBY2NlcHRlZBIQLmNvdW50ZXIudjEuU2xvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message counter.v1.Added
@@ -56,7 +56,7 @@ export const SumSchema: GenMessage<Sum> = /*@__PURE__*/
  */
 export type Slot = Message<"counter.v1.Slot"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 

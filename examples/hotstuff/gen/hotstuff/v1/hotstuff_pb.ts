@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSJ8CgVCbG9jaxIOCgZoZWlnaHQYASABKA0SDAoEdmlldxgCIAEoDRIoCgdqdXN0aWZ5GAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZRIrCghyZXF1ZXN0cxgEIAMoCzIZLnF1b3JhdGUudjEuU2lnbmVkUmVxdWVzdCIwCgROYW1lEg4KBmhlaWdodBgBIAEoDRIMCgR2aWV3GAIgASgNEgoKAmlkGAMgASgMIioKBUNoYWluEiEKBmJsb2NrcxgBIAMoCzIRLmhvdHN0dWZmLnYxLk5hbWUiPgoEVmlldxIMCgR2aWV3GAEgASgNEigKB2p1c3RpZnkYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIjYKBVN0YXRlEg0KBWluZGV4GAEgASgNEg4KBmRpZ2VzdBgCIAEoDBIOCgZsZW5ndGgYAyABKA0imQIKBlJlY29yZBIOCgR2aWV3GAEgASgNSAASDwoFYXNrZWQYAiABKA1IABIiCgV2b3RlZBgDIAEoCzIRLmhvdHN0dWZmLnYxLk5hbWVIABIjCgZsb2NrZWQYBCABKAsyES5ob3RzdHVmZi52MS5OYW1lSAASIwoEaGlnaBgFIAEoCzITLmhvdHN0dWZmLnYxLlByb3ZlbkgAEiIKBWJsb2NrGAYgASgLMhEuaG90c3R1ZmYudjEuS2VwdEgAEikKCHByb3Bvc2VkGAcgASgLMhUuaG90c3R1ZmYudjEuUHJvcG9zZWRIABInCgdvZmZlcmVkGAggASgLMhQuaG90c3R1ZmYudjEuT2ZmZXJlZEgAQggKBnJlY29yZCJZCgZQcm92ZW4SIQoFY2hhaW4YASABKAsyEi5ob3RzdHVmZi52MS5DaGFpbhIsCgtjZXJ0aWZpY2F0ZRgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiSgoES2VwdBIfCgRuYW1lGAEgASgLMhEuaG90c3R1ZmYudjEuTmFtZRIhCgVibG9jaxgCIAEoCzISLmhvdHN0dWZmLnYxLkJsb2NrIjYKCFByb3Bvc2VkEg4KBmhlaWdodBgBIAEoDRIMCgR2aWV3GAIgASgNEgwKBGNhbGwYAyABKA0iOgoHT2ZmZXJlZBIhCgVzdGF0ZRgBIAEoCzISLmhvdHN0dWZmLnYxLlN0YXRlEgwKBGZyb20YAiADKA0y9gMKCEhvdFN0dWZmEkUKBlN1Ym1pdBIULmhvdHN0dWZmLnYxLkNvbW1hbmQaEy5ob3RzdHVmZi52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESOwoHUHJvcG9zZRISLmhvdHN0dWZmLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjwKBFZvdGUSEi5ob3RzdHVmZi52MS5DaGFpbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESOgoHTmV3VmlldxIRLmhvdHN0dWZmLnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOQoGRGVjaWRlEhEuaG90c3R1ZmYudjEuTmFtZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI3CgRXYW50EhEuaG90c3R1ZmYudjEuTmFtZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI4CgRHaXZlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPgoKQ2hlY2twb2ludBISLmhvdHN0dWZmLnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiPAoETmFtZRIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIqCgVDaGFpbhIhCgZibG9ja3MYASADKAsyES5ob3RzdHVmZi52MS5OYW1lIkQKBFZpZXcSEgoEdmlldxgBIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSI8CgVTdGF0ZRITCgVpbmRleBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIqUCCgZSZWNvcmQSFAoEdmlldxgBIAEoAUIEmOQYAUgAEhUKBWFza2VkGAIgASgBQgSY5BgBSAASIgoFdm90ZWQYAyABKAsyES5ob3RzdHVmZi52MS5OYW1lSAASIwoGbG9ja2VkGAQgASgLMhEuaG90c3R1ZmYudjEuTmFtZUgAEiMKBGhpZ2gYBSABKAsyEy5ob3RzdHVmZi52MS5Qcm92ZW5IABIiCgVibG9jaxgGIAEoCzIRLmhvdHN0dWZmLnYxLktlcHRIABIpCghwcm9wb3NlZBgHIAEoCzIVLmhvdHN0dWZmLnYxLlByb3Bvc2VkSAASJwoHb2ZmZXJlZBgIIAEoCzIULmhvdHN0dWZmLnYxLk9mZmVyZWRIAEIICgZyZWNvcmQiWQoGUHJvdmVuEiEKBWNoYWluGAEgASgLMhIuaG90c3R1ZmYudjEuQ2hhaW4SLAoLY2VydGlmaWNhdGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIkoKBEtlcHQSHwoEbmFtZRgBIAEoCzIRLmhvdHN0dWZmLnYxLk5hbWUSIQoFYmxvY2sYAiABKAsyEi5ob3RzdHVmZi52MS5CbG9jayJICghQcm9wb3NlZBIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARISCgRjYWxsGAMgASgBQgSY5BgBIjoKB09mZmVyZWQSIQoFc3RhdGUYASABKAsyEi5ob3RzdHVmZi52MS5TdGF0ZRIMCgRmcm9tGAIgAygNMvYDCghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjsKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjkKBkRlY2lkZRIRLmhvdHN0dWZmLnYxLk5hbWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSNwoEV2FudBIRLmhvdHN0dWZmLnYxLk5hbWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOAoER2l2ZRISLmhvdHN0dWZmLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj4KCkNoZWNrcG9pbnQSEi5ob3RzdHVmZi52MS5TdGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBmIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -58,12 +58,12 @@ export const ResultSchema: GenMessage<Result> = /*@__PURE__*/
  */
 export type Block = Message<"hotstuff.v1.Block"> & {
   /**
-   * @generated from field: uint32 height = 1;
+   * @generated from field: double height = 1;
    */
   height: number;
 
   /**
-   * @generated from field: uint32 view = 2;
+   * @generated from field: double view = 2;
    */
   view: number;
 
@@ -92,12 +92,12 @@ export const BlockSchema: GenMessage<Block> = /*@__PURE__*/
  */
 export type Name = Message<"hotstuff.v1.Name"> & {
   /**
-   * @generated from field: uint32 height = 1;
+   * @generated from field: double height = 1;
    */
   height: number;
 
   /**
-   * @generated from field: uint32 view = 2;
+   * @generated from field: double view = 2;
    */
   view: number;
 
@@ -141,7 +141,7 @@ export const ChainSchema: GenMessage<Chain> = /*@__PURE__*/
  */
 export type View = Message<"hotstuff.v1.View"> & {
   /**
-   * @generated from field: uint32 view = 1;
+   * @generated from field: double view = 1;
    */
   view: number;
 
@@ -165,7 +165,7 @@ export const ViewSchema: GenMessage<View> = /*@__PURE__*/
  */
 export type State = Message<"hotstuff.v1.State"> & {
   /**
-   * @generated from field: uint32 index = 1;
+   * @generated from field: double index = 1;
    */
   index: number;
 
@@ -198,13 +198,13 @@ export type Record = Message<"hotstuff.v1.Record"> & {
    */
   record: {
     /**
-     * @generated from field: uint32 view = 1;
+     * @generated from field: double view = 1;
      */
     value: number;
     case: "view";
   } | {
     /**
-     * @generated from field: uint32 asked = 2;
+     * @generated from field: double asked = 2;
      */
     value: number;
     case: "asked";
@@ -305,19 +305,19 @@ export const KeptSchema: GenMessage<Kept> = /*@__PURE__*/
  */
 export type Proposed = Message<"hotstuff.v1.Proposed"> & {
   /**
-   * @generated from field: uint32 height = 1;
+   * @generated from field: double height = 1;
    */
   height: number;
 
   /**
-   * @generated from field: uint32 view = 2;
+   * @generated from field: double view = 2;
    */
   view: number;
 
   /**
    * The number of the last call.
    *
-   * @generated from field: uint32 call = 3;
+   * @generated from field: double call = 3;
    */
   call: number;
 };

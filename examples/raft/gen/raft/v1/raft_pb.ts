@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file raft/v1/raft.proto.
  */
 export const file_raft_v1_raft: GenFile = /*@__PURE__*/
-  fileDesc("ChJyYWZ0L3YxL3JhZnQucHJvdG8SB3JhZnQudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI7CgdDb21tYW5kEiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAiABKBEiXgoFRW50cnkSDQoFaW5kZXgYASABKA0SDAoEdGVybRgCIAEoDRIVCg1wcmV2X2xvZ190ZXJtGAMgASgNEiEKB2NvbW1hbmQYBCABKAsyEC5yYWZ0LnYxLkNvbW1hbmQiSAoJQ2FuZGlkYXRlEgwKBHRlcm0YASABKA0SFgoObGFzdF9sb2dfaW5kZXgYAiABKA0SFQoNbGFzdF9sb2dfdGVybRgDIAEoDSIjCgRUZXJtEgwKBHRlcm0YASABKA0SDQoFaW5kZXgYAiABKA0iNQoGQXBwZW5kEgwKBHRlcm0YASABKA0SHQoFZW50cnkYAiABKAsyDi5yYWZ0LnYxLkVudHJ5IoQBCgZSZWNvcmQSFgoMY3VycmVudF90ZXJtGAEgASgNSAASEwoJdm90ZWRfZm9yGAIgASgNSAASHwoFZW50cnkYAyABKAsyDi5yYWZ0LnYxLkVudHJ5SAASDgoEcm9sZRgEIAEoDUgAEhIKCGFwcGVuZGVkGAUgASgNSABCCAoGcmVjb3JkMqUDCgRSYWZ0EjQKA0FkZBIPLnJhZnQudjEuQW1vdW50Gg4ucmFmdC52MS5Ub3RhbCIM+OMYBYLkGARub25lEkcKC1JlcXVlc3RWb3RlEhIucmFmdC52MS5DYW5kaWRhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEVm90ZRJECgRWb3RlEg0ucmFmdC52MS5UZXJtGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhX44xgGguQYDUFwcGVuZEVudHJpZXMSSgoNQXBwZW5kRW50cmllcxIPLnJhZnQudjEuQXBwZW5kGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYCEFwcGVuZGVkEkQKCEFwcGVuZGVkEg0ucmFmdC52MS5UZXJtGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYCUNvbW1pdHRlZBJGCglDb21taXR0ZWQSDi5yYWZ0LnYxLkVudHJ5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYCUNvbW1pdHRlZGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("ChJyYWZ0L3YxL3JhZnQucHJvdG8SB3JhZnQudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI7CgdDb21tYW5kEiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIOCgZhbW91bnQYAiABKBEicAoFRW50cnkSEwoFaW5kZXgYASABKAFCBJjkGAESEgoEdGVybRgCIAEoAUIEmOQYARIbCg1wcmV2X2xvZ190ZXJtGAMgASgBQgSY5BgBEiEKB2NvbW1hbmQYBCABKAsyEC5yYWZ0LnYxLkNvbW1hbmQiWgoJQ2FuZGlkYXRlEhIKBHRlcm0YASABKAFCBJjkGAESHAoObGFzdF9sb2dfaW5kZXgYAiABKAFCBJjkGAESGwoNbGFzdF9sb2dfdGVybRgDIAEoAUIEmOQYASIvCgRUZXJtEhIKBHRlcm0YASABKAFCBJjkGAESEwoFaW5kZXgYAiABKAFCBJjkGAEiOwoGQXBwZW5kEhIKBHRlcm0YASABKAFCBJjkGAESHQoFZW50cnkYAiABKAsyDi5yYWZ0LnYxLkVudHJ5IpABCgZSZWNvcmQSHAoMY3VycmVudF90ZXJtGAEgASgBQgSY5BgBSAASEwoJdm90ZWRfZm9yGAIgASgNSAASHwoFZW50cnkYAyABKAsyDi5yYWZ0LnYxLkVudHJ5SAASDgoEcm9sZRgEIAEoDUgAEhgKCGFwcGVuZGVkGAUgASgBQgSY5BgBSABCCAoGcmVjb3JkMqUDCgRSYWZ0EjQKA0FkZBIPLnJhZnQudjEuQW1vdW50Gg4ucmFmdC52MS5Ub3RhbCIM+OMYBYLkGARub25lEkcKC1JlcXVlc3RWb3RlEhIucmFmdC52MS5DYW5kaWRhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEVm90ZRJECgRWb3RlEg0ucmFmdC52MS5UZXJtGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhX44xgGguQYDUFwcGVuZEVudHJpZXMSSgoNQXBwZW5kRW50cmllcxIPLnJhZnQudjEuQXBwZW5kGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYCEFwcGVuZGVkEkQKCEFwcGVuZGVkEg0ucmFmdC52MS5UZXJtGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYCUNvbW1pdHRlZBJGCglDb21taXR0ZWQSDi5yYWZ0LnYxLkVudHJ5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhH44xgGguQYCUNvbW1pdHRlZGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message raft.v1.Amount
@@ -78,21 +78,21 @@ export const CommandSchema: GenMessage<Command> = /*@__PURE__*/
  */
 export type Entry = Message<"raft.v1.Entry"> & {
   /**
-   * @generated from field: uint32 index = 1;
+   * @generated from field: double index = 1;
    */
   index: number;
 
   /**
    * That of the leader that has made the entry.
    *
-   * @generated from field: uint32 term = 2;
+   * @generated from field: double term = 2;
    */
   term: number;
 
   /**
    * The term of the entry before this one.
    *
-   * @generated from field: uint32 prev_log_term = 3;
+   * @generated from field: double prev_log_term = 3;
    */
   prevLogTerm: number;
 
@@ -116,17 +116,17 @@ export const EntrySchema: GenMessage<Entry> = /*@__PURE__*/
  */
 export type Candidate = Message<"raft.v1.Candidate"> & {
   /**
-   * @generated from field: uint32 term = 1;
+   * @generated from field: double term = 1;
    */
   term: number;
 
   /**
-   * @generated from field: uint32 last_log_index = 2;
+   * @generated from field: double last_log_index = 2;
    */
   lastLogIndex: number;
 
   /**
-   * @generated from field: uint32 last_log_term = 3;
+   * @generated from field: double last_log_term = 3;
    */
   lastLogTerm: number;
 };
@@ -143,14 +143,14 @@ export const CandidateSchema: GenMessage<Candidate> = /*@__PURE__*/
  */
 export type Term = Message<"raft.v1.Term"> & {
   /**
-   * @generated from field: uint32 term = 1;
+   * @generated from field: double term = 1;
    */
   term: number;
 
   /**
    * The place in the log. 0 in a vote.
    *
-   * @generated from field: uint32 index = 2;
+   * @generated from field: double index = 2;
    */
   index: number;
 };
@@ -167,7 +167,7 @@ export const TermSchema: GenMessage<Term> = /*@__PURE__*/
  */
 export type Append = Message<"raft.v1.Append"> & {
   /**
-   * @generated from field: uint32 term = 1;
+   * @generated from field: double term = 1;
    */
   term: number;
 
@@ -197,7 +197,7 @@ export type Record = Message<"raft.v1.Record"> & {
     /**
      * Stored.
      *
-     * @generated from field: uint32 current_term = 1;
+     * @generated from field: double current_term = 1;
      */
     value: number;
     case: "currentTerm";
@@ -225,7 +225,7 @@ export type Record = Message<"raft.v1.Record"> & {
     /**
      * Set: the leader has appended the open calls up to this number.
      *
-     * @generated from field: uint32 appended = 5;
+     * @generated from field: double appended = 5;
      */
     value: number;
     case: "appended";

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file register/v1/register.proto.
  */
 export const file_register_v1_register: GenFile = /*@__PURE__*/
-  fileDesc("ChpyZWdpc3Rlci92MS9yZWdpc3Rlci5wcm90bxILcmVnaXN0ZXIudjEiNQoHU3RhbXBlZBIOCgZudW1iZXIYASABKA0SCwoDdGllGAIgASgBEg0KBXZhbHVlGAMgASgJMoUBCghSZWdpc3RlchI7CgVRdWVyeRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnJlZ2lzdGVyLnYxLlN0YW1wZWQiBPjjGAQSPAoGVXBkYXRlEhQucmVnaXN0ZXIudjEuU3RhbXBlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChpyZWdpc3Rlci92MS9yZWdpc3Rlci5wcm90bxILcmVnaXN0ZXIudjEiOwoHU3RhbXBlZBIUCgZudW1iZXIYASABKAFCBJjkGAESCwoDdGllGAIgASgBEg0KBXZhbHVlGAMgASgJMoUBCghSZWdpc3RlchI7CgVRdWVyeRIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnJlZ2lzdGVyLnYxLlN0YW1wZWQiBPjjGAQSPAoGVXBkYXRlEhQucmVnaXN0ZXIudjEuU3RhbXBlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * A value and its timestamp. The higher number is newer.
@@ -22,7 +22,7 @@ export const file_register_v1_register: GenFile = /*@__PURE__*/
  */
 export type Stamped = Message<"register.v1.Stamped"> & {
   /**
-   * @generated from field: uint32 number = 1;
+   * @generated from field: double number = 1;
    */
   number: number;
 

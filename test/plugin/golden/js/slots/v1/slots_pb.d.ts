@@ -33,7 +33,7 @@ export declare const CommandSchema: GenMessage<Command>;
  */
 export declare type Result = Message<"slots.v1.Result"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 };
@@ -49,7 +49,7 @@ export declare const ResultSchema: GenMessage<Result>;
  */
 export declare type Proposal = Message<"slots.v1.Proposal"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -82,7 +82,7 @@ export declare const ProposalSchema: GenMessage<Proposal>;
  */
 export declare type Note = Message<"slots.v1.Note"> & {
   /**
-   * @generated from field: uint32 next = 1;
+   * @generated from field: double next = 1;
    */
   next: number;
 };

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file slots/v1/slots.proto.
  */
 export const file_slots_v1_slots: GenFile = /*@__PURE__*/
-  fileDesc("ChRzbG90cy92MS9zbG90cy5wcm90bxIIc2xvdHMudjEiFwoHQ29tbWFuZBIMCgR0ZXh0GAEgASgJIhYKBlJlc3VsdBIMCgRzbG90GAEgASgNIm4KCFByb3Bvc2FsEgwKBHNsb3QYASABKA0SDgoGYmFsbG90GAIgASgNEiIKB2NvbW1hbmQYAyABKAsyES5zbG90cy52MS5Db21tYW5kEiAKBGNhbGwYBCABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZCIUCgROb3RlEgwKBG5leHQYASABKA0yzgEKBVNsb3RzEj0KBlN1Ym1pdBIRLnNsb3RzLnYxLkNvbW1hbmQaEC5zbG90cy52MS5SZXN1bHQiDvjjGAWC5BgGQWNjZXB0EkMKBkFjY2VwdBISLnNsb3RzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig344xgGguQYBUxlYXJuEkEKBUxlYXJuEhIuc2xvdHMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("ChRzbG90cy92MS9zbG90cy5wcm90bxIIc2xvdHMudjEiFwoHQ29tbWFuZBIMCgR0ZXh0GAEgASgJIhwKBlJlc3VsdBISCgRzbG90GAEgASgBQgSY5BgBInQKCFByb3Bvc2FsEhIKBHNsb3QYASABKAFCBJjkGAESDgoGYmFsbG90GAIgASgNEiIKB2NvbW1hbmQYAyABKAsyES5zbG90cy52MS5Db21tYW5kEiAKBGNhbGwYBCABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZCIaCgROb3RlEhIKBG5leHQYASABKAFCBJjkGAEyzgEKBVNsb3RzEj0KBlN1Ym1pdBIRLnNsb3RzLnYxLkNvbW1hbmQaEC5zbG90cy52MS5SZXN1bHQiDvjjGAWC5BgGQWNjZXB0EkMKBkFjY2VwdBISLnNsb3RzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig344xgGguQYBUxlYXJuEkEKBUxlYXJuEhIuc2xvdHMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message slots.v1.Command
@@ -39,7 +39,7 @@ export const CommandSchema: GenMessage<Command> = /*@__PURE__*/
  */
 export type Result = Message<"slots.v1.Result"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 };
@@ -56,7 +56,7 @@ export const ResultSchema: GenMessage<Result> = /*@__PURE__*/
  */
 export type Proposal = Message<"slots.v1.Proposal"> & {
   /**
-   * @generated from field: uint32 slot = 1;
+   * @generated from field: double slot = 1;
    */
   slot: number;
 
@@ -90,7 +90,7 @@ export const ProposalSchema: GenMessage<Proposal> = /*@__PURE__*/
  */
 export type Note = Message<"slots.v1.Note"> & {
   /**
-   * @generated from field: uint32 next = 1;
+   * @generated from field: double next = 1;
    */
   next: number;
 };
