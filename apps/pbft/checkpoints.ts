@@ -24,6 +24,14 @@ export const marksOf = ({ lanes, system }: Pick<Parameters<When>[0], "lanes" | "
   return { firstUnfinished, last: Math.min(last, firstUnfinished + windowOf(system) - 1) }
 }
 
+/**
+ * Returns the highest slot that the node may record as prepared. A view change can include only the
+ * slots within one window of a stable checkpoint. That is the high water mark, except at the start
+ * of an epoch, whose first state is not stable until a quorum has sent its checkpoint.
+ */
+export const lastProvable = (context: Pick<Parameters<When>[0], "state" | "lanes" | "system">) =>
+  Math.min(marksOf(context).last, (context.state.stable?.round ?? 0) + windowOf(context.system))
+
 export const snapshotTaken: When<Service.FetchedState> = ({ index, digest, length, forward }) =>
   forward.checkpoint({ slot: index, digest, length })
 

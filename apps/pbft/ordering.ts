@@ -5,7 +5,7 @@
 import type { DescMessage } from "@bufbuild/protobuf"
 import { Application, Batches, Proof, type ReadOnly, type System } from "quorate"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { marksOf } from "./checkpoints.ts"
+import { lastProvable, marksOf } from "./checkpoints.ts"
 import {
   batchOf,
   digested,
@@ -217,7 +217,7 @@ export const prepare = (
       const { votes, round: view, index: slot, state, store, forward, apply, wait } = context
       if (view < state.view) return []
       const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
-      if (batch === undefined || slot > marksOf(context).last) return wait
+      if (batch === undefined || slot > lastProvable(context)) return wait
       return [
         store.prepared(votes.certificate),
         forward.commit(votes.value),
