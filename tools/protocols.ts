@@ -24,6 +24,8 @@ export interface SimulatedProtocol
   readonly nodes: number
   /** Default: as many as the group survives. */
   readonly byzantine?: SimulateOptions["byzantine"]
+  /** The protocol's own state counts indexes from 1, so its runs cannot use `highIndexes`. */
+  readonly startsAtOne?: boolean
   /** What some clients send. Others run `programs`. */
   readonly calls: Parameters<typeof choicesOf>[1]
   /** Checks what clients saw. */
@@ -67,6 +69,7 @@ export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
     promises,
     nodes: 3,
     leader: 1,
+    startsAtOne: true,
     calls: { add: [{ by: 1 }, { by: 20 }, { by: 300 }] }
   },
   waiting: {
@@ -147,6 +150,7 @@ export const RUNS: typeof PROTOCOLS = {
   pbft: pbftStore,
   tendermint: {
     spec: TendermintNode.spec,
+    startsAtOne: true,
     model: "byzantine",
     promises,
     nodes: 4,

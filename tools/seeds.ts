@@ -71,7 +71,7 @@ export const runSeeds = (seeds: Seeds): SeedsDone => {
 
 const optionsOf = (seeds: Seeds, seed: number): SimulateOptions => {
   const { protocol, nodes, faults, network, drop } = seeds
-  const { calls, ...group } = RUNS[protocol]!
+  const { calls, startsAtOne = false, ...group } = RUNS[protocol]!
   const faulty = group.model === "byzantine" ? Math.floor((nodes - 1) / 3) : 0
   const choices = choicesOf(group.spec, calls)
   const trace = seeds.trace && { trace: (line: string) => void process.stderr.write(`${line}\n`) }
@@ -83,6 +83,7 @@ const optionsOf = (seeds: Seeds, seed: number): SimulateOptions => {
     choices,
     faults,
     crash: true,
+    highIndexes: !startsAtOne,
     network,
     drop,
     ...trace

@@ -520,6 +520,12 @@ export class OpenCalls {
     while (this.first <= this.newest && !this.byNumber.has(this.first)) this.first++
   }
 
+  /** Numbers the next call as if `count` calls had come and ended. Only the simulator uses it. */
+  skip(count: number): void {
+    this.newest += count
+    this.first += count
+  }
+
   get count(): number {
     return this.byNumber.size
   }

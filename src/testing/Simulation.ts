@@ -31,7 +31,7 @@ type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
 /** `R`: the services that the programs of clients need. */
 export interface Options<Self, R = never, M = MethodsOf<Self>>
   extends LearnerOptions,
-    Pick<SimulateOptions, "mayWait" | "sites" | "windows"> {
+    Pick<SimulateOptions, "mayWait" | "sites" | "windows" | "highIndexes"> {
   readonly nodes: number
   /**
    * Programs of clients, each in a process of its own. They may do whatever an Effect can do in
@@ -194,6 +194,7 @@ export const simulateOptionsOf = <Self, R, RC>(
     mayWait,
     sites,
     windows,
+    highIndexes: options.highIndexes,
     choices: calls === undefined ? [] : choicesOf(spec, calls),
     network: transport,
     promises: { totality: !mayLag && "decisions", quorums: false },

@@ -53,6 +53,8 @@ export interface CheckersOptions {
   readonly model: FaultModel
   readonly promises: Promises
   readonly windowCalls: number
+  /** The application's lane begins after this index. Default: 0. */
+  readonly skipped?: number
   /** Default: that of `LIMITS`. */
   readonly sentLogBytesMax?: number
   /** True: votes may reach a member through others, and not from their author. */

@@ -13,11 +13,11 @@ export class AgreementChecker {
   private readonly has: (end: Endpoint) => boolean
 
   constructor(run: Checkers, has: (end: Endpoint) => boolean) {
-    const { spec, end, epoch } = run.options
+    const { spec, end, epoch, skipped } = run.options
     const fail = (what: string): void => run.fail(what)
     this.run = run
     this.has = has
-    this.decisions = new DecisionChecker(fail, spec, end, epoch?.decisions)
+    this.decisions = new DecisionChecker(fail, spec, end, epoch?.decisions, skipped)
     epoch?.decisions.push(this.decisions)
     this.answers = new AnswerChecker(run, this.decisions)
   }

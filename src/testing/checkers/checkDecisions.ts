@@ -51,19 +51,23 @@ export class DecisionChecker {
 
   /** The checkers of earlier epochs. Some of these never took effect. */
   private readonly earlier: ReadonlyArray<DecisionChecker>
+  private readonly skipped: number
   /** The sequential run: the state, and the calls that have run. */
   run: { readonly state: unknown; readonly ran: Ran } | undefined
 
   /**
    * @param end runs an Effect that `apply` returned; returns any other value as it is
    * @param earlier of the epochs before, in order
+   * @param skipped the index after which the first epoch begins
    */
   constructor(
     fail: (what: string) => void,
     spec: ProtocolSpec,
     end: (result: unknown) => unknown = (result) => result,
-    earlier: ReadonlyArray<DecisionChecker> = []
+    earlier: ReadonlyArray<DecisionChecker> = [],
+    skipped = 0
   ) {
+    this.skipped = skipped
     this.earlier = [...earlier]
     this.fail = fail
     this.spec = spec
@@ -139,7 +143,7 @@ export class DecisionChecker {
   /** A node installed a state instead of running the commands that it missed. */
   installed(node: NodeId, state: Installed): void {
     const mine = setOf(this.ofNode, `${node} ${state.lane}`)
-    for (let index = 1; index <= state.index; index++) mine.add(index)
+    for (let index = this.skipped + 1; index <= state.index; index++) mine.add(index)
     this.states.push({ node, what: "installed", state })
   }
 
@@ -176,7 +180,7 @@ export class DecisionChecker {
 
   /** The first index of the lane in this epoch. */
   private first(lane: string): number {
-    return (this.before?.last(lane) ?? 0) + 1
+    return (this.before?.last(lane) ?? this.skipped) + 1
   }
 
   /** The index at which the last call has ended the epoch; `undefined` if it has not run. */

@@ -5,6 +5,7 @@ import type { Prng } from "../../base/prng.ts"
 import { frozen, twice } from "../../server/handlers/wrapHandlers.ts"
 import { inheritsState } from "../../server/types/Protocol.ts"
 import type { NodeNetwork } from "../network/simNetwork.ts"
+import { skipAhead } from "../run/highIndexes.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { diskTiming, drawSkewMs } from "../time/drawTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
@@ -24,6 +25,8 @@ interface Parts {
   readonly epochs: ReadonlyArray<SimEpoch>
   readonly signs: SimProofs | undefined
   readonly byzantine: ReadonlySet<NodeId>
+  /** See {@link skipAhead}. */
+  readonly skipped: number
 }
 
 /**
@@ -77,7 +80,7 @@ const makeHost = (
 
 const makeNode = (
   node: NodeId,
-  { options, time, limits, signs, byzantine }: Parts,
+  { options, time, limits, signs, byzantine, skipped }: Parts,
   { plan, world, checkers }: SimEpoch,
   host: HostPorts,
   own: Pick<ConstructorParameters<typeof SimNode>[0], "network" | "adversary" | "skewMs" | "random">
@@ -99,6 +102,10 @@ const makeNode = (
     }
     return epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
   }
+  const engine: typeof decorate.engine = (made) => {
+    skipAhead(made, skipped)
+    return decorate.engine?.(made, node) ?? made
+  }
   return new SimNode({
     ...own,
     world,
@@ -114,7 +121,7 @@ const makeNode = (
     isByzantine,
     attack: isByzantine ? options.attack : undefined,
     disk: durable ? new SimDisk(time, random.fork(), diskTiming(random)) : undefined,
-    decorate: { ...decorate, ports, spec },
+    decorate: { ...decorate, ports, spec, ...(skipped > 0 && { engine }) },
     epoch: plan.number,
     ...(kills && { kills })
   })

@@ -35,6 +35,7 @@ import {
   systemOf
 } from "./drawGroup.ts"
 import { type PlannedFault, planFaults, startFaults } from "./faults.ts"
+import { drawSkipped } from "./highIndexes.ts"
 import { Operator } from "./operator.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
@@ -62,6 +63,8 @@ class Run {
   private readonly time = new VirtualTime()
   private readonly hash = new EventHash()
   private readonly limits: Limits
+  /** The indexes that the application's lane skips at the start. */
+  private readonly skipped: number
   private readonly epochs: ReadonlyArray<SimEpoch>
   private readonly signs: SimProofs | undefined
   private readonly byzantine: ReadonlySet<NodeId>
@@ -89,6 +92,7 @@ class Run {
     this.random = new Prng(seed)
     const random = this.random
     this.limits = drawLimits(random, options)
+    this.skipped = drawSkipped(options)
     this.calmMs = faults === "none" ? 0 : 2750 + 750 * epochs
     this.decommissions = drawDecommissions(options)
     const members = drawMembers(random, options)
@@ -124,6 +128,7 @@ class Run {
       makeHosts(node, {
         ...same,
         random,
+        skipped: this.skipped,
         byzantine: byzantineNodes,
         epochs: this.seenBy(node)
       })
@@ -188,6 +193,7 @@ class Run {
       model,
       durable,
       windowCalls,
+      skipped: this.skipped,
       sentLogBytesMax,
       voteTree: voteFanOut > 0,
       trust,

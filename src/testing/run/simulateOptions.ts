@@ -115,6 +115,12 @@ export interface SimulateOptions extends LearnerOptions {
    * the low-water mark, the window that it declares.
    */
   readonly windows?: { readonly [lane: string]: number } | undefined
+  /**
+   * Starts one run in three with the application's lane and the call numbers just below 2^31 or
+   * 2^32, to find counters that overflow. The protocol must derive its next index from `lanes`, not
+   * assume that the first index is 1. Default: false.
+   */
+  readonly highIndexes?: boolean | undefined
   /** Limits that are not drawn from the seed. Others follow `bodyBytesMax`, so that it fits. */
   readonly limits?: Partial<Limits>
   /**
