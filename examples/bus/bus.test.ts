@@ -3,7 +3,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect, Schedule, Stream } from "effect"
 import { pbft, pbftClient } from "quorate/consensus"
 import { linearizable, type Model, operation, Simulation } from "quorate/testing"
-import { clientOf, publish, subscribe } from "./bus.ts"
+import { clientOf, type Position, publish, subscribe } from "./bus.ts"
 import { RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 import { BusNode, bus } from "./node.ts"
 
@@ -29,15 +29,17 @@ const clientsOf = <R>(calls: ReturnType<typeof clientOf<R>>) => {
     })
   /** Gets three events, and then three more as a new subscriber, who goes on after them. */
   const subscriber = Effect.gen(function* () {
-    const three = (after: number) =>
-      calls.subscribe("news", BigInt(after)).pipe(
+    let last: Position | undefined
+    const three = (after?: Position) =>
+      calls.subscribe("news", after).pipe(
         Stream.take(3),
+        Stream.tap((event) => Effect.sync(() => (last = event))),
         Stream.map(({ number, payload }) => [Number(number), `${Buffer.from(payload)}`] as const),
         Stream.runCollect,
-        (got) => operation("next", { topic: "news", after }, got)
+        (got) => operation("next", { topic: "news", after: Number(after?.number ?? 0) }, got)
       )
-    const first = yield* three(0)
-    yield* three(first.at(-1)![0])
+    yield* three()
+    yield* three(last)
   })
   return [publisher("a"), publisher("b"), subscriber, subscriber]
 }
@@ -63,15 +65,17 @@ it.effect("so they do if one of four nodes lies", () =>
   )
 )
 
-it("the bus tells a subscriber that was away for too long", () => {
+it("the bus tells a subscriber that was away for too long, or comes from a different bus", () => {
   const state = bus.initial()
   const by = { clientKey: new Uint8Array(), operator: false }
-  const about = { ...by, call: "", timeMs: 0, version: 0, stateBytesMax: 1 }
+  const about = { ...by, call: "first", timeMs: 0, version: 0, stateBytesMax: 1 }
   const event = create(RequestSchema, { topic: "a", payload: new Uint8Array(500_000) })
   for (let i = 0; i < 200; i++) bus.apply(state, event, about)
-  const after = (number: bigint) => create(RequestSchema, { topic: "a", after: number })
+  const after = (number: bigint, origin = "first") =>
+    create(RequestSchema, { topic: "a", after: number, origin })
   expect(bus.read(state, after(1n), by)).toEqual({ deleted: true })
   const oldest = bus.read(state, after(0n), by)!
   expect(bus.read(state, after(oldest.last! - 1n), by)).toEqual(oldest)
+  expect(bus.read(state, after(199n, "other"), by)).toEqual({ deleted: true })
   expect(bus.read(state, after(200n), by)).toBeUndefined()
 })

@@ -6,12 +6,19 @@ import { paxosClient } from "quorate/consensus"
 import type { Answer, RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 import { bus } from "./node.ts"
 
-/** The subscriber was away for too long. */
+/** The subscriber was away for too long, or its position comes from a different bus. */
 export class EventsDeleted extends Data.TaggedError("EventsDeleted")<{ readonly after: bigint }> {
   override get message(): string {
-    return `the bus has deleted events after number ${this.after}; subscribe from 0 for the others`
+    return `cannot resume after event ${this.after}: subscribe again without a position`
   }
 }
+
+/** Identifies an event. Every event that a subscriber receives is a valid position. */
+export interface Position {
+  readonly number: bigint
+  readonly origin: string
+}
+const START: Position = { number: 0n, origin: "" }
 
 /** A node waits so long for an event. Then the subscriber asks again. */
 const WAIT = { timeoutMs: 60_000 }
@@ -33,17 +40,20 @@ export const clientOf = <R>({
   publish: (topic: string, payload: Uint8Array) =>
     Effect.map(submit({ topic, payload }), ({ last }) => last),
   /**
-   * The events of a topic after a number, for ever. It goes on while nodes and connections fail. A
-   * program that starts again goes on after the number of the last event that it has dealt with.
+   * Streams a topic's events after a position, and continues across node and connection failures.
+   * To resume after a restart, pass the last event that you processed.
    */
-  subscribe: (topic: string, after = 0n) =>
+  subscribe: (topic: string, after = START) =>
     Stream.paginate(after, (seen) =>
-      read({ topic, after: seen }, WAIT).pipe(
+      read({ topic, after: seen.number, origin: seen.origin }, WAIT).pipe(
         Effect.retry(Schedule.spaced("100 millis")),
-        Effect.flatMap(({ events, last, deleted }) =>
+        Effect.flatMap(({ events, last, origin, deleted }) =>
           deleted
-            ? new EventsDeleted({ after: seen })
-            : Effect.succeed([events, Option.some(last)] as const)
+            ? new EventsDeleted({ after: seen.number })
+            : Effect.succeed([
+                events.map((event) => ({ ...event, origin })),
+                Option.some({ number: last, origin })
+              ] as const)
         )
       )
     )

@@ -20,6 +20,8 @@ interface State {
   first: bigint
   last: bigint
   bytes: number
+  /** The ID of the call that published the first event, or the name of the last recovery. */
+  origin: string
 }
 
 /** Tables sort their keys as texts. */
@@ -28,7 +30,8 @@ const keyOf = (number: bigint): string => `${number}`.padStart(20, "0")
 const bytesOf = ({ topic, payload }: Pick<Event, "topic" | "payload">): number =>
   100 + topic.length + payload.length
 
-const add = (state: State, topic: string, payload: Uint8Array) => {
+const add = (state: State, topic: string, payload: Uint8Array, call: string) => {
+  state.origin ||= call
   const event = { number: ++state.last, topic, payload }
   state.events.set(keyOf(event.number), event)
   state.bytes += bytesOf(event)
@@ -41,8 +44,11 @@ const add = (state: State, topic: string, payload: Uint8Array) => {
 }
 
 /** Finds the next events of a topic. `undefined`: there is none yet. */
-const find = (state: ReadOnly<State>, { topic, after }: Request) => {
-  if (after > 0n && after + 1n < state.first) return { deleted: true }
+const find = (state: ReadOnly<State>, { topic, after, origin }: Request) => {
+  // A node without an origin may only be lagging, so it cannot judge the subscriber's position.
+  if (state.origin === "") return undefined
+  const isLost = origin !== state.origin || after + 1n < state.first
+  if (after > 0n && isLost) return { deleted: true }
   const events: Array<Event> = []
   let last = after
   let bytes = 0
@@ -50,24 +56,25 @@ const find = (state: ReadOnly<State>, { topic, after }: Request) => {
     last = event.number
     if (event.topic === topic) events.push(event)
     bytes += bytesOf(event)
-    if (bytes > LOOK_BYTES) return { events, last }
+    if (bytes > LOOK_BYTES) return { events, last, origin: state.origin }
   }
-  return events.length > 0 ? { events, last } : undefined
+  return events.length > 0 ? { events, last, origin: state.origin } : undefined
 }
 
 export const bus: Application.Application<State, typeof RequestSchema, typeof AnswerSchema> = {
   operation: RequestSchema,
   result: AnswerSchema,
-  initial: () => ({ events: new Table(), first: 1n, last: 0n, bytes: 0 }),
+  initial: () => ({ events: new Table(), first: 1n, last: 0n, bytes: 0, origin: "" }),
   wrong: ({ topic, payload = new Uint8Array() }) =>
     bytesOf({ topic, payload }) > EVENT_BYTES_MAX
       ? `an event has at most ${EVENT_BYTES_MAX} bytes`
       : undefined,
-  apply: (state, request) =>
+  apply: (state, request, { call }) =>
     request.payload === undefined
-      ? (find(state, request) ?? { last: request.after })
-      : add(state, request.topic, request.payload),
-  read: find
+      ? (find(state, request) ?? { last: request.after, origin: request.origin })
+      : add(state, request.topic, request.payload, call),
+  read: find,
+  recovered: (state, name) => void (state.origin = name)
 }
 
 export const BusNode = paxos(bus)

@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file bus/v1/bus.proto.
  */
 export const file_bus_v1_bus: GenFile = /*@__PURE__*/
-  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiSQoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIUCgdwYXlsb2FkGAIgASgMSACIAQESDQoFYWZ0ZXIYAyABKARCCgoIX3BheWxvYWQiRgoGQW5zd2VyEgwKBGxhc3QYASABKAQSHQoGZXZlbnRzGAIgAygLMg0uYnVzLnYxLkV2ZW50Eg8KB2RlbGV0ZWQYAyABKAgiKAoFRXZlbnQSDgoGbnVtYmVyGAEgASgEEg8KB3BheWxvYWQYAiABKAxiBnByb3RvMw");
+  fileDesc("ChBidXMvdjEvYnVzLnByb3RvEgZidXMudjEiWQoHUmVxdWVzdBINCgV0b3BpYxgBIAEoCRIUCgdwYXlsb2FkGAIgASgMSACIAQESDQoFYWZ0ZXIYAyABKAQSDgoGb3JpZ2luGAQgASgJQgoKCF9wYXlsb2FkIlYKBkFuc3dlchIMCgRsYXN0GAEgASgEEh0KBmV2ZW50cxgCIAMoCzINLmJ1cy52MS5FdmVudBIPCgdkZWxldGVkGAMgASgIEg4KBm9yaWdpbhgEIAEoCSIoCgVFdmVudBIOCgZudW1iZXIYASABKAQSDwoHcGF5bG9hZBgCIAEoDGIGcHJvdG8z");
 
 /**
  * Publishes an event, or asks for the next ones of a topic.
@@ -36,6 +36,13 @@ export type Request = Message<"bus.v1.Request"> & {
    * @generated from field: uint64 after = 3;
    */
   after: bigint;
+
+  /**
+   * The `origin` of the event with that number.
+   *
+   * @generated from field: string origin = 4;
+   */
+  origin: string;
 };
 
 /**
@@ -62,11 +69,18 @@ export type Answer = Message<"bus.v1.Answer"> & {
   events: Event[];
 
   /**
-   * The bus has deleted events that the client lacks.
+   * The bus has deleted events that the client lacks, or the client's origin is a different bus.
    *
    * @generated from field: bool deleted = 3;
    */
   deleted: boolean;
+
+  /**
+   * Identifies this bus. A bus that is bootstrapped again or recovered reuses event numbers.
+   *
+   * @generated from field: string origin = 4;
+   */
+  origin: string;
 };
 
 /**
