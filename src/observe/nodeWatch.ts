@@ -55,6 +55,16 @@ interface Look {
   readonly newest: ReadonlyArray<number>
 }
 
+/**
+ * Returns a warning if the last checkpoint is close to the largest snapshot that nodes transfer.
+ * This is the only warning for an application that does not report the size of its state.
+ */
+export const checkpointWarning = (bytes: number, fetchBytesMax: number): string | undefined =>
+  bytes < 0.8 * fetchBytesMax
+    ? undefined
+    : `checkpoint is nearly too large for state transfer: ${bytes} bytes (limit: ` +
+      `${fetchBytesMax}); delete data or raise stateBytesMax`
+
 export class NodeWatch {
   /** The member that leads; 0: none for a while. `undefined`: nobody ever does. */
   leader: NodeId | 0 | undefined

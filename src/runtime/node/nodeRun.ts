@@ -10,7 +10,7 @@ import { LogScrubber } from "../../log/logScrubber.ts"
 import type { EpochState } from "../../messages/epochState.ts"
 import type { GroupNode, GroupNodePorts } from "../../node/groupNode.ts"
 import { DiskTimes } from "../../observe/diskTimes.ts"
-import { NodeWatch } from "../../observe/nodeWatch.ts"
+import { checkpointWarning, NodeWatch } from "../../observe/nodeWatch.ts"
 import { ProtocolInvalid } from "../../server/handlers/registry.ts"
 import { frozen, twice } from "../../server/handlers/wrapHandlers.ts"
 import { ITSELF, PLAIN_CLIENTS } from "../../server/sessions.ts"
@@ -139,8 +139,13 @@ export class NodeRun {
       led: (by) =>
         remember("Info", `node ${member.id}: ${by === 0 ? "nobody" : `node ${by}`} leads`)
     })
-    const unwatch = host.every({ tick: () => watch.tick(preciseMs()), rests: true })
     const { log } = this
+    const tick = (): void => {
+      watch.tick(preciseMs())
+      const warning = checkpointWarning(log?.stateBytes ?? 0, limits.fetchBytesMax)
+      if (warning !== undefined) host.reporter.log(warning, { ...about, reason: "state_filled" })
+    }
+    const unwatch = host.every({ tick, rests: true })
     const stateBytesMax = limits.fetchBytesMax
     const unobserve = this.observed.begin(this.hosted, { watch, log, disk, stateBytesMax })
     this.unobserve = () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { NodeWatch } from "../../../src/observe/nodeWatch.ts"
+import { checkpointWarning, NodeWatch } from "../../../src/observe/nodeWatch.ts"
 
 /** A node whose parts a test sets, and a clock that ticks as a host does. */
 const watched = () => {
@@ -27,6 +27,11 @@ const watched = () => {
   }
   return { node, engine, connected, disk, lines, leaders, watch, tick, open }
 }
+
+it("checkpointWarning warns from 80% of the transfer limit", () => {
+  expect(checkpointWarning(79, 100)).toBeUndefined()
+  expect(checkpointWarning(80, 100)).toMatch(/too large for state transfer: 80 bytes/)
+})
 
 describe("the watch of a node", () => {
   it("counts how often another member begins to lead, and no moments of silence", () => {
