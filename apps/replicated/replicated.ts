@@ -5,6 +5,7 @@ import * as Context from "effect/Context"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
+import { LIMITS } from "../../src/base/limits.ts"
 import { decodePlain } from "../../src/base/plainData.ts"
 import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
@@ -341,6 +342,7 @@ export const replicated = <State, C extends Commands<State>>(
         signal,
         dataLoss
       })
+      checkStateLimit(options, place.group)
       try {
         return await joinCrashGroup(program, place, { ...here, context })
       } catch (error) {
@@ -402,6 +404,14 @@ const withPort = async (listen: string | undefined): Promise<string | undefined>
   const { port } = server.address() as AddressInfo
   await new Promise((closed) => server.close(closed))
   return listen.replace(/0$/, `${port}`)
+}
+
+/** The limit belongs to the group, so an option that differs from it has no effect. */
+const checkStateLimit = ({ stateBytesMax, report }: StartOptions, group: GroupConfig): void => {
+  const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
+  if (stateBytesMax === undefined || stateBytesMax === actual) return
+  const remedy = "to change it, take a backup and run quorate restore --state-bytes-max"
+  report?.(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${remedy}`)
 }
 
 const checkTls = ({ tls, group }: StartOptions): void => {
