@@ -19,6 +19,8 @@ import { hasPart, partOf } from "./largeObject.ts"
 
 /** The type tag and the length that precede a string, a byte array or a collection. */
 const HEADER_BYTES = 6
+/** The encoded header of an array with two items. */
+const PAIR_HEADER_BYTES = 2
 /** All numbers have the same size, so that a counter can be incremented in a full state. */
 const NUMBER_BYTES = 9
 
@@ -83,7 +85,7 @@ const entrySize = (root: object, path: Path): number => {
   const key = path.at(-1)!
   if (parent instanceof Table) {
     if (!parent.has(String(key))) return 0
-    return encodePlain(key).length + encodePlain(parent.get(String(key))).length
+    return encodePlain([key, parent.get(String(key))]).length - PAIR_HEADER_BYTES
   }
   if (!hasPart(parent, key)) return 0
   return (Array.isArray(parent) ? 0 : sizeOf(key)) + sizeOf(plainOf(partOf(parent, key)))

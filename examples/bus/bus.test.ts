@@ -65,7 +65,7 @@ it.effect("so they do if one of four nodes lies", () =>
   )
 )
 
-it("the bus tells a subscriber that was away for too long, or comes from a different bus", () => {
+it("the bus rejects a position that is too old or comes from a different bus", () => {
   const state = bus.initial()
   const by = { clientKey: new Uint8Array(), operator: false }
   const about = { ...by, call: "first", timeMs: 0, version: 0, stateBytesMax: 1 }

@@ -6,7 +6,7 @@ import { paxosClient } from "quorate/consensus"
 import type { Answer, RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 import { bus } from "./node.ts"
 
-/** The subscriber was away for too long, or its position comes from a different bus. */
+/** The subscriber has fallen too far behind, or its position comes from a different bus. */
 export class EventsDeleted extends Data.TaggedError("EventsDeleted")<{ readonly after: bigint }> {
   override get message(): string {
     return `cannot resume after event ${this.after}: subscribe again without a position`

@@ -72,7 +72,7 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
   const write = (group: MemoryGroup<any>, name: string, bytes: number, once?: string) =>
     statusOf(group.call(2, "write", [name, bytes], { once }))
 
-  it("rejects concurrent writes beyond the limit, also after a restart and failover", async () => {
+  it("rejects concurrent writes beyond the limit, even after a restart and failover", async () => {
     const group = new MemoryGroup(mode, files, 1_000)
     const statuses = await Promise.all(["a", "b", "c"].map((name) => write(group, name, 400)))
     expect(statuses).toEqual(["ok", "ok", 507])
