@@ -14,6 +14,8 @@ node.stopped.catch(({ message }) => {
 })
 
 const text = { type: "string", minLength: 1, maxLength: 200 }
+/** An ID must survive in a URL, which drops "." and ".." and cannot encode a lone surrogate. */
+const id = { ...text, pattern: String.raw`^(?!\.\.?$)\P{Cs}+$` }
 const natural = { type: "integer", minimum: 0 }
 const taking = (required: ReadonlyArray<string>, properties: object) => ({
   schema: { body: { type: "object", required, properties } }
@@ -26,10 +28,11 @@ interface Leased extends OfJob {
   readonly Body: { readonly lease: number; readonly error: string }
 }
 
-const app = Fastify()
+// Percent-encoding turns one character of an ID into at most 12.
+const app = Fastify({ routerOptions: { maxParamLength: 12 * id.maxLength } })
 app.post<{ Body: Input<"add"> }>(
   "/jobs",
-  taking(["id", "payload"], { id: text, delayMs: natural, attemptsMax: natural }),
+  taking(["id", "payload"], { id, delayMs: natural, attemptsMax: natural }),
   ({ body }) => node.add(body)
 )
 app.post<{ Body: Input<"take"> }>(
@@ -48,19 +51,30 @@ app.post<Leased>(
 app.post<Leased>(
   "/jobs/:id/fail",
   taking(["lease", "error"], { lease: natural, error: text }),
-  ({ params, body }) => node.fail({ ...params, ...body })
+  ({ params, body }) => node.fail({ ...body, ...params })
 )
 app.post<OfJob>("/jobs/:id/revive", async ({ params }, reply) => {
   await node.revive(params)
   return reply.code(204).send()
 })
-/** A page of 50 jobs, the oldest first. The next one begins after the last `id`. */
-app.get<{ Querystring: { readonly status?: Job["status"]; readonly after?: string } }>(
+/**
+ * Lists 50 jobs, oldest first. For the next page, pass the last job's `id` as `after`, and its
+ * `atMs`. The cursor is a position, so it stays valid when a worker takes or finishes that job.
+ */
+app.get<{ Querystring: { status?: Job["status"]; after?: string; atMs?: number } }>(
   "/jobs",
-  ({ query: { status = "dead", after } }, reply) => {
-    const { jobs } = node.state
-    const last = after === undefined ? undefined : jobs.get(after)
-    const page = byTime(jobs, { only: [status], after: last && [after!, last], limit: 50 })
+  {
+    schema: {
+      querystring: {
+        type: "object",
+        properties: { atMs: natural },
+        dependencies: { after: ["atMs"] }
+      }
+    }
+  },
+  ({ query: { status = "dead", after, atMs } }, reply) => {
+    const cursor = after === undefined ? undefined : ([after, { status, atMs } as Job] as const)
+    const page = byTime(node.state.jobs, { only: [status], after: cursor, limit: 50 })
     reply.send(Array.from(page, ([id, job]) => ({ id, ...job })))
   }
 )

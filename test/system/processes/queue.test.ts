@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
 
-it("a worker dies, its job goes to the next one, and an old lease ends nothing", async () => {
+const makeServer = async () => {
   const folder = temporaryFolder()
   const [port] = await freePorts(1)
   const url = `http://127.0.0.1:${port}`
@@ -19,6 +19,11 @@ it("a worker dies, its job goes to the next one, and an old lease ends nothing",
     const sent = await response.text()
     return { status: response.status, ...(sent !== "" && JSON.parse(sent)) }
   }
+  return { url, start, post }
+}
+
+it("a worker dies, its job goes to the next one, and an old lease ends nothing", async () => {
+  const { url, start, post } = await makeServer()
   const first = await start()
   expect(await post("/jobs", { id: "mail-7", payload: "hi" })).toEqual({ status: 200, isNew: true })
   expect(await post("/jobs", { id: "mail-7", payload: "hi" })).toMatchObject({ isNew: false })
@@ -40,4 +45,27 @@ it("a worker dies, its job goes to the next one, and an old lease ends nothing",
   expect(failed).toEqual({ status: "ready" })
   const ready = await fetch(`${url}/jobs?status=ready`)
   expect(await ready.json()).toMatchObject([{ id: "mail-7", error: "no such address" }])
+})
+
+it("finishes every job whose ID it accepts, and pages past a finished job", async () => {
+  const { url, start, post } = await makeServer()
+  await start()
+  for (const id of [".", "..", "\ud800", "j".repeat(201)])
+    expect(await post("/jobs", { id, payload: 1 })).toMatchObject({ status: 400 })
+  const ids = ["j".repeat(200), "😀".repeat(200), "/%".repeat(100), "a b?c#d;e", "..."]
+  for (const id of ids) await post("/jobs", { id, payload: 1 })
+  const list = (query = {}) => fetch(`${url}/jobs?status=ready&${new URLSearchParams(query)}`)
+  const jobs = (await (await list()).json()) as Array<{ id: string; atMs: number }>
+  expect(jobs).toHaveLength(ids.length)
+  expect((await list({ after: ids[0] })).status).toBe(400)
+
+  for (const { id } of jobs) {
+    const { lease } = await post("/take", { worker: "ann" })
+    expect(await post(`/jobs/${encodeURIComponent(id)}/finish`, { lease })).toEqual({ status: 204 })
+    if (id !== jobs[0]!.id) continue
+    for (const [at, job] of jobs.entries()) {
+      const page = await list({ after: job.id, atMs: job.atMs })
+      expect(await page.json()).toEqual(jobs.slice(at + 1))
+    }
+  }
 })
