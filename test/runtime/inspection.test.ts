@@ -1,5 +1,5 @@
 /** `quorate state` and its like ask a service that runs as a process. */
-import { statSync } from "node:fs"
+import { mkdirSync, statSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it, onTestFinished, vi } from "vitest"
 import { backup, restore } from "../../apps/replicated/cli/backup.ts"
@@ -75,6 +75,11 @@ it("lets a service begin anew with a backup", async () => {
   const nodes = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
   const recovered = ["--backup", file, "--out", out, "--group", "package.json", "--id", "1"]
   assert.match(recover(recovered).stderr!, /is of quorate\/replicated: see quorate restore --help/)
+  const nested = join(folder, "missing", "parents")
+  assert.include(await restore([file, "--out", `${nested}/`]), { code: 0 })
+  assert.match((await restore([file, "--out", nested])).stderr!, /parents is not empty/)
+  // The directory is a freshly mounted volume.
+  mkdirSync(join(out, "lost+found"), { recursive: true })
   const made = await restore([file, "--out", out, "--address", nodes[0]!])
   assert.match(made.stdout!, /Start the instance at .* with it, and the others with empty folders/)
   const folders = [out, join(folder, "data-2"), join(folder, "data-3")]

@@ -3,16 +3,19 @@ import {
   existsSync,
   lstatSync,
   mkdirSync,
+  readdirSync,
   readFileSync,
   statSync,
   symlinkSync,
   writeFileSync
 } from "node:fs"
-import { join } from "node:path"
+import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
+import { encodePlain } from "../../src/base/plainData.ts"
 import { encodeMetadata } from "../../src/log/metadataFile.ts"
 import * as Backup from "../../src/runtime/platform-node/Backup.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
+import { RanCalls } from "../../src/server/ranCalls.ts"
 import { temporaryFolder } from "../support/processes.ts"
 
 const folder = () => {
@@ -27,7 +30,7 @@ const folder = () => {
   write({})
   const run = (id = "1") =>
     recover(["--data", data!, "--out", out!, "--group", group!, "--id", id]).stderr
-  return { data: data!, out: out!, write, run }
+  return { data: data!, out: out!, group: group!, write, run }
 }
 
 it("says what is wrong, and makes nothing", () => {
@@ -44,9 +47,23 @@ it("says what is wrong, and makes nothing", () => {
   assert.match(run()!, /trusts no single member: begin a new group with a backup/)
   write({ durable: false })
   assert.match(run()!, /keeps nothing on disk/)
-  assert.isFalse(existsSync(out) || existsSync(`${out}.making`) || existsSync(`${out}.json`))
+  assert.isFalse(existsSync(out) || existsSync(`${out}.json`))
   mkdirSync(out)
-  assert.match(run()!, /out exists; name a new folder/)
+  assert.match(run()!, /keeps nothing on disk/)
+  assert.deepEqual(readdirSync(out), [])
+  writeFileSync(join(out, "notes.txt"), "")
+  assert.match(run()!, /out is not empty \(it contains notes.txt\)/)
+})
+
+it("recovers a backup into an empty volume whose name ends in a slash", () => {
+  const { out, group } = folder()
+  const file = `${out}.backup`
+  const state = encodePlain([0, new RanCalls().kept, {}])
+  Backup.write(file, { service: "a.v1.B", lane: "slots", index: 7, state })
+  mkdirSync(join(out, "lost+found"), { recursive: true })
+  const { stdout } = recover(["--backup", file, "--out", `${out}/`, "--group", group, "--id", "1"])
+  assert.include(stdout, `--data ${out} --group ${out}.json`)
+  assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
 })
 
 it("reads a backup as it was written, and no other bytes", () => {
@@ -67,4 +84,15 @@ it("reads a backup as it was written, and no other bytes", () => {
   bytes[bytes.length - 5]! ^= 1
   writeFileSync(file, bytes)
   assert.throws(() => Backup.read(file), "it is damaged, or no backup; take another one")
+})
+
+it("keeps a backup intact when overlapping backups to the same file fail", () => {
+  const file = join(temporaryFolder(), "backup")
+  const [first, second] = [new Backup.NewFile(file), new Backup.NewFile(file)]
+  first.write("complete")
+  first.end()
+  second.write("partial")
+  second.drop()
+  assert.strictEqual(readFileSync(file, "utf8"), "complete")
+  assert.deepEqual(readdirSync(dirname(file)), ["backup"])
 })

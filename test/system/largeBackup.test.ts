@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto"
-import { existsSync, truncateSync } from "node:fs"
+import { existsSync, readdirSync, truncateSync } from "node:fs"
 import { join } from "node:path"
 import { Table } from "quorate"
 import { Backup } from "quorate/platform-node"
@@ -59,11 +59,12 @@ it("a large state is restored and backed up in little memory, and only as a whol
 
   const killed = join(folder, "killed")
   const program = runSource("apps/quorate.ts", ["backup", address, killed])
-  await eventually(() => existsSync(`${killed}.new`), 1)
+  const partial = () => readdirSync(folder).find((name) => name.endsWith(".new"))
+  await eventually(() => partial() !== undefined, 1)
   await program.stop("SIGKILL")
   expect(existsSync(killed)).toBe(false)
   truncateSync(again!, ENTRY_BYTES)
-  for (const part of [`${killed}.new`, again!]) {
+  for (const part of [join(folder, partial()!), again!]) {
     const out = join(folder, "refused")
     const why = `${part}: it is damaged, or no backup; take another one`
     expect(await restore([part, "--out", out])).toEqual({

@@ -1,5 +1,4 @@
 /** The commands `quorate backup` and `quorate restore`. */
-import { existsSync, renameSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { parseArgs } from "node:util"
 import * as Effect from "effect/Effect"
@@ -23,8 +22,8 @@ import {
   runCommand,
   Stop
 } from "../../../src/runtime/platform-node/command.ts"
-import { makeEpoch } from "../../../src/runtime/platform-node/epochFolder.ts"
-import { makeFolder, openDirectory } from "../../../src/runtime/platform-node/files/fileDisk.ts"
+import { createDataDirectory, makeEpoch } from "../../../src/runtime/platform-node/epochFolder.ts"
+import { openDirectory } from "../../../src/runtime/platform-node/files/fileDisk.ts"
 import {
   systemErrorRemedy,
   systemErrorText
@@ -35,8 +34,13 @@ import { backup as pbftBackup } from "../../pbft/backup.ts"
 import { Pbft } from "../../pbft/protocol.ts"
 import { makeMachine } from "../machine.ts"
 import { keepPlace } from "../place.ts"
-import { type Described, onFile } from "./saved.ts"
 import { SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
+
+/** The header of a backup file. */
+interface Described extends Pick<About, "name" | "version" | "timeMs" | "addresses"> {
+  readonly index: number
+  readonly stateBytesMax: number
+}
 
 const BACKUP_HELP = `quorate backup: writes the state of a service to a file, as it is at one moment
 
@@ -123,7 +127,7 @@ const RESTORE_HELP = `quorate restore: makes the data folder with which a servic
 
   quorate restore FILE --out FOLDER [--address HOST:PORT]
       FILE                   what quorate backup has written
-      --out FOLDER           the new data folder of the first instance
+      --out FOLDER           the first replica's data directory, which must be new or empty
       --address HOST:PORT    its address, as in its list of nodes; default: that in the backup
 
 Start this instance with the folder, and the others with empty ones: they get the state from it.
@@ -147,21 +151,17 @@ export const restore = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     const { out } = values
     if (file === undefined || another !== undefined || out === undefined)
       throw new Stop(2, "give FILE and --out")
-    if (existsSync(out)) throw new Stop(1, `${out} exists; name a new folder`)
     const { about, state } = onFile(file, () => open<Described & { state: Uint8Array }>(file))
     if ("service" in about)
       throw new Stop(1, `${file} is of a group whose members may lie: see quorate recover --help`)
     if (!("addresses" in about))
       throw new Stop(1, `${file} is of no service: see quorate-kv restore --help`)
     const { address = about.addresses[0]! } = values
-    const making = `${out}.making`
     try {
-      rmSync(making, { recursive: true, force: true })
-      makeFolder(making)
-      onFile(file, () => begin(making, about, state, address))
-      renameSync(making, out)
+      createDataDirectory(out, (staging) =>
+        onFile(file, () => begin(staging, about, state, address))
+      )
     } catch (error) {
-      rmSync(making, { recursive: true, force: true })
       if (error instanceof Stop) throw error
       if (error instanceof GroupInvalid) throw new Stop(1, error.message)
       throw new Stop(1, `${systemErrorText(error)}; ${systemErrorRemedy(error)}`)
@@ -212,4 +212,13 @@ const planned = (config: GroupConfig): GroupPlan => {
   const group = parseGroup(config, "the group")
   if (group instanceof GroupInvalid) throw group
   return planOf(group)
+}
+
+/** @throws Stop with the file's name if `read` throws */
+const onFile = <A>(file: string, read: () => A): A => {
+  try {
+    return read()
+  } catch (error) {
+    throw new Stop(1, `${file}: ${systemErrorText(error)}`)
+  }
 }

@@ -5,7 +5,7 @@
  * A file has a line of JSON, the state, and the digest of both. It is written and read piece by
  * piece, so a large state needs no more memory than a small one.
  */
-import { createHash } from "node:crypto"
+import { createHash, randomBytes } from "node:crypto"
 import {
   closeSync,
   fsyncSync,
@@ -17,10 +17,12 @@ import {
   statSync,
   writeSync
 } from "node:fs"
+import { dirname } from "node:path"
 import { blobOf } from "../../base/blob.ts"
 import { joinBytes, joinPieces, NO_BYTES } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { SavedState } from "../../node/recovery.ts"
+import { syncFolder } from "./files/fileDisk.ts"
 import { systemErrorCode } from "./files/systemError.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
 
@@ -45,6 +47,8 @@ export class NewFile {
   private readonly fd: number
   /** Absent for a pipe or a device. */
   private readonly target: string | undefined
+  /** Receives the bytes. A temporary file is unique, because two backups may overlap. */
+  private readonly path: string
   private readonly digest = createHash("sha256")
   private isOpen = true
 
@@ -53,8 +57,8 @@ export class NewFile {
     const there = file === "-" ? undefined : statSync(file, { throwIfNoEntry: false })
     const isPlain = file !== "-" && (there === undefined || there.isFile())
     this.target = isPlain ? (there === undefined ? file : realpathSync(file)) : undefined
-    const path = this.target === undefined ? file : newOf(this.target)
-    this.fd = file === "-" ? STANDARD_OUTPUT : openSync(path, "w", 0o600)
+    this.path = isPlain ? `${this.target}.${randomBytes(4).toString("hex")}.new` : file
+    this.fd = file === "-" ? STANDARD_OUTPUT : openSync(this.path, isPlain ? "wx" : "w", 0o600)
   }
 
   write(part: string | Uint8Array): void {
@@ -83,14 +87,16 @@ export class NewFile {
   end(): boolean {
     if (this.target !== undefined) fsyncSync(this.fd)
     this.close()
-    if (this.target !== undefined) renameSync(newOf(this.target), this.target)
-    return this.target !== undefined
+    if (this.target === undefined) return false
+    renameSync(this.path, this.target)
+    syncFolder(dirname(this.target))
+    return true
   }
 
   /** Leaves the older file as it is. */
   drop(): void {
     this.close()
-    if (this.target !== undefined) rmSync(newOf(this.target), { force: true })
+    if (this.target !== undefined) rmSync(this.path, { force: true })
   }
 
   private close(): void {
@@ -99,7 +105,6 @@ export class NewFile {
   }
 }
 const FULL_MS = 5
-const newOf = (target: string): string => `${target}.new`
 
 /**
  * Writes the parts of a file, and the digest of them if the file is sealed.

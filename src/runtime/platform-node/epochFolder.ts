@@ -1,5 +1,5 @@
 /** Makes the data folder with which a member begins an epoch that goes on from a saved state. */
-import { appendFileSync } from "node:fs"
+import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { joinPieces, NO_BYTES } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
@@ -15,7 +15,45 @@ import { StoreInvalid } from "../group/Errors.ts"
 import type { GroupPlan } from "../group/groupDescription.ts"
 import { EpochStore } from "../node/epochStore.ts"
 import { ownerOf } from "../node/nodeRun.ts"
-import { FileDisk, openFileDisk } from "./files/fileDisk.ts"
+import { Stop } from "./command.ts"
+import { FileDisk, makeFolder, openFileDisk, syncFolder } from "./files/fileDisk.ts"
+
+/** Holds the files of {@link createDataDirectory} until they are complete. */
+const STAGING = ".quorate-staging"
+
+/**
+ * Creates a data directory with the files that `fill` writes. The directory may already exist if it
+ * is empty, like a freshly mounted volume. A mount point cannot be replaced by a rename, so the
+ * files are staged inside it. If `fill` throws, the directory is left as it was.
+ * @throws Stop if the directory is not empty
+ */
+export const createDataDirectory = <A>(path: string, fill: (staging: string) => A): A => {
+  const existed = existsSync(path)
+  const names = existed ? readdirSync(path) : []
+  const other = names.find((name) => name !== STAGING && name !== "lost+found")
+  if (other !== undefined)
+    throw new Stop(1, `${path} is not empty (it contains ${other}): use a new or empty directory`)
+  const staging = join(path, STAGING)
+  // An interrupted attempt may have left its files behind.
+  rmSync(staging, { recursive: true, force: true })
+  makeFolder(staging)
+  let result: A
+  try {
+    result = fill(staging)
+  } catch (error) {
+    rmSync(staging, { recursive: true })
+    if (!existed) rmdirSync(path)
+    throw error
+  }
+  // Metadata files move last, so that they never refer to a log directory that is missing.
+  const entries = readdirSync(staging, { withFileTypes: true })
+  for (const { name } of entries.sort((a, b) => Number(a.isFile()) - Number(b.isFile()))) {
+    renameSync(join(staging, name), join(path, name))
+    syncFolder(path)
+  }
+  rmdirSync(staging)
+  return result
+}
 
 interface Epoch {
   readonly id: NodeId

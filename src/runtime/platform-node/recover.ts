@@ -18,8 +18,8 @@ import { configOf, type GroupPlan, planOf } from "../group/groupDescription.ts"
 import { EpochStore, SET_ASIDE } from "../node/epochStore.ts"
 import { digestOf, read } from "./Backup.ts"
 import { type Ended, readOptions, runCommand, Stop } from "./command.ts"
-import { makeEpoch, openedDisk, valid } from "./epochFolder.ts"
-import { makeFolder, openDirectory } from "./files/fileDisk.ts"
+import { createDataDirectory, makeEpoch, openedDisk, valid } from "./epochFolder.ts"
+import { openDirectory } from "./files/fileDisk.ts"
 import { readJson } from "./files/readText.ts"
 import { systemErrorRemedy, systemErrorText } from "./files/systemError.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
@@ -58,22 +58,19 @@ export const recover = (args: ReadonlyArray<string>): Ended =>
       parseArgs({ args: [...args], options: { ...options, help } })
     )
     if (values.help === true) return { code: 0, stdout: RECOVER_HELP }
-    const { data, backup, out, group, id, address } = values
+    const { data, backup, group, id, address } = values
+    // The new group file is named after the directory, so a trailing slash must go.
+    const out = values.out?.replace(/(?<=.)\/+$/, "")
     if (out === undefined || (data === undefined) === (backup === undefined))
       throw new Stop(2, "give --out, and --data or --backup")
-    if (fs.existsSync(out)) throw new Stop(1, `${out} exists; name a new folder`)
-    const making = `${out}.making`
     try {
-      fs.rmSync(making, { recursive: true, force: true })
-      makeFolder(making)
-      const stdout =
+      const stdout = createDataDirectory(out, (staging) =>
         data === undefined
-          ? restore(backup!, memberIn(group, id), making, out)
-          : goOn({ ...survivorIn(data, group, id), address }, making, out)
-      fs.renameSync(making, out)
+          ? restore(backup!, memberIn(group, id), staging, out)
+          : goOn({ ...survivorIn(data, group, id), address }, staging, out)
+      )
       return { code: 0, stdout }
     } catch (error) {
-      fs.rmSync(making, { recursive: true, force: true })
       if (error instanceof Stop) throw error
       if (error instanceof GroupInvalid || error instanceof StoreInvalid)
         throw new Stop(1, error.message)
