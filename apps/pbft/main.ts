@@ -81,7 +81,7 @@ const status = (values: Values): void => {
             const led = active ? `led by node ${primary}` : `waits for node ${primary}`
             return `node ${node}: view ${view}, ${led}, slot ${applied}, checkpoint ${stable}`
           }),
-          Effect.catch(() => Effect.succeed(`node ${node}: no answer`))
+          Effect.catch(() => Effect.succeed(`node ${node}: unknown (no reply)`))
         ),
       { concurrency: "unbounded" }
     )

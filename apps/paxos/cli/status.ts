@@ -13,6 +13,7 @@ import { NotDone } from "./results.ts"
 
 /** Nodes that are down or stuck do not answer. */
 const ANSWER_MS_MAX = 2_000
+const UNKNOWN = "unknown"
 
 export const STATUS = Command.make("status", {}, () =>
   Effect.gen(function* () {
@@ -26,35 +27,42 @@ export const STATUS = Command.make("status", {}, () =>
       // The next call names the nodes that do not answer.
       Effect.ignore
     )
-    const print = (node: number, it: NodeStatus) => {
-      const known = knownOf(it, stores.get(node))
-      return Console.log(json ? JSON.stringify({ node, ...known }) : line(node, known))
-    }
+    const print = (node: number, it: NodeStatus) =>
+      Console.log(statusLine(node, it, stores.get(node), json))
     yield* status.replies({}, { timeoutMs: ANSWER_MS_MAX }).pipe(
       Stream.runForEach(({ from, message }) => print(from, message)),
       Effect.catchTag("CallFailed", ({ outcomes }) => {
         const silent = outcomes.filter(({ outcome }) => outcome !== "replied")
-        return Effect.forEach(silent, ({ node, detail = "no answer" }) =>
-          Console.error(`node ${node}: ${detail}`)
+        return Effect.forEach(silent, ({ node, detail = "no reply" }) =>
+          Console.error(`node ${node}: ${UNKNOWN} (${detail})`)
         ).pipe(Effect.andThen(new NotDone()))
       })
     )
   })
 ).pipe(Command.withDescription("Prints how far each node is, and what its store has."))
 
-const knownOf = (it: NodeStatus, result: Result | undefined) => {
-  const { leader, accepted, applied, version } = it
-  const { keys = 0, bytes = 0 } = result?.answers[0]?.size ?? {}
-  // Not everybody may know how large the store is.
-  const mayRead = result?.outcome !== Result_Outcome.DENIED
-  const store = mayRead && { revision: `${result?.revision ?? 0}`, keys, bytes }
-  return { leader, accepted, applied, ...store, version: version || "unknown" }
-}
-
-const line = (node: number, status: ReturnType<typeof knownOf>): string => {
-  const { leader, accepted, applied, revision, keys, bytes, version } = status
+/**
+ * Formats a node's status as text or JSON.
+ * @param size the node's reply to the size query; `undefined` if it did not reply in time
+ */
+export const statusLine = (
+  node: number,
+  { leader, accepted, applied, version }: Omit<NodeStatus, "$typeName">,
+  size: Result | undefined,
+  json: boolean
+): string => {
+  const store = storeOf(size)
+  if (json) return JSON.stringify({ node, leader, accepted, applied, ...store, version })
   const role = leader === node ? "leads" : leader === 0 ? "has no leader" : `follows node ${leader}`
   const slots = `ran ${applied} of ${accepted} slots`
-  const data = revision === undefined ? "" : `revision ${revision}, ${keys} keys, ${bytes} bytes; `
-  return `node ${node}: ${role}, ${slots}; ${data}version ${version}`
+  const data = store && `revision ${store.revision}, ${store.keys} keys, ${store.bytes} bytes; `
+  return `node ${node}: ${role}, ${slots}; ${data ?? ""}version ${version}`
+}
+
+/** Returns `undefined` if the client is not authorized to read the size of the store. */
+const storeOf = (result: Result | undefined) => {
+  if (result === undefined) return { revision: UNKNOWN, keys: UNKNOWN, bytes: UNKNOWN }
+  if (result.outcome === Result_Outcome.DENIED) return undefined
+  const { keys, bytes } = result.answers[0]!.size!
+  return { revision: `${result.revision}`, keys, bytes }
 }

@@ -45,7 +45,14 @@ it("tells by its exit code whether the command did what was asked", async () => 
   const [incomplete, status] = await run("status")
   assert.strictEqual(incomplete, 1)
   assert.match(status, /^node 1: .*; revision 3, 3 keys, 103 bytes; version \d+\.\d+\.\d+$/m)
-  assert.match(status, /^node 3: no link/m)
+  assert.match(status, /^node 3: unknown \(no link/m)
+
+  // Without a quorum, the remaining node may be stale.
+  const file = join(cluster.folder, "backup")
+  writeFileSync(file, "the previous backup")
+  await cluster.kill(2)
+  assert.notStrictEqual((await run("backup", file))[0], 0)
+  assert.strictEqual(readFileSync(file, "utf8"), "the previous backup")
 })
 
 it("restores a backup that was made while clients write, and no damaged one", async () => {
