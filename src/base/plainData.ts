@@ -5,7 +5,7 @@
  * proto2 and editions, whose defaults are in a prototype. Equal data in equal order has equal bytes
  * on every machine. An object with two references to it is written twice.
  */
-import { bytesIn, joinBytes, NO_BYTES } from "./bytes.ts"
+import { bytesIn, joinBytes, joinPieces, NO_BYTES } from "./bytes.ts"
 import { lastOf } from "./lastOf.ts"
 import { type Page, RESTS_FROM, type Rest, Table } from "./Table.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "./wire.ts"
@@ -92,34 +92,63 @@ export const encodePieces = (value: unknown): ReadonlyArray<Uint8Array> => [
 ]
 
 /**
- * Encodes data that nobody changes, piece by piece, and does little for each of them: also where
- * the data are an object with a million entries, or have one as a part.
+ * Encodes immutable data incrementally. Each step produces about 64 KiB, except that it never splits
+ * a table entry, a `Map`, a `Set` or a scalar, and lists the keys of an object at once.
+ * @param entriesMax truncates a table, array or object to its first entries
  * @throws NotPlain
  */
-export function* encodeSteps(value: unknown): Generator<Uint8Array, void> {
+export function* encodeSteps(
+  value: unknown,
+  entriesMax = Number.POSITIVE_INFINITY
+): Generator<Uint8Array, void> {
   const writer = new Writer(2 * PIECE_BYTES)
-  yield* writeSteps(writer, value, [])
+  yield* writeSteps(writer, value, [], entriesMax)
   if (writer.length > 0) yield writer.take()
 }
 
-/** What lies deeper is written in one step. */
-const STEPS_DEPTH = 2
-
-function* writeSteps(to: Writer, value: unknown, path: Path): Generator<Uint8Array, void> {
+function* writeSteps(
+  to: Writer,
+  value: unknown,
+  path: Path,
+  entriesMax = Number.POSITIVE_INFINITY
+): Generator<Uint8Array, void> {
+  if (value instanceof Table) return yield* writeTableSteps(to, value, path, entriesMax)
+  const isArray = Array.isArray(value)
+  if (path.length >= DEPTH_MAX || !(isArray || isPlainObject(value)))
+    return write(to, value, path, undefined)
+  const keys = isArray ? undefined : Object.keys(value)
+  const count = Math.min((keys ?? (value as Array<unknown>)).length, entriesMax)
   to.reserve(FIXED_BYTES_MAX)
-  if (value instanceof Table) {
-    begin(to, TAG.table, value.size)
+  begin(to, isArray ? TAG.array : TAG.object, count)
+  for (let i = 0; i < count; i++) {
+    const key = keys?.[i]
+    if (key !== undefined) writeString(to, key)
+    path.push(key === undefined ? i : `.${key}`)
+    const item: unknown = Reflect.get(value, key ?? i)
+    if (typeof item === "object") yield* writeSteps(to, item, path)
+    else write(to, item, path, undefined)
+    path.pop()
+    if (to.length >= PIECE_BYTES) yield to.take()
+  }
+}
+
+function* writeTableSteps(
+  to: Writer,
+  table: Table<unknown>,
+  path: Path,
+  entriesMax: number
+): Generator<Uint8Array, void> {
+  to.reserve(FIXED_BYTES_MAX)
+  begin(to, TAG.table, Math.min(table.size, entriesMax))
+  if (entriesMax >= table.size) {
     yield to.take()
-    for (const page of value.pages) yield* piecesOfPage(page, path)
-  } else if (path.length < STEPS_DEPTH && isPlainObject(value)) {
-    const keys = Object.keys(value)
-    begin(to, TAG.object, keys.length)
-    for (const key of keys) {
-      writeString(to, key)
-      yield* writeSteps(to, value[key], [...path, `.${key}`])
-      if (to.length >= PIECE_BYTES) yield to.take()
-    }
-  } else write(to, value, path, undefined)
+    for (const page of table.pages) yield* piecesOfPage(page, path)
+    return
+  }
+  for (const [key, value] of table.entries({ limit: entriesMax })) {
+    writeEntry(to, key, value, path)
+    if (to.length >= PIECE_BYTES) yield to.take()
+  }
 }
 
 const isPlainObject = (value: unknown): value is Record<string, unknown> => {
@@ -544,6 +573,74 @@ export function* cutPlain(pieces: Iterable<Uint8Array>): Generator<Uint8Array, v
   }
   if (rest.length > 0 || around.length > 0) throw new NotPlain("bytes: they hold no plain data")
 }
+
+/** An entry of a table or an object, or an array element with its index. */
+export type PlainEntry = readonly [key: string | number, value: unknown]
+
+/**
+ * Decodes an encoded table, array or object entry by entry, while its bytes arrive. Memory use is
+ * proportional to the largest piece or entry, not to the collection.
+ */
+export class EntryDecoder {
+  private readonly reader = new Reader()
+  private pending: Array<Uint8Array> = []
+  private pendingBytes = 0
+  /** An incomplete entry is retried once its bytes have doubled, so the total work is linear. */
+  private retryBytes = 0
+  private header: { readonly tag: number; readonly count: number } | undefined
+  private decoded = 0
+
+  /**
+   * Accepts the next piece, which may end anywhere, and returns the entries that are ready.
+   * @throws NotPlain if the bytes are not an encoded collection
+   */
+  push(piece: Uint8Array): ReadonlyArray<PlainEntry> {
+    this.pending.push(piece)
+    this.pendingBytes += piece.length
+    return this.pendingBytes < this.retryBytes ? [] : this.decode()
+  }
+
+  /** Returns the remaining entries. @throws NotPlain if bytes are missing or left over */
+  end(): ReadonlyArray<PlainEntry> {
+    const entries = this.decode()
+    if (this.decoded !== this.header?.count || this.pendingBytes > 0) throw notCollection()
+    return entries
+  }
+
+  private decode(): ReadonlyArray<PlainEntry> {
+    const { reader } = this
+    const bytes = joinPieces(this.pending)
+    const entries: Array<PlainEntry> = []
+    let consumed = 0
+    reader.set(bytes, 0, bytes.length)
+    if (this.header === undefined) {
+      const header = { tag: reader.byte(), count: reader.uint() }
+      if (!reader.ok) return entries
+      if (!COLLECTIONS.has(header.tag)) throw notCollection()
+      this.header = header
+      consumed = reader.at
+    }
+    const hasKeys = PAIRS.has(this.header.tag)
+    while (this.decoded < this.header.count) {
+      if (hasKeys) pass(reader)
+      pass(reader)
+      // The entry ends in a later piece.
+      if (!reader.ok) break
+      reader.set(bytes, consumed, bytes.length)
+      entries.push([hasKeys ? readString(reader, reader.byte()) : this.decoded, read(reader, 1)])
+      if (!reader.ok) throw notCollection()
+      this.decoded++
+      consumed = reader.at
+    }
+    this.pending = [bytes.subarray(consumed)]
+    this.pendingBytes = bytes.length - consumed
+    this.retryBytes = 2 * this.pendingBytes
+    return entries
+  }
+}
+const COLLECTIONS: ReadonlySet<number> = new Set([TAG.array, TAG.object, TAG.table])
+const notCollection = (): NotPlain =>
+  new NotPlain("invalid bytes: expected one complete table, array or object")
 
 /** Passes a value, or only the beginning of one that holds others. */
 const passInto = (from: Reader): { left: number; readonly isTable: boolean } | undefined => {

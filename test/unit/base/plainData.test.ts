@@ -5,6 +5,7 @@ import {
   cutPlain,
   decodePlain,
   decodeSteps,
+  EntryDecoder,
   encodePlain,
   encodeSteps,
   NotPlain
@@ -60,17 +61,60 @@ describe("plain data", () => {
     )
   })
 
-  it("is encoded in small steps, however many entries an object or a table has", () => {
+  it("is encoded in small steps, however large or deep its collections are", () => {
     const [object, table] = [{} as Record<string, string>, new Table<string>()]
     for (let i = 0; i < 20_000; i++) {
       object[`key ${i}`] = `value ${i}`
       table.set(`key ${i}`, `value ${i}`)
     }
-    for (const value of [object, { table, object }]) {
+    const array = Object.values(object)
+    for (const value of [object, { table, object }, array, [{ a: { table, object, array } }]]) {
       const pieces = [...encodeSteps(value)]
       expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
       expect(Buffer.concat(pieces)).toEqual(Buffer.from(encodePlain(value)))
     }
+  })
+
+  it("is truncated to its first entries in small steps", () => {
+    const tableOf = (size: number) => {
+      const table = new Table<number[]>()
+      for (let i = 0; i < size; i++) table.set(`${1e9 + i}`, [i, i])
+      return table
+    }
+    const pieces = [...encodeSteps(tableOf(10_000), 9_999)]
+    expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
+    expect(Buffer.concat(pieces).equals(encodePlain(tableOf(9_999)))).toBe(true)
+    const first = (value: unknown) => decodePlain(Buffer.concat([...encodeSteps(value, 1)]))
+    expect([first([[1, 2], 3]), first({ a: [1, 2], b: 3 })]).toEqual([[[1, 2]], { a: [1, 2] }])
+  })
+
+  it("is decoded entry by entry from arbitrary pieces, and only if it is complete", () => {
+    const decode = (bytes: Uint8Array, length: number) => {
+      const decoder = new EntryDecoder()
+      const entries = []
+      for (let at = 0; at < bytes.length; at += length)
+        entries.push(...decoder.push(bytes.subarray(at, at + length)))
+      return [...entries, ...decoder.end()]
+    }
+    const pairs = fc.array(fc.tuple(units, plain), { maxLength: 4 })
+    fc.assert(
+      fc.property(pairs, fc.integer({ min: 1, max: 9 }), (entries, length) => {
+        const [object, table] = [Object.fromEntries(entries), new Table<unknown>()]
+        for (const [key, value] of entries) table.set(key, value)
+        for (const value of [object, table, entries]) {
+          const expected = 
+            value instanceof Table || Array.isArray(value)
+              ? [...value.entries()]
+              : Object.entries(value)
+          const bytes = encodePlain(value)
+          expect(encodePlain(decode(bytes, length))).toEqual(encodePlain(expected))
+          expect(() => decode(bytes.subarray(0, -1), length)).toThrow(NotPlain)
+        }
+      }),
+      { numRuns: 50 }
+    )
+    expect(() => decode(encodePlain("text"), 9)).toThrow(NotPlain)
+    expect(new EntryDecoder().push(encodePlain(["a", "b"]).subarray(0, -1))).toEqual([[0, "a"]])
   })
 
   it("arrives in any pieces, and is cut where decoding can go on", () => {
