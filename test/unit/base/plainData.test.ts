@@ -102,7 +102,7 @@ describe("plain data", () => {
         const [object, table] = [Object.fromEntries(entries), new Table<unknown>()]
         for (const [key, value] of entries) table.set(key, value)
         for (const value of [object, table, entries]) {
-          const expected = 
+          const expected =
             value instanceof Table || Array.isArray(value)
               ? [...value.entries()]
               : Object.entries(value)
