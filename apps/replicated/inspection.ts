@@ -1,8 +1,10 @@
 /**
- * Shows the state to people outside: see `npx quorate state`. A state never changes, so all pieces
- * are of one moment, and to keep it for so long costs nothing.
+ * Serves the state to `quorate state` and `quorate backup`. States are immutable, so a request takes
+ * a consistent snapshot by keeping a reference. All work on a snapshot runs in throttled steps: see
+ * inspectionLimits.ts.
  */
 import type { MessageInitShape } from "@bufbuild/protobuf"
+import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import {
   type AboutSchema,
@@ -21,6 +23,7 @@ import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { Failed } from "../../src/runtime/protocol/Failed.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { isRecord } from "./changes.ts"
+import { type Export, Exports, makeThrottle } from "./inspectionLimits.ts"
 import { type Instance, STALE_MS_MAX } from "./instance.ts"
 
 /** What an instance tells about its group. */
@@ -34,8 +37,10 @@ export interface Surroundings {
   readonly ownerKey?: Uint8Array | undefined
 }
 
-/** Bytes of a message. The instance does other work between two of them. */
-const PIECE_BYTES = 524_288
+/** The size of a message, and thus of the output of one step. */
+const PIECE_BYTES = 262_144
+/** The maximum number of clients that follow the commands; each one encodes every result. */
+export const FOLLOWERS_MAX = 16
 /** A state with more parts than this is a collection itself. */
 const PARTS_MAX = 100
 
@@ -46,14 +51,15 @@ export const inspectionOf = <State>(
   const { ownerKey } = about
   const answer = <A>(
     { operator, clientKey }: { readonly operator: boolean | undefined; clientKey: Uint8Array },
-    items: AsyncIterable<A>
+    items: Stream.Stream<A, Failed>
   ): Stream.Stream<A, Failed> =>
     ownerKey === undefined || operator === true || bytesEqual(clientKey, ownerKey)
-      ? Stream.fromAsyncIterable(items, failed)
+      ? items
       : Stream.fail(new Failed({ code: "invalid", detail: NOT_OWNER }))
+  const [show, follow] = [makeShow(instance, about), makeFollow(instance)]
   const protocol = Inspection.protocol({
-    show: ({ call, message }) => answer(call, show(instance, about, message)),
-    follow: ({ call }) => answer(call, follow(instance))
+    show: ({ call, message }) => answer(call, show(message)),
+    follow: ({ call }) => answer(call, Stream.fromAsyncIterable(follow(), failed))
   })
   return { ...protocol, spec: { ...protocol.spec, isForClients: true } }
 }
@@ -62,12 +68,43 @@ export const NOT_OWNER = "only the owner of this instance may look, with its key
 const failed = (error: unknown): Failed =>
   new Failed({ code: "unavailable", detail: thrownText(error) })
 
-async function* show<State>(
+const attempt = <A>(run: () => A): Effect.Effect<A, Failed> =>
+  Effect.try({ try: run, catch: failed })
+
+type Piece = MessageInitShape<typeof PieceSchema>
+
+const makeShow = <State>(instance: Instance<State>, surroundings: Surroundings) => {
+  const throttle = makeThrottle()
+  const exports = new Exports()
+  const piecesOf = (data: Export): Stream.Stream<Piece, Failed> =>
+    Stream.unfold(data, () =>
+      Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
+        bytes === undefined ? undefined : ([{ bytes }, data] as const)
+      )
+    )
+  return (question: Question): Stream.Stream<Piece, Failed> =>
+    Effect.gen(function* () {
+      const isNewest = yield* Effect.promise(() => instance.isNewestWithin(STALE_MS_MAX))
+      const { about, data } = yield* throttle(
+        attempt(() => snapshotOf(instance, surroundings, question, isNewest))
+      )
+      const header = Stream.succeed<Piece>({ about })
+      if (question.entriesMax === 0) return header
+      yield* Effect.acquireRelease(
+        attempt(() => exports.add(data, performance.now())),
+        () => Effect.sync(() => exports.delete(data))
+      )
+      return Stream.concat(header, piecesOf(data))
+    }).pipe(Stream.unwrap)
+}
+
+/** Describes the requested part of the current state. Its `data` is encoded lazily. */
+const snapshotOf = <State>(
   instance: Instance<State>,
   { name, version, address, group }: Surroundings,
-  { path, entriesMax }: Question
-): AsyncGenerator<MessageInitShape<typeof PieceSchema>, void> {
-  const isNewest = await instance.isNewestWithin(STALE_MS_MAX)
+  { path, entriesMax }: Question,
+  isNewest: boolean
+) => {
   const { state, index } = instance
   const part = partAt(state, path)
   const { nodes, stateBytesMax = 0 } = group()
@@ -88,10 +125,7 @@ async function* show<State>(
         : [],
     ...sizeOf(part)
   }
-  yield { about }
-  if (entriesMax === 0) return
-  const shown = entriesMax === undefined ? part : cut(part, entriesMax)
-  for (const bytes of messagesOf(encodeSteps(shown))) yield { bytes }
+  return { about, data: messagesOf(encodeSteps(part, entriesMax)) }
 }
 
 /** Joins small pieces, and cuts large ones: a single entry may be larger than a message. */
@@ -137,35 +171,36 @@ const sizeOf = (part: unknown): { readonly size?: bigint } => {
 const partOf = (name: string, part: unknown): MessageInitShape<typeof PartSchema> => {
   const { size } = sizeOf(part)
   if (size !== undefined) return { name, size }
+  const isSequence = typeof part === "string" || part instanceof Uint8Array
+  if (isSequence && part.length > SHORT_BYTES) return { name }
   const value = encodePlain(part)
   return { name, ...(value.length <= SHORT_BYTES && { value }) }
 }
 const SHORT_BYTES = 1_000
-
-const cut = (part: unknown, limit: number): unknown => {
-  if (part instanceof Table) {
-    const first = new Table<unknown>()
-    for (const [key, value] of part.entries({ limit })) first.set(key, value)
-    return first
-  }
-  if (Array.isArray(part)) return part.slice(0, limit)
-  return isRecord(part) ? Object.fromEntries(firstOf(part, limit)) : part
-}
 
 const firstOf = (part: Record<string, unknown>, count: number) =>
   Object.keys(part)
     .slice(0, count)
     .map((key) => [key, part[key]] as const)
 
-async function* follow<State>(
-  instance: Instance<State>
-): AsyncGenerator<MessageInitShape<typeof RanSchema>, void> {
-  for await (const change of instance.changes(instance.position))
-    yield "reset" in change
-      ? { index: BigInt(change.index) }
-      : {
-          index: BigInt(change.index),
-          command: change.command,
-          answer: encodePlain(change.answer)
-        }
+const makeFollow = <State>(instance: Instance<State>) => {
+  let followers = 0
+  return async function* (): AsyncGenerator<MessageInitShape<typeof RanSchema>, void> {
+    if (followers === FOLLOWERS_MAX)
+      throw new Error(`too many clients are following (limit: ${FOLLOWERS_MAX}): retry later`)
+    followers++
+    try {
+      for await (const change of instance.changes(instance.position))
+        yield "reset" in change
+          ? { index: BigInt(change.index) }
+          : {
+              index: BigInt(change.index),
+              command: change.command,
+              answer: encodePlain(change.answer)
+            }
+    } finally {
+      // A canceled request gets here only after the next command, and holds memory until then.
+      followers--
+    }
+  }
 }

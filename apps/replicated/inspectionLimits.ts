@@ -1,0 +1,68 @@
+/**
+ * Inspection shares a thread with the replica's commands, and a read-only client can request it.
+ * Whatever such a client sends, this file keeps two invariants: inspection occupies at most about
+ * half of the event loop, and at most {@link EXPORTS_MAX} snapshots are kept alive for it.
+ */
+import * as Effect from "effect/Effect"
+import * as Semaphore from "effect/Semaphore"
+
+/** Runs one synchronous step of an inspection request. */
+export type Throttle = <A, E>(step: Effect.Effect<A, E>) => Effect.Effect<A, E>
+
+/**
+ * Returns a throttle that runs one step at a time, and then idles for as long as the step took.
+ * Its queue has at most one entry per stream (`streamsMax`); an interrupted request leaves it.
+ */
+export const makeThrottle = (): Throttle => {
+  const turn = Semaphore.makeUnsafe(1)
+  return (step) =>
+    Effect.gen(function* () {
+      const startMs = performance.now()
+      const result = yield* Effect.exit(step)
+      yield* Effect.sleep(Math.max(1, performance.now() - startMs))
+      return yield* result
+      // A client must not be able to skip the idle time by canceling its request.
+    }).pipe(Effect.uninterruptible, turn.withPermits(1))
+}
+
+/** The maximum number of concurrent exports, backups included, on one replica. */
+export const EXPORTS_MAX = 8
+/** An export that has not been read for this many milliseconds may lose its slot to a new export. */
+export const EXPORT_STALL_MS = 10_000
+
+/** The remaining bytes of a snapshot. Calling `return` releases the snapshot. */
+export type Export = Generator<Uint8Array, void>
+
+/** The exports in progress. A slow client keeps its slot until another client needs the slot. */
+export class Exports {
+  private readonly lastReadMs = new Map<Export, number>()
+
+  /** @throws Error if every slot holds an export that is being read */
+  add(added: Export, nowMs: number): void {
+    if (this.lastReadMs.size === EXPORTS_MAX) {
+      const [stalest, readMs] = [...this.lastReadMs].reduce((a, b) => (b[1] < a[1] ? b : a))
+      if (nowMs - readMs < EXPORT_STALL_MS)
+        throw new Error(
+          `too many exports and backups in progress (limit: ${EXPORTS_MAX}): retry later`
+        )
+      this.delete(stalest)
+    }
+    this.lastReadMs.set(added, nowMs)
+  }
+
+  /**
+   * Returns the next bytes, or `undefined` at the end.
+   * @throws Error if the export lost its slot, so that it cannot be mistaken for a complete export
+   */
+  read(from: Export, nowMs: number): Uint8Array | undefined {
+    if (!this.lastReadMs.has(from))
+      throw new Error(`export canceled after stalling for ${EXPORT_STALL_MS} ms: read it faster`)
+    this.lastReadMs.set(from, nowMs)
+    return from.next().value ?? undefined
+  }
+
+  delete(ended: Export): void {
+    this.lastReadMs.delete(ended)
+    ended.return()
+  }
+}
