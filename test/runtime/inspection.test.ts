@@ -1,10 +1,17 @@
 /** `quorate state` and its like ask a service that runs as a process. */
-import { mkdirSync, statSync } from "node:fs"
+import { mkdirSync, readdirSync, readFileSync, statSync } from "node:fs"
 import { join } from "node:path"
-import { assert, it, onTestFinished, vi } from "vitest"
+import { createClient } from "@connectrpc/connect"
+import { Table } from "quorate"
+import { replicated } from "quorate/replicated"
+import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { backup, restore } from "../../apps/replicated/cli/backup.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
+import { FOLLOWERS_MAX } from "../../apps/replicated/inspection.ts"
+import { EXPORTS_MAX } from "../../apps/replicated/inspectionLimits.ts"
 import { seats } from "../../examples/booking/seats.ts"
+import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
+import { transportTo } from "../../src/runtime/platform-node/http2/connectTransport.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
 import { freePorts, runSource, temporaryFolder } from "../support/processes.ts"
 
@@ -91,17 +98,29 @@ it("lets a service begin anew with a backup", async () => {
   assert.deepEqual(await started[2]!.book({ seat: "A2", user: "bob" }), { seat: "A2", number: 2 })
 })
 
-it("says that an instance is cut off, also where a program asks", async () => {
+it("shows the state of a partitioned replica with a warning, but does not back it up", async () => {
   const nodes = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
   const [first, ...others] = await Promise.all(
     nodes.map((_, i) => seats.start({ nodes, self: i + 1, data: temporaryFolder() }))
   )
   onTestFinished(() => first!.stop())
   await first!.book({ seat: "A1", user: "ann" })
+  const folder = temporaryFolder()
+  const file = join(folder, "seats.backup")
+  await backup([nodes[1]!, file])
+  const saved = readFileSync(file)
   await Promise.all(others.map((node) => node.stop()))
   const said = vi.spyOn(process.stderr, "write").mockReturnValue(true)
   onTestFinished(() => said.mockRestore())
-  const { stdout } = await state([nodes[0]!, "owners", "--csv"])
+  const [{ stdout }, overview, failed] = await Promise.all([
+    state([nodes[0]!, "owners", "--csv"]),
+    state([nodes[0]!]),
+    backup([nodes[0]!, file])
+  ])
+  assert.strictEqual(failed.code, 1)
+  assert.match(failed.stderr!, /cannot reach a quorum, so its state may be stale/)
+  assert.deepEqual([readFileSync(file), readdirSync(folder)], [saved, ["seats.backup"]])
+  assert.match(overview.stdout!, /does not answer +unknown\n/)
   assert.strictEqual(stdout, "key,value\r\nA1,ann\r\n")
   assert.match(String(said.mock.calls), /is cut off from the others: .* Ask another instance/)
 })
@@ -111,4 +130,78 @@ it("tells what there is if somebody has mistyped it", async () => {
   const told = async (...args: ReadonlyArray<string>) => (await state([address, ...args])).stderr!
   assert.match(await told("owner"), /there is no part owner; there are: owners, bookings/)
   assert.match(await told("owners", "A2"), /owners has no A2 now; to see what there is: quorate/)
+})
+
+describe("inspection of a large state", () => {
+  const ROWS = 4_000
+  const start = async (text: string) => {
+    const rows = new Table<string>()
+    for (let i = 0; i < ROWS; i++) rows.set(`${ROWS + i}`, text)
+    const archive = replicated({
+      name: "archive",
+      state: () => ({ rows, list: ["a", "b"], owners: { A1: "ann" }, count: 0 }),
+      commands: { deleteLast: (state) => state.rows.delete(`${2 * ROWS - 1}`) }
+    })
+    const address = `127.0.0.1:${(await freePorts(1))[0]}`
+    const node = await archive.start({ nodes: address, data: temporaryFolder() })
+    onTestFinished(() => node.stop())
+    return { address, node }
+  }
+
+  it("streams any collection as JSON Lines from one snapshot", async () => {
+    const text = "x".repeat(500)
+    const { address, node } = await start(text)
+    /** Returns the lines, and calls `written` before each write to standard output completes. */
+    const linesOf = async (part: string, written = async (): Promise<unknown> => undefined) => {
+      let output = ""
+      const write = vi.spyOn(process.stdout, "write").mockImplementation((lines, done: any) => {
+        output += lines
+        written().then(done)
+        return true
+      })
+      const { code } = await state([address, part, "--jsonl"])
+      write.mockRestore()
+      assert.strictEqual(code, 0)
+      return output.trimEnd().split("\n")
+    }
+    const rows = await linesOf("rows", () => node.deleteLast(undefined).then(() => undefined))
+    const expected = Array.from({ length: ROWS }, (_, i) => ({ key: `${ROWS + i}`, value: text }))
+    assert.deepEqual(
+      rows,
+      expected.map((row) => JSON.stringify(row))
+    )
+    assert.deepEqual(await linesOf("list"), ['{"key":0,"value":"a"}', '{"key":1,"value":"b"}'])
+    assert.deepEqual(await linesOf("owners"), ['{"key":"A1","value":"ann"}'])
+    assert.match((await state([address, "count", "--jsonl"])).stderr!, /count is not a collection/)
+
+    const closed = async () => Object.assign(new Error("broken pipe"), { code: "EPIPE" })
+    assert.isBelow(
+      (await linesOf("rows", closed)).length,
+      ROWS / 2,
+      "it stops when the pipe closes"
+    )
+  })
+
+  it("limits exports and followers that do not read, and keeps serving commands", async () => {
+    const { address, node } = await start("x".repeat(2_500))
+    const client = createClient(Inspection, transportTo(address, undefined))
+    const end = new AbortController()
+    onTestFinished(() => end.abort())
+    const firstOf = (stream: AsyncIterable<unknown>) =>
+      stream[Symbol.asyncIterator]()
+        .next()
+        .then(() => "accepted", String)
+    const exports = await Promise.all(
+      Array.from({ length: EXPORTS_MAX + 1 }, () =>
+        firstOf(client.show({ path: ["rows"], entriesMax: 4e9 }, { signal: end.signal }))
+      )
+    )
+    assert.match(exports.filter((it) => it !== "accepted").join(), /too many exports/)
+    const followers = Array.from({ length: FOLLOWERS_MAX + 1 }, () =>
+      firstOf(client.follow({}, { signal: end.signal }))
+    )
+    assert.match(await Promise.race(followers), /too many clients are following/)
+    assert.isTrue(await node.deleteLast(undefined))
+    assert.match((await state([address])).stdout!, /^rows +3999$/m)
+  })
 })

@@ -50,7 +50,8 @@ const BACKUP_HELP = `quorate backup: writes the state of a service to a file, as
       FILE                   an older backup stays until the new one is on disk. Links are followed;
                              "-" is the standard output
 ${SOURCE_HELP}
-The service goes on meanwhile.
+The service remains available. The backup contains every command that was acknowledged before it
+began; if the replica cannot reach a quorum, the backup fails and FILE is unchanged.
 Where instances may lie, more than two thirds of them agree on the state. Then begin anew with
 quorate recover --backup. Groups with learners have no backup.
 
@@ -88,10 +89,13 @@ export const backup = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
       })
     let [isFile, what] = [false, ""]
     if (group === undefined) {
-      const { about, state } = await new Source(positionals[0]!, values).open()
-      const described = describe(about)
-      what = whatIn(described)
-      isFile = await write(described, state)
+      // A stale state must never replace a newer backup.
+      const source = new Source(positionals[0]!, values)
+      isFile = await source.stream({ linearizable: true }, ({ about, state }) => {
+        const described = describe(about)
+        what = whatIn(described)
+        return write(described, state)
+      })
     } else {
       const { state, ...about } = await agreedState(group, key)
       what = `the state after slot ${about.index}`

@@ -1,4 +1,5 @@
 /** Output of `quorate state`, for people and for programs. */
+import type { PlainEntry } from "../../../src/base/plainData.ts"
 import { Table } from "../../../src/base/Table.ts"
 import { shown } from "../../../src/runtime/platform-node/CommandLine.ts"
 import { isRecord } from "../changes.ts"
@@ -22,16 +23,21 @@ const HIDDEN = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_C}\uFEFF]/gu
 const visible = (text: string): string =>
   text.replaceAll(HIDDEN, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`)
 
-/** JSON has no bytes, no tables and no large integers. They become base64, objects and texts. */
+/** Formats plain data as JSON: bytes as base64, tables as objects, bigints and NaN as strings. */
 export const jsonOf = (value: unknown, indent = 0): string => {
   const plain = (_: string, part: unknown) => {
     if (part instanceof Uint8Array) return Buffer.from(part).toString("base64")
     if (typeof part === "bigint") return String(part)
+    if (typeof part === "number" && !Number.isFinite(part)) return String(part)
     return part instanceof Table ? Object.fromEntries(part.entries()) : part
   }
   // It escapes line breaks in texts itself. Those that are left part its own lines.
   return (JSON.stringify(value, plain, indent) ?? "null").split("\n").map(visible).join("\n")
 }
+
+/** Formats entries as JSON Lines. Every line has the same two fields, whatever its value is. */
+export const jsonLines = (entries: ReadonlyArray<PlainEntry>): string =>
+  entries.map(([key, value = null]) => `${jsonOf({ key, value })}\n`).join("")
 
 const CHARS_MAX = 40
 

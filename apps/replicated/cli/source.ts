@@ -45,16 +45,31 @@ export interface Shown<State = Uint8Array> {
   readonly state: State
 }
 
+interface Selection {
+  /** The keys that lead to a part of the state. Default: the whole state. */
+  readonly path?: ReadonlyArray<string>
+  /** Truncates a collection to its first entries. Default: all entries. */
+  readonly entriesMax?: number | undefined
+  /** The address of the replica. Default: the address of the source. */
+  readonly at?: string
+  /** Fails unless a quorum confirms that the replica is up to date. Default: only warns. */
+  readonly linearizable?: boolean
+}
+
 /** Calls to one instance. */
 interface Line {
   readonly show: (
     question: MessageInitShape<typeof QuestionSchema>,
-    options: { readonly signal: AbortSignal }
+    options: Cancelable
   ) => AsyncIterable<Piece>
-  readonly follow: (nothing: object) => AsyncIterable<Ran>
+  readonly follow: (nothing: object, options: Cancelable) => AsyncIterable<Ran>
 }
 
-export const isAddress = (text: string): boolean => /^[^\s/]+:\d+$/.test(text)
+interface Cancelable {
+  readonly signal: AbortSignal
+}
+
+const isAddress = (text: string): boolean => /^[^\s/]+:\d+$/.test(text)
 
 export class Source {
   readonly address: string
@@ -84,29 +99,43 @@ export class Source {
     entriesMax?: number,
     at = this.address
   ): Promise<Shown> {
-    const { about, state } = await this.open(path, entriesMax, at)
-    const parts: Array<Uint8Array> = []
-    for await (const bytes of state) parts.push(bytes)
-    return { about, state: new Uint8Array(Buffer.concat(parts)) }
+    return this.stream({ path, entriesMax, at }, async ({ about, state }) => {
+      const parts: Array<Uint8Array> = []
+      for await (const bytes of state) parts.push(bytes)
+      return { about, state: new Uint8Array(Buffer.concat(parts)) }
+    })
   }
 
-  /** The same, for a state that nobody needs as a whole. The instance waits for a slow reader. */
-  async open(
-    path: ReadonlyArray<string> = [],
-    entriesMax?: number,
-    at = this.address
-  ): Promise<Shown<AsyncIterable<Uint8Array>>> {
+  /**
+   * Passes a consistent snapshot to `use` piece by piece, with backpressure. The request is canceled
+   * when `use` settles.
+   * @throws Stop
+   */
+  async stream<A>(
+    { path = [], entriesMax, at = this.address, linearizable = false }: Selection,
+    use: (shown: Shown<AsyncIterable<Uint8Array>>) => Promise<A>
+  ): Promise<A> {
     const question = { path: [...path], ...(entriesMax !== undefined && { entriesMax }) }
-    const late = new AbortController()
-    const timer = setTimeout(() => late.abort(LATE), ANSWER_MS_MAX)
-    const { signal } = late
+    const request = new AbortController()
+    const timer = setTimeout(() => request.abort(LATE), ANSWER_MS_MAX)
+    const { signal } = request
     const pieces = this.read(at, (line) => line.show(question, { signal }))
-    const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
-    const about = first?.about
-    if (about === undefined) throw new Stop(1, `${at} ended before it had shown its state`)
-    if (!about.isThere) throw new Stop(1, await this.missing(path, at))
-    if (about.role === Role.CUT_OFF && at === this.address) this.warn(about)
-    return { about, state: bytesOf(pieces) }
+    try {
+      const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
+      const about = first?.about
+      if (about === undefined) throw new Stop(1, `${at} ended before it had shown its state`)
+      if (about.role === Role.CUT_OFF && linearizable)
+        throw new Stop(
+          1,
+          `${at} cannot reach a quorum, so its state may be stale: use another replica`
+        )
+      if (!about.isThere) throw new Stop(1, await this.missing(path, at))
+      if (about.role === Role.CUT_OFF && at === this.address) this.warn(about)
+      return await use({ about, state: bytesOf(pieces) })
+    } finally {
+      request.abort()
+      await pieces.return()
+    }
   }
 
   /** Also where only a program reads the output. */
@@ -133,8 +162,13 @@ export class Source {
   }
 
   /** Emits each command that runs from now on. Throws {@link Stop} in the end. */
-  follow(): AsyncIterable<Ran> {
-    return this.read(this.address, (line) => line.follow({}))
+  async *follow(): AsyncGenerator<Ran, void> {
+    const request = new AbortController()
+    try {
+      yield* this.read(this.address, (line) => line.follow({}, { signal: request.signal }))
+    } finally {
+      request.abort()
+    }
   }
 
   private async *read<A>(

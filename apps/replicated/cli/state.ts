@@ -2,7 +2,7 @@
 import { parseArgs } from "node:util"
 import { type About, Role } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { errorText } from "../../../src/base/errorText.ts"
-import { decodePlain } from "../../../src/base/plainData.ts"
+import { decodePlain, EntryDecoder } from "../../../src/base/plainData.ts"
 import { Table } from "../../../src/base/Table.ts"
 import { shown } from "../../../src/runtime/platform-node/CommandLine.ts"
 import {
@@ -12,11 +12,15 @@ import {
   Stop
 } from "../../../src/runtime/platform-node/command.ts"
 import {
+  systemErrorCode,
+  systemErrorText
+} from "../../../src/runtime/platform-node/files/systemError.ts"
+import {
   environmentSecret,
   lookingTextOf
 } from "../../../src/runtime/platform-node/keys/sharedSecret.ts"
 import { NOT_OWNER } from "../inspection.ts"
-import { columnsOf, csv, jsonOf, rowOf, textTable } from "./print.ts"
+import { columnsOf, csv, jsonLines, jsonOf, rowOf, textTable } from "./print.ts"
 import { SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
 
 const HELP = `quorate state: shows the state of a service, while it runs
@@ -24,11 +28,14 @@ const HELP = `quorate state: shows the state of a service, while it runs
   quorate state HOST:PORT                what there is, and how each instance is
   quorate state HOST:PORT jobs           the first entries of a part
   quorate state HOST:PORT jobs mail-7    one of them
+  quorate state HOST:PORT jobs --jsonl   stream a collection as JSON Lines, for jq or DuckDB
   quorate state HOST:PORT --follow       each command that runs from now on, with its answer
   quorate state --make-key               prints a key that may only look
       HOST:PORT              the address of any instance, as in its list of nodes
       --all                  all entries of the part
       --json, --csv          all that was asked for, for programs
+      --jsonl                print {"key":…,"value":…} for each entry of a table, array or object,
+                             from one consistent snapshot and without loading it into memory
 ${SOURCE_HELP}
 Whoever has the secret may do everything. Give others the key that may only look: it is made of the
 secret, takes its place in their QUORATE_SECRET, and lasts as long as the secret does.
@@ -42,6 +49,7 @@ const OPTIONS = {
   "make-key": FLAG,
   all: FLAG,
   json: FLAG,
+  jsonl: FLAG,
   csv: FLAG,
   follow: FLAG,
   help: FLAG
@@ -60,6 +68,7 @@ export const state = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     if (address === undefined) throw new Stop(2, "give HOST:PORT")
     const source = new Source(address, values)
     if (values.follow === true) return follow(source)
+    if (values.jsonl === true) return exportLines(source, path)
     if (values.json === true)
       return { code: 0, stdout: `${jsonOf(decodePlain((await source.show(path)).state), 2)}\n` }
     if (path.length === 0) return overview(source)
@@ -73,9 +82,31 @@ export const state = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     const columns = columnsOf(rows)
     if (values.csv === true) return { code: 0, stdout: csv(columns, rows) }
     const left = Number(got.about.size) - rows.length
-    const more = left > 0 ? `${left} more: --all shows them\n` : ""
+    const more = left > 0 ? `${left} more: use --all or --jsonl\n` : ""
     return { code: 0, stderr: more + stderr, stdout: textTable(columns, rows) }
   })
+
+const exportLines = (source: Source, path: ReadonlyArray<string>): Promise<Ended> =>
+  source.stream({ path }, async ({ about, state }) => {
+    if (about.size === undefined)
+      throw new Stop(1, `${path.join(" ") || "the state"} is not a collection: use --json`)
+    const decoder = new EntryDecoder()
+    for await (const piece of state)
+      if (!(await print(jsonLines(decoder.push(piece))))) return { code: 0 }
+    await print(jsonLines(decoder.end()))
+    return { code: 0, stderr: aboutOf(about) }
+  })
+
+/**
+ * Writes to standard output, with backpressure. Returns false if the reader has closed the pipe.
+ * @throws Stop if the write fails for any other reason
+ */
+const print = async (text: string): Promise<boolean> => {
+  const error = await new Promise((written) => process.stdout.write(text, written))
+  if (error && systemErrorCode(error) !== "EPIPE")
+    throw new Stop(1, `failed to write to standard output: ${systemErrorText(error)}`)
+  return !error
+}
 
 const entriesOf = (part: object): Iterable<readonly [string | number, unknown]> =>
   part instanceof Table || Array.isArray(part) ? part.entries() : Object.entries(part)
@@ -115,7 +146,8 @@ const overview = async (source: Source): Promise<Ended> => {
         return { instance, is: ROLES[role], command: Number(index) }
       } catch (stop) {
         const why = stop instanceof Stop ? stop.line : ""
-        return { instance, is: why.includes(NOT_OWNER) ? "is not yours" : "does not answer" }
+        const is = why.includes(NOT_OWNER) ? "is not yours" : "does not answer"
+        return { instance, is, command: "unknown" }
       }
     })
   )
@@ -128,7 +160,7 @@ const follow = async (source: Source): Promise<Ended> => {
   for await (const { index, command, answer } of source.follow()) {
     const what =
       command === "" ? "(commands are missing)" : `${shown(command)} ${jsonOf(decodePlain(answer))}`
-    process.stdout.write(`${index} ${what}\n`)
+    if (!(await print(`${index} ${what}\n`))) return { code: 0 }
   }
   return { code: 1, stderr: `quorate state: ${source.address} has ended\n` }
 }

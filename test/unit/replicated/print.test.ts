@@ -1,5 +1,5 @@
 import { assert, describe, it } from "vitest"
-import { csv, jsonOf, rowOf, textTable } from "../../../apps/replicated/cli/print.ts"
+import { csv, jsonLines, jsonOf, rowOf, textTable } from "../../../apps/replicated/cli/print.ts"
 
 describe("output of quorate state", () => {
   it("quotes CSV fields that contain separators", () => {
@@ -12,6 +12,18 @@ describe("output of quorate state", () => {
     assert.include(jsonOf(row), "\\u009b2J\\u202e")
     assert.deepEqual(JSON.parse(jsonOf(row)), row)
     assert.notMatch(textTable(["hidden"], [row]), /[\u009b\u202e]/)
+  })
+
+  it("prints one JSON line per entry without losing values that JSON lacks", () => {
+    const value = [2n ** 70n, Number.NaN, -Infinity, Uint8Array.of(1, 2), "a\nb"]
+    assert.strictEqual(
+      jsonLines([
+        ["a", value],
+        [1, undefined]
+      ]),
+      `{"key":"a","value":["${2n ** 70n}","NaN","-Infinity","AQI=","a\\nb"]}\n` +
+        `{"key":1,"value":null}\n`
+    )
   })
 
   it("keeps a field named key apart from the key of its entry", () => {
