@@ -81,6 +81,9 @@ export const wrongWith = (command: Command, reads = false): string | undefined =
       bytes += bytesOf(operation)
     }
     if (writesTwice(branch)) return "two operations write the same key"
+    // Each of them may scan the whole change history without finding anything.
+    if (branch.length > 1 && branch.filter((it) => it.operation.case === "changes").length > 1)
+      return "a branch has several changes operations (limit: 1): use one range that covers all"
     const lonely = branch.find(
       ({ operation: { case: kind } }) => kind === "second" || kind === "raise"
     )

@@ -15,9 +15,21 @@ import type { Change, State } from "./store.ts"
 type Answer = MessageInitShape<typeof AnswerSchema>
 type Item = MessageInitShape<typeof ItemSchema>
 
-/** The bytes that ranges and changes may still take in a result. */
+/**
+ * The maximum number of items in all the ranges of one result. Encoding an item takes several
+ * microseconds however small it is, so a limit on bytes alone would allow 250 ms per request.
+ */
+export const RANGE_ITEMS_MAX = 1_024
+/**
+ * A page of changes ends with the revision that reaches this many items. It is larger than a page
+ * of a range, because a backup must keep up with the writers.
+ */
+export const CHANGES_ITEMS_MAX = 4_096
+
+/** What ranges and changes may still add to a result. */
 export interface Room {
   bytes: number
+  rangeItems: number
 }
 
 /** The size of what an operation gets, which is never left out. */
@@ -38,7 +50,15 @@ export const lookUp = (
   { case: kind, value }: Operation["operation"],
   room: Room
 ): Answer => {
-  if (kind === "range") return fill(itemsIn(state, value), value.limit, room)
+  if (kind === "range") {
+    const page = fill(
+      itemsIn(state, value),
+      Math.min(value.limit || Infinity, room.rangeItems),
+      room
+    )
+    room.rangeItems -= page.items.length
+    return page
+  }
   if (kind === "changes") return changesAfter(state, value, room)
   if (kind === "size") {
     const { items, bytes, seconds, temporary } = state
@@ -69,7 +89,8 @@ const changesAfter = (state: ReadOnly<State>, wanted: Changes, room: Room): Answ
   if (after >= state.revision) return {}
   const [[, [oldest]] = ["", []]] = state.changes.entries()
   if (oldest === undefined || after + 1n < oldest.revision) return { forgotten: true }
-  return fill(changesFrom(state, Number(after) + 1, range), range?.limit ?? 0, room)
+  const limit = Math.min(range?.limit || Infinity, CHANGES_ITEMS_MAX)
+  return fill(changesFrom(state, Number(after) + 1, range), limit, room)
 }
 
 function* changesFrom(
@@ -80,7 +101,7 @@ function* changesFrom(
   const has = range === undefined ? () => true : within(range)
   for (const [, block] of changes.entries(blockKey(first))) {
     const wanted = block.filter(({ key, revision }) => revision >= first && has(key))
-    yield* Map.groupBy(wanted, ({ revision }) => revision).values()
+    if (wanted.length > 0) yield* Map.groupBy(wanted, ({ revision }) => revision).values()
   }
 }
 
@@ -91,13 +112,13 @@ const within = (range: Range): ((key: string) => boolean) => {
   return (key) => key.startsWith(prefix) && key >= start && (end === "" || key < end)
 }
 
-/** Takes the first groups, as long as they fit. `limit` 0: no limit. */
-const fill = (groups: Iterable<Group>, limit: number, room: Room): Answer => {
+/** Takes the first groups, as long as they fit. */
+const fill = (groups: Iterable<Group>, limit: number, room: Room) => {
   const items: Array<Item> = []
   for (const group of groups) {
     if (group.length === 0) continue
     const bytes = group.reduce((sum, { key, value }) => sum + sizeOf(key, value), 0)
-    if (bytes > room.bytes || (limit > 0 && items.length >= limit)) return { items, more: true }
+    if (bytes > room.bytes || items.length >= limit) return { items, more: true }
     room.bytes -= bytes
     items.push(...group.map(itemOf))
   }

@@ -13,7 +13,7 @@ import {
   ResultSchema
 } from "../../gen/paxos/v1/store_pb.ts"
 import { charsOf, wrongWith } from "./commands.ts"
-import { blockKey, gotBytes, lookUp, sizeOf } from "./lookUp.ts"
+import { blockKey, gotBytes, lookUp, RANGE_ITEMS_MAX, sizeOf } from "./lookUp.ts"
 import { changed, denied, type Rules } from "./roles.ts"
 import { keep, overdue, remove, renew } from "./temporaryKeys.ts"
 
@@ -181,7 +181,7 @@ const answersOf = (
   // Nobody expects that a `get` leaves out an item. A range may be cut, and says so.
   const got = operations.reduce((sum, { operation }) => sum + gotBytes(state, operation), 0)
   if (got > RESULT_BYTES_MAX) return { outcome: Result_Outcome.TOO_LARGE, revision, origin }
-  const room = { bytes: RESULT_BYTES_MAX - got }
+  const room = { bytes: RESULT_BYTES_MAX - got, rangeItems: RANGE_ITEMS_MAX }
   const answers = operations.map(({ operation }) => lookUp(state, operation, room))
   return { outcome, revision, origin, answers }
 }

@@ -15,6 +15,7 @@ import {
   renew,
   wrongWith
 } from "../../../apps/paxos/commands.ts"
+import { CHANGES_ITEMS_MAX, RANGE_ITEMS_MAX } from "../../../apps/paxos/lookUp.ts"
 import {
   apply,
   CHANGES_BYTES_MIN,
@@ -172,6 +173,20 @@ describe("the store", () => {
     expect(left).toEqual([3, 1, 0])
   })
 
+  it("limits the items in a result, however small they are", () => {
+    const state = initial()
+    for (let i = 0; i <= CHANGES_ITEMS_MAX; i++) run(state, put(`${i}`, ""))
+    const pages = (...operations: ReadonlyArray<OperationInit>) =>
+      run(state, commandOf(...operations)).answers.map(({ items, more }) => [items.length, more])
+    const range = (limit: number) => ({ case: "range", value: { limit } }) as const
+    expect(pages({ case: "changes", value: {} }, range(24), range(0), range(1e9))).toEqual([
+      [CHANGES_ITEMS_MAX, true],
+      [24, true],
+      [RANGE_ITEMS_MAX - 24, true],
+      [0, true]
+    ])
+  })
+
   it("remembers its last changes only, and says which it has forgotten", () => {
     const state = initial()
     const changes = (after: number, prefix = "") =>
@@ -238,6 +253,10 @@ describe("a command is refused if", () => {
       { ...get("a"), compare: [{ key: bytes("a"), test: { case: "revision", value: 1n } }] }
     ],
     ["a revision has no origin", commandOf({ case: "changes", value: { after: 1n } })],
+    [
+      "a branch has several changes operations (limit: 1): use one range that covers all",
+      commandOf({ case: "changes", value: {} }, { case: "changes", value: {} })
+    ],
     ["an operation is empty", commandOf(none)],
     ["a put has no key", put("", "a")],
     ["a get has no key", get("")],
