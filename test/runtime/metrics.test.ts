@@ -210,6 +210,23 @@ describe("the endpoint for Prometheus", () => {
     }).pipe(Effect.scoped)
   )
 
+  it.live("reads the metrics once for requests that are pipelined in one packet", () =>
+    Effect.gen(function* () {
+      const { context, url } = yield* metricsOn(0)
+      let reads = 0
+      Context.get(context, CurrentMetrics)!.add(() => {
+        reads++
+        return []
+      })
+      const request = "GET /metrics HTTP/1.1\r\nhost: localhost\r\n"
+      const socket = connect(Number(new URL(url).port), "127.0.0.1")
+      socket.write(`${`${request}\r\n`.repeat(19)}${request}connection: close\r\n\r\n`)
+      const responses = yield* Effect.promise(() => socket.setEncoding("utf8").toArray())
+      assert.lengthOf(responses.join("").match(/200 OK/g)!, 20)
+      assert.strictEqual(reads, 1)
+    }).pipe(Effect.scoped)
+  )
+
   it.live("goes on when a metric of the program cannot be read", () =>
     Effect.gen(function* () {
       const { context, url } = yield* metricsOn(0)

@@ -52,11 +52,13 @@ export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, 
       const metrics = new Metrics()
       metrics.add(processMetrics)
       const { ready = nodesReady(metrics), listening } = options
+      const scrape = oncePerTurn(() => prometheusText(metrics.read()))
+      const debug = oncePerTurn(() => debugText(metrics))
       const pages = new Map<string, Page>([
-        ["/metrics", async () => ({ text: prometheusText(metrics.read()), type: EXPOSITION_TYPE })],
+        ["/metrics", async () => ({ text: await scrape(), type: EXPOSITION_TYPE })],
         ["/healthz", async () => ({ text: "this process runs\n" })],
         ["/readyz", readyPage(ready)],
-        ["/debug", async (isNear) => (isNear ? { text: debugText(metrics) } : FAR)]
+        ["/debug", async (isNear) => (isNear ? { text: await debug() } : FAR)]
       ])
       const names = () => [
         hostname(),
@@ -71,6 +73,19 @@ export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, 
       return metrics
     })
   )
+
+/**
+ * Shares one rendering among the requests of an event-loop turn. A single packet can carry
+ * thousands of pipelined requests, and the application's gauges may be expensive.
+ */
+const oncePerTurn = (render: () => string): (() => Promise<string>) => {
+  let next: Promise<string> | undefined
+  return () =>
+    (next ??= new Promise((turn) => setImmediate(turn)).then(() => {
+      next = undefined
+      return render()
+    }))
+}
 
 const hostOf = (address: string): string => hostAndPort(address).host
 

@@ -86,11 +86,16 @@ const withImports = (file: DescFile, found = new Set<DescFile>()): ReadonlySet<D
   return found
 }
 
+/** Encoding a descriptor takes milliseconds, and an unauthenticated client can ask repeatedly. */
+const encoded = new WeakMap<DescFile, Uint8Array>()
+const bytesOf = (file: DescFile): Uint8Array => {
+  if (!encoded.has(file)) encoded.set(file, toBinary(FileDescriptorProtoSchema, file.proto))
+  return encoded.get(file)!
+}
+
 const filesOf = (file: DescFile | undefined, asked: string): Answer => {
   if (file === undefined) return unknown(asked)
-  const fileDescriptorProto = [...withImports(file)].map(({ proto }) =>
-    toBinary(FileDescriptorProtoSchema, proto)
-  )
+  const fileDescriptorProto = [...withImports(file)].map(bytesOf)
   return { case: "fileDescriptorResponse", value: { fileDescriptorProto } }
 }
 
