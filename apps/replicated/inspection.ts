@@ -1,7 +1,7 @@
 /**
- * Serves the state to `quorate state` and `quorate backup`. States are immutable, so a request takes
- * a consistent snapshot by keeping a reference. All work on a snapshot runs in throttled steps: see
- * inspectionLimits.ts.
+ * Serves the state to `quorate state` and `quorate backup`. States are immutable, so a request
+ * takes a consistent snapshot by keeping a reference. All work on a snapshot runs in throttled
+ * steps: see inspectionLimits.ts.
  */
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"

@@ -27,7 +27,7 @@ export const makeThrottle = (): Throttle => {
 
 /** The maximum number of concurrent exports, backups included, on one replica. */
 export const EXPORTS_MAX = 8
-/** An export that has not been read for this many milliseconds may lose its slot to a new export. */
+/** An export that is not read for this many milliseconds may lose its slot to a new export. */
 export const EXPORT_STALL_MS = 10_000
 
 /** The remaining bytes of a snapshot. Calling `return` releases the snapshot. */

@@ -92,8 +92,8 @@ export const encodePieces = (value: unknown): ReadonlyArray<Uint8Array> => [
 ]
 
 /**
- * Encodes immutable data incrementally. Each step produces about 64 KiB, except that it never splits
- * a table entry, a `Map`, a `Set` or a scalar, and lists the keys of an object at once.
+ * Encodes immutable data incrementally. Each step produces about 64 KiB, except that it never
+ * splits a table entry, a `Map`, a `Set` or a scalar, and lists the keys of an object at once.
  * @param entriesMax truncates a table, array or object to its first entries
  * @throws NotPlain
  */

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs"
 import { join } from "node:path"
 import { CommandLine } from "quorate/platform-node"
-import { assert, it, onTestFinished } from "vitest"
+import { assert, it, onTestFinished, vi } from "vitest"
 import { backup, restore } from "../../apps/replicated/cli/backup.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
 import { queue } from "../../examples/queue/queue.ts"
@@ -36,7 +36,15 @@ it("the commands of the guide look into a queue, and back it up", async () => {
   const lines = blocks.flatMap(({ language, code }) => (language === "sh" ? code.split("\n") : []))
   const shown = blocks.find(({ language }) => language === "text")!.code
   const outputs: Array<string> = []
+  let streamed = ""
+  const write = vi.spyOn(process.stdout, "write").mockImplementation((text, done: any) => {
+    streamed += text
+    done()
+    return true
+  })
+  onTestFinished(() => write.mockRestore())
   for (const line of lines) outputs.push(await run(line))
+  assert.match(streamed, /^\{"key":"mail-7","value":\{.*"worker":"bob".*\}\}\n.+\n.+\n$/)
   // Columns are as wide as the addresses.
   const [seen, wanted] = [outputs[0]!, `${shown}\n`].map((text) => text.replaceAll(/ +/g, " "))
   assert.strictEqual(seen, wanted)

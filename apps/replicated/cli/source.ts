@@ -107,8 +107,8 @@ export class Source {
   }
 
   /**
-   * Passes a consistent snapshot to `use` piece by piece, with backpressure. The request is canceled
-   * when `use` settles.
+   * Passes a consistent snapshot to `use` piece by piece, with backpressure. The request is
+   * canceled when `use` settles.
    * @throws Stop
    */
   async stream<A>(
