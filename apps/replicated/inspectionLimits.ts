@@ -15,13 +15,13 @@ export type Throttle = <A, E>(step: Effect.Effect<A, E>) => Effect.Effect<A, E>
  */
 export const makeThrottle = (): Throttle => {
   const turn = Semaphore.makeUnsafe(1)
+  // A step is uninterruptible, so that a client cannot skip the idle time by canceling.
   return (step) =>
     Effect.gen(function* () {
       const startMs = performance.now()
       const result = yield* Effect.exit(step)
       yield* Effect.sleep(Math.max(1, performance.now() - startMs))
       return yield* result
-      // A client must not be able to skip the idle time by canceling its request.
     }).pipe(Effect.uninterruptible, turn.withPermits(1))
 }
 
