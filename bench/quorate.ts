@@ -37,7 +37,7 @@ export const writeGroup = async (
   const among = { link: "link", tcp: "tcp", unary: "link", "unary-alone": "unary" } as const
   const transport = among[settings.transport]
   const { voteFanOut = 0 } = settings
-  const own = { group: "bench", faults, durable, links, transport, voteFanOut }
+  const own = { group: "bench", faults, durable, links, clients: "any", transport, voteFanOut }
   const shape = { ...own, ...(few && { f: 0 }) }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
   await writeFile(join(settings.folder, GROUP), JSON.stringify({ ...shape, nodes }))

@@ -10,9 +10,9 @@ const USAGE = `hetpaxos: learners that trust different nodes
       whom, and who can wait for ever; --svg also draws it. Exits with 1 if no protocol can
   serve GROUP --id N --key FILE --data FOLDER [--init]
       runs node N of a log until it is told to stop; --init makes the folder, at the first start
-  append GROUP TEXT [--learner NAME]
+  append GROUP TEXT [--learner NAME] [--key FILE]
       appends a text to the log, and prints its place there
-  follow GROUP [--from PLACE] [--learner NAME]
+  follow GROUP [--from PLACE] [--learner NAME] [--key FILE]
       prints the texts of the log from this place on, by default from 1, and those to come
   reference acceptor|learner|proposer CONFIG
       takes part in a cluster of the Rust reference: see apps/hetpaxos/reference/README.md`
@@ -42,11 +42,11 @@ const main = async (): Promise<void> => {
     return (await import("./reference/main.ts")).runReference(group, what)
   if (group !== undefined && more.length === 0) {
     const { append, check, follow, serve } = await import("./run.ts")
-    if (command === "append" && what !== undefined) return append(what, { group, learner })
+    if (command === "append" && what !== undefined) return append(what, { group, learner, key })
     if (what === undefined) {
       if (command === "check") return check(group, svg)
       if (command === "follow" && /^[1-9]\d{0,8}$/.test(from))
-        return follow(Number(from), { group, learner })
+        return follow(Number(from), { group, learner, key })
       if (command === "serve" && id !== undefined && key !== undefined && data !== undefined)
         return serve({ group, id, key, data, init })
     }

@@ -27,9 +27,9 @@ export const check = async (group: string, svg: string | undefined): Promise<voi
 }
 
 /** Reads the learner graph of a group file. */
-export const readGraph = (group: string): Promise<LearnerGraph> =>
+export const readGraph = (group: string, key?: string): Promise<LearnerGraph> =>
   Group.use(({ system }) => Effect.sync(() => graphOf(system))).pipe(
-    Effect.provide(NodeGroup.layerFile(group)),
+    Effect.provide(NodeGroup.layerFile(group, { key })),
     Effect.runPromise
   )
 
@@ -43,7 +43,7 @@ interface Member {
 
 /** Runs one node until it is told to stop. Warns of learners that can make the log wait. */
 export const serve = async ({ group, id, data, key, init }: Member): Promise<void> => {
-  for (const line of waitsOf(await readGraph(group))) console.error(line)
+  for (const line of waitsOf(await readGraph(group, key))) console.error(line)
   Replica.layer(hetpaxos(log)).pipe(
     Layer.provide(
       NodeGroup.layerMember(group, Number(id), { dataFolder: data, init, key, watch: true })
@@ -58,9 +58,10 @@ const texts = clientOf(log)
 interface Client {
   readonly group: string
   readonly learner: string | undefined
+  readonly key: string | undefined
 }
-const run = <E>({ group, learner }: Client, program: Effect.Effect<void, E, HetPaxos>): void => {
-  const links = NodeGroup.layerFile(group, learner === undefined ? {} : { learner })
+const run = <E>({ group, ...options }: Client, program: Effect.Effect<void, E, HetPaxos>): void => {
+  const links = NodeGroup.layerFile(group, options)
   program.pipe(Effect.provide(HetPaxos.layer.pipe(Layer.provide(links))), runMain)
 }
 

@@ -1,4 +1,4 @@
-/** Writes the files of a group: what it is, and a private key for each node. */
+/** Writes the files of a group: what it is, a private key for each node, and one for clients. */
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
@@ -9,12 +9,17 @@ import { NodeGroup } from "quorate/platform-node"
  */
 export const writeGroup = (folder: string, addresses: ReadonlyArray<string>): string => {
   mkdirSync(folder, { recursive: true })
-  const nodes = addresses.map((address, i) => {
+  const writeKey = (file: string): string => {
     const { privateKey, publicKey } = NodeGroup.generateKey()
-    writeFileSync(keyFile(folder, i + 1), privateKey, { mode: 0o600, flag: "wx" })
-    return { id: i + 1, address, key: publicKey }
+    writeFileSync(file, privateKey, { mode: 0o600, flag: "wx" })
+    return publicKey
+  }
+  const nodes = addresses.map((address, i) => {
+    return { id: i + 1, address, key: writeKey(keyFile(folder, i + 1)) }
   })
-  const group = { group: "pbft", faults: "byzantine", durable: true, links: "encrypted", nodes }
+  // Clients use this key by default, because it is next to the group file.
+  const clients = [writeKey(join(folder, "client.pem"))]
+  const group = { group: "pbft", faults: "byzantine", durable: true, clients, nodes }
   const file = join(folder, "group.json")
   writeFileSync(file, `${JSON.stringify(group, undefined, 2)}\n`, { flag: "wx" })
   return file

@@ -69,7 +69,7 @@ const client = (values: Values): void => {
 }
 
 const status = (values: Values): void => {
-  const links = NodeGroup.layerFile(values.group!, { tls: tlsOf(values).tls })
+  const links = NodeGroup.layerFile(values.group!, { key: values.key, tls: tlsOf(values).tls })
   Effect.gen(function* () {
     const { members } = (yield* Group).system
     const pbft = yield* Pbft
@@ -116,7 +116,7 @@ const node = ["group", "id", "data", "key"] as const
 const tls = ["ca", "cert", "cert-key"] as const
 await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of which f may lie)", {
   keygen: {
-    about: "writes a group file for this machine, and a private key for each node",
+    about: "writes a group file for this machine, and private keys for the nodes and a client",
     needs: ["out"],
     takes: ["nodes"],
     run: keygen
@@ -136,7 +136,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
   status: {
     about: "prints how far each node is",
     needs: ["group"],
-    takes: [...tls],
+    takes: ["key", ...tls],
     run: status
   },
   backup: {

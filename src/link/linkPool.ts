@@ -40,8 +40,15 @@ export interface GroupName {
   readonly name: string
   readonly digest: Uint8Array
 }
+/**
+ * Returns why a group rejects a host, if it does.
+ * @param peerKey the key that the host has proven; `undefined` on a plaintext link
+ */
+export type CheckHost = (peerKey: Uint8Array | undefined) => Goodbye | undefined
+
 interface Offered extends GroupName {
   readonly port: ChannelPort
+  readonly checkHost: CheckHost
 }
 
 export class LinkPool {
@@ -67,11 +74,23 @@ export class LinkPool {
     return { links: this.links.size, channels, targets: this.pooled.size }
   }
 
-  /** Lets other hosts open channels of a group, until the result is called. */
-  offer({ name, digest }: GroupName, port: ChannelPort): () => void {
-    const group = { name, digest, port }
+  /**
+   * Lets other hosts open channels of a group, until the result is called.
+   * @param checkHost a host that it rejects never reaches `port`; by default it rejects none
+   */
+  offer(
+    { name, digest }: GroupName,
+    port: ChannelPort,
+    checkHost: CheckHost = () => undefined
+  ): () => void {
+    const group = { name, digest, port, checkHost }
     this.groups.add(group)
     return () => void this.groups.delete(group)
+  }
+
+  /** Returns true if at least one offered group admits the host with this key. */
+  admits(peerKey: Uint8Array): boolean {
+    return [...this.groups].some(({ checkHost }) => checkHost(peerKey) === undefined)
   }
 
   keepChannel(target: Target, port: LastingChannelPort): LastingChannel {
@@ -149,7 +168,7 @@ export class LinkPool {
       handshake,
       unary,
       nowMs: clock.nowMs,
-      offered: (theirs) => this.ownerOf(theirs, remote),
+      offered: (theirs) => this.ownerOf(theirs, link.core.session?.proven?.peerKey, remote),
       opened: () => {
         wasOpen = true
         host?.opened(link)
@@ -171,20 +190,38 @@ export class LinkPool {
   }
 
   /** The group that a peer opens a channel for, or why there is none. */
-  private ownerOf(theirs: Hello, remote: string): ChannelPort | Goodbye {
+  private ownerOf(
+    theirs: Hello,
+    peerKey: Uint8Array | undefined,
+    remote: string
+  ): ChannelPort | Goodbye {
     if (this.stopping !== undefined) return this.stopping
+    const admits = ({ checkHost }: Offered): boolean => checkHost(peerKey) === undefined
     const named = [...this.groups].filter(({ name }) => name === theirs.group)
-    const group = named.find(({ digest }) => bytesEqual(digest, theirs.groupDigest)) ?? named[0]
     // With another digest the group's own check refuses the peer, and says what differs.
-    if (group !== undefined) return group.port
-    const others = [...new Set([...this.groups].map(({ name }) => `"${name}"`))].join(", ")
+    const group =
+      named.find(({ digest }) => bytesEqual(digest, theirs.groupDigest)) ??
+      named.find(admits) ??
+      named[0]
+    const answer =
+      group === undefined
+        ? this.noSuchGroup(theirs, [...this.groups].filter(admits))
+        : (group.checkHost(peerKey) ?? group.port)
+    if ("code" in answer) {
+      const end = { what: "channel", by: "us", goodbye: answer, text: textOf(answer) } as const
+      this.options.broke(remote, end, false)
+    }
+    return answer
+  }
+
+  /** @param visible the groups that admit the peer, which must not learn the names of the others */
+  private noSuchGroup(theirs: Hello, visible: ReadonlyArray<GroupName>): Goodbye {
+    const others = [...new Set(visible.map(({ name }) => `"${name}"`))].join(", ")
     const what = `this host has no group "${theirs.group}", but ${others}`
     const isYoung = this.options.clock.nowMs() < this.bornMs + this.options.limits.helloTimeoutMs
-    const goodbye: Goodbye = isYoung
+    return isYoung
       ? { code: "not_ready", detail: `${what}: it started just now` }
       : { code: "wrong_group", detail: `${what}: check the address in the group file` }
-    this.options.broke(remote, { what: "channel", by: "us", goodbye, text: textOf(goodbye) }, false)
-    return goodbye
   }
 }
 

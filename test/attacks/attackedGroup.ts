@@ -63,7 +63,7 @@ export class AttackedGroup {
     const nodes = ports.map((port, i) => {
       return { id: i + 1, address: `127.0.0.1:${port}`, key: keys[i]!.publicKey }
     })
-    const file = { group: "attacked", faults, durable: true, links: "encrypted", nodes }
+    const file = { group: "attacked", faults, durable: true, clients: "any", nodes }
     return new AttackedGroup(protocol, keys, { ...file, ...JSON.parse(more) })
   }
 

@@ -14,7 +14,7 @@ const startOne = async (): Promise<number> => {
   const folder = join(temporaryFolder(), "keys")
   const ports = await freePorts(4)
   const at = ports.flatMap((port) => ["--address", `127.0.0.1:${port}`])
-  const args = ["--group", "proven", "--nodes", "4", "--links", "encrypted", "--out", folder, ...at]
+  const args = ["--group", "proven", "--nodes", "4", "--clients", "any", "--out", folder, ...at]
   expect(keygen(args)).toMatchObject({ code: 0 })
   const key = join(folder, "node-1.pem")
   const member = NodeGroup.layerMember(join(folder, "group.json"), 1, { key })

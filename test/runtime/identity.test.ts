@@ -76,8 +76,8 @@ const caller = (file: string, options?: NodeGroup.FileOptions) => {
 }
 
 describe("a group with encrypted links", () => {
-  it("answers whoever comes, where it lists no clients", async () => {
-    const made = await keys()
+  it("serves a client with any key if its file opens it", async () => {
+    const made = await keys("--clients", "any")
     await startAll(made)
     const call = caller(made.file)
     for (let i = 0; i < 20; i++) expect(await call(`${i}`)).toBe(`${i}`)
@@ -91,7 +91,7 @@ describe("a group with encrypted links", () => {
     expect(await caller(made.file, { key: join(made.folder, "client-1.pem") })(TEXT)).toBe(TEXT)
     const told = await caller(made.file)(TEXT)
     expect(told).toMatch(/unauthenticated/)
-    expect(told).toMatch(/is not listed: give the client the file of a listed key/)
+    expect(told).toMatch(/is not listed: use a listed key/)
   })
 
   it("lets members call, also where it lists clients", async () => {
@@ -106,7 +106,7 @@ describe("a group with encrypted links", () => {
   it("refuses who asks for another strength, from either side", async () => {
     const made = await keys()
     await startAll(made)
-    const told = await caller(otherFile(made.config, { links: "plaintext" }))(TEXT)
+    const told = await caller(otherFile(made.config, { links: "plaintext", clients: "any" }))(TEXT)
     expect(told).toContain("the other side wants its link plaintext, this one encrypted")
   })
 
@@ -150,7 +150,7 @@ const moved = (made: Keys, addresses: ReadonlyArray<string>): string =>
 
 describe("an eavesdropper", () => {
   it("reads nothing on encrypted links", async () => {
-    const made = await keys()
+    const made = await keys("--clients", "any")
     await startAll(made)
     const listeners = await Promise.all(made.addresses.map(listenBetween))
     const file = moved(
@@ -166,7 +166,7 @@ describe("an eavesdropper", () => {
 
 describe("a man in the middle that changes bytes", () => {
   it("ends links, and changes no answer", async () => {
-    const made = await keys()
+    const made = await keys("--clients", "any")
     await startAll(made)
     // Behind the settings of HTTP/2 and the handshake, a bit of each connection.
     const proxies = await Promise.all(
@@ -213,7 +213,7 @@ describe("a host that claims to be a member", () => {
   })
 
   it("at the address of another one is refused", async () => {
-    const made = await keys()
+    const made = await keys("--clients", "any")
     await startAll(made)
     const call = caller(moved(made, made.addresses.toReversed()))
     expect(await call(TEXT)).toMatch(/\[unauthenticated\].*the host at this address has key/)

@@ -12,10 +12,6 @@ import { assert, it, onTestFinished } from "vitest"
 import { put } from "../../apps/paxos/commands.ts"
 import { store } from "../../apps/paxos/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
-import { LIMITS } from "../../src/base/limits.ts"
-import { LogCore } from "../../src/log/logCore.ts"
-import { ownerOf } from "../../src/runtime/node/nodeRun.ts"
-import { openedDisk } from "../../src/runtime/platform-node/epochFolder.ts"
 import { eventually, PATIENT } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 
@@ -50,39 +46,32 @@ const start = async (first: object, options?: (port: number) => NodeGroup.Member
 }
 
 it.each(["plainClients", "clients"])("closes the group to plain clients by %s", async (field) => {
-  const links = { links: "encrypted" } as const
-  const { address, group, publicKey, operator } = await start({ ...links, plainClients: true })
+  const open = { clients: "any" } as const
+  const { address, group, publicKey, operator } = await start({ ...open, plainClients: true })
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const plain = createClient(Paxos, transport)
   const write = () => plain.submit(Application.operationOf(store, put("key", "value")), PATIENT)
   await write()
   const closed = field === "clients" ? { clients: [publicKey] } : { plainClients: false }
-  await Effect.runPromise(operator.announce({ ...group, ...links, ...closed, epoch: 2 }))
+  await Effect.runPromise(operator.announce({ ...group, ...open, ...closed, epoch: 2 }))
   await Effect.runPromise(operator.activate(2))
   await eventually(() => assert.strictEqual(operator.epochs().at(-1)!.state, "active"))
   const told = await write().then(() => "done", String)
   assert.match(told, /serves only clients of Quorate/)
 })
 
-it("does not open links to other machines by a file that forgets them", async () => {
+it("does not open links to other machines by a file that forgets the keys", async () => {
   // An address of this machine, written so that a node takes it for another one.
   const listen = (port: number) => ({ listen: `[::ffff:127.0.0.1]:${port}` })
-  const { group, operator } = await start({ links: "encrypted" }, listen)
-  const next = operator.announce({ ...group, epoch: 2 })
+  const { address, group, operator } = await start({}, listen)
+  const next = operator.announce({ ...group, epoch: 2, nodes: [{ id: 1, address }] })
   const told = await Effect.runPromise(next).then(() => "done", String)
   assert.match(told, /is reached from other machines, and links are plaintext by default only/)
 })
 
-it.each([
-  [2, 3],
-  [3, 1]
-])("keeps format %i of its folder, whose logs hold a command %i times", async (version, times) => {
+it("logs a command once, and starts a new log for the next epoch", async () => {
   const dataFolder = join(temporaryFolder(), "data")
-  const disk = openedDisk(dataFolder, true)
-  const made = { init: true, storeId: new Uint8Array(16), owner: ownerOf(1, "epochs"), version }
-  LogCore.open({ disk, limits: LIMITS, ...made })
-  disk.close()
-  const { address, group, operator } = await start({}, () => ({ dataFolder }))
+  const { address, group, operator } = await start({ links: "plaintext" }, () => ({ dataFolder }))
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)
@@ -90,7 +79,7 @@ it.each([
   for (const one of [value, ""])
     await submit(Application.operationOf(store, put("a", one)), PATIENT)
   const logIn = (folder: string) => readFileSync(join(dataFolder, folder, "log-0000000001"))
-  assert.lengthOf(logIn(".").toString().split(value), times + 1)
+  assert.lengthOf(logIn(".").toString().split(value), 2)
   await Effect.runPromise(operator.announce({ ...group, epoch: 2 }))
-  assert.strictEqual(logIn("epoch-2").readUInt32BE(8), version)
+  assert.strictEqual(logIn("epoch-2").readUInt32BE(8), 1)
 })

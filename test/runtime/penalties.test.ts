@@ -39,7 +39,8 @@ const open = async (
   const nodes = [...signers].map(([id, { publicKey }]) => {
     return { id, address: `127.0.0.1:${7000 + id}`, key: hexOf(publicKey) }
   })
-  const group = parseGroup({ group: "p", faults: "byzantine", durable: false, nodes }, "test")
+  const config = { group: "p", faults: "byzantine", durable: false, links: "plaintext", nodes }
+  const group = parseGroup(config, "test")
   if (!("system" in group)) throw group
   const { carrier } = makeMemoryNetwork()
   const printed: Array<string> = []

@@ -249,7 +249,7 @@ describe("reflection", () => {
     })
     const folder = temporaryFolder()
     const [file, key] = [join(folder, "group.json"), join(folder, "key.pem")]
-    const group = { group: "demo", faults: "crash", durable: false, links: "encrypted" }
+    const group = { group: "demo", faults: "crash", durable: false, clients: "any" }
     writeFileSync(file, JSON.stringify({ ...group, nodes, plainClients }))
     writeFileSync(key, keys[0]!.privateKey, { mode: 0o600 })
     const node = Replica.layer(kv()).pipe(Layer.provide(NodeGroup.layerMember(file, 1, { key })))

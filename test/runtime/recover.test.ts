@@ -39,7 +39,7 @@ it("says what is wrong, and makes nothing", () => {
   mkdirSync(data)
   writeFileSync(
     join(data, "epochs"),
-    encodeMetadata({ ended: 0, digests: [], live: [], cancelled: [] })
+    encodeMetadata({ ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] })
   )
   assert.match(run()!, /data: the folder is empty or missing/)
   assert.match(run("7")!, /group "g" has no node 7; its nodes are 1, 2, 3, 4/)

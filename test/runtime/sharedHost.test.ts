@@ -31,10 +31,10 @@ const groups = (ports: ReadonlyArray<number>, transport = "link"): Place => {
       address: `127.0.0.1:${ports[host]}`,
       key: keys[host]!.publicKey
     }))
-  const links = "encrypted"
-  const shape = { group: "rb", faults: "byzantine", durable: false, links, transport }
+  const clients = "any"
+  const shape = { group: "rb", faults: "byzantine", durable: false, clients, transport }
   const rb = { ...shape, nodes: nodes([0, 1, 2, 3]) }
-  const kvs = { group: "kv", faults: "crash", durable: true, links, nodes: nodes([3, 2, 1, 0]) }
+  const kvs = { group: "kv", faults: "crash", durable: true, clients, nodes: nodes([3, 2, 1, 0]) }
   writeFileSync(join(folder, "rb.json"), JSON.stringify(rb))
   writeFileSync(join(folder, "kv.json"), JSON.stringify(kvs))
   for (const [i, { privateKey }] of keys.entries()) {

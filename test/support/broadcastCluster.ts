@@ -45,7 +45,7 @@ const groupFile = ({ addresses, tls, links, transport, keys }: FileParts): strin
     ...(links && { key: keys[i]!.publicKey })
   }))
   const group = { group: "proxied", faults: "byzantine", durable: false, nodes }
-  writeFileSync(file, JSON.stringify({ ...group, links, transport }))
+  writeFileSync(file, JSON.stringify({ ...group, links, clients: "any", transport }))
   return file
 }
 

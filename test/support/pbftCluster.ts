@@ -1,4 +1,5 @@
 /** Replicas of apps/pbft as processes that a test can attack with, kill and restart. */
+import { readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { type Effect, Layer, ManagedRuntime } from "effect"
 import { NodeGroup } from "quorate/platform-node"
@@ -22,6 +23,10 @@ export class PbftCluster {
   private constructor(ports: ReadonlyArray<number>) {
     const addresses = ports.map((port) => `127.0.0.1:${port}`)
     this.groupFile = writeGroup(this.folder, addresses)
+    // Tests need many clients with keys of their own, so they open the group.
+    const group = JSON.parse(readFileSync(this.groupFile, "utf8"))
+    writeFileSync(this.groupFile, JSON.stringify({ ...group, clients: "any" }))
+    rmSync(join(this.folder, "client.pem"))
     this.watcher = this.client()
   }
 

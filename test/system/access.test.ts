@@ -47,7 +47,7 @@ const cellsOf = (column: string): Readonly<Record<string, string>> => {
   const rows = lines
     .filter((line) => line.startsWith("| "))
     .map((line) => line.split("|").map((cell) => cell.trim()))
-  const at = rows.find((cells) => cells[1] === "caller")!.indexOf(column)
+  const at = rows.find((cells) => cells[1] === "Caller")!.indexOf(column)
   return Object.fromEntries(rows.map((cells) => [cells[1], cells[at]!]))
 }
 
@@ -82,7 +82,7 @@ interface Calls<S> {
 const THREE_OF_FOUR = { needed: 3, of: [1, 2, 3, 4] }
 const KINDS = [
   {
-    kind: "crash group",
+    kind: "Crash group",
     config: { faults: "crash" },
     size: 3,
     protocol: paxos(sum),
@@ -98,7 +98,7 @@ const KINDS = [
     service: PbftService
   },
   {
-    kind: "group with learners",
+    kind: "Group with learners",
     config: {
       faults: "byzantine",
       learners: { all: { quorum: THREE_OF_FOUR } },
@@ -128,10 +128,9 @@ const start = async (
   const group = {
     group: "access",
     durable: true,
-    links: "encrypted",
     ...config,
     operators: [makeKey("operator")],
-    ...(plainClients && { plainClients }),
+    ...(plainClients ? { clients: "any", plainClients } : { clients: [makeKey("client")] }),
     nodes: ports.map((port, i) => ({
       id: i + 1,
       address: `127.0.0.1:${port}`,
@@ -203,16 +202,20 @@ const connected = async (file: string, key: string) => {
 it.each(KINDS)("$kind", async (kind) => {
   const { client, service } = kind
   const cells = cellsOf(kind.kind)
-  const closed = await start(kind, { plainClients: false, nodes: 1 })
-  const { file, address, keyOf } = await start(kind, { plainClients: true, nodes: kind.size })
+  const closed = await start(kind, { plainClients: false, nodes: kind.size })
+  const open = await start(kind, { plainClients: true, nodes: kind.size })
   const found = {
-    "whoever reaches a port": await done(plainWith(closed.address, service)),
-    'a plain client, where the file has `"plainClients": true`': await done(
-      plainWith(address, service)
+    "Anyone with network access, without a key": await done(plainWith(closed.address, service)),
+    "Anyone with network access, with an unlisted key": await done(client(closed.file, undefined)),
+    "A listed client": await done(client(closed.file, closed.keyOf("client"))),
+    "An operator": await done(client(closed.file, closed.keyOf("operator"))),
+    "A member or replica": await done(client(closed.file, closed.keyOf("node-2"))),
+    'Any client with a key, if the file has `"clients": "any"`': await done(
+      client(open.file, undefined)
     ),
-    "a client with a key of its own": await done(client(file, undefined)),
-    "an operator": await done(client(file, keyOf("operator"))),
-    "a member, or an instance": await done(client(file, keyOf("node-2")))
+    'A standard gRPC or Connect client, if it also has `"plainClients": true`': await done(
+      plainWith(open.address, service)
+    )
   }
   assert.deepEqual(found, Object.fromEntries(Object.keys(found).map((who) => [who, cells[who]])))
 })
@@ -232,7 +235,7 @@ it("only operators back up a state: it has what the application shows to some al
 })
 
 it("whoever was an operator is none any more in a group that has gone on without him", async () => {
-  const { file, keyOf } = await start(KINDS[0], { plainClients: false, nodes: 3 })
+  const { file, keyOf } = await start(KINDS[0], { plainClients: true, nodes: 3 })
   const group = JSON.parse(readFileSync(file, "utf8"))
   const olga = await connected(file, keyOf("operator"))
   const former = await connected(file, keyOf("operator"))

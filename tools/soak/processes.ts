@@ -105,6 +105,7 @@ export const startCluster = async (
     faults: "byzantine",
     durable,
     links,
+    clients: "any",
     transport: transport === "unary-alone" ? "unary" : "link",
     nodes: targets.map((address, i) => ({
       address,

@@ -17,7 +17,9 @@ export const GroupFile = GlobalFlag.Setting("group")({
 const KeyFile = GlobalFlag.Setting("key")({
   flag: Flag.String("key").pipe(
     Flag.optional,
-    Flag.withDescription("the private key of this host, for groups that list keys")
+    Flag.withDescription(
+      "the private key of this node or client; default for a client: client.pem next to the group file"
+    )
   )
 })
 

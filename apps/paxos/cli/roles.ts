@@ -3,6 +3,7 @@ import * as Console from "effect/Console"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
+import { Group } from "quorate"
 import type { Role } from "../../../gen/paxos/v1/store_pb.ts"
 import { commandOf, type OperationInit } from "../commands.ts"
 import { submit } from "../storeClient.ts"
@@ -71,12 +72,21 @@ const textOf = Effect.fnUntraced(function* ({ client, write, prefix }: Role) {
   return prefix.length === 0 ? `${who} ${right}` : `${who} ${right} ${yield* lineOf(prefix)}`
 })
 
+/** A role has no effect for a client that a closed group does not admit. */
+const warnIfUnlisted = Effect.fnUntraced(function* (client: string) {
+  const { clients, operators } = yield* Group
+  const key = client.toLowerCase()
+  if (client === EVERYBODY || clients === "any" || clients.has(key) || operators?.has(key)) return
+  yield* Console.error(`client ${key} cannot connect yet: add it to "clients" in each group file`)
+})
+
 const GRANT = Command.make(
   "grant",
   ROLE,
   Effect.fnUntraced(function* (typed) {
     if (typed.right === "operator") return void (yield* changeOperators(typed, true))
     const before = yield* run({ case: "grant", value: yield* roleOf(typed) })
+    yield* warnIfUnlisted(typed.client)
     if (before.roleChanges.length > 0) return
     yield* Console.error("from now on a client may do only what its roles allow")
   })

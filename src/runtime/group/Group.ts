@@ -43,8 +43,8 @@ export interface GroupConfig {
   readonly durable: boolean
   /**
    * `plaintext`: without proof of identity. `encrypted`: both ends prove their keys, and nobody
-   * else can read or change a message. Default: plaintext where all nodes are on this machine,
-   * else encrypted.
+   * else can read or change a message. Default: `encrypted`. Only a group that has no keys and runs
+   * entirely on this machine defaults to `plaintext`.
    */
   readonly links?: LinkStrength
   /**
@@ -64,11 +64,17 @@ export interface GroupConfig {
    * 117,440,512. All of it is in the memory of each node, at least twice.
    */
   readonly stateBytesMax?: number
-  /** Public keys of the clients that may call, beside the members; default: any client. */
-  readonly clients?: ReadonlyArray<string>
+  /**
+   * The public keys of the clients that may connect, in addition to members and operators. `"any"`
+   * opens the group to everyone who can reach it. Plaintext links cannot authenticate clients, so
+   * they are always open.
+   * @defaultValue `[]`
+   */
+  readonly clients?: ReadonlyArray<string> | "any"
   /**
    * True: whoever reaches a node may call it without a link, and proves no key, such as curl or a
    * gRPC client. Default: true only where all nodes are on this machine, and links are plaintext.
+   * On encrypted links it requires `"clients": "any"`.
    */
   readonly plainClients?: boolean
   /**
@@ -104,8 +110,8 @@ export interface GroupValue {
   readonly transport: Transport
   readonly voteFanOut: number
   readonly stateBytesMax: number
-  /** Keys of the clients that may call, in hexadecimal; `undefined`: any client may. */
-  readonly clients: ReadonlySet<string> | undefined
+  /** The keys of the listed clients, in hexadecimal, or `"any"` if the group is open. */
+  readonly clients: ReadonlySet<string> | "any"
   /** `undefined`: the file does not say it. See `servesPlainClients`. */
   readonly plainClients: boolean | undefined
   /** Keys of the operators, in hexadecimal; `undefined`: the file names none. */

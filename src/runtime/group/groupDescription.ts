@@ -40,7 +40,7 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
     transport,
     ...(voteFanOut > 0 && { voteFanOut }),
     ...(stateBytesMax !== LIMITS.stateBytesMax && { stateBytesMax }),
-    ...(clients && { clients: [...clients].sort() }),
+    ...(links === "encrypted" && { clients: clients === "any" ? clients : [...clients].sort() }),
     ...(plainClients !== undefined && { plainClients }),
     ...(operators && { operators: [...operators].sort() }),
     nodes: system.members.map((id) => {

@@ -43,12 +43,19 @@ export const linkTarget = (
   return { name: `${address} ${links} ${key === undefined ? "" : hexOf(key)}`, address }
 }
 
-/** Makes the handshake for links that others dial, for all groups on the host. */
-export const acceptsLinks = (groups: ReadonlyArray<Linked>, identity: Identity): Handshake =>
+/**
+ * Makes the handshake for links that others dial, for all groups on the host.
+ * @param admits whether a host with this key may link; by default, whether any group admits it
+ */
+export const acceptsLinks = (
+  groups: ReadonlyArray<Linked>,
+  identity: Identity,
+  admits = (key: Uint8Array): boolean => groups.some((group) => mayLink(group, key))
+): Handshake =>
   acceptorHandshake({
     ...keyed(identity),
     strengths: [...new Set(groups.map(({ links }) => links))],
-    allow: (key) => (groups.some((group) => mayLink(group, key)) ? undefined : unlisted(key))
+    allow: (key) => (admits(key) ? undefined : unlisted(key))
   })
 
 /** Makes the handshake for links to a member. */
@@ -61,6 +68,20 @@ export const dialsMember = (group: Linked, node: NodeId, identity: Identity): Ha
   })
 }
 
+/**
+ * Returns why the group rejects the host at the other end of a link, if it does.
+ * @param peerKey the key that the host has proven; `undefined` on a plaintext link
+ */
+export const checkAdmitted = (
+  group: Linked,
+  peerKey: Uint8Array | undefined
+): Goodbye | undefined => {
+  if (group.links === "plaintext") return undefined
+  if (peerKey !== undefined) return mayLink(group, peerKey) ? undefined : unlisted(peerKey)
+  const what = "the group's links are encrypted, and this one is plaintext"
+  return unproven(`${what}: write the same "links" in every group file`)
+}
+
 /** Refuses a channel whose hello names a node or client that its host has not proven to be. */
 export const checkIdentity = (
   group: Linked,
@@ -69,13 +90,10 @@ export const checkIdentity = (
 ): Goodbye | undefined => {
   if (group.links === "plaintext") return undefined
   const shown = session?.proven?.peerKey
-  if (shown === undefined) {
-    const what = "the group's links are encrypted, and this one is plaintext"
-    return unproven(`${what}: write the same "links" in every group file`)
-  }
+  const rejected = checkAdmitted(group, shown)
+  if (rejected !== undefined || shown === undefined) return rejected
   if (theirs.node === 0) {
-    if (bytesEqual(shown, theirs.clientKey))
-      return mayLink(group, shown) ? undefined : unlisted(shown)
+    if (bytesEqual(shown, theirs.clientKey)) return undefined
     const brings = bytesEqual(plainClientsKey(shown), theirs.clientKey)
     if (!brings || !isMember(group.keys, shown))
       return unproven(`the client's key is ${hexOf(theirs.clientKey)}, and its host's is another`)
@@ -97,10 +115,11 @@ export const unlinkedProblem = (group: Linked, isPlainClient: boolean): string |
 }
 
 const NO_PLAIN_CLIENTS =
-  'the group serves only clients of Quorate: "plainClients": true in each group file opens it'
+  'the group serves only clients of Quorate: to open it, write "clients": "any" and ' +
+  '"plainClients": true in each group file'
 
 const unproven = (detail: string): Goodbye => ({ code: "unauthenticated", detail })
 const unlisted = (key: Uint8Array): Goodbye => {
-  const remedy = 'give the client the file of a listed key, or list this one under "clients"'
+  const remedy = 'use a listed key, such as client.pem, or add this key to "clients"'
   return unproven(`the key ${hexOf(key)} is not listed: ${remedy}`)
 }

@@ -1,4 +1,9 @@
-/** Rules for a group's links: who may link and call, and where a node may listen. */
+/**
+ * Decides who may connect to a group, and where a node may listen.
+ *
+ * Invariant: a group is closed unless its file opens it. {@link mayLink} decides for every caller
+ * that proves a key, and {@link servesPlainClients} for every caller that does not.
+ */
 import { bytesEqual, bytesOfHex, hexOf, NO_BYTES } from "../../base/bytes.ts"
 import { ANYBODY, type Caller, ITSELF } from "../../server/sessions.ts"
 import type { Group } from "./Group.ts"
@@ -15,7 +20,7 @@ export type Linked = Pick<
 /** True where a host that proved this key may link and call: it is listed, or a member. */
 export const mayLink = ({ clients, operators, keys }: Linked, hostKey: Uint8Array): boolean => {
   const hex = hexOf(hostKey)
-  if (clients === undefined || clients.has(hex)) return true
+  if (clients === "any" || clients.has(hex)) return true
   return operators?.has(hex) === true || isMember(keys, hostKey)
 }
 
@@ -41,11 +46,12 @@ export const callerOf = (
 }
 
 /**
- * Calls outside links prove no key. So a group that other machines reach serves plain clients only
- * if its file says so.
+ * Standard gRPC and Connect clients prove no key, so a closed group never serves them. An open group
+ * that other machines can reach serves them only if its file says so.
  */
-export const servesPlainClients = ({ plainClients, links, addresses }: Linked): boolean =>
-  plainClients ?? (links === "plaintext" && [...addresses.values()].every(isLoopback))
+export const servesPlainClients = ({ clients, plainClients, links, addresses }: Linked): boolean =>
+  clients === "any" &&
+  (plainClients ?? (links === "plaintext" && [...addresses.values()].every(isLoopback)))
 
 /** Refuses to listen off this machine with plaintext links that the file does not ask for. */
 export const listenProblem = (

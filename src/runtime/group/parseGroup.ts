@@ -62,7 +62,7 @@ const TYPES: { readonly [key: string]: readonly [string, string] } = {
   voteFanOut: ["fan-out", `a whole number from 0 to ${LIMITS.membersMax}`],
   stateBytesMax: ["size", `a number of bytes from ${STATE_BYTES_MIN} to ${STATE_BYTES_MOST}`],
   plainClients: ["boolean", "true or false"],
-  clients: ["list", `up to ${LIMITS.clientsListedMax} public keys`],
+  clients: ["list", `up to ${LIMITS.clientsListedMax} public keys, or "any"`],
   operators: ["list", `up to ${LIMITS.clientsListedMax} public keys`],
   nodes: ["list", '[{ "id": 1, "address": "127.0.0.1:7001" }, …]'],
   id: ["node id", `a whole number from 1 to ${NODE_ID_MAX}`],
@@ -128,7 +128,7 @@ const groupOf = (value: unknown, where: string): Parsed => {
   const system = systemOf([...addresses.keys()], faults, config, where)
   const linksGiven = config["links"] !== undefined
   const links = linksOf(config, addresses, keys, where)
-  const clients = keysIn(config, "clients", links, where)
+  const clients = clientsOf(config, links, where)
   const operators = keysIn(config, "operators", links, where)
   const plainClients = plainClientsOf(config, clients, where)
   const digest = digestOf({ name, epoch, faults, durable, system, keys, stateBytesMax })
@@ -228,7 +228,7 @@ const systemOf = (
   throw groupInvalid(where, what, remedy)
 }
 
-/** Default: plaintext where all nodes are on this machine, else encrypted. */
+/** Links default to plaintext only in a group that has no keys and stays on this machine. */
 const linksOf = (
   config: Fields,
   addresses: Parsed["addresses"],
@@ -236,7 +236,7 @@ const linksOf = (
   where: string
 ): LinkStrength => {
   const remote = [...addresses].find(([, address]) => !isLoopback(address))
-  const byDefault = remote === undefined ? "plaintext" : "encrypted"
+  const byDefault = remote === undefined && keys.size === 0 ? "plaintext" : "encrypted"
   const links = field(config, "links", where, isStrength, byDefault)
   if (links === "plaintext" || keys.size > 0) return links
   const remedy = "make keys with npx quorate keygen --from FILE --out DIR"
@@ -245,6 +245,12 @@ const linksOf = (
   }
   const what = `node ${remote![0]}'s address ${remote![1]} is not on this machine`
   throw groupInvalid(where, `${what}, and nodes have no keys`, remedy)
+}
+
+/** A group that can authenticate clients is closed unless its file opens it. */
+const clientsOf = (config: Fields, links: LinkStrength, where: string): Parsed["clients"] => {
+  if (config["clients"] === "any") return "any"
+  return keysIn(config, "clients", links, where) ?? (links === "plaintext" ? "any" : new Set())
 }
 
 /** Public keys of clients, in hexadecimal. */
@@ -273,9 +279,9 @@ const plainClientsOf = (
 ): boolean | undefined => {
   if (config["plainClients"] === undefined) return undefined
   const plainClients = field(config, "plainClients", where, isBoolean)
-  if (!plainClients || clients === undefined) return plainClients
-  const what = '"plainClients" lets everybody call, and "clients" only those that it lists'
-  throw groupInvalid(where, what, "leave one of them out")
+  if (!plainClients || clients === "any") return plainClients
+  const what = '"plainClients" admits callers without a key, but the group is closed'
+  throw groupInvalid(where, what, 'write "clients": "any" to open it, or remove "plainClients"')
 }
 
 type Digested = Pick<

@@ -24,7 +24,7 @@ export class Member extends Context.Service<
     readonly learner?: string | undefined
     /** `host:port` to listen at; default: the node's address in the group file. */
     readonly listen?: string
-    /** Takes the place of `plainClients` in the group file, at this node. */
+    /** Overrides the group file's `plainClients` at this node. It cannot open a closed group. */
     readonly plainClients?: boolean | undefined
     /** The node's private key: for links that are not plaintext, and for signed methods. */
     readonly signer?: Signer | undefined

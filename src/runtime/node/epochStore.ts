@@ -8,6 +8,7 @@
  */
 import { bytesOfHex, hexOf } from "../../base/bytes.ts"
 import { errorText, isDataLoss, remedyOf } from "../../base/errorText.ts"
+import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import type { StoreInvalid } from "../../log/logCore.ts"
 import { encodeMetadata, readMetadata } from "../../log/metadataFile.ts"
@@ -31,6 +32,8 @@ interface Kept {
   readonly ended: number
   /** Group digests of ended epochs, newest last. */
   readonly digests: ReadonlyArray<Uint8Array>
+  /** The hex keys of the members of ended epochs, newest last; at most `membersMax`. */
+  readonly formerKeys: ReadonlyArray<string>
   /** The running epochs. */
   readonly live: ReadonlyArray<GroupPlan>
   /** Cancelled epochs. Their stores stay until an earlier epoch has ended. */
@@ -38,10 +41,13 @@ interface Kept {
   readonly recovered?: WentOn | undefined
 }
 
+const NO_EPOCHS: Kept = { ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] }
+
 /** {@link Kept} as it is stored, with digests in hex and each epoch as its group file. */
 interface EpochsFile {
   readonly ended: number
   readonly digests: ReadonlyArray<string>
+  readonly formerKeys: ReadonlyArray<string>
   readonly live: ReadonlyArray<unknown>
   readonly cancelled: ReadonlyArray<unknown>
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
@@ -71,8 +77,7 @@ export class EpochStore {
     const where = `${disk.where}/${FILE}`
     const file = readMetadata<EpochsFile>(disk, FILE)
     if ("what" in file) return file
-    if (file.value === undefined)
-      return new EpochStore(disk, group, { ended: 0, digests: [], live: [], cancelled: [] })
+    if (file.value === undefined) return new EpochStore(disk, group, NO_EPOCHS)
     try {
       const kept = keptOf(file.value, group, view)
       if (kept === undefined) {
@@ -108,6 +113,11 @@ export class EpochStore {
     return this.disk.folder !== undefined
   }
 
+  /** Returns true if this key belonged to a member of an epoch that has ended. */
+  wasMember(key: Uint8Array): boolean {
+    return this.kept.formerKeys.includes(hexOf(key))
+  }
+
   /** The disk of an epoch's store. @throws Error with a text for the operator */
   diskOf(number: number): Disk {
     return number === 1 ? this.disk : this.disk.folder!(folderOf(number))
@@ -134,13 +144,16 @@ export class EpochStore {
    * epoch, and once for a later one. @throws Error, as `diskOf`
    */
   end(plan: GroupPlan, done: Done): void {
-    const { ended, digests, live } = this.kept
+    const { ended, digests, formerKeys, live } = this.kept
+    const keys = new Set([...plan.group.keys.values()].map(hexOf))
+    const older = formerKeys.filter((key) => !keys.has(key))
     // A cancelled epoch can end before an earlier one.
     const isFirst = live.every(({ number }) => number >= plan.number)
     this.write({
       ...this.without(plan),
       ended: isFirst ? Math.max(ended, plan.number) : ended,
-      digests: [...digests, plan.group.digest].slice(-ENDED_MAX)
+      digests: [...digests, plan.group.digest].slice(-ENDED_MAX),
+      formerKeys: [...older, ...keys].slice(-LIMITS.membersMax)
     })
     this.remove(plan.number, done)
   }
@@ -169,10 +182,11 @@ export class EpochStore {
   }
 
   private write(kept: Kept): void {
-    const { ended, digests, live, cancelled, recovered } = kept
+    const { ended, digests, formerKeys, live, cancelled, recovered } = kept
     const file: EpochsFile = {
       ended,
       digests: digests.map(hexOf),
+      formerKeys,
       live: live.map(fileOf),
       cancelled: cancelled.map(fileOf),
       ...(recovered && {
@@ -243,7 +257,8 @@ const keptOf = (file: EpochsFile, group: string, view?: View): Kept | undefined 
     index: file.recovered.index,
     digests: digestsOf(file.recovered.digests)
   }
-  return { ended: file.ended, digests: digestsOf(file.digests), live, cancelled, recovered }
+  const { ended, formerKeys } = file
+  return { ended, digests: digestsOf(file.digests), formerKeys, live, cancelled, recovered }
 }
 
 const isWhole = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>

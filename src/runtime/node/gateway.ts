@@ -66,6 +66,9 @@ export class Gateway {
 
   /** See {@link Calls.unary}. */
   call(call: UnaryCall, done: Done): ReturnType<Calls["unary"]> {
+    // Admission comes first, so that a rejected caller learns nothing about the node.
+    const problem = unlinkedProblem(this.options.group, call.ids === undefined)
+    if (problem !== undefined) return answer(refusal("unauthenticated", problem), done)
     const method = this.methods.get(call.method)
     if (method === undefined) {
       return answer(refusal("unknown_method", `${call.method} is not a method of this node`), done)
@@ -89,8 +92,6 @@ export class Gateway {
       return refusal("unknown_method", detail)
     }
     if (this.closed) return refusal("not_ready", "the node stops")
-    const problem = unlinkedProblem(group, call.ids === undefined)
-    if (problem !== undefined) return refusal("unauthenticated", problem)
     if (method.signed === true && call.ids === undefined) {
       const what = `${call.method} takes only what its client has signed, and this one has no key`
       return refusal("unauthenticated", `${what}: call with a client of Quorate`)
@@ -101,12 +102,12 @@ export class Gateway {
 
   /** Answers the first call of a client on the unary transport. */
   greet(theirs: Hello): Hello | Goodbye {
+    const problem = unlinkedProblem(this.options.group, false)
+    if (problem !== undefined) return { code: "unauthenticated", detail: problem }
     if (this.closed) return { code: "not_ready", detail: "the node stops" }
     const starting = this.options.node.starting
     if (starting !== undefined) return starting
     const ours = this.options.node.hello()
-    const problem = unlinkedProblem(this.options.group, false)
-    if (problem !== undefined) return { code: "unauthenticated", detail: problem }
     if (this.options.group.epoch > 1) return { code: "wrong_group", detail: LATER_EPOCH }
     return checkHello(ours, theirs) ?? { ...ours, version: theirs.version }
   }

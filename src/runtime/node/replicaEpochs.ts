@@ -15,6 +15,7 @@ import { makeClock } from "../carrier/clocks.ts"
 import { GroupInvalid, ReplicaFailed } from "../group/Errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { configOf, type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
+import { checkAdmitted } from "../group/hostIdentity.ts"
 import { listenProblem } from "../group/linkPolicy.ts"
 import { viewedAt } from "../group/views.ts"
 import { endedPort } from "./endedEpoch.ts"
@@ -459,7 +460,13 @@ export class ReplicaEpochs implements Operator {
       wentOnAfter: this.partedMembers.wentOnAfter(digest),
       isBack: (member, applied) => this.partedMembers.isBack(member, applied)
     })
-    this.ended.push(parts.sharedHost.host.links.offer({ name: group.name, digest }, port))
+    // A removed member must still be able to learn that its epoch has ended.
+    const checkHost = (key: Uint8Array | undefined): Goodbye | undefined =>
+      key !== undefined && this.store?.wasMember(key) === true
+        ? undefined
+        : checkAdmitted((this.core.newest as GroupPlan | undefined)?.group ?? group, key)
+    const { links } = parts.sharedHost.host
+    this.ended.push(links.offer({ name: group.name, digest }, port, checkHost))
     if (this.ended.length > ENDED_MAX) this.ended.shift()?.()
   }
 

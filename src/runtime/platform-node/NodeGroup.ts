@@ -1,5 +1,6 @@
 /** Layers for clients and nodes of a group that a JSON file describes, over HTTP/2. */
-import { resolve } from "node:path"
+import { existsSync } from "node:fs"
+import { dirname, join, resolve } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -28,6 +29,7 @@ import { overHttp2 } from "./http2/tcpLinks.ts"
 import { isSecure } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
+import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
 
 export type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
@@ -54,7 +56,10 @@ export interface FileOptions {
    * later epoch. Default: false.
    */
   readonly watch?: boolean
-  /** File with the client's private key (PEM), for groups that list their clients; default: new. */
+  /**
+   * The path of the client's private key (PEM). A closed group admits only the keys that it lists.
+   * @defaultValue `client.pem` in the group file's directory, if it exists; otherwise a new key
+   */
   readonly key?: string | undefined
   /** The learner whose view the client takes; default: the first one of the group. */
   readonly learner?: string | undefined
@@ -67,9 +72,14 @@ export const layerFile = (
 ): Layer.Layer<Group | Carrier, GroupInvalid> =>
   layerClient(
     path,
-    options,
+    { ...options, key: options?.key ?? defaultKeyOf(path) },
     (options?.watch === true ? watchedGroup : groupOf)(path, options?.learner)
   )
+
+const defaultKeyOf = (groupFile: string): string | undefined => {
+  const file = join(dirname(groupFile), CLIENT_KEY_FILE)
+  return existsSync(file) ? file : undefined
+}
 
 /** The same for a group that stands in no file. */
 export const layer = (

@@ -9,15 +9,17 @@ import { type GroupConfig, parseGroup } from "../group/Group.ts"
 import { type Ended, readOptions, runCommand, Stop } from "./command.ts"
 import { readJson } from "./files/readText.ts"
 import { systemErrorCode, systemErrorRemedy, systemErrorText } from "./files/systemError.ts"
-import { generateKey } from "./keys/nodeKeys.ts"
+import { CLIENT_KEY_FILE, generateKey } from "./keys/nodeKeys.ts"
 
 export const KEYGEN_HELP = `quorate keygen: makes keys of nodes with their group file, or one key
 
   quorate keygen --group NAME --nodes N --out DIR [options]
       DIR/group.json         for every node and client
       DIR/node-1.pem …       private keys, mode 600: each for its node's machine alone
+      DIR/client.pem         the key of the only listed client; clients use it by default
   quorate keygen --from FILE --out DIR
-      the same for the nodes of a group file that has no keys; all else in it stays
+      the same for the nodes of a group file that has no keys; a file that
+      already has "clients" gets no client key
   quorate keygen --from FILE --replace N --out DIR
       the next group file, in which a new node takes the place of node N, which has
       lost its disk or its key; and the key of the new one
@@ -30,7 +32,8 @@ options of a new group
   --durable                  nodes log their messages to disk, and survive restarts
   --links STRENGTH           encrypted (default) or plaintext
   --address HOST:PORT        of node 1, again for node 2 … (default 127.0.0.1:7001 …)
-  --clients N                makes DIR/client-1.pem … too, and lets no other client call
+  --clients N                create and list DIR/client-1.pem … instead of client.pem
+  --clients any              open the group to everyone who can reach it
 options of all
   --json                     prints what was made as JSON
   --help                     prints this
@@ -94,19 +97,18 @@ const groupOf = (options: Options): Ended => {
   const file = join(out, "group.json")
   if (options.replace !== undefined) return nextGroup(options, file)
   const { nodes, ...rest } = from === undefined ? newGroup(options) : keylessGroup(options, from)
-  const clientCount = options.clients === undefined ? 0 : whole("clients", options.clients, 0)
-  const owners = [
-    ...nodes.map(({ id }) => `node ${id}`),
-    ...Array.from({ length: clientCount }, (_, i) => `client ${i + 1}`)
-  ]
+  const clients = clientsOf(options, rest)
+  const owners = [...nodes.map(({ id }) => `node ${id}`), ...(clients ?? [])]
   const pairs = owners.map(generateKey)
   const keys = pairs.map(({ publicKey }, i): Owned => {
     const owner = owners[i]!
-    return { owner, file: join(out, `${owner.replace(" ", "-")}.pem`), publicKey }
+    const name = owner === DEFAULT_CLIENT ? CLIENT_KEY_FILE : `${owner.replace(" ", "-")}.pem`
+    return { owner, file: join(out, name), publicKey }
   })
   const config = {
     ...rest,
-    ...(options.clients !== undefined && {
+    ...(options.clients === "any" && { clients: "any" }),
+    ...(clients && {
       clients: keys.slice(nodes.length).map(({ publicKey }) => publicKey)
     }),
     nodes: nodes.map((node, i) => ({ ...node, key: keys[i]!.publicKey }))
@@ -125,7 +127,21 @@ const groupOf = (options: Options): Ended => {
     ? `for the learners ${Object.keys(learners.named).join(", ")}`
     : `of which ${faults} may be faulty`
   const what = `group ${group.name}, ${nodes.length} nodes ${trust}, ${group.links} links`
-  return { code: 0, stdout: `${file}: ${what}\n${lines.join("")}` }
+  const access = group.clients === "any" ? "open to any client" : "closed to unlisted clients"
+  return { code: 0, stdout: `${file}: ${what}, ${access}\n${lines.join("")}` }
+}
+
+const DEFAULT_CLIENT = "the default client"
+
+/** Names the clients that get a key, or returns `undefined` if keygen does not write the list. */
+const clientsOf = (
+  { clients }: Options,
+  group: Omit<Keyless, "nodes">
+): ReadonlyArray<string> | undefined => {
+  if (clients === "any") return undefined
+  if (clients !== undefined)
+    return Array.from({ length: whole("clients", clients, 0) }, (_, i) => `client ${i + 1}`)
+  return group.links === "plaintext" || group.clients !== undefined ? undefined : [DEFAULT_CLIENT]
 }
 
 const USAGE = "give --group, --nodes and --out, or --from and --out, or --key"
@@ -165,6 +181,8 @@ const nextGroup = (options: Options, file: string): Ended => {
 
 /** A group file whose nodes have no keys. */
 interface Keyless {
+  readonly links?: unknown
+  readonly clients?: unknown
   readonly nodes: ReadonlyArray<{ readonly id?: unknown }>
 }
 

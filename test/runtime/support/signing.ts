@@ -25,7 +25,7 @@ export const startSigning = (kind: Kind, committed: Array<Committed>, options: S
     const { size = 4, faults = "byzantine", carrierOf = (_, it) => it } = options
     const testGroup = yield* makeTestGroup(kind, { size, faults })
     const nodes = testGroup.config.nodes.map((n, i) => ({ ...n, key: pairs[i]!.publicKey }))
-    const config = { ...testGroup.config, nodes }
+    const config = { ...testGroup.config, links: "plaintext", nodes } as const
     const group = Layer.orDie(Group.layer(config))
     const over = (layer: typeof testGroup.layer, change: (it: Carrier["Service"]) => typeof it) =>
       Layer.merge(

@@ -198,7 +198,10 @@ describe.runIf(isAllowed)("as given, at addresses that other machines reach", ()
     const running = ids.map((_, i) => start(i, init))
     await answer(container.startupProbe.httpGet.path, running)
     await answer(container.readinessProbe.httpGet.path, running)
-    assert.strictEqual((await client("put", "a", "1", "--group", file).ended).stdout, "ok\n")
+    // The pods have no client key, so a client there uses the key of the node.
+    const access = ["--group", file, "--key", "/run/quorate/node.pem"]
+    assert.match((await client("put", "a", "0", "--group", file).ended).stderr, /is not listed/)
+    assert.strictEqual((await client("put", "a", "1", ...access).ended).stdout, "ok\n")
 
     // As the page tells those who have lost a volume.
     await running[1]!.stop("SIGKILL")
@@ -220,7 +223,7 @@ describe.runIf(isAllowed)("as given, at addresses that other machines reach", ()
     assert.strictEqual((await running[1]!.stop("SIGTERM")).code, 0)
     running[1] = start(1)
     await answer(container.readinessProbe.httpGet.path, running)
-    assert.strictEqual((await client("get", "a", "--group", file).ended).stdout, "1\n")
+    assert.strictEqual((await client("get", "a", ...access).ended).stdout, "1\n")
   })
 
   it("replicas start by systemd, with the data folder of the first start", async () => {
@@ -266,7 +269,8 @@ describe.runIf(isAllowed)("as given, at addresses that other machines reach", ()
       start(machine, command!.replace(/\$\{QUORATE_ID\}/, `${machine.id}`))
     )
     await answer("/readyz", running)
-    const put = ["quorate-kv", "put", "a", "1", "--group", "/etc/quorate/group.json"]
+    const access = ["--group", "/etc/quorate/group.json", "--key", "/etc/quorate/node.pem"]
+    const put = ["quorate-kv", "put", "a", "1", ...access]
     assert.strictEqual((await all[0]!.run(put).ended).stdout, "ok\n")
   })
 })

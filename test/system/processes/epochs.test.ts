@@ -38,7 +38,7 @@ const place = Effect.promise(async (): Promise<Place> => {
       key: keys[id - 1]!.publicKey
     }))
     const shape = { group: "rb", epoch: i + 1, faults: "byzantine", durable: true } as const
-    return { ...shape, links: "encrypted", nodes }
+    return { ...shape, clients: "any", nodes }
   })
   for (const file of files) writeFileSync(fileOf(folder, file.epoch!), JSON.stringify(file))
   for (const [i, { privateKey }] of keys.entries()) {

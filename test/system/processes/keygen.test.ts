@@ -45,7 +45,8 @@ describe("keys of a group", () => {
     const group = groupIn(out)
     expect(group).toMatchObject({ name: "demo", faults: "byzantine", durable: false })
     expect(group.links).toBe("encrypted")
-    expect(group.clients).toBeUndefined()
+    expect(group.clients).toEqual(new Set([publicKeyIn(join(out, "client.pem"))]))
+    expect(mode(join(out, "client.pem"))).toBe(0o600)
     expect(group.system.members).toEqual([1, 2, 3, 4])
     expect([...group.addresses.values()]).toEqual([1, 2, 3, 4].map((id) => `127.0.0.1:700${id}`))
     for (const [id, key] of group.keys) {
@@ -55,7 +56,7 @@ describe("keys of a group", () => {
       expect(stdout).toContain(`${file}: private key of node ${id}\n`)
     }
     expect(stdout).toMatch(/group\.json: group demo, 4 nodes of which 1 may be faulty, encrypted/)
-    expect(readdirSync(out)).toHaveLength(5)
+    expect(readdirSync(out)).toHaveLength(6)
     expect(mode(out)).toBe(0o700)
   })
 
@@ -70,7 +71,16 @@ describe("keys of a group", () => {
     expect(group.system.faults).toBe(0)
     expect([...group.addresses.values()]).toEqual(addresses)
     const clients = [1, 2].map((i) => publicKeyIn(join(out, `client-${i}.pem`)))
-    expect([...group.clients!]).toEqual(clients)
+    expect([...group.clients]).toEqual(clients)
+  })
+
+  it.each([
+    ["--clients", "any"],
+    ["--links", "plaintext"]
+  ])("come without a client key for a group that is open by %s %s", (...args) => {
+    expect(make(...args).stdout).toContain("open to any client")
+    expect(groupIn(out).clients).toBe("any")
+    expect(readdirSync(out)).toHaveLength(5)
   })
 
   it("as JSON", () => {
@@ -143,9 +153,9 @@ describe("keys for the nodes of a group file", () => {
     const nodes = config.nodes.map((node) => {
       return { ...node, key: publicKeyIn(join(out, `node-${node.id}.pem`)) }
     })
-    expect(made).toEqual({ ...config, nodes })
+    expect(made).toEqual({ ...config, clients: [publicKeyIn(join(out, "client.pem"))], nodes })
     expect(groupIn(out).keys.size).toBe(4)
-    expect(readdirSync(out)).toHaveLength(5)
+    expect(readdirSync(out)).toHaveLength(6)
   })
 
   it("are of the next group, where a new node takes the place of one", () => {

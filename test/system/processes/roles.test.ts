@@ -16,7 +16,7 @@ it("clients do what their roles allow, which operators change while the group ru
     `127.0.0.1:${port}`
   ])
   const shape = ["--group", "store", "--nodes", "3", "--faults", "crash", "--durable"]
-  const keygen = ["keygen", ...shape, "--links", "encrypted", "--out", out, ...addresses]
+  const keygen = ["keygen", ...shape, "--clients", "any", "--out", out, ...addresses]
   assert.strictEqual((await runSource(QUORATE, keygen).ended).code, 0)
   const makeKey = async (name: string): Promise<string> => {
     const made = await runSource(QUORATE, ["keygen", "--key", join(out, `${name}.pem`)]).ended

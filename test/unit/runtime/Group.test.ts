@@ -266,10 +266,10 @@ const linked = (addresses: ReadonlyArray<string>, keyed: boolean, more: object =
   ...more
 })
 
-it("has plaintext links on one machine, encrypted ones elsewhere, or what it asks for", () => {
+it("defaults to plaintext links only without keys and on one machine", () => {
   const links = (...args: Parameters<typeof linked>) => parsed(linked(...args)).links
   assert.equal(links(near, false), "plaintext")
-  assert.equal(links(near, true), "plaintext")
+  assert.equal(links(near, true), "encrypted")
   assert.equal(links(near, true, { links: "encrypted" }), "encrypted")
   assert.equal(links(far, true), "encrypted")
   assert.equal(links(far, true, { links: "encrypted" }), "encrypted")
@@ -295,17 +295,16 @@ it("has them whether nodes are dialled with TLS or not", () => {
     const group = linked(addresses, true)
     return parsed({ ...group, nodes: group.nodes.map((node) => ({ ...node, tls: true })) }).links
   }
-  assert.deepEqual([near, far].map(secure), ["plaintext", "encrypted"])
+  assert.deepEqual([near, far].map(secure), ["encrypted", "encrypted"])
 })
 
-it("lets a node listen for other machines only if the file sets the strength of links", () => {
-  const problem = (listen: string, more: object) =>
-    listenProblem(parsed(linked(near, true, more)), listen)
+it("lets a node listen for other machines only with keys or explicit plaintext links", () => {
+  const problem = (listen: string, more: object, keyed = false) =>
+    listenProblem(parsed(linked(near, keyed, more)), listen)
   assert.match(problem("0.0.0.0:1", {})!.what, /^0\.0\.0\.0:1 is reached from other machines, /)
   assert.isUndefined(problem("127.0.0.1:9", {}))
-  for (const links of ["plaintext", "encrypted"]) {
-    assert.isUndefined(problem("0.0.0.0:1", { links }))
-  }
+  assert.isUndefined(problem("0.0.0.0:1", { links: "plaintext" }))
+  assert.isUndefined(problem("0.0.0.0:1", {}, true))
 })
 
 it("refuses unknown strengths, and strengths that need keys where there are none", () => {
@@ -317,10 +316,10 @@ it("refuses unknown strengths, and strengths that need keys where there are none
   assert.match(refusal(linked(near, false, { links: "encrypted" })), keyless)
 })
 
-it("takes a list of clients where they prove their keys", () => {
+it("admits only members and listed clients unless the file opens the group", () => {
   const key = "a".repeat(64)
   const other = new Uint8Array(32).fill(0xbb)
-  const open = parsed(linked(far, true))
+  const open = parsed(linked(far, true, { clients: "any" }))
   const closed = parsed(linked(far, true, { clients: [key.toUpperCase()] }))
   const none = parsed(linked(far, true, { clients: [] }))
   const [listed, member] = [new Uint8Array(32).fill(0xaa), closed.keys.get(2)!]
@@ -329,7 +328,9 @@ it("takes a list of clients where they prove their keys", () => {
   assert.deepEqual(rights(open), [true, true, true])
   assert.deepEqual(rights(closed), [true, false, true])
   assert.deepEqual(rights(none), [false, false, true])
-  assert.match(refusal(linked(near, true, { clients: [key] })), /"clients": on plaintext links no/)
+  for (const addresses of [near, far])
+    assert.deepEqual(rights(parsed(linked(addresses, true))), [false, false, true])
+  assert.match(refusal(linked(near, false, { clients: [key] })), /"clients": on plaintext links no/)
   assert.match(
     refusal(linked(far, true, { clients: key })),
     /"clients": "aa.* is no list; write up/
@@ -355,22 +356,22 @@ it("takes a list of operators, which may link, and gives no rights to plain clie
   for (const name of [PLAIN_CLIENTS, broughtClients(ownHex)])
     assert.strictEqual(callerOf(group, name).key.length, 0)
 
-  const plaintext = parsed(linked(near, true))
+  const plaintext = parsed(linked(near, false))
   assert.deepEqual(callerOf(plaintext, key), { key: new Uint8Array(), operator: true })
   const why = /"operators": on plaintext links no client proves its key; write "links": "enc/
-  assert.match(refusal(linked(near, true, { operators: [key] })), why)
+  assert.match(refusal(linked(near, false, { operators: [key] })), why)
 })
 
 it("serves plain clients only if its file says so, or on one machine with plaintext links", () => {
   const serves = (...args: Parameters<typeof linked>) => servesPlainClients(parsed(linked(...args)))
-  assert.isTrue(serves(near, true))
-  assert.isFalse(serves(near, true, { plainClients: false }))
-  assert.isFalse(serves(near, true, { links: "encrypted" }))
-  assert.isFalse(serves(far, true))
+  assert.isTrue(serves(near, false))
+  assert.isFalse(serves(near, false, { plainClients: false }))
+  assert.isFalse(serves(near, true))
+  assert.isFalse(serves(far, true, { clients: "any" }))
   assert.isFalse(serves(far, true, { links: "plaintext" }))
-  assert.isTrue(serves(far, true, { plainClients: true }))
-  const told = refusal(linked(far, true, { plainClients: true, clients: [] }))
-  assert.match(told, /"plainClients" lets everybody call, and "clients" only those that it lists/)
+  assert.isTrue(serves(far, true, { clients: "any", plainClients: true }))
+  const told = refusal(linked(far, true, { plainClients: true }))
+  assert.match(told, /"plainClients" admits callers without a key, but the group is closed/)
 })
 
 it("has the same digest with other links and clients, which each host decides itself", () => {

@@ -58,6 +58,10 @@ describe("the description of an epoch", () => {
     assert.deepEqual([...read.addresses], [...group.addresses])
     assert.deepEqual(read.clients, group.clients)
     assert.equal(read.links, "encrypted")
+    for (const clients of ["any", undefined] as const) {
+      const { description } = planOf(groupOf({ ...full, clients }))
+      assert.deepEqual(readPlan(description, "demo")!.group.clients, clients ?? new Set())
+    }
     assert.equal(read.epoch, 7)
   })
 

@@ -13,7 +13,13 @@ it("a plain client with many open calls has sessions apart from those of others"
       return () => {}
     }
   }
-  const group = { links: "plaintext", plainClients: true, epoch: 1, system: { members: [1] } }
+  const group = {
+    links: "plaintext",
+    clients: "any",
+    plainClients: true,
+    epoch: 1,
+    system: { members: [1] }
+  }
   const protocol = protocolOf("p", { ask: ["rpc", ({ wait }) => wait] })
   const gateway = new Gateway({
     client,
@@ -40,7 +46,13 @@ it("names the address of a caller for its quotas, for calls of all kinds", () =>
   const gateway = new Gateway({
     node: { openRoute: () => 1, fromRoute: name, oneWay: name },
     client: { start: ({ caller }: { readonly caller: string }) => name(caller) },
-    group: { links: "plaintext", plainClients: true, epoch: 1, system: { members: [1] } },
+    group: {
+      links: "plaintext",
+      clients: "any",
+      plainClients: true,
+      epoch: 1,
+      system: { members: [1] }
+    },
     observers: {},
     self: 1,
     limits: LIMITS,
@@ -62,7 +74,13 @@ it("cancels the call of a client that stops waiting, not of one whose connection
       closeRoute: () => sent.push("closed"),
       fromRoute: (_: number, { kind }: { readonly kind: string }) => sent.push(kind)
     },
-    group: { links: "plaintext", plainClients: true, epoch: 1, system: { members: [1] } },
+    group: {
+      links: "plaintext",
+      clients: "any",
+      plainClients: true,
+      epoch: 1,
+      system: { members: [1] }
+    },
     observers: {},
     self: 1,
     limits: LIMITS,
@@ -77,7 +95,13 @@ it("cancels the call of a client that stops waiting, not of one whose connection
 
 it("refuses signed calls of plain clients: a node signs for nobody else", () => {
   const gateway = new Gateway({
-    group: { links: "encrypted", plainClients: true, epoch: 1, system: { members: [1] } },
+    group: {
+      links: "encrypted",
+      clients: "any",
+      plainClients: true,
+      epoch: 1,
+      system: { members: [1] }
+    },
     observers: {},
     self: 1,
     limits: LIMITS,

@@ -11,6 +11,9 @@ import { hexOf } from "../../../base/bytes.ts"
 import type { Signer, Verifier, VerifyJob } from "../../../base/ports.ts"
 import { SIGNATURE_BYTES } from "../../../signatures/signatureTree.ts"
 
+/** The key that `keygen` writes next to a group file, and that clients use by default. */
+export const CLIENT_KEY_FILE = "client.pem"
+
 export interface GeneratedKey {
   /** PKCS #8 in PEM, for the file that `layerMember` takes as `key`. Keep it secret. */
   readonly privateKey: string

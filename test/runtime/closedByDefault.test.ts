@@ -1,0 +1,150 @@
+/** A group with keys admits only listed clients, on every path into a node. */
+import { copyFileSync, readFileSync } from "node:fs"
+import { join } from "node:path"
+import type { DescService } from "@bufbuild/protobuf"
+import { createClient } from "@connectrpc/connect"
+import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
+import { Effect, Exit, Layer, Scope } from "effect"
+import { Application, type GroupConfig } from "quorate"
+import { paxos } from "quorate/consensus"
+import { NodeGroup } from "quorate/platform-node"
+import { type Operator, Replica } from "quorate/server"
+import { describe, expect, it, onTestFinished } from "vitest"
+import { put } from "../../apps/paxos/commands.ts"
+import { changingMembers } from "../../apps/paxos/members.ts"
+import { store } from "../../apps/paxos/store.ts"
+import { submit } from "../../apps/paxos/storeClient.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
+import { Members } from "../../gen/paxos/v1/members_pb.ts"
+import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { Peer } from "../../gen/quorate/v1/link_pb.ts"
+import { parseGroup } from "../../src/runtime/group/Group.ts"
+import { keygen } from "../../src/runtime/platform-node/keygen.ts"
+import { recover } from "../../src/runtime/platform-node/recover.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+
+const WRITE = put("salary", "0")
+
+/** Runs `keygen` without any option about access. */
+const generate = async (count = 1) => {
+  const folder = temporaryFolder()
+  const addresses = (await freePorts(count)).map((port) => `127.0.0.1:${port}`)
+  const shape = ["--group", "payroll", "--faults", "crash", "--durable", "--nodes", `${count}`]
+  const at = addresses.flatMap((address) => ["--address", address])
+  const f = ["--f", `${(count - 1) >> 1}`]
+  expect(keygen([...shape, ...f, ...at, "--out", folder]).code).toBe(0)
+  const file = join(folder, "group.json")
+  const config: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
+  const keyOf = (id: number): string => join(folder, `node-${id}.pem`)
+  return { folder, file, config, keyOf, address: addresses[0]! }
+}
+
+/** Builds a layer until the test ends. Returns a function that releases it earlier. */
+const run = async (layer: Layer.Layer<never, unknown>): Promise<() => Promise<void>> => {
+  const scope = Scope.makeUnsafe()
+  const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
+  onTestFinished(stop)
+  await Effect.runPromise(Layer.buildWithScope(layer, scope))
+  return stop
+}
+
+const storeNode = (file: string, id: number, options: NodeGroup.MemberOptions) => {
+  const defaults = { init: true, dataFolder: join(temporaryFolder(), "data") }
+  return Replica.layer(paxos(store), changingMembers().changes).pipe(
+    Layer.provide(NodeGroup.layerMember(file, id, { ...defaults, ...options }))
+  )
+}
+
+/** Writes a key. Returns "done", or the error message. */
+const write = (group: ReturnType<typeof NodeGroup.layer>): Promise<string> =>
+  submit(WRITE, PATIENT).pipe(
+    Effect.provide(Paxos.layer.pipe(Layer.provide(group))),
+    Effect.match({ onFailure: String, onSuccess: () => "done" }),
+    Effect.runPromise
+  )
+
+const failureOf = (call: Promise<unknown>): Promise<string> => call.then(() => "done", String)
+
+describe("a group that keygen made with its defaults", () => {
+  it("serves a client that has client.pem next to its group file", async () => {
+    const { folder, file, keyOf } = await generate()
+    await run(storeNode(file, 1, { key: keyOf(1) }))
+    const elsewhere = temporaryFolder()
+    const copy = (name: string) => copyFileSync(join(folder, name), join(elsewhere, name))
+    const client = () => NodeGroup.layerFile(join(elsewhere, "group.json"))
+    copy("group.json")
+    expect(await write(client())).toMatch(/unauthenticated.*is not listed/)
+    copy("client.pem")
+    expect(await write(client())).toBe("done")
+  })
+
+  it("rejects a stranger on every path, without revealing the group's name", async () => {
+    const { file, config, keyOf, address } = await generate()
+    // A node's own option must not open the group either.
+    await run(storeNode(file, 1, { key: keyOf(1), plainClients: true }))
+    const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
+    const connect = <S extends DescService>(service: S) =>
+      createClient(service, createConnectTransport(at))
+    const operation = Application.operationOf(store, WRITE)
+    const { digest } = parseGroup(config, file) as { readonly digest: Uint8Array }
+    const range = { groupDigest: digest, node: 1, token: new Uint8Array(16) }
+    const rejections = {
+      link: await write(NodeGroup.layer(config)),
+      guessedName: await write(NodeGroup.layer({ ...config, group: "guess" })),
+      plaintext: await write(NodeGroup.layer({ ...config, links: "plaintext", clients: "any" })),
+      unary: await write(NodeGroup.layer(config, { transport: "unary" })),
+      connect: await failureOf(connect(PaxosService).submit(operation)),
+      grpc: await failureOf(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),
+      phase: await failureOf(connect(PaxosService).prepare({})),
+      membership: await failureOf(connect(Members).change({})),
+      stateTransfer: await failureOf(connect(Peer).fetch(range))
+    }
+    for (const [path, rejection] of Object.entries(rejections)) {
+      expect(rejection, path).toMatch(/unauthenticated/)
+      expect(rejection, path).not.toContain("payroll")
+    }
+
+    async function* listServices() {
+      yield { messageRequest: { case: "listServices", value: "" } } as const
+    }
+    const replies = connect(ServerReflection).serverReflectionInfo(listServices())
+    let listed = ""
+    for await (const reply of replies) listed += JSON.stringify(reply)
+    expect(listed).toContain("grpc.health")
+    expect(listed).not.toContain("paxos")
+  })
+
+  it("stays closed and unnamed on a host that it shares with an open group", async () => {
+    const { file, config, keyOf, address } = await generate()
+    const open = { ...config, group: "public", durable: false, clients: "any" } as const
+    const other = Replica.layer(Bracha).pipe(Layer.provide(NodeGroup.layerMember(open, 1)))
+    const host = NodeGroup.layerHost({ listen: address, key: keyOf(1) })
+    await run(Layer.merge(storeNode(file, 1, {}), other).pipe(Layer.provide(host)))
+    // A wrong digest must not be answered with the right one.
+    for (const guess of [config, { ...config, epoch: 2 }])
+      expect(await write(NodeGroup.layer(guess))).toMatch(/unauthenticated.*is not listed/)
+    const unknown = await write(NodeGroup.layer({ ...config, group: "guess" }))
+    expect(unknown).toMatch(/no group "guess", but "public":/)
+  })
+
+  it("tells a former member that its epoch has ended, but rejects its calls", async () => {
+    const { folder, file, keyOf } = await generate(3)
+    const [data, out] = [join(folder, "data"), join(folder, "recovered")]
+    const stop = await run(storeNode(file, 1, { key: keyOf(1), dataFolder: data }))
+    await stop()
+    expect((await recover(["--data", data, "--out", out, "--group", file, "--id", "1"])).code).toBe(
+      0
+    )
+    await run(storeNode(`${out}.json`, 1, { key: keyOf(1), dataFolder: out, init: false }))
+
+    const { promise, resolve } = Promise.withResolvers<Operator>()
+    await run(storeNode(file, 2, { key: keyOf(2), operator: resolve }))
+    const former = await promise
+    await eventually(() => former.epochs().every(({ epoch }) => epoch > 1))
+    const asFormer = NodeGroup.layerFile(`${out}.json`, { key: keyOf(2) })
+    expect(await write(asFormer)).toMatch(/unauthenticated.*is not listed/)
+  })
+})
