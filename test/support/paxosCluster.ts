@@ -13,7 +13,6 @@ import { submit } from "../../apps/paxos/storeClient.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import type { Limits } from "../../src/base/limits.ts"
-import { keygen } from "../../src/runtime/platform-node/keygen.ts"
 import { ROOT } from "../repository/sources.ts"
 import { freePorts, Program, programOf, temporaryFolder } from "./processes.ts"
 
@@ -33,32 +32,22 @@ export class PaxosCluster {
   readonly folder = temporaryFolder()
   readonly groupFile: string
   readonly ids: ReadonlyArray<number>
-  /** Folder of the nodes' private keys. */
-  private readonly keys: string | undefined
   private readonly programs = new Map<number, Program>()
   /** Replicas that start from now on have these limits. */
   limits: Partial<Limits> | undefined
 
-  private constructor(ports: ReadonlyArray<number>, limits?: Partial<Limits>, links?: string) {
+  private constructor(ports: ReadonlyArray<number>, limits?: Partial<Limits>) {
     this.limits = limits
     this.ids = ports.map((_, i) => i + 1)
     const nodes = ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
-    const group = { group: "paxos-kv", faults: "crash", durable: true, links, nodes }
-    const file = join(this.folder, "group.json")
-    writeFileSync(file, JSON.stringify(group))
-    this.keys = links === undefined ? undefined : join(this.folder, "keys")
-    if (this.keys !== undefined) keygen(["--from", file, "--out", this.keys])
-    this.groupFile = this.keys === undefined ? file : join(this.keys, "group.json")
+    const group = { group: "paxos-kv", faults: "crash", durable: true, nodes }
+    this.groupFile = join(this.folder, "group.json")
+    writeFileSync(this.groupFile, JSON.stringify(group))
   }
 
   /** Makes the group file. Starts no replica. */
   static async make(size = 3, limits?: Partial<Limits>): Promise<PaxosCluster> {
     return new PaxosCluster(await freePorts(size), limits)
-  }
-
-  /** The same with keys. */
-  static async withKeys(links: string, limits?: Partial<Limits>): Promise<PaxosCluster> {
-    return new PaxosCluster(await freePorts(3), limits, links)
   }
 
   dataFolder(id: number): string {
@@ -69,7 +58,6 @@ export class PaxosCluster {
   run(id: number, ...more: ReadonlyArray<string>): Program {
     const group = more.includes("--group") ? [] : ["--group", this.groupFile]
     const options = [...group, "--id", String(id), "--data", this.dataFolder(id)]
-    if (this.keys !== undefined) options.push("--key", join(this.keys, `node-${id}.pem`))
     const args = [...programOf(KV), "serve", ...options, ...more]
     const env = this.limits && { NODE_OPTIONS: limitsOption(this.limits) }
     return new Program(process.execPath, args, { env: env ?? {} })
