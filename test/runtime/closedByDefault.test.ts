@@ -6,7 +6,7 @@ import { createClient } from "@connectrpc/connect"
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
 import { Effect, Exit, Layer, Scope } from "effect"
 import { Application, type GroupConfig } from "quorate"
-import { paxos } from "quorate/consensus"
+import { paxos, pbft } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
 import { type Operator, Replica } from "quorate/server"
 import { describe, expect, it, onTestFinished } from "vitest"
@@ -19,6 +19,7 @@ import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { Members } from "../../gen/paxos/v1/members_pb.ts"
 import { Paxos as PaxosService } from "../../gen/paxos/v1/paxos_pb.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { parseGroup } from "../../src/runtime/group/Group.ts"
 import { keygen } from "../../src/runtime/platform-node/keygen.ts"
@@ -115,6 +116,16 @@ describe("a group that keygen made with its defaults", () => {
     for await (const reply of replies) listed += JSON.stringify(reply)
     expect(listed).toContain("grpc.health")
     expect(listed).not.toContain("paxos")
+  })
+
+  it("rejects a stranger's stream in a Byzantine group", async () => {
+    const { folder, config, keyOf, address } = await generate()
+    const options = { key: keyOf(1), init: true, dataFolder: join(folder, "data") }
+    const member = NodeGroup.layerMember({ ...config, faults: "byzantine" }, 1, options)
+    await run(Replica.layer(pbft(store)).pipe(Layer.provide(member)))
+    const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
+    const parts = createClient(Pbft, transport).download({})[Symbol.asyncIterator]()
+    expect(await failureOf(parts.next())).toMatch(/unauthenticated/)
   })
 
   it("stays closed and unnamed on a host that it shares with an open group", async () => {

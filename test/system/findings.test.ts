@@ -56,7 +56,7 @@ describe("a group under attack", () => {
     })
   })
 
-  it("uses digests that are too long for a primary to find two votes with one signature", async () => {
+  it("keeps a faulty primary from finding two votes with one signature", async () => {
     const report = { digestBytes: 20, first: "prepared", second: "node 2 did not sign it" }
     expect(await attack(DIGESTS)).toEqual(report)
   })

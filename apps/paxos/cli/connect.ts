@@ -17,9 +17,7 @@ export const GroupFile = GlobalFlag.Setting("group")({
 const KeyFile = GlobalFlag.Setting("key")({
   flag: Flag.String("key").pipe(
     Flag.optional,
-    Flag.withDescription(
-      "the private key of this node or client; default for a client: client.pem next to the group file"
-    )
+    Flag.withDescription("the private key; default for a client: client.pem next to the group file")
   )
 })
 

@@ -46,8 +46,8 @@ export const callerOf = (
 }
 
 /**
- * Standard gRPC and Connect clients prove no key, so a closed group never serves them. An open group
- * that other machines can reach serves them only if its file says so.
+ * Standard gRPC and Connect clients prove no key, so a closed group never serves them. An open
+ * group that other machines can reach serves them only if its file says so.
  */
 export const servesPlainClients = ({ clients, plainClients, links, addresses }: Linked): boolean =>
   clients === "any" &&

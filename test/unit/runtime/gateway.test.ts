@@ -1,9 +1,11 @@
 /** Clients without a link have shares of a node too: one for each address. */
+
 import { expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Gateway, type GatewayOptions } from "../../../src/runtime/node/gateway.ts"
 import { bracha, protocolOf, session } from "../../support/engines.ts"
+import { helloOf } from "../../support/link.ts"
 
 it("a plain client with many open calls has sessions apart from those of others", () => {
   const apart: Array<boolean> = []
@@ -111,4 +113,14 @@ it("refuses signed calls of plain clients: a node signs for nobody else", () => 
   const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0 }
   gateway.call({ ...call, ids: undefined }, ({ detail }) => details.push(detail))
   expect(details[0]).toMatch(/takes only what its client has signed, and this one has no key/)
+})
+
+it("rejects an unauthenticated greeting without describing the next epoch", () => {
+  const gateway = new Gateway({
+    node: { starting: { code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) } },
+    group: { links: "encrypted", clients: new Set(), epoch: 1 },
+    self: 1,
+    protocols: []
+  } as unknown as GatewayOptions)
+  expect(gateway.greet(helloOf(0))).toEqual({ code: "unauthenticated", detail: expect.any(String) })
 })
