@@ -12,6 +12,7 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/wire.ts"
 import type { Codec } from "../../server/types/Protocol.ts"
 import { counterCheckOf, isCount, isCounter } from "./counters.ts"
+import { hasMap, sortMaps } from "./sortMaps.ts"
 
 // Votes are compared as decoded: unknown fields must neither count nor travel on.
 const READ = { readUnknownFields: false }
@@ -19,7 +20,7 @@ const WRITE = { writeUnknownFields: false }
 
 const codecs = new WeakMap<DescMessage, Codec>()
 
-/** The codec of a message type; `encode` also takes plain fields. */
+/** Returns a type's codec. `encode` also accepts plain fields, and encodes equal messages equally. */
 export const codecOf = (schema: DescMessage): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {
@@ -27,7 +28,9 @@ export const codecOf = (schema: DescMessage): Codec => {
     const library = libraryCodecOf(schema)
     codec = {
       decode: (bytes) => fast?.decode(bytes) ?? library.decode(bytes),
-      encode: (init) => fast?.encode(init) ?? library.encode(init)
+      encode: hasMap(schema)
+        ? (init) => sortMaps(schema, library.encode(init))
+        : (init) => fast?.encode(init) ?? library.encode(init)
     }
     codecs.set(schema, codec)
   }
