@@ -23,7 +23,9 @@ export const checkpoint: On<"checkpoint"> = {
   lane: "checkpoints",
   index: () => 1,
   round: (m) => m.slot,
-  each: ({ votes, round: slot, state, system, lanes: { slots }, ...say }) => {
+  each: ({ votes, round: slot, state, self, system, lanes: { slots }, ...say }) => {
+    const diverged = Batches.divergence(self, system, votes.all)
+    if (diverged !== undefined) return say.halt(diverged)
     if (!votes.agreed(system.oneCorrect) || slot < slots.firstUnfinished) return []
     if (slot > slots.applied) {
       const from = votes.matching.map((vote) => vote.from)

@@ -12,6 +12,7 @@
  */
 import { Application } from "quorate"
 import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { compareFields } from "./knownFields.ts"
 import { follow, isFollowing } from "./lease.ts"
 import { leads, type On } from "./state.ts"
 
@@ -45,7 +46,7 @@ export const prepare: On<"prepare"> = {
       // The new leader needs time, so nobody else asks for a while.
       set.looked({ applied: lanes.slots.applied, idle: 0 }),
       ...proposals.map((proposal) => forward.report({ ballot, proposal }, to)),
-      forward.promise({ ballot, accepted }, to)
+      forward.promise({ ballot, accepted, fields: [...state.own.fields] }, to)
     ]
   }
 }
@@ -69,6 +70,7 @@ export const promise: On<"promise"> = {
   ...ballots,
   // Promises may differ: any quorum of them is enough.
   agreeOn: () => true,
+  each: compareFields,
   agreed: {
     elect: ({ votes, round: ballot, state, lanes: { slots }, set, forward, wait }) => {
       // After a restart old promises arrive again. The node must not lead in their ballot again: it

@@ -22,15 +22,25 @@ export const submit =
     return wrong === undefined ? wait : fail("invalid", wrong)
   }
 
-export const turnEnd: When = (context) => {
-  const steps = [forget(context), takeOver(context), propose(context), notice(context)]
-  // Most turns need nothing.
-  return steps.every((step) => step === context.wait) ? context.wait : steps.flat()
-}
+export const turnEnd =
+  <Op extends DescMessage>(application: Application.Checked<Op>): When =>
+  (context) => {
+    const steps = [
+      forget(context),
+      takeOver(context),
+      propose(application, context),
+      notice(context)
+    ]
+    // Most turns need nothing.
+    return steps.every((step) => step === context.wait) ? context.wait : steps.flat()
+  }
 
 const notice: When = (context) => (context.calls.count > 0 ? stayAwake(context) : context.wait)
 
-const propose: When = (context) => {
+const propose = <Op extends DescMessage>(
+  application: Application.Checked<Op>,
+  context: Parameters<When>[0]
+) => {
   const { state, lanes, calls, clock, bodyBytesMax, set, forward, wait } = context
   const { slots } = lanes
   const { next: slot, proposed } = state
@@ -38,7 +48,10 @@ const propose: When = (context) => {
   const atMs = clock.nowMs
   if (!Application.isDue(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
   const room = { bytes: bodyBytesMax - PROPOSAL_BYTES, most: BATCH_MAX }
-  const { batch, last: lastCall } = Application.fill(calls.after(proposed.lastCall), room, atMs)
+  const waiting = calls.after(proposed.lastCall)
+  const { batch, last: lastCall } = Application.fill(waiting, room, atMs, (operation) =>
+    Application.unknownTo(application, operation, state.lacking)
+  )
   if (lastCall === 0) return wait
   return [
     hold(slot, context),

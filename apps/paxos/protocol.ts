@@ -5,6 +5,7 @@
 import type { DescMessage } from "@bufbuild/protobuf"
 import { Application, VERSION } from "quorate"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { checkpoint, digested, dispute } from "./digests.ts"
 import {
   ask,
   booted,
@@ -17,10 +18,20 @@ import {
   preVote,
   raise
 } from "./election.ts"
+import { announce, announceFields } from "./knownFields.ts"
 import { read } from "./lease.ts"
 import { accept, learn, prepare, promise, report } from "./paxos.ts"
 import { installed, submit, turnEnd } from "./proposing.ts"
-import { acceptedTo, evolve, initial, type Known, leaderOf, type On, WINDOW } from "./state.ts"
+import {
+  acceptedTo,
+  evolve,
+  initial,
+  type Known,
+  leaderOf,
+  type On,
+  type When,
+  WINDOW
+} from "./state.ts"
 
 export { Paxos }
 
@@ -45,18 +56,21 @@ export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
       ballots: { rounds: "latest" },
       questions: { rounds: "latest" },
       // Each node that asks has an index of its own.
-      answers: { rounds: "latest", window: 1_024 }
+      answers: { rounds: "latest", window: 1_024 },
+      replicas: { rounds: "latest" }
     },
     // A slot is chosen once a quorum has accepted it, durably.
     application: { ...Application.hosted(application), mayForget: true },
-    timers: { look, order, raise },
+    timers: { look, order, raise, dispute },
     intersecting: [["elect", "accept"]],
     // A leader without a quorum goes on for a while, and gets nothing decided.
     leader: (node: Known) => (isSilent(node.state, node.system) ? 0 : leaderOf(node)),
-    booted,
+    booted: (context: Parameters<When>[0]) =>
+      [announceFields(context, Application.fieldsOf(application)), booted(context)].flat(),
     lagging,
     installed,
-    turnEnd
+    digested,
+    turnEnd: turnEnd(application)
   } as const,
   handlers: {
     submit: submit(application),
@@ -70,7 +84,9 @@ export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
     learn,
     ask,
     preVote,
-    chosen
+    chosen,
+    announce,
+    checkpoint
   }
 })
 

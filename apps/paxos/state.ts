@@ -46,14 +46,24 @@ export interface State {
   busyMs: number
   /** See election.ts. */
   looked: { readonly applied: number; readonly idle: number }
+  /** How many times the node has restarted. See knownFields.ts. */
+  restarts: number
+  /** The fields of operations that this node knows. */
+  own: { readonly fields: ReadonlyArray<number> }
+  /** The fields that other nodes lack. It has an entry only for nodes that lack some. */
+  readonly lacking: Map<NodeId, ReadonlySet<number>>
+  /** The slot of the last digest that the node has computed since it started. See digests.ts. */
+  digested: number
+  /** Whether another node's digest has differed, and no quorum has confirmed this node's since. */
+  disputed: boolean
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
 interface Declared {
   readonly state: State
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "ballots" | "questions" | "answers"
-  readonly timers: "look" | "order" | "raise"
+  readonly lanes: "slots" | "ballots" | "questions" | "answers" | "replicas"
+  readonly timers: "look" | "order" | "raise" | "dispute"
   readonly command: typeof CommandSchema
   readonly query: Application.Query
 }
@@ -84,7 +94,12 @@ export const initial = (): State => ({
   sent: [],
   over: 0,
   busyMs: 0,
-  looked: { applied: 0, idle: 0 }
+  looked: { applied: 0, idle: 0 },
+  restarts: 0,
+  own: { fields: [] },
+  lacking: new Map(),
+  digested: 0,
+  disputed: false
 })
 
 /** Each function applies one record. The others replace the field of their name. */
@@ -120,6 +135,10 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
     state.next = slot
     state.proposed = NOTHING
     state.reported.clear()
+  },
+  lacking: ({ lacking }, { node, fields }) => {
+    if (fields.length > 0) lacking.set(node, new Set(fields))
+    else lacking.delete(node)
   },
   sent: ({ sent }, one) => {
     sent.push(one)

@@ -178,14 +178,36 @@ export const prePrepare = <Op extends DescMessage>(
       const { view, slot, batch = NO_BATCH } = message
       if (isEarly(state, view) || slot > marksOf(context).last) return wait
       if (refusalOf(message, state, bodyBytesMax) !== undefined) return []
-      const prepares = forward.prepare({ view, slot, digest: digested(batch).digest })
+      const choice = { view, slot, digest: digested(batch).digest }
+      const prepares = forward.prepare(choice)
       if (firstIn(state, slot) !== undefined) return prepares
       if (!isTimely(application, batch, context)) return []
       if (unknownIn(batch, context).length > 0) return wait
-      return Batches.isRight(application, decoded(batch).commands) ? prepares : []
+      const positions = decoded(batch).commands.flatMap((command, position) =>
+        Batches.isRight(application, [command]) ? [] : [position]
+      )
+      return positions.length === 0 ? prepares : forward.decline({ ...choice, positions })
     }
   ]
 })
+
+/**
+ * During a rolling upgrade, new replicas can accept an operation that old replicas reject. Once a
+ * correct replica has declined it, every replica fails the call. Otherwise the new replicas would
+ * propose it again and again, and force a view change each time.
+ */
+export const decline: On<"decline"> = {
+  ...slots,
+  agreed: {
+    oneCorrect: ({ votes: { value }, state, reject, wait }) => {
+      const batch = batchOf(state, value)
+      if (batch === undefined) return wait
+      const { commands } = decoded(batch)
+      return value.positions.map((position) => reject(commands[position]!.call, DECLINED))
+    }
+  }
+}
+const DECLINED = "other replicas rejected the operation; upgrade every replica before using it"
 
 type Judging = Pick<Parameters<When>[0], "state" | "system" | "clock" | "calls">
 const isTimely = (
@@ -201,8 +223,8 @@ const unknownIn = ({ requests }: Batch, { calls }: Judging) =>
  * If the application enables tentative execution, a replica executes the batch as soon as it is
  * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
-export const prepare = (
-  application: Application.Versioned & { readonly tentative?: boolean }
+export const prepare = <Op extends DescMessage>(
+  application: Application.Checked<Op> & Application.Versioned & { readonly tentative?: boolean }
 ): On<"prepare"> => ({
   ...slots,
   agreed: {
@@ -211,7 +233,11 @@ export const prepare = (
       if (view < state.view || votes.mine) return []
       const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
       if (batch === undefined || slot >= state.next) return wait
-      return Batches.isCurrent(application, batch) ? forward.prepare(votes.value) : []
+      // That node may run a newer version, whose operations would halt this one.
+      const isKnown =
+        Batches.isCurrent(application, batch) &&
+        Batches.isRight(application, decoded(batch).commands)
+      return isKnown ? forward.prepare(votes.value) : []
     },
     quorum: (context) => {
       const { votes, round: view, index: slot, state, store, forward, apply, wait } = context

@@ -10,6 +10,7 @@ import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
 import { checkpoint, download, installed, offered, snapshotTaken, WINDOW } from "./checkpoints.ts"
 import {
   commit,
+  decline,
   give,
   prePrepare,
   prepare,
@@ -71,6 +72,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       download,
       prePrepare: prePrepare(application),
       prepare: prepare(application),
+      decline,
       commit,
       want,
       give,

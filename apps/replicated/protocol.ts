@@ -11,7 +11,7 @@ import { decodePlain } from "../../src/base/plainData.ts"
 import type { Application } from "../../src/runtime/protocol/Application.ts"
 import { Paxos, partsOf } from "../paxos/protocol.ts"
 import { leaderOf } from "../paxos/state.ts"
-import { type Entry, type Machine, makeMachine, recover, take } from "./machine.ts"
+import { boxOf, type Entry, type Machine, makeMachine, recover, take } from "./machine.ts"
 import type { Gauges } from "./versions.ts"
 
 /** The node tells its instance by these functions. */
@@ -53,6 +53,8 @@ export const logOf = <State>(
       return told(machine)
     },
     read: (machine) => told(machine as Machine<State>),
+    // Replicas apply pending changes whenever their own readers look at the state.
+    comparable: (machine) => ({ ...machine, base: boxOf(machine), later: [] }),
     size: ({ stateBytes }) => stateBytes,
     recovered: recover
   }

@@ -64,14 +64,15 @@ interface CapturedPage {
 /**
  * Takes plain data as it is now. Tables are noted and not encoded, so this takes little time for a
  * large one: it changes only in pages of its own from now on.
+ * @param options `sortKeys` ignores the insertion order of object keys, except inside tables
  * @throws NotPlain, but not for values in tables
  */
-export const capture = (value: unknown): ReadonlyArray<Part> => {
+export const capture = (value: unknown, { sortKeys = false } = {}): ReadonlyArray<Part> => {
   const writer = new Writer(1024)
-  const parts: Array<Part> = []
-  write(writer, value, [], parts)
-  parts.push(writer.take())
-  return parts
+  const list: Array<Part> = []
+  write(writer, value, [], { list, sortKeys })
+  list.push(writer.take())
+  return list
 }
 
 /**
@@ -208,7 +209,7 @@ export class Encoded {
 /** A number is a place in an array. It becomes text only if something is refused. */
 type Path = Array<string | number>
 /** Takes the pages of tables, and what is {@link Encoded}. Absent: the writer takes them. */
-type Parts = Array<Part> | undefined
+type Parts = { readonly list: Array<Part>; readonly sortKeys: boolean } | undefined
 
 const refuse = (path: Path, what: string): never => {
   const steps = path.map((at) => (typeof at === "number" ? `[${at}]` : at))
@@ -485,8 +486,8 @@ const pass = (from: Reader, depth = 0): void => {
 
 const writePart = (to: Writer, part: Part, parts: Parts): void => {
   if (parts !== undefined) {
-    if (to.length > 0) parts.push(to.take())
-    parts.push(part)
+    if (to.length > 0) parts.list.push(to.take())
+    parts.list.push(part)
   } else if (part instanceof Uint8Array) {
     to.reserve(part.length)
     to.raw(part)
@@ -499,6 +500,7 @@ const writePlainObject = (to: Writer, value: object, path: Path, parts: Parts): 
     return refuse(path, `of class ${String(made.constructor?.name)}`)
   }
   const keys = Object.keys(value)
+  if (parts?.sortKeys === true) keys.sort()
   begin(to, TAG.object, keys.length)
   for (const key of keys) {
     writeString(to, key)

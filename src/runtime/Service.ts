@@ -26,6 +26,7 @@ import type { Input, KeyOf, Method } from "./protocol/Method.ts"
 import type { Changes, HookContext, Stateful, StatefulContext } from "./protocol/Stateful.ts"
 import * as internal from "./serviceClass.ts"
 
+export type { StateDigest } from "../server/stateDigests.ts"
 export type { FetchedState } from "../server/types/snapshot.ts"
 export type * from "./protocol/Call.ts"
 export type * from "./protocol/Context.ts"

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/paxos.proto.
  */
 export const file_paxos_v1_paxos: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBIl0KCFF1ZXN0aW9uEhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEg8KB29yZGVyZWQYBCABKAgihAEKBVJlcGx5Eg0KBXBsYWNlGAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIOCgZzaWxlbnQYAyABKAgSFgoIcHJvbWlzZWQYBCABKAFCBJjkGAESHgoFc3RhdGUYBSABKAsyDy5wYXhvcy52MS5TdGF0ZRIOCgZ5aWVsZHMYBiABKAgiOwoFU3RhdGUSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIkYKBkJhbGxvdBIUCgZiYWxsb3QYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARISCgRvdmVyGAMgASgBQgSY5BgBIkYKCFJlcG9ydGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghwcm9wb3NhbBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsIkYKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghhY2NlcHRlZBgCIAMoCzISLnBheG9zLnYxLkFjY2VwdGVkIqcDCgZSZWNvcmQSGAoIcHJvbWlzZWQYASABKAFCBJjkGAFIABImCghhY2NlcHRlZBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsSAASFQoFYXNrZWQYAyABKAFCBJjkGAFIABIWCgZhc2tpbmcYBCABKAFCBJjkGAFIABIZCglwcmVwYXJpbmcYBSABKAFCBJjkGAFIABImCghyZXBvcnRlZBgGIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsSAASGgoKbGVhZHNfZnJvbRgHIAEoAUIEmOQYAUgAEiYKCHByb3Bvc2VkGAggASgLMhIucGF4b3MudjEuUHJvcG9zZWRIABIgCgZsb29rZWQYCSABKAsyDi5wYXhvcy52MS5Mb29rSAASGQoJa2VwdF9mcm9tGAogASgBQgSY5BgBSAASFQoLZm9sbG93ZWRfbXMYCyABKAFIABIeCgRzZW50GAwgASgLMg4ucGF4b3MudjEuU2VudEgAEhQKBG92ZXIYDSABKAFCBJjkGAFIABIRCgdidXN5X21zGA4gASgBSABCCAoGcmVjb3JkIjIKCFByb3Bvc2VkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVhdF9tcxgCIAEoASItCgRTZW50EhIKBHNsb3QYASABKAFCBJjkGAESEQoJdXB0aW1lX21zGAIgASgBIjEKBExvb2sSFQoHYXBwbGllZBgBIAEoAUIEmOQYARISCgRpZGxlGAIgASgBQgSY5BgBIlwKCk5vZGVTdGF0dXMSDgoGbGVhZGVyGAEgASgNEhYKCGFjY2VwdGVkGAIgASgBQgSY5BgBEhUKB2FwcGxpZWQYAyABKAFCBJjkGAESDwoHdmVyc2lvbhgEIAEoCTK7BgoFUGF4b3MSQQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIM+OMYBYLkGARub25lEjQKBFJlYWQSDy5wYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEj8KBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnBheG9zLnYxLk5vZGVTdGF0dXMiB5ACAfjjGAQSPAoETGVhZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYARJDCgZBY2NlcHQSEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIN+OMYBoLkGAVMZWFybhJDCgVMZWFybhISLnBheG9zLnYxLkFjY2VwdGVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkNob3NlbhJMCgNBc2sSEi5wYXhvcy52MS5RdWVzdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZDaG9zZW6C5BgHUHJlVm90ZRJCCgZDaG9zZW4SEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkMKB1ByZVZvdGUSDy5wYXhvcy52MS5SZXBseRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEk4KB1ByZXBhcmUSEC5wYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgGUmVwb3J0guQYB1Byb21pc2USQgoGUmVwb3J0EhIucGF4b3MudjEuUmVwb3J0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJFCgdQcm9taXNlEhIucGF4b3MudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
+  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBIl0KCFF1ZXN0aW9uEhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEg8KB29yZGVyZWQYBCABKAgihAEKBVJlcGx5Eg0KBXBsYWNlGAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIOCgZzaWxlbnQYAyABKAgSFgoIcHJvbWlzZWQYBCABKAFCBJjkGAESHgoFc3RhdGUYBSABKAsyDy5wYXhvcy52MS5TdGF0ZRIOCgZ5aWVsZHMYBiABKAgiOwoFU3RhdGUSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIkYKBkJhbGxvdBIUCgZiYWxsb3QYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARISCgRvdmVyGAMgASgBQgSY5BgBIkYKCFJlcG9ydGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghwcm9wb3NhbBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsIlYKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghhY2NlcHRlZBgCIAMoCzISLnBheG9zLnYxLkFjY2VwdGVkEg4KBmZpZWxkcxgDIAMoByI2CgxBbm5vdW5jZW1lbnQSFgoIcmVzdGFydHMYASABKAFCBJjkGAESDgoGZmllbGRzGAIgAygHIiwKBkRpZ2VzdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCK1BAoGUmVjb3JkEhgKCHByb21pc2VkGAEgASgBQgSY5BgBSAASJgoIYWNjZXB0ZWQYAiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbEgAEhUKBWFza2VkGAMgASgBQgSY5BgBSAASFgoGYXNraW5nGAQgASgBQgSY5BgBSAASGQoJcHJlcGFyaW5nGAUgASgBQgSY5BgBSAASJgoIcmVwb3J0ZWQYBiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbEgAEhoKCmxlYWRzX2Zyb20YByABKAFCBJjkGAFIABImCghwcm9wb3NlZBgIIAEoCzISLnBheG9zLnYxLlByb3Bvc2VkSAASIAoGbG9va2VkGAkgASgLMg4ucGF4b3MudjEuTG9va0gAEhkKCWtlcHRfZnJvbRgKIAEoAUIEmOQYAUgAEhUKC2ZvbGxvd2VkX21zGAsgASgBSAASHgoEc2VudBgMIAEoCzIOLnBheG9zLnYxLlNlbnRIABIUCgRvdmVyGA0gASgBQgSY5BgBSAASEQoHYnVzeV9tcxgOIAEoAUgAEhgKCHJlc3RhcnRzGA8gASgBQgSY5BgBSAASHwoDb3duGBAgASgLMhAucGF4b3MudjEuRmllbGRzSAASIwoHbGFja2luZxgRIAEoCzIQLnBheG9zLnYxLkZpZWxkc0gAEhgKCGRpZ2VzdGVkGBIgASgBQgSY5BgBSAASEgoIZGlzcHV0ZWQYEyABKAhIAEIICgZyZWNvcmQiJgoGRmllbGRzEgwKBG5vZGUYASABKA0SDgoGZmllbGRzGAIgAygHIjIKCFByb3Bvc2VkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVhdF9tcxgCIAEoASItCgRTZW50EhIKBHNsb3QYASABKAFCBJjkGAESEQoJdXB0aW1lX21zGAIgASgBIjEKBExvb2sSFQoHYXBwbGllZBgBIAEoAUIEmOQYARISCgRpZGxlGAIgASgBQgSY5BgBIlwKCk5vZGVTdGF0dXMSDgoGbGVhZGVyGAEgASgNEhYKCGFjY2VwdGVkGAIgASgBQgSY5BgBEhUKB2FwcGxpZWQYAyABKAFCBJjkGAESDwoHdmVyc2lvbhgEIAEoCTLLBwoFUGF4b3MSQQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIM+OMYBYLkGARub25lEjQKBFJlYWQSDy5wYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEj8KBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnBheG9zLnYxLk5vZGVTdGF0dXMiB5ACAfjjGAQSPAoETGVhZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYARJDCgZBY2NlcHQSEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIN+OMYBoLkGAVMZWFybhJDCgVMZWFybhISLnBheG9zLnYxLkFjY2VwdGVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkNob3NlbhJMCgNBc2sSEi5wYXhvcy52MS5RdWVzdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZDaG9zZW6C5BgHUHJlVm90ZRJCCgZDaG9zZW4SEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkMKB1ByZVZvdGUSDy5wYXhvcy52MS5SZXBseRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEk4KB1ByZXBhcmUSEC5wYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgGUmVwb3J0guQYB1Byb21pc2USQgoGUmVwb3J0EhIucGF4b3MudjEuUmVwb3J0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJFCgdQcm9taXNlEhIucGF4b3MudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0EkgKCEFubm91bmNlEhYucGF4b3MudjEuQW5ub3VuY2VtZW50GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSRAoKQ2hlY2twb2ludBIQLnBheG9zLnYxLkRpZ2VzdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
 
 /**
  * An operation that changes nothing.
@@ -297,6 +297,13 @@ export type Promised = Message<"paxos.v1.Promised"> & {
    * @generated from field: repeated paxos.v1.Accepted accepted = 2;
    */
   accepted: Accepted[];
+
+  /**
+   * The IDs of the fields and enum values of operations that the node knows.
+   *
+   * @generated from field: repeated fixed32 fields = 3;
+   */
+  fields: number[];
 };
 
 /**
@@ -305,6 +312,56 @@ export type Promised = Message<"paxos.v1.Promised"> & {
  */
 export const PromisedSchema: GenMessage<Promised> = /*@__PURE__*/
   messageDesc(file_paxos_v1_paxos, 8);
+
+/**
+ * @generated from message paxos.v1.Announcement
+ */
+export type Announcement = Message<"paxos.v1.Announcement"> & {
+  /**
+   * How many times the node has restarted.
+   *
+   * @generated from field: double restarts = 1;
+   */
+  restarts: number;
+
+  /**
+   * The IDs of the fields and enum values of operations that the node knows.
+   *
+   * @generated from field: repeated fixed32 fields = 2;
+   */
+  fields: number[];
+};
+
+/**
+ * Describes the message paxos.v1.Announcement.
+ * Use `create(AnnouncementSchema)` to create a new message.
+ */
+export const AnnouncementSchema: GenMessage<Announcement> = /*@__PURE__*/
+  messageDesc(file_paxos_v1_paxos, 9);
+
+/**
+ * The digest of the state after a slot.
+ *
+ * @generated from message paxos.v1.Digest
+ */
+export type Digest = Message<"paxos.v1.Digest"> & {
+  /**
+   * @generated from field: double slot = 1;
+   */
+  slot: number;
+
+  /**
+   * @generated from field: bytes digest = 2;
+   */
+  digest: Uint8Array;
+};
+
+/**
+ * Describes the message paxos.v1.Digest.
+ * Use `create(DigestSchema)` to create a new message.
+ */
+export const DigestSchema: GenMessage<Digest> = /*@__PURE__*/
+  messageDesc(file_paxos_v1_paxos, 10);
 
 /**
  * What a node's state is made of.
@@ -423,6 +480,42 @@ export type Record = Message<"paxos.v1.Record"> & {
      */
     value: number;
     case: "busyMs";
+  } | {
+    /**
+     * Logged: how many times this node has restarted.
+     *
+     * @generated from field: double restarts = 15;
+     */
+    value: number;
+    case: "restarts";
+  } | {
+    /**
+     * Not logged: the fields that this node knows, and those of them that another node lacks.
+     *
+     * @generated from field: paxos.v1.Fields own = 16;
+     */
+    value: Fields;
+    case: "own";
+  } | {
+    /**
+     * @generated from field: paxos.v1.Fields lacking = 17;
+     */
+    value: Fields;
+    case: "lacking";
+  } | {
+    /**
+     * Not logged: see digests.ts.
+     *
+     * @generated from field: double digested = 18;
+     */
+    value: number;
+    case: "digested";
+  } | {
+    /**
+     * @generated from field: bool disputed = 19;
+     */
+    value: boolean;
+    case: "disputed";
   } | { case: undefined; value?: undefined };
 };
 
@@ -431,7 +524,29 @@ export type Record = Message<"paxos.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 9);
+  messageDesc(file_paxos_v1_paxos, 11);
+
+/**
+ * @generated from message paxos.v1.Fields
+ */
+export type Fields = Message<"paxos.v1.Fields"> & {
+  /**
+   * @generated from field: uint32 node = 1;
+   */
+  node: number;
+
+  /**
+   * @generated from field: repeated fixed32 fields = 2;
+   */
+  fields: number[];
+};
+
+/**
+ * Describes the message paxos.v1.Fields.
+ * Use `create(FieldsSchema)` to create a new message.
+ */
+export const FieldsSchema: GenMessage<Fields> = /*@__PURE__*/
+  messageDesc(file_paxos_v1_paxos, 12);
 
 /**
  * @generated from message paxos.v1.Proposed
@@ -455,7 +570,7 @@ export type Proposed = Message<"paxos.v1.Proposed"> & {
  * Use `create(ProposedSchema)` to create a new message.
  */
 export const ProposedSchema: GenMessage<Proposed> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 10);
+  messageDesc(file_paxos_v1_paxos, 13);
 
 /**
  * When the leader sent a proposal, in milliseconds since it started.
@@ -479,7 +594,7 @@ export type Sent = Message<"paxos.v1.Sent"> & {
  * Use `create(SentSchema)` to create a new message.
  */
 export const SentSchema: GenMessage<Sent> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 11);
+  messageDesc(file_paxos_v1_paxos, 14);
 
 /**
  * @generated from message paxos.v1.Look
@@ -505,7 +620,7 @@ export type Look = Message<"paxos.v1.Look"> & {
  * Use `create(LookSchema)` to create a new message.
  */
 export const LookSchema: GenMessage<Look> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 12);
+  messageDesc(file_paxos_v1_paxos, 15);
 
 /**
  * @generated from message paxos.v1.NodeStatus
@@ -543,7 +658,7 @@ export type NodeStatus = Message<"paxos.v1.NodeStatus"> & {
  * Use `create(NodeStatusSchema)` to create a new message.
  */
 export const NodeStatusSchema: GenMessage<NodeStatus> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 13);
+  messageDesc(file_paxos_v1_paxos, 16);
 
 /**
  * Multi-Paxos. A leader gives each batch of operations a slot. Nodes tell each other, all to all,
@@ -670,6 +785,26 @@ export const Paxos: GenService<{
   promise: {
     methodKind: "unary";
     input: typeof PromisedSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * The fields of operations that this node knows since its last restart.
+   *
+   * @generated from rpc paxos.v1.Paxos.Announce
+   */
+  announce: {
+    methodKind: "unary";
+    input: typeof AnnouncementSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * The digest of this node's state, which the other nodes compare with their own.
+   *
+   * @generated from rpc paxos.v1.Paxos.Checkpoint
+   */
+  checkpoint: {
+    methodKind: "unary";
+    input: typeof DigestSchema;
     output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Accepted, Ballot, NodeStatus, Promised, Proposal, Query, Question, Reply, Reported } from "./paxos_pb.ts";
+import type { Accepted, Announcement, Ballot, Digest, NodeStatus, Promised, Proposal, Query, Question, Reply, Reported } from "./paxos_pb.ts";
 import { Paxos as Paxos$1 } from "./paxos_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
@@ -64,4 +64,6 @@ export interface PaxosMethods {
   readonly prepare: Service.Phase<Ballot, "report" | "promise", "submit">;
   readonly report: Service.Phase<Reported, never, "submit">;
   readonly promise: Service.Phase<Promised, "accept", "submit">;
+  readonly announce: Service.Phase<Announcement, never, "submit">;
+  readonly checkpoint: Service.Phase<Digest, never, "submit">;
 }

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASJlCgdBd2FpdGVkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVsb29rcxgCIAEoDRIVCgdhcHBsaWVkGAMgASgBQgSY5BgBEhsKBHBhY2UYBCABKAsyDS5wYmZ0LnYxLlBhY2UiZAoEUGFjZRITCgVlbmRlZBgBIAEoAUIEmOQYARIMCgRtb3N0GAIgASgNEgwKBG9wZW4YAyABKA0SDQoFbG9va3MYBCABKA0SDAoEc2xvdxgFIAEoCBIOCgZ3YWl0ZWQYBiABKA0iMgoIUHJvcG9zZWQSFwoJbGFzdF9jYWxsGAEgASgBQgSY5BgBEg0KBWF0X21zGAIgASgBItwDCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEhgKCGxlZnRfZm9yGAQgASgBQgSY5BgBSAASHgoFYmVndW4YBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJQoIcHJvcG9zZWQYByABKAsyES5wYmZ0LnYxLlByb3Bvc2VkSAASIQoGd2FudGVkGAggASgLMg8ucGJmdC52MS5DaG9pY2VIABIjCgdhd2FpdGVkGAkgASgLMhAucGJmdC52MS5Bd2FpdGVkSAASKgoHb2ZmZXJlZBgKIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghnYXRoZXJlZBgLIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyvgcKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlEkgKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSUQoHUHJlcGFyZRIPLnBiZnQudjEuQ2hvaWNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ih344xgGguQYB1ByZXBhcmWC5BgGQ29tbWl0iOQYARI/CgZDb21taXQSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEj0KBFdhbnQSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARHaXZlEj8KBEdpdmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSRgoKQ2hlY2twb2ludBIOLnBiZnQudjEuU3RhdGUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESWAoKVmlld0NoYW5nZRIPLnBiZnQudjEuQ2hhbmdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IiH44xgGguQYClZpZXdDaGFuZ2WC5BgHTmV3Vmlld4jkGAESQQoHTmV3VmlldxIQLnBiZnQudjEuQ2hhbmdlcxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARXYW50YgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASJlCgdBd2FpdGVkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVsb29rcxgCIAEoDRIVCgdhcHBsaWVkGAMgASgBQgSY5BgBEhsKBHBhY2UYBCABKAsyDS5wYmZ0LnYxLlBhY2UiZAoEUGFjZRITCgVlbmRlZBgBIAEoAUIEmOQYARIMCgRtb3N0GAIgASgNEgwKBG9wZW4YAyABKA0SDQoFbG9va3MYBCABKA0SDAoEc2xvdxgFIAEoCBIOCgZ3YWl0ZWQYBiABKA0iMgoIUHJvcG9zZWQSFwoJbGFzdF9jYWxsGAEgASgBQgSY5BgBEg0KBWF0X21zGAIgASgBItwDCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEhgKCGxlZnRfZm9yGAQgASgBQgSY5BgBSAASHgoFYmVndW4YBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJQoIcHJvcG9zZWQYByABKAsyES5wYmZ0LnYxLlByb3Bvc2VkSAASIQoGd2FudGVkGAggASgLMg8ucGJmdC52MS5DaG9pY2VIABIjCgdhd2FpdGVkGAkgASgLMhAucGJmdC52MS5Bd2FpdGVkSAASKgoHb2ZmZXJlZBgKIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghnYXRoZXJlZBgLIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyjQgKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlElMKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZRJCCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lElEKB1ByZXBhcmUSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAESPwoGQ29tbWl0Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI9CgRXYW50Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgER2l2ZRI/CgRHaXZlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkYKCkNoZWNrcG9pbnQSDi5wYmZ0LnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBElgKClZpZXdDaGFuZ2USDy5wYmZ0LnYxLkNoYW5nZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIh+OMYBoLkGApWaWV3Q2hhbmdlguQYB05ld1ZpZXeI5BgBEkEKB05ld1ZpZXcSEC5wYmZ0LnYxLkNoYW5nZXMaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEV2FudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -176,6 +176,42 @@ export const ChoiceSchema: GenMessage<Choice> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 4);
 
 /**
+ * @generated from message pbft.v1.Declined
+ */
+export type Declined = Message<"pbft.v1.Declined"> & {
+  /**
+   * @generated from field: double view = 1;
+   */
+  view: number;
+
+  /**
+   * @generated from field: double slot = 2;
+   */
+  slot: number;
+
+  /**
+   * SHA-256 of the encoded batch.
+   *
+   * @generated from field: bytes digest = 3;
+   */
+  digest: Uint8Array;
+
+  /**
+   * The positions of the rejected operations in the batch, from 0.
+   *
+   * @generated from field: repeated uint32 positions = 4;
+   */
+  positions: number[];
+};
+
+/**
+ * Describes the message pbft.v1.Declined.
+ * Use `create(DeclinedSchema)` to create a new message.
+ */
+export const DeclinedSchema: GenMessage<Declined> = /*@__PURE__*/
+  messageDesc(file_pbft_v1_pbft, 5);
+
+/**
  * @generated from message pbft.v1.State
  */
 export type State = Message<"pbft.v1.State"> & {
@@ -200,7 +236,7 @@ export type State = Message<"pbft.v1.State"> & {
  * Use `create(StateSchema)` to create a new message.
  */
 export const StateSchema: GenMessage<State> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 5);
+  messageDesc(file_pbft_v1_pbft, 6);
 
 /**
  * @generated from message pbft.v1.Change
@@ -231,7 +267,7 @@ export type Change = Message<"pbft.v1.Change"> & {
  * Use `create(ChangeSchema)` to create a new message.
  */
 export const ChangeSchema: GenMessage<Change> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 6);
+  messageDesc(file_pbft_v1_pbft, 7);
 
 /**
  * @generated from message pbft.v1.Changes
@@ -255,7 +291,7 @@ export type Changes = Message<"pbft.v1.Changes"> & {
  * Use `create(ChangesSchema)` to create a new message.
  */
 export const ChangesSchema: GenMessage<Changes> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 7);
+  messageDesc(file_pbft_v1_pbft, 8);
 
 /**
  * A view, and what its primary must propose first.
@@ -286,7 +322,7 @@ export type View = Message<"pbft.v1.View"> & {
  * Use `create(ViewSchema)` to create a new message.
  */
 export const ViewSchema: GenMessage<View> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 8);
+  messageDesc(file_pbft_v1_pbft, 9);
 
 /**
  * @generated from message pbft.v1.Accepted
@@ -310,7 +346,7 @@ export type Accepted = Message<"pbft.v1.Accepted"> & {
  * Use `create(AcceptedSchema)` to create a new message.
  */
 export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 9);
+  messageDesc(file_pbft_v1_pbft, 10);
 
 /**
  * The group's time was `time_ms` when this node's was `at_ms`.
@@ -339,7 +375,7 @@ export type Time = Message<"pbft.v1.Time"> & {
  * Use `create(TimeSchema)` to create a new message.
  */
 export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 10);
+  messageDesc(file_pbft_v1_pbft, 11);
 
 /**
  * What a node was waiting for when it last looked.
@@ -379,7 +415,7 @@ export type Awaited = Message<"pbft.v1.Awaited"> & {
  * Use `create(AwaitedSchema)` to create a new message.
  */
 export const AwaitedSchema: GenMessage<Awaited> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 11);
+  messageDesc(file_pbft_v1_pbft, 12);
 
 /**
  * How fast calls end.
@@ -433,7 +469,7 @@ export type Pace = Message<"pbft.v1.Pace"> & {
  * Use `create(PaceSchema)` to create a new message.
  */
 export const PaceSchema: GenMessage<Pace> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 12);
+  messageDesc(file_pbft_v1_pbft, 13);
 
 /**
  * @generated from message pbft.v1.Proposed
@@ -457,7 +493,7 @@ export type Proposed = Message<"pbft.v1.Proposed"> & {
  * Use `create(ProposedSchema)` to create a new message.
  */
 export const ProposedSchema: GenMessage<Proposed> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 13);
+  messageDesc(file_pbft_v1_pbft, 14);
 
 /**
  * One change of a node's state.
@@ -580,7 +616,7 @@ export type Record = Message<"pbft.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 14);
+  messageDesc(file_pbft_v1_pbft, 15);
 
 /**
  * Practical Byzantine fault tolerance (Castro and Liskov, OSDI 1999). The group runs the operations
@@ -657,6 +693,16 @@ export const Pbft: GenService<{
   prePrepare: {
     methodKind: "unary";
     input: typeof ProposalSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * A node does not prepare this batch, because it rejects some of its operations.
+   *
+   * @generated from rpc pbft.v1.Pbft.Decline
+   */
+  decline: {
+    methodKind: "unary";
+    input: typeof DeclinedSchema;
     output: typeof EmptySchema;
   },
   /**

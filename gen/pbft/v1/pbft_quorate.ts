@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Change, Changes, Choice, NodeStatus, Proposal, Relayed, State } from "./pbft_pb.ts";
+import type { Change, Changes, Choice, Declined, NodeStatus, Proposal, Relayed, State } from "./pbft_pb.ts";
 import { Pbft as Pbft$1 } from "./pbft_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
@@ -64,7 +64,8 @@ export interface PbftMethods {
   readonly offered: Service.Unary<Empty, State>;
   readonly download: Service.Streaming<State, Result>;
   readonly relay: Service.Phase<Relayed, "prePrepare", "submit">;
-  readonly prePrepare: Service.Phase<Proposal, "prepare", "submit">;
+  readonly prePrepare: Service.Phase<Proposal, "prepare" | "decline", "submit">;
+  readonly decline: Service.Phase<Declined, never, "submit">;
   readonly prepare: Service.Phase<Choice, "prepare" | "commit", "submit">;
   readonly commit: Service.Phase<Choice, never, "submit">;
   readonly want: Service.Phase<Choice, "give", "submit">;

@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi4KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhAKCGJhY2tzX3VwGAUgASgIIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMImIKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESDwoHdmVyc2lvbhgEIAEoDRIQCghvcGVyYXRvchgGIAEoCCIrCgVCYXRjaBIiCgdlbnRyaWVzGAEgAygLMhEucXVvcmF0ZS52MS5FbnRyeSI6CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDwoHY29tbWFuZBgCIAEoDGIGcHJvdG8z", [file_quorate_v1_call]);
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi4KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhAKCGJhY2tzX3VwGAUgASgIIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMInUKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESDwoHdmVyc2lvbhgEIAEoDRIQCghvcGVyYXRvchgGIAEoCBIRCglyZWplY3Rpb24YByABKAkiKwoFQmF0Y2gSIgoHZW50cmllcxgBIAMoCzIRLnF1b3JhdGUudjEuRW50cnkiOgoFRW50cnkSIAoEY2FsbBgBIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg8KB2NvbW1hbmQYAiABKAxiBnByb3RvMw", [file_quorate_v1_call]);
 
 /**
  * What clients send to a group that replicates an application, and what they get. The application
@@ -98,6 +98,13 @@ export type Command = Message<"quorate.v1.Command"> & {
    * @generated from field: bool operator = 6;
    */
   operator: boolean;
+
+  /**
+   * If set, the leader has rejected the operation, and every replica fails the call with this reason.
+   *
+   * @generated from field: string rejection = 7;
+   */
+  rejection: string;
 };
 
 /**

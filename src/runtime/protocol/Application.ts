@@ -12,16 +12,26 @@ import {
   type Result
 } from "../../../gen/quorate/v1/application_pb.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
+import { errorText } from "../../base/errorText.ts"
+import type { NodeId } from "../../base/NodeId.ts"
 import { isMadeOfTables } from "../../base/Table.ts"
 import type { CallId } from "../../server/types/Directive.ts"
 import type { Gauges } from "../../server/types/Protocol.ts"
+import { Rejection } from "../../server/types/Rejection.ts"
 import type { ClientCall } from "./Context.ts"
 import { codecOf } from "./codec.ts"
 import { firstOf } from "./firstOf.ts"
+import { fieldIdsOf, findUnknown } from "./knownFields.ts"
 import type { ReadOnly } from "./Stateful.ts"
+
+export { Rejection }
 
 /** `Op`, `Res`: the messages of operations and results. */
 export interface Application<State, Op extends DescMessage, Res extends DescMessage> {
+  /**
+   * The message type of operations. An operation with a field or enum value that this type does not
+   * define is rejected. Never remove a field, because a restarted node executes its log again.
+   */
   readonly operation: Op
   readonly result: Res
   /** Creates the initial state, which must be plain data. */
@@ -51,7 +61,7 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
    * Executes a committed operation and changes the state in place. It must be deterministic, and a
    * throw halts the node. Unless {@link tentative} is set, it sees an operation only once a power
    * failure can no longer undo it. A restarted node executes its log again, so side effects can
-   * repeat.
+   * repeat. To fail only the call, throw a {@link Rejection} before changing the state.
    */
   readonly apply: (state: State, operation: MessageShape<Op>, about: About) => MessageInitShape<Res>
   /**
@@ -63,6 +73,13 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
     operation: MessageShape<Op>,
     by: Caller
   ) => MessageInitShape<Res> | undefined
+  /**
+   * Returns the data that Paxos replicas compare at checkpoints. Define it if correct replicas can
+   * represent the same state differently, for example because the state contains a cache.
+   *
+   * @defaultValue the whole state
+   */
+  readonly comparable?: (state: State) => unknown
   /**
    * Tells an operator what the state has: numbers by the names of their metrics, such as
    * `shop_open_orders`. It runs when somebody reads the metrics, and changes nothing.
@@ -149,14 +166,17 @@ class AboutCommand implements About {
 }
 
 /**
- * Converts an application to the form in which a protocol declares it.
+ * Converts an application to the form in which a protocol declares it. The protocol must commit
+ * only operations that a correct node has checked with {@link wrongWith}, because a node halts if
+ * it cannot interpret a committed operation.
  *
  * @throws TypeError if `tentative` is set for a state that cannot be rolled back
  */
 export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
   application: Application<State, Op, Res>
 ) => {
-  const { operation, result, initial, apply, read, gauges, size, recovered } = application
+  const { operation, result, initial, apply, read, gauges, size, recovered, comparable } =
+    application
   const { tentative = false } = application
   if (tentative && !isMadeOfTables(initial()))
     throw new TypeError('"tentative" requires a state that is a Table or an object of Tables')
@@ -176,20 +196,21 @@ export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
         readonly stateBytesMax: number
       }
     ) => {
+      if (command.rejection !== "") throw new Rejection(command.rejection)
       const decoded = decode(operation, command.content)
-      // A faulty client may have sent anything.
-      if (decoded === undefined) return { content: NO_BYTES }
+      if (typeof decoded === "string") throw new Error(uninterpretable(decoded))
       const about = new AboutCommand(command, call, stateBytesMax)
       return { content: encode(apply(state, decoded, about)) }
     },
     read: (state: ReadOnly<State>, { content, clientKey = NO_BYTES, operator = false }: Query) => {
       const decoded = decode(operation, content)
-      if (decoded === undefined) return { content: NO_BYTES }
+      if (typeof decoded === "string") throw new Rejection(invalid(decoded))
       const found = read(state, decoded, { clientKey, operator })
       return found && { content: encode(found) }
     },
     gauges,
     ...(size && { size }),
+    ...(comparable && { comparable }),
     membersChange: true,
     ...(recovered && { recovered })
   }
@@ -211,27 +232,63 @@ const callerOf = ({ clientKey, operator }: Called): Caller => ({
   operator: operator === true && clientKey.length > 0
 })
 
-/** Tells what is wrong with the content of an operation. */
+/**
+ * Returns the reason to reject an operation: it is malformed, it contains a field or enum value
+ * that this node does not know, or the application's `wrong` objects to it.
+ */
 export const wrongWith = <Op extends DescMessage>(
   { operation, wrong }: Checked<Op>,
   { content }: Pick<Operation, "content">,
   reads = false
 ): string | undefined => {
-  if (wrong === undefined) return undefined
   const decoded = decode(operation, content)
-  return decoded === undefined ? "it is no operation" : wrong(decoded, reads)
+  return typeof decoded === "string" ? invalid(decoded) : wrong?.(decoded, reads)
 }
 
+/** Returns IDs of the fields and enum values that this node knows, for other nodes to compare. */
+export const fieldsOf = <Op extends DescMessage>({ operation }: Checked<Op>): Array<number> =>
+  fieldIdsOf(operation)
+
+/**
+ * Returns the reason to reject an operation that uses a field which another node does not know.
+ *
+ * @param lacking for each node, the IDs from {@link fieldsOf} that it lacks
+ */
+export const unknownTo = <Op extends DescMessage>(
+  { operation }: Checked<Op>,
+  { content }: Pick<Operation, "content">,
+  lacking: ReadonlyMap<NodeId, ReadonlySet<number>>
+): string | undefined => {
+  for (const [node, ids] of lacking) {
+    const unknown = findUnknown(operation, content, ids)
+    if (unknown !== undefined) return invalid(`${unknown} on node ${node}`)
+  }
+  return undefined
+}
+
+/** Returns the operation, or a description of what this node cannot interpret. */
 const decode = <Op extends DescMessage>(
   schema: Op,
   content: Uint8Array
-): MessageShape<Op> | undefined => {
+): MessageShape<Op> | string => {
   try {
-    return codecOf(schema).decode(content) as MessageShape<Op>
-  } catch {
-    return undefined
+    return findUnknown(schema, content) ?? (codecOf(schema).decode(content) as MessageShape<Op>)
+  } catch (error) {
+    return `malformed bytes (${errorText(error)})`
   }
 }
+
+const invalid = (problem: string): string =>
+  `invalid operation: ${problem}; upgrade every replica before using a new field`
+
+const uninterpretable = (problem: string): string =>
+  `cannot interpret a committed operation: ${problem}; upgrade this replica and restart it`
+
+/** The error with which a replica halts if its state differs from the state of other nodes. */
+export const diverged = (slot: number, others: ReadonlyArray<NodeId>): string =>
+  `replica state diverged: its digest after slot ${slot} differs from that of nodes ` +
+  `[${others.join(", ")}]; make the state machine deterministic and identical on every replica, ` +
+  "then replace the replicas whose state is wrong"
 
 /** At least the bytes that the operation takes in a batch. */
 const bytesOf = ({ content }: Pick<Operation, "content">): number => content.length + 128
@@ -242,6 +299,7 @@ export const fits = (operation: Pick<Operation, "content">, bytes: number): bool
 
 /**
  * Makes an encoded `quorate.v1.Batch` of the first of these calls, as many as there is room for.
+ * @param reject returns the reason if every replica should reject an operation instead of executing it
  * @returns `last`: the number of the last one
  */
 export const fill = (
@@ -251,14 +309,23 @@ export const fill = (
     readonly message: Pick<Operation, "content">
   }>,
   room: { readonly bytes: number; readonly most: number },
-  timeMs: number
+  timeMs: number,
+  reject?: (operation: Pick<Operation, "content">) => string | undefined
 ) => {
-  const first = firstOf(calls, room, ({ message }) => bytesOf(message))
-  const entries = first.map(({ call, message: { content } }) => ({
-    call,
+  const first = firstOf(
+    calls,
+    room,
+    ({ message }) => bytesOf(message) + (reject?.(message)?.length ?? 0)
+  )
+  const entries = first.map(({ call, message }) => {
+    const rejection = reject?.(message)
     // The client's own bytes may set what only the group decides.
-    command: codecOf(CommandSchema).encode({ content, timeMs, ...callerOf(call) })
-  }))
+    const command =
+      rejection === undefined
+        ? { content: message.content, timeMs, ...callerOf(call) }
+        : { rejection }
+    return { call, command: codecOf(CommandSchema).encode(command) }
+  })
   return { batch: codecOf(BatchSchema).encode({ entries }), last: first.at(-1)?.number ?? 0 }
 }
 

@@ -6,6 +6,7 @@ import { isLastSession, type LaneKey, laneOfBytes, laneText } from "../../messag
 import { type CallName, CallView, type Item, sameBatch } from "../../server/types/batch.ts"
 import type { Decided, Installed, LowWaterMark } from "../../server/types/LogRecord.ts"
 import { type ApplyContext, decoded, type ProtocolSpec } from "../../server/types/Protocol.ts"
+import { Rejection } from "../../server/types/Rejection.ts"
 import { type CallKey, callKey, callText } from "./checkAnswers.ts"
 import type { Place } from "./checkRealTime.ts"
 import { difference } from "./difference.ts"
@@ -266,7 +267,7 @@ export class DecisionChecker {
           if (command === undefined) continue
           const { stateBytesMax } = LIMITS
           const context = { lane, index, call, stateBytesMax, tentative: false }
-          const ended = this.end(application.apply(state, command, context))
+          const ended = this.end(unlessRejected(() => application.apply(state, command, context)))
           const result = typeof ended === "function" ? ended(state) : ended
           if (call !== undefined) this.compare(call, result, answer)
         }
@@ -326,6 +327,16 @@ const runsNow = (ran: Ran, { session, index }: CallView): boolean => {
   if (indexes.has(index) || index <= tooOld) return false
   ran.set(key, indexes.add(index))
   return true
+}
+
+/** A rejected command changes nothing and has no reply. */
+const unlessRejected = (apply: () => unknown): unknown => {
+  try {
+    return apply()
+  } catch (thrown) {
+    if (thrown instanceof Rejection) return undefined
+    throw thrown
+  }
 }
 
 const isLastCall = ({ call }: Item): boolean => call !== undefined && isLastSession(call.session)

@@ -13,7 +13,7 @@ const system = makeSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.redAndBlue
 const after = (...from: ReadonlyArray<number>): unknown => {
   const set = NodeSet.of(system.size, from.map(system.rank))
   const context = {
-    votes: { agreed: (needed: System["quorum"]) => needed.has(set) },
+    votes: { all: [], agreed: (needed: System["quorum"]) => needed.has(set) },
     round: 16,
     state: { graph: graphOfGroup(system) },
     system,

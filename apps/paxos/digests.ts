@@ -1,0 +1,49 @@
+/**
+ * Detects replicas whose states have diverged, for example because the state machine is not
+ * deterministic. Paxos agrees only on the log, so nothing else would notice.
+ *
+ * Each replica broadcasts the digest of its state at the checkpoints that the engine chooses, and
+ * compares it with the digests of the other replicas.
+ *
+ * Invariants:
+ * - A replica halts as soon as a quorum agrees on a different digest.
+ * - A replica whose digest a quorum confirms keeps running, so only the minority halts.
+ * - If digests differ and no quorum agrees in time, every replica that saw the mismatch halts,
+ *   because any of them could be wrong.
+ */
+import { Application, type NodeId, type Service } from "quorate"
+import type { On, When } from "./state.ts"
+
+/** How long a mismatch may wait for the digests of slow or restarting replicas. */
+export const DISPUTE_MS = 10_000
+
+export const digested: When<Service.StateDigest> = ({ index: slot, digest, set, forward }) => [
+  set.digested(slot),
+  forward.checkpoint({ slot, digest })
+]
+
+export const checkpoint: On<"checkpoint"> = {
+  lane: "replicas",
+  index: () => 1,
+  round: (m) => m.slot,
+  each: ({ votes, round: slot, state, self, system, set, arm, halt }) => {
+    const own = votes.all.find(({ from }) => from === self)?.message
+    // A digest from before a restart says nothing about the state that the replica has rebuilt.
+    if (own === undefined || slot !== state.digested) return []
+    if (votes.for(own).agreed(system.quorum)) return state.disputed ? set.disputed(false) : []
+    const others = votes.all.filter(
+      ({ message }) => Buffer.compare(message.digest, own.digest) !== 0
+    )
+    if (others.length === 0) return []
+    const nodes = others.map(({ from }) => from)
+    if (others.some(({ message }) => votes.for(message).agreed(system.quorum)))
+      return halt(Application.diverged(slot, nodes))
+    return state.disputed ? [] : [set.disputed(true), arm("dispute", DISPUTE_MS, { slot, nodes })]
+  }
+}
+
+/** Halts the replica if no quorum has confirmed its state since a mismatch. */
+export const dispute = (
+  { state, halt }: Parameters<When>[0],
+  { slot, nodes }: { readonly slot: number; readonly nodes: ReadonlyArray<NodeId> }
+) => (state.disputed ? halt(Application.diverged(slot, nodes)) : [])

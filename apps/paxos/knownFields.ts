@@ -1,0 +1,46 @@
+/**
+ * Keeps operations with new protobuf fields out of the log during a rolling upgrade.
+ *
+ * A replica that cannot interpret a committed operation must halt, so an upgraded leader could
+ * otherwise halt all of its followers with one operation. Every replica therefore reports the
+ * fields that it knows, in each promise and after each restart. If an operation uses a field that
+ * any replica lacks, the leader commits a rejection in its place. That fails the call on every
+ * replica and prevents a later leader from executing it.
+ *
+ * Invariant: a leader knows the fields of its election quorum before it proposes a new operation.
+ * A replica that has not reported yet may still halt, until it is upgraded.
+ */
+import type { NodeId } from "quorate"
+import type { On, When } from "./state.ts"
+
+type Context = Parameters<When>[0]
+
+/** Records this replica's fields at startup. A restart may have changed them. */
+export const announceFields = ({ state, set, store, forward }: Context, fields: Array<number>) => {
+  const own = set.own({ fields })
+  // A replica that has promised nothing yet will report its fields in its first promise.
+  if (state.promised === 0) return [own]
+  const restarts = state.restarts + 1
+  return [own, store.restarts(restarts), forward.announce({ restarts, fields }, { to: "others" })]
+}
+
+/** Records which of this replica's fields the author of a message does not know. */
+export const compareFields = ({
+  message,
+  author,
+  state,
+  set
+}: Pick<Context, "state" | "set"> & {
+  readonly message: { readonly fields: ReadonlyArray<number> }
+  readonly author: NodeId
+}) => {
+  const known = new Set(message.fields)
+  return set.lacking({ node: author, fields: state.own.fields.filter((id) => !known.has(id)) })
+}
+
+export const announce: On<"announce"> = {
+  lane: "replicas",
+  index: () => 1,
+  round: (m) => m.restarts,
+  each: compareFields
+}

@@ -1,0 +1,158 @@
+/**
+ * Finds the parts of an encoded message that a replica cannot interpret. Protobuf decoders skip
+ * unknown fields and pass unknown enum values through, so replicas that were built from different
+ * versions of a `.proto` file would execute the same bytes differently.
+ *
+ * Every field and enum value has a *field ID*, a hash of its type's name and its number. Replicas
+ * exchange these IDs to learn what their peers can interpret.
+ *
+ * Invariant: the result depends only on the arguments, and no input causes a throw.
+ */
+import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf"
+import { BinaryReader, WireType } from "@bufbuild/protobuf/wire"
+import { asciiBytes } from "../../base/bytes.ts"
+import { crc32c } from "../../base/crc32c.ts"
+import { errorText } from "../../base/errorText.ts"
+
+/** Returns the ID of every field and enum value that a message of this type can contain. */
+export const fieldIdsOf = (schema: DescMessage): Array<number> => {
+  const types = new Set<DescMessage | DescEnum>([schema])
+  const ids: Array<number> = []
+  for (const type of types) {
+    for (const { number } of type.kind === "enum" ? type.values : type.fields)
+      ids.push(fieldId(type, number))
+    for (const field of type.kind === "enum" ? [] : type.fields) {
+      const nested = field.message ?? field.enum
+      if (nested !== undefined) types.add(nested)
+    }
+  }
+  return ids
+}
+
+const fieldId = ({ typeName }: DescMessage | DescEnum, number: number): number => {
+  const name = asciiBytes(`${typeName} ${number}`)
+  return crc32c(name, 0, name.length) >>> 0
+}
+
+/**
+ * Describes the first field or enum value in `bytes` that the schema does not define, at any depth,
+ * or the reason why the bytes are malformed. Returns `undefined` if everything is known.
+ *
+ * @param excluded field IDs to treat as unknown, because another replica lacks them
+ */
+export const findUnknown = (
+  schema: DescMessage,
+  bytes: Uint8Array,
+  excluded?: ReadonlySet<number>
+): string | undefined => {
+  try {
+    new Scanner(bytes, excluded).message(schema, bytes.length, 1)
+    return undefined
+  } catch (error) {
+    return error instanceof Unknown ? error.message : `malformed bytes (${errorText(error)})`
+  }
+}
+
+class Unknown extends Error {}
+
+/** The same limit as in `@bufbuild/protobuf`. */
+const DEPTH_MAX = 100
+
+class Scanner {
+  private readonly reader: BinaryReader
+  private readonly excluded: ReadonlySet<number> | undefined
+
+  constructor(bytes: Uint8Array, excluded: ReadonlySet<number> | undefined) {
+    this.reader = new BinaryReader(bytes)
+    this.excluded = excluded
+  }
+
+  /** Scans up to `end`, or up to the end-group tag of a message with delimited encoding. */
+  message(schema: DescMessage, end: number | "group", depth: number): void {
+    const { reader } = this
+    if (depth > DEPTH_MAX) throw new RangeError(`more than ${DEPTH_MAX} levels of nesting`)
+    while (end === "group" || this.isBefore(end)) {
+      const [number, wireType] = reader.tag()
+      if (end === "group" && wireType === WireType.EndGroup) return
+      const field = schema.fields.find((candidate) => candidate.number === number)
+      if (field === undefined || this.excluded?.has(fieldId(schema, number)))
+        throw new Unknown(`unknown field ${number} in ${schema.typeName}`)
+      if (field.fieldKind === "map") this.mapEntry(field, wireType, depth)
+      else if (isPacked(field, wireType)) this.packed(field, depth)
+      else this.value(field, wireType, depth)
+    }
+  }
+
+  private mapEntry(field: DescField & { fieldKind: "map" }, wireType: WireType, depth: number) {
+    expectWireType(field, wireType, WireType.LengthDelimited)
+    for (const end = this.blockEnd(); this.isBefore(end); ) {
+      const [number, inner] = this.reader.tag()
+      if (number === 1) this.reader.skip(expectWireType(field, inner, scalarWireType(field.mapKey)))
+      else if (number === 2) this.value(field, inner, depth)
+      else throw new RangeError(`field ${number} in a map entry`)
+    }
+  }
+
+  private packed(field: DescField, depth: number): void {
+    const end = this.blockEnd()
+    while (this.isBefore(end)) this.value(field, wireTypeOf(field), depth)
+  }
+
+  private value(field: DescField, wireType: WireType, depth: number): void {
+    expectWireType(field, wireType, wireTypeOf(field))
+    if (field.message !== undefined) {
+      const end = wireType === WireType.StartGroup ? "group" : this.blockEnd()
+      this.message(field.message, end, depth + 1)
+    } else if (field.enum !== undefined) {
+      const number = this.reader.int32()
+      if (field.enum.value[number] === undefined || this.excluded?.has(fieldId(field.enum, number)))
+        throw new Unknown(`unknown value ${number} of ${field.enum.typeName}`)
+    } else this.reader.skip(wireType)
+  }
+
+  private blockEnd(): number {
+    return this.reader.uint32() + this.reader.pos
+  }
+
+  private isBefore(end: number): boolean {
+    if (this.reader.pos > end) throw new RangeError("a value extends past its message")
+    return this.reader.pos < end
+  }
+}
+
+/** The decoder ignores wire types, so it would misread a field whose type has changed. */
+const expectWireType = (field: DescField, actual: WireType, expected: WireType): WireType => {
+  if (actual === expected) return actual
+  throw new Unknown(`unexpected type of field ${field.number} in ${field.parent.typeName}`)
+}
+
+const isPacked = (field: DescField, wireType: WireType): boolean =>
+  field.fieldKind === "list" &&
+  field.message === undefined &&
+  wireType === WireType.LengthDelimited &&
+  wireTypeOf(field) !== WireType.LengthDelimited
+
+/** Returns the wire type of a singular field, a list item or a map value. */
+const wireTypeOf = (field: DescField): WireType => {
+  if (field.message === undefined) return scalarWireType(field.scalar ?? ScalarType.INT32)
+  const isGroup = "delimitedEncoding" in field && field.delimitedEncoding
+  return isGroup ? WireType.StartGroup : WireType.LengthDelimited
+}
+
+const scalarWireType = (scalar: ScalarType): WireType => {
+  switch (scalar) {
+    case ScalarType.STRING:
+    case ScalarType.BYTES:
+      return WireType.LengthDelimited
+    case ScalarType.DOUBLE:
+    case ScalarType.FIXED64:
+    case ScalarType.SFIXED64:
+      return WireType.Bit64
+    case ScalarType.FLOAT:
+    case ScalarType.FIXED32:
+    case ScalarType.SFIXED32:
+      return WireType.Bit32
+    default:
+      return WireType.Varint
+  }
+}

@@ -1,0 +1,49 @@
+import { createHash } from "node:crypto"
+import { describe, expect, it } from "vitest"
+import { Table } from "../../src/base/Table.ts"
+import { StateDigests } from "../../src/server/stateDigests.ts"
+
+const sha256 = (bytes: Uint8Array) => createHash("sha256").update(bytes).digest()
+const digestOf = (state: unknown) => {
+  const digests = new StateDigests(sha256)
+  digests.begin(32, state)
+  return digests.advance(Number.POSITIVE_INFINITY)!.digest
+}
+const KEYS = Array.from({ length: 2_000 }, (_, i) => `key ${i}`)
+const tableOf = (keys: ReadonlyArray<string>) =>
+  keys.reduce((table, key) => table.set(key, key.repeat(8)), new Table<string>())
+
+describe("StateDigests", () => {
+  it("ignores the order of object keys and the layout of table pages", () => {
+    const one = { a: { x: 1, y: 2 }, table: tableOf(KEYS) }
+    const other = { table: tableOf(KEYS.toReversed()), a: { y: 2, x: 1 } }
+    expect(digestOf(one)).toEqual(digestOf(other))
+  })
+
+  it.each(["key 0", "key 500", "key 999"])("detects a different value at %s", (key) => {
+    const changed = tableOf(KEYS).set(key, key.repeat(8).toUpperCase())
+    expect(digestOf(changed)).not.toEqual(digestOf(tableOf(KEYS)))
+  })
+
+  it("hashes a large state in steps, as it was when the digest began", () => {
+    const table = tableOf(KEYS)
+    const digests = new StateDigests(sha256)
+    digests.begin(32, table)
+    expect(digests.advance(1_000)).toBeUndefined()
+    expect(digests.isDue(64)).toBe(false)
+    table.delete("key 999")
+    const digest = digestOf(tableOf(KEYS))
+    expect(digests.advance(1_000_000)).toEqual({ index: 32, digest })
+  })
+
+  it("spaces checkpoints in proportion to the size of the state", () => {
+    const digests = new StateDigests(sha256)
+    const dueAfter = (state: unknown) => {
+      digests.begin(32, state)
+      digests.advance(Number.POSITIVE_INFINITY)
+      return [16, 32, 1_024, 2_048].filter((index) => digests.isDue(index))
+    }
+    expect(dueAfter(new Uint8Array(1_000_000))).toEqual([2_048])
+    expect(dueAfter({})).toEqual([32, 1_024, 2_048])
+  })
+})
