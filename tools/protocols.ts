@@ -1,5 +1,7 @@
 /** The protocols that the simulator's tools and tests run. */
-import { Application, type QuorumRule } from "quorate"
+import type * as Effect from "effect/Effect"
+import { Application, type Protocol, type QuorumRule } from "quorate"
+import { hetpaxosClient, paxos, paxosClient, pbftClient } from "quorate/consensus"
 import { choicesOf, type Property, programsOf, type SimulateOptions } from "quorate/testing"
 import { log } from "../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../apps/hetpaxos/protocol.ts"
@@ -11,6 +13,7 @@ import { CounterNode } from "../examples/counter/counter.ts"
 import { Bracha } from "../examples/reliable-broadcast/bracha.ts"
 import { TendermintNode } from "../examples/tendermint/tendermint.ts"
 import { Graph } from "./graph.ts"
+import { impatientClient, newPayments, oldPayments, type Payments } from "./payments.ts"
 import { likeOneStore, storeClients } from "./storeClients.ts"
 import { Sum } from "./sum.ts"
 import { Waiting } from "./waiting.ts"
@@ -20,7 +23,8 @@ export interface SimulatedProtocol
       SimulateOptions,
       "spec" | "model" | "promises" | "leader" | "epochs" | "limits" | "givesUp" | "decommissions"
     >,
-    Pick<SimulateOptions, "learners" | "agree" | "follows" | "mayWait" | "programs" | "windows"> {
+    Pick<SimulateOptions, "learners" | "agree" | "follows" | "mayWait" | "programs" | "windows">,
+    Pick<SimulateOptions, "previous"> {
   readonly nodes: number
   /** Default: as many as the group survives. */
   readonly byzantine?: SimulateOptions["byzantine"]
@@ -137,6 +141,17 @@ const pbftStore: SimulatedProtocol = {
 
 const CHANGES = { epochs: 3, decommissions: true }
 
+/** A rolling upgrade in which a client uses new fields too early. */
+const upgradeOf = <Self>(
+  protocolOf: (application: Payments) => Protocol<Self, never>,
+  client: Effect.Effect<unknown, unknown, Self>
+) => ({
+  spec: withSlots(protocolOf(newPayments).spec, 8),
+  previous: protocolOf(oldPayments).spec,
+  programs: programsOf(protocolOf(newPayments), [client]),
+  calls: { submit: [1, 20].map((amount) => Application.operationOf(oldPayments, { amount })) }
+})
+
 /** The runs that `npm run sim` knows. In one of them members join and leave while clients call. */
 export const RUNS: typeof PROTOCOLS = {
   ...PROTOCOLS,
@@ -190,6 +205,18 @@ export const RUNS: typeof PROTOCOLS = {
     calls: { ask: texts },
     // A node answers alone.
     promises: { totality: false, quorums: false }
+  },
+  "paxos-upgrade": {
+    ...PROTOCOLS["paxos"]!,
+    ...upgradeOf(paxos, impatientClient(paxosClient(newPayments).submit))
+  },
+  "pbft-upgrade": {
+    ...pbftStore,
+    ...upgradeOf(pbft, impatientClient(pbftClient(newPayments).submit))
+  },
+  "hetpaxos-upgrade": {
+    ...hetpaxos,
+    ...upgradeOf(hetpaxosOf, impatientClient(hetpaxosClient(newPayments).submit))
   },
   "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...CHANGES, givesUp: true },
   "paxos-members": { ...PROTOCOLS["paxos"]!, ...CHANGES, givesUp: true },

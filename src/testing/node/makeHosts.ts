@@ -15,6 +15,7 @@ import { type HostPorts, type SimEpoch, SimHost } from "./simHost.ts"
 import { SimNode } from "./simNode.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { Twins } from "./twins.ts"
+import { Upgrade } from "./upgrade.ts"
 
 interface Parts {
   readonly options: SimulateOptions
@@ -62,20 +63,30 @@ const makeHost = (
   // Members that lie about the time can stop a group without disks whose clocks disagree.
   const agree = options.durable === false && byzantine.size > 0
   const skewMs = agree ? random.below(200) : drawSkewMs(random)
-  return new SimHost({
+  const previous = byzantine.has(node) ? undefined : options.previous
+  const upgrade = previous && new Upgrade(previous, parts.time, random, (ms) => host.restart(ms))
+  const host = new SimHost({
     node,
     random,
     limits,
     epochs,
     inherits: inheritsState([options.spec]),
     makeNode: (epoch, ports) =>
-      makeNode(node, parts, epoch, ports, {
-        network: networkOf(epoch),
-        adversary,
-        skewMs,
-        random: random.fork()
-      })
+      makeNode(
+        node,
+        parts,
+        epoch,
+        ports,
+        {
+          network: networkOf(epoch),
+          adversary,
+          skewMs,
+          random: random.fork()
+        },
+        upgrade
+      )
   })
+  return host
 }
 
 const makeNode = (
@@ -83,14 +94,19 @@ const makeNode = (
   { options, time, limits, signs, byzantine, skipped }: Parts,
   { plan, world, checkers }: SimEpoch,
   host: HostPorts,
-  own: Pick<ConstructorParameters<typeof SimNode>[0], "network" | "adversary" | "skewMs" | "random">
+  own: Pick<
+    ConstructorParameters<typeof SimNode>[0],
+    "network" | "adversary" | "skewMs" | "random"
+  >,
+  upgrade: Upgrade | undefined
 ): SimNode => {
   const { byzantineSpec, services = Context.empty(), durable = true } = options
   const isByzantine = byzantine.has(node)
   const { kills, mayPoison = false, policy, epochs = 1, decorate: planted = {} } = options
   const decorate = typeof planted === "function" ? planted(plan.number) : planted
   const { random } = own
-  const spec: typeof decorate.spec = (plain, ...of) => {
+  const spec: typeof decorate.spec = (current, ...of) => {
+    const plain = upgrade?.boot(current) ?? current
     const changed = decorate.spec?.(plain, ...of) ?? plain
     return options.seed % STRICT_EVERY === 1 ? twice(frozen(changed)) : changed
   }
@@ -100,7 +116,8 @@ const makeNode = (
       ports.halt(reason)
       host.halt(reason)
     }
-    return epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
+    const hosted = epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
+    return upgrade?.watch(hosted) ?? hosted
   }
   const engine: typeof decorate.engine = (made) => {
     skipAhead(made, skipped)

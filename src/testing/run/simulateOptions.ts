@@ -44,6 +44,11 @@ export interface SimulateOptions extends LearnerOptions {
   readonly byzantine: number | ReadonlyArray<NodeId>
   /** What Byzantine nodes run. Default: the protocol, with messages that are changed or lost. */
   readonly byzantineSpec?: ProtocolSpec
+  /**
+   * Simulates a rolling upgrade from this version to `spec`. Some correct nodes start with it and
+   * are upgraded at a random time, or as soon as they halt on an operation that they do not know.
+   */
+  readonly previous?: ProtocolSpec | undefined
   /** Changes what Byzantine nodes send. */
   readonly attack?: Attack | undefined
   readonly model: FaultModel

@@ -1,0 +1,168 @@
+/** Replicas with different versions or different states, under each consensus protocol. */
+import * as Effect from "effect/Effect"
+import type { CallFailed, NodeId, Protocol } from "quorate"
+import { hetpaxos, hetpaxosClient, paxos, paxosClient, pbft, pbftClient } from "quorate/consensus"
+import { choicesOf, programsOf, type SimulateOptions, simulate } from "quorate/testing"
+import { describe, expect, it } from "vitest"
+import { DISPUTE_MS } from "../../apps/paxos/digests.ts"
+import { newPayments, oldPayments, type Payments } from "../../tools/payments.ts"
+import { RUNS, withSlots } from "../../tools/protocols.ts"
+import { seedsOf } from "../support/seeds.ts"
+
+type ProtocolOf = (application: Payments) => Protocol<any, never>
+type Client = Effect.Effect<unknown, unknown, any>
+
+/** Runs one client without faults. Node `i` runs `versions[i - 1]`. */
+const run = (
+  protocolOf: ProtocolOf,
+  versions: ReadonlyArray<Payments>,
+  client: Client,
+  more: Partial<SimulateOptions> = {}
+) => {
+  const specOf = (version: Payments) => withSlots(protocolOf(version).spec, 8)
+  const isCrash = protocolOf === paxos
+  const halts = new Map<NodeId, string>()
+  const { failure } = simulate({
+    spec: specOf(newPayments),
+    nodes: versions.length,
+    model: isCrash ? "crash" : "byzantine",
+    byzantine: 0,
+    seed: 2,
+    faults: "none",
+    crash: false,
+    choices: [],
+    programs: programsOf(protocolOf(newPayments), [client]),
+    promises: { totality: false, quorums: true },
+    limits: { bodyBytesMax: 1_048_576 },
+    ...more,
+    decorate: {
+      spec: (_, node) => specOf(versions[node - 1]!),
+      ports: (ports, node) => ({ ...ports, halt: (reason) => void halts.set(node, reason) }),
+      ...more.decorate
+    }
+  })
+  return { failure, halts }
+}
+
+const PROTOCOLS = [
+  { name: "Paxos", protocolOf: paxos, calls: paxosClient(newPayments), nodes: 3 },
+  { name: "PBFT", protocolOf: pbft, calls: pbftClient(newPayments), nodes: 4 },
+  {
+    name: "Heterogeneous Paxos",
+    protocolOf: hetpaxos,
+    calls: hetpaxosClient(newPayments),
+    nodes: 4
+  }
+] as ReadonlyArray<{
+  readonly name: string
+  readonly protocolOf: ProtocolOf
+  readonly calls: Record<
+    "submit" | "read",
+    (payment: { amount?: number; tip?: number }) => Effect.Effect<{ sum: number }, CallFailed, any>
+  >
+  readonly nodes: number
+}>
+
+/** A version whose state differs from that of `newPayments`, although its results do not. */
+const deviant = (mark: number): Payments => ({
+  ...newPayments,
+  initial: () => ({ ...newPayments.initial(), mark })
+})
+
+describe.each(PROTOCOLS)("$name", ({ protocolOf, calls, nodes }) => {
+  const versions = (first: ReadonlyArray<Payments>, rest: Payments) =>
+    Array.from({ length: nodes }, (_, i) => first[i] ?? rest)
+
+  it("rejects a new field without halting a replica, although the leader knows it", () => {
+    const seen: Array<unknown> = []
+    const client = Effect.gen(function* () {
+      yield* calls.submit({ amount: 1 })
+      seen.push((yield* Effect.flip(calls.submit({ amount: 10, tip: 5 }))).message)
+      seen.push((yield* Effect.flip(calls.read({ tip: 5 }))).message)
+      seen.push((yield* calls.submit({ amount: 1 })).sum)
+    })
+    const upgraded = new Array(nodes - 2).fill(newPayments)
+    const { failure, halts } = run(protocolOf, versions(upgraded, oldPayments), client)
+    const rejected = expect.stringContaining("unknown field 3 in payments.Payment")
+    expect({ failure, halts, seen }).toEqual({ halts: new Map(), seen: [rejected, rejected, 102] })
+  })
+
+  it("halts only the replica whose state differs from that of a quorum", () => {
+    const client = Effect.forEach(new Array(34), () => calls.submit({ amount: 1 }))
+    const { halts } = run(protocolOf, versions([newPayments, deviant(1)], newPayments), client)
+    expect([...halts]).toEqual([[2, expect.stringMatching(/^replica state diverged: .* slot \d+/)]])
+  })
+})
+
+describe("Paxos", () => {
+  const { submit } = paxosClient(newPayments)
+  const outlastDispute = Effect.sleep(DISPUTE_MS + 8_000)
+
+  it("halts every replica if no quorum agrees on a digest", () => {
+    const { halts } = run(paxos, [1, 2, 3].map(deviant), outlastDispute)
+    expect([...halts.keys()].sort()).toEqual([1, 2, 3])
+  })
+
+  it("keeps the majority running after it has outvoted a replica", () => {
+    const { halts } = run(paxos, [deviant(1), newPayments, newPayments], outlastDispute)
+    expect([...halts.keys()]).toEqual([1])
+  })
+
+  it("compares only what the application declares comparable", () => {
+    const versions = [1, 2, 3].map((mark) => ({
+      ...deviant(mark),
+      comparable: ({ sum }: { sum: number }) => sum
+    }))
+    expect(run(paxos, versions, outlastDispute).halts.size).toBe(0)
+  })
+
+  it("accepts a new field as soon as the last replica has restarted with it", () => {
+    const versions = [newPayments, newPayments, oldPayments]
+    const seen: Array<unknown> = []
+    const client = Effect.gen(function* () {
+      yield* Effect.sleep(1_000)
+      seen.push((yield* Effect.flip(submit({ tip: 5 }))).message)
+      yield* Effect.sleep(3_000)
+      seen.push((yield* submit({ tip: 5 })).sum)
+    })
+    const script: SimulateOptions["script"] = ({ world, nodes }) =>
+      world.time.after(2_500, () => {
+        versions[2] = newPayments
+        nodes[2]!.crash()
+        nodes[2]!.boot()
+      })
+    expect(run(paxos, versions, client, { script }).failure).toBeUndefined()
+    expect(seen).toEqual([expect.stringContaining("payments.Payment on node 3"), 105])
+  })
+})
+
+describe.each(PROTOCOLS.slice(1))("$name", ({ protocolOf, calls }) => {
+  it("halts a single old replica when a quorum commits a new field", () => {
+    const versions = [newPayments, newPayments, newPayments, oldPayments]
+    const { halts } = run(protocolOf, versions, calls.submit({ tip: 5 }))
+    expect([...halts]).toEqual([[4, expect.stringContaining("cannot interpret a committed")]])
+  })
+
+  it("keeps running when a Byzantine client and leader propose an unknown field", () => {
+    const seen: Array<number> = []
+    const client = Effect.gen(function* () {
+      for (let i = 0; i < 4; i++) {
+        yield* Effect.ignore(calls.submit({ amount: 10, tip: 5 }))
+        seen.push((yield* calls.submit({ amount: 1 })).sum)
+      }
+    })
+    const versions = [newPayments, oldPayments, oldPayments, oldPayments]
+    const { halts } = run(protocolOf, versions, client)
+    expect({ halts, seen }).toEqual({ halts: new Map(), seen: [101, 102, 103, 104] })
+  })
+})
+
+describe("a simulated rolling upgrade", () => {
+  it.each(["paxos", "pbft", "hetpaxos"])("never diverges under %s with all faults", (name) => {
+    const { calls, ...group } = RUNS[`${name}-upgrade`]!
+    const options = { byzantine: group.model === "crash" ? 0 : 1, ...group, crash: true }
+    const choices = choicesOf(group.spec, calls)
+    for (let seed = 1; seed <= seedsOf(2); seed++)
+      expect(simulate({ ...options, choices, seed, faults: "all" }).failure).toBeUndefined()
+  })
+})
