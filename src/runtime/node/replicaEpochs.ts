@@ -12,7 +12,7 @@ import { quorumsOf } from "../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../server/types/Protocol.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { makeClock } from "../carrier/clocks.ts"
-import { GroupInvalid, ReplicaFailed } from "../group/Errors.ts"
+import { GroupInvalid, isNodeDataLoss, ReplicaFailed } from "../group/Errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { configOf, type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
 import { checkAdmitted } from "../group/hostIdentity.ts"
@@ -272,7 +272,7 @@ export class ReplicaEpochs implements Operator {
       const run = this.runs.get(plan.number)
       if (run !== undefined) Effect.runSync(run.listen)
     } catch (error) {
-      this.halt(errorText(error))
+      this.halt(errorText(error), undefined, isNodeDataLoss(error))
     }
   }
 
