@@ -89,7 +89,7 @@ export const removeFormerMembers = async (data: Disk, place: Place): Promise<voi
   }
 }
 
-/** The group has gone on without this member, which takes part in nothing now. */
+/** Whether the member has been removed from the group and runs no epoch. */
 const hasLeft = (data: Disk, id: number): boolean => {
   if (!data.list().includes(`${id}`)) return false
   const file = readMetadata<{ live: ReadonlyArray<unknown> }>(data.folder!(`${id}`), "epochs")
@@ -145,7 +145,7 @@ const quarantine = async (
   const place = await look(options, kept, true, address, new FirstStart(first, address, control))
   const moved = data.folder!(QUARANTINE)
   if (kept !== undefined) {
-    // After a crash during the move, the old member must not start again with an empty log.
+    // After a crash during the move, the old member must not restart with an empty log.
     keepPlace(data, { ...kept, dataLoss })
     // With its own copy of the old place, the directory is valid input for `quorate recover`.
     keepPlace(moved, kept)

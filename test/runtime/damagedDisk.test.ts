@@ -106,6 +106,8 @@ describe("a replica with a damaged disk", () => {
     await cluster.warns(/^replica data quarantined: .* has received message/)
     stop.abort()
     assert.match(await stale, /abort/i)
+    const { stdout } = recover(["--data", cluster.path(2), "--out", cluster.path("out")])
+    assert.match(stdout!, /was quarantined: .* has received message.*\nWarning: log tail truncated/)
     // With its log deleted, only the marker can make the replica report the same cause again.
     rmSync(cluster.log(2))
     const [damaged] = await Promise.all([cluster.start(2), cluster.start(3), first])

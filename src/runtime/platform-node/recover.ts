@@ -88,6 +88,8 @@ interface Survivor extends Member {
   readonly folder: string
   /** It is an instance of `quorate/replicated`. */
   readonly isInstance: boolean
+  /** Why the replica was quarantined, which its log alone may not show. */
+  readonly dataLoss?: string | undefined
   /** Where it goes on; `undefined`: where it was. */
   readonly address?: string | undefined
 }
@@ -101,11 +103,14 @@ const survivorIn = (folder: string, file?: string, id?: string): Survivor => {
   const isAside = basename(folder) === SET_ASIDE && fs.existsSync(join(member, "..", PLACE))
   const place = isAside ? join(member, "..", PLACE) : join(folder, PLACE)
   if (!fs.existsSync(place)) return { ...memberIn(file, id), folder, isInstance: false }
-  const read = readMetadata<Member>(unchanged(openDirectory(dirname(place))), PLACE)
+  const read = readMetadata<Member & Pick<Survivor, "dataLoss">>(
+    unchanged(openDirectory(dirname(place))),
+    PLACE
+  )
   if ("what" in read) throw new Stop(1, `${causeOf(read)}; use another member's data directory`)
   const kept = read.value!
   if (isAside) return { id: Number(basename(member)), group: kept.group, folder, isInstance: true }
-  return { id: kept.id, group: kept.group, folder: join(folder, `${kept.id}`), isInstance: true }
+  return { ...kept, folder: join(folder, `${kept.id}`), isInstance: true }
 }
 
 const memberIn = (file?: string, id?: string): Member => {
@@ -143,7 +148,9 @@ const goOn = (survivor: Survivor, making: string, out: string): string => {
     else writeJson(`${out}.json`, configOf(plan))
     const ran = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
     const highest = Math.max(...before.flatMap(({ system }) => system.members))
-    const losses = source.describeLosses(applied)
+    const losses = [...source.describeLosses(applied)]
+    if (survivor.dataLoss !== undefined)
+      losses.unshift(`Warning: this replica was quarantined: ${survivor.dataLoss}.`)
     return `Group "${name}" goes on with node ${id} alone, which last wrote at
 ${lastWriteIn([...disks.values()])}, and had run ${ran || "nothing"}.
 ${losses.length > 0 ? `\n${losses.join("\n")}\n` : ""}
