@@ -9,7 +9,7 @@
  *   never contains part of a checkpoint, or a record that follows a gap.
  * - No file is modified.
  *
- * A salvaged log lacks votes that the node has sent, so the node must never resume its epoch with it.
+ * A salvaged log lacks votes that the node has sent, so the node must never resume its epoch.
  */
 import { lastOf } from "../base/lastOf.ts"
 import type { Disk } from "../base/ports.ts"

@@ -7,7 +7,7 @@
  * replaces the segment. The node forgets nothing, and therefore keeps its identity.
  *
  * Invariants:
- * - The scrubber verifies only durable bytes, so it never mistakes a write in flight for corruption.
+ * - Only durable bytes are verified, so a write in flight is never mistaken for corruption.
  * - At most one read of {@link SCRUB_READ_BYTES} is in flight, and one starts per second at most.
  */
 import { crc32c } from "../base/crc32c.ts"

@@ -95,7 +95,7 @@ describe("a replica with a damaged disk", () => {
     assert.deepEqual(damaged!.state.seats, [...SEATS, "seat-7"])
   })
 
-  it("stays quarantined after a peer has proven its log stale, even without that peer", async () => {
+  it("stays quarantined across a restart once a peer has proven its log stale", async () => {
     const cluster = await Cluster.stopped()
     edit(cluster.log(2), (bytes) => bytes.subarray(0, bytes.indexOf("seat-2")))
     const stop = new AbortController()
@@ -107,7 +107,7 @@ describe("a replica with a damaged disk", () => {
     stop.abort()
     assert.match(await stale, /abort/i)
     const { stdout } = recover(["--data", cluster.path(2), "--out", cluster.path("out")])
-    assert.match(stdout!, /was quarantined: .* has received message.*\nWarning: log tail truncated/)
+    assert.match(stdout!, /was quarantined: .* has received message/)
     // With its log deleted, only the marker can make the replica report the same cause again.
     rmSync(cluster.log(2))
     const [damaged] = await Promise.all([cluster.start(2), cluster.start(3), first])
@@ -118,6 +118,8 @@ describe("a replica with a damaged disk", () => {
   it("logs a truncated tail and keeps its identity after a torn write", async () => {
     const cluster = await Cluster.stopped(1)
     appendFileSync(cluster.log(1), "torn")
+    const { stdout } = recover(["--data", cluster.path(1), "--out", cluster.path("out")])
+    assert.match(stdout!, /Warning: log tail truncated: .* cut 4 bytes/)
     const replica = await cluster.start(1)
     await cluster.warns(/^log tail truncated: .*log-0000000001: cut 4 bytes/)
     assert.deepEqual([cluster.memberId(1), replica.state.seats], [1, SEATS])
