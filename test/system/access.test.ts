@@ -130,7 +130,7 @@ const start = async (
     durable: true,
     ...config,
     operators: [makeKey("operator")],
-    ...(plainClients ? { clients: "any", plainClients } : { clients: [makeKey("client")] }),
+    ...(plainClients ? { clients: "any", plainClients } : { clients: [makeKey("listed")] }),
     nodes: ports.map((port, i) => ({
       id: i + 1,
       address: `127.0.0.1:${port}`,
@@ -207,7 +207,7 @@ it.each(KINDS)("$kind", async (kind) => {
   const found = {
     "Anyone with network access, without a key": await done(plainWith(closed.address, service)),
     "Anyone with network access, with an unlisted key": await done(client(closed.file, undefined)),
-    "A listed client": await done(client(closed.file, closed.keyOf("client"))),
+    "A listed client": await done(client(closed.file, closed.keyOf("listed"))),
     "An operator": await done(client(closed.file, closed.keyOf("operator"))),
     "A member or replica": await done(client(closed.file, closed.keyOf("node-2"))),
     'Any client with a key, if the file has `"clients": "any"`': await done(

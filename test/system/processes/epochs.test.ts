@@ -220,7 +220,7 @@ describe("a group whose members change", () => {
       }
       const { message } = yield* Effect.flip(operator.activate(2))
       assert.include(message, "it is not announced; announce it first")
-      const { clients: _, ...group } = at.files[0]!
+      const group = at.files[0]!
       assert.deepEqual(operator.epochs(), [
         { epoch: 1, state: "active", linked: [], seen: [], starting: [], group }
       ])
