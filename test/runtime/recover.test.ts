@@ -66,6 +66,12 @@ it("recovers a backup into an empty volume whose name ends in a slash", () => {
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
 })
 
+it("rejects a backup with an unknown format version", () => {
+  const file = join(temporaryFolder(), "backup")
+  Backup.writeFile(file, ['{"format":2}\n'], true)
+  assert.throws(() => Backup.read(file), "unsupported backup format version 2 (expected 1)")
+})
+
 it("reads a backup as it was written, and no other bytes", () => {
   const file = join(temporaryFolder(), "backup")
   const state = new Uint8Array(100_000).map((_, i) => i)

@@ -147,7 +147,9 @@ export const writeStream = async (
     throw error
   }
 }
-const lineOf = (about: object): string => `${JSON.stringify(about)}\n`
+/** The format version in the first line of a backup. A file with any other version is rejected. */
+const FORMAT = 1
+const lineOf = (about: object): string => `${JSON.stringify({ format: FORMAT, ...about })}\n`
 
 const READ_BYTES = 1_048_576
 /** 64 digits, and the end of a line. */
@@ -200,10 +202,14 @@ export const open = <A extends WithState = SavedState>(file: string): Opened<A> 
     first = joinBytes(first, value)
     end = first.indexOf(LINE_END)
   }
-  const about = aboutIn(first.subarray(0, end))
-  if (about === undefined) {
+  const line = aboutIn(first.subarray(0, end))
+  // A key-value backup has no header line. Callers recognize it and name the right command.
+  const { format = FORMAT, ...about } = line ?? {}
+  if (line === undefined || format !== FORMAT) {
     pieces.return()
-    throw new Error(DAMAGED)
+    if (line === undefined) throw new Error(DAMAGED)
+    const remedy = "use the version of Quorate that wrote it"
+    throw new Error(`unsupported backup format version ${format} (expected ${FORMAT}); ${remedy}`)
   }
   function* state(): Generator<Uint8Array, void> {
     yield first.subarray(end + 1)
