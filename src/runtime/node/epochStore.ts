@@ -6,7 +6,7 @@
  * The folder `set-aside` has the stores of epochs that others have ended without this node. It is
  * built like a data folder, so `quorate recover` reads it.
  */
-import { bytesOfHex, hexOf } from "../../base/bytes.ts"
+import { bytesEqual, bytesOfHex, hexOf } from "../../base/bytes.ts"
 import { errorText, isDataLoss, remedyOf } from "../../base/errorText.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
@@ -121,6 +121,25 @@ export class EpochStore {
   /** The disk of an epoch's store. @throws Error with a text for the operator */
   diskOf(number: number): Disk {
     return number === 1 ? this.disk : this.disk.folder!(folderOf(number))
+  }
+
+  /**
+   * Deletes any store that has the number of this epoch but does not belong to it. Call it before
+   * opening an epoch at runtime. Such a store is unused, because its epoch never began here.
+   * @throws Error, as `diskOf`
+   */
+  discardRival(plan: GroupPlan, done: Done): void {
+    const { live, cancelled } = this.kept
+    const listed = [...live, ...cancelled].find(({ number }) => number === plan.number)
+    if (listed !== undefined && bytesEqual(listed.group.digest, plan.group.digest)) return
+    if (listed !== undefined) this.write({ ...this.kept, ...this.without(plan) })
+    const name = folderOf(plan.number)
+    if (!this.disk.list().includes(name)) return
+    // Deletion is asynchronous, so the store first moves out of the way.
+    const discarded = `discarded-${name}`
+    this.disk.folder!(discarded)
+    this.disk.moveInto!(discarded, [name])
+    this.disk.removeFolder!(discarded, done)
   }
 
   /** Lists an epoch as running, before its node sends anything. @throws Error, as `diskOf` */

@@ -268,6 +268,7 @@ export class ReplicaEpochs implements Operator {
   private open(plan: GroupPlan): void {
     if (this.starting) return void this.unopened.push(plan)
     try {
+      this.store?.discardRival(plan, (failure) => failure && this.report(failure))
       lastOf(this.run(plan))
       const run = this.runs.get(plan.number)
       if (run !== undefined) Effect.runSync(run.listen)

@@ -162,6 +162,22 @@ describe("a data folder", () => {
     disk.close()
   })
 
+  it("discards the store of a cancelled epoch only for a rival with the same number", async () => {
+    const disk = diskAt(join(temporaryFolder(), "data"))
+    const store = storeAt(disk)
+    store.diskOf(2).create("log-1", bytes("two"))
+    store.cancel(TWO)
+    store.discardRival(TWO, () => {})
+    assert.deepEqual(store.diskOf(2).list(), ["log-1"])
+
+    const rival = planOf(groupOf(config(2, 2, 3, 5)))
+    const deleted = new Promise((done) => store.discardRival(rival, done))
+    assert.deepEqual(store.diskOf(2).list(), [])
+    assert.isUndefined(await deleted)
+    assert.deepEqual([storeAt(disk).cancelled, disk.list()], [[], ["epoch-2", "epochs"]])
+    disk.close()
+  })
+
   it("is refused if its list is damaged, or of another group", () => {
     const folder = join(temporaryFolder(), "data")
     const disk = diskAt(folder)
