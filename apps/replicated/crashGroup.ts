@@ -1,11 +1,12 @@
 /** An instance of a group whose instances may die, and never lie. */
 import { join } from "node:path"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import { errorText } from "../../src/base/errorText.ts"
 import type { Disk } from "../../src/base/ports.ts"
 import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import { changingMembers } from "../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
+import { mayRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
 import { GroupCalls } from "./groupCalls.ts"
 import { inspectionOf } from "./inspection.ts"
 import { Instance } from "./instance.ts"
@@ -13,6 +14,7 @@ import { toldOutcome } from "./outcomes.ts"
 import { enterGroup, keepPlace, type Place, removeFormerMembers } from "./place.ts"
 import { protocolsOf } from "./protocol.ts"
 import { type RunningNode, runNode } from "./runNode.ts"
+import { CurrentStartup } from "./startup.ts"
 import { gaugesOf, type Program } from "./versions.ts"
 
 export const joinCrashGroup = <State>(
@@ -48,12 +50,18 @@ export const joinCrashGroup = <State>(
       toldOutcome(await instance.lead({ ...order, fence: Number(fence), since: Number(since) }))
   })
   const { changes, operator } = changingMembers()
+  const { address } = group.nodes.find((node) => node.id === id)!
   const inspection = inspectionOf(instance, {
     name: group.group,
     version: program.version,
-    address: group.nodes.find((node) => node.id === id)!.address,
+    address,
     group: () => calls.group ?? group
   })
+  const newestGroup = () =>
+    calls.operator?.epochs().findLast(({ state }) => state !== "announced" && state !== "cancelled")
+      ?.group ?? group
+  // A founding member was not added by this start: the operator has listed it.
+  const isJoining = !isTaken && (group.epoch ?? 1) > 1
   if (!isTaken) keepPlace(data, place)
   return runNode({
     instance,
@@ -83,6 +91,17 @@ export const joinCrashGroup = <State>(
       if (isTaken) return
       keepPlace(data, { ...place, isTaken: true })
       await removeFormerMembers(data, place)
+    },
+    watch: isTaken ? (signal) => watchForRemoval(place, newestGroup, control, signal) : undefined,
+    failed: async (error) => {
+      if (!isJoining || mayRejoinAfter(error)) return
+      const startup = Context.get(context, CurrentStartup)
+      report(`withdrawing from the group after a failed start: ${errorText(error)}`)
+      if (await withdraw(place, control, startup.signal)) return
+      const remedy = `start it again, or run: npx quorate remove ${address} --from HOST:PORT`
+      report(
+        `failed to withdraw from the group: ${address} may count as a failed member; ${remedy}`
+      )
     },
     halting: (failure) => {
       if (!isNodeDataLoss(failure)) return

@@ -55,6 +55,8 @@ interface Options {
   readonly tls: Required<LiveTls> | undefined
   /** Why the member in the data directory cannot run, if starting it has revealed data loss. */
   readonly dataLoss?: string | undefined
+  /** The peers have reported that the member in the data directory was removed. */
+  readonly isRemoved?: boolean
   /** Ends the search. */
   readonly signal?: AbortSignal | undefined
 }
@@ -112,7 +114,7 @@ export const findPlace = async (options: Options): Promise<Place> => {
     throw new Error(`${data.where} is the folder of ${other}: give each instance its own`)
   const dataLoss = "what" in file ? causeOf(file) : (options.dataLoss ?? kept?.dataLoss)
   if (dataLoss !== undefined) return quarantine({ ...options, dataLoss }, kept, address)
-  const isLeft = kept !== undefined && hasLeft(data, kept.id)
+  const isLeft = kept !== undefined && (options.isRemoved === true || hasLeft(data, kept.id))
   if (kept?.isTaken === true && !isLeft) {
     // Some of the others only dial this instance: it would never hear that they refuse it.
     void ask(othersOf(options), { case: undefined }, control, openTo(options, 1))
@@ -199,7 +201,12 @@ const look = async (
     const hasMost = newest !== undefined && answers.length * 2 > newest.group.nodes.length
     if (hasMost && isLeft && place === undefined) checkRoom(newest.group, options, address)
     if (hasMost && !isNew) {
-      const taken = await takePlace(epochs, newest, { address, others, control, signal })
+      const taken = await takePlace(epochs, newest, kept?.id ?? 0, {
+        address,
+        others,
+        control,
+        signal
+      })
       if (taken !== undefined) return { ...taken, ...(kept && { before: kept.id }) }
     } else if (kept && !isLeft && !hasMost) return kept
     else if (isNew && (hasMost || isOrdered))
@@ -239,10 +246,12 @@ const checkRoom = ({ nodes }: GroupConfig, { first }: Options, address: string):
 /**
  * Puts this instance into the group, in place of the member at its address. If the machine has a
  * new address too, the list names it instead of one that is gone.
+ * @param formerId the id in this data directory, which the group may have forgotten
  */
 const takePlace = async (
   epochs: ReadonlyArray<Known>,
   { group }: Known,
+  formerId: number,
   {
     address,
     others,
@@ -264,7 +273,8 @@ const takePlace = async (
     // The group has gone on: look again who is in it.
     if (now?.number !== last.number || now.state !== "announced") return undefined
   }
-  const id = Math.max(...epochs.flatMap((epoch) => epoch.group.nodes.map((node) => node.id))) + 1
+  const ids = epochs.flatMap((epoch) => epoch.group.nodes.map((node) => node.id))
+  const id = Math.max(formerId, ...ids) + 1
   const unlisted = group.nodes.flatMap((node) =>
     node.address === address || others.includes(node.address) ? [] : [node.address]
   )

@@ -19,11 +19,12 @@ import type { ReadOnly } from "../../src/runtime/protocol/Stateful.ts"
 import { type Calls, callsTo, joinByzantineGroup } from "./byzantineGroup.ts"
 import { checkInput, type Schema } from "./command.ts"
 import { joinCrashGroup } from "./crashGroup.ts"
+import { mayRejoinAfter, Removed } from "./departure.ts"
 import { errorOf, OutcomeUnknown } from "./errors.ts"
 import { digestOf, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, keyedCall } from "./idempotency.ts"
 import type { CallOptions } from "./instance.ts"
 import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./instanceTls.ts"
-import { findPlace, Overtaken, onlyService } from "./place.ts"
+import { findPlace, onlyService } from "./place.ts"
 import { nodePlatform, type Platform } from "./platform.ts"
 import { FIRST_POSITION } from "./position.ts"
 import type { RunningNode } from "./runNode.ts"
@@ -332,6 +333,7 @@ export const replicated = <State, C extends Commands<State>>(
     const control = onlyService(platform.controlPlane(tls), name, report)
     const here = { data, control, listen, report }
     let dataLoss: string | undefined
+    let isRemoved = false
     for (;;) {
       const place = await findPlace({
         ...here,
@@ -340,14 +342,17 @@ export const replicated = <State, C extends Commands<State>>(
         mayBegin,
         tls,
         signal,
-        dataLoss
+        dataLoss,
+        isRemoved
       })
       checkStateLimit(options, place.group)
       try {
         return await joinCrashGroup(program, place, { ...here, context })
       } catch (error) {
-        dataLoss = isNodeDataLoss(error) ? causeOf(error) : undefined
-        if (dataLoss === undefined && !(error instanceof Overtaken)) throw error
+        if (!mayRejoinAfter(error)) throw error
+        const removal = error instanceof Removed ? error : undefined
+        dataLoss = isNodeDataLoss(error) ? causeOf(error) : removal?.dataLoss
+        isRemoved = removal !== undefined
       }
     }
   }

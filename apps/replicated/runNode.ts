@@ -42,6 +42,10 @@ interface NodeParts<State> {
   readonly enter?: () => Promise<void>
   /** Runs when the instance has all that the group had decided. */
   readonly entered?: () => void | Promise<void>
+  /** Fails the start by rejecting. Runs while the replica catches up, until `signal` aborts. */
+  readonly watch?: ((signal: AbortSignal) => Promise<never>) | undefined
+  /** Runs when the start has failed, before the node is stopped. Must not reject. */
+  readonly failed?: (error: unknown) => Promise<void>
   /** Runs when the node halts, before the application learns of the failure. */
   readonly halting?: (failure: Error) => void
   /** Runs before the node stops, if it is not dead already. */
@@ -66,6 +70,8 @@ export const runNode = async <State>({
   report,
   enter,
   entered,
+  watch,
+  failed,
   halting,
   leave,
   ended
@@ -122,14 +128,20 @@ export const runNode = async <State>({
     Effect.provide(Logger.layer([startup.logger, fullStateWarningsTo(report)])),
     (effect) => Effect.runPromise(effect, { signal: startup.signal })
   )
+  const catchUp = async (): Promise<void> => {
+    const done = new AbortController()
+    const watching = watch?.(AbortSignal.any([done.signal, stopping.signal])) ?? stopped
+    await Promise.race([instance.ready(), watching]).finally(() => done.abort())
+  }
   try {
     await startup.waitFor("the write-ahead log to be replayed", building)
     if (enter !== undefined) await waitFor("the group to add this replica as a member", enter())
-    await waitFor("a quorum of replicas to respond, and for the latest state", instance.ready())
+    await waitFor("a quorum of replicas to respond, and for the latest state", catchUp())
     await entered?.()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.
     await building.catch(() => {})
+    await failed?.(error)
     await close(error as Error)
     throw error
   }

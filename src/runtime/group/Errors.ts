@@ -28,6 +28,8 @@ interface NodeLine extends Line {
    * sent, so it must be replaced instead of restarted.
    */
   readonly dataLoss?: boolean
+  /** True if a regular membership change, and not disaster recovery, has removed the node. */
+  readonly removed?: boolean
 }
 
 /** A node that cannot start, or had to stop. */

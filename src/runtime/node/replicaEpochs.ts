@@ -46,7 +46,7 @@ export class ReplicaEpochs implements Operator {
   private readonly ended: Array<() => void> = []
   private readonly partedMembers: PartedMembers
   /** What members tell of epochs that have ended there. */
-  private readonly told = new Map<number, string>()
+  private readonly told = new Map<number, Goodbye>()
 
   constructor(parts: NodeParts, group: Group["Service"], store: EpochStore | undefined) {
     this.parts = parts
@@ -301,9 +301,12 @@ export class ReplicaEpochs implements Operator {
       ports: {
         halt: (reason, remedy, dataLoss) => this.halt(reason, remedy, dataLoss),
         epoch: (of, status) => this.heard(number, of, status),
-        epochEnded: (member, { detail, nextEpoch }) => {
+        epochEnded: (member, goodbye) => {
+          const { nextEpoch } = goodbye
+          const known = this.told.get(number)
           // One that has only heard of the end knows less about it.
-          if (nextEpoch !== undefined || !this.told.has(number)) this.told.set(number, detail)
+          if (known === undefined || (nextEpoch !== undefined && known.recovered !== true))
+            this.told.set(number, goodbye)
           this.core.endedAt(number, member, nextEpoch)
         }
       }
@@ -383,7 +386,7 @@ export class ReplicaEpochs implements Operator {
       next
     )
     if (ended === undefined) return
-    const why = this.told.get(number) ?? "others have ended it"
+    const why = this.told.get(number)?.detail ?? "others have ended it"
     const what = `epoch ${number} is over: ${why}. This node was at index ${ended.node.applied}`
     const line = `${what}; its data are set aside in ${folder}, and "quorate recover" reads them`
     this.parted(line)
@@ -419,7 +422,8 @@ export class ReplicaEpochs implements Operator {
   private left(what: string): void {
     const remedy = "to let it join the group again, keep its data folder, and start it once more"
     if (this.runs.size > 0) return
-    this.parts.member.left?.(new ReplicaFailed({ where: this.where, what, remedy }))
+    const removed = [...this.told.values()].every(({ recovered }) => recovered !== true)
+    this.parts.member.left?.(new ReplicaFailed({ where: this.where, what, remedy, removed }))
   }
 
   /** @param close deletes the epoch's store, or moves it. @returns what has run here */
@@ -441,8 +445,9 @@ export class ReplicaEpochs implements Operator {
     if (plan !== undefined) this.refuseEnded(plan.group.digest, next)
     if (run === undefined) return undefined
     this.runs.delete(number)
-    const detail = this.told.get(number) ?? `epoch ${number} has ended here`
-    run.end({ code: "epoch_gone", detail, ...(next && { nextEpoch: next }) })
+    const { detail = `epoch ${number} has ended here`, recovered = false } =
+      this.told.get(number) ?? {}
+    run.end({ code: "epoch_gone", detail, recovered, ...(next && { nextEpoch: next }) })
     Effect.runFork(run.stopHandlers)
     return run
   }
