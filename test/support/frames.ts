@@ -95,7 +95,8 @@ export const frameProtobufBytes = ({ sequence, credit, content }: Frame): Uint8A
         ? {
             goodbye: create(GoodbyeSchema, {
               code: wireCode(content.goodbye.code),
-              detail: content.goodbye.detail
+              detail: content.goodbye.detail,
+              recovered: content.goodbye.recovered === true
             })
           }
         : {}),
