@@ -60,6 +60,7 @@ export class PlainClients {
       this.services = services
       this.routes = this.makeRoutes()
     }
+    abortOnWriteError(response)
     this.routes(request, response)
   }
 
@@ -109,6 +110,19 @@ export class PlainClients {
       maxTimeoutMs: DELAY_MS_MAX
     })
   }
+}
+
+/**
+ * Reports a failed write as an aborted request, because the client has disconnected. For any other
+ * error, Connect prints a stack trace, so a client could flood the log by canceling streams.
+ */
+export const abortOnWriteError = (response: Http2ServerResponse): void => {
+  const write = response.write.bind(response)
+  // Connect always calls this overload.
+  response.write = ((chunk: Uint8Array, encoding: BufferEncoding, done: (error?: Error) => void) =>
+    write(chunk, encoding, (error) =>
+      done(error ? ConnectError.from(error, Code.Aborted) : undefined)
+    )) as typeof response.write
 }
 
 /** Timers take no longer delay. Node.js would print a warning for each request that has one. */
