@@ -182,9 +182,8 @@ findsAll({
           : wait
     }),
     attack: {
-      toMember: ({ phase, to, body }) => {
-        // A choice of view 0 begins with its second field.
-        const isOld = (phase === "prepare" || phase === "commit") && body[0] !== 8
+      toMember: ({ phase, to, round, body }) => {
+        const isOld = (phase === "prepare" || phase === "commit") && round === 0
         return (phase === "checkpoint" && to > 2) || (to === 4 && isOld) ? undefined : body
       }
     },
