@@ -13,6 +13,7 @@ import { seats } from "../../examples/booking/seats.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import { transportTo } from "../../src/runtime/platform-node/http2/connectTransport.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
+import { statusOf } from "../support/memoryGroup.ts"
 import { freePorts, runSource, temporaryFolder } from "../support/processes.ts"
 
 /** Starts an instance of examples/booking as a process. */
@@ -87,15 +88,22 @@ it("lets a service begin anew with a backup", async () => {
   assert.match((await restore([file, "--out", nested])).stderr!, /parents is not empty/)
   // The directory is a freshly mounted volume.
   mkdirSync(join(out, "lost+found"), { recursive: true })
-  const made = await restore([file, "--out", out, "--address", nodes[0]!])
+  const limit = ["--state-bytes-max", `${2 ** 20}`]
+  const made = await restore([file, "--out", out, "--address", nodes[0]!, ...limit])
   assert.match(made.stdout!, /Start the instance at .* with it, and the others with empty folders/)
   const folders = [out, join(folder, "data-2"), join(folder, "data-3")]
+  const lines: Array<string> = []
+  const options = { nodes, stateBytesMax: 2 ** 30, report: (line: string) => void lines.push(line) }
   const started = await Promise.all(
-    folders.map((data, i) => seats.start({ nodes, self: i + 1, data }))
+    folders.map((data, i) => seats.start({ ...options, self: i + 1, data }))
   )
   onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
   for (const node of started) assert.deepEqual({ ...node.state.owners }, { A1: "ann" })
   assert.deepEqual(await started[2]!.book({ seat: "A2", user: "bob" }), { seat: "A2", number: 2 })
+  assert.match(lines.join(), /ignoring stateBytesMax 1073741824: the group's limit is 1048576/)
+  const user = "x".repeat(600_000)
+  await started[1]!.book({ seat: "B1", user })
+  assert.strictEqual(await statusOf(started[1]!.book({ seat: "B2", user })), 507)
 })
 
 it("shows the state of a partitioned replica with a warning, but does not back it up", async () => {

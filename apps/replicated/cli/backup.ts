@@ -129,10 +129,11 @@ const whatIn = ({ name, index, timeMs }: Described): string =>
 
 const RESTORE_HELP = `quorate restore: makes the data folder with which a service begins anew
 
-  quorate restore FILE --out FOLDER [--address HOST:PORT]
+  quorate restore FILE --out FOLDER [--address HOST:PORT] [--state-bytes-max N]
       FILE                   what quorate backup has written
       --out FOLDER           the first replica's data directory, which must be new or empty
       --address HOST:PORT    its address, as in its list of nodes; default: that in the backup
+      --state-bytes-max N    the new group's limit on the state, in bytes; default: the old limit
 
 Start this instance with the folder, and the others with empty ones: they get the state from it.
 First stop all old instances, and never start them with their old folders again.
@@ -146,7 +147,7 @@ Exit codes: 0 made, 1 not made, 2 not understood.
 
 export const restore = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
   runCommand("restore", (): Ended => {
-    const options = { out: TEXT, address: TEXT, ...HELP }
+    const options = { out: TEXT, address: TEXT, "state-bytes-max": TEXT, ...HELP }
     const { values, positionals } = readOptions(() =>
       parseArgs({ args: [...args], options, allowPositionals: true })
     )
@@ -160,10 +161,13 @@ export const restore = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
       throw new Stop(1, `${file} is of a group whose members may lie: see quorate recover --help`)
     if (!("addresses" in about))
       throw new Stop(1, `${file} is of no service: see quorate-kv restore --help`)
-    const { address = about.addresses[0]! } = values
+    const { address = about.addresses[0]!, "state-bytes-max": limit } = values
+    if (limit !== undefined && !/^[1-9]\d*$/.test(limit))
+      throw new Stop(2, `invalid --state-bytes-max "${limit}": expected a number of bytes`)
+    const restored = { ...about, stateBytesMax: Number(limit ?? about.stateBytesMax) }
     try {
       createDataDirectory(out, (staging) =>
-        onFile(file, () => begin(staging, about, state, address))
+        onFile(file, () => begin(staging, restored, state, address))
       )
     } catch (error) {
       if (error instanceof Stop) throw error
