@@ -23,6 +23,9 @@ export const TOKENS = 1_000_000
 /** A new account gets so many of them. */
 export const OPENING_TOKENS = 100
 const TREASURY = ""
+const NAME_LENGTH_MAX = 128
+/** An upper bound on the size of an account, including its name. */
+const ACCOUNT_BYTES = 512
 
 const { OK, UNKNOWN_ACCOUNT, NOT_OPENED, NOT_OWNER, OVERDRAFT } = LedgerResult_Outcome
 
@@ -47,6 +50,12 @@ export const ledger: Application.Application<
   result: LedgerResultSchema,
   tentative: true,
   initial: () => new Table<Account>().set(TREASURY, { owner: "", tokens: TOKENS, changedMs: 0 }),
+  wrong: ({ operation }) =>
+    operation.case === "open" && operation.value.length > NAME_LENGTH_MAX
+      ? `account name is too long: ${operation.value.length} characters (limit: ${NAME_LENGTH_MAX})`
+      : undefined,
+  size: (state) => state.size * ACCOUNT_BYTES,
+  growth: (_, { operation }) => (operation.case === "open" ? ACCOUNT_BYTES : 0),
   apply: (state, message, { clientKey, timeMs: changedMs }) => {
     const { operation } = message
     const client = Buffer.from(clientKey).toString("hex")

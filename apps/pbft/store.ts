@@ -1,24 +1,53 @@
 /** A key-value store. */
-import { type Application, Table } from "quorate"
-import { StoreOperationSchema, StoreResultSchema } from "../../gen/pbft/v1/applications_pb.ts"
+import { type Application, type ReadOnly, Table } from "quorate"
+import {
+  type StoreOperation,
+  StoreOperationSchema,
+  StoreResultSchema
+} from "../../gen/pbft/v1/applications_pb.ts"
+
+interface State {
+  readonly items: Table<string>
+  /** Holds the total size under "bytes", because only changes to tables can be rolled back. */
+  readonly totals: Table<number>
+}
+
+/** The bytes that an item occupies in addition to its key and value. */
+const ITEM_BYTES = 16
+const sizeOf = (key: string, value: string | undefined): number =>
+  value === undefined ? 0 : ITEM_BYTES + Buffer.byteLength(key) + Buffer.byteLength(value)
+
+const size = ({ totals }: ReadOnly<State>): number => totals.get("bytes")!
+
+const growth = ({ items }: ReadOnly<State>, { operation }: StoreOperation): number => {
+  if (operation.case === "delete") return -sizeOf(operation.value, items.get(operation.value))
+  if (operation.case !== "put") return 0
+  const { key, value } = operation.value
+  return sizeOf(key, value) - sizeOf(key, items.get(key))
+}
 
 export const store: Application.Application<
-  Table<string>,
+  State,
   typeof StoreOperationSchema,
   typeof StoreResultSchema
 > = {
   operation: StoreOperationSchema,
   result: StoreResultSchema,
-  initial: () => new Table(),
+  initial: () => ({ items: new Table(), totals: new Table<number>().set("bytes", 0) }),
   tentative: true,
-  apply: (state, { operation }) => {
-    if (operation.case === "get") return found(state.get(operation.value))
-    if (operation.case === "put") state.set(operation.value.key, operation.value.value)
-    if (operation.case === "delete") state.delete(operation.value)
+  size,
+  growth,
+  apply: (state, message) => {
+    const { items, totals } = state
+    const { operation } = message
+    if (operation.case === "get") return found(items.get(operation.value))
+    totals.set("bytes", size(state) + growth(state, message))
+    if (operation.case === "put") items.set(operation.value.key, operation.value.value)
+    if (operation.case === "delete") items.delete(operation.value)
     return {}
   },
-  read: (state, { operation }) =>
-    operation.case === "get" ? found(state.get(operation.value)) : {}
+  read: ({ items }, { operation }) =>
+    operation.case === "get" ? found(items.get(operation.value)) : {}
 }
 
 const found = (value: string | undefined) => (value === undefined ? {} : { value })

@@ -14,6 +14,7 @@ import {
 import { NO_BYTES } from "../../base/bytes.ts"
 import { errorText } from "../../base/errorText.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import { exceedsStateLimit, stateFullText } from "../../base/stateLimit.ts"
 import { isMadeOfTables } from "../../base/Table.ts"
 import type { CallId } from "../../server/types/Directive.ts"
 import type { Gauges } from "../../server/types/Protocol.ts"
@@ -86,10 +87,19 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
    */
   readonly gauges?: (state: ReadOnly<State>) => Gauges
   /**
-   * Bytes that the state has, of the {@link About.stateBytesMax} that it may have. The node warns
-   * at 80 %, and its metrics have both.
+   * Returns the size of the state in bytes. The node exports the size as a metric, and logs a
+   * warning at 80% of {@link About.stateBytesMax}. It must be deterministic, and should take
+   * constant time.
    */
   readonly size?: (state: ReadOnly<State>) => number
+  /**
+   * Returns the bytes that an operation would add to {@link size}, or at most 0 if it adds nothing.
+   * An operation that would grow the state beyond {@link About.stateBytesMax} fails with the code
+   * `invalid` at every replica, and `apply` is not called. It must be deterministic.
+   *
+   * @defaultValue none, in which case `apply` itself must enforce the limit
+   */
+  readonly growth?: (state: ReadOnly<State>, operation: MessageShape<Op>) => number
   /**
    * The group has lost its state, and goes on from a copy that may lack the last operations. So
    * numbers that clients know must not stand for something else from now on. Changes the state in
@@ -170,14 +180,17 @@ class AboutCommand implements About {
  * only operations that a correct node has checked with {@link wrongWith}, because a node halts if
  * it cannot interpret a committed operation.
  *
- * @throws TypeError if `tentative` is set for a state that cannot be rolled back
+ * @throws TypeError if `tentative` is set for a state that cannot be rolled back, or if `growth` is
+ * defined without `size`
  */
 export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
   application: Application<State, Op, Res>
 ) => {
   const { operation, result, initial, apply, read, gauges, size, recovered, comparable } =
     application
-  const { tentative = false } = application
+  const { tentative = false, growth } = application
+  if (growth !== undefined && size === undefined)
+    throw new TypeError('"growth" requires "size", which returns the size of the state in bytes')
   if (tentative && !isMadeOfTables(initial()))
     throw new TypeError('"tentative" requires a state that is a Table or an object of Tables')
   const { encode } = codecOf(result)
@@ -199,6 +212,12 @@ export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
       if (command.rejection !== "") throw new Rejection(command.rejection)
       const decoded = decode(operation, command.content)
       if (typeof decoded === "string") throw new Error(uninterpretable(decoded))
+      if (growth !== undefined) {
+        const before = state as ReadOnly<State>
+        const [bytes, added] = [size!(before), growth(before, decoded)]
+        if (exceedsStateLimit(bytes, added, stateBytesMax))
+          throw new Rejection(stateFullText(bytes + added, stateBytesMax))
+      }
       const about = new AboutCommand(command, call, stateBytesMax)
       return { content: encode(apply(state, decoded, about)) }
     },

@@ -12,7 +12,7 @@ const run = async (app: string, ...lines: ReadonlyArray<string | Uint8Array>) =>
   const { initial, apply, read } = Application.hosted(store)
   const state = initial()
   const submit = ({ content }: { readonly content: Uint8Array }) =>
-    apply(state, create(CommandSchema, { content }), { call: undefined, stateBytesMax: 1 })!
+    apply(state, create(CommandSchema, { content }), { call: undefined, stateBytesMax: 2 ** 20 })!
   const nodes = Pbft.mock(
     { submit, read: (operation) => read(state, operation)! },
     { nodes: 1, faults: "crash" }

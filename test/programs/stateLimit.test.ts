@@ -1,0 +1,52 @@
+import type { MessageInitShape } from "@bufbuild/protobuf"
+import { assert, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import { Application } from "quorate"
+import { paxos, paxosClient, pbft, pbftClient } from "quorate/consensus"
+import { Simulation } from "quorate/testing"
+import { store } from "../../apps/pbft/store.ts"
+import type { StoreOperationSchema } from "../../gen/pbft/v1/applications_pb.ts"
+
+type Submit<R> = (
+  operation: MessageInitShape<typeof StoreOperationSchema>
+) => Effect.Effect<unknown, Error, R>
+
+/** The limit has room for two of these items. */
+const put = (key: string) =>
+  ({ operation: { case: "put", value: { key, value: "x".repeat(400) } } }) as const
+const limits = { stateBytesMax: 1_000 }
+
+const fillAndFree = <R>(submit: Submit<R>) =>
+  Effect.gen(function* () {
+    for (const key of ["a", "b", "b"]) yield* submit(put(key))
+    const failure = yield* Effect.flip(submit(put("c")))
+    assert.match(failure.message, /state is full: the write would grow it to 1251 bytes/)
+    yield* submit({ operation: { case: "delete", value: "a" } })
+    yield* submit(put("c"))
+  }).pipe(Effect.orDie)
+
+it.effect("Paxos rejects an operation that exceeds stateBytesMax until space is freed", () =>
+  Simulation.check(paxos(store), {
+    nodes: 3,
+    runs: 1,
+    faults: "none",
+    limits,
+    clients: [fillAndFree(paxosClient(store).submit)]
+  })
+)
+
+it.effect("PBFT rejects an operation that exceeds stateBytesMax until space is freed", () =>
+  Simulation.check(pbft(store), {
+    nodes: 4,
+    byzantine: 0,
+    runs: 1,
+    faults: "none",
+    limits,
+    clients: [fillAndFree(pbftClient(store).submit)]
+  })
+)
+
+it("Application.hosted rejects an application that defines growth without size", () => {
+  const { size: _, ...unsized } = store
+  assert.throws(() => Application.hosted(unsized), /"growth" requires "size"/)
+})
