@@ -42,7 +42,8 @@ const start = async (first: object, options?: (port: number) => NodeGroup.Member
   onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
   const node = Replica.layer(paxos(store)).pipe(Layer.provide(member))
   await Effect.runPromise(Layer.buildWithScope(node, scope))
-  return { address, group, publicKey, operator: await promise }
+  const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
+  return { address, group, publicKey, key, stop, operator: await promise }
 }
 
 it.each(["plainClients", "clients"])("closes the group to plain clients by %s", async (field) => {
@@ -82,4 +83,25 @@ it("logs a command once, and starts a new log for the next epoch", async () => {
   assert.lengthOf(logIn(".").toString().split(value), 2)
   await Effect.runPromise(operator.announce({ ...group, epoch: 2 }))
   assert.strictEqual(logIn("epoch-2").readUInt32BE(8), 1)
+})
+
+it("continues the first epoch when a node restarts with the next group file", async () => {
+  const dataFolder = join(temporaryFolder(), "data")
+  const plaintext = { links: "plaintext" } as const
+  const { group, key, stop } = await start(plaintext, () => ({ dataFolder }))
+  await stop()
+
+  const { promise, resolve } = Promise.withResolvers<Operator>()
+  const next = { ...group, ...plaintext, epoch: 2 }
+  const member = NodeGroup.layerMember(next, 1, { dataFolder, key, operator: resolve })
+  const epochs = await Effect.runPromise(
+    Effect.provide(
+      Effect.promise(async () => (await promise).epochs()),
+      Replica.layer(paxos(store)).pipe(Layer.provide(member))
+    )
+  )
+  assert.deepEqual(
+    epochs.map(({ epoch, state }) => `${epoch} ${state}`),
+    ["1 active", "2 announced"]
+  )
 })

@@ -82,7 +82,7 @@ export class EpochStore {
       const kept = keptOf(file.value, group, view)
       if (kept === undefined) {
         const what = `it does not say which epochs of group "${group}" this node is in`
-        return { where, what, remedy: "put it back as it was" }
+        return { where, what, remedy: "check that the data directory belongs to this group" }
       }
       const store = new EpochStore(disk, group, kept)
       for (const number of store.leftovers()) store.remove(number, () => {})

@@ -245,6 +245,8 @@ export class ReplicaEpochs implements Operator {
     const { live = [], cancelled = [], ended = 0 } = store ?? {}
     const last = Math.max(ended, ...[...live, ...cancelled].map(({ number }) => number))
     if (file.number > last) return [...live, file]
+    // Until a second epoch is announced, the file alone describes the group.
+    if (last === 1 && ended === 0) return [file]
     // The file may have newer addresses.
     const same = ({ group: kept }: GroupPlan) => bytesEqual(kept.digest, group.digest)
     if (live.length > 0) return live.map((plan) => (same(plan) ? file : plan))
@@ -290,8 +292,8 @@ export class ReplicaEpochs implements Operator {
     const { parts, store } = this
     const { number, group } = plan
     const known = store?.live.some((live) => live.number === number) === true
-    // An epoch that begins while the node runs never has a store yet.
-    const init = this.starting ? parts.member.init && !known : true
+    // An epoch that begins while the node runs, or that follows a listed one, has no store yet.
+    const init = !this.starting || (!known && (parts.member.init || this.runs.size > 0))
     const run = yield* NodeRun.opening({
       parts,
       group,
@@ -321,10 +323,7 @@ export class ReplicaEpochs implements Operator {
     const run = this.runs.get(number)
     const { store } = this
     try {
-      if (store !== undefined) {
-        this.listFirst(store)
-        store.cancel(plan)
-      }
+      store?.cancel(plan)
     } catch (thrown) {
       return this.halt(errorText(thrown))
     }
@@ -343,22 +342,13 @@ export class ReplicaEpochs implements Operator {
     return this.withDisk(() => store.diskOf(number))
   }
 
-  /** Lists an epoch as running. Call it when its store exists, before its node sends anything. */
+  /**
+   * Lists an epoch as running. Call it when its store exists, before its node sends anything. The
+   * first epoch is listed too, so that a node that restarts with the next group file still runs it.
+   */
   private listAsRunning(plan: GroupPlan): void {
     const { store } = this
-    // A data folder with nothing but the first epoch has no list.
-    if (store === undefined || (this.starting && plan.number === 1 && store.live.length === 0)) {
-      return
-    }
-    this.withDisk(() => {
-      this.listFirst(store)
-      store.add(plan)
-    })
-  }
-  private listFirst(store: EpochStore): void {
-    const first = this.runs.get(1)
-    const kept = store.live.some(({ number }) => number === 1)
-    if (first !== undefined && !kept) store.add(planOf(first.group))
+    if (store?.keepsSeveral === true) this.withDisk(() => store.add(plan))
   }
 
   /** Ends an epoch for good. The list says so durably before its store is deleted. */

@@ -208,7 +208,7 @@ const writtenStore = async (): Promise<{ cluster: PaxosCluster; segment: string 
     assert.isBelow(performance.now() - startMs, 2_000)
   }
   const data = cluster.dataFolder(3)
-  assert.deepEqual(readdirSync(data), ["lock", "log-0000000001"])
+  assert.deepEqual(readdirSync(data), ["epochs", "lock", "log-0000000001"])
   return { cluster, segment: join(data, "log-0000000001") }
 }
 
