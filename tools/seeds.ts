@@ -12,6 +12,7 @@ import {
   trafficByKind
 } from "quorate/testing"
 import { RUNS } from "./protocols.ts"
+import { REPLICATED_MODES, runReplicatedSeeds } from "./replicatedSeeds.ts"
 
 /** The seeds to run: plain data, because workers get them. */
 export interface Seeds {
@@ -41,7 +42,10 @@ export interface SeedsDone {
   readonly recorded: RecordedRun | undefined
 }
 
-export const runSeeds = (seeds: Seeds): SeedsDone => {
+export const runSeeds = async (seeds: Seeds): Promise<SeedsDone> =>
+  seeds.protocol in REPLICATED_MODES ? runReplicatedSeeds(seeds) : runProtocolSeeds(seeds)
+
+const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
   const { first, count } = seeds
   const failures: Array<string> = []
   const hashes: Array<string> = []

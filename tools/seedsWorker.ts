@@ -2,4 +2,4 @@
 import { parentPort } from "node:worker_threads"
 import { runSeeds, type Seeds } from "./seeds.ts"
 
-parentPort!.on("message", (seeds: Seeds) => parentPort!.postMessage(runSeeds(seeds)))
+parentPort!.on("message", async (seeds: Seeds) => parentPort!.postMessage(await runSeeds(seeds)))

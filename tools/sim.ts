@@ -15,6 +15,7 @@ import {
 import { exhaustAll } from "./exhaust.ts"
 import { naturalOf, parsed, type Usage, usageOf } from "./options.ts"
 import { RUNS } from "./protocols.ts"
+import { REPLICATED_MODES } from "./replicatedSeeds.ts"
 import { runSeeds, type Seeds, type SeedsDone } from "./seeds.ts"
 import { SMALL_GROUPS } from "./smallGroups.ts"
 
@@ -24,6 +25,9 @@ const HELP = `Runs a protocol under random schedules in virtual time, and checks
 
   --protocol NAME   ${Object.keys(RUNS).join(" | ")} | all
                     all: each in turn, with its own number of nodes
+                    replicated | replicated-byzantine: the production stack of quorate/replicated,
+                    with power cuts, torn writes, corruption, partitions, disk loss, resizing and
+                    upgrades. Not part of all, and without --nodes, --network, --traffic, --diagram
   --nodes N         members of the group; default: 4 (Byzantine) or 3 (crash)
   --seed S          seed of the first run; default 1. Run i has seed S + i
   --runs R          default 100
@@ -95,7 +99,7 @@ const numbers = (text: string): ReadonlySet<number> =>
   new Set(text === "" ? [] : text.split(",").map((one) => natural("drop", one, 1, 1_000_000)))
 
 /** Runs seeds in this thread or another. */
-type RunSeeds = (seeds: Seeds) => SeedsDone | Promise<SeedsDone>
+type RunSeeds = (seeds: Seeds) => Promise<SeedsDone>
 
 const workers: Array<Worker> = []
 /** Each thread loads some 500 modules. With this it takes half the time, as in vitest.config.ts. */
@@ -160,7 +164,7 @@ const simulateAll = async (
   values: Values,
   runners: ReadonlyArray<RunSeeds>
 ): Promise<number> => {
-  const { nodes: usual, learners } = RUNS[protocol]!
+  const { nodes: usual, learners } = RUNS[protocol] ?? { nodes: 1 }
   const nodes = natural("nodes", values.nodes ?? String(usual), 1, 64)
   if (learners !== undefined && nodes !== usual)
     return usage(`--nodes ${nodes}: the learners of ${protocol} need ${usual} nodes`)
@@ -249,7 +253,7 @@ const main = async (): Promise<void> => {
   if (values.help) return void process.stdout.write(HELP)
   const { protocol, faults } = values
   if (values.exhaust) return exhaust(protocol, natural("seconds", values.seconds, 1, 86_400))
-  const names = [...Object.keys(RUNS), "all"]
+  const names = [...Object.keys(RUNS), ...Object.keys(REPLICATED_MODES), "all"]
   if (protocol === undefined) return usage(`--protocol is missing, one of ${names.join(", ")}`)
   if (!names.includes(protocol))
     return usage(`--protocol ${protocol} is none of ${names.join(", ")}`)
@@ -258,6 +262,12 @@ const main = async (): Promise<void> => {
   const networks = NETWORKS[values.network]
   if (networks === undefined)
     return usage(`--network ${values.network} is none of ${Object.keys(NETWORKS).join(", ")}`)
+  const isForEngine =
+    values.nodes ?? values.diagram ?? (values.traffic || values.network !== "envelopes")
+  if (protocol in REPLICATED_MODES && isForEngine)
+    return usage(
+      `--protocol ${protocol} does not support --nodes, --network, --traffic or --diagram`
+    )
   if (values.diagram !== undefined && (values.runs !== "1" || protocol === "all"))
     return usage("--diagram draws one run: give --runs 1 and one protocol")
   // A thread needs more than a second to load the protocols.

@@ -11,12 +11,15 @@ import { openDirectory } from "../../src/runtime/platform-node/files/fileDisk.ts
 import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
 import { type HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import { type ControlPlane, httpControlPlane } from "./controlPlane.ts"
+import type { CommandGuard } from "./versions.ts"
 
 export interface Platform extends HostPorts {
   /** Opens a data directory without locking it, and creates the directory if it is missing. */
   readonly openDirectory: (path: string) => Disk
   readonly controlPlane: (tls: LiveTls | undefined) => ControlPlane
   readonly environment: NodeJS.ProcessEnv
+  /** Replaces the CPU limit on commands, which depends on real time. */
+  readonly guard?: CommandGuard
 }
 
 export const nodePlatform = (): Platform => ({

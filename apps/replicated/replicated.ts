@@ -274,7 +274,9 @@ export interface ConnectOptions {
 
 /** A service that can start instances. */
 export interface Replicated<State, C extends Commands<State>> {
-  /** The commands and versions, as `checkReplicated` takes them. */
+  /** The definition that was passed to {@link replicated}. */
+  readonly definition: Definition<State, C>
+  /** The commands and migrations, which a later version needs as its `before`. */
   readonly program: ProgramWith<State, C>
   /** Starts this instance. Resolves once it takes part in the group. */
   readonly start: (options: StartOptions) => Promise<Node<State, C>>
@@ -319,9 +321,10 @@ export const replicated = <State, C extends Commands<State>>(
     context: Context.Context<never>
   ): Promise<RunningNode<State>> => {
     const { report } = options
+    const hosted = { ...program, guard: platform.guard }
     if (options.group !== undefined) {
       const given = { ...byzantine(name, options), context, platform, report }
-      return joinByzantineGroup(program, given)
+      return joinByzantineGroup(hosted, given)
     }
     const { group, self } = groupOf(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
@@ -347,7 +350,7 @@ export const replicated = <State, C extends Commands<State>>(
       })
       checkStateLimit(options, place.group)
       try {
-        return await joinCrashGroup(program, place, { ...here, context })
+        return await joinCrashGroup(hosted, place, { ...here, context })
       } catch (error) {
         if (!mayRejoinAfter(error)) throw error
         const removal = error instanceof Removed ? error : undefined
@@ -357,6 +360,7 @@ export const replicated = <State, C extends Commands<State>>(
     }
   }
   return {
+    definition,
     program,
     start: async ({ platform = nodePlatform(), ...given }: InternalStartOptions) => {
       const report = guardReport(given.report ?? warn, warn)

@@ -25,7 +25,12 @@ export interface Program<State> {
   /** The version before, where instances may lie. Its commands run until `sinceMs`. */
   readonly before?: Program<any>
   readonly sinceMs?: number
+  /** Replaces the CPU limit on commands. Only the simulator sets it. */
+  readonly guard?: CommandGuard | undefined
 }
+
+/** Runs a command, possibly more than once, and throws if the command takes too long. */
+export type CommandGuard = <A>(name: string, run: () => A) => A
 
 export type Gauges = { readonly [metric: string]: number }
 

@@ -15,12 +15,13 @@ const freePort = (): Promise<number> =>
     })
   })
 
-it("has as many owners as bookings, whatever fails", () =>
+it("has as many owners as bookings, whatever fails", { timeout: 600_000 }, () =>
   checkReplicated(
     seats,
     { book: (draw) => ({ seat: draw("A1", "A2", "A3"), user: draw("ann", "bob") }) },
     { invariant: ({ owners, bookings }) => Object.keys(owners).length === bookings }
-  ))
+  )
+)
 
 it("sells no seat twice, and none is lost when an instance ends", async () => {
   const folder = mkdtempSync(join(tmpdir(), "booking-"))

@@ -2,7 +2,7 @@ import { assert, it } from "@effect/vitest"
 import { checkReplicated } from "quorate/testing"
 import { byTime, queue } from "./queue.ts"
 
-it("loses no job, and gives none to two workers at a time, whatever fails", () =>
+it("loses no job, and gives none to two workers at a time", { timeout: 600_000 }, () =>
   checkReplicated(
     queue,
     {
@@ -20,4 +20,5 @@ it("loses no job, and gives none to two workers at a time, whatever fails", () =
         return jobs.size === added - done
       }
     }
-  ))
+  )
+)

@@ -304,11 +304,12 @@ const makeMember = Effect.fnUntraced(function* (
   const operator = options?.watch === true ? yield* followed(path, options) : options?.operator
   const problem = penalties && penaltiesProblem(penalties)
   if (problem !== undefined) return yield* new GroupInvalid({ where: path, ...problem })
+  const ports = yield* HostPorts
   const same = {
     id,
     init,
     halted,
-    verifier: (yield* HostPorts).verifier,
+    verifier: ports.verifier,
     sha256: nodeSha256,
     ...listen,
     development: process.env["NODE_ENV"] === "development",
@@ -317,7 +318,8 @@ const makeMember = Effect.fnUntraced(function* (
     learner,
     penalties,
     limits,
-    operator
+    operator,
+    ...ports.member
   }
   if (!group.durable) return Member.of({ ...same, disk: undefined })
   if (options?.dataFolder === undefined) {
@@ -449,14 +451,11 @@ const groupOf = (
     })
   )
 
-const watchedGroup = (
-  path: string,
-  learner: string | undefined
-): Effect.Effect<Group["Service"], GroupInvalid> =>
-  Effect.map(groupOf(path, learner), (group) => ({
-    ...group,
-    watch: (changed) => watchGroup(group, path, groupOf(path, learner), changed)
-  }))
+const watchedGroup = Effect.fnUntraced(function* (path: string, learner: string | undefined) {
+  const read = Effect.provideService(groupOf(path, learner), HostPorts, yield* HostPorts)
+  const group = yield* read
+  return Group.of({ ...group, watch: (changed) => watchGroup(group, path, read, changed) })
+})
 
 /** Stops the process of a halted node with exit code 1, so that nobody takes it for alive. */
 const halted = (_: ReplicaFailed): void => {

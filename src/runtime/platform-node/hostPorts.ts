@@ -8,6 +8,7 @@ import * as Context from "effect/Context"
 import type { Disk, Signer, Verifier } from "../../base/ports.ts"
 import type { StoreInvalid } from "../../log/logCore.ts"
 import type { Carrier } from "../carrier/Carrier.ts"
+import type { Member } from "../node/Member.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
 import { readJson, readKeyFile } from "./files/readText.ts"
 import { makeConnectCarrier } from "./http2/connectCarrier.ts"
@@ -28,6 +29,8 @@ export interface HostPorts {
   /** Reads a private key. @throws GroupInvalid */
   readonly readKey: (path: string) => Signer
   readonly verifier: Verifier
+  /** Adjusts every node, so that a short simulation reaches states that take days in production. */
+  readonly member?: Pick<Member["Service"], "limits" | "makeCore">
 }
 
 export const nodeHostPorts: HostPorts = {

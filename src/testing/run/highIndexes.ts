@@ -13,7 +13,10 @@ import type { SimulateOptions } from "./simulateOptions.ts"
 const REMAINING_MAX = 6
 
 /** Returns the number of indexes and calls that a run skips, which is 0 in two runs of three. */
-export const drawSkipped = ({ seed, highIndexes = false }: SimulateOptions): number => {
+export const drawSkipped = ({
+  seed,
+  highIndexes = false
+}: Pick<SimulateOptions, "seed" | "highIndexes">): number => {
   // A separate generator leaves all other choices of the run unchanged.
   const random = new Prng(seed).fork().fork()
   if (!highIndexes || !random.chance(333)) return 0

@@ -56,6 +56,18 @@ describe("the check of a replicated service", () => {
     assert.match(found, /Repeat it with \{ seed: \d+, runs: 1 \}$/)
   })
 
+  it("reports a command that throws an error other than Refused, in both modes", async () => {
+    const broken = replicated({
+      name: "broken",
+      state: () => ({ lists: {} as Record<string, Array<number>> }),
+      commands: { push: ({ lists }, name: string) => lists[name]!.push(1) }
+    })
+    for (const faults of ["crash", "byzantine"] as const) {
+      const found = await message(checkReplicated(broken, { push: () => "a" }, { faults }))
+      assert.match(found, /^push\("a"\) throws TypeError/)
+    }
+  })
+
   it("finds commands that differ from machine to machine", async () => {
     let calls = 0
     const ticketsWith = (ticket: () => object | string | number) =>
@@ -92,6 +104,7 @@ describe("the check of a replicated service", () => {
       })
     const options = {
       before: seats,
+      runs: 2,
       invariant: (state: { sold: number; left: number }) => state.sold + state.left === 3
     }
     await checkReplicated(

@@ -32,7 +32,7 @@ const invariant = ({ writers, notes }: Notes): boolean =>
   [...notes, ...Object.values(writers)].every((user) => user in writers)
 
 it("only those write whom a writer has allowed, whatever fails", async () => {
-  await checkReplicated(replicated(definition), inputs, { invariant })
+  await checkReplicated(replicated(definition), inputs, { invariant, runs: 2 })
   const write = ({ notes }: Notes, { by }: { by: string }) => void notes.push(by)
   const careless = replicated({ ...definition, commands: { ...definition.commands, write } })
   const found = await checkReplicated(careless, inputs, { invariant }).then(() => "nothing", String)

@@ -30,7 +30,7 @@ it("run in the check of a service, and never too early", async () => {
   await checkReplicated(
     theatreWith((untilMs) => untilMs <= Date.now()),
     inputs,
-    { invariant }
+    { invariant, runs: 2 }
   )
   const found = await checkReplicated(
     theatreWith(() => true),
@@ -58,6 +58,7 @@ const theatre = replicated({
 it("end the holds of the guide", async () => {
   const held: Array<number> = []
   await checkReplicated(theatre, inputs, {
+    runs: 2,
     invariant: ({ holds }) => held.push(Object.keys(holds).length)
   })
   // A new run begins without any, so only `release` makes one of two.

@@ -1,0 +1,210 @@
+/**
+ * A simulated cluster, and the documented procedures by which an operator changes it.
+ *
+ * In crash mode, replicas join by themselves and leave through `quorate remove`. In Byzantine mode,
+ * the operator distributes the next group file, and every new member has a new id and key.
+ */
+import { hexOf } from "../../../src/base/bytes.ts"
+import { errorText } from "../../../src/base/errorText.ts"
+import { EpochStore } from "../../../src/runtime/node/epochStore.ts"
+import { SimCrypto } from "../../../src/testing/network/simCrypto.ts"
+import { SimKeys } from "../../../src/testing/network/simKeys.ts"
+import { epochsOf } from "../../paxos/members.ts"
+import { ask } from "../place.ts"
+import { removeReplicas } from "../removeReplicas.ts"
+import type { StartOptions } from "../replicated.ts"
+import { SimNetwork } from "./network.ts"
+import {
+  type AnyService,
+  type Release,
+  type Running,
+  SimReplica,
+  type Surroundings
+} from "./replica.ts"
+import type { Scheduler } from "./scheduler.ts"
+
+export type Mode = "crash" | "byzantine"
+
+/** The smallest cluster that tolerates one fault. */
+export const SIZE_MIN = { crash: 3, byzantine: 4 }
+const SPARE_MACHINES = 2
+/** Transient faults last a few seconds, so a wait of this length indicates a liveness bug. */
+const LIVENESS_TIMEOUT_MS = 120_000
+const REMOVE_RETRY_MS = 500
+
+interface ClusterOptions extends Pick<Surroundings, "scheduler" | "member" | "guard" | "started"> {
+  readonly mode: Mode
+  /** The version that the cluster starts with. */
+  readonly service: AnyService
+}
+
+export class Cluster {
+  readonly mode: Mode
+  readonly scheduler: Scheduler
+  readonly network: SimNetwork
+  readonly machines: ReadonlyArray<SimReplica>
+  /** The replicas that the operator wants to be members. */
+  members: ReadonlyArray<SimReplica>
+  /** The machines that the operator has taken out of service. */
+  private readonly parked = new Map<SimReplica, Release>()
+  private readonly groupName: string
+  private readonly keys = new SimKeys()
+  /** The member ids in the group file, which only Byzantine mode uses. */
+  private readonly ids = new Map<SimReplica, number>()
+  private epoch = 1
+
+  constructor({ mode, service, ...options }: ClusterOptions) {
+    const { scheduler } = options
+    this.mode = mode
+    this.scheduler = scheduler
+    this.network = new SimNetwork(scheduler)
+    this.groupName = service.definition.name
+    const surroundings: Surroundings = {
+      ...options,
+      network: this.network,
+      keys: this.keys,
+      suite: new SimCrypto(scheduler.random.fork(), this.keys),
+      optionsFor: (replica) => this.optionsFor(replica),
+      groupFile: () => this.groupFile()
+    }
+    const length = SIZE_MIN[mode] + SPARE_MACHINES
+    this.machines = Array.from({ length }, (_, i) => new SimReplica(i + 1, service, surroundings))
+    this.members = this.machines.slice(0, SIZE_MIN[mode])
+    for (const [i, replica] of this.members.entries()) this.ids.set(replica, i + 1)
+    for (const replica of this.machines) this.parked.set(replica, replica.kill())
+  }
+
+  get spares(): ReadonlyArray<SimReplica> {
+    return this.machines.filter((replica) => !this.members.includes(replica))
+  }
+  get running(): ReadonlyArray<Running> {
+    return this.members.flatMap(({ running }) => running ?? [])
+  }
+
+  /** Waits for a condition that must eventually hold, and fails the run if it does not. */
+  async eventually(
+    violation: () => string,
+    condition: () => boolean | Promise<boolean>
+  ): Promise<void> {
+    if (!(await this.scheduler.until(condition, LIVENESS_TIMEOUT_MS)))
+      this.scheduler.fail(`liveness violation: ${violation()} after ${LIVENESS_TIMEOUT_MS} ms`)
+  }
+
+  /** Waits until `start()` has resolved at each of the replicas. */
+  async ready(replicas = this.members): Promise<void> {
+    for (const replica of replicas)
+      await this.eventually(
+        () => `${replica.name} is not ready`,
+        () => replica.running !== undefined
+      )
+  }
+
+  /** Lets the supervisor run a machine that is out of service. */
+  unpark(replica: SimReplica): void {
+    this.parked.get(replica)?.()
+    this.parked.delete(replica)
+  }
+  park(replica: SimReplica, release: Release): void {
+    this.parked.set(replica, release)
+  }
+
+  /** Adds a spare machine. In crash mode, it still has its data if it was a member before. */
+  async add(replica: SimReplica): Promise<void> {
+    this.members = [...this.members, replica]
+    if (this.mode === "byzantine") this.renew(replica)
+    this.unpark(replica)
+    await this.ready([replica])
+  }
+
+  /** Restarts a member with an empty disk. */
+  async replaceDisk(replica: SimReplica): Promise<void> {
+    const release = replica.cutPower()
+    if (this.mode === "byzantine") this.renew(replica)
+    else replica.files.wipe()
+    release()
+    await this.ready([replica])
+  }
+
+  async remove(replica: SimReplica): Promise<void> {
+    this.park(replica, await replica.stop())
+    this.members = this.members.filter((member) => member !== replica)
+    if (this.mode === "crash")
+      return this.eventually(
+        () => `quorate remove has not removed ${replica.name}`,
+        () => this.tryToRemove(replica)
+      )
+    this.epoch++
+    await this.settled()
+  }
+
+  /** Waits until every member runs exactly one epoch, which has the intended members. */
+  settled(): Promise<void> {
+    const wanted = listOf(this.members.map(({ address }) => address))
+    const problem = (): string | undefined => {
+      for (const replica of this.members) {
+        const epochs = this.epochsAt(replica)
+        if (epochs !== wanted)
+          return `${replica.name} runs the epochs ${epochs}, not only ${wanted}`
+      }
+      return undefined
+    }
+    return this.eventually(
+      () => problem()!,
+      () => problem() === undefined
+    )
+  }
+
+  /** Returns the addresses in each epoch that the replica's disk lists as running. */
+  private epochsAt({ files, logDirectory }: SimReplica): string {
+    const disk = files.inspect(logDirectory, this.scheduler.driver)
+    const store = EpochStore.open(disk, this.groupName)
+    if (!(store instanceof EpochStore)) return `(${store.what})`
+    return store.live.map(({ group }) => listOf(group.addresses.values())).join(" ")
+  }
+
+  private async tryToRemove({ address }: SimReplica): Promise<boolean> {
+    const { scheduler, network } = this
+    const control = network.controlPlane({ process: scheduler.driver, address: "operator" })
+    const staying = this.members.map((member) => member.address)
+    const answers = await ask(staying, { case: undefined }, control)
+    const active = epochsOf(answers).findLast(({ state }) => state === "active")
+    const addresses = active?.group.nodes.map((node) => node.address) ?? [...staying, address]
+    // An earlier attempt may have taken effect although it reported an error.
+    if (!addresses.includes(address)) return true
+    try {
+      await removeReplicas(addresses, [address], control)
+      return true
+    } catch (error) {
+      scheduler.trace(`quorate remove: ${errorText(error)}`)
+      await scheduler.sleep(REMOVE_RETRY_MS)
+      return false
+    }
+  }
+
+  /** Does what `quorate keygen --replace` does, and gives the new member an empty disk. */
+  private renew(replica: SimReplica): void {
+    replica.files.wipe()
+    this.ids.set(replica, Math.max(...this.ids.values()) + 1)
+    this.epoch++
+  }
+
+  private optionsFor(replica: SimReplica): Omit<StartOptions, "data"> {
+    const id = this.ids.get(replica)
+    if (this.mode === "byzantine") return { group: "group.json", self: id, key: keyFileOf(id!) }
+    const nodes = [...new Set([...this.members, replica])].map(({ address }) => address)
+    return { nodes, self: nodes.indexOf(replica.address) + 1 }
+  }
+
+  private groupFile(): unknown {
+    const nodes = this.members.map((replica) => {
+      const id = this.ids.get(replica)!
+      const { publicKey } = this.keys.signer(keyFileOf(id))
+      return { id, address: replica.address, key: hexOf(publicKey) }
+    })
+    const { groupName: group, epoch } = this
+    return { group, epoch, faults: "byzantine", durable: true, links: "encrypted", nodes }
+  }
+}
+
+const keyFileOf = (id: number): string => `node-${id}.pem`
+const listOf = (addresses: Iterable<string>): string => `[${[...addresses].sort().join(", ")}]`

@@ -1,0 +1,259 @@
+/**
+ * The file system of a simulated machine, which loses and tears writes in a power cut.
+ *
+ * Unlike the engine simulator's flat `SimDisk`, it has directories, and it distinguishes a killed
+ * process, whose writes stay in the page cache, from a power cut. Each method of `Disk` performs the
+ * same sequence of operations as `FileDisk`, and the power can fail between any two of them.
+ *
+ * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
+ */
+import { assert } from "../../../src/base/assert.ts"
+import { joinPieces, NO_BYTES } from "../../../src/base/bytes.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import { segmentNumber } from "../../../src/log/logFormat.ts"
+import type { LockedDisk } from "../../../src/runtime/platform-node/hostPorts.ts"
+import type { SimProcess } from "./scheduler.ts"
+
+/** Files are immutable, so that a copy of a directory can share them. */
+interface File {
+  readonly bytes: Uint8Array
+  /** The length of the prefix that survives a power cut. */
+  readonly synced: number
+  /** The offset of the last append whose sync has completed. */
+  readonly lastAppendAt: number
+}
+type Directory = Map<string, File | Directory>
+
+const durable = (bytes: Uint8Array): File => ({ bytes, synced: bytes.length, lastAppendAt: 0 })
+const EMPTY = durable(NO_BYTES)
+
+const copyOf = (directory: Directory, change: (file: File) => File): Directory =>
+  new Map(
+    Array.from(directory, ([name, entry]) => [
+      name,
+      entry instanceof Map ? copyOf(entry, change) : change(entry)
+    ])
+  )
+
+/** Yields every entry below a directory, children before their parent. */
+function* entriesOf(parent: Directory, path = ""): Generator<[Directory, string, string]> {
+  for (const [name, entry] of parent) {
+    if (entry instanceof Map) yield* entriesOf(entry, `${path}/${name}`)
+    yield [parent, name, `${path}/${name}`]
+  }
+}
+
+export class SimFileSystem {
+  /** No sync completes before this virtual time. */
+  stalledUntilMs = 0
+  /** Called before every operation that changes the file system. It may cut the power. */
+  beforeWrite = (): void => {}
+  private root: Directory = new Map()
+  private readonly random: Prng
+  private readonly syncMsMax: number
+
+  constructor(random: Prng) {
+    this.random = random
+    this.syncMsMax = random.pick([1, 3, 20])
+  }
+
+  /**
+   * Ends the current process's access. A process that is killed in the middle of a synchronous call
+   * runs to the end of that call, but only on its own copy of the files.
+   */
+  unmount(): void {
+    this.root = copyOf(this.root, (file) => file)
+  }
+
+  cutPower(): void {
+    this.root = copyOf(this.root, (file) => this.torn(file))
+    this.stalledUntilMs = 0
+  }
+
+  wipe(): void {
+    this.root = new Map()
+  }
+
+  /**
+   * Flips one bit, and returns where. The last write to a log segment is exempt, because the log
+   * cannot distinguish its corruption from a torn write.
+   */
+  corrupt(): string | undefined {
+    const candidates = [...entriesOf(this.root)].flatMap(([parent, name, path]) => {
+      const file = parent.get(name)!
+      if (file instanceof Map) return []
+      const length = segmentNumber(name) === undefined ? file.synced : file.lastAppendAt
+      return length === 0 ? [] : [{ parent, name, path, file, length }]
+    })
+    if (candidates.length === 0) return undefined
+    const { parent, name, path, file, length } = this.random.pick(candidates)
+    const at = this.random.below(length)
+    const bytes = file.bytes.with(at, file.bytes[at]! ^ (1 << this.random.below(8)))
+    parent.set(name, { ...file, bytes })
+    return `byte ${at} of ${path}`
+  }
+
+  /** Returns a function that opens directories for `process`, and creates missing directories. */
+  mount(process: SimProcess): (path: string) => LockedDisk {
+    return this.opener(this.root, process, () => process.isAlive && this.beforeWrite())
+  }
+
+  /** Opens a copy of a directory, so that a check can read it without affecting the replica. */
+  inspect(path: string, process: SimProcess): LockedDisk {
+    const copy = copyOf(this.root, (file) => file)
+    return this.opener(copy, process, () => {})(path)
+  }
+
+  private opener(root: Directory, process: SimProcess, beforeWrite: () => void) {
+    const later = (action: () => void): void => {
+      const stallMs = Math.max(0, this.stalledUntilMs - process.scheduler.nowMs)
+      process.after(stallMs + this.random.below(1_000 * this.syncMsMax) / 1_000, action)
+    }
+    const top = new SimDirectory(root, "", { beforeWrite, later })
+    return (path: string): LockedDisk =>
+      path
+        .split(/[/\\]/)
+        .filter((name) => name !== "")
+        .reduce((parent, name) => parent.folder(name), top)
+  }
+
+  /** Of the unsynced bytes, a power cut keeps none, a prefix, or all but a range of zeros. */
+  private torn(file: File): File {
+    const { random } = this
+    const { bytes, synced } = file
+    if (synced === bytes.length) return file
+    const someOffset = (from: number): number => from + random.below(bytes.length - from + 1)
+    const from = someOffset(synced)
+    const kept = random.pick([
+      bytes.subarray(0, synced),
+      bytes.subarray(0, from),
+      // A segment header fits into one sector, so it cannot have a hole.
+      synced === 0 ? bytes : bytes.slice().fill(0, from, someOffset(from))
+    ])
+    return { ...file, bytes: kept, synced: kept.length }
+  }
+}
+
+interface Device {
+  readonly beforeWrite: () => void
+  /** Runs `action` after the duration of a sync. */
+  readonly later: (action: () => void) => void
+}
+type Done = (failure: undefined) => void
+
+class SimDirectory implements LockedDisk {
+  readonly where: string
+  private readonly entries: Directory
+  private readonly device: Device
+  private isWriting = false
+  private released: (() => void) | undefined
+
+  constructor(entries: Directory, where: string, device: Device) {
+    this.entries = entries
+    this.where = where
+    this.device = device
+  }
+
+  list(): ReadonlyArray<string> {
+    return [...this.entries.keys()].sort()
+  }
+  read(name: string): Uint8Array {
+    return this.file(name).bytes.slice()
+  }
+  readInto(name: string, from: number, into: Uint8Array): number {
+    const bytes = this.file(name).bytes.subarray(from, from + into.length)
+    into.set(bytes)
+    return bytes.length
+  }
+  readAsync(name: string, from: number, into: Uint8Array, done: (read: number | Error) => void) {
+    this.device.later(() =>
+      done(this.entries.has(name) ? this.readInto(name, from, into) : missing(name))
+    )
+  }
+
+  sync(name: string): void {
+    const file = this.file(name)
+    this.set(name, { ...file, synced: file.bytes.length })
+  }
+  create(name: string, bytes: Uint8Array): void {
+    const file = durable(new Uint8Array(bytes))
+    this.set(`${name}.making`, file)
+    this.set(name, file)
+    this.entries.delete(`${name}.making`)
+  }
+  truncate(name: string, length: number): void {
+    const { bytes, lastAppendAt } = this.file(name)
+    const file = durable(bytes.subarray(0, length))
+    this.set(name, { ...file, lastAppendAt: lastAppendAt < length ? lastAppendAt : 0 })
+  }
+
+  append(name: string, chunks: ReadonlyArray<Uint8Array>, done: Done): void {
+    assert(!this.isWriting, "one write is in flight at a time")
+    this.isWriting = true
+    const before = this.entries.has(name) ? this.file(name) : EMPTY
+    this.set(name, { ...before, bytes: joinPieces([before.bytes, ...chunks]) })
+    this.device.later(() => {
+      // The file may have been deleted or moved in the meantime.
+      if (this.entries.has(name))
+        this.set(name, { ...durable(this.file(name).bytes), lastAppendAt: before.bytes.length })
+      this.isWriting = false
+      this.released?.()
+      done(undefined)
+    })
+  }
+
+  remove(name: string, done: Done): void {
+    this.device.later(() => {
+      this.device.beforeWrite()
+      this.entries.delete(name)
+      done(undefined)
+    })
+  }
+  folder(name: string): SimDirectory {
+    if (!this.entries.has(name)) this.set(name, new Map())
+    const entries = this.entries.get(name)
+    assert(entries instanceof Map, `${this.where}/${name} is a directory`)
+    return new SimDirectory(entries, `${this.where}/${name}`, this.device)
+  }
+  removeFolder(name: string, done: Done): void {
+    this.device.later(() => {
+      const directory = this.entries.get(name)
+      for (const [parent, child] of directory instanceof Map ? [...entriesOf(directory)] : []) {
+        this.device.beforeWrite()
+        parent.delete(child)
+      }
+      this.remove(name, done)
+    })
+  }
+  moveInto(folder: string, names: ReadonlyArray<string>): void {
+    const into = this.entries.get(folder)
+    if (!(into instanceof Map)) throw missing(folder)
+    for (const name of names) {
+      const entry = this.entries.get(name)
+      if (entry === undefined) throw missing(name)
+      let target = name
+      while (into.has(target)) target += ".later"
+      this.device.beforeWrite()
+      into.set(target, entry)
+      this.entries.delete(name)
+    }
+  }
+
+  close(released = (): void => {}): void {
+    if (this.isWriting) this.released = released
+    else released()
+  }
+
+  private set(name: string, entry: File | Directory): void {
+    this.device.beforeWrite()
+    this.entries.set(name, entry)
+  }
+  private file(name: string): File {
+    const file = this.entries.get(name)
+    if (file === undefined || file instanceof Map) throw missing(name)
+    return file
+  }
+}
+
+const missing = (name: string): Error =>
+  Object.assign(new Error(`${name}: no such file or directory`), { dataLoss: true })

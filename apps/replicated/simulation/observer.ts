@@ -1,0 +1,177 @@
+/**
+ * Checks that everything a service's users can observe fits one history that is never undone.
+ *
+ * The observer uses only the public API, and knows nothing about the service's commands. Every
+ * state, change event, fencing token and read carries an index, which is a position in that history.
+ *
+ * Invariants that it checks:
+ * - An index never has two different changes, states or fencing tokens, even across restarts.
+ * - Every replica ends up with every change that any process has observed.
+ * - Every acknowledged command has its own change, between its invocation and its acknowledgment.
+ * - No command executes more often than it was called.
+ * - A read reflects every index that was observed before the read began.
+ */
+import { once } from "node:events"
+import { Table } from "../../../src/base/Table.ts"
+import type { AnyService, Running } from "./replica.ts"
+import type { Scheduler } from "./scheduler.ts"
+
+export const textOf = (value: unknown): string => JSON.stringify(value, plainOf) ?? "undefined"
+const plainOf = (_: string, part: unknown): unknown => {
+  if (part instanceof Table) return Object.fromEntries(part.entries())
+  return typeof part === "bigint" ? `${part}n` : part
+}
+
+interface Observation {
+  readonly text: string
+  readonly by: string
+}
+interface Acknowledged {
+  readonly text: string
+  /** The command's index is above `after` and at most `upTo`. */
+  readonly after: number
+  readonly upTo: number
+}
+
+export class Observer {
+  /** The highest index that any process has observed. */
+  newest = 0
+  /**
+   * The index from which the state is known to have the current version. Before it, each upgraded
+   * replica migrates a private view of the state, and those views may differ.
+   */
+  migratedAt = 0
+  private readonly scheduler: Scheduler
+  private readonly current: AnyService
+  private readonly invariant: ((state: any) => unknown) | undefined
+  private readonly runsJobs: boolean
+  /** The change or the fencing token at each index. */
+  private readonly events = new Map<number, Observation>()
+  private readonly commands = new Map<number, string>()
+  private readonly states = new Map<string, Observation>()
+  /** The indexes that each process has emitted, and the last index that a reset has covered. */
+  private readonly feeds = new Map<Running, { seen: Set<number>; resetAt: number }>()
+  private readonly acknowledged: Array<Acknowledged> = []
+  private checkedIndex = -1
+
+  constructor(scheduler: Scheduler, current: AnyService, invariant?: (state: any) => unknown) {
+    this.scheduler = scheduler
+    this.current = current
+    this.invariant = invariant
+    // A job makes each leader start its term immediately, so both cases need coverage.
+    this.runsJobs = scheduler.random.chance(500)
+  }
+
+  /** Follows a replica until its process ends. */
+  watch(running: Running): void {
+    this.followChanges(running).catch(running.halt)
+    this.followStates(running).catch(running.halt)
+    if (this.runsJobs) this.followFences(running).catch(running.halt)
+  }
+
+  /** Records a command's result. `after` is {@link newest} from before the first attempt. */
+  acknowledge(command: string, answer: unknown, after: number, { node }: Running): void {
+    this.acknowledged.push({ text: changeText(command, answer), after, upTo: node.index })
+    this.newest = Math.max(this.newest, node.index)
+  }
+
+  /** Checks a read that returned the state at `index`. */
+  read(index: number, after: number, { process }: Running): void {
+    if (index < after)
+      this.scheduler.fail(
+        `stale read: ${process.name} returned index ${index} after index ${after} was observed`
+      )
+    this.newest = Math.max(this.newest, index)
+  }
+
+  /**
+   * Checks the final history, once all replicas have caught up.
+   * @param callsOf returns how often a command may have executed
+   */
+  finish(replicas: ReadonlyArray<Running>, callsOf: (command: string) => number): void {
+    const { scheduler, commands, events } = this
+    for (const running of replicas) {
+      this.observeState(running)
+      const { seen, resetAt } = this.feeds.get(running)!
+      const lost = [...commands.keys()].find((index) => index > resetAt && !seen.has(index))
+      if (lost === undefined) continue
+      const { text, by } = events.get(lost)!
+      scheduler.fail(`lost command: ${running.process.name} lacks index ${lost}, ${text} (${by})`)
+    }
+    // Taking the lowest free index for the earliest deadline finds a matching if there is one.
+    const free = [...commands.keys()].sort((a, b) => a - b)
+    for (const { text, after, upTo } of this.acknowledged.toSorted((a, b) => a.upTo - b.upTo)) {
+      const at = free.findIndex((it) => it > after && it <= upTo && events.get(it)!.text === text)
+      if (at >= 0) free.splice(at, 1)
+      else scheduler.fail(`lost command: ${text} is not at the indexes ${after + 1} to ${upTo}`)
+    }
+    for (const [command, { length }] of Map.groupBy(commands.values(), (name) => name))
+      if (length > callsOf(command))
+        scheduler.fail(`${command} executed ${length} times for ${callsOf(command)} calls`)
+  }
+
+  private async followChanges(running: Running): Promise<void> {
+    const feed = { seen: new Set<number>(), resetAt: 0 }
+    this.feeds.set(running, feed)
+    for await (const change of running.node.changes(0)) {
+      if (!running.process.isAlive) return
+      const { index } = change
+      if ("command" in change) {
+        feed.seen.add(index)
+        this.commands.set(index, change.command)
+        this.observe(this.events, index, index, changeText(change.command, change.answer), running)
+      } else feed.resetAt = index
+    }
+  }
+
+  private async followStates(running: Running): Promise<void> {
+    for await (const _ of running.node.states()) {
+      if (!running.process.isAlive) return
+      this.observeState(running)
+    }
+  }
+
+  private followFences(running: Running): Promise<void> {
+    const { node, process } = running
+    const text = `the fencing token of ${process.name}, started at ${process.timeOrigin}`
+    return node.whileLeader(async (signal, fence) => {
+      if (process.isAlive) this.observe(this.events, fence, fence, text, running)
+      if (!signal.aborted) await once(signal, "abort")
+    })
+  }
+
+  private observeState(running: Running): void {
+    const { state, index } = running.node
+    const isCurrent = running.service === this.current
+    if (!isCurrent || index >= this.migratedAt)
+      this.observe(this.states, `${isCurrent} ${index}`, index, textOf(state), running)
+    // An invariant may have a memory, so it sees the states in order and only once.
+    if (!isCurrent || index <= this.checkedIndex) return
+    this.checkedIndex = index
+    try {
+      if (this.invariant?.(state) === false)
+        this.scheduler.fail(`the invariant is false for ${textOf(state)}`)
+    } catch (error) {
+      this.scheduler.fail(`the invariant throws ${String(error)} for ${textOf(state)}`)
+    }
+  }
+
+  private observe<Key>(
+    known: Map<Key, Observation>,
+    key: Key,
+    index: number,
+    text: string,
+    { process }: Running
+  ): void {
+    const by = this.scheduler.stamp(process.name)
+    const first = known.get(key) ?? { text, by }
+    known.set(key, first)
+    this.newest = Math.max(this.newest, index)
+    if (first.text !== text)
+      this.scheduler.fail(
+        `conflict at index ${index}: ${first.text} (${first.by}) and ${text} (${by})`
+      )
+  }
+}
+
+const changeText = (command: string, answer: unknown): string => `${command} → ${textOf(answer)}`

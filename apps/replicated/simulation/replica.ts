@@ -1,0 +1,192 @@
+/**
+ * A simulated machine, and the supervisor that runs a replica on it through the public `start()`.
+ *
+ * The supervisor restarts the replica whenever no fault and no operator holds it down. A replica
+ * that halts, or whose `start()` is rejected, fails the run unless the operator expects that.
+ */
+import { errorText } from "../../../src/base/errorText.ts"
+import type { Crypto } from "../../../src/base/ports.ts"
+import { nodeSha256 } from "../../../src/runtime/platform-node/keys/nodeCrypto.ts"
+import type { SimKeys } from "../../../src/testing/network/simKeys.ts"
+import type { Platform } from "../platform.ts"
+import type { InternalStartOptions, Node, Replicated, StartOptions } from "../replicated.ts"
+import type { CommandGuard } from "../versions.ts"
+import { SimFileSystem } from "./fileSystem.ts"
+import type { SimNetwork } from "./network.ts"
+import { type Scheduler, SimProcess } from "./scheduler.ts"
+
+export type AnyService = Replicated<any, any>
+
+const RESTART_DELAY_MS = 1_000
+const CLOCK_SKEW_MS_MAX = 200
+/** `start()` may give up after waiting this long for its peers. The supervisor then retries. */
+const START_TIMEOUT_MS_MIN = 30_000
+
+/** What all machines of a run have in common. */
+export interface Surroundings {
+  readonly scheduler: Scheduler
+  readonly network: SimNetwork
+  readonly keys: SimKeys
+  readonly suite: Crypto
+  readonly member: NonNullable<Platform["member"]>
+  readonly guard: CommandGuard
+  readonly optionsFor: (replica: SimReplica) => Omit<StartOptions, "data">
+  readonly groupFile: () => unknown
+  /** Called in the replica's process when `start()` resolves. */
+  readonly started: (running: Running) => void
+}
+
+/** One process of a replica, from the moment that its `start()` resolved. */
+export interface Running {
+  readonly service: AnyService
+  readonly process: SimProcess
+  readonly node: Node<any, any>
+  readonly exited: Promise<void>
+  /** Reports an error after which the process exits. */
+  readonly halt: (error: unknown) => void
+}
+
+/** Lets the supervisor restart the replica, unless something else holds it down. */
+export type Release = () => void
+
+export class SimReplica {
+  readonly name: string
+  readonly address: string
+  readonly files: SimFileSystem
+  /** The version that the next process runs. */
+  service: AnyService
+  running: Running | undefined
+  /** True while the operator expects the replica to fail, for example because it is outdated. */
+  mayFail = false
+  /** The number of processes that have ended with an error. */
+  failures = 0
+  /** The directory of the current member's write-ahead log. */
+  logDirectory = ""
+  private readonly surroundings: Surroundings
+  private readonly skewMs: number
+  private process: SimProcess | undefined
+  private exit = (): void => {}
+  private holds = 0
+
+  constructor(number: number, service: AnyService, surroundings: Surroundings) {
+    const { random } = surroundings.scheduler
+    this.name = `replica ${number}`
+    this.address = `127.0.0.1:${7100 + number}`
+    this.files = new SimFileSystem(random.fork())
+    this.skewMs = random.below(2 * CLOCK_SKEW_MS_MAX) - CLOCK_SKEW_MS_MAX
+    this.service = service
+    this.surroundings = surroundings
+  }
+
+  /** Kills the process. Its unsynced writes stay in the page cache. */
+  kill(): Release {
+    const { process } = this
+    if (process !== undefined) this.surroundings.network.reset(process)
+    return this.end()
+  }
+
+  cutPower(): Release {
+    this.surroundings.network.powerOff(this.address)
+    this.files.cutPower()
+    return this.end()
+  }
+
+  /** Shuts the replica down gracefully. */
+  async stop(): Promise<Release> {
+    const { running } = this
+    const release = this.hold()
+    if (running !== undefined)
+      await Promise.race([running.process.run(() => running.node.stop()), running.exited])
+    this.kill()()
+    return release
+  }
+
+  resetConnections(): void {
+    if (this.process !== undefined) this.surroundings.network.reset(this.process)
+  }
+
+  private end(): Release {
+    if (this.process !== undefined) this.process.isAlive = false
+    this.process = undefined
+    this.running = undefined
+    this.files.unmount()
+    this.exit()
+    return this.hold()
+  }
+
+  private hold(): Release {
+    this.holds++
+    return () => {
+      this.holds--
+      this.surroundings.scheduler.driver.after(0, () => {
+        if (this.holds === 0 && this.process === undefined) this.boot()
+      })
+    }
+  }
+
+  private boot(): void {
+    const { scheduler, network, optionsFor, started } = this.surroundings
+    const { name, service } = this
+    const process = new SimProcess(scheduler, name, this.skewMs)
+    const { promise: exited, resolve } = Promise.withResolvers<void>()
+    this.process = process
+    this.exit = resolve
+    network.powerOn(this.address)
+    scheduler.trace(`${name} is starting with version ${service.program.version}`)
+
+    const ended = (what: string, error: unknown, isExpected: boolean): void => {
+      if (!process.isAlive) return
+      const text = `${name} ${what}: ${errorText(error)}`
+      if (!isExpected) return scheduler.fail(text)
+      scheduler.trace(text)
+      this.failures++
+      scheduler.driver.after(RESTART_DELAY_MS, this.kill())
+    }
+    const halt = (error: unknown): void => ended("halted", error, this.mayFail)
+    const options: InternalStartOptions = {
+      ...optionsFor(this),
+      data: "/data",
+      report: (line) => scheduler.trace(`${name}: ${line}`),
+      platform: this.platformOf(process)
+    }
+    process.dispatch(() =>
+      service.start(options).then(
+        (node) => {
+          if (!process.isAlive) return
+          scheduler.trace(`${name} is ready`)
+          node.stopped.catch(halt)
+          this.running = { service, process, node, exited, halt }
+          started(this.running)
+        },
+        (error) =>
+          ended("failed to start", error, this.mayFail || process.uptimeMs > START_TIMEOUT_MS_MIN)
+      )
+    )
+  }
+
+  private platformOf(process: SimProcess): Platform {
+    const { network, keys, suite, member, guard, groupFile } = this.surroundings
+    const endpoint = { process, address: this.address }
+    const open = this.files.mount(process)
+    return {
+      makeCarrier: () => ({
+        ...network.carrier(endpoint),
+        suite,
+        sha256: nodeSha256,
+        makeKey: () => keys.signer(`client ${process.random.below(2 ** 32)}`)
+      }),
+      controlPlane: () => network.controlPlane(endpoint),
+      openDirectory: open,
+      openDisk: ({ folder }) => {
+        if (process.isAlive) this.logDirectory = folder
+        return open(folder)
+      },
+      readJson: groupFile,
+      readKey: (path) => keys.signer(path),
+      verifier: keys.verifier((verify) => process.after(0, verify)),
+      environment: {},
+      member,
+      guard
+    }
+  }
+}

@@ -1,0 +1,203 @@
+/**
+ * One run of a replicated service in the deterministic simulator.
+ *
+ * Every replica is started through the public `start()`, and runs the production code for
+ * bootstrap, links, consensus, the write-ahead log and epochs. Only the platform below it is
+ * simulated. Clients call the service while faults are injected. When the faults have healed, the
+ * cluster must serve commands and reads, converge, and end all of its old epochs.
+ *
+ * Invariant: the options determine the run, including its hash.
+ * See docs/decisions/0047-replicated-simulation.md for the design and its limits.
+ */
+import type { Limits } from "../../../src/base/limits.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import { NodeCore, type NodeCoreOptions } from "../../../src/node/nodeCore.ts"
+import type { Operation } from "../../../src/testing/history/Operation.ts"
+import { drawSkipped, skipAhead } from "../../../src/testing/run/highIndexes.ts"
+import { Refused } from "../errors.ts"
+import { type Definition, replicated } from "../replicated.ts"
+import type { CommandGuard } from "../versions.ts"
+import { Clients, type Inputs, PROBE } from "./clients.ts"
+import { Cluster, type Mode } from "./cluster.ts"
+import { injectFaults, planFaults } from "./faults.ts"
+import { withSimulatedGlobals } from "./globals.ts"
+import { Observer, textOf } from "./observer.ts"
+import type { AnyService } from "./replica.ts"
+import { Scheduler } from "./scheduler.ts"
+
+export interface ServiceSimulation {
+  readonly seed: number
+  readonly mode: Mode
+  readonly definition: Definition<any, any>
+  /** The version that the cluster starts with. The run upgrades it to `definition`. */
+  readonly before?: Definition<any, any> | undefined
+  readonly inputs: Inputs
+  readonly invariant?: ((state: any) => unknown) | undefined
+  readonly faults: "all" | "none"
+  /** The planned faults to leave out, numbered from 1. */
+  readonly drop?: ReadonlySet<number> | undefined
+  /** Creates the guard that runs each command. By default, commands have no time limit. */
+  readonly guard?: ((fail: (violation: string) => void) => CommandGuard) | undefined
+  readonly trace?: ((line: string) => void) | undefined
+}
+
+export interface ServiceRun {
+  /** The first violation, if any. */
+  readonly failure: string | undefined
+  /** What happened to the cluster, one line per fault. */
+  readonly schedule: ReadonlyArray<string>
+  /** The number of planned faults, including those that were dropped. */
+  readonly planned: number
+  readonly history: ReadonlyArray<Operation>
+  /** A hash of all events and packets. */
+  readonly hash: string
+  readonly events: number
+  readonly virtualMs: number
+}
+
+/** In Byzantine mode, an upgrade takes effect at a fixed time. No outage can reach this one. */
+const SWITCH_AFTER_MS = 30 * 86_400_000
+const LOAD_MS_MIN = 1_000
+
+export const simulateService = async (options: ServiceSimulation): Promise<ServiceRun> => {
+  const { seed, mode, definition, before, drop } = options
+  const scheduler = new Scheduler(seed, options.trace)
+  const { random } = scheduler
+  const { previous, current } = versionsOf(options, scheduler)
+  const observer = new Observer(scheduler, current, options.invariant)
+  if (before !== undefined) observer.migratedAt = Number.POSITIVE_INFINITY
+  const cluster = new Cluster({
+    scheduler,
+    mode,
+    service: previous,
+    member: {
+      limits: drawLimits(random.fork()),
+      makeCore: skipping(drawSkipped({ seed, highIndexes: true }))
+    },
+    guard: options.guard?.((violation) => scheduler.fail(violation)) ?? ((_, run) => run()),
+    started: (running) => observer.watch(running)
+  })
+  const clients = new Clients(cluster, observer, options.inputs)
+  const plan = planFaults(random.fork(), {
+    mode,
+    hasFaults: options.faults === "all",
+    hasUpgrade: before !== undefined,
+    needsTime: definition.timed !== undefined
+  })
+  const schedule: Array<string> = []
+  const log = (line: string): void => {
+    schedule.push(scheduler.stamp(line))
+    scheduler.trace(line)
+  }
+
+  const main = async (): Promise<void> => {
+    for (const replica of cluster.members)
+      scheduler.driver.after(random.below(300), () => cluster.unpark(replica))
+    // In the other runs, transient faults also hit the bootstrap.
+    if (random.chance(800)) await cluster.ready()
+    let isOver = false
+    void clients.background(() => isOver)
+    const faults = plan.filter((_, i) => !drop?.has(i + 1))
+    await injectFaults(faults, { cluster, clients, observer, previous, current, log })
+    await cluster.ready()
+    await scheduler.sleep(LOAD_MS_MIN)
+    isOver = true
+    await checkRecovery(cluster, clients, observer)
+  }
+  await withSimulatedGlobals(() => scheduler.run(main))
+  return {
+    failure: scheduler.failure,
+    schedule,
+    planned: plan.length,
+    history: clients.history,
+    hash: scheduler.hash.digest(),
+    events: scheduler.time.steps,
+    virtualMs: scheduler.nowMs
+  }
+}
+
+/** Checks liveness and the final history, after all faults have healed. */
+const checkRecovery = async (
+  cluster: Cluster,
+  clients: Clients,
+  observer: Observer
+): Promise<void> => {
+  await cluster.eventually(
+    () => "no command succeeds",
+    () => clients.probe()
+  )
+  await cluster.settled()
+  await cluster.eventually(
+    () => "a call is still in flight",
+    () => clients.inFlight === 0
+  )
+  for (const running of cluster.running)
+    await cluster.eventually(
+      () => `no read succeeds at ${running.process.name}`,
+      () => clients.readAt(running)
+    )
+  const indexes = () => cluster.running.map(({ node }) => node.index)
+  await cluster.eventually(
+    () => `the replicas are at the indexes ${indexes().join(", ")}`,
+    () => indexes().every((index, _, [first]) => index === first && index >= observer.newest)
+  )
+  const { timed = {} } = cluster.running[0]!.service.definition
+  observer.finish(cluster.running, (command) =>
+    command in timed
+      ? Number.POSITIVE_INFINITY
+      : clients.history.filter(({ name, outcome }) => name === command && outcome.kind !== "failed")
+          .length
+  )
+}
+
+const versionsOf = ({ mode, definition, before }: ServiceSimulation, scheduler: Scheduler) => {
+  if (before === undefined) {
+    const service = instrumented(definition, scheduler)
+    return { previous: service, current: service }
+  }
+  const previous = instrumented(before, scheduler)
+  const since = new Date(scheduler.wallMs + SWITCH_AFTER_MS)
+  const switching = mode === "byzantine" && { before: previous, since }
+  return { previous, current: instrumented({ ...definition, ...switching }, scheduler) }
+}
+
+/** Adds the probe, and fails the run if a command throws anything but `Refused`. */
+const instrumented = (definition: Definition<any, any>, scheduler: Scheduler): AnyService => {
+  const commands = Object.entries<(state: unknown, input: unknown) => unknown>(
+    definition.commands
+  ).map(([name, command]) => {
+    const checked = (state: unknown, input: unknown): unknown => {
+      try {
+        return command(state, input)
+      } catch (error) {
+        if (!(error instanceof Refused))
+          scheduler.fail(`${name}(${textOf(input)}) throws ${String(error)}`)
+        throw error
+      }
+    }
+    return [name, Object.assign(checked, command)]
+  })
+  return replicated({
+    ...definition,
+    commands: { ...Object.fromEntries(commands), [PROBE]: () => {} }
+  })
+}
+
+/** Shortens waits and files, so that a short run reaches checkpoints and the end of an epoch. */
+const drawLimits = (random: Prng): Partial<Limits> => ({
+  epochLingerMs: random.pick([1_600, 3_000]),
+  startWaitMs: random.pick([100, 2_000]),
+  scrubPauseMs: random.pick([1_000, 60_000]),
+  ...(random.chance(500) && { logSegmentBytes: 8_192, logPartBytes: 1_024 })
+})
+
+/** Starts every engine as if it had already applied `skipped` slots. */
+const skipping = (skipped: number) => (options: NodeCoreOptions) =>
+  new NodeCore({
+    ...options,
+    makeEngine: (make) => {
+      const engine = make()
+      if (skipped > 0) skipAhead(engine, skipped)
+      return engine
+    }
+  })
