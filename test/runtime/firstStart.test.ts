@@ -1,4 +1,5 @@
 import { expect, it } from "vitest"
+import { begin } from "../../apps/replicated/cli/begin.ts"
 import { httpControlPlane } from "../../apps/replicated/controlPlane.ts"
 import { FirstStart } from "../../apps/replicated/firstStart.ts"
 import { freePorts } from "../support/processes.ts"
@@ -19,3 +20,12 @@ it("wakes the first instance when one comes, and that one when the group begins"
   expect(await begins).toBe(true)
   await Promise.all([closeFirst(), closeLast()])
 })
+
+it.each(["localhost", "127.0.0.1:99999", "[::1:7100", "http://127.0.0.1:7100"])(
+  "quorate begin rejects the invalid address %s with a usage error",
+  async (address) => {
+    const { code, stderr } = await begin([address])
+    expect(stderr).toContain(`invalid address "${address}"`)
+    expect(code).toBe(2)
+  }
+)

@@ -8,7 +8,12 @@ import {
   runCommand,
   Stop
 } from "../../../src/runtime/platform-node/command.ts"
-import { dialWith, TLS_HELP, TLS_OPTIONS } from "../../../src/runtime/platform-node/dialInstance.ts"
+import {
+  checkAddress,
+  dialWith,
+  TLS_HELP,
+  TLS_OPTIONS
+} from "../../../src/runtime/platform-node/dialInstance.ts"
 import {
   mayRequireTls,
   transportTo
@@ -37,6 +42,7 @@ export const begin = async (args: ReadonlyArray<string>): Promise<Ended> =>
     if (values.help === true) return { code: 0, stdout: BEGIN_HELP }
     const [address, another] = positionals
     if (address === undefined || another !== undefined) throw new Stop(2, "give one HOST:PORT")
+    checkAddress(address)
     const bootstrap = createClient(Bootstrap, transportTo(address, dialWith(values)))
     return bootstrap.begin({}, { timeoutMs: TIMEOUT_MS }).then(
       ({ ok, message }): Ended =>

@@ -17,7 +17,12 @@ import {
 import type { CallFailed } from "../../../src/quorum/client/CallFailed.ts"
 import type { GroupConfig, GroupInvalid } from "../../../src/runtime/group/Group.ts"
 import { Stop } from "../../../src/runtime/platform-node/command.ts"
-import { dialWith, TLS_HELP, TLS_OPTIONS } from "../../../src/runtime/platform-node/dialInstance.ts"
+import {
+  checkAddress,
+  dialWith,
+  TLS_HELP,
+  TLS_OPTIONS
+} from "../../../src/runtime/platform-node/dialInstance.ts"
 import { readJson } from "../../../src/runtime/platform-node/files/readText.ts"
 import { systemErrorText } from "../../../src/runtime/platform-node/files/systemError.ts"
 import {
@@ -69,8 +74,6 @@ interface Cancelable {
   readonly signal: AbortSignal
 }
 
-const isAddress = (text: string): boolean => /^[^\s/]+:\d+$/.test(text)
-
 export class Source {
   readonly address: string
   private readonly tls: DialTls | undefined
@@ -78,8 +81,7 @@ export class Source {
 
   /** @throws Stop */
   constructor(address: string, values: Values) {
-    if (!isAddress(address))
-      throw new Stop(2, `invalid address "${address}": expected the HOST:PORT of a replica`)
+    checkAddress(address)
     const { group, key } = values
     this.address = address
     this.tls = group === undefined ? dialWith(values) : undefined

@@ -12,6 +12,12 @@ export const TLS_HELP = `      --ca, --cert, --cert-key
       QUORATE_SECRET         this variable has the secret of the instances, where they have one
 `
 
+/** @throws Stop unless `address` is a valid `host:port` */
+export const checkAddress = (address: string): void => {
+  if (!/^[^\s/]+:\d+$/.test(address) || !URL.canParse(`http://${address}`))
+    throw new Stop(2, `invalid address "${address}": expected the HOST:PORT of a replica`)
+}
+
 /** @throws Stop */
 export const dialWith = ({
   ca,
