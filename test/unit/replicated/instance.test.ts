@@ -48,6 +48,14 @@ it("tells whether it has the newest state, also while nobody answers", async () 
   expect(await instanceOf({ newest: async () => 0 }).isNewestWithin(1_000)).toBe(true)
 })
 
+it("fails a read with the cause of a halt, and not with a timeout", async () => {
+  const halted = instanceOf({ newest: () => Promise.reject(new Error("no links")) })
+  halted.close(new Error("the disk is full"))
+  const error = await halted.confirmRead().catch((it) => it)
+  expect(error).toBeInstanceOf(OutcomeUnknown)
+  expect(error.message).toBe("read failed: the disk is full")
+})
+
 it("answers a caller once it has the entry, also before the leader has told", async () => {
   const instance = instanceOf({ leader: () => 2, ask: () => new Promise(() => {}) })
   const call = instance.call("book", encodePlain(null), {}, "1")
