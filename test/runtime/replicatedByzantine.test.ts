@@ -4,12 +4,18 @@ import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { Schema } from "effect"
 import { type GroupConfig, Table } from "quorate"
-import { assert, it, onTestFinished } from "vitest"
+import { assert, it, onTestFinished, vi } from "vitest"
 import { backup } from "../../apps/replicated/cli/backup.ts"
 import { state } from "../../apps/replicated/cli/state.ts"
-import { command, Refused, replicated, type StartOptions } from "../../apps/replicated/index.ts"
+import {
+  command,
+  OutcomeUnknown,
+  Refused,
+  replicated,
+  type StartOptions
+} from "../../apps/replicated/index.ts"
 import { keygen } from "../../src/runtime/platform-node/keygen.ts"
-import { eventually } from "../support/eventually.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
 import { statusOf } from "../support/memoryGroup.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 
@@ -152,6 +158,49 @@ it("goes on with a new instance in the place of one that has lost its disk", asy
   await cid.book({ seat: "1B", user: "cid" })
   const refused = await ann!.book({ seat: "1B", user: "ann" }).then(String, (error) => error)
   assert.instanceOf(refused, Refused)
+})
+
+it("rejects commands, inspection and backups from a client whose key is not listed", async () => {
+  const { folder, keys, file, start } = await makeGroup({ f: 0 }, 1)
+  const node = await start(1, seats)
+  await node.book({ seat: "1A", user: "ann" }, PATIENT)
+  const key = join(folder, "stranger.pem")
+  assert.include(keygen(["--key", key]), { code: 0 })
+  const stranger = seats.connect({ group: file, key })
+  onTestFinished(() => stranger.close())
+  const { address } = (JSON.parse(readFileSync(file, "utf8")) as GroupConfig).nodes[0]!
+  const flags = ["--group", file, "--key", key]
+  const rejections = await Promise.all([
+    stranger.run.book({ seat: "1B", user: "eve" }).catch(String),
+    (await state([address, "owners", ...flags])).stderr,
+    (await state([address, "--follow", ...flags])).stderr,
+    (await backup([join(folder, "seats.backup"), ...flags])).stderr
+  ])
+  for (const rejection of rejections) assert.match(rejection!, /the key \w+ is not listed/)
+  assert.deepEqual(await node.read(({ owners }) => ({ ...owners })), { "1A": "ann" })
+  // A listed client may run commands, but may not inspect a replica.
+  const listed = await state([address, "--group", file, "--key", join(keys, "client.pem")])
+  assert.match(listed.stderr!, /only the owner of this instance may look/)
+})
+
+it("fails a read without a quorum when it times out, or when the replica stops", async () => {
+  const { start } = await makeGroup()
+  const [node, ...others] = await Promise.all([1, 2, 3, 4].map((self) => start(self, seats)))
+  await Promise.all(others.map((other) => other.stop()))
+  /** Only the read's own timer is fake, because no other code runs during this function. */
+  const readFor = (ms: number) => {
+    vi.useFakeTimers({ toFake: ["setTimeout"] })
+    const outcome = node!.read(() => "a stale state").catch((error) => error)
+    vi.advanceTimersByTime(ms)
+    vi.useRealTimers()
+    return outcome
+  }
+  const late = await readFor(10_000)
+  assert.instanceOf(late, OutcomeUnknown)
+  assert.match(late.message, /timed out waiting for a quorum/)
+  const pending = readFor(9_999)
+  await node!.stop()
+  assert.match((await pending).message, /has stopped/)
 })
 
 it("refuses to start from a corrupt log, and names the command that replaces its key", async () => {
