@@ -192,6 +192,8 @@ const look = async (
     // The first of them to begin waits for the others, and would answer them late.
     const nobody = firstStart.ordered.then((): ReadonlyArray<Here> => [])
     const answers = await Promise.race([ask(others, { case: undefined }, control, closed), nobody])
+    // The pause below does not notice an abort while probes from other replicas keep skipping it.
+    signal?.throwIfAborted()
     if (mayBegin && self === 1 && kept === undefined && !isQuarantined) await firstStart.begin()
     const { isOrdered } = firstStart
     const epochs = epochsOf(answers)

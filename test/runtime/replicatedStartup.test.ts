@@ -3,7 +3,9 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { describe, expect, it, onTestFinished } from "vitest"
+import type { BootstrapHandler, ControlPlane } from "../../apps/replicated/controlPlane.ts"
 import { acquire, replicated, type StartOptions } from "../../apps/replicated/index.ts"
+import { nodePlatform } from "../../apps/replicated/platform.ts"
 import { keygen } from "../../src/runtime/platform-node/keygen.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
@@ -27,6 +29,19 @@ const expectWait = async (options: StartOptions, pattern: RegExp, service = cart
   const reason = new Error("the caller gave up")
   abort.abort(reason)
   expect(await outcome).toBe(reason)
+}
+
+/** Returns the options of a replica that waits for one peer, which the test plays. */
+const withPeer = (peer: Partial<ControlPlane>): StartOptions => {
+  const unreachable = () => Promise.reject(new Error("connection refused"))
+  const control: ControlPlane = {
+    changeMembers: unreachable,
+    askWaiting: unreachable,
+    serveBootstrap: async () => async () => {},
+    ...peer
+  }
+  const internal = { platform: { ...nodePlatform(), controlPlane: () => control } }
+  return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", data: temporaryFolder(), begin: false }
 }
 
 const QUORUM = /^start is waiting for a quorum of replicas/
@@ -69,6 +84,26 @@ describe("start", () => {
     })
     const mismatch = /^configuration mismatch: \S+ is waiting for service "users"/
     await expectWait({ nodes, data: temporaryFolder() }, mismatch)
+  })
+
+  it("stops probing when aborted, even if other replicas keep waking it", async () => {
+    const abort = new AbortController()
+    let handler: BootstrapHandler
+    let probes = 0
+    const options = withPeer({
+      serveBootstrap: async (_, served) => {
+        handler = served
+        return async () => {}
+      },
+      changeMembers: async () => {
+        abort.abort()
+        if (++probes < 10) handler.connected()
+        throw new Error("timed out")
+      }
+    })
+    const outcome = await carts.start({ ...options, signal: abort.signal }).catch((it) => it)
+    expect(outcome).toBe(abort.signal.reason)
+    expect(probes).toBe(1)
   })
 
   it("reports a running replica of a different service instead of joining its group", async () => {
