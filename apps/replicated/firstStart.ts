@@ -20,6 +20,8 @@ export class FirstStart implements BootstrapHandler {
   /** The service name and the addresses, on which all replicas must agree. */
   private readonly identity: string
   private readonly control: ControlPlane
+  /** The addresses whose conflict has been reported. */
+  private readonly conflicting = new Set<string>()
 
   constructor({ group, nodes }: GroupConfig, address: string, control: ControlPlane) {
     this.addresses = nodes.map((node) => node.address)
@@ -78,11 +80,14 @@ export class FirstStart implements BootstrapHandler {
     return this.conflictWith(address, text)
   }
 
-  /** Describes each peer that is waiting for a different service or list of addresses. */
-  async conflicts(): Promise<ReadonlyArray<string>> {
+  /** Describes each peer that is waiting for a different service or address list, only once. */
+  async newConflicts(): Promise<ReadonlyArray<string>> {
     const conflicts = await this.eachOther(async (address) => {
       const identity = await this.identityAt(address)
-      return identity && this.conflictWith(address, identity)
+      const conflict = identity && this.conflictWith(address, identity)
+      if (conflict === undefined || this.conflicting.has(address)) return undefined
+      this.conflicting.add(address)
+      return conflict
     })
     return conflicts.filter((conflict) => conflict !== undefined)
   }

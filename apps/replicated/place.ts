@@ -187,6 +187,7 @@ const look = async (
   const isQuarantined = options.dataLoss !== undefined
   const [others, closed] = [othersOf(options), openTo(options, 2)]
   let quietUntilMs = isQuarantined ? Number.POSITIVE_INFINITY : performance.now() + REPORT_AFTER_MS
+  let compareAtMs = quietUntilMs
   for (;;) {
     const news = firstStart.news()
     // The first of them to begin waits for the others, and would answer them late.
@@ -226,7 +227,10 @@ const look = async (
             ? "the group begins once all instances run: start the others"
             : `if this is the first start of all instances, ${command}`
       report(`${data.where} holds no state; ${what}`)
-      void firstStart.conflicts().then((conflicts) => {
+    }
+    if (performance.now() > compareAtMs) {
+      compareAtMs = performance.now() + REPORT_AFTER_MS
+      void firstStart.newConflicts().then((conflicts) => {
         for (const line of conflicts) report(line)
       })
     }

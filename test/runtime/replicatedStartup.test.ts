@@ -86,6 +86,15 @@ describe("start", () => {
     await expectWait({ nodes, data: temporaryFolder() }, mismatch)
   })
 
+  it("reports a different service that starts waiting after the first report", async () => {
+    let probes = 0
+    const askWaiting = async () => {
+      if (++probes === 1) throw new Error("connection refused")
+      return 'service "users"'
+    }
+    await expectWait(withPeer({ askWaiting }), /^configuration mismatch: .* service "users"/)
+  })
+
   it("stops probing when aborted, even if other replicas keep waking it", async () => {
     const abort = new AbortController()
     let handler: BootstrapHandler
