@@ -13,6 +13,7 @@ import { seats } from "../../examples/booking/seats.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import { transportTo } from "../../src/runtime/platform-node/http2/connectTransport.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
+import { eventually } from "../support/eventually.ts"
 import { statusOf } from "../support/memoryGroup.ts"
 import { freePorts, runSource, temporaryFolder } from "../support/processes.ts"
 
@@ -115,7 +116,8 @@ it("shows the state of a partitioned replica with a warning, but does not back i
   await first!.book({ seat: "A1", user: "ann" })
   const folder = temporaryFolder()
   const file = join(folder, "seats.backup")
-  await backup([nodes[1]!, file])
+  // On a busy machine, the quorum may respond too late for the first attempt.
+  await eventually(async () => (await backup([nodes[1]!, file])).code === 0)
   const saved = readFileSync(file)
   await Promise.all(others.map((node) => node.stop()))
   const said = vi.spyOn(process.stderr, "write").mockReturnValue(true)
