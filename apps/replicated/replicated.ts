@@ -266,7 +266,10 @@ export interface Connected<C> {
 export interface ConnectOptions {
   /** The group file. */
   readonly group: string
-  /** The private key of the program, where the group lists its `clients`. */
+  /**
+   * The path of the client's private key, which the group file must list.
+   * @defaultValue `client.pem` in the group file's directory, if it exists; otherwise a new key
+   */
   readonly key?: string | undefined
   /** Whom it trusts, where the group has learners. Default: what the first one trusts. */
   readonly learner?: string | undefined
