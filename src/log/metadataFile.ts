@@ -3,7 +3,8 @@
  *
  * A flipped bit in plain JSON often leaves valid JSON with a different member id or epoch number.
  * Every metadata file is therefore a JSON object whose first field is a CRC-32C of the bytes that
- * follow that field: `{"crc32c":"1a2b3c4d","id":2,…}`.
+ * follow that field: `{"crc32c":"1a2b3c4d","format":1,"id":2,…}`. Every format version keeps this
+ * checksum, so that a corrupt version is not mistaken for a newer one.
  *
  * Invariant: a reader receives either the durable value that was written, or an error. Files are
  * replaced atomically, so a checksum mismatch always means corruption, and never a torn write.
@@ -14,15 +15,18 @@ import type { Disk } from "../base/ports.ts"
 import { encoder, utf8Decode } from "../base/utf8.ts"
 import { readFailed, type StoreInvalid } from "./logScan.ts"
 
+/** The format version of every metadata file. A file with any other version is rejected. */
+const FORMAT = 1
+
 const prefixFor = (body: Uint8Array): Uint8Array => {
   const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
   return encoder.encode(`{"crc32c":"${checksum}",`)
 }
 const PREFIX_BYTES = '{"crc32c":"00000000",'.length
 
-/** Returns the contents of a metadata file for `value`, which must have at least one field. */
+/** Returns the contents of a metadata file for `value`. */
 export const encodeMetadata = (value: object): Uint8Array => {
-  const body = encoder.encode(JSON.stringify(value).slice(1))
+  const body = encoder.encode(JSON.stringify({ format: FORMAT, ...value }).slice(1))
   return joinBytes(prefixFor(body), body)
 }
 
@@ -41,12 +45,12 @@ export const readMetadata = <A extends object>(
     return readFailed(where, thrown)
   }
   const body = bytes.subarray(PREFIX_BYTES)
-  if (body.length > 0 && bytesEqual(bytes.subarray(0, PREFIX_BYTES), prefixFor(body)))
-    return { value: JSON.parse(`{${utf8Decode(body, 0, body.length)}`) }
-  return {
-    where,
-    what: "the file is corrupt: checksum mismatch",
-    remedy: "delete nothing, and replace this node with a new member",
-    dataLoss: true
+  if (body.length === 0 || !bytesEqual(bytes.subarray(0, PREFIX_BYTES), prefixFor(body))) {
+    const remedy = "delete nothing, and replace this node with a new member"
+    return { where, what: "the file is corrupt: checksum mismatch", remedy, dataLoss: true }
   }
+  const { format, ...value } = JSON.parse(`{${utf8Decode(body, 0, body.length)}`)
+  if (format === FORMAT) return { value }
+  const what = `unsupported metadata format version ${format} (expected ${FORMAT})`
+  return { where, what, remedy: "use the version of Quorate that wrote it" }
 }

@@ -107,7 +107,10 @@ const survivorIn = (folder: string, file?: string, id?: string): Survivor => {
     unchanged(openDirectory(dirname(place))),
     PLACE
   )
-  if ("what" in read) throw new Stop(1, `${causeOf(read)}; use another member's data directory`)
+  if ("what" in read) {
+    const remedy = read.dataLoss === true ? "use another member's data directory" : read.remedy
+    throw new Stop(1, `${causeOf(read)}; ${remedy}`)
+  }
   const kept = read.value!
   if (isAside) return { id: Number(basename(member)), group: kept.group, folder, isInstance: true }
   return { ...kept, folder: join(folder, `${kept.id}`), isInstance: true }

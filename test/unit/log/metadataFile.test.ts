@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest"
+import { crc32c } from "../../../src/base/crc32c.ts"
 import { encodeMetadata, readMetadata } from "../../../src/log/metadataFile.ts"
 import { SteppedDisk } from "../../support/logs.ts"
 
@@ -14,6 +15,14 @@ describe("metadata file", () => {
 
   it("has no value if the file is missing", () => {
     expect(readMetadata(new SteppedDisk(), "a")).toEqual({ value: undefined })
+  })
+
+  it("rejects an unknown format version without reporting data loss", () => {
+    const body = Buffer.from('"format":2,"id":2}')
+    const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
+    const result = read(Buffer.from(`{"crc32c":"${checksum}",${body}`))
+    expect(result).toMatchObject({ what: "unsupported metadata format version 2 (expected 1)" })
+    expect(result).not.toHaveProperty("dataLoss")
   })
 
   it("reports data loss for every flipped bit and every truncation", () => {
