@@ -70,6 +70,8 @@ it("rejects a backup with an unknown format version", () => {
   const file = join(temporaryFolder(), "backup")
   Backup.writeFile(file, ['{"format":2}\n'], true)
   assert.throws(() => Backup.read(file), "unsupported backup format version 2 (expected 1)")
+  Backup.writeFile(file, ['{"key":"YQ=="}\n'], true)
+  assert.throws(() => Backup.read(file), "it is damaged, or no backup")
 })
 
 it("reads a backup as it was written, and no other bytes", () => {

@@ -35,20 +35,28 @@ export class BackupFailed extends Data.TaggedError("BackupFailed")<{ readonly me
 
 const FILE = Argument.String("file")
 
-/** The items of a backup are lines of JSON, in the order of their keys. */
+/** Distinguishes a key-value backup from the backup of a service. */
+const HEADER = { contents: "items" }
+
+/** After the header, a backup contains one line of JSON for each item, in key order. */
 const lineOf = (item: Item): Buffer => Buffer.from(`${toJsonString(ItemSchema, item)}\n`)
 const itemIn = (line: Buffer): Item => fromJsonString(ItemSchema, line.toString())
 /** The same without the value, which may be large. */
 const headIn = (line: Buffer): { readonly key: string; readonly revision: number } => {
   const { key, revision = 0 } = JSON.parse(line.toString())
-  if (typeof key !== "string") throw new Error("it has no items: see quorate restore --help")
   return { key: charsOf(Buffer.from(key, "base64")), revision: Number(revision) }
 }
 
-/** Reads a sealed file, which may be larger than the memory. */
-function* linesIn(file: string): Generator<Buffer, void> {
+/** Streams the item lines of a backup, which may be larger than memory. */
+const linesIn = (file: string): Iterable<Buffer> => {
+  const { about, state } = Backup.open(file)
+  if ("contents" in about && about.contents === HEADER.contents) return splitLines(state)
+  throw new Error("not a key-value backup: see quorate restore --help")
+}
+
+function* splitLines(pieces: Iterable<Uint8Array>): Generator<Buffer, void> {
   let rest = Buffer.alloc(0)
-  for (const piece of Backup.unsealed(file)) {
+  for (const piece of pieces) {
     const bytes = Buffer.concat([rest, piece])
     let at = 0
     for (let end = bytes.indexOf("\n"); end >= 0; end = bytes.indexOf("\n", at)) {
@@ -95,11 +103,9 @@ function* merged(
   for (const [, line] of left.reverse()) if (line !== undefined) yield line
 }
 
-const onFile = <A>(file: string, run: () => A) =>
-  Effect.try({
-    try: run,
-    catch: (cause) => new BackupFailed({ message: `${file}: ${(cause as Error).message}` })
-  })
+const failureOn = (file: string) => (cause: unknown) =>
+  new BackupFailed({ message: `${file}: ${(cause as Error).message}` })
+const onFile = <A>(file: string, run: () => A) => Effect.try({ try: run, catch: failureOn(file) })
 
 /** Beside the backup, because a folder for temporary files may be in memory. */
 const spoolOf = (file: string): string => {
@@ -125,15 +131,18 @@ export const BACKUP = Command.make(
       )
       let count = 0
       const lines = function* () {
-        for (const line of merged(linesIn(spool), new Map(later))) {
+        for (const line of merged(splitLines(Backup.unsealed(spool)), new Map(later))) {
           count++
           yield line
         }
       }
-      const isFile = yield* onFile(file, () => {
+      yield* onFile(file, () => {
         read.seal()
         read.end()
-        return Backup.writeFile(file, joined(lines()), true)
+      })
+      const isFile = yield* Effect.tryPromise({
+        try: () => Backup.writeStream(file, HEADER, joined(lines())),
+        catch: failureOn(file)
       })
       const told = `${count} items at revision ${revisionText(revision)}`
       yield* isFile ? Console.log(told) : Console.error(told)

@@ -202,12 +202,10 @@ export const open = <A extends WithState = SavedState>(file: string): Opened<A> 
     first = joinBytes(first, value)
     end = first.indexOf(LINE_END)
   }
-  const line = aboutIn(first.subarray(0, end))
-  // A key-value backup has no header line. Callers recognize it and name the right command.
-  const { format = FORMAT, ...about } = line ?? {}
-  if (line === undefined || format !== FORMAT) {
+  const { format, ...about } = aboutIn(first.subarray(0, end)) ?? {}
+  if (format !== FORMAT) {
     pieces.return()
-    if (line === undefined) throw new Error(DAMAGED)
+    if (format === undefined) throw new Error(DAMAGED)
     const remedy = "use the version of Quorate that wrote it"
     throw new Error(`unsupported backup format version ${format} (expected ${FORMAT}); ${remedy}`)
   }

@@ -1,6 +1,7 @@
 /** `quorate-kv` on the command line, with replicas that are killed. */
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
+import { Backup } from "quorate/platform-node"
 import { assert, it } from "vitest"
 import { KV } from "../../runtime/support/spawn.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
@@ -89,6 +90,8 @@ it("restores a backup that was made while clients write, and no damaged one", as
   writeFileSync(file, readFileSync(file, "utf8").replace("key", "Key"))
   const damaged = await into.run("restore", file)
   assert.deepEqual(damaged, [1, `${file}: it is damaged, or no backup; take another one\n`])
+  Backup.writeFile(file, ['{"format":2}\n'], true)
+  assert.include((await into.run("restore", file))[1], "unsupported backup format version 2")
 })
 
 it("a watch sees each change once, whoever is killed", async () => {
