@@ -3,6 +3,9 @@ import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from 
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { replicated } from "../../apps/replicated/index.ts"
+import { ask, type Place } from "../../apps/replicated/place.ts"
+import { nodePlatform } from "../../apps/replicated/platform.ts"
+import type { Step } from "../../gen/paxos/v1/members_pb.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
@@ -29,9 +32,13 @@ class Cluster {
     this.nodes = ports.map((port) => `127.0.0.1:${port}`)
   }
 
+  static async create(size = 3): Promise<Cluster> {
+    return new Cluster(await freePorts(size))
+  }
+
   /** Returns a stopped cluster in which every replica has persisted {@link SEATS}. */
   static async stopped(size = 3): Promise<Cluster> {
-    const cluster = new Cluster(await freePorts(size))
+    const cluster = await Cluster.create(size)
     const replicas = await cluster.startAll()
     for (const seat of SEATS)
       for (const replica of replicas) await replica.book(seat, { ...PATIENT, once: seat })
@@ -49,8 +56,23 @@ class Cluster {
   corruptBooking(self: number, seat: string): void {
     flip(this.log(self), (bytes) => bytes.indexOf(seat))
   }
-  memberId(self: number): number {
-    return JSON.parse(readFileSync(this.path(self, "place.json"), "utf8")).id
+  place(self: number): Place {
+    return JSON.parse(readFileSync(this.path(self, "place.json"), "utf8"))
+  }
+  /** The id is 4 unless an announcement timed out, in which case the replica takes a higher id. */
+  assertIsNewMember(self: number): void {
+    assert.isAbove(this.place(self).id, this.nodes.length)
+  }
+  /** Sends a step of a membership change to some replicas, until each of them has accepted it. */
+  async order(selves: ReadonlyArray<number>, step: Step["step"]): Promise<void> {
+    const addresses = selves.map((self) => this.nodes[self - 1]!)
+    await eventually(async () => {
+      const answers = await ask(addresses, step, nodePlatform().controlPlane(undefined))
+      assert.deepEqual(
+        answers.map(({ problem }) => problem),
+        selves.map(() => "")
+      )
+    })
   }
 
   async start(self: number, data = this.path(self), signal?: AbortSignal) {
@@ -86,7 +108,7 @@ describe("a replica with a damaged disk", () => {
     DAMAGE[name]!(cluster)
     const [first, damaged, third] = await cluster.startAll()
     await cluster.warns(/^replica data quarantined: /)
-    assert.strictEqual(cluster.memberId(2), 4)
+    cluster.assertIsNewMember(2)
     assert.isTrue(existsSync(cluster.path(2, "quarantine", "2")))
     await third!.read(() => {})
     // Without the first replica, a quorum needs the new member.
@@ -112,7 +134,20 @@ describe("a replica with a damaged disk", () => {
     rmSync(cluster.log(2))
     const [damaged] = await Promise.all([cluster.start(2), cluster.start(3), first])
     await cluster.warns(/^replica data quarantined: .* has received message/, 2)
-    assert.deepEqual([cluster.memberId(2), damaged.state.seats], [4, SEATS])
+    cluster.assertIsNewMember(2)
+    assert.deepEqual(damaged.state.seats, SEATS)
+  })
+
+  it("is quarantined if the group activates a cancelled epoch whose log is corrupt", async () => {
+    const cluster = await Cluster.create()
+    const [, damaged] = await cluster.startAll()
+    const next = JSON.stringify({ ...cluster.place(2).group, epoch: 2 })
+    await cluster.order([1, 2, 3], { case: "announce", value: next })
+    await cluster.order([2], { case: "cancel", value: 2 })
+    writeFileSync(cluster.path(2, "2", "epoch-2", "log-0000000001"), "corrupt".repeat(100))
+    await cluster.order([1, 3], { case: "activate", value: 2 })
+    assert.match(await damaged!.stopped.then(() => "stopped", String), /the log is damaged/)
+    assert.match(cluster.place(2).dataLoss!, /epoch-2.*the log is damaged/)
   })
 
   it("logs a truncated tail and keeps its identity after a torn write", async () => {
@@ -122,7 +157,7 @@ describe("a replica with a damaged disk", () => {
     assert.match(stdout!, /Warning: log tail truncated: .* cut 4 bytes/)
     const replica = await cluster.start(1)
     await cluster.warns(/^log tail truncated: .*log-0000000001: cut 4 bytes/)
-    assert.deepEqual([cluster.memberId(1), replica.state.seats], [1, SEATS])
+    assert.deepEqual([cluster.place(1).id, replica.state.seats], [1, SEATS])
   })
 
   it("fails to start if it is the only replica, and recover refuses an empty salvage", async () => {
