@@ -1,20 +1,24 @@
 /** An instance of a group some of whose instances may lie. */
 import { randomUUID } from "node:crypto"
+import { create } from "@bufbuild/protobuf"
 import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
-import type { Order as Sent, Told } from "../../gen/replicated/v1/replicated_pb.ts"
+import { type Order as Sent, type Told, ToldSchema } from "../../gen/replicated/v1/replicated_pb.ts"
 import { learnerOf } from "../../src/quorum/learners.ts"
+import { quorum } from "../../src/quorum/Policy.ts"
 import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import { type GroupConfig, GroupInvalid, parseGroup } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import { HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../src/runtime/platform-node/NodeGroup.ts"
+import { operationOf } from "../../src/runtime/protocol/Application.ts"
 import { clientOf as hetpaxosClient } from "../hetpaxos/client.ts"
 import { HetPaxos, hetpaxos } from "../hetpaxos/protocol.ts"
 import { clientOf as pbftClient } from "../pbft/client.ts"
 import { Pbft, pbft } from "../pbft/protocol.ts"
+import { describeCaller, preflight, rejectionOf } from "./admission.ts"
 import { after, pause } from "./clock.ts"
 import { comparing } from "./differing.ts"
 import { errorOf, OutcomeUnknown } from "./errors.ts"
@@ -83,7 +87,13 @@ export const joinByzantineGroup = async <State>(
       if (isReady) report(message)
     }
   )
-  const { protocol, calls, addresses } = consensusOf(application, group, { key, self }, platform)
+  const { protocol, calls, addresses } = consensusOf(
+    program,
+    application,
+    group,
+    { key, self },
+    platform
+  )
   const config = (): GroupConfig => platform.readJson(group) as GroupConfig
   const init = mayInit(options, addresses)
   const instance: Instance<State> = new Instance(
@@ -134,8 +144,12 @@ export interface Calls {
   readonly close: () => Promise<void>
 }
 
+/** If no quorum responds in time, the order is submitted without a preflight check. */
+const PREFLIGHT = { timeoutMs: 1_000 }
+
 /** Returns what a group runs, and how its clients call it. */
 const consensusOf = (
+  program: Program<any>,
   application: Everywhere<any>,
   group: string,
   client: Client,
@@ -152,24 +166,39 @@ const consensusOf = (
   )
   const callsOf = <R>(
     runtime: ManagedRuntime.ManagedRuntime<R, unknown>,
-    submit: (order: Asked) => Effect.Effect<Told, Error, R>
-  ): Calls => ({
-    run: (order) => runtime.runPromise(submit(order)),
-    close: () => runtime.dispose()
-  })
+    submit: (order: Asked) => Effect.Effect<Told, Error, R>,
+    readAtQuorum: (operation: { readonly content: Uint8Array }) => Effect.Effect<unknown, Error, R>
+  ): Calls => {
+    const objection = preflight((order) =>
+      runtime.runPromise(readAtQuorum(operationOf(application, order)))
+    )
+    const run = async (asked: Asked): Promise<Told> => {
+      const { name, input } = asked
+      if (name === undefined || input === undefined) return runtime.runPromise(submit(asked))
+      const order = { ...asked, name, input, ...describeCaller(program, name, input) }
+      const message = await objection(order)
+      if (message === undefined) return runtime.runPromise(submit(order))
+      return create(ToldSchema, { rejection: { message, statusCode: 503 } })
+    }
+    return { run, close: () => runtime.dispose() }
+  }
   if (learners === undefined) {
     const runtime = ManagedRuntime.make(Pbft.layer.pipe(Layer.provide(links)))
     return {
       addresses,
       protocol: pbft(application),
-      calls: callsOf(runtime, pbftClient(application).submit)
+      calls: callsOf(runtime, pbftClient(application).submit, (operation) =>
+        Pbft.use((it) => it.read(operation, quorum(), PREFLIGHT))
+      )
     }
   }
   const runtime = ManagedRuntime.make(HetPaxos.layer.pipe(Layer.provide(links)))
   return {
     addresses,
     protocol: hetpaxos(application),
-    calls: callsOf(runtime, hetpaxosClient(application).submit)
+    calls: callsOf(runtime, hetpaxosClient(application).submit, (operation) =>
+      HetPaxos.use((it) => it.read(operation, quorum(), PREFLIGHT))
+    )
   }
 }
 
@@ -188,7 +217,7 @@ export const callsTo = <State>(program: Program<State>, group: string, client: C
     () => {},
     () => {}
   )
-  return consensusOf(application, group, client, nodeHostPorts).calls
+  return consensusOf(program, application, group, client, nodeHostPorts).calls
 }
 
 export class ByzantineCalls implements GroupPort {
@@ -206,7 +235,16 @@ export class ByzantineCalls implements GroupPort {
   readonly ask = async (_: number, order: Order): Promise<Outcome> => {
     const { call, name, input, again, since, keyTtlMs } = order
     const asked = { call, name, input, since: BigInt(since), keyTtlMs }
-    const { index, rejection, forgotten } = await this.calls.run(asked)
+    let told: Told
+    try {
+      told = await this.calls.run(asked)
+    } catch (error) {
+      const reason = rejectionOf(error)
+      if (reason === undefined) throw error
+      const what = `replicas rejected ${name}, but it may still execute after their upgrade`
+      return { kind: "failed", error: new OutcomeUnknown(`${what}: ${reason}`) }
+    }
+    const { index, rejection, forgotten } = told
     if (forgotten) return { kind: "forgotten" }
     if (rejection === undefined) return { kind: "ran", index: Number(index) }
     if (!again) return { kind: "failed", error: errorOf(rejection) }

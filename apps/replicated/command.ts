@@ -1,5 +1,6 @@
 import { encodePlain, NotPlain } from "../../src/base/plainData.ts"
 import { Refused } from "./errors.ts"
+import { readAll, track } from "./inputFields.ts"
 
 /**
  * A schema of any library that follows Standard Schema, such as zod, valibot or Effect.
@@ -25,46 +26,74 @@ export type CheckedCommand<State, Input, Output, Answer> = {
   readonly schema: Schema<Input, Output>
 }
 
-/** Gives a command a schema. Input that does not fit is refused where the command is called. */
+/**
+ * Adds a schema to a command. The caller's replica and the replica that executes the command both
+ * validate the input, which must be plain data. A call fails with `Refused` if the input is invalid
+ * or has a field that the schema would drop.
+ */
 export const command = <State, Input, Output, Answer>(
   schema: Schema<Input, Output>,
   run: (state: State, input: Output) => Answer
 ): CheckedCommand<State, Input, Output, Answer> =>
-  Object.assign((state: State, input: Output) => run(state, input), { schema })
+  Object.assign((state: State, input: Output) => run(state, input), { schema, wrapped: run })
 
-/** Returns nothing for a command without a schema. */
-export const check = (
-  command: object,
-  input: unknown
-): Checked<unknown> | Promise<Checked<unknown>> | undefined =>
-  "schema" in command
-    ? (command.schema as Schema<unknown, unknown>)["~standard"].validate(input)
-    : undefined
+type WithSchema = { readonly schema: Schema<unknown, unknown> }
 
-/** Instances that may lie check each input themselves, while they agree on its place. */
-export const AT_ONCE = "where instances may lie, a schema must check at once, without a promise"
+export const hasSchema = (command: object): command is WithSchema => "schema" in command
+
+/**
+ * Returns the schema's output, or a promise of it if the schema is asynchronous.
+ *
+ * @throws InvalidInput if the schema reports issues
+ * @throws Refused if the schema ignores a field of the input
+ */
+export const validate = ({ schema }: WithSchema, given: unknown): unknown => {
+  const { input, unread } = track(given)
+  const outputOf = (checked: Checked<unknown>): unknown => {
+    if (checked.issues !== undefined)
+      throw new InvalidInput(checked.issues.map(textOf).join("; "), 400)
+    readAll(checked.value)
+    const field = unread()
+    if (field === undefined) return checked.value
+    throw new Refused(`unknown field "${field}": remove it, or add it to the schema`, 400)
+  }
+  const checked = schema["~standard"].validate(input)
+  return checked instanceof Promise ? checked.then(outputOf) : outputOf(checked)
+}
+
+/** Its message comes from the schema library, and can differ between the library's versions. */
+export class InvalidInput extends Refused {}
+
+/** Like {@link validate}, for Byzantine groups, whose replicas validate while they order. */
+export const validateNow = (command: WithSchema, input: unknown): unknown => {
+  const output = validate(command, input)
+  if (!(output instanceof Promise)) return output
+  output.catch(() => {})
+  throw new TypeError("where instances may lie, a schema must check at once, without a promise")
+}
 
 /** A message has room for so many bytes of input. */
 const INPUT_BYTES_MAX = 1_000_000
 
 /**
- * Returns the input as messages hold it. Rejects with `Refused` if it does not fit the schema, and
- * with `NotPlain` if no message can hold it.
- * @param isCheckedAgain each instance gets the input as it is, and checks it itself
+ * Validates a caller's input, and returns it encoded but otherwise unchanged.
+ *
+ * @throws Refused if the input is invalid or too large
+ * @throws NotPlain if the input is not plain data
  */
 export const checkInput = async (
   command: object,
   input: unknown,
-  isCheckedAgain: boolean
+  isByzantine: boolean
 ): Promise<Uint8Array> => {
-  const checking = check(command, input)
-  if (isCheckedAgain && checking instanceof Promise) throw new TypeError(AT_ONCE)
-  const checked = await checking
-  if (checked?.issues !== undefined) throw new Refused(checked.issues.map(textOf).join("; "), 400)
-  const bytes = encoded(checked === undefined || isCheckedAgain ? input : checked.value)
-  if (bytes.length <= INPUT_BYTES_MAX) return bytes
-  const what = `the input has ${bytes.length} bytes, and may have ${INPUT_BYTES_MAX}`
-  throw new Refused(`${what}: make several commands of it`, 413)
+  const bytes = encoded(input)
+  if (bytes.length > INPUT_BYTES_MAX) {
+    const what = `the input has ${bytes.length} bytes, and may have ${INPUT_BYTES_MAX}`
+    throw new Refused(`${what}: make several commands of it`, 413)
+  }
+  const validating = isByzantine ? validateNow : validate
+  await (hasSchema(command) ? validating(command, input) : undefined)
+  return bytes
 }
 
 const encoded = (input: unknown): Uint8Array => {

@@ -10,8 +10,8 @@
  * - Until a key expires, it admits no other input for the same command.
  * - Expiry times are in cluster time and come from the log, never from a replica's configuration.
  */
-import { hexOf, joinBytes } from "../../src/base/bytes.ts"
-import { encodePlain } from "../../src/base/plainData.ts"
+import { hexOf, joinBytes, joinPieces } from "../../src/base/bytes.ts"
+import { capture, decodePlain, encodePlain, NotPlain, piecesOf } from "../../src/base/plainData.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import type { Table } from "../../src/base/Table.ts"
 import { type Failure, Refused } from "./errors.ts"
@@ -49,9 +49,23 @@ interface KeyRecord extends Executed {
   readonly expiresMs: number
 }
 
-/** Returns the suffix of a call name, which binds the name to one command and one input. */
+/**
+ * Returns the suffix of a call name, which binds the name to one command and one input. Inputs that
+ * differ only in the order of object keys are equal.
+ */
 export const digestOf = (name: string, input: Uint8Array): string =>
-  ` ${hexOf(sha256(joinBytes(encodePlain(name), input)))}`
+  ` ${hexOf(sha256(joinBytes(encodePlain(name), withSortedKeys(input))))}`
+
+/** Returns malformed bytes, which only a faulty client sends, unchanged. */
+const withSortedKeys = (input: Uint8Array): Uint8Array => {
+  try {
+    return joinPieces([...piecesOf(capture(decodePlain(input), { sortKeys: true }))])
+  } catch (error) {
+    if (error instanceof NotPlain) return input
+    throw error
+  }
+}
+
 const DIGEST_LENGTH = 65
 const KEYED = "key:"
 

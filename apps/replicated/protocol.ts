@@ -7,11 +7,11 @@ import {
   type Outcome,
   PlaceSchema
 } from "../../gen/replicated/v1/replicated_quorate.ts"
-import { decodePlain } from "../../src/base/plainData.ts"
 import type { Application } from "../../src/runtime/protocol/Application.ts"
 import { Paxos, partsOf } from "../paxos/protocol.ts"
 import { leaderOf } from "../paxos/state.ts"
-import { boxOf, type Entry, type Machine, makeMachine, recover, take } from "./machine.ts"
+import { decodeEntry, uninterpretable } from "./entries.ts"
+import { boxOf, type Machine, makeMachine, recover, take } from "./machine.ts"
 import type { Gauges } from "./versions.ts"
 
 /** The node tells its instance by these functions. */
@@ -42,13 +42,14 @@ export const logOf = <State>(
     operation: EntriesSchema,
     result: PlaceSchema,
     initial: makeMachine,
+    wrong: ({ entries }) => {
+      const problem = entries.map(decodeEntry).find((entry) => typeof entry === "string")
+      return problem && `invalid log entry: ${problem}`
+    },
     apply: (machine, { entries }) => {
-      for (const entry of entries) {
-        try {
-          take(machine, decodePlain(entry) as Entry)
-        } catch {
-          // Any client may submit bytes that are no entry. All instances leave them out alike.
-        }
+      for (const entry of entries.map(decodeEntry)) {
+        if (typeof entry === "string") throw new Error(uninterpretable(entry))
+        take(machine, entry)
       }
       return told(machine)
     },

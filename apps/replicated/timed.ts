@@ -28,7 +28,7 @@ export const guarded = <State>(
       const command = commands[name]!
       const run = (state: State, input: unknown) =>
         firstOf(dueMs(state)) <= Date.now() ? command(state, input) : undefined
-      return [name, Object.assign(run, command)]
+      return [name, Object.assign(run, command, { wrapped: command })]
     })
   )
 })

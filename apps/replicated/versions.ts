@@ -2,9 +2,11 @@
  * The state of a group has a version, and so has the state that a program expects. While a service
  * is updated, old and new programs run side by side.
  */
-import { isRecord } from "./changes.ts"
+import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
+import { hasSchema, validate } from "./command.ts"
 import { type Box, boxed, runIn } from "./draft.ts"
 import { Refused } from "./errors.ts"
+import { sourceDigest, track } from "./inputFields.ts"
 import { boxOf, type Machine } from "./machine.ts"
 import type { Timed } from "./timed.ts"
 
@@ -34,34 +36,76 @@ export type CommandGuard = <A>(name: string, run: () => A) => A
 
 export type Gauges = { readonly [metric: string]: number }
 
-const older = (lacks: string): Refused =>
-  new Refused(`an older version runs the commands, and has no ${lacks}: update all instances`, 503)
+/** The error of a call that the version which executes commands does not understand. */
+const unsupported = (problem: string): Refused =>
+  new Refused(`the version that executes commands ${problem}: upgrade every replica first`, 503)
+
+export const commandIn = <State>({ commands }: Program<State>, name: string) =>
+  Object.hasOwn(commands, name) ? commands[name] : undefined
 
 /** @throws Refused if this version has no such command, and the caller's has */
 export const commandOf = <State>(
-  { commands }: Program<State>,
+  program: Program<State>,
   { name, input }: { readonly name: string; readonly input: unknown }
 ): ((draft: State) => unknown) => {
-  if (!Object.hasOwn(commands, name)) throw older(`"${name}"`)
-  return (draft) => commands[name]!(draft, input)
+  const command = commandIn(program, name)
+  if (command === undefined) throw unsupported(`has no "${name}"`)
+  return (draft) => command(draft, input)
 }
 
+/** Returns a function that decodes a fresh copy of the input, or throws if it is invalid. */
+type InputReader = () => unknown
+
 /**
- * Watches whether an older program uses all that a newer caller tells. Call `check` once the state
- * has what the command gave it.
+ * Validates an input with this replica's own schema, which can differ from the caller's. The result
+ * is a promise only if the schema is asynchronous, so that other calls keep their order.
  */
-export const watched = (input: unknown, name: string) => {
-  if (!isRecord(input)) return { input, check: () => {} }
-  const unread = new Set(Object.keys(input))
-  const get = (of: object, key: PropertyKey): unknown => {
-    unread.delete(String(key))
-    return Reflect.get(of, key)
+export const inputFor = <State>(
+  program: Program<State>,
+  { name, input }: { readonly name: string; readonly input: Uint8Array }
+): InputReader | Promise<InputReader> => {
+  const command = commandIn(program, name)
+  if (command === undefined || !hasSchema(command)) return () => decodePlain(input)
+  const valid = (output: unknown): InputReader => {
+    const bytes = encodePlain(output)
+    return () => decodePlain(bytes)
   }
+  const invalid =
+    (error: unknown): InputReader =>
+    () => {
+      throw error instanceof Refused
+        ? unsupported(`rejects the input of "${name}" (${error.message})`)
+        : error
+    }
+  try {
+    const output = validate(command, decodePlain(input))
+    return output instanceof Promise ? output.then(valid).catch(invalid) : valid(output)
+  } catch (error) {
+    return invalid(error)
+  }
+}
+
+/** Whether the caller's command may use input fields that this replica's command does not know. */
+export const mayKnowMore = <State>(
+  caller: { readonly name: string; readonly version: number; readonly sourceDigest: number },
+  program: Program<State>
+): boolean =>
+  caller.version === program.version
+    ? caller.sourceDigest !== sourceDigest(commandIn(program, caller.name))
+    : caller.version > program.version
+
+/**
+ * Watches whether a command reads all of its input. Call `check` once the command's changes have
+ * been copied into the state, because storing a field counts as reading it.
+ */
+export const watched = (given: unknown, name: string) => {
+  const { input, unread } = track(given)
   return {
-    input: new Proxy(input, { get }),
-    /** @throws Refused if the command has ignored something */
+    input,
+    /** @throws Refused if the command has ignored a field */
     check: () => {
-      for (const key of unread) throw older(`"${key}" in the input of "${name}"`)
+      const field = unread()
+      if (field !== undefined) throw unsupported(`has no "${field}" in the input of "${name}"`)
     }
   }
 }

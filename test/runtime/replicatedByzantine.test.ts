@@ -304,6 +304,27 @@ it("names the commands after which an instance has another state than the others
   })
 })
 
+it("rejects a new input field before ordering it, although the version is unchanged", async () => {
+  const { start } = await makeGroup()
+  const state = () => ({ sent: [] as Array<string> })
+  const old = replicated({
+    name: "mail",
+    state,
+    commands: { send: ({ sent }, { to }: { to: string }) => sent.push(to) }
+  })
+  const next = replicated({
+    name: "mail",
+    state,
+    commands: {
+      send: ({ sent }, { to, dryRun }: { to: string; dryRun?: true }) => dryRun ?? sent.push(to)
+    }
+  })
+  const [node] = await Promise.all([start(1, next), start(2, old), start(3, old), start(4, old)])
+  const error = await node.send({ to: "ann", dryRun: true }).then(String, (error) => error)
+  assert.match(String(error), /unknown field "dryRun" in the input of "send"/)
+  assert.strictEqual(await node.send({ to: "bob" }), 1)
+})
+
 interface Ticket {
   /** The public key of its owner, in PEM. */
   readonly owner: string

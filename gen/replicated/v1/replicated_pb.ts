@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file replicated/v1/replicated.proto.
  */
 export const file_replicated_v1_replicated: GenFile = /*@__PURE__*/
-  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIhYKBVBsYWNlEg0KBWluZGV4GAEgASgEIjIKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0SDwoHdGltZV9tcxgCIAEoASKqAQoFT3JkZXISDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEg0KBWZlbmNlGAQgASgEEg0KBWFnYWluGAUgASgIEg0KBXNpbmNlGAYgASgEEg8KB3ZlcnNpb24YByABKA0SJAoGb3RoZXJzGAggAygLMhQucmVwbGljYXRlZC52MS5PcmRlchISCgprZXlfdHRsX21zGAkgASgNIqIBCgdPdXRjb21lEg8KBWluZGV4GAEgASgESAASKQoHZmFpbHVyZRgCIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZUgAEhMKCWVsc2V3aGVyZRgDIAEoCEgAEhMKCWZvcmdvdHRlbhgEIAEoCEgAEiYKBm90aGVycxgFIAMoCzIWLnJlcGxpY2F0ZWQudjEuT3V0Y29tZUIJCgdvdXRjb21lIowBCgRUb2xkEg0KBWluZGV4GAEgASgEEg4KBmFuc3dlchgCIAEoDBInCgdmYWlsdXJlGAMgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEikKCXJlamVjdGlvbhgEIAEoCzIWLnJlcGxpY2F0ZWQudjEuRmFpbHVyZRIRCglmb3Jnb3R0ZW4YBSABKAgiLwoHRmFpbHVyZRIPCgdtZXNzYWdlGAEgASgJEhMKC3N0YXR1c19jb2RlGAIgASgNMo4BCglJbnN0YW5jZXMSOQoDUnVuEhQucmVwbGljYXRlZC52MS5PcmRlchoWLnJlcGxpY2F0ZWQudjEuT3V0Y29tZSIE+OMYARJGCgdWZXJzaW9uEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Gh0ucmVwbGljYXRlZC52MS5Qcm9ncmFtVmVyc2lvbiIE+OMYAWIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("Ch5yZXBsaWNhdGVkL3YxL3JlcGxpY2F0ZWQucHJvdG8SDXJlcGxpY2F0ZWQudjEiGgoHRW50cmllcxIPCgdlbnRyaWVzGAEgAygMIhYKBVBsYWNlEg0KBWluZGV4GAEgASgEIjIKDlByb2dyYW1WZXJzaW9uEg8KB3ZlcnNpb24YASABKA0SDwoHdGltZV9tcxgCIAEoASLiAQoFT3JkZXISDAoEY2FsbBgBIAEoCRIMCgRuYW1lGAIgASgJEg0KBWlucHV0GAMgASgMEg0KBWZlbmNlGAQgASgEEg0KBWFnYWluGAUgASgIEg0KBXNpbmNlGAYgASgEEg8KB3ZlcnNpb24YByABKA0SJAoGb3RoZXJzGAggAygLMhQucmVwbGljYXRlZC52MS5PcmRlchISCgprZXlfdHRsX21zGAkgASgNEhUKDXNvdXJjZV9kaWdlc3QYCiABKAcSDgoGZmllbGRzGAsgAygJEg8KB3RpbWVfbXMYDCABKAEiogEKB091dGNvbWUSDwoFaW5kZXgYASABKARIABIpCgdmYWlsdXJlGAIgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlSAASEwoJZWxzZXdoZXJlGAMgASgISAASEwoJZm9yZ290dGVuGAQgASgISAASJgoGb3RoZXJzGAUgAygLMhYucmVwbGljYXRlZC52MS5PdXRjb21lQgkKB291dGNvbWUijAEKBFRvbGQSDQoFaW5kZXgYASABKAQSDgoGYW5zd2VyGAIgASgMEicKB2ZhaWx1cmUYAyABKAsyFi5yZXBsaWNhdGVkLnYxLkZhaWx1cmUSKQoJcmVqZWN0aW9uGAQgASgLMhYucmVwbGljYXRlZC52MS5GYWlsdXJlEhEKCWZvcmdvdHRlbhgFIAEoCCIvCgdGYWlsdXJlEg8KB21lc3NhZ2UYASABKAkSEwoLc3RhdHVzX2NvZGUYAiABKA0yjgEKCUluc3RhbmNlcxI5CgNSdW4SFC5yZXBsaWNhdGVkLnYxLk9yZGVyGhYucmVwbGljYXRlZC52MS5PdXRjb21lIgT44xgBEkYKB1ZlcnNpb24SFi5nb29nbGUucHJvdG9idWYuRW1wdHkaHS5yZXBsaWNhdGVkLnYxLlByb2dyYW1WZXJzaW9uIgT44xgBYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * What commands have changed, in their order. Each is plain data: see apps/replicated/machine.ts.
@@ -142,6 +142,26 @@ export type Order = Message<"replicated.v1.Order"> & {
    * @generated from field: uint32 key_ttl_ms = 9;
    */
   keyTtlMs: number;
+
+  /**
+   * In a crash-tolerant group: a checksum of the source text of the caller's command.
+   *
+   * @generated from field: fixed32 source_digest = 10;
+   */
+  sourceDigest: number;
+
+  /**
+   * In a Byzantine group: the input's fields that the caller's command accesses by name, and the
+   * caller's Unix time in milliseconds, at which replicas validate the input before ordering it.
+   *
+   * @generated from field: repeated string fields = 11;
+   */
+  fields: string[];
+
+  /**
+   * @generated from field: double time_ms = 12;
+   */
+  timeMs: number;
 };
 
 /**

@@ -1,0 +1,115 @@
+/**
+ * Finds the fields of a command's input that a replica would silently ignore.
+ *
+ * A command is a plain function that does not declare its fields, so they are inferred. Reads are
+ * observed while a schema or a command runs, and the command's source text shows whether the caller
+ * and the replica run the same code.
+ *
+ * Invariant: a replica that runs the same code as the caller never reports a mismatch.
+ */
+import { crc32c } from "../../src/base/crc32c.ts"
+import { encodePlain } from "../../src/base/plainData.ts"
+
+const isPlainObject = (value: unknown): value is Record<string, unknown> =>
+  typeof value === "object" &&
+  value !== null &&
+  [null, Object.prototype].includes(Object.getPrototypeOf(value))
+
+export interface TrackedInput {
+  /** A deep copy of the input that records which of its fields are read. */
+  readonly input: unknown
+  /** Returns the path of the first field that has not been read, such as `items.price`. */
+  readonly unread: () => string | undefined
+}
+
+/** The fields of an object by name, or those of all objects in a list. */
+type Fields = Map<string, { isUnread: boolean; readonly nested: Fields }>
+
+/** Error messages show at most this many characters of a path. */
+const PATH_LENGTH_MAX = 200
+
+/** Tracks reads of plain data. A field of list items counts as read if it is read in any item. */
+export const track = (input: unknown): TrackedInput => {
+  const fields: Fields = new Map()
+  return {
+    input: trackedCopy(input, fields),
+    unread: () => firstUnread(fields)?.slice(0, PATH_LENGTH_MAX)
+  }
+}
+
+const trackedCopy = (value: unknown, fields: Fields): unknown => {
+  if (Array.isArray(value)) return value.map((item) => trackedCopy(item, fields))
+  if (!isPlainObject(value)) return value
+  const copy = {}
+  for (const [name, item] of Object.entries(value)) {
+    const field = fields.get(name) ?? { isUnread: false, nested: new Map() }
+    fields.set(name, field)
+    field.isUnread ||= item !== undefined
+    let current = trackedCopy(item, field.nested)
+    const get = () => {
+      field.isUnread = false
+      return current
+    }
+    const set = (next: unknown) => void (current = next)
+    Object.defineProperty(copy, name, { get, set, enumerable: true, configurable: true })
+  }
+  return copy
+}
+
+const firstUnread = (fields: Fields): string | undefined => {
+  for (const [name, { isUnread, nested }] of fields) {
+    if (isUnread) return name
+    const path = firstUnread(nested)
+    if (path !== undefined) return `${name}.${path}`
+  }
+  return undefined
+}
+
+/** Returns the names of the fields of plain data, at any depth. */
+export const fieldNames = (value: unknown, names = new Set<string>()): Set<string> => {
+  if (Array.isArray(value)) for (const item of value) fieldNames(item, names)
+  if (!isPlainObject(value)) return names
+  for (const [name, item] of Object.entries(value))
+    if (item !== undefined) fieldNames(item, names.add(name))
+  return names
+}
+
+/** Reads every field of a value, including the tracked parts of an input that it contains. */
+export const readAll = (value: unknown): void => {
+  const objects = new Set([value])
+  for (const object of objects) {
+    if (typeof object !== "object" || object === null || ArrayBuffer.isView(object)) continue
+    const isCollection = object instanceof Map || object instanceof Set
+    for (const part of isCollection ? object.values() : Object.values(object)) objects.add(part)
+  }
+}
+
+/** A function that wraps a command exposes the command as `wrapped`. */
+const sourceOf = (command: object): string =>
+  "wrapped" in command ? sourceOf(command.wrapped as object) : String(command)
+
+interface Source {
+  readonly digest: number
+  readonly words: ReadonlySet<string>
+}
+const WORD = /[\p{ID_Continue}$]+/gu
+const sources = new WeakMap<object, Source>()
+
+const parsed = (command: object): Source => {
+  let source = sources.get(command)
+  if (source === undefined) {
+    const text = sourceOf(command)
+    const bytes = encodePlain(text)
+    source = { digest: crc32c(bytes, 0, bytes.length) >>> 0, words: new Set(text.match(WORD)) }
+    sources.set(command, source)
+  }
+  return source
+}
+
+/** Returns a checksum of the command's source text, or 0 if there is no such command. */
+export const sourceDigest = (command: object | undefined): number =>
+  command === undefined ? 0 : parsed(command).digest
+
+/** Whether the command's source text contains a field name. Minifiers preserve such names. */
+export const mentions = (command: object, field: string): boolean =>
+  parsed(command).words.has(field)
