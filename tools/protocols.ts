@@ -208,7 +208,9 @@ export const RUNS: typeof PROTOCOLS = {
   },
   "paxos-upgrade": {
     ...PROTOCOLS["paxos"]!,
-    ...upgradeOf(paxos, impatientClient(paxosClient(newPayments).submit))
+    ...upgradeOf(paxos, impatientClient(paxosClient(newPayments).submit)),
+    // An old node logs its own rejection of a call, which the other nodes do not repeat.
+    promises: { totality: "decisions", quorums: true }
   },
   "pbft-upgrade": {
     ...pbftStore,

@@ -69,7 +69,9 @@ export const validateNow = (command: WithSchema, input: unknown): unknown => {
   const output = validate(command, input)
   if (!(output instanceof Promise)) return output
   output.catch(() => {})
-  throw new TypeError("where instances may lie, a schema must check at once, without a promise")
+  throw new TypeError(
+    "in Byzantine mode, a schema must check at once: remove its asynchronous steps"
+  )
 }
 
 /** A message has room for so many bytes of input. */

@@ -96,15 +96,21 @@ describe.each(PROTOCOLS)("$name", ({ protocolOf, calls, nodes }) => {
 
 describe("Paxos", () => {
   const { submit } = paxosClient(newPayments)
-  const outlastDispute = Effect.sleep(DISPUTE_MS + 8_000)
+  /** An idle leader reaches the first checkpoint within 8 seconds of virtual time. */
+  const outlastDispute = { scriptMs: 8_000 + DISPUTE_MS }
 
   it("halts every replica if no quorum agrees on a digest", () => {
-    const { halts } = run(paxos, [1, 2, 3].map(deviant), outlastDispute)
+    const { halts } = run(paxos, [1, 2, 3].map(deviant), Effect.void, outlastDispute)
     expect([...halts.keys()].sort()).toEqual([1, 2, 3])
   })
 
   it("keeps the majority running after it has outvoted a replica", () => {
-    const { halts } = run(paxos, [deviant(1), newPayments, newPayments], outlastDispute)
+    const { halts } = run(
+      paxos,
+      [deviant(1), newPayments, newPayments],
+      Effect.void,
+      outlastDispute
+    )
     expect([...halts.keys()]).toEqual([1])
   })
 
@@ -113,24 +119,27 @@ describe("Paxos", () => {
       ...deviant(mark),
       comparable: ({ sum }: { sum: number }) => sum
     }))
-    expect(run(paxos, versions, outlastDispute).halts.size).toBe(0)
+    expect(run(paxos, versions, Effect.void, outlastDispute).halts.size).toBe(0)
   })
 
   it("accepts a new field as soon as the last replica has restarted with it", () => {
     const versions = [newPayments, newPayments, oldPayments]
     const seen: Array<unknown> = []
+    let upgrade: () => void
+    const script: SimulateOptions["script"] = ({ world, nodes }) => {
+      upgrade = () =>
+        world.time.after(0, () => {
+          versions[2] = newPayments
+          nodes[2]!.crash()
+          nodes[2]!.boot()
+        })
+    }
     const client = Effect.gen(function* () {
-      yield* Effect.sleep(1_000)
+      yield* submit({ amount: 0 })
       seen.push((yield* Effect.flip(submit({ tip: 5 }))).message)
-      yield* Effect.sleep(3_000)
-      seen.push((yield* submit({ tip: 5 })).sum)
+      upgrade()
+      seen.push((yield* Effect.retry(submit({ tip: 5 }), { times: 1_000 })).sum)
     })
-    const script: SimulateOptions["script"] = ({ world, nodes }) =>
-      world.time.after(2_500, () => {
-        versions[2] = newPayments
-        nodes[2]!.crash()
-        nodes[2]!.boot()
-      })
     expect(run(paxos, versions, client, { script }).failure).toBeUndefined()
     expect(seen).toEqual([expect.stringContaining("payments.Payment on node 3"), 105])
   })

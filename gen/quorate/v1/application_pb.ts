@@ -100,7 +100,7 @@ export type Command = Message<"quorate.v1.Command"> & {
   operator: boolean;
 
   /**
-   * If set, the leader has rejected the operation, and every replica fails the call with this reason.
+   * If set, the leader rejected the operation, and every replica fails the call with this reason.
    *
    * @generated from field: string rejection = 7;
    */

@@ -318,7 +318,7 @@ export const fits = (operation: Pick<Operation, "content">, bytes: number): bool
 
 /**
  * Makes an encoded `quorate.v1.Batch` of the first of these calls, as many as there is room for.
- * @param reject returns the reason if every replica should reject an operation instead of executing it
+ * @param reject returns a reason if the replicas should reject an operation instead of executing it
  * @returns `last`: the number of the last one
  */
 export const fill = (

@@ -20,7 +20,7 @@ const WRITE = { writeUnknownFields: false }
 
 const codecs = new WeakMap<DescMessage, Codec>()
 
-/** Returns a type's codec. `encode` also accepts plain fields, and encodes equal messages equally. */
+/** Returns a type's codec. `encode` is deterministic, and also accepts plain fields. */
 export const codecOf = (schema: DescMessage): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {

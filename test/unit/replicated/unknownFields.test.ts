@@ -175,7 +175,7 @@ describe("a Byzantine replica", () => {
 })
 
 describe("preflight", () => {
-  it("reports a rejection each time, and asks only once about fields that were accepted", async () => {
+  it("reports every rejection, and asks only once about accepted fields", async () => {
     const asked: Array<boolean> = []
     const objection = preflight(async ({ fields }) => {
       asked.push(fields.includes("cc"))
