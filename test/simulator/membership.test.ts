@@ -1,0 +1,152 @@
+/** Scripted membership changes of `quorate/replicated`, run on the deterministic simulator. */
+import { assert, describe, it } from "vitest"
+import { epochsOf } from "../../apps/paxos/members.ts"
+import { replicated } from "../../apps/replicated/index.ts"
+import { ask, nextGroup } from "../../apps/replicated/place.ts"
+import { Cluster } from "../../apps/replicated/simulation/cluster.ts"
+import { withSimulatedGlobals } from "../../apps/replicated/simulation/globals.ts"
+import type { AnyService, SimReplica } from "../../apps/replicated/simulation/replica.ts"
+import { currentProcess, Scheduler } from "../../apps/replicated/simulation/scheduler.ts"
+
+/** A run lasts until the old epochs have ended, so a longer `epochLingerMs` costs time. */
+const LINGER_MS = { short: 1_600, long: 4_000 }
+
+const counter = (version: number, migrate = (old: unknown) => old): AnyService =>
+  replicated({
+    name: "counter",
+    version,
+    migrate: { 2: (old) => old, 3: migrate },
+    state: () => ({ count: 0 }),
+    commands: { add: (state) => ++state.count }
+  })
+const CURRENT = counter(2)
+
+/** Runs the script on three replicas, then checks that the intended members run a single epoch. */
+const simulate = async (
+  script: (cluster: Cluster) => Promise<void>,
+  epochLingerMs = LINGER_MS.short
+): Promise<string> => {
+  const lines: Array<string> = []
+  const scheduler = new Scheduler(1, (line) => lines.push(line))
+  const cluster = new Cluster({
+    scheduler,
+    mode: "crash",
+    service: CURRENT,
+    member: { limits: { epochLingerMs } },
+    guard: (_, run) => run(),
+    started: () => {}
+  })
+  const add = ({ running }: SimReplica) =>
+    running!.process.run(() => running!.node["add"]!(undefined))
+  const main = async (): Promise<void> => {
+    for (const replica of cluster.members) cluster.unpark(replica)
+    await cluster.ready()
+    await add(cluster.members[0]!)
+    await script(cluster)
+    await cluster.settled()
+    for (const [i, replica] of cluster.members.entries())
+      assert.strictEqual(await add(replica), i + 2)
+  }
+  await withSimulatedGlobals(() => scheduler.run(main))
+  const trace = lines.join("\n")
+  assert.isUndefined(scheduler.failure, trace)
+  return trace
+}
+
+const growToFive = async (cluster: Cluster): Promise<void> => {
+  for (const replica of cluster.spares) await cluster.add(replica)
+}
+
+describe("an old epoch", () => {
+  it("ends although most of its members are gone and the others restart", async () => {
+    await simulate(async (cluster) => {
+      const added = cluster.spares
+      await growToFive(cluster)
+      const [first, ...others] = cluster.members.slice(0, 3)
+      await cluster.replaceDisk(first!)
+      for (const replica of added) await cluster.remove(replica)
+      for (const replica of others) {
+        replica.cutPower()()
+        await cluster.ready()
+      }
+    }, LINGER_MS.long)
+  })
+})
+
+describe("a joining replica", () => {
+  const throwing = counter(3, () => assert.fail("the migration is broken"))
+  const abortedAfter = (ms: number): AnyService => ({
+    ...CURRENT,
+    start: (options) => {
+      const controller = new AbortController()
+      currentProcess()!.after(ms, () => controller.abort(new Error("the caller gave up")))
+      return CURRENT.start({ ...options, signal: controller.signal })
+    }
+  })
+
+  it.each([
+    ["its version is too old", counter(1), /start the newer program/],
+    ["its migration throws", throwing, /the migration is broken/],
+    ["it is aborted", abortedAfter(200), /the caller gave up/]
+  ])("leaves no voter behind when %s", async (_, service, reason) => {
+    const trace = await simulate(async (cluster) => {
+      const replica = cluster.spares[0]!
+      Object.assign(replica, { service, mayFail: true })
+      cluster.unpark(replica)
+      await cluster.eventually(
+        () => "the start has not failed",
+        () => replica.failures > 0
+      )
+      cluster.park(replica, replica.kill())
+    })
+    assert.match(trace, new RegExp(`withdrawing from the group .*${reason.source}`))
+    assert.notInclude(trace, "failed to withdraw")
+  })
+
+  it("wins over a rival that announced the same epoch number to a minority", async () => {
+    await simulate(async (cluster) => {
+      const { scheduler, network } = cluster
+      const [winner, rival] = cluster.spares
+      const misled = cluster.members[2]!.address
+      const control = network.controlPlane({ process: scheduler.driver, address: rival!.address })
+      const { group } = epochsOf(await ask([misled], { case: undefined }, control))[0]!
+      const next = nextGroup(group, [...group.nodes, { id: 4, address: rival!.address }], 2)
+      await ask([misled], { case: "announce", value: JSON.stringify(next) }, control)
+      const heal = network.partition((from, to) => from === winner!.address && to === misled)
+      await cluster.add(winner!)
+      heal()
+    })
+  })
+})
+
+describe("a replica that restarts with its old data", () => {
+  it.each([
+    ["while the others still run its epoch", false],
+    ["after the others have ended its epoch", true]
+  ])("rejoins at once if it was removed, %s", async (_, hasEnded) => {
+    await simulate(
+      async (cluster) => {
+        const replica = cluster.spares[0]!
+        await cluster.add(replica)
+        await cluster.remove(replica)
+        if (hasEnded) await cluster.settled()
+        const startMs = cluster.scheduler.nowMs
+        await cluster.add(replica)
+        assert.isBelow(cluster.scheduler.nowMs - startMs, LINGER_MS.long)
+      },
+      hasEnded ? LINGER_MS.short : LINGER_MS.long
+    )
+  })
+
+  it("rejoins and keeps its data if all other members were replaced meanwhile", async () => {
+    const trace = await simulate(async (cluster) => {
+      await growToFive(cluster)
+      const [absent, ...others] = cluster.members
+      const release = absent!.cutPower()
+      for (const replica of others) await cluster.replaceDisk(replica)
+      release()
+      await cluster.ready()
+    })
+    assert.include(trace, "replica data quarantined: every other member was replaced")
+  })
+})
