@@ -130,7 +130,7 @@ export type Order = Message<"replicated.v1.Order"> & {
   version: number;
 
   /**
-   * What the same instance asks for in the same turn. An older instance does not see them.
+   * What the same instance asks for in the same turn.
    *
    * @generated from field: repeated replicated.v1.Order others = 8;
    */
