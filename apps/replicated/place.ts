@@ -14,7 +14,7 @@ import type { Here, Step } from "../../gen/paxos/v1/members_pb.ts"
 import { errorText } from "../../src/base/errorText.ts"
 import type { Disk } from "../../src/base/ports.ts"
 import { QUARANTINE } from "../../src/log/logScan.ts"
-import { encodeMetadata, readMetadata } from "../../src/log/metadataFile.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../src/log/metadataFile.ts"
 import { faultsMax } from "../../src/quorum/FaultModel.ts"
 import { causeOf, StoreInvalid } from "../../src/runtime/group/Errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
@@ -71,7 +71,7 @@ const ENTER_MS_MAX = 30_000
 /** Keeps the place durably, before the instance says anything in it. */
 export const keepPlace = (data: Disk, place: Place): void => {
   try {
-    data.create(FILE, encodeMetadata(place))
+    data.create(FILE, encodeMetadataFile(place))
   } catch (cause) {
     throw new Error(`failed to write ${data.where}/${FILE}: ${errorText(cause)}`, { cause })
   }
@@ -94,7 +94,7 @@ export const removeFormerMembers = async (data: Disk, place: Place): Promise<voi
 /** Whether the member has been removed from the group and runs no epoch. */
 const hasLeft = (data: Disk, id: number): boolean => {
   if (!data.list().includes(`${id}`)) return false
-  const file = readMetadata<{ live: ReadonlyArray<unknown> }>(data.folder!(`${id}`), "epochs")
+  const file = readMetadataFile<{ live: ReadonlyArray<unknown> }>(data.folder!(`${id}`), "epochs")
   // The node reports a corrupt file when it starts.
   return "value" in file && file.value?.live.length === 0
 }
@@ -102,7 +102,7 @@ const hasLeft = (data: Disk, id: number): boolean => {
 /** Finds the place of this instance, or takes one. */
 export const findPlace = async (options: Options): Promise<Place> => {
   const { data, control } = options
-  const file = readMetadata<Place>(data, FILE)
+  const file = readMetadataFile<Place>(data, FILE)
   if ("what" in file && file.dataLoss !== true) throw new StoreInvalid(file)
   const kept = "what" in file ? undefined : file.value
   const [own, service] = [options.first.group, kept?.group.group]

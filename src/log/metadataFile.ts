@@ -25,13 +25,13 @@ const prefixFor = (body: Uint8Array): Uint8Array => {
 const PREFIX_BYTES = '{"crc32c":"00000000",'.length
 
 /** Returns the contents of a metadata file for `value`. */
-export const encodeMetadata = (value: object): Uint8Array => {
+export const encodeMetadataFile = (value: object): Uint8Array => {
   const body = encoder.encode(JSON.stringify({ format: FORMAT, ...value }).slice(1))
   return joinBytes(prefixFor(body), body)
 }
 
 /** Syncs, reads and verifies a metadata file. If the file is missing, `value` is `undefined`. */
-export const readMetadata = <A extends object>(
+export const readMetadataFile = <A extends object>(
   disk: Disk,
   name: string
 ): { readonly value: A | undefined } | StoreInvalid => {

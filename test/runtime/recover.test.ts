@@ -12,7 +12,7 @@ import {
 import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
 import { encodePlain } from "../../src/base/plainData.ts"
-import { encodeMetadata } from "../../src/log/metadataFile.ts"
+import { encodeMetadataFile } from "../../src/log/metadataFile.ts"
 import * as Backup from "../../src/runtime/platform-node/Backup.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
 import { RanCalls } from "../../src/server/ranCalls.ts"
@@ -39,7 +39,7 @@ it("says what is wrong, and makes nothing", () => {
   mkdirSync(data)
   writeFileSync(
     join(data, "epochs"),
-    encodeMetadata({ ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] })
+    encodeMetadataFile({ ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] })
   )
   assert.match(run()!, /data: the folder is empty or missing/)
   assert.match(run("7")!, /group "g" has no node 7; its nodes are 1, 2, 3, 4/)

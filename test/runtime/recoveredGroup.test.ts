@@ -6,7 +6,7 @@ import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { replicated } from "../../apps/replicated/index.ts"
-import { encodeMetadata } from "../../src/log/metadataFile.ts"
+import { encodeMetadataFile } from "../../src/log/metadataFile.ts"
 import { recover } from "../../src/runtime/platform-node/recover.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
@@ -146,9 +146,9 @@ it("an instance whose place another one has does not join the group again", asyn
   // It was member 3, and has heard that its epoch is over.
   const data = temporaryFolder()
   const group = { group: "shop", nodes: [{ id: 3, address: gone }] }
-  writeFileSync(join(data, "place.json"), encodeMetadata({ id: 3, group, isTaken: true }))
+  writeFileSync(join(data, "place.json"), encodeMetadataFile({ id: 3, group, isTaken: true }))
   mkdirSync(join(data, "3"))
-  writeFileSync(join(data, "3", "epochs"), encodeMetadata({ ended: 1, digests: [], live: [] }))
+  writeFileSync(join(data, "3", "epochs"), encodeMetadataFile({ ended: 1, digests: [], live: [] }))
   const why = await start(3, [a, b, gone], data).then(() => "", String)
   assert.match(why, /the group runs at .*, and not at .* any more: stop this one/)
 })

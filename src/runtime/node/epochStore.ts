@@ -11,7 +11,7 @@ import { errorText, isDataLoss, remedyOf } from "../../base/errorText.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import type { StoreInvalid } from "../../log/logCore.ts"
-import { encodeMetadata, readMetadata } from "../../log/metadataFile.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../log/metadataFile.ts"
 import { type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
 
 /** The third argument of {@link readPlan}. */
@@ -75,7 +75,7 @@ export class EpochStore {
   /** Reads the file, and deletes the stores of ended epochs that a crash has left behind. */
   static open(disk: Disk, group: string, view?: View): EpochStore | StoreInvalid {
     const where = `${disk.where}/${FILE}`
-    const file = readMetadata<EpochsFile>(disk, FILE)
+    const file = readMetadataFile<EpochsFile>(disk, FILE)
     if ("what" in file) return file
     if (file.value === undefined) return new EpochStore(disk, group, NO_EPOCHS)
     try {
@@ -212,7 +212,7 @@ export class EpochStore {
         recovered: { index: recovered.index, digests: recovered.digests.map(hexOf) }
       })
     }
-    this.disk.create(FILE, encodeMetadata(file))
+    this.disk.create(FILE, encodeMetadataFile(file))
     this.kept = kept
   }
 

@@ -8,7 +8,7 @@ import { basename, dirname, join, resolve } from "node:path"
 import { parseArgs } from "node:util"
 import { hexOf, joinBytes } from "../../base/bytes.ts"
 import type { Disk } from "../../base/ports.ts"
-import { encodeMetadata, readMetadata } from "../../log/metadataFile.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../log/metadataFile.ts"
 import { restoredLog, survivingLog } from "../../node/recovery.ts"
 import { endedEpochs } from "../../server/application.ts"
 import { randomBytes } from "../carrier/clocks.ts"
@@ -103,7 +103,7 @@ const survivorIn = (folder: string, file?: string, id?: string): Survivor => {
   const isAside = basename(folder) === SET_ASIDE && fs.existsSync(join(member, "..", PLACE))
   const place = isAside ? join(member, "..", PLACE) : join(folder, PLACE)
   if (!fs.existsSync(place)) return { ...memberIn(file, id), folder, isInstance: false }
-  const read = readMetadata<Member & Pick<Survivor, "dataLoss">>(
+  const read = readMetadataFile<Member & Pick<Survivor, "dataLoss">>(
     unchanged(openDirectory(dirname(place))),
     PLACE
   )
@@ -147,7 +147,7 @@ const goOn = (survivor: Survivor, making: string, out: string): string => {
     if (applied === undefined)
       throw new Stop(1, `${folder} has no state yet; take the folder of another member`)
     const place = { id, group: configOf(plan), isTaken: true }
-    if (isInstance) openDirectory(making).create(PLACE, encodeMetadata(place))
+    if (isInstance) openDirectory(making).create(PLACE, encodeMetadataFile(place))
     else writeJson(`${out}.json`, configOf(plan))
     const ran = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
     const highest = Math.max(...before.flatMap(({ system }) => system.members))

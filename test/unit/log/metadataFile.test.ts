@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
 import { crc32c } from "../../../src/base/crc32c.ts"
-import { encodeMetadata, readMetadata } from "../../../src/log/metadataFile.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../../src/log/metadataFile.ts"
 import { SteppedDisk } from "../../support/logs.ts"
 
 const VALUE = { id: 2, name: "sièges" }
-const FILE = encodeMetadata(VALUE)
-const read = (bytes: Uint8Array) => readMetadata(new SteppedDisk(new Map([["a", bytes]])), "a")
+const FILE = encodeMetadataFile(VALUE)
+const read = (bytes: Uint8Array) => readMetadataFile(new SteppedDisk(new Map([["a", bytes]])), "a")
 
 describe("metadata file", () => {
   it("is valid JSON, and returns the value that was written", () => {
@@ -14,7 +14,7 @@ describe("metadata file", () => {
   })
 
   it("has no value if the file is missing", () => {
-    expect(readMetadata(new SteppedDisk(), "a")).toEqual({ value: undefined })
+    expect(readMetadataFile(new SteppedDisk(), "a")).toEqual({ value: undefined })
   })
 
   it("rejects an unknown format version without reporting data loss", () => {
