@@ -41,6 +41,9 @@ interface Kept {
   readonly recovered?: WentOn | undefined
 }
 
+/** The name prefix of a directory that is being deleted. */
+const DISCARDED = "discarded-"
+
 const NO_EPOCHS: Kept = { ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] }
 
 /** {@link Kept} as it is stored, with digests in hex and each epoch as its group file. */
@@ -86,6 +89,8 @@ export class EpochStore {
       }
       const store = new EpochStore(disk, group, kept)
       for (const number of store.leftovers()) store.remove(number, () => {})
+      for (const name of disk.list())
+        if (name.startsWith(DISCARDED)) disk.removeFolder!(name, () => {})
       return store
     } catch (thrown) {
       const remedy = remedyOf(thrown, "check the disk")
@@ -136,7 +141,7 @@ export class EpochStore {
     const name = folderOf(plan.number)
     if (!this.disk.list().includes(name)) return
     // Deletion is asynchronous, so the store first moves out of the way.
-    const discarded = `discarded-${name}`
+    const discarded = DISCARDED + name
     this.disk.folder!(discarded)
     this.disk.moveInto!(discarded, [name])
     this.disk.removeFolder!(discarded, done)

@@ -7,6 +7,7 @@ import { type Group, type GroupConfig, parseGroup } from "../../../src/runtime/g
 import { planOf, readPlan } from "../../../src/runtime/group/groupDescription.ts"
 import { EpochStore } from "../../../src/runtime/node/epochStore.ts"
 import { FileDisk, openFileDisk } from "../../../src/runtime/platform-node/files/fileDisk.ts"
+import { eventually } from "../../support/eventually.ts"
 import { temporaryFolder } from "../../support/processes.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
@@ -175,6 +176,15 @@ describe("a data folder", () => {
     assert.deepEqual(store.diskOf(2).list(), [])
     assert.isUndefined(await deleted)
     assert.deepEqual([storeAt(disk).cancelled, disk.list()], [[], ["epoch-2", "epochs"]])
+    disk.close()
+  })
+
+  it("deletes a discarded store that a crash has left behind", async () => {
+    const disk = diskAt(join(temporaryFolder(), "data"))
+    storeAt(disk).add(TWO)
+    disk.folder!("discarded-epoch-2")
+    storeAt(disk)
+    await eventually(() => assert.deepEqual(disk.list(), ["epochs"]))
     disk.close()
   })
 
