@@ -1,4 +1,6 @@
 import { Prng } from "../../src/base/prng.ts"
+import { sha256 } from "../../src/base/sha256.ts"
+import { encoder } from "../../src/base/utf8.ts"
 
 const RealDate = Date
 let atMs = 0
@@ -41,8 +43,11 @@ export const atTime = <A>(timeMs: number, run: () => A): A => {
  */
 export const agreed = <A>(timeMs: number, name: string, run: () => A): A => {
   const { random: realRandom } = Math
-  const numbers = new Prng(seedOf(name))
-  Math.random = () => numbers.below(RANGE) / RANGE
+  let numbers: Prng | undefined
+  Math.random = () => {
+    numbers ??= new Prng(seedOf(name))
+    return numbers.below(RANGE) / RANGE
+  }
   isEverywhere = true
   try {
     return atTime(timeMs, run)
@@ -60,9 +65,8 @@ const leaveZone = (zone: string | undefined): void => {
   else process.env["TZ"] = zone
 }
 
-/** @source Fowler, Noll and Vo, FNV-1a, 32 bits */
+/** Derives a 53-bit seed. With 32 bits, two of any 100,000 commands would probably share one. */
 const seedOf = (name: string): number => {
-  let hash = 0x811c9dc5
-  for (let i = 0; i < name.length; i++) hash = Math.imul(hash ^ name.charCodeAt(i), 0x01000193)
-  return hash
+  const { buffer, byteOffset } = sha256(encoder.encode(name))
+  return Number(new DataView(buffer, byteOffset).getBigUint64(0) >> 11n)
 }

@@ -152,3 +152,9 @@ describe("an update where instances may lie", () => {
     assert.deepEqual(node.warnings, ["the state cannot move to version 2: no seat map"])
   })
 })
+
+it("draws different random numbers for commands whose 32-bit hashes collide", () => {
+  // These names have the same FNV-1a hash.
+  const [one, other] = ["costarring", "liquid"].map((name) => agreed(0, name, () => Math.random()))
+  assert.notStrictEqual(one, other)
+})
