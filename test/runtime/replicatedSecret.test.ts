@@ -134,7 +134,7 @@ it("lets whoever has the key that may only look do that, and nothing else", asyn
   vi.stubEnv("QUORATE_SECRET", text)
   const [at] = nodes
   const first = start(1, temporaryFolder(), { secret: SECRET })
-  await eventually(async () => assert.match((await begin([at!])).stderr!, /may only look/))
+  await eventually(async () => assert.match((await begin([at!])).stderr!, /read-only access/))
   await Promise.all([first, ...[2, 3].map((i) => start(i, temporaryFolder(), { secret: SECRET }))])
   const { stdout, stderr } = await state([at!, "--json"])
   assert.deepEqual(JSON.parse(stdout ?? stderr!), { owners: {} })

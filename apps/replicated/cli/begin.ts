@@ -59,7 +59,7 @@ export const begin = async (args: ReadonlyArray<string>): Promise<Ended> =>
 const reasonOf = (error: unknown): string => {
   const { code, rawMessage } = ConnectError.from(error)
   if (code === Code.Unimplemented) return "a node runs there, so the group has begun"
-  if (code === Code.PermissionDenied) return "this key may only look"
+  if (code === Code.PermissionDenied) return "this key has read-only access"
   if (!mayRequireTls(error)) return rawMessage
   const fix = "if it has a secret, set QUORATE_SECRET; if TLS, give --ca, --cert and --cert-key"
   return `the connection was closed; ${fix}`
