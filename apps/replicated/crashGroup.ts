@@ -7,6 +7,7 @@ import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
 import { changingMembers } from "../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { mayRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
+import { FirstStart, resumeBootstrap } from "./firstStart.ts"
 import { GroupCalls } from "./groupCalls.ts"
 import { inspectionOf } from "./inspection.ts"
 import { Instance } from "./instance.ts"
@@ -24,12 +25,15 @@ export const joinCrashGroup = <State>(
     data,
     control,
     listen,
+    mayBegin,
     context,
     report
   }: {
     readonly data: Disk
     readonly control: ControlPlane
     readonly listen: string | undefined
+    /** A new group may be bootstrapped without an operator's order. */
+    readonly mayBegin: boolean
     readonly context: Context.Context<never>
     readonly report: (line: string) => void
   }
@@ -62,6 +66,11 @@ export const joinCrashGroup = <State>(
       ?.group ?? group
   // A founding member was not added by this start: the operator has listed it.
   const isJoining = !isTaken && (group.epoch ?? 1) > 1
+  const hasMetPeer = () => calls.operator?.epochs().some(({ seen }) => seen.length > 0) ?? true
+  const watch = (signal: AbortSignal): Promise<never> =>
+    isTaken
+      ? watchForRemoval(place, newestGroup, control, signal)
+      : resumeBootstrap(new FirstStart(group, address, control), hasMetPeer, signal)
   if (!isTaken) keepPlace(data, place)
   return runNode({
     instance,
@@ -92,7 +101,7 @@ export const joinCrashGroup = <State>(
       keepPlace(data, { ...place, isTaken: true })
       await removeFormerMembers(data, place)
     },
-    watch: isTaken ? (signal) => watchForRemoval(place, newestGroup, control, signal) : undefined,
+    watch: isTaken || (mayBegin && !isJoining) ? watch : undefined,
     failed: async (error) => {
       if (!isJoining || mayRejoinAfter(error)) return
       const startup = Context.get(context, CurrentStartup)

@@ -4,10 +4,12 @@
  * begin`. Three empty disks after a power cut look like a new group, which would sell every seat
  * again, and only a person can tell them apart.
  */
+import { setTimeout as sleep } from "node:timers/promises"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import type { BootstrapHandler, BootstrapOrder, ControlPlane } from "./controlPlane.ts"
 
 const TRIES = 5
+const RESUME_POLL_MS = 1_000
 
 export class FirstStart implements BootstrapHandler {
   /** The group begins. */
@@ -110,5 +112,22 @@ export class FirstStart implements BootstrapHandler {
     return this.control
       .askWaiting(address, "announce")
       .catch(() => (tries > 1 ? this.go(address, tries - 1) : undefined))
+  }
+}
+
+/**
+ * Repeats the bootstrap of a founding member whose peers crashed before they had persisted it. They
+ * wait for a bootstrap again, but cannot start one while this member is running. Repeating it is as
+ * safe as the first attempt, because all peers are empty and this member has never met any of them.
+ * @returns a promise that rejects when the signal aborts
+ */
+export const resumeBootstrap = async (
+  firstStart: FirstStart,
+  hasMetPeer: () => boolean,
+  signal: AbortSignal
+): Promise<never> => {
+  for (;;) {
+    await sleep(RESUME_POLL_MS, undefined, { signal })
+    if (!hasMetPeer()) await firstStart.begin()
   }
 }

@@ -337,7 +337,7 @@ export const replicated = <State, C extends Commands<State>>(
     if (isOpen && tls === undefined && links !== "plaintext") throw new TypeError(OPEN)
     const data = platform.openDirectory(options.data)
     const control = onlyService(platform.controlPlane(tls), name, report)
-    const here = { data, control, listen, report }
+    const here = { data, control, listen, mayBegin, report }
     let dataLoss: string | undefined
     let isRemoved = false
     for (;;) {
@@ -345,7 +345,6 @@ export const replicated = <State, C extends Commands<State>>(
         ...here,
         first: group,
         self,
-        mayBegin,
         tls,
         signal,
         dataLoss,
