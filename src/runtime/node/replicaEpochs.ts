@@ -60,7 +60,7 @@ export class ReplicaEpochs implements Operator {
       inherits: inheritsState(parts.protocols.map(({ spec }) => spec)),
       // An epoch that has this node at another address has none until it runs there.
       nodeOf: (number) => this.runs.get(number)?.node,
-      read: (description) => readPlan(description, group.name, this.view),
+      read: (description) => this.planIn(description),
       // Every plan in `core` comes from `announce` below or from `read`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
       rest: (plan) => this.rest(plan as GroupPlan),
@@ -157,6 +157,12 @@ export class ReplicaEpochs implements Operator {
       ...plans.map((plan) => here(plan, this.core.stateOf(plan.number) ?? "announced")),
       ...cancelled.map((plan) => here(plan, "cancelled"))
     ].sort((a, b) => a.epoch - b.epoch)
+  }
+
+  /** Every tick of an old epoch reads the description of the next one, which is usually known. */
+  private planIn(description: Uint8Array): EpochPlan | undefined {
+    const known = this.core.plans.find((plan) => bytesEqual(plan.description, description))
+    return known ?? readPlan(description, this.group.name, this.view)
   }
 
   private failed(epoch: number, what: string, remedy: string): ReplicaFailed {
