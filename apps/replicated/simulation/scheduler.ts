@@ -19,7 +19,9 @@ import { VirtualTime } from "../../../src/testing/time/virtualTime.ts"
 const EVENTS_MAX = 2_000_000
 /** Node.js drains microtasks between immediates, so one turn of its loop can fire many events. */
 const EVENTS_PER_TURN = 256
-const POLL_MS = 25
+/** A wait polls often at first, so that the next fault can follow it closely. */
+const POLL_MS_MIN = 10
+const POLL_MS_MAX = 200
 const START_MS = Date.UTC(2030, 0)
 
 const current = new AsyncLocalStorage<SimProcess>()
@@ -70,10 +72,11 @@ export class Scheduler {
 
   /** Polls `condition` for at most `timeoutMs`, and returns whether it became true. */
   async until(condition: () => boolean | Promise<boolean>, timeoutMs: number): Promise<boolean> {
-    const deadlineMs = this.nowMs + timeoutMs
+    const startMs = this.nowMs
     while (!(await condition())) {
-      if (this.nowMs >= deadlineMs) return false
-      await this.sleep(POLL_MS)
+      const waitedMs = this.nowMs - startMs
+      if (waitedMs >= timeoutMs) return false
+      await this.sleep(Math.min(POLL_MS_MAX, POLL_MS_MIN + waitedMs / 20))
     }
     return true
   }
