@@ -2,7 +2,7 @@
  * `checkReplicated`, which tests a user's service in the deterministic simulator.
  *
  * The simulator (simulation/simulateService.ts) checks the replication. This file adds the checks
- * that concern the commands themselves, which are termination and determinism, and reports failures.
+ * that commands terminate and are deterministic, and reports failures.
  */
 import { bytesEqual } from "../../src/base/bytes.ts"
 import { encodePlain } from "../../src/base/plainData.ts"

@@ -1,6 +1,6 @@
 /**
- * The callers of a simulated service. Each call goes to a random replica. If its outcome is unknown,
- * the client retries it elsewhere with the same idempotency key, as the guide recommends.
+ * The callers of a simulated service. Each call goes to a random replica. If its outcome is
+ * unknown, the client retries it elsewhere with the same idempotency key.
  */
 import type { Prng } from "../../../src/base/prng.ts"
 import type { Operation, Outcome } from "../../../src/testing/history/Operation.ts"
@@ -146,7 +146,7 @@ export class Clients {
       if (!process.isAlive || error instanceof OutcomeUnknown) return RETRY
       if (error instanceof Refused)
         return error.statusCode === 503 ? RETRY : { kind: "failed", error: String(error) }
-      // A replica that halts rejects its open calls with the reason, and the supervisor judges that.
+      // A replica that halts rejects its open calls with the reason. The supervisor handles that.
       await cluster.scheduler.sleep(0)
       if (process.isAlive)
         cluster.scheduler.fail(`${name}(${textOf(input)}) throws ${String(error)}`)

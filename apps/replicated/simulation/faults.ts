@@ -2,7 +2,7 @@
  * The faults and operations of a simulated run, and their random schedule.
  *
  * Transient faults heal by themselves, and may overlap each other and any operation. Operations
- * destroy data or change the cluster. They run one at a time, and each waits as the operations guide
+ * destroy data or change the cluster. They run one at a time, and each waits as the guide
  * prescribes, for example until a replaced replica is ready.
  *
  * Invariant: a schedule stays within the documented fault model, so every failure is a bug. At most

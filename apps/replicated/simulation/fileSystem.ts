@@ -2,8 +2,8 @@
  * The file system of a simulated machine, which loses and tears writes in a power cut.
  *
  * Unlike the engine simulator's flat `SimDisk`, it has directories, and it distinguishes a killed
- * process, whose writes stay in the page cache, from a power cut. Each method of `Disk` performs the
- * same sequence of operations as `FileDisk`, and the power can fail between any two of them.
+ * process, whose writes stay in the page cache, from a power cut. Each method of `Disk` performs
+ * the same sequence of operations as `FileDisk`, and the power can fail between any two of them.
  *
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */

@@ -50,7 +50,7 @@ export class SimNetwork {
     this.latencyMsMax = this.random.pick([0.5, 2, 10])
   }
 
-  /** Blocks packets for which `blocks` returns true. Returns a function that heals the partition. */
+  /** Blocks packets for which `blocks` returns true. Returns a function that unblocks them. */
   partition(blocks: (from: string, to: string) => boolean): () => void {
     this.partitions.add(blocks)
     return () => {

@@ -2,7 +2,7 @@
  * Checks that everything a service's users can observe fits one history that is never undone.
  *
  * The observer uses only the public API, and knows nothing about the service's commands. Every
- * state, change event, fencing token and read carries an index, which is a position in that history.
+ * state, change event, fencing token and read carries an index into that history.
  *
  * Invariants that it checks:
  * - An index never has two different changes, states or fencing tokens, even across restarts.
