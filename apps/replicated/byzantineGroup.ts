@@ -14,6 +14,8 @@ import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import { HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
 import * as NodeGroup from "../../src/runtime/platform-node/NodeGroup.ts"
 import { operationOf } from "../../src/runtime/protocol/Application.ts"
+import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
 import { clientOf as hetpaxosClient } from "../hetpaxos/client.ts"
 import { HetPaxos, hetpaxos } from "../hetpaxos/protocol.ts"
 import { clientOf as pbftClient } from "../pbft/client.ts"
@@ -112,7 +114,10 @@ export const joinByzantineGroup = async <State>(
     context,
     report,
     stopping,
-    protocols: [comparing(protocol, () => latest, differs), inspection],
+    protocols: [
+      comparing(onInstalled(protocol, calls.showState), () => latest, differs),
+      inspection
+    ],
     member: [
       group,
       self,
@@ -137,10 +142,27 @@ export const joinByzantineGroup = async <State>(
   })
 }
 
+/**
+ * A replica sees the state only when its node applies a command or serves a read. A node that has
+ * left its view alone does neither, and advances only by installing snapshots.
+ */
+const onInstalled = <Protocol extends { readonly spec: ProtocolSpec }>(
+  protocol: Protocol,
+  installed: () => void
+): Protocol => ({
+  ...protocol,
+  spec: wrapHandlers(protocol.spec, (run, of) => (context) => {
+    if (of.kind === "hook" && of.name === "installed") installed()
+    return run(context)
+  })
+})
+
 type Asked = Partial<Pick<Sent, "call" | "name" | "input" | "since" | "keyTtlMs">>
 export interface Calls {
   /** Runs a command, or none. */
   readonly run: (order: Asked) => Promise<Told>
+  /** Sends a read to all nodes, which makes each of them show its state to its replica. */
+  readonly showState: () => void
   readonly close: () => Promise<void>
 }
 
@@ -180,7 +202,9 @@ const consensusOf = (
       if (message === undefined) return runtime.runPromise(submit(order))
       return create(ToldSchema, { rejection: { message, statusCode: 503 } })
     }
-    return { run, close: () => runtime.dispose() }
+    const showState = (): void =>
+      void runtime.runPromise(readAtQuorum(operationOf(application, {}))).catch(() => {})
+    return { run, showState, close: () => runtime.dispose() }
   }
   if (learners === undefined) {
     const runtime = ManagedRuntime.make(Pbft.layer.pipe(Layer.provide(links)))

@@ -7,7 +7,8 @@ import { runReplicated } from "../../tools/replicatedSeeds.ts"
 describe("the simulation of a replicated service", () => {
   it.each([
     ["replicated", [6, 6, 2, 4]],
-    ["replicated-byzantine", [6, 6]]
+    // In this run, one replica leaves its view alone and advances only by snapshots.
+    ["replicated-byzantine", [14, 14]]
   ])("finds no violation in %s, and reproduces a run from its seed", async (protocol, seeds) => {
     // The runs are concurrent, because simulations that share a thread must not affect each other.
     const runs = await Promise.all(

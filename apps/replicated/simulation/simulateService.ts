@@ -139,7 +139,11 @@ const checkRecovery = async (
   const indexes = () => cluster.running.map(({ node }) => node.index)
   await cluster.eventually(
     () => `the replicas are at the indexes ${indexes().join(", ")}`,
-    () => indexes().every((index, _, [first]) => index === first && index >= observer.newest)
+    async () => {
+      // The change feeds need a few microtasks to emit what the last event has applied.
+      await cluster.scheduler.sleep(0)
+      return indexes().every((index, _, [first]) => index === first && index >= observer.newest)
+    }
   )
   const { timed = {} } = cluster.running[0]!.service.definition
   observer.finish(cluster.running, (command) =>
