@@ -13,6 +13,7 @@ import { nestedTypes } from "@bufbuild/protobuf/reflect"
 import {
   type DescriptorProtoSchema,
   type FieldDescriptorProtoSchema,
+  FieldOptionsSchema,
   type FileDescriptorProto,
   FileDescriptorProtoSchema,
   FieldDescriptorProto_Label as Label,
@@ -21,7 +22,7 @@ import {
   FieldDescriptorProto_Type as Type
 } from "@bufbuild/protobuf/wkt"
 import protobuf from "protobufjs"
-import { file_quorate_v1_options } from "../../../gen/quorate/v1/options_pb.ts"
+import { counter, file_quorate_v1_options } from "../../../gen/quorate/v1/options_pb.ts"
 
 type Field = MessageInitShape<typeof FieldDescriptorProtoSchema>
 type Message = MessageInitShape<typeof DescriptorProtoSchema>
@@ -84,7 +85,8 @@ export const descriptorOf = (
         ...typeOf(field.type, field),
         label: repeated ? Label.REPEATED : Label.OPTIONAL,
         ...(partOf && { oneofIndex: message.oneofsArray.indexOf(partOf) }),
-        ...(field.options?.["proto3_optional"] && { proto3Optional: true })
+        ...(field.options?.["proto3_optional"] && { proto3Optional: true }),
+        ...(field.options?.[`(${counter.typeName})`] === true && { options: counterOptions() })
       }
     }
     const field = message.fieldsArray.map(fieldOf)
@@ -148,6 +150,12 @@ export const descriptorOf = (
       )
     }
   })
+}
+
+const counterOptions = () => {
+  const options = create(FieldOptionsSchema)
+  setExtension(options, counter, true)
+  return options
 }
 
 const inside = <T>(scope: protobuf.NamespaceBase, kind: new (...args: never) => T): Array<T> =>
