@@ -102,14 +102,17 @@ export const evil = (handlers: Handlers, protocol = replicated) => {
 }
 
 /** Changes the batches that the node proposes as primary. */
-export const proposing = (change: (batch: any, state: any) => object) =>
-  evil({
-    turnEnd: ({ state, forward }, correct) =>
-      [correct()].flat().map((step) => {
-        if (step.method !== "prePrepare") return step
-        return forward.prePrepare({ ...step.message, batch: change(step.message.batch, state) })
-      })
-  })
+export const proposing = (change: (batch: any, state: any) => object, protocol = replicated) =>
+  evil(
+    {
+      turnEnd: ({ state, forward }, correct) =>
+        [correct()].flat().map((step) => {
+          if (step.method !== "prePrepare") return step
+          return forward.prePrepare({ ...step.message, batch: change(step.message.batch, state) })
+        })
+    },
+    protocol
+  )
 
 /** Proposes these requests first. */
 export const proposingFirst = (...requests: ReadonlyArray<object>) =>

@@ -20,7 +20,7 @@ const saver = (name: string) =>
 
 /** Proposes its batches with another time. */
 const lying = (aheadMs: number) =>
-  proposing((batch) => ({ ...batch, timeMs: batch.timeMs + aheadMs }))
+  proposing((batch) => ({ ...batch, timeMs: batch.timeMs + aheadMs }), inShort(pbft(ledger)))
 
 const check = (protocol: ReturnType<typeof pbft>, aheadMs: number) =>
   Simulation.check(
