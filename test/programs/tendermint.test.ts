@@ -8,8 +8,8 @@ import { RUNS } from "../../tools/protocols.ts"
 it("nodes refuse a command that fills a message", () => {
   const { calls, ...group } = RUNS["tendermint"]!
   const { method } = choicesOf(group.spec, calls)[0]!
-  // As a command this is an amount, and a field that nobody knows.
-  const long = create(VoteSchema, { height: 1, id: new Uint8Array(1_048_000) })
+  // Decoded as a command, this message consists of one large unknown field.
+  const long = create(VoteSchema, { id: new Uint8Array(1_048_000) })
   const choices = [{ method, body: toBinary(VoteSchema, long) }]
   const calm = { faults: "none", crash: false, byzantine: 0, clients: 1 } as const
   const { failure } = simulate({ ...group, ...calm, seed: 1, callsPerClient: 1, choices })

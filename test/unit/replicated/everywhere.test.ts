@@ -155,6 +155,10 @@ describe("an update where instances may lie", () => {
 
 it("draws different random numbers for commands whose 32-bit hashes collide", () => {
   // These names have the same FNV-1a hash.
-  const [one, other] = ["costarring", "liquid"].map((name) => agreed(0, name, () => Math.random()))
+  const draw = () => {
+    const { random } = Math
+    return random()
+  }
+  const [one, other] = ["costarring", "liquid"].map((name) => agreed(0, name, draw))
   assert.notStrictEqual(one, other)
 })
