@@ -34,7 +34,7 @@ export class PhaseMessageChecker {
     Array<{ readonly node: NodeId; readonly message: PhaseMessage }>
   >()
   /** Numbers of the messages that reached a node since its last start, by author. */
-  private readonly receivedBy = new Map<NodeId, Map<NodeId, Set<number>>>()
+  private readonly receivedBy = new Map<NodeId, Map<NodeId, Set<string>>>()
   /** Messages that a node may send. It sends each to several others. */
   private readonly approved = new WeakSet<PhaseMessage>()
 
@@ -108,16 +108,15 @@ export class PhaseMessageChecker {
   received(node: NodeId, author: NodeId, message: PhaseMessage): void {
     const received = this.receivedBy.get(node)
     const numbers = received?.get(author)
-    if (numbers === undefined) received?.set(author, new Set([message.sequence]))
-    else numbers.add(message.sequence)
+    if (numbers === undefined) received?.set(author, new Set([identityOf(message)]))
+    else numbers.add(identityOf(message))
   }
 
   /** A correct node has received a message from this number on since its last start. */
   hasArrived(author: NodeId, sequence: number): boolean {
     const messages = this.sentBy(author)?.slice(sequence - 1) ?? []
     return this.run.live.some(
-      (node) =>
-        node !== author && messages.some((it) => this.hasReceived(node, author, it.sequence))
+      (node) => node !== author && messages.some((it) => this.hasReceived(node, author, it))
     )
   }
 
@@ -135,8 +134,8 @@ export class PhaseMessageChecker {
     )
   }
 
-  private hasReceived(node: NodeId, author: NodeId, sequence: number): boolean {
-    return this.receivedBy.get(node)?.get(author)?.has(sequence) === true
+  private hasReceived(node: NodeId, author: NodeId, message: PhaseMessage): boolean {
+    return this.receivedBy.get(node)?.get(author)?.has(identityOf(message)) === true
   }
 
   /**
@@ -153,7 +152,7 @@ export class PhaseMessageChecker {
         if (loggedMs > untilMs || this.outdated(author, message)) continue
         for (const node of served) {
           if (node === author || message.to?.includes(node) === false) continue
-          if (this.hasReceived(node, author, message.sequence)) continue
+          if (this.hasReceived(node, author, message)) continue
           if (this.mayOmit(node, message)) continue
           if (loggedMs > (leftMs.get(node) ?? untilMs)) continue
           if (this.run.finishedAt(node, message.lane, message.index)) continue
@@ -213,3 +212,7 @@ export class PhaseMessageChecker {
     return `phase ${phase} of round ${round} in ${where}`
   }
 }
+
+/** A sequence number alone is ambiguous, because a crash can free it for another message. */
+const identityOf = ({ sequence, method, index, round }: PhaseMessage): string =>
+  `${sequence} ${method} ${index} ${round}`

@@ -46,7 +46,7 @@ it("a group goes on after a node has forgotten what it proposed or answered", ()
     const marks = recordMarks(() => {
       expect(crashAt(options, point).failure, JSON.stringify(point)).toBeUndefined()
     })
-    forgot += marks.get("peers: a restart forgot a message that had left") ?? 0
+    forgot += marks.get("peers: asked again for messages that the peer may have forgotten") ?? 0
   }
   expect(forgot).toBeGreaterThan(0)
 })
