@@ -64,7 +64,8 @@ export const BANS: ReadonlyArray<Ban> = [
     // The first two delay and disturb in time. The others sleep in virtual time.
     where: new RegExp(
       "^(?!test/(support/(faultProxy|realRun)|" +
-        "simulator/(clientPrograms|replicated).test|programs/(paxos/lock.test|pbft/evil)).ts)" +
+        "simulator/(clientPrograms|durability|replicated).test|" +
+        "programs/(paxos/lock.test|pbft/evil)).ts)" +
         "(test/|.*\\.test\\.ts$)"
     ),
     names: /^(setTimeout|setInterval|sleep|\.sleep|Effect\.delay|Atomics\.wait)$/,
