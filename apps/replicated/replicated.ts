@@ -268,7 +268,7 @@ export interface ConnectOptions {
   readonly group: string
   /**
    * The path of the client's private key, which the group file must list.
-   * @defaultValue `client.pem` in the group file's directory, if it exists; otherwise a new key
+   * @defaultValue in a closed group, `client.pem` next to the group file; otherwise a new key
    */
   readonly key?: string | undefined
   /** Whom it trusts, where the group has learners. Default: what the first one trusts. */

@@ -58,7 +58,7 @@ export interface FileOptions {
   readonly watch?: boolean
   /**
    * The path of the client's private key (PEM). A closed group admits only the keys that it lists.
-   * @defaultValue `client.pem` in the group file's directory, if it exists; otherwise a new key
+   * @defaultValue in a closed group, `client.pem` next to the group file; otherwise a new key
    */
   readonly key?: string | undefined
   /** The learner whose view the client takes; default: the first one of the group. */
@@ -72,11 +72,13 @@ export const layerFile = (
 ): Layer.Layer<Group | Carrier, GroupInvalid> =>
   layerClient(
     path,
-    { ...options, key: options?.key ?? defaultKeyOf(path) },
+    options,
     (options?.watch === true ? watchedGroup : groupOf)(path, options?.learner)
   )
 
-const defaultKeyOf = (groupFile: string): string | undefined => {
+/** An open group needs no key, and there `client.pem` may well be a TLS certificate. */
+const defaultKeyOf = (groupFile: string, { clients }: Group["Service"]): string | undefined => {
+  if (groupFile === VALUE || clients === "any") return undefined
   const file = join(dirname(groupFile), CLIENT_KEY_FILE)
   return existsSync(file) ? file : undefined
 }
@@ -106,8 +108,9 @@ const makeClientCarrier = Effect.fnUntraced(function* (
   options: FileOptions | undefined
 ) {
   const carrier = yield* makeCarrier(path, options)
-  if (options?.key === undefined) return carrier
-  const signer = yield* readKey(options.key)
+  const key = options?.key ?? defaultKeyOf(path, yield* Group)
+  if (key === undefined) return carrier
+  const signer = yield* readKey(key)
   return { ...carrier, makeKey: () => signer }
 })
 
