@@ -322,3 +322,5 @@ try {
   for (const child of members.values()) child.kill("SIGKILL")
   rmSync(folder, { recursive: true, force: true })
 }
+// After a failed job the writer is still running, and would keep the process alive.
+if (process.exitCode === 1) process.exit()
