@@ -6,11 +6,11 @@ import { expect } from "vitest"
 import { compareAndSet, get, put } from "../../../apps/paxos/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
 import { read } from "../../../apps/paxos/storeClient.ts"
-import { choicesOf, type Decorate } from "../../../src/testing/index.ts"
+import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
 import { PROTOCOLS } from "../../../tools/protocols.ts"
 import { asked, submit } from "../../../tools/storeClients.ts"
 import { storeModel } from "../../../tools/storeModel.ts"
-import { firstFailure, stepping } from "../../simulator/support.ts"
+import { stepping } from "../../simulator/support.ts"
 import { seedsOf } from "../../support/seeds.ts"
 
 /** Longer than all changes of members. */
@@ -49,6 +49,13 @@ const hasty: Decorate = {
   }
 }
 it("finds a member that does not wait for the last call", () => {
-  const { failure } = firstFailure({ ...OPTIONS, decorate: hasty, faults: "all" }, 50) ?? {}
-  expect(failure).toMatch(/state|agreement|two commands were decided|sequential|hole|quorum/)
+  const options = { ...OPTIONS, faults: "all" } as const
+  const unsafe = /state|agreement|two commands were decided|sequential|hole|quorum/
+  // The bug can also stall a member, which would end a search for just any failure too early.
+  const seed = Array.from({ length: 50 }, (_, at) => at + 1).find((seed) => {
+    const { failure } = simulate({ ...options, decorate: hasty, seed })
+    if (failure !== undefined) expect(simulate({ ...options, seed }).failure).toBeUndefined()
+    return unsafe.test(failure ?? "")
+  })
+  expect(seed).toBeDefined()
 })
