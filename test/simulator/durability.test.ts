@@ -18,8 +18,14 @@ const service: AnyService = replicated({
 describe("a command that only one disk holds", () => {
   it("is not visible in a result, a state or the change feed, at any replica", async () => {
     const scheduler = new Scheduler(1)
-    const guard = <A>(_: string, run: () => A): A => run()
-    const cluster = new Cluster({ scheduler, mode: "crash", service, guard, started: () => {} })
+    const cluster = new Cluster({
+      scheduler,
+      mode: "crash",
+      service,
+      member: {},
+      guard: (_, run) => run(),
+      started: () => {}
+    })
     const observed = { results: 0, changes: 0 }
     const observe = () => ({
       ...observed,

@@ -134,6 +134,7 @@ export class MemoryGroup<State> {
   private byzantinePort(self: number): GroupPort {
     return new ByzantineCalls(self, new AbortController().signal, {
       run: (order) => this.commit(create(OrderSchema, order)),
+      showState: () => {},
       close: async () => {}
     })
   }
