@@ -28,7 +28,7 @@ const nodesOf = (state: State) =>
     { nodes: 3, faults: "crash" }
   )
 
-it.effect("countSeconds expires a temporary key, then stops counting", () =>
+it.effect("countSeconds expires a key with a TTL, then stops counting", () =>
   Effect.gen(function* () {
     const state = initial()
     const nodes = nodesOf(state)

@@ -139,7 +139,7 @@ describe("the store", () => {
     expect([state.bytes, state.items.size]).toEqual([0, 0])
   })
 
-  it("reports temporary keys in its size until they expire", () => {
+  it("reports keys with a TTL in its size until they expire", () => {
     const state = initial()
     const size = () => read(state, create(CommandSchema, SIZE), NOBODY)!.answers![0]!.size
     expect(size()).toMatchObject({ seconds: 0, temporary: 0 })
