@@ -275,7 +275,9 @@ class Pipe {
   private queue(bytes: Uint8Array | undefined): void {
     const { delayMs = 0, bytesPerMs } = this.faults
     if (bytes === undefined && this.swallowing) return
-    if (delayMs === 0 && bytesPerMs === undefined) return this.pass(bytes)
+    // The delay can drop to zero while earlier bytes are queued, and TCP never reorders bytes.
+    const isImmediate = delayMs === 0 && bytesPerMs === undefined && this.waiting.length === 0
+    if (isImmediate) return this.pass(bytes)
     const nowMs = performance.now()
     const dueMs = Math.max(nowMs + delayMs, this.freeMs)
     this.freeMs = bytesPerMs === undefined ? dueMs : dueMs + (bytes?.length ?? 0) / bytesPerMs
