@@ -12,6 +12,9 @@ import { clientOf } from "../apps/paxos/cli/connect.ts"
 import { freeAddresses } from "../bench/freePorts.ts"
 import { Paxos } from "../gen/paxos/v1/paxos_quorate.ts"
 import { Prng } from "../src/base/prng.ts"
+import { BYZANTINE_FAULTS } from "./nemesis/byzantine/faults.ts"
+import { runByzantine } from "./nemesis/byzantine/run.ts"
+import { TARGETS } from "./nemesis/byzantine/targets.ts"
 import {
   type Changes,
   reading,
@@ -37,16 +40,21 @@ linearizable, and each watch must have every change once, in order.
 With --service it starts a replicated service instead, each instance on a machine of its own where
 network namespaces are allowed. Each operation must take effect once, whatever fails.
 
+With --protocol it runs PBFT or Heterogeneous Paxos instead, under crashes, restarts of all nodes,
+link delays and attacks. It checks the history, and reports the longest pause for each fault.
+
   npm run nemesis -- [options]
 
   --seconds S       default 120
-  --nodes N         default 3
+  --nodes N         default 3; 4 for pbft; the shipped group file for hetpaxos
   --clients N       default 10
   --seed S          decides about faults and operations; default 1
   --service         a replicated service in place of the store, with three instances
+  --protocol NAME   ${Object.keys(TARGETS).join(" or ")}, instead of the store
   --megabytes N     the size of the service's state; default 0
   --fault NAME      only this one of ${Object.keys(FAULTS).join(", ")};
-                    of a service: ${Object.keys(SERVICE_FAULTS).join(", ")}
+                    of a service: ${Object.keys(SERVICE_FAULTS).join(", ")};
+                    with --protocol: ${Object.keys(BYZANTINE_FAULTS).join(", ")}
   --bug NAME        plants one of the bugs ${Object.keys(BUGS).join(", ")}: it must be found
   --history FILE    writes the history, a JSON object a line
   --porcupine       lets Porcupine check the history, too; needs Go
@@ -60,10 +68,11 @@ const values = parsed(usage, () =>
   parseArgs({
     options: {
       seconds: { type: "string", default: "120" },
-      nodes: { type: "string", default: "3" },
+      nodes: { type: "string" },
       clients: { type: "string", default: "10" },
       seed: { type: "string", default: "1" },
       service: { type: "boolean", default: false },
+      protocol: { type: "string" },
       megabytes: { type: "string", default: "0" },
       fault: { type: "string" },
       bug: { type: "string" },
@@ -79,18 +88,23 @@ if (values.help) {
 }
 const options = {
   seconds: natural("seconds", values.seconds, 1, 86_400),
-  nodes: natural("nodes", values.nodes, 3, 9),
   clients: natural("clients", values.clients, 1, 100),
   megabytes: natural("megabytes", values.megabytes, 0, 900),
   seed: natural("seed", values.seed, 1, 1_000_000)
 }
 
-const { bug, fault } = values
+const { bug, fault, protocol } = values
 if (bug !== undefined && !Object.hasOwn(BUGS, bug)) usage(`--bug ${bug} is unknown`)
-if (fault !== undefined && !Object.hasOwn(values.service ? SERVICE_FAULTS : FAULTS, fault))
-  usage(`--fault ${fault} is unknown`)
+const faults = protocol !== undefined ? BYZANTINE_FAULTS : values.service ? SERVICE_FAULTS : FAULTS
+if (fault !== undefined && !Object.hasOwn(faults, fault)) usage(`--fault ${fault} is unknown`)
+if (protocol !== undefined) {
+  if (!Object.hasOwn(TARGETS, protocol)) usage(`--protocol ${protocol} is unknown`)
+  const nodes = values.nodes === undefined ? undefined : natural("nodes", values.nodes, 4, 16)
+  process.exit((await runByzantine(TARGETS[protocol]!, { ...options, nodes, fault })) ? 0 : 1)
+}
 if (values.service) process.exit((await hauntService({ ...options, fault })) ? 0 : 1)
 
+const nodeCount = natural("nodes", values.nodes ?? "3", 3, 9)
 /** Members that may join in the place of others. */
 const NEW_MEMBERS_MAX = 4
 const WATCHES = 2
@@ -100,12 +114,9 @@ const PAUSE_MS_MAX = 2_000
 const random = new Prng(options.seed)
 const history = new History(() => performance.now())
 const folder = await mkdtemp(join(tmpdir(), "quorate-nemesis-"))
-const network = await Network.open(
-  await freeAddresses(options.nodes + NEW_MEMBERS_MAX),
-  options.seed
-)
+const network = await Network.open(await freeAddresses(nodeCount + NEW_MEMBERS_MAX), options.seed)
 const fileOf = async (name: string, addressOf: (id: number) => string): Promise<string> => {
-  const ids = Array.from({ length: options.nodes }, (_, i) => i + 1)
+  const ids = Array.from({ length: nodeCount }, (_, i) => i + 1)
   const nodes = ids.map((id) => ({ id, address: addressOf(id) }))
   const path = join(folder, `${name}.json`)
   const group = { group: "nemesis", faults: "crash", durable: true, nodes }
@@ -114,10 +125,13 @@ const fileOf = async (name: string, addressOf: (id: number) => string): Promise<
 }
 const groupFile = await fileOf("group", (id) => network.addresses[id - 1]!)
 const clientFile = await fileOf("client", (id) => network.addressOf(id))
-const makeReplica = (id: number, file: string): Replica =>
-  new Replica(id, file, join(folder, `data-${id}`), { routes: network.routesOf(id), bug })
+const KV = fileURLToPath(new URL("../apps/paxos/cli/main.ts", import.meta.url))
+const makeReplica = (id: number, file: string): Replica => {
+  const preloaded = { routes: network.routesOf(id), bug }
+  return new Replica(id, [KV, "serve", "--group", file], join(folder, `data-${id}`), preloaded)
+}
 /** The members, also those that have joined. */
-let replicas = Array.from({ length: options.nodes }, (_, i) => makeReplica(i + 1, groupFile))
+let replicas = Array.from({ length: nodeCount }, (_, i) => makeReplica(i + 1, groupFile))
 
 /** Runs a program as a client of its own, and records its operations. */
 const as = <A>(client: number, program: Effect.Effect<A, unknown, Paxos>): Promise<A> => {
@@ -138,8 +152,7 @@ const leader = Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs: 5_0
 const lead = (id: number): Promise<void> =>
   as(0, Effect.ignore(Paxos.use((paxos) => paxos.lead(id, {}, { timeoutMs: 2_000 }))))
 
-const KV = fileURLToPath(new URL("../apps/paxos/cli/main.ts", import.meta.url))
-let lastId = options.nodes
+let lastId = nodeCount
 /** Does what an operator would: runs `quorate-kv members replace`, and starts the new member. */
 const replace = async (old: Replica): Promise<void> => {
   const id = ++lastId

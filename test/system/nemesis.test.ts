@@ -1,5 +1,7 @@
 /** A slice of `npm run nemesis`: real replicas fail while clients read and write. */
-import { expect, it } from "vitest"
+import type { Operation } from "quorate/testing"
+import { describe, expect, it } from "vitest"
+import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
 import { wrongWithWatch } from "../../tools/nemesis/clients.ts"
 import { wrongWith } from "../../tools/nemesis/service/bank.ts"
 import { runSource } from "../support/processes.ts"
@@ -20,6 +22,41 @@ it("a replicated service does each operation once while its instances fail", asy
   expect(stdout).toMatch(
     /^[1-9]\d* operations, .*\nfaults: \w.*\n.*\neach operation took effect once\n$/
   )
+})
+
+it.each([
+  ["pbft", "killed as leader"],
+  ["hetpaxos", "all restarted"]
+])("%s stays safe and live as real processes under the fault '%s'", async (protocol, fault) => {
+  const args = ["--protocol", protocol, "--fault", fault, "--seconds", "1", "--clients", "2"]
+  const { code, stdout, stderr } = await runSource("tools/nemesis.ts", args).ended
+  expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: "" })
+  expect(stdout).toMatch(new RegExp(`^[1-9]\\d* operations, .*\\n${fault}: .*\\n.* no anomaly\\n$`))
+})
+
+describe("findLogAnomaly", () => {
+  const answered = (input: unknown, output: unknown, beganMs = 0): Operation => {
+    const outcome = { kind: "answered", output } as const
+    return { client: 1, name: "", input, beganMs, endedMs: beganMs + 10, outcome }
+  }
+  const [a, b] = [answered("a", 1), answered("b", 2, 5)]
+
+  it("accepts overlapping appends in either order, and reads of trimmed entries", () => {
+    const reads = [answered(2, "b"), answered(1, undefined)]
+    expect(findLogAnomaly({ appends: [a, b], reads })).toBeUndefined()
+    const appends = [answered("a", 2), answered("b", 1, 5)]
+    expect(findLogAnomaly({ appends, reads: [] })).toBeUndefined()
+  })
+
+  it.each([
+    ["position 1 holds both a and b", [a, answered("b", 1)], []],
+    ["position 1 holds both a and b", [a, b], [answered(1, "b")]],
+    ["a is at both position 1 and position 3", [a, b], [answered(3, "a")]],
+    ["position 3 holds c, which no client sent", [a, b], [answered(3, "c")]],
+    ["b precedes a, which was acknowledged", [answered("a", 2), answered("b", 1, 11)], []]
+  ])("reports: %s", (anomaly, appends, reads) => {
+    expect(findLogAnomaly({ appends, reads })).toContain(anomaly)
+  })
 })
 
 it("says what is wrong with the state of a service", () => {

@@ -6,6 +6,8 @@ interface Way {
   readonly from: number
   readonly to: number
   readonly proxy: FaultProxy
+  /** The current delay of each direction. A change also applies to open connections. */
+  readonly faults: Record<"up" | "down", { delayMs: number }>
 }
 
 const portOf = (address: string): number => Number(address.split(":")[1])
@@ -27,7 +29,9 @@ export class Network {
     )
     const ways = pairs.map(async ({ from, to }, i) => {
       const target = addresses[to - 1]!
-      return { from, to, proxy: await FaultProxy.open({ target, seed: seed * 1_000 + i }) }
+      const faults = { up: { delayMs: 0 }, down: { delayMs: 0 } }
+      const proxy = await FaultProxy.open({ target, seed: seed * 1_000 + i, draw: () => faults })
+      return { from, to, proxy, faults }
     })
     return new Network(addresses, await Promise.all(ways))
   }
@@ -43,6 +47,14 @@ export class Network {
     return Object.fromEntries(
       ways.map(({ to, proxy }) => [portOf(this.addresses[to - 1]!), portOf(proxy.address)])
     )
+  }
+
+  /** Delays the bytes that one node sends to another, whichever of the two has dialed. */
+  delay(sender: number, receiver: number, delayMs: number): void {
+    for (const { from, to, faults } of this.ways) {
+      if (from === sender && to === receiver) faults.up.delayMs = delayMs
+      if (from === receiver && to === sender) faults.down.delayMs = delayMs
+    }
   }
 
   async close(): Promise<void> {

@@ -1,44 +1,59 @@
-/** A replica of apps/paxos as a process that faults can hit. */
+/** A node process that runs a shipped command, with its connections routed through the proxies. */
 import { spawn } from "node:child_process"
-import { existsSync } from "node:fs"
-import { fileURLToPath } from "node:url"
+import { appendFileSync, existsSync } from "node:fs"
 import { FaultyProcess } from "./faultyProcess.ts"
 import type { Preloaded } from "./preload.ts"
 
 const PRELOAD = new URL("./preload.ts", import.meta.url).href
-const PROGRAM = fileURLToPath(new URL("../../apps/paxos/cli/main.ts", import.meta.url))
 
 export class Replica extends FaultyProcess {
   readonly id: number
-  private readonly groupFile: string
+  private readonly command: ReadonlyArray<string>
   private readonly dataFolder: string
   private readonly preloaded: Preloaded
   private errors = ""
 
-  constructor(id: number, groupFile: string, dataFolder: string, preloaded: Preloaded) {
+  /** @param command the program and its arguments, without `--id`, `--data` and `--init` */
+  constructor(
+    id: number,
+    command: ReadonlyArray<string>,
+    dataFolder: string,
+    preloaded: Preloaded
+  ) {
     super()
     this.id = id
-    this.groupFile = groupFile
+    this.command = command
     this.dataFolder = dataFolder
     this.preloaded = preloaded
   }
 
-  /** Resolves when it serves. Rejects if it ends before. */
-  start(): Promise<void> {
-    const { id, groupFile, dataFolder: data } = this
-    const args = ["serve", "--group", groupFile, "--id", `${id}`, "--data", data]
-    const init = existsSync(data) ? [] : ["--init"]
-    const node = ["--conditions=quorate-source", `--import=${PRELOAD}`, PROGRAM]
-    const child = spawn(process.execPath, [...node, ...args, ...init], {
+  /**
+   * Starts the process, and appends its output to a `.log` file next to its data directory.
+   * Resolves when the node is listening, and rejects if the process exits first.
+   */
+  start(command = this.command): Promise<void> {
+    const { id, dataFolder: data } = this
+    const node = ["--conditions=quorate-source", `--import=${PRELOAD}`]
+    const member = ["--id", `${id}`, "--data", data, ...(existsSync(data) ? [] : ["--init"])]
+    const child = spawn(process.execPath, [...node, ...command, ...member], {
       stdio: ["ignore", "pipe", "pipe", "ipc"],
       env: { ...process.env, NEMESIS: JSON.stringify(this.preloaded) }
     })
     this.child = child
     this.errors = ""
     child.stderr!.on("data", (text) => (this.errors = `${this.errors}${text}`.slice(-2_000)))
+    for (const output of [child.stdout!, child.stderr!])
+      output.on("data", (text) => appendFileSync(`${data}.log`, text))
     return new Promise((resolve, reject) => {
       child.stdout!.on("data", () => resolve())
-      child.once("exit", (code) => reject(new Error(`node ${id} ended (${code}): ${this.errors}`)))
+      child.once("exit", () => reject(this.failure()))
     })
+  }
+
+  /** Returns an error with the exit code and the last output, or `undefined` if still running. */
+  failure(): Error | undefined {
+    const status = this.child?.exitCode ?? this.child?.signalCode ?? undefined
+    if (status === undefined) return undefined
+    return new Error(`node ${this.id} exited (${status}): ${this.errors}`)
   }
 }

@@ -1,0 +1,154 @@
+/** The Byzantine fault-tolerant protocols that the nemesis runs through their shipped commands. */
+import { readFileSync } from "node:fs"
+import { fileURLToPath } from "node:url"
+import * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import type { GroupConfig } from "quorate"
+import { linearizable, Models, type Operation, operation } from "quorate/testing"
+import { clientOf as hetpaxosClientOf } from "../../../apps/hetpaxos/client.ts"
+import { log } from "../../../apps/hetpaxos/log.ts"
+import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { ATTACKS } from "../../../apps/pbft/attacks.ts"
+import { clientOf as pbftClientOf } from "../../../apps/pbft/client.ts"
+import { Pbft } from "../../../apps/pbft/protocol.ts"
+import { store } from "../../../apps/pbft/store.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import { findLogAnomaly } from "./logHistory.ts"
+
+/** A protocol under test. `Client` is the service through which its clients call the group. */
+export interface Target<Client = any> {
+  /** Returns the group to run. The nemesis replaces its addresses and adds keys. */
+  readonly group: (nodes: number | undefined) => GroupConfig
+  /** Returns the command that starts a node. The node is Byzantine if `attack` is given. */
+  readonly command: (groupFile: string, attack?: string) => ReadonlyArray<string>
+  readonly attacks: ReadonlyArray<string>
+  readonly client: Layer.Layer<Client, unknown, any>
+  /** Returns the node that the group currently depends on, if the protocol has a stable leader. */
+  readonly leader?: (members: ReadonlyArray<number>) => Effect.Effect<number, unknown, Client>
+  /** Creates the workload of one run. */
+  readonly workload: () => Workload<Client>
+  /** Describes the first anomaly in a history, or returns `undefined` if the history is correct. */
+  readonly findAnomaly: (history: ReadonlyArray<Operation>) => string | undefined
+}
+
+export interface Workload<Client> {
+  /** Performs one operation. `value` is unique within the run. */
+  readonly next: (random: Prng, value: string) => Effect.Effect<unknown, unknown, Client>
+  /** Reads back earlier writes after the last fault, to detect lost writes. */
+  readonly readBack: Effect.Effect<unknown, unknown, Client>
+}
+
+/** The name under which every workload records its writes. Only writes count as progress. */
+export const WRITE = "put"
+
+const CALL = { timeoutMs: 10_000 }
+const READ_BACK = { concurrency: 16, discard: true }
+/** Clients move to new keys at this interval, because long key histories are slow to check. */
+const KEY_LIFETIME_MS = 3_000
+const KEYS = 5
+/** Reads go to the newest entries, because the log application retains only its tail. */
+const RECENT_ENTRIES = 200
+
+const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
+
+const equalNodes = (count: number): GroupConfig => ({
+  group: "nemesis",
+  faults: "byzantine",
+  durable: true,
+  nodes: Array.from({ length: count }, (_, i) => ({ id: i + 1, address: "" }))
+})
+
+const pbft: Target<Pbft> = {
+  group: (nodes = 4) => equalNodes(nodes),
+  command: (groupFile, attack) => [
+    pathOf("../../../apps/pbft/main.ts"),
+    ...(attack === undefined ? ["serve"] : ["attack", "--as", attack]),
+    ...["--app", "store", "--group", groupFile]
+  ],
+  attacks: Object.keys(ATTACKS),
+  client: Pbft.layer,
+  leader: (members) => {
+    const statusOf = (id: number) => Pbft.use((pbft) => pbft.status(id, {}, CALL))
+    return Effect.forEach(members, statusOf, { concurrency: "unbounded" }).pipe(
+      Effect.map((statuses) => {
+        const byPrimary = Map.groupBy(statuses, ({ primary }) => primary)
+        return [...byPrimary].sort(([, a], [, b]) => b.length - a.length)[0]![0]
+      })
+    )
+  },
+  workload: () => {
+    const { submit, read } = pbftClientOf(store, CALL)
+    const keys = new Set<string>()
+    const get = (key: string) => {
+      const result = read({ operation: { case: "get", value: key } })
+      return operation(
+        "get",
+        { key },
+        Effect.map(result, ({ value }) => value ?? null)
+      )
+    }
+    const put = (key: string, value: string) => {
+      const result = submit({ operation: { case: "put", value: { key, value } } })
+      return operation(WRITE, { key, value }, Effect.asVoid(result))
+    }
+    return {
+      next: (random, value) => {
+        const key = `${Math.floor(performance.now() / KEY_LIFETIME_MS)}-${random.below(KEYS)}`
+        keys.add(key)
+        return random.chance(250) ? get(key) : put(key, value)
+      },
+      readBack: Effect.suspend(() => Effect.forEach(keys, get, READ_BACK))
+    }
+  },
+  findAnomaly: (history) => {
+    const verdict = linearizable(history, Models.map())
+    return verdict.holds ? undefined : `the history is ${verdict.why}`
+  }
+}
+
+const hetpaxos: Target<HetPaxos> = {
+  group: (nodes) =>
+    nodes === undefined
+      ? JSON.parse(readFileSync(pathOf("../../../apps/hetpaxos/payments.json"), "utf8"))
+      : equalNodes(nodes),
+  command: (groupFile, attack) =>
+    attack === undefined
+      ? [pathOf("../../../apps/hetpaxos/main.ts"), "serve", groupFile]
+      : [pathOf("./hetpaxosAttacker.ts"), "--as", attack, "--group", groupFile],
+  attacks: ["silent", "equivocate", "delay", "flood"],
+  client: HetPaxos.layer,
+  workload: () => {
+    const { submit, read } = hetpaxosClientOf(log, CALL)
+    let length = 0
+    const append = (text: string) => {
+      const result = submit({ operation: { case: "append", value: text } })
+      const position = Effect.map(result, ({ place }) => {
+        length = Math.max(length, place)
+        return place
+      })
+      return operation(WRITE, text, position)
+    }
+    const readAt = (position: number) => {
+      const result = read({ operation: { case: "place", value: position } })
+      return operation(
+        "get",
+        position,
+        Effect.map(result, ({ text }) => text)
+      )
+    }
+    const recent = () =>
+      Array.from({ length: Math.min(length, RECENT_ENTRIES) }, (_, i) => length - i)
+    return {
+      next: (random, value) =>
+        length > 0 && random.chance(250) ? readAt(random.pick(recent())) : append(value),
+      readBack: Effect.suspend(() => Effect.forEach(recent(), readAt, READ_BACK))
+    }
+  },
+  findAnomaly: (history) =>
+    findLogAnomaly({
+      appends: history.filter(({ name }) => name === WRITE),
+      reads: history.filter(({ name }) => name !== WRITE)
+    })
+}
+
+export const TARGETS: { readonly [name: string]: Target } = { pbft, hetpaxos }
