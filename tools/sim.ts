@@ -31,11 +31,11 @@ const HELP = `Runs a protocol under random schedules in virtual time, and checks
   --nodes N         members of the group; default: 4 (Byzantine) or 3 (crash)
   --seed S          seed of the first run; default 1. Run i has seed S + i
   --runs R          default 100
-  --faults all      partitions, connections that lose one direction, nodes that crash and restart
-                    from their disks, disks that stall, fail and are lost, clocks that jump, clients
-                    that die; in a Byzantine group also (N-1)/3 Byzantine nodes, and equivocating
-                    clients. Default: none, delays only. An entry of tools/protocols.ts can name
-                    Byzantine nodes, which are so in every run
+  --faults all      partitions, connections that lose one direction, long delays on single links,
+                    nodes that crash and restart from their disks, disks that stall, fail and are
+                    lost, clocks that jump, clients that die; in a Byzantine group also (N-1)/3
+                    Byzantine nodes, and equivocating clients. Default: none, short delays only. An
+                    entry of tools/protocols.ts can name Byzantine nodes, which are so in every run
   --network N       envelopes: messages over simple connections, fast; links: the links of
                     production, over streams that are slow, break at any byte and are tampered
                     with; both: one after the other. Default: envelopes

@@ -13,7 +13,7 @@ const STARTS = new Map<string, readonly [Example, "right" | "wrong"]>([
   ...FROM_PAPERS.map((it) => [it.name, [it, "wrong"]] as const)
 ])
 
-const NO_LINKS = { cut: false, mute: false, link: false }
+const NO_LINKS = { cut: false, mute: false, delay: false, link: false }
 const NO_CRASHES = { crash: false, clientDies: false }
 const NO_OTHERS = {
   diskFails: false,

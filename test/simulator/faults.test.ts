@@ -3,8 +3,10 @@ import { describe, expect, it } from "vitest"
 import { put } from "../../apps/paxos/commands.ts"
 import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { choicesOf, type SimulateOptions, shrink, simulate } from "../../src/testing/index.ts"
+import { SimLinks } from "../../src/testing/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/network/simNetwork.ts"
 import { trafficByKind, trafficSince } from "../../src/testing/network/traffic.ts"
 import { SimDisk } from "../../src/testing/node/simDisk.ts"
@@ -66,7 +68,7 @@ describe("planned faults", () => {
   const faults = planned.flat()
 
   it("are of every kind, within their time, and the same for one seed", () => {
-    expect(new Set(faults.map(({ kind }) => kind)).size).toBe(9)
+    expect(new Set(faults.map(({ kind }) => kind)).size).toBe(10)
     for (const { atMs } of planned.flat()) {
       expect(atMs).toBeGreaterThanOrEqual(300)
       expect(atMs).toBeLessThan(3500)
@@ -74,6 +76,19 @@ describe("planned faults", () => {
     expect(planFaults(new Prng(7), OPTIONS)).toEqual(planned[7])
     const memoryLost = faults.filter(({ kind }) => kind === "diskLost" || kind === "diskOlder")
     expect(memoryLost).toHaveLength(200)
+  })
+
+  it("include link delays in some runs, or in all on request, and end them in time", () => {
+    const delayed = planned.filter((plan) => plan.some(({ kind }) => kind === "delay"))
+    expect(delayed.length).toBeGreaterThan(40)
+    expect(delayed.length).toBeLessThan(100)
+    for (const [seed, plan] of planned.entries()) {
+      const forced = planFaults(new Prng(seed), { ...OPTIONS, delays: true })
+      const ends = forced.flatMap((it) => (it.kind === "delay" ? [it.atMs + it.drawn.forMs] : []))
+      expect(ends).not.toEqual([])
+      expect(Math.max(...ends)).toBeLessThanOrEqual(OPTIONS.untilMs)
+      expect(forced.slice(0, plan.length)).toEqual(plan)
+    }
   })
 
   it("partition the group into two and three parts, around a bridge, and into a ring", () => {
@@ -98,7 +113,7 @@ describe("planned faults", () => {
     const kinds = Array.from({ length: 100 }, (_, i) => planFaults(new Prng(i), options))
       .flat()
       .map(({ kind }) => kind)
-    expect(new Set(kinds)).toEqual(new Set(["cut", "mute", "clockJumps", "clientDies"]))
+    expect(new Set(kinds)).toEqual(new Set(["cut", "mute", "delay", "clockJumps", "clientDies"]))
   })
 
   it("can be left out one by one, and the others stay the same", () => {
@@ -159,6 +174,39 @@ describe("a link that is muted in one direction", () => {
       bytes: { messages: 5, bytes: 20 },
       phase: { messages: 1, bytes: 4 }
     })
+  })
+})
+
+describe.each(["envelopes", "links"] as const)("a link delay on the %s network", (kind) => {
+  it("holds one direction until it ends, without losing or reordering messages", () => {
+    const time = new VirtualTime()
+    const random = new Prng(1)
+    const timing = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
+    const plan = { strength: "plaintext", bytesPerMs: 100_000, noise: false } as const
+    const links = { time, random, timing, plan, limits: LIMITS, faultsUntilMs: 0 }
+    const network =
+      kind === "links"
+        ? new SimLinks({ ...links, fail: (what) => expect.fail(what) })
+        : new SimNetwork(time, random, timing)
+    const events: { [end: number]: Array<string> } = { 1: [], 2: [] }
+    network.join(1, 2)
+    for (const end of [1, 2]) network.attach(end, noting(end, events[end]!))
+    const runUntil = (atMs: number): void => {
+      time.after(atMs - time.nowMs, () => {})
+      while (time.nowMs < atMs) time.next()
+    }
+    runUntil(200)
+    network.delay(1, 2, { delayMs: 600, untilMs: 1200 })
+    network.send(1, 2, numbered(1))
+    network.send(2, 1, numbered(2))
+    runUntil(790)
+    expect(events).toEqual({ 1: ["open 2", "2"], 2: ["open 1"] })
+    network.send(1, 2, numbered(3))
+    runUntil(1190)
+    expect(events[2]).toEqual(["open 1", "1"])
+    network.send(1, 2, numbered(4))
+    runUntil(1220)
+    expect(events[2]).toEqual(["open 1", "1", "3", "4"])
   })
 })
 

@@ -12,6 +12,7 @@ import type { Goodbye } from "../../wire/goodbye.ts"
 import { StreamChecker } from "../checkers/checkStreams.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { isNode, maySend } from "./endpoints.ts"
+import { type LinkDelay, NO_DELAY } from "./linkDelay.ts"
 import type { LinkFault, LinkPlan } from "./linkFaults.ts"
 import { LinkHost, type LinkWorld, type StreamEnd } from "./linkHost.ts"
 import { ManInTheMiddle } from "./manInTheMiddle.ts"
@@ -45,6 +46,7 @@ interface Pair {
   readonly streams: Set<StreamEnd>
   blockedUntilMs: number
   readonly mutedUntilMs: [number, number]
+  readonly delays: [LinkDelay, LinkDelay]
   slow: { readonly untilMs: number; readonly bytesPerMs: number }
   tamperedUntilMs: number
   /** The time from which one of the two has had no channel to the other. */
@@ -108,6 +110,7 @@ export class SimLinks implements Network {
       streams: new Set(),
       blockedUntilMs: 0,
       mutedUntilMs: [0, 0],
+      delays: [NO_DELAY, NO_DELAY],
       slow: { untilMs: 0, bytesPerMs: 1 },
       tamperedUntilMs: 0,
       downSinceMs: undefined,
@@ -164,6 +167,11 @@ export class SimLinks implements Network {
   mute(from: Endpoint, to: Endpoint, muteMs: number): void {
     const pair = this.pairs.get(pairKey(from, to))
     if (pair !== undefined) pair.mutedUntilMs[sideOf(pair, from)] = this.options.time.nowMs + muteMs
+  }
+
+  delay(from: Endpoint, to: Endpoint, delay: LinkDelay): void {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair !== undefined) pair.delays[sideOf(pair, from)] = delay
   }
 
   heal(): void {
@@ -301,6 +309,7 @@ export class SimLinks implements Network {
       remotes: [`${b}`, `${a}`],
       bytesPerMs: () => (time.nowMs < pair.slow.untilMs ? pair.slow.bytesPerMs : plan.bytesPerMs),
       mutedUntilMs: (side) => pair.mutedUntilMs[side],
+      delay: (side) => pair.delays[side],
       pausedUntilMs: (side) => this.hosts.get(pair.ends[side])?.host.pausedUntilMs ?? 0,
       sent: (side, packet) => checker.packetSent(side, packet),
       arriving: (side, packet) => this.arriving(pair, end, side, packet),

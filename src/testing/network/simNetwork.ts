@@ -9,6 +9,7 @@ import { decodeMessage, encodeMessage } from "../../wire/envelope.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { maySend } from "./endpoints.ts"
+import { departureMs, type LinkDelay, NO_DELAY } from "./linkDelay.ts"
 import { Path, type Sites, siteOf } from "./sites.ts"
 import { type Traffic, TrafficCount } from "./traffic.ts"
 
@@ -64,6 +65,8 @@ export interface Network {
   readonly detach: (endpoint: Endpoint) => void
   readonly cut: (a: Endpoint, b: Endpoint, apartMs: number) => void
   readonly mute: (from: Endpoint, to: Endpoint, muteMs: number) => void
+  /** Delays the messages from `from` to `to`. Replaces an earlier delay of that direction. */
+  readonly delay: (from: Endpoint, to: Endpoint, delay: LinkDelay) => void
   readonly heal: () => void
   /**
    * Sends any bytes on the newest channel of the two.
@@ -94,6 +97,7 @@ interface Pair {
   blockedUntilMs: number
   /** Messages of an end are lost before this time. */
   readonly mutedUntilMs: [number, number]
+  readonly delays: [LinkDelay, LinkDelay]
   readonly traffic: readonly [TrafficCount, TrafficCount]
 }
 
@@ -186,6 +190,7 @@ export class SimNetwork implements Network {
       open: [undefined, undefined],
       blockedUntilMs: 0,
       mutedUntilMs: [0, 0],
+      delays: [NO_DELAY, NO_DELAY],
       traffic: [new TrafficCount(), new TrafficCount()]
     }
     this.pairs.set(key, pair)
@@ -230,6 +235,11 @@ export class SimNetwork implements Network {
   mute(from: Endpoint, to: Endpoint, muteMs: number): void {
     const pair = this.pairs.get(pairKey(from, to))
     if (pair !== undefined) pair.mutedUntilMs[sideOf(pair, from)] = this.time.nowMs + muteMs
+  }
+
+  delay(from: Endpoint, to: Endpoint, delay: LinkDelay): void {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair !== undefined) pair.delays[sideOf(pair, from)] = delay
   }
 
   /** Ends all effects of `cut` and `mute`. */
@@ -298,7 +308,8 @@ export class SimNetwork implements Network {
       return false
     }
     const now = this.time.nowMs
-    end.lastMs = Math.max(end.lastMs, arrivalMs(end.path, bytes, now, this.random, this.timing))
+    const leftMs = departureMs(end.pair.delays[end.side], now)
+    end.lastMs = Math.max(end.lastMs, arrivalMs(end.path, bytes, leftMs, this.random, this.timing))
     this.time.after(end.lastMs - now, arrive)
     return true
   }

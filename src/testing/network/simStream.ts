@@ -8,6 +8,7 @@ import { Fifo } from "../../base/fifo.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import type { Prng } from "../../base/prng.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
+import { departureMs, type LinkDelay } from "./linkDelay.ts"
 import { arrivalMs, type NetworkTiming } from "./simNetwork.ts"
 import type { Path } from "./sites.ts"
 
@@ -27,6 +28,8 @@ export interface StreamOptions {
   readonly bytesPerMs: (from: Side) => number
   /** The time until which packets of this side are lost, or wait. */
   readonly mutedUntilMs: (from: Side) => number
+  /** The current delay of the packets that this side sends. */
+  readonly delay: (from: Side) => LinkDelay
   /** The time until which the process is suspended. Packets wait for it in order. */
   readonly pausedUntilMs: (to: Side) => number
   readonly sent: (from: Side, packet: Packet) => void
@@ -268,11 +271,12 @@ export class SimStream {
 
   /** Draws the time at which a burst arrives, after all earlier ones and after a mute. */
   private arrivalMs(from: Side, bytes = 0): number {
-    const { time, random, timing, mutedUntilMs, paths } = this.options
+    const { time, random, timing, mutedUntilMs, delay, paths } = this.options
     const direction = this.directions[from]
     const mutedMs = Math.max(time.nowMs, mutedUntilMs(from))
     if (mutedMs > time.nowMs && !random.chance(REPEATED)) direction.dead = true
-    const arrivesMs = arrivalMs(paths[from], bytes, mutedMs, random, timing)
+    const leftMs = departureMs(delay(from), mutedMs)
+    const arrivesMs = arrivalMs(paths[from], bytes, leftMs, random, timing)
     return (direction.lastMs = Math.max(direction.lastMs, arrivesMs))
   }
 

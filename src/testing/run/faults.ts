@@ -42,6 +42,8 @@ export interface FaultOptions {
   readonly downMsMax: number
   /** The run has links, which break in more ways. */
   readonly links?: boolean
+  /** The run has long link delays for certain. Default: one run in three has them. */
+  readonly delays?: boolean
 }
 
 /** The parts of a run in which faults happen. */
@@ -49,7 +51,9 @@ export interface FaultyRun {
   readonly world: Pick<World, "time" | "happened" | "events">
   readonly random: Prng
   /** One for each epoch of the group. */
-  readonly networks: ReadonlyArray<Pick<Network, "cut" | "mute" | "heal"> & Partial<SimLinks>>
+  readonly networks: ReadonlyArray<
+    Pick<Network, "cut" | "mute" | "delay" | "heal"> & Partial<SimLinks>
+  >
   readonly hosts: ReadonlyArray<SimHost>
   readonly clients: ReadonlyArray<SimClient>
 }
@@ -85,6 +89,27 @@ const FAULTS = {
     text: ({ from, to, muteMs }) => `${named(from)} does not reach ${named(to)} for ${muteMs} ms`,
     happen: ({ from, to, muteMs }, { networks }) => {
       for (const network of networks) network.mute(from, to, muteMs)
+    }
+  }),
+  /** One direction of a link delivers its messages late, but completely and in order. */
+  delay: kind({
+    // Delays overlap the other faults, so they have their own schedule in `planFaults`.
+    weight: () => 0,
+    draw: (random, { nodes, clients, fromMs, untilMs }) => {
+      const ends = nodes.length === 1 || random.chance(150) ? [...nodes, ...clients] : nodes
+      const node = random.pick(nodes)
+      const other = random.pick(ends.filter((end) => end !== node))
+      const [from, to] = random.chance(500) ? [node, other] : [other, node]
+      const forMs = Math.min(200 + random.below(random.chance(100) ? 2800 : 600), untilMs - fromMs)
+      // Most delays hold all messages until they end. The others are a sustained high latency.
+      return { from, to, forMs, delayMs: random.chance(750) ? forMs : Math.ceil(forMs / 2) }
+    },
+    text: ({ from, to, delayMs, forMs }) =>
+      `messages from ${named(from)} to ${named(to)} are delayed by up to ${delayMs} ms, ` +
+      `for ${forMs} ms`,
+    happen: ({ from, to, delayMs, forMs }, { networks, world }) => {
+      const delay = { delayMs, untilMs: world.time.nowMs + forMs }
+      for (const network of networks) network.delay(from, to, delay)
     }
   }),
   /** Hosts are killed, and start again from what their disks kept. */
@@ -197,6 +222,8 @@ const FAULTS = {
 const HEALED_MS = 500
 /** A node on an older disk runs for so long, which is more than `startWaitMs`. */
 const BACK_MS = 2500
+/** With the most delays, about half of the links between five nodes are slow at any time. */
+const DELAYS_PER_NODE_MAX = 16
 
 type Faults = typeof FAULTS
 type Kind = keyof Faults
@@ -211,16 +238,16 @@ export type PlannedFault = {
 const kindOf = ({ kind }: PlannedFault) => FAULTS[kind] as unknown as FaultKind<unknown>
 export const faultText = (fault: PlannedFault): string => kindOf(fault).text(fault.drawn)
 
-const KINDS = Object.keys(FAULTS) as ReadonlyArray<Kind>
+export const FAULT_KINDS = Object.keys(FAULTS) as ReadonlyArray<Kind>
 
 /** Draws the faults of a run. */
 export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<PlannedFault> => {
   const { fromMs, untilMs } = run
-  const weights = KINDS.map((kind) => FAULTS[kind].weight(run))
+  const weights = FAULT_KINDS.map((kind) => FAULTS[kind].weight(run))
   const total = weights.reduce((sum, weight) => sum + weight, 0)
   const pick = (): Kind => {
     let at = random.below(total)
-    return KINDS.find((_, i) => (at -= weights[i]!) < 0)!
+    return FAULT_KINDS.find((_, i) => (at -= weights[i]!) < 0)!
   }
   const plan = (atMs: number, kind: Kind, of: FaultOptions): PlannedFault =>
     ({ atMs, kind, drawn: FAULTS[kind].draw(random, of) }) as PlannedFault
@@ -237,6 +264,13 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
     const fault = plan(0, "diskOlder", { ...run, amnesia: false, forgetting: [node] })
     const { ageMs } = fault.drawn as { readonly ageMs: number }
     planned.push({ ...fault, atMs: untilMs + HEALED_MS - ageMs })
+  }
+  // Delays are drawn last, so that a run without them keeps the rest of its plan.
+  const isDelayed = random.chance(333) || run.delays === true
+  const delays = isDelayed ? (1 + random.below(DELAYS_PER_NODE_MAX)) * run.nodes.length : 0
+  const starts = Array.from({ length: delays }, () => fromMs + random.below(untilMs - fromMs))
+  for (const atMs of starts.sort((a, b) => a - b)) {
+    planned.push(plan(atMs, "delay", { ...run, fromMs: atMs }))
   }
   return planned
 }

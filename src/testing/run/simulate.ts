@@ -250,7 +250,8 @@ class Run {
       untilMs: this.calmMs,
       gapMsMax: 100 + random.below(400),
       downMsMax: 100 + random.below(2000),
-      links: network === "links"
+      links: network === "links",
+      delays: typeof faults === "object" && faults.delay === true
     })
     return planned.filter(({ kind }) => typeof faults === "string" || faults[kind] !== false)
   }

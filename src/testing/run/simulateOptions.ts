@@ -24,8 +24,9 @@ import type { Decorate, SimNodeOptions } from "../node/simNodeOptions.ts"
 import type { PlannedFault } from "./faults.ts"
 
 /**
- * "none": only delays. "all": the faults of src/testing/run/faults.ts. An object leaves out the
- * kinds that are false in it.
+ * "none": only short message delays. "all": the faults of src/testing/run/faults.ts. An object
+ * leaves out the kinds that are false in it. One run in three has long link delays, or every run
+ * with `delay: true`.
  */
 export type Faults = "none" | "all" | { readonly [Kind in PlannedFault["kind"]]?: boolean }
 

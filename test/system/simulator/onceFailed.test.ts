@@ -19,7 +19,8 @@ it.each([
 ])("%s, seed %i: %s", (name, seed) => {
   const { spec, model, promises, nodes, epochs = 1, calls, limits = {} } = RUNS[name]!
   const choices = choicesOf(spec, calls)
-  const faults = { byzantine: 1, faults: "all", crash: true, limits } as const
+  // The seeds were found in runs without long link delays.
+  const faults = { byzantine: 1, faults: { delay: false }, crash: true, limits } as const
   const run = simulate({ spec, model, promises, nodes, epochs, seed, choices, ...faults })
   expect(run.failure).toBeUndefined()
 })
