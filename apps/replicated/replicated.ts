@@ -161,7 +161,8 @@ export interface StartOptions {
   /**
    * Receives a warning when the replica has to wait for others, finds corrupt data, truncates its
    * log, meets replicas that `quorate recover` has left behind, or has a certificate that expires
-   * or is rejected. Default: `process.emitWarning`.
+   * or is rejected. It also receives leader and view changes, evidence of equivocation, and
+   * throttled peers. Default: `process.emitWarning`.
    */
   readonly report?: ((line: string) => void) | undefined
   /**

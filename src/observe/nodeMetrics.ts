@@ -209,11 +209,18 @@ type Link = {
   readonly traffic: { readonly sentBytes: number; readonly receivedBytes: number }
   readonly queuedBytes: number
 }
+/** How often an event has occurred, such as an equivocation by `peer`. */
+export interface EventCount {
+  readonly event: string
+  readonly peer: NodeId | undefined
+  readonly count: number
+}
 /** The counts of a running node and its links. */
 export interface CountedHost {
   readonly group: { readonly system: System }
   /** Links that ended with an error, by reason. */
   readonly counters: Counts
+  readonly incidents: { readonly counts: ReadonlyArray<EventCount> }
   readonly node: {
     readonly isReady: boolean
     readonly clientCount: number
@@ -234,7 +241,7 @@ export interface CountedHost {
 
 /** The parts of a node that are not in its host. */
 export interface CountedParts {
-  readonly watch: Pick<NodeWatch, "leader" | "elections" | "waiting">
+  readonly watch: Pick<NodeWatch, "leader" | "waiting">
   /** Absent in a group that is not durable. */
   readonly log: { readonly bytes: number; readonly stateBytes: number } | undefined
   readonly disk: Pick<DiskTimes, "durationSec">
@@ -267,11 +274,6 @@ export const stateMetrics = (
             "quorate_node_leader",
             "The member that leads, as far as this node knows; 0: none.",
             one(watch.leader)
-          ),
-          counter(
-            "quorate_node_elections_total",
-            "How often another member began to lead, as far as this node has seen.",
-            one(watch.elections)
           )
         ]),
     gauge(
@@ -343,6 +345,14 @@ export const hostMetrics = (host: CountedHost, labels: Labels): ReadonlyArray<Me
       "quorate_node_penalties_total",
       "Penalties for members and clients that send too much or break the protocol.",
       samplesOf(core.penalties.counters, "what", labels)
+    ),
+    counter(
+      "quorate_node_events_total",
+      "Equivocations, penalties, leader changes and events that the protocol reports, by peer.",
+      host.incidents.counts.map(({ event, peer, count }) => ({
+        labels: { ...labels, event, ...(peer !== undefined && { peer: String(peer) }) },
+        value: count
+      }))
     ),
     counter(
       "quorate_node_fetches_total",

@@ -68,8 +68,6 @@ export const checkpointWarning = (bytes: number, fetchBytesMax: number): string 
 export class NodeWatch {
   /** The member that leads; 0: none for a while. `undefined`: nobody ever does. */
   leader: NodeId | 0 | undefined
-  /** How often another member began to lead. */
-  elections = 0
   /** The last member that led, and when it was heard. */
   private heard: { readonly leader: NodeId; readonly atMs: number } | undefined
   private reason: Reason = "quorum"
@@ -77,7 +75,7 @@ export class NodeWatch {
   private readonly writingMs: () => number
   private readonly others: () => ReadonlyArray<NodeId>
   private readonly report: (line: string, about?: NodeId) => void
-  private readonly led: (by: NodeId | 0) => void
+  private readonly led: (by: NodeId | 0, replaced?: NodeId) => void
   /** When each member was connected last, and whether the operator knows that it is away. */
   private readonly seen = new Map<NodeId, { atMs: number; isAway: boolean }>()
   /** Those of the last second, the oldest first. */
@@ -93,8 +91,11 @@ export class NodeWatch {
     readonly others: () => ReadonlyArray<NodeId>
     /** @param about the member that the line is about */
     readonly report: (line: string, about?: NodeId) => void
-    /** Called when another member leads, or none (0). */
-    readonly led: (by: NodeId | 0) => void
+    /**
+     * Called when another member leads, or none (0).
+     * @param replaced the previous leader, if a different member has taken over from it
+     */
+    readonly led: (by: NodeId | 0, replaced?: NodeId) => void
   }) {
     this.node = parts.node
     this.writingMs = parts.writingMs
@@ -137,11 +138,11 @@ export class NodeWatch {
   private findLeader(atMs: number): void {
     const { leader } = this.node.core.engine
     if (leader === undefined) return
-    if (leader > 0) {
-      if (this.heard !== undefined && this.heard.leader !== leader) this.elections++
-      this.heard = { leader, atMs }
-    } else if (this.heard !== undefined && atMs - this.heard.atMs < LEADERLESS_MS) return
-    if (leader !== this.leader) this.led(leader)
+    const { heard } = this
+    if (leader > 0) this.heard = { leader, atMs }
+    else if (heard !== undefined && atMs - heard.atMs < LEADERLESS_MS) return
+    const replaced = leader > 0 && heard?.leader !== leader ? heard?.leader : undefined
+    if (leader !== this.leader) this.led(leader, replaced)
     this.leader = leader
   }
 

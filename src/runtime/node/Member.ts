@@ -48,8 +48,9 @@ export class Member extends Context.Service<
     /** Called when the node has halted: its disk failed, or its application threw. */
     readonly halted?: (failure: ReplicaFailed) => void
     /**
-     * Receives the warnings that concern stored data, in addition to the logger: a truncated or
-     * corrupt log, and contact between members that `quorate recover` has separated.
+     * Receives the warnings that every product must show, in addition to the logger: equivocation,
+     * penalties, leader changes, events of the `report` directive, a truncated or corrupt log, and
+     * contact between members that `quorate recover` has separated.
      */
     readonly warn?: (line: string) => void
     /** Called when the last epoch of the node has ended, so that it takes part in nothing. */

@@ -136,8 +136,12 @@ export class NodeRun {
       others: () => (this.options.state() === "active" ? others : []),
       report: (line, peer) =>
         host.reporter.log(line, { ...about, reason: peer === undefined ? "slow" : "away", peer }),
-      led: (by) =>
+      led: (by, replaced) => {
         remember("Info", `node ${member.id}: ${by === 0 ? "nobody" : `node ${by}`} leads`)
+        if (replaced === undefined) return
+        const detail = `node ${by} has replaced node ${replaced}`
+        this.hosted.incidents.report("leader change", detail, { peer: replaced })
+      }
     })
     const { log } = this
     const tick = (): void => {
@@ -249,6 +253,7 @@ export class NodeRun {
         log: this.log,
         keyring,
         makeCore,
+        warn: member.warn,
         penalties: penaltyOptions(member.penalties ?? {}, group.links !== "plaintext"),
         callerOf: (name) => callerOf(group, name, signer?.publicKey),
         ports: {

@@ -59,9 +59,8 @@ export class Reporter {
 
   /** Prints a report of the engine. */
   report(what: Report, detail: string, about: ReportAbout & Pick<About, "group" | "node">): void {
-    const { peer, lane, index, group, node } = about
-    const call = lane === undefined ? undefined : `${laneText(lane)}/${index ?? 0}`
-    this.log(`${what}: ${detail}`, { reason: what, group, node, peer, call })
+    const { peer, group, node } = about
+    this.log(`${what}: ${detail}`, { reason: what, group, node, peer, call: callText(about) })
   }
 
   private remember(cause: string, printedMs: number): void {
@@ -73,6 +72,10 @@ export class Reporter {
     this.known.set(cause, { printedMs, repeats: 0 })
   }
 }
+
+/** Returns the annotation `call` of a report that concerns an instance. */
+export const callText = ({ lane, index = 0 }: ReportAbout): string | undefined =>
+  lane === undefined ? undefined : `${laneText(lane)}/${index}`
 
 const repeated = ({ printedMs, repeats }: Known, now: number): string => {
   const times = repeats === 1 ? "once more" : `${repeats} times more`

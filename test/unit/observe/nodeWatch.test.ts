@@ -12,7 +12,11 @@ const watched = () => {
   const lines: Array<string> = []
   const report = (line: string): void => void lines.push(line)
   const leaders: Array<number> = []
-  const led = (by: number): void => void leaders.push(by)
+  const replaced: Array<number> = []
+  const led = (by: number, previous?: number): void => {
+    leaders.push(by)
+    if (previous !== undefined) replaced.push(previous)
+  }
   const others = () => [2, 3]
   const watch = new NodeWatch({ node, writingMs: () => disk.writingMs, others, report, led })
   let atMs = 0
@@ -25,7 +29,7 @@ const watched = () => {
     calls.oldest = oldest === undefined ? undefined : { number: oldest }
     calls.count = oldest === undefined ? 0 : newest - oldest + 1
   }
-  return { node, engine, connected, disk, lines, leaders, watch, tick, open }
+  return { node, engine, connected, disk, lines, leaders, replaced, watch, tick, open }
 }
 
 it("checkpointWarning warns from 80% of the transfer limit", () => {
@@ -35,16 +39,16 @@ it("checkpointWarning warns from 80% of the transfer limit", () => {
 
 describe("the watch of a node", () => {
   it("counts how often another member begins to lead, and no moments of silence", () => {
-    const { engine, leaders, watch, tick } = watched()
+    const { engine, leaders, replaced, watch, tick } = watched()
     for (const leader of [1, 1, 0, 0, 1, 0, 3]) {
       engine.leader = leader
       tick(500)
     }
-    expect([watch.leader, watch.elections]).toEqual([3, 1])
+    expect([watch.leader, replaced]).toEqual([3, [1]])
     expect(leaders).toEqual([1, 3])
     engine.leader = 0
     tick(3_000)
-    expect([watch.leader, watch.elections]).toEqual([0, 1])
+    expect([watch.leader, replaced]).toEqual([0, [1]])
     expect(leaders).toEqual([1, 3, 0])
   })
 
