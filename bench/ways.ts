@@ -53,6 +53,7 @@ const turnEnd: When = (context) => {
     const { batch, last: lastCall } = Application.fill([call], room, atMs)
     steps.push(
       forward.accept({ ballot: state.promised, slot: slot++, batch }),
+      set.next(slot),
       set.proposed({ lastCall, atMs })
     )
   }

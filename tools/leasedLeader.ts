@@ -25,8 +25,9 @@ export const LeasedLeader = Paxos.protocol(
       const { self, clock, set, forward, wait } = context
       if (self !== 1) return self === 2 ? booted(context) : wait
       return [
-        set.leadsFrom(1),
-        set.sent({ slot: 1, uptimeMs: clock.uptimeMs }),
+        set.leading(BALLOT),
+        set.next(2),
+        set.sent([{ slot: 1, uptimeMs: clock.uptimeMs }]),
         forward.accept({ ballot: BALLOT, slot: 1 })
       ]
     },

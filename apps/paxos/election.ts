@@ -69,7 +69,8 @@ export const look: When = (context) => {
     return [
       ...looked,
       hold(state.next, { state, clock, set, wait }),
-      forward.accept({ ballot: state.promised, slot: state.next })
+      forward.accept({ ballot: state.promised, slot: state.next }),
+      set.next(state.next + 1)
     ]
   if (idle === 0 || idle % patience(self, system) !== 0) return looked
   return [...looked, ...question(context)]
@@ -102,7 +103,7 @@ export const order: When = (context) => question(context, true)
 export const takeOver: When = (context) => {
   const { state, lanes, wait } = context
   const { over, promised } = state
-  if (over === 0 || state.next > lanes.slots.applied + 1) return wait
+  if (over === 0 || state.lastAccepted > lanes.slots.applied) return wait
   return prepareAfter(Math.max(promised, over), context, over)
 }
 
@@ -123,7 +124,13 @@ interface Preparing extends Pick<Hook, "state" | "self" | "system" | "lanes" | "
 export const prepareAfter = (promised: number, context: Preparing, over = 0) => {
   const { state, self, system, lanes, set, forward } = context
   const ballot = Ballot.after(Math.max(promised, state.preparing), self, system)
-  return [set.preparing(ballot), forward.prepare({ ballot, slot: lanes.slots.applied + 1, over })]
+  return [
+    set.asking(0),
+    set.over(0),
+    set.preparing(ballot),
+    set.reported(new Map()),
+    forward.prepare({ ballot, slot: lanes.slots.applied + 1, over })
+  ]
 }
 
 /**

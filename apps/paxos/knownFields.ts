@@ -35,7 +35,11 @@ export const compareFields = ({
   readonly author: NodeId
 }) => {
   const known = new Set(message.fields)
-  return set.lacking({ node: author, fields: state.own.fields.filter((id) => !known.has(id)) })
+  const unknown = new Set(state.own.fields.filter((id) => !known.has(id)))
+  const lacking = new Map(state.lacking)
+  if (unknown.size > 0) lacking.set(author, unknown)
+  else lacking.delete(author)
+  return set.lacking(lacking)
 }
 
 export const announce: On<"announce"> = {

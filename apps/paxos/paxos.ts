@@ -14,7 +14,7 @@ import { Application } from "quorate"
 import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { compareFields } from "./knownFields.ts"
 import { follow, isFollowing } from "./lease.ts"
-import { leads, type On } from "./state.ts"
+import { leads, NO_PROPOSAL, type On } from "./state.ts"
 
 const ballots = {
   lane: "ballots",
@@ -55,10 +55,13 @@ export const report: On<"report"> = {
   lane: "slots",
   index: (m) => m.proposal?.slot ?? 0,
   round: (m) => m.ballot,
-  each: ({ message: { ballot, proposal }, state, set, ignore }) =>
-    ballot === state.preparing && proposal !== undefined
-      ? set.reported(proposal)
-      : ignore("not asked for")
+  each: ({ message: { ballot, proposal }, state, set, ignore }) => {
+    if (ballot !== state.preparing || proposal === undefined) return ignore("not asked for")
+    // Only the value with the highest ballot of a slot can have been chosen.
+    const highest = state.reported.get(proposal.slot)?.ballot ?? -1
+    if (proposal.ballot <= highest) return []
+    return set.reported(new Map(state.reported).set(proposal.slot, proposal))
+  }
 }
 
 /**
@@ -89,7 +92,13 @@ export const promise: On<"promise"> = {
         const batch = state.reported.get(slot)?.batch ?? NO_COMMANDS
         proposals.push(forward.accept({ ballot, slot, batch }))
       }
-      return [set.leadsFrom(last + 1), ...proposals]
+      return [
+        set.leading(ballot),
+        set.next(last + 1),
+        set.proposed(NO_PROPOSAL),
+        set.reported(new Map()),
+        ...proposals
+      ]
     }
   }
 }

@@ -56,6 +56,7 @@ const propose = <Op extends DescMessage>(
   return [
     hold(slot, context),
     forward.accept({ ballot: state.promised, slot, batch }),
+    set.next(slot + 1),
     set.proposed({ lastCall, atMs })
   ]
 }

@@ -26,6 +26,7 @@ import {
   acceptedTo,
   evolve,
   initial,
+  initialVolatile,
   type Known,
   leaderOf,
   type On,
@@ -49,6 +50,7 @@ export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
 ) => ({
   declarations: {
     state: initial,
+    volatile: initialVolatile,
     record: RecordSchema,
     evolve,
     lanes: {

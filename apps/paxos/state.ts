@@ -1,21 +1,15 @@
 /** The state of a node, beside its votes. */
 import { type Application, Ballot, type NodeId, type ReadOnly, type Service } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
-import type {
-  Paxos,
-  Proposal,
-  Proposed,
-  RecordSchema,
-  Sent
-} from "../../gen/paxos/v1/paxos_quorate.ts"
+import type { Paxos, Proposal, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 
 /** Slots that are open at once. A node keeps up to half of them after it has run them. */
 export const WINDOW = 1_024
 
-/** More than a leader notes while a lease lasts. */
-const SENT_MAX = 8
+export interface State extends Durable, Volatile {}
 
-export interface State {
+/** The state that a restart restores from the log. */
+export interface Durable {
   /** The node accepts nothing below this ballot. */
   promised: number
   /** The highest ballot of which the node has accepted a proposal. */
@@ -24,34 +18,41 @@ export interface State {
   readonly accepted: Map<number, Proposal>
   /** The size of these proposals. */
   bytes: number
-  /** The number of the node's last question, and of the one whose answers it awaits. */
+  /** The highest slot in which the node has accepted a proposal. */
+  lastAccepted: number
+  /** The number of the node's last question. */
   asked: number
+  /** How many times the node has restarted. See knownFields.ts. */
+  restarts: number
+}
+
+/** The state that a restart resets. */
+export interface Volatile {
+  /** The number of the question whose answers the node awaits. */
   asking: number
   /** The ballot in which the node has asked for promises since it started. */
   preparing: number
   /** By slot: the proposal with the highest ballot that came before these promises. */
-  readonly reported: Map<number, Proposal>
+  reported: Map<number, Proposal>
   /** The ballot in which the node got a quorum of promises. */
   leading: number
-  /** The next slot to propose. */
+  /** The next slot that the node proposes while it leads. */
   next: number
   /** The last call that this leader has proposed, and when. */
-  proposed: Omit<Proposed, "$typeName">
+  proposed: { readonly lastCall: number; readonly atMs: number }
   /** See lease.ts. */
   followedMs: number
-  readonly sent: Array<Sent>
+  sent: Array<{ readonly slot: number; readonly uptimeMs: number }>
   /** The ballot that the last leader has promised to make room for this node; 0: it has not. */
   over: number
   /** See rest.ts. */
   busyMs: number
   /** See election.ts. */
   looked: { readonly applied: number; readonly idle: number }
-  /** How many times the node has restarted. See knownFields.ts. */
-  restarts: number
   /** The fields of operations that this node knows. */
   own: { readonly fields: ReadonlyArray<number> }
   /** The fields that other nodes lack. It has an entry only for nodes that lack some. */
-  readonly lacking: Map<NodeId, ReadonlySet<number>>
+  lacking: Map<NodeId, ReadonlySet<number>>
   /** The slot of the last digest that the node has computed since it started. See digests.ts. */
   digested: number
   /** Whether another node's digest has differed, and no quorum has confirmed this node's since. */
@@ -60,7 +61,8 @@ export interface State {
 
 /** The declarations of the protocol, for the types of its handlers. */
 interface Declared {
-  readonly state: State
+  readonly state: Durable
+  readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "ballots" | "questions" | "answers" | "replicas"
   readonly timers: "look" | "order" | "raise" | "dispute"
@@ -76,26 +78,30 @@ export type On<Method extends keyof Service.MethodsOf<Paxos>> = Service.HandlerO
 /** A hook or a timer. */
 export type When<Event = unknown> = Service.HookOf<Paxos, Declared, Event>
 
-const NOTHING = { lastCall: 0, atMs: 0 }
+export const NO_PROPOSAL = { lastCall: 0, atMs: 0 }
 
-export const initial = (): State => ({
+export const initial = (): Durable => ({
   promised: 0,
   followed: 0,
   accepted: new Map(),
   bytes: 0,
+  lastAccepted: 0,
   asked: 0,
+  restarts: 0
+})
+
+export const initialVolatile = (): Volatile => ({
   asking: 0,
   preparing: 0,
   reported: new Map(),
   leading: 0,
   next: 1,
-  proposed: NOTHING,
+  proposed: NO_PROPOSAL,
   followedMs: 0,
   sent: [],
   over: 0,
   busyMs: 0,
   looked: { applied: 0, idle: 0 },
-  restarts: 0,
   own: { fields: [] },
   lacking: new Map(),
   digested: 0,
@@ -103,14 +109,14 @@ export const initial = (): State => ({
 })
 
 /** Each function applies one record. The others replace the field of their name. */
-export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
+export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   accepted: (state, proposal) => {
     const { ballot, slot, batch } = proposal
     state.promised = Math.max(state.promised, ballot)
     state.followed = Math.max(state.followed, ballot)
     state.bytes += batch.length - (state.accepted.get(slot)?.batch.length ?? 0)
     state.accepted.set(slot, proposal)
-    state.next = Math.max(state.next, slot + 1)
+    state.lastAccepted = Math.max(state.lastAccepted, slot)
   },
   keptFrom: (state, from) => {
     for (const [slot, { batch }] of state.accepted) {
@@ -118,31 +124,6 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
       state.accepted.delete(slot)
       state.bytes -= batch.length
     }
-  },
-  preparing: (state, ballot) => {
-    state.asking = 0
-    state.over = 0
-    state.preparing = ballot
-    state.reported.clear()
-  },
-  // Only the value with the highest ballot of a slot can have been chosen.
-  reported: ({ reported }, proposal) => {
-    const { slot, ballot } = proposal
-    if (ballot >= (reported.get(slot)?.ballot ?? 0)) reported.set(slot, proposal)
-  },
-  leadsFrom: (state, slot) => {
-    state.leading = state.promised
-    state.next = slot
-    state.proposed = NOTHING
-    state.reported.clear()
-  },
-  lacking: ({ lacking }, { node, fields }) => {
-    if (fields.length > 0) lacking.set(node, new Set(fields))
-    else lacking.delete(node)
-  },
-  sent: ({ sent }, one) => {
-    sent.push(one)
-    if (sent.length > SENT_MAX) sent.shift()
   }
 }
 
@@ -160,4 +141,4 @@ export const leads = ({ leading, promised }: ReadOnly<State>): boolean =>
 
 /** The last slot that this node has accepted. */
 export const acceptedTo = (state: ReadOnly<State>, slots: { readonly applied: number }): number =>
-  Math.max(slots.applied, state.next - 1)
+  Math.max(slots.applied, state.lastAccepted)

@@ -52,7 +52,7 @@ export const checkpoint: On<"checkpoint"> = {
     const diverged = Batches.divergence(self, system, votes.all)
     if (diverged !== undefined) return say.halt(diverged)
     if (!votes.agreed(system.oneCorrect) || slot <= (state.stable?.round ?? 0)) return []
-    if (slot > slots.applied) return say.set.offered(votes.certificate)
+    if (slot > slots.applied) return say.set.offered(stateIn(votes.certificate))
     if (!votes.agreed(system.quorum)) return []
     return settle(votes.certificate, say)
   }

@@ -12,6 +12,7 @@ import {
   isEarly,
   keyOf,
   NO_BATCH,
+  NO_PROPOSAL,
   type On,
   primaryOf,
   type State,
@@ -97,16 +98,18 @@ export const propose =
       const batch = batchOf(state, { slot, digest })
       if (batch === undefined) {
         const wanted = { view, slot, digest }
-        const noted = set.wanted(wanted)
+        const noted = set.wanted(keyOf(wanted))
         return [...steps, noted, forward.want(wanted, { to: "others" })]
       }
       steps.push(forward.prePrepare({ view, slot, batch }))
     }
-    const { lastCall: before, atMs: beforeMs } = state.proposed
+    // A new view proposes all open calls again.
+    const { lastCall: before, atMs: beforeMs } =
+      state.proposed.view === view ? state.proposed : NO_PROPOSAL
     if (slot > last || !Application.isDue(slot - 1 - applied, beforeMs, clock.nowMs)) return steps
     const { requests, last: lastCall } = batched(calls.after(before), bodyBytesMax)
     if (requests.length === 0) return steps
-    const proposed = { lastCall, atMs: clock.nowMs }
+    const proposed = { view, lastCall, atMs: clock.nowMs }
     const timeMs = Batches.timeAt(state.time, clock.nowMs)
     const version = Application.versionAt(application, timeMs)
     return [
@@ -288,7 +291,8 @@ export const give: On<"give"> = {
   each: ({ message: proposal, state, store, ignore }) => {
     const { slot, batch } = proposal
     const { digest } = digested(batch)
-    if (state.wanted !== keyOf({ slot, digest })) return ignore("not wanted")
+    const key = keyOf({ slot, digest })
+    if (state.wanted !== key || state.batches.has(key)) return ignore("not wanted")
     return store.given({ proposal, digest })
   }
 }

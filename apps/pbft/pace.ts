@@ -3,9 +3,19 @@
  * @source Clement et al., Making Byzantine fault tolerant systems tolerate Byzantine faults, NSDI
  * 2009: expected throughput
  */
-import type { Pace as Message } from "../../gen/pbft/v1/pbft_quorate.ts"
 
-export type Pace = Pick<Message, "ended" | "looks" | "most" | "open" | "slow" | "waited">
+export interface Pace {
+  /** The number of calls that had ended when the current measurement began. */
+  readonly ended: number
+  /** The looks since then, all with open calls, and the sum of the open calls at those looks. */
+  readonly looks: number
+  readonly waited: number
+  /** The most calls that ended during one measurement, and the value of `waited` at that time. */
+  readonly most: number
+  readonly open: number
+  /** Whether far fewer calls ended during the last measurement, although as many were open. */
+  readonly slow: boolean
+}
 
 /** Looks in a row, all with open calls, whose sum a node compares with earlier ones. */
 const LOOKS = 8

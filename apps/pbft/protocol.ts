@@ -20,15 +20,18 @@ import {
   submit,
   want
 } from "./ordering.ts"
-import { evolve, primaryOf, stateOf } from "./state.ts"
+import { evolve, initialVolatile, primaryOf, stateOf } from "./state.ts"
 import { booted, look, newView, viewChange } from "./viewChange.ts"
 
 export { Pbft }
 
 export interface PbftOptions {
   /**
-   * The time between two looks for calls that wait too long. After two to three looks a node wants
-   * another primary, and gives that one twice the time. Default: 250
+   * The interval, in milliseconds, at which a replica checks for late calls and for missing state.
+   * A replica starts a view change once a call has waited for two to three intervals. That timeout
+   * doubles with each view change, and is reset after eight intervals without a late call.
+   *
+   * @defaultValue 250
    */
   readonly lookMs?: number
 }
@@ -41,6 +44,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
   Pbft.protocol(
     {
       state: stateOf,
+      volatile: initialVolatile,
       record: RecordSchema,
       evolve,
       lanes: {

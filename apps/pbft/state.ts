@@ -6,20 +6,22 @@ import type { Application, NodeId, ReadOnly, Service, System } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Certificate } from "quorate/gen/quorate/v1/proof_pb.js"
 import {
-  type Awaited,
   type Batch,
   BatchSchema,
   type Choice,
   type Pbft,
   type Proposal,
-  type Proposed,
   type RecordSchema,
   type Time,
   type View
 } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { initialPace, type Pace, paceExpected } from "./pace.ts"
+import { initialPace, type Pace } from "./pace.ts"
+import { startTimer, type ViewTimer } from "./viewTimer.ts"
 
-export interface State {
+export interface State extends Durable, Volatile {}
+
+/** The state that a restart restores from the log. */
+export interface Durable {
   /** The node takes part in no lower view. */
   view: number
   /** The view has begun here. */
@@ -28,34 +30,37 @@ export interface State {
   begins: Pick<View, "above" | "digests">
   /** The slot that the primary proposes next. */
   next: number
-  /** The last proposal of the primary. */
-  proposed: Omit<Proposed, "$typeName">
   /** By slot and digest. */
   readonly batches: Map<string, { readonly slot: number; readonly batch: Batch }>
-  /** The batch that the node must propose, and lacks. */
-  wanted: string
   /** By slot: the prepares of a quorum, from the highest view. This node has prepared the batch. */
   readonly prepared: Map<number, Certificate>
   stable: Certificate | undefined
-  /** The last checkpoint that a correct node has, and this one lacks. */
-  offered: Certificate | undefined
   /** The number of this node's last message to a primary. */
   relayed: number
-  /** A quorum takes part in no view below this one. */
-  gathered: number
-  awaited: Omit<Awaited, "$typeName">
-  pace: Pace
   /** The group's time: see the end of ordering.ts. */
   time: Omit<Time, "$typeName"> | undefined
-  /** How often the time of a primary is doubled: once for each view, until one serves in time. */
-  patience: number
-  /** Looks in a row at which the primary had served all that it owed. A patient one counts more. */
-  served: number
+}
+
+/** The state that a restart resets. */
+export interface Volatile {
+  /** The primary's last proposal: its view, its last call, and when it was sent. */
+  proposed: { readonly view: number; readonly lastCall: number; readonly atMs: number }
+  /** The key of the batch that the primary last requested from other replicas. */
+  wanted: string
+  /** The last checkpoint that a correct node has, and this one lacks. */
+  offered: (Service.FetchedState & { readonly from: ReadonlyArray<NodeId> }) | undefined
+  /** A quorum takes part in no view below this one. */
+  gathered: number
+  /** The last slot that had been applied at the last look. */
+  lastApplied: number
+  timer: ViewTimer
+  pace: Pace
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
 interface Declared {
-  readonly state: State
+  readonly state: Durable
+  readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "checkpoints" | "views" | "relays"
   readonly timers: "look"
@@ -75,35 +80,37 @@ export type When<Event = unknown> = Service.HookOf<Pbft, Declared, Event>
 export const MEMBERS_MAX = 31
 
 /** @throws Error in a group that is too large */
-export const stateOf = ({ system: { size } }: { readonly system: System }): State => {
+export const stateOf = ({ system: { size } }: { readonly system: System }): Durable => {
   if (size <= MEMBERS_MAX) return initial()
   throw new Error(`the group has ${size} members; PBFT serves at most ${MEMBERS_MAX}`)
 }
 
-const NOTHING = { lastCall: 0, atMs: 0 }
-
-export const initial = (): State => ({
+export const initial = (): Durable => ({
   view: 0,
   active: true,
   begins: { above: 0, digests: [] },
   next: 1,
-  proposed: NOTHING,
   batches: new Map(),
-  wanted: "",
   prepared: new Map(),
   stable: undefined,
-  offered: undefined,
   relayed: 0,
-  gathered: 0,
-  patience: 0,
-  served: 0,
-  awaited: { looks: 0, applied: 0, lastCall: 0 },
-  pace: initialPace,
   time: undefined
 })
 
+export const NO_PROPOSAL = { view: 0, lastCall: 0, atMs: 0 }
+
+export const initialVolatile = (): Volatile => ({
+  proposed: NO_PROPOSAL,
+  wanted: "",
+  offered: undefined,
+  gathered: 0,
+  lastApplied: 0,
+  timer: startTimer(0, true),
+  pace: initialPace
+})
+
 /** Each function applies one record. The others replace the field of their name. */
-export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
+export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   accepted: (state, { proposal, digest }) => {
     const { view, slot } = proposal!
     keep(state, proposal!, digest)
@@ -117,54 +124,23 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
     forget(state, certificate.round)
   },
   leftFor: (state, view) => {
-    goTo(state, view)
+    state.view = view
     state.active = false
-    state.pace = paceExpected(state.pace)
   },
   begun: (state, { view, above, digests }) => {
-    goTo(state, view)
+    state.view = view
     state.active = true
     state.begins = { above, digests }
     state.next = above + 1
-    state.proposed = NOTHING
-  },
-  wanted: (state, choice) => void (state.wanted = keyOf(choice)),
-  awaited: (state, awaited) => {
-    const isServed = state.active && awaited.looks === 0 && awaited.applied > state.awaited.applied
-    state.served = isServed ? state.served + 2 ** state.patience : 0
-    if (state.served >= SERVED_MIN) {
-      state.patience = Math.max(0, state.patience - 1)
-      state.served = 0
-    }
-    state.awaited = awaited
-    state.pace = awaited.pace ?? state.pace
   }
 }
 
-const keep = (state: State, { slot, batch }: Proposal, digest: Uint8Array): void => {
-  const key = keyOf({ slot, digest })
-  state.batches.set(key, { slot, batch: batch ?? NO_BATCH })
-  if (state.wanted === key) state.wanted = ""
-}
-
-/**
- * A primary that serves for so many of the shortest looks has half the time from then on. With one
- * look, the nodes of a busy machine replaced one correct primary after the other.
- */
-const SERVED_MIN = 8
-
-/** A primary has at most 64 times as long as the first one. */
-const PATIENCE_MAX = 6
-
-const goTo = (state: State, view: number): void => {
-  state.patience = Math.min(state.patience + view - state.view, PATIENCE_MAX)
-  state.view = view
-  // The new primary is not to blame for the time of the last one.
-  state.awaited = { ...state.awaited, looks: 0, lastCall: 0 }
+const keep = (state: Durable, { slot, batch }: Proposal, digest: Uint8Array): void => {
+  state.batches.set(keyOf({ slot, digest }), { slot, batch: batch ?? NO_BATCH })
 }
 
 /** A stable checkpoint replaces all that came before it (4.3). */
-const forget = ({ batches, prepared }: State, stable: number): void => {
+const forget = ({ batches, prepared }: Durable, stable: number): void => {
   for (const [key, { slot }] of batches) if (slot <= stable) batches.delete(key)
   for (const slot of prepared.keys()) if (slot <= stable) prepared.delete(slot)
 }

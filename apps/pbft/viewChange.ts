@@ -5,9 +5,10 @@
 import type { ReadOnly } from "quorate"
 import { installed, settle, stateIn } from "./checkpoints.ts"
 import { batched } from "./ordering.ts"
-import { paceAfter } from "./pace.ts"
+import { paceAfter, paceExpected } from "./pace.ts"
 import { isProven, shortest, viewFrom } from "./proofs.ts"
 import { isEarly, type On, primaryOf, type State, type When } from "./state.ts"
+import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
 
 /**
  * After a change of members a node begins with the last state of the epoch before. It vouches for
@@ -16,10 +17,11 @@ import { isEarly, type On, primaryOf, type State, type When } from "./state.ts"
 export const booted =
   (lookMs: number): When =>
   (context) => {
-    const { state, lanes, arm, wait } = context
+    const { state, lanes, set, arm, wait } = context
     const hasBegun = state.batches.size > 0 || state.stable !== undefined
     const isInherited = lanes.slots.applied > 0 && !hasBegun
-    return [arm("look", lookMs), isInherited ? installed(context) : wait].flat()
+    const timer = set.timer(startTimer(state.view, state.active))
+    return [timer, arm("look", lookMs), isInherited ? installed(context) : wait].flat()
   }
 
 /** Returns the proofs that the node shows when it leaves for another view. */
@@ -30,37 +32,38 @@ const shownFor = (view: number, { prepared, stable }: ReadOnly<State>) => ({
 })
 
 /**
- * The node relays calls that have waited since its last look to the primary. If they still wait at
- * the next look, it leaves the view.
+ * Runs every `lookMs`. A replica that is behind fetches a state. Any other replica relays late
+ * calls to the primary, and leaves the view when the timer of viewTimer.ts expires.
  */
 export const look =
   (lookMs: number): When =>
   ({ state, system, self, lanes: { slots }, calls, ...say }) => {
-    const { view, awaited, offered, patience } = state
+    const { view, active, offered } = state
     const { applied } = slots
-    const { oldest, ended, count } = calls
-    const { requests, last } = batched(calls.after(0), say.bodyBytesMax)
     // The primary owes all calls that fit a batch. To serve one after the other would be too slow.
-    const isLate = oldest !== undefined && oldest.number <= awaited.lastCall
-    const looks = isLate ? awaited.looks + 1 : 0
-    // A new primary can begin once a quorum has left the last view.
-    const canServe = state.active || state.gathered >= view
-    const lastCall = isLate ? awaited.lastCall : canServe ? last : 0
-    // The pace counts looks, which take longer while the node is patient.
-    const pace = paceAfter(state.pace, ended, patience === 0 ? count : 0)
+    const { requests, last } = batched(calls.after(0), say.bodyBytesMax)
+    const isBehind = offered !== undefined && offered.index > applied
+    // A primary is not to blame while this replica is behind, or until a quorum joins its view.
+    const isToBlame = !isBehind && (active || state.gathered >= view)
+    const seen = { view, active, oldestCall: calls.oldest?.number, lastCall: isToBlame ? last : 0 }
+    const timer = advanceTimer(state.timer, seen)
+    const expected = view > state.timer.view ? paceExpected(state.pace) : state.pace
+    // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
+    const pace = paceAfter(expected, calls.ended, isBehind || timer.backoff > 0 ? 0 : calls.count)
     const steps = [
-      say.set.awaited({ looks, applied, lastCall, pace }),
-      say.arm("look", lookMs * 2 ** patience)
+      say.set.timer(timer),
+      say.set.pace(pace),
+      say.set.lastApplied(applied),
+      say.arm("look", lookMs)
     ]
-    // Others are ahead, so this node lacks messages, and the primary is not to blame.
-    if (offered !== undefined && offered.round > applied)
-      return awaited.applied === applied ? [...steps, say.fetch(stateIn(offered))] : steps
-    if (looks > 1 || (state.active && pace.slow)) {
+    if (isBehind) return state.lastApplied === applied ? [...steps, say.fetch(offered)] : steps
+    if (hasExpired(timer) || (active && pace.slow)) {
       const left = say.store.leftFor(view + 1)
       return [...steps, left, say.forward.viewChange(shownFor(view + 1, state))]
     }
     const primary = primaryOf(view, system)
-    if (looks === 0 || !state.active || primary === self) return steps
+    // Relays back off exponentially: they follow the first, second and fourth late look, and so on.
+    if (!Number.isInteger(Math.log2(timer.waited)) || !active || primary === self) return steps
     const number = state.relayed + 1
     const relayed = say.store.relayed(number)
     return [...steps, relayed, say.forward.relay({ number, requests }, { to: primary })]
@@ -106,6 +109,7 @@ export const newView: On<"newView"> = {
     if (stable === undefined || stable.round <= (state.stable?.round ?? 0)) return steps
     if (stable.round <= slots.applied) return [...settle(stable, say), ...steps]
     // The others may have deleted the state of this one since a newer one was offered.
-    return stable.round > (state.offered?.round ?? 0) ? [say.set.offered(stable), ...steps] : steps
+    const isNewer = stable.round > (state.offered?.index ?? 0)
+    return isNewer ? [say.set.offered(stateIn(stable)), ...steps] : steps
   }
 }

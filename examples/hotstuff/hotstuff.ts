@@ -11,14 +11,12 @@ import {
   BlockSchema,
   type Chain,
   ChainSchema,
+  type State as Checkpoint,
   CommandSchema,
   HotStuff,
   type Kept,
   type Name,
   NameSchema,
-  type Offered,
-  type Proposed,
-  ProposedSchema,
   type Proven,
   ProvenSchema,
   RecordSchema
@@ -31,21 +29,24 @@ const WINDOW = 128
 
 interface State {
   view: number
-  /** The highest view that this node has asked for. */
-  asked: number
   /** In the paper: `vheight`, `b_lock` and `qc_high`. */
   voted: Name
   locked: Name
   high: Proven
   /** By id: what leaders have proposed, and what this node wants from others. */
   readonly blocks: Map<string, Kept>
-  /** The last proposal of this node. */
-  proposed: Proposed
+}
+interface Volatile {
+  /** The highest view that this node has asked for. */
+  asked: number
+  /** The last proposal of this node, and the last call that it has proposed in that view. */
+  proposed: { height: number; view: number; call: number }
   /** A checkpoint of others that this node had not reached. */
-  offered: Offered | undefined
+  offered: { state: Checkpoint; from: Array<number> } | undefined
 }
 interface Declared {
   readonly state: State
+  readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "blocks" | "views" | "checkpoints"
   readonly timers: "look"
@@ -131,12 +132,14 @@ export const HotStuffNode = HotStuff.protocol(
   {
     state: (): State => ({
       view: 0,
-      asked: 0,
       voted: GENESIS,
       locked: GENESIS,
       high: create(ProvenSchema, { chain: {} }),
-      blocks: new Map(),
-      proposed: create(ProposedSchema),
+      blocks: new Map()
+    }),
+    volatile: (): Volatile => ({
+      asked: 0,
+      proposed: { height: 0, view: 0, call: 0 },
       offered: undefined
     }),
     record: RecordSchema,
@@ -169,8 +172,8 @@ export const HotStuffNode = HotStuff.protocol(
         const waits = call > 0 && call === before.call
         const due = waits ? before.due : ended + 2 * count
         const again = arm("look", lookMs(view, moves.state), { applied, call, ended, due })
-        if (offered && offered.state!.index > applied && applied === before.applied)
-          return [again, fetch({ ...offered.state!, from: offered.from })]
+        if (offered && offered.state.index > applied && applied === before.applied)
+          return [again, fetch({ ...offered.state, from: offered.from })]
         const isLeftOut = waits && (ended === before.ended || ended >= due)
         return isLeftOut && asked <= view ? [again, ...ask(moves, view + 1)] : again
       }
@@ -260,10 +263,10 @@ export const HotStuffNode = HotStuff.protocol(
     decide: {
       ...blocks,
       each: [
-        ({ message, author, self, index, state, lanes, set, forward }) =>
+        ({ message, author, self, index, state, lanes, store, forward }) =>
           author !== self || index <= lanes.blocks.applied || state.blocks.has(key(message))
             ? []
-            : [set.block({ name: message }), forward.want(message, { to: "others" })],
+            : [store.block({ name: message }), forward.want(message, { to: "others" })],
         // onCommit
         ({ message, author, self, index, state, lanes, forward, apply, wait }) => {
           const { applied } = lanes.blocks

@@ -8,7 +8,8 @@ const BANK = 1
 
 export const Leases = Account.protocol(
   {
-    state: () => ({ number: 0, total: 0, leased: false }),
+    state: () => ({ number: 0, total: 0 }),
+    volatile: () => ({ leased: false }),
     record: AccountRecordSchema,
     timers: {
       // The holder may be slow, and not know that its time is over.

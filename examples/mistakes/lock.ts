@@ -2,12 +2,12 @@
  * A node enters once all have allowed it. Who has asked at an earlier time goes first.
  * @source Ricart and Agrawala, An optimal algorithm for mutual exclusion in computer networks, 1981
  */
-import { Exclusion, ExclusionRecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
+import { Exclusion } from "./gen/mistakes/v1/mistakes_quorate.ts"
 
 export const Lock = Exclusion.protocol(
   {
-    state: () => ({ clock: 0, asked: 0 }),
-    record: ExclusionRecordSchema
+    // The latest time that the node has seen, and the time of its own request.
+    volatile: () => ({ clock: 0, asked: 0 })
   },
   {
     enter: ({ state, set, forward }) => {

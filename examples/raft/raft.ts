@@ -17,6 +17,8 @@ interface State {
   /** The newest entries. Those above `last` are deleted. */
   readonly log: Map<number, Entry>
   last: number
+}
+interface Volatile {
   role: number
   /** The leader has appended the open calls up to this number. */
   appended: number
@@ -30,29 +32,22 @@ interface Received {
   readonly message: { readonly term: number }
   readonly state: ReadOnly<State>
   readonly store: { readonly currentTerm: (term: number) => Directive }
+  readonly set: { readonly role: (role: number) => Directive }
 }
 /** "If RPC contains term T > currentTerm: set currentTerm = T, convert to follower." */
-const follow = ({ message: { term }, state, store }: Received) =>
-  term > state.currentTerm ? store.currentTerm(term) : []
+const follow = ({ message: { term }, state, store, set }: Received) =>
+  term > state.currentTerm ? [store.currentTerm(term), set.role(FOLLOWER)] : []
 
 const terms = { lane: "terms", index: () => 1, round: (m: { term: number }) => m.term } as const
 
 export const RaftNode = Raft.protocol(
   {
-    state: (): State => ({
-      currentTerm: 0,
-      votedFor: 0,
-      log: new Map(),
-      last: 0,
-      role: FOLLOWER,
-      appended: 0
-    }),
+    state: (): State => ({ currentTerm: 0, votedFor: 0, log: new Map(), last: 0 }),
+    volatile: (): Volatile => ({ role: FOLLOWER, appended: 0 }),
     record: RecordSchema,
     // The other records replace the field of their name.
     evolve: {
-      currentTerm: (state, term) => {
-        Object.assign(state, { currentTerm: term, votedFor: 0, role: FOLLOWER })
-      },
+      currentTerm: (state, term) => void Object.assign(state, { currentTerm: term, votedFor: 0 }),
       entry: (state, entry) => {
         const { index, term } = entry
         if (index <= state.last && termAt(state, index) === term) return

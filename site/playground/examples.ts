@@ -142,8 +142,10 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
     title: "Two-phase commit (Bernstein et al., 1987)",
     files: fromPaper("twoPhases.ts", "twoPhases.test.ts", "transaction.ts"),
     mistake: [
+      ["state: (): {", "volatile: (): {"],
+      ["    evolve: (state, { committed }) => void (state.committed = committed),\n", ""],
       ["store,", "set,"],
-      ["store(outcome)", "set(outcome)"]
+      ["store(outcome)", "set.committed(outcome.committed)"]
     ],
     solution: "The coordinator does not log its decision, so it decides again after a restart."
   },

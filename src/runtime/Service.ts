@@ -86,6 +86,7 @@ export interface MakeProtocol<Self, M> {
     R = never,
     Q = never,
     Del extends DescMessage = never,
+    Vol extends object = never,
     P0 extends Value = Value,
     P1 extends Value = Value,
     P2 extends Value = Value,
@@ -100,10 +101,10 @@ export interface MakeProtocol<Self, M> {
     P11 extends Value = Value
   >(
     this: Complete<M, A>,
-    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del>,
+    stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol>,
     handlers: Handlers<
       M,
-      StatefulContext<M, State, Rec, L, T, Cmd, Q>,
+      StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol>,
       L,
       ToApplication<MessageInitShape<Cmd>, MessageInitShape<Del>>,
       A,
@@ -152,6 +153,8 @@ export type MethodsOf<Self> = Self extends {
 /** The declarations of a protocol, for the types of handlers that stand outside of it. */
 export interface Declaration {
   readonly state: unknown
+  /** The volatile state, if the protocol has any. */
+  readonly volatile?: object
   readonly record: DescMessage
   /** Names of the lanes. */
   readonly lanes: string
@@ -161,6 +164,7 @@ export interface Declaration {
   readonly command: DescMessage
   readonly query: unknown
 }
+type VolatileOf<D> = D extends { readonly volatile: infer Vol } ? Vol : never
 /**
  * The type of a handler that stands outside of its protocol, for example in a file of its own.
  * `Self`: the service; `D`: what the protocol declares; `K`: the method.
@@ -175,7 +179,8 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
     D["lanes"],
     D["timers"],
     MessageInitShape<D["command"]>,
-    D["query"]
+    D["query"],
+    VolatileOf<D>
   >,
   D["lanes"],
   ToApplication<MessageInitShape<D["command"]>, never>,
@@ -197,7 +202,8 @@ export type HookOf<Self, D extends Declaration, Event = unknown> = (
     D["lanes"],
     D["timers"],
     D["command"],
-    D["query"]
+    D["query"],
+    VolatileOf<D>
   > &
     Event
 ) => Step

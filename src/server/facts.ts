@@ -7,11 +7,9 @@ import type { NodeState } from "./engine.ts"
  */
 export const factsOf = (state: NodeState): ReadonlyArray<unknown> => [
   state.halted,
-  [...state.handlers.protocols.values()].map(({ state, logged, calls, waits }) => [
+  [...state.handlers.protocols.values()].map(({ state, calls, waits }) => [
     state,
     waits.facts,
-    // The same object until something was set that the log does not have.
-    logged === state ? undefined : logged,
     [...calls.after(0)].map(({ session, index, number }) => [session.key, index, number]),
     calls.ended
   ]),

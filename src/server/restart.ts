@@ -14,6 +14,7 @@ import {
 } from "./application.ts"
 import type { NodeState } from "./engine.ts"
 import { ProtocolLane } from "./lanes.ts"
+import { restoreDurable } from "./protocolState.ts"
 import { Session } from "./sessions.ts"
 import { deliver, evolve } from "./steps.ts"
 import type { LogEntry, LogRecord } from "./types/LogRecord.ts"
@@ -21,7 +22,7 @@ import { countVote } from "./votes.ts"
 
 /**
  * Returns one record with all that a restart needs, so that the log before it can go. It has no
- * early votes, Effects, routes, counters or what was only set, which a restart loses anyway.
+ * early votes, Effects, routes, counters or volatile state, which a restart loses anyway.
  * @throws NotPlain if the state of a protocol or an application is no plain data
  */
 export const checkpoint = (state: NodeState): LogRecord => {
@@ -43,8 +44,8 @@ export const checkpoint = (state: NodeState): LogRecord => {
   if (epoch.told !== undefined) entries.push(epoch.told)
   for (const session of sessions.table.values()) entries.push(...session.entries())
   for (const lane of lanes.values()) entries.push(lane.kept)
-  for (const [protocol, { logged }] of handlers.protocols) {
-    if (logged !== undefined) entries.push({ kind: "state", protocol, body: encodePlain(logged) })
+  for (const [protocol, { durable }] of handlers.protocols) {
+    if (durable !== undefined) entries.push({ kind: "state", protocol, body: encodePlain(durable) })
   }
   const applied = [...state.applications.values()].flatMap((application) => application.entries())
   const isDecided = ({ kind }: LogEntry): boolean => kind === "decided"
@@ -94,7 +95,7 @@ const replayEntry = (state: NodeState, entry: LogEntry): void => {
     }
     case "stored": {
       const protocol = handlers.protocols.get(entry.protocol)
-      return protocol && evolve(state, protocol, entry.body, true)
+      return protocol && evolve(state, protocol, entry.body)
     }
     case "epoch":
       state.epoch.advance(entry)
@@ -140,9 +141,7 @@ const replayEntry = (state: NodeState, entry: LogEntry): void => {
     case "state": {
       // A newer version of the node may not have the protocol any more.
       const protocol = handlers.protocols.get(entry.protocol)
-      if (protocol === undefined) return
-      protocol.logged = protocol.state = decodePlain(entry.body)
-      protocol.waits.watch(protocol.state)
+      return protocol && restoreDurable(protocol, decodePlain(entry.body))
     }
   }
 }

@@ -19,9 +19,9 @@ const counting = protocolOf(
   {
     add: [
       "multiparty",
-      ({ message, call, lanes, forward, set, refuse, system, self }: any) =>
+      ({ message, call, state, lanes, forward, set, refuse, system, self }: any) =>
         lanes.slots.last >= message.slot
-          ? [set({ noted: 1 }), forward.propose({ ...message, call: { ...call } })]
+          ? [set.noted(state.noted + 1), forward.propose({ ...message, call: { ...call } })]
           : refuse.redirect(system.members.find((node: number) => node !== self))
     ],
     propose: [
@@ -38,13 +38,12 @@ const counting = protocolOf(
     ]
   },
   {
-    state: () => ({ stored: 0, noted: 0, order: new Map([["stored", 0]]) }),
+    state: () => ({ stored: 0, order: new Map([["stored", 0]]) }),
+    volatile: () => ({ noted: 0 }),
     record: json,
-    evolve: (state, { stored = 0, noted = 0 }) => {
+    evolve: (state, { stored }) => {
       state.stored += stored
-      state.noted += noted
-      // A record stored after one that is set shows that the two states are separate.
-      state.order.set(stored > 0 ? "stored" : "noted", state.stored + 1000 * state.noted)
+      state.order.set("stored", state.stored + 1)
     },
     lanes: { slots: { window: 8 } },
     application: {

@@ -29,7 +29,7 @@ const COMMON: { readonly [name: string]: Make } = {
   "reply to another call": ({ reply }) => reply({ ok: 2 }, { call: other }),
   tentative: ({ reply }) => reply.tentative({ ok: 0 }, { call }),
   store: ({ store }) => store({ stored: 1 }),
-  set: ({ set }) => set({ noted: 1 }),
+  set: ({ set }) => set.noted(1),
   count: ({ count }) => count(signed),
   read: ({ read }) => read("r", { call: other, index: 1 }),
   arm: ({ arm }) => arm("retry", 50),
@@ -70,14 +70,15 @@ const effectsOf = (method: string, makes: ReadonlyArray<Make>) => {
       inSession: ["phase", run],
       next: ["phase", ({ wait }) => wait],
       inSlot: ["phase", { ...at("slots"), each: run }],
-      vote: ["phase", { ...at("slots"), each: ({ message, set }) => set({ voted: message.slot }) }],
+      vote: ["phase", { ...at("slots"), each: ({ message, set }) => set.voted(message.slot) }],
       echo: ["phase", { ...at("slots"), each: ({ wait }) => wait }],
       inNote: ["phase", { ...at("notes"), each: run }],
       noted: ["phase", { ...at("notes"), each: ({ wait }) => wait }],
       mark: ["phase", { ...at("marked"), each: ({ wait }) => wait }]
     },
     {
-      state: () => ({}),
+      state: () => ({ stored: 0 }),
+      volatile: () => ({ noted: 0, voted: 0 }),
       record: json,
       evolve: (state, record) => void Object.assign(state, record),
       lanes: {

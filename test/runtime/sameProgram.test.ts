@@ -22,8 +22,8 @@ const KvNode = Kv.protocol(
     read: ({ message, self, reply }) => reply({ labels: { [message.key]: `${self}` } }),
     info: ({ state, reply }) => reply({ labels: { hints: state.hints.join() } }),
     plain: ({ fail }) => fail("conflict", "taken"),
-    hint: ({ message, set }) => set(message),
-    tell: ({ message, set }) => set(message),
+    hint: ({ message, store }) => store(message),
+    tell: ({ message, store }) => store(message),
     accept: ({ message, forward }) => forward.learn(message),
     learn: {
       agreeOn: (m) => m.command,

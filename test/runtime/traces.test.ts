@@ -5,7 +5,7 @@ import * as Quorum from "../../src/quorum/Policy.ts"
 import { Member } from "../../src/runtime/node/Member.ts"
 import * as Replica from "../../src/runtime/node/Replica.ts"
 import * as Observe from "../../src/runtime/observe/Observe.ts"
-import { CommandSchema, NoteSchema, Slots } from "../plugin/golden/ts/slots/v1/slots_quorate.ts"
+import { CommandSchema, Slots } from "../plugin/golden/ts/slots/v1/slots_quorate.ts"
 import { PATIENT } from "../support/eventually.ts"
 import { MemoryDisk } from "../support/memoryDisk.ts"
 import { Proofs } from "../support/proving.ts"
@@ -39,11 +39,7 @@ const until = (what: () => boolean) =>
 /** Consensus on a log: node 1 leads, and proposes in the step of the request. */
 const Log = Slots.protocol(
   {
-    state: () => ({ next: 1 }),
-    record: NoteSchema,
-    evolve: (state, { next }) => {
-      state.next = next
-    },
+    volatile: () => ({ next: 1 }),
     lanes: { slots: { window: 8 } },
     application: {
       command: CommandSchema,
@@ -55,7 +51,7 @@ const Log = Slots.protocol(
     submit: ({ message, call, self, state, forward, refuse, set }) => {
       if (self !== 1) return refuse.redirect(1)
       const { next } = state
-      return [set({ next: next + 1 }), forward.accept({ slot: next, command: message, call })]
+      return [set.next(next + 1), forward.accept({ slot: next, command: message, call })]
     },
     accept: {
       lane: "slots",

@@ -2,6 +2,7 @@
 import { expect, it } from "vitest"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import { forgetful } from "../support/forgetful.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 
 const { spec } = CounterNode
@@ -35,11 +36,9 @@ it("a promise that is on disk lets nothing else be chosen", () => {
 })
 
 it("a promise that is forgotten lets two proposals be chosen", () => {
-  const methods = spec.methods.map((method) => {
-    if (method.name !== "prepare") return method
-    const { each, ...rest } = method.handler as any
-    const noted = (context: any) => Object.create(context, { store: { value: context.set } })
-    return { ...method, handler: { ...rest, each: (context: any) => each(noted(context)) } }
+  // The node falls back to the ballot of the last proposal that it accepted.
+  const broken = forgetful(spec, (state) => {
+    state.promised = Math.max(0, ...Array.from(state.accepted.values(), (it: any) => it.ballot))
   })
-  expect(secondSlot({ ...spec, methods })).toEqual(["1: 1", "2: 0", "3: 0"])
+  expect(secondSlot(broken)).toEqual(["1: 1", "2: 0", "3: 0"])
 })

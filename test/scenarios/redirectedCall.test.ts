@@ -25,7 +25,7 @@ const led = protocolOf(
             : lanes.slots.last < state.next
               ? refuse.overloaded()
               : [
-                  set({ pending: call.key, slot: state.next }),
+                  set.pending(new Set(state.pending).add(call.key)),
                   forward.accept({
                     ...message,
                     slot: state.next,
@@ -67,11 +67,11 @@ const led = protocolOf(
     ]
   },
   {
-    state: () => ({ leader: 1, next: 1, pending: new Set<string>() }),
+    state: () => ({ leader: 1, next: 1 }),
+    volatile: () => ({ pending: new Set<string>() }),
     record: json,
     evolve: (state, record) => {
       if (record.leader !== undefined) state.leader = record.leader
-      if (record.pending !== undefined) state.pending.add(record.pending)
       if (record.slot !== undefined) state.next = Math.max(state.next, record.slot + 1)
     },
     lanes: { slots: { window: 8 } },

@@ -19,7 +19,7 @@ interface Pair {
 /** Ways to write both fields. Only the first does not throw. */
 const both = (context: any, { to, how }: { to: number; how?: string }): unknown => {
   if (how === "write") context.state.left = to
-  const left = context[how === "set" ? "set" : "store"]({ left: to })
+  const left = how === "set" ? context.set.touched(true) : context.store({ left: to })
   if (how === "throw" || how === "set") throw new Error("between the two")
   if (how === "mistake") return [left, { kind: "store" }, context.forward.nobody?.() ?? null]
   if (how === "effect") return { effect: () => ({ failure: "between the two" }) }
@@ -82,7 +82,7 @@ const pairs = (more: StatefulSpec = {}): ProtocolSpec =>
 class One extends SteppedGroup {
   private calls = 0
 
-  constructor(spec = pairs()) {
+  constructor(spec = pairs({ volatile: () => ({ touched: false }) })) {
     super(spec, 1, "crash")
   }
   ask(method: string, message: object): void {

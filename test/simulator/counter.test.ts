@@ -6,6 +6,7 @@ import { CounterNode } from "../../examples/counter/counter.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import type { MethodSpec, ProtocolSpec } from "../../src/server/types/Protocol.ts"
 import { choicesOf, type SimulateOptions, Simulation } from "../../src/testing/index.ts"
+import { forgetful } from "../support/forgetful.ts"
 import { seedsOf } from "../support/seeds.ts"
 import { firstFailure, quorumOneShort } from "./support.ts"
 
@@ -91,7 +92,11 @@ describe("finds a leader", () => {
       adopting((all) => all.map((p) => ({ ...p, ballot: 1_000_000 - p.ballot }))),
       164
     ],
-    ["of nodes that forget what they accepted", given("accept", "store", ({ set }) => set), 145],
+    [
+      "of nodes that forget what they accepted",
+      forgetful(spec, (state) => state.accepted.clear()),
+      145
+    ],
     [
       "of nodes that accept what they promised not to",
       given("accept", "state", ({ state }) => ({ ...state, promised: 0 })),

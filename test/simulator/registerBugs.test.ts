@@ -19,17 +19,11 @@ const writeWithAnOldTimestamp = (value: string) =>
   })
 
 const ForgetfulNode = Register.protocol(
-  {
-    state: () => ({ newest: create(StampedSchema) }),
-    record: StampedSchema,
-    evolve: (state, stored) => {
-      state.newest = stored
-    }
-  },
+  { volatile: () => ({ newest: create(StampedSchema) }) },
   {
     query: ({ state, reply }) => reply(state.newest),
     update: ({ message, state, set, reply }) =>
-      isNewer(message, state.newest) ? [set(message), reply({})] : reply({})
+      isNewer(message, state.newest) ? [set.newest(message), reply({})] : reply({})
   }
 )
 

@@ -16,7 +16,7 @@ export const counterOf = (window: number): ProtocolSpec =>
               : state.next > lanes.slots.last
                 ? refuse.overloaded()
                 : [
-                    set({ pending: call.key }),
+                    set.pending(new Set(state.pending).add(call.key)),
                     forward.accept({
                       slot: state.next,
                       by: message.by,
@@ -53,10 +53,10 @@ export const counterOf = (window: number): ProtocolSpec =>
       ]
     },
     {
-      state: () => ({ next: 1, pending: new Set<string>() }),
+      state: () => ({ next: 1 }),
+      volatile: () => ({ pending: new Set<string>() }),
       record: json,
       evolve: (state, record) => {
-        if (record.pending !== undefined) state.pending.add(record.pending)
         if (record.slot !== undefined) state.next = Math.max(state.next, record.slot + 1)
       },
       lanes: { slots: { window } },

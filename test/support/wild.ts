@@ -43,7 +43,7 @@ const anything = (c: any): unknown => {
     case "store":
       return [
         { kind: "store", record: { n: 1 } },
-        { kind: "set", record: message.junk ?? {} }
+        { kind: "set", field: "junk", value: message.junk }
       ]
     case "refuseOdd":
       return { kind: "refuse", code: message.junk, node: message.slot }
@@ -123,6 +123,7 @@ const wild: ProtocolSpec = protocolOf(
   },
   {
     state: () => ({ n: 0 }),
+    volatile: () => ({ junk: undefined }),
     record: json,
     evolve: (state, record) => (state.n += record.n ?? 0),
     lanes: {

@@ -39,6 +39,7 @@ export const Bracha = ReliableBroadcast.protocol({
 export const keyed = Slots.protocol(
   {
     state: () => ({ next: 1 }),
+    volatile: () => ({ asked: 0 }),
     record: NoteSchema,
     evolve: (state, record) => {
       //? state record
@@ -60,7 +61,7 @@ export const keyed = Slots.protocol(
       //? context
       const free = context.lanes.slots.last > 0
       //? slots last
-      return free ? context.set({ next: 1 }) : context.wait
+      return free ? context.set.asked(1) : context.wait
       //? set
     },
     accept: { lane: "slots", index: (m) => m.slot, each: idle },

@@ -16,7 +16,7 @@ const FILES = {
   "negativeTimers.ts": 10,
   "negativeApplications.ts": 10,
   "negativeReplicated.ts": 6,
-  "negativeRecords.ts": 5
+  "negativeRecords.ts": 7
 }
 const EXPECTED = /^\s*\/\/ @ts-expect-error (?<reason>.+)$/
 

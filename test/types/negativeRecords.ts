@@ -19,10 +19,12 @@ const evolve = { accepted: change, chosen: change }
 Decree.protocol(
   {
     ...base,
+    volatile: () => ({ asked: 0 }),
     evolve: {
       // @ts-expect-error Property 'ballt' does not exist on type 'Proposal'. Did you mean 'ballot'?
       accepted: (state, proposal) => void (state.promised = proposal.ballt),
-      chosen: change
+      // @ts-expect-error Property 'asked' does not exist: evolve cannot access volatile state
+      chosen: (state) => void state.asked
     }
   },
   {
@@ -30,7 +32,9 @@ Decree.protocol(
       // @ts-expect-error Property 'promissed' does not exist. Did you mean 'promised'?
       store.promissed(1)
       // @ts-expect-error Argument of type 'string' is not assignable to parameter of type 'number'
-      set.promised("1")
+      set.asked("1")
+      // @ts-expect-error Property 'promised' does not exist: set cannot write durable state
+      set.promised(1)
       return store.accepted({ ballot: 1 })
     },
     ...rest

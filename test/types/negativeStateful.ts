@@ -32,7 +32,7 @@ export const withState = ReliableBroadcast.protocol(
     }
   },
   {
-    broadcast: ({ message, forward, state, store, set, ...context }) => {
+    broadcast: ({ message, forward, state, store, ...context }) => {
       is<(typeof state)["seen"], ReadonlyMap<string, number>>(true)
       is<(typeof state)["last"]["bytes"], Uint8Array<ArrayBuffer>>(true)
       // @ts-expect-error a handler cannot assign to the state
@@ -46,10 +46,10 @@ export const withState = ReliableBroadcast.protocol(
       // @ts-expect-error 'slotx' does not exist in type 'MessageInit<Slot>'
       store({ slotx: 1 })
       // @ts-expect-error Type 'bigint' is not assignable to type 'number'
-      set({ slot: 1n })
+      store({ slot: 1n })
       // @ts-expect-error Property 'arm' does not exist
       context.arm
-      const step = [store({ slot: 1 }), set({}), forward.echo(message)]
+      const step = [store({ slot: 1 }), store({}), forward.echo(message)]
       return Effect.as(
         Audit.use((a) => a.ok),
         step
@@ -106,7 +106,7 @@ export const keyed = Slots.protocol(
     }
   },
   {
-    submit: ({ message, call, state, lanes, refuse, set, forward, wait, ...context }) => {
+    submit: ({ message, call, state, lanes, refuse, store, forward, wait, ...context }) => {
       // @ts-expect-error Property 'slot' does not exist on type '{ readonly slots: LaneView, … }'
       lanes.slot
       // @ts-expect-error Property 'apply' does not exist: nothing is decided when a call comes
@@ -114,7 +114,7 @@ export const keyed = Slots.protocol(
       if (state.pending.has(call.key)) return wait
       if (state.next > lanes.slots.last) return refuse.overloaded()
       const proposal = { ballot: state.leading, slot: state.next, command: message, call }
-      return [set({ next: state.next + 1 }), forward.accept(proposal)]
+      return [store({ next: state.next + 1 }), forward.accept(proposal)]
     },
     accept: {
       lane: "slots",

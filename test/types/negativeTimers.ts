@@ -24,12 +24,12 @@ export const timed = Slots.protocol(
       state.leading = record.next
     },
     lanes: { slots: { window: 256 } },
-    booted: ({ state, arm, set, ...context }) => {
+    booted: ({ state, arm, store, ...context }) => {
       is<typeof state, { readonly self: number; readonly leading: number }>(true)
       // @ts-expect-error "silenc" is no timer
       arm("silenc", 500)
       // @ts-expect-error 'nest' does not exist in type 'MessageInit<Note>'
-      set({ nest: 1 })
+      store({ nest: 1 })
       // @ts-expect-error no call is at hand
       context.reply
       // @ts-expect-error no message came

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file paxos/v1/paxos.proto.
  */
 export const file_paxos_v1_paxos: GenFile = /*@__PURE__*/
-  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBIl0KCFF1ZXN0aW9uEhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEg8KB29yZGVyZWQYBCABKAgihAEKBVJlcGx5Eg0KBXBsYWNlGAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIOCgZzaWxlbnQYAyABKAgSFgoIcHJvbWlzZWQYBCABKAFCBJjkGAESHgoFc3RhdGUYBSABKAsyDy5wYXhvcy52MS5TdGF0ZRIOCgZ5aWVsZHMYBiABKAgiOwoFU3RhdGUSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIkYKBkJhbGxvdBIUCgZiYWxsb3QYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARISCgRvdmVyGAMgASgBQgSY5BgBIkYKCFJlcG9ydGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghwcm9wb3NhbBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsIlYKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghhY2NlcHRlZBgCIAMoCzISLnBheG9zLnYxLkFjY2VwdGVkEg4KBmZpZWxkcxgDIAMoByI2CgxBbm5vdW5jZW1lbnQSFgoIcmVzdGFydHMYASABKAFCBJjkGAESDgoGZmllbGRzGAIgAygHIiwKBkRpZ2VzdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCK1BAoGUmVjb3JkEhgKCHByb21pc2VkGAEgASgBQgSY5BgBSAASJgoIYWNjZXB0ZWQYAiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbEgAEhUKBWFza2VkGAMgASgBQgSY5BgBSAASFgoGYXNraW5nGAQgASgBQgSY5BgBSAASGQoJcHJlcGFyaW5nGAUgASgBQgSY5BgBSAASJgoIcmVwb3J0ZWQYBiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbEgAEhoKCmxlYWRzX2Zyb20YByABKAFCBJjkGAFIABImCghwcm9wb3NlZBgIIAEoCzISLnBheG9zLnYxLlByb3Bvc2VkSAASIAoGbG9va2VkGAkgASgLMg4ucGF4b3MudjEuTG9va0gAEhkKCWtlcHRfZnJvbRgKIAEoAUIEmOQYAUgAEhUKC2ZvbGxvd2VkX21zGAsgASgBSAASHgoEc2VudBgMIAEoCzIOLnBheG9zLnYxLlNlbnRIABIUCgRvdmVyGA0gASgBQgSY5BgBSAASEQoHYnVzeV9tcxgOIAEoAUgAEhgKCHJlc3RhcnRzGA8gASgBQgSY5BgBSAASHwoDb3duGBAgASgLMhAucGF4b3MudjEuRmllbGRzSAASIwoHbGFja2luZxgRIAEoCzIQLnBheG9zLnYxLkZpZWxkc0gAEhgKCGRpZ2VzdGVkGBIgASgBQgSY5BgBSAASEgoIZGlzcHV0ZWQYEyABKAhIAEIICgZyZWNvcmQiJgoGRmllbGRzEgwKBG5vZGUYASABKA0SDgoGZmllbGRzGAIgAygHIjIKCFByb3Bvc2VkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVhdF9tcxgCIAEoASItCgRTZW50EhIKBHNsb3QYASABKAFCBJjkGAESEQoJdXB0aW1lX21zGAIgASgBIjEKBExvb2sSFQoHYXBwbGllZBgBIAEoAUIEmOQYARISCgRpZGxlGAIgASgBQgSY5BgBIlwKCk5vZGVTdGF0dXMSDgoGbGVhZGVyGAEgASgNEhYKCGFjY2VwdGVkGAIgASgBQgSY5BgBEhUKB2FwcGxpZWQYAyABKAFCBJjkGAESDwoHdmVyc2lvbhgEIAEoCTLLBwoFUGF4b3MSQQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIM+OMYBYLkGARub25lEjQKBFJlYWQSDy5wYXhvcy52MS5RdWVyeRoSLnF1b3JhdGUudjEuUmVzdWx0IgeQAgH44xgEEj8KBlN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULnBheG9zLnYxLk5vZGVTdGF0dXMiB5ACAfjjGAQSPAoETGVhZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYARJDCgZBY2NlcHQSEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIN+OMYBoLkGAVMZWFybhJDCgVMZWFybhISLnBheG9zLnYxLkFjY2VwdGVkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkNob3NlbhJMCgNBc2sSEi5wYXhvcy52MS5RdWVzdGlvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZDaG9zZW6C5BgHUHJlVm90ZRJCCgZDaG9zZW4SEi5wYXhvcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkMKB1ByZVZvdGUSDy5wYXhvcy52MS5SZXBseRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcmVwYXJlEk4KB1ByZXBhcmUSEC5wYXhvcy52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiGfjjGAaC5BgGUmVwb3J0guQYB1Byb21pc2USQgoGUmVwb3J0EhIucGF4b3MudjEuUmVwb3J0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJFCgdQcm9taXNlEhIucGF4b3MudjEuUHJvbWlzZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQWNjZXB0EkgKCEFubm91bmNlEhYucGF4b3MudjEuQW5ub3VuY2VtZW50GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSRAoKQ2hlY2twb2ludBIQLnBheG9zLnYxLkRpZ2VzdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
+  fileDesc("ChRwYXhvcy92MS9wYXhvcy5wcm90bxIIcGF4b3MudjEiOAoFUXVlcnkSDwoHY29udGVudBgBIAEoDBIOCgZsYXRlc3QYAiABKAgSDgoGbGVhc2VkGAMgASgIIkMKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEg0KBWJhdGNoGAMgASgMIjQKCEFjY2VwdGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBIl0KCFF1ZXN0aW9uEhQKBm51bWJlchgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEhYKCHByb21pc2VkGAMgASgBQgSY5BgBEg8KB29yZGVyZWQYBCABKAgihAEKBVJlcGx5Eg0KBXBsYWNlGAEgASgNEhQKBm51bWJlchgCIAEoAUIEmOQYARIOCgZzaWxlbnQYAyABKAgSFgoIcHJvbWlzZWQYBCABKAFCBJjkGAESHgoFc3RhdGUYBSABKAsyDy5wYXhvcy52MS5TdGF0ZRIOCgZ5aWVsZHMYBiABKAgiOwoFU3RhdGUSEgoEc2xvdBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIkYKBkJhbGxvdBIUCgZiYWxsb3QYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARISCgRvdmVyGAMgASgBQgSY5BgBIkYKCFJlcG9ydGVkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghwcm9wb3NhbBgCIAEoCzISLnBheG9zLnYxLlByb3Bvc2FsIlYKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARIkCghhY2NlcHRlZBgCIAMoCzISLnBheG9zLnYxLkFjY2VwdGVkEg4KBmZpZWxkcxgDIAMoByI2CgxBbm5vdW5jZW1lbnQSFgoIcmVzdGFydHMYASABKAFCBJjkGAESDgoGZmllbGRzGAIgAygHIiwKBkRpZ2VzdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmRpZ2VzdBgCIAEoDCKgAQoGUmVjb3JkEhgKCHByb21pc2VkGAEgASgBQgSY5BgBSAASJgoIYWNjZXB0ZWQYAiABKAsyEi5wYXhvcy52MS5Qcm9wb3NhbEgAEhUKBWFza2VkGAMgASgBQgSY5BgBSAASGQoJa2VwdF9mcm9tGAogASgBQgSY5BgBSAASGAoIcmVzdGFydHMYDyABKAFCBJjkGAFIAEIICgZyZWNvcmQiXAoKTm9kZVN0YXR1cxIOCgZsZWFkZXIYASABKA0SFgoIYWNjZXB0ZWQYAiABKAFCBJjkGAESFQoHYXBwbGllZBgDIAEoAUIEmOQYARIPCgd2ZXJzaW9uGAQgASgJMssHCgVQYXhvcxJBCgZTdWJtaXQSFS5xdW9yYXRlLnYxLk9wZXJhdGlvbhoSLnF1b3JhdGUudjEuUmVzdWx0Igz44xgFguQYBG5vbmUSNAoEUmVhZBIPLnBheG9zLnYxLlF1ZXJ5GhIucXVvcmF0ZS52MS5SZXN1bHQiB5ACAfjjGAQSPwoGU3RhdHVzEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhQucGF4b3MudjEuTm9kZVN0YXR1cyIHkAIB+OMYBBI8CgRMZWFkEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgBEkMKBkFjY2VwdBISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig344xgGguQYBUxlYXJuEkMKBUxlYXJuEhIucGF4b3MudjEuQWNjZXB0ZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuEkwKA0FzaxISLnBheG9zLnYxLlF1ZXN0aW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihn44xgGguQYBkNob3NlboLkGAdQcmVWb3RlEkIKBkNob3NlbhISLnBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSQwoHUHJlVm90ZRIPLnBheG9zLnYxLlJlcGx5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig/44xgGguQYB1ByZXBhcmUSTgoHUHJlcGFyZRIQLnBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIZ+OMYBoLkGAZSZXBvcnSC5BgHUHJvbWlzZRJCCgZSZXBvcnQSEi5wYXhvcy52MS5SZXBvcnRlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkUKB1Byb21pc2USEi5wYXhvcy52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSSAoIQW5ub3VuY2USFi5wYXhvcy52MS5Bbm5vdW5jZW1lbnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJECgpDaGVja3BvaW50EhAucGF4b3MudjEuRGlnZXN0GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options]);
 
 /**
  * An operation that changes nothing.
@@ -374,7 +374,7 @@ export type Record = Message<"paxos.v1.Record"> & {
    */
   record: {
     /**
-     * Logged: this node accepts nothing below the ballot.
+     * This node accepts nothing below the ballot.
      *
      * @generated from field: double promised = 1;
      */
@@ -382,7 +382,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     case: "promised";
   } | {
     /**
-     * Logged: this node has accepted the proposal.
+     * This node has accepted the proposal.
      *
      * @generated from field: paxos.v1.Proposal accepted = 2;
      */
@@ -390,7 +390,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     case: "accepted";
   } | {
     /**
-     * Logged: the number of this node's last question.
+     * The number of this node's last question.
      *
      * @generated from field: double asked = 3;
      */
@@ -398,53 +398,7 @@ export type Record = Message<"paxos.v1.Record"> & {
     case: "asked";
   } | {
     /**
-     * Not logged: this node waits for answers to the question, or for promises in the ballot.
-     *
-     * @generated from field: double asking = 4;
-     */
-    value: number;
-    case: "asking";
-  } | {
-    /**
-     * @generated from field: double preparing = 5;
-     */
-    value: number;
-    case: "preparing";
-  } | {
-    /**
-     * Not logged: another node has accepted the proposal.
-     *
-     * @generated from field: paxos.v1.Proposal reported = 6;
-     */
-    value: Proposal;
-    case: "reported";
-  } | {
-    /**
-     * Not logged: this node leads, and proposes this slot next.
-     *
-     * @generated from field: double leads_from = 7;
-     */
-    value: number;
-    case: "leadsFrom";
-  } | {
-    /**
-     * Not logged: the last proposal of the leader.
-     *
-     * @generated from field: paxos.v1.Proposed proposed = 8;
-     */
-    value: Proposed;
-    case: "proposed";
-  } | {
-    /**
-     * Not logged: what the last look has found.
-     *
-     * @generated from field: paxos.v1.Look looked = 9;
-     */
-    value: Look;
-    case: "looked";
-  } | {
-    /**
-     * Logged: this node has forgotten the slots below this one.
+     * This node has forgotten the slots below this one.
      *
      * @generated from field: double kept_from = 10;
      */
@@ -452,70 +406,12 @@ export type Record = Message<"paxos.v1.Record"> & {
     case: "keptFrom";
   } | {
     /**
-     * Not logged: see lease.ts.
-     *
-     * @generated from field: double followed_ms = 11;
-     */
-    value: number;
-    case: "followedMs";
-  } | {
-    /**
-     * @generated from field: paxos.v1.Sent sent = 12;
-     */
-    value: Sent;
-    case: "sent";
-  } | {
-    /**
-     * Not logged: the leader has made room for this node, and has promised this ballot.
-     *
-     * @generated from field: double over = 13;
-     */
-    value: number;
-    case: "over";
-  } | {
-    /**
-     * Not logged: see rest.ts.
-     *
-     * @generated from field: double busy_ms = 14;
-     */
-    value: number;
-    case: "busyMs";
-  } | {
-    /**
-     * Logged: how many times this node has restarted.
+     * How many times this node has restarted.
      *
      * @generated from field: double restarts = 15;
      */
     value: number;
     case: "restarts";
-  } | {
-    /**
-     * Not logged: the fields that this node knows, and those of them that another node lacks.
-     *
-     * @generated from field: paxos.v1.Fields own = 16;
-     */
-    value: Fields;
-    case: "own";
-  } | {
-    /**
-     * @generated from field: paxos.v1.Fields lacking = 17;
-     */
-    value: Fields;
-    case: "lacking";
-  } | {
-    /**
-     * Not logged: see digests.ts.
-     *
-     * @generated from field: double digested = 18;
-     */
-    value: number;
-    case: "digested";
-  } | {
-    /**
-     * @generated from field: bool disputed = 19;
-     */
-    value: boolean;
-    case: "disputed";
   } | { case: undefined; value?: undefined };
 };
 
@@ -525,102 +421,6 @@ export type Record = Message<"paxos.v1.Record"> & {
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
   messageDesc(file_paxos_v1_paxos, 11);
-
-/**
- * @generated from message paxos.v1.Fields
- */
-export type Fields = Message<"paxos.v1.Fields"> & {
-  /**
-   * @generated from field: uint32 node = 1;
-   */
-  node: number;
-
-  /**
-   * @generated from field: repeated fixed32 fields = 2;
-   */
-  fields: number[];
-};
-
-/**
- * Describes the message paxos.v1.Fields.
- * Use `create(FieldsSchema)` to create a new message.
- */
-export const FieldsSchema: GenMessage<Fields> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 12);
-
-/**
- * @generated from message paxos.v1.Proposed
- */
-export type Proposed = Message<"paxos.v1.Proposed"> & {
-  /**
-   * The leader has proposed the open calls up to this number.
-   *
-   * @generated from field: double last_call = 1;
-   */
-  lastCall: number;
-
-  /**
-   * @generated from field: double at_ms = 2;
-   */
-  atMs: number;
-};
-
-/**
- * Describes the message paxos.v1.Proposed.
- * Use `create(ProposedSchema)` to create a new message.
- */
-export const ProposedSchema: GenMessage<Proposed> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 13);
-
-/**
- * When the leader sent a proposal, in milliseconds since it started.
- *
- * @generated from message paxos.v1.Sent
- */
-export type Sent = Message<"paxos.v1.Sent"> & {
-  /**
-   * @generated from field: double slot = 1;
-   */
-  slot: number;
-
-  /**
-   * @generated from field: double uptime_ms = 2;
-   */
-  uptimeMs: number;
-};
-
-/**
- * Describes the message paxos.v1.Sent.
- * Use `create(SentSchema)` to create a new message.
- */
-export const SentSchema: GenMessage<Sent> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 14);
-
-/**
- * @generated from message paxos.v1.Look
- */
-export type Look = Message<"paxos.v1.Look"> & {
-  /**
-   * The last slot that the node had run.
-   *
-   * @generated from field: double applied = 1;
-   */
-  applied: number;
-
-  /**
-   * How many looks in a row have found nothing new.
-   *
-   * @generated from field: double idle = 2;
-   */
-  idle: number;
-};
-
-/**
- * Describes the message paxos.v1.Look.
- * Use `create(LookSchema)` to create a new message.
- */
-export const LookSchema: GenMessage<Look> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 15);
 
 /**
  * @generated from message paxos.v1.NodeStatus
@@ -658,7 +458,7 @@ export type NodeStatus = Message<"paxos.v1.NodeStatus"> & {
  * Use `create(NodeStatusSchema)` to create a new message.
  */
 export const NodeStatusSchema: GenMessage<NodeStatus> = /*@__PURE__*/
-  messageDesc(file_paxos_v1_paxos, 16);
+  messageDesc(file_paxos_v1_paxos, 12);
 
 /**
  * Multi-Paxos. A leader gives each batch of operations a slot. Nodes tell each other, all to all,

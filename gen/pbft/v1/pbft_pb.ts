@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASJlCgdBd2FpdGVkEhcKCWxhc3RfY2FsbBgBIAEoAUIEmOQYARINCgVsb29rcxgCIAEoDRIVCgdhcHBsaWVkGAMgASgBQgSY5BgBEhsKBHBhY2UYBCABKAsyDS5wYmZ0LnYxLlBhY2UiZAoEUGFjZRITCgVlbmRlZBgBIAEoAUIEmOQYARIMCgRtb3N0GAIgASgNEgwKBG9wZW4YAyABKA0SDQoFbG9va3MYBCABKA0SDAoEc2xvdxgFIAEoCBIOCgZ3YWl0ZWQYBiABKA0iMgoIUHJvcG9zZWQSFwoJbGFzdF9jYWxsGAEgASgBQgSY5BgBEg0KBWF0X21zGAIgASgBItwDCgZSZWNvcmQSJQoIYWNjZXB0ZWQYASABKAsyES5wYmZ0LnYxLkFjY2VwdGVkSAASKwoIcHJlcGFyZWQYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlSAASKQoGc3RhYmxlGAMgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEhgKCGxlZnRfZm9yGAQgASgBQgSY5BgBSAASHgoFYmVndW4YBSABKAsyDS5wYmZ0LnYxLlZpZXdIABIXCgdyZWxheWVkGAYgASgBQgSY5BgBSAASJQoIcHJvcG9zZWQYByABKAsyES5wYmZ0LnYxLlByb3Bvc2VkSAASIQoGd2FudGVkGAggASgLMg8ucGJmdC52MS5DaG9pY2VIABIjCgdhd2FpdGVkGAkgASgLMhAucGJmdC52MS5Bd2FpdGVkSAASKgoHb2ZmZXJlZBgKIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghnYXRoZXJlZBgLIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyjQgKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlElMKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZRJCCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lElEKB1ByZXBhcmUSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAESPwoGQ29tbWl0Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI9CgRXYW50Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgER2l2ZRI/CgRHaXZlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkYKCkNoZWNrcG9pbnQSDi5wYmZ0LnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBElgKClZpZXdDaGFuZ2USDy5wYmZ0LnYxLkNoYW5nZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIh+OMYBoLkGApWaWV3Q2hhbmdlguQYB05ld1ZpZXeI5BgBEkEKB05ld1ZpZXcSEC5wYmZ0LnYxLkNoYW5nZXMaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEV2FudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASKnAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghsZWZ0X2ZvchgEIAEoAUIEmOQYAUgAEh4KBWJlZ3VuGAUgASgLMg0ucGJmdC52MS5WaWV3SAASFwoHcmVsYXllZBgGIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyjQgKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlElMKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZRJCCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lElEKB1ByZXBhcmUSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAESPwoGQ29tbWl0Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI9CgRXYW50Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgER2l2ZRI/CgRHaXZlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkYKCkNoZWNrcG9pbnQSDi5wYmZ0LnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBElgKClZpZXdDaGFuZ2USDy5wYmZ0LnYxLkNoYW5nZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIh+OMYBoLkGApWaWV3Q2hhbmdlguQYB05ld1ZpZXeI5BgBEkEKB05ld1ZpZXcSEC5wYmZ0LnYxLkNoYW5nZXMaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEV2FudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -378,124 +378,6 @@ export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 11);
 
 /**
- * What a node was waiting for when it last looked.
- *
- * @generated from message pbft.v1.Awaited
- */
-export type Awaited = Message<"pbft.v1.Awaited"> & {
-  /**
-   * The primary owes the open calls up to this number.
-   *
-   * @generated from field: double last_call = 1;
-   */
-  lastCall: number;
-
-  /**
-   * How often the node had seen before that it does.
-   *
-   * @generated from field: uint32 looks = 2;
-   */
-  looks: number;
-
-  /**
-   * The last slot that had run.
-   *
-   * @generated from field: double applied = 3;
-   */
-  applied: number;
-
-  /**
-   * @generated from field: pbft.v1.Pace pace = 4;
-   */
-  pace?: Pace | undefined;
-};
-
-/**
- * Describes the message pbft.v1.Awaited.
- * Use `create(AwaitedSchema)` to create a new message.
- */
-export const AwaitedSchema: GenMessage<Awaited> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 12);
-
-/**
- * How fast calls end.
- *
- * @generated from message pbft.v1.Pace
- */
-export type Pace = Message<"pbft.v1.Pace"> & {
-  /**
-   * Calls that had ended when the node began to count.
-   *
-   * @generated from field: double ended = 1;
-   */
-  ended: number;
-
-  /**
-   * The most calls that ended in two seconds, and the sum of those open at each look then.
-   *
-   * @generated from field: uint32 most = 2;
-   */
-  most: number;
-
-  /**
-   * @generated from field: uint32 open = 3;
-   */
-  open: number;
-
-  /**
-   * Looks since then, all with open calls.
-   *
-   * @generated from field: uint32 looks = 4;
-   */
-  looks: number;
-
-  /**
-   * Far fewer calls ended in the last two seconds, although as many were open.
-   *
-   * @generated from field: bool slow = 5;
-   */
-  slow: boolean;
-
-  /**
-   * The sum of the calls that were open at each of these looks.
-   *
-   * @generated from field: uint32 waited = 6;
-   */
-  waited: number;
-};
-
-/**
- * Describes the message pbft.v1.Pace.
- * Use `create(PaceSchema)` to create a new message.
- */
-export const PaceSchema: GenMessage<Pace> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 13);
-
-/**
- * @generated from message pbft.v1.Proposed
- */
-export type Proposed = Message<"pbft.v1.Proposed"> & {
-  /**
-   * The primary has proposed the open calls up to this number.
-   *
-   * @generated from field: double last_call = 1;
-   */
-  lastCall: number;
-
-  /**
-   * @generated from field: double at_ms = 2;
-   */
-  atMs: number;
-};
-
-/**
- * Describes the message pbft.v1.Proposed.
- * Use `create(ProposedSchema)` to create a new message.
- */
-export const ProposedSchema: GenMessage<Proposed> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 14);
-
-/**
  * One change of a node's state.
  *
  * @generated from message pbft.v1.Record
@@ -554,46 +436,6 @@ export type Record = Message<"pbft.v1.Record"> & {
     case: "relayed";
   } | {
     /**
-     * Noted: the last proposal of the primary.
-     *
-     * @generated from field: pbft.v1.Proposed proposed = 7;
-     */
-    value: Proposed;
-    case: "proposed";
-  } | {
-    /**
-     * Noted: the node lacks this batch.
-     *
-     * @generated from field: pbft.v1.Choice wanted = 8;
-     */
-    value: Choice;
-    case: "wanted";
-  } | {
-    /**
-     * Noted.
-     *
-     * @generated from field: pbft.v1.Awaited awaited = 9;
-     */
-    value: Awaited;
-    case: "awaited";
-  } | {
-    /**
-     * Noted: a correct node has this state.
-     *
-     * @generated from field: quorate.v1.Certificate offered = 10;
-     */
-    value: Certificate;
-    case: "offered";
-  } | {
-    /**
-     * Noted: a quorum takes part in no view below this one.
-     *
-     * @generated from field: double gathered = 11;
-     */
-    value: number;
-    case: "gathered";
-  } | {
-    /**
      * Stored: another node gave this batch.
      *
      * @generated from field: pbft.v1.Accepted given = 12;
@@ -616,7 +458,7 @@ export type Record = Message<"pbft.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 15);
+  messageDesc(file_pbft_v1_pbft, 12);
 
 /**
  * Practical Byzantine fault tolerance (Castro and Liskov, OSDI 1999). The group runs the operations

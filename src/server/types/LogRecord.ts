@@ -134,7 +134,7 @@ export interface LaneKept {
   /** Finished above `firstUnfinished`, rising. */
   readonly ahead: ReadonlyArray<number>
 }
-/** A protocol's state, as plain data, without what was only `set`. */
+/** A protocol's durable state, as plain data. */
 export interface StateKept {
   readonly kind: "state"
   readonly protocol: MethodId

@@ -1,10 +1,12 @@
 /** Plants bugs into PBFT, while one of the nodes is Byzantine. */
+
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { type Attack, type Decorate, Exhaustive } from "quorate/testing"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
+import { startTimer } from "../../../apps/pbft/viewTimer.ts"
 import { ChangeSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { withSlots } from "../../../tools/protocols.ts"
@@ -67,7 +69,10 @@ export const seeing =
 /** A node leaves its view at its first look: how long it waits must not matter to agreement. */
 const impatient: Handlers = {
   look: seeing(({ state }) => ({
-    state: { ...state, awaited: { looks: 1, applied: 0, lastCall: 1_000 } }
+    state: {
+      ...state,
+      timer: { ...startTimer(state.view, state.active), waited: 1, lastCall: 1_000 }
+    }
   }))
 }
 

@@ -83,7 +83,7 @@ findsAll({
   "nodes that wait for each primary as long as for the first": {
     sign: STOPPED,
     handlers: {
-      look: seeing(({ arm }) => ({ arm: (name: string) => arm(name, 250) }))
+      look: seeing(({ state }) => ({ state: { ...state, timer: { ...state.timer, backoff: 0 } } }))
     },
     script: slow(600, () => true)
   },

@@ -189,7 +189,7 @@ it("4.4: a node that was away gets the state with which the view begins", () => 
     const [rule] = rulesOf(newView as AnyHandler)
     const steps = rule!.run({
       message,
-      state: { ...initial(), offered: { round: offered } },
+      state: { ...initial(), offered: { index: offered } },
       system: makeSystem(all, "byzantine"),
       lanes: { slots: { applied } },
       store: { begun: say("begun"), stable: say("stable") },

@@ -3,7 +3,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { ATTACKS } from "../../../apps/pbft/attacks.ts"
-import { evolve, initial, type State } from "../../../apps/pbft/state.ts"
+import { type Durable, evolve, initial } from "../../../apps/pbft/state.ts"
 import { booted } from "../../../apps/pbft/viewChange.ts"
 import { RecordSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { afterMs, expectView, put, survives } from "./evil.ts"
@@ -14,9 +14,9 @@ it.effect.each([90, 100, 105, 230])("4.4: a new primary has time to serve: %d ms
   survives({ attack: ATTACKS["silent"]!, clients: [afterMs(ms, client)], seed: ms + 1 })
 )
 
-const add = (state: State, init: MessageInitShape<typeof RecordSchema>): void => {
+const add = (state: Durable, init: MessageInitShape<typeof RecordSchema>): void => {
   const { record } = create(RecordSchema, init)
-  const change = evolve[record.case!] as ((state: State, value: unknown) => void) | undefined
+  const change = evolve[record.case!] as ((state: Durable, value: unknown) => void) | undefined
   if (change === undefined) Object.assign(state, { [record.case!]: record.value })
   else change(state, record.value)
 }
@@ -27,7 +27,6 @@ it("4.3: a stable checkpoint replaces what came before it, and a view begins abo
     add(state, { record: { case: "accepted", value: { proposal: { slot } } } })
     add(state, { record: { case: "prepared", value: { index: slot } } })
   }
-  add(state, { record: { case: "proposed", value: { lastCall: 9, atMs: 5 } } })
   add(state, { record: { case: "stable", value: { round: 4 } } })
   assert.deepStrictEqual([...state.prepared.keys()], [5, 6])
   assert.deepStrictEqual(
@@ -35,45 +34,25 @@ it("4.3: a stable checkpoint replaces what came before it, and a view begins abo
     [5, 6]
   )
   add(state, { record: { case: "begun", value: { view: 1, above: 4 } } })
-  // The new primary proposes all open calls again.
-  assert.deepStrictEqual([state.next, state.proposed.lastCall], [5, 0])
+  assert.strictEqual(state.next, 5)
 })
 
 it("a node that starts vouches for the last state of the epoch before, but no later one", () => {
-  const boot = (state: State) =>
+  const boot = (state: Durable) =>
     booted(250)({
       state,
       lanes: { slots: { applied: 17 } },
+      set: { timer: () => "starts" },
       arm: () => "looks",
       wait: "waits",
       snapshot: () => ({ index: 17 }),
       offer: () => "offers",
       forward: { checkpoint: () => "vouches" }
     } as unknown as Parameters<ReturnType<typeof booted>>[0])
-  assert.deepStrictEqual(boot(initial()), ["looks", "offers", "vouches"] as never)
+  assert.deepStrictEqual(boot(initial()), ["starts", "looks", "offers", "vouches"] as never)
   // It has run slots of this epoch. A view that began later proposes from the first one on.
   const state = initial()
   add(state, { record: { case: "accepted", value: { proposal: { slot: 17 } } } })
   add(state, { record: { case: "begun", value: { view: 1 } } })
-  assert.deepStrictEqual(boot(state), ["looks", "waits"] as never)
-})
-
-it("a node that replays a log of many views soon looks as often as before", () => {
-  const state = initial()
-  for (let view = 1; view <= 50; view++) add(state, { record: { case: "leftFor", value: view } })
-  add(state, { record: { case: "begun", value: { view: 50 } } })
-  for (let applied = 1; applied <= 10; applied++)
-    add(state, { record: { case: "awaited", value: { applied, looks: 0 } } })
-  assert.strictEqual(state.patience, 0)
-})
-
-it("a primary keeps its time until it has served for two seconds", () => {
-  const state = initial()
-  add(state, { record: { case: "leftFor", value: 1 } })
-  add(state, { record: { case: "begun", value: { view: 1 } } })
-  const patience = [1, 2, 3, 4].map((applied) => {
-    add(state, { record: { case: "awaited", value: { applied, looks: 0 } } })
-    return state.patience
-  })
-  assert.deepStrictEqual(patience, [1, 1, 1, 0])
+  assert.deepStrictEqual(boot(state), ["starts", "looks", "waits"] as never)
 })

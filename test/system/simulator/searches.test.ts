@@ -10,13 +10,17 @@ import { LEASE_GROUP, LeasedLeader, leadsAlone } from "../../../tools/leasedLead
 import { PRIMARY_LIES, TWO_PROPOSE } from "../../../tools/smallGroups.ts"
 import { acting } from "../../support/acting.ts"
 import { changed } from "../../support/changing.ts"
+import { forgetful } from "../../support/forgetful.ts"
 
 /** Time stands still. */
 const STILL = { stepMs: 0, steps: 0 }
 
 it.effect("Paxos decides twice if a node forgets its promise when it starts again", () =>
   Effect.gen(function* () {
-    const wrong = changed(DecreeNode, ["prepare"], ({ set }) => ({ store: set }))
+    const spec = forgetful(DecreeNode.spec, (state) => {
+      state.promised = state.accepted?.ballot ?? 0
+    })
+    const wrong = { ...DecreeNode, spec }
     const options = { ...TWO_PROPOSE, crashes: 1, seconds: 300 }
     const found = yield* Effect.flip(Exhaustive.check(wrong, options, oneText))
     expect(found.schedule).toHaveLength(12)

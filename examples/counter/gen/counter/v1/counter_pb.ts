@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file counter/v1/counter.proto.
  */
 export const file_counter_v1_counter: GenFile = /*@__PURE__*/
-  fileDesc("Chhjb3VudGVyL3YxL2NvdW50ZXIucHJvdG8SCmNvdW50ZXIudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI5CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDgoGYW1vdW50GAIgASgRIlYKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEiAKBWVudHJ5GAMgASgLMhEuY291bnRlci52MS5FbnRyeSIeCgZCYWxsb3QSFAoGYmFsbG90GAEgASgBQgSY5BgBIkgKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARImCghhY2NlcHRlZBgCIAMoCzIULmNvdW50ZXIudjEuUHJvcG9zYWwipwEKBlJlY29yZBIYCghwcm9taXNlZBgBIAEoAUIEmOQYAUgAEigKCGFjY2VwdGVkGAIgASgLMhQuY291bnRlci52MS5Qcm9wb3NhbEgAEhkKCXByZXBhcmluZxgDIAEoAUIEmOQYAUgAEhoKCmxlYWRzX2Zyb20YBCABKAFCBJjkGAFIABIYCghwcm9wb3NlZBgFIAEoAUIEmOQYAUgAQggKBnJlY29yZDKyAwoHQ291bnRlchI6CgNBZGQSEi5jb3VudGVyLnYxLkFtb3VudBoRLmNvdW50ZXIudjEuVG90YWwiDPjjGAWC5BgEbm9uZRJGCgdQcmVwYXJlEhIuY291bnRlci52MS5CYWxsb3QaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiD/jjGAaC5BgHUHJvbWlzZRJHCgdQcm9taXNlEhQuY291bnRlci52MS5Qcm9taXNlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZBY2NlcHQSSAoGQWNjZXB0EhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIQ+OMYBoLkGAhBY2NlcHRlZBJICghBY2NlcHRlZBIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuEkYKBkNob3NlbhIULmNvdW50ZXIudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDvjjGAaC5BgGQ2hvc2VuYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
+  fileDesc("Chhjb3VudGVyL3YxL2NvdW50ZXIucHJvdG8SCmNvdW50ZXIudjEiGAoGQW1vdW50Eg4KBmFtb3VudBgBIAEoESIWCgVUb3RhbBINCgV0b3RhbBgBIAEoESI5CgVFbnRyeRIgCgRjYWxsGAEgASgLMhIucXVvcmF0ZS52MS5DYWxsSWQSDgoGYW1vdW50GAIgASgRIlYKCFByb3Bvc2FsEhQKBmJhbGxvdBgBIAEoAUIEmOQYARISCgRzbG90GAIgASgBQgSY5BgBEiAKBWVudHJ5GAMgASgLMhEuY291bnRlci52MS5FbnRyeSIeCgZCYWxsb3QSFAoGYmFsbG90GAEgASgBQgSY5BgBIkgKCFByb21pc2VkEhQKBmJhbGxvdBgBIAEoAUIEmOQYARImCghhY2NlcHRlZBgCIAMoCzIULmNvdW50ZXIudjEuUHJvcG9zYWwiVgoGUmVjb3JkEhgKCHByb21pc2VkGAEgASgBQgSY5BgBSAASKAoIYWNjZXB0ZWQYAiABKAsyFC5jb3VudGVyLnYxLlByb3Bvc2FsSABCCAoGcmVjb3JkMrIDCgdDb3VudGVyEjoKA0FkZBISLmNvdW50ZXIudjEuQW1vdW50GhEuY291bnRlci52MS5Ub3RhbCIM+OMYBYLkGARub25lEkYKB1ByZXBhcmUSEi5jb3VudGVyLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIP+OMYBoLkGAdQcm9taXNlEkcKB1Byb21pc2USFC5jb3VudGVyLnYxLlByb21pc2VkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ig744xgGguQYBkFjY2VwdBJICgZBY2NlcHQSFC5jb3VudGVyLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYCEFjY2VwdGVkEkgKCEFjY2VwdGVkEhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDaG9zZW4SRgoGQ2hvc2VuEhQuY291bnRlci52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZDaG9zZW5iBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_call, file_quorate_v1_options]);
 
 /**
  * @generated from message counter.v1.Amount
@@ -168,30 +168,6 @@ export type Record = Message<"counter.v1.Record"> & {
      */
     value: Proposal;
     case: "accepted";
-  } | {
-    /**
-     * Noted: the node asked for promises in this ballot.
-     *
-     * @generated from field: double preparing = 3;
-     */
-    value: number;
-    case: "preparing";
-  } | {
-    /**
-     * Noted: the node has a quorum of promises and leads. It proposes this slot next.
-     *
-     * @generated from field: double leads_from = 4;
-     */
-    value: number;
-    case: "leadsFrom";
-  } | {
-    /**
-     * Noted: the leader has proposed the open calls up to this number.
-     *
-     * @generated from field: double proposed = 5;
-     */
-    value: number;
-    case: "proposed";
   } | { case: undefined; value?: undefined };
 };
 

@@ -15,7 +15,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file hotstuff/v1/hotstuff.proto.
  */
 export const file_hotstuff_v1_hotstuff: GenFile = /*@__PURE__*/
-  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiPAoETmFtZRIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIqCgVDaGFpbhIhCgZibG9ja3MYASADKAsyES5ob3RzdHVmZi52MS5OYW1lIkQKBFZpZXcSEgoEdmlldxgBIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSI8CgVTdGF0ZRITCgVpbmRleBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIqUCCgZSZWNvcmQSFAoEdmlldxgBIAEoAUIEmOQYAUgAEhUKBWFza2VkGAIgASgBQgSY5BgBSAASIgoFdm90ZWQYAyABKAsyES5ob3RzdHVmZi52MS5OYW1lSAASIwoGbG9ja2VkGAQgASgLMhEuaG90c3R1ZmYudjEuTmFtZUgAEiMKBGhpZ2gYBSABKAsyEy5ob3RzdHVmZi52MS5Qcm92ZW5IABIiCgVibG9jaxgGIAEoCzIRLmhvdHN0dWZmLnYxLktlcHRIABIpCghwcm9wb3NlZBgHIAEoCzIVLmhvdHN0dWZmLnYxLlByb3Bvc2VkSAASJwoHb2ZmZXJlZBgIIAEoCzIULmhvdHN0dWZmLnYxLk9mZmVyZWRIAEIICgZyZWNvcmQiWQoGUHJvdmVuEiEKBWNoYWluGAEgASgLMhIuaG90c3R1ZmYudjEuQ2hhaW4SLAoLY2VydGlmaWNhdGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlIkoKBEtlcHQSHwoEbmFtZRgBIAEoCzIRLmhvdHN0dWZmLnYxLk5hbWUSIQoFYmxvY2sYAiABKAsyEi5ob3RzdHVmZi52MS5CbG9jayJICghQcm9wb3NlZBIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARISCgRjYWxsGAMgASgBQgSY5BgBIjoKB09mZmVyZWQSIQoFc3RhdGUYASABKAsyEi5ob3RzdHVmZi52MS5TdGF0ZRIMCgRmcm9tGAIgAygNMvYDCghIb3RTdHVmZhJFCgZTdWJtaXQSFC5ob3RzdHVmZi52MS5Db21tYW5kGhMuaG90c3R1ZmYudjEuUmVzdWx0IhD44xgFguQYBG5vbmWI5BgBEjsKB1Byb3Bvc2USEi5ob3RzdHVmZi52MS5CbG9jaxoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI8CgRWb3RlEhIuaG90c3R1ZmYudjEuQ2hhaW4aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiCPjjGAaI5BgBEjoKB05ld1ZpZXcSES5ob3RzdHVmZi52MS5WaWV3GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjkKBkRlY2lkZRIRLmhvdHN0dWZmLnYxLk5hbWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSNwoEV2FudBIRLmhvdHN0dWZmLnYxLk5hbWUaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOAoER2l2ZRISLmhvdHN0dWZmLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj4KCkNoZWNrcG9pbnQSEi5ob3RzdHVmZi52MS5TdGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBmIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("Chpob3RzdHVmZi92MS9ob3RzdHVmZi5wcm90bxILaG90c3R1ZmYudjEiGQoHQ29tbWFuZBIOCgZhbW91bnQYASABKAUiFQoGUmVzdWx0EgsKA3N1bRgBIAEoBSKIAQoFQmxvY2sSFAoGaGVpZ2h0GAEgASgBQgSY5BgBEhIKBHZpZXcYAiABKAFCBJjkGAESKAoHanVzdGlmeRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUSKwoIcmVxdWVzdHMYBCADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QiPAoETmFtZRIUCgZoZWlnaHQYASABKAFCBJjkGAESEgoEdmlldxgCIAEoAUIEmOQYARIKCgJpZBgDIAEoDCIqCgVDaGFpbhIhCgZibG9ja3MYASADKAsyES5ob3RzdHVmZi52MS5OYW1lIkQKBFZpZXcSEgoEdmlldxgBIAEoAUIEmOQYARIoCgdqdXN0aWZ5GAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSI8CgVTdGF0ZRITCgVpbmRleBgBIAEoAUIEmOQYARIOCgZkaWdlc3QYAiABKAwSDgoGbGVuZ3RoGAMgASgNIroBCgZSZWNvcmQSFAoEdmlldxgBIAEoAUIEmOQYAUgAEiIKBXZvdGVkGAMgASgLMhEuaG90c3R1ZmYudjEuTmFtZUgAEiMKBmxvY2tlZBgEIAEoCzIRLmhvdHN0dWZmLnYxLk5hbWVIABIjCgRoaWdoGAUgASgLMhMuaG90c3R1ZmYudjEuUHJvdmVuSAASIgoFYmxvY2sYBiABKAsyES5ob3RzdHVmZi52MS5LZXB0SABCCAoGcmVjb3JkIlkKBlByb3ZlbhIhCgVjaGFpbhgBIAEoCzISLmhvdHN0dWZmLnYxLkNoYWluEiwKC2NlcnRpZmljYXRlGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJKCgRLZXB0Eh8KBG5hbWUYASABKAsyES5ob3RzdHVmZi52MS5OYW1lEiEKBWJsb2NrGAIgASgLMhIuaG90c3R1ZmYudjEuQmxvY2sy9gMKCEhvdFN0dWZmEkUKBlN1Ym1pdBIULmhvdHN0dWZmLnYxLkNvbW1hbmQaEy5ob3RzdHVmZi52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESOwoHUHJvcG9zZRISLmhvdHN0dWZmLnYxLkJsb2NrGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEjwKBFZvdGUSEi5ob3RzdHVmZi52MS5DaGFpbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSII+OMYBojkGAESOgoHTmV3VmlldxIRLmhvdHN0dWZmLnYxLlZpZXcaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOQoGRGVjaWRlEhEuaG90c3R1ZmYudjEuTmFtZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI3CgRXYW50EhEuaG90c3R1ZmYudjEuTmFtZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI4CgRHaXZlEhIuaG90c3R1ZmYudjEuQmxvY2saFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPgoKQ2hlY2twb2ludBISLmhvdHN0dWZmLnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message hotstuff.v1.Command
@@ -204,12 +204,6 @@ export type Record = Message<"hotstuff.v1.Record"> & {
     case: "view";
   } | {
     /**
-     * @generated from field: double asked = 2;
-     */
-    value: number;
-    case: "asked";
-  } | {
-    /**
      * @generated from field: hotstuff.v1.Name voted = 3;
      */
     value: Name;
@@ -232,18 +226,6 @@ export type Record = Message<"hotstuff.v1.Record"> & {
      */
     value: Kept;
     case: "block";
-  } | {
-    /**
-     * @generated from field: hotstuff.v1.Proposed proposed = 7;
-     */
-    value: Proposed;
-    case: "proposed";
-  } | {
-    /**
-     * @generated from field: hotstuff.v1.Offered offered = 8;
-     */
-    value: Offered;
-    case: "offered";
   } | { case: undefined; value?: undefined };
 };
 
@@ -299,57 +281,6 @@ export type Kept = Message<"hotstuff.v1.Kept"> & {
  */
 export const KeptSchema: GenMessage<Kept> = /*@__PURE__*/
   messageDesc(file_hotstuff_v1_hotstuff, 9);
-
-/**
- * @generated from message hotstuff.v1.Proposed
- */
-export type Proposed = Message<"hotstuff.v1.Proposed"> & {
-  /**
-   * @generated from field: double height = 1;
-   */
-  height: number;
-
-  /**
-   * @generated from field: double view = 2;
-   */
-  view: number;
-
-  /**
-   * The number of the last call.
-   *
-   * @generated from field: double call = 3;
-   */
-  call: number;
-};
-
-/**
- * Describes the message hotstuff.v1.Proposed.
- * Use `create(ProposedSchema)` to create a new message.
- */
-export const ProposedSchema: GenMessage<Proposed> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 10);
-
-/**
- * @generated from message hotstuff.v1.Offered
- */
-export type Offered = Message<"hotstuff.v1.Offered"> & {
-  /**
-   * @generated from field: hotstuff.v1.State state = 1;
-   */
-  state?: State | undefined;
-
-  /**
-   * @generated from field: repeated uint32 from = 2;
-   */
-  from: number[];
-};
-
-/**
- * Describes the message hotstuff.v1.Offered.
- * Use `create(OfferedSchema)` to create a new message.
- */
-export const OfferedSchema: GenMessage<Offered> = /*@__PURE__*/
-  messageDesc(file_hotstuff_v1_hotstuff, 11);
 
 /**
  * Chained HotStuff (Yin, Malkhi, Reiter, Gueta, Abraham, PODC 2019, algorithms 4 and 5).

@@ -13,7 +13,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file mistakes/v1/mistakes.proto.
  */
 export const file_mistakes_v1_mistakes: GenFile = /*@__PURE__*/
-  fileDesc("ChptaXN0YWtlcy92MS9taXN0YWtlcy5wcm90bxILbWlzdGFrZXMudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhYKBVJvdW5kEg0KBXJvdW5kGAEgASgNIicKCFByb3Bvc2FsEg0KBXJvdW5kGAEgASgNEgwKBHRleHQYAiABKAkibAoGUmVwb3J0Eg0KBXJvdW5kGAEgASgNEicKCHByb3Bvc2FsGAIgASgLMhUubWlzdGFrZXMudjEuUHJvcG9zYWwSKgoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbCJ8CgZSZWNvcmQSDwoFcm91bmQYASABKA1IABIpCghwcm9wb3NhbBgCIAEoCzIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsSAASLAoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbEgAQggKBnJlY29yZCIcCgdPdXRjb21lEhEKCWNvbW1pdHRlZBgBIAEoCCIWCgVQbGFjZRINCgVwbGFjZRgBIAEoDSI0CgdTdGFtcGVkEgwKBHRleHQYASABKAkSDAoEdGltZRgCIAEoDRINCgVmaW5hbBgDIAEoCCIUCgRUaW1lEgwKBHRpbWUYASABKA0iPQoPRXhjbHVzaW9uUmVjb3JkEg8KBWNsb2NrGAEgASgNSAASDwoFYXNrZWQYAiABKA1IAEIICgZyZWNvcmQiFgoFVG90YWwSDQoFdG90YWwYASABKA0iJgoFTGVhc2USDgoGbnVtYmVyGAEgASgNEg0KBXRvdGFsGAIgASgNIk4KDUFjY291bnRSZWNvcmQSEAoGbnVtYmVyGAEgASgNSAASDwoFdG90YWwYAiABKA1IABIQCgZsZWFzZWQYAyABKAhIAEIICgZyZWNvcmQyuQIKBVBheG9zEjUKB1Byb3Bvc2USES5taXN0YWtlcy52MS5UZXh0GhEubWlzdGFrZXMudjEuVGV4dCIE+OMYBRI7CgdQcmVwYXJlEhIubWlzdGFrZXMudjEuUm91bmQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPAoHUHJvbWlzZRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI9CgZBY2NlcHQSFS5taXN0YWtlcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI/CghBY2NlcHRlZBIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMroCCgRSYWZ0EjUKB1Byb3Bvc2USES5taXN0YWtlcy52MS5UZXh0GhEubWlzdGFrZXMudjEuVGV4dCIE+OMYBRJACgtSZXF1ZXN0Vm90ZRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI4CgRWb3RlEhIubWlzdGFrZXMudjEuUm91bmQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQAoLQXBwZW5kRW50cnkSEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPQoIQXBwZW5kZWQSEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyggIKB1p5enp5dmESNQoHUHJvcG9zZRIRLm1pc3Rha2VzLnYxLlRleHQaES5taXN0YWtlcy52MS5UZXh0IgT44xgFEj8KCEFjY2VwdGVkEhUubWlzdGFrZXMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPwoKVmlld0NoYW5nZRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI+CgdOZXdWaWV3EhUubWlzdGFrZXMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyigIKCkNvbW1pdG1lbnQSPgoIVHJhbnNhY3QSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFC5taXN0YWtlcy52MS5PdXRjb21lIgT44xgFEjwKBFZvdGUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQAoIUHJlcGFyZWQSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPAoGRGVjaWRlEhQubWlzdGFrZXMudjEuT3V0Y29tZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjKKAQoPQXRvbWljQnJvYWRjYXN0EjgKCUJyb2FkY2FzdBIRLm1pc3Rha2VzLnYxLlRleHQaEi5taXN0YWtlcy52MS5QbGFjZSIE+OMYBRI9CgdQcm9wb3NlEhQubWlzdGFrZXMudjEuU3RhbXBlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjLFAQoJRXhjbHVzaW9uEj0KBUVudGVyEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgFEjoKB1JlcXVlc3QSES5taXN0YWtlcy52MS5UaW1lGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KBUFsbG93EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMvkBCgdBY2NvdW50EjcKA0FkZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoSLm1pc3Rha2VzLnYxLlRvdGFsIgT44xgFEj8KB0FjcXVpcmUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOQoFR3JhbnQSEi5taXN0YWtlcy52MS5MZWFzZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI5CgVXcml0ZRISLm1pc3Rha2VzLnYxLkxlYXNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChptaXN0YWtlcy92MS9taXN0YWtlcy5wcm90bxILbWlzdGFrZXMudjEiFAoEVGV4dBIMCgR0ZXh0GAEgASgJIhYKBVJvdW5kEg0KBXJvdW5kGAEgASgNIicKCFByb3Bvc2FsEg0KBXJvdW5kGAEgASgNEgwKBHRleHQYAiABKAkibAoGUmVwb3J0Eg0KBXJvdW5kGAEgASgNEicKCHByb3Bvc2FsGAIgASgLMhUubWlzdGFrZXMudjEuUHJvcG9zYWwSKgoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbCJ8CgZSZWNvcmQSDwoFcm91bmQYASABKA1IABIpCghwcm9wb3NhbBgCIAEoCzIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsSAASLAoLY2VydGlmaWNhdGUYAyABKAsyFS5taXN0YWtlcy52MS5Qcm9wb3NhbEgAQggKBnJlY29yZCIcCgdPdXRjb21lEhEKCWNvbW1pdHRlZBgBIAEoCCIWCgVQbGFjZRINCgVwbGFjZRgBIAEoDSI0CgdTdGFtcGVkEgwKBHRleHQYASABKAkSDAoEdGltZRgCIAEoDRINCgVmaW5hbBgDIAEoCCIUCgRUaW1lEgwKBHRpbWUYASABKA0iFgoFVG90YWwSDQoFdG90YWwYASABKA0iJgoFTGVhc2USDgoGbnVtYmVyGAEgASgNEg0KBXRvdGFsGAIgASgNIjwKDUFjY291bnRSZWNvcmQSEAoGbnVtYmVyGAEgASgNSAASDwoFdG90YWwYAiABKA1IAEIICgZyZWNvcmQyuQIKBVBheG9zEjUKB1Byb3Bvc2USES5taXN0YWtlcy52MS5UZXh0GhEubWlzdGFrZXMudjEuVGV4dCIE+OMYBRI7CgdQcmVwYXJlEhIubWlzdGFrZXMudjEuUm91bmQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPAoHUHJvbWlzZRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI9CgZBY2NlcHQSFS5taXN0YWtlcy52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI/CghBY2NlcHRlZBIVLm1pc3Rha2VzLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMroCCgRSYWZ0EjUKB1Byb3Bvc2USES5taXN0YWtlcy52MS5UZXh0GhEubWlzdGFrZXMudjEuVGV4dCIE+OMYBRJACgtSZXF1ZXN0Vm90ZRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI4CgRWb3RlEhIubWlzdGFrZXMudjEuUm91bmQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQAoLQXBwZW5kRW50cnkSEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPQoIQXBwZW5kZWQSEy5taXN0YWtlcy52MS5SZXBvcnQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyggIKB1p5enp5dmESNQoHUHJvcG9zZRIRLm1pc3Rha2VzLnYxLlRleHQaES5taXN0YWtlcy52MS5UZXh0IgT44xgFEj8KCEFjY2VwdGVkEhUubWlzdGFrZXMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPwoKVmlld0NoYW5nZRITLm1pc3Rha2VzLnYxLlJlcG9ydBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI+CgdOZXdWaWV3EhUubWlzdGFrZXMudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYyigIKCkNvbW1pdG1lbnQSPgoIVHJhbnNhY3QSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFC5taXN0YWtlcy52MS5PdXRjb21lIgT44xgFEjwKBFZvdGUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSQAoIUHJlcGFyZWQSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSPAoGRGVjaWRlEhQubWlzdGFrZXMudjEuT3V0Y29tZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjKKAQoPQXRvbWljQnJvYWRjYXN0EjgKCUJyb2FkY2FzdBIRLm1pc3Rha2VzLnYxLlRleHQaEi5taXN0YWtlcy52MS5QbGFjZSIE+OMYBRI9CgdQcm9wb3NlEhQubWlzdGFrZXMudjEuU3RhbXBlZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBjLFAQoJRXhjbHVzaW9uEj0KBUVudGVyEhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgFEjoKB1JlcXVlc3QSES5taXN0YWtlcy52MS5UaW1lGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGEj0KBUFsbG93EhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGMvkBCgdBY2NvdW50EjcKA0FkZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoSLm1pc3Rha2VzLnYxLlRvdGFsIgT44xgFEj8KB0FjcXVpcmUSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAYSOQoFR3JhbnQSEi5taXN0YWtlcy52MS5MZWFzZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIE+OMYBhI5CgVXcml0ZRISLm1pc3Rha2VzLnYxLkxlYXNlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IgT44xgGYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
  * @generated from message mistakes.v1.Text
@@ -220,39 +220,6 @@ export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
   messageDesc(file_mistakes_v1_mistakes, 8);
 
 /**
- * @generated from message mistakes.v1.ExclusionRecord
- */
-export type ExclusionRecord = Message<"mistakes.v1.ExclusionRecord"> & {
-  /**
-   * @generated from oneof mistakes.v1.ExclusionRecord.record
-   */
-  record: {
-    /**
-     * The latest time that the node has seen.
-     *
-     * @generated from field: uint32 clock = 1;
-     */
-    value: number;
-    case: "clock";
-  } | {
-    /**
-     * The time of the node's own request.
-     *
-     * @generated from field: uint32 asked = 2;
-     */
-    value: number;
-    case: "asked";
-  } | { case: undefined; value?: undefined };
-};
-
-/**
- * Describes the message mistakes.v1.ExclusionRecord.
- * Use `create(ExclusionRecordSchema)` to create a new message.
- */
-export const ExclusionRecordSchema: GenMessage<ExclusionRecord> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 9);
-
-/**
  * @generated from message mistakes.v1.Total
  */
 export type Total = Message<"mistakes.v1.Total"> & {
@@ -267,7 +234,7 @@ export type Total = Message<"mistakes.v1.Total"> & {
  * Use `create(TotalSchema)` to create a new message.
  */
 export const TotalSchema: GenMessage<Total> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 10);
+  messageDesc(file_mistakes_v1_mistakes, 9);
 
 /**
  * @generated from message mistakes.v1.Lease
@@ -291,7 +258,7 @@ export type Lease = Message<"mistakes.v1.Lease"> & {
  * Use `create(LeaseSchema)` to create a new message.
  */
 export const LeaseSchema: GenMessage<Lease> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 11);
+  messageDesc(file_mistakes_v1_mistakes, 10);
 
 /**
  * @generated from message mistakes.v1.AccountRecord
@@ -314,12 +281,6 @@ export type AccountRecord = Message<"mistakes.v1.AccountRecord"> & {
      */
     value: number;
     case: "total";
-  } | {
-    /**
-     * @generated from field: bool leased = 3;
-     */
-    value: boolean;
-    case: "leased";
   } | { case: undefined; value?: undefined };
 };
 
@@ -328,7 +289,7 @@ export type AccountRecord = Message<"mistakes.v1.AccountRecord"> & {
  * Use `create(AccountRecordSchema)` to create a new message.
  */
 export const AccountRecordSchema: GenMessage<AccountRecord> = /*@__PURE__*/
-  messageDesc(file_mistakes_v1_mistakes, 12);
+  messageDesc(file_mistakes_v1_mistakes, 11);
 
 /**
  * The nodes choose one text. A round is what its authors call a ballot.

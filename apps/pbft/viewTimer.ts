@@ -1,0 +1,90 @@
+/**
+ * The view-change timer, which decides when a replica stops waiting for the primary.
+ *
+ * Liveness requires a timeout that grows until it exceeds the network's delay, and fast failover
+ * requires that it shrinks again. The timer counts *looks*, which occur at a fixed interval, so
+ * nothing else that a look does (relaying calls, fetching a state) slows down as the timeout grows.
+ *
+ * Invariants:
+ * - The timeout doubles once per view change, however many views the replica skips.
+ * - The timeout never shrinks while the replica is waiting for a call or for a new view.
+ * - After {@link STABLE_LOOKS} looks in one view, the timeout depends only on how long calls waited
+ *   during those looks. If none was late, or there were no calls, it returns to the base timeout.
+ * - The timer is volatile, so a replica restarts with the base timeout.
+ *
+ * @source Castro and Liskov, OSDI 1999, section 4.5.2
+ */
+
+export interface ViewTimer {
+  /** The view at the last look, and whether it had begun. */
+  readonly view: number
+  readonly active: boolean
+  /** How many times the base timeout is doubled. */
+  readonly backoff: number
+  /** The primary owes the open calls up to this number; 0 if it owes none. */
+  readonly lastCall: number
+  /** The number of looks for which those calls have been waiting. */
+  readonly waited: number
+  /** The looks since the backoff was last reviewed, and the longest wait among them. */
+  readonly stableLooks: number
+  readonly longestWait: number
+}
+
+/** What a replica observes at one look. */
+export interface Observation {
+  readonly view: number
+  readonly active: boolean
+  /** The number of the oldest open call, if there is one. */
+  readonly oldestCall: number | undefined
+  /** The last call that the primary owes from now on; 0 if it cannot be blamed for any delay. */
+  readonly lastCall: number
+}
+
+/** The base timeout, in looks. */
+const BASE_LOOKS = 2
+/** The timeout is at most 64 times the base timeout. */
+const BACKOFF_MAX = 6
+/**
+ * The number of looks between two reviews of the backoff. After a shorter period, the replicas on
+ * a busy machine replaced one correct primary after another.
+ */
+export const STABLE_LOOKS = 8
+
+export const startTimer = (view: number, active: boolean, backoff = 0): ViewTimer => ({
+  view,
+  active,
+  backoff,
+  lastCall: 0,
+  waited: 0,
+  stableLooks: 0,
+  longestWait: 0
+})
+
+/** Returns the timer after one more look. */
+export const advanceTimer = (before: ViewTimer, seen: Observation): ViewTimer => {
+  const timer = inView(before, seen)
+  const { oldestCall = Number.POSITIVE_INFINITY, lastCall } = seen
+  const isLate = lastCall > 0 && oldestCall <= timer.lastCall
+  return reviewBackoff(
+    isLate ? { ...timer, waited: timer.waited + 1 } : { ...timer, lastCall, waited: 0 }
+  )
+}
+
+export const hasExpired = ({ waited, backoff }: ViewTimer): boolean =>
+  waited >= BASE_LOOKS * 2 ** backoff
+
+/** A primary has one full timeout to begin its view, and another to serve the first calls. */
+const inView = (timer: ViewTimer, { view, active }: Observation): ViewTimer => {
+  if (view > timer.view) return startTimer(view, active, Math.min(timer.backoff + 1, BACKOFF_MAX))
+  return active === timer.active ? timer : startTimer(view, active, timer.backoff)
+}
+
+/** Lowers the timeout to the smallest one that is more than twice the longest recent wait. */
+const reviewBackoff = (timer: ViewTimer): ViewTimer => {
+  if (timer.backoff === 0 || !timer.active) return timer
+  const stableLooks = timer.stableLooks + 1
+  const longestWait = Math.max(timer.longestWait, timer.waited)
+  if (stableLooks < STABLE_LOOKS || timer.waited > 0) return { ...timer, stableLooks, longestWait }
+  const needed = Math.ceil(Math.log2(longestWait + 1))
+  return { ...timer, backoff: Math.min(timer.backoff, needed), stableLooks: 0, longestWait: 0 }
+}
