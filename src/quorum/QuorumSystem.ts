@@ -9,8 +9,9 @@ import {
   oneCorrectSize,
   quorumSize
 } from "./FaultModel.ts"
-import { type Learners, meeting, oneCorrectOf } from "./learners.ts"
-import { type QuorumRule, quorumsApart, RuledQuorum } from "./quorumRule.ts"
+import { type Learners, oneCorrectOf } from "./learners.ts"
+import { meeting, type QuorumRule, RuledQuorum } from "./quorumRule.ts"
+import { quorumsApart } from "./quorumsApart.ts"
 
 /** A predicate over sets of members. Invariant: monotone; it holds for every superset too. */
 export interface Quorum {

@@ -3,7 +3,7 @@
  * @source Sheff, Wang, van Renesse and Myers, Heterogeneous Paxos, OPODIS 2020
  */
 import type { NodeId } from "../base/NodeId.ts"
-import { membersIn, type QuorumRule } from "./quorumRule.ts"
+import { meeting, membersIn, type QuorumRule } from "./quorumRule.ts"
 
 export interface Learner {
   /** Members that decide for this learner. */
@@ -63,12 +63,6 @@ const isCorrect = ({ needed, of }: QuorumRule, faulty: ReadonlySet<NodeId>): boo
   )
   return correct.length >= needed
 }
-
-/** The rule of the sets that have a member in common with every set of `rule`. */
-export const meeting = ({ needed, of }: QuorumRule): QuorumRule => ({
-  needed: of.length - needed + 1,
-  of: of.map((part) => (typeof part === "number" ? part : meeting(part)))
-})
 
 /** The rule of the sets that certainly have a correct member while `learner` agrees with itself. */
 export const oneCorrectOf = ({ agree }: Learners, learner: string): QuorumRule => {

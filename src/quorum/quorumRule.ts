@@ -3,7 +3,7 @@
  * tests of this file show.
  */
 import type { NodeId } from "../base/NodeId.ts"
-import { NodeSet } from "../base/nodeSet.ts"
+import type { NodeSet } from "../base/nodeSet.ts"
 import type { Quorum } from "./QuorumSystem.ts"
 
 export interface QuorumRule {
@@ -63,61 +63,8 @@ const sizeMin = (rule: QuorumRule): number => {
     : smallest.at(-1)!
 }
 
-/** Returns where a member stands in a rule. Members at the same places may be exchanged. */
-const placesOf = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
-  of
-    .map((part, i) => {
-      if (typeof part === "number") return part === node ? `${path};` : ""
-      return placesOf(part, node, `${path}${i}.`)
-    })
-    .join("")
-
-/** The search for quorums apart ends after so many steps, a second or so. */
-const STEPS_MAX = 30_000
-
-/**
- * Looks for a quorum of each rule whose common members are too few: no quorum of `common`. Returns
- * them, or `undefined` if there are none, or "unknown" if the rules are too complex to tell.
- */
-export const quorumsApart = <Rules extends ReadonlyArray<QuorumRule>>(
-  members: ReadonlyArray<NodeId>,
-  rules: readonly [...Rules],
-  common: QuorumRule
-): { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> } | undefined | "unknown" => {
-  const all = [...rules, common]
-  const placed = members.map((node) => ({ node, places: all.map((r) => placesOf(r, node)) }))
-  const order = placed
-    .map(({ node, places }) => ({ node, place: places.join("|") }))
-    .sort((a, b) => (a.place < b.place ? -1 : a.place > b.place ? 1 : a.node - b.node))
-  const ranks = new Map(order.map(({ node }, rank) => [node, rank]))
-  const quorums = all.map((r) => new RuledQuorum("", r, (node) => ranks.get(node) ?? -1))
-  const enough = quorums.at(-1)!
-  const shared = new NodeSet(order.length)
-  const outside = rules.map(() => new NodeSet(order.length))
-  /** A member is outside of one quorum, or in all. A quorum stays one with more members. */
-  const inAll = rules.length
-  let steps = 0
-  /** Decides about the members from `at` on. Equal ones come in the order of their choices. */
-  const search = (at: number, before: number): boolean => {
-    if (++steps > STEPS_MAX) return false
-    if (!outside.every((set, i) => quorums[i]!.has(set.complement()))) return false
-    if (at === order.length) return true
-    const isEqual = at > 0 && order[at]!.place === order[at - 1]!.place
-    for (let choice = isEqual ? before : 0; choice <= inAll; choice++) {
-      const set = choice === inAll ? shared : outside[inAll - 1 - choice]!
-      set.add(at)
-      if ((choice !== inAll || !enough.has(shared)) && search(at + 1, choice)) return true
-      set.remove(at)
-    }
-    return false
-  }
-  const found = search(0, 0)
-  if (!found) return steps > STEPS_MAX ? "unknown" : undefined
-  const inside = (set: NodeSet) =>
-    set
-      .complement()
-      .ranks()
-      .map((rank) => order[rank]!.node)
-      .sort((a, b) => a - b)
-  return outside.map(inside) as { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> }
-}
+/** Returns the rule for the sets that intersect every quorum of the given rule. */
+export const meeting = ({ needed, of }: QuorumRule): QuorumRule => ({
+  needed: of.length - needed + 1,
+  of: of.map((part) => (typeof part === "number" ? part : meeting(part)))
+})

@@ -1,9 +1,10 @@
 /** Tells which nodes and clients of a run must agree, and which of them must not wait for ever. */
 import type { NodeId } from "../../base/NodeId.ts"
 import { NodeSet } from "../../base/nodeSet.ts"
-import { agreeing, type Learners, learnerOf, meeting } from "../../quorum/learners.ts"
+import { agreeing, type Learners, learnerOf } from "../../quorum/learners.ts"
 import type { System } from "../../quorum/QuorumSystem.ts"
-import { membersIn, quorumsApart } from "../../quorum/quorumRule.ts"
+import { meeting, membersIn } from "../../quorum/quorumRule.ts"
+import { quorumsApart } from "../../quorum/quorumsApart.ts"
 import { isNode } from "../network/endpoints.ts"
 import type { Endpoint } from "../network/simNetwork.ts"
 

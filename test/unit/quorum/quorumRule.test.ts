@@ -2,7 +2,8 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { NodeSet } from "../../../src/base/nodeSet.ts"
 import { apart, makeSystem, reachedBy } from "../../../src/quorum/QuorumSystem.ts"
-import { type QuorumRule, quorumsApart, RuledQuorum } from "../../../src/quorum/quorumRule.ts"
+import { type QuorumRule, RuledQuorum } from "../../../src/quorum/quorumRule.ts"
+import { quorumsApart } from "../../../src/quorum/quorumsApart.ts"
 
 const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed, of })
 const every = (...of: QuorumRule["of"]): QuorumRule => some(of.length, ...of)
@@ -134,9 +135,19 @@ describe("the quorums of a group", () => {
     expect(apart(makeSystem(MEMBERS, "crash"), ["constructor", "toString"])).toBeUndefined()
   })
 
-  it("too complex ones are refused", () => {
-    const pairs = members.slice(1).map((node) => every(node - 1, node))
-    const rules = { one: some(17, ...pairs), other: some(17, ...pairs.toReversed()) }
+  it("are compared within the budget for ten organizations of three nodes", () => {
+    const organizations = Array.from({ length: 10 }, (_, i) => members.slice(3 * i, 3 * i + 3))
+    const check = (needed: number) => {
+      const rules = { most: some(needed, ...organizations.map((nodes) => some(2, ...nodes))) }
+      return apart(makeSystem(members, "byzantine", 3, rules), ["most", "most"])
+    }
+    expect(check(7)).toBeUndefined()
+    expect(check(6)).toMatch(/ share at most 3 nodes$/)
+  })
+
+  it("are rejected if comparing them exceeds the budget", () => {
+    const pairs = (step: number) => members.map((node) => every(node, 1 + ((node * step) % 31)))
+    const rules = { one: some(17, ...pairs(7)), other: some(17, ...pairs(12)) }
     const system = makeSystem(members, "crash", 1, rules)
     expect(apart(system, ["one", "other"])).toMatch(/ too complex to compare$/)
   })

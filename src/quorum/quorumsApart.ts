@@ -1,0 +1,127 @@
+/**
+ * Decides whether quorums can fail to intersect, without listing them: "21 of 31" alone has 44
+ * million minimal quorums.
+ *
+ * The search assigns one member after another and tracks what each rule still requires, its
+ * residual. Assignments that leave the same residuals are explored once, so thresholds and
+ * thresholds of organizations take polynomial time. The general problem is NP-complete, so the
+ * search has a budget. It answers "unknown" when the budget runs out, and never guesses.
+ * @source Bryant, Graph-based algorithms for Boolean function manipulation, 1986
+ */
+import type { NodeId } from "../base/NodeId.ts"
+import { meeting, type QuorumRule } from "./quorumRule.ts"
+
+/** Limits the work of the searches that share it. The unit is one part of a rule visited. */
+export interface SearchBudget {
+  left: number
+}
+
+/** Returns a budget of about one second of CPU time. */
+export const searchBudget = (): SearchBudget => ({ left: 12_000_000 })
+
+/** The cost of visiting one combination of residuals, in the units of {@link SearchBudget}. */
+const STEP_COST = 16
+
+const SATISFIED: QuorumRule = { needed: 0, of: [] }
+const UNSATISFIABLE: QuorumRule = { needed: 1, of: [] }
+
+/** Returns what `rule` still requires once `node` is known to be inside or outside the set. */
+const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: SearchBudget) => {
+  budget.left -= rule.of.length
+  let { needed } = rule
+  const of: Array<NodeId | QuorumRule> = []
+  for (const part of rule.of) {
+    let rest: NodeId | QuorumRule = part
+    if (typeof part !== "number") rest = assign(part, node, isIn, budget)
+    else if (part === node) rest = isIn ? SATISFIED : UNSATISFIABLE
+    if (rest === SATISFIED) needed--
+    else if (rest !== UNSATISFIABLE) of.push(rest)
+  }
+  const residual: QuorumRule = { needed, of }
+  return needed <= 0 ? SATISFIED : needed > of.length ? UNSATISFIABLE : residual
+}
+
+/** A rule after the members before some position have been assigned. */
+interface Residual {
+  readonly id: number
+  readonly rule: QuorumRule
+  /** The successors for the next member, computed on first use. */
+  inside?: Residual
+  outside?: Residual
+}
+
+/**
+ * Looks for a quorum of each rule such that no member is in all of them. Rules are monotone, so it
+ * is enough to exclude each member from exactly one quorum. Returns that quorum's index by member.
+ */
+const exclusions = (
+  order: ReadonlyArray<NodeId>,
+  rules: ReadonlyArray<QuorumRule>,
+  budget: SearchBudget
+): ReadonlyArray<number> | undefined => {
+  const residuals = new Map<string, Residual>()
+  const residualOf = (at: number, rule: QuorumRule): Residual => {
+    const key = `${at} ${JSON.stringify(rule)}`
+    if (!residuals.has(key)) residuals.set(key, { id: residuals.size, rule })
+    return residuals.get(key)!
+  }
+  const after = (residual: Residual, at: number, side: "inside" | "outside"): Residual => {
+    const isIn = side === "inside"
+    return (residual[side] ??= residualOf(at + 1, assign(residual.rule, order[at]!, isIn, budget)))
+  }
+  const visited = new Set<string>()
+  const excludedFrom: Array<number> = []
+  const search = (at: number, current: ReadonlyArray<Residual>): boolean => {
+    budget.left -= STEP_COST
+    if (budget.left < 0 || current.some(({ rule }) => rule === UNSATISFIABLE)) return false
+    if (at === order.length) return true
+    const key = current.map(({ id }) => id).join()
+    if (visited.has(key)) return false
+    visited.add(key)
+    return current.some((_, excluded) => {
+      excludedFrom[at] = excluded
+      const next = current.map((it, i) => after(it, at, i === excluded ? "outside" : "inside"))
+      return search(at + 1, next)
+    })
+  }
+  const first = rules.map((rule) => residualOf(0, rule))
+  return search(0, first) ? excludedFrom : undefined
+}
+
+/** Returns the paths at which a member appears in a rule. */
+const pathsOf = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
+  of
+    .map((part, i) => {
+      if (typeof part === "number") return part === node ? `${path};` : ""
+      return pathsOf(part, node, `${path}${i}.`)
+    })
+    .join("")
+
+/**
+ * Looks for a quorum of each rule such that their common members are not a quorum of `common`.
+ * With a single rule, this finds a quorum of that rule that is not a quorum of `common`.
+ *
+ * @param members all members that appear in the rules
+ * @param budget pass one budget to several searches to limit their total work
+ * @returns the quorums, which need not be minimal; `undefined` if there are none; or `"unknown"` if
+ * the budget ran out
+ */
+export const quorumsApart = <Rules extends ReadonlyArray<QuorumRule>>(
+  members: ReadonlyArray<NodeId>,
+  rules: readonly [...Rules],
+  common: QuorumRule,
+  budget: SearchBudget = searchBudget()
+): { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> } | undefined | "unknown" => {
+  // Assigning the members of one nested rule together keeps the number of residuals small.
+  const order = members
+    .map((node) => ({ node, paths: [...rules, common].map((it) => pathsOf(it, node)).join("|") }))
+    .sort((a, b) => (a.paths < b.paths ? -1 : a.paths > b.paths ? 1 : a.node - b.node))
+    .map(({ node }) => node)
+  // A set is not a quorum of `common` exactly if the other members meet every such quorum.
+  const found = exclusions(order, [...rules.toReversed(), meeting(common)], budget)
+  if (found === undefined) return budget.left < 0 ? "unknown" : undefined
+  const quorums = rules.map((_, i) =>
+    order.filter((_, at) => found[at] !== rules.length - 1 - i).sort((a, b) => a - b)
+  )
+  return quorums as { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> }
+}
