@@ -2,7 +2,7 @@
 import { Load } from "quorate/platform-node"
 import { Attack } from "quorate/testing"
 import { clientOf } from "../apps/hetpaxos/client.ts"
-import { combine, type LearnerGraph } from "../apps/hetpaxos/learnerGraph.ts"
+import type { LearnerGraph } from "../apps/hetpaxos/learnerGraph.ts"
 import { log } from "../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos as protocol } from "../apps/hetpaxos/protocol.ts"
 import { add, type Draft, emptySlot, promise, vote } from "../apps/hetpaxos/slot.ts"
@@ -42,14 +42,15 @@ export const hetpaxosRules: LocalBench = {
   run: () => Promise.resolve(runRules())
 }
 
-const threeOfFour = combine(3, [[1], [2], [4], [8]])
+const threeOfFour = { needed: 3, of: [0, 1, 2, 3] }
 const GRAPH: LearnerGraph = {
   acceptors: ["1", "2", "3", "4"],
   learners: ["everybody"],
   quorums: [threeOfFour],
   trust: [[threeOfFour]],
   adopts: [[]],
-  follows: [0]
+  follows: [0],
+  allowStalls: false
 }
 
 /** Four acceptors promise and vote in one ballot after the other. The first one is measured. */

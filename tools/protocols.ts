@@ -23,7 +23,10 @@ export interface SimulatedProtocol
       SimulateOptions,
       "spec" | "model" | "promises" | "leader" | "epochs" | "limits" | "givesUp" | "decommissions"
     >,
-    Pick<SimulateOptions, "learners" | "agree" | "follows" | "mayWait" | "programs" | "windows">,
+    Pick<
+      SimulateOptions,
+      "learners" | "agree" | "follows" | "allowStalls" | "mayWait" | "programs" | "windows"
+    >,
     Pick<SimulateOptions, "previous"> {
   readonly nodes: number
   /** Default: as many as the group survives. */
@@ -188,7 +191,8 @@ export const RUNS: typeof PROTOCOLS = {
       bank: { quorum: threeOf(1, 2, 3, 4), adopts: ["customer"] },
       customer: { quorum: threeOf(2, 3, 4, 5), adopts: ["bank"] }
     },
-    agree: [{ learners: ["bank", "customer"], while: threeOf(2, 3, 4) }]
+    agree: [{ learners: ["bank", "customer"], while: threeOf(2, 3, 4) }],
+    allowStalls: true
   },
   "hetpaxos-organisations": { ...hetpaxos, ...organisations, nodes: 6, byzantine: 2 },
   "two-organisations": {

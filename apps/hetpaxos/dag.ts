@@ -7,7 +7,7 @@
  * a message costs the same, however long the history is.
  * @source Sheff et al., Heterogeneous Paxos, OPODIS 2020. Names in quotes are the paper's.
  */
-import { type Bits, has, isAmong, type LearnerGraph } from "./learnerGraph.ts"
+import { type Bits, has, isAmong, type LearnerGraph, meetsAll } from "./learnerGraph.ts"
 
 /** Ballots are ordered by number, then by value. So a ballot has one value. */
 export interface Ballot {
@@ -215,8 +215,7 @@ const freshFor = (
     const vote = first?.ballot.value === value ? second : first
     return vote !== undefined && !isBuried(graph, nodes, past, { author, vote, l })
   })
-  const connected = (a: number, b: number): boolean =>
-    trust[a]![b]!.some((correct) => (correct & past.caught) === 0)
+  const connected = (a: number, b: number): boolean => !meetsAll(trust[a]![b]!, past.caught)
   return setOf(learners.length, (a) => !learners.some((_, b) => has(bound, b) && connected(a, b)))
 }
 

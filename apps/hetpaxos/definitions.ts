@@ -11,7 +11,7 @@
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020
  */
 import { type Ballot, isAbove, isSame } from "./dag.ts"
-import { type Bits, has, isAmong, type LearnerGraph } from "./learnerGraph.ts"
+import { type Bits, has, isAmong, type LearnerGraph, meetsAll } from "./learnerGraph.ts"
 
 export interface Defined {
   readonly author: number
@@ -53,7 +53,7 @@ const caughtIn = (all: ReadonlyArray<Defined>): Bits => {
  * Connected: the learners may still have to agree. One of the sets that both trust has no fault.
  */
 const connected = ({ graph, caught }: Past, a: number, b: number): boolean =>
-  graph.trust[a]![b]!.some((trusted) => (trusted & caught) === 0)
+  !meetsAll(graph.trust[a]![b]!, caught)
 
 /** Buried: a quorum of learner `l` knows the vote, and a higher vote for `l` with another value. */
 const buried = ({ graph, author, all, caught }: Past, vote: Defined, l: number): boolean => {

@@ -1,6 +1,6 @@
 /** Draws a learner graph as SVG: a circle for each learner, and a line where two of them agree. */
 import { nameSets } from "./describe.ts"
-import type { LearnerGraph } from "./learnerGraph.ts"
+import { areConnected, type LearnerGraph } from "./learnerGraph.ts"
 
 const WIDTH = 900
 /** A longer text would run into its neighbours. */
@@ -27,7 +27,7 @@ export const drawGraph = (graph: LearnerGraph): string => {
   for (const [a, from] of places.entries()) {
     for (const [b, to] of places.entries()) {
       const sets = trust[a]![b]!
-      if (b <= a || sets.length === 0) continue
+      if (b <= a || !areConnected(graph, a, b)) continue
       lines.push(`<line x1="${from.x}" y1="${from.y}" x2="${to.x}" y2="${to.y}"/>`)
       // Not in the middle, where many lines cross.
       const along = learners.length > 3 ? 0.36 : 0.5

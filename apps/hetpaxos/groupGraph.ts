@@ -1,8 +1,8 @@
-/** Reads the learner graph of a group from its file. */
-import type { QuorumRule, System } from "quorate"
+/** Reads the learner graph of a group from its file, and decides whether a node may run it. */
+import type { GroupProblem, QuorumRule, System } from "quorate"
+import { problemOf } from "./describe.ts"
 import {
   ACCEPTORS_MAX,
-  combine,
   condense,
   GraphInvalid,
   LEARNERS_MAX,
@@ -12,7 +12,7 @@ import {
 
 /**
  * In a group without learners everybody trusts the same: any `f` members may be Byzantine.
- * @throws GraphInvalid if there are too many nodes or learners, or too many sets in a rule
+ * @throws GraphInvalid if there are too many nodes or learners, or the rules are too complex
  */
 export const graphOf = (system: System): LearnerGraph => {
   const { members, rank, size, faults, quorum } = system
@@ -20,30 +20,44 @@ export const graphOf = (system: System): LearnerGraph => {
   const {
     named = { [everybody]: { quorum: { needed: quorum.needed, of: members }, adopts: [] } },
     agree = [{ learners: [everybody], while: { needed: size - faults, of: members } }],
-    follows = [everybody]
+    follows = [everybody],
+    allowStalls = false
   } = system.learners ?? {}
   const learners = Object.keys(named)
   if (size > ACCEPTORS_MAX)
-    throw new GraphInvalid(`${size} nodes; at most ${ACCEPTORS_MAX} can vote`)
+    throw new GraphInvalid(`too many acceptors: ${size}`, `use at most ${ACCEPTORS_MAX} nodes`)
   if (learners.length > LEARNERS_MAX)
-    throw new GraphInvalid(`${learners.length} learners; name at most ${LEARNERS_MAX}`)
-  const setsOf = ({ needed, of }: QuorumRule): Sets =>
-    combine(
-      needed,
-      of.map((part) => (typeof part === "number" ? [1 << rank(part)] : setsOf(part)))
-    )
-  const trust = learners.map(() => learners.map((): Array<number> => []))
+    throw new GraphInvalid(`too many learners: ${learners.length}`, `name at most ${LEARNERS_MAX}`)
+  const setsOf = ({ needed, of }: QuorumRule): Sets => ({
+    needed,
+    of: of.map((part) => (typeof part === "number" ? rank(part) : setsOf(part)))
+  })
+  const edges = learners.map(() => learners.map((): Array<Sets> => []))
   for (const one of agree) {
     const ranks = one.learners.map((name) => learners.indexOf(name))
     const sets = setsOf(one.while)
-    for (const a of ranks) for (const b of ranks) trust[a]![b]!.push(...sets)
+    for (const a of ranks) for (const b of ranks) edges[a]![b]!.push(sets)
   }
   return {
     acceptors: members.map(String),
     learners,
     quorums: learners.map((name) => setsOf(named[name]!.quorum)),
-    trust: condense(trust),
+    trust: condense(edges),
     adopts: learners.map((name) => named[name]!.adopts.map((other) => learners.indexOf(other))),
-    follows: follows.map((name) => learners.indexOf(name))
+    follows: follows.map((name) => learners.indexOf(name)),
+    allowStalls
+  }
+}
+
+/**
+ * Returns why Heterogeneous Paxos rejects the group, if it does. Quorate calls this function before
+ * it starts a node or a simulation, and before it accepts a membership change.
+ */
+export const checkGroup = (system: System): GroupProblem | undefined => {
+  try {
+    return problemOf(graphOf(system))
+  } catch (error) {
+    if (error instanceof GraphInvalid) return error
+    throw error
   }
 }

@@ -3,16 +3,15 @@
  * to decide. Two learners agree as long as the acceptors that both trust are correct.
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020: the learner graph
  */
+import { type GroupProblem, meeting, quorumsApart, searchBudget } from "quorate"
+import { allOf, anyOf, type Bits, bitsOf, membersOf, ranksOf, type Sets, shrink } from "./sets.ts"
 
-/** A set of acceptors: bit r stands for the one of rank r. */
-export type Bits = number
-/** Some sets, of which none contains another. A larger set counts as well as one of them. */
-export type Sets = ReadonlyArray<Bits>
+export * from "./sets.ts"
 
 export interface LearnerGraph {
   readonly acceptors: ReadonlyArray<string>
   readonly learners: ReadonlyArray<string>
-  /** By learner: the smallest quorums. */
+  /** By learner. */
   readonly quorums: ReadonlyArray<Sets>
   /** By two learners: they agree while all acceptors of one of these sets are correct. */
   readonly trust: ReadonlyArray<ReadonlyArray<Sets>>
@@ -20,97 +19,93 @@ export interface LearnerGraph {
   readonly adopts: ReadonlyArray<ReadonlyArray<number>>
   /** A log has the decisions of these learners, and waits for them. */
   readonly follows: ReadonlyArray<number>
+  /** The group file accepts that learners can stall: see {@link stallsIn}. */
+  readonly allowStalls: boolean
 }
 
 /** The graph cannot be used. The message tells where the mistake is, and the remedy. */
-export class GraphInvalid extends Error {
+export class GraphInvalid extends Error implements GroupProblem {
   override readonly name = "GraphInvalid"
+  readonly what: string
+  readonly remedy: string
+
+  constructor(what: string, remedy: string) {
+    super(`${what}; ${remedy}`)
+    this.what = what
+    this.remedy = remedy
+  }
 }
 
-/** More acceptors do not fit into the bits of a small integer. */
-export const ACCEPTORS_MAX = 30
 export const LEARNERS_MAX = 10
-/** A quorum rule stands for at most so many sets. So checks of a graph take some seconds. */
-const SETS_MAX = 500
+/** The maximum size of a condensed rule as JSON. Nodes evaluate these rules for every promise. */
+const RULE_CHARACTERS_MAX = 16_384
 
-export const ranksOf = (set: Bits): ReadonlyArray<number> =>
-  Array.from({ length: ACCEPTORS_MAX }, (_, rank) => rank).filter((rank) => (set >>> rank) & 1)
+/** Returns true if the learners have an edge: they must agree under some failures. */
+export const areConnected = ({ trust }: LearnerGraph, a: number, b: number): boolean =>
+  trust[a]![b]!.of.length > 0
 
-export const has = (set: Bits, rank: number): boolean => ((set >>> rank) & 1) === 1
-/** True if `set` contains all of `part`. */
-const contains = (set: Bits, part: Bits): boolean => (part & ~set) === 0
-/** True if `set` is one of the sets, or larger than one. */
-export const isAmong = (sets: Sets, set: Bits): boolean => sets.some((one) => contains(set, one))
+const tooComplex = (): GraphInvalid =>
+  new GraphInvalid(
+    "the learner graph is too complex to analyze",
+    "use fewer distinct rules, and group the nodes in the same way in all of them"
+  )
 
-const sizeOf = (set: Bits): number => {
-  let size = 0
-  for (let rest = set; rest !== 0; rest &= rest - 1) size++
-  return size
-}
-
-/** Removes the sets that contain another one. @throws GraphInvalid if too many are left */
-export const minimal = (sets: Iterable<Bits>): Sets => {
-  const kept: Array<Bits> = []
-  for (const set of [...new Set(sets)].sort((a, b) => sizeOf(a) - sizeOf(b) || a - b)) {
-    if (!isAmong(kept, set)) kept.push(set)
-    if (kept.length > SETS_MAX) {
-      const remedy = "use fewer acceptors, or groups of acceptors: a nested { needed, of }"
-      throw new GraphInvalid(`a rule stands for more than ${SETS_MAX} sets; ${remedy}`)
-    }
+/**
+ * Returns a function that finds a set of each family such that their intersection is not in
+ * `common`. All calls of the function share one budget, which bounds the time of an analysis.
+ * The function throws GraphInvalid when the budget runs out.
+ */
+const searcher = () => {
+  const budget = searchBudget()
+  const results = new Map<string, ReadonlyArray<Bits> | undefined>()
+  return (families: ReadonlyArray<Sets>, common: Sets): ReadonlyArray<Bits> | undefined => {
+    const key = JSON.stringify([families, common])
+    if (results.has(key)) return results.get(key)
+    const members = ranksOf(membersOf(anyOf([...families, common])))
+    const found = quorumsApart(members, families, common, budget)
+    if (found === "unknown") throw tooComplex()
+    results.set(key, found?.map(bitsOf))
+    return results.get(key)
   }
-  return kept
-}
-
-/** Returns every union of two sets, one from each side. */
-const unions = (some: Sets, others: Sets): Sets =>
-  some.flatMap((one) => others.map((other) => one | other))
-
-/** Returns the smallest sets that have `needed` of the parts. A part is given by its own sets. */
-export const combine = (needed: number, parts: ReadonlyArray<Sets>): Sets => {
-  // By number of parts: the sets that have so many of the parts seen so far.
-  const having: Array<Sets> = [[0]]
-  for (const [i, part] of parts.entries()) {
-    const left = parts.length - i - 1
-    for (
-      let count = Math.min(needed, having.length);
-      count > 0 && count + left >= needed;
-      count--
-    ) {
-      having[count] = minimal([...(having[count] ?? []), ...unions(having[count - 1]!, part)])
-    }
-  }
-  return having[needed] ?? []
 }
 
 /**
- * Adds the trust that follows. If a agrees with b, and b with c, then a agrees with c, as long as
- * the acceptors behind both agreements are correct.
+ * Adds the agreement that follows by transitivity: if a agrees with b, and b with c, then a agrees
+ * with c while both conditions hold. This is the Floyd-Warshall algorithm over families of sets.
+ * @param edges by two learners: the conditions under which the group file says that they agree
+ * @throws GraphInvalid if the graph is too complex to analyze
  * @source The paper calls the result the condensed learner graph.
  */
-export const condense = (trust: LearnerGraph["trust"]): LearnerGraph["trust"] => {
-  const condensed = trust.map((row) => row.map(minimal))
-  for (let changed = true; changed; ) {
-    changed = false
-    for (const [a, row] of condensed.entries()) {
-      for (const [c, sets] of row.entries()) {
-        const paths = row.flatMap((first, b) =>
-          b === a || b === c ? [] : unions(first, condensed[b]![c]!)
-        )
-        const all = minimal([...sets, ...paths])
-        if (all.every((set) => isAmong(sets, set))) continue
-        row[c] = all
-        changed = true
+export const condense = (
+  edges: ReadonlyArray<ReadonlyArray<ReadonlyArray<Sets>>>
+): LearnerGraph["trust"] => {
+  const search = searcher()
+  const includes = (sets: Sets, part: Sets): boolean =>
+    sets === part || search([part], sets) === undefined
+  const add = (known: ReadonlyArray<Sets>, sets: Sets): ReadonlyArray<Sets> => {
+    if (known.length > 0 && includes(anyOf(known), sets)) return known
+    const all = [...known.filter((it) => !includes(sets, it)), sets]
+    if (JSON.stringify(all).length > RULE_CHARACTERS_MAX) throw tooComplex()
+    return all
+  }
+  const paths = edges.map((row) => row.map((conditions) => conditions.reduce(add, [])))
+  for (const via of paths.keys()) {
+    for (const [a, row] of paths.entries()) {
+      for (let c = a + 1; c < paths.length; c++) {
+        const halves = [row[via]!, paths[via]![c]!]
+        if (via === a || via === c || halves.some((half) => half.length === 0)) continue
+        row[c] = paths[c]![a] = add(row[c]!, allOf(halves.map(anyOf)))
       }
     }
   }
-  return condensed
+  return paths.map((row) => row.map(anyOf))
 }
 
 /** Leaves out the learners that a log does not follow. */
 export const followed = (graph: LearnerGraph): LearnerGraph => {
   const { learners, quorums, trust, adopts, follows } = graph
   return {
-    acceptors: graph.acceptors,
+    ...graph,
     learners: follows.map((l) => learners[l]!),
     quorums: follows.map((l) => quorums[l]!),
     trust: follows.map((a) => follows.map((b) => trust[a]![b]!)),
@@ -128,45 +123,56 @@ export interface Clash {
   readonly correct: Bits
 }
 
-/** Returns the first clash. @source The paper calls a graph without one valid. */
-export const clashIn = ({ quorums, trust }: LearnerGraph): Clash | undefined => {
+/**
+ * Returns the first clash.
+ * @throws GraphInvalid if the graph is too complex to analyze
+ * @source The paper calls a graph without a clash valid.
+ */
+export const clashIn = (graph: LearnerGraph): Clash | undefined => {
+  const { quorums, trust } = graph
+  const search = searcher()
   for (const [a, row] of trust.entries()) {
-    for (const [b, sets] of row.entries()) {
-      for (const correct of sets) {
-        for (const one of quorums[a]!) {
-          const other = quorums[b]!.find((quorum) => (one & quorum & correct) === 0)
-          if (other !== undefined) return { learners: [a, b], quorums: [one, other], correct }
-        }
-      }
+    for (const [b, safe] of row.entries()) {
+      if (b < a || !areConnected(graph, a, b)) continue
+      const found = search([quorums[a]!, quorums[b]!], meeting(safe))
+      if (found === undefined) continue
+      const [one, other] = [shrink(quorums[a]!, found[0]!), shrink(quorums[b]!, found[1]!)]
+      const correct = shrink(safe, membersOf(safe) & ~(one & other))
+      return { learners: [a, b], quorums: [one, other], correct }
     }
   }
   return undefined
 }
 
-/** How a learner can wait for ever, although no acceptor fails. */
-export interface Wait {
+/**
+ * A schedule after which `learner` never decides, although no acceptor fails. First `rest` vote for
+ * one value. Then `quorum` vote for another value, which decides it for `other` only. Neither side
+ * can change its vote, and every quorum of `learner` contains acceptors of both sides.
+ */
+export interface Stall {
   readonly learner: number
-  /** This one has decided. */
+  /** A learner that must agree with `learner`. */
   readonly other: number
-  /** With these votes. They are not enough for `learner`. */
+  /** A quorum of `other` that is not a quorum of `learner`. */
   readonly quorum: Bits
-  /** These acceptors vote for another value first. So each quorum of `learner` has both. */
+  /** The remaining acceptors of `learner`. */
   readonly rest: Bits
 }
 
 /**
- * Returns such a case for each learner that has one. Learners with equal quorums have none, since
- * what is enough for one is enough for the other. A learner does not wait for what it adopts.
+ * Returns a stall for each learner that has one. A valid graph has none exactly if connected
+ * learners have the same quorums.
+ * @throws GraphInvalid if the graph is too complex to analyze
  */
-export const waitsIn = (graph: LearnerGraph): ReadonlyArray<Wait> => {
-  const { learners, quorums, trust, adopts } = graph
-  return learners.flatMap((_, learner) => {
-    const voters = quorums[learner]!.reduce((all, quorum) => all | quorum, 0)
-    for (const [other, sets] of trust[learner]!.entries()) {
-      const quorum = quorums[other]!.find((one) => !isAmong(quorums[learner]!, one))
-      const isAdopted = adopts[learner]!.includes(other)
-      if (sets.length === 0 || quorum === undefined || isAdopted) continue
-      return [{ learner, other, quorum, rest: voters & ~quorum }]
+export const stallsIn = (graph: LearnerGraph): ReadonlyArray<Stall> => {
+  const search = searcher()
+  return graph.quorums.flatMap((own, learner) => {
+    for (const [other, theirs] of graph.quorums.entries()) {
+      if (other === learner || !areConnected(graph, learner, other)) continue
+      const found = search([theirs], own)
+      if (found === undefined) continue
+      const quorum = shrink(theirs, found[0]!)
+      return [{ learner, other, quorum, rest: membersOf(own) & ~quorum }]
     }
     return []
   })

@@ -6,8 +6,8 @@ const USAGE = `hetpaxos: learners that trust different nodes
   npm run --silent hetpaxos -- COMMAND
 
   check GROUP [--svg FILE]
-      tells whether a protocol can serve the learners in the group file GROUP, who agrees with
-      whom, and who can wait for ever; --svg also draws it. Exits with 1 if no protocol can
+      describe the learner graph of the group file GROUP; --svg also draws it. Exits with 1 if
+      nodes reject the graph: it is invalid, or it can stall and does not set "allowStalls"
   serve GROUP --id N --key FILE --data FOLDER [--init]
       runs node N of a log until it is told to stop; --init makes the folder, at the first start
   append GROUP TEXT [--learner NAME] [--key FILE]

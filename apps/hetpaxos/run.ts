@@ -7,7 +7,7 @@ import { Group } from "quorate"
 import { CommandLine, NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { clientOf } from "./client.ts"
-import { describeGraph, waitsOf } from "./describe.ts"
+import { describeGraph, describeStalls } from "./describe.ts"
 import { drawGraph } from "./drawGraph.ts"
 import { graphOf } from "./groupGraph.ts"
 import type { LearnerGraph } from "./learnerGraph.ts"
@@ -17,13 +17,13 @@ import { HetPaxos, hetpaxos } from "./protocol.ts"
 /** Describes and draws the learner graph of a group file. */
 export const check = async (group: string, svg: string | undefined): Promise<void> => {
   const graph = await readGraph(group)
-  const { text, served } = describeGraph(graph)
+  const { text, accepted } = describeGraph(graph)
   console.log(text)
   if (svg !== undefined) {
     mkdirSync(dirname(svg), { recursive: true })
     writeFileSync(svg, drawGraph(graph))
   }
-  process.exitCode = served ? 0 : 1
+  process.exitCode = accepted ? 0 : 1
 }
 
 /** Reads the learner graph of a group file. */
@@ -43,7 +43,9 @@ interface Member {
 
 /** Runs one node until it is told to stop. Warns of learners that can make the log wait. */
 export const serve = async ({ group, id, data, key, init }: Member): Promise<void> => {
-  for (const line of waitsOf(await readGraph(group, key))) console.error(line)
+  const graph = await readGraph(group, key)
+  if (graph.allowStalls)
+    for (const stall of describeStalls(graph)) console.error(`Warning: ${stall}`)
   Replica.layer(hetpaxos(log)).pipe(
     Layer.provide(
       NodeGroup.layerMember(group, Number(id), { dataFolder: data, init, key, watch: true })

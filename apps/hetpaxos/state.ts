@@ -17,7 +17,7 @@ import {
 } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import type { Ballot } from "./dag.ts"
 import { graphOf } from "./groupGraph.ts"
-import { clashIn, followed, GraphInvalid, type LearnerGraph } from "./learnerGraph.ts"
+import { followed, type LearnerGraph } from "./learnerGraph.ts"
 import { add, emptySlot, type Slot } from "./slot.ts"
 
 /** By name: messages as their authors signed them. */
@@ -73,14 +73,8 @@ export type When<Event = unknown> = Service.HookOf<HetPaxos, Declared, Event>
 export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 export const bytesOf = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
 
-/** @throws GraphInvalid if no protocol can serve the learners of the group */
 export const initial = ({ self, system }: { readonly self: NodeId; readonly system: System }) => {
-  const all = graphOf(system)
-  if (clashIn(all) !== undefined) {
-    const remedy = "npm run hetpaxos -- check tells why"
-    throw new GraphInvalid(`no protocol can serve the learners of this group; ${remedy}`)
-  }
-  const graph = followed(all)
+  const graph = followed(graphOf(system))
   const learner = Math.max(0, graph.learners.indexOf(system.learner ?? ""))
   const { members } = system
   const state: State = {

@@ -113,6 +113,7 @@ const PROGRAMS: ReadonlyArray<Program> = [
       "apps/hetpaxos/protocol.ts",
       "apps/hetpaxos/checkpoints.ts",
       "apps/hetpaxos/state.ts",
+      "apps/hetpaxos/sets.ts",
       "apps/hetpaxos/learnerGraph.ts",
       "apps/hetpaxos/groupGraph.ts",
       "proto/hetpaxos"

@@ -25,6 +25,8 @@ export interface Learners {
   readonly agree: ReadonlyArray<Agreement>
   /** Learners for whose decisions a log waits. Protocols read it. */
   readonly follows: ReadonlyArray<string>
+  /** Present if the group accepts that a learner can stall permanently. Protocols read it. */
+  readonly allowStalls?: true
 }
 
 /** The learner whose view a member takes: the first one whose quorum rule has the member. */

@@ -11,7 +11,7 @@
 import type { NodeId } from "../base/NodeId.ts"
 import { meeting, type QuorumRule } from "./quorumRule.ts"
 
-/** Limits the work of the searches that share it. The unit is one part of a rule visited. */
+/** Limits the work of the searches that share it. Visiting one part of a rule costs 1. */
 export interface SearchBudget {
   left: number
 }
@@ -19,7 +19,7 @@ export interface SearchBudget {
 /** Returns a budget of about one second of CPU time. */
 export const searchBudget = (): SearchBudget => ({ left: 12_000_000 })
 
-/** The cost of visiting one combination of residuals, in the units of {@link SearchBudget}. */
+/** The fixed cost of visiting a rule or a combination of residuals. */
 const STEP_COST = 16
 
 const SATISFIED: QuorumRule = { needed: 0, of: [] }
@@ -27,7 +27,7 @@ const UNSATISFIABLE: QuorumRule = { needed: 1, of: [] }
 
 /** Returns what `rule` still requires once `node` is known to be inside or outside the set. */
 const assign = (rule: QuorumRule, node: NodeId, isIn: boolean, budget: SearchBudget) => {
-  budget.left -= rule.of.length
+  budget.left -= STEP_COST + rule.of.length
   let { needed } = rule
   const of: Array<NodeId | QuorumRule> = []
   for (const part of rule.of) {

@@ -191,6 +191,7 @@ export const simulateOptionsOf = <Self, R, RC>(
     learners,
     agree,
     follows,
+    allowStalls: options.allowStalls,
     mayWait,
     sites,
     windows,

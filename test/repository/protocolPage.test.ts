@@ -90,7 +90,14 @@ describe("the protocol page", () => {
     const rule = { needed: 4, of: [1, 2, 3, 4, 5] }
     const groups = [
       { ...file, clients: [key(6)], operators: [key(6)], quorums: { fast: rule } },
-      { ...RED_AND_BLUE, ...file, faults: "byzantine", clients: "any", plainClients: true }
+      {
+        ...RED_AND_BLUE,
+        ...file,
+        faults: "byzantine",
+        clients: "any",
+        plainClients: true,
+        allowStalls: true
+      }
     ]
     const fields = groups.map((config) => {
       const group = parseGroup(config, "group.json")

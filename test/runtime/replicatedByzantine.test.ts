@@ -262,7 +262,7 @@ it("serves a bank and its customer, who do not trust each other's machines", asy
     customer: { quorum: customer, adopts: ["bank"] }
   }
   const agree = [{ learners: ["bank", "customer"], while: { needed: 3, of: [2, 3, 4] } }]
-  const { start } = await makeGroup({ learners, agree }, 5)
+  const { start } = await makeGroup({ learners, agree, allowStalls: true }, 5)
   const [ann, bob] = await Promise.all([
     start(2, seats),
     start(3, seats),

@@ -7,7 +7,8 @@ import {
   has,
   isAmong,
   type LearnerGraph,
-  ranksOf
+  ranksOf,
+  type Sets
 } from "../../apps/hetpaxos/learnerGraph.ts"
 import type { State } from "../../apps/hetpaxos/state.ts"
 import { RUNS } from "../protocols.ts"
@@ -134,7 +135,7 @@ class Slot {
 /** Removes an acceptor from each quorum. */
 const hasty = (graph: LearnerGraph): LearnerGraph => ({
   ...graph,
-  quorums: graph.quorums.map((sets) => sets.map((set) => set & (set - 1)))
+  quorums: graph.quorums.map((sets) => ({ ...sets, needed: sets.needed - 1 }))
 })
 
 export const hpaxos: Specified = {
@@ -157,12 +158,14 @@ export const hpaxos: Specified = {
     })
     const { acceptors, quorums, trust } = slots[0]!.graph
     const learner = acceptors.length + 1
+    const subsets = Array.from({ length: 2 ** acceptors.length }, (_, set) => set)
+    const listed = (sets: Sets) => subsets.filter((set) => isAmong(sets, set))
     const needs = quorums.flatMap((sets, l) =>
-      sets.map((set) => `<<${learner + l}, ${numbersOf(set, 1)}>>`)
+      listed(sets).map((set) => `<<${learner + l}, ${numbersOf(set, 1)}>>`)
     )
     const agree = trust.flatMap((row, a) =>
       row.flatMap((sets, b) =>
-        sets.map((set) => `<<${learner + a}, ${learner + b}, ${numbersOf(set, 1)}>>`)
+        listed(sets).map((set) => `<<${learner + a}, ${learner + b}, ${numbersOf(set, 1)}>>`)
       )
     )
     const highest = Math.max(...slots.map(({ ballots }) => ballots.length))

@@ -39,6 +39,11 @@ export interface GroupConfig {
   readonly agree?: ReadonlyArray<Agreement>
   /** Learners for whose decisions a log waits; default: all. */
   readonly follows?: ReadonlyArray<string>
+  /**
+   * Lets Heterogeneous Paxos run a learner graph in which a learner can stall permanently.
+   * @defaultValue false
+   */
+  readonly allowStalls?: boolean
   /** True: nodes log their messages to disk before they send them, and survive restarts. */
   readonly durable: boolean
   /**

@@ -45,6 +45,7 @@ const GROUP_KEYS = [
   "learners",
   "agree",
   "follows",
+  "allowStalls",
   "nodes"
 ]
 const NODE_KEYS = ["id", "address", "tls", "key"]

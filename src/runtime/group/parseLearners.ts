@@ -47,18 +47,23 @@ export const parseLearners = (
     const remedy = 'add it to the "quorum" of a learner, or remove it from "nodes"'
     throw groupInvalid(here, `node ${idle} is in no learner's quorum`, remedy)
   }
-  const { follows } = config
+  const { follows, allowStalls = false } = config
+  if (typeof allowStalls !== "boolean") {
+    const what = `invalid value ${shown(allowStalls)}`
+    throw groupInvalid(`${where}: "allowStalls"`, what, "write true or false")
+  }
   return {
     named,
     agree,
-    follows: follows === undefined ? names : listed(follows, names, `${where}: "follows"`)
+    follows: follows === undefined ? names : listed(follows, names, `${where}: "follows"`),
+    ...(allowStalls && { allowStalls })
   }
 }
 
 /** Refuses keys that do not go together. */
 const checkKeys = (config: Fields, where: string): void => {
   if (config["learners"] === undefined) {
-    const alone = ["agree", "follows"].find((key) => config[key] !== undefined)
+    const alone = ["agree", "follows", "allowStalls"].find((key) => config[key] !== undefined)
     if (alone === undefined) return
     const remedy = 'name them under "learners", or leave this out'
     throw groupInvalid(`${where}: "${alone}"`, "the group has no learners", remedy)

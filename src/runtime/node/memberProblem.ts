@@ -3,6 +3,7 @@ import { apart } from "../../quorum/QuorumSystem.ts"
 import type { Carrier } from "../carrier/Carrier.ts"
 import { ReplicaFailed } from "../group/Errors.ts"
 import type { Group } from "../group/Group.ts"
+import { groupProblem, RAISE_NEEDED } from "../group/groupProblem.ts"
 import type { Protocol } from "../Service.ts"
 import type { Member } from "./Member.ts"
 
@@ -66,13 +67,11 @@ export const memberProblem = (
     )
   }
   const { system } = group
-  const pairs = protocols.flatMap(({ spec }) => spec.stateful?.intersecting ?? [])
-  const broken = [
-    ...pairs.map((pair) => apart(system, pair)),
-    ...Object.keys(system.learners?.named ?? {}).map((name) =>
-      apart(system.viewOf(name), [name, name])
-    )
-  ].find((what) => what !== undefined)
-  if (broken === undefined) return undefined
-  return fail(broken, 'raise "needed" of one of them in the group file')
+  const broken = Object.keys(system.learners?.named ?? {})
+    .map((name) => apart(system.viewOf(name), [name, name]))
+    .find((what) => what !== undefined)
+  if (broken !== undefined) return fail(broken, RAISE_NEEDED)
+  const specs = protocols.map(({ spec }) => spec)
+  const problem = groupProblem(specs, system)
+  return problem && fail(problem.what, problem.remedy)
 }

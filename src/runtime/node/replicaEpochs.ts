@@ -15,6 +15,7 @@ import { makeClock } from "../carrier/clocks.ts"
 import { GroupInvalid, isNodeDataLoss, ReplicaFailed } from "../group/Errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
 import { configOf, type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
+import { groupProblem } from "../group/groupProblem.ts"
 import { checkAdmitted } from "../group/hostIdentity.ts"
 import { listenProblem } from "../group/linkPolicy.ts"
 import { viewedAt } from "../group/views.ts"
@@ -223,7 +224,11 @@ export class ReplicaEpochs implements Operator {
       const most = `${parts.limits.bodyBytesMax} bytes`
       return fail(`its file has more than ${most}`, "list fewer members")
     }
-    if (group.system.rank(this.self) < 0) return undefined
+    if (group.system.rank(this.self) < 0) {
+      // A member that leaves must not close its epoch for a group in which no node can start.
+      const problem = groupProblem(specs, group.system)
+      return problem && fail(problem.what, problem.remedy)
+    }
     const key = group.keys.get(this.self)
     const { signer } = parts.member
     if (key !== undefined && signer !== undefined && !bytesEqual(key, signer.publicKey)) {

@@ -4,7 +4,8 @@ import { checkLimits } from "../../base/checkLimits.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
-import { apart, makeSystem, type System } from "../../quorum/QuorumSystem.ts"
+import { makeSystem, type System } from "../../quorum/QuorumSystem.ts"
+import { groupProblem } from "../../runtime/group/groupProblem.ts"
 import { parseLearners } from "../../runtime/group/parseLearners.ts"
 import { isStanding } from "../../server/lanes.ts"
 import { inheritsState, type ProtocolSpec } from "../../server/types/Protocol.ts"
@@ -22,8 +23,8 @@ type Quorums = Pick<SimulateOptions, "model" | "f" | "quorums" | keyof LearnerOp
 
 /** Makes the quorums of the simulated group. @throws GroupInvalid if its learners are invalid */
 export const systemOf = (options: Quorums, members: ReadonlyArray<NodeId>): System => {
-  const { model, f, quorums, learners, agree, follows } = options
-  const config = { faults: model, f, learners, agree, follows }
+  const { model, f, quorums, learners, agree, follows, allowStalls } = options
+  const config = { faults: model, f, learners, agree, follows, allowStalls }
   return makeSystem(members, model, f, quorums, parseLearners(config, members, "the simulation"))
 }
 
@@ -44,16 +45,14 @@ export const checkOptions = (options: SimulateOptions): void => {
   firstSystem(spec, options, nodes)
 }
 
-/** @throws RangeError if the members 1 to `nodes` lack a quorum that the protocol needs */
+/** @throws RangeError if the protocol rejects the group of the members 1 to `nodes` */
 export const firstSystem = (spec: ProtocolSpec, options: Quorums, nodes: number): System => {
   const system = systemOf(
     options,
     Array.from({ length: nodes }, (_, i) => i + 1)
   )
-  for (const names of spec.stateful?.intersecting ?? []) {
-    const broken = apart(system, names)
-    if (broken !== undefined) throw new RangeError(`quorums: ${broken}`)
-  }
+  const problem = groupProblem([spec], system)
+  if (problem !== undefined) throw new RangeError(`quorums: ${problem.what}; ${problem.remedy}`)
   return system
 }
 

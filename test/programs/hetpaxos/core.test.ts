@@ -1,7 +1,12 @@
 import { describe, expect, it } from "vitest"
 import { type Ballot, derive, type Highest, type Node, raise } from "../../../apps/hetpaxos/dag.ts"
 import { type Defined, define } from "../../../apps/hetpaxos/definitions.ts"
-import { type LearnerGraph, ranksOf, waitsIn } from "../../../apps/hetpaxos/learnerGraph.ts"
+import {
+  type LearnerGraph,
+  meetsAll,
+  ranksOf,
+  stallsIn
+} from "../../../apps/hetpaxos/learnerGraph.ts"
 import { add, valueToRepeat } from "../../../apps/hetpaxos/slot.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { Acceptor, decisionsOf } from "./acceptor.ts"
@@ -159,7 +164,7 @@ describe("learners", () => {
           decided += some.size
           for (const [b, others] of decisions.entries()) {
             if (new Set([...some, ...others]).size < 2) continue
-            const mustAgree = graph.trust[a]![b]!.some((correct) => (correct & faulty) === 0)
+            const mustAgree = !meetsAll(graph.trust[a]![b]!, faulty)
             expect(mustAgree, `${graph.learners}, seed ${seed}: ${a} and ${b}`).toBe(false)
             differ++
           }
@@ -220,7 +225,7 @@ describe("learners", () => {
   it("can wait for ever in the way that the checker of graphs warns of", () => {
     const cases = [redAndBlue, ring]
       .map(graphOf)
-      .flatMap((graph) => waitsIn(graph).map((wait) => ({ graph, wait })))
+      .flatMap((graph) => stallsIn(graph).map((wait) => ({ graph, wait })))
     expect(cases.length).toBeGreaterThan(3)
     for (const { graph, wait } of cases) {
       const { learner, other, quorum, rest } = wait

@@ -30,7 +30,14 @@ const adopting = {
 it.effect("a bank and its customer have the same log, although both lie", () =>
   Simulation.check(
     hetpaxos(log),
-    { ...options, nodes: 5, learners: adopting, agree: payments.agree, byzantine: [1, 5] },
+    {
+      ...options,
+      nodes: 5,
+      learners: adopting,
+      agree: payments.agree,
+      allowStalls: true,
+      byzantine: [1, 5]
+    },
     (run) => run.agreement("submit", placeOf)
   )
 )
