@@ -111,13 +111,15 @@ export class Offers {
     offer.usedMs = nowMs
     offer.asked = true
     if (!list && offset === blob.length) offer.fetchedBy.add(peer)
-    const bytes = list ? blob.list.subarray(offset, offset + length) : blob.slice(offset, length)
     let rate = this.rates.get(peer)
     if (rate === undefined) this.rates.set(peer, (rate = fetchRate(this.limits)))
-    if (!rate.allows(bytes.length, nowMs)) {
+    // Check the rate first, so that a flood of requests does not make the node copy ranges.
+    if (rate.waitMs(nowMs) > 0) {
       this.counters.later++
       return { kind: "later", waitMs: Math.ceil(rate.waitMs(nowMs)) }
     }
+    const bytes = list ? blob.list.subarray(offset, offset + length) : blob.slice(offset, length)
+    rate.take(bytes.length, nowMs)
     this.counters.given++
     this.counters.givenBytes += bytes.length
     return { kind: "given", bytes }
