@@ -15,7 +15,7 @@ import type { FaultModel } from "../quorum/FaultModel.ts"
 import type { System } from "../quorum/QuorumSystem.ts"
 import { knownClient } from "../server/sessions.ts"
 import type { Route } from "../server/types/Input.ts"
-import type { Fault } from "../server/types/Output.ts"
+import type { Fault, ReportAbout } from "../server/types/Output.ts"
 
 export interface PenaltyPolicy {
   /**
@@ -35,6 +35,8 @@ export interface PenaltyOptions extends Partial<PenaltyPolicy> {
   readonly unproven?: boolean
   /** Called for each new equivocation, whatever the policy. */
   readonly onEvidence?: (evidence: Evidence) => void
+  /** For the simulator: called for each duplicate, including those that are forgiven. */
+  readonly onDuplicate?: (member: NodeId) => void
 }
 
 export const defaultPolicy = (model: FaultModel): PenaltyPolicy =>
@@ -67,20 +69,23 @@ export interface PenaltiesParts {
   readonly limits: Limits
   readonly options: PenaltyOptions
   readonly penalise: (penalty: Penalty) => void
-  /** One line for the operator. */
-  readonly report: (detail: string) => void
+  /** One line for the operator. A line about a member has an event and a peer. */
+  readonly report: (detail: string, about?: ReportAbout) => void
 }
+
+type PenaltyEvent = "peer throttled" | "peer disconnected" | "peer misbehaving"
 
 interface Member {
   readonly node: NodeId
   readonly messages: RateLimiter
   readonly faults: RateLimiter
+  readonly duplicates: RateLimiter
   throttledUntilMs: number
   outUntilMs: number
   /** How long it is kept out next time. */
   nextMs: number
-  /** No report before this time. */
-  quietUntilMs: number
+  /** The event is not reported again before this time. */
+  readonly quietUntilMs: Map<PenaltyEvent, number>
 }
 /** The route of a client's link, or the name of the clients that call from one address. */
 type Sender = Route | string
@@ -98,6 +103,7 @@ export class Penalties {
     throttled: 0,
     refused: 0,
     faults: 0,
+    duplicates: 0,
     disconnected: 0,
     clientsDisconnected: 0,
     /** Faulty members that stayed connected, because f others were kept out already. */
@@ -129,10 +135,11 @@ export class Penalties {
         node,
         messages: new RateLimiter(rate),
         faults: new RateLimiter(faults),
+        duplicates: new RateLimiter({ ...faults, burstMs: 1_000 * limits.duplicatesMax }),
         throttledUntilMs: 0,
         outUntilMs: 0,
         nextMs: limits.penaltyMsMin,
-        quietUntilMs: 0
+        quietUntilMs: new Map()
       }
     ])
     this.members = new Map(members)
@@ -144,9 +151,27 @@ export class Penalties {
     if (member === undefined) return
     const aheadMs = member.messages.take(bytes, atMs)
     if (aheadMs === 0) return
-    this.throttle(member, aheadMs, atMs)
+    this.throttle(member, aheadMs, atMs, "is exceeding its rate limit")
     // A throttled member that respects flow control cannot send more than this.
     if (aheadMs > this.creditMs) this.fault(node, "spam", atMs)
+  }
+
+  /**
+   * Counts a message that src/node/duplicates.ts has flagged. Beyond `duplicatesMax` the member is
+   * throttled. Each further duplicate is also a fault, because throttling alone cannot stop a
+   * member that reconnects for new credit, or that repeats messages which need no credit.
+   *
+   * @returns false if the node must drop the message
+   */
+  allowsDuplicate(node: NodeId, atMs: number): boolean {
+    const member = this.members.get(node)
+    if (member === undefined) return true
+    this.counters.duplicates++
+    this.parts.options.onDuplicate?.(node)
+    if (member.duplicates.take(0, atMs) === 0) return true
+    this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is flooding duplicate messages")
+    this.fault(node, "duplicate", atMs)
+    return this.policy.onSpam === "report"
   }
 
   /** Counts a message of a client. Returns false if the node must refuse it. */
@@ -190,19 +215,19 @@ export class Penalties {
     if (evidence !== undefined) this.parts.options.onEvidence?.(evidence)
     if (member.faults.idle(atMs)) member.nextMs = this.parts.limits.penaltyMsMin
     if (member.faults.take(0, atMs) === 0 || member.outUntilMs > atMs) return
-    const detail = `node ${node} keeps breaking the protocol, last by ${fault}`
+    const detail = `node ${node} keeps violating the protocol (last violation: ${fault})`
     if (this.policy.onFault === "report" || this.parts.options.unproven === true) {
-      return this.tell(member, atMs, `${detail}: ${LOOK}`)
+      return this.tell(member, atMs, "peer misbehaving", `${detail}; ${LOOK}`)
     }
     if (!this.mayKeepOut(member, atMs)) {
       this.counters.spared++
-      return this.tell(member, atMs, `${detail}; ${SPARED}`)
+      return this.tell(member, atMs, "peer misbehaving", `${detail}; ${SPARED}`)
     }
     const { nextMs } = member
     member.outUntilMs = atMs + nextMs
     member.nextMs = Math.min(2 * nextMs, this.parts.limits.penaltyMsMax)
     this.counters.disconnected++
-    this.tell(member, atMs, `${detail}: it is kept out for ${nextMs} ms; ${LOOK}`)
+    this.tell(member, atMs, "peer disconnected", `${detail}; it is banned for ${nextMs} ms`)
     this.parts.penalise({ kind: "disconnect", member: node, untilMs: member.outUntilMs, detail })
   }
 
@@ -210,8 +235,8 @@ export class Penalties {
   refuses(node: NodeId, atMs: number): string | undefined {
     const member = this.members.get(node)
     if (member === undefined || member.outUntilMs <= atMs) return undefined
-    const leftMs = Math.ceil(member.outUntilMs - atMs)
-    return `node ${node} is kept out for another ${leftMs} ms`
+    // The text is constant, so that the log of repeated refusals can be rate limited.
+    return `node ${node} is temporarily banned for protocol violations`
   }
 
   /** Members that are kept out now. */
@@ -232,22 +257,22 @@ export class Penalties {
     return system.quorum.has(out.complement())
   }
 
-  private throttle(member: Member, aheadMs: number, atMs: number): void {
+  private throttle(member: Member, forMs: number, atMs: number, why: string): void {
     if (atMs < member.throttledUntilMs) return
     const { policy } = this
     const { limits, penalise } = this.parts
-    member.throttledUntilMs = atMs + Math.max(aheadMs, limits.tickMs)
+    member.throttledUntilMs = atMs + Math.max(forMs, limits.tickMs)
     this.counters.throttled++
-    const done = policy.onSpam === "report" ? "nothing is done about it" : "its link is slowed down"
-    this.tell(member, atMs, `node ${member.node} sends ${SPAM}: ${done}; ${LOOK}`)
+    const event = policy.onSpam === "report" ? "peer misbehaving" : "peer throttled"
+    this.tell(member, atMs, event, `node ${member.node} ${why}; ${LOOK}`)
     if (policy.onSpam === "report") return
     penalise({ kind: "throttle", member: member.node, untilMs: member.throttledUntilMs })
   }
 
-  private tell(member: Member, atMs: number, line: string): void {
-    if (atMs < member.quietUntilMs) return
-    member.quietUntilMs = atMs + REPORT_MS
-    this.parts.report(line)
+  private tell(member: Member, atMs: number, event: PenaltyEvent, line: string): void {
+    if (atMs < (member.quietUntilMs.get(event) ?? 0)) return
+    member.quietUntilMs.set(event, atMs + REPORT_MS)
+    this.parts.report(line, { event, peer: member.node })
   }
 
   private addClient(sender: Sender, atMs: number): Client {
@@ -280,5 +305,5 @@ const defined = ({ onSpam, onFault }: PenaltyOptions): Partial<PenaltyPolicy> =>
 })
 
 const SPAM = "more than its rate allows"
-const LOOK = "check the version of its program, and its machine"
+const LOOK = "check its software version, and whether its host is compromised"
 const SPARED = "it stays connected, because this node needs links to a quorum"

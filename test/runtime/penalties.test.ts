@@ -127,7 +127,9 @@ it("a member that breaks the protocol is kept out; the others go on", async () =
   const { hosts, printed } = await open(() => ({}), { faultsMax: 3, penaltyMsMin: 60_000 })
   const { penalties } = hosts[0]!.node.core
   for (let i = 0; i <= 3; i++) penalties.fault(4, "malformed", Date.now())
-  await until(() => printed.some((line) => line.includes("overloaded: node 4 is kept out")))
+  await until(() =>
+    printed.some((line) => line.includes("overloaded: node 4 is temporarily banned"))
+  )
   await broadcast(hosts.slice(0, 3), 3)
   assert.isTrue(printed.some((line) => line.startsWith("node 1: ")))
 })

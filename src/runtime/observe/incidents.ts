@@ -12,7 +12,13 @@ import { Reporter } from "./limitedLog.ts"
 import type { About } from "./operatorLog.ts"
 
 /** These series start at 0 for every member, so that Prometheus sees their first increase. */
-const BUILT_IN = ["equivocation", "peer throttled", "peer disconnected", "leader change"]
+const BUILT_IN = [
+  "equivocation",
+  "peer throttled",
+  "peer disconnected",
+  "peer misbehaving",
+  "leader change"
+]
 // An event becomes a metric label, and a handler may build it from a peer's message.
 const EVENTS_MAX = 64
 const EVENT_LENGTH_MAX = 100

@@ -220,7 +220,7 @@ export class SimNode {
       log,
       isEffect,
       epoch,
-      penalties: policy,
+      penalties: { ...policy, onDuplicate: (peer) => this.checkDuplicate(peer) },
       keyring,
       group: { ...GROUP, durable: disk !== undefined, keys: new Map() },
       ports: this.ports(incarnation),
@@ -402,6 +402,13 @@ export class SimNode {
         port.closed(channel, end)
       }
     }
+  }
+
+  /** Whatever a correct member retransmits, it must never count as a duplicate. */
+  private checkDuplicate(peer: NodeId): void {
+    const { checkers } = this.options
+    if (checkers.isCorrect(this.node) && checkers.isCorrect(peer))
+      checkers.fail(`node ${this.node} charged node ${peer}, which is correct, for a duplicate`)
   }
 
   /** A correct node must not refuse or disconnect a correct member. */

@@ -64,8 +64,8 @@ describe("a member that sends more than its rate", () => {
     for (let i = 0; i < 150; i++) penalties.countMember(2, 0, 5_000)
     expect(penalised).toEqual([{ kind: "throttle", member: 2, untilMs: 5_050 }])
     expect(reports).toEqual([
-      "node 2 sends more than its rate allows: its link is slowed down; " +
-        "check the version of its program, and its machine"
+      "node 2 is exceeding its rate limit; " +
+        "check its software version, and whether its host is compromised"
     ])
     expect(penalties.keptOut(5_000)).toEqual([])
     for (let i = 0; i < 150; i++) penalties.countMember(3, 0, 5_000 + 20 * i)
@@ -89,6 +89,36 @@ describe("a member that sends more than its rate", () => {
       expect(penalised.every(({ kind }) => kind === "throttle")).toBe(true)
       expect(reports.length).toBeGreaterThan(0)
     }
+  })
+})
+
+describe("a member that sends duplicates", () => {
+  const allowed = (penalties: Penalties, count: number): number =>
+    Array.from({ length: count }, () => penalties.allowsDuplicate(2, 5_000)).filter(Boolean).length
+
+  it("is forgiven a few, then throttled, and finally disconnected in a Byzantine group", () => {
+    const { penalties, penalised, reports } = node()
+    expect(allowed(penalties, limits.duplicatesMax + 1)).toBe(limits.duplicatesMax)
+    expect(penalised).toEqual([{ kind: "throttle", member: 2, untilMs: 6_000 }])
+    expect(allowed(penalties, 100)).toBe(0)
+    expect(penalised).toMatchObject([{ kind: "throttle" }, { kind: "disconnect", member: 2 }])
+    expect(reports).toEqual([
+      expect.stringContaining("node 2 is flooding duplicate messages"),
+      expect.stringContaining("(last violation: duplicate); it is banned for 1000 ms")
+    ])
+  })
+
+  it("is throttled but stays connected in a crash group and on plaintext links", () => {
+    for (const { penalties, penalised } of [node({}, "crash", 3), node({ unproven: true })]) {
+      expect(allowed(penalties, 1_000)).toBe(limits.duplicatesMax)
+      expect(penalised).toMatchObject([{ kind: "throttle", member: 2 }])
+    }
+  })
+
+  it("is only reported if both policies are report", () => {
+    const { penalties, penalised, reports } = node({ onSpam: "report", onFault: "report" })
+    expect(allowed(penalties, 1_000)).toBe(1_000)
+    expect([penalised.length, reports.length]).toEqual([0, 1])
   })
 })
 
@@ -136,12 +166,12 @@ describe("a member that breaks the protocol", () => {
     expect(penalised).toEqual([])
     faults(2, 1_000, 1)
     expect(penalised).toMatchObject([{ kind: "disconnect", member: 2, untilMs: 2_000 }])
-    expect(penalties.refuses(2, 1_500)).toBe("node 2 is kept out for another 500 ms")
+    expect(penalties.refuses(2, 1_500)).toBe("node 2 is temporarily banned for protocol violations")
     expect(penalties.refuses(3, 1_500)).toBeUndefined()
     expect(penalties.refuses(2, 2_000)).toBeUndefined()
     faults(2, 2_000, 2)
     expect(penalised.at(-1)).toMatchObject({ untilMs: 4_000 })
-    expect(reports[0]).toContain("node 2 keeps breaking the protocol")
+    expect(reports[0]).toContain("node 2 keeps violating the protocol")
     expect(reports.length).toBe(1)
   })
 

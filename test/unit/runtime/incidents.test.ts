@@ -33,6 +33,6 @@ describe("Incidents", () => {
     incidents.report("equivocation", "slot 1", { peer: 2 })
     expect(lines.at(-1)).toBe("equivocation: slot 1")
     expect(new Set(incidents.counts.map(({ event }) => event)).size).toBe(65)
-    expect(countOf("other")).toBe(940)
+    expect(countOf("other")).toBe(941)
   })
 })
