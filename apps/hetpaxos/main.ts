@@ -8,8 +8,9 @@ const USAGE = `hetpaxos: learners that trust different nodes
   check GROUP [--svg FILE]
       describe the learner graph of the group file GROUP; --svg also draws it. Exits with 1 if
       nodes reject the graph: it is invalid, or it can stall and does not set "allowStalls"
-  serve GROUP --id N --key FILE --data FOLDER [--init]
-      runs node N of a log until it is told to stop; --init makes the folder, at the first start
+  serve GROUP --id N --key FILE --data FOLDER [--init] [--metrics PORT]
+      runs node N of a log until it is told to stop; --init makes the folder, at the first start;
+      --metrics serves /metrics, /healthz and /readyz on a local port, or on HOST:PORT
   append GROUP TEXT [--learner NAME] [--key FILE]
       appends a text to the log, and prints its place there
   follow GROUP [--from PLACE] [--learner NAME] [--key FILE]
@@ -24,6 +25,7 @@ const OPTIONS = {
   id: text,
   key: text,
   data: text,
+  metrics: text,
   init: flag,
   help: flag,
   learner: text,
@@ -48,7 +50,7 @@ const main = async (): Promise<void> => {
       if (command === "follow" && /^[1-9]\d{0,8}$/.test(from))
         return follow(Number(from), { group, learner, key })
       if (command === "serve" && id !== undefined && key !== undefined && data !== undefined)
-        return serve({ group, id, key, data, init })
+        return serve({ group, id, key, data, init, metrics: values.metrics })
     }
   }
   console.error(USAGE)

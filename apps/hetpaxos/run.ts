@@ -4,7 +4,7 @@ import { dirname } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Group } from "quorate"
-import { CommandLine, NodeGroup, runMain } from "quorate/platform-node"
+import { CommandLine, Metrics, NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { clientOf } from "./client.ts"
 import { describeGraph, describeStalls } from "./describe.ts"
@@ -39,16 +39,21 @@ interface Member {
   readonly data: string
   readonly key: string
   readonly init: boolean
+  /** The port, or HOST:PORT, that serves metrics and health checks. */
+  readonly metrics?: string | undefined
 }
 
 /** Runs one node until it is told to stop. Warns of learners that can make the log wait. */
-export const serve = async ({ group, id, data, key, init }: Member): Promise<void> => {
+export const serve = async ({ group, id, data, key, init, metrics }: Member): Promise<void> => {
   const graph = await readGraph(group, key)
   if (graph.allowStalls)
     for (const stall of describeStalls(graph)) console.error(`Warning: ${stall}`)
   Replica.layer(hetpaxos(log)).pipe(
     Layer.provide(
       NodeGroup.layerMember(group, Number(id), { dataFolder: data, init, key, watch: true })
+    ),
+    Layer.provide(
+      metrics === undefined ? Layer.empty : Metrics.layerPrometheus({ listen: metrics })
     ),
     Layer.launch,
     runMain

@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Group, Observe } from "quorate"
-import { Backup, CommandLine, NodeGroup, runMain } from "quorate/platform-node"
+import { Backup, CommandLine, Metrics, NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { changingMembers } from "../paxos/members.ts"
 import { backup } from "./backup.ts"
@@ -42,9 +42,11 @@ const serve = (values: Values, member = memberOf(values)): void => {
     written(() => writeFileSync(values.events!, run, { mode: 0o600 }), "give --events another file")
   }
   save()
+  const listen = values.metrics
   Replica.layer(protocol, changes).pipe(
     Layer.provide(member),
     Layer.provide(eventLog === undefined ? Layer.empty : Observe.layerEventLog(eventLog)),
+    Layer.provide(listen === undefined ? Layer.empty : Metrics.layerPrometheus({ listen })),
     Layer.launch,
     Effect.onExit(() => Effect.sync(save)),
     runMain
@@ -124,7 +126,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
   serve: {
     about: "runs one node until it is told to stop",
     needs: node,
-    takes: ["init", "app", "events", ...tls, "client-ca"],
+    takes: ["init", "app", "events", "metrics", ...tls, "client-ca"],
     run: serve
   },
   client: {
@@ -154,7 +156,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
   attack: {
     about: "runs a node that attacks its group: apps/pbft/README.md has the attacks",
     needs: [...node, "as"],
-    takes: ["init", "app", "events", ...tls, "client-ca"],
+    takes: ["init", "app", "events", "metrics", ...tls, "client-ca"],
     run: attack
   }
 })

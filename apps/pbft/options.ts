@@ -16,6 +16,7 @@ const FLAGS = {
   as: "NAME     the attack",
   file: "FILE     the backup",
   events: "FILE     record the run, for: npx quorate diagram FILE",
+  metrics: " PORT    serve /metrics, /healthz and /readyz on this local port, or on HOST:PORT",
   out: "FOLDER   where the group file and the keys go",
   nodes: "N        members of the group, default 4"
 } as const
