@@ -231,17 +231,30 @@ export const prepare = <Op extends DescMessage>(
 ): On<"prepare"> => ({
   ...slots,
   agreed: {
-    // The node has the primary's proposal. A correct node knows all of its clients.
-    oneCorrect: ({ votes, round: view, index: slot, state, forward, wait }) => {
-      if (view < state.view || votes.mine) return []
-      const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
-      if (batch === undefined || slot >= state.next) return wait
-      // That node may run a newer version, whose operations would halt this one.
-      const isKnown =
-        Batches.isCurrent(application, batch) &&
-        Batches.isRight(application, decoded(batch).commands)
-      return isKnown ? forward.prepare(votes.value) : []
-    },
+    oneCorrect: [
+      // The node has the primary's proposal. A correct node knows all of its clients.
+      ({ votes, round: view, index: slot, state, forward, wait }) => {
+        if (view < state.view || votes.mine) return []
+        const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
+        if (batch === undefined || slot >= state.next) return wait
+        // That node may run a newer version, whose operations would halt this one.
+        const isKnown =
+          Batches.isCurrent(application, batch) &&
+          Batches.isRight(application, decoded(batch).commands)
+        return isKnown ? forward.prepare(votes.value) : []
+      },
+      // A correct replica prepares only what the primary has proposed to some replica. A different
+      // proposal here means that the primary has equivocated, although no replica has seen both.
+      ({ votes, round: view, index: slot, system, seen, report, wait }) => {
+        const proposal = seen("prePrepare").message
+        if (proposal === undefined) return wait
+        const { digest } = digested(proposal.batch ?? NO_BATCH)
+        if (keyOf({ slot, digest }) === keyOf(votes.value)) return []
+        const peer = primaryOf(view, system)
+        const detail = `node ${peer} proposed different batches for slot ${slot} in view ${view}`
+        return report("equivocation", detail, { peer })
+      }
+    ],
     quorum: (context) => {
       const { votes, round: view, index: slot, state, store, forward, apply, wait } = context
       if (view < state.view) return []

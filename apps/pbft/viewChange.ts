@@ -31,13 +31,22 @@ const shownFor = (view: number, { prepared, stable }: ReadOnly<State>) => ({
   ...(stable && { stable })
 })
 
+type Leaving = Pick<Parameters<When>[0], "state" | "system" | "report">
+
+/** Logs and counts a view change against the primary that the replica is leaving. */
+const reportLeaving = ({ state, system, report }: Leaving, next: number, why: string) => {
+  const peer = primaryOf(state.view, system)
+  const detail = `leaving view ${state.view} (primary: node ${peer}) for view ${next}; ${why}`
+  return report("view change", detail, { peer })
+}
+
 /**
  * Runs every `lookMs`. A replica that is behind fetches a state. Any other replica relays late
  * calls to the primary, and leaves the view when the timer of viewTimer.ts expires.
  */
 export const look =
   (lookMs: number): When =>
-  ({ state, system, self, lanes: { slots }, calls, ...say }) => {
+  ({ state, system, self, lanes: { slots }, calls, report, ...say }) => {
     const { view, active, offered } = state
     const { applied } = slots
     // The primary owes all calls that fit a batch. To serve one after the other would be too slow.
@@ -59,7 +68,9 @@ export const look =
     if (isBehind) return state.lastApplied === applied ? [...steps, say.fetch(offered)] : steps
     if (hasExpired(timer) || (active && pace.slow)) {
       const left = say.store.leftFor(view + 1)
-      return [...steps, left, say.forward.viewChange(shownFor(view + 1, state))]
+      const why = hasExpired(timer) ? "requests timed out" : "its throughput is too low"
+      const reported = reportLeaving({ state, system, report }, view + 1, why)
+      return [...steps, left, reported, say.forward.viewChange(shownFor(view + 1, state))]
     }
     const primary = primaryOf(view, system)
     // Relays back off exponentially: they follow the first, second and fourth late look, and so on.
@@ -75,12 +86,13 @@ export const viewChange: On<"viewChange"> = {
   ...views,
   valid: ({ message, system }) => isProven(system, message),
   agreeOn: () => true,
-  each: ({ votes, round, state, system, self, bodyBytesMax, set, store, forward }) => {
+  each: ({ votes, round, state, system, self, bodyBytesMax, set, store, forward, report }) => {
     // A correct node has left, so this one follows before its own look.
     const joins = votes.reached(system.oneCorrect)
     if (joins > state.view) {
       const left = store.leftFor(joins)
-      return [left, forward.viewChange(shownFor(joins, state))]
+      const reported = reportLeaving({ state, system, report }, joins, "other replicas have left")
+      return [left, reported, forward.viewChange(shownFor(joins, state))]
     }
     const { view, active } = state
     const reached = votes.reached(system.quorum)

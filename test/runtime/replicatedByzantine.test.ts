@@ -304,6 +304,23 @@ it("names the commands after which an instance has another state than the others
   })
 })
 
+it("warns of a view change by default, and counts it", async () => {
+  const { start, keys } = await makeGroup()
+  const [port] = await freePorts(1)
+  const warnings: Array<string> = []
+  const hear = ({ message }: Error) => void warnings.push(message)
+  process.on("warning", hear)
+  onTestFinished(() => void process.off("warning", hear))
+  // Node 1, the first primary, never starts.
+  const [node] = await Promise.all([start(2, seats, keys, port), start(3, seats), start(4, seats)])
+  await node.book({ seat: "1A", user: "ann" })
+  await eventually(() =>
+    assert.match(warnings.join("\n"), /^seats: view change: leaving view 0 \(primary: node 1\)/m)
+  )
+  const metrics = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
+  assert.match(metrics, /^quorate_node_events_total\{.*event="view change",peer="1"\} [1-9]/m)
+})
+
 it("rejects a new input field before ordering it, although the version is unchanged", async () => {
   const { start } = await makeGroup()
   const state = () => ({ sent: [] as Array<string> })

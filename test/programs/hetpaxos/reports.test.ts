@@ -1,0 +1,35 @@
+import { Attack, choicesOf, simulate } from "quorate/testing"
+import { describe, expect, it } from "vitest"
+import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { RUNS } from "../../../tools/protocols.ts"
+import { recordEvents } from "../../support/recordEvents.ts"
+
+/** It leads the first ballot of slot 1. */
+const FAULTY = 2
+
+const eventsUnder = (attack: Attack.Attack): ReadonlyArray<string> => {
+  const { events, decorate } = recordEvents()
+  const { spec, model, promises, nodes, calls } = RUNS["hetpaxos-equal"]!
+  const group = { spec, model, promises, nodes, choices: choicesOf(spec, calls) }
+  const faulty = { byzantine: [FAULTY], byzantineSpec: spec, attack }
+  const calm = { seed: 1, faults: "none", crash: false, clients: 1, callsPerClient: 3 } as const
+  expect(simulate({ ...group, ...faulty, ...calm, decorate }).failure).toBeUndefined()
+  return [...new Set(events.filter(({ by }) => by !== FAULTY).map(({ text }) => text))]
+}
+
+describe("Heterogeneous Paxos under attack", () => {
+  it("reports a leader that sends different proposals to different acceptors", () => {
+    const attack = Attack.equivocate(HetPaxos, {
+      propose: ({ value }) =>
+        value.case === "batch"
+          ? { value: { case: "batch" as const, value: { ...value.value, requests: [] } } }
+          : undefined
+    })
+    const accused = eventsUnder(attack).filter((text) => text.startsWith("equivocation"))
+    expect(accused).toEqual([`equivocation ${FAULTY}`])
+  })
+
+  it("reports the ballot change that replaces an unresponsive leader", () => {
+    expect(eventsUnder({ toMember: () => undefined })).toContain(`ballot change ${FAULTY}`)
+  })
+})

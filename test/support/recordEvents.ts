@@ -1,0 +1,17 @@
+import type { Decorate } from "quorate/testing"
+
+/** Collects the incidents that simulated nodes report, each as "EVENT PEER". */
+export const recordEvents = () => {
+  const events: Array<{ readonly by: number; readonly text: string }> = []
+  const decorate: Decorate = {
+    ports: (ports, by) => ({
+      ...ports,
+      report: (what, detail, about) => {
+        const event = what === "equivocation" ? what : about?.event
+        if (event !== undefined) events.push({ by, text: `${event} ${about?.peer}` })
+        ports.report(what, detail, about)
+      }
+    })
+  }
+  return { events, decorate }
+}
