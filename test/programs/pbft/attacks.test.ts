@@ -135,7 +135,7 @@ it("a primary cannot order what the application refuses, although all nodes know
     }
   }
   const client = new Accomplice()
-  const requests = ["wrong", "x"].map((key, at) => client.put(client.session(at), 1, key, "a"))
+  const requests = ["wrong", "y"].map((key, at) => client.put(client.session(at), 1, key, "a"))
   const protocol = inShort(pbft(strict))
   assert.isUndefined(tryOut({ protocol, runs: proposingFirst(...requests) }).why)
 })
