@@ -40,8 +40,6 @@ export class SimNode {
   private failedDownMs = 0
   /** Present while the node has an older copy of its disk: puts the newest one back. */
   private newest: (() => void) | undefined
-  /** A core without a log whose start the checkers know. */
-  private watched: NodeCore | undefined
   /** The number of steps of the engine, over all restarts. */
   steps = 0
   /** The number of messages that left before their records were durable. */
@@ -298,7 +296,7 @@ export class SimNode {
       wake: () =>
         later(random.below(2), () => {
           this.group?.drain()
-          this.watchStart()
+          this.reportWatermark()
         }),
       // A real timer may fire late, but not early.
       wakeAt: (atMs) => {
@@ -308,11 +306,10 @@ export class SimNode {
     }
   }
 
-  /** Tells the checkers when a node without a log begins. */
-  private watchStart(): void {
+  /** Tells the checkers the watermark of a node without a log, which can rise after it begins. */
+  private reportWatermark(): void {
     const { core } = this
-    if (this.store !== undefined || this.watched === core || core?.begun !== true) return
-    this.watched = core
+    if (this.store !== undefined || core?.begun !== true) return
     this.options.checkers.startedWithoutLog(this.node, core.expiryWatermarkMs)
   }
 
@@ -386,7 +383,7 @@ export class SimNode {
         if (theirs.node !== 0) checkers.order.linkUp(this.node, theirs.node)
         // A restarted node may begin now.
         untilKilled(() => port.opened(channel, theirs))
-        this.watchStart()
+        this.reportWatermark()
       },
       receive: (channel, message) => {
         const { node } = channel.theirs!

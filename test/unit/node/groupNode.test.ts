@@ -67,6 +67,24 @@ it("is ready once the others can have told it how far they are", () => {
   expect(node.isReady).toBe(true)
 })
 
+it("raises its watermark if it began without a log or a quorum, and its clock was slow", () => {
+  let nowMs = NOW_MS
+  const node = nodeOf(() => nowMs, { system: makeSystem([1, 2, 3], "crash") })
+  const connect = (peer: number, aheadMs: number): number => {
+    const channel = { ours: node.hello(), session: undefined, send: () => {} }
+    node.port().opened(channel as never, { ...helloOf(peer), clockMs: nowMs + aheadMs })
+    node.drain()
+    return node.hello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
+  }
+  node.boot()
+  nowMs += LIMITS.startWaitMs
+  node.drain()
+  expect(node.starting).toBeUndefined()
+  expect(connect(2, 180_000)).toBe(180_000)
+  // A quorum has now reported its time, so later peers do not expire any sessions.
+  expect(connect(3, 500_000)).toBe(180_000)
+})
+
 it("names the next epoch where too few members are left of one that is over", () => {
   let nowMs = NOW_MS
   const next = new Uint8Array(8).fill(2)
