@@ -3,8 +3,7 @@ import type { NodeId } from "../../base/NodeId.ts"
 import { NodeSet } from "../../base/nodeSet.ts"
 import { agreeing, type Learners, learnerOf } from "../../quorum/learners.ts"
 import type { System } from "../../quorum/QuorumSystem.ts"
-import { meeting, membersIn } from "../../quorum/quorumRule.ts"
-import { quorumsApart } from "../../quorum/quorumsApart.ts"
+import { membersIn } from "../../quorum/quorumRule.ts"
 import { isNode } from "../network/endpoints.ts"
 import type { Endpoint } from "../network/simNetwork.ts"
 
@@ -85,28 +84,18 @@ const trustedBy = ({ named, agree }: Learners, learner: string): ReadonlyArray<N
 ]
 
 /**
- * Returns the learners of a class that never wait for ever, whatever the faulty nodes do.
+ * Returns the learners of a class that have a quorum of correct nodes, and so must make progress.
+ * A learner graph that can stall is no excuse, even with `allowStalls`: only `mayWait` is.
  * @param nodes the correct ones of the class
  * @param log the learners that a log follows, if the protocol has one
  */
 const servedIn = (
-  { learners, members, size, rank, named }: System,
+  { learners, size, rank, named }: System,
   all: ReadonlyArray<string>,
   nodes: ReadonlyArray<NodeId>,
   log: ReadonlyArray<string> | undefined
 ): ReadonlyArray<string> => {
-  /** Its nodes may have voted for another value when `other` decides. */
-  const waitsFor = (learner: string, other: string): boolean => {
-    const { quorum, adopts } = learners!.named[learner]!
-    // Nobody votes for learners that the log does not follow.
-    const haveVotes = [learner, other].every((name) => log?.includes(name) !== false)
-    // With the help of faulty nodes, votes can be such that neither decides.
-    const isAdopted = adopts.includes(other) && nodes.length === size
-    if (learner === other || isAdopted || !haveVotes) return false
-    const rules = [learners!.named[other]!.quorum, meeting(quorum)] as const
-    return quorumsApart(members, rules, { needed: 1, of: members }) !== undefined
-  }
-  let served = all.filter((learner) => !all.some((other) => waitsFor(learner, other)))
+  let served = all
   for (;;) {
     const up = nodes.filter((node) => served.includes(learnerOf(learners!, node)!))
     const set = NodeSet.of(size, up.map(rank))

@@ -25,17 +25,10 @@ const classesOf = (
   })
 }
 
-it("learners with different quorums can make each other wait", () => {
-  expect(classesOf([])).toEqual(["red blue: 1 2 3 4 5"])
-  expect(classesOf([1, 5])).toEqual(["red blue: 2 3 4"])
-})
-
-it("learners that adopt decisions make each other wait only with the help of faulty nodes", () => {
-  const learners = { named: adopting("red", "blue") }
-  expect(classesOf([], { learners, waiting: LOG })).toEqual(["red blue: 1 2 3 4 5!"])
-  expect(classesOf([], { learners, waiting: { mayWait: true } })).toEqual(["red blue: 1 2 3 4 5"])
-  expect(classesOf([1, 5], { learners })).toEqual(["red blue: 2 3 4"])
-  expect(classesOf([2], { learners })).toEqual([])
+it("requires progress of learners with different quorums, unless the run sets mayWait", () => {
+  expect(classesOf([], { waiting: LOG })).toEqual(["red blue: 1 2 3 4 5!"])
+  expect(classesOf([1, 5])).toEqual(["red blue: 2 3 4!"])
+  expect(classesOf([], { waiting: { mayWait: true } })).toEqual(["red blue: 1 2 3 4 5"])
 })
 
 it("a faulty node in the middle separates the learners", () => {
