@@ -31,7 +31,7 @@ import { Normal } from "../gen/pbft/v1/normal_quorate.ts"
 type Run = readonly [
   Protocol<any, never>,
   Effect.Effect<unknown, unknown, any>,
-  Simulation.Options<any>
+  Simulation.Options<any> & { readonly nodes: number }
 ]
 
 const [CRASH, BYZANTINE] = [{ nodes: 3 }, { nodes: 4, byzantine: 0 }]

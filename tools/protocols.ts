@@ -2,7 +2,13 @@
 import type * as Effect from "effect/Effect"
 import { Application, type Protocol, type QuorumRule } from "quorate"
 import { hetpaxosClient, paxos, paxosClient, pbftClient } from "quorate/consensus"
-import { choicesOf, type Property, programsOf, type SimulateOptions } from "quorate/testing"
+import {
+  choicesOf,
+  type FAULT_KINDS,
+  type Property,
+  programsOf,
+  type SimulateOptions
+} from "quorate/testing"
 import { log } from "../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../apps/hetpaxos/protocol.ts"
 import { compareAndSet, del, get, put } from "../apps/paxos/commands.ts"
@@ -27,7 +33,7 @@ export interface SimulatedProtocol
       SimulateOptions,
       "learners" | "agree" | "follows" | "allowStalls" | "mayWait" | "programs" | "windows"
     >,
-    Pick<SimulateOptions, "previous"> {
+    Pick<SimulateOptions, "previous" | "group" | "f"> {
   readonly nodes: number
   /** Default: as many as the group survives. */
   readonly byzantine?: SimulateOptions["byzantine"]
@@ -35,6 +41,8 @@ export interface SimulatedProtocol
   readonly startsAtOne?: boolean
   /** What some clients send. Others run `programs`. */
   readonly calls: Parameters<typeof choicesOf>[1]
+  /** The kinds of faults that the clients cannot tolerate. */
+  readonly without?: typeof FAULT_KINDS
   /** Checks what clients saw. */
   readonly property?: Property
 }

@@ -64,7 +64,9 @@ const linearizabilityProblem = ({ history }: ServiceRun): string | undefined => 
   return result.kind === "not-linearizable" ? contradictionText(result.contradiction) : undefined
 }
 
-type RunOptions = Pick<Seeds, "protocol" | "faults"> & Partial<Pick<Seeds, "drop" | "trace">>
+type ReplicatedSeeds = Seeds & { readonly protocol: string }
+type RunOptions = Pick<ReplicatedSeeds, "protocol" | "faults"> &
+  Partial<Pick<Seeds, "drop" | "trace">>
 
 /** With faults, every third seed includes a rolling upgrade. */
 export const runReplicated = async (options: RunOptions, seed: number): Promise<ServiceRun> => {
@@ -83,7 +85,7 @@ export const runReplicated = async (options: RunOptions, seed: number): Promise<
   return { ...run, failure: run.failure ?? linearizabilityProblem(run) }
 }
 
-export const runReplicatedSeeds = async (seeds: Seeds): Promise<SeedsDone> => {
+export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<SeedsDone> => {
   const failures: Array<string> = []
   const hashes: Array<string> = []
   let [answered, steps, virtualMs] = [0, 0, 0]
@@ -99,7 +101,11 @@ export const runReplicatedSeeds = async (seeds: Seeds): Promise<SeedsDone> => {
 }
 
 /** Returns the violation, the faults that led to it, and the command that reproduces it. */
-const describe = async (seeds: Seeds, seed: number, failed: ServiceRun): Promise<string> => {
+const describe = async (
+  seeds: ReplicatedSeeds,
+  seed: number,
+  failed: ServiceRun
+): Promise<string> => {
   let [run, drop] = [failed, seeds.drop]
   for (let fault = seeds.shrink ? run.planned : 0; fault > 0; fault--) {
     const more = new Set([...drop, fault])

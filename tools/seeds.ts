@@ -2,6 +2,8 @@
 import {
   checkRun,
   choicesOf,
+  FAULT_KINDS,
+  type Faults,
   faultText,
   type NetworkKind,
   type RecordedRun,
@@ -11,16 +13,23 @@ import {
   type Traffic,
   trafficByKind
 } from "quorate/testing"
-import { RUNS } from "./protocols.ts"
+import { simulationOf } from "./groupFiles.ts"
+import { RUNS, type SimulatedProtocol } from "./protocols.ts"
 import { REPLICATED_MODES, runReplicatedSeeds } from "./replicatedSeeds.ts"
 
 /** The seeds to run: plain data, because workers get them. */
 export interface Seeds {
-  readonly protocol: string
-  readonly nodes: number
+  /** With `group`, the default is the protocol that ships with the file. */
+  readonly protocol: string | undefined
+  /** A key of `GROUP_FILES`, or the path of a group file. */
+  readonly group?: string | undefined
+  /** Default: the number in the protocol's entry or in the group file. */
+  readonly nodes: number | undefined
   readonly first: number
   readonly count: number
   readonly faults: "none" | "all"
+  /** Restricts `faults` to these kinds, without Byzantine nodes. */
+  readonly only?: typeof FAULT_KINDS | undefined
   readonly network: NetworkKind
   readonly drop: ReadonlySet<number>
   readonly shrink: boolean
@@ -43,7 +52,9 @@ export interface SeedsDone {
 }
 
 export const runSeeds = async (seeds: Seeds): Promise<SeedsDone> =>
-  seeds.protocol in REPLICATED_MODES ? runReplicatedSeeds(seeds) : runProtocolSeeds(seeds)
+  seeds.protocol !== undefined && seeds.protocol in REPLICATED_MODES
+    ? runReplicatedSeeds({ ...seeds, protocol: seeds.protocol })
+    : runProtocolSeeds(seeds)
 
 const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
   const { first, count } = seeds
@@ -52,10 +63,11 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
   const traffic: Array<ReadonlyArray<Traffic>> = []
   let [answered, steps, virtualMs] = [0, 0, 0]
   let recorded: RecordedRun | undefined
-  const { property } = RUNS[seeds.protocol]!
-  const check = (options: SimulateOptions) => checkRun(options, property)
+  const { protocol, group } = seeds
+  const entry = group === undefined ? RUNS[protocol!]! : simulationOf(group, protocol)
+  const check = (options: SimulateOptions) => checkRun(options, entry.property)
   for (let seed = first; seed < first + count; seed++) {
-    const options = optionsOf(seeds, seed)
+    const options = optionsOf(entry, seeds, seed)
     const { run, why } = check(options)
     answered += run.answered
     steps += run.steps
@@ -65,7 +77,7 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
     const failed = why === undefined ? undefined : describe(seeds, options, why, check)
     if (failed !== undefined) failures.push(failed.text)
     if (!seeds.record) continue
-    const title = `${seeds.protocol}, ${seeds.nodes} nodes, seed ${seed}`
+    const title = `${group ?? protocol}, ${options.nodes} nodes, seed ${seed}`
     const { drop = seeds.drop, text: failure } = failed ?? {}
     recorded = recordRun({ ...options, drop }, { title, failure }, check)
   }
@@ -73,19 +85,40 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
   return { failures, ...sums, recorded }
 }
 
-const optionsOf = (seeds: Seeds, seed: number): SimulateOptions => {
-  const { protocol, nodes, faults, network, drop } = seeds
-  const { calls, startsAtOne = false, ...group } = RUNS[protocol]!
-  const faulty = group.model === "byzantine" ? Math.floor((nodes - 1) / 3) : 0
-  const choices = choicesOf(group.spec, calls)
+/** Returns the `faults` option without the kinds that the command or the entry excludes. */
+const faultsOf = (
+  { faults, only = FAULT_KINDS }: Seeds,
+  { without = [] }: SimulatedProtocol
+): Faults => {
+  const excluded = FAULT_KINDS.filter((kind) => !only.includes(kind) || without.includes(kind))
+  if (faults === "none" || excluded.length === 0) return faults
+  const required = only === FAULT_KINDS ? [] : only
+  return Object.fromEntries([
+    ...required.map((kind) => [kind, true]),
+    ...excluded.map((kind) => [kind, false])
+  ])
+}
+
+/** Returns the number of Byzantine nodes, or their ids. */
+const byzantineOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number) => {
+  const { model, nodes, f = Math.floor(((seeds.nodes ?? nodes) - 1) / 3), byzantine = f } = entry
+  // Byzantine nodes can leave a learner without a quorum, and then its progress is not checked.
+  const isSpared = entry.group?.system.learners !== undefined && seed % 2 === 0
+  return model === "crash" || seeds.only !== undefined || isSpared ? 0 : byzantine
+}
+
+const optionsOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number): SimulateOptions => {
+  const { nodes = entry.nodes, network, drop } = seeds
+  const { calls, startsAtOne = false, ...group } = entry
+  const choices = Object.keys(calls).length === 0 ? [] : choicesOf(group.spec, calls)
   const trace = seeds.trace && { trace: (line: string) => void process.stderr.write(`${line}\n`) }
   return {
-    byzantine: faulty,
     ...group,
+    byzantine: byzantineOf(entry, seeds, seed),
     nodes,
     seed,
     choices,
-    faults,
+    faults: faultsOf(seeds, entry),
     crash: true,
     highIndexes: !startsAtOne,
     network,
@@ -101,15 +134,18 @@ const describe = (
   found: string,
   check: Parameters<typeof shrink>[1]
 ): { readonly text: string; readonly drop: ReadonlySet<number> } => {
-  const { protocol, nodes, faults, network } = seeds
+  const { protocol, group, faults, only, network } = seeds
   const shrunk = seeds.shrink ? shrink(options, check) : undefined
   const drop = shrunk?.drop ?? seeds.drop
   const left = shrunk?.run.faults.flatMap((fault, i) =>
     drop.has(i + 1) ? [] : [`  at ${fault.atMs} ms: ${faultText(fault)}\n`]
   )
   const repeat =
-    `npm run sim -- --protocol ${protocol} --nodes ${nodes} --seed ${options.seed} --runs 1` +
-    (faults === "all" ? " --faults all" : "") +
+    "npm run sim --" +
+    (protocol === undefined ? "" : ` --protocol ${protocol}`) +
+    (group === undefined ? ` --nodes ${options.nodes}` : ` --group ${group}`) +
+    ` --seed ${options.seed} --runs 1` +
+    (faults === "all" ? ` --faults ${only?.join() ?? "all"}` : "") +
     (network === "links" ? " --network links" : "") +
     (drop.size > 0 ? ` --drop ${[...drop].sort((a, b) => a - b).join(",")}` : "")
   const why = shrunk?.why ?? found

@@ -1,11 +1,12 @@
 /** `npm run sim`: runs a protocol in the simulator, seed after seed. */
 import { writeFileSync } from "node:fs"
 import { availableParallelism, tmpdir } from "node:os"
-import { join } from "node:path"
+import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import { Worker } from "node:worker_threads"
 import {
   EventHash,
+  FAULT_KINDS,
   type NetworkKind,
   type RecordedRun,
   runJson,
@@ -13,6 +14,7 @@ import {
   trafficByKind
 } from "quorate/testing"
 import { exhaustAll } from "./exhaust.ts"
+import { GROUP_FILES, simulationOf } from "./groupFiles.ts"
 import { naturalOf, parsed, type Usage, usageOf } from "./options.ts"
 import { RUNS } from "./protocols.ts"
 import { REPLICATED_MODES } from "./replicatedSeeds.ts"
@@ -22,12 +24,16 @@ import { SMALL_GROUPS } from "./smallGroups.ts"
 const HELP = `Runs a protocol under random schedules in virtual time, and checks every run.
 
   npm run sim -- --protocol NAME [options]
+  npm run sim -- --group FILE [--protocol NAME] [options]
 
   --protocol NAME   ${Object.keys(RUNS).join(" | ")} | all
                     all: each in turn, with its own number of nodes
                     replicated | replicated-byzantine: the production stack of quorate/replicated,
                     with power cuts, torn writes, corruption, partitions, disk loss, resizing and
                     upgrades. Not part of all, and without --nodes, --network, --traffic, --diagram
+  --group FILE      simulates a group file unchanged. A file of this repository runs its own
+                    protocol and clients (tools/groupFiles.ts); any other file needs --protocol.
+                    all: every group file of this repository in turn
   --nodes N         members of the group; default: 4 (Byzantine) or 3 (crash)
   --seed S          seed of the first run; default 1. Run i has seed S + i
   --runs R          default 100
@@ -36,6 +42,8 @@ const HELP = `Runs a protocol under random schedules in virtual time, and checks
                     lost, clocks that jump, clients that die; in a Byzantine group also (N-1)/3
                     Byzantine nodes, and equivocating clients. Default: none, short delays only. An
                     entry of tools/protocols.ts can name Byzantine nodes, which are so in every run
+  --faults A,B      only these kinds of faults, without Byzantine nodes:
+                    ${FAULT_KINDS.join(", ")}
   --network N       envelopes: messages over simple connections, fast; links: the links of
                     production, over streams that are slow, break at any byte and are tampered
                     with; both: one after the other. Default: envelopes
@@ -76,6 +84,7 @@ const readOptions = () =>
     parseArgs({
       options: {
         protocol: { type: "string" },
+        group: { type: "string" },
         nodes: { type: "string" },
         seed: { type: "string", default: "1" },
         runs: { type: "string", default: "100" },
@@ -157,24 +166,40 @@ const rowsOf = (traffic: SeedsDone["traffic"]) =>
 
 type Values = ReturnType<typeof readOptions>
 
-/** Runs one protocol; returns the number of runs that failed. */
+/** A protocol, a group file, or both. */
+type Target = Pick<Seeds, "protocol" | "group">
+
+/** Returns the kinds of faults that `--faults` lists, or `undefined` for "all" and "none". */
+const kindsOf = (faults: string): Seeds["only"] =>
+  faults === "all" || faults === "none"
+    ? undefined
+    : faults
+        .split(",")
+        .map(
+          (name) =>
+            FAULT_KINDS.find((kind) => kind === name) ??
+            usage(`invalid --faults ${name}: expected all, none or some of ${FAULT_KINDS.join()}`)
+        )
+
+/** Runs one target; returns the number of runs that failed. */
 const simulateAll = async (
-  protocol: string,
+  target: Target,
   network: NetworkKind,
   values: Values,
   runners: ReadonlyArray<RunSeeds>
 ): Promise<number> => {
-  const { nodes: usual, learners } = RUNS[protocol] ?? { nodes: 1 }
-  const nodes = natural("nodes", values.nodes ?? String(usual), 1, 64)
+  const protocol = target.group ?? target.protocol!
+  const { nodes: usual, learners } = RUNS[protocol] ?? {}
+  const nodes = values.nodes === undefined ? usual : natural("nodes", values.nodes, 1, 64)
   if (learners !== undefined && nodes !== usual)
     return usage(`--nodes ${nodes}: the learners of ${protocol} need ${usual} nodes`)
   const first = natural("seed", values.seed, 0, 2 ** 52)
   const runs = natural("runs", values.runs, 1, 10_000_000)
-  const faults = values.faults === "all" ? "all" : "none"
   const same = {
-    protocol,
+    ...target,
     nodes,
-    faults,
+    faults: values.faults === "none" ? "none" : "all",
+    only: kindsOf(values.faults),
     network,
     drop: numbers(values.drop),
     shrink: values.shrink,
@@ -248,36 +273,53 @@ const exhaust = async (protocol: string | undefined, seconds: number): Promise<v
   if (!(await exhaustAll(names, seconds))) process.exitCode = 1
 }
 
-const main = async (): Promise<void> => {
-  const values = readOptions()
-  if (values.help) return void process.stdout.write(HELP)
-  const { protocol, faults } = values
-  if (values.exhaust) return exhaust(protocol, natural("seconds", values.seconds, 1, 86_400))
+const protocolTargets = (protocol: string | undefined): ReadonlyArray<Target> => {
   const names = [...Object.keys(RUNS), ...Object.keys(REPLICATED_MODES), "all"]
   if (protocol === undefined) return usage(`--protocol is missing, one of ${names.join(", ")}`)
   if (!names.includes(protocol))
     return usage(`--protocol ${protocol} is none of ${names.join(", ")}`)
-  if (faults !== "all" && faults !== "none")
-    return usage(`--faults ${faults} is neither all nor none`)
+  return (protocol === "all" ? Object.keys(RUNS) : [protocol]).map((protocol) => ({ protocol }))
+}
+
+const groupTargets = (file: string, { protocol, nodes }: Values): ReadonlyArray<Target> => {
+  if (nodes !== undefined) return usage("--nodes conflicts with --group: the file lists the nodes")
+  const groups = file === "all" ? Object.keys(GROUP_FILES) : [relative(".", file)]
+  const isKnown =
+    protocol === undefined ? Object.hasOwn(GROUP_FILES, groups[0]!) : Object.hasOwn(RUNS, protocol)
+  if (!isKnown) return usage(`--group ${file} needs --protocol: ${Object.keys(RUNS).join(", ")}`)
+  // An invalid file is reported here, before any thread starts.
+  for (const group of groups) parsed(usage, () => ({ values: simulationOf(group, protocol) }))
+  return groups.map((group) => ({ protocol, group }))
+}
+
+const main = async (): Promise<void> => {
+  const values = readOptions()
+  if (values.help) return void process.stdout.write(HELP)
+  const { protocol, group, faults } = values
+  if (values.exhaust) return exhaust(protocol, natural("seconds", values.seconds, 1, 86_400))
+  const targets = group === undefined ? protocolTargets(protocol) : groupTargets(group, values)
   const networks = NETWORKS[values.network]
   if (networks === undefined)
     return usage(`--network ${values.network} is none of ${Object.keys(NETWORKS).join(", ")}`)
   const isForEngine =
-    values.nodes ?? values.diagram ?? (values.traffic || values.network !== "envelopes")
-  if (protocol in REPLICATED_MODES && isForEngine)
+    kindsOf(faults) ??
+    values.nodes ??
+    values.diagram ??
+    (values.traffic || values.network !== "envelopes")
+  if (protocol !== undefined && protocol in REPLICATED_MODES && isForEngine)
     return usage(
-      `--protocol ${protocol} does not support --nodes, --network, --traffic or --diagram`
+      `--protocol ${protocol} does not support --nodes, --network, --traffic, --diagram or a list of --faults`
     )
-  if (values.diagram !== undefined && (values.runs !== "1" || protocol === "all"))
+  if (values.diagram !== undefined && (values.runs !== "1" || targets.length > 1))
     return usage("--diagram draws one run: give --runs 1 and one protocol")
   // A thread needs more than a second to load the protocols.
   const { workers: given = Number(values.runs) > 2 * CHUNK ? "auto" : "0" } = values
   const wanted = given === "auto" ? String(availableParallelism()) : given
   const threads = natural("workers", wanted, 0, 64)
   const runners = threads === 0 ? [runSeeds] : Array.from({ length: threads }, startWorker)
-  for (const name of protocol === "all" ? Object.keys(RUNS) : [protocol]) {
+  for (const target of targets) {
     for (const network of networks) {
-      if ((await simulateAll(name, network, values, runners)) > 0) process.exitCode = 1
+      if ((await simulateAll(target, network, values, runners)) > 0) process.exitCode = 1
     }
   }
   await Promise.all(workers.map((worker) => worker.terminate()))

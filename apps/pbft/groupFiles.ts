@@ -1,7 +1,14 @@
 /** Writes the files of a group: what it is, a private key for each node, and one for clients. */
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
+import type { GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
+
+/** Returns the contents of the group file. `clients` lists the public keys that may connect. */
+export const pbftGroup = (
+  nodes: GroupConfig["nodes"],
+  clients: ReadonlyArray<string>
+): GroupConfig => ({ group: "pbft", faults: "byzantine", durable: true, clients, nodes })
 
 /**
  * @param addresses `host:port` of each node
@@ -19,7 +26,7 @@ export const writeGroup = (folder: string, addresses: ReadonlyArray<string>): st
   })
   // Clients use this key by default, because it is next to the group file.
   const clients = [writeKey(join(folder, "client.pem"))]
-  const group = { group: "pbft", faults: "byzantine", durable: true, clients, nodes }
+  const group = pbftGroup(nodes, clients)
   const file = join(folder, "group.json")
   writeFileSync(file, `${JSON.stringify(group, undefined, 2)}\n`, { flag: "wx" })
   return file

@@ -1,48 +1,13 @@
 import { create } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { Effect, Schedule, Stream } from "effect"
 import { pbft, pbftClient } from "quorate/consensus"
-import { linearizable, type Model, operation, Simulation } from "quorate/testing"
-import { clientOf, type Position, publish, subscribe } from "./bus.ts"
+import { linearizable, Simulation } from "quorate/testing"
+import { clientOf, publish, subscribe } from "./bus.ts"
 import { RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 import { BusNode, bus } from "./node.ts"
+import { clientsOf, list } from "./workload.ts"
 
-/** The bus as a single list, in which the first event has number 1. */
-const list: Model<ReadonlyArray<{ readonly topic: string; readonly text: string }>> = {
-  initial: [],
-  operations: {
-    publish: (events, event) => ({ state: [...events, event], output: events.length + 1 }),
-    next: (events, { topic, after }) => {
-      const all = events.map((event, i) => ({ ...event, number: i + 1 }))
-      const next = all.slice(after).filter((event) => event.topic === topic)
-      return { state: events, output: next.slice(0, 3).map(({ number, text }) => [number, text]) }
-    }
-  }
-}
-
-const clientsOf = <R>(calls: ReturnType<typeof clientOf<R>>) => {
-  const publisher = (name: string) =>
-    Effect.forEach([1, 2, 3, 4, 5, 6], (i) => {
-      const event = { topic: i % 3 === 0 ? "other" : "news", text: `${name}${i}` }
-      const published = Effect.map(calls.publish(event.topic, Buffer.from(event.text)), Number)
-      return Effect.retry(operation("publish", event, published), Schedule.spaced("1 second"))
-    })
-  /** Gets three events, and then three more as a new subscriber, who goes on after them. */
-  const subscriber = Effect.gen(function* () {
-    let last: Position | undefined
-    const three = (after?: Position) =>
-      calls.subscribe("news", after).pipe(
-        Stream.take(3),
-        Stream.tap((event) => Effect.sync(() => (last = event))),
-        Stream.map(({ number, payload }) => [Number(number), `${Buffer.from(payload)}`] as const),
-        Stream.runCollect,
-        (got) => operation("next", { topic: "news", after: Number(after?.number ?? 0) }, got)
-      )
-    yield* three()
-    yield* three(last)
-  })
-  return [publisher("a"), publisher("b"), subscriber, subscriber]
-}
+const group = `${import.meta.dirname}/group.json`
 const options = {
   mayLag: true,
   // Without the publishers there are too few events to wait for.
@@ -52,7 +17,7 @@ const options = {
 it.effect("subscribers lose no event, get none twice, and see the same order", () =>
   Simulation.check(
     BusNode,
-    { ...options, nodes: 3, runs: 30, clients: clientsOf({ publish, subscribe }) },
+    { ...options, group, runs: 30, clients: clientsOf({ publish, subscribe }) },
     (run) => linearizable(run.operations, list)
   )
 )

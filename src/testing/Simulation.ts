@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { QuorumRules } from "../quorum/QuorumSystem.ts"
+import type { GroupConfig } from "../runtime/group/Group.ts"
 import type { Attack } from "../runtime/node/Attack.ts"
 import type { InputInit, KeyOf, MethodsOf, Protocol } from "../runtime/Service.ts"
 import type { ProtocolSpec } from "../server/types/Protocol.ts"
@@ -19,6 +20,7 @@ import { checkRun } from "./run/checkRun.ts"
 import { Evidence } from "./run/evidence.ts"
 import { explain } from "./run/explain.ts"
 import { keepSeed, keptSeeds } from "./run/files.ts"
+import { type GroupOptions, groupOptions } from "./run/groupFile.ts"
 import { methodOf, type Run } from "./run/Run.ts"
 import type { Faults, LearnerOptions, NetworkKind, SimulateOptions } from "./run/simulateOptions.ts"
 import { cpuMs } from "./time/cpuMs.ts"
@@ -32,7 +34,19 @@ type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
 export interface Options<Self, R = never, M = MethodsOf<Self>>
   extends LearnerOptions,
     Pick<SimulateOptions, "mayWait" | "sites" | "windows" | "highIndexes"> {
-  readonly nodes: number
+  /** The number of nodes. Required unless `group` is set. */
+  readonly nodes?: number
+  /**
+   * The path or the contents of a group file, so that you can simulate the file that you deploy. The
+   * file determines the members, the fault model, durability, quorums, learners, link encryption and
+   * limits, so the corresponding options must not be set. Addresses are not dialed, and the file
+   * needs no keys. In a Byzantine group, `byzantine` defaults to the number of tolerated faults, or
+   * to 0 if the group has learners.
+   *
+   * @example
+   * Simulation.check(Bracha, { group: "group.json", calls: { broadcast: [{ text: "a" }] } })
+   */
+  readonly group?: string | GroupConfig
   /**
    * Programs of clients, each in a process of its own. They may do whatever an Effect can do in
    * virtual time: call the group, sleep, retry. They must end. One that waits for a promise or for
@@ -165,7 +179,7 @@ export const simulateOptionsOf = <Self, R, RC>(
   context: Context.Context<never>
 ): Omit<SimulateOptions, "seed"> => {
   const { spec } = protocol
-  const { nodes, byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
+  const { nodes = 0, byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
   const { durable = true, leader, transport = "envelopes", limits, f, quorums } = options
   const { learners, agree, follows, mayWait, mayLag = false, sites, windows } = options
   const isByzantine = byzantine !== undefined || learners !== undefined
@@ -175,6 +189,8 @@ export const simulateOptionsOf = <Self, R, RC>(
       ? (byzantine as Exclude<typeof byzantine, Byzantine<Self>>)
       : (evil.nodes ?? 1)
   const programs = programsOf(protocol, clients, context)
+  const file = fileOptionsOf(options)
+  const tolerated = file?.model === "byzantine" ? file.f : undefined
   return {
     spec,
     nodes,
@@ -186,7 +202,7 @@ export const simulateOptionsOf = <Self, R, RC>(
     leader,
     programs,
     crash: true,
-    byzantine: faulty ?? 0,
+    byzantine: faulty ?? tolerated ?? 0,
     model: isByzantine ? "byzantine" : "crash",
     learners,
     agree,
@@ -201,8 +217,29 @@ export const simulateOptionsOf = <Self, R, RC>(
     promises: { totality: !mayLag && "decisions", quorums: false },
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     services: context,
-    ...(evil && { byzantineSpec: (evil.runs ?? protocol).spec, attack: evil.attack })
+    ...(evil && { byzantineSpec: (evil.runs ?? protocol).spec, attack: evil.attack }),
+    ...file
   }
+}
+
+/** The options that a group file replaces. */
+const FILE_OPTIONS = ["nodes", "f", "quorums", "durable", "learners", "agree"] as const
+
+/** @throws RangeError unless either `group` or `nodes`, but not both, describes the group */
+const fileOptionsOf = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
+  if (options.group === undefined) {
+    if (options.nodes === undefined) throw new RangeError("missing option: set `nodes` or `group`")
+    return undefined
+  }
+  const conflict = FILE_OPTIONS.find((name) => options[name] !== undefined)
+  if (conflict !== undefined)
+    throw new RangeError(
+      `conflicting options: the group file determines \`${conflict}\`; remove it`
+    )
+  const file = groupOptions(options.group)
+  if (file.model === "crash" && options.byzantine !== undefined)
+    throw new RangeError('conflicting options: `byzantine` needs "faults": "byzantine" in the file')
+  return file
 }
 
 /**

@@ -1,4 +1,5 @@
 /** Starts the nodes of the demo as processes, on free loopback ports. */
+
 import { type ChildProcess, spawn } from "node:child_process"
 import { once } from "node:events"
 import { mkdirSync, writeFileSync } from "node:fs"
@@ -6,6 +7,7 @@ import { createServer } from "node:net"
 import { join } from "node:path"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
+import { localGroup } from "./localGroup.ts"
 
 /** The nodes could not be started; `what` is the first one's error. */
 export class NodesFailed extends Data.TaggedError("NodesFailed")<{ readonly what: string }> {
@@ -69,10 +71,8 @@ export const startNodes = Effect.fnUntraced(function* (
 
 const writeGroup = async (folder: string, count: number): Promise<string> => {
   mkdirSync(folder, { recursive: true })
-  const ports = await freePorts(count)
-  const nodes = ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
+  const group = localGroup(await freePorts(count))
   const groupFile = join(folder, "group.json")
-  const group = { group: "paxos-kv", faults: "crash", durable: true, nodes }
   writeFileSync(groupFile, `${JSON.stringify(group, undefined, 2)}\n`)
   return groupFile
 }

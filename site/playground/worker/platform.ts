@@ -12,6 +12,10 @@ export const kept: {
   answer?: (path: string) => Effect.Effect<Server.Answer>
 } = {}
 
+export const readText: typeof Files.readText = (path) => {
+  throw new Error(`cannot read ${path} in the playground: pass the contents of the file instead`)
+}
+
 export const keptSeeds: typeof Files.keptSeeds = () => []
 export const keepSeed: typeof Files.keepSeed = () => {}
 

@@ -1,4 +1,5 @@
 /** One epoch of a group at this node: its engine, log, gateway and Effects, from open to end. */
+
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Limits } from "../../base/limits.ts"
@@ -20,6 +21,7 @@ import type { Goodbye } from "../../wire/goodbye.ts"
 import { randomBytes } from "../carrier/clocks.ts"
 import { ReplicaFailed } from "../group/Errors.ts"
 import type { Group } from "../group/Group.ts"
+import { limitsIn } from "../group/groupLimits.ts"
 import { unlinkedProblem } from "../group/hostIdentity.ts"
 import { callerOf, isLoopback } from "../group/linkPolicy.ts"
 import { type Observers, observeNode, preciseMs } from "../observe/attachObservers.ts"
@@ -278,20 +280,6 @@ const servedAt = ({ group, parts: { member, sharedHost } }: NodeRunOptions): Gro
   const byDefault = isLoopback(sharedHost.address) ? undefined : false
   return { ...group, plainClients: member.plainClients ?? group.plainClients ?? byDefault }
 }
-
-/** The group file sets some limits for all members alike. */
-const limitsIn = ({ voteFanOut, stateBytesMax }: Group["Service"], limits: Limits): Limits => ({
-  ...limits,
-  voteFanOut,
-  ...(stateBytesMax !== limits.stateBytesMax && {
-    stateBytesMax,
-    // Text may take two bytes for each that the application counts, and the node keeps more.
-    // What the node keeps, such as recent results, does not shrink with a small limit.
-    fetchBytesMax: Math.max(limits.fetchBytesMax, 2 * stateBytesMax + 2 ** 25),
-    // The log goes on while a checkpoint is written, which takes long for a large state.
-    logBytesMax: Math.max(limits.logBytesMax, 4 * stateBytesMax)
-  })
-})
 
 /** Adds clients of the node's own services, except where the program has given others. */
 const contextOf = (

@@ -5,6 +5,7 @@ import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { Prng } from "../../base/prng.ts"
 import { makeSystem, type System } from "../../quorum/QuorumSystem.ts"
+import { limitsIn } from "../../runtime/group/groupLimits.ts"
 import { groupProblem } from "../../runtime/group/groupProblem.ts"
 import { parseLearners } from "../../runtime/group/parseLearners.ts"
 import { isStanding } from "../../server/lanes.ts"
@@ -19,10 +20,11 @@ import type { LearnerOptions, SimulateOptions } from "./simulateOptions.ts"
  */
 const MORE_MEMBERS = 3
 
-type Quorums = Pick<SimulateOptions, "model" | "f" | "quorums" | keyof LearnerOptions>
+type Quorums = Pick<SimulateOptions, "group" | "model" | "f" | "quorums" | keyof LearnerOptions>
 
 /** Makes the quorums of the simulated group. @throws GroupInvalid if its learners are invalid */
 export const systemOf = (options: Quorums, members: ReadonlyArray<NodeId>): System => {
+  if (options.group !== undefined) return options.group.system
   const { model, f, quorums, learners, agree, follows, allowStalls } = options
   const config = { faults: model, f, learners, agree, follows, allowStalls }
   return makeSystem(members, model, f, quorums, parseLearners(config, members, "the simulation"))
@@ -42,6 +44,8 @@ export const checkOptions = (options: SimulateOptions): void => {
     throw new RangeError(`epochs: the members of ${spec.name} cannot change`)
   if (epochs > 1 && options.learners !== undefined)
     throw new RangeError("epochs: the members of a group with learners cannot change")
+  if (epochs > 1 && options.group !== undefined)
+    throw new RangeError("epochs: a group file fixes the members; use `nodes` instead of `group`")
   firstSystem(spec, options, nodes)
 }
 
@@ -62,8 +66,9 @@ export const firstSystem = (spec: ProtocolSpec, options: Quorums, nodes: number)
  */
 export const drawMembers = (
   random: Prng,
-  { nodes, epochs = 1, spec }: SimulateOptions
+  { nodes, group, epochs = 1, spec }: SimulateOptions
 ): ReadonlyArray<ReadonlyArray<NodeId>> => {
+  if (group !== undefined) return [group.system.members]
   if (epochs > 1 && inheritsState([spec]) && random.chance(500))
     return changeOneByOne(random, nodes, epochs)
   const all = Array.from({ length: nodes + MORE_MEMBERS }, (_, i) => i + 1)
@@ -97,7 +102,8 @@ export const drawGivenUp = (
     const ghost = wrong > 0 ? [GHOSTS_FROM + i] : []
     return [{ members: [...others, ...ghost], givenUp: true }, change]
   })
-export const isGhost = (node: NodeId): boolean => node >= GHOSTS_FROM
+export const isGhost = ({ givesUp }: SimulateOptions, node: NodeId): boolean =>
+  givesUp === true && node >= GHOSTS_FROM
 
 /** Decides whether the operator of this run shuts down removed members. */
 export const drawDecommissions = ({ decommissions, faults, seed }: SimulateOptions): boolean =>
@@ -228,7 +234,7 @@ const hasty = (random: Prng): Partial<Limits> => ({
 
 export const drawLimits = (
   random: Prng,
-  { epochs = 1, network, limits: given }: SimulateOptions
+  { epochs = 1, network, group, limits: given }: SimulateOptions
 ): Limits => {
   const tight = random.chance(333)
   const bodyBytesMax = given?.bodyBytesMax ?? (tight ? TIGHT_BYTES : undefined)
@@ -241,7 +247,7 @@ export const drawLimits = (
     ...(epochs > 1 && (random.chance(500) ? PATIENT : hasty(random)))
   }
   const links = network === "links" && drawLinkLimits(random, drawn)
-  const limits = { ...drawn, ...links, ...given }
+  const limits = { ...(group ? limitsIn(group, drawn) : drawn), ...links, ...given }
   checkLimits(limits)
   return limits
 }

@@ -1,9 +1,11 @@
 /** The files that `Simulation.check` reads and writes. */
-import { mkdirSync, readdirSync, writeFileSync } from "node:fs"
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 
 const nameOf = (protocol: string, seed: number): string => `${protocol}-${seed}.txt`
+
+export const readText = (path: string): string => readFileSync(path, "utf8")
 
 /** Returns the seeds that {@link keepSeed} has put into `folder`; none if it does not exist. */
 export const keptSeeds = (folder: string, protocol: string): ReadonlyArray<number> => {

@@ -118,7 +118,7 @@ class Run {
       const epoch = {
         number: i + 1,
         ...shared,
-        lacksMember: members.some(isGhost),
+        lacksMember: members.some((node) => isGhost(options, node)),
         brief: i + 1 < changes.length && isHasty
       }
       return { givenUp, ...this.makeEpoch(members, epoch) }
@@ -187,6 +187,7 @@ class Run {
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
     const views = learners.length === 0 ? [system] : learners.map(system.viewOf)
+    const hasCustomQuorums = learners.length > 0 || Object.keys(system.rules).length > 0
     const checkers = new Checkers({
       spec,
       promises,
@@ -199,11 +200,13 @@ class Run {
       trust,
       members: members.length,
       correct: members.filter(
-        (node) => !this.byzantine.has(node) && !isGhost(node) && trust.classOf(node) >= 0
+        (node) =>
+          !this.byzantine.has(node) && !isGhost(this.options, node) && trust.classOf(node) >= 0
       ),
       nowMs: () => this.time.nowMs,
       end: (result) => (isEffect(result) ? runEffect(result) : result),
-      ...(learners.length > 0 && { promises: { ...promises, quorums: false } }),
+      // The quorum check counts senders, so it applies only to the fault model's own quorums.
+      ...(hasCustomQuorums && { promises: { ...promises, quorums: false } }),
       awayMax: Math.max(...views.map(({ quorum }) => system.size - quorum.needed)),
       ...(epochs > 1 && { epoch })
     })

@@ -5,7 +5,7 @@ import type { PenaltyPolicy } from "../../node/penalties.ts"
 import type { EventLog } from "../../observe/eventLog.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { QuorumRules } from "../../quorum/QuorumSystem.ts"
-import type { GroupConfig } from "../../runtime/group/Group.ts"
+import type { GroupConfig, GroupValue } from "../../runtime/group/Group.ts"
 import type { Attack } from "../../runtime/node/Attack.ts"
 import type { ProtocolSpec } from "../../server/types/Protocol.ts"
 import type { Checkers, Promises } from "../checkers/Checkers.ts"
@@ -41,6 +41,11 @@ export type LearnerOptions = {
 export interface SimulateOptions extends LearnerOptions {
   readonly spec: ProtocolSpec
   readonly nodes: number
+  /**
+   * A parsed group file, which supplies the members, their quorums and learners, and its limits.
+   * Use `groupOptions` to set it together with the other options that the file determines.
+   */
+  readonly group?: GroupValue | undefined
   /** The number of Byzantine nodes, or their ids. With `faults: "none"` a number counts as 0. */
   readonly byzantine: number | ReadonlyArray<NodeId>
   /** What Byzantine nodes run. Default: the protocol, with messages that are changed or lost. */

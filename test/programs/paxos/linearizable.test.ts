@@ -46,12 +46,11 @@ const client = (
   })
 
 /** Two nodes accept a proposal for good, so a leader needs the promises of four. */
-const { f, quorums, nodes } = JSON.parse(readSource("apps/paxos/flexible.json").text)
-const FLEXIBLE = { nodes: nodes.length, f, quorums }
+const flexible = JSON.parse(readSource("apps/paxos/flexible.json").text)
 
 it.effect.each([
-  ["three nodes", { nodes: 3, runs: seedsOf(8) }],
-  ["flexible quorums", { ...FLEXIBLE, runs: seedsOf(3) }]
+  ["three nodes", { group: "apps/paxos/group.json", runs: seedsOf(8) }],
+  ["flexible quorums", { group: flexible, runs: seedsOf(3) }]
 ] as const)("%s are like a single store for clients, whatever fails", ([, options]) =>
   Simulation.check(
     ReplicatedStore,
@@ -61,8 +60,8 @@ it.effect.each([
 )
 
 it("quorums that do not intersect are refused", () => {
-  const few = { ...quorums, elect: { needed: 3, of: [1, 2, 3, 4, 5] } }
-  const options = { ...FLEXIBLE, quorums: few, runs: 1, clients: [client("a")] }
+  const few = { ...flexible.quorums, elect: { needed: 3, of: [1, 2, 3, 4, 5] } }
+  const options = { group: { ...flexible, quorums: few }, runs: 1, clients: [client("a")] }
   assert.throws(
     () => Effect.runSync(Simulation.check(ReplicatedStore, options)),
     /^quorums: the "elect" quorum .* have no node in common$/

@@ -1,0 +1,17 @@
+/** The limits that a group file sets for all of its members, in production and in the simulator. */
+import type { Limits } from "../../base/limits.ts"
+import type { GroupValue } from "./Group.ts"
+
+/** Returns `limits` with the values that the group file sets. */
+export const limitsIn = ({ voteFanOut, stateBytesMax }: GroupValue, limits: Limits): Limits => ({
+  ...limits,
+  voteFanOut,
+  ...(stateBytesMax !== limits.stateBytesMax && {
+    stateBytesMax,
+    // Text may take two bytes for each that the application counts, and the node keeps more.
+    // What the node keeps, such as recent results, does not shrink with a small limit.
+    fetchBytesMax: Math.max(limits.fetchBytesMax, 2 * stateBytesMax + 2 ** 25),
+    // The log goes on while a checkpoint is written, which takes long for a large state.
+    logBytesMax: Math.max(limits.logBytesMax, 4 * stateBytesMax)
+  })
+})
