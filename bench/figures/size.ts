@@ -69,6 +69,7 @@ const PROGRAMS: ReadonlyArray<Program> = [
       "apps/pbft/state.ts",
       "apps/pbft/protocol.ts",
       "apps/pbft/pace.ts",
+      "apps/pbft/viewTimer.ts",
       "proto/pbft/v1/pbft.proto"
     ]
   },

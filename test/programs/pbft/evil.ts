@@ -235,6 +235,7 @@ export interface Scripted extends Tried {
   readonly protocol?: ReturnType<typeof pbft>
   /** Changes the network. */
   readonly script?: SimulateOptions["script"]
+  readonly scriptMs?: number
 }
 
 /** Runs the same once, with bugs that are planted into the handlers of all nodes or around them. */
@@ -243,7 +244,7 @@ export const tryOut = (
   handlers: Handlers = {},
   decorate: Decorate = {}
 ): CheckedRun => {
-  const { faults = "none", script } = tried
+  const { faults = "none", script, scriptMs = 0 } = tried
   const protocol = evil(handlers, tried.protocol)
   const programs = clients.map(
     (effect): Program =>
@@ -267,6 +268,7 @@ export const tryOut = (
     promises: { totality: false, quorums: false },
     decorate,
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
+    scriptMs,
     ...(script && { script })
   }
   return checkRun(options, served)

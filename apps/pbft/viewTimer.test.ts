@@ -1,0 +1,47 @@
+import { describe, expect, it } from "vitest"
+import { advanceTimer, hasExpired, STABLE_LOOKS, startTimer, type ViewTimer } from "./viewTimer.ts"
+
+/** Returns the timer after some looks in its view, at each of which `call` is the only open call. */
+const advanced = (timer: ViewTimer, looks: number, call?: number): ViewTimer => {
+  const seen = { view: timer.view, active: timer.active, oldestCall: call, lastCall: call ?? 0 }
+  return Array.from({ length: looks }).reduce<ViewTimer>((it) => advanceTimer(it, seen), timer)
+}
+const SLOWEST = startTimer(9, true, 6)
+
+describe("the view-change timer", () => {
+  it.each([
+    [0, 2],
+    [1, 4],
+    [6, 128]
+  ])("with backoff %i expires when a call has waited for %i looks", (backoff, looks) => {
+    const waiting = advanced(startTimer(9, true, backoff), looks, 1)
+    expect(hasExpired(waiting)).toBe(false)
+    expect(hasExpired(advanced(waiting, 1, 1))).toBe(true)
+  })
+
+  it("doubles once when a replica skips many views, up to its limit", () => {
+    const seen = { view: 50, active: true, oldestCall: undefined, lastCall: 0 }
+    expect(advanceTimer(startTimer(0, true), seen).backoff).toBe(1)
+    expect(advanceTimer(SLOWEST, seen).backoff).toBe(6)
+  })
+
+  it("returns to the base timeout after one stable period, even without calls", () => {
+    expect(advanced(SLOWEST, STABLE_LOOKS - 1).backoff).toBe(6)
+    expect(advanced(SLOWEST, STABLE_LOOKS).backoff).toBe(0)
+  })
+
+  it("keeps the timeout that recent calls needed", () => {
+    const served = advanced(advanced(SLOWEST, 4, 1), STABLE_LOOKS - 4)
+    expect(served.backoff).toBe(2)
+    expect(advanced(served, STABLE_LOOKS).backoff).toBe(0)
+  })
+
+  it("keeps its backoff until the view has begun", () => {
+    expect(advanced(startTimer(9, false, 6), 100).backoff).toBe(6)
+  })
+
+  it("stops counting while the primary is not to blame", () => {
+    const seen = { view: 9, active: true, oldestCall: 1, lastCall: 0 }
+    expect(advanceTimer(advanced(SLOWEST, 100, 1), seen).waited).toBe(0)
+  })
+})
