@@ -12,6 +12,7 @@ import { ledger } from "./ledger.ts"
 import { type Command, fail, named, runCommand, written } from "./options.ts"
 import { Pbft, pbft } from "./protocol.ts"
 import { runLines, SESSIONS } from "./session.ts"
+import { MEMBERS_MAX } from "./state.ts"
 import { store } from "./store.ts"
 
 type Values = Parameters<Command["run"]>[0]
@@ -109,7 +110,8 @@ const save = ({ group, key, file, ...files }: Values): void => {
 
 const keygen = ({ out, nodes = "4" }: Values): void => {
   const count = Number(nodes)
-  if (!Number.isInteger(count) || count < 4 || count > 10) fail("a group has 4 to 10 nodes")
+  if (!Number.isInteger(count) || count < 4 || count > MEMBERS_MAX)
+    fail(`invalid --nodes ${nodes}: expected a number from 4 to ${MEMBERS_MAX}`)
   const addresses = Array.from({ length: count }, (_, i) => `127.0.0.1:${7001 + i}`)
   console.log(written(() => writeGroup(out!, addresses), "give --out a new folder"))
 }

@@ -18,7 +18,7 @@ const FLAGS = {
   events: "FILE     record the run, for: npx quorate diagram FILE",
   metrics: " PORT    serve /metrics, /healthz and /readyz on this local port, or on HOST:PORT",
   out: "FOLDER   where the group file and the keys go",
-  nodes: "N        members of the group, default 4"
+  nodes: "N        members of the group, from 4 to 31; default 4"
 } as const
 type Flag = keyof typeof FLAGS
 type Values = { readonly [F in Exclude<Flag, "init">]?: string } & { readonly init?: boolean }

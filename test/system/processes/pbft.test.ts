@@ -50,11 +50,19 @@ it("a replica that begins with nothing fetches the state while clients pay", asy
   assert.isAbove(installed[0]!, WINDOW)
 })
 
+it("pbft keygen writes a group of the largest supported size", async () => {
+  const cwd = temporaryFolder()
+  const args = ["keygen", "--out", ".", "--nodes", "31"]
+  assert.strictEqual((await runSource("apps/pbft/main.ts", args, { cwd }).ended).code, 0)
+  assert.include(readdirSync(cwd), "node-31.pem")
+})
+
 const SERVE = "serve --group group.json --data data --init --id"
 
 it.each([
   ["frob", /^pbft: there is no command frob; see npm run --silent pbft -- --help$/],
   ["keygen --out .", /^pbft: EEXIST: .*node-1\.pem'; give --out a new folder$/],
+  ["keygen --out new --nodes 32", /^pbft: invalid --nodes 32: expected a number from 4 to 31$/],
   [`${SERVE} 5 --key node-1.pem`, /group\.json: group "pbft" has no node 5; its nodes are 1, 2, /],
   [`${SERVE} 1 --key node-2.pem`, /node-2\.pem: its public key is \w+, .*; name node 1's own /],
   [`${SERVE} 1 --key node-1.pem --app toString`, /^pbft: there is no application toString: give /],
