@@ -18,6 +18,19 @@ const withoutFirst = (proposal: Proposal): Proposal => {
 
 const ones = (length: number): Uint8Array => new Uint8Array(length).fill(1)
 
+/** Replaces the content of a result. Other replies, such as a status, pass unchanged. */
+const forgedResult = (body: Uint8Array): Uint8Array => {
+  try {
+    const result = fromBinary(ResultSchema, body)
+    const isResult = Buffer.compare(toBinary(ResultSchema, result), body) === 0
+    return isResult
+      ? toBinary(ResultSchema, { ...result, content: ones(result.content.length) })
+      : body
+  } catch {
+    return body
+  }
+}
+
 export const ATTACKS: { readonly [name: string]: Attack.Attack & { readonly about: string } } = {
   silent: {
     about: "sends nothing",
@@ -43,10 +56,7 @@ export const ATTACKS: { readonly [name: string]: Attack.Attack & { readonly abou
       const choice = fromBinary(ChoiceSchema, body)
       return toBinary(ChoiceSchema, { ...choice, digest: ones(choice.digest.length) })
     },
-    toClient: (body) => {
-      const result = fromBinary(ResultSchema, body)
-      return toBinary(ResultSchema, { ...result, content: ones(result.content.length) })
-    }
+    toClient: forgedResult
   },
   flood: { about: "sends each message a hundred times", copies: 100 }
 }

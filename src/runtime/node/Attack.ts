@@ -17,7 +17,10 @@ import { Member } from "./Member.ts"
 export interface Attack {
   /** Returns what a member gets in place of a phase message. `undefined`: nothing. */
   readonly toMember?: (message: AttackedMessage) => Uint8Array | undefined
-  /** Returns what a client gets in place of a reply. `undefined`: nothing. */
+  /**
+   * Returns the body that a client receives in place of a reply, or `undefined` to drop the reply.
+   * It is called for the replies of every method, and `body` may be the digest of a long reply.
+   */
   readonly toClient?: (body: Uint8Array) => Uint8Array | undefined
   /** Holds back each phase message for so long. Default: 0 */
   readonly delayMs?: number

@@ -1,7 +1,11 @@
 /** Attacks of one Byzantine node of four. docs/protocols/pbft-attacks.md has them. */
+
 import { create, toBinary } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { Quorum } from "quorate"
 import { allAnswered, Simulation } from "quorate/testing"
 import { ATTACKS } from "../../../apps/pbft/attacks.ts"
 import { WINDOW, windowOf } from "../../../apps/pbft/checkpoints.ts"
@@ -16,6 +20,7 @@ import {
   ChoiceSchema,
   ProposalSchema
 } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
@@ -51,6 +56,25 @@ const padded = (body: Uint8Array): Uint8Array => {
 
 it.effect("clients never read the past, also if the Byzantine node holds back commits", () =>
   survives({ attack: ATTACKS["forge"]!, clients: [writer("a", 4), writer("b", 4)] })
+)
+
+it.effect.each(Object.keys(ATTACKS))(
+  "a node that attacks with %s survives every method",
+  (name) => {
+    const options = { timeoutMs: 500 }
+    const client = Effect.gen(function* () {
+      const pbft = yield* Pbft
+      // A long value is returned in full by one replica, and as a digest by the others.
+      for (let slot = 1; slot <= 4; slot++) yield* put("x", `${slot}`.repeat(1_000))
+      yield* get("x")
+      const { slot } = yield* pbft.offered({}, Quorum.first(), { to: [2] })
+      yield* Effect.ignore(pbft.offered({}, Quorum.first(), { ...options, to: [1] }))
+      yield* Effect.ignore(Effect.timeout(Stream.runDrain(pbft.download(1, { slot })), 500))
+      const status = yield* Effect.option(pbft.status(1, {}, options))
+      assert.strictEqual(Option.isSome(status), name !== "silent")
+    })
+    return survives({ attack: ATTACKS[name]!, clients: [client] })
+  }
 )
 
 it.effect("a silent node, and one that it left behind, do not keep a read waiting", () => {
@@ -135,6 +159,7 @@ it("a primary cannot order what the application refuses, although all nodes know
     }
   }
   const client = new Accomplice()
+  // The valid request may be executed, so it must not write the key that the clients check.
   const requests = ["wrong", "y"].map((key, at) => client.put(client.session(at), 1, key, "a"))
   const protocol = inShort(pbft(strict))
   assert.isUndefined(tryOut({ protocol, runs: proposingFirst(...requests) }).why)
