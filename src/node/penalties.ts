@@ -35,7 +35,7 @@ export interface PenaltyOptions extends Partial<PenaltyPolicy> {
   readonly unproven?: boolean
   /** Called for each new equivocation, whatever the policy. */
   readonly onEvidence?: (evidence: Evidence) => void
-  /** For the simulator: called for each duplicate, including those that are forgiven. */
+  /** For the simulator: called for each duplicate, even if forgiven, and each excess reconnect. */
   readonly onDuplicate?: (member: NodeId) => void
 }
 
@@ -80,6 +80,7 @@ interface Member {
   readonly messages: RateLimiter
   readonly faults: RateLimiter
   readonly duplicates: RateLimiter
+  readonly reconnects: RateLimiter
   throttledUntilMs: number
   outUntilMs: number
   /** How long it is kept out next time. */
@@ -129,6 +130,12 @@ export class Penalties {
       burstMs: limits.rateBurstMs
     }
     const faults = { messagesPerSecond: 1, bytesPerSecond: 1, burstMs: 1_000 * limits.faultsMax }
+    // A correct host redials at most twice in `redialMsMin`, and replaces a link at most once.
+    const reconnects = {
+      messagesPerSecond: 3_000 / limits.redialMsMin,
+      bytesPerSecond: 1,
+      burstMs: limits.helloTimeoutMs
+    }
     const members = system.members.map((node): [NodeId, Member] => [
       node,
       {
@@ -136,6 +143,7 @@ export class Penalties {
         messages: new RateLimiter(rate),
         faults: new RateLimiter(faults),
         duplicates: new RateLimiter({ ...faults, burstMs: 1_000 * limits.duplicatesMax }),
+        reconnects: new RateLimiter(reconnects),
         throttledUntilMs: 0,
         outUntilMs: 0,
         nextMs: limits.penaltyMsMin,
@@ -172,6 +180,15 @@ export class Penalties {
     this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is flooding duplicate messages")
     this.fault(node, "duplicate", atMs)
     return this.policy.onSpam === "report"
+  }
+
+  /** Counts a new channel of a member. Each channel comes with credit and starts a rewind. */
+  countReconnect(node: NodeId, atMs: number): void {
+    const member = this.members.get(node)
+    if (member === undefined || member.reconnects.allows(0, atMs)) return
+    this.parts.options.onDuplicate?.(node)
+    this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is reconnecting too often")
+    this.fault(node, "spam", atMs)
   }
 
   /** Counts a message of a client. Returns false if the node must refuse it. */

@@ -122,6 +122,21 @@ describe("a member that sends duplicates", () => {
   })
 })
 
+describe("a member that reconnects", () => {
+  it("is not penalized at the fastest pace of a correct host", () => {
+    const { penalties, penalised } = node()
+    for (let i = 0; i < 10_000; i++) penalties.countReconnect(2, (i * limits.redialMsMin) / 2)
+    expect(penalised).toEqual([])
+  })
+
+  it("is throttled and disconnected at a faster pace", () => {
+    const { penalties, penalised, reports } = node()
+    for (let i = 0; i < 500; i++) penalties.countReconnect(2, 5_000 + i)
+    expect(penalised).toMatchObject([{ kind: "throttle" }, { kind: "disconnect", member: 2 }])
+    expect(reports[0]).toContain("node 2 is reconnecting too often")
+  })
+})
+
 describe("a client that sends more than its rate", () => {
   it("is refused the rest, and other clients are not", () => {
     const { penalties, penalised } = node({}, "crash")
