@@ -20,6 +20,10 @@ tests:
       - { series: 'quorate_certificate_expiry_timestamp_seconds{instance="a", file="ca.pem"}', values: 1300000x60 }
       - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="0.1"}', values: 0+99x60 }
       - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="+Inf"}', values: 0+99x60 }
+      - { series: 'quorate_node_events_total{group="kv", node="1", event="equivocation", peer="4"}', values: 0x60 }
+      # A penalty that ended long ago, and a rolling upgrade.
+      - { series: 'quorate_node_events_total{group="kv", node="1", event="peer throttled", peer="4"}', values: 0 1x59 }
+      - { series: 'quorate_node_events_total{group="kv", node="1", event="leader change", peer="4"}', values: 0x40 1 2 3x17 }
     alert_rule_test:
       - { eval_time: 5m15s, alertname: QuorateGroupStopped }
       - { eval_time: 15m, alertname: QuorateGroupStopped }
@@ -28,6 +32,9 @@ tests:
       - { eval_time: 15m, alertname: QuorateDiskSlow }
       - { eval_time: 15m, alertname: QuorateStoreFull }
       - { eval_time: 15m, alertname: QuorateCertificateExpires }
+      - { eval_time: 15m, alertname: QuorateEquivocation }
+      - { eval_time: 15m, alertname: QuoratePeerPenalized }
+      - { eval_time: 15m, alertname: QuorateFrequentLeaderChanges }
 
   - name: each alert fires, and names what it is about
     interval: 15s
@@ -44,6 +51,9 @@ tests:
       - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="0.5"}', values: 0+9x60 }
       - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="1"}', values: 0+10x60 }
       - { series: 'quorate_node_disk_sync_duration_seconds_bucket{group="kv", node="1", le="+Inf"}', values: 0+10x60 }
+      - { series: 'quorate_node_events_total{group="kv", node="1", event="equivocation", peer="4"}', values: 0 1x59 }
+      - { series: 'quorate_node_events_total{group="kv", node="1", event="peer throttled", peer="4"}', values: 0x50 1x9 }
+      - { series: 'quorate_node_events_total{group="kv", node="1", event="view change", peer="4"}', values: 0+1x60 }
     alert_rule_test:
       - eval_time: 15m
         alertname: QuorateGroupStopped
@@ -98,3 +108,27 @@ tests:
               summary: ca.pem of a expires in 1d 0h 0m 0s.
               action: Put the new certificate in the place of the old one. Nothing has to restart.
               guide: docs/do/alerts.md#quoratecertificateexpires
+      - eval_time: 15m
+        alertname: QuorateEquivocation
+        exp_alerts:
+          - exp_labels: { severity: critical, group: kv, peer: "4" }
+            exp_annotations:
+              summary: Node 4 of kv has sent conflicting messages.
+              action: Check whether it runs twice or from a restored disk. If not, replace it.
+              guide: docs/do/alerts.md#quorateequivocation
+      - eval_time: 15m
+        alertname: QuoratePeerPenalized
+        exp_alerts:
+          - exp_labels: { severity: warning, group: kv, peer: "4" }
+            exp_annotations:
+              summary: Node 4 of kv is flooding its peers or violating the protocol.
+              action: Read the warnings of the other nodes, then check its version and its host.
+              guide: docs/do/alerts.md#quoratepeerpenalized
+      - eval_time: 15m
+        alertname: QuorateFrequentLeaderChanges
+        exp_alerts:
+          - exp_labels: { severity: warning, group: kv }
+            exp_annotations:
+              summary: Group kv has replaced its leader more than 10 times in 10 minutes.
+              action: Find the node that is replaced most often, and check its disk and network.
+              guide: docs/do/alerts.md#quoratefrequentleaderchanges

@@ -62,3 +62,33 @@ groups:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           action: Put the new certificate in the place of the old one. Nothing has to restart.
           guide: docs/do/alerts.md#quoratecertificateexpires
+
+      # Evidence must not expire unnoticed, so this fires until the reporting node restarts.
+      - alert: QuorateEquivocation
+        expr: >-
+          max by (group, peer) (quorate_node_events_total{event="equivocation"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.peer }} of {{ $labels.group }} has sent conflicting messages."
+          action: Check whether it runs twice or from a restored disk. If not, replace it.
+          guide: docs/do/alerts.md#quorateequivocation
+
+      - alert: QuoratePeerPenalized
+        expr: >-
+          max by (group, peer) (increase(
+          quorate_node_events_total{event=~"peer (throttled|disconnected|misbehaving)"}[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.peer }} of {{ $labels.group }} is flooding its peers or violating the protocol."
+          action: Read the warnings of the other nodes, then check its version and its host.
+          guide: docs/do/alerts.md#quoratepeerpenalized
+
+      - alert: QuorateFrequentLeaderChanges
+        expr: >-
+          max by (group) (sum by (group, node, event) (increase(
+          quorate_node_events_total{event=~"(leader|view|ballot) change"}[10m]))) > 10
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} has replaced its leader more than 10 times in 10 minutes."
+          action: Find the node that is replaced most often, and check its disk and network.
+          guide: docs/do/alerts.md#quoratefrequentleaderchanges
