@@ -16,10 +16,13 @@ import { ReplicatedStore, requestOf } from "../apps/paxos/replicatedStore.ts"
 import { pbft } from "../apps/pbft/protocol.ts"
 import { store } from "../apps/pbft/store.ts"
 import { CounterNode } from "../examples/counter/counter.ts"
+import { HotStuffNode } from "../examples/hotstuff/hotstuff.ts"
+import { RaftNode } from "../examples/raft/raft.ts"
 import { Bracha } from "../examples/reliable-broadcast/bracha.ts"
 import { TendermintNode } from "../examples/tendermint/tendermint.ts"
 import { Graph } from "./graph.ts"
 import { impatientClient, newPayments, oldPayments, type Payments } from "./payments.ts"
+import { RECOVERY_BOUNDS } from "./recoveryBounds.ts"
 import { likeOneStore, storeClients } from "./storeClients.ts"
 import { Sum } from "./sum.ts"
 import { Waiting } from "./waiting.ts"
@@ -39,6 +42,8 @@ export interface SimulatedProtocol
   readonly byzantine?: SimulateOptions["byzantine"]
   /** The protocol's own state counts indexes from 1, so its runs cannot use `highIndexes`. */
   readonly startsAtOne?: boolean
+  /** The bound on failover that `npm run sim` checks. The protocol's page derives it. */
+  readonly recoveryBound?: SimulateOptions["recovery"]
   /** What some clients send. Others run `programs`. */
   readonly calls: Parameters<typeof choicesOf>[1]
   /** The kinds of faults that the clients cannot tolerate. */
@@ -55,6 +60,7 @@ export const withSlots = (spec: SimulateOptions["spec"], window: number): typeof
 }
 
 const texts = ["a", "b", "c"].map((text) => ({ text }))
+const amounts = [1, 20, -3].map((amount) => ({ amount }))
 const [key, value] = ["k", "v"]
 const commands = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map(
   requestOf
@@ -101,6 +107,7 @@ export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
     promises,
     nodes: 3,
     windows: { slots: 4 },
+    recoveryBound: RECOVERY_BOUNDS.paxos,
     calls: { submit: commands, read: [{ ...requestOf(get(key)), latest: true }] }
   }
 }
@@ -127,6 +134,7 @@ const organisations = {
 }
 const hetpaxos: SimulatedProtocol = {
   spec: withSlots(hetpaxosOf(log).spec, 8),
+  recoveryBound: RECOVERY_BOUNDS.hetpaxos,
   model: "byzantine",
   nodes: 4,
   // A node that others left behind gets the log at the next checkpoint.
@@ -141,6 +149,7 @@ const threeOf = (...of: ReadonlyArray<number>): QuorumRule => ({ needed: 3, of }
 
 const pbftStore: SimulatedProtocol = {
   spec: withSlots(pbft(store).spec, 8),
+  recoveryBound: RECOVERY_BOUNDS.pbft,
   model: "byzantine",
   nodes: 4,
   // A node that others left behind gets the state at the next checkpoint or view change.
@@ -176,12 +185,34 @@ export const RUNS: typeof PROTOCOLS = {
   pbft: pbftStore,
   tendermint: {
     spec: TendermintNode.spec,
+    recoveryBound: RECOVERY_BOUNDS.tendermint,
     startsAtOne: true,
     model: "byzantine",
     promises,
     nodes: 4,
-    calls: { submit: [{ amount: 1 }, { amount: 20 }, { amount: -3 }] },
+    calls: { submit: amounts },
     // Proposals show certificates.
+    limits: { bodyBytesMax: 1_048_576 }
+  },
+  raft: {
+    spec: RaftNode.spec,
+    recoveryBound: RECOVERY_BOUNDS.raft,
+    startsAtOne: true,
+    model: "crash",
+    promises: { totality: "decisions", quorums: false },
+    nodes: 3,
+    calls: { add: amounts }
+  },
+  hotstuff: {
+    spec: HotStuffNode.spec,
+    recoveryBound: RECOVERY_BOUNDS.hotstuff,
+    startsAtOne: true,
+    model: "byzantine",
+    // A node that fell behind fetches the state at the next checkpoint.
+    promises: { totality: false, quorums: false },
+    nodes: 4,
+    calls: { submit: amounts },
+    // Proposals include certificates.
     limits: { bodyBytesMax: 1_048_576 }
   },
   hetpaxos,

@@ -97,7 +97,8 @@ export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<SeedsD
     hashes.push(run.hash)
     if (run.failure !== undefined) failures.push(await describe(seeds, seed, run))
   }
-  return { failures, answered, steps, virtualMs, hashes, traffic: {}, recorded: undefined }
+  const sums = { answered, steps, virtualMs, hashes, traffic: {} }
+  return { failures, ...sums, recoveries: [], recorded: undefined }
 }
 
 /** Returns the violation, the faults that led to it, and the command that reproduces it. */

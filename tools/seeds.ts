@@ -7,6 +7,7 @@ import {
   faultText,
   type NetworkKind,
   type RecordedRun,
+  type Recovery,
   recordRun,
   type SimulateOptions,
   shrink,
@@ -44,6 +45,8 @@ export interface SeedsDone {
   readonly answered: number
   readonly steps: number
   readonly virtualMs: number
+  /** The leader failures that the bounded-recovery check measured. */
+  readonly recoveries: ReadonlyArray<Recovery>
   /** The hash of each run, in order. */
   readonly hashes: ReadonlyArray<string>
   readonly traffic: ReturnType<typeof trafficByKind>
@@ -60,6 +63,7 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
   const { first, count } = seeds
   const failures: Array<string> = []
   const hashes: Array<string> = []
+  const recoveries: Array<Recovery> = []
   const traffic: Array<ReadonlyArray<Traffic>> = []
   let [answered, steps, virtualMs] = [0, 0, 0]
   let recorded: RecordedRun | undefined
@@ -74,6 +78,7 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
     virtualMs += run.virtualMs
     hashes.push(run.hash)
     traffic.push(run.traffic)
+    if (run.recovery?.wasLeader === true) recoveries.push(run.recovery)
     const failed = why === undefined ? undefined : describe(seeds, options, why, check)
     if (failed !== undefined) failures.push(failed.text)
     if (!seeds.record) continue
@@ -82,7 +87,7 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
     recorded = recordRun({ ...options, drop }, { title, failure }, check)
   }
   const sums = { answered, steps, virtualMs, hashes, traffic: trafficByKind(...traffic) }
-  return { failures, ...sums, recorded }
+  return { failures, ...sums, recoveries, recorded }
 }
 
 /** Returns the `faults` option without the kinds that the command or the entry excludes. */
@@ -109,7 +114,7 @@ const byzantineOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number) => {
 
 const optionsOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number): SimulateOptions => {
   const { nodes = entry.nodes, network, drop } = seeds
-  const { calls, startsAtOne = false, ...group } = entry
+  const { calls, startsAtOne = false, recoveryBound, ...group } = entry
   const choices = Object.keys(calls).length === 0 ? [] : choicesOf(group.spec, calls)
   const trace = seeds.trace && { trace: (line: string) => void process.stderr.write(`${line}\n`) }
   return {
@@ -121,6 +126,7 @@ const optionsOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number): Simula
     faults: faultsOf(seeds, entry),
     crash: true,
     highIndexes: !startsAtOne,
+    recovery: recoveryBound,
     network,
     drop,
     ...trace

@@ -9,6 +9,7 @@ import {
   FAULT_KINDS,
   type NetworkKind,
   type RecordedRun,
+  type Recovery,
   runJson,
   runPage,
   trafficByKind
@@ -53,7 +54,8 @@ const HELP = `Runs a protocol under random schedules in virtual time, and checks
   --shrink          leaves out faults while a failing run still fails, and prints the others
   --json            one JSON object on stdout: protocol, network, runs, failures, decided (calls
                     answered), steps, stepsPerSec, seconds, virtualSeconds, logHash (over all
-                    runs), traffic (by kind: messages and bytes)
+                    runs), traffic (by kind: messages and bytes), and for leader-based protocols
+                    recovery (failovers, longestMs, boundMs)
   --traffic         prints messages and bytes by kind, below the last line
   --diagram FILE    writes a page that shows the run as a space-time diagram, or with a name that
                     ends in .json the recorded run; with --runs 1, of one protocol
@@ -134,6 +136,9 @@ class Totals {
   runs = 0
   traffic: SeedsDone["traffic"] = {}
   recorded: RecordedRun | undefined
+  /** The number of measured leader failures, and the slowest recovery among them. */
+  failovers = 0
+  slowest: Recovery | undefined
   private readonly hash = new EventHash()
   private readonly early = new Map<number, SeedsDone>()
   private next = 0
@@ -144,6 +149,10 @@ class Totals {
     for (let next = this.early.get(this.next); next; next = this.early.get(this.next)) {
       this.early.delete(this.next++)
       for (const hash of next.hashes) this.hash.text(hash)
+      for (const recovery of next.recoveries) {
+        this.failovers++
+        if (recovery.tookMs > (this.slowest?.tookMs ?? -1)) this.slowest = recovery
+      }
     }
     for (const what of done.failures) {
       if (++this.failures <= FAILURES_SHOWN) process.stderr.write(what)
@@ -237,7 +246,8 @@ const nameOf = (protocol: string, network: NetworkKind): string =>
 
 const print = (what: What, values: Values, totals: Totals, seconds: number): void => {
   const { protocol, network } = what
-  const { runs, failures, decided, steps, logHash, traffic } = totals
+  const { runs, failures, decided, steps, logHash, traffic, failovers, slowest } = totals
+  const recovery = slowest && { failovers, longestMs: slowest.tookMs, boundMs: slowest.boundMs }
   const stepsPerSec = Math.round(steps / Math.max(seconds, 0.001))
   const virtualSeconds = Math.round(totals.virtualMs / 1000)
   const line = {
@@ -252,13 +262,19 @@ const print = (what: What, values: Values, totals: Totals, seconds: number): voi
     virtualSeconds
   }
   if (values.json) {
-    return void process.stdout.write(`${JSON.stringify({ ...line, logHash, traffic })}\n`)
+    return void process.stdout.write(`${JSON.stringify({ ...line, logHash, traffic, recovery })}\n`)
   }
   process.stdout.write(
     `${nameOf(protocol, network)}: ${runs} runs, ${failures} failures, ` +
       `${decided} calls answered, ` +
       `${steps} steps in ${seconds} s (${stepsPerSec}/s), log ${logHash}\n`
   )
+  if (recovery !== undefined) {
+    process.stdout.write(
+      `  longest recovery: ${recovery.longestMs} ms (bound: ${recovery.boundMs} ms), ` +
+        `leader failures: ${failovers}\n`
+    )
+  }
   if (!values.traffic) return
   for (const [kind, { messages, bytes }] of Object.entries(traffic)) {
     process.stdout.write(`  ${kind}: ${messages} messages, ${bytes} bytes\n`)

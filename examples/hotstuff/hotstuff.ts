@@ -160,6 +160,7 @@ export const HotStuffNode = HotStuff.protocol(
       initial: () => ({ sum: 0 }),
       apply: (state, { amount }) => ({ sum: (state.sum += amount) })
     },
+    leader: ({ state, system }) => leaderOf(state.view, system),
     booted: ({ state, arm }) => arm("look", lookMs(state.view, state), NOTHING),
     timers: {
       // The paper leaves open when a node wants another leader. Here its oldest call waits, and the

@@ -66,6 +66,7 @@ export const RaftNode = Raft.protocol(
       initial: () => ({ total: 0 }),
       apply: (state, { amount }) => ({ total: (state.total += amount) })
     },
+    leader: ({ state, self }) => (state.role === LEADER ? self : 0),
     booted: ({ self, system, arm }) => arm("election", electionMs(self, system)),
     timers: {
       election: ({ state, self, system, store, set, forward, arm }) => {

@@ -22,6 +22,7 @@ import { explain } from "./run/explain.ts"
 import { keepSeed, keptSeeds } from "./run/files.ts"
 import { type GroupOptions, groupOptions } from "./run/groupFile.ts"
 import { methodOf, type Run } from "./run/Run.ts"
+import type { RecoveryBound } from "./run/recovery.ts"
 import type { Faults, LearnerOptions, NetworkKind, SimulateOptions } from "./run/simulateOptions.ts"
 import { cpuMs } from "./time/cpuMs.ts"
 
@@ -95,6 +96,16 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    * decision reaches all correct nodes.
    */
   readonly mayLag?: boolean
+  /**
+   * Checks bounded recovery at the end of each run: after more faults and a stable period, the
+   * group must survive a crash of its leader within this bound. The protocol's `leader` hook
+   * identifies the leader; without it, a random node crashes and a client makes one call per
+   * member. The client repeats the first multiparty request of `calls`. Default: no check.
+   *
+   * @example
+   * recovery: { timeoutMs: 500, multiple: 3 }
+   */
+  readonly recovery?: RecoveryBound
   /** Limits that are not drawn from the seed. */
   readonly limits?: Partial<Limits>
 }
@@ -143,7 +154,7 @@ export const check = <Self, R, RC = never>(
     const { runs = 100, seed: first = 1, seconds = Number.POSITIVE_INFINITY, corpus } = options
     const { spec } = protocol
     const base = simulateOptionsOf(protocol, options, context as Context.Context<never>)
-    const evidence = new Evidence(spec, options.faults, property !== undefined)
+    const evidence = new Evidence(spec, options, property !== undefined)
     const kept = corpus === undefined ? [] : keptSeeds(corpus, spec.name)
     const seeds = [...kept, ...Array.from({ length: runs }, (_, i) => first + i)]
     const endMs = cpuMs() + seconds * 1000
@@ -212,6 +223,7 @@ export const simulateOptionsOf = <Self, R, RC>(
     sites,
     windows,
     highIndexes: options.highIndexes,
+    recovery: options.recovery,
     choices: calls === undefined ? [] : choicesOf(spec, calls),
     network: transport,
     promises: { totality: !mayLag && "decisions", quorums: false },

@@ -43,6 +43,8 @@ describe("npm run sim", () => {
       "paxos",
       "pbft",
       "tendermint",
+      "raft",
+      "hotstuff",
       "hetpaxos",
       "hetpaxos-equal",
       "hetpaxos-payments",

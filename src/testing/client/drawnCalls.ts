@@ -83,14 +83,8 @@ export class DrawnCalls implements ClientWork {
     this.open++
     const cancel = client.call<Uint8Array, unknown>(
       {
-        method: methodId(method.fullName),
-        name: method.fullName,
-        call: method.call,
-        readOnly: method.readOnly,
+        ...callSpecOf(method, client),
         body: (node) => bodies[node % bodies.length],
-        targets: client.system.members,
-        decode: (body) => body,
-        policy: policyOf(method),
         deadlineMs: hurried ? 20 + random.below(1000) : deadlineMs,
         done: end
       },
@@ -116,6 +110,17 @@ export class DrawnCalls implements ClientWork {
     return [body.slice(), random.pick(others).body.slice()]
   }
 }
+
+/** Describes a call to all members whose replies stay encoded. */
+export const callSpecOf = (method: MethodSpec, client: SimClient) => ({
+  method: methodId(method.fullName),
+  name: method.fullName,
+  call: method.call,
+  readOnly: method.readOnly,
+  targets: client.system.members,
+  decode: (body: Uint8Array) => body,
+  policy: policyOf(method)
+})
 
 /** The policies that production uses by default. */
 const policyOf = ({ call }: MethodSpec): Policy<Uint8Array, unknown> => {

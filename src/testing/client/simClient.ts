@@ -5,6 +5,7 @@
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Prng } from "../../base/prng.ts"
+import type { EpochPlan } from "../../messages/epochState.ts"
 import { sessionKey } from "../../messages/laneKey.ts"
 import type { ClientMessage } from "../../messages/Message.ts"
 import type { ClientEvents } from "../../observe/eventRecorders.ts"
@@ -41,6 +42,8 @@ export interface SimClientOptions {
   readonly endpoint: Endpoint
   /** All epochs of the run, in order. */
   readonly epochs: ReadonlyArray<SimEpoch>
+  /** The epoch to which the client connects first. Default: the first epoch of the run. */
+  readonly firstEpoch?: EpochPlan
   readonly limits: Limits
   readonly random: Prng
   /** `undefined` if no method is signed. */
@@ -86,7 +89,7 @@ export class SimClient {
     this.endpoint = endpoint
     this.work = options.work(this)
     this.events = observeClient(epochs[0]!.world, endpoint)
-    this.clientEpochs = new ClientEpochs(epochs[0]!.plan, {
+    this.clientEpochs = new ClientEpochs(options.firstEpoch ?? epochs[0]!.plan, {
       clock: { nowMs: () => this.nowMs() },
       read: (description) => planOf(epochs, description),
       open: (plan) => this.makeTable(epochs[plan.number - 1]!),

@@ -34,7 +34,7 @@ interface SimFile {
 export class SimDisk {
   private readonly time: VirtualTime
   private readonly random: Prng
-  private readonly timing: DiskTiming
+  private timing: DiskTiming
   private readonly files = new Map<string, SimFile>()
   /** The number of files made, truncated and removed, and of writes begun and synced. */
   operations = 0
@@ -159,6 +159,11 @@ export class SimDisk {
   heal(): void {
     this.failing = false
     this.stalledUntilMs = 0
+  }
+
+  /** Finishes every later sync within this time. */
+  limitLatency(syncMsMax: number): void {
+    this.timing = { ...this.timing, syncMsMax, slowPerMille: 0 }
   }
 
   /** Deletes all files. Call it only while no process uses the disk. */

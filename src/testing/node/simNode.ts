@@ -141,6 +141,10 @@ export class SimNode {
     this.options.disk?.heal()
   }
 
+  limitDiskLatency(syncMsMax: number): void {
+    this.options.disk?.limitLatency(syncMsMax)
+  }
+
   /** Kills the node, and empties its disk. */
   loseDisk(): void {
     this.crash()

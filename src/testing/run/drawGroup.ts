@@ -13,6 +13,7 @@ import { inheritsState, type ProtocolSpec } from "../../server/types/Protocol.ts
 import type { ClientHabits } from "../client/drawnCalls.ts"
 import { drawLinkLimits } from "../network/linkFaults.ts"
 import { checkSites } from "../network/sites.ts"
+import type { RecoveryBound } from "./recovery.ts"
 import type { LearnerOptions, SimulateOptions } from "./simulateOptions.ts"
 
 /**
@@ -46,7 +47,18 @@ export const checkOptions = (options: SimulateOptions): void => {
     throw new RangeError("epochs: the members of a group with learners cannot change")
   if (epochs > 1 && options.group !== undefined)
     throw new RangeError("epochs: a group file fixes the members; use `nodes` instead of `group`")
+  if (options.recovery !== undefined) checkRecovery(options.recovery, choices)
   firstSystem(spec, options, nodes)
+}
+
+const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]): void => {
+  const { timeoutMs, stableMs = timeoutMs } = bound
+  for (const [name, value] of Object.entries({ timeoutMs, stableMs })) {
+    if (!Number.isInteger(value) || value <= 0)
+      throw new RangeError(`invalid recovery.${name} ${value}: expected a positive integer`)
+  }
+  if (!choices.some(({ method }) => method.call === "multiparty"))
+    throw new RangeError("recovery has no request to measure: add a multiparty request to calls")
 }
 
 /** @throws RangeError if the protocol rejects the group of the members 1 to `nodes` */
@@ -133,19 +145,22 @@ const changeOneByOne = (
  */
 export const drawFaulty = (
   random: Prng,
-  { byzantine, model, f, durable = true, leader, faults }: SimulateOptions,
+  { byzantine, model, f, durable = true, leader, faults, recovery, seed }: SimulateOptions,
   epochs: ReadonlyArray<ReadonlyArray<NodeId>>
 ): { readonly byzantineNodes: ReadonlySet<NodeId>; readonly forgetting: ReadonlyArray<NodeId> } => {
   const first = epochs[0]!
   const named = typeof byzantine === "number" ? [] : byzantine
   const order =
     faults !== "none" ? random.shuffled(first.filter((node) => !named.includes(node))) : []
-  const drawn = typeof byzantine === "number" ? byzantine : 0
+  const { faults: most } = makeSystem(first, model, f)
+  // The recovery check can crash a correct leader only if the faulty nodes leave room for it.
+  const reserved = recovery !== undefined && most > 0 && seed % 3 === 0 ? 1 : 0
+  const wanted = typeof byzantine === "number" ? byzantine : 0
+  const drawn = wanted === most ? wanted - reserved : wanted
   // In one run of five, some nodes lose their disk in place of being Byzantine.
   const spared = random.chance(200) ? random.below(drawn + 1) : 0
   const byzantineNodes = new Set([...named, ...order.splice(0, drawn - spared)])
-  const { faults: most } = makeSystem(first, model, f)
-  const left = most - byzantineNodes.size
+  const left = most - reserved - byzantineNodes.size
   const mayForget = durable && !random.chance(200) ? spared : left
   const forgetting = order.filter((node) => node !== leader)
   // A node that is a member only of larger epochs may be Byzantine too: these tolerate one more.

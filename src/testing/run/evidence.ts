@@ -1,7 +1,9 @@
 /** Adds up what runs without a failure have shown. Too little of it is a failure too. */
 import type { ProtocolSpec } from "../../server/types/Protocol.ts"
 import type { CheckedRun } from "./checkRun.ts"
-import type { Faults } from "./simulateOptions.ts"
+import type { Faults, SimulateOptions } from "./simulateOptions.ts"
+
+type Wanted = Partial<Pick<SimulateOptions, "faults" | "recovery">>
 
 export class Evidence {
   runs = 0
@@ -10,6 +12,8 @@ export class Evidence {
   private readonly faults: Faults
   private readonly hasProperty: boolean
   private seen = 0
+  /** The options ask for bounded recovery, and no run has crashed a leader yet. */
+  private lacksFailover: boolean
   private readonly multiparty: ReadonlySet<string>
   /** Answers of multiparty calls: Quorate itself checks that correct nodes agree on them. */
   private compared = 0
@@ -18,10 +22,11 @@ export class Evidence {
   /** Faults that happened, by kind. */
   private readonly happened = new Set<string>()
 
-  constructor(spec: ProtocolSpec, faults: Faults = "all", hasProperty: boolean) {
+  constructor(spec: ProtocolSpec, { faults = "all", recovery }: Wanted, hasProperty: boolean) {
     const multiparty = spec.methods.filter(({ call }) => call === "multiparty")
     this.multiparty = new Set(multiparty.map(({ name }) => name))
     this.faults = faults
+    this.lacksFailover = recovery !== undefined
     this.hasProperty = hasProperty
   }
 
@@ -30,6 +35,7 @@ export class Evidence {
     this.answered += run.answered
     this.steps += run.steps
     this.seen += seen
+    if (run.recovery?.wasLeader === true) this.lacksFailover = false
     this.error ??= run.errors[0]
     for (const { name, outcome } of run.calls) {
       if (outcome.kind === "answered" && this.multiparty.has(name)) this.compared++
@@ -49,6 +55,10 @@ export class Evidence {
     if (!this.hasProperty && this.compared === 0) {
       const remedy = "Add a property, for example `linearizable`"
       return `${vain} nobody checked an answer: nodes answer these calls on their own. ${remedy}.`
+    }
+    if (this.lacksFailover) {
+      const remedy = "Ask for more runs, or for fewer Byzantine nodes"
+      return `${vain} the fault budget never allowed the leader to crash. ${remedy}.`
     }
     if (this.faults === "none") return undefined
     if (this.happened.size === 0) return `${vain} no fault happened.`

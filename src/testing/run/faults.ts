@@ -225,6 +225,9 @@ const BACK_MS = 2500
 /** With the most delays, about half of the links between five nodes are slow at any time. */
 const DELAYS_PER_NODE_MAX = 16
 
+/** A node that was restored from an older disk is back on its newest disk this long after faults. */
+export const RESTORED_MS = HEALED_MS + BACK_MS + 100
+
 type Faults = typeof FAULTS
 type Kind = keyof Faults
 export type PlannedFault = {

@@ -1,18 +1,26 @@
 import * as Context from "effect/Context"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
+import { NodeSet } from "../../base/nodeSet.ts"
 import { Prng } from "../../base/prng.ts"
+import type { System } from "../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../server/types/Protocol.ts"
 import { Checkers } from "../checkers/Checkers.ts"
 import type { EpochOptions } from "../checkers/checkEpochs.ts"
 import { type Trust, trustIn } from "../checkers/trust.ts"
 import { makeClient } from "../client/makeClient.ts"
+import { connectProbe } from "../client/probeClient.ts"
 import { RogueClient } from "../client/rogueClient.ts"
 import type { SimClient } from "../client/simClient.ts"
 import { History } from "../History.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
-import { type Endpoint, type Network, SimNetwork } from "../network/simNetwork.ts"
+import {
+  type Endpoint,
+  type Network,
+  type NetworkTiming,
+  SimNetwork
+} from "../network/simNetwork.ts"
 import { makeWorld, START_MS } from "../network/world.ts"
 import { makeHosts } from "../node/makeHosts.ts"
 import { isEffect, runEffectIn } from "../node/runEffect.ts"
@@ -34,9 +42,10 @@ import {
   isGhost,
   systemOf
 } from "./drawGroup.ts"
-import { type PlannedFault, planFaults, startFaults } from "./faults.ts"
+import { type PlannedFault, planFaults, RESTORED_MS, startFaults } from "./faults.ts"
 import { drawSkipped } from "./highIndexes.ts"
 import { Operator } from "./operator.ts"
+import { RecoveryCheck, TIMELY_MS } from "./recovery.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
 const FAULTS_FROM_MS = 300
@@ -53,6 +62,8 @@ const QUIET_CHECKS = 5
 /** The first endpoint of clients. All node ids are below it. */
 const CLIENTS_FROM = 100_000
 const ROGUE = 110_000
+/** The first endpoint that the client of the recovery check may have. */
+const PROBES_FROM = 105_000
 
 /** Runs a protocol once. A run is a pure function of its options. */
 export const simulate = (options: SimulateOptions): SimulationRun => new Run(options).run()
@@ -82,6 +93,9 @@ class Run {
   private readonly operations = new History(() => this.time.nowMs)
   private readonly calls = new History(() => this.time.nowMs)
   private readonly errors: Array<string> = []
+  /** The delays of each epoch's network, which the recovery check shortens. */
+  private readonly timings: Array<NetworkTiming> = []
+  private recovery: RecoveryCheck | undefined
   private lastCall = 0
 
   constructor(given: SimulateOptions) {
@@ -101,10 +115,7 @@ class Run {
     const { byzantineNodes, forgetting } = drawFaulty(random, options, members)
     this.byzantine = byzantineNodes
     this.forgetting = forgetting
-    this.trust = trustIn(systemOf(options, members[0]!), this.faulty, {
-      mayWait: options.mayWait,
-      hasLog: spec.stateful?.application !== undefined
-    })
+    this.trust = this.trustWith(systemOf(options, members[0]!), this.faulty)
     const shared = { sessions: new Map<string, number>(), decisions: [] }
     const mostFaulty = Math.min(...members.map((some) => systemOf(options, some).faults))
     const changes = options.givesUp
@@ -164,6 +175,11 @@ class Run {
     return new Set([...this.byzantine, ...this.forgetting])
   }
 
+  private trustWith(system: System, faulty: ReadonlySet<NodeId>): Trust {
+    const { mayWait, spec } = this.options
+    return trustIn(system, faulty, { mayWait, hasLog: spec.stateful?.application !== undefined })
+  }
+
   /** Returns the epochs with the quorums of the learner that a node or client has. */
   private seenBy(end: Endpoint): ReadonlyArray<SimEpoch> {
     const learner = this.trust.learnerOf(end)
@@ -220,6 +236,7 @@ class Run {
   private makeNetwork(checkers: Checkers): Network {
     const random = this.random.fork()
     const timing = { ...networkTiming(this.random), sites: this.options.sites }
+    this.timings.push(timing)
     const parts = { time: this.time, random, timing }
     if (this.options.network !== "links") return new SimNetwork(parts.time, random, parts.timing)
     return new SimLinks({
@@ -262,13 +279,18 @@ class Run {
   run(): SimulationRun {
     try {
       this.start()
-      while (!this.over && this.failure === undefined && this.time.next());
+      this.runUntil(() => this.over)
+      if (this.failure === undefined && this.left === undefined) this.checkRecovery()
       if (this.failure === undefined) this.conclude()
     } catch (thrown) {
       const what = thrown instanceof Error ? thrown.stack : String(thrown)
       this.epochs[0]!.checkers.fail(`it threw: ${what}`)
     }
     return this.result()
+  }
+
+  private runUntil(isOver: () => boolean): void {
+    while (!isOver() && this.failure === undefined && this.time.next());
   }
 
   private result(): SimulationRun {
@@ -284,6 +306,7 @@ class Run {
       virtualMs: this.time.nowMs,
       faultsEndMs: this.calmMs,
       hash: this.hash.digest(),
+      recovery: this.recovery?.measured,
       crashes: this.hosts.reduce((count, { crashes }) => count + crashes, 0),
       answered: sum(({ checkers }) => checkers.answered),
       operations: this.operations.operations,
@@ -365,7 +388,7 @@ class Run {
 
   /** Ends the run after everything that must happen has happened. */
   private watch(): void {
-    const untilMs = Math.max(this.calmMs, this.options.scriptMs ?? 0)
+    const untilMs = Math.max(this.calmMs, this.options.scriptMs ?? 0, this.time.nowMs)
     // An epoch that is over waits for twice this time, and the next one may begin late.
     const lingerMs = 2 * (this.epochs.length - 1) * this.limits.epochLingerMs
     let [quiet, records] = [0, 0]
@@ -429,6 +452,66 @@ class Run {
     if (client !== undefined) return `client ${client.endpoint} keeps epochs ${client.epochs}`
     const unfinished = this.epochs.length > 1 ? this.operator.unfinished() : undefined
     return unfinished ?? this.options.awaits?.(this.result())
+  }
+
+  /** Continues the run with the bounded-recovery check, if the options ask for it. */
+  private checkRecovery(): void {
+    const { recovery: bound, choices, faults, crash, durable = true } = this.options
+    if (bound === undefined) return
+    const epoch = this.epochs.at(-1)!
+    const { system } = epoch.plan
+    const hosts = this.hosts.filter(({ node }) => system.rank(node) >= 0)
+    const faulty = system.members.filter((node) => this.faulty.has(node))
+    const random = this.random.fork()
+    // The endpoint determines the client's learner. Nothing is promised to some learners.
+    const endpoint = Object.keys(system.learners?.named ?? { all: true })
+      .map((_, i) => PROBES_FROM + i)
+      .find((end) => this.trust.isServed(end))
+    if (endpoint === undefined) return
+    for (const timing of this.timings)
+      Object.assign(timing, { delayMsMax: TIMELY_MS, slowPerMille: 0 })
+    for (const host of hosts) host.each((node) => node.limitDiskLatency(TIMELY_MS))
+    const allows = (kind: PlannedFault["kind"]): boolean =>
+      typeof faults === "string" ? faults === "all" : faults[kind] !== false
+    const request = choices.find(({ method }) => method.call === "multiparty")!
+    const check = new RecoveryCheck({
+      bound,
+      random,
+      epoch,
+      hosts,
+      faulty,
+      tolerates: (node) => this.tolerates(system, new Set([...faulty, node]), endpoint),
+      allows: { crash: crash && durable && allows("crash"), delay: allows("delay") },
+      call: connectProbe(request, {
+        endpoint,
+        epochs: this.seenBy(endpoint),
+        limits: this.limits,
+        random: random.fork(),
+        signs: this.signs,
+        history: this.calls,
+        nextNumber: () => ++this.lastCall
+      })
+    })
+    this.recovery = check
+    const isRestored = this.planned.some(({ kind }) => kind === "diskOlder")
+    const startMs = Math.max(this.time.nowMs, isRestored ? this.calmMs + RESTORED_MS : 0)
+    this.time.at(startMs, () => check.start())
+    this.runUntil(() => check.isOver)
+    // The crashed node is back, and all other checks apply to the longer run too.
+    this.over = false
+    this.watch()
+    this.runUntil(() => this.over)
+  }
+
+  /** Returns true if the client's calls must be answered although these members have failed. */
+  private tolerates(system: System, failed: ReadonlySet<NodeId>, client: Endpoint): boolean {
+    const { spec, leader } = this.options
+    if (leader !== undefined && failed.has(leader)) return false
+    if (system.learners !== undefined) return this.trustWith(system, failed).isServed(client)
+    const running = system.members.filter((node) => !failed.has(node))
+    const set = NodeSet.of(system.size, running.map(system.rank))
+    const named = (spec.stateful?.intersecting ?? []).flat().map(system.named)
+    return failed.size <= system.faults && named.every((quorum) => quorum.has(set))
   }
 
   private conclude(): void {

@@ -22,6 +22,7 @@ import type { SimEpoch } from "../node/simHost.ts"
 import type { SimNode } from "../node/simNode.ts"
 import type { Decorate, SimNodeOptions } from "../node/simNodeOptions.ts"
 import type { PlannedFault } from "./faults.ts"
+import type { Recovery, RecoveryBound } from "./recovery.ts"
 
 /**
  * "none": only short message delays. "all": the faults of src/testing/run/faults.ts. An object
@@ -138,6 +139,16 @@ export interface SimulateOptions extends LearnerOptions {
    * Finds what may still happen after the last answer. The run waits for it, for up to a minute.
    */
   readonly awaits?: (run: SimulationRun) => string | undefined
+  /**
+   * Checks bounded recovery at the end of the run: after a stable period, the group must survive a
+   * crash of its leader within this bound. The protocol's `leader` hook identifies the leader.
+   * Without that hook, a random node crashes and a client makes one call per member. The client
+   * repeats the first multiparty request of `choices`.
+   *
+   * One run in three then has one faulty node fewer than the group tolerates, so that a correct
+   * leader may crash. Default: no check.
+   */
+  readonly recovery?: RecoveryBound | undefined
   readonly trace?: Trace
   /** Records what nodes and clients do. It does not change the run. */
   readonly events?: EventLog
@@ -164,6 +175,8 @@ export interface SimulationRun {
   readonly faultsEndMs: number
   /** A hash of all events. The same options always give the same hash. */
   readonly hash: string
+  /** The failover that {@link SimulateOptions.recovery} measured, if any. */
+  readonly recovery: Recovery | undefined
   readonly crashes: number
   readonly breaks: number
   /** The number of calls that were answered. */
