@@ -41,8 +41,8 @@ const reportLeaving = ({ state, system, report }: Leaving, next: number, why: st
 }
 
 /**
- * Runs every `lookMs`. A replica that is behind fetches a state. Any other replica relays late
- * calls to the primary, and leaves the view when the timer of viewTimer.ts expires.
+ * Runs every `lookMs`. A replica that is behind starts a state transfer. Any other replica relays
+ * late calls to the primary, and leaves the view when the timer of viewTimer.ts expires.
  */
 export const look =
   (lookMs: number): When =>

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
 import { advanceTimer, hasExpired, STABLE_LOOKS, startTimer, type ViewTimer } from "./viewTimer.ts"
 
-/** Returns the timer after some looks in its view, at each of which `call` is the only open call. */
+/** Returns the timer after some looks in its view, at which `call` is the only open call. */
 const advanced = (timer: ViewTimer, looks: number, call?: number): ViewTimer => {
   const seen = { view: timer.view, active: timer.active, oldestCall: call, lastCall: call ?? 0 }
   return Array.from({ length: looks }).reduce<ViewTimer>((it) => advanceTimer(it, seen), timer)

@@ -3,7 +3,7 @@
  *
  * Liveness requires a timeout that grows until it exceeds the network's delay, and fast failover
  * requires that it shrinks again. The timer counts *looks*, which occur at a fixed interval, so
- * nothing else that a look does (relaying calls, fetching a state) slows down as the timeout grows.
+ * nothing else that a look does (relaying calls, state transfer) slows down as the timeout grows.
  *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.

@@ -5,11 +5,11 @@ import { clientOf } from "../../../apps/pbft/client.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import type { SimulationParts } from "../../../src/testing/run/simulateOptions.ts"
-import { CHECKPOINT_EVERY, evil, type Handlers, put, tryOut } from "./evil.ts"
+import { afterMs, CHECKPOINT_EVERY, evil, type Handlers, put, tryOut } from "./evil.ts"
 
 const LAST_VIEW = 5
 
-/** The primaries of all earlier views propose nothing, so the timeout grows to 32 times its base. */
+/** The primaries of earlier views propose nothing, so the timeout grows to 32 times its base. */
 const slowStart = evil({
   turnEnd: ({ state, wait }, correct) => (state.view < LAST_VIEW ? wait : correct())
 })
@@ -41,7 +41,7 @@ describe("PBFT after five view changes", () => {
           for (const node of nodes) node.crash()
           for (const node of nodes) node.boot()
           yield* put("x", "b")
-        } else yield* Effect.sleep(4_000)
+        } else yield* afterMs(4_000, Effect.void)
         const { primary, view } = yield* (yield* Pbft).status(3, {})
         expect(view).toBe(LAST_VIEW)
         nodes[primary - 1]!.crash()
@@ -60,8 +60,7 @@ describe("PBFT after five view changes", () => {
     const slots = 4 * CHECKPOINT_EVERY
     const scenario = Effect.gen(function* () {
       for (let slot = 2; slot <= slots; slot++) yield* put("x", `${slot}`)
-      yield* Effect.sleep(750)
-      applied = (yield* (yield* Pbft).status(3, {})).applied
+      applied = (yield* afterMs(750, (yield* Pbft).status(3, {}))).applied
     })
     // Replica 3 ignores commits, so only a fetched state can bring it up to date.
     const failure = afterViewChanges(() => scenario, {
