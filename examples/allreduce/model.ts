@@ -1,59 +1,80 @@
-/** The model that the workers train: logistic regression over points that a plane separates. */
-import type { Gradient } from "./gen/allreduce/v1/allreduce_quorate.ts"
+/**
+ * The model: a softmax classifier that is trained by stochastic gradient descent (SGD). Each
+ * example is a noisy copy of the random pattern of its class. A batch depends only on the worker
+ * and the step, so repeating a step after a crash produces the same gradient.
+ */
+import { addTo, dot, partOf, sum } from "./vectors.ts"
 
-type Sum = Pick<Gradient, "sums" | "examples">
-interface Example {
-  readonly features: ReadonlyArray<number>
-  readonly label: 0 | 1
+export interface Model {
+  readonly features: number
+  readonly classes: number
+  readonly learningRate: number
+  /** The number of chunks in which the weights are sent. A chunk must be smaller than 1 MiB. */
+  readonly chunks: number
 }
 
-/** The training has to find these weights. */
-const TRUTH = [2, -1, 0.5, -3, 1]
-const EXAMPLES = 200
-const RATE = 2
+/** 1,048,576 parameters (4 MiB), in chunks of 256 KiB. */
+export const MODEL: Model = { features: 16_384, classes: 64, learningRate: 32, chunks: 16 }
 
-/** The examples of one worker. They are always the same. */
-export const examplesOf = (worker: number): ReadonlyArray<Example> =>
-  Array.from({ length: EXAMPLES }, (_, i) => {
-    const features = TRUTH.map((_, j) => Math.sin((worker * EXAMPLES + i) * (j + 1.7)))
-    return { features, label: dot(TRUTH, features) > 0 ? 1 : 0 }
-  })
+const BATCH_SIZE = 4
 
-const dot = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): number =>
-  a.reduce((sum, value, i) => sum + value * b[i]!, 0)
+export const initialWeights = ({ features, classes }: Model): Float32Array =>
+  new Float32Array(features * classes)
 
-/** The probability that a point has the label 1. */
-const predict = (weights: ReadonlyArray<number>, { features }: Example): number =>
-  1 / (1 + Math.exp(-dot(weights, features)))
-
-export const gradientOf = (
-  weights: ReadonlyArray<number>,
-  examples: ReadonlyArray<Example>
-): Sum => {
-  const sums = weights.map(() => 0)
-  for (const example of examples) {
-    const error = predict(weights, example) - example.label
-    for (const [i, feature] of example.features.entries()) sums[i]! += error * feature
+/** Returns the mean cross-entropy loss of one worker's batch, and the gradient of that loss. */
+export const backpropagate = (
+  { features, classes }: Model,
+  weights: Float32Array,
+  worker: number,
+  step: number
+): { readonly loss: number; readonly gradient: Float32Array } => {
+  const gradient = new Float32Array(weights.length)
+  let loss = 0
+  for (let example = 0; example < BATCH_SIZE; example++) {
+    const seed = hash(hash(worker, step), example)
+    const label = seed % classes
+    const input = new Float32Array(features).map(
+      (_, i) => (uniform(label, i) + uniform(seed, i)) / Math.sqrt(features)
+    )
+    const logits = Array.from({ length: classes }, (_, row) =>
+      dot(partOf(weights, row, classes), input)
+    )
+    const highest = Math.max(...logits)
+    const scores = logits.map((logit) => Math.exp(logit - highest))
+    const total = scores.reduce((a, b) => a + b)
+    loss -= Math.log(scores[label]! / total) / BATCH_SIZE
+    for (const [row, score] of scores.entries()) {
+      const error = (score / total - (row === label ? 1 : 0)) / BATCH_SIZE
+      addTo(partOf(gradient, row, classes), input, error)
+    }
   }
-  return { sums, examples: examples.length }
+  return { loss, gradient }
 }
 
-export const add = (a: Sum, b: Sum): Sum => ({
-  sums: b.sums.map((value, i) => value + (a.sums[i] ?? 0)),
-  examples: a.examples + b.examples
-})
+/** Returns the weights after one SGD update. It also works on a single chunk. */
+export const descend = (
+  model: Model,
+  weights: Float32Array,
+  gradient: Float32Array
+): Float32Array => addTo(weights.slice(), gradient, -model.learningRate)
 
-export const NOTHING: Sum = { sums: [], examples: 0 }
-export const FIRST_WEIGHTS: Array<number> = TRUTH.map(() => 0)
+/** Trains on the batches of all workers in one process, as a reference for the distributed run. */
+export const trainLocally = (model: Model, workers: ReadonlyArray<number>, steps: number) => {
+  let weights = initialWeights(model)
+  for (let step = 0; step < steps; step++) {
+    const gradients = workers.map((worker) => backpropagate(model, weights, worker, step).gradient)
+    weights = descend(model, weights, sum(gradients))
+  }
+  return weights
+}
 
-/** One step down the gradient. */
-export const step = (weights: ReadonlyArray<number>, { sums, examples }: Sum): Array<number> =>
-  weights.map((weight, i) => weight - (RATE * sums[i]!) / examples)
+/** Mixes two integers into a pseudorandom 32-bit integer, with the finalizer of MurmurHash3. */
+const hash = (a: number, b: number): number => {
+  let h = Math.imul(a + 1, 0x9e3779b1) ^ b
+  h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)
+  h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35)
+  return (h ^ (h >>> 16)) >>> 0
+}
 
-/** The share of examples that the model gets right. */
-export const accuracyOf = (
-  weights: ReadonlyArray<number>,
-  examples: ReadonlyArray<Example>
-): number =>
-  examples.filter((one) => predict(weights, one) > 0.5 === (one.label === 1)).length /
-  examples.length
+/** Returns a pseudorandom number between -1 and 1. */
+const uniform = (a: number, b: number): number => hash(a, b) / 2 ** 31 - 1

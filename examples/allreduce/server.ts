@@ -1,10 +1,13 @@
-/** A worker: node server.ts 1 */
+/** Runs one worker. Usage: node server.ts ID */
 import { Layer } from "effect"
+import { Observe } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { Worker } from "./worker.ts"
+import { MODEL } from "./model.ts"
+import { makeWorker } from "./worker.ts"
 
-const Server = Replica.layer(Worker).pipe(
-  Layer.provide(NodeGroup.layerMember("group.json", Number(process.argv[2])))
+const Server = Replica.layer(makeWorker(MODEL)).pipe(
+  Layer.provide(NodeGroup.layerMember("group.json", Number(process.argv[2]))),
+  Layer.provide(Observe.layerMetrics(new Observe.Metrics()))
 )
 Layer.launch(Server).pipe(runMain)

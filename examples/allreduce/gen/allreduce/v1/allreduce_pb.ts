@@ -13,120 +13,230 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file allreduce/v1/allreduce.proto.
  */
 export const file_allreduce_v1_allreduce: GenFile = /*@__PURE__*/
-  fileDesc("ChxhbGxyZWR1Y2UvdjEvYWxscmVkdWNlLnByb3RvEgxhbGxyZWR1Y2UudjEiTQoEVGFzaxIPCgd3ZWlnaHRzGAEgAygBEg8KB3dvcmtlcnMYAiADKA0SIwoDc3VtGAMgASgLMhYuYWxscmVkdWNlLnYxLkdyYWRpZW50IioKCEdyYWRpZW50EgwKBHN1bXMYASADKAESEAoIZXhhbXBsZXMYAiABKA0iQwoGU2hhcmVkEigKCGdyYWRpZW50GAEgASgLMhYuYWxscmVkdWNlLnYxLkdyYWRpZW50Eg8KB3dvcmtlcnMYAiABKA0y0AEKCUFsbFJlZHVjZRJACgNTdW0SEi5hbGxyZWR1Y2UudjEuVGFzaxoWLmFsbHJlZHVjZS52MS5HcmFkaWVudCIN+OMYBYLkGAVTaGFyZRJDCgVTaGFyZRIULmFsbHJlZHVjZS52MS5TaGFyZWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI8CghTdW1BbG9uZxISLmFsbHJlZHVjZS52MS5UYXNrGhYuYWxscmVkdWNlLnYxLkdyYWRpZW50IgT44xgBYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_options]);
+  fileDesc("ChxhbGxyZWR1Y2UvdjEvYWxscmVkdWNlLnByb3RvEgxhbGxyZWR1Y2UudjEiKgoGU3RhdHVzEgwKBHN0ZXAYASABKA0SEgoKc2VudF9ieXRlcxgCIAEoASIeCg5Db21wdXRlUmVxdWVzdBIMCgRzdGVwGAEgASgNIh8KD0NvbXB1dGVSZXNwb25zZRIMCgRsb3NzGAEgASgBIiYKB0NodW5rSWQSDAoEc3RlcBgBIAEoDRINCgVjaHVuaxgCIAEoDSI0CgVDaHVuaxIMCgRzdGVwGAEgASgNEg0KBWNodW5rGAIgASgNEg4KBnZhbHVlcxgDIAEoDCJDCgVTaGFyZBIMCgRzdGVwGAEgASgNEg0KBWNodW5rGAIgASgNEg0KBW93bmVyGAMgASgNEg4KBnZhbHVlcxgEIAEoDDLwAwoJQWxsUmVkdWNlEj8KCUdldFN0YXR1cxIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoULmFsbHJlZHVjZS52MS5TdGF0dXMiBPjjGAQSTAoHQ29tcHV0ZRIcLmFsbHJlZHVjZS52MS5Db21wdXRlUmVxdWVzdBodLmFsbHJlZHVjZS52MS5Db21wdXRlUmVzcG9uc2UiBPjjGAQSTAoGUmVkdWNlEhUuYWxscmVkdWNlLnYxLkNodW5rSWQaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiE/jjGAWC5BgHU2NhdHRlcpDkGAESRgoHU2NhdHRlchITLmFsbHJlZHVjZS52MS5TaGFyZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIO+OMYBoLkGAZHYXRoZXISQwoGR2F0aGVyEhMuYWxscmVkdWNlLnYxLlNoYXJkGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSPAoIRG93bmxvYWQSFS5hbGxyZWR1Y2UudjEuQ2h1bmtJZBoTLmFsbHJlZHVjZS52MS5DaHVuayIE+OMYARI7CgZVcGxvYWQSEy5hbGxyZWR1Y2UudjEuQ2h1bmsaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiBPjjGAFiBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_options]);
 
 /**
- * @generated from message allreduce.v1.Task
+ * @generated from message allreduce.v1.Status
  */
-export type Task = Message<"allreduce.v1.Task"> & {
+export type Status = Message<"allreduce.v1.Status"> & {
   /**
-   * @generated from field: repeated double weights = 1;
+   * The number of steps that the worker's weights include.
+   *
+   * @generated from field: uint32 step = 1;
    */
-  weights: number[];
+  step: number;
 
   /**
-   * The workers that take part. Around a ring: those that are still to add their gradients.
+   * The bytes sent to other workers over the current connections, or 0 without metrics.
    *
-   * @generated from field: repeated uint32 workers = 2;
+   * @generated from field: double sent_bytes = 2;
    */
-  workers: number[];
-
-  /**
-   * Around a ring: the sum so far.
-   *
-   * @generated from field: allreduce.v1.Gradient sum = 3;
-   */
-  sum?: Gradient | undefined;
+  sentBytes: number;
 };
 
 /**
- * Describes the message allreduce.v1.Task.
- * Use `create(TaskSchema)` to create a new message.
+ * Describes the message allreduce.v1.Status.
+ * Use `create(StatusSchema)` to create a new message.
  */
-export const TaskSchema: GenMessage<Task> = /*@__PURE__*/
+export const StatusSchema: GenMessage<Status> = /*@__PURE__*/
   messageDesc(file_allreduce_v1_allreduce, 0);
 
 /**
- * @generated from message allreduce.v1.Gradient
+ * @generated from message allreduce.v1.ComputeRequest
  */
-export type Gradient = Message<"allreduce.v1.Gradient"> & {
+export type ComputeRequest = Message<"allreduce.v1.ComputeRequest"> & {
   /**
-   * @generated from field: repeated double sums = 1;
+   * @generated from field: uint32 step = 1;
    */
-  sums: number[];
-
-  /**
-   * The number of examples in it.
-   *
-   * @generated from field: uint32 examples = 2;
-   */
-  examples: number;
+  step: number;
 };
 
 /**
- * Describes the message allreduce.v1.Gradient.
- * Use `create(GradientSchema)` to create a new message.
+ * Describes the message allreduce.v1.ComputeRequest.
+ * Use `create(ComputeRequestSchema)` to create a new message.
  */
-export const GradientSchema: GenMessage<Gradient> = /*@__PURE__*/
+export const ComputeRequestSchema: GenMessage<ComputeRequest> = /*@__PURE__*/
   messageDesc(file_allreduce_v1_allreduce, 1);
 
 /**
- * @generated from message allreduce.v1.Shared
+ * @generated from message allreduce.v1.ComputeResponse
  */
-export type Shared = Message<"allreduce.v1.Shared"> & {
+export type ComputeResponse = Message<"allreduce.v1.ComputeResponse"> & {
   /**
-   * @generated from field: allreduce.v1.Gradient gradient = 1;
+   * @generated from field: double loss = 1;
    */
-  gradient?: Gradient | undefined;
-
-  /**
-   * The number of workers that take part.
-   *
-   * @generated from field: uint32 workers = 2;
-   */
-  workers: number;
+  loss: number;
 };
 
 /**
- * Describes the message allreduce.v1.Shared.
- * Use `create(SharedSchema)` to create a new message.
+ * Describes the message allreduce.v1.ComputeResponse.
+ * Use `create(ComputeResponseSchema)` to create a new message.
  */
-export const SharedSchema: GenMessage<Shared> = /*@__PURE__*/
+export const ComputeResponseSchema: GenMessage<ComputeResponse> = /*@__PURE__*/
   messageDesc(file_allreduce_v1_allreduce, 2);
 
 /**
- * Workers train one model. Each has examples of its own, and computes a gradient over them.
+ * @generated from message allreduce.v1.ChunkId
+ */
+export type ChunkId = Message<"allreduce.v1.ChunkId"> & {
+  /**
+   * @generated from field: uint32 step = 1;
+   */
+  step: number;
+
+  /**
+   * @generated from field: uint32 chunk = 2;
+   */
+  chunk: number;
+};
+
+/**
+ * Describes the message allreduce.v1.ChunkId.
+ * Use `create(ChunkIdSchema)` to create a new message.
+ */
+export const ChunkIdSchema: GenMessage<ChunkId> = /*@__PURE__*/
+  messageDesc(file_allreduce_v1_allreduce, 3);
+
+/**
+ * @generated from message allreduce.v1.Chunk
+ */
+export type Chunk = Message<"allreduce.v1.Chunk"> & {
+  /**
+   * @generated from field: uint32 step = 1;
+   */
+  step: number;
+
+  /**
+   * @generated from field: uint32 chunk = 2;
+   */
+  chunk: number;
+
+  /**
+   * Packed 32-bit floats.
+   *
+   * @generated from field: bytes values = 3;
+   */
+  values: Uint8Array;
+};
+
+/**
+ * Describes the message allreduce.v1.Chunk.
+ * Use `create(ChunkSchema)` to create a new message.
+ */
+export const ChunkSchema: GenMessage<Chunk> = /*@__PURE__*/
+  messageDesc(file_allreduce_v1_allreduce, 4);
+
+/**
+ * @generated from message allreduce.v1.Shard
+ */
+export type Shard = Message<"allreduce.v1.Shard"> & {
+  /**
+   * @generated from field: uint32 step = 1;
+   */
+  step: number;
+
+  /**
+   * @generated from field: uint32 chunk = 2;
+   */
+  chunk: number;
+
+  /**
+   * The rank of the worker that sums this shard, counted from 0.
+   *
+   * @generated from field: uint32 owner = 3;
+   */
+  owner: number;
+
+  /**
+   * Packed 32-bit floats.
+   *
+   * @generated from field: bytes values = 4;
+   */
+  values: Uint8Array;
+};
+
+/**
+ * Describes the message allreduce.v1.Shard.
+ * Use `create(ShardSchema)` to create a new message.
+ */
+export const ShardSchema: GenMessage<Shard> = /*@__PURE__*/
+  messageDesc(file_allreduce_v1_allreduce, 5);
+
+/**
+ * Data-parallel training. Every worker holds a copy of the weights and has its own training data.
  *
  * @generated from service allreduce.v1.AllReduce
  */
 export const AllReduce: GenService<{
   /**
-   * Sums the gradients of some workers, all to all: each sends its own to all of them.
+   * Returns the worker's progress.
    *
-   * @generated from rpc allreduce.v1.AllReduce.Sum
+   * @generated from rpc allreduce.v1.AllReduce.GetStatus
    */
-  sum: {
+  getStatus: {
     methodKind: "unary";
-    input: typeof TaskSchema;
-    output: typeof GradientSchema;
+    input: typeof EmptySchema;
+    output: typeof StatusSchema;
   },
   /**
-   * @generated from rpc allreduce.v1.AllReduce.Share
+   * Computes the gradient of the worker's batch, keeps it for Reduce, and returns the loss.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Compute
    */
-  share: {
+  compute: {
     methodKind: "unary";
-    input: typeof SharedSchema;
+    input: typeof ComputeRequestSchema;
+    output: typeof ComputeResponseSchema;
+  },
+  /**
+   * Sums one chunk of the gradient across all workers, and updates that chunk of the weights.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Reduce
+   */
+  reduce: {
+    methodKind: "unary";
+    input: typeof ChunkIdSchema;
     output: typeof EmptySchema;
   },
   /**
-   * Sums them around a ring: each worker adds its own, and calls the next one.
+   * Reduce-scatter: each worker sends every shard of the chunk to the shard's owner.
    *
-   * @generated from rpc allreduce.v1.AllReduce.SumAlong
+   * @generated from rpc allreduce.v1.AllReduce.Scatter
    */
-  sumAlong: {
+  scatter: {
     methodKind: "unary";
-    input: typeof TaskSchema;
-    output: typeof GradientSchema;
+    input: typeof ShardSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * All-gather: each owner broadcasts the sum of its shard.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Gather
+   */
+  gather: {
+    methodKind: "unary";
+    input: typeof ShardSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * Returns one chunk of the worker's weights.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Download
+   */
+  download: {
+    methodKind: "unary";
+    input: typeof ChunkIdSchema;
+    output: typeof ChunkSchema;
+  },
+  /**
+   * Sends one chunk of the weights to a worker that is behind.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Upload
+   */
+  upload: {
+    methodKind: "unary";
+    input: typeof ChunkSchema;
+    output: typeof EmptySchema;
   },
 }> = /*@__PURE__*/
   serviceDesc(file_allreduce_v1_allreduce, 0);

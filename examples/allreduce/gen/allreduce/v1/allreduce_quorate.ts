@@ -3,13 +3,14 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Gradient, Shared, Task } from "./allreduce_pb.ts";
+import type { Chunk, ChunkId, ComputeRequest, ComputeResponse, Shard, Status } from "./allreduce_pb.ts";
 import { AllReduce as AllReduce$1 } from "./allreduce_pb.ts";
+import type { Empty } from "@bufbuild/protobuf/wkt";
 
 export * from "./allreduce_pb.ts";
 
 /**
- * Workers train one model. Each has examples of its own, and computes a gradient over them.
+ * Data-parallel training. Every worker holds a copy of the weights and has its own training data.
  *
  * @generated from service allreduce.v1.AllReduce
  */
@@ -20,24 +21,46 @@ export class AllReduce extends Service.make<AllReduce, AllReduceMethods, AllRedu
  */
 export interface AllReduceClient {
   /**
-   * Sums the gradients of some workers, all to all: each sends its own to all of them.
+   * Returns the worker's progress.
    *
-   * @generated from rpc allreduce.v1.AllReduce.Sum
+   * @generated from rpc allreduce.v1.AllReduce.GetStatus
    */
-  readonly sum: Service.MultipartyCall<Task, Gradient>;
+  readonly getStatus: Service.QuorumCall<Empty, Status>;
   /**
-   * Sums them around a ring: each worker adds its own, and calls the next one.
+   * Computes the gradient of the worker's batch, keeps it for Reduce, and returns the loss.
    *
-   * @generated from rpc allreduce.v1.AllReduce.SumAlong
+   * @generated from rpc allreduce.v1.AllReduce.Compute
    */
-  readonly sumAlong: Service.RpcCall<Task, Gradient>;
+  readonly compute: Service.QuorumCall<ComputeRequest, ComputeResponse>;
+  /**
+   * Sums one chunk of the gradient across all workers, and updates that chunk of the weights.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Reduce
+   */
+  readonly reduce: Service.MultipartyCall<ChunkId, Empty>;
+  /**
+   * Returns one chunk of the worker's weights.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Download
+   */
+  readonly download: Service.RpcCall<ChunkId, Chunk>;
+  /**
+   * Sends one chunk of the weights to a worker that is behind.
+   *
+   * @generated from rpc allreduce.v1.AllReduce.Upload
+   */
+  readonly upload: Service.RpcCall<Chunk, Empty>;
 }
 
 /**
  * The methods that nodes of AllReduce handle.
  */
 export interface AllReduceMethods {
-  readonly sum: Service.Multiparty<Task, Gradient, "share">;
-  readonly share: Service.Phase<Shared, never, "sum">;
-  readonly sumAlong: Service.Unary<Task, Gradient>;
+  readonly getStatus: Service.Unary<Empty, Status>;
+  readonly compute: Service.Unary<ComputeRequest, ComputeResponse>;
+  readonly reduce: Service.Multiparty<ChunkId, Empty, "scatter">;
+  readonly scatter: Service.Phase<Shard, "gather", "reduce">;
+  readonly gather: Service.Phase<Shard, never, "reduce">;
+  readonly download: Service.Unary<ChunkId, Chunk>;
+  readonly upload: Service.Unary<Chunk, Empty>;
 }
