@@ -17,6 +17,7 @@ import {
 } from "quorate/testing"
 import { localGroup } from "../apps/paxos/cli/localGroup.ts"
 import { pbftGroup } from "../apps/pbft/groupFiles.ts"
+import { makeWorker } from "../examples/allreduce/worker.ts"
 import { BenOrNode } from "../examples/ben-or/benOr.ts"
 import { publish, subscribe } from "../examples/bus/bus.ts"
 import { BusNode } from "../examples/bus/node.ts"
@@ -26,6 +27,7 @@ import { read, write } from "../examples/register/register.ts"
 import { run as prompt } from "../examples/storage/commands.ts"
 import { StorageNode } from "../examples/storage/node.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
+import { matchesLocalTraining, SMALL_MODEL, training } from "./training.ts"
 
 /** A protocol and its clients. The group file supplies the nodes and the fault model. */
 type Workload = Omit<SimulatedProtocol, "nodes" | "model" | "calls"> & Partial<SimulatedProtocol>
@@ -38,6 +40,17 @@ interface ShippedGroup {
 
 const promises = { totality: "decisions", quorums: false } as const
 const likeRegister: Property = (run) => linearizable(run.operations, Models.register(""))
+
+const worker = makeWorker(SMALL_MODEL)
+
+const allReduce: Workload = {
+  spec: worker.spec,
+  promises,
+  programs: programsOf(worker, [training(SMALL_MODEL, 6)]),
+  // The coordinator must survive, so that every run has final weights to check.
+  without: ["clientDies"],
+  property: matchesLocalTraining
+}
 
 const benOr: Workload = {
   spec: BenOrNode.spec,
@@ -102,6 +115,7 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "apps/hetpaxos/payments.json": { workload: { ...RUNS["hetpaxos"]!, byzantine: [1, 5] } },
   "apps/paxos/flexible.json": { workload: RUNS["paxos"]! },
   "apps/paxos/group.json": { workload: RUNS["paxos"]! },
+  "examples/allreduce/group.json": { workload: allReduce },
   "examples/ben-or/group.json": { workload: benOr },
   "examples/bus/group.json": { workload: bus },
   "examples/deploy/kubernetes/group.json": { workload: RUNS["paxos"]! },
