@@ -249,7 +249,7 @@ const hasty = (random: Prng): Partial<Limits> => ({
 
 export const drawLimits = (
   random: Prng,
-  { epochs = 1, network, group, limits: given }: SimulateOptions
+  { epochs = 1, network, group, attack, policy, limits: given }: SimulateOptions
 ): Limits => {
   const tight = random.chance(333)
   const bodyBytesMax = given?.bodyBytesMax ?? (tight ? TIGHT_BYTES : undefined)
@@ -257,6 +257,8 @@ export const drawLimits = (
     ...LIMITS,
     ...(tight && TIGHT),
     ...(bodyBytesMax !== undefined && roomFor(Math.max(bodyBytesMax, TIGHT_BYTES))),
+    // The built-in adversary would soon be banned for its duplicates, and then test nothing.
+    ...(attack === undefined && policy === undefined && { duplicatesMax: 2 ** 30 }),
     // Most faults are shorter than the wait of production.
     ...(random.chance(700) && { startWaitMs: random.below(200) }),
     ...(epochs > 1 && (random.chance(500) ? PATIENT : hasty(random)))
