@@ -10,7 +10,7 @@ import {
 import { add, valueToRepeat } from "../../../apps/hetpaxos/slot.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { Acceptor, decisionsOf } from "./acceptor.ts"
-import { GRAPHS, graphOf } from "./graphs.ts"
+import { agree, GRAPHS, graphOf, graph as learnersOf } from "./graphs.ts"
 
 const { one, equal, apart, ring, redAndBlue, twoCompanies } = GRAPHS
 const SERVED = [redAndBlue, one, equal, apart, ring, twoCompanies].map(graphOf)
@@ -200,6 +200,17 @@ describe("learners", () => {
         expect(decisions, `seed ${seed}`).toEqual(graph.learners.map(() => 1))
       }
     }
+  })
+
+  it("decide with 21 of 31 acceptors, including the highest rank, but not with 20", () => {
+    const rule = { needed: 21, of: Array.from({ length: 31 }, (_, i) => i + 1) }
+    const graph = graphOf(learnersOf({ red: rule }, agree("red", rule)))
+    const decisionsWith = (count: number) => {
+      const acceptors = Array.from({ length: count }, (_, i) => new Acceptor(graph, 30 - i))
+      goOn(acceptors, [{ number: 0, value: "v" }])
+      return [...decisionsOf(graph, acceptors)[0]!]
+    }
+    expect([decisionsWith(21), decisionsWith(20)]).toEqual([["v"], []])
   })
 
   it("decide although a vote for another value is higher, which nobody else can follow", () => {
