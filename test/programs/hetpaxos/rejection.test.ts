@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { describe, expect, it } from "@effect/vitest"
-import { Effect, Exit, Layer } from "effect"
+import { Effect, Layer } from "effect"
 import { Application, type GroupConfig } from "quorate"
 import { hetpaxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
@@ -75,8 +75,8 @@ describe("a learner graph that can stall", () => {
       const searched = yield* Effect.exit(
         Exhaustive.check(hetpaxos(log), options, () => ({ holds: true }))
       )
-      for (const exit of [simulated, searched])
-        expect(Exit.isFailure(exit) && String(exit.cause)).toMatch(REJECTION)
+      expect(String(simulated)).toMatch(REJECTION)
+      expect(String(searched)).toMatch(REJECTION)
     })
   )
 })

@@ -42,7 +42,7 @@ interface Ballot extends Pick<Votes, "value" | "learner"> {
   readonly buries?: Buries
 }
 
-/** One ballot. The call is the proposal (1a), `echo` the promise (1b), and the reply a vote (2a). */
+/** The call is the proposal (1a), `echo` is the promise (1b), and a reply is a vote (2a). */
 const protocolOf = ({ past, value, learner, buries = version2 }: Ballot) => {
   const isFresh = (acceptor: number): boolean =>
     past
