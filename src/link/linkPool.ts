@@ -19,6 +19,8 @@ export interface Target {
   /** Stands for address, strength and expected key. */
   readonly name: string
   readonly address: string
+  /** The public key that the host must prove. Absent on a plaintext link. */
+  readonly key?: Uint8Array | undefined
   /** Present: the link makes unary calls between these members. Absent: the link is a stream. */
   readonly unary?: UnaryEnds
   readonly handshake: () => Handshake
@@ -26,7 +28,7 @@ export interface Target {
 
 export interface LinkPoolOptions extends BackoffOptions {
   /** Reports failures to `closed`, never within the call. */
-  readonly dial: (address: string, events: ConnectionEvents, unary?: UnaryEnds) => Connection
+  readonly dial: (address: string, events: ConnectionEvents, target: Target) => Connection
   /** The handshake of links that others dial. Absent: nobody may dial this host. */
   readonly accepting?: () => Handshake
   /** Call `flush` at the end of the turn. */
@@ -150,7 +152,7 @@ export class LinkPool {
   private dial(host: PooledLink, target: Target): LinkDriver {
     const { address, unary } = target
     const link = this.makeLink(host, target.handshake(), { remote: address, unary })
-    link.begin(this.options.dial(address, link.events, unary))
+    link.begin(this.options.dial(address, link.events, target))
     return link
   }
 

@@ -60,7 +60,7 @@ export class Host extends Owner {
       limits: net.limits,
       clock: { nowMs: () => net.nowMs },
       random: (below) => net.prng.below(below),
-      dial: (_, events, unary) => net.dial(this, events, unary!),
+      dial: (_, events, { unary }) => net.dial(this, events, unary!),
       accepting: () => net.options.acceptor?.() ?? plainAcceptor(),
       wake: () => {},
       broke: (_, end) => net.broke.push(end.text)

@@ -63,7 +63,7 @@ export class GroupClient implements CallPort {
       limits,
       clock,
       random: randomBelow,
-      dial: (address, events) => carrier.dial(address, events),
+      dial: (address, events, { key }) => carrier.dial(address, events, key),
       wake: this.turn.wake,
       broke: () => {}
     })

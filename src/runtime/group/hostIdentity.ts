@@ -5,6 +5,7 @@
 import { bytesEqual, hexOf } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Crypto, Signer } from "../../base/ports.ts"
+import type { Target } from "../../link/linkPool.ts"
 import {
   acceptorHandshake,
   dialerHandshake,
@@ -16,8 +17,6 @@ import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "./Group.ts"
 import { isMember, type Linked, mayLink, servesPlainClients } from "./linkPolicy.ts"
-
-type Target = { readonly name: string; readonly address: string }
 
 /** The key and cryptography with which a host proves its identity. Absent: plaintext links only. */
 export interface Identity {
@@ -37,10 +36,10 @@ const keyed = ({ signer, suite }: Identity) => ({
 export const linkTarget = (
   { addresses, keys, links, transport }: Linked & Pick<Group["Service"], "transport">,
   node: NodeId
-): Target => {
+): Pick<Target, "name" | "address" | "key"> => {
   const key = links === "plaintext" ? undefined : keys.get(node)
   const address = `${transport === "tcp" ? "tcp://" : ""}${addresses.get(node)}`
-  return { name: `${address} ${links} ${key === undefined ? "" : hexOf(key)}`, address }
+  return { name: `${address} ${links} ${key === undefined ? "" : hexOf(key)}`, address, key }
 }
 
 /**

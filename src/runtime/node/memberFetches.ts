@@ -72,7 +72,7 @@ export class MemberFetches {
     const { group, carrier, limits } = this.options
     let channel = this.channels.get(peer)
     if (channel === undefined) {
-      channel = carrier.fetches(group.addresses.get(peer)!, limits)
+      channel = carrier.fetches(group.addresses.get(peer)!, limits, group.keys.get(peer))
       this.channels.set(peer, channel)
     }
     return channel

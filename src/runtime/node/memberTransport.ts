@@ -21,7 +21,7 @@ export class MemberTransport {
   }
 
   /** Where to dial a member. A link by unary calls is for one group: its calls name both nodes. */
-  to(node: NodeId, address: string): Pick<Target, "name" | "address" | "unary"> {
+  to(node: NodeId, address: string): Omit<Target, "handshake"> {
     const { group, self } = this.options
     if (group.transport !== "unary") return linkTarget(group, node)
     const unary = { group: group.name, from: self, to: node }
