@@ -6,12 +6,17 @@ import { readFileSync } from "node:fs"
 import { defineConfig } from "rolldown"
 import { PROGRAM } from "./tools/bundle.ts"
 
+const MDNS_PACKAGES = ["multicast-dns", "dns-packet", "thunky", "@leichtgewicht/ip-codec"]
+const licenseOf = (name: string): string =>
+  `It also contains ${name}:\n\n${readFileSync(`node_modules/${name}/LICENSE`, "utf8")}`
+
 /** The file has parts of these packages, whose licenses want to be named. */
 const LICENSES = `/*!
 This file contains @bufbuild/protobuf, @connectrpc/connect and @connectrpc/connect-node, under the
 Apache License 2.0 (https://www.apache.org/licenses/LICENSE-2.0), and effect, under this license:
 
-${readFileSync("node_modules/effect/LICENSE", "utf8")}*/`
+${readFileSync("node_modules/effect/LICENSE", "utf8")}
+${MDNS_PACKAGES.map(licenseOf).join("\n")}*/`
 
 /** An older Node ends with a stack trace. */
 const CHECK = `{ const [major, minor] = process.versions.node.split(".").map(Number)

@@ -20,26 +20,25 @@ import type { Operator } from "../node/Operator.ts"
 import { penaltiesProblem } from "../node/Penalties.ts"
 import { makeSharedHost, SharedHost } from "../node/SharedHost.ts"
 import { makePrint } from "../observe/operatorLog.ts"
+import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
 import { checked } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 import { followGroup, watchGroup } from "./files/watchGroup.ts"
 import { openTls } from "./files/watchTls.ts"
 import { HostPorts } from "./hostPorts.ts"
+import { hostAndPort } from "./http2/http2Sessions.ts"
 import { overHttp2 } from "./http2/tcpLinks.ts"
 import { isSecure } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
 import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
 
+export type { Announcement } from "../../link/addressBook.ts"
+export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
+export { type DnsSrvOptions, dnsSrv } from "./discovery/dnsSrv.ts"
+export { multicastDns } from "./discovery/multicastDns.ts"
 export type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
-export {
-  type DiscoverOptions,
-  discoverNodes,
-  type Finder,
-  type FoundService
-} from "./localNodes.ts"
-export { resolveNodes, type ServiceOptions } from "./serviceNodes.ts"
 
 export interface FileOptions {
   /**
@@ -63,6 +62,12 @@ export interface FileOptions {
   readonly key?: string | undefined
   /** The learner whose view the client takes; default: the first one of the group. */
   readonly learner?: string | undefined
+  /**
+   * Finds the members' addresses with {@link multicastDns} or {@link dnsSrv}. Membership, quorums
+   * and keys still come from the group, which must have encrypted links.
+   * @defaultValue none: the client dials the addresses in the group file
+   */
+  readonly discovery?: Discovery | undefined
 }
 
 /** The group of a file, for a client. Fails with a line that names the mistake and its remedy. */
@@ -109,9 +114,25 @@ const makeClientCarrier = Effect.fnUntraced(function* (
 ) {
   const carrier = yield* makeCarrier(path, options)
   const key = options?.key ?? defaultKeyOf(path, yield* Group)
-  if (key === undefined) return carrier
-  const signer = yield* readKey(key)
-  return { ...carrier, makeKey: () => signer }
+  const signer = key === undefined ? undefined : yield* readKey(key)
+  const keyed = signer === undefined ? carrier : { ...carrier, makeKey: () => signer }
+  return yield* discovering(keyed, { where: path, discovery: options?.discovery })
+})
+
+/** Adds discovery to a carrier if the options ask for it. */
+const discovering = Effect.fnUntraced(function* (
+  carrier: Carrier["Service"],
+  {
+    discovery,
+    key,
+    ...host
+  }: Pick<MemberOptions, "discovery" | "key"> & { readonly where: string; readonly self?: NodeId }
+) {
+  if (discovery === undefined) return carrier
+  const group = yield* Group
+  const signer = key === undefined ? carrier.makeKey!() : yield* readKey(key)
+  const print = makePrint(yield* Effect.context<never>(), { group: group.name })
+  return yield* withDiscovery(carrier, { ...host, discovery, group, signer, print })
 })
 
 const makeCarrier = Effect.fnUntraced(function* (
@@ -155,7 +176,15 @@ const makeMemberCarrier = Effect.fnUntraced(function* (
   options: MemberOptions | undefined
 ) {
   const shared = yield* Effect.serviceOption(SharedHost)
-  if (Option.isNone(shared)) return yield* makeCarrier(path, options, id)
+  const { discovery, key } = options ?? {}
+  if (Option.isNone(shared)) {
+    const carrier = yield* makeCarrier(path, options, id)
+    return yield* discovering(carrier, { where: path, self: id, discovery, key })
+  }
+  if (discovery !== undefined) {
+    const what = "discovery is not supported on a shared host"
+    return yield* groupInvalid(path, what, 'give the node its own host, or remove "discovery"')
+  }
   const given = HOST_OPTIONS.find((option) => options?.[option] !== undefined)
   if (given === undefined) return shared.value.carrier
   const what = `"${given}" is the host's, which the node shares with others`
@@ -192,6 +221,13 @@ export interface MemberOptions
    * goes on with its members. Default: false.
    */
   readonly watch?: boolean
+  /**
+   * Finds the other members' addresses with {@link multicastDns}, which also announces this node,
+   * or {@link dnsSrv}. The group must have encrypted links. Unless `listen` is set, the node then
+   * listens on all IPv4 interfaces, at the port of its address in the group file.
+   * @defaultValue none: the node dials the addresses in the group file
+   */
+  readonly discovery?: Discovery | undefined
   /** Limits of this node, in place of the usual ones. */
   readonly limits?: NodeLimits
 }
@@ -370,7 +406,8 @@ const checkListen = (
     const what = `node ${id} has listenTls, and is dialled without TLS`
     return fail(what, `write "tls": true beside its address, or leave listenTls out`)
   }
-  return Effect.succeed({})
+  if (options?.discovery === undefined) return Effect.succeed({})
+  return Effect.succeed({ listen: `0.0.0.0:${hostAndPort(group.addresses.get(id)!).port}` })
 }
 
 const unusable = (path: string, what: string, remedy: string) =>

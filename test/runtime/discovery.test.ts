@@ -1,0 +1,237 @@
+/** Discovery with real nodes on the loopback interface, and fake sources of addresses. */
+import { readFileSync } from "node:fs"
+import { join } from "node:path"
+import { Context, Effect, Exit, Layer, Scope } from "effect"
+import { Group, type GroupConfig } from "quorate"
+import { paxos } from "quorate/consensus"
+import { NodeGroup } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { describe, expect, it, onTestFinished } from "vitest"
+import { put } from "../../apps/paxos/commands.ts"
+import { store } from "../../apps/paxos/store.ts"
+import { submit } from "../../apps/paxos/storeClient.ts"
+import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { bytesOfHex, NO_BYTES } from "../../src/base/bytes.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { Carrier, type FetchCall } from "../../src/runtime/carrier/Carrier.ts"
+import {
+  announcementsIn,
+  responseOf
+} from "../../src/runtime/platform-node/discovery/mdnsRecords.ts"
+import { HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
+import { keygen } from "../../src/runtime/platform-node/keygen.ts"
+import { type SrvRecords, serveSrv } from "../support/dnsServer.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+
+/** A source of addresses, and a way to tell it at which ports the nodes are running. */
+interface Source {
+  readonly discovery: NodeGroup.Discovery
+  readonly publish: (ports: ReadonlyArray<number>) => void
+}
+
+/** A broadcast network that replays every announcement ever made, along with forgeries of it. */
+const fakeAnnouncer = (): Source => {
+  const listeners = new Set<NodeGroup.DiscoveryListener>()
+  const history: Array<NodeGroup.Announcement> = []
+  const broadcast = (): void => {
+    for (const { announced } of listeners)
+      for (const it of history) {
+        for (const { address } of [...history, { address: "no address" }])
+          announced({ ...it, address })
+      }
+  }
+  const open: NodeGroup.Discovery["open"] = (listener) =>
+    Effect.acquireRelease(
+      Effect.sync((): NodeGroup.DiscoverySession => {
+        listeners.add(listener)
+        return {
+          lookup: broadcast,
+          announce: (current) => {
+            history.push(...current())
+            broadcast()
+          }
+        }
+      }),
+      () => Effect.sync(() => listeners.delete(listener))
+    )
+  return { discovery: { open }, publish: () => {} }
+}
+
+/** The records do not exist until the first node is published. */
+const dns = async (): Promise<Source> => {
+  const records: SrvRecords = {}
+  const servers = [await serveSrv(records)]
+  return {
+    discovery: NodeGroup.dnsSrv("_kv._tcp.test", { servers }),
+    publish: (ports) => {
+      records["_kv._tcp.test"] = ports.map((port) => ["localhost", port])
+    }
+  }
+}
+
+/** Builds a layer until the test ends, or until `stop` is called. */
+const run = async <A>(layer: Layer.Layer<A, unknown>) => {
+  const scope = Scope.makeUnsafe()
+  const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
+  onTestFinished(stop)
+  return { context: await Effect.runPromise(Layer.buildWithScope(layer, scope)), stop }
+}
+
+/** Creates a group of three nodes, whose file has addresses at which nothing listens. */
+const makeGroup = ({ discovery, publish }: Source) => {
+  const folder = temporaryFolder()
+  const shape = ["--group", "kv", "--faults", "crash", "--durable", "--nodes", "3"]
+  const nowhere = [1, 2, 3].flatMap((port) => ["--address", `127.0.0.1:${port}`])
+  expect(keygen([...shape, ...nowhere, "--out", folder]).code).toBe(0)
+  const file = join(folder, "group.json")
+  const config: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
+  const ports = new Map<number, number>()
+  const start = async (id: number) => {
+    const [port] = await freePorts(1)
+    const listen = `127.0.0.1:${port}`
+    const files = { key: join(folder, `node-${id}.pem`), dataFolder: join(folder, `data-${id}`) }
+    const options = { ...files, init: !ports.has(id), listen, discovery }
+    const member = NodeGroup.layerMember(file, id, options)
+    const { stop } = await run(Layer.provide(Replica.layer(paxos(store)), member))
+    publish([...ports.set(id, port!).values()])
+    return { stop, listen }
+  }
+  return { file, config, start, clientKey: join(folder, "client.pem") }
+}
+
+describe.each([
+  ["announcements", fakeAnnouncer],
+  ["DNS SRV records", dns]
+])("discovery by %s", (_, makeSource) => {
+  it("serves with a quorum, adds a late node, and follows a node that moves", async () => {
+    const source = await makeSource()
+    const { file, start } = makeGroup(source)
+    const links = NodeGroup.layerFile(file, { discovery: source.discovery })
+    const { context } = await run(Layer.provide(Paxos.layer, links))
+    const write = () => Effect.runPromiseWith(context)(submit(put("color", "blue"), PATIENT))
+    const [one, two] = [await start(1), await start(2)]
+    await write()
+    // From here on, each quorum needs the node that has started last.
+    await start(3)
+    await one.stop()
+    await write()
+    await start(1)
+    await two.stop()
+    await write()
+  })
+})
+
+describe("a carrier with discovery", () => {
+  const ignore = (): void => {}
+
+  /** Starts node 3, and a client whose group does not include that node, as in an earlier epoch. */
+  const setup = async () => {
+    const { discovery, publish } = fakeAnnouncer()
+    const { config, start, clientKey } = makeGroup({ discovery, publish })
+    const node = await start(3)
+    const earlier = { ...config, f: 0, nodes: config.nodes.slice(0, 2) }
+    const fetched: Array<string> = []
+    const makeCarrier: HostPorts["makeCarrier"] = (options) => {
+      const real = nodeHostPorts.makeCarrier(options)
+      return {
+        ...real,
+        // The test's own connections never notice that their peer has gone.
+        dial: (address, events) =>
+          real.dial(address, events.packet === ignore ? { ...events, closed: ignore } : events),
+        fetches: (address) => ({ ask: () => void fetched.push(address), close: ignore })
+      }
+    }
+    const { context } = await run(
+      NodeGroup.layer(earlier, { key: clientKey, discovery }).pipe(
+        Layer.provide(Layer.succeed(HostPorts, { ...nodeHostPorts, makeCarrier }))
+      )
+    )
+    const carrier = Context.get(context, Carrier)
+    const key = bytesOfHex(config.nodes[2]!.key!)!
+    const channel = carrier.fetches("127.0.0.1:3", LIMITS, key)
+    const fetchesFrom = (address: string) =>
+      eventually(() => {
+        channel.ask({ token: NO_BYTES } as FetchCall, ignore)
+        return fetched.at(-1) === address
+      })
+    /** Dials node 3, and resolves to the reason for which the connection ends. */
+    const dial = () =>
+      new Promise<string>((closed) => {
+        const events = { packet: ignore, drained: ignore, leaving: ignore, closed }
+        const connection = carrier.dial("127.0.0.1:3", events, key)
+        onTestFinished(() => connection.close())
+      })
+    return { node, start, fetched, fetchesFrom, dial }
+  }
+
+  it("transfers state from the current address of a later epoch's member", async () => {
+    const { node, start, fetched, fetchesFrom } = await setup()
+    await fetchesFrom(node.listen)
+    await node.stop()
+    const moved = await start(3)
+    await fetchesFrom(moved.listen)
+    expect([...new Set(fetched)]).toEqual([node.listen, moved.listen])
+  })
+
+  it("ends connections to a member's old address without waiting for a timeout", async () => {
+    const { node, start, fetchesFrom, dial } = await setup()
+    await fetchesFrom(node.listen)
+    const ended = dial()
+    await node.stop()
+    const moved = await start(3)
+    expect(await ended).toBe(`the node has moved to ${moved.listen}`)
+  })
+
+  it("does not dial a member that it has not found, and says why", async () => {
+    const { dial } = await setup()
+    expect(await dial()).toMatch(/^address not discovered yet/)
+  })
+})
+
+describe("the discovery option", () => {
+  const { discovery } = fakeAnnouncer()
+  const keyless = Group.nodes(["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"])
+  const nodes = keyless.map((node) => ({ ...node, key: `${node.id}`.repeat(64) }))
+  const failureOf = <A>(layer: Layer.Layer<A, Error>) =>
+    Effect.runPromise(Effect.flip(Effect.scoped(Layer.build(layer)))).then(({ message }) => message)
+  const group = { group: "kv", faults: "crash", durable: false, nodes } as const
+
+  it.each([
+    ["no keys", { nodes: keyless }, /requires encrypted links.*quorate keygen/],
+    ["plaintext links", { links: "plaintext" }, /requires encrypted links.*set "links"/],
+    ["the unary transport", { transport: "unary" }, /does not support transport "unary"/],
+    ["TLS at some nodes", { nodes: nodes.map((it) => ({ ...it, tls: it.id > 1 })) }, /set "tls"/]
+  ] as const)("is rejected by nodes and clients of a group with %s", async (_, change, error) => {
+    const config = { ...group, ...change }
+    expect(await failureOf(NodeGroup.layer(config, { discovery }))).toMatch(error)
+    expect(await failureOf(NodeGroup.layerMember(config, 1, { discovery }))).toMatch(error)
+  })
+
+  it("is rejected on a shared host", async () => {
+    const host = NodeGroup.layerHost({ listen: "127.0.0.1:1" })
+    const member = Layer.provide(NodeGroup.layerMember(group, 1, { discovery }), host)
+    expect(await failureOf(member)).toMatch(/not supported on a shared host/)
+  })
+})
+
+describe("mDNS records", () => {
+  const [key, signature] = [new Uint8Array(32).fill(1), new Uint8Array(64).fill(2)]
+
+  it.each(["10.0.0.1:7001", "node.example.org:7001"])("carry an announcement of %s", (address) => {
+    const announcement = { address, key, signature }
+    expect(announcementsIn(responseOf(announcement))).toEqual([announcement])
+  })
+
+  it("are skipped if they are malformed or belong to another service", () => {
+    const { additionals = [] } = responseOf({ address: "a:1", key, signature })
+    const name = "x._quorate._tcp.local"
+    const answers = [
+      ...additionals.map((record) => ({ ...record, name: "x._http._tcp.local" })),
+      { type: "TXT" as const, name, data: [] },
+      { type: "TXT" as const, name, data: [Buffer.from([0xff]), "key=zz", "signature="] },
+      { type: "TXT" as const, name, data: ["address=a:1", "key=01", "signature=02"] }
+    ]
+    expect(announcementsIn({ answers })).toEqual([])
+  })
+})
