@@ -39,6 +39,18 @@ const CertKeyFile = GlobalFlag.Setting("cert-key")({
 })
 export const ACCESS_FLAGS = [GroupFile, KeyFile, CaFile, CertFile, CertKeyFile] as const
 
+export const Discover = GlobalFlag.Setting("discover")({
+  flag: Flag.Boolean("discover").pipe(
+    Flag.withDefault(false),
+    Flag.withDescription("find the nodes on the local network (mDNS); a node also announces itself")
+  )
+})
+
+/** The source of addresses. Other programs share these commands, and have no `--discover`. */
+export const discovery = Effect.map(Effect.serviceOption(Discover), (flag) =>
+  Option.contains(flag, true) ? NodeGroup.multicastDns() : undefined
+)
+
 /** The private key of this host, and its TLS. */
 export const access = Effect.gen(function* () {
   return {
@@ -53,7 +65,8 @@ export const access = Effect.gen(function* () {
 export const Links = Layer.unwrap(
   Effect.gen(function* () {
     const { key, ...files } = yield* access
-    return NodeGroup.layerFile(yield* GroupFile, { key, tls: CommandLine.tlsOptions(files).tls })
+    const { tls } = CommandLine.tlsOptions(files)
+    return NodeGroup.layerFile(yield* GroupFile, { key, tls, discovery: yield* discovery })
   })
 )
 export const StoreClient = Paxos.layer.pipe(Layer.provide(Links))

@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { runMain } from "quorate/platform-node"
 import { BACKUP, RESTORE } from "./backup.ts"
-import { ACCESS_FLAGS, Client } from "./connect.ts"
+import { ACCESS_FLAGS, Client, Discover } from "./connect.ts"
 import { OUTPUT_FLAGS, typed } from "./data.ts"
 import { DEBUG } from "./debug.ts"
 import { DEMO } from "./demo.ts"
@@ -43,7 +43,7 @@ const KV = Command.make("quorate-kv").pipe(
     DEBUG,
     DEMO
   ]),
-  Command.withGlobalFlags([...ACCESS_FLAGS, ...OUTPUT_FLAGS])
+  Command.withGlobalFlags([...ACCESS_FLAGS, Discover, ...OUTPUT_FLAGS])
 )
 
 /** Ends the program: the exit code, and a line on standard error where nothing told why. */

@@ -12,7 +12,7 @@ import { Replica } from "quorate/server"
 import { countSeconds } from "../countSeconds.ts"
 import { changingMembers } from "../members.ts"
 import { ReplicatedStore } from "../replicatedStore.ts"
-import { access, GroupFile, StoreClient } from "./connect.ts"
+import { access, discovery, GroupFile, StoreClient } from "./connect.ts"
 import { handOver } from "./lead.ts"
 import { complete, currentMembers, MembersClient, notMember, WAIT } from "./members.ts"
 
@@ -43,8 +43,9 @@ const serve = Effect.fnUntraced(function* (
   const tls = CommandLine.tlsOptions({ ...files, clientCa: Option.getOrUndefined(clientCa) })
   // With a parent that started it over a channel, a node does not outlive the parent.
   process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
+  const network = { listen: Option.getOrUndefined(listen), discovery: yield* discovery, ...tls }
   const { changes, operator } = changingMembers()
-  const options = { init, key, operator, listen: Option.getOrUndefined(listen), ...tls }
+  const options = { init, key, operator, ...network }
   const server = Replica.layer(ReplicatedStore, changes).pipe(
     Layer.provide(NodeGroup.layerMember(group, id, { dataFolder: data, ...options }))
   )
