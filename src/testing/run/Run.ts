@@ -146,6 +146,9 @@ const answeredBy = (calls: ReadonlyArray<ShownCall>, needed: number): Verdict =>
     const isAwaited = call.demanded || call.result?.ok === true
     if (!isAwaited || answers.size >= needed) continue
     const { key = "" } = call
+    // A call whose session has expired may end with an unknown outcome, for example because nodes
+    // without a log restarted.
+    if (call.result?.ok === false && key !== "" && checkers.sessions.isEvicted(key)) continue
     // A client that has its answer asks no other node, which may have one too.
     const silent = agreement.live.filter((node) => !answers.has(node))
     const got = answers.size + silent.filter((n) => agreement.decisions.ranAt(n, key)).length
