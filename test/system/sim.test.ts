@@ -78,6 +78,14 @@ describe("npm run sim", () => {
     expect(await json(...args, "--workers", "2")).toEqual(lines)
   })
 
+  it("runs a group file with selected faults, and rejects a file without a protocol", async () => {
+    const group = "examples/register/group.json"
+    const lines = await json("--group", `./${group}`, "--runs", "2", "--faults", "delay,crash")
+    expect(lines).toMatchObject([{ protocol: group, runs: 2, failures: 0 }])
+    const { code, stderr } = await sim("--group", "test/support/learners.json")
+    expect([code, stderr]).toEqual([2, expect.stringContaining("needs --protocol")])
+  })
+
   it("records a run, as a page or as its events", async () => {
     const folder = await mkdtemp(join(tmpdir(), "quorate-"))
     const write = async (name: string): Promise<string> => {
