@@ -10,6 +10,7 @@ import { SimLinks } from "../../src/testing/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/network/simNetwork.ts"
 import { trafficByKind, trafficSince } from "../../src/testing/network/traffic.ts"
 import { SimDisk } from "../../src/testing/node/simDisk.ts"
+import { drawFaulty } from "../../src/testing/run/drawGroup.ts"
 import { planFaults } from "../../src/testing/run/faults.ts"
 import { VirtualTime } from "../../src/testing/time/virtualTime.ts"
 import { ignoresRetransmits, noting, numbered } from "./support.ts"
@@ -124,6 +125,15 @@ describe("planned faults", () => {
     const again = simulate({ ...RB, seed: 3, drop: new Set([2]) })
     expect(again.hash).not.toBe(all.hash)
     expect(again.hash).toBe(simulate({ ...RB, seed: 3, drop: new Set([2]) }).hash)
+  })
+
+  it("mark no node as faulty if the run excludes disk loss", () => {
+    const faulty = (faults: SimulateOptions["faults"]) =>
+      Array.from({ length: 50 }, (_, seed) =>
+        drawFaulty(new Prng(seed), { ...RB, faults, seed }, [[1, 2, 3, 4]])
+      ).flatMap(({ forgetting }) => forgetting)
+    expect(faulty("all")).not.toEqual([])
+    expect(faulty({ diskLost: false, diskOlder: false })).toEqual([])
   })
 
   it("of a failing run are shrunk to those that it needs to fail", () => {

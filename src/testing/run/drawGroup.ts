@@ -162,7 +162,10 @@ export const drawFaulty = (
   const byzantineNodes = new Set([...named, ...order.splice(0, drawn - spared)])
   const left = most - reserved - byzantineNodes.size
   const mayForget = durable && !random.chance(200) ? spared : left
-  const forgetting = order.filter((node) => node !== leader)
+  // Checks skip faulty nodes, so no node counts as faulty for a fault that the run excludes.
+  const keepsDisks =
+    durable && typeof faults === "object" && faults.diskLost === false && faults.diskOlder === false
+  const forgetting = keepsDisks ? [] : order.filter((node) => node !== leader)
   // A node that is a member only of larger epochs may be Byzantine too: these tolerate one more.
   const visitors = (epochs[1] ?? []).filter((node) =>
     epochs.every(
