@@ -235,7 +235,15 @@ export const simulateOptionsOf = <Self, R, RC>(
 }
 
 /** The options that a group file replaces. */
-const FILE_OPTIONS = ["nodes", "f", "quorums", "durable", "learners", "agree"] as const
+const FILE_OPTIONS = [
+  "nodes",
+  "f",
+  "quorums",
+  "durable",
+  "learners",
+  "agree",
+  "allowStalls"
+] as const
 
 /** @throws RangeError unless either `group` or `nodes`, but not both, describes the group */
 const fileOptionsOf = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
