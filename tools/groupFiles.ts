@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import type { GroupConfig } from "quorate"
+import { Application, type GroupConfig } from "quorate"
 import {
   groupOptions,
   linearizable,
@@ -20,7 +20,7 @@ import { pbftGroup } from "../apps/pbft/groupFiles.ts"
 import { makeWorker } from "../examples/allreduce/worker.ts"
 import { BenOrNode } from "../examples/ben-or/benOr.ts"
 import { publish, subscribe } from "../examples/bus/bus.ts"
-import { BusNode } from "../examples/bus/node.ts"
+import { BusNode, bus as busApplication } from "../examples/bus/node.ts"
 import { clientsOf, list } from "../examples/bus/workload.ts"
 import { RegisterNode } from "../examples/register/node.ts"
 import { read, write } from "../examples/register/register.ts"
@@ -64,6 +64,9 @@ const benOr: Workload = {
 
 const bus: Workload = {
   spec: BusNode.spec,
+  recoveryBound: RUNS["paxos"]!.recoveryBound!,
+  // A request without a payload publishes nothing, so the model does not need to know about it.
+  calls: { submit: [Application.operationOf(busApplication, { topic: "news" })] },
   promises: { totality: false, quorums: false },
   programs: programsOf(BusNode, clientsOf({ publish, subscribe })),
   // Subscribers wait for a fixed number of events, so the publishers must not die.
