@@ -6,9 +6,18 @@ import { Simulation, simulate } from "quorate/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { GROUP_FILES } from "../../tools/groupFiles.ts"
 import { runSeeds } from "../../tools/seeds.ts"
+import { PATHS, readSource } from "../repository/sources.ts"
 import { seedsOf } from "../support/seeds.ts"
 
 describe("the shipped group files", () => {
+  it("all have an entry in tools/groupFiles.ts", () => {
+    const isGroupFile = (path: string): boolean =>
+      ["group", "nodes"].every((key) => readSource(path).text.includes(`"${key}":`))
+    const files = PATHS.filter((path) => /^(?!test\/).*\.json$/.test(path) && isGroupFile(path))
+    const entries = Object.keys(GROUP_FILES).filter((name) => !GROUP_FILES[name]!.generated)
+    expect(entries.toSorted()).toEqual(files)
+  })
+
   it.each(Object.keys(GROUP_FILES))("%s passes simulated runs with all faults", async (group) => {
     const { failures, answered } = await runSeeds({
       ...{ group, protocol: undefined, nodes: undefined, first: 2, count: seedsOf(2) },
