@@ -324,7 +324,8 @@ const main = async (): Promise<void> => {
     (values.traffic || values.network !== "envelopes")
   if (protocol !== undefined && protocol in REPLICATED_MODES && isForEngine)
     return usage(
-      `--protocol ${protocol} does not support --nodes, --network, --traffic, --diagram or a list of --faults`
+      `--protocol ${protocol} does not support --nodes, --network, --traffic, --diagram ` +
+        "or a list of --faults"
     )
   if (values.diagram !== undefined && (values.runs !== "1" || targets.length > 1))
     return usage("--diagram draws one run: give --runs 1 and one protocol")

@@ -23,7 +23,7 @@ export const clientsOf = <R>(calls: ReturnType<typeof clientOf<R>>) => {
       const published = Effect.map(calls.publish(event.topic, Buffer.from(event.text)), Number)
       return Effect.retry(operation("publish", event, published), Schedule.spaced("1 second"))
     })
-  /** Gets three events, and then three more as a new subscriber, who goes on after them. */
+  /** Gets three events, and then three more as a new subscriber, which resumes after them. */
   const subscriber = Effect.gen(function* () {
     let last: Position | undefined
     const three = (after?: Position) =>

@@ -38,11 +38,11 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   /** The number of nodes. Required unless `group` is set. */
   readonly nodes?: number
   /**
-   * The path or the contents of a group file, so that you can simulate the file that you deploy. The
-   * file determines the members, the fault model, durability, quorums, learners, link encryption and
-   * limits, so the corresponding options must not be set. Addresses are not dialed, and the file
-   * needs no keys. In a Byzantine group, `byzantine` defaults to the number of tolerated faults, or
-   * to 0 if the group has learners.
+   * The path or the contents of a group file, so that you can simulate the file that you deploy.
+   * The file determines the members, the fault model, durability, quorums, learners, link
+   * encryption and limits, so the corresponding options must not be set. Addresses are not dialed,
+   * and the file needs no keys. In a Byzantine group, `byzantine` defaults to the number of
+   * tolerated faults, or to 0 if the group has learners.
    *
    * @example
    * Simulation.check(Bracha, { group: "group.json", calls: { broadcast: [{ text: "a" }] } })

@@ -11,7 +11,7 @@ export const limitsIn = ({ voteFanOut, stateBytesMax }: GroupValue, limits: Limi
     // Text may take two bytes for each that the application counts, and the node keeps more.
     // What the node keeps, such as recent results, does not shrink with a small limit.
     fetchBytesMax: Math.max(limits.fetchBytesMax, 2 * stateBytesMax + 2 ** 25),
-    // The log goes on while a checkpoint is written, which takes long for a large state.
+    // The log keeps growing while a checkpoint is written, which takes long for a large state.
     logBytesMax: Math.max(limits.logBytesMax, 4 * stateBytesMax)
   })
 })

@@ -222,7 +222,7 @@ const FAULTS = {
 const HEALED_MS = 500
 /** A node on an older disk runs for so long, which is more than `startWaitMs`. */
 const BACK_MS = 2500
-/** With the most delays, about half of the links between five nodes are slow at any time. */
+/** With the most delays, about half of the links among five nodes are slow at once. */
 const DELAYS_PER_NODE_MAX = 16
 
 /** A node that was restored from an older disk is back on its newest disk this long after faults. */
