@@ -35,11 +35,16 @@ export class SessionTimes {
     this.group.tell(rank, clockMs)
   }
 
-  /** A node's time is later than its watermark, except after a start without a log. */
+  /**
+   * Records a node's watermark, which also gives a lower bound on the node's time. After a start
+   * without a log, the watermark is up to `sessionAheadMsMax` ahead of that time. Mistaking it for
+   * the time would open a session so far ahead that every node rejects it as `too_early`.
+   */
   expired(rank: number, watermarkMs: number): void {
     if (watermarkMs > EXPIRY_MS_MAX || watermarkMs <= this.watermarksMs[rank]!) return
     this.watermarksMs[rank] = watermarkMs
-    if (watermarkMs > (this.group.ofNode(rank) ?? 0)) this.group.tell(rank, watermarkMs)
+    const leastMs = watermarkMs - this.limits.sessionAheadMsMax
+    if (leastMs > (this.group.ofNode(rank) ?? 0)) this.group.tell(rank, leastMs)
   }
 
   /** The time of a new session with one node; `undefined`: it has not told its time. */

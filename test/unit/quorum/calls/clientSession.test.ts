@@ -226,7 +226,7 @@ describe("a session", () => {
     client.fail(one!, "session_expired", { expiryWatermarkMs: START_MS + 40 })
     const after = client.call({ call: "multiparty" })
     const asked = client.asked()
-    expect(asked.map(openedOf)).toEqual(new Array(3).fill(START_MS + 40 + LATE))
+    expect(asked.map(openedOf)).toEqual(new Array(3).fill(START_MS + LATE))
     expect(indexesOf(asked)).toEqual([1, 1, 1])
     client.reply(two!, 1)
     expect(client.core.size()["sessions"]).toBe(2)
@@ -235,6 +235,18 @@ describe("a session", () => {
     expect(client.core.size()["sessions"]).toBe(1)
     for (const attempt of asked) client.reply(attempt, 1)
     expect(after.result?.ok).toBe(true)
+  })
+
+  it("is replaced by an acceptable session when a node without a log raises its watermark", () => {
+    const client = new TestClient()
+    for (const node of [1, 2, 3]) client.hello(node, START_MS + AHEAD - 500)
+    group(client)
+    const [one] = client.asked()
+    const expiryWatermarkMs = openedOf(one!) + 20
+    client.fail(one!, "session_expired", { expiryWatermarkMs })
+    group(client)
+    expect(client.asked().map(openedOf)).toEqual(new Array(3).fill(expiryWatermarkMs + 1))
+    expect(expiryWatermarkMs + 1).toBeLessThan(START_MS + AHEAD)
   })
 
   it("does not end because of a watermark below its opening time", () => {
