@@ -41,8 +41,11 @@ export const LEARNERS_MAX = 10
 const RULE_CHARACTERS_MAX = 16_384
 
 /** Returns true if the learners have an edge: they must agree under some failures. */
-export const areConnected = ({ trust }: LearnerGraph, a: number, b: number): boolean =>
-  trust[a]![b]!.of.length > 0
+export const areConnected = (
+  { trust }: Pick<LearnerGraph, "trust">,
+  a: number,
+  b: number
+): boolean => trust[a]![b]!.of.length > 0
 
 const tooComplex = (): GraphInvalid =>
   new GraphInvalid(
@@ -160,11 +163,11 @@ export interface Stall {
 }
 
 /**
- * Returns a stall for each learner that has one. A valid graph has none exactly if connected
- * learners have the same quorums.
+ * Returns a stall for each learner that has one if acceptors keep separate votes for each learner.
+ * A valid graph has none exactly if connected learners have the same quorums.
  * @throws GraphInvalid if the graph is too complex to analyze
  */
-export const stallsIn = (graph: LearnerGraph): ReadonlyArray<Stall> => {
+export const stallsIn = (graph: Pick<LearnerGraph, "quorums" | "trust">): ReadonlyArray<Stall> => {
   const search = searcher()
   return graph.quorums.flatMap((own, learner) => {
     for (const [other, theirs] of graph.quorums.entries()) {

@@ -1,7 +1,8 @@
 /** Reads the configuration files of the reference. */
 import { createPrivateKey, createPublicKey, type KeyObject, X509Certificate } from "node:crypto"
-import { fromJson, type JsonValue } from "@bufbuild/protobuf"
+import { fromJson, type JsonObject, type JsonValue } from "@bufbuild/protobuf"
 import { ConfigSchema, type MinimalQuorums } from "../../../gen/hetpaxosref/config_pb.ts"
+import { checkStalls } from "./checkStalls.ts"
 import type { Learners, Sets } from "./predicates.ts"
 
 export interface Address {
@@ -23,7 +24,9 @@ export interface Config {
 
 /** @throws Error that names the field and the remedy */
 export const parseConfig = (json: JsonValue): Config => {
-  const file = fromJson(ConfigSchema, json)
+  // Only this implementation knows the field "allowStalls".
+  const { allowStalls, ...shared } = { ...(json as JsonObject) }
+  const file = fromJson(ConfigSchema, shared)
   if (!file.proposal.isWellFormed()) throw new Error("proposal: it has half a character")
   const addresses = file.addresses.map(({ name, hostname, port, publicKey }) => ({
     name,
@@ -59,6 +62,7 @@ export const parseConfig = (json: JsonValue): Config => {
       if (one !== other) agree(other, one, sets)
     }
   }
+  if (allowStalls !== true) checkStalls([...ranks.keys()], learners)
 
   const privateKey = createPrivateKey(file.privateKey)
   const publicKey = createPublicKey(privateKey)

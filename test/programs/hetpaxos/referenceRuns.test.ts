@@ -21,7 +21,8 @@ const RUNS = JSON.parse(readFileSync(file, "utf8")) as Readonly<Record<(typeof N
 const configOf = ({ config }: Run): Config => {
   const { privateKey, addresses } = JSON.parse(makeConfigs([1, 2, 3, 4])[0]!)
   const self = { ...addresses[0], name: "Test" }
-  return parseConfig({ ...config, privateKey, addresses: [...config.addresses, self] })
+  const all = [...config.addresses, self]
+  return parseConfig({ ...config, privateKey, addresses: all, allowStalls: true })
 }
 
 const findingOf = ({ addresses }: Config, entry: Entry | undefined): string => {

@@ -9,12 +9,14 @@ import { NodeGroup } from "quorate/platform-node"
 import { type Operator, Replica } from "quorate/server"
 import { Exhaustive, Simulation } from "quorate/testing"
 import { log } from "../../../apps/hetpaxos/log.ts"
-import { freePorts, temporaryFolder } from "../../support/processes.ts"
+import { parseConfig } from "../../../apps/hetpaxos/reference/config.ts"
+import { makeConfigs } from "../../../apps/hetpaxos/reference/keygen.ts"
+import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
 
-const { learners, agree }: Required<GroupConfig> = JSON.parse(
+const FILE: Required<GroupConfig> = JSON.parse(
   readFileSync("test/support/stallingPayments.json", "utf8")
 )
-const STALLING = { learners, agree }
+const STALLING = { learners: FILE.learners, agree: FILE.agree }
 const REJECTION =
   /learner "bank" can stall permanently .*\{1 2\}.*"customer".*; .*"allowStalls": true/
 
@@ -79,4 +81,31 @@ describe("a learner graph that can stall", () => {
       expect(String(searched)).toMatch(REJECTION)
     })
   )
+
+  it("makes hetpaxos check exit with 1 unless the group opts in", async () => {
+    const file = join(temporaryFolder(), "group.json")
+    const check = (allowStalls: boolean) => {
+      writeFileSync(file, JSON.stringify({ ...FILE, allowStalls }))
+      return runSource("apps/hetpaxos/main.ts", ["check", file]).ended
+    }
+    const stall = 'learner "bank" can stall permanently'
+    expect(await check(false)).toMatchObject({ code: 1, stdout: expect.stringContaining(stall) })
+    expect(await check(true)).toMatchObject({ code: 0, stdout: expect.stringContaining(stall) })
+  })
+
+  it("is rejected in a configuration of the Rust reference unless it opts in", () => {
+    const sets = (...all: ReadonlyArray<string>) => ({
+      quorums: all.map((names) => ({ names: names.split(" ") }))
+    })
+    const file = {
+      ...JSON.parse(makeConfigs([1, 2, 3, 4])[0]!),
+      learners: { Eve: sets("Alice Bob"), Fay: sets("Bob Carol") },
+      safetySets: { Eve: { safetySets: { Fay: sets("Bob") } } }
+    }
+    expect(() => parseConfig(file)).toThrow(
+      /^learner "Eve" can stall permanently .*\{Alice\}.*\{Bob Carol\}.*"allowStalls": true/
+    )
+    expect(parseConfig({ ...file, allowStalls: true }).learners.size).toBe(2)
+    expect(parseConfig({ ...file, safetySets: {} }).learners.size).toBe(2)
+  })
 })

@@ -1,0 +1,31 @@
+/** The whole protocol runs in groups whose quorums are too numerous to list. */
+import { expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Simulation } from "quorate/testing"
+import { clientOf } from "../../../apps/hetpaxos/client.ts"
+import { log } from "../../../apps/hetpaxos/log.ts"
+import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+
+const threeOf = <Part>(...of: ReadonlyArray<Part>) => ({ needed: 3, of })
+const quorum = threeOf(...[0, 4, 8, 12].map((n) => threeOf(n + 1, n + 2, n + 3, n + 4)))
+
+it.effect.each([
+  ["13 equal acceptors", { nodes: 13 }],
+  [
+    "four organizations of four acceptors",
+    {
+      nodes: 16,
+      learners: { red: { quorum }, blue: { quorum } },
+      agree: [{ learners: ["red", "blue"], while: quorum }]
+    }
+  ]
+] as const)("hetpaxos appends an entry with %s", ([, group]) =>
+  Effect.gen(function* () {
+    const places: Array<number> = []
+    const append = clientOf(log).submit({ operation: { case: "append", value: "a" } })
+    const clients = [Effect.map(append, ({ place }) => places.push(place))]
+    const options = { runs: 1, clients, faults: "none", byzantine: 0, mayLag: true } as const
+    yield* Simulation.check(hetpaxos(log), { ...options, ...group })
+    expect(new Set(places)).toEqual(new Set([1]))
+  })
+)
