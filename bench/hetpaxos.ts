@@ -48,8 +48,7 @@ const GRAPH: LearnerGraph = {
   learners: ["everybody"],
   quorums: [threeOfFour],
   trust: [[threeOfFour]],
-  adopts: [[]],
-  follows: [0],
+  isMerged: true,
   allowStalls: false
 }
 

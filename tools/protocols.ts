@@ -34,7 +34,7 @@ export interface SimulatedProtocol
     >,
     Pick<
       SimulateOptions,
-      "learners" | "agree" | "follows" | "allowStalls" | "mayWait" | "programs" | "windows"
+      "learners" | "agree" | "allowStalls" | "mayWait" | "programs" | "windows"
     >,
     Pick<SimulateOptions, "previous" | "group" | "f"> {
   readonly nodes: number
@@ -220,18 +220,6 @@ export const RUNS: typeof PROTOCOLS = {
     ...hetpaxos,
     learners: { red: { quorum: threeOf(1, 2, 3, 4) }, blue: { quorum: threeOf(1, 2, 3, 4) } },
     agree: [{ learners: ["red", "blue"], while: threeOf(1, 2, 3, 4) }]
-  },
-  // Each takes over what the other one has decided.
-  "hetpaxos-payments": {
-    ...hetpaxos,
-    nodes: 5,
-    byzantine: [1, 5],
-    learners: {
-      bank: { quorum: threeOf(1, 2, 3, 4), adopts: ["customer"] },
-      customer: { quorum: threeOf(2, 3, 4, 5), adopts: ["bank"] }
-    },
-    agree: [{ learners: ["bank", "customer"], while: threeOf(2, 3, 4) }],
-    allowStalls: true
   },
   "hetpaxos-organisations": { ...hetpaxos, ...organisations, nodes: 6, byzantine: 2 },
   "two-organisations": {

@@ -69,7 +69,6 @@ export const TWO_LEARNERS = {
     blue: { quorum: { needed: 2, of: [1, 2] } }
   },
   agree: [{ learners: ["red", "blue"], while: { needed: 1, of: [1] } }],
-  allowStalls: true,
   timers: 0,
   calls: {
     submit: [Application.operationOf(log, { operation: { case: "append", value: "a" } })]

@@ -1,16 +1,13 @@
 /** Checkpoints: nodes that lag get the log of others, and old messages are deleted. */
-import { Batches, type ReadOnly, type Service, type System } from "quorate"
-import type { On, State, When } from "./state.ts"
+import { Batches, type Service } from "quorate"
+import { noteProgress } from "./progress.ts"
+import type { Context, On, Volatile, When } from "./state.ts"
 
 /** Slots above the last stable checkpoint that are open at once. */
 export const WINDOW = 32
 
-/** One learner that can decide is enough: others may adopt its decisions. */
-const isQuorum = (
-  { graph }: ReadOnly<State>,
-  { named }: System,
-  { agreed }: { readonly agreed: (quorum: System["quorum"]) => boolean }
-): boolean => graph.learners.some((learner) => agreed(named(learner)))
+/** How often a node that is behind a checkpoint considers a state transfer. */
+const CATCH_UP_MS = 150
 
 export const snapshotTaken: When<Service.FetchedState> = ({ index, digest, length, forward }) =>
   forward.checkpoint({ slot: index, digest, length })
@@ -23,15 +20,41 @@ export const checkpoint: On<"checkpoint"> = {
   lane: "checkpoints",
   index: () => 1,
   round: (m) => m.slot,
-  each: ({ votes, round: slot, state, self, system, lanes: { slots }, ...say }) => {
+  each: (context) => {
+    const { votes, round: slot, self, system, lanes, halt, store, finishBelow } = context
     const diverged = Batches.divergence(self, system, votes.all)
-    if (diverged !== undefined) return say.halt(diverged)
-    if (!votes.agreed(system.oneCorrect) || slot < slots.firstUnfinished) return []
-    if (slot > slots.applied) {
+    if (diverged !== undefined) return halt(diverged)
+    const progress = noteProgress(context, votes.author, slot)
+    if (!votes.agreed(system.oneCorrect) || slot < lanes.slots.firstUnfinished) return progress
+    if (slot > lanes.slots.applied) {
+      const { digest, length } = votes.message
       const from = votes.matching.map((vote) => vote.from)
-      return say.store.offered({ state: votes.message, from })
+      return [...progress, ...noteOffer(context, { index: slot, digest, length, from })]
     }
-    if (!isQuorum(state, system, votes)) return []
-    return [say.store.stable(slot), say.finishBelow("slots", slot + 1)]
+    if (!votes.agreed(system.quorum)) return progress
+    return [...progress, store.stable(slot), finishBelow("slots", slot + 1)]
   }
+}
+
+const noteOffer = (
+  { state, lanes, set, arm }: Pick<Context, "state" | "lanes" | "set" | "arm">,
+  offer: NonNullable<Volatile["offered"]>
+) => {
+  // The timer runs while there is an offer. Rearming it each time could postpone it forever.
+  if (state.offered === undefined)
+    return [set.offered(offer), arm("catchUp", CATCH_UP_MS, lanes.slots.applied)]
+  return offer.index < state.offered.index ? [] : [set.offered(offer)]
+}
+
+/**
+ * Fetches the offered checkpoint, unless the node is about to reach it from the messages that it is
+ * still receiving. This timer is independent of the ballot timeout.
+ */
+export const catchUp = ({ state, lanes, set, fetch, arm }: Context, appliedBefore: number) => {
+  const { offered } = state
+  const { applied } = lanes.slots
+  if (offered === undefined || offered.index <= applied) return set.offered(undefined)
+  const again = arm("catchUp", CATCH_UP_MS, applied)
+  const isClosingIn = applied > appliedBefore && offered.index <= applied + WINDOW
+  return isClosingIn ? again : [fetch(offered), again]
 }

@@ -5,11 +5,12 @@ import {
   type Bits,
   bitsOf,
   clashIn,
-  followed,
   type LearnerGraph,
+  merge,
   ranksOf,
   type Sets,
-  stallsIn
+  stallsIn,
+  tooComplex
 } from "./learnerGraph.ts"
 
 type Names = Pick<LearnerGraph, "acceptors">
@@ -31,21 +32,31 @@ export const nameSets = (graph: Names, { needed, of }: Sets): string => {
 
 const CLASH_REMEDY = 'make the quorums larger, or require more correct nodes in "while"'
 const STALL_REMEDY =
-  'give learners that must agree the same "quorum" (their "while" rules may differ), remove the ' +
-  'agreement between them, list only one of them in "follows", or accept the risk with ' +
-  '"allowStalls": true'
+  'require the nodes that the quorums share to be correct in every "while", make the quorums ' +
+  'larger, run a separate group for each learner, or accept the risk with "allowStalls": true'
 
-/** Returns a line for each learner that can stall. */
-export const describeStalls = (all: LearnerGraph): ReadonlyArray<string> => {
-  const graph = followed(all)
-  return stallsIn(graph).map(({ learner, other, quorum, rest }) => {
+/**
+ * Returns why the learners of a valid graph can stall, or no lines if they cannot.
+ * @throws GraphInvalid if the graph is too complex to analyze
+ */
+export const describeStalls = (graph: LearnerGraph): ReadonlyArray<string> => {
+  if (graph.isMerged) return []
+  const clash = clashIn(merge(graph))
+  if (clash === undefined) throw tooComplex()
+  const [one, other] = clash.quorums.map((quorum) => `{${namesIn(graph, quorum)}}`)
+  const cause =
+    `the learners cannot share one log: a "while" rule requires only ` +
+    `{${namesIn(graph, clash.correct)}} to be correct, and the quorums ${one} and ${other} ` +
+    "share none of these nodes"
+  const schedules = stallsIn(graph).map(({ learner, other, quorum, rest }) => {
     const [stalled, decided] = [graph.learners[learner], graph.learners[other]]
     return (
-      `learner "${stalled}" can stall permanently without any failure: if {${namesIn(graph, rest)}} ` +
-      `vote for one value and {${namesIn(graph, quorum)}} then decide another for "${decided}", ` +
-      `no quorum of "${stalled}" can vote for either value`
+      `learner "${stalled}" can stall permanently without any failure: ` +
+      `if {${namesIn(graph, rest)}} vote for one value and {${namesIn(graph, quorum)}} then ` +
+      `decide another for "${decided}", no quorum of "${stalled}" can vote for either value`
     )
   })
+  return [...schedules, cause]
 }
 
 /**
@@ -55,8 +66,10 @@ export const describeStalls = (all: LearnerGraph): ReadonlyArray<string> => {
 export const problemOf = (graph: LearnerGraph): GroupProblem | undefined => {
   const clash = describeClash(graph)
   if (clash !== undefined) return { what: `invalid learner graph: ${clash}`, remedy: CLASH_REMEDY }
-  const [stall] = graph.allowStalls ? [] : describeStalls(graph)
-  return stall === undefined ? undefined : { what: stall, remedy: STALL_REMEDY }
+  if (graph.isMerged || graph.allowStalls) return undefined
+  const lines = describeStalls(graph)
+  // One schedule and the cause are enough for an error message.
+  return { what: lines.toSpliced(1, lines.length - 2).join("; "), remedy: STALL_REMEDY }
 }
 
 export interface Report {
@@ -66,12 +79,8 @@ export interface Report {
 }
 
 export const describeGraph = (graph: LearnerGraph): Report => {
-  const { learners, quorums, trust, adopts } = graph
-  const decides = learners.map((name, l) => {
-    const others = adopts[l]!.map((other) => learners[other]).join(" and ")
-    const takes = others === "" ? "" : `, or takes over what ${others} has decided`
-    return `${name} needs ${nameSets(graph, quorums[l]!)}${takes}`
-  })
+  const { learners, quorums, trust } = graph
+  const decides = learners.map((name, l) => `${name} needs ${nameSets(graph, quorums[l]!)}`)
   const agrees = learners.flatMap((one, a) =>
     learners.slice(a).map((other, i) => {
       const sets = trust[a]![a + i]!
@@ -90,15 +99,12 @@ const verdictOf = (graph: LearnerGraph): ReadonlyArray<string> => {
   const clash = describeClash(graph)
   if (clash !== undefined)
     return [`Error: ${clash}.`, `No protocol can serve this graph. To fix it, ${CLASH_REMEDY}.`]
-  const names = followed(graph).learners
-  const isAll = names.length === graph.learners.length
-  const log = isAll ? [] : [`A log follows ${names.join(" and ")} only.`]
-  const served = ["Heterogeneous Paxos can serve this graph.", ...log]
+  const served = ["Heterogeneous Paxos can serve this graph."]
   const stalls = describeStalls(graph)
   if (stalls.length === 0) return [...served, "Each learner decides once one of its quorums is up."]
   if (graph.allowStalls) return [...served, ...stalls.map((stall) => `Warning: ${stall}.`)]
   const errors = stalls.map((stall) => `Error: ${stall}.`)
-  return [...log, ...errors, `Nodes reject this graph. To fix it, ${STALL_REMEDY}.`]
+  return [...errors, `Nodes reject this graph. To fix it, ${STALL_REMEDY}.`]
 }
 
 const describeClash = (graph: LearnerGraph): string | undefined => {
@@ -108,7 +114,7 @@ const describeClash = (graph: LearnerGraph): string | undefined => {
   const [one, other] = clash.quorums.map((quorum) => `{${namesIn(graph, quorum)}}`)
   const must = a === b ? `${a} must not decide twice` : `${a} and ${b} must agree`
   return (
-    `${must} while {${namesIn(graph, clash.correct)}} are correct, but the quorums ${one} of ${a} ` +
-    `and ${other} of ${b} share none of these nodes`
+    `${must} while {${namesIn(graph, clash.correct)}} are correct, but the quorums ${one} ` +
+    `of ${a} and ${other} of ${b} share none of these nodes`
   )
 }

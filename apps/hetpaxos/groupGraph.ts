@@ -18,9 +18,8 @@ export const graphOf = (system: System): LearnerGraph => {
   const { members, rank, size, faults, quorum } = system
   const everybody = "everybody"
   const {
-    named = { [everybody]: { quorum: { needed: quorum.needed, of: members }, adopts: [] } },
+    named = { [everybody]: { quorum: { needed: quorum.needed, of: members } } },
     agree = [{ learners: [everybody], while: { needed: size - faults, of: members } }],
-    follows = [everybody],
     allowStalls = false
   } = system.learners ?? {}
   const learners = Object.keys(named)
@@ -43,8 +42,7 @@ export const graphOf = (system: System): LearnerGraph => {
     learners,
     quorums: learners.map((name) => setsOf(named[name]!.quorum)),
     trust: condense(edges),
-    adopts: learners.map((name) => named[name]!.adopts.map((other) => learners.indexOf(other))),
-    follows: follows.map((name) => learners.indexOf(name)),
+    isMerged: system.learners === undefined || system.merged() !== undefined,
     allowStalls
   }
 }

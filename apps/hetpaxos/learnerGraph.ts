@@ -15,10 +15,8 @@ export interface LearnerGraph {
   readonly quorums: ReadonlyArray<Sets>
   /** By two learners: they agree while all acceptors of one of these sets are correct. */
   readonly trust: ReadonlyArray<ReadonlyArray<Sets>>
-  /** By learner: others whose decisions it takes over, if it has none of its own. */
-  readonly adopts: ReadonlyArray<ReadonlyArray<number>>
-  /** A log has the decisions of these learners, and waits for them. */
-  readonly follows: ReadonlyArray<number>
+  /** Nodes run the protocol for a single learner that serves all: see {@link merge}. */
+  readonly isMerged: boolean
   /** The group file accepts that learners can stall: see {@link stallsIn}. */
   readonly allowStalls: boolean
 }
@@ -47,7 +45,7 @@ export const areConnected = (
   b: number
 ): boolean => trust[a]![b]!.of.length > 0
 
-const tooComplex = (): GraphInvalid =>
+export const tooComplex = (): GraphInvalid =>
   new GraphInvalid(
     "the learner graph is too complex to analyze",
     "use fewer distinct rules, and group the nodes in the same way in all of them"
@@ -104,18 +102,17 @@ export const condense = (
   return paths.map((row) => row.map(anyOf))
 }
 
-/** Leaves out the learners that a log does not follow. */
-export const followed = (graph: LearnerGraph): LearnerGraph => {
-  const { learners, quorums, trust, adopts, follows } = graph
-  return {
-    ...graph,
-    learners: follows.map((l) => learners[l]!),
-    quorums: follows.map((l) => quorums[l]!),
-    trust: follows.map((a) => follows.map((b) => trust[a]![b]!)),
-    adopts: follows.map((l) => adopts[l]!.map((b) => follows.indexOf(b)).filter((b) => b >= 0)),
-    follows: follows.map((_, l) => l)
-  }
-}
+/**
+ * Returns the graph of the merged learner. It decides with a quorum of any learner, and must not
+ * decide twice while the assumptions of any learner hold. If this graph is valid, its decisions
+ * serve every original learner, and the votes for one learner can never block another.
+ */
+export const merge = (graph: LearnerGraph): LearnerGraph => ({
+  ...graph,
+  learners: ["any"],
+  quorums: [anyOf(graph.quorums)],
+  trust: [[anyOf(graph.trust.map((row, learner) => row[learner]!))]]
+})
 
 /** Why no protocol can serve a graph: two learners that must agree could decide differently. */
 export interface Clash {

@@ -121,14 +121,21 @@ export const vote = (graph: LearnerGraph, slot: ReadOnly<Slot>): Draft | undefin
   return typeof node === "string" ? undefined : message
 }
 
+/** Returns the values that have votes, starting with the value of the highest vote. */
+export const votedValues = ({ nodes }: ReadOnly<Slot>): ReadonlyArray<string> => {
+  const ballots = [...nodes.values()].flatMap(({ votes, ballot }) => (votes === 0 ? [] : ballot))
+  ballots.sort((a, b) => Number(isAbove(b, a)) - Number(isAbove(a, b)))
+  return [...new Set(ballots.map(({ value }) => value))]
+}
+
 /**
  * Returns the value that a leader repeats, if there are votes: one of their values may be decided.
- * Leaders take these values in turn, because acceptors may be free to vote for one of them only.
+ * With one learner, the highest vote buries all others. With several, the acceptors may be free to
+ * vote for a lower value only, so leaders try each value in turn.
  */
-export const valueToRepeat = ({ nodes }: ReadOnly<Slot>, turn: number): string | undefined => {
-  const voted = [...nodes.values()].filter(({ votes }) => votes !== 0)
-  const values = [...new Set(voted.map(({ ballot }) => ballot.value))].sort()
-  return values[turn % values.length]
+export const valueToRepeat = (slot: ReadOnly<Slot>, turn: number): string | undefined => {
+  const values = votedValues(slot)
+  return slot.decided.length === 1 ? values[0] : values.toSorted()[turn % values.length]
 }
 
 /** Returns the names of votes that show what is decided: for each learner one of each acceptor. */

@@ -11,19 +11,18 @@ import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
   type Batch,
   HetPaxos,
-  type Offer,
   type RecordSchema,
   type Time
 } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import type { Ballot } from "./dag.ts"
 import { graphOf } from "./groupGraph.ts"
-import { followed, type LearnerGraph } from "./learnerGraph.ts"
+import { type LearnerGraph, merge, type Sets } from "./learnerGraph.ts"
 import { add, emptySlot, type Slot } from "./slot.ts"
 
 /** By name: messages as their authors signed them. */
 type Signed = Map<string, Proof.SignedMessage>
 
-/** A slot that this node has not decided. */
+/** A slot that some learner has not decided. */
 export interface Open {
   readonly slot: Slot
   readonly signed: Signed
@@ -31,20 +30,22 @@ export interface Open {
   readonly proposals: Map<string, Ballot>
   /** The number of the ballot whose leader may propose now. */
   turn: number
+  /** This node has passed its learner's decision to the application. */
+  isApplied: boolean
 }
 
 export interface State {
-  /** The learners that the log follows. */
+  /** The learners that acceptors vote for: the merged learner, if the group has one. */
   readonly graph: LearnerGraph
-  /** The one whose decisions this node's log has: that of the node's view, or else the first. */
+  /** The learner of `graph` whose decisions this node applies. */
   readonly learner: number
+  /** The quorums of the group file's learners, by name. */
+  readonly quorums: Map<string, Sets>
   readonly members: ReadonlyArray<NodeId>
   readonly self: number
   readonly open: Map<number, Open>
   /** The messages of the slots decided since the last checkpoint. Other nodes may lack them. */
   readonly decided: Map<number, Signed>
-  /** The newest log that others have, and this node lacked. */
-  offered: Offer | undefined
   /**
    * The group's time at the last decision that changed it: see `Batches.timeAt`. The clocks of
    * machines may be wrong by years. `undefined`: nothing was decided yet.
@@ -52,12 +53,24 @@ export interface State {
   time: Pick<Time, "timeMs" | "atMs"> | undefined
 }
 
+export interface Volatile {
+  /** By rank: the highest slot that the node has announced as decided. */
+  readonly progress: ReadonlyArray<number>
+  /** The ballot for which the ballot timer was armed, and this node's uptime when it expires. */
+  readonly waiting:
+    | { readonly slot: number; readonly ballot: number; readonly untilMs: number }
+    | undefined
+  /** The newest trusted checkpoint that is ahead of this node, and the nodes that serve it. */
+  readonly offered: (Service.FetchedState & { readonly from: ReadonlyArray<NodeId> }) | undefined
+}
+
 /** The declarations of the protocol, for the types of its handlers. */
 interface Declared {
   readonly state: State
+  readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "checkpoints"
-  readonly timers: "turn"
+  readonly timers: "turn" | "catchUp" | "audit"
   readonly command: typeof CommandSchema
   readonly query: Application.Query
 }
@@ -69,34 +82,42 @@ export type On<Method extends keyof Service.MethodsOf<HetPaxos>> = Service.Handl
 >
 /** A hook or a timer. */
 export type When<Event = unknown> = Service.HookOf<HetPaxos, Declared, Event>
+export type Context = Parameters<When>[0]
 
 export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 export const bytesOf = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
 
 export const initial = ({ self, system }: { readonly self: NodeId; readonly system: System }) => {
-  const graph = followed(graphOf(system))
+  const declared = graphOf(system)
+  const graph = declared.isMerged ? merge(declared) : declared
   const learner = Math.max(0, graph.learners.indexOf(system.learner ?? ""))
   const { members } = system
   const state: State = {
     graph,
     learner,
+    quorums: new Map(declared.learners.map((name, l) => [name, declared.quorums[l]!])),
     members,
     self: system.rank(self),
     open: new Map(),
     decided: new Map(),
-    offered: undefined,
     time: undefined
   }
   return state
 }
 
+export const volatile = ({ system }: { readonly system: System }): Volatile => ({
+  progress: system.members.map(() => 0),
+  waiting: undefined,
+  offered: undefined
+})
+
 /** Each function applies one record. The others replace the field of their name. */
 export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   received: (state, signed) => receive(state, signed),
   turned: (state, { slot, ballot }) => void (openAt(state, slot).turn = ballot),
-  decided: ({ open, decided }, slot) => {
-    decided.set(slot, open.get(slot)!.signed)
-    open.delete(slot)
+  decided: (state, slot) => {
+    state.open.get(slot)!.isApplied = true
+    closeIfDone(state, slot)
   },
   stable: ({ open, decided }, slot) => {
     for (const slots of [open, decided])
@@ -109,11 +130,31 @@ const openAt = ({ graph, self, open }: State, index: number): Open => {
     slot: emptySlot(graph, self),
     signed: new Map(),
     proposals: new Map(),
-    turn: 0
+    turn: 0,
+    isApplied: false
   })
   const found = open.get(index) ?? fresh()
   open.set(index, found)
   return found
+}
+
+/** A node that has applied a slot keeps voting in it until every learner has decided. */
+const closeIfDone = ({ open, decided }: State, index: number): void => {
+  const { isApplied, slot, signed } = open.get(index)!
+  if (!isApplied || slot.decided.includes(undefined)) return
+  decided.set(index, signed)
+  open.delete(index)
+}
+
+/** Returns true if this node has passed the slot's decision to the application. */
+export const isDecided = ({ open, decided }: ReadOnly<State>, slot: number): boolean =>
+  decided.has(slot) || open.get(slot)?.isApplied === true
+
+/** Returns the slot that this node has to decide next, unless the node has nothing to decide. */
+export const pendingSlot = ({ state, lanes, calls }: Context): number | undefined => {
+  const slot = lanes.slots.applied + 1
+  const hasWork = state.open.has(slot) || calls.count > 0
+  return hasWork && !isDecided(state, slot) ? slot : undefined
 }
 
 /** Returns the messages of a slot, as far as this node still has them. */
@@ -144,6 +185,7 @@ const receive = (state: State, signed: Proof.SignedMessage): void => {
   if (told.answers.length > 0 && answers === undefined) return
   const author = state.members.indexOf(signed.author)
   add(state.graph, slot, { name, author, refs: told.refs.map(hexOf), answers })
+  closeIfDone(state, signed.index)
 }
 
 /** Returns the texts of a proposal. */

@@ -22,7 +22,7 @@ export const LIMITS = {
   /** Widest window that a protocol may declare for a lane. A node refuses to start beyond it. */
   laneWindowMax: 4096,
   /** Most rounds that a protocol may keep of an instance. A node refuses to start beyond it. */
-  roundsMax: 64,
+  roundsMax: 128,
 
   // ---------------------------------------------------------------- Client calls
   /** Body of one message. Its sender gets `too_large`; a receiver closes the link. */

@@ -230,6 +230,7 @@ export interface CountedHost {
         readonly counters: Counts
         readonly size: () => Counts
         readonly applied: Counts
+        readonly learnerIndexes: Counts
         readonly gauges: Counts
       }
       readonly queues: () => Counts
@@ -256,7 +257,7 @@ export const stateMetrics = (
   labels: Labels
 ): ReadonlyArray<Metric> => {
   const one = (value: number) => [{ labels, value }]
-  const { applied, gauges } = node.core.engine
+  const { applied, learnerIndexes, gauges } = node.core.engine
   const store = log && {
     quorate_node_store_bytes: log.stateBytes,
     quorate_node_store_limit_bytes: stateBytesMax
@@ -281,6 +282,15 @@ export const stateMetrics = (
       "The last index that the application has run here. The others are as far, or ahead.",
       samplesOf(applied, "lane", labels)
     ),
+    ...(Object.keys(learnerIndexes).length === 0
+      ? []
+      : [
+          gauge(
+            "quorate_learner_applied_index",
+            "The highest index that a quorum of the learner is known to have applied.",
+            samplesOf(learnerIndexes, "learner", labels)
+          )
+        ]),
     gauge(
       "quorate_node_waiting_calls",
       "Calls that wait for the answer of the group, by the reason for which they wait.",

@@ -11,8 +11,8 @@ const REASONS = {
   quorum: "no quorum was connected",
   disk: "the disk wrote",
   leader: "no leader made progress",
-  /** Nothing is wrong here. */
-  members: "members and the application worked"
+  /** This node has found no local cause. The protocol may report one. */
+  members: "the group had not answered yet"
 } as const
 type Reason = keyof typeof REASONS
 

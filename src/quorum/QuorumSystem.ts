@@ -9,7 +9,7 @@ import {
   oneCorrectSize,
   quorumSize
 } from "./FaultModel.ts"
-import { type Learners, oneCorrectOf } from "./learners.ts"
+import { type Learners, oneCorrectOf, quorumOf } from "./learners.ts"
 import { meeting, type QuorumRule, RuledQuorum } from "./quorumRule.ts"
 import { quorumsApart } from "./quorumsApart.ts"
 
@@ -56,6 +56,14 @@ export interface System {
   readonly learner?: string
   /** The group as another learner trusts it. */
   readonly viewOf: (learner: string) => System
+  /**
+   * Returns the view that serves all learners at once: its {@link quorum} is a quorum of any
+   * learner, and it is safe while the assumptions of any learner hold. Nodes take this view.
+   *
+   * Returns `undefined` if the group has no learners, or unless any two quorums, of any learners,
+   * are known to share a correct node under every `while` rule.
+   */
+  readonly merged: () => System | undefined
 }
 
 type View = Pick<System, "quorum" | "oneCorrect" | "blocking" | "faults" | "learner">
@@ -83,6 +91,8 @@ export const makeSystem = (
   const named = new Map(
     Array.from(rulesIn({ rules, learners }), ([name, rule]) => [name, ruled(name, rule)])
   )
+  // The check can take a second for complex rules, so it runs on first use.
+  let merged: { readonly view: System | undefined } | undefined
   const withView = (view: View): System =>
     Object.freeze({
       members: Object.freeze(sorted),
@@ -103,16 +113,28 @@ export const makeSystem = (
         const system = views.get(learner)
         assert(system !== undefined, "a view is that of a learner of the group")
         return system
-      }
+      },
+      merged: () => (merged ??= { view: mergedView() }).view
     })
+  const viewIn = (learners: Learners, learner?: string): System => {
+    const rule = quorumOf(learners, learner)
+    const oneCorrect = ruled("oneCorrect", oneCorrectOf(learners, learner))
+    return withView({
+      quorum: ruled("quorum", rule),
+      oneCorrect,
+      blocking: ruled("blocking", meeting(rule)),
+      faults: oneCorrect.needed - 1,
+      ...(learner !== undefined && { learner })
+    })
+  }
+  const mergedView = (): System | undefined => {
+    if (learners === undefined) return undefined
+    const any = quorumOf(learners)
+    const intersect = quorumsApart(sorted, [any, any], oneCorrectOf(learners)) === undefined
+    return intersect ? viewIn(learners) : undefined
+  }
   const views = new Map(
-    Object.entries(learners?.named ?? {}).map(([learner, { quorum: rule }]) => {
-      const oneCorrect = ruled("oneCorrect", oneCorrectOf(learners!, learner))
-      const blocking = ruled("blocking", meeting(rule))
-      const quorum = ruled("quorum", rule)
-      const faults = oneCorrect.needed - 1
-      return [learner, withView({ quorum, oneCorrect, blocking, faults, learner })]
-    })
+    Object.keys(learners?.named ?? {}).map((learner) => [learner, viewIn(learners!, learner)])
   )
   const [first] = views.values()
   return first ?? withView(sameForAll(model, size, f))
@@ -146,10 +168,10 @@ export const quorumsOf = (system: System): ReadonlyArray<Quorum> => {
  * must share members that cannot all be faulty.
  */
 export const apart = (
-  { members, quorum, oneCorrect, rules, learners, learner = "" }: System,
+  { members, quorum, oneCorrect, rules, learners, learner }: System,
   names: ReadonlyArray<string>
 ): string | undefined => {
-  const usual = learners?.named[learner]?.quorum ?? { needed: quorum.needed, of: members }
+  const usual = learners ? quorumOf(learners, learner) : { needed: quorum.needed, of: members }
   const ruled = rulesIn({ rules, learners })
   const ruleOf = (name: string) => ruled.get(name) ?? usual
   const common =

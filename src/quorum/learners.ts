@@ -8,8 +8,6 @@ import { meeting, membersIn, type QuorumRule } from "./quorumRule.ts"
 export interface Learner {
   /** Members that decide for this learner. */
   readonly quorum: QuorumRule
-  /** Learners whose decisions this one may take over. Protocols read it. */
-  readonly adopts: ReadonlyArray<string>
 }
 
 export interface Agreement {
@@ -23,8 +21,6 @@ export interface Learners {
   /** A client takes the view of the first one. */
   readonly named: { readonly [name: string]: Learner }
   readonly agree: ReadonlyArray<Agreement>
-  /** Learners for whose decisions a log waits. Protocols read it. */
-  readonly follows: ReadonlyArray<string>
   /** Present if the group accepts that a learner can stall permanently. Protocols read it. */
   readonly allowStalls?: true
 }
@@ -35,8 +31,7 @@ export const learnerOf = ({ named }: Learners, node: NodeId): string | undefined
 
 /**
  * The classes of learners that agree with one another, and with themselves, while these members are
- * faulty. Learners that may decide twice are in none. A learner that adopts the decisions of one
- * outside its class may do so.
+ * faulty. Learners that may decide twice are in none.
  */
 export const agreeing = (
   { named, agree }: Learners,
@@ -49,13 +44,7 @@ export const agreeing = (
     classes = [...classes.filter((one) => !joined.includes(one)), [...joined.flat(), ...learners]]
   }
   const names = Object.keys(named)
-  return classes
-    .map((one) =>
-      names.filter(
-        (name) => one.includes(name) && named[name]!.adopts.every((other) => one.includes(other))
-      )
-    )
-    .filter((one) => one.length > 0)
+  return classes.map((one) => names.filter((name) => one.includes(name)))
 }
 
 /** Returns true if all members of one set of the rule are correct. */
@@ -66,8 +55,20 @@ const isCorrect = ({ needed, of }: QuorumRule, faulty: ReadonlySet<NodeId>): boo
   return correct.length >= needed
 }
 
-/** The rule of the sets that certainly have a correct member while `learner` agrees with itself. */
-export const oneCorrectOf = ({ agree }: Learners, learner: string): QuorumRule => {
-  const trusted = agree.filter(({ learners }) => learners.includes(learner))
+/**
+ * Returns the quorum rule of a learner. Without a name, returns that of the merged learner, which
+ * accepts a quorum of any learner.
+ */
+export const quorumOf = ({ named }: Learners, learner?: string): QuorumRule =>
+  learner === undefined
+    ? { needed: 1, of: Object.values(named).map(({ quorum }) => quorum) }
+    : named[learner]!.quorum
+
+/**
+ * Returns the rule of the sets that contain a correct member while the learner's assumptions hold.
+ * Without a name, the sets contain a correct member while the assumptions of any learner hold.
+ */
+export const oneCorrectOf = ({ agree }: Learners, learner?: string): QuorumRule => {
+  const trusted = agree.filter(({ learners }) => learners.some((it) => it === (learner ?? it)))
   return meeting({ needed: 1, of: trusted.map((agreement) => agreement.while) })
 }

@@ -201,10 +201,10 @@ const prepare = <Self, R>(
     const { spec } = protocol
     const { nodes, byzantine, crashes = 0, clock = { stepMs: 0, steps: 0 } } = options
     const { timers = clock.steps === 0 ? 1 : 0 } = options
-    const { quorums, learners, agree, follows, allowStalls } = options
+    const { quorums, learners, agree, allowStalls } = options
     const { states: statesMax = 20_000_000 } = options
     const model = byzantine === undefined && learners === undefined ? "crash" : "byzantine"
-    const group = { model, quorums, learners, agree, follows, allowStalls } as const
+    const group = { model, quorums, learners, agree, allowStalls } as const
     const system = firstSystem(spec, group, nodes)
     const ids = system.members
     const identities = new Identities(spec, ids)

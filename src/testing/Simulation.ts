@@ -192,7 +192,7 @@ export const simulateOptionsOf = <Self, R, RC>(
   const { spec } = protocol
   const { nodes = 0, byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
   const { durable = true, leader, transport = "envelopes", limits, f, quorums } = options
-  const { learners, agree, follows, mayWait, mayLag = false, sites, windows } = options
+  const { learners, agree, mayWait, mayLag = false, sites, windows } = options
   const isByzantine = byzantine !== undefined || learners !== undefined
   const evil = typeof byzantine === "object" && !("length" in byzantine) ? byzantine : undefined
   const faulty =
@@ -217,7 +217,6 @@ export const simulateOptionsOf = <Self, R, RC>(
     model: isByzantine ? "byzantine" : "crash",
     learners,
     agree,
-    follows,
     allowStalls: options.allowStalls,
     mayWait,
     sites,

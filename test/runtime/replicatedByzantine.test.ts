@@ -257,12 +257,9 @@ it("moves to the next version at its time, and not before", async () => {
 it("serves a bank and its customer, who do not trust each other's machines", async () => {
   const bank = { needed: 3, of: [1, 2, 3, 4] }
   const customer = { needed: 3, of: [2, 3, 4, 5] }
-  const learners = {
-    bank: { quorum: bank, adopts: ["customer"] },
-    customer: { quorum: customer, adopts: ["bank"] }
-  }
+  const learners = { bank: { quorum: bank }, customer: { quorum: customer } }
   const agree = [{ learners: ["bank", "customer"], while: { needed: 3, of: [2, 3, 4] } }]
-  const { start } = await makeGroup({ learners, agree, allowStalls: true }, 5)
+  const { start } = await makeGroup({ learners, agree }, 5)
   const [ann, bob] = await Promise.all([
     start(2, seats),
     start(3, seats),

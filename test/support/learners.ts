@@ -4,7 +4,7 @@ import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
 
 interface RedAndBlue extends GroupConfig {
   readonly learners: {
-    readonly red: Pick<Learner, "quorum">
+    readonly red: Learner
     readonly blue: Learner
   }
   readonly agree: ReadonlyArray<Agreement>

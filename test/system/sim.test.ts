@@ -47,7 +47,6 @@ describe("npm run sim", () => {
       "hotstuff",
       "hetpaxos",
       "hetpaxos-equal",
-      "hetpaxos-payments",
       "hetpaxos-organisations",
       "two-organisations",
       "graph",

@@ -11,7 +11,7 @@ import {
   type Sets
 } from "../../apps/hetpaxos/learnerGraph.ts"
 import type { State } from "../../apps/hetpaxos/state.ts"
-import { RUNS } from "../protocols.ts"
+import { simulationOf } from "../groupFiles.ts"
 import type { Specified } from "../tla.ts"
 import { type Logged, loggedIn } from "./loggedIn.ts"
 
@@ -141,7 +141,9 @@ const hasty = (graph: LearnerGraph): LearnerGraph => ({
 export const hpaxos: Specified = {
   bug: "votes before a quorum has promised",
   recorded: (seeds, hasBug) => {
-    const { spec: plain, calls, ...group } = RUNS["hetpaxos-payments"]!
+    // This graph cannot be merged, so its acceptors vote for each learner separately.
+    const run = simulationOf("test/support/stallingPayments.json", "hetpaxos")
+    const { spec: plain, calls, ...group } = { ...run, mayWait: true }
     const stateful = plain.stateful!
     const state: NonNullable<typeof stateful.state> = (node) => {
       const state = stateful.state!(node) as State

@@ -17,7 +17,7 @@ import type { Message as Message$1 } from "@bufbuild/protobuf";
  * Describes the file hetpaxos/v1/hetpaxos.proto.
  */
 export const file_hetpaxos_v1_hetpaxos: GenFile = /*@__PURE__*/
-  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiVgoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoARIPCgd2ZXJzaW9uGAMgASgNIiwKBkJhbGxvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDSJvCghQcm9wb3NhbBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDRIjCgViYXRjaBgDIAEoCzISLmhldHBheG9zLnYxLkJhdGNoSAASEQoHcmVwZWF0cxgEIAEoDEgAQgcKBXZhbHVlIksKB01lc3NhZ2USEgoEc2xvdBgBIAEoAUIEmOQYARINCgVwbGFjZRgCIAEoDRIMCgRyZWZzGAMgAygMEg8KB2Fuc3dlcnMYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSI4CgVPZmZlchIhCgVzdGF0ZRgBIAEoCzISLmhldHBheG9zLnYxLlN0YXRlEgwKBGZyb20YAiADKA0i4wEKBlJlY29yZBItCghyZWNlaXZlZBgBIAEoCzIZLnF1b3JhdGUudjEuU2lnbmVkTWVzc2FnZUgAEiUKBnR1cm5lZBgCIAEoCzITLmhldHBheG9zLnYxLkJhbGxvdEgAEhcKB2RlY2lkZWQYAyABKAFCBJjkGAFIABIWCgZzdGFibGUYBCABKAFCBJjkGAFIABIlCgdvZmZlcmVkGAUgASgLMhIuaGV0cGF4b3MudjEuT2ZmZXJIABIhCgR0aW1lGAYgASgLMhEuaGV0cGF4b3MudjEuVGltZUgAQggKBnJlY29yZCImCgRUaW1lEg8KB3RpbWVfbXMYASABKAESDQoFYXRfbXMYAiABKAEy8AMKCEhldFBheG9zEkUKBlN1Ym1pdBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiEPjjGAWC5BgEbm9uZYjkGAESNwoEUmVhZBIVLnF1b3JhdGUudjEuT3BlcmF0aW9uGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAQSSgoHUHJvcG9zZRIVLmhldHBheG9zLnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkYKBFRlbGwSFC5oZXRwYXhvcy52MS5NZXNzYWdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBEkUKBkRlY2lkZRIVLmhldHBheG9zLnYxLkRlY2lzaW9uGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmUSQQoEVHVybhITLmhldHBheG9zLnYxLkJhbGxvdBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARUdXJuEkYKCkNoZWNrcG9pbnQSEi5oZXRwYXhvcy52MS5TdGF0ZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lYgZwcm90bzM", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChpoZXRwYXhvcy92MS9oZXRwYXhvcy5wcm90bxILaGV0cGF4b3MudjEiVgoFQmF0Y2gSKwoIcmVxdWVzdHMYASADKAsyGS5xdW9yYXRlLnYxLlNpZ25lZFJlcXVlc3QSDwoHdGltZV9tcxgCIAEoARIPCgd2ZXJzaW9uGAMgASgNIiwKBkJhbGxvdBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDSJvCghQcm9wb3NhbBISCgRzbG90GAEgASgBQgSY5BgBEg4KBmJhbGxvdBgCIAEoDRIjCgViYXRjaBgDIAEoCzISLmhldHBheG9zLnYxLkJhdGNoSAASEQoHcmVwZWF0cxgEIAEoDEgAQgcKBXZhbHVlIksKB01lc3NhZ2USEgoEc2xvdBgBIAEoAUIEmOQYARINCgVwbGFjZRgCIAEoDRIMCgRyZWZzGAMgAygMEg8KB2Fuc3dlcnMYBCABKAwiLAoIRGVjaXNpb24SEgoEc2xvdBgBIAEoAUIEmOQYARIMCgRyZWZzGAIgAygMIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSK8AQoGUmVjb3JkEi0KCHJlY2VpdmVkGAEgASgLMhkucXVvcmF0ZS52MS5TaWduZWRNZXNzYWdlSAASJQoGdHVybmVkGAIgASgLMhMuaGV0cGF4b3MudjEuQmFsbG90SAASFwoHZGVjaWRlZBgDIAEoAUIEmOQYAUgAEhYKBnN0YWJsZRgEIAEoAUIEmOQYAUgAEiEKBHRpbWUYBSABKAsyES5oZXRwYXhvcy52MS5UaW1lSABCCAoGcmVjb3JkIiYKBFRpbWUSDwoHdGltZV9tcxgBIAEoARINCgVhdF9tcxgCIAEoATLwAwoISGV0UGF4b3MSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBJKCgdQcm9wb3NlEhUuaGV0cGF4b3MudjEuUHJvcG9zYWwaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESRgoEVGVsbBIULmhldHBheG9zLnYxLk1lc3NhZ2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiEPjjGAaC5BgEbm9uZYjkGAESRQoGRGVjaWRlEhUuaGV0cGF4b3MudjEuRGVjaXNpb24aFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRJBCgRUdXJuEhMuaGV0cGF4b3MudjEuQmFsbG90GhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBFR1cm4SRgoKQ2hlY2twb2ludBISLmhldHBheG9zLnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Igz44xgGguQYBG5vbmViBnByb3RvMw", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * As their clients signed them: no leader can invent one.
@@ -207,30 +207,6 @@ export const StateSchema: GenMessage<State> = /*@__PURE__*/
   messageDesc(file_hetpaxos_v1_hetpaxos, 5);
 
 /**
- * Nodes that have this state.
- *
- * @generated from message hetpaxos.v1.Offer
- */
-export type Offer = Message$1<"hetpaxos.v1.Offer"> & {
-  /**
-   * @generated from field: hetpaxos.v1.State state = 1;
-   */
-  state?: State | undefined;
-
-  /**
-   * @generated from field: repeated uint32 from = 2;
-   */
-  from: number[];
-};
-
-/**
- * Describes the message hetpaxos.v1.Offer.
- * Use `create(OfferSchema)` to create a new message.
- */
-export const OfferSchema: GenMessage<Offer> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 6);
-
-/**
  * What a node remembers.
  *
  * @generated from message hetpaxos.v1.Record
@@ -273,13 +249,7 @@ export type Record = Message$1<"hetpaxos.v1.Record"> & {
     case: "stable";
   } | {
     /**
-     * @generated from field: hetpaxos.v1.Offer offered = 5;
-     */
-    value: Offer;
-    case: "offered";
-  } | {
-    /**
-     * @generated from field: hetpaxos.v1.Time time = 6;
+     * @generated from field: hetpaxos.v1.Time time = 5;
      */
     value: Time;
     case: "time";
@@ -291,7 +261,7 @@ export type Record = Message$1<"hetpaxos.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 7);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 6);
 
 /**
  * The time of a batch, and that of this node when it was decided.
@@ -315,7 +285,7 @@ export type Time = Message$1<"hetpaxos.v1.Time"> & {
  * Use `create(TimeSchema)` to create a new message.
  */
 export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
-  messageDesc(file_hetpaxos_v1_hetpaxos, 8);
+  messageDesc(file_hetpaxos_v1_hetpaxos, 7);
 
 /**
  * Heterogeneous Paxos (Sheff, Wang, van Renesse and Myers, OPODIS 2020). The group runs operations
@@ -365,8 +335,7 @@ export const HetPaxos: GenService<{
     output: typeof EmptySchema;
   },
   /**
-   * A node has decided the slot, and takes no further part in it. It names the messages that show
-   * why.
+   * A node has decided the slot. The message references the votes that prove the decision.
    *
    * @generated from rpc hetpaxos.v1.HetPaxos.Decide
    */

@@ -29,16 +29,12 @@ export interface GroupConfig {
   /** Quorums by name, for protocols and clients that ask for them: `system.named`. */
   readonly quorums?: QuorumRules
   /**
-   * Parties that trust different nodes, in place of `f`. Where no other is named, a client trusts
-   * what the first one trusts, and a node what the first one does whose quorum has the node.
+   * Parties that trust different nodes, in place of `f`. A client takes the view of the first
+   * learner unless it names another. Nodes take the merged view: see `System.merged`.
    */
-  readonly learners?: {
-    readonly [name: string]: Pick<Learner, "quorum"> & Partial<Learner>
-  }
+  readonly learners?: { readonly [name: string]: Learner }
   /** Which learners agree, and while which nodes are correct. Each learner is in at least one. */
   readonly agree?: ReadonlyArray<Agreement>
-  /** Learners for whose decisions a log waits; default: all. */
-  readonly follows?: ReadonlyArray<string>
   /**
    * Lets Heterogeneous Paxos run a learner graph in which a learner can stall permanently.
    * @defaultValue false

@@ -34,7 +34,7 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
     faults,
     ...(learners === undefined && { f: system.faults }),
     durable,
-    ...(learners && { learners: learners.named, agree: learners.agree, follows: learners.follows }),
+    ...(learners && { learners: learners.named, agree: learners.agree }),
     ...(learners?.allowStalls && { allowStalls: true }),
     ...(Object.keys(system.rules).length > 0 && { quorums: system.rules }),
     ...(linksGiven && { links }),

@@ -44,7 +44,6 @@ const GROUP_KEYS = [
   "epoch",
   "learners",
   "agree",
-  "follows",
   "allowStalls",
   "nodes"
 ]

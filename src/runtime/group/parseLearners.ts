@@ -26,11 +26,8 @@ export const parseLearners = (
   const names = learnerNames(config["learners"], here)
   const learnerOf = (value: unknown, name: string): Learner => {
     const at = `${here}.${name}`
-    const { quorum, adopts } = fieldsOf(value, at, ["quorum", "adopts"])
-    return {
-      quorum: ruleOf(quorum, `${at}.quorum`),
-      adopts: adopts === undefined ? [] : listed(adopts, names, `${at}.adopts`)
-    }
+    const { quorum } = fieldsOf(value, at, ["quorum"])
+    return { quorum: ruleOf(quorum, `${at}.quorum`) }
   }
   const entries = Object.entries(config["learners"] as Fields)
   const named = Object.fromEntries(entries.map(([name, value]) => [name, learnerOf(value, name)]))
@@ -47,23 +44,18 @@ export const parseLearners = (
     const remedy = 'add it to the "quorum" of a learner, or remove it from "nodes"'
     throw groupInvalid(here, `node ${idle} is in no learner's quorum`, remedy)
   }
-  const { follows, allowStalls = false } = config
+  const { allowStalls = false } = config
   if (typeof allowStalls !== "boolean") {
     const what = `invalid value ${shown(allowStalls)}`
     throw groupInvalid(`${where}: "allowStalls"`, what, "write true or false")
   }
-  return {
-    named,
-    agree,
-    follows: follows === undefined ? names : listed(follows, names, `${where}: "follows"`),
-    ...(allowStalls && { allowStalls })
-  }
+  return { named, agree, ...(allowStalls && { allowStalls }) }
 }
 
 /** Refuses keys that do not go together. */
 const checkKeys = (config: Fields, where: string): void => {
   if (config["learners"] === undefined) {
-    const alone = ["agree", "follows", "allowStalls"].find((key) => config[key] !== undefined)
+    const alone = ["agree", "allowStalls"].find((key) => config[key] !== undefined)
     if (alone === undefined) return
     const remedy = 'name them under "learners", or leave this out'
     throw groupInvalid(`${where}: "${alone}"`, "the group has no learners", remedy)

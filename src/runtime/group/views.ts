@@ -14,13 +14,18 @@ export const viewedBy = (group: Parsed, learner: string | undefined): Parsed => 
   return { ...group, system: group.system.viewOf(learner) }
 }
 
-/** Returns the view of the member's learner; default: the first one whose quorum has the member. */
+/**
+ * Returns the merged view if the group has one. Otherwise returns the view of the member's learner,
+ * which defaults to the first learner whose quorum contains the member.
+ */
 export const viewedAt = (
   group: Parsed,
   { id, learner }: { readonly id: NodeId; readonly learner?: string | undefined }
 ): Parsed => {
   const { learners } = group.system
   if (learners === undefined) return group
+  const merged = group.system.merged()
+  if (merged !== undefined) return { ...group, system: merged }
   const isKnown = learner !== undefined && hasLearner(group, learner)
   return viewedBy(group, isKnown ? learner : learnerOf(learners, id))
 }

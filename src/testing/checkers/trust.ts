@@ -29,10 +29,7 @@ export interface Trust {
 export interface Waiting {
   /** Everybody may. */
   readonly mayWait?: boolean | undefined
-  /**
-   * The protocol has a log. It waits for all learners that it follows, and has their decisions: at
-   * a node of another learner those of the first one.
-   */
+  /** The protocol has a log, so a node may install the state of any nodes that it trusts. */
   readonly hasLog?: boolean
 }
 
@@ -51,12 +48,14 @@ export const trustIn = (system: System, faulty: ReadonlySet<NodeId>, waiting: Wa
   const names = Object.keys(learners.named)
   const viewOf = (end: Endpoint): string =>
     (isNode(end) ? learnerOf(learners, end) : undefined) ?? names[end % names.length]!
-  const log = waiting.hasLog === true ? learners.follows : undefined
-  const classes = agreeing(learners, faulty).flatMap((all) => {
-    const one = all.filter((name) => all.includes(log?.includes(name) === false ? log[0]! : name))
-    const nodes = members.filter((node) => !faulty.has(node) && one.includes(viewOf(node)))
-    const served = waiting.mayWait === true ? [] : servedIn(system, one, nodes, log)
-    return one.length === 0 ? [] : [{ learners: one, nodes, served }]
+  const correct = members.filter((node) => !faulty.has(node))
+  const sound = agreeing(learners, faulty)
+  const isMerged = system.merged() !== undefined
+  // In the merged view, all correct nodes agree while the assumptions of any learner hold.
+  const classes = (isMerged && sound.length > 0 ? [sound.flat()] : sound).map((one) => {
+    const nodes = correct.filter((node) => isMerged || one.includes(viewOf(node)))
+    const served = waiting.mayWait === true ? [] : servedIn(system, one, nodes)
+    return { learners: one, nodes, served }
   })
   /** A client gets its answers from the nodes that its learner trusts. */
   const answersOnly = (learner: string, nodes: ReadonlyArray<NodeId>): boolean =>
@@ -64,7 +63,7 @@ export const trustIn = (system: System, faulty: ReadonlySet<NodeId>, waiting: Wa
   const classOf = (end: Endpoint): number =>
     classes.findIndex(({ learners, nodes }) =>
       isNode(end)
-        ? nodes.includes(end)
+        ? nodes.includes(end) && (waiting.hasLog !== true || answersOnly(viewOf(end), nodes))
         : learners.includes(viewOf(end)) && answersOnly(viewOf(end), nodes)
     )
   return {
@@ -74,7 +73,10 @@ export const trustIn = (system: System, faulty: ReadonlySet<NodeId>, waiting: Wa
     })),
     learnerOf: viewOf,
     classOf,
-    isServed: (end) => classes[classOf(end)]?.served.includes(viewOf(end)) === true
+    isServed: (end) => {
+      const { served = [] } = classes[classOf(end)] ?? {}
+      return isMerged && isNode(end) ? served.length > 0 : served.includes(viewOf(end))
+    }
   }
 }
 
@@ -87,20 +89,19 @@ const trustedBy = ({ named, agree }: Learners, learner: string): ReadonlyArray<N
  * Returns the learners of a class that have a quorum of correct nodes, and so must make progress.
  * A learner graph that can stall is no excuse, even with `allowStalls`: only `mayWait` is.
  * @param nodes the correct ones of the class
- * @param log the learners that a log follows, if the protocol has one
  */
 const servedIn = (
-  { learners, size, rank, named }: System,
+  { learners, size, rank, named, merged }: System,
   all: ReadonlyArray<string>,
-  nodes: ReadonlyArray<NodeId>,
-  log: ReadonlyArray<string> | undefined
+  nodes: ReadonlyArray<NodeId>
 ): ReadonlyArray<string> => {
-  let served = all
-  for (;;) {
-    const up = nodes.filter((node) => served.includes(learnerOf(learners!, node)!))
+  for (let served = all; ; ) {
+    // Without a merged view, a node stops once its own learner has no quorum.
+    const up = merged()
+      ? nodes
+      : nodes.filter((node) => served.includes(learnerOf(learners!, node)!))
     const set = NodeSet.of(size, up.map(rank))
-    const isLogUp = log?.every((learner) => served.includes(learner)) !== false
-    const next = isLogUp ? served.filter((learner) => named(learner).has(set)) : []
+    const next = served.filter((learner) => named(learner).has(set))
     if (next.length === served.length) return served
     served = next
   }

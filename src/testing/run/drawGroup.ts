@@ -26,8 +26,8 @@ type Quorums = Pick<SimulateOptions, "group" | "model" | "f" | "quorums" | keyof
 /** Makes the quorums of the simulated group. @throws GroupInvalid if its learners are invalid */
 export const systemOf = (options: Quorums, members: ReadonlyArray<NodeId>): System => {
   if (options.group !== undefined) return options.group.system
-  const { model, f, quorums, learners, agree, follows, allowStalls } = options
-  const config = { faults: model, f, learners, agree, follows, allowStalls }
+  const { model, f, quorums, learners, agree, allowStalls } = options
+  const config = { faults: model, f, learners, agree, allowStalls }
   return makeSystem(members, model, f, quorums, parseLearners(config, members, "the simulation"))
 }
 

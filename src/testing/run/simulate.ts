@@ -13,6 +13,7 @@ import { connectProbe } from "../client/probeClient.ts"
 import { RogueClient } from "../client/rogueClient.ts"
 import type { SimClient } from "../client/simClient.ts"
 import { History } from "../History.ts"
+import { isNode } from "../network/endpoints.ts"
 import { drawLinkPlan } from "../network/linkFaults.ts"
 import { SimLinks } from "../network/simLinks.ts"
 import {
@@ -184,10 +185,10 @@ class Run {
   private seenBy(end: Endpoint): ReadonlyArray<SimEpoch> {
     const learner = this.trust.learnerOf(end)
     if (learner === undefined) return this.epochs
-    return this.epochs.map(({ plan, ...parts }) => ({
-      ...parts,
-      plan: { ...plan, system: plan.system.viewOf(learner) }
-    }))
+    return this.epochs.map(({ plan, ...parts }) => {
+      const merged = isNode(end) ? plan.system.merged() : undefined
+      return { ...parts, plan: { ...plan, system: merged ?? plan.system.viewOf(learner) } }
+    })
   }
 
   private makeEpoch(

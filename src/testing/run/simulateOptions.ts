@@ -36,7 +36,7 @@ export type NetworkKind = "envelopes" | "links"
 
 /** The learners of the group, as a group file has them. */
 export type LearnerOptions = {
-  readonly [K in "learners" | "agree" | "follows" | "allowStalls"]?: GroupConfig[K] | undefined
+  readonly [K in "learners" | "agree" | "allowStalls"]?: GroupConfig[K] | undefined
 }
 
 export interface SimulateOptions extends LearnerOptions {

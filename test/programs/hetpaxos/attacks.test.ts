@@ -3,8 +3,9 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Application } from "quorate"
 import { OperationSchema, ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
+import { BALLOTS, timeOf } from "../../../apps/hetpaxos/ballots.ts"
 import { log, TEXT_MAX } from "../../../apps/hetpaxos/log.ts"
-import { hetpaxos, timeOf } from "../../../apps/hetpaxos/protocol.ts"
+import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { BatchSchema, MessageSchema, ProposalSchema } from "../../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { joinBytes } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
@@ -162,10 +163,18 @@ it("a log that waits for a checkpoint proposes nothing above its window", () => 
   )
 })
 
-it("a slot has places left after ten minutes without a decision", () => {
-  // A ballot can take a promise and a vote of the 64.
-  const ballots = Array.from({ length: 31 }, (_, ballot) => timeOf(ballot))
-  expect(ballots.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(600_000)
+it("skips an unresponsive leader without waiting for the ballot timeout", () => {
+  const group = new Group()
+  for (let index = 1; index <= 4; index++) group.append(index, 500)
+  // The node would lead two of these slots. The timeout is three times as long as this wait.
+  for (let index = 5; index <= 12; index++) expect(group.append(index, 50)).toEqual([1, 3, 4])
+})
+
+it("keeps ballots and message positions for a slot that is undecided for a week", () => {
+  const timeouts = Array.from({ length: BALLOTS }, (_, ballot) => timeOf(ballot))
+  expect(timeouts.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(7 * 86_400_000)
+  // Each ballot takes a promise and a vote, and positions start at 1.
+  expect(SPEC.stateful!.lanes!["slots"]!.rounds).toBeGreaterThan(2 * BALLOTS)
 })
 
 it("nodes that only another learner trusts cannot end ballots", () => {
@@ -176,5 +185,5 @@ it("nodes that only another learner trusts cannot end ballots", () => {
   const [turn] = rulesOf(methods.find(({ name }) => name === "turn")!.handler)
   const agreed = (one: Quorum) => one.has(NodeSet.of(4, [2, 3]))
   const context = { system, state: stateful!.state!({ self: 1, system }) }
-  expect(turn!.run({ ...context, votes: { agreed }, index: 1, round: 63 })).toEqual([])
+  expect(turn!.run({ ...context, votes: { agreed }, index: 1, round: 62 })).toEqual([])
 })

@@ -44,34 +44,6 @@ it("a node that was away fetches the log, and takes part again", () => {
   expect(answeredMs.filter((ms) => ms > 8_000 && ms < 12_000).length).toBeGreaterThan(5)
 })
 
-it("a log goes on while one of two learners can decide, if the other one adopts", () => {
-  const { calls, ...run } = RUNS["hetpaxos-payments"]!
-  const answeredMs: Array<number> = []
-  const { failure } = simulate({
-    ...run,
-    choices: choicesOf(run.spec, calls),
-    seed: 1,
-    byzantine: [],
-    faults: "none",
-    crash: false,
-    clients: 2,
-    callsPerClient: 6,
-    trace: (line) => {
-      if (line.includes("answered")) answeredMs.push(Number.parseInt(line, 10))
-    },
-    scriptMs: 6_000,
-    script: ({ world: { time }, nodes }) => {
-      // The bank needs three of the nodes 1 to 4.
-      for (const node of nodes.slice(0, 2)) {
-        time.after(500, () => node.crash())
-        time.after(6_000, () => node.boot())
-      }
-    }
-  })
-  expect(failure).toBeUndefined()
-  expect(answeredMs.filter((ms) => ms > 1_000 && ms < 6_000).length).toBeGreaterThan(0)
-})
-
 it("a node takes what a correct one has taken, although it has refused the client", () => {
   const { calls, ...run } = RUNS["hetpaxos"]!
   const answeredMs: Array<number> = []

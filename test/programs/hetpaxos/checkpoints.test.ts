@@ -1,21 +1,20 @@
 import { expect, it } from "vitest"
 import { checkpoint } from "../../../apps/hetpaxos/checkpoints.ts"
-import { graphOf as graphOfGroup } from "../../../apps/hetpaxos/groupGraph.ts"
 import { NodeSet } from "../../../src/base/nodeSet.ts"
 import { makeSystem, type System } from "../../../src/quorum/QuorumSystem.ts"
 import { rulesOf } from "../../../src/server/handlers/rules.ts"
 import type { AnyHandler } from "../../../src/server/types/Protocol.ts"
 import { GRAPHS } from "./graphs.ts"
 
-const system = makeSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.redAndBlue)
+const system = makeSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.sharedCore).merged()!
 
 /** What a node does that has run 16 slots, once these members vouch for the log up to there. */
 const after = (...from: ReadonlyArray<number>): unknown => {
   const set = NodeSet.of(system.size, from.map(system.rank))
   const context = {
-    votes: { all: [], agreed: (needed: System["quorum"]) => needed.has(set) },
+    votes: { all: [], author: 1, agreed: (needed: System["quorum"]) => needed.has(set) },
     round: 16,
-    state: { graph: graphOfGroup(system) },
+    state: { progress: [16] },
     system,
     lanes: { slots: { firstUnfinished: 1, last: 32, applied: 16 } },
     store: { stable: () => "stable" },

@@ -15,16 +15,12 @@ export const agree = (learners: string, rule: QuorumRule): Agreement => ({
   while: rule
 })
 
-/** Learners that the log waits for, and that adopt nothing. */
 export const graph = (
   quorums: { readonly [name: string]: QuorumRule },
   ...agreements: ReadonlyArray<Agreement>
 ): Learners => ({
-  named: Object.fromEntries(
-    Object.entries(quorums).map(([name, quorum]) => [name, { quorum, adopts: [] }])
-  ),
-  agree: agreements,
-  follows: Object.keys(quorums)
+  named: Object.fromEntries(Object.entries(quorums).map(([name, quorum]) => [name, { quorum }])),
+  agree: agreements
 })
 
 /** Two of the three machines at each of two companies. */
@@ -50,6 +46,8 @@ export const GRAPHS = {
     agree("blue", some(3, "2345")),
     agree("red blue", all("234"))
   ),
+  /** The quorums of `redAndBlue`, but both learners rely on all nodes that they share. */
+  sharedCore: graph({ red: some(3, "1234"), blue: some(3, "2345") }, agree("red blue", all("234"))),
   twoCompanies: graph({ red: both, blue: both }, agree("red blue", either)),
   /** No protocol can serve these two. */
   chain: graph(

@@ -4,7 +4,14 @@ import { describe, expect, it } from "vitest"
 import { describeGraph } from "../../../apps/hetpaxos/describe.ts"
 import { drawGraph } from "../../../apps/hetpaxos/drawGraph.ts"
 import { checkGroup, graphOf as graphOfGroup } from "../../../apps/hetpaxos/groupGraph.ts"
-import { clashIn, has, isAmong, type Sets, stallsIn } from "../../../apps/hetpaxos/learnerGraph.ts"
+import {
+  clashIn,
+  has,
+  isAmong,
+  merge,
+  type Sets,
+  stallsIn
+} from "../../../apps/hetpaxos/learnerGraph.ts"
 import { readGraph } from "../../../apps/hetpaxos/run.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
@@ -44,18 +51,19 @@ describe("describeGraph", () => {
     expect(alone.text).toContain('"red" must not decide twice while {2 3} are correct')
   })
 
-  it("accepts a graph whose connected learners have the same quorums", () => {
-    for (const graph of [GRAPHS.one, GRAPHS.equal, GRAPHS.twoCompanies, GRAPHS.apart]) {
+  it("accepts a graph whose quorums all intersect under every agreement", () => {
+    for (const graph of [GRAPHS.one, GRAPHS.equal, GRAPHS.twoCompanies, GRAPHS.sharedCore]) {
       const { text, accepted } = describeGraph(graphOf(graph))
       expect(accepted).toBe(true)
       expect(text).toContain("Each learner decides once one of its quorums is up.")
     }
   })
 
-  it("reports learners that need not agree", () => {
-    expect(describeGraph(graphOf(GRAPHS.apart)).text).toContain(
-      "red and blue may decide differently"
-    )
+  it("rejects learners with disjoint quorums, and reports that they need not agree", () => {
+    const { text, accepted } = describeGraph(graphOf(GRAPHS.apart))
+    expect(accepted).toBe(false)
+    expect(text).toContain("red and blue may decide differently")
+    expect(text).toContain("Error: the learners cannot share one log: ")
   })
 
   it("rejects a graph that can stall, and only warns if the group opts in", () => {
@@ -102,7 +110,7 @@ describe("checkGroup", () => {
     const problem = (red: number, blue: number) =>
       problemIn(28, graph({ red: most(red), blue: most(blue) }, agree("red blue", most(5))))?.what
     expect(problem(5, 5)).toBeUndefined()
-    expect(problem(5, 6)).toMatch(/^learner "blue" can stall permanently/)
+    expect(problem(5, 6)).toBeUndefined()
     expect(problem(4, 4)).toMatch(/^invalid learner graph: /)
   })
 
@@ -154,7 +162,7 @@ describe("the analysis of a random graph", () => {
   }
 
   it("matches a model that enumerates all sets", () => {
-    const seen = { valid: 0, invalid: 0, live: 0, stalls: 0 }
+    const seen = { valid: 0, invalid: 0, live: 0, stalls: 0, merged: 0 }
     for (let seed = 1; seed <= 200; seed++) {
       const prng = new Prng(seed)
       const rules = [drawRule(prng), some(4, "12345"), drawRule(prng)].slice(prng.below(3))
@@ -193,6 +201,14 @@ describe("the analysis of a random graph", () => {
         expect(safe[a]![b], where).toContain(correct)
         expect(p & q & correct, where).toBe(0)
       }
+
+      const any = [...new Set(quorums.flat())]
+      const isMerged = safe.every((row, a) =>
+        row[a]!.every((set) => any.every((p) => any.every((q) => p & q & set)))
+      )
+      expect(actual.isMerged, where).toBe(isMerged)
+      expect(clashIn(merge(actual)) === undefined, where).toBe(isMerged)
+      if (isMerged) seen.merged++
 
       const blocking = (a: number, b: number) =>
         safe[a]![b]!.length === 0 ? [] : quorums[b]!.filter((set) => !quorums[a]!.includes(set))

@@ -21,11 +21,6 @@ it.effect("correct nodes have the same log, with one Byzantine node of four", ()
 )
 
 const payments: GroupConfig = JSON.parse(readFileSync("apps/hetpaxos/payments.json", "utf8"))
-const { bank, customer } = payments.learners!
-const adopting = {
-  bank: { ...bank!, adopts: ["customer"] },
-  customer: { ...customer!, adopts: ["bank"] }
-}
 
 it.effect("a bank and its customer have the same log, although both lie", () =>
   Simulation.check(
@@ -33,9 +28,8 @@ it.effect("a bank and its customer have the same log, although both lie", () =>
     {
       ...options,
       nodes: 5,
-      learners: adopting,
+      learners: payments.learners,
       agree: payments.agree,
-      allowStalls: true,
       byzantine: [1, 5]
     },
     (run) => run.agreement("submit", placeOf)

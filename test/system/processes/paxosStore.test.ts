@@ -45,7 +45,7 @@ const MOUNTING = container("--mount")
 
 const KEYS =
   "group, faults, f, quorums, durable, links, transport, voteFanOut, stateBytesMax, " +
-  "clients, plainClients, operators, epoch, learners, agree, follows, allowStalls, nodes"
+  "clients, plainClients, operators, epoch, learners, agree, allowStalls, nodes"
 const GOOD = {
   group: "kv",
   faults: "crash",

@@ -3,6 +3,7 @@
  * link delays must find that stall, and the liveness check must report it.
  */
 import { expect, it } from "vitest"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { choicesOf, FAULT_KINDS, groupOptions, simulate } from "../../../src/testing/index.ts"
 import { RUNS } from "../../../tools/protocols.ts"
 
@@ -11,10 +12,17 @@ const SEEDS_MAX = 300
 
 it("link delays alone stall a learner graph that sets allowStalls", () => {
   const { spec, calls, promises } = RUNS["hetpaxos"]!
+  const blocked: Array<string> = []
+  const reporting = wrapHandlers(spec, (handler) => (context: unknown) => {
+    const step = handler(context)
+    for (const it of [step].flat() as Array<any>)
+      if (it?.event === "slot blocked") blocked.push(it.detail)
+    return step
+  })
   const run = (file: string, seed: number) =>
     simulate({
       ...groupOptions(file),
-      spec,
+      spec: reporting,
       promises,
       seed,
       choices: choicesOf(spec, calls),
@@ -29,8 +37,10 @@ it("link delays alone stall a learner graph that sets allowStalls", () => {
   const seeds = Array.from({ length: SEEDS_MAX }, (_, i) => 48 + i)
   const seed = seeds.find((seed) => stalls(seed).failure !== undefined)
   expect(seed, `no stall in ${SEEDS_MAX} seeds`).toBeDefined()
+  blocked.length = 0
   const { failure, crashes, byzantine, virtualMs, faultsEndMs } = stalls(seed!)
   expect(failure).toMatch(/no answer to call/)
+  expect(blocked.join()).toMatch(/learner "bank" at slot \d+: conflicting votes for 2 values/)
   expect({ crashes, byzantine }).toEqual({ crashes: 0, byzantine: [] })
   expect(virtualMs - faultsEndMs).toBeGreaterThanOrEqual(60_000)
 }, 300_000)

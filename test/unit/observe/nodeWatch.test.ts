@@ -124,7 +124,7 @@ describe("the watch of a node", () => {
       tick(50)
     }
     expect(lines.length).toBe(1)
-    expect(lines[0]).toMatch(/: members and the application worked for/)
+    expect(lines[0]).toMatch(/: the group had not answered yet for/)
   })
 
   it("blames the process when it did not run", () => {

@@ -13,11 +13,8 @@ const graph = (
   quorums: { readonly [name: string]: QuorumRule },
   ...agree: ReadonlyArray<readonly [string, QuorumRule]>
 ): Learners => ({
-  named: Object.fromEntries(
-    Object.entries(quorums).map(([name, quorum]) => [name, { quorum, adopts: [] }])
-  ),
-  agree: agree.map(([names, rule]) => ({ learners: names.split(" "), while: rule })),
-  follows: Object.keys(quorums)
+  named: Object.fromEntries(Object.entries(quorums).map(([name, quorum]) => [name, { quorum }])),
+  agree: agree.map(([names, rule]) => ({ learners: names.split(" "), while: rule }))
 })
 
 const three = some(3, 1, 2, 3, 4)
@@ -126,12 +123,32 @@ it("a learner is in no class while it may decide twice", () => {
   expect(agreeing(learners, new Set([2, 3]))).toEqual([])
 })
 
-it("a learner may decide twice if it adopts what another class decides", () => {
-  const [, { named, ...rest }] = GRAPHS["two learners that share three of five members"]
-  const learners = { ...rest, named: { ...named, blue: { ...named["blue"]!, adopts: ["red"] } } }
-  expect(agreeing(learners, new Set([5]))).toEqual([["red", "blue"]])
-  expect(agreeing(learners, new Set([2]))).toEqual([["red"]])
-  expect(agreeing(learners, new Set([1, 2]))).toEqual([])
+it("has a merged view only if all quorums intersect under every agreement", () => {
+  const [, learners] = GRAPHS["two learners that share three of five members"]
+  const mergedOf = (it: Learners) => makeSystem([1, 2, 3, 4, 5], "byzantine", 0, {}, it).merged()
+  expect(mergedOf(learners)).toBeUndefined()
+  // Each learner relies on its own node and on the three shared ones.
+  const agree = [
+    { learners: ["red"], while: every(1, 2, 3, 4) },
+    { learners: ["blue"], while: every(2, 3, 4, 5) }
+  ]
+  const { quorum, oneCorrect, learner } = mergedOf({ ...learners, agree })!
+  const setOf = (...nodes: ReadonlyArray<number>) =>
+    NodeSet.of(
+      5,
+      nodes.map((node) => node - 1)
+    )
+  expect(learner).toBeUndefined()
+  expect([setOf(1, 2, 3), setOf(3, 4, 5), setOf(1, 3, 5)].map((it) => quorum.has(it))).toEqual([
+    true,
+    true,
+    false
+  ])
+  expect([setOf(1), setOf(5), setOf(3)].map((it) => oneCorrect.has(it))).toEqual([
+    false,
+    false,
+    true
+  ])
 })
 
 it("a member takes the view of the first learner whose quorum has it", () => {

@@ -7,7 +7,7 @@ import { RED_AND_BLUE } from "../../support/learners.ts"
 
 const config = RED_AND_BLUE
 const { red, blue } = config.learners
-const NONE = { learners: undefined, agree: undefined, follows: undefined }
+const NONE = { learners: undefined, agree: undefined }
 
 const parsed = (value: unknown): Group["Service"] => {
   const group = parseGroup(value, "g.json")
@@ -17,10 +17,7 @@ const parsed = (value: unknown): Group["Service"] => {
 
 it("a group file may have learners, each with its own quorums", () => {
   const { system } = parsed(config)
-  assert.deepEqual(system.learners?.named, { red: { ...red, adopts: [] }, blue })
-  const follows = (names?: ReadonlyArray<string>) =>
-    parsed({ ...config, follows: names }).system.learners?.follows
-  assert.deepEqual([follows(), follows(["red"])], [["red", "blue"], ["red"]])
+  assert.deepEqual(system.learners?.named, { red, blue })
   assert.equal(system.learner, "red")
   const { named } = system.viewOf("blue")
   assert.deepEqual([named("red").name, named("blue").name], ["red", "blue"])
@@ -30,14 +27,11 @@ it("all that the file says about learners is in the digest, and their order", ()
   const changes = [
     {},
     NONE,
-    { learners: { red, blue: { ...blue, adopts: [] } } },
     { learners: { blue, red } },
-    { follows: ["red"] },
     { agree: config.agree.map((one) => ({ ...one, while: { needed: 1, of: [3] } })) }
   ]
   const digests = changes.map((change) => parsed({ ...config, ...change }).digest.join())
   assert.equal(new Set(digests).size, changes.length)
-  assert.deepEqual(parsed({ ...config, follows: undefined }).digest, parsed(config).digest)
 })
 
 it("members and clients that lack the file get the learners too", () => {
@@ -53,6 +47,13 @@ it("a member takes the view of the first learner whose quorum has it, or of its 
   assert.deepEqual([view(1), view(4), view(5)], ["red", "red", "blue"])
   assert.deepEqual([view(1, "blue"), view(5, "red"), view(5, "gone")], ["blue", "red", "blue"])
   assert.isUndefined(viewedAt(parsed({ ...config, ...NONE }), { id: 1 }).system.learner)
+})
+
+it("gives members the merged view if the group has one, even if they name a learner", () => {
+  const group = parsed({ ...config, agree: config.agree.slice(-1) })
+  assert.isDefined(group.system.merged())
+  for (const member of [{ id: 1 }, { id: 5, learner: "red" }])
+    assert.strictEqual(viewedAt(group, member).system, group.system.merged())
 })
 
 it("later epochs are in the same view, as long as they have its learner", () => {
@@ -97,7 +98,7 @@ const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
   [
     "an unknown key of a learner",
     { learners: { red: { ...red, trusts: 1 }, blue } },
-    /^g\.json: "learners"\.red: unknown key "trusts"; known keys: quorum, adopts$/
+    /^g\.json: "learners"\.red: unknown key "trusts"; known keys: quorum$/
   ],
   [
     "a quorum of strangers",
@@ -111,11 +112,19 @@ const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
   ],
   [
     "a learner that does not exist",
-    { learners: { red, blue: { ...blue, adopts: ["green"] } } },
-    /^g\.json: "learners"\.blue\.adopts: "green" is no learner; list some of "red", "blue"$/
+    { agree: [{ learners: ["green"], while: red.quorum }] },
+    /^g\.json: "agree"\[0\]\.learners: "green" is no learner; list some of "red", "blue"$/
   ],
-  ["a text for a list", { follows: "red" }, /^g\.json: "follows": "red" is no list; list some of/],
-  ["a learner twice", { follows: ["red", "red"] }, /"follows": a learner is listed twice; list it/],
+  [
+    "a text for a list",
+    { agree: [{ learners: "red" }] },
+    /\.learners: "red" is no list; list some of/
+  ],
+  [
+    "a learner twice",
+    { agree: [{ learners: ["red", "red"] }] },
+    /\.learners: a learner is listed twice; list it/
+  ],
   ["no agreement", { agree: undefined }, /^g\.json: "agree": it is missing; write \[\{ "learners"/],
   [
     "an agreement that is no list",

@@ -1,23 +1,15 @@
-import { expect, it } from "vitest"
+import { describe, expect, it } from "vitest"
 import type { Learners } from "../../../src/quorum/learners.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { trustIn, type Waiting } from "../../../src/testing/checkers/trust.ts"
 import { RED } from "../../support/learners.ts"
 
-const { named, agree } = RED.learners!
-const adopting = (...names: ReadonlyArray<string>): Learners["named"] => ({
-  red: { ...named["red"]!, adopts: names.includes("red") ? ["blue"] : [] },
-  blue: { ...named["blue"]!, adopts: names.includes("blue") ? ["red"] : [] }
-})
-const LOG: Waiting = { hasLog: true }
+const SEPARATE = RED.learners!
+const MERGED = { ...SEPARATE, agree: SEPARATE.agree.slice(-1) }
 
-/** Shows the nodes of each class, and "!" if nobody in it may wait for ever. */
-const classesOf = (
-  faulty: ReadonlyArray<number>,
-  { learners = {}, waiting = {} }: { learners?: Partial<Learners>; waiting?: Waiting } = {}
-) => {
-  const all = { named: adopting(), agree, follows: ["red", "blue"], ...learners }
-  const system = makeSystem(RED.members, "byzantine", 0, {}, all)
+/** Shows the nodes of each class, and "!" if all of its calls must be answered. */
+const classesOf = (learners: Learners, faulty: ReadonlyArray<number>, waiting: Waiting = {}) => {
+  const system = makeSystem(RED.members, "byzantine", 0, {}, learners)
   const { classes, classOf } = trustIn(system, new Set(faulty), waiting)
   return classes.map(({ learners, isServed }, at) => {
     const nodes = system.members.filter((node) => classOf(node) === at)
@@ -25,21 +17,27 @@ const classesOf = (
   })
 }
 
-it("requires progress of learners with different quorums, unless the run sets mayWait", () => {
-  expect(classesOf([], { waiting: LOG })).toEqual(["red blue: 1 2 3 4 5!"])
-  expect(classesOf([1, 5])).toEqual(["red blue: 2 3 4!"])
-  expect(classesOf([], { waiting: { mayWait: true } })).toEqual(["red blue: 1 2 3 4 5"])
-})
+describe("trustIn", () => {
+  it("requires progress from learners with different quorums, unless calls may wait", () => {
+    expect(classesOf(SEPARATE, [])).toEqual(["red blue: 1 2 3 4 5!"])
+    expect(classesOf(SEPARATE, [1, 5])).toEqual(["red blue: 2 3 4!"])
+    expect(classesOf(SEPARATE, [], { mayWait: true })).toEqual(["red blue: 1 2 3 4 5"])
+  })
 
-it("a faulty node in the middle separates the learners", () => {
-  expect(classesOf([2])).toEqual(["red: 1 3 4!", "blue: 5"])
-  expect(classesOf([2, 3])).toEqual([])
-  // The log waits for blue, too.
-  expect(classesOf([2], { waiting: LOG })).toEqual(["red: 1 3 4", "blue: 5"])
-})
+  it("separates the learners if a shared node is faulty", () => {
+    expect(classesOf(SEPARATE, [2])).toEqual(["red: 1 3 4!", "blue: 5"])
+    // Node 5 would install checkpoints of nodes 3 and 4, which keep the log of red.
+    expect(classesOf(SEPARATE, [2], { hasLog: true })).toEqual(["red: 1 3 4!", "blue: "])
+    expect(classesOf(SEPARATE, [2, 3])).toEqual([])
+  })
 
-it("a log that follows blue only has no decisions of red", () => {
-  const run = { learners: { follows: ["blue"] }, waiting: LOG }
-  expect(classesOf([1], run)).toEqual(["red blue: 2 3 4 5!"])
-  expect(classesOf([2], run)).toEqual(["blue: 5"])
+  it("compares all correct nodes of a merged group while any learner's assumptions hold", () => {
+    const agree = [
+      { learners: ["red"], while: { needed: 4, of: [1, 2, 3, 4] } },
+      { learners: ["blue"], while: { needed: 4, of: [2, 3, 4, 5] } }
+    ]
+    expect(classesOf({ ...SEPARATE, agree }, [1])).toEqual(["blue: 2 3 4 5!"])
+    expect(classesOf(MERGED, [1, 5])).toEqual(["red blue: 2 3 4!"])
+    expect(classesOf(MERGED, [2])).toEqual([])
+  })
 })

@@ -1,0 +1,100 @@
+/**
+ * Ballot changes. The leader rotates with every slot and every ballot, and a slot moves to a new
+ * ballot once a quorum has requested it. A node requests the next ballot after a timeout, or at
+ * once if the leader is known to lag, so that nodes that are down do not cost a timeout per slot.
+ *
+ * A slot has a limited number of ballots, which bounds its memory. Invariant: after the first
+ * rotation, every ballot change requires the timeout of a correct node. Because the timeouts grow
+ * exponentially, neither a Byzantine node nor a wrong suspicion can use up the ballots quickly.
+ */
+import { Ballot, type NodeId, type System } from "quorate"
+import { type Bits, bitsOf } from "./learnerGraph.ts"
+import { isLagging } from "./progress.ts"
+import { type Context, isDecided, type On, pendingSlot, type When } from "./state.ts"
+
+/** The maximum number of ballots in a slot. Their timeouts add up to ten days. */
+export const BALLOTS = 63
+/** The timeout of the first ballots of every slot. */
+const BALLOT_MS = 150
+/** The timeout doubles after this number of failed ballots. */
+const DOUBLES_AFTER = 3
+
+export const byBallot = {
+  lane: "slots",
+  index: (message: { slot: number }) => message.slot,
+  round: (message: { ballot: number }) => message.ballot
+} as const
+
+export const leaderOf = (slot: number, ballot: number, system: System): NodeId =>
+  Ballot.leaderOf(slot + ballot, system)
+
+/** Returns the ballot timeout in milliseconds after `failures` ballots of the slot have failed. */
+export const timeOf = (failures: number): number =>
+  BALLOT_MS * 2 ** Math.floor(failures / DOUBLES_AFTER)
+
+const isSkipped = ({ state, system }: Context, slot: number, ballot: number): boolean =>
+  ballot < system.size && isLagging(state, system.rank(leaderOf(slot, ballot, system)))
+
+/** Returns the ballots below `ballot` that were not skipped. */
+const failedBefore = (context: Context, slot: number, ballot: number): ReadonlyArray<number> =>
+  Array.from({ length: ballot }, (_, it) => it).filter((it) => !isSkipped(context, slot, it))
+
+/** Returns the nodes that had a chance to lead the slot before `ballot`. */
+export const failedLeaders = (context: Context, slot: number, ballot: number): Bits => {
+  const { system } = context
+  const failed = failedBefore(context, slot, ballot)
+  return bitsOf(failed.map((it) => system.rank(leaderOf(slot, it, system))))
+}
+
+/**
+ * Requests every ballot after `current`, up to the first one whose leader is not skipped. Nodes
+ * that disagree about which leaders lag therefore still agree on the lowest request.
+ */
+const requestAfter = (context: Context, slot: number, current: number) => {
+  const requests = []
+  for (let ballot = current + 1; ballot < BALLOTS; ballot++) {
+    requests.push(context.forward.turn({ slot, ballot }))
+    if (!isSkipped(context, slot, ballot)) break
+  }
+  return requests
+}
+
+/** Starts the ballot timer when the node begins to wait for another slot or ballot. */
+export const pace = (context: Context) => {
+  const { state, lanes, clock, set, arm } = context
+  const { waiting } = state
+  const slot = pendingSlot(context)
+  if (slot === undefined || slot > lanes.slots.last)
+    return waiting === undefined ? [] : [set.waiting(undefined)]
+  const ballot = state.open.get(slot)?.turn ?? 0
+  if (waiting?.slot === slot && waiting.ballot === ballot) return []
+  // A restarted node has no reason to expect the current ballot to succeed, so it waits briefly.
+  const failures = waiting === undefined ? 0 : failedBefore(context, slot, ballot).length
+  const timeoutMs = timeOf(failures)
+  return [
+    set.waiting({ slot, ballot, untilMs: clock.uptimeMs + timeoutMs }),
+    arm("turn", timeoutMs),
+    ...(isSkipped(context, slot, ballot) ? requestAfter(context, slot, ballot) : [])
+  ]
+}
+
+export const timedOut: When = (context) => {
+  const { waiting } = context.state
+  if (waiting === undefined || waiting.slot !== pendingSlot(context)) return []
+  return requestAfter(context, waiting.slot, waiting.ballot)
+}
+
+/** Joins a request of a correct node, so that a quorum enters each ballot together. */
+export const turn: On<"turn"> = {
+  ...byBallot,
+  valid: ({ message }) => message.ballot < BALLOTS,
+  each: ({ votes, index, round, state, system, store, forward, report }) => {
+    if (!votes.agreed(system.oneCorrect)) return []
+    if (isDecided(state, index) || round <= (state.open.get(index)?.turn ?? 0)) return []
+    const join = forward.turn(votes.message)
+    if (!votes.agreed(system.quorum)) return join
+    const peer = leaderOf(index, round - 1, system)
+    const detail = `slot ${index} is leaving ballot ${round - 1} (leader: node ${peer})`
+    return [join, store.turned(votes.message), report("ballot change", detail, { peer })]
+  }
+}

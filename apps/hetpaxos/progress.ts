@@ -1,0 +1,76 @@
+/**
+ * Tracks how far each node and each learner has advanced, and reports slots that are blocked. A
+ * learner's applied index is the highest slot that one of its quorums has decided, which is as far
+ * as its clients can get results. Nodes announce their own progress, so these figures guide only
+ * timing and monitoring, never a decision.
+ */
+import type { NodeId, ReadOnly } from "quorate"
+import { namesIn } from "./describe.ts"
+import { type Bits, bitsOf, isAmong, type Sets } from "./learnerGraph.ts"
+import { votedValues } from "./slot.ts"
+import { type Context, pendingSlot, type State, type Volatile } from "./state.ts"
+
+type Known = ReadOnly<State & Volatile>
+
+/** A node lags if a quorum is more than this number of slots ahead of it. */
+const LAG_SLOTS = 2
+/** A slot is reported once it has been blocked from one audit to the next. */
+export const AUDIT_MS = 2_000
+
+/** Records that a node has decided a slot. */
+export const noteProgress = (
+  { state, system, set }: Pick<Context, "state" | "system" | "set">,
+  node: NodeId,
+  slot: number
+) => {
+  const rank = system.rank(node)
+  return slot > state.progress[rank]! ? [set.progress(state.progress.with(rank, slot))] : []
+}
+
+const nodesAt = ({ progress }: Known, slot: number): Bits =>
+  bitsOf(progress.flatMap((decided, rank) => (decided >= slot ? rank : [])))
+
+export const isLagging = (state: Known, rank: number): boolean =>
+  isAmong(
+    state.graph.quorums[state.learner]!,
+    nodesAt(state, state.progress[rank]! + LAG_SLOTS + 1)
+  )
+
+const indexOf = (state: Known, quorum: Sets): number =>
+  Math.max(...state.progress.filter((slot) => isAmong(quorum, nodesAt(state, slot))))
+
+/** Returns the applied index of each learner, by name. */
+export const learnerIndexes = ({ state }: { readonly state: Known }) =>
+  Object.fromEntries([...state.quorums].map(([name, quorum]) => [name, indexOf(state, quorum)]))
+
+/** Returns why this node has not decided the slot that it is waiting for. */
+const causeOf = ({ state, clock }: Context, slot: number): string => {
+  const { waiting } = state
+  if (waiting === undefined) return "no live quorum has confirmed the last checkpoint"
+  if (clock.uptimeMs > waiting.untilMs + AUDIT_MS / 2)
+    return `no live quorum has joined the request for ballot ${waiting.ballot + 1}`
+  const open = state.open.get(slot)
+  const values = open === undefined ? 0 : votedValues(open.slot).length
+  return values > 1
+    ? `conflicting votes for ${values} values after ${waiting.ballot} ballots`
+    : `${waiting.ballot} ballots have timed out`
+}
+
+/**
+ * Reports every learner that has not passed the slot that was due at the previous audit.
+ * @param due the slot that this node was waiting for at that time, or else its applied index
+ */
+export const audit = (context: Context, due = 0) => {
+  const { state, lanes, report, arm } = context
+  const pending = pendingSlot(context)
+  const blocked = Object.entries(learnerIndexes(context)).flatMap(([learner, index]) => {
+    if (index >= due) return []
+    if (due === pending) return `learner "${learner}" at slot ${due}: ${causeOf(context, due)}`
+    if (index >= lanes.slots.applied) return []
+    const nodes = namesIn(state.graph, nodesAt(state, index + 1))
+    const cause = `no live quorum, only {${nodes}} have applied it`
+    return `learner "${learner}" at slot ${index + 1}: ${cause}`
+  })
+  const again = arm("audit", AUDIT_MS, pending ?? lanes.slots.applied)
+  return blocked.length === 0 ? again : [report("slot blocked", blocked.join("; ")), again]
+}
