@@ -281,8 +281,20 @@ const dueMs = ({ atMs }: NodeState, { deadlineMs }: Request): number =>
 const runEntry = (state: NodeState, call: CallState, instance: Instance | undefined): void => {
   const { method } = call
   call.refused = false
-  invoke(state, { method, instance, call }, callContext(call), actOrWait)
+  const answer = answerFromState(state, call)
+  if (answer === undefined) invoke(state, { method, instance, call }, callContext(call), actOrWait)
+  else answerCall(state, { session: call.session.key, index: call.index }, answer, "decided")
 }
+
+/**
+ * Returns the result of a call that was executed in a snapshot that this node has installed. The
+ * client of a Byzantine group may need this node's reply. The other nodes have already answered, so
+ * they would not help to order the call again.
+ */
+const answerFromState = (state: NodeState, { method, session, index }: CallState) =>
+  state.system.model === "byzantine" && method.call === "multiparty"
+    ? state.applications.get(method.protocol.id)?.ran.answer({ session: session.key, index })
+    : undefined
 
 export const takeOneWay = (state: NodeState, oneWay: OneWay, client = ""): void => {
   const { method: id, body, forged } = oneWay
