@@ -79,7 +79,7 @@ describe("P8", () => {
           looked++
           return outputs
         })(it, 1)
-      for (let seed = 1; seed <= seedsOf(4); seed++) {
+      for (let seed = 1; seed <= seedsOf(8); seed++) {
         const run = simulate({ ...RUN, seed, limits: tight, decorate: { engine } })
         expect(run.failure, `seed ${seed}`).toBeUndefined()
       }
