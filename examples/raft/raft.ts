@@ -111,7 +111,8 @@ export const RaftNode = Raft.protocol(
     }
   },
   {
-    add: ({ state, refuse, wait }) => (state.role === LEADER ? wait : refuse.overloaded()),
+    // Every node keeps the call open, so a new leader need not wait for the client to retry.
+    add: ({ wait }) => wait,
     requestVote: {
       ...terms,
       each: [
