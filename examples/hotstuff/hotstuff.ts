@@ -26,6 +26,8 @@ import {
 const BATCH = 256
 /** Heights that are open at once. Nodes take a checkpoint after each half of them. */
 const WINDOW = 128
+/** The base interval at which a node checks that the leader is serving its calls. */
+const LOOK_MS = 1000
 
 interface State {
   view: number
@@ -80,10 +82,17 @@ const provenBy = (certificate: Proof.Certificate | undefined, system: System) =>
 
 /** updateQCHigh */
 const raise = (
-  { state, store }: Moves<"state" | "store">,
+  { state, store, arm }: Moves<"state" | "store" | "arm">,
   chain: Chain,
   certificate: Proof.Certificate | undefined
-) => (isAbove(topOf(chain), topOf(state.high.chain!)) ? [store.high({ chain, certificate })] : [])
+) => {
+  const [top, before] = [topOf(chain), topOf(state.high.chain!)]
+  if (!isAbove(top, before)) return []
+  const stored = store.high({ chain, certificate })
+  // The first certified block of the view ends the backoff, including that of the running timer.
+  const endsBackoff = before.view < state.view && top.view >= state.view
+  return endsBackoff ? [stored, arm("look", LOOK_MS, NOTHING)] : [stored]
+}
 
 /** update: b'' is proven, so the node locks b'. It decides b if all three are of one view. */
 const update = (
@@ -104,7 +113,7 @@ const ask = ({ state, set, forward }: Moves<"state" | "set" | "forward">, view: 
 
 /** A leader has twice as long as the one before, until a block of its view is proven. */
 const lookMs = (view: number, { high }: Pick<State, "high">) =>
-  1000 * 2 ** Math.min(6, view - topOf(high.chain!).view)
+  LOOK_MS * 2 ** Math.max(0, Math.min(6, view - topOf(high.chain!).view))
 /** What a node saw when it looked last. */
 interface Seen {
   readonly applied: number
