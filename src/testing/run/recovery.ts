@@ -6,7 +6,7 @@
  * timeout that has grown and never shrinks. This check begins when they have passed, in four steps:
  * 1. It builds the history that such bugs need and that a few seconds of random faults rarely
  *    produce: repeated leader failures, a long period of slow links, and a restart of all nodes.
- * 2. It waits for one answer, and then keeps the group stable, with or without traffic.
+ * 2. It waits for one answer and for all links, and then keeps the group stable, idle or busy.
  * 3. It crashes the leader.
  * 4. It measures how long a client waits, and then restarts the crashed node.
  *
@@ -18,6 +18,7 @@
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Prng } from "../../base/prng.ts"
+import type { Endpoint } from "../network/simNetwork.ts"
 import type { SimEpoch, SimHost } from "../node/simHost.ts"
 
 /** How quickly a protocol promises to replace a failed leader. */
@@ -61,6 +62,8 @@ export interface RecoveryCheckOptions {
   readonly tolerates: (node: NodeId) => boolean
   /** The kinds of faults that the history may contain. */
   readonly allows: { readonly crash: boolean; readonly delay: boolean }
+  /** The endpoint of the client that makes the calls. */
+  readonly client: Endpoint
   /** Makes one call, and retries it until it is answered. */
   readonly call: (answered: () => void) => void
 }
@@ -69,6 +72,7 @@ export interface RecoveryCheckOptions {
 export const TIMELY_MS = 5
 /** A call that takes this much longer than the bound counts as never answered. */
 const STALLED_MS = 120_000
+const POLL_MS = 100
 /** The numbers of consecutive leader failures from which a history is drawn. */
 const LEADER_FAILURES = [0, 0, 1, 3, 6]
 /** A period of slow links lasts for this many message delays. */
@@ -115,6 +119,11 @@ export class RecoveryCheck {
     if (allows.crash && random.chance(500)) yield* this.restartAll()
     if (!(yield* this.request(STALLED_MS)))
       return this.fail(`no call was answered within ${STALLED_MS} ms of the last fault`)
+    // Links redial with a backoff of their own, which the simulator bounds separately.
+    for (let waitedMs = 0; !this.isConnected(); waitedMs += POLL_MS) {
+      if (waitedMs > STALLED_MS) return this.fail("the correct nodes did not reconnect")
+      yield* this.sleep(POLL_MS)
+    }
     yield* this.stayStable()
     yield* this.measure()
     for (const host of this.options.hosts) host.boot()
@@ -195,7 +204,7 @@ export class RecoveryCheck {
       const { timeoutMs } = this.options.bound
       return this.fail(
         `a call ${isAnswered ? "took" : "had no answer after"} ${tookMs} ms when ` +
-          `${node === leader ? "the leader, " : ""}node ${node} crashed; ` +
+          `${node === leader ? `the leader, node ${node},` : `node ${node}`} crashed; ` +
           `the bound is ${boundMs} ms (${boundMs / timeoutMs} × ${timeoutMs} ms)`
       )
     }
@@ -216,6 +225,13 @@ export class RecoveryCheck {
       .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.leader || [])
     const votes = (node: NodeId): number => reported.filter((it) => it === node).length
     return reported.toSorted((a, b) => votes(b) - votes(a))[0]
+  }
+
+  /** Returns true if the client and all correct nodes have links to each other. */
+  private isConnected(): boolean {
+    const { epoch, faulty, client } = this.options
+    const ends = [client, ...epoch.plan.system.members.filter((node) => !faulty.includes(node))]
+    return ends.every((a) => ends.every((b) => a === b || epoch.world.network.isUp(a, b)))
   }
 
   private crash(node: NodeId, downMs: number): void {

@@ -483,6 +483,7 @@ class Run {
       faulty,
       tolerates: (node) => this.tolerates(system, new Set([...faulty, node]), endpoint),
       allows: { crash: crash && durable && allows("crash"), delay: allows("delay") },
+      client: endpoint,
       call: connectProbe(request, {
         endpoint,
         epochs: this.seenBy(endpoint),
