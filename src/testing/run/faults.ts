@@ -225,7 +225,7 @@ const BACK_MS = 2500
 /** With the most delays, about half of the links among five nodes are slow at once. */
 const DELAYS_PER_NODE_MAX = 16
 
-/** A node that was restored from an older disk is back on its newest disk this long after faults. */
+/** This long after the faults, a node that ran on an older disk is back on its newest disk. */
 export const RESTORED_MS = HEALED_MS + BACK_MS + 100
 
 type Faults = typeof FAULTS

@@ -32,7 +32,7 @@ export interface RecoveryBound {
    */
   readonly multiple: number | ((group: { nodes: number; faulty: number }) => number)
   /**
-   * The minimum length of the stable period, in milliseconds. The protocol must undo its backoff within
+   * The minimum stable period, in milliseconds. The protocol must undo its backoff within
    * this time, even if no client calls it.
    * @defaultValue 10 base timeouts
    */
