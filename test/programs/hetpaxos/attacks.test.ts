@@ -46,7 +46,7 @@ const proposalOf = (requests: ReadonlyArray<ReturnType<typeof signed>>) => {
 
 class Group extends Nodes {
   /** Which messages arrive. Default: those of correct nodes. */
-  passes = (from: number, _: PeerMessage): boolean => from !== FAULTY
+  passes: (from: number, message: PeerMessage, to: number) => boolean = (from) => from !== FAULTY
   private sent = 0
 
   constructor() {
@@ -63,7 +63,7 @@ class Group extends Nodes {
   deliver(): void {
     this.settle((from, to, message) => {
       // What is lost leaves a message without effect in its place.
-      if (!this.passes(from, message))
+      if (!this.passes(from, message, to))
         this.queues.get(`${from}>${to}`)![0] = { kind: "progress", received: 0, finished: 0 }
       return true
     })
@@ -168,6 +168,20 @@ it("skips an unresponsive leader without waiting for the ballot timeout", () => 
   for (let index = 1; index <= 4; index++) group.append(index, 500)
   // The node would lead two of these slots. The timeout is three times as long as this wait.
   for (let index = 5; index <= 12; index++) expect(group.append(index, 50)).toEqual([1, 3, 4])
+})
+
+it("answers a retried call from a checkpoint that it has fetched", () => {
+  const group = new Group()
+  const checkpoint = methodId(`${PROTOCOL}/Checkpoint`)
+  // Node 4 receives only checkpoints, and the first one is due after slot 16.
+  group.passes = (from, message, to) =>
+    message.kind !== "phase" || message.method === checkpoint || (from !== 4 && to !== 4)
+  for (let index = 1; index <= 16; index++) expect(group.append(index, 300)).toEqual([1, 2, 3])
+  const outputs = group.outputs.map(({ output }) => output)
+  const { protocol, digest } = outputs.find((output) => output.kind === "fetch")!
+  const { blob } = outputs.find((output) => output.kind === "offer")!
+  group.input(4, { kind: "fetched", protocol, digest, result: blob.bytes })
+  expect(group.append(16, 50)).toEqual([1, 2, 3, 4])
 })
 
 it("keeps ballots and message positions for a slot that is undecided for a week", () => {
