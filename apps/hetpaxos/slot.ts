@@ -84,12 +84,25 @@ export const followersOf = ({ promised }: ReadOnly<Slot>, ballot: Ballot): Bits 
     0
   )
 
+/** Returns the first message that knows the highest vote for a learner, unless there is no vote. */
+const bestInformed = (nodes: ReadonlyArray<Node>, learner: number): Node | undefined => {
+  let best: { readonly node: Node; readonly ballot: Ballot } | undefined
+  for (const node of nodes) {
+    const ballot = node.highest[learner]!.first?.ballot
+    if (ballot !== undefined && (best === undefined || isAbove(ballot, best.ballot)))
+      best = { node, ballot }
+  }
+  return best?.node
+}
+
 /**
- * A message names nothing that knows a higher ballot: it would belong to that ballot. It names the
- * latest messages of each acceptor. So a Byzantine one that sends many hides no others.
+ * A message references nothing that knows a higher ballot, because it would then belong to that
+ * ballot. It references only the latest messages of each acceptor, so that a Byzantine acceptor
+ * cannot crowd out the others. It also references the highest vote: leaders repeat that vote's
+ * value, and acceptors that voted for another value can follow only once a quorum knows the vote.
  */
 const draft = (
-  { self, recent }: ReadOnly<Slot>,
+  { self, recent, decided }: ReadOnly<Slot>,
   isNamed: (ballot: Ballot) => boolean,
   answers?: Ballot
 ): Draft => {
@@ -99,7 +112,9 @@ const draft = (
     counts[author] = (counts[author] ?? 0) + 1
     return counts[author] <= NAMED_MAX
   })
-  return { author: self, refs: named.map(({ name }) => name), answers }
+  const informed = decided.flatMap((_, l) => bestInformed([...named, ...known], l) ?? [])
+  const refs = new Set([...named, ...informed].map(({ name }) => name))
+  return { author: self, refs: [...refs], answers }
 }
 
 /**

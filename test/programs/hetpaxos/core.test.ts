@@ -132,6 +132,38 @@ it("a Byzantine acceptor that promises many times keeps no other one from voting
   expect(first!.messages).toHaveLength(4)
 })
 
+it("a Byzantine acceptor cannot stall a slot by hiding its vote behind later messages", () => {
+  const graph = graphOf(one)
+  const correct = [0, 1, 2].map((rank) => new Acceptor(graph, rank))
+  const [first, second, third] = correct
+  const byzantine = new Acceptor(graph, 3)
+  const voteFor = (voter: Acceptor, ballot: Ballot) => {
+    for (const acceptor of [voter, second!, third!]) acceptor.promise(ballot)
+    for (const other of [second!, third!]) voter.hear(other)
+    voter.vote()
+  }
+  voteFor(first!, { number: 0, value: "v" })
+  const answers = { number: 1, value: "w" }
+  voteFor(byzantine, answers)
+  // Leaders now repeat "w", which the first acceptor supports only once its own vote is buried.
+  for (const acceptor of correct) {
+    acceptor.hear(byzantine)
+    for (let i = 0; i < 124; i++)
+      add(graph, acceptor.slot, { name: `fork ${i}`, author: 3, refs: [], answers })
+  }
+  const exchange = () => {
+    for (const to of correct) for (const from of correct) to.hear(from)
+  }
+  for (const number of [2, 3, 4]) {
+    const value = valueToRepeat(second!.slot, number)!
+    for (const acceptor of correct) acceptor.promise({ number, value })
+    exchange()
+    for (const acceptor of correct) acceptor.vote()
+    exchange()
+  }
+  expect(correct.map(({ slot }) => slot.decided[0]?.value)).toEqual(["w", "w", "w"])
+})
+
 /** Acceptors with random messages, of which some are Byzantine. */
 const play = (graph: LearnerGraph, seed: number) => {
   const prng = new Prng(seed)
