@@ -1,7 +1,9 @@
 /** Discovery with real nodes on the loopback interface, and fake sources of addresses. */
+import { createSocket } from "node:dgram"
 import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { Context, Effect, Exit, Layer, Scope } from "effect"
+import multicastDns from "multicast-dns"
 import { Group, type GroupConfig } from "quorate"
 import { paxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
@@ -16,6 +18,7 @@ import { LIMITS } from "../../src/base/limits.ts"
 import { Carrier, type FetchCall } from "../../src/runtime/carrier/Carrier.ts"
 import {
   announcementsIn,
+  limitPackets,
   responseOf
 } from "../../src/runtime/platform-node/discovery/mdnsRecords.ts"
 import { HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
@@ -183,6 +186,16 @@ describe("a carrier with discovery", () => {
     expect(await ended).toBe(`the node has moved to ${moved.listen}`)
   })
 
+  it.each(["a%b:1", "a<b:1", "1.2.3.4.5:1", "[1]:1", "a#\0:1"])(
+    "ignores the reported address %j, which cannot be dialed",
+    async (address) => {
+      const open: NodeGroup.Discovery["open"] = ({ listed }) =>
+        Effect.succeed({ lookup: () => listed(address) })
+      const { file } = makeGroup({ discovery: { open }, publish: ignore })
+      await expect(run(NodeGroup.layerFile(file, { discovery: { open } }))).resolves.toBeDefined()
+    }
+  )
+
   it("does not dial a member that it has not found, and says why", async () => {
     const { dial } = await setup()
     expect(await dial()).toMatch(/^address not discovered yet/)
@@ -221,6 +234,26 @@ describe("mDNS records", () => {
   it.each(["10.0.0.1:7001", "node.example.org:7001"])("carry an announcement of %s", (address) => {
     const announcement = { address, key, signature }
     expect(announcementsIn(responseOf(announcement))).toEqual([announcement])
+  })
+
+  it("are not decoded if their packet is larger than any announcement", async () => {
+    const socket = createSocket("udp4")
+    const mdns = multicastDns({ socket, port: 0, multicast: false })
+    onTestFinished(() => new Promise<void>((resolve) => mdns.destroy(resolve)))
+    limitPackets(socket)
+    await new Promise<void>((resolve) => socket.bind(0, "127.0.0.1", resolve))
+    const firstDecoded = new Promise<multicastDns.ResponsePacket>((resolve, reject) => {
+      mdns.once("response", resolve).once("warning", reject)
+    })
+    const to = socket.address()
+    const record = (data: Array<string>) => ({ type: "TXT" as const, name: "a", data })
+    socket.send(new Uint8Array(12).fill(0xff), to.port, to.address)
+    socket.send(new Uint8Array(1), to.port, to.address)
+    mdns.respond({ answers: Array.from({ length: 17 }, () => record([])) }, to)
+    mdns.respond({ answers: [record(Array.from({ length: 5 }, () => "x".repeat(255)))] }, to)
+    const longest = { address: `${"label.".repeat(39)}example:65535`, key, signature }
+    mdns.respond(responseOf(longest), to)
+    expect(announcementsIn(await firstDecoded)).toEqual([longest])
   })
 
   it("are skipped if they are malformed or belong to another service", () => {

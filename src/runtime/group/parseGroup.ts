@@ -103,11 +103,14 @@ const isStrength = (value: unknown): value is LinkStrength =>
   value === "plaintext" || value === "encrypted"
 const isList = (value: unknown): value is ReadonlyArray<unknown> => Array.isArray(value)
 
-const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]+):([0-9]{1,5})$/
-/** True for `host:port` with a port from 1 to 65535. */
+const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[\w.-]+):([0-9]{1,5})$/
+/**
+ * Returns true for `host:port` with a valid host name or IP address, and a port from 1 to 65535.
+ * Node.js throws when it dials any other address, so check every address that comes from outside.
+ */
 export const isAddress = (value: unknown): value is string => {
   const port = typeof value === "string" ? Number(ADDRESS.exec(value)?.[2]) : 0
-  return port >= 1 && port <= 65_535
+  return port >= 1 && port <= 65_535 && URL.canParse(`http://${value}`)
 }
 
 const groupOf = (value: unknown, where: string): Parsed => {

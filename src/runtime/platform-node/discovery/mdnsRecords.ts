@@ -4,6 +4,7 @@
  * This file is separate so that the public declarations do not depend on the library's types.
  * @source RFC 6763
  */
+import type { Socket } from "node:dgram"
 import { isIPv4 } from "node:net"
 import type { ResponseOutgoingPacket, ResponsePacket } from "multicast-dns"
 import { bytesOfHex, hexOf } from "../../../base/bytes.ts"
@@ -14,6 +15,27 @@ import { hostAndPort } from "../http2/http2Sessions.ts"
 export const SERVICE = "_quorate._tcp.local"
 const TTL_SECONDS = 120
 const SIGNATURE_BYTES = 64
+const HEADER_BYTES = 12
+/** The offsets in a DNS header of the number of questions and the three numbers of records. */
+const COUNT_OFFSETS = [4, 6, 8, 10]
+const PACKET_BYTES_MAX = 1_024
+const PACKET_RECORDS_MAX = 16
+
+/**
+ * Hides packets that are larger than any announcement from the socket's current listeners.
+ *
+ * The library decodes every packet, and allocates as many records as the header claims. It also
+ * follows name compression pointers without a limit, so one packet of 64 KiB could block the event
+ * loop for seconds.
+ */
+export const limitPackets = (socket: Socket): void => {
+  const listeners = socket.listeners("message")
+  socket.removeAllListeners("message").on("message", (packet, from) => {
+    if (packet.length < HEADER_BYTES || packet.length > PACKET_BYTES_MAX) return
+    const records = COUNT_OFFSETS.reduce((sum, at) => sum + packet.readUInt16BE(at), 0)
+    if (records <= PACKET_RECORDS_MAX) for (const listener of listeners) listener(packet, from)
+  })
+}
 
 /** Encodes an announcement. Quorate reads only the TXT record; the others are for DNS-SD tools. */
 export const responseOf = ({ address, key, signature }: Announcement): ResponseOutgoingPacket => {

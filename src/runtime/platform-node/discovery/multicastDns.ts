@@ -5,12 +5,13 @@
  * keeps nothing that it receives, so a flood cannot make it grow.
  * @source RFC 6762 and RFC 6763
  */
+import { createSocket } from "node:dgram"
 import * as Effect from "effect/Effect"
 import { errorText } from "../../../base/errorText.ts"
 import type { Announcement } from "../../../link/addressBook.ts"
 import { groupInvalid } from "../../group/Errors.ts"
 import type { Discovery } from "./discovery.ts"
-import { announcementsIn, responseOf, SERVICE } from "./mdnsRecords.ts"
+import { announcementsIn, limitPackets, responseOf, SERVICE } from "./mdnsRecords.ts"
 
 /** The shortest interval between two responses of a node, however many queries arrive. */
 const RESPONSE_INTERVAL_MS = 250
@@ -64,7 +65,12 @@ const openSocket = Effect.gen(function* () {
   // Programs without discovery do not load the library.
   const library = yield* Effect.promise(() => import("multicast-dns"))
   const socket = yield* Effect.acquireRelease(
-    Effect.sync(() => library.default()),
+    Effect.sync(() => {
+      const udp = createSocket({ type: "udp4", reuseAddr: true })
+      const mdns = library.default({ socket: udp })
+      limitPackets(udp)
+      return mdns
+    }),
     (it) => Effect.callback<void>((resume) => it.destroy(() => resume(Effect.void)))
   )
   const remedy = "stop the program that holds UDP port 5353 exclusively"
