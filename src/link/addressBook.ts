@@ -136,7 +136,10 @@ export class AddressBook {
     this.options.probe(address, (key) => {
       const member = key && this.members.get(hexOf(key))
       const isProven = member !== undefined && member === (announcer ?? member)
-      probes.set(address, this.options.clock.nowMs() + (isProven ? RECHECK_MS : RETRY_MS))
+      // A Byzantine member can announce many aliases of another host. Frequent probes of them would
+      // use up the handshakes that the host allows this one, so they wait as long as a success.
+      const isSettled = isProven || (announcer !== undefined && key !== undefined)
+      probes.set(address, this.options.clock.nowMs() + (isSettled ? RECHECK_MS : RETRY_MS))
       if (isProven) this.onProven(member, address)
     })
   }

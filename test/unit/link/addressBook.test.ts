@@ -1,6 +1,7 @@
 /** The address book, against a fake network and a manual clock. */
 import { describe, expect, it } from "vitest"
 import { bigEndian, bytesEqual, hexOf, joinBytes } from "../../../src/base/bytes.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import {
   AddressBook,
@@ -165,6 +166,22 @@ describe("AddressBook under attack", () => {
     book.onAnnounced(announcement(1, "a:1"))
     settle()
     expect([1, 2].map(addressOf)).toEqual(["a:1", undefined])
+  })
+
+  it("does not let Byzantine members use up this host's handshakes at another member", () => {
+    const aliases = Array.from({ length: 100 }, (_, i) => `alias${i}:1`)
+    const { book, world, settle } = setup(Object.fromEntries(aliases.map((it) => [it, 1])))
+    // A PBFT group of 31 nodes tolerates 10 Byzantine members.
+    const byzantine = Array.from({ length: 10 }, (_, i) => i + 2)
+    for (const id of byzantine) book.track(keyOf(id))
+    const seconds = 30
+    let handshakes = 0
+    for (; world.nowMs < 1_000 * seconds; world.nowMs += 1_000) {
+      for (const id of byzantine) for (const it of aliases) book.onAnnounced(announcement(id, it))
+      handshakes += world.inFlight.length
+      settle()
+    }
+    expect(handshakes / seconds).toBeLessThan(LIMITS.handshakesPerSecond)
   })
 
   it("verifies a sample of a sustained flood, and still finds the member", () => {
