@@ -40,6 +40,25 @@ describe("retransmission to a peer", () => {
     expect(sent()).toBe(bounded + 1)
   })
 
+  it("does not hold back new messages once the peer's allowance is used up", () => {
+    const { nodes, sent, reports } = open()
+    nodes.call(1, rb(2))
+    nodes.input(1, { kind: "turnEnd" })
+    const [lane] = nodes.outputs.flatMap(({ output }) =>
+      output.kind === "send" && output.message.kind === "phase" ? [output.message.lane] : []
+    )
+    const message = { kind: "retransmitLane", lane: lane!, from: 1, to: 3 } as const
+    for (let i = 0; i < 100; i++) {
+      nodes.input(1, { kind: "message", from: 2, message })
+      nodes.input(1, { kind: "turnEnd" })
+    }
+    expect(reports()).toEqual([{ event: "peer throttled", peer: 2 }])
+    const before = sent()
+    nodes.call(1, rb(3))
+    nodes.input(1, { kind: "turnEnd" })
+    expect(sent()).toBe(before + 1)
+  })
+
   it("is never delayed for a peer that needs every message twice", () => {
     const { nodes, sent, reports } = open()
     for (let sequence = 2; sequence <= 101; sequence++) {
