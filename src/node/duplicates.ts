@@ -1,5 +1,5 @@
 /**
- * Tells a peer's duplicates from legitimate retransmission, before signatures are verified.
+ * Separates a peer's duplicates from legitimate retransmission, before signatures are verified.
  *
  * No rate separates a flood from a correct peer that is catching up, so this filter uses the rules
  * of the link instead. A correct peer sends its messages in passes: the stream that follows a
@@ -8,7 +8,9 @@
  * author) occurs twice.
  *
  * Invariant: the filter never flags a message from a correct peer. The simulator checks this in
- * every run. The filter may miss duplicates, because it remembers only a sample of the positions.
+ * every run. The filter flags every unrequested repeat of a sequence number. It can miss copies
+ * under fresh sequence numbers, because it remembers only recent positions and a sample of older
+ * ones, and a peer can compute which positions those are.
  */
 import type { NodeId } from "../base/NodeId.ts"
 import type { LaneKey } from "../messages/laneKey.ts"
@@ -17,8 +19,8 @@ import { NAME_BYTES } from "../messages/SignedMessage.ts"
 
 const SAMPLE_BITS = 8
 /**
- * Sample `i` is kept for `4 ** (i % LIFETIMES)` messages. The short-lived samples catch immediate
- * repeats, and the long-lived samples catch a replay of up to four million messages.
+ * Sample `i` is kept for `4 ** (i % LIFETIMES)` messages, so that the samples catch a replay of any
+ * length up to four million messages.
  */
 const LIFETIMES = 12
 
@@ -43,6 +45,8 @@ export class DuplicateFilter {
   /** The current passes, each with its last sequence number. */
   private readonly stream = { pass: 0, sequence: 0 }
   private readonly search = { pass: 0, sequence: Number.POSITIVE_INFINITY }
+  /** By the hash of a position: the latest message, and an older one that has not expired. */
+  private readonly recent = new Array<Sample | undefined>(2 ** SAMPLE_BITS)
   private readonly samples = new Array<Sample | undefined>(2 ** SAMPLE_BITS)
   private messages = 0
 
@@ -94,27 +98,29 @@ export class DuplicateFilter {
       search.pass = ++this.passes
     }
     current.sequence = message.sequence
-    return this.wasSampled(message, current.pass)
+    return this.wasSeen(message, current.pass)
   }
 
   /** Returns true if the position has occurred in this pass, under another sequence number. */
-  private wasSampled({ lane, index, method, round, author }: PhaseMessage, pass: number): boolean {
+  private wasSeen({ lane, index, method, round, author }: PhaseMessage, pass: number): boolean {
     const mixed = Math.imul(index, 31) + Math.imul(round, 8191) + lane.charCodeAt(lane.length - 1)
     const at = Math.imul(mixed ^ method, 0x9e3779b1) >>> (32 - SAMPLE_BITS)
     const now = ++this.messages
-    const sample = this.samples[at]
-    if (sample !== undefined && (sample.pass === pass || sample.pass === this.stream.pass)) {
-      const isSame =
-        sample.pass === pass &&
-        sample.index === index &&
-        sample.method === method &&
-        sample.round === round &&
-        sample.author === author &&
-        sample.lane === lane
-      if (isSame || now < sample.expires) return isSame
-    }
     const expires = now + (1 << (2 * (at % LIFETIMES)))
-    this.samples[at] = { lane, index, method, round, author, pass, expires }
+    const current = { lane, index, method, round, author, pass, expires }
+    const sample = this.samples[at]
+    if (isSame(this.recent[at], current) || isSame(sample, current)) return true
+    this.recent[at] = current
+    const isLive = sample?.pass === pass || sample?.pass === this.stream.pass
+    if (!isLive || now >= sample.expires) this.samples[at] = current
     return false
   }
 }
+
+const isSame = (a: Sample | undefined, b: Sample): boolean =>
+  a?.pass === b.pass &&
+  a.index === b.index &&
+  a.method === b.method &&
+  a.round === b.round &&
+  a.author === b.author &&
+  a.lane === b.lane

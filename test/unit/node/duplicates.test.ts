@@ -25,6 +25,15 @@ describe("DuplicateFilter", () => {
     expect(flagged(new DuplicateFilter(), ...copies)).toBeGreaterThan(2_000)
   })
 
+  it("flags a flood of any single message under fresh sequence numbers", () => {
+    const filter = new DuplicateFilter()
+    let sequence = 0
+    const send = (index: number) => vote(++sequence, index)
+    expect(flagged(filter, ...votes(5_000, send))).toBe(0)
+    for (let index = 1; index <= 100; index++)
+      expect(flagged(filter, ...votes(10, () => send(index)))).toBeGreaterThanOrEqual(9)
+  })
+
   it("flags a replay of a long history under fresh sequence numbers", () => {
     const filter = new DuplicateFilter()
     expect(flagged(filter, ...votes(20_000))).toBe(0)
