@@ -29,7 +29,7 @@ export interface PbftOptions {
   /**
    * The interval, in milliseconds, at which a replica checks for late calls and for missing state.
    * A replica starts a view change once a call has waited for two to three intervals. That timeout
-   * doubles with each view change, and is reset after eight intervals without a late call.
+   * doubles with each view change, and is reset at most 16 intervals after the last late call.
    *
    * @defaultValue 250
    */

@@ -21,7 +21,7 @@ export interface ViewTimer {
   readonly active: boolean
   /** How many times the base timeout is doubled. */
   readonly backoff: number
-  /** The primary owes the open calls up to this number; 0 if it owes none. */
+  /** The timer is running for the open calls up to this number; 0 if it is not running. */
   readonly lastCall: number
   /** The number of looks for which those calls have been waiting. */
   readonly waited: number
@@ -36,7 +36,7 @@ export interface Observation {
   readonly active: boolean
   /** The number of the oldest open call, if there is one. */
   readonly oldestCall: number | undefined
-  /** The last call that the primary owes from now on; 0 if it cannot be blamed for any delay. */
+  /** The last call that the primary must serve next; 0 if a delay would not be its fault. */
   readonly lastCall: number
 }
 

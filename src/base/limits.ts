@@ -360,17 +360,17 @@ export const LIMITS = {
    */
   faultsMax: 64,
   /**
-   * Duplicates that a node forgives a member; it forgets one each second. Retransmissions that the
-   * node has requested are not duplicates. Beyond the limit the member is throttled, and each
-   * duplicate is dropped and counts as a fault.
+   * The number of duplicates that a node tolerates from one member. The count drops by one each
+   * second, and requested retransmissions do not count. Beyond the limit the member is throttled,
+   * and each duplicate is dropped and counts as a fault.
    */
   duplicatesMax: 64,
   /**
-   * Bytes a second that a node retransmits to one member, after a burst. Each byte that the node
-   * sends for the first time allows four more. Beyond the limit retransmission waits.
+   * The bytes per second that a node retransmits to one member, after a burst. Each byte that the
+   * node sends for the first time allows four more. Beyond the limit, retransmissions are delayed.
    */
   retransmitBytesPerSecond: 1_048_576,
-  /** The burst of retransmissions, as a time at that rate: two full sent logs. */
+  /** The burst, as a time at `retransmitBytesPerSecond`. It covers about two full sent logs. */
   retransmitBurstMs: 128_000,
   /** A member is first kept out for so long, and then twice as long each time. */
   penaltyMsMin: 1_000,

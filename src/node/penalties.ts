@@ -130,7 +130,7 @@ export class Penalties {
       burstMs: limits.rateBurstMs
     }
     const faults = { messagesPerSecond: 1, bytesPerSecond: 1, burstMs: 1_000 * limits.faultsMax }
-    // A correct host redials at most twice in `redialMsMin`, and replaces a link at most once.
+    // Per `redialMsMin`, a correct host redials at most twice and replaces a link at most once.
     const reconnects = {
       messagesPerSecond: 3_000 / limits.redialMsMin,
       bytesPerSecond: 1,
