@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest"
 import type { Packet } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
+import { isBad } from "../../../src/link/link.ts"
 import { encodeFrame } from "../../../src/wire/frame.ts"
 import type { LinkStrength } from "../../../src/wire/linkHello.ts"
 import { accepting, dialing } from "../../support/handshakes.ts"
@@ -74,6 +75,17 @@ const same = (a: ReadonlyArray<Packet>, b: ReadonlyArray<Packet>): boolean =>
   a.length === b.length && a.every((packet, i) => packet === b[i])
 
 describe.each(["encrypted"] as const)("on %s links", (strength) => {
+  it.each([
+    ["altered", 100],
+    ["too_large", small.batchBytesMax + 1]
+  ])("an injected frame ends the link with %s, but is not the peer's fault", (code, length) => {
+    const [, b] = proven(strength)
+    const channel = b.channel!
+    b.core.receive({ frame: new Uint8Array(length), tag: new Uint8Array(16) })
+    expect(b.core.end?.goodbye?.code).toBe(code)
+    expect(isBad(channel, b.core.end!)).toBe(false)
+  })
+
   it("large and small messages arrive in order", () => {
     const [a, b] = proven(strength)
     for (let i = 1; i <= 20; i++) {
