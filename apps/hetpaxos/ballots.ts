@@ -3,16 +3,17 @@
  * ballot once a quorum has requested it. A node requests the next ballot after a timeout, or at
  * once if the leader is known to lag, so that nodes that are down do not cost a timeout per slot.
  *
- * A slot has a limited number of ballots, which bounds its memory. Invariant: after the first
- * rotation, every ballot change requires the timeout of a correct node. Because the timeouts grow
- * exponentially, neither a Byzantine node nor a wrong suspicion can use up the ballots quickly.
+ * A slot has a limited number of ballots, which bounds its memory. Invariant: in the second half of
+ * these ballots, every ballot change requires the full timeout of a correct node. Because the
+ * timeouts grow exponentially, Byzantine nodes, wrong suspicions and restarts cannot use up the
+ * ballots quickly.
  */
 import { Ballot, type NodeId, type System } from "quorate"
 import { type Bits, bitsOf } from "./learnerGraph.ts"
 import { isLagging } from "./progress.ts"
 import { type Context, isDecided, type On, pendingSlot, type When } from "./state.ts"
 
-/** The maximum number of ballots in a slot. Their timeouts add up to ten days. */
+/** The maximum number of ballots in a slot. Their timeouts add up to about ten days. */
 export const BALLOTS = 63
 /** The timeout of the first ballots of every slot. */
 const BALLOT_MS = 150
@@ -69,7 +70,9 @@ export const pace = (context: Context) => {
   const ballot = state.open.get(slot)?.turn ?? 0
   if (waiting?.slot === slot && waiting.ballot === ballot) return []
   // A restarted node has no reason to expect the current ballot to succeed, so it waits briefly.
-  const failures = waiting === undefined ? 0 : failedBefore(context, slot, ballot).length
+  // The later ballots are exempt, because a node in a crash loop would use up one per restart.
+  const isBrief = waiting === undefined && ballot < BALLOTS / 2
+  const failures = isBrief ? 0 : failedBefore(context, slot, ballot).length
   const timeoutMs = timeOf(failures)
   return [
     set.waiting({ slot, ballot, untilMs: clock.uptimeMs + timeoutMs }),

@@ -191,6 +191,29 @@ it("keeps ballots and message positions for a slot that is undecided for a week"
   expect(SPEC.stateful!.lanes!["slots"]!.rounds).toBeGreaterThan(2 * BALLOTS)
 })
 
+it("keeps half of a slot's ballots while nodes restart repeatedly", () => {
+  const group = new Group()
+  let requested = 0
+  // No ballot can succeed, because only requests for the next ballot arrive.
+  group.passes = (_, message) => {
+    if (message.kind !== "phase") return true
+    const isRequest = message.method === methodId(`${PROTOCOL}/Turn`)
+    if (isRequest) requested = Math.max(requested, message.round)
+    return isRequest
+  }
+  group.append(1, 500)
+  for (let restarts = 0; restarts < 36; restarts++) {
+    for (const id of [1, 3]) {
+      const peers = group.ids.filter((peer) => peer !== id)
+      for (const peer of peers) group.cut(id, peer)
+      group.boot(id)
+      for (const peer of peers) group.link(id, peer)
+    }
+    group.pass(200)
+  }
+  expect(requested).toBe(Math.ceil(BALLOTS / 2))
+})
+
 it("nodes that only another learner trusts cannot end ballots", () => {
   const [red, blue] = [some(2, "12"), some(2, "34")]
   const learners = graph({ red, blue }, agree("red", red), agree("blue", blue))
