@@ -1,8 +1,8 @@
 /**
  * Tracks how far each node and each learner has advanced, and reports slots that are blocked. A
- * learner's applied index is the highest slot that one of its quorums has decided, which is as far
- * as its clients can get results. Nodes announce their own progress, so these figures guide only
- * timing and monitoring, never a decision.
+ * learner's applied index is the highest slot that one of its quorums has decided. Nodes announce
+ * their own progress, and a Byzantine leader can get a later slot of the window decided early, so
+ * these figures guide only timing and monitoring, never a decision.
  */
 import type { NodeId, ReadOnly } from "quorate"
 import { namesIn } from "./describe.ts"

@@ -43,7 +43,7 @@ interface Member {
   readonly metrics?: string | undefined
 }
 
-/** Runs one node until it is told to stop. Warns of learners that can make the log wait. */
+/** Runs one node until it is shut down. Logs a warning for each learner that can stall. */
 export const serve = async ({ group, id, data, key, init, metrics }: Member): Promise<void> => {
   const graph = await readGraph(group, key)
   if (graph.allowStalls)

@@ -22,7 +22,7 @@ import { add, emptySlot, type Slot } from "./slot.ts"
 /** By name: messages as their authors signed them. */
 type Signed = Map<string, Proof.SignedMessage>
 
-/** A slot that some learner has not decided. */
+/** A slot that this node has not applied, or that some learner has not decided. */
 export interface Open {
   readonly slot: Slot
   readonly signed: Signed
@@ -111,7 +111,7 @@ export const volatile = ({ system }: { readonly system: System }): Volatile => (
   offered: undefined
 })
 
-/** Each function applies one record. The others replace the field of their name. */
+/** Each function applies one kind of record. Any other record replaces the field of its name. */
 export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   received: (state, signed) => receive(state, signed),
   turned: (state, { slot, ballot }) => void (openAt(state, slot).turn = ballot),

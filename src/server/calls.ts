@@ -287,9 +287,9 @@ const runEntry = (state: NodeState, call: CallState, instance: Instance | undefi
 }
 
 /**
- * Returns the result of a call that was executed in a snapshot that this node has installed. The
- * client of a Byzantine group may need this node's reply. The other nodes have already answered, so
- * they would not help to order the call again.
+ * Returns the result of a call that the replicated state has already executed, typically before a
+ * snapshot that this node installed. The client of a Byzantine group may need this node's reply.
+ * The other nodes have already answered, so they would not help to order the call again.
  */
 const answerFromState = (state: NodeState, { method, session, index }: CallState) =>
   state.system.model === "byzantine" && method.call === "multiparty"
