@@ -14,10 +14,12 @@ export const RECOVERY_BOUNDS = {
   // more per node before it. The stable period lets a lagging node ask twice for what it lacks.
   paxos: { timeoutMs: 100, multiple: ({ faulty }) => 1 + 6 + 2 * faulty + 1, stableMs: 2_500 },
   // One check notices the call, and a backup leaves the view 2 checks later. Each new primary gets
-  // twice as long. The backoff is reviewed every 8 checks, and is gone after two reviews.
+  // twice as long. The backoff is reviewed every 8 checks, and is gone after two reviews. A replica
+  // that has left the view alone cannot return to it, so it counts as one more faulty node.
   pbft: {
     timeoutMs: 250,
-    multiple: ({ faulty }) => sum(faulty, (view) => 1 + 2 * 2 ** view) + 1,
+    multiple: ({ faulty, leaderless }) =>
+      sum(faulty + Math.min(leaderless, 1), (view) => 1 + 2 * 2 ** view) + 1,
     stableMs: 4_000
   },
   // Each faulty leader costs one ballot, and the ballot timeout doubles after every third ballot.

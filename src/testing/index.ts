@@ -34,7 +34,7 @@ export { type CrashPoint, crashAt, crashPoints } from "./run/crashEverywhere.ts"
 export { FAULT_KINDS, faultText } from "./run/faults.ts"
 export { groupOptions } from "./run/groupFile.ts"
 export { recordRun } from "./run/recordRun.ts"
-export type { Recovery, RecoveryBound } from "./run/recovery.ts"
+export type { GroupAtFailure, Recovery, RecoveryBound } from "./run/recovery.ts"
 export { shrink } from "./run/shrink.ts"
 export { simulate } from "./run/simulate.ts"
 export type {

@@ -27,16 +27,25 @@ export interface RecoveryBound {
   readonly timeoutMs: number
   /**
    * The longest time that a call may take after the failure, in base timeouts. Messages and disk
-   * syncs then take up to 5 ms each, unless the run has `sites`. A function receives the number of
-   * members, and how many of them are faulty, including the crashed node.
+   * syncs then take up to 5 ms each, unless the run has `sites`.
    */
-  readonly multiple: number | ((group: { nodes: number; faulty: number }) => number)
+  readonly multiple: number | ((group: GroupAtFailure) => number)
   /**
    * The minimum stable period, in milliseconds. The protocol must undo its backoff within
    * this time, even if no client calls it.
    * @defaultValue 10 base timeouts
    */
   readonly stableMs?: number
+}
+
+/** The state of a group when its leader fails. */
+export interface GroupAtFailure {
+  /** The number of members. */
+  readonly nodes: number
+  /** The number of faulty members, including the crashed node. */
+  readonly faulty: number
+  /** The number of correct members whose `leader` hook reports no leader. */
+  readonly leaderless: number
 }
 
 /** The failover that a run measured. */
@@ -190,7 +199,8 @@ export class RecoveryCheck {
     const candidates = members.filter((node) => faulty.includes(node) || tolerates(node))
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
-    const boundMs = this.boundMs(new Set([...faulty, node]).size)
+    const leaderless = this.reportedLeaders().filter((it) => it === 0).length
+    const boundMs = this.boundMs(new Set([...faulty, node]).size, leaderless)
     // Without a stable leader, the crashed node's turn comes within one call per member.
     const calls = leader === undefined ? members.length : 1
     this.crash(node, calls * (boundMs + STALLED_MS))
@@ -210,19 +220,25 @@ export class RecoveryCheck {
     }
   }
 
-  private boundMs(faulty: number): number {
+  private boundMs(faulty: number, leaderless = 0): number {
     const { timeoutMs, multiple } = this.options.bound
     const nodes = this.options.epoch.plan.system.size
-    const timeouts = typeof multiple === "number" ? multiple : multiple({ nodes, faulty })
+    const group = { nodes, faulty, leaderless }
+    const timeouts = typeof multiple === "number" ? multiple : multiple(group)
     return Math.round(timeouts * timeoutMs)
   }
 
-  /** Returns the leader that most correct nodes report through the protocol's `leader` hook. */
-  private leader(): NodeId | undefined {
+  /** Returns the result of the `leader` hook at each running correct node; 0 means no leader. */
+  private reportedLeaders(): ReadonlyArray<NodeId> {
     const { hosts, epoch, faulty } = this.options
-    const reported = hosts
+    return hosts
       .filter(({ node }) => !faulty.includes(node))
-      .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.leader || [])
+      .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.leader ?? [])
+  }
+
+  /** Returns the leader that most correct nodes report. */
+  private leader(): NodeId | undefined {
+    const reported = this.reportedLeaders().filter((it) => it !== 0)
     const votes = (node: NodeId): number => reported.filter((it) => it === node).length
     return reported.toSorted((a, b) => votes(b) - votes(a))[0]
   }
