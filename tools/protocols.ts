@@ -208,7 +208,7 @@ export const RUNS: typeof PROTOCOLS = {
     recoveryBound: RECOVERY_BOUNDS.hotstuff,
     startsAtOne: true,
     model: "byzantine",
-    // A node that fell behind fetches the state at the next checkpoint.
+    // A node that fell behind installs a snapshot at the next checkpoint.
     promises: { totality: false, quorums: false },
     nodes: 4,
     calls: { submit: amounts },

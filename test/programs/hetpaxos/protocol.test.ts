@@ -1,6 +1,5 @@
-import { readFileSync } from "node:fs"
 import { it } from "@effect/vitest"
-import { Application, type GroupConfig } from "quorate"
+import { Application } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Simulation } from "quorate/testing"
 import { log } from "../../../apps/hetpaxos/log.ts"
@@ -20,18 +19,10 @@ it.effect("correct nodes have the same log, with one Byzantine node of four", ()
   ])
 )
 
-const payments: GroupConfig = JSON.parse(readFileSync("apps/hetpaxos/payments.json", "utf8"))
-
-it.effect("a bank and its customer have the same log, although both lie", () =>
+it.effect("the bank and the customer agree although their own nodes are Byzantine", () =>
   Simulation.check(
     hetpaxos(log),
-    {
-      ...options,
-      nodes: 5,
-      learners: payments.learners,
-      agree: payments.agree,
-      byzantine: [1, 5]
-    },
+    { ...options, group: "apps/hetpaxos/payments.json", byzantine: [1, 5] },
     (run) => run.agreement("submit", placeOf)
   )
 )

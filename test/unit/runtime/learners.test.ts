@@ -116,7 +116,7 @@ const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
     /^g\.json: "agree"\[0\]\.learners: "green" is no learner; list some of "red", "blue"$/
   ],
   [
-    "a text for a list",
+    "a string instead of a list",
     { agree: [{ learners: "red" }] },
     /\.learners: "red" is no list; list some of/
   ],
