@@ -28,7 +28,11 @@ describe("a fetch", () => {
   })
 
   it("asks for each chunk once if all peers answer", () => {
-    const { asks, core } = fetched([correct, correct, correct])
+    // With this timeout, no request is overdue.
+    const test = new FetchTest({ fetchTimeoutMs: 1_000 })
+    test.start(blob, test.peers(blob, [correct, correct, correct]))
+    test.run(5_000)
+    const { asks, core } = test
     const chunks = asks.filter(({ list }) => !list)
     expect(new Set(chunks.map(({ offset }) => offset)).size).toBe(chunks.length)
     expect(core.counters).toEqual({ chunks: 51, reused: 0, wrong: 0, slow: 0, late: 0 })
@@ -125,6 +129,17 @@ describe("a peer that is slow", () => {
     expect(other.asks.filter(({ peer, list }) => peer === 1 && !list).length).toBeLessThanOrEqual(
       TINY.fetchAsksMax + 2
     )
+  })
+
+  it.each<[string, Habit]>([
+    ["answers nothing", silent],
+    ["answers only the request for the list", (ask, given) => (ask.list ? given : undefined)]
+  ])("does not make the fetch wait for a timeout if it %s", (_, habit) => {
+    const small = blobWith(250)
+    const test = new FetchTest()
+    test.start(small, test.peers(small, [habit, correct]))
+    test.run(TINY.fetchTimeoutMs - 1)
+    expect(test.ended).toEqual([["a", small.bytes]])
   })
 
   it("is dropped after three timeouts, while there is another one", () => {
