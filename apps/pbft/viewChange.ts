@@ -66,13 +66,14 @@ export const look =
       say.arm("look", lookMs)
     ]
     if (isBehind) return state.lastApplied === applied ? [...steps, say.fetch(offered)] : steps
-    if (hasExpired(timer) || (active && pace.slow)) {
+    const primary = primaryOf(view, system)
+    const isLate = hasExpired(timer, say.isConnected(primary))
+    if (isLate || (active && pace.slow)) {
       const left = say.store.leftFor(view + 1)
-      const why = hasExpired(timer) ? "requests timed out" : "its throughput is too low"
+      const why = isLate ? "requests timed out" : "its throughput is too low"
       const reported = reportLeaving({ state, system, report }, view + 1, why)
       return [...steps, left, reported, say.forward.viewChange(shownFor(view + 1, state))]
     }
-    const primary = primaryOf(view, system)
     // Relays back off exponentially: they follow the first, second and fourth late look, and so on.
     if (!Number.isInteger(Math.log2(timer.waited)) || !active || primary === self) return steps
     const number = state.relayed + 1

@@ -70,8 +70,12 @@ export const advanceTimer = (before: ViewTimer, seen: Observation): ViewTimer =>
   )
 }
 
-export const hasExpired = ({ waited, backoff }: ViewTimer): boolean =>
-  waited >= BASE_LOOKS * 2 ** backoff
+/**
+ * The backoff gives a slow primary more time. A disconnected primary gets only the base timeout.
+ * This does not affect liveness, because correct replicas eventually stay connected.
+ */
+export const hasExpired = ({ waited, backoff }: ViewTimer, isPrimaryConnected = true): boolean =>
+  waited >= BASE_LOOKS * 2 ** (isPrimaryConnected ? backoff : 0)
 
 /** A primary has one full timeout to begin its view, and another to serve the first calls. */
 const inView = (timer: ViewTimer, { view, active }: Observation): ViewTimer => {

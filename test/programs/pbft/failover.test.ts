@@ -55,6 +55,22 @@ describe("PBFT after five view changes", () => {
     expect(failoverMs).toBeLessThan(1_000)
   })
 
+  it("replaces a crashed primary within a second while the timeout is still long", () => {
+    let failoverMs = Number.POSITIVE_INFINITY
+    const failure = afterViewChanges(({ nodes, world: { time } }) =>
+      Effect.gen(function* () {
+        const { primary } = yield* (yield* Pbft).status(3, {})
+        nodes[primary - 1]!.crash()
+        const crashedMs = time.nowMs
+        yield* put("x", "c")
+        failoverMs = time.nowMs - crashedMs
+        nodes[primary - 1]!.boot()
+      })
+    )
+    expect(failure).toBeUndefined()
+    expect(failoverMs).toBeLessThan(1_000)
+  })
+
   it("lets a replica fetch a checkpoint without waiting for the view-change timeout", () => {
     let applied = 0
     const slots = 4 * CHECKPOINT_EVERY
