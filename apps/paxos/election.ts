@@ -59,7 +59,8 @@ export const lagging: When<{ readonly lane: string }> = (context) => {
 export const look: When = (context) => {
   const { state, self, system, set, forward, arm, clock, wait } = context
   const { slots } = context.lanes
-  const moved = slots.applied > state.looked.applied || slots.fetching > 0
+  // A fetch can outlast its purpose by seconds, if the missing slots arrive in another way.
+  const moved = slots.applied > state.looked.applied || slots.fetching > slots.applied
   const idle = moved ? 0 : state.looked.idle + 1
   const nextMs = untilLook(context, LOOK_MS)
   const looked = [set.looked({ applied: slots.applied, idle }), arm("look", nextMs)]
@@ -72,8 +73,12 @@ export const look: When = (context) => {
       forward.accept({ ballot: state.promised, slot: state.next }),
       set.next(state.next + 1)
     ]
-  if (idle === 0 || idle % patience(self, system) !== 0) return looked
-  return [...looked, ...question(context)]
+  const period = patience(self, system)
+  // Another node may have noticed the last slot a few checks later, so a refusal is retried at
+  // once. Retries end after one period, because each one discards the answers still in flight.
+  const isRetry = state.looked.refused === true && period < idle && idle < 2 * period
+  const isDue = idle > 0 && idle % period === 0
+  return isDue || isRetry ? [...looked, ...question(context)] : looked
 }
 
 type Hook = Parameters<When>[0]
@@ -216,19 +221,24 @@ export const preVote: On<"preVote"> = {
       return index > lanes.slots.applied ? fetch({ index, digest, length, from: author }) : []
     }
     if (message.yields) return set.over(message.promised)
-    if (number !== state.asking || !message.silent || !votes.agreed(system.named("elect")))
-      return []
+    if (number !== state.asking) return []
+    if (!message.silent) return set.looked({ ...state.looked, refused: true })
+    if (!votes.agreed(system.named("elect"))) return []
     // Meanwhile the node may have promised to follow another one.
     if (!isSilent(state, system)) return []
     return prepareAfter(Math.max(...votes.matching.map(({ message: m }) => m.promised)), context)
   }
 }
 
-/** An answer to this node's question. */
+/**
+ * An answer to this node's question. The slot may be old, so it is no evidence of a live leader and
+ * does not reset the count of idle checks.
+ */
 export const chosen: On<"chosen"> = {
   ...slots,
-  each: ({ message, store, apply }) => [
+  each: ({ message, state: { looked }, store, set, apply }) => [
     store.accepted(message),
+    set.looked({ ...looked, applied: Math.max(looked.applied, message.slot) }),
     apply(Application.entriesOf(message.batch))
   ]
 }

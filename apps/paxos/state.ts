@@ -47,8 +47,8 @@ export interface Volatile {
   over: number
   /** See rest.ts. */
   busyMs: number
-  /** See election.ts. */
-  looked: { readonly applied: number; readonly idle: number }
+  /** See election.ts. `refused`: since that check, a node has refused this node's pre-vote. */
+  looked: { readonly applied: number; readonly idle: number; readonly refused?: boolean }
   /** The fields of operations that this node knows. */
   own: { readonly fields: ReadonlyArray<number> }
   /** The fields that other nodes lack. It has an entry only for nodes that lack some. */

@@ -1,5 +1,5 @@
 /** Who leads the key-value store, whatever connections fail. */
-import { expect, it } from "vitest"
+import { describe, expect, it } from "vitest"
 import { ask } from "../../../apps/paxos/election.ts"
 import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
 import { initial } from "../../../apps/paxos/state.ts"
@@ -37,6 +37,56 @@ it("another node leads less than a second after the leader has died", () => {
     group.back(dead)
     group.later(PATIENCE_MS)
   }
+})
+
+describe("the first candidate replaces a failed leader within a second", () => {
+  /** Returns a group that node 2 leads, so that node 1 is the first candidate. */
+  const ledByNode2 = (): PaxosGroup => {
+    const group = new PaxosGroup(3)
+    group.put(1)
+    group.lead(2)
+    group.put(1)
+    return group
+  }
+  const expectFailover = (group: PaxosGroup): void => {
+    group.away(2)
+    group.put(1, [1, 3])
+    const { length } = group.replies
+    group.later(900)
+    expect(leaderOf(group, 3)).toBe(1)
+    expect(group.replies.length, "the call is answered").toBeGreaterThan(length)
+  }
+
+  it("while it fetches a state that it no longer needs", () => {
+    const group = ledByNode2()
+    const [{ lane }] = (group.engines.get(1) as any).state.applications.values()
+    lane.fetching = { index: group.applied(1), digest: new Uint8Array(32), length: 1 }
+    expectFailover(group)
+  })
+
+  it("if it lacks the leader's last slots", () => {
+    const group = ledByNode2()
+    group.later(100)
+    group.lost.set(1, group.applied(1) + 3)
+    group.later(200)
+    group.put(1)
+    expectFailover(group)
+  })
+
+  it.each([0, 100, 200, 300, 400])(
+    "if a resting node notices the last slot late (+%i ms)",
+    (ms) => {
+      const group = ledByNode2()
+      // Only node 3 receives no calls, so it checks for progress every 500 ms.
+      group.later(3_000)
+      group.put(1, [1, 2])
+      group.later(3_000 + ms)
+      group.put(1, [1, 2])
+      group.away(2)
+      group.later(300)
+      expectFailover(group)
+    }
+  )
 })
 
 it("a group without calls decides fewer empty slots, and a call wakes it", () => {
