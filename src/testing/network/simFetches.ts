@@ -19,6 +19,7 @@ export class SimFetches {
   private readonly network: Pick<Network, "isUp">
   /** Servers by node. Twins are two servers of one node. */
   private readonly servers = new Map<NodeId, Map<object, ServeFetch>>()
+  private timelyMs: number | undefined
 
   constructor(time: VirtualTime, network: Pick<Network, "isUp">) {
     this.time = time
@@ -32,6 +33,11 @@ export class SimFetches {
 
   detach(node: NodeId, server: object): void {
     this.servers.get(node)?.delete(server)
+  }
+
+  /** From now on, a request or an answer takes at most this many milliseconds. */
+  limitDelay(ms: number): void {
+    this.timelyMs = ms
   }
 
   /** @param done at most once, and never within this call */
@@ -56,7 +62,8 @@ export class SimFetches {
 
   private after(random: Prng, then: () => void): void {
     const slow = random.chance(SLOW_PER_MILLE)
-    this.time.after(1 + random.below(slow ? SLOW_MS_MAX : DELAY_MS_MAX), then)
+    const delayMsMax = this.timelyMs ?? (slow ? SLOW_MS_MAX : DELAY_MS_MAX)
+    this.time.after(1 + random.below(delayMsMax), then)
   }
 }
 

@@ -6,7 +6,8 @@
  * timeout that has grown and never shrinks. This check begins when they have passed, in four steps:
  * 1. It builds the history that such bugs need and that a few seconds of random faults rarely
  *    produce: repeated leader failures, a long period of slow links, and a restart of all nodes.
- * 2. It waits for one answer and for all links, and then keeps the group stable, idle or busy.
+ * 2. It waits for one answer, all links and all state transfers, and then keeps the group stable,
+ *    idle or busy.
  * 3. It crashes the leader.
  * 4. It measures how long a client waits, and then restarts the crashed node.
  *
@@ -133,6 +134,11 @@ export class RecoveryCheck {
       if (waitedMs > STALLED_MS) return this.fail("the correct nodes did not reconnect")
       yield* this.sleep(POLL_MS)
     }
+    // A transfer whose source has crashed waits for `fetchTimeoutMs` before it retries.
+    for (let waitedMs = 0; this.awaitsTransfer(); waitedMs += POLL_MS) {
+      if (waitedMs > STALLED_MS) return this.fail("a state transfer did not end")
+      yield* this.sleep(POLL_MS)
+    }
     yield* this.stayStable()
     yield* this.measure()
     for (const host of this.options.hosts) host.boot()
@@ -248,6 +254,14 @@ export class RecoveryCheck {
     const { epoch, faulty, client } = this.options
     const ends = [client, ...epoch.plan.system.members.filter((node) => !faulty.includes(node))]
     return ends.every((a) => ends.every((b) => a === b || epoch.world.network.isUp(a, b)))
+  }
+
+  /** Returns true if a correct node is fetching a state that it needs. */
+  private awaitsTransfer(): boolean {
+    const { hosts, epoch, faulty } = this.options
+    return hosts
+      .filter(({ node }) => !faulty.includes(node))
+      .some(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.awaitsTransfer)
   }
 
   private crash(node: NodeId, downMs: number): void {

@@ -472,6 +472,7 @@ class Run {
     for (const timing of this.timings)
       Object.assign(timing, { delayMsMax: TIMELY_MS, slowPerMille: 0 })
     for (const host of hosts) host.each((node) => node.limitDiskLatency(TIMELY_MS))
+    epoch.world.fetches.limitDelay(TIMELY_MS)
     const allows = (kind: PlannedFault["kind"]): boolean =>
       typeof faults === "string" ? faults === "all" : faults[kind] !== false
     const request = choices.find(({ method }) => method.call === "multiparty")!
