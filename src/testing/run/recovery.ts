@@ -256,7 +256,7 @@ export class RecoveryCheck {
     return ends.every((a) => ends.every((b) => a === b || epoch.world.network.isUp(a, b)))
   }
 
-  /** Returns true if a correct node is fetching a state that it needs. */
+  /** Returns true if a correct node is fetching a snapshot that it needs. */
   private awaitsTransfer(): boolean {
     const { hosts, epoch, faulty } = this.options
     return hosts

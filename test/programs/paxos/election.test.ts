@@ -57,7 +57,7 @@ describe("the first candidate replaces a failed leader within a second", () => {
     expect(group.replies.length, "the call is answered").toBeGreaterThan(length)
   }
 
-  it("while it fetches a state that it no longer needs", () => {
+  it("while it fetches a snapshot that it no longer needs", () => {
     const group = ledByNode2()
     const [{ lane }] = (group.engines.get(1) as any).state.applications.values()
     lane.fetching = { index: group.applied(1), digest: new Uint8Array(32), length: 1 }
