@@ -13,7 +13,7 @@ import { History } from "quorate/testing"
 import { Prng } from "../../../src/base/prng.ts"
 import type { Network } from "../network.ts"
 import { Replica } from "../replica.ts"
-import { type Target, type Workload, WRITE } from "./targets.ts"
+import { type Status, type Target, type Workload, WRITE } from "./targets.ts"
 
 const QUORATE = fileURLToPath(new URL("../../../apps/quorate.ts", import.meta.url))
 /** A group that acknowledges no write for this long has stalled, and the run fails. */
@@ -118,9 +118,25 @@ export class Cluster {
 
   /** Returns the current leader, or `undefined` if the protocol has no stable leader. */
   async leader(): Promise<Replica | undefined> {
-    const query = this.target.leader?.(this.replicas.map(({ id }) => id))
-    const leader = query && (await this.clients[0]!.runtime.runPromise(query))
+    const byPrimary = Map.groupBy(await this.statuses(), ({ primary }) => primary)
+    const leader = [...byPrimary].sort(([, a], [, b]) => b.length - a.length)[0]?.[0]
     return this.replicas.find(({ id }) => id === leader)
+  }
+
+  /**
+   * Waits until every replica has applied what any replica had applied at the time of this call. A
+   * replica that is catching up cannot vote, so it uses up the fault budget until then.
+   * @throws Error if a replica does not catch up
+   */
+  async caughtUp(): Promise<void> {
+    const applied = async () => (await this.statuses()).map((status) => status.applied)
+    const target = Math.max(...(await applied()))
+    const deadlineMs = performance.now() + STALL_MS
+    while ((await applied()).some((index) => index < target)) {
+      if (performance.now() > deadlineMs)
+        throw new Error(`stalled: a replica has not applied slot ${target} in ${STALL_MS} ms`)
+      await sleep(10 * POLL_MS)
+    }
   }
 
   /** Returns the acknowledged writes of a learner, beginning at an index into the history. */
@@ -168,6 +184,13 @@ export class Cluster {
     await Promise.all(this.clients.map(({ runtime }) => runtime.dispose()))
     await Promise.allSettled(this.loops)
     await Promise.all(this.replicas.map((replica) => replica.kill()))
+  }
+
+  private async statuses(): Promise<ReadonlyArray<Status>> {
+    const { status } = this.target
+    if (status === undefined) return []
+    const { runtime } = this.clients[0]!
+    return Promise.all(this.replicas.map(({ id }) => runtime.runPromise(status(id))))
   }
 
   private get groupFile(): string {

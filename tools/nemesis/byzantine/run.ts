@@ -67,6 +67,7 @@ const injectFaults = async (
       const { variant, availableMs = beganMs, learners = cluster.learners } = injected
       const endedMs = performance.now()
       await cluster.progress()
+      await cluster.caughtUp()
       await sleep(random.below(BETWEEN_FAULTS_MS_MAX))
       const pauseOf = (learner: string): number =>
         longestPause(cluster, learner, learners.includes(learner) ? availableMs : endedMs)

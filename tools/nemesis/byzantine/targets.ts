@@ -23,12 +23,17 @@ export interface Target<Client = any> {
   readonly command: (groupFile: string, attack?: string) => ReadonlyArray<string>
   readonly attacks: ReadonlyArray<string>
   readonly client: Layer.Layer<Client, unknown, any>
-  /** Returns the node that the group currently depends on, if the protocol has a stable leader. */
-  readonly leader?: (members: ReadonlyArray<number>) => Effect.Effect<number, unknown, Client>
+  /** Returns a node's leader and applied index, if the protocol has a status call. */
+  readonly status?: (id: number) => Effect.Effect<Status, unknown, Client>
   /** Creates the workload of one run. */
   readonly workload: () => Workload<Client>
   /** Describes the first anomaly in a history, or returns `undefined` if the history is correct. */
   readonly findAnomaly: (history: ReadonlyArray<Operation>) => string | undefined
+}
+
+export interface Status {
+  readonly primary: number
+  readonly applied: number
 }
 
 export interface Workload<Client> {
@@ -67,15 +72,7 @@ const pbft: Target<Pbft> = {
   ],
   attacks: Object.keys(ATTACKS),
   client: Pbft.layer,
-  leader: (members) => {
-    const statusOf = (id: number) => Pbft.use((pbft) => pbft.status(id, {}, CALL))
-    return Effect.forEach(members, statusOf, { concurrency: "unbounded" }).pipe(
-      Effect.map((statuses) => {
-        const byPrimary = Map.groupBy(statuses, ({ primary }) => primary)
-        return [...byPrimary].sort(([, a], [, b]) => b.length - a.length)[0]![0]
-      })
-    )
-  },
+  status: (id) => Pbft.use((pbft) => pbft.status(id, {}, CALL)),
   workload: () => {
     const { submit, read } = pbftClientOf(store, CALL)
     const keys = new Set<string>()
