@@ -22,10 +22,17 @@ export const RECOVERY_BOUNDS = {
       sum(faulty + Math.min(leaderless, 1), (view) => 1 + 2 * 2 ** view) + 1,
     stableMs: 4_000
   },
-  // Each faulty leader costs one ballot, and the ballot timeout doubles after every third ballot.
+  // A crashed leader costs one ballot, and 20 steps of a message and a sync take 200 ms. Byzantine
+  // nodes add three terms. A hidden vote or message can fail three ballots of correct leaders, and
+  // the timeout doubles after every third ballot. Each running Byzantine node can fill one slot
+  // with an empty batch. A node that they left behind needs a state transfer: two catch-up checks
+  // of 150 ms, an overdue range of 250 ms and a tick of 50 ms.
   hetpaxos: {
     timeoutMs: 150,
-    multiple: ({ faulty }) => sum(faulty, (ballot) => 2 ** Math.floor(ballot / 3)) + 1
+    multiple: ({ faulty, alreadyFaulty }) => {
+      const slot = sum(faulty + 3, (ballot) => 2 ** Math.floor(ballot / 3))
+      return (alreadyFaulty === 0 ? 1 : faulty * slot + 4) + 4 / 3
+    }
   },
   // The only node with a complete log may have the longest election timeout, and may lose its first
   // election to a split vote.

@@ -45,6 +45,8 @@ export interface GroupAtFailure {
   readonly nodes: number
   /** The number of faulty members, including the crashed node. */
   readonly faulty: number
+  /** The number of members that were Byzantine or had lost their disk before the crash. */
+  readonly alreadyFaulty: number
   /** The number of correct members whose `leader` hook reports no leader. */
   readonly leaderless: number
 }
@@ -206,7 +208,7 @@ export class RecoveryCheck {
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
     const leaderless = this.reportedLeaders().filter((it) => it === 0).length
-    const boundMs = this.boundMs(new Set([...faulty, node]).size, leaderless)
+    const boundMs = this.boundMs(new Set([...faulty, node]).size, faulty.length, leaderless)
     // Without a stable leader, the crashed node's turn comes within one call per member.
     const calls = leader === undefined ? members.length : 1
     this.crash(node, calls * (boundMs + STALLED_MS))
@@ -226,10 +228,10 @@ export class RecoveryCheck {
     }
   }
 
-  private boundMs(faulty: number, leaderless = 0): number {
+  private boundMs(faulty: number, alreadyFaulty = 0, leaderless = 0): number {
     const { timeoutMs, multiple } = this.options.bound
     const nodes = this.options.epoch.plan.system.size
-    const group = { nodes, faulty, leaderless }
+    const group = { nodes, faulty, alreadyFaulty, leaderless }
     const timeouts = typeof multiple === "number" ? multiple : multiple(group)
     return Math.round(timeouts * timeoutMs)
   }
