@@ -1,7 +1,8 @@
 /**
  * Ballot changes. The leader rotates with every slot and every ballot, and a slot moves to a new
  * ballot once a quorum has requested it. A node requests the next ballot after a timeout, or at
- * once if the leader is known to lag, so that nodes that are down do not cost a timeout per slot.
+ * once if the leader is known to lag or proposes a call that the node refuses, so that such leaders
+ * do not cost a timeout in every slot that they lead.
  *
  * A slot has a limited number of ballots, which bounds its memory. Invariant: in the second half of
  * these ballots, every ballot change requires the full timeout of a correct node. Because the
@@ -58,6 +59,15 @@ const requestAfter = (context: Context, slot: number, current: number) => {
     if (!isSkipped(context, slot, ballot)) break
   }
   return requests
+}
+
+/**
+ * Requests the next ballot because this node refuses a call in the current proposal. A correct
+ * leader can hold such a call indefinitely, for example if only its clock accepts the session.
+ */
+export const refuseBallot = (context: Context, slot: number, ballot: number) => {
+  const isCurrent = slot === pendingSlot(context) && ballot === context.state.open.get(slot)?.turn
+  return isCurrent && ballot < context.system.size ? requestAfter(context, slot, ballot) : []
 }
 
 /** Starts the ballot timer when the node begins to wait for another slot or ballot. */

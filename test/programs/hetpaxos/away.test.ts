@@ -1,4 +1,5 @@
 import { expect, it } from "vitest"
+import { leaderOf, timeOf } from "../../../apps/hetpaxos/ballots.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { choicesOf, simulate } from "../../../src/testing/index.ts"
 import { RUNS } from "../../../tools/protocols.ts"
@@ -76,4 +77,39 @@ it("a node takes what a correct one has taken, although it has refused the clien
   })
   expect(failure).toBeUndefined()
   expect(answeredMs.filter((ms) => ms < 10_000).length).toBeGreaterThan(5)
+})
+
+it("replaces a leader without a timeout if the other nodes refuse a call in its batch", () => {
+  const { calls, ...run } = RUNS["hetpaxos"]!
+  let changes = 0
+  let longestWaitMs = 0
+  const { failure } = simulate({
+    ...run,
+    choices: choicesOf(run.spec, calls),
+    seed: 1,
+    faults: "none",
+    crash: false,
+    byzantine: 0,
+    clients: 1,
+    callsPerClient: 6,
+    decorate: {
+      spec: (spec, node) =>
+        wrapHandlers(spec, (handler) => (context: any) => {
+          const { state, system, clock } = context
+          const waiting = state?.waiting
+          if (node === 4 || waiting === undefined || context.calls === undefined)
+            return handler(context)
+          if (leaderOf(waiting.slot, waiting.ballot, system) !== 4) return handler(context)
+          longestWaitMs = Math.max(longestWaitMs, clock.uptimeMs - waiting.untilMs + timeOf(0))
+          const refusing = Object.assign(Object.create(context.calls), { knows: () => false })
+          return handler({ ...context, calls: refusing })
+        })
+    },
+    trace: (line) => {
+      if (line.includes("(leader: node 4)")) changes++
+    }
+  })
+  expect(failure).toBeUndefined()
+  expect(changes).toBeGreaterThan(0)
+  expect(longestWaitMs).toBeLessThan(timeOf(0))
 })
