@@ -61,7 +61,7 @@ describe("bounded recovery", () => {
     for (let seed = 3; seed <= 90 && failure === undefined; seed += 3)
       failure = simulate({ ...options, seed, decorate: { spec: restoringBackoff } }).failure
     expect(failure).toMatch(
-      /bounded recovery: a call took \d+ ms when the leader, node \d, crashed; the bound is 1000 ms/
+      /a call took \d+ ms when the leader, node \d, became unresponsive; the bound is 1000 ms/
     )
   })
 

@@ -8,7 +8,7 @@
  *    produce: repeated leader failures, a long period of slow links, and a restart of all nodes.
  * 2. It waits for one answer, all links and all state transfers, and then keeps the group stable,
  *    idle or busy.
- * 3. It crashes the leader.
+ * 3. It crashes the leader, or silences it without closing its connections.
  * 4. It measures how long a client waits, and then restarts the crashed node.
  *
  * Invariants:
@@ -211,7 +211,10 @@ export class RecoveryCheck {
     const boundMs = this.boundMs(new Set([...faulty, node]).size, faulty.length, leaderless)
     // Without a stable leader, the crashed node's turn comes within one call per member.
     const calls = leader === undefined ? members.length : 1
-    this.crash(node, calls * (boundMs + STALLED_MS))
+    // A closed connection lets a protocol skip its timeout, which would hide a backoff.
+    const isSilent = !faulty.includes(node) && random.chance(500)
+    if (isSilent) this.silence(node, calls * boundMs + 1)
+    else this.crash(node, calls * (boundMs + STALLED_MS))
     let tookMs = 0
     for (let i = 0; i < calls; i++) {
       const startMs = epoch.world.time.nowMs
@@ -222,7 +225,8 @@ export class RecoveryCheck {
       const { timeoutMs } = this.options.bound
       return this.fail(
         `a call ${isAnswered ? "took" : "had no answer after"} ${tookMs} ms when ` +
-          `${node === leader ? `the leader, node ${node},` : `node ${node}`} crashed; ` +
+          `${node === leader ? `the leader, node ${node},` : `node ${node}`} ` +
+          `${isSilent ? "became unresponsive" : "crashed"}; ` +
           `the bound is ${boundMs} ms (${boundMs / timeoutMs} × ${timeoutMs} ms)`
       )
     }
@@ -270,6 +274,16 @@ export class RecoveryCheck {
     const { hosts, epoch } = this.options
     epoch.world.happened("recovery check crashes", node, downMs)
     for (const host of hosts) if (host.node === node) host.restart(downMs)
+  }
+
+  /** Holds back everything that a node sends, as if its machine had frozen. */
+  private silence(node: NodeId, durationMs: number): void {
+    const { epoch, client } = this.options
+    const { network, time } = epoch.world
+    epoch.world.happened("recovery check silences", node, durationMs)
+    const delay = { delayMs: durationMs, untilMs: time.nowMs + durationMs }
+    for (const to of [client, ...epoch.plan.system.members])
+      if (to !== node) network.delay(node, to, delay)
   }
 
   private call(): void {

@@ -35,7 +35,7 @@ describe("PBFT after five view changes", () => {
     ["a restart of all replicas", true]
   ])("fails over within a second after %s", (_, restarts) => {
     let failoverMs = Number.POSITIVE_INFINITY
-    const failure = afterViewChanges(({ nodes, world: { time } }) =>
+    const failure = afterViewChanges(({ nodes, world: { time, network } }) =>
       Effect.gen(function* () {
         if (restarts) {
           for (const node of nodes) node.crash()
@@ -44,11 +44,12 @@ describe("PBFT after five view changes", () => {
         } else yield* afterMs(4_000, Effect.void)
         const { primary, view } = yield* (yield* Pbft).status(3, {})
         expect(view).toBe(LAST_VIEW)
-        nodes[primary - 1]!.crash()
-        const crashedMs = time.nowMs
+        // The primary stays connected, because a closed connection bypasses the backoff.
+        const silencedMs = time.nowMs
+        const delay = { delayMs: 5_000, untilMs: silencedMs + 5_000 }
+        for (const { node } of nodes) if (node !== primary) network.delay(primary, node, delay)
         yield* put("x", "c")
-        failoverMs = time.nowMs - crashedMs
-        nodes[primary - 1]!.boot()
+        failoverMs = time.nowMs - silencedMs
       })
     )
     expect(failure).toBeUndefined()
