@@ -50,9 +50,7 @@ describe("bounded recovery", () => {
         const { view, timer } = context.state
         restored ??= Math.min(view, 6)
         const backoff = Math.max(timer.backoff, restored)
-        const state = { ...context.state, timer: { ...timer, backoff } }
-        // The backoff applies only to a primary that still appears to be connected.
-        return run({ ...context, state, isConnected: () => true })
+        return run({ ...context, state: { ...context.state, timer: { ...timer, backoff } } })
       })
     }
     const options = { ...quiet("pbft"), faults: { diskLost: false }, crash: true }
