@@ -102,6 +102,7 @@ describe("a state that is fetched", () => {
     expect(second).toEqual({ ...first, from: [2] })
     offers(nodes, 1, { slot: 5, instead: { digest: new Uint8Array(32) } })
     expect(outputs(nodes, 3, "fetch")).toHaveLength(2)
+    expect(outputs(nodes, 3, "fetchWaiting")).toHaveLength(1)
     expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
   })
 

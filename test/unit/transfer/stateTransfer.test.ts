@@ -38,6 +38,22 @@ it("a fetch asks again when time has passed", () => {
   expect(inputs).toEqual([{ kind: "fetched", atMs, protocol, digest, result: blob.bytes }])
 })
 
+it.each([
+  ["no source has sent the chunk list for a second", false, 1_000],
+  ["no range has arrived for a full timeout", true, LIMITS.fetchTimeoutMs]
+])("a fetch yields to a waiting fetch once %s", (_, hasList, patienceMs) => {
+  const asks: Array<FetchAsk> = []
+  const { fetches: transfer, inputs, time } = make((ask) => asks.push(ask))
+  transfer.start(wanted)
+  if (hasList) transfer.answered(asks[0]!.id, { kind: "given", bytes: blob.list })
+  time.atMs += patienceMs - 1
+  transfer.failIfStuck(wanted.protocol)
+  expect(inputs).toEqual([])
+  time.atMs += 1
+  transfer.failIfStuck(wanted.protocol)
+  expect(inputs).toMatchObject([{ result: "no good answer for too long: node 2 was asked" }])
+})
+
 it("an offer that nobody fetches ends, once there is a newer one", () => {
   const { fetches: transfer, time } = make()
   transfer.offer(1, blob)
