@@ -197,7 +197,7 @@ describe("latest rounds", () => {
   it.each([
     [{ views: { window: 0, rounds: "latest" } }, "needs a window from 1 to 4096"],
     [{ views: {} }, "needs a window from 1 to 4096"],
-    [{ views: { window: 4, rounds: "last" } }, 'needs rounds from 1 to 64, or "latest"']
+    [{ views: { window: 4, rounds: "last" } }, 'needs rounds from 1 to 128, or "latest"']
   ])("a lane that cannot be is refused at the start: %j", (lanes, message) => {
     const stateful = { ...views.stateful!, lanes: { ...lanes, log: { window: 1 } } as never }
     expect(() => new Nodes({ ...views, stateful: stateful }, 3, "crash")).toThrow(message)

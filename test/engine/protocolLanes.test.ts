@@ -112,7 +112,7 @@ describe("protocol lanes", () => {
   it.each([
     ["slots", { window: 0 }, 'lane "slots" of ctr needs a window from 1 to 4096'],
     ["slots", { window: 5_000 }, 'lane "slots" of ctr needs a window from 1 to 4096'],
-    ["slots", { window: 4, rounds: 65 }, 'lane "slots" of ctr needs rounds from 1 to 64'],
+    ["slots", { window: 4, rounds: 129 }, 'lane "slots" of ctr needs rounds from 1 to 128'],
     ["No", { window: 4 }, 'lane "No" of ctr must match /^[a-z][a-zA-Z0-9]{0,19}$/']
   ])("a lane beyond the limits is refused at the start: %s %j", (name, lane, message) => {
     const stateful = { ...counter.stateful!, lanes: { [name]: lane } }

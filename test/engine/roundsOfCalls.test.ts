@@ -34,7 +34,7 @@ it.effect("a node sends one message in each round of a call, also after restarts
 )
 
 it.each([
-  [{ rounds: 65 }, "rb/ready needs rounds from 1 to 64"],
+  [{ rounds: 129 }, "rb/ready needs rounds from 1 to 128"],
   [
     { rounds: 2, lane: "slots", index: () => 1 },
     'keeps rounds of its own; declare them in lane "slots"'

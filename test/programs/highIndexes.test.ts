@@ -36,14 +36,14 @@ describe("simulation with highIndexes", () => {
     expect(Math.max(...applied)).toBeGreaterThan(2 ** bits)
   })
 
-  it("finds a call number that a record stores in 32 bits", () => {
+  it("finds a slot that a record stores in 32 bits", () => {
     const options = startingBelow(2 ** 32, "paxos")
     const stateful = options.spec.stateful!
     const { decode, encode } = stateful.record!
     const record: Codec = {
       decode,
       encode: (message: any) => {
-        if (message.record.value.lastCall >= 2 ** 32) throw new RangeError("invalid uint32")
+        if (message.record.value.slot >= 2 ** 32) throw new RangeError("invalid uint32")
         return encode(message)
       }
     }

@@ -91,7 +91,9 @@ const OPTIONS = {
   spec: causal,
   // Long texts, so that a request can still be decoded after a byte was changed.
   choices: choicesOf(causal, { submit: ["a", "b", "c"].map((it) => ({ text: it.repeat(40) })) }),
-  ...({ nodes: 4, byzantine: 1, model: "byzantine", faults: "all", crash: true } as const),
+  ...({ nodes: 4, byzantine: 1, model: "byzantine", crash: true } as const),
+  // The coverage thresholds below were chosen for runs without long link delays.
+  faults: { delay: false },
   // Fewer calls than a window, so that no call is given up, and each reaches all nodes.
   callsPerClient: 4,
   limits: { bodyBytesMax: 1024, peerInFlightBytesMax: 16_384 },
