@@ -308,8 +308,10 @@ it("warns of a view change by default, and counts it", async () => {
   const hear = ({ message }: Error) => void warnings.push(message)
   process.on("warning", hear)
   onTestFinished(() => void process.off("warning", hear))
+  // A service emits each distinct warning once, and earlier tests may have used `seats`.
+  const fresh = serviceWith((owner) => owner === undefined)
   // Node 1, the first primary, never starts.
-  const [node] = await Promise.all([start(2, seats, keys, port), start(3, seats), start(4, seats)])
+  const [node] = await Promise.all([start(2, fresh, keys, port), start(3, fresh), start(4, fresh)])
   await node.book({ seat: "1A", user: "ann" })
   await eventually(() =>
     assert.match(warnings.join("\n"), /^seats: view change: leaving view 0 \(primary: node 1\)/m)
