@@ -73,6 +73,7 @@ const explore = (checks: Checks, path: string): Effect.Effect<News> => {
 const withoutSearch = ({ random: check }: Checks): NonNullable<Checks["everyOrder"]> => {
   if (check === undefined) throw new Error("no test calls Simulation.check or Exhaustive.check")
   const [protocol, { nodes, calls = {}, clients = [], byzantine }] = check
+  if (nodes === undefined) throw new Error("cannot step through a group file: set `nodes` instead")
   const group = { nodes, calls, clients, ...(byzantine !== undefined && { byzantine: [nodes] }) }
   return [protocol, group, () => ({ holds: true })]
 }
