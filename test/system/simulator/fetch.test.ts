@@ -35,15 +35,14 @@ const LARGE: Group = {
 }
 
 /** Totals over all nodes and runs. */
-const counts = { fetched: 0, chunks: 0, reused: 0, wrong: 0, slow: 0 }
+const counts = { fetched: 0, chunks: 0, reused: 0, wrong: 0 }
 const count = (run: SimulationRun): void => {
   for (const { core } of run.nodes) {
     if (core === undefined) continue
-    const { chunks, reused, wrong, slow } = core.fetches.counters
+    const { chunks, reused, wrong } = core.fetches.counters
     counts.chunks += chunks
     counts.reused += reused
     counts.wrong += wrong
-    counts.slow += slow
     expect(core.fetches.size.offers).toBeLessThanOrEqual(2)
   }
 }
@@ -79,7 +78,7 @@ const changed = (answer: FetchAnswer): FetchAnswer =>
 
 afterEach(() => {
   vi.restoreAllMocks()
-  Object.assign(counts, { fetched: 0, chunks: 0, reused: 0, wrong: 0, slow: 0 })
+  Object.assign(counts, { fetched: 0, chunks: 0, reused: 0, wrong: 0 })
 })
 
 const SEEDS = seedsOf(2)
@@ -121,11 +120,10 @@ describe("a state of several messages", () => {
   })
 
   it("is fetched, though a member never answers", () => {
-    each(
-      () => undefined,
-      () => counts.slow > 0
-    )
-    expect(counts.slow).toBeGreaterThan(0)
+    let unanswered = 0
+    const hasFetched = (): boolean => unanswered > 0 && counts.chunks > 20
+    each(() => void unanswered++, hasFetched)
+    expect(hasFetched()).toBe(true)
   })
 
   it("is found to be wrong if nobody checks its chunks", () => {
