@@ -40,7 +40,7 @@ const noteOffer = (
   { state, lanes, set, arm }: Pick<Context, "state" | "lanes" | "set" | "arm">,
   offer: NonNullable<Volatile["offered"]>
 ) => {
-  // The timer runs while there is an offer. Rearming it each time could postpone it forever.
+  // Only the first offer arms the timer, because rearming it for each offer could starve it.
   if (state.offered === undefined)
     return [set.offered(offer), arm("catchUp", CATCH_UP_MS, lanes.slots.applied)]
   return offer.index < state.offered.index ? [] : [set.offered(offer)]

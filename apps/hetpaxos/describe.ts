@@ -1,4 +1,4 @@
-/** Describes a learner graph in plain English, including why a node rejects it. */
+/** Describes a learner graph for operators, including why a node rejects it. */
 import type { GroupProblem } from "quorate"
 import {
   areConnected,

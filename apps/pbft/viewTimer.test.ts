@@ -15,8 +15,13 @@ describe("the view-change timer", () => {
     [6, 128]
   ])("with backoff %i expires when a call has waited for %i looks", (backoff, looks) => {
     const waiting = advanced(startTimer(9, true, backoff), looks, 1)
-    expect(hasExpired(waiting)).toBe(false)
-    expect(hasExpired(advanced(waiting, 1, 1))).toBe(true)
+    expect(hasExpired(waiting, true)).toBe(false)
+    expect(hasExpired(advanced(waiting, 1, 1), true)).toBe(true)
+  })
+
+  it("expires after the base timeout if the primary is disconnected", () => {
+    expect(hasExpired(advanced(SLOWEST, 2, 1), false)).toBe(false)
+    expect(hasExpired(advanced(SLOWEST, 3, 1), false)).toBe(true)
   })
 
   it("doubles once when a replica skips many views, up to its limit", () => {

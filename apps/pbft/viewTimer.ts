@@ -7,7 +7,7 @@
  *
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
- * - The timeout never shrinks while the replica is waiting for a call or for a new view.
+ * - The backoff never shrinks while the replica is waiting for a call or for a new view.
  * - After {@link STABLE_LOOKS} looks in one view, the timeout depends only on how long calls waited
  *   during those looks. If none was late, or there were no calls, it returns to the base timeout.
  * - The timer is volatile, so a replica restarts with the base timeout.
@@ -74,7 +74,7 @@ export const advanceTimer = (before: ViewTimer, seen: Observation): ViewTimer =>
  * The backoff gives a slow primary more time. A disconnected primary gets only the base timeout.
  * This does not affect liveness, because correct replicas eventually stay connected.
  */
-export const hasExpired = ({ waited, backoff }: ViewTimer, isPrimaryConnected = true): boolean =>
+export const hasExpired = ({ waited, backoff }: ViewTimer, isPrimaryConnected: boolean): boolean =>
   waited >= BASE_LOOKS * 2 ** (isPrimaryConnected ? backoff : 0)
 
 /** A primary has one full timeout to begin its view, and another to serve the first calls. */

@@ -11,7 +11,7 @@
 import type { NodeId } from "../base/NodeId.ts"
 import { meeting, type QuorumRule } from "./quorumRule.ts"
 
-/** Limits the work of the searches that share it. Visiting one part of a rule costs 1. */
+/** A limit on the total work of one or more searches, counted in visited parts of rules. */
 export interface SearchBudget {
   left: number
 }

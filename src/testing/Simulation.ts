@@ -98,8 +98,8 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   readonly mayLag?: boolean
   /**
    * Checks bounded recovery at the end of each run: after more faults and a stable period, the
-   * group must survive a crash of its leader within this bound. The protocol's `leader` hook
-   * identifies the leader; without it, a random node crashes and a client makes one call per
+   * group must replace a crashed or silent leader within this bound. The protocol's `leader` hook
+   * identifies the leader; without it, a random node fails and a client makes one call per
    * member. The client repeats the first multiparty request of `calls`. Default: no check.
    *
    * @example

@@ -132,15 +132,11 @@ export class RecoveryCheck {
     if (!(yield* this.request(STALLED_MS)))
       return this.fail(`no call was answered within ${STALLED_MS} ms of the last fault`)
     // Links redial with a backoff of their own, which the simulator bounds separately.
-    for (let waitedMs = 0; !this.isConnected(); waitedMs += POLL_MS) {
-      if (waitedMs > STALLED_MS) return this.fail("the correct nodes did not reconnect")
-      yield* this.sleep(POLL_MS)
-    }
+    if (!(yield* this.waitUntil(() => this.isConnected())))
+      return this.fail("the correct nodes did not reconnect")
     // A transfer whose source has crashed waits for `fetchTimeoutMs` before it retries.
-    for (let waitedMs = 0; this.awaitsTransfer(); waitedMs += POLL_MS) {
-      if (waitedMs > STALLED_MS) return this.fail("a state transfer did not end")
-      yield* this.sleep(POLL_MS)
-    }
+    if (!(yield* this.waitUntil(() => !this.awaitsTransfer())))
+      return this.fail("a state transfer did not end")
     yield* this.stayStable()
     yield* this.measure()
     for (const host of this.options.hosts) host.boot()
@@ -307,6 +303,15 @@ export class RecoveryCheck {
       time.after(withinMs, end)
     }
     return this.pending === 0
+  }
+
+  /** Polls a condition. Returns false if it still does not hold after {@link STALLED_MS}. */
+  private *waitUntil(holds: () => boolean): Steps<boolean> {
+    for (let waitedMs = 0; !holds(); waitedMs += POLL_MS) {
+      if (waitedMs > STALLED_MS) return false
+      yield* this.sleep(POLL_MS)
+    }
+    return true
   }
 
   private *sleep(durationMs: number): Steps {
