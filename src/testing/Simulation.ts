@@ -98,7 +98,7 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   readonly mayLag?: boolean
   /**
    * Checks bounded recovery at the end of each run: after more faults and a stable period, the
-   * group must replace a crashed or silent leader within this bound. The protocol's `leader` hook
+   * group must replace an unresponsive leader within this bound. The protocol's `leader` hook
    * identifies the leader; without it, a random node fails and a client makes one call per
    * member. The client repeats the first multiparty request of `calls`. Default: no check.
    *
