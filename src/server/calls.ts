@@ -30,6 +30,10 @@ const NOBODY: Route = 0
 /**
  * Opens the call of a request that a member showed, as if the client had sent it. It evicts no
  * session, and has no client to answer yet. A known call stays as it is.
+ *
+ * Whether the request is admitted must not depend on which of the client's acknowledgments have
+ * reached this node. Otherwise a correct leader could hold a call that the other nodes reject, and
+ * none of its batches would commit.
  */
 export const takeShownRequest = (state: NodeState, request: Request): void => {
   const session = state.sessions.get(request.session)
@@ -59,7 +63,9 @@ export const takeRequest = (
   const { index } = request
   const answer = session.answers.get(index)
   if (answer !== undefined) return sendReply(state, route, request, answer)
-  if (index < session.ackedBelow) return refuse("already_acknowledged")
+  // A client also acknowledges calls that it has given up on, and a member may still propose those.
+  if (index < session.ackedBelow && (route !== NOBODY || session.finished(index)))
+    return refuse("already_acknowledged")
   if (index >= Math.min(session.ackedBelow + session.window, CALL_INDEX_MAX + 1))
     return refuse("window")
   const known = session.call(index)

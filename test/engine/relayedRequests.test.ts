@@ -112,6 +112,20 @@ describe("a request that another member shows", () => {
     expect(entries(nodes, 2, "phase")).toBe(1)
   })
 
+  it.each([
+    ["the client has stopped waiting for it", 1, 2],
+    ["the client's acknowledgments have not arrived", 6, 1]
+  ])("is admitted although %s", (_, index, ackedBelow) => {
+    const nodes = new Nodes(relaying(), 3, "crash", { windowCalls: 4 })
+    const other = request("op", "run", { text: "m2" }, { index: 2, ackedBelow })
+    nodes.call(2, other)
+    const acked = Math.max(1, index - 3)
+    nodes.call(1, request("op", "run", { text: `m${index}` }, { index, ackedBelow: acked }))
+    nodes.settle(toNode2)
+    // Node 2 has voted for both calls.
+    expect(entries(nodes, 2, "phase")).toBe(2)
+  })
+
   it("is ignored where it names no call of this node", () => {
     for (const junk of [
       { session: bytesOf("short") },
