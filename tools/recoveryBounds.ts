@@ -14,12 +14,10 @@ export const RECOVERY_BOUNDS = {
   // more per node before it. The stable period lets a lagging node ask twice for what it lacks.
   paxos: { timeoutMs: 100, multiple: ({ faulty }) => 1 + 6 + 2 * faulty + 1, stableMs: 2_500 },
   // One check notices the call, and a backup leaves the view 2 checks later. Each new primary gets
-  // twice as long. The backoff is reviewed every 8 checks, and is gone after two reviews. A replica
-  // that has left the view alone cannot return to it, so it counts as one more faulty node.
+  // twice as long. The backoff is reviewed every 8 checks, and is gone after two reviews.
   pbft: {
     timeoutMs: 250,
-    multiple: ({ faulty, leaderless }) =>
-      sum(faulty + Math.min(leaderless, 1), (view) => 1 + 2 * 2 ** view) + 1,
+    multiple: ({ faulty }) => sum(faulty, (view) => 1 + 2 * 2 ** view) + 1,
     stableMs: 4_000
   },
   // A crashed leader costs one ballot, and 20 steps of a message and a sync take 200 ms. Byzantine

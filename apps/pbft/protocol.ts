@@ -20,15 +20,15 @@ import {
   submit,
   want
 } from "./ordering.ts"
-import { evolve, initialVolatile, primaryOf, stateOf } from "./state.ts"
-import { booted, look, newView, viewChange } from "./viewChange.ts"
+import { checkGroup, evolve, initial, initialVolatile, primaryOf } from "./state.ts"
+import { booted, look, newView, suspect, viewChange } from "./viewChange.ts"
 
 export { Pbft }
 
 export interface PbftOptions {
   /**
    * The interval, in milliseconds, at which a replica checks for late calls and for missing state.
-   * A replica starts a view change once a call has waited for two to three intervals. That timeout
+   * A replica suspects the primary once a call has waited for two to three intervals. That timeout
    * doubles with each view change, and is reset at most 16 intervals after the last late call.
    *
    * @defaultValue 250
@@ -43,13 +43,15 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
 ) =>
   Pbft.protocol(
     {
-      state: stateOf,
+      state: initial,
       volatile: initialVolatile,
       record: RecordSchema,
       evolve,
+      checkGroup,
       lanes: {
         slots: { window: WINDOW, rounds: "latest", finishBelow: true },
         checkpoints: { rounds: "latest" },
+        suspicions: { rounds: "latest" },
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
       },
@@ -82,6 +84,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       give,
       checkpoint,
       relay,
+      suspect,
       viewChange,
       newView
     }

@@ -26,6 +26,8 @@ export interface Durable {
   view: number
   /** The view has begun here. */
   active: boolean
+  /** The highest view that this replica has asked for in a `Suspect` message. */
+  suspected: number
   /** The batches with which the view begins, for the slots after `begins.above`. */
   begins: Pick<View, "above" | "digests">
   /** The slot that the primary proposes next. */
@@ -49,8 +51,6 @@ export interface Volatile {
   wanted: string
   /** The last checkpoint that a correct node has, and this one lacks. */
   offered: (Service.FetchedState & { readonly from: ReadonlyArray<NodeId> }) | undefined
-  /** A quorum takes part in no view below this one. */
-  gathered: number
   /** The last slot that had been applied at the last look. */
   lastApplied: number
   timer: ViewTimer
@@ -62,7 +62,7 @@ interface Declared {
   readonly state: Durable
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
-  readonly lanes: "slots" | "checkpoints" | "views" | "relays"
+  readonly lanes: "slots" | "checkpoints" | "suspicions" | "views" | "relays"
   readonly timers: "look"
   readonly command: typeof CommandSchema
   readonly query: Application.Query
@@ -79,15 +79,18 @@ export type When<Event = unknown> = Service.HookOf<Pbft, Declared, Event>
 /** A larger group would have very few slots between its water marks: see `windowOf`. */
 export const MEMBERS_MAX = 31
 
-/** @throws Error in a group that is too large */
-export const stateOf = ({ system: { size } }: { readonly system: System }): Durable => {
-  if (size <= MEMBERS_MAX) return initial()
-  throw new Error(`the group has ${size} members; PBFT serves at most ${MEMBERS_MAX}`)
-}
+export const checkGroup = ({ size }: System) =>
+  size <= MEMBERS_MAX
+    ? undefined
+    : {
+        what: `the group has ${size} members, but PBFT supports at most ${MEMBERS_MAX}`,
+        remedy: "remove members from the group file"
+      }
 
 export const initial = (): Durable => ({
   view: 0,
   active: true,
+  suspected: 0,
   begins: { above: 0, digests: [] },
   next: 1,
   batches: new Map(),
@@ -103,7 +106,6 @@ export const initialVolatile = (): Volatile => ({
   proposed: NO_PROPOSAL,
   wanted: "",
   offered: undefined,
-  gathered: 0,
   lastApplied: 0,
   timer: startTimer(0, true),
   pace: initialPace

@@ -1,9 +1,22 @@
 /**
- * View changes: the nodes replace a primary that does not serve them.
+ * View changes, in which the replicas replace a primary that does not serve them.
+ *
+ * A replica that has sent `ViewChange` must not vote in its old view again. In the original
+ * protocol it sends that message when its own timer expires, so one slow replica can drop out of a
+ * healthy view and leave the group without a spare vote. Here a timeout only sends `Suspect`, which
+ * has no effect on voting. Suspicions are amplified as in Bracha's broadcast: a replica echoes a
+ * suspicion that f + 1 replicas share, and leaves its view when a quorum shares it.
+ *
+ * Invariants:
+ * - A correct replica leaves a view only after the timer of some correct replica has expired.
+ * - If one correct replica leaves a view, all correct replicas follow within two message delays.
+ *
  * @source Castro and Liskov, OSDI 1999, section 4.4
+ * @source Bravo, Chockler and Gotsman, Liveness and Latency of Byzantine State-Machine Replication,
+ * DISC 2022 (view synchronization)
  */
 import type { ReadOnly } from "quorate"
-import { installed, settle, stateIn } from "./checkpoints.ts"
+import { installed, settle, stateIn, windowOf } from "./checkpoints.ts"
 import { batched } from "./ordering.ts"
 import { paceAfter, paceExpected } from "./pace.ts"
 import { isProven, shortest, viewFrom } from "./proofs.ts"
@@ -31,30 +44,20 @@ const shownFor = (view: number, { prepared, stable }: ReadOnly<State>) => ({
   ...(stable && { stable })
 })
 
-type Leaving = Pick<Parameters<When>[0], "state" | "system" | "report">
-
-/** Logs and counts a view change against the primary that the replica is leaving. */
-const reportLeaving = ({ state, system, report }: Leaving, next: number, why: string) => {
-  const peer = primaryOf(state.view, system)
-  const detail = `leaving view ${state.view} (primary: node ${peer}) for view ${next}; ${why}`
-  return report("view change", detail, { peer })
-}
-
 /**
  * Runs every `lookMs`. A replica that is behind starts a state transfer. Any other replica relays
- * late calls to the primary, and leaves the view when the timer of viewTimer.ts expires.
+ * late calls to the primary, and suspects the primary when the timer of viewTimer.ts expires.
  */
 export const look =
   (lookMs: number): When =>
-  ({ state, system, self, lanes: { slots }, calls, report, ...say }) => {
+  ({ state, system, self, lanes: { slots }, calls, ...say }) => {
     const { view, active, offered } = state
     const { applied } = slots
     // The primary owes all calls that fit a batch. To serve one after the other would be too slow.
     const { requests, last } = batched(calls.after(0), say.bodyBytesMax)
     const isBehind = offered !== undefined && offered.index > applied
-    // A primary is not to blame while this replica is behind, or until a quorum joins its view.
-    const isToBlame = !isBehind && (active || state.gathered >= view)
-    const seen = { view, active, oldestCall: calls.oldest?.number, lastCall: isToBlame ? last : 0 }
+    // A primary is not to blame while this replica is behind.
+    const seen = { view, active, oldestCall: calls.oldest?.number, lastCall: isBehind ? 0 : last }
     const timer = advanceTimer(state.timer, seen)
     const expected = view > state.timer.view ? paceExpected(state.pace) : state.pace
     // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
@@ -65,15 +68,15 @@ export const look =
       say.set.lastApplied(applied),
       say.arm("look", lookMs)
     ]
-    if (isBehind) return state.lastApplied === applied ? [...steps, say.fetch(offered)] : steps
-    const primary = primaryOf(view, system)
-    const isLate = hasExpired(timer, say.isConnected(primary))
-    if (isLate || (active && pace.slow)) {
-      const left = say.store.leftFor(view + 1)
-      const why = isLate ? "requests timed out" : "its throughput is too low"
-      const reported = reportLeaving({ state, system, report }, view + 1, why)
-      return [...steps, left, reported, say.forward.viewChange(shownFor(view + 1, state))]
+    if (isBehind) {
+      // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
+      const isClosingIn = applied > state.lastApplied && offered.index <= applied + windowOf(system)
+      return isClosingIn ? steps : [...steps, say.fetch(offered)]
     }
+    const primary = primaryOf(view, system)
+    const suspects = hasExpired(timer, say.isConnected(primary)) || (active && pace.slow)
+    if (suspects && state.suspected <= view)
+      return [...steps, say.store.suspected(view + 1), say.forward.suspect({ view: view + 1 })]
     // Relays back off exponentially: they follow the first, second and fourth late look, and so on.
     if (!Number.isInteger(Math.log2(timer.waited)) || !active || primary === self) return steps
     const number = state.relayed + 1
@@ -81,29 +84,46 @@ export const look =
     return [...steps, relayed, say.forward.relay({ number, requests }, { to: primary })]
   }
 
+export const suspect: On<"suspect"> = {
+  lane: "suspicions",
+  index: () => 1,
+  round: (m) => m.view,
+  each: [
+    ({ votes, state, system, store, forward }) => {
+      const view = votes.reached(system.oneCorrect)
+      return view > state.suspected ? [store.suspected(view), forward.suspect({ view })] : []
+    },
+    ({ votes, state, system, store, forward, report }) => {
+      const view = votes.reached(system.quorum)
+      if (view <= state.view) return []
+      const peer = primaryOf(state.view, system)
+      const leaving = `leaving view ${state.view} (primary: node ${peer}) for view ${view}`
+      return [
+        store.leftFor(view),
+        report("view change", `${leaving}; ${describeSuspicion(state)}`, { peer }),
+        forward.viewChange(shownFor(view, state))
+      ]
+    }
+  ]
+}
+
+const describeSuspicion = ({ pace, timer }: ReadOnly<State>): string => {
+  if (pace.slow) return "its throughput is too low"
+  return timer.waited > 0 ? "requests timed out" : "other replicas suspect it"
+}
+
 const views = { lane: "views", index: () => 1, round: (m: { view: number }) => m.view } as const
 
 export const viewChange: On<"viewChange"> = {
   ...views,
   valid: ({ message, system }) => isProven(system, message),
   agreeOn: () => true,
-  each: ({ votes, round, state, system, self, bodyBytesMax, set, store, forward, report }) => {
-    // A correct node has left, so this one follows before its own look.
-    const joins = votes.reached(system.oneCorrect)
-    if (joins > state.view) {
-      const left = store.leftFor(joins)
-      const reported = reportLeaving({ state, system, report }, joins, "other replicas have left")
-      return [left, reported, forward.viewChange(shownFor(joins, state))]
-    }
-    const { view, active } = state
-    const reached = votes.reached(system.quorum)
-    if (active || reached < view) return []
-    const gathered = set.gathered(reached)
-    if (round !== view || primaryOf(view, system) !== self || !votes.agreed(system.quorum))
-      return gathered
+  each: ({ votes, round, state: { view, active }, system, self, bodyBytesMax, forward }) => {
+    if (active || round !== view || primaryOf(view, system) !== self) return []
+    if (!votes.agreed(system.quorum)) return []
     const { certificate: changes, bytes } = shortest(votes.certificate, system)
     // A faulty node's change may fill a message. All correct nodes send one that is shorter.
-    return bytes > bodyBytesMax ? gathered : [gathered, forward.newView({ view, changes })]
+    return bytes > bodyBytesMax ? [] : forward.newView({ view, changes })
   }
 }
 

@@ -17,7 +17,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file pbft/v1/pbft.proto.
  */
 export const file_pbft_v1_pbft: GenFile = /*@__PURE__*/
-  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASKnAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghsZWZ0X2ZvchgEIAEoAUIEmOQYAUgAEh4KBWJlZ3VuGAUgASgLMg0ucGJmdC52MS5WaWV3SAASFwoHcmVsYXllZBgGIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIAEIICgZyZWNvcmQyjQgKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlElMKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZRJCCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lElEKB1ByZXBhcmUSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAESPwoGQ29tbWl0Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI9CgRXYW50Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgER2l2ZRI/CgRHaXZlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkYKCkNoZWNrcG9pbnQSDi5wYmZ0LnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBElgKClZpZXdDaGFuZ2USDy5wYmZ0LnYxLkNoYW5nZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIh+OMYBoLkGApWaWV3Q2hhbmdlguQYB05ld1ZpZXeI5BgBEkEKB05ld1ZpZXcSEC5wYmZ0LnYxLkNoYW5nZXMaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEV2FudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
+  fileDesc("ChJwYmZ0L3YxL3BiZnQucHJvdG8SB3BiZnQudjEibgoKTm9kZVN0YXR1cxISCgR2aWV3GAEgASgBQgSY5BgBEg8KB3ByaW1hcnkYAiABKA0SDgoGYWN0aXZlGAMgASgIEhUKB2FwcGxpZWQYBCABKAFCBJjkGAESFAoGc3RhYmxlGAUgASgBQgSY5BgBIkwKB1JlbGF5ZWQSFAoGbnVtYmVyGAEgASgBQgSY5BgBEisKCHJlcXVlc3RzGAIgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0IlYKBUJhdGNoEisKCHJlcXVlc3RzGAEgAygLMhkucXVvcmF0ZS52MS5TaWduZWRSZXF1ZXN0Eg8KB3RpbWVfbXMYAiABKAESDwoHdmVyc2lvbhgDIAEoDSJRCghQcm9wb3NhbBISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESHQoFYmF0Y2gYAyABKAsyDi5wYmZ0LnYxLkJhdGNoIkAKBkNob2ljZRISCgR2aWV3GAEgASgBQgSY5BgBEhIKBHNsb3QYAiABKAFCBJjkGAESDgoGZGlnZXN0GAMgASgMIlUKCERlY2xpbmVkEhIKBHZpZXcYASABKAFCBJjkGAESEgoEc2xvdBgCIAEoAUIEmOQYARIOCgZkaWdlc3QYAyABKAwSEQoJcG9zaXRpb25zGAQgAygNIjsKBVN0YXRlEhIKBHNsb3QYASABKAFCBJjkGAESDgoGZGlnZXN0GAIgASgMEg4KBmxlbmd0aBgDIAEoDSIfCglTdXNwaWNpb24SEgoEdmlldxgBIAEoAUIEmOQYASJwCgZDaGFuZ2USEgoEdmlldxgBIAEoAUIEmOQYARInCgZzdGFibGUYAiABKAsyFy5xdW9yYXRlLnYxLkNlcnRpZmljYXRlEikKCHByZXBhcmVkGAMgAygLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZSJHCgdDaGFuZ2VzEhIKBHZpZXcYASABKAFCBJjkGAESKAoHY2hhbmdlcxgCIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGUiQAoEVmlldxISCgR2aWV3GAEgASgBQgSY5BgBEhMKBWFib3ZlGAIgASgBQgSY5BgBEg8KB2RpZ2VzdHMYAyADKAwiPwoIQWNjZXB0ZWQSIwoIcHJvcG9zYWwYASABKAsyES5wYmZ0LnYxLlByb3Bvc2FsEg4KBmRpZ2VzdBgCIAEoDCI6CgRUaW1lEhIKBHZpZXcYASABKAFCBJjkGAESDwoHdGltZV9tcxgCIAEoARINCgVhdF9tcxgDIAEoASLCAgoGUmVjb3JkEiUKCGFjY2VwdGVkGAEgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEisKCHByZXBhcmVkGAIgASgLMhcucXVvcmF0ZS52MS5DZXJ0aWZpY2F0ZUgAEikKBnN0YWJsZRgDIAEoCzIXLnF1b3JhdGUudjEuQ2VydGlmaWNhdGVIABIYCghsZWZ0X2ZvchgEIAEoAUIEmOQYAUgAEh4KBWJlZ3VuGAUgASgLMg0ucGJmdC52MS5WaWV3SAASFwoHcmVsYXllZBgGIAEoAUIEmOQYAUgAEiIKBWdpdmVuGAwgASgLMhEucGJmdC52MS5BY2NlcHRlZEgAEh0KBHRpbWUYDSABKAsyDS5wYmZ0LnYxLlRpbWVIABIZCglzdXNwZWN0ZWQYDiABKAFCBJjkGAFIAEIICgZyZWNvcmQy1QgKBFBiZnQSRQoGU3VibWl0EhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIQ+OMYBYLkGARub25liOQYARI3CgRSZWFkEhUucXVvcmF0ZS52MS5PcGVyYXRpb24aEi5xdW9yYXRlLnYxLlJlc3VsdCIE+OMYBBI7CgZTdGF0dXMSFi5nb29nbGUucHJvdG9idWYuRW1wdHkaEy5wYmZ0LnYxLk5vZGVTdGF0dXMiBPjjGAESNwoHT2ZmZXJlZBIWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eRoOLnBiZnQudjEuU3RhdGUiBPjjGAQSNgoIRG93bmxvYWQSDi5wYmZ0LnYxLlN0YXRlGhIucXVvcmF0ZS52MS5SZXN1bHQiBPjjGAEwARJFCgVSZWxheRIQLnBiZnQudjEuUmVsYXllZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIS+OMYBoLkGApQcmVQcmVwYXJlElMKClByZVByZXBhcmUSES5wYmZ0LnYxLlByb3Bvc2FsGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5Ihr44xgGguQYB1ByZXBhcmWC5BgHRGVjbGluZRJCCgdEZWNsaW5lEhEucGJmdC52MS5EZWNsaW5lZBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lElEKB1ByZXBhcmUSDy5wYmZ0LnYxLkNob2ljZRoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdQcmVwYXJlguQYBkNvbW1pdIjkGAESPwoGQ29tbWl0Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEbm9uZRI9CgRXYW50Eg8ucGJmdC52MS5DaG9pY2UaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgER2l2ZRI/CgRHaXZlEhEucGJmdC52MS5Qcm9wb3NhbBoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSIM+OMYBoLkGARub25lEkYKCkNoZWNrcG9pbnQSDi5wYmZ0LnYxLlN0YXRlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhD44xgGguQYBG5vbmWI5BgBElQKB1N1c3BlY3QSEi5wYmZ0LnYxLlN1c3BpY2lvbhoWLmdvb2dsZS5wcm90b2J1Zi5FbXB0eSId+OMYBoLkGAdTdXNwZWN0guQYClZpZXdDaGFuZ2USSgoKVmlld0NoYW5nZRIPLnBiZnQudjEuQ2hhbmdlGhYuZ29vZ2xlLnByb3RvYnVmLkVtcHR5IhP44xgGguQYB05ld1ZpZXeI5BgBEkEKB05ld1ZpZXcSEC5wYmZ0LnYxLkNoYW5nZXMaFi5nb29nbGUucHJvdG9idWYuRW1wdHkiDPjjGAaC5BgEV2FudGIGcHJvdG8z", [file_google_protobuf_empty, file_quorate_v1_application, file_quorate_v1_options, file_quorate_v1_proof]);
 
 /**
  * @generated from message pbft.v1.NodeStatus
@@ -239,6 +239,23 @@ export const StateSchema: GenMessage<State> = /*@__PURE__*/
   messageDesc(file_pbft_v1_pbft, 6);
 
 /**
+ * @generated from message pbft.v1.Suspicion
+ */
+export type Suspicion = Message<"pbft.v1.Suspicion"> & {
+  /**
+   * @generated from field: double view = 1;
+   */
+  view: number;
+};
+
+/**
+ * Describes the message pbft.v1.Suspicion.
+ * Use `create(SuspicionSchema)` to create a new message.
+ */
+export const SuspicionSchema: GenMessage<Suspicion> = /*@__PURE__*/
+  messageDesc(file_pbft_v1_pbft, 7);
+
+/**
  * @generated from message pbft.v1.Change
  */
 export type Change = Message<"pbft.v1.Change"> & {
@@ -267,7 +284,7 @@ export type Change = Message<"pbft.v1.Change"> & {
  * Use `create(ChangeSchema)` to create a new message.
  */
 export const ChangeSchema: GenMessage<Change> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 7);
+  messageDesc(file_pbft_v1_pbft, 8);
 
 /**
  * @generated from message pbft.v1.Changes
@@ -291,7 +308,7 @@ export type Changes = Message<"pbft.v1.Changes"> & {
  * Use `create(ChangesSchema)` to create a new message.
  */
 export const ChangesSchema: GenMessage<Changes> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 8);
+  messageDesc(file_pbft_v1_pbft, 9);
 
 /**
  * A view, and what its primary must propose first.
@@ -322,7 +339,7 @@ export type View = Message<"pbft.v1.View"> & {
  * Use `create(ViewSchema)` to create a new message.
  */
 export const ViewSchema: GenMessage<View> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 9);
+  messageDesc(file_pbft_v1_pbft, 10);
 
 /**
  * @generated from message pbft.v1.Accepted
@@ -346,7 +363,7 @@ export type Accepted = Message<"pbft.v1.Accepted"> & {
  * Use `create(AcceptedSchema)` to create a new message.
  */
 export const AcceptedSchema: GenMessage<Accepted> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 10);
+  messageDesc(file_pbft_v1_pbft, 11);
 
 /**
  * The group's time was `time_ms` when this node's was `at_ms`.
@@ -375,7 +392,7 @@ export type Time = Message<"pbft.v1.Time"> & {
  * Use `create(TimeSchema)` to create a new message.
  */
 export const TimeSchema: GenMessage<Time> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 11);
+  messageDesc(file_pbft_v1_pbft, 12);
 
 /**
  * One change of a node's state.
@@ -450,6 +467,14 @@ export type Record = Message<"pbft.v1.Record"> & {
      */
     value: Time;
     case: "time";
+  } | {
+    /**
+     * The highest view that this replica has asked for.
+     *
+     * @generated from field: double suspected = 14;
+     */
+    value: number;
+    case: "suspected";
   } | { case: undefined; value?: undefined };
 };
 
@@ -458,7 +483,7 @@ export type Record = Message<"pbft.v1.Record"> & {
  * Use `create(RecordSchema)` to create a new message.
  */
 export const RecordSchema: GenMessage<Record> = /*@__PURE__*/
-  messageDesc(file_pbft_v1_pbft, 12);
+  messageDesc(file_pbft_v1_pbft, 13);
 
 /**
  * Practical Byzantine fault tolerance (Castro and Liskov, OSDI 1999). The group runs the operations
@@ -595,6 +620,16 @@ export const Pbft: GenService<{
   checkpoint: {
     methodKind: "unary";
     input: typeof StateSchema;
+    output: typeof EmptySchema;
+  },
+  /**
+   * A replica asks for this view. It keeps voting in its current view until a quorum has asked too.
+   *
+   * @generated from rpc pbft.v1.Pbft.Suspect
+   */
+  suspect: {
+    methodKind: "unary";
+    input: typeof SuspicionSchema;
     output: typeof EmptySchema;
   },
   /**

@@ -3,7 +3,7 @@
 /* eslint-disable */
 
 import { Service } from "quorate";
-import type { Change, Changes, Choice, Declined, NodeStatus, Proposal, Relayed, State } from "./pbft_pb.ts";
+import type { Change, Changes, Choice, Declined, NodeStatus, Proposal, Relayed, State, Suspicion } from "./pbft_pb.ts";
 import { Pbft as Pbft$1 } from "./pbft_pb.ts";
 import type { Operation, Result } from "../../quorate/v1/application_pb.ts";
 import type { Empty } from "@bufbuild/protobuf/wkt";
@@ -71,6 +71,7 @@ export interface PbftMethods {
   readonly want: Service.Phase<Choice, "give", "submit">;
   readonly give: Service.Phase<Proposal, never, "submit">;
   readonly checkpoint: Service.Phase<State, never, "submit">;
-  readonly viewChange: Service.Phase<Change, "viewChange" | "newView", "submit">;
+  readonly suspect: Service.Phase<Suspicion, "suspect" | "viewChange", "submit">;
+  readonly viewChange: Service.Phase<Change, "newView", "submit">;
   readonly newView: Service.Phase<Changes, "want", "submit">;
 }

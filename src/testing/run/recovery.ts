@@ -47,8 +47,6 @@ export interface GroupAtFailure {
   readonly faulty: number
   /** The number of members that were Byzantine or had lost their disk before the crash. */
   readonly alreadyFaulty: number
-  /** The number of correct members whose `leader` hook reports no leader. */
-  readonly leaderless: number
 }
 
 /** The failover that a run measured. */
@@ -203,8 +201,7 @@ export class RecoveryCheck {
     const candidates = members.filter((node) => faulty.includes(node) || tolerates(node))
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
-    const leaderless = this.reportedLeaders().filter((it) => it === 0).length
-    const boundMs = this.boundMs(new Set([...faulty, node]).size, faulty.length, leaderless)
+    const boundMs = this.boundMs(new Set([...faulty, node]).size, faulty.length)
     // Without a stable leader, the crashed node's turn comes within one call per member.
     const calls = leader === undefined ? members.length : 1
     // A closed connection lets a protocol skip its timeout, which would hide a backoff.
@@ -228,25 +225,21 @@ export class RecoveryCheck {
     }
   }
 
-  private boundMs(faulty: number, alreadyFaulty = 0, leaderless = 0): number {
+  private boundMs(faulty: number, alreadyFaulty = 0): number {
     const { timeoutMs, multiple } = this.options.bound
     const nodes = this.options.epoch.plan.system.size
-    const group = { nodes, faulty, alreadyFaulty, leaderless }
+    const group = { nodes, faulty, alreadyFaulty }
     const timeouts = typeof multiple === "number" ? multiple : multiple(group)
     return Math.round(timeouts * timeoutMs)
   }
 
-  /** Returns the result of the `leader` hook at each running correct node; 0 means no leader. */
-  private reportedLeaders(): ReadonlyArray<NodeId> {
+  /** Returns the leader that the `leader` hooks of most correct nodes report. */
+  private leader(): NodeId | undefined {
     const { hosts, epoch, faulty } = this.options
-    return hosts
+    const reported = hosts
       .filter(({ node }) => !faulty.includes(node))
       .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.leader ?? [])
-  }
-
-  /** Returns the leader that most correct nodes report. */
-  private leader(): NodeId | undefined {
-    const reported = this.reportedLeaders().filter((it) => it !== 0)
+      .filter((it) => it !== 0)
     const votes = (node: NodeId): number => reported.filter((it) => it === node).length
     return reported.toSorted((a, b) => votes(b) - votes(a))[0]
   }

@@ -11,7 +11,7 @@ import { ATTACKS } from "../../../apps/pbft/attacks.ts"
 import { WINDOW, windowOf } from "../../../apps/pbft/checkpoints.ts"
 import { batched } from "../../../apps/pbft/ordering.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
-import { MEMBERS_MAX, stateOf } from "../../../apps/pbft/state.ts"
+import { checkGroup, MEMBERS_MAX } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import type { StoreOperation } from "../../../gen/pbft/v1/applications_pb.ts"
 import {
@@ -208,8 +208,8 @@ const group = (size: number) =>
   )
 
 it("a group that is too large refuses to start", () => {
-  assert.strictEqual(stateOf({ system: group(MEMBERS_MAX) }).view, 0)
-  assert.throws(() => stateOf({ system: group(MEMBERS_MAX + 1) }), /at most 31/)
+  assert.isUndefined(checkGroup(group(MEMBERS_MAX)))
+  assert.match(checkGroup(group(MEMBERS_MAX + 1))!.what, /at most 31/)
 })
 
 const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)

@@ -87,3 +87,18 @@ describe("PBFT after five view changes", () => {
     expect(applied).toBe(slots)
   })
 })
+
+describe("PBFT with one replica that times out alone", () => {
+  it("keeps that replica voting in the current view", () => {
+    const statuses: Array<{ view: number; active: boolean }> = []
+    const client = Effect.gen(function* () {
+      yield* put("x", "a")
+      const { view, active } = yield* afterMs(2_000, (yield* Pbft).status(3, {}))
+      statuses.push({ view, active })
+    })
+    // Replica 3 ignores commits, so its call stays pending until its timer expires.
+    const handlers: Handlers = { commit: ({ self }, correct) => (self === 3 ? [] : correct()) }
+    expect(tryOut({ clients: [client] }, handlers).why).toBeUndefined()
+    expect(statuses).toEqual([{ view: 0, active: true }])
+  })
+})

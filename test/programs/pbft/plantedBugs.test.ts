@@ -145,7 +145,7 @@ findsAll({
     handlers: { prepare: reversed, commit: reversed },
     clients: ["a", "b", "c", "d"].map((name) => writer(name)),
     // The second primary proposes both calls at once.
-    small: { nodes: 2, reaches: () => [2], timers: [0, 1], steps: 11 }
+    small: { nodes: 2, reaches: () => [2], timers: [0, 1], steps: 12 }
   },
   "nodes that do not take back what they ran tentatively": {
     sign: DIFFERENT,

@@ -31,7 +31,7 @@ const inItsView = seeing(({ state, round: view }) => ({ state: { ...state, view,
 /** Leaves the first view before anybody else does. */
 const leavingEarly: Handler = ({ state, forward }, correct) =>
   state.view === 0 && state.next > 1
-    ? [correct(), forward.viewChange({ view: 1 })].flat()
+    ? [correct(), forward.suspect({ view: 1 }), forward.viewChange({ view: 1 })].flat()
     : correct()
 
 /** Node 3 learns that the first batches are decided, and node 2 gets none of them. */
@@ -64,11 +64,12 @@ findsAll({
     sign: DIFFERENT,
     handlers: { prePrepare: inItsView, prepare: inItsView },
     runs: evil({
-      look: nothing,
-      viewChange: ({ votes, set, wait }) => (votes.count > 1 ? set.gathered(1) : wait),
+      look: ({ forward }) => forward.suspect({ view: 1 }),
+      suspect: nothing,
+      viewChange: ({ votes, set, wait }) => (votes.count > 1 ? set.lastApplied(1) : wait),
       // Nodes 3 and 4 have left.
       turnEnd: ({ state, forward, wait }) =>
-        state.gathered > 0 ? forward.prePrepare({ view: 0, slot: 1, batch: {} }) : wait
+        state.lastApplied > 0 ? forward.prePrepare({ view: 0, slot: 1, batch: {} }) : wait
     }),
     attack: losing((_, to) => to === 2),
     script: ({ world: { network } }) => {
@@ -87,32 +88,32 @@ findsAll({
     },
     script: slow(600, () => true)
   },
-  "nodes that do not wait for others in a view that they have left for": {
+  "nodes that leave a view on their own timeout": {
     sign: STOPPED,
-    handlers: { look: seeing(({ state }) => ({ state: { ...state, gathered: state.view } })) },
+    handlers: {
+      suspect: seeing(({ votes, state }) => ({
+        votes: { ...votes, reached: () => state.suspected }
+      }))
+    },
     // Node 4 replaces one primary after the other, and nobody hears of it in time.
     runs: evil({ look: ({ forward }) => forward.relay(oneCall) }),
     attack: losing((phase, to) => phase !== "relay" || to !== 4),
     clients: [afterMs(30_000, put("x", "a"))]
   },
-  "nodes that do not follow others to a later view": {
+  "nodes that do not echo the suspicions of others": {
     sign: STOPPED,
     handlers: {
-      viewChange: seeing(({ system }) => ({ system: { ...system, oneCorrect: system.all } }))
+      suspect: seeing(({ system }) => ({ system: { ...system, oneCorrect: system.all } }))
     },
-    // Nodes 3 and 4 replace one primary after the other, and node 2 notices it late.
-    runs: evil({
-      turnEnd: nothing,
-      look: ({ forward }) => [forward.relay(oneCall), forward.viewChange({ view: 2 ** 32 - 1 })]
-    }),
-    attack: losing((phase, to) => phase === "relay" && to === 2),
-    clients: [afterMs(30_000, put("x", "a"))]
+    // The timer of node 4 never expires, so only its echo can complete the quorum.
+    protocol: evil({ look: ({ self, wait }, correct) => (self === 4 ? wait : correct()) }),
+    attack: ATTACKS["silent"]!
   },
   "view changes that do not show what was prepared": {
     sign: DIFFERENT,
-    handlers: { look: showingNothing, viewChange: showingNothing },
+    handlers: { suspect: showingNothing },
     attack: decidedAtNode3,
-    small: { nodes: 2, reaches: (call) => [call + 1], timers: [0, 1], steps: 14 }
+    small: { nodes: 2, reaches: (call) => [call + 1], timers: [0, 1], steps: 15 }
   },
   "a view that begins with what two of four nodes show": {
     sign: DIFFERENT,
@@ -170,7 +171,7 @@ findsAll({
         const again = arm("look", 400)
         return slots.applied < CHECKPOINT_EVERY || view > 0
           ? again
-          : [again, forward.viewChange({ view: 1 })]
+          : [again, forward.suspect({ view: 1 })]
       },
       viewChange: ({ votes }, correct) =>
         [correct()].flat().filter(({ method }) => method !== "newView" || votes.count === 4),

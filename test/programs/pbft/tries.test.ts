@@ -145,6 +145,7 @@ const TRIES: { readonly [name: string]: Tried } = {
     }))
   },
   "leaves for the last view": repeats(({ forward }) => forward.viewChange({ view: LAST })),
+  "suspects every primary": repeats(({ forward }) => forward.suspect({ view: LAST })),
   "leaves each view at once": repeats(({ state, forward }) =>
     forward.viewChange({ view: state.view + 1 })
   ),
