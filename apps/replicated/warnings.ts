@@ -6,13 +6,18 @@ type Report = (line: string) => void
 /** The number of recent lines that are remembered in order to suppress repeats. */
 const REMEMBERED_MAX = 256
 
-/** Returns a function that emits each distinct line once, as a process warning. */
+/** A line is not repeated within this time. An event that recurs later is worth a new warning. */
+const SUPPRESS_MS = 60_000
+
+/** Returns a function that emits process warnings, and suppresses recent repeats. */
 export const processWarnings = (service: string): Report => {
-  const emitted = new Set<string>()
+  const emittedAtMs = new Map<string, number>()
   return (line) => {
-    if (emitted.has(line)) return
-    if (emitted.size === REMEMBERED_MAX) emitted.delete(emitted.values().next().value!)
-    emitted.add(line)
+    const nowMs = performance.now()
+    if (nowMs - (emittedAtMs.get(line) ?? Number.NEGATIVE_INFINITY) < SUPPRESS_MS) return
+    emittedAtMs.delete(line)
+    if (emittedAtMs.size === REMEMBERED_MAX) emittedAtMs.delete(emittedAtMs.keys().next().value!)
+    emittedAtMs.set(line, nowMs)
     process.emitWarning(`${service}: ${line}`)
   }
 }
