@@ -36,8 +36,6 @@ export const declarations = (): Declarations => {
       follow(fileName, path)
   }
   const follow = (name: string, importer: string): void => {
-    // checkReplicated is not available in a browser, and its types depend on those of Node.js.
-    if (/\/replicated\/check\.[jt]s$/.test(name)) return
     const { resolvedModule } = ts.resolveModuleName(name, importer, RESOLUTION, ts.sys)
     if (resolvedModule === undefined) throw new Error(`${importer}: ${name} has no types`)
     if (!name.startsWith(".")) paths[name] = [addressOf(resolvedModule.resolvedFileName)]

@@ -1,5 +1,5 @@
 /**
- * `checkReplicated`, which tests a user's service in the deterministic simulator.
+ * The entry point `quorate/replicated/testing`: tests a service in the deterministic simulator.
  *
  * The simulator (simulation/simulateService.ts) checks the replication. This file adds the checks
  * that commands terminate and are deterministic, and reports failures.

@@ -3,7 +3,7 @@ import { createServer } from "node:net"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { Refused } from "quorate/replicated"
-import { checkReplicated } from "quorate/testing"
+import { checkReplicated } from "quorate/replicated/testing"
 import { assert, it, onTestFinished } from "vitest"
 import { seats } from "./seats.ts"
 

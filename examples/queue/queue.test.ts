@@ -1,5 +1,5 @@
 import { assert, it } from "@effect/vitest"
-import { checkReplicated } from "quorate/testing"
+import { checkReplicated } from "quorate/replicated/testing"
 import { byTime, queue } from "./queue.ts"
 
 it("loses no job, and gives none to two workers at a time", { timeout: 600_000 }, () =>

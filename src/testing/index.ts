@@ -1,6 +1,5 @@
 /** The entry point `quorate/testing`: tests a protocol in the simulator. */
 
-export { type CheckOptions, checkReplicated } from "../../apps/replicated/check.ts"
 export { EventLog, type LoggedEvent } from "../observe/eventLog.ts"
 export { type RecordedRun, runJson } from "../observe/recordedRun.ts"
 export { runPage } from "../observe/runPage.ts"

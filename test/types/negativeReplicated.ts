@@ -1,7 +1,7 @@
 /** Replicated services that must not compile. */
 import { Schema } from "effect"
 import { command, type Node, replicated, type Schema as Standard } from "quorate/replicated"
-import { checkReplicated } from "quorate/testing"
+import { checkReplicated } from "quorate/replicated/testing"
 import { is } from "./is.ts"
 
 const Order = Schema.toStandardSchemaV1(Schema.Struct({ seat: Schema.String }))

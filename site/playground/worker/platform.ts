@@ -35,8 +35,3 @@ export const serve: typeof Server.serve = <R>(
 
 /** A browser tells no CPU time. */
 export const cpuMs = (): number => performance.now()
-
-/** Only replicated services have commands, and the playground has none. */
-export const checkReplicated = (): never => {
-  throw new Error("checkReplicated needs Node: make a project with `npm create quorate`")
-}

@@ -1,7 +1,7 @@
 import { assert, describe, it } from "vitest"
+import { checkReplicated } from "../../../apps/replicated/check.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
 import { seats } from "../../../examples/booking/seats.ts"
-import { checkReplicated } from "../../../src/testing/index.ts"
 
 const message = (checked: Promise<unknown>): Promise<string> =>
   checked.then(
