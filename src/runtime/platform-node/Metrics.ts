@@ -15,7 +15,7 @@ import { debugText, isNear, isOwnHost } from "./debugPage.ts"
 import { listenRemedy } from "./files/systemError.ts"
 import { hostAndPort, networkErrorText } from "./http2/http2Sessions.ts"
 
-export { readDebug } from "./debug.ts"
+export { readDebug } from "./readDebug.ts"
 
 export interface PrometheusOptions {
   /**

@@ -1,5 +1,6 @@
 /** The command `quorate debug`. */
 import type { Ended } from "./command.ts"
+import { readDebug } from "./readDebug.ts"
 
 const HELP = `quorate debug: prints what a node can tell about itself, for a report of a bug
 
@@ -11,18 +12,6 @@ metrics. Keys, passwords and the data of the application are not among them.
 
 Exit codes: 0 done, 1 the node does not answer, 2 not understood.
 `
-
-/** Asks the node that has its metrics at this port of the machine, or at this `host:port`. */
-export const readDebug = async (at: string): Promise<string> => {
-  const address = /^\d+$/.test(at) ? `127.0.0.1:${at}` : at
-  const response = await fetch(`http://${address}/debug`).catch(() => {
-    const remedy = "give the address that the node has for its metrics"
-    throw new Error(`nobody answers at ${address}; ${remedy}`)
-  })
-  const text = await response.text()
-  if (response.ok) return text
-  throw new Error(`${address}: ${text.trim()}`)
-}
 
 export const debug = async (args: ReadonlyArray<string>): Promise<Ended> => {
   const [address, another] = args
