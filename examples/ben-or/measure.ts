@@ -1,7 +1,6 @@
-/** Draws how long agreement takes if so many of five nodes say yes, and the others no. */
+/** Measures how long agreement takes, by the number of nodes (out of five) that vote yes. */
 import { writeFileSync } from "node:fs"
 import { Effect } from "effect"
-import { drawChart } from "quorate/chart"
 import { Load, NodeGroup, runMain } from "quorate/platform-node"
 import { Simulation } from "quorate/testing"
 import { BenOrNode } from "./benOr.ts"
@@ -20,6 +19,5 @@ Effect.gen(function* () {
     runs.push({ yes, on: "virtual time", ...(yield* Simulation.measure(BenOrNode, call, virtual)) })
   }
   console.table(runs, ["yes", "on", "p50Us", "p99Us", "errors"])
-  const panel = { runs, x: { field: "yes", label: "nodes that say yes" }, curves: "on" }
-  writeFileSync("opinions.svg", drawChart(["p50Us", "p99Us"].map((y) => ({ ...panel, y }))))
+  writeFileSync("runs.json", JSON.stringify(runs, null, 2))
 }).pipe(Effect.provide(BenOr.layer), Effect.provide(NodeGroup.layerFile("group.json")), runMain)

@@ -4,7 +4,7 @@ import { join } from "node:path"
 import { expect, it } from "vitest"
 import { groupFolder, ready, start } from "../../runtime/support/spawn.ts"
 
-it("prints how long calls took, and draws it", async () => {
+it("prints the latencies of the calls, and saves them as JSON", async () => {
   const { folder } = await groupFolder({ size: 5, faults: "crash" })
   await ready(
     ["1", "2", "3", "4", "5"].map((id) => start("examples/ben-or/server.ts", [id], folder))
@@ -19,7 +19,8 @@ it("prints how long calls took, and draws it", async () => {
     expect(p50Us).toBeGreaterThan(0)
     expect(p99Us).toBeGreaterThanOrEqual(p50Us!)
   }
-  const picture = readFileSync(join(folder, "opinions.svg"), "utf8")
-  for (const text of ["processes", "virtual time", "nodes that say yes"])
-    expect(picture).toContain(`>${text}</text>`)
+  const runs = JSON.parse(readFileSync(join(folder, "runs.json"), "utf8"))
+  expect(runs).toMatchObject(
+    [0, 1, 2].flatMap((yes) => ["processes", "virtual time"].map((on) => ({ yes, on })))
+  )
 })

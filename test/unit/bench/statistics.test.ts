@@ -1,7 +1,8 @@
 /** How sure a comparison of benchmarks is. */
-import { intervalOf } from "quorate/chart"
+
 import { expect, it } from "vitest"
 import { medianOf, type Result, ratioOf, ratioText, rowOf } from "../../../bench/report.ts"
+import { intervalOf } from "../../../src/chart/statistics.ts"
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => count - i)
 
