@@ -7,17 +7,17 @@ import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { Load } from "quorate/platform-node"
 import { LIMITS } from "../src/base/limits.ts"
-import { sessionKey } from "../src/messages/laneKey.ts"
+import { makeSystem, type System } from "../src/quorum/QuorumSystem.ts"
+import { Engine } from "../src/server/engine.ts"
+import type { Input } from "../src/server/types/input.ts"
+import type { AnyHandler, Codec, MethodSpec, ProtocolSpec } from "../src/server/types/protocol.ts"
+import { sessionKey } from "../src/wire/messages/laneKey.ts"
 import {
   methodId,
   type PeerMessage,
   type PhaseMessage,
   type Request
-} from "../src/messages/Message.ts"
-import { makeSystem, type System } from "../src/quorum/QuorumSystem.ts"
-import { Engine } from "../src/server/engine.ts"
-import type { Input } from "../src/server/types/Input.ts"
-import type { AnyHandler, Codec, MethodSpec, ProtocolSpec } from "../src/server/types/Protocol.ts"
+} from "../src/wire/messages/message.ts"
 import type { LocalBench, Measured, Settings } from "./Bench.ts"
 import { usageNow } from "./usage.ts"
 

@@ -5,10 +5,10 @@
  * reliable broadcasts among four processes, with signatures and without.
  */
 import { Load } from "quorate/platform-node"
-import { makeSigner, nodeVerifier, verify } from "../src/runtime/platform-node/keys/nodeKeys.ts"
-import { rootOf, signatureTree } from "../src/signatures/signatureTree.ts"
-import { phasePreimage, type Scope } from "../src/signatures/signedBytes.ts"
-import { isSameJob } from "../src/signatures/verifiedSignatures.ts"
+import { makeSigner, nodeVerifier, verify } from "../src/platform-node/keys/nodeKeys.ts"
+import { isSameJob } from "../src/replica/signing/verifiedCache.ts"
+import { rootOf, signatureTree } from "../src/wire/merkleBatch.ts"
+import { phasePreimage, type Scope } from "../src/wire/signedBytes.ts"
 import type { LocalBench, Measured, Settings } from "./Bench.ts"
 import { SignedBroadcast } from "./signedBroadcast.ts"
 import { usageNow } from "./usage.ts"

@@ -140,7 +140,7 @@ const startQuorate = async (): Promise<System> => {
     code: ["examples/queue/queue.ts", "examples/queue/server.ts", "bench/queue/http.ts"],
     queue: pulling(new HttpQueue(ports.map((port) => `http://127.0.0.1:${port}`))),
     kill: async () => {
-      const main = fileOf("../apps/quorate.ts")
+      const main = fileOf("../apps/cli/main.ts")
       const args = [...SOURCE, main, "state", nodes[0]!]
       const { stdout } = await execute(process.execPath, args)
       const [, leader] = /^(\S+) +leads/m.exec(stdout)!

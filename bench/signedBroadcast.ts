@@ -3,16 +3,16 @@
  * nodes except for links and disks.
  */
 import { LIMITS } from "../src/base/limits.ts"
-import type { LaneKey } from "../src/messages/laneKey.ts"
-import { methodId, type PeerMessage, type Request } from "../src/messages/Message.ts"
-import { NodeCore } from "../src/node/nodeCore.ts"
-import type { NodePorts } from "../src/node/nodePorts.ts"
-import { ClientKey } from "../src/quorum/calls/clientKey.ts"
+import { ClientKey } from "../src/client/clientKey.ts"
+import { makeSigner, nodeVerifier } from "../src/platform-node/keys/nodeKeys.ts"
 import { makeSystem } from "../src/quorum/QuorumSystem.ts"
-import { makeSigner, nodeVerifier } from "../src/runtime/platform-node/keys/nodeKeys.ts"
-import type { AnyHandler, Codec, MethodSpec, ProtocolSpec } from "../src/server/types/Protocol.ts"
-import type { Keyring } from "../src/signatures/signedBytes.ts"
+import type { NodePorts } from "../src/replica/ports.ts"
+import { NodeCore } from "../src/replica/replicaCore.ts"
+import type { AnyHandler, Codec, MethodSpec, ProtocolSpec } from "../src/server/types/protocol.ts"
 import { decodeMessage, encodeMessage } from "../src/wire/envelope.ts"
+import type { LaneKey } from "../src/wire/messages/laneKey.ts"
+import { methodId, type PeerMessage, type Request } from "../src/wire/messages/message.ts"
+import type { Keyring } from "../src/wire/signedBytes.ts"
 
 const MEMBERS = [1, 2, 3, 4]
 /** A node without a disk takes no session that was opened before it started. */

@@ -1,4 +1,4 @@
-import type { Who } from "../src/observe/eventLog.ts"
+import type { Who } from "../src/telemetry/eventLog.ts"
 
 /** Room for the times at the left. */
 export const AXIS = 76

@@ -1,6 +1,6 @@
 /** Tells people what an event is, and what it led to. */
-import type { LoggedEvent } from "../src/observe/eventLog.ts"
-import type { Json } from "../src/observe/json.ts"
+import type { LoggedEvent } from "../src/telemetry/eventLog.ts"
+import type { Json } from "../src/telemetry/json.ts"
 import {
   instanceName,
   instanceOf,

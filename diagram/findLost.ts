@@ -1,4 +1,4 @@
-import type { LoggedEvent, Who } from "../src/observe/eventLog.ts"
+import type { LoggedEvent, Who } from "../src/telemetry/eventLog.ts"
 import type { At, Message } from "./run.ts"
 
 /**

@@ -1,5 +1,5 @@
 /** Decides which events are shown, and where. Pixels are those of zoom 1. */
-import type { LoggedEvent, Who } from "../src/observe/eventLog.ts"
+import type { LoggedEvent, Who } from "../src/telemetry/eventLog.ts"
 import { instanceOf } from "./names.ts"
 import type { At, Call, Message, Run } from "./run.ts"
 

@@ -1,5 +1,5 @@
 /** The page of a recorded run: connects keys, mouse and buttons with the diagram. */
-import type { RecordedRun } from "../src/observe/recordedRun.ts"
+import type { RecordedRun } from "../src/telemetry/recordedRun.ts"
 import { byId, element } from "./elements.ts"
 import { localName, placeName } from "./names.ts"
 import { Page } from "./page.ts"

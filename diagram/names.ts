@@ -1,5 +1,5 @@
 /** Names of places, methods and times, as people read them. */
-import type { LoggedEvent, Who } from "../src/observe/eventLog.ts"
+import type { LoggedEvent, Who } from "../src/telemetry/eventLog.ts"
 import type { Call } from "./run.ts"
 
 export type Of<K extends LoggedEvent["kind"]> = Extract<LoggedEvent, { readonly kind: K }>

@@ -1,5 +1,5 @@
 /** Draws the visible part of the diagram on a canvas. */
-import type { LoggedEvent, Who } from "../src/observe/eventLog.ts"
+import type { LoggedEvent, Who } from "../src/telemetry/eventLog.ts"
 import { AXIS, type Columns, HEADER } from "./columns.ts"
 import { firstFrom, groupOf, type Layout } from "./layout.ts"
 import { type Line, lineOf, STUB } from "./lineOf.ts"

@@ -1,6 +1,6 @@
 /** Fills the panel beside the diagram: the selected event, and the node at that moment. */
-import type { Who } from "../src/observe/eventLog.ts"
-import type { Json } from "../src/observe/json.ts"
+import type { Who } from "../src/telemetry/eventLog.ts"
+import type { Json } from "../src/telemetry/json.ts"
 import { describe } from "./describe.ts"
 import { type Child, element } from "./elements.ts"
 import { callName, instanceName, instanceOf, localName, msText, placeName } from "./names.ts"

@@ -1,5 +1,5 @@
 /** Finds what the pointer is at. */
-import type { Who } from "../src/observe/eventLog.ts"
+import type { Who } from "../src/telemetry/eventLog.ts"
 import { firstFrom } from "./layout.ts"
 import { type Line, lineOf } from "./lineOf.ts"
 import type { Scene } from "./paint.ts"

@@ -1,7 +1,7 @@
 /** Reads a recorded run: pairs the ends of messages, and finds what belongs to each call. */
-import type { LoggedEvent, Who } from "../src/observe/eventLog.ts"
-import type { Json } from "../src/observe/json.ts"
-import type { RecordedRun } from "../src/observe/recordedRun.ts"
+import type { LoggedEvent, Who } from "../src/telemetry/eventLog.ts"
+import type { Json } from "../src/telemetry/json.ts"
+import type { RecordedRun } from "../src/telemetry/recordedRun.ts"
 import { findLost } from "./findLost.ts"
 import { instanceOf, msText, type Of } from "./names.ts"
 

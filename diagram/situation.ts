@@ -1,6 +1,6 @@
 /** What a node knew at a moment: its votes, its states, and whether it ran. */
-import type { Who } from "../src/observe/eventLog.ts"
-import type { Json } from "../src/observe/json.ts"
+import type { Who } from "../src/telemetry/eventLog.ts"
+import type { Json } from "../src/telemetry/json.ts"
 import { instanceOf, type Of } from "./names.ts"
 import type { At, Run } from "./run.ts"
 

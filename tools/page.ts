@@ -19,9 +19,9 @@ const page = read("diagram/page.html")
   .replace("<style>", (tag) => `${tag}\n${style}`)
   .replace("<script>", (tag) => tag + output[0].code.trim())
 
-mkdirSync(pathOf("src/observe/gen"), { recursive: true })
+mkdirSync(pathOf("src/telemetry/gen"), { recursive: true })
 writeFileSync(
-  pathOf("src/observe/gen/page.ts"),
+  pathOf("src/telemetry/gen/page.ts"),
   `// Made of the folder diagram by tools/page.ts.
 export const PAGE = ${JSON.stringify(page)}
 export const EXPLORER_STYLE = ${JSON.stringify(style + read("diagram/explorer.css"))}

@@ -2,7 +2,7 @@
 import { parseArgs } from "node:util"
 import { LIMITS } from "../src/base/limits.ts"
 import { Prng } from "../src/base/prng.ts"
-import { boundsOf, overfull, worstGroupOf } from "../src/testing/checkers/checkBounds.ts"
+import { boundsOf, overfull, worstGroupOf } from "../src/testing/invariants/checkBounds.ts"
 import { naturalOf, parsed, type Usage, usageOf } from "./options.ts"
 import { growthOf, type Verdict, verdictText } from "./soak/curve.ts"
 import { type Cluster, startCluster, type Worker } from "./soak/processes.ts"

@@ -9,9 +9,9 @@
  * passed it at a correct replica, so no client can halt correct replicas that run the same code.
  */
 import type { Order } from "../../gen/replicated/v1/replicated_pb.ts"
-import { errorText } from "../../src/base/errorText.ts"
-import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
-import { CallFailed } from "../../src/quorum/client/CallFailed.ts"
+import { errorText } from "../../src/base/errorMessage.ts"
+import { CallFailed } from "../../src/client/effect/CallError.ts"
+import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
 import { agreed } from "./agreed.ts"
 import { hasSchema, validateNow } from "./command.ts"
 import { digestOf } from "./idempotency.ts"

@@ -5,9 +5,9 @@
  * that commands terminate and are deterministic, and reports failures.
  */
 import { bytesEqual } from "../../src/base/bytes.ts"
-import { encodePlain } from "../../src/base/plainData.ts"
 import { Prng } from "../../src/base/prng.ts"
-import type { Operation } from "../../src/testing/history/Operation.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
+import type { Operation } from "../../src/testing/linearizability/operation.ts"
 import { agreed } from "./agreed.ts"
 import { freeze, run } from "./draft.ts"
 import { limited, TooLong } from "./limited.ts"

@@ -1,4 +1,4 @@
-import { encodePlain, NotPlain } from "../../src/base/plainData.ts"
+import { encodePlain, NotPlain } from "../../src/state/stateCodec.ts"
 import { Refused } from "./errors.ts"
 import { readAll, track } from "./inputFields.ts"
 

@@ -10,13 +10,10 @@ import { type Here, Members, type Step } from "../../gen/paxos/v1/members_pb.ts"
 import { Bootstrap, BootstrapReplySchema } from "../../gen/replicated/v1/bootstrap_pb.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { type HostServices, refusal } from "../../src/runtime/carrier/Carrier.ts"
-import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
-import { makeConnectCarrier } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
-import {
-  mayRequireTls,
-  transportTo
-} from "../../src/runtime/platform-node/http2/connectTransport.ts"
+import type { LiveTls } from "../../src/platform-node/files/watchTls.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { mayRequireTls, transportTo } from "../../src/platform-node/http2/controlTransport.ts"
+import { type HostServices, refusal } from "../../src/runtime/transport/Transport.ts"
 
 /** The timeout of a membership call. */
 export const MEMBERSHIP_TIMEOUT_MS = 1_000

@@ -1,9 +1,9 @@
 /** An instance of a group whose instances may die, and never lie. */
 import { join } from "node:path"
 import * as Context from "effect/Context"
-import { errorText } from "../../src/base/errorText.ts"
+import { errorText } from "../../src/base/errorMessage.ts"
 import type { Disk } from "../../src/base/ports.ts"
-import { causeOf, isNodeDataLoss } from "../../src/runtime/group/Errors.ts"
+import { causeOf, isNodeDataLoss } from "../../src/runtime/group/errors.ts"
 import { changingMembers } from "../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
 import { mayRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"

@@ -8,7 +8,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Here } from "../../gen/paxos/v1/members_pb.ts"
-import { isNodeDataLoss, ReplicaFailed } from "../../src/runtime/group/Errors.ts"
+import { isNodeDataLoss, ReplicaFailed } from "../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { epochsOf, type Known } from "../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"

@@ -8,7 +8,7 @@ import { NodeSet } from "../../src/base/nodeSet.ts"
 import type { System } from "../../src/quorum/QuorumSystem.ts"
 import type { Vote } from "../../src/quorum/Vote.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { type Machine, placeOf } from "./machine.ts"
 
 /** What all protocols say of a state when they compare it. */

@@ -5,8 +5,8 @@
  * Objects of a state have no prototype. So a user with the name `constructor` is one like others.
  */
 import { bytesEqual } from "../../src/base/bytes.ts"
-import { decodePlain, encodePlain, NotPlain } from "../../src/base/plainData.ts"
-import { Table } from "../../src/base/Table.ts"
+import { decodePlain, encodePlain, NotPlain } from "../../src/state/stateCodec.ts"
+import { Table } from "../../src/state/Table.ts"
 import { hasBytes, isInState, markInState, markWithBytes } from "./inStates.ts"
 import { GONE, hasPart, LargeObject, objectWith, type Plain, partOf } from "./largeObject.ts"
 

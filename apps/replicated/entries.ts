@@ -2,7 +2,7 @@
  * Decodes the log entries of a crash-tolerant group. Every replica must apply all of an entry, so
  * an entry is valid only if this replica knows each of its fields.
  */
-import { decodePlain, NotPlain } from "../../src/base/plainData.ts"
+import { decodePlain, NotPlain } from "../../src/state/stateCodec.ts"
 import { type Change, isRecord } from "./changes.ts"
 import type { Entry } from "./machine.ts"
 

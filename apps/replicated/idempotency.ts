@@ -11,9 +11,15 @@
  * - Expiry times are in cluster time and come from the log, never from a replica's configuration.
  */
 import { hexOf, joinBytes, joinPieces } from "../../src/base/bytes.ts"
-import { capture, decodePlain, encodePlain, NotPlain, piecesOf } from "../../src/base/plainData.ts"
 import { sha256 } from "../../src/base/sha256.ts"
-import type { Table } from "../../src/base/Table.ts"
+import {
+  capture,
+  decodePlain,
+  encodePlain,
+  NotPlain,
+  piecesOf
+} from "../../src/state/stateCodec.ts"
+import type { Table } from "../../src/state/Table.ts"
 import { type Failure, Refused } from "./errors.ts"
 import { sizeOf } from "./stateSize.ts"
 

@@ -8,7 +8,7 @@
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
 import { crc32c } from "../../src/base/crc32c.ts"
-import { encodePlain } from "../../src/base/plainData.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
 
 const isPlainObject = (value: unknown): value is Record<string, unknown> =>
   typeof value === "object" &&

@@ -7,9 +7,9 @@
  * port, because the simulator intercepts their globals.
  */
 import type { Disk } from "../../src/base/ports.ts"
-import { openDirectory } from "../../src/runtime/platform-node/files/fileDisk.ts"
-import type { LiveTls } from "../../src/runtime/platform-node/files/watchTls.ts"
-import { type HostPorts, nodeHostPorts } from "../../src/runtime/platform-node/hostPorts.ts"
+import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
+import type { LiveTls } from "../../src/platform-node/files/watchTls.ts"
+import { type HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
 import { type ControlPlane, httpControlPlane } from "./controlPlane.ts"
 import type { CommandGuard } from "./versions.ts"
 

@@ -8,8 +8,8 @@
  * Invariant: two positions are equal only if the same commands led up to them.
  */
 import { hexOf } from "../../src/base/bytes.ts"
-import { encodePlain } from "../../src/base/plainData.ts"
 import { sha256 } from "../../src/base/sha256.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
 
 /** Identifies a group's history since its bootstrap or its latest recovery. */
 export interface Lineage {

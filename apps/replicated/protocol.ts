@@ -7,7 +7,7 @@ import {
   type Outcome,
   PlaceSchema
 } from "../../gen/replicated/v1/replicated_quorate.ts"
-import type { Application } from "../../src/runtime/protocol/Application.ts"
+import type { Application } from "../../src/runtime/protocol/StateMachine.ts"
 import { Paxos, partsOf } from "../paxos/protocol.ts"
 import { leaderOf } from "../paxos/state.ts"
 import { decodeEntry, uninterpretable } from "./entries.ts"

@@ -9,9 +9,9 @@
  *   cost that is proportional to the data that the command wrote or deleted.
  */
 import { bytesIn } from "../../src/base/bytes.ts"
-import { encodePieces, encodePlain } from "../../src/base/plainData.ts"
-import { exceedsStateLimit, stateFullText } from "../../src/base/stateLimit.ts"
-import { Table } from "../../src/base/Table.ts"
+import { encodePieces, encodePlain } from "../../src/state/stateCodec.ts"
+import { exceedsStateLimit, stateFullText } from "../../src/state/stateLimit.ts"
+import { Table } from "../../src/state/Table.ts"
 import type { Change } from "./changes.ts"
 import { type Box, plainOf } from "./draft.ts"
 import { Refused } from "./errors.ts"

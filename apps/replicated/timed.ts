@@ -2,8 +2,8 @@
  * Commands that run when their time has come. The state tells when. So a time survives restarts,
  * and changes with the state.
  */
-import { thrownText } from "../../src/base/errorText.ts"
-import { encodePlain } from "../../src/base/plainData.ts"
+import { thrownText } from "../../src/base/errorMessage.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
 import type { Instance } from "./instance.ts"
 import type { Program } from "./versions.ts"
 

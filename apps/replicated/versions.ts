@@ -2,7 +2,7 @@
  * The state of a group has a version, and so has the state that a program expects. While a service
  * is updated, old and new programs run side by side.
  */
-import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
+import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
 import { type Box, boxed, runIn } from "./draft.ts"
 import { Refused } from "./errors.ts"

@@ -1,5 +1,5 @@
 /** Delivers a replica's warnings without endangering the process that hosts it. */
-import { errorText } from "../../src/base/errorText.ts"
+import { errorText } from "../../src/base/errorMessage.ts"
 
 type Report = (line: string) => void
 

@@ -136,20 +136,23 @@ const LIBRARY: ReadonlyArray<readonly [part: string, who: string, ...files: Arra
     "votes, quorums, repeated messages, calls that run once",
     "everybody",
     "src/server",
-    "src/node",
+    ":(glob)src/replica/*.ts",
     "src/quorum",
+    "src/client",
+    "src/state",
     "src/base"
   ],
   ["connections between nodes", "everybody, or gRPC has a part of it", "src/link", "src/wire"],
-  ["logs and states", "whoever survives a restart", "src/log", "src/transfer"],
-  ["signatures and certificates", "whoever survives Byzantine nodes", "src/signatures"],
+  ["logs and states", "whoever survives a restart", "src/replica/wal", "src/replica/transfer"],
+  ["signatures and certificates", "whoever survives Byzantine nodes", "src/replica/signing"],
   [
     "typed services, servers and clients",
     "gRPC or Gorums has most of it",
     "src/runtime",
+    "src/platform-node",
     "plugin/src"
   ],
-  ["metrics, traces and diagrams", "few", "src/observe", "diagram"],
+  ["metrics, traces and diagrams", "few", "src/telemetry", "diagram"],
   ["the simulator and its checkers", "hardly anybody", "src/testing"]
 ]
 

@@ -33,7 +33,7 @@ const sidebar = read("docs/README.md")
   })) satisfies DefaultTheme.Sidebar
 
 /** These modules need Node. The worker of the playground has another one in their place. */
-const NEED_NODE = /\/(run\/files|exhaustive\/serve|time\/cpuMs)\.ts$|^\.\/(files|serve)\.ts$/
+const NEED_NODE = /\/(run\/files|model-checker\/serve|time\/cpuMs)\.ts$|^\.\/(files|serve)\.ts$/
 
 const library = (): Plugin => ({
   name: "quorate in a browser",

@@ -1,7 +1,8 @@
 /** Metadata of a call: short texts by name, encoded as a `quorate.v1.Metadata`. */
+
+import { Reader, Writer } from "./binary.ts"
 import { NO_BYTES } from "./bytes.ts"
 import { LIMITS } from "./limits.ts"
-import { Reader, Writer } from "./wire.ts"
 
 export type Metadata = { readonly [name: string]: string }
 

@@ -19,7 +19,7 @@
 import { hexOf } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Clock, Crypto } from "../base/ports.ts"
-import { announcementPreimage } from "../signatures/signedBytes.ts"
+import { announcementPreimage } from "../wire/signedBytes.ts"
 
 /** A member's signed statement that it listens at an address. */
 export interface Announcement {

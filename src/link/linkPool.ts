@@ -4,9 +4,9 @@
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"
+import { mark } from "../base/coverageMark.ts"
 import { mayRetry } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
-import { mark } from "../base/mark.ts"
 import type { Clock, Connection, ConnectionEvents, UnaryEnds } from "../base/ports.ts"
 import type { Hello } from "../wire/channelHello.ts"
 import type { Goodbye } from "../wire/goodbye.ts"

@@ -3,7 +3,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import { apart, atLeast, makeSystem, type Quorum, type System } from "./QuorumSystem.ts"
 import { isRule, membersIn, type QuorumRule, RuledQuorum } from "./quorumRule.ts"
-import { RankMap, Tally, type TallyGroup, type VoteValue, valuesEqual } from "./Tally.ts"
+import { RankMap, Tally, type TallyGroup, type VoteValue, valuesEqual } from "./tally.ts"
 import type { Vote } from "./Vote.ts"
 
 /** Decides when a call to many nodes has its answer. `R`: a reply; `A`: the answer. */

@@ -9,9 +9,9 @@ import {
   oneCorrectSize,
   quorumSize
 } from "./FaultModel.ts"
+import { quorumsApart } from "./intersection.ts"
 import { type Learners, oneCorrectOf, quorumOf } from "./learners.ts"
 import { meeting, type QuorumRule, RuledQuorum } from "./quorumRule.ts"
-import { quorumsApart } from "./quorumsApart.ts"
 
 /** A predicate over sets of members. Invariant: monotone; it holds for every superset too. */
 export interface Quorum {

@@ -4,13 +4,12 @@ import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
-import type { CallPort, NodeState } from "../quorum/calls/callTypes.ts"
-import type { Step } from "../server/types/Directive.ts"
-import type { ProtocolSpec } from "../server/types/Protocol.ts"
-import type { Carrier } from "./carrier/Carrier.ts"
+import type { CallPort, NodeState } from "../client/callTypes.ts"
+import type { Step } from "../server/types/directive.ts"
+import type { ProtocolSpec } from "../server/types/protocol.ts"
 import type { Group } from "./group/Group.ts"
-import type { Mock, MockOptions } from "./protocol/Call.ts"
-import type { ToApplication, Value } from "./protocol/Context.ts"
+import type { Mock, MockOptions } from "./protocol/call.ts"
+import type { ToApplication, Value } from "./protocol/context.ts"
 import type {
   AgreeOn,
   Complete,
@@ -21,18 +20,19 @@ import type {
   Projections,
   Requirements,
   Results
-} from "./protocol/Handlers.ts"
-import type { Input, KeyOf, Method } from "./protocol/Method.ts"
-import type { Changes, HookContext, Stateful, StatefulContext } from "./protocol/Stateful.ts"
+} from "./protocol/handlers.ts"
+import type { Input, KeyOf, Method } from "./protocol/method.ts"
+import type { Changes, HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
 import * as internal from "./serviceClass.ts"
+import type { Carrier } from "./transport/Transport.ts"
 
 export type { StateDigest } from "../server/stateDigests.ts"
 export type { FetchedState } from "../server/types/snapshot.ts"
-export type * from "./protocol/Call.ts"
-export type * from "./protocol/Context.ts"
-export type * from "./protocol/Handlers.ts"
-export type * from "./protocol/Method.ts"
-export type * from "./protocol/Stateful.ts"
+export type * from "./protocol/call.ts"
+export type * from "./protocol/context.ts"
+export type * from "./protocol/handlers.ts"
+export type * from "./protocol/method.ts"
+export type * from "./protocol/stateful.ts"
 
 /** The handlers of the service `Self`, for its nodes. `R`: the services that these need. */
 export interface Protocol<in out Self, out R> {

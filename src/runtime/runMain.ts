@@ -4,11 +4,11 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Runtime from "effect/Runtime"
 import { LIMITS } from "../base/limits.ts"
-import { CallFailed } from "../quorum/client/CallFailed.ts"
+import { CallFailed } from "../client/effect/CallError.ts"
 import { ProtocolInvalid } from "../server/handlers/registry.ts"
-import { GroupInvalid, MetricsFailed, ReplicaFailed, StoreInvalid } from "./group/Errors.ts"
-import { lastLine, layerEnvironment } from "./observe/environment.ts"
-import { flushed, outliveReaders } from "./observe/standardOutput.ts"
+import { GroupInvalid, MetricsFailed, ReplicaFailed, StoreInvalid } from "./group/errors.ts"
+import { lastLine, layerEnvironment } from "./telemetry/environment.ts"
+import { flushed, outliveReaders } from "./telemetry/stdio.ts"
 
 /** True for failures that are printed as one line, without a stack. */
 const isForOperator = (error: unknown): error is Error =>

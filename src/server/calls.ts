@@ -1,8 +1,15 @@
 /** Opens each call of a client once, runs its entry handler, and ends abandoned calls. */
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
-import { CALL_INDEX_MAX, isLastSession, type LaneKey, openedMs } from "../messages/laneKey.ts"
-import type { OneWay, Reply, Request } from "../messages/Message.ts"
+import { CALL_INDEX_MAX, isLastSession, type LaneKey, openedMs } from "../wire/messages/laneKey.ts"
+import type { OneWay, Reply, Request } from "../wire/messages/message.ts"
+import type { NodeState } from "./engine.ts"
+import { callContext, oneWayContext } from "./handlers/contexts.ts"
+import { failureOf } from "./handlers/directives.ts"
+import type { Method } from "./handlers/registry.ts"
+import type { Instance } from "./lanes.ts"
+import { takeEarlyVotes } from "./peerMessages.ts"
+import { acknowledge } from "./peers.ts"
 import {
   answerCall,
   answerKept,
@@ -10,20 +17,13 @@ import {
   refuseAttempt,
   repeatTentative,
   sendReply
-} from "./answers.ts"
-import type { NodeState } from "./engine.ts"
-import { callContext, oneWayContext } from "./handlers/contexts.ts"
-import { failureOf } from "./handlers/directives.ts"
-import type { Method } from "./handlers/registry.ts"
-import type { Instance } from "./lanes.ts"
-import { endCall, hasLastCall } from "./lastCall.ts"
-import { takeEarlyVotes } from "./peerMessages.ts"
-import { acknowledge } from "./peers.ts"
+} from "./replies.ts"
 import type { CallState } from "./sessions.ts"
 import { type Answer, ITSELF, knownClient, PLAIN_CLIENTS, Session } from "./sessions.ts"
 import { act, type Invocation, invoke, poison } from "./steps.ts"
-import type { Input, Route } from "./types/Input.ts"
-import { decoded, PER_CLIENT } from "./types/Protocol.ts"
+import { endCall, hasLastCall } from "./stopSign.ts"
+import type { Input, Route } from "./types/input.ts"
+import { decoded, PER_CLIENT } from "./types/protocol.ts"
 
 const NOBODY: Route = 0
 

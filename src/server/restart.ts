@@ -1,23 +1,24 @@
 /** A restart begins with the last checkpoint, and replays the log after it. */
-import { thrownText } from "../base/errorText.ts"
-import { mark } from "../base/mark.ts"
-import { decodePlain, encodePlain } from "../base/plainData.ts"
-import { COUNT_MAX, isSession, type LaneKey } from "../messages/laneKey.ts"
-import type { PhaseMessage } from "../messages/Message.ts"
-import { answerCall } from "./answers.ts"
+
+import { mark } from "../base/coverageMark.ts"
+import { thrownText } from "../base/errorMessage.ts"
+import { decodePlain, encodePlain } from "../state/stateCodec.ts"
+import { COUNT_MAX, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../wire/messages/message.ts"
+import type { NodeState } from "./engine.ts"
+import { ProtocolLane } from "./lanes.ts"
+import { restoreDurable } from "./protocolState.ts"
+import { answerCall } from "./replies.ts"
+import { Session } from "./sessions.ts"
 import {
   endDecided,
   execute,
   queueDecided,
   raiseLowWaterMark,
   replayInstalled
-} from "./application.ts"
-import type { NodeState } from "./engine.ts"
-import { ProtocolLane } from "./lanes.ts"
-import { restoreDurable } from "./protocolState.ts"
-import { Session } from "./sessions.ts"
+} from "./stateMachine.ts"
 import { deliver, evolve } from "./steps.ts"
-import type { LogEntry, LogRecord } from "./types/LogRecord.ts"
+import type { LogEntry, LogRecord } from "./types/logRecord.ts"
 import { countVote } from "./votes.ts"
 
 /**

@@ -5,15 +5,15 @@
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
-import { IndexTable } from "../base/indexTable.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import { type LaneKey, openedMs } from "../messages/laneKey.ts"
-import type { Request, RequestProof } from "../messages/Message.ts"
+import { IndexTable } from "../base/ringMap.ts"
+import { type LaneKey, openedMs } from "../wire/messages/laneKey.ts"
+import type { Request, RequestProof } from "../wire/messages/message.ts"
 import type { Method } from "./handlers/registry.ts"
 import { type Instance, Lane } from "./lanes.ts"
-import type { Route } from "./types/Input.ts"
-import type { LogEntry, SessionKept } from "./types/LogRecord.ts"
+import type { Route } from "./types/input.ts"
+import type { LogEntry, SessionKept } from "./types/logRecord.ts"
 
 /** The final answer of a call, kept until the client acknowledges it. */
 export interface Answer {

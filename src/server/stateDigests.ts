@@ -10,9 +10,10 @@
  *   pages. Cached replies are not hashed, so an upgrade may add a field to a result.
  * - At most one digest is in progress, and one step hashes a bounded number of bytes.
  */
-import type { Sha256 } from "../base/blob.ts"
+
 import { joinBytes, NO_BYTES } from "../base/bytes.ts"
-import { capture, type Part, piecesOf } from "../base/plainData.ts"
+import type { Sha256 } from "../state/blob.ts"
+import { capture, type Part, piecesOf } from "../state/stateCodec.ts"
 
 /** The digest of the state after an index. */
 export interface StateDigest {

@@ -3,7 +3,7 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type { Operation, Outcome } from "./history/Operation.ts"
+import type { Operation, Outcome } from "./linearizability/operation.ts"
 
 /** Ends an operation. Only the first call counts. */
 type End = (outcome: Outcome) => void

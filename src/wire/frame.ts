@@ -1,13 +1,13 @@
 /** `quorate.v1.Frame`, the unit in which a link sends. */
 import { assert } from "../base/assert.ts"
+import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
 import { type Packet, TAG_BYTES } from "../base/ports.ts"
-import { Reader, SHARED_BYTES_MAX, Writer } from "../base/wire.ts"
-import type { Message } from "../messages/Message.ts"
 import { decodeHello, encodeHello, type Hello } from "./channelHello.ts"
 import { appendMessage, type DecodeOptions, decodeMessage } from "./envelope.ts"
 import { decodeGoodbye, encodeGoodbye, type Goodbye } from "./goodbye.ts"
 import type { HandshakeParts } from "./linkHello.ts"
+import type { Message } from "./messages/message.ts"
 
 /** Channels have numbers from 1 on. 0 stands for the link itself. */
 export const LINK_CHANNEL = 0

@@ -1,9 +1,9 @@
 /** `quorate.v1.LinkHello` and `LinkProof`, the messages of a link's handshake. */
 import { assert } from "../base/assert.ts"
+import { Reader, UINT32_MAX, Writer } from "../base/binary.ts"
 import { NO_BYTES } from "../base/bytes.ts"
-import { Reader, UINT32_MAX, Writer } from "../base/wire.ts"
-import { SIGNATURE_BYTES } from "../signatures/signatureTree.ts"
-import { KEY_BYTES } from "../signatures/signedBytes.ts"
+import { SIGNATURE_BYTES } from "./merkleBatch.ts"
+import { KEY_BYTES } from "./signedBytes.ts"
 import { decodeFields, encodeFields } from "./smallMessageCodec.ts"
 
 /**

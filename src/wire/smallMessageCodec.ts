@@ -2,7 +2,7 @@
  * The codec of small and rare messages: hellos, goodbyes and proofs. A table lists the fields of a
  * message in the order of their numbers, from 1 on, each with the value that stands for absence.
  */
-import { Reader, Writer } from "../base/wire.ts"
+import { Reader, Writer } from "../base/binary.ts"
 
 type Value = number | string | Uint8Array | undefined
 type Absent<T> = { readonly [Name in keyof T]-?: T[Name] | undefined }

@@ -3,7 +3,7 @@
  * flags (1). @source https://www.w3.org/TR/trace-context, "traceparent"
  */
 import { bytesOfHex, hexOf } from "../base/bytes.ts"
-import { TRACE_BYTES } from "../messages/Message.ts"
+import { TRACE_BYTES } from "./messages/message.ts"
 
 const SPAN_AT = 16
 const FLAGS_AT = 24

@@ -4,10 +4,10 @@
  */
 import { hexOf } from "../../src/base/bytes.ts"
 import type { Connection, Packet } from "../../src/base/ports.ts"
-import type { LaneKey } from "../../src/messages/laneKey.ts"
-import type { Request } from "../../src/messages/Message.ts"
-import { ClientKey } from "../../src/quorum/calls/clientKey.ts"
-import type { Carrier } from "../../src/runtime/carrier/Carrier.ts"
+import { ClientKey } from "../../src/client/clientKey.ts"
+import type { Carrier } from "../../src/runtime/transport/Transport.ts"
+import type { LaneKey } from "../../src/wire/messages/laneKey.ts"
+import type { Request } from "../../src/wire/messages/message.ts"
 import { type Key, makeKey } from "./attackedGroup.ts"
 
 export const victim = makeKey("victim")

@@ -1,6 +1,6 @@
 /** Hostile peers and clients, broken links and careless authors. */
 import { describe, expect, it } from "vitest"
-import type { HandlerFunction } from "../../src/server/types/Protocol.ts"
+import type { HandlerFunction } from "../../src/server/types/protocol.ts"
 import { counterOf } from "../support/counter.ts"
 import { bracha, bytesOf, json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 import { alone, echo, rb, receive } from "../support/tries.ts"

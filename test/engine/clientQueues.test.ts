@@ -1,9 +1,9 @@
-/** Effects that run one after the other for each client (src/runtime/protocol/Order.ts). */
+/** Effects that run one after the other for each client (src/runtime/protocol/Sequential.ts). */
 import { describe, expect, it } from "vitest"
-import { methodId } from "../../src/messages/Message.ts"
 import { ITSELF, PLAIN_CLIENTS } from "../../src/server/sessions.ts"
-import type { Output } from "../../src/server/types/Output.ts"
-import { PER_CLIENT, RELEASED } from "../../src/server/types/Protocol.ts"
+import type { Output } from "../../src/server/types/output.ts"
+import { PER_CLIENT, RELEASED } from "../../src/server/types/protocol.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { bytesOf, protocolOf, session } from "../support/engines.ts"
 import { alone } from "../support/tries.ts"
 

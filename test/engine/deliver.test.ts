@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import type { Delivery, ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { Delivery, ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { simulate } from "../../src/testing/index.ts"
 import { bracha, json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 

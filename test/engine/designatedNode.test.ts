@@ -1,7 +1,7 @@
 /** A client designates one node to send the whole answer: what each node replies. */
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import type { Request } from "../../src/messages/Message.ts"
+import type { Request } from "../../src/wire/messages/message.ts"
 import { Nodes, protocolOf, request } from "../support/engines.ts"
 
 const told = protocolOf("told", {

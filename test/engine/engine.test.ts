@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
-import { CALL_INDEX_MAX, laneOfBytes } from "../../src/messages/laneKey.ts"
-import { methodId, type PhaseMessage } from "../../src/messages/Message.ts"
-import type { Codec } from "../../src/server/types/Protocol.ts"
+import type { Codec } from "../../src/server/types/protocol.ts"
+import { CALL_INDEX_MAX, laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { bracha, bytesOf, json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 
 const envelope = (method: string, message: object, sequence: number): PhaseMessage => ({

@@ -1,9 +1,9 @@
 /** One engine in an epoch that comes, closes and is over. */
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { decodeRecord, encodeRecord } from "../../src/log/recordCodec.ts"
-import type { EpochState } from "../../src/messages/epochState.ts"
-import { laneOfBytes } from "../../src/messages/laneKey.ts"
+import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
+import type { EpochState } from "../../src/wire/messages/epochState.ts"
+import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
 import { bracha, bytesOf, Nodes, request, session } from "../support/engines.ts"
 
 const NEXT = bytesOf("two")

@@ -1,8 +1,8 @@
 /** P8: evidence takes bounded space, and no author pushes out the evidence against another. */
 
 import { describe, expect, it } from "vitest"
-import type { Evidence } from "../../src/messages/SignedMessage.ts"
 import { Equivocations } from "../../src/server/engine.ts"
+import type { Evidence } from "../../src/wire/messages/signedMessage.ts"
 
 const piece = (author: number, index: number, signed = false): Evidence => ({
   author,

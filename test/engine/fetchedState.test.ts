@@ -1,12 +1,12 @@
 /** States that fit no message: offered, fetched and installed. */
 import { describe, expect, it } from "vitest"
-import { chunkEnds } from "../../src/base/blob.ts"
-import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
-import { Table } from "../../src/base/Table.ts"
-import { lastSession } from "../../src/messages/laneKey.ts"
-import { methodId } from "../../src/messages/Message.ts"
-import type { Output } from "../../src/server/types/Output.ts"
+import type { Output } from "../../src/server/types/output.ts"
 import type { Snapshot } from "../../src/server/types/snapshot.ts"
+import { chunkEnds } from "../../src/state/blob.ts"
+import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
+import { Table } from "../../src/state/Table.ts"
+import { lastSession } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { bytesOf, Nodes } from "../support/engines.ts"
 import { ask, ledgerOf, put, readable } from "../support/ledger.ts"
 

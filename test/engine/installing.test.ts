@@ -1,8 +1,8 @@
 /** Reads and snapshots of an application, and nodes that install the snapshots of others. */
 import { describe, expect, it } from "vitest"
-import { blobOf } from "../../src/base/blob.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { encodePlain } from "../../src/base/plainData.ts"
+import { blobOf } from "../../src/state/blob.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
 import { Nodes, session } from "../support/engines.ts"
 import { ask, type Ledger, ledgerOf, put, readable, textOf } from "../support/ledger.ts"
 

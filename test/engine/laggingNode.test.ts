@@ -1,6 +1,6 @@
 /** Truncated messages: nodes that lag, and calls that are lost. */
 import { describe, expect, it } from "vitest"
-import type { PeerMessage } from "../../src/messages/Message.ts"
+import type { PeerMessage } from "../../src/wire/messages/message.ts"
 import { bracha, json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 
 /** Slots that finish once every node has voted, and a hook that notes its events. */

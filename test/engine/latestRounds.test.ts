@@ -1,8 +1,8 @@
 /** Lanes with `rounds: "latest"`: views and ballots, in an instance that never finishes. */
 import { describe, expect, it } from "vitest"
-import { isSession } from "../../src/messages/laneKey.ts"
 import { ProtocolLane } from "../../src/server/lanes.ts"
-import { SentMessages } from "../../src/server/sentMessages.ts"
+import { SentMessages } from "../../src/server/sentLog.ts"
+import { isSession } from "../../src/wire/messages/laneKey.ts"
 import { json, Nodes, protocolOf, request } from "../support/engines.ts"
 
 /** `vote` sends a value in a view. Each node reports when two agree on it. */

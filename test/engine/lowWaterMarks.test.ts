@@ -1,6 +1,6 @@
 /** Lanes with `finishBelow: true`: instances stay open until the protocol raises the mark. */
 import { describe, expect, it } from "vitest"
-import { decodeRecord, encodeRecord } from "../../src/log/recordCodec.ts"
+import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
 import { json, Nodes, protocolOf, request } from "../support/engines.ts"
 
 /** `do` votes or sets the low-water mark. Two equal votes of a round decide. */

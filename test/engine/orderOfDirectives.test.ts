@@ -3,8 +3,8 @@
  * order loses a message, an answer or a record without a word.
  */
 import { describe, expect, it } from "vitest"
-import { laneBytes } from "../../src/messages/laneKey.ts"
-import { methodId } from "../../src/messages/Message.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 
 const call = { session: laneBytes(session(1)), index: 1, method: "ask" }

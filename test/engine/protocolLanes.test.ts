@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import type { Codec } from "../../src/server/types/Protocol.ts"
+import type { Codec } from "../../src/server/types/protocol.ts"
 import { counterOf } from "../support/counter.ts"
 import { json, Nodes, request } from "../support/engines.ts"
 

@@ -1,10 +1,10 @@
 /** One client fills only its own share of a node. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
-import type { Request } from "../../src/messages/Message.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
-import type { Output } from "../../src/server/types/Output.ts"
+import type { Output } from "../../src/server/types/output.ts"
+import type { Request } from "../../src/wire/messages/message.ts"
 import { bracha, json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 import { echo, rb, receive } from "../support/tries.ts"
 

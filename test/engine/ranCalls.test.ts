@@ -2,9 +2,9 @@
 import { describe, expect, it } from "vitest"
 import { bytesEqual } from "../../src/base/bytes.ts"
 import { REPLICATED } from "../../src/base/limits.ts"
-import { decodePlain, encodePieces, encodePlain } from "../../src/base/plainData.ts"
-import { laneBytes } from "../../src/messages/laneKey.ts"
-import { RanCalls } from "../../src/server/ranCalls.ts"
+import { RanCalls } from "../../src/server/replyCache.ts"
+import { decodePlain, encodePieces, encodePlain } from "../../src/state/stateCodec.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
 import { json, Nodes, session } from "../support/engines.ts"
 import { ledgerOf, put, readable, textOf } from "../support/ledger.ts"
 

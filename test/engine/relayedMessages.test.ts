@@ -1,8 +1,8 @@
 /** A relayed message is its author's vote where the author signed it. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
-import { methodId, type PhaseMessage } from "../../src/messages/Message.ts"
-import { certificateOf } from "../../src/messages/SignedMessage.ts"
+import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
+import { certificateOf } from "../../src/wire/messages/signedMessage.ts"
 import { json, Nodes, protocolOf, request } from "../support/engines.ts"
 import { echo, receive } from "../support/tries.ts"
 

@@ -1,7 +1,7 @@
 /** A client's signed request that another member shows in a message. */
 import { describe, expect, it } from "vitest"
-import { laneBytes } from "../../src/messages/laneKey.ts"
-import { methodId, type PeerMessage } from "../../src/messages/Message.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { methodId, type PeerMessage } from "../../src/wire/messages/message.ts"
 import { bytesOf, json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 
 const NOTHING = new Uint8Array(0)

@@ -1,13 +1,13 @@
 /** A snapshot costs what has changed since the last one. Its digest tells nothing of the past. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { BlobLists, blobOf } from "../../src/base/blob.ts"
 import { bytesEqual, hexOf } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { capture, decodePlain, encodePieces, encodePlain } from "../../src/base/plainData.ts"
 import { sha256 } from "../../src/base/sha256.ts"
-import { recordChanges, Table } from "../../src/base/Table.ts"
 import { Snapshot } from "../../src/server/types/snapshot.ts"
+import { BlobLists, blobOf } from "../../src/state/blob.ts"
+import { capture, decodePlain, encodePieces, encodePlain } from "../../src/state/stateCodec.ts"
+import { recordChanges, Table } from "../../src/state/Table.ts"
 
 describe("a snapshot of 100,000 entries", () => {
   const count = { encoded: 0, hashes: 0, hashed: 0 }

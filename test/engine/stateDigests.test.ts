@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { Table } from "../../src/base/Table.ts"
 import { StateDigests } from "../../src/server/stateDigests.ts"
+import { Table } from "../../src/state/Table.ts"
 
 const sha256 = (bytes: Uint8Array) => createHash("sha256").update(bytes).digest()
 const digestOf = (state: unknown) => {

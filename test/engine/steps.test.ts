@@ -1,6 +1,6 @@
 /** All directives of a step are checked before any of them is carried out. */
 import { describe, expect, it } from "vitest"
-import type { Step } from "../../src/server/types/Directive.ts"
+import type { Step } from "../../src/server/types/directive.ts"
 import { json, Nodes, protocolOf, request } from "../support/engines.ts"
 
 /** A node whose handler returns this step. */

@@ -1,6 +1,6 @@
 /** Commands that run before their decision. Logs, reads and snapshots never see them. */
 import { describe, expect, it } from "vitest"
-import { Table } from "../../src/base/Table.ts"
+import { Table } from "../../src/state/Table.ts"
 import { Nodes } from "../support/engines.ts"
 import {
   ask,

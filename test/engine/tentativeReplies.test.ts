@@ -2,9 +2,9 @@
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { NodeSet } from "../../src/base/nodeSet.ts"
-import { laneBytes, laneOfBytes } from "../../src/messages/laneKey.ts"
 import { matching, type Policy } from "../../src/quorum/Policy.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { laneBytes, laneOfBytes } from "../../src/wire/messages/laneKey.ts"
 import { Nodes, protocolOf, request, session } from "../support/engines.ts"
 import { EMPTY, TestClient } from "../support/testClient.ts"
 

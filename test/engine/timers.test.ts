@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { runLaneHook } from "../../src/server/steps.ts"
-import type { StatefulSpec } from "../../src/server/types/Protocol.ts"
+import type { StatefulSpec } from "../../src/server/types/protocol.ts"
 import { json, type Methods, Nodes, protocolOf, request } from "../support/engines.ts"
 
 const seen = (nodes: Nodes): ReadonlyArray<string> =>

@@ -1,6 +1,6 @@
 /** Replay must never build a state that did not exist: see src/server/protocolState.ts. */
 import { describe, expect, it } from "vitest"
-import type { StatefulSpec } from "../../src/server/types/Protocol.ts"
+import type { StatefulSpec } from "../../src/server/types/protocol.ts"
 import { json, protocolOf } from "../support/engines.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import { type Waiting, WaitingMessages } from "../../src/server/waitingMessages.ts"
+import { type Waiting, WaitingMessages } from "../../src/server/earlyVotes.ts"
 
 const MEMBERS = 3
 const COUNT_MAX = 4

@@ -1,7 +1,7 @@
 /** A rule that waits runs again once something that it has read has changed. */
 import { describe, expect, it } from "vitest"
-import { laneBytes } from "../../src/messages/laneKey.ts"
-import type { KeyedHandler, StatefulSpec } from "../../src/server/types/Protocol.ts"
+import type { KeyedHandler, StatefulSpec } from "../../src/server/types/protocol.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
 import { json, Nodes, protocolOf, request, session } from "../support/engines.ts"
 
 let runs = 0

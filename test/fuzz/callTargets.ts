@@ -2,9 +2,9 @@
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { callOf, type LinkCall, packetOf, routeOf } from "../../src/link/unary/unaryHeaders.ts"
-import { sessionKey } from "../../src/messages/laneKey.ts"
-import { methodId, type PhaseMessage } from "../../src/messages/Message.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import type { Target } from "./fuzz.ts"
 
 const CORPUS = 100

@@ -1,14 +1,14 @@
 /** Decoders of fetch requests, their answers, and lists of chunk digests. */
 import fc from "fast-check"
-import { blobOf, chunkDigest, chunkEnds } from "../../src/base/blob.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
   decodeFetchAnswer,
   decodeFetchCall,
   encodeFetchAnswer,
   encodeFetchCall
-} from "../../src/runtime/platform-node/http2/fetchMessage.ts"
-import { Offers } from "../../src/transfer/offers.ts"
+} from "../../src/platform-node/http2/fetchMessage.ts"
+import { Offers } from "../../src/replica/transfer/offers.ts"
+import { blobOf, chunkDigest, chunkEnds } from "../../src/state/blob.ts"
 import { exactly } from "../support/wire.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"

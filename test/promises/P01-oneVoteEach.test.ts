@@ -4,7 +4,7 @@
  */
 import { describe, expect, it } from "vitest"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { choicesOf, type Decorate, simulate } from "../../src/testing/index.ts"
 import { bracha, protocolOf } from "../support/engines.ts"
 import { allSigned } from "../support/proofs.ts"

@@ -5,7 +5,7 @@
 import { assert, describe as describeRim, it as itRim } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { describe, expect, it } from "vitest"
-import type { CallFailed } from "../../src/quorum/client/CallFailed.ts"
+import type { CallFailed } from "../../src/client/effect/CallError.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { Group } from "../../src/runtime/group/Group.ts"
 import { Bracha, Kv } from "../runtime/support/services.ts"

@@ -2,11 +2,11 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { methodId, type PeerMessage } from "../../src/messages/Message.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { decodeMessage, encodeMessage } from "../../src/wire/envelope.ts"
+import { methodId, type PeerMessage } from "../../src/wire/messages/message.ts"
 import { bracha, bytesOf, json, Nodes, protocolOf, request } from "../support/engines.ts"
 import { alone, echo, finals, rb } from "../support/tries.ts"
 

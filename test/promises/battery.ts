@@ -6,7 +6,7 @@
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import type { Prng } from "../../src/base/prng.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { choicesOf } from "../../src/testing/index.ts"
 import type { Drawn, Faults } from "../support/faultProxy.ts"
 import type { RealTransport } from "../support/realGroup.ts"

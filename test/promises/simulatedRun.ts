@@ -1,9 +1,9 @@
 /** Runs a scenario of the battery in the simulator, with the simulator's faults too. */
 
-import { isSession } from "../../src/messages/laneKey.ts"
 import type { Engine } from "../../src/server/engine.ts"
-import { callKey } from "../../src/testing/checkers/checkAnswers.ts"
 import { type Decorate, type SimulationParts, simulate } from "../../src/testing/index.ts"
+import { callKey } from "../../src/testing/invariants/checkResults.ts"
+import { isSession } from "../../src/wire/messages/laneKey.ts"
 import { stepping } from "../simulator/support.ts"
 import type { RealRun, Seen } from "../support/realRun.ts"
 import type { Scenario } from "./battery.ts"

@@ -1,13 +1,13 @@
 /** docs/PROTOCOL.md shows a blob, an ask for a part of it and the answer, as they are. */
 import { expect, it } from "vitest"
-import { blobOf } from "../../src/base/blob.ts"
 import { bytesEqual, hexOf } from "../../src/base/bytes.ts"
 import {
   decodeFetchAnswer,
   decodeFetchCall,
   encodeFetchAnswer,
   encodeFetchCall
-} from "../../src/runtime/platform-node/http2/fetchMessage.ts"
+} from "../../src/platform-node/http2/fetchMessage.ts"
+import { blobOf } from "../../src/state/blob.ts"
 import { readSource } from "./sources.ts"
 
 const section = readSource("docs/PROTOCOL.md").text.split("\n## 17. Fetches\n")[1]!

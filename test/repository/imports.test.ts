@@ -61,18 +61,18 @@ describe("the folder table of the architecture page", () => {
 
 describe("the check of imports", () => {
   it.each([
-    ["src/base/prng.ts", 'import { x } from "../quorum/Tally.ts"', ["src/quorum/Tally.ts"]],
-    ["src/quorum/Tally.ts", 'import { Effect } from "effect"', []],
+    ["src/base/prng.ts", 'import { x } from "../quorum/Tally.ts"', ["src/quorum/tally.ts"]],
+    ["src/quorum/tally.ts", 'import { Effect } from "effect"', []],
     [
-      "src/quorum/Tally.ts",
+      "src/quorum/tally.ts",
       'export { x } from "./client/QuorumCall.ts"',
-      ["src/quorum/client/QuorumCall.ts"]
+      ["src/client/effect/quorumCall.ts"]
     ],
-    ["src/quorum/client/QuorumCall.ts", 'import "../../link/linkCore.ts"', ["src/link/link.ts"]],
+    ["src/client/effect/quorumCall.ts", 'import "../../link/linkCore.ts"', ["src/link/link.ts"]],
     [
       "src/server/engine.ts",
       'import type { LogCore } from "../log/logCore.ts"',
-      ["src/log/logCore.ts"]
+      ["src/replica/wal/wal.ts"]
     ],
     ["src/server/engine.ts", 'import { create } from "@bufbuild/protobuf"', []],
     ["src/link/link.ts", 'import { create } from "@bufbuild/protobuf"', []],
@@ -82,15 +82,15 @@ describe("the check of imports", () => {
       'type X = import("../../gen/quorate/v1/link_pb.ts").X',
       ["gen/quorate/v1/link_pb.ts"]
     ],
-    ["src/runtime/node/hostedNode.ts", 'import { createServer } from "node:http2"', []],
+    ["src/runtime/server/hostBinding.ts", 'import { createServer } from "node:http2"', []],
     [
-      "src/runtime/node/hostedNode.ts",
+      "src/runtime/server/hostBinding.ts",
       'export * from "../platform-node/x.ts"',
       ["src/runtime/platform-node/x.ts"]
     ],
-    ["src/runtime/node/hostedNode.ts", 'import { x } from "quorate"', []],
+    ["src/runtime/server/hostBinding.ts", 'import { x } from "quorate"', []],
     [
-      "src/runtime/node/hostedNode.ts",
+      "src/runtime/server/hostBinding.ts",
       'import { x } from "../../testing/index.ts"',
       ["src/testing/index.ts"]
     ],
@@ -98,7 +98,7 @@ describe("the check of imports", () => {
     [
       "src/testing/Simulation.ts",
       'import "../runtime/node/hostedNode.ts"',
-      ["src/runtime/node/hostedNode.ts"]
+      ["src/runtime/server/hostBinding.ts"]
     ],
     ["src/index.ts", 'export { Effect } from "effect"', []],
     ["plugin/src/plugin.ts", 'import "../../src/index.ts"', ["src/index.ts"]],

@@ -103,18 +103,18 @@ describe("the check of bans", () => {
     ["src/server/engine.ts", "setTimeout(f, 1)"],
     ["src/server/engine.ts", "setInterval(f, 1)"],
     ["src/server/engine.ts", "setImmediate(f)"],
-    ["src/node/nodeCore.ts", "queueMicrotask(f)"],
-    ["src/node/nodeCore.ts", "const f = async () => 1"],
-    ["src/node/nodeCore.ts", "class A { async m() {} }"],
-    ["src/node/nodeCore.ts", "export const x = await y"],
-    ["src/node/nodeCore.ts", "const f = (): Promise<number> => g()"],
-    ["src/node/nodeCore.ts", "for await (const x of y) f(x)"],
+    ["src/replica/replicaCore.ts", "queueMicrotask(f)"],
+    ["src/replica/replicaCore.ts", "const f = async () => 1"],
+    ["src/replica/replicaCore.ts", "class A { async m() {} }"],
+    ["src/replica/replicaCore.ts", "export const x = await y"],
+    ["src/replica/replicaCore.ts", "const f = (): Promise<number> => g()"],
+    ["src/replica/replicaCore.ts", "for await (const x of y) f(x)"],
     ["src/base/prng.ts", 'import { Effect } from "effect"'],
     ["src/base/prng.ts", 'import type { Effect } from "effect/Effect"'],
     ["src/base/prng.ts", "console.log(1)"],
-    ["src/quorum/Tally.ts", "process.exit(1)"],
-    ["src/quorum/Tally.ts", "const log = globalThis.console"],
-    ["src/quorum/Tally.ts", "a.localeCompare(b)"],
+    ["src/quorum/tally.ts", "process.exit(1)"],
+    ["src/quorum/tally.ts", "const log = globalThis.console"],
+    ["src/quorum/tally.ts", "a.localeCompare(b)"],
     ["src/testing/Simulation.ts", "const x = Math.random()"],
     ["src/testing/Simulation.ts", "const x = Math.log(2)"],
     ["apps/paxos/protocol.ts", "const x = Math.random()"],
@@ -140,9 +140,9 @@ describe("the check of bans", () => {
     `
     expect(checkBans({ path: "src/server/engine.ts", text })).toEqual([])
     expect(
-      checkBans({ path: "src/runtime/node/hostedNode.ts", text: "const now = Date.now()" })
+      checkBans({ path: "src/runtime/server/hostBinding.ts", text: "const now = Date.now()" })
     ).toEqual([])
-    expect(checkBans({ path: "src/quorum/client/QuorumCall.ts", text: "await x" })).toEqual([])
+    expect(checkBans({ path: "src/client/effect/quorumCall.ts", text: "await x" })).toEqual([])
   })
 })
 

@@ -28,7 +28,7 @@ export const BANS: ReadonlyArray<Ban> = [
   {
     where: PURE_OR_SIMULATED,
     names: /^(set(Timeout|Interval|Immediate)|clear(Timeout|Interval|Immediate)|queueMicrotask)$/,
-    instead: "time and turns are inputs (src/server/types/Input.ts): the host wakes and ticks"
+    instead: "time and turns are inputs (src/server/types/input.ts): the host wakes and ticks"
   },
   {
     where: PURE,
@@ -38,7 +38,7 @@ export const BANS: ReadonlyArray<Ban> = [
   {
     where: PURE_OR_SIMULATED,
     names: /^(console|process)$/,
-    instead: "return a report (src/server/types/Output.ts) or throw a Defect (src/base/assert.ts)"
+    instead: "return a report (src/server/types/output.ts) or throw a Defect (src/base/assert.ts)"
   },
   {
     where: PURE,
@@ -84,7 +84,7 @@ export const IMPORT_BANS: ReadonlyArray<Ban> = [
   {
     where: PURE,
     names: /^(effect|@effect)(\/|$)/,
-    instead: "plain data: Effect lives in src/runtime and src/quorum/client"
+    instead: "plain data: Effect lives in src/runtime and src/client/effect"
   },
   {
     where: TEST,

@@ -4,8 +4,8 @@ import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
-import { type HostServices, refusal } from "../../src/runtime/carrier/Carrier.ts"
-import { makeConnectCarrier } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { type HostServices, refusal } from "../../src/runtime/transport/Transport.ts"
 import { address, hostServices, Side } from "../support/connections.ts"
 
 /** A method that never answers. */

@@ -12,12 +12,12 @@ import {
   Scope,
   Stream
 } from "effect"
-import { methodId } from "../../src/messages/Message.ts"
-import type { NodeState } from "../../src/quorum/calls/callTypes.ts"
-import { type QuorumCallSpec, quorumCall } from "../../src/quorum/client/QuorumCall.ts"
+import type { NodeState } from "../../src/client/callTypes.ts"
+import { type QuorumCallSpec, quorumCall } from "../../src/client/effect/quorumCall.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { ClientLinks } from "../../src/runtime/client/ClientLinks.ts"
+import { ClientLinks } from "../../src/runtime/client/clientLinks.ts"
 import { Group, type GroupValue, parseGroup } from "../../src/runtime/group/Group.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { PATIENT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "./support/services.ts"
 import { type Kind, makeTestGroup } from "./support/testGroup.ts"

@@ -1,7 +1,7 @@
-/** Effects of one client that run one after the other (src/runtime/protocol/Order.ts). */
+/** Effects of one client that run one after the other (src/runtime/protocol/Sequential.ts). */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Layer } from "effect"
-import * as Order from "../../src/runtime/protocol/Order.ts"
+import * as Order from "../../src/runtime/protocol/Sequential.ts"
 import { PATIENT } from "../support/eventually.ts"
 import { Kv, others } from "./support/services.ts"
 import { type Kind, makeTestGroup } from "./support/testGroup.ts"

@@ -2,11 +2,11 @@
 import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
+import { recover } from "../../apps/cli/recover.ts"
 import { replicated } from "../../apps/replicated/index.ts"
 import { ask, type Place } from "../../apps/replicated/place.ts"
 import { nodePlatform } from "../../apps/replicated/platform.ts"
 import type { Step } from "../../gen/paxos/v1/members_pb.ts"
-import { recover } from "../../src/runtime/platform-node/recover.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 

@@ -4,9 +4,9 @@ import { createServer } from "node:tls"
 import { Code, createClient } from "@connectrpc/connect"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { Members } from "../../gen/paxos/v1/members_pb.ts"
-import { transportTo } from "../../src/runtime/platform-node/http2/connectTransport.ts"
-import { serverOptions } from "../../src/runtime/platform-node/http2/tls.ts"
-import { keysOf } from "../../src/runtime/platform-node/keys/sharedSecret.ts"
+import { transportTo } from "../../src/platform-node/http2/controlTransport.ts"
+import { serverOptions } from "../../src/platform-node/http2/tls.ts"
+import { keysOf } from "../../src/platform-node/keys/sharedSecret.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 
 const shared = keysOf("0123456789abcdef0123456789abcdef")
@@ -50,7 +50,7 @@ describe("transportTo", () => {
 describe("src and apps", () => {
   const matching = (pattern: RegExp) =>
     PATHS.filter((path) => /^(src|apps)\/.*\.ts$/.test(path) && pattern.test(readSource(path).text))
-  const HTTP2 = "src/runtime/platform-node/http2"
+  const HTTP2 = "src/platform-node/http2"
 
   it("open sockets only in dialer.ts, and HTTP/2 sessions only in clientSessions.ts", () => {
     const dials = /import \{[^}]*\b(connect|createConnection|request|get)\b[^}]*\} from "node:/

@@ -3,17 +3,17 @@ import { connect } from "node:http2"
 import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { encodeFetchCall, FETCH_PATH } from "../../src/platform-node/http2/fetchMessage.ts"
+import type { FetchResult } from "../../src/replica/transfer/download.ts"
+import type { FetchAnswer } from "../../src/replica/transfer/offers.ts"
+import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type {
   Carrier,
   FetchCall,
   FetchChannel,
   Listener
-} from "../../src/runtime/carrier/Carrier.ts"
-import { makeMemoryNetwork } from "../../src/runtime/carrier/memoryCarrier.ts"
-import { makeConnectCarrier } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
-import { encodeFetchCall, FETCH_PATH } from "../../src/runtime/platform-node/http2/fetchMessage.ts"
-import type { FetchResult } from "../../src/transfer/download.ts"
-import type { FetchAnswer } from "../../src/transfer/offers.ts"
+} from "../../src/runtime/transport/Transport.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
 import { carrierTls } from "../support/certificates.ts"
 import { address, hostServices } from "../support/connections.ts"

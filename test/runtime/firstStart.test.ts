@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { begin } from "../../apps/replicated/cli/begin.ts"
+import { begin } from "../../apps/cli/replicated/bootstrap.ts"
 import { httpControlPlane } from "../../apps/replicated/controlPlane.ts"
 import { FirstStart } from "../../apps/replicated/firstStart.ts"
 import { freePorts } from "../support/processes.ts"

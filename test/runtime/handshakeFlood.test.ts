@@ -2,10 +2,10 @@
 import { join } from "node:path"
 import { Effect, Exit, Layer, Scope } from "effect"
 import { expect, it, onTestFinished } from "vitest"
+import { keygen } from "../../apps/cli/keygen.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import * as Replica from "../../src/runtime/node/Replica.ts"
-import { NodeGroup } from "../../src/runtime/platform-node/index.ts"
-import { keygen } from "../../src/runtime/platform-node/keygen.ts"
+import { NodeGroup } from "../../src/platform-node/index.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
 import { floodHandshakes } from "../attacks/handshakeFlood.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 

@@ -5,14 +5,14 @@ import { createClient } from "@connectrpc/connect"
 import { Table } from "quorate"
 import { replicated } from "quorate/replicated"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { backup, restore } from "../../apps/replicated/cli/backup.ts"
-import { state } from "../../apps/replicated/cli/state.ts"
+import { recover } from "../../apps/cli/recover.ts"
+import { backup, restore } from "../../apps/cli/replicated/backup.ts"
+import { state } from "../../apps/cli/replicated/state.ts"
 import { FOLLOWERS_MAX } from "../../apps/replicated/inspection.ts"
 import { EXPORTS_MAX } from "../../apps/replicated/inspectionLimits.ts"
 import { seats } from "../../examples/booking/seats.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
-import { transportTo } from "../../src/runtime/platform-node/http2/connectTransport.ts"
-import { recover } from "../../src/runtime/platform-node/recover.ts"
+import { transportTo } from "../../src/platform-node/http2/controlTransport.ts"
 import { eventually } from "../support/eventually.ts"
 import { statusOf } from "../support/memoryGroup.ts"
 import { freePorts, runSource, temporaryFolder } from "../support/processes.ts"
@@ -62,7 +62,7 @@ ${address}  leads        3
   assert.deepEqual(JSON.parse((await seen("--json"))!), all)
 
   const args = ["state", address, "--follow"]
-  const following = runSource("apps/quorate.ts", args)
+  const following = runSource("apps/cli/main.ts", args)
   let isSeen = false
   const printed = following.prints(/^\d+ book \{"seat":"B\d+","number":\d+\}\n/).then(() => {
     isSeen = true

@@ -2,7 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { Failed, Interceptor, Order, Quorum } from "../../src/index.ts"
-import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/Protocol.ts"
+import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/protocol.ts"
 import { eventually, PATIENT } from "../support/eventually.ts"
 import { Kv, others } from "./support/services.ts"
 import { type Kind, makeTestGroup } from "./support/testGroup.ts"

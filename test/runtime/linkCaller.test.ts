@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net"
 import { expect, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { LinkReply } from "../../src/link/unary/unaryLink.ts"
-import { LinkCaller } from "../../src/runtime/platform-node/http2/memberCallClient.ts"
+import { LinkCaller } from "../../src/platform-node/http2/memberCallClient.ts"
 import { eventually } from "../support/eventually.ts"
 
 /** A server that does `serve` for each stream, the `count`th of its session. */

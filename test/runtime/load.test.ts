@@ -1,7 +1,7 @@
 /** Load: what is measured, and when. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Load } from "../../src/runtime/platform-node/index.ts"
+import { Load } from "../../src/platform-node/index.ts"
 
 it("counts the calls that were due, and waits for them", async () => {
   const ends: Array<(failed: boolean) => void> = []

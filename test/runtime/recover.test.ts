@@ -11,11 +11,11 @@ import {
 } from "node:fs"
 import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
-import { encodePlain } from "../../src/base/plainData.ts"
-import { encodeMetadataFile } from "../../src/log/metadataFile.ts"
-import * as Backup from "../../src/runtime/platform-node/Backup.ts"
-import { recover } from "../../src/runtime/platform-node/recover.ts"
-import { RanCalls } from "../../src/server/ranCalls.ts"
+import { recover } from "../../apps/cli/recover.ts"
+import * as Backup from "../../src/platform-node/Backup.ts"
+import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
+import { RanCalls } from "../../src/server/replyCache.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
 import { temporaryFolder } from "../support/processes.ts"
 
 const folder = () => {

@@ -5,9 +5,9 @@
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
+import { recover } from "../../apps/cli/recover.ts"
 import { replicated } from "../../apps/replicated/index.ts"
-import { encodeMetadataFile } from "../../src/log/metadataFile.ts"
-import { recover } from "../../src/runtime/platform-node/recover.ts"
+import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"
 

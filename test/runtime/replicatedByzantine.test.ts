@@ -5,8 +5,9 @@ import { join } from "node:path"
 import { Schema } from "effect"
 import { type GroupConfig, Table } from "quorate"
 import { assert, it, onTestFinished, vi } from "vitest"
-import { backup } from "../../apps/replicated/cli/backup.ts"
-import { state } from "../../apps/replicated/cli/state.ts"
+import { keygen } from "../../apps/cli/keygen.ts"
+import { backup } from "../../apps/cli/replicated/backup.ts"
+import { state } from "../../apps/cli/replicated/state.ts"
 import {
   command,
   OutcomeUnknown,
@@ -14,7 +15,6 @@ import {
   replicated,
   type StartOptions
 } from "../../apps/replicated/index.ts"
-import { keygen } from "../../src/runtime/platform-node/keygen.ts"
 import { eventually, PATIENT } from "../support/eventually.ts"
 import { statusOf } from "../support/memoryGroup.ts"
 import { freePorts, temporaryFolder } from "../support/processes.ts"

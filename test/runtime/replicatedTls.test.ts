@@ -1,7 +1,7 @@
 /** TLS between the instances of a service, over real sockets. */
 import { assert, it, onTestFinished } from "vitest"
-import { begin } from "../../apps/replicated/cli/begin.ts"
-import { state } from "../../apps/replicated/cli/state.ts"
+import { begin } from "../../apps/cli/replicated/bootstrap.ts"
+import { state } from "../../apps/cli/replicated/state.ts"
 import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { makeAuthority } from "../support/certificates.ts"
 import { eventually } from "../support/eventually.ts"

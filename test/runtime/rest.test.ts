@@ -2,7 +2,7 @@
 import { assert, it, onTestFinished } from "vitest"
 import { ReplicatedStore } from "../../apps/paxos/replicatedStore.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { NodeObservers } from "../../src/node/nodeObservers.ts"
+import { NodeObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"
 import { RealGroup } from "../support/realGroup.ts"
 

@@ -5,7 +5,7 @@ import { connect as connectSocket } from "node:net"
 import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { makeConnectCarrier } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
 import { carrierTls } from "../support/certificates.ts"
 import { address, hostServices, Side } from "../support/connections.ts"
 

@@ -1,6 +1,6 @@
 import { assert, it, onTestFinished } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { NodeObservers } from "../../src/node/nodeObservers.ts"
+import { NodeObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"
 import { RealGroup } from "../support/realGroup.ts"
 

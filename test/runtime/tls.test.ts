@@ -13,9 +13,9 @@ import { LIMITS } from "../../src/base/limits.ts"
 import {
   type CarrierOptions,
   makeConnectCarrier
-} from "../../src/runtime/platform-node/http2/connectCarrier.ts"
-import type { DialTls, ListenTls } from "../../src/runtime/platform-node/http2/tls.ts"
-import { openUnaryChannel } from "../../src/runtime/platform-node/http2/unaryClient.ts"
+} from "../../src/platform-node/http2/connectTransport.ts"
+import type { DialTls, ListenTls } from "../../src/platform-node/http2/tls.ts"
+import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
 import { carrierTls, makeAuthority, testCertificate } from "../support/certificates.ts"
 import { address, hostServices, Side } from "../support/connections.ts"
 import { helloOf } from "../support/link.ts"

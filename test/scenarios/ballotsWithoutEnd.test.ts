@@ -4,7 +4,7 @@
  * other nodes can follow its last ballot, or take a higher one.
  */
 import { describe, expect, it } from "vitest"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { ballots } from "../support/ballots.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 

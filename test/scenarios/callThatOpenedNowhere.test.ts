@@ -4,12 +4,12 @@
  */
 import { describe, expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { laneOfBytes, sessionKey } from "../../src/messages/laneKey.ts"
-import { methodId } from "../../src/messages/Message.ts"
-import { CallTable } from "../../src/quorum/calls/callTable.ts"
-import type { CallResult } from "../../src/quorum/calls/callTypes.ts"
+import { CallTable } from "../../src/client/callTable.ts"
+import type { CallResult } from "../../src/client/callTypes.ts"
 import { matching } from "../../src/quorum/Policy.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { laneOfBytes, sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { bracha, json } from "../support/engines.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 

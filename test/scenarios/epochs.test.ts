@@ -2,8 +2,8 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../src/base/limits.ts"
-import type { NodePorts } from "../../src/node/nodePorts.ts"
-import type { Output } from "../../src/server/types/Output.ts"
+import type { NodePorts } from "../../src/replica/ports.ts"
+import type { Output } from "../../src/server/types/output.ts"
 import {
   choicesOf,
   type Decorate,

@@ -1,7 +1,7 @@
 /** Two leaders count on the promise of one node, which restarted in between. */
 import { expect, it } from "vitest"
 import { CounterNode } from "../../examples/counter/counter.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { forgetful } from "../support/forgetful.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 

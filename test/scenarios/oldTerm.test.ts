@@ -5,7 +5,7 @@
  */
 import { expect, it } from "vitest"
 import { RaftNode } from "../../examples/raft/raft.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { type Passing, SteppedGroup } from "../support/steppedGroup.ts"
 
 const { spec } = RaftNode

@@ -4,7 +4,7 @@
  * vote for "b".
  */
 import { describe, expect, it } from "vitest"
-import { methodId, type PeerMessage } from "../../src/messages/Message.ts"
+import { methodId, type PeerMessage } from "../../src/wire/messages/message.ts"
 import { bracha, json, request, session } from "../support/engines.ts"
 import { SteppedDisk } from "../support/logs.ts"
 import { NodeCores } from "../support/nodeCores.ts"

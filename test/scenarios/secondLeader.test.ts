@@ -1,6 +1,6 @@
 /** A slot is proposed again in a higher round, where earlier votes do not count. */
 import { describe, expect, it } from "vitest"
-import type { LaneSpec } from "../../src/server/types/Protocol.ts"
+import type { LaneSpec } from "../../src/server/types/protocol.ts"
 import { ballots } from "../support/ballots.ts"
 import { json, protocolOf } from "../support/engines.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"

@@ -1,9 +1,9 @@
 /** Accepted and executed values outlive a state transfer and a restart. */
 
 import { describe, expect, it } from "vitest"
-import { decodePlain } from "../../src/base/plainData.ts"
-import { methodId, type PeerMessage, type PhaseMessage } from "../../src/messages/Message.ts"
 import { runLaneHook } from "../../src/server/steps.ts"
+import { decodePlain } from "../../src/state/stateCodec.ts"
+import { methodId, type PeerMessage, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { type Accepted, ballots } from "../support/ballots.ts"
 import { Nodes, request } from "../support/engines.ts"
 

@@ -4,10 +4,10 @@
  * `evolve` itself throws.
  */
 import { describe, expect, it } from "vitest"
-import { decodePlain } from "../../src/base/plainData.ts"
 import { frozen } from "../../src/server/handlers/wrapHandlers.ts"
-import type { LogRecord } from "../../src/server/types/LogRecord.ts"
-import type { ProtocolSpec, StatefulSpec } from "../../src/server/types/Protocol.ts"
+import type { LogRecord } from "../../src/server/types/logRecord.ts"
+import type { ProtocolSpec, StatefulSpec } from "../../src/server/types/protocol.ts"
+import { decodePlain } from "../../src/state/stateCodec.ts"
 import { json, protocolOf, request, session } from "../support/engines.ts"
 import { NodeCores } from "../support/nodeCores.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import type { Decided } from "../../src/server/types/LogRecord.ts"
-import { DecisionChecker } from "../../src/testing/checkers/checkDecisions.ts"
+import type { Decided } from "../../src/server/types/logRecord.ts"
+import { DecisionChecker } from "../../src/testing/invariants/checkDecisions.ts"
 import { json } from "../support/engines.ts"
 import { ledgerOf } from "../support/ledger.ts"
 

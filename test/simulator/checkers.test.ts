@@ -1,7 +1,14 @@
 /** Each checker on a correct history, and on histories with one planted fault. */
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import { sessionKey } from "../../src/messages/laneKey.ts"
+import type { LogEntry } from "../../src/server/types/logRecord.ts"
+import type { Codec, MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { Checkers } from "../../src/testing/invariants/checkers.ts"
+import { callKey } from "../../src/testing/invariants/checkResults.ts"
+import type { SimCall } from "../../src/testing/invariants/simCall.ts"
+import { Adversary } from "../../src/testing/simulator/replica/byzantine.ts"
+import { encodeMessage } from "../../src/wire/envelope.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
   methodId,
   type PeerMessage,
@@ -9,14 +16,7 @@ import {
   type Progress,
   type Reply,
   type RetransmitLane
-} from "../../src/messages/Message.ts"
-import type { LogEntry } from "../../src/server/types/LogRecord.ts"
-import type { Codec, MethodSpec, ProtocolSpec } from "../../src/server/types/Protocol.ts"
-import { Checkers } from "../../src/testing/checkers/Checkers.ts"
-import { callKey } from "../../src/testing/checkers/checkAnswers.ts"
-import type { SimCall } from "../../src/testing/checkers/simCall.ts"
-import { Adversary } from "../../src/testing/node/byzantine.ts"
-import { encodeMessage } from "../../src/wire/envelope.ts"
+} from "../../src/wire/messages/message.ts"
 
 const codec: Codec = {
   decode: (bytes) => ({ value: bytes[0] ?? 0 }),

@@ -1,6 +1,6 @@
 /** Messages that name others, with all faults and a node that tells every member something else. */
 import { expect, it } from "vitest"
-import { recordMarks } from "../../src/base/mark.ts"
+import { recordMarks } from "../../src/base/coverageMark.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import { choicesOf, simulate } from "../../src/testing/index.ts"
 import { Graph } from "../../tools/graph.ts"

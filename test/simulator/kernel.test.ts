@@ -1,15 +1,15 @@
 /** The parts of the simulator, each alone. */
 import { Context, Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { lastOf } from "../../src/base/lastOf.ts"
 import { Prng } from "../../src/base/prng.ts"
-import type { LogCore, LogListener } from "../../src/log/logCore.ts"
-import { LogMemory } from "../../src/testing/checkers/checkLog.ts"
-import { type Endpoint, SimNetwork } from "../../src/testing/network/simNetwork.ts"
-import { runEffectIn } from "../../src/testing/node/runEffect.ts"
-import { SimDisk } from "../../src/testing/node/simDisk.ts"
-import { EventHash } from "../../src/testing/time/eventHash.ts"
-import { VirtualTime } from "../../src/testing/time/virtualTime.ts"
+import { lastOf } from "../../src/base/runToEnd.ts"
+import type { LogCore, LogListener } from "../../src/replica/wal/wal.ts"
+import { LogMemory } from "../../src/testing/invariants/checkWal.ts"
+import { type Endpoint, SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
+import { runEffectIn } from "../../src/testing/simulator/replica/runEffect.ts"
+import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
+import { EventHash } from "../../src/testing/simulator/time/eventHash.ts"
+import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
 import { noting, numbered } from "./support.ts"
 
 const runAll = (time: VirtualTime): void => {

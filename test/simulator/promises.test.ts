@@ -3,15 +3,10 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { sessionKey } from "../../src/messages/laneKey.ts"
-import type { PhaseMessage } from "../../src/messages/Message.ts"
 import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
 import { rulesOf } from "../../src/server/handlers/rules.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
-import { boundsOf, overfull, worstGroupOf } from "../../src/testing/checkers/checkBounds.ts"
-import { seenOnce } from "../../src/testing/checkers/checkHandlers.ts"
-import { OrderChecker } from "../../src/testing/checkers/checkOrder.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
   choicesOf,
   type SimulateOptions,
@@ -19,6 +14,11 @@ import {
   type SimulationRun,
   simulate
 } from "../../src/testing/index.ts"
+import { boundsOf, overfull, worstGroupOf } from "../../src/testing/invariants/checkBounds.ts"
+import { seenOnce } from "../../src/testing/invariants/checkHandlers.ts"
+import { OrderChecker } from "../../src/testing/invariants/checkOrder.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../src/wire/messages/message.ts"
 import { calmOf, PROTOCOLS } from "../../tools/protocols.ts"
 import { protocolOf } from "../support/engines.ts"
 import { seedsOf } from "../support/seeds.ts"

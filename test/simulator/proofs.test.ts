@@ -3,11 +3,11 @@
  * relay. Byzantine nodes refer to calls that do not exist, and change or invent requests.
  */
 import { describe, expect, it } from "vitest"
-import { laneBytes } from "../../src/messages/laneKey.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import { wrapRules } from "../../src/server/handlers/rules.ts"
-import type { HandlerFunction, MethodSpec } from "../../src/server/types/Protocol.ts"
+import type { HandlerFunction, MethodSpec } from "../../src/server/types/protocol.ts"
 import { choicesOf, type Decorate, simulate } from "../../src/testing/index.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
 import { causal } from "../support/causal.ts"
 import { seedsOf } from "../support/seeds.ts"
 import { stepping } from "./support.ts"

@@ -1,15 +1,15 @@
 /** The checker of real time, on small histories, and on a node that answers too early. */
 import { describe, expect, it } from "vitest"
-import type { Route } from "../../src/server/types/Input.ts"
-import type { Output } from "../../src/server/types/Output.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
-import { callKey } from "../../src/testing/checkers/checkAnswers.ts"
+import type { Route } from "../../src/server/types/input.ts"
+import type { Output } from "../../src/server/types/output.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { choicesOf, type SimulateOptions } from "../../src/testing/index.ts"
 import {
   findLateCall,
   type Place,
   type TimedCall
-} from "../../src/testing/checkers/checkRealTime.ts"
-import { choicesOf, type SimulateOptions } from "../../src/testing/index.ts"
+} from "../../src/testing/invariants/checkRealTime.ts"
+import { callKey } from "../../src/testing/invariants/checkResults.ts"
 import { json, Sum } from "../../tools/sum.ts"
 import { firstFailure, stepping } from "./support.ts"
 

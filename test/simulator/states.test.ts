@@ -1,6 +1,6 @@
 /** The checker of states: an application's state must be that of a sequential run. */
 import { describe, expect, it } from "vitest"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
   choicesOf,
   crashAt,

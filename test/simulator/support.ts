@@ -1,15 +1,15 @@
 /** Bugs that are wrapped around a node from outside. */
 import type { NodeId } from "../../src/base/NodeId.ts"
-import type { NodeChannel } from "../../src/node/groupNode.ts"
-import type { NodeEngine } from "../../src/node/nodeCore.ts"
 import type { Quorum, System } from "../../src/quorum/QuorumSystem.ts"
+import type { NodeChannel } from "../../src/replica/endpoint.ts"
+import type { NodeEngine } from "../../src/replica/replicaCore.ts"
 import type { Engine } from "../../src/server/engine.ts"
-import type { Input } from "../../src/server/types/Input.ts"
-import type { Output } from "../../src/server/types/Output.ts"
+import type { Input } from "../../src/server/types/input.ts"
+import type { Output } from "../../src/server/types/output.ts"
 import type { Decorate, SimulateOptions, SimulationRun } from "../../src/testing/index.ts"
 import { simulate } from "../../src/testing/index.ts"
-import { helloOf } from "../../src/testing/network/endpoints.ts"
-import type { PortTo } from "../../src/testing/network/simNetwork.ts"
+import { helloOf } from "../../src/testing/simulator/network/endpoints.ts"
+import type { PortTo } from "../../src/testing/simulator/network/simNetwork.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 
 type Step = (input: Input) => ReadonlyArray<Output>

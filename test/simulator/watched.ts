@@ -12,7 +12,7 @@ import {
   type SimulationRun,
   simulate
 } from "../../src/testing/index.ts"
-import type { SimNode } from "../../src/testing/node/simNode.ts"
+import type { SimNode } from "../../src/testing/simulator/replica/simNode.ts"
 import { overEngine } from "./support.ts"
 
 const calm = {

@@ -1,13 +1,13 @@
 /** P8: the sizes of a node's tables with small limits and a client that floods. */
 import { expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { sessionKey } from "../../src/messages/laneKey.ts"
-import { methodId } from "../../src/messages/Message.ts"
-import { boundsOf, worstGroupOf } from "../../src/testing/checkers/checkBounds.ts"
 import { choicesOf, type SimulationParts, simulate } from "../../src/testing/index.ts"
-import { clientChannels } from "../../src/testing/network/endpoints.ts"
-import { START_MS } from "../../src/testing/network/world.ts"
+import { boundsOf, worstGroupOf } from "../../src/testing/invariants/checkBounds.ts"
+import { clientChannels } from "../../src/testing/simulator/network/endpoints.ts"
+import { START_MS } from "../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../tools/protocols.ts"
 import { seedsOf } from "../support/seeds.ts"
 

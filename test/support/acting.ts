@@ -1,5 +1,5 @@
 import { type Rule, rulesOf } from "../../src/server/handlers/rules.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 
 /** Lets the rules of these phases act upon another quorum: a bug that no handler shows. */
 export const acting = (

@@ -5,8 +5,8 @@
  */
 import { writeSync } from "node:fs"
 import { LIMITS } from "../../src/base/limits.ts"
-import { LogCore } from "../../src/log/logCore.ts"
-import { openFileDisk } from "../../src/runtime/platform-node/files/fileDisk.ts"
+import { openFileDisk } from "../../src/platform-node/files/fileDisk.ts"
+import { LogCore } from "../../src/replica/wal/wal.ts"
 import { OWNER } from "./logs.ts"
 
 const fail = (invalid: { where: string; what: string; remedy: string }): never => {

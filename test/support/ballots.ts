@@ -1,4 +1,4 @@
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { json, protocolOf } from "./engines.ts"
 
 export interface Accepted {

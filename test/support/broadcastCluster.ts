@@ -6,8 +6,8 @@ import { onTestFinished } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../src/index.ts"
-import * as Replica from "../../src/runtime/node/Replica.ts"
-import { NodeGroup } from "../../src/runtime/platform-node/index.ts"
+import { NodeGroup } from "../../src/platform-node/index.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
 import { freePorts, temporaryFolder } from "./processes.ts"
 
 export const NODES = [1, 2, 3, 4] as const

@@ -3,10 +3,10 @@
  * says what must be open, what must have ended and how, and which sends are wrong.
  */
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { openedMs } from "../../src/messages/laneKey.ts"
-import type { Cancel, ClientMessage, OneWay, Request } from "../../src/messages/Message.ts"
-import type { CallResult } from "../../src/quorum/calls/callTypes.ts"
+import type { CallResult } from "../../src/client/callTypes.ts"
 import type { System } from "../../src/quorum/QuorumSystem.ts"
+import { openedMs } from "../../src/wire/messages/laneKey.ts"
+import type { Cancel, ClientMessage, OneWay, Request } from "../../src/wire/messages/message.ts"
 
 export interface Watched {
   readonly number: number

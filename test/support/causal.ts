@@ -4,10 +4,10 @@
  * so that nodes also work on calls that they did not get from the client.
  */
 import { NodeSet } from "../../src/base/nodeSet.ts"
-import { laneOfBytes } from "../../src/messages/laneKey.ts"
-import type { SignedRequest } from "../../src/messages/SignedMessage.ts"
-import type { CallId } from "../../src/server/types/Directive.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { CallId } from "../../src/server/types/directive.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import type { SignedRequest } from "../../src/wire/messages/signedMessage.ts"
 import { json, protocolOf } from "./engines.ts"
 
 interface State {

@@ -5,8 +5,8 @@ import { isIP } from "node:net"
 import { tmpdir } from "node:os"
 import { basename, join } from "node:path"
 import forge from "node-forge"
+import type { CarrierOptions } from "../../src/platform-node/http2/connectTransport.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
-import type { CarrierOptions } from "../../src/runtime/platform-node/http2/connectCarrier.ts"
 
 export interface Certificate {
   /** The path of the certificate file. */

@@ -1,6 +1,6 @@
 import type { Protocol } from "quorate"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 
 /**
  * Plants a bug in the handlers, hooks and timers of these names.

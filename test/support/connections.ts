@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { onTestFinished } from "vitest"
 import type { Connection, ConnectionEvents, Packet } from "../../src/base/ports.ts"
-import type { Carrier, HostServices, Listener } from "../../src/runtime/carrier/Carrier.ts"
+import type { Carrier, HostServices, Listener } from "../../src/runtime/transport/Transport.ts"
 import { freePorts } from "./processes.ts"
 
 /** Records the events of one end of a connection. */

@@ -1,4 +1,4 @@
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { json, protocolOf } from "./engines.ts"
 
 /** A small replicated counter. Node 1 assigns slots, all nodes accept, and a quorum decides. */

@@ -2,20 +2,25 @@
 
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { laneOfBytes, sessionKey } from "../../src/messages/laneKey.ts"
-import type { CallKind } from "../../src/messages/Message.ts"
-import { methodId, type PeerMessage, type Reply, type Request } from "../../src/messages/Message.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
-import type { Input } from "../../src/server/types/Input.ts"
-import type { LogRecord } from "../../src/server/types/LogRecord.ts"
-import type { Output } from "../../src/server/types/Output.ts"
+import type { Input } from "../../src/server/types/input.ts"
+import type { LogRecord } from "../../src/server/types/logRecord.ts"
+import type { Output } from "../../src/server/types/output.ts"
 import type {
   AnyHandler,
   Codec,
   ProtocolSpec,
   StatefulSpec
-} from "../../src/server/types/Protocol.ts"
+} from "../../src/server/types/protocol.ts"
+import { laneOfBytes, sessionKey } from "../../src/wire/messages/laneKey.ts"
+import type { CallKind } from "../../src/wire/messages/message.ts"
+import {
+  methodId,
+  type PeerMessage,
+  type Reply,
+  type Request
+} from "../../src/wire/messages/message.ts"
 
 /** Messages as JSON, bytes as latin1. As in protobuf, no bytes are an empty message. */
 export const json: Codec = {

@@ -1,11 +1,12 @@
 /** A receiver and its peers in virtual time. */
-import { type Blob, blobOf } from "../../src/base/blob.ts"
+
 import { LIMITS } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { sha256 } from "../../src/base/sha256.ts"
-import { Download, type FetchAsk, type FetchResult } from "../../src/transfer/download.ts"
-import { Offers } from "../../src/transfer/offers.ts"
+import { Download, type FetchAsk, type FetchResult } from "../../src/replica/transfer/download.ts"
+import { Offers } from "../../src/replica/transfer/offers.ts"
+import { type Blob, blobOf } from "../../src/state/blob.ts"
 
 export const TINY = {
   ...LIMITS,

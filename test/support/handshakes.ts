@@ -8,8 +8,8 @@ import {
   type HandshakeStep,
   type LinkSession
 } from "../../src/link/security/handshake.ts"
-import { nodeCrypto } from "../../src/runtime/platform-node/keys/nodeCrypto.ts"
-import { makeSigner } from "../../src/runtime/platform-node/keys/nodeKeys.ts"
+import { nodeCrypto } from "../../src/platform-node/keys/nodeCrypto.ts"
+import { makeSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import type { HandshakeParts } from "../../src/wire/linkHello.ts"
 
 export const alice = makeSigner()

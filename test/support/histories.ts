@@ -1,8 +1,8 @@
 /** Random histories of clients that use one object at the same time, and models for them. */
 import { Prng } from "../../src/base/prng.ts"
-import type { Model } from "../../src/testing/history/Model.ts"
-import * as Models from "../../src/testing/history/Models.ts"
-import type { Operation, Outcome } from "../../src/testing/history/Operation.ts"
+import * as Models from "../../src/testing/linearizability/Models.ts"
+import type { Model } from "../../src/testing/linearizability/model.ts"
+import type { Operation, Outcome } from "../../src/testing/linearizability/operation.ts"
 
 export interface Subject {
   readonly model: Model

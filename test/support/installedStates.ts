@@ -1,7 +1,7 @@
 import { LIMITS } from "../../src/base/limits.ts"
-import { LogCore } from "../../src/log/logCore.ts"
-import { decodeRecord } from "../../src/log/recordCodec.ts"
-import { FileDisk, openFileDisk } from "../../src/runtime/platform-node/files/fileDisk.ts"
+import { FileDisk, openFileDisk } from "../../src/platform-node/files/fileDisk.ts"
+import { decodeRecord } from "../../src/replica/wal/recordCodec.ts"
+import { LogCore } from "../../src/replica/wal/wal.ts"
 
 /**
  * The indexes of the states that a stopped node has fetched from others, by its log.

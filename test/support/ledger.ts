@@ -1,9 +1,9 @@
-import { Table } from "../../src/base/Table.ts"
 import type {
   ApplicationSpec,
   ProtocolSpec,
   StatefulSpec
-} from "../../src/server/types/Protocol.ts"
+} from "../../src/server/types/protocol.ts"
+import { Table } from "../../src/state/Table.ts"
 import { json, type Nodes, protocolOf, request } from "./engines.ts"
 
 /** A command that writes `value`, and returns the old value. */

@@ -1,6 +1,6 @@
 /**
  * A slow and simple model of the log: bits instead of tables, arrays of numbers instead of buffers,
- * and every rule of reading tried at every byte. It shares no code with src/log.
+ * and every rule of reading tried at every byte. It shares no code with src/replica/wal.
  */
 const MAGIC = [...Buffer.from("\xf7QUORBLK", "latin1")]
 const SEGMENT_MAGIC = [...Buffer.from("\xf7QUORLOG", "latin1")]

@@ -1,7 +1,7 @@
 /** Helpers for tests of the log, with a disk whose writes end when the test lets them. */
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Disk, DiskFailure } from "../../src/base/ports.ts"
-import { LogCore, type StoreInvalid } from "../../src/log/logCore.ts"
+import { LogCore, type StoreInvalid } from "../../src/replica/wal/wal.ts"
 import { MemoryDisk } from "./memoryDisk.ts"
 
 export const OWNER = 'node 3 of group "reg"'

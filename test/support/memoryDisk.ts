@@ -1,6 +1,6 @@
 /** A disk in memory. */
 import { assert } from "../../src/base/assert.ts"
-import { Gathered } from "../../src/base/gathered.ts"
+import { Gathered } from "../../src/base/byteAccumulator.ts"
 import type { Disk, DiskFailure } from "../../src/base/ports.ts"
 
 export class MemoryDisk implements Disk {

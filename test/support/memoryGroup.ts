@@ -22,8 +22,8 @@ import {
   ToldSchema
 } from "../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
-import { decodePlain, encodePlain } from "../../src/base/plainData.ts"
-import type { Application } from "../../src/runtime/protocol/Application.ts"
+import type { Application } from "../../src/runtime/protocol/StateMachine.ts"
+import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
 
 export const MODES = ["crash", "byzantine"] as const
 type Mode = (typeof MODES)[number]

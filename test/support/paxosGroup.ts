@@ -2,7 +2,7 @@
 import { get, put as putOf } from "../../apps/paxos/commands.ts"
 import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
 import { bytesEqual } from "../../src/base/bytes.ts"
-import { methodId, type Request } from "../../src/messages/Message.ts"
+import { methodId, type Request } from "../../src/wire/messages/message.ts"
 import { Nodes, request, session } from "./engines.ts"
 
 const { spec } = ReplicatedStore

@@ -1,6 +1,6 @@
 /** Runs in which the leader of the key-value store is cut off, and the others go on without it. */
 import { Prng } from "../../src/base/prng.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { PaxosGroup } from "./paxosGroup.ts"
 
 const ROUNDS = 6

@@ -15,7 +15,7 @@ const PROGRAMS = [
   "examples/queue/server.ts",
   "examples/reliable-broadcast/client.ts",
   "examples/reliable-broadcast/server.ts",
-  "apps/quorate.ts",
+  "apps/cli/main.ts",
   "tools/crashes.ts",
   "tools/lin.ts",
   "tools/sim.ts"

@@ -1,11 +1,11 @@
 /** Simulated keys, and a node that signs and verifies when the test calls `work`. */
 import { LIMITS } from "../../src/base/limits.ts"
-import type { PeerMessage, PhaseMessage } from "../../src/messages/Message.ts"
-import { NodeCore } from "../../src/node/nodeCore.ts"
 import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
-import { type Keyring, phasePreimage } from "../../src/signatures/signedBytes.ts"
-import { SimKeys } from "../../src/testing/network/simKeys.ts"
+import { NodeCore } from "../../src/replica/replicaCore.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { SimKeys } from "../../src/testing/simulator/network/simKeys.ts"
+import type { PeerMessage, PhaseMessage } from "../../src/wire/messages/message.ts"
+import { type Keyring, phasePreimage } from "../../src/wire/signedBytes.ts"
 
 export const MEMBERS = [1, 2, 3, 4]
 export const DIGEST = new Uint8Array(32).fill(7)

@@ -4,16 +4,16 @@
  */
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { decodePlain } from "../../src/base/plainData.ts"
-import { isSession } from "../../src/messages/laneKey.ts"
+import type { LogRecord } from "../../src/server/types/logRecord.ts"
+import { decoded, type ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { decodePlain } from "../../src/state/stateCodec.ts"
+import { isSession } from "../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   methodId,
   type PeerMessage,
   type Reply
-} from "../../src/messages/Message.ts"
-import type { LogRecord } from "../../src/server/types/LogRecord.ts"
-import { decoded, type ProtocolSpec } from "../../src/server/types/Protocol.ts"
+} from "../../src/wire/messages/message.ts"
 import { Nodes, session } from "./engines.ts"
 
 /** Which call of which client. */

@@ -2,13 +2,13 @@
 import type { ErrorCode } from "../../src/base/errorCode.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { openedMs, sessionKey } from "../../src/messages/laneKey.ts"
-import type { Cancel, ClientMessage, Reply, Request } from "../../src/messages/Message.ts"
-import { CallTable } from "../../src/quorum/calls/callTable.ts"
-import type { CallPort, CallResult, CallSpec } from "../../src/quorum/calls/callTypes.ts"
+import { CallTable } from "../../src/client/callTable.ts"
+import type { CallPort, CallResult, CallSpec } from "../../src/client/callTypes.ts"
 import type { FaultModel } from "../../src/quorum/FaultModel.ts"
 import { first, majority } from "../../src/quorum/Policy.ts"
 import { makeSystem, type System } from "../../src/quorum/QuorumSystem.ts"
+import { openedMs, sessionKey } from "../../src/wire/messages/laneKey.ts"
+import type { Cancel, ClientMessage, Reply, Request } from "../../src/wire/messages/message.ts"
 
 export const START_MS = 1_700_000_000_000
 

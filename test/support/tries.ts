@@ -1,17 +1,17 @@
 /** Helpers for tests of one engine. */
 import { LIMITS } from "../../src/base/limits.ts"
+import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { Engine } from "../../src/server/engine.ts"
+import type { Input } from "../../src/server/types/input.ts"
+import type { LogEntry } from "../../src/server/types/logRecord.ts"
+import type { Output } from "../../src/server/types/output.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
   methodId,
   type PeerMessage,
   type PhaseMessage,
   type Request
-} from "../../src/messages/Message.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import { Engine } from "../../src/server/engine.ts"
-import type { Input } from "../../src/server/types/Input.ts"
-import type { LogEntry } from "../../src/server/types/LogRecord.ts"
-import type { Output } from "../../src/server/types/Output.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+} from "../../src/wire/messages/message.ts"
 import { json, type Nodes, request, session } from "./engines.ts"
 
 /** A broadcast of `m<index>`. */

@@ -10,8 +10,8 @@ import { type LastingChannel, LinkPool, REPLACED } from "../../src/link/linkPool
 import type { Handshake } from "../../src/link/security/handshake.ts"
 import type { LinkCall } from "../../src/link/unary/unaryHeaders.ts"
 import { type LinkReply, UnaryLink } from "../../src/link/unary/unaryLink.ts"
-import { methodId } from "../../src/messages/Message.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { helloOf, Owner, plainAcceptor, plainDialer } from "./link.ts"
 
 export const PHASE = "rb.v1.ReliableBroadcast/Echo"

@@ -1,8 +1,9 @@
 /** A protocol whose messages choose the results of its handlers: all directives, and junk. */
-import { encodePlain } from "../../src/base/plainData.ts"
-import { Table } from "../../src/base/Table.ts"
-import { methodId } from "../../src/messages/Message.ts"
-import type { Codec, ProtocolSpec } from "../../src/server/types/Protocol.ts"
+
+import type { Codec, ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
+import { Table } from "../../src/state/Table.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
 import { bracha, bytesOf, json, protocolOf, session } from "./engines.ts"
 
 /** Returns a step, junk or an Effect, or throws, as the message asks. */

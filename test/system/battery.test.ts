@@ -3,7 +3,7 @@
  * Real connections go through fault proxies. P9 and P13 do not depend on the transport.
  */
 import { describe, expect, it } from "vitest"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { BATTERY, type Run, SCENARIOS, type ScenarioName, TRANSPORTS } from "../promises/battery.ts"
 import { realRun } from "../support/realRun.ts"
 

@@ -5,8 +5,8 @@ import { Table } from "quorate"
 import { Backup } from "quorate/platform-node"
 import { replicated } from "quorate/replicated"
 import { expect, it, onTestFinished } from "vitest"
-import { restore } from "../../apps/replicated/cli/backup.ts"
-import { encodePieces } from "../../src/base/plainData.ts"
+import { restore } from "../../apps/cli/replicated/backup.ts"
+import { encodePieces } from "../../src/state/stateCodec.ts"
 import { eventually } from "../support/eventually.ts"
 import { freePorts, runMeasured, runSource, temporaryFolder } from "../support/processes.ts"
 
@@ -41,7 +41,7 @@ const digestOf = (file: string): string => {
 
 /** Runs a command of `quorate`. Returns the MiB that it needed at most. */
 const memoryOf = async (...args: ReadonlyArray<string>): Promise<number> => {
-  const { code, stderr } = await runMeasured("apps/quorate.ts", args).ended
+  const { code, stderr } = await runMeasured("apps/cli/main.ts", args).ended
   expect(code, stderr).toBe(0)
   return Number(stderr.trim().split("\n").at(-1))
 }
@@ -58,7 +58,7 @@ it("a large state is restored and backed up in little memory, and only as a whol
   expect(digestOf(again!)).toBe(digestOf(file!))
 
   const killed = join(folder, "killed")
-  const program = runSource("apps/quorate.ts", ["backup", address, killed])
+  const program = runSource("apps/cli/main.ts", ["backup", address, killed])
   const partial = () => readdirSync(folder).find((name) => name.endsWith(".new"))
   await eventually(() => partial() !== undefined, 1)
   await program.stop("SIGKILL")

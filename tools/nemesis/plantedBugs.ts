@@ -3,7 +3,7 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import type { Query } from "../../gen/paxos/v1/paxos_pb.ts"
 import { CommandSchema, ResultSchema } from "../../gen/paxos/v1/store_pb.ts"
 import { type Wrap, wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { ProtocolSpec } from "../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 
 /** Changes what the handler `read` gets. */
 const reading =

@@ -1,8 +1,8 @@
 import type { System } from "quorate"
 import { type Decorate, type SimulateOptions, simulate } from "quorate/testing"
-import { methodId } from "../../src/messages/Message.ts"
-import { nameOf } from "../../src/messages/SignedMessage.ts"
-import type { LogEntry } from "../../src/server/types/LogRecord.ts"
+import type { LogEntry } from "../../src/server/types/logRecord.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
+import { nameOf } from "../../src/wire/messages/signedMessage.ts"
 
 /** A phase message of a node, or its answer to a client. */
 export interface Logged {

@@ -3,7 +3,7 @@
  * unknown, the client retries it elsewhere with the same idempotency key.
  */
 import type { Prng } from "../../../src/base/prng.ts"
-import type { Operation, Outcome } from "../../../src/testing/history/Operation.ts"
+import type { Operation, Outcome } from "../../../src/testing/linearizability/operation.ts"
 import { OutcomeUnknown, Refused } from "../errors.ts"
 import type { CallOptions } from "../instance.ts"
 import type { Cluster } from "./cluster.ts"

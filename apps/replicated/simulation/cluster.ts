@@ -5,10 +5,10 @@
  * the operator distributes the next group file, and every new member has a new id and key.
  */
 import { hexOf } from "../../../src/base/bytes.ts"
-import { errorText } from "../../../src/base/errorText.ts"
-import { EpochStore } from "../../../src/runtime/node/epochStore.ts"
-import { SimCrypto } from "../../../src/testing/network/simCrypto.ts"
-import { SimKeys } from "../../../src/testing/network/simKeys.ts"
+import { errorText } from "../../../src/base/errorMessage.ts"
+import { EpochStore } from "../../../src/runtime/server/epochStore.ts"
+import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
+import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { epochsOf } from "../../paxos/members.ts"
 import { ask } from "../place.ts"
 import { removeReplicas } from "../removeReplicas.ts"

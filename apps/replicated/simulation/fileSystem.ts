@@ -10,8 +10,8 @@
 import { assert } from "../../../src/base/assert.ts"
 import { joinPieces, NO_BYTES } from "../../../src/base/bytes.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import { segmentNumber } from "../../../src/log/logFormat.ts"
-import type { LockedDisk } from "../../../src/runtime/platform-node/hostPorts.ts"
+import type { LockedDisk } from "../../../src/platform-node/hostPorts.ts"
+import { segmentNumber } from "../../../src/replica/wal/format.ts"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */

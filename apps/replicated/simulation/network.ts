@@ -12,8 +12,8 @@ import * as Effect from "effect/Effect"
 import { Members } from "../../../gen/paxos/v1/members_pb.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../../src/base/ports.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import type { Carrier, HostServices } from "../../../src/runtime/carrier/Carrier.ts"
-import type { FetchResult } from "../../../src/transfer/download.ts"
+import type { FetchResult } from "../../../src/replica/transfer/download.ts"
+import type { Carrier, HostServices } from "../../../src/runtime/transport/Transport.ts"
 import {
   BOOTSTRAP_TIMEOUT_MS,
   type BootstrapHandler,

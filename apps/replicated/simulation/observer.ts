@@ -12,7 +12,7 @@
  * - A read reflects every index that was observed before the read began.
  */
 import { once } from "node:events"
-import { Table } from "../../../src/base/Table.ts"
+import { Table } from "../../../src/state/Table.ts"
 import type { AnyService, Running } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 

@@ -4,10 +4,10 @@
  * The supervisor restarts the replica whenever no fault and no operator holds it down. A replica
  * that halts, or whose `start()` is rejected, fails the run unless the operator expects that.
  */
-import { errorText } from "../../../src/base/errorText.ts"
+import { errorText } from "../../../src/base/errorMessage.ts"
 import type { Crypto } from "../../../src/base/ports.ts"
-import { nodeSha256 } from "../../../src/runtime/platform-node/keys/nodeCrypto.ts"
-import type { SimKeys } from "../../../src/testing/network/simKeys.ts"
+import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
+import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { Platform } from "../platform.ts"
 import type { InternalStartOptions, Node, Replicated, StartOptions } from "../replicated.ts"
 import type { CommandGuard } from "../versions.ts"

@@ -12,8 +12,8 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks"
 import { Prng } from "../../../src/base/prng.ts"
-import { EventHash } from "../../../src/testing/time/eventHash.ts"
-import { VirtualTime } from "../../../src/testing/time/virtualTime.ts"
+import { EventHash } from "../../../src/testing/simulator/time/eventHash.ts"
+import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 
 /** A run that needs more events is in a livelock. */
 const EVENTS_MAX = 2_000_000

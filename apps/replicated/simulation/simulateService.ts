@@ -11,9 +11,9 @@
  */
 import type { Limits } from "../../../src/base/limits.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import { NodeCore, type NodeCoreOptions } from "../../../src/node/nodeCore.ts"
-import type { Operation } from "../../../src/testing/history/Operation.ts"
-import { drawSkipped, skipAhead } from "../../../src/testing/run/highIndexes.ts"
+import { NodeCore, type NodeCoreOptions } from "../../../src/replica/replicaCore.ts"
+import type { Operation } from "../../../src/testing/linearizability/operation.ts"
+import { drawSkipped, skipAhead } from "../../../src/testing/simulator/run/highIndexes.ts"
 import { Refused } from "../errors.ts"
 import { type Definition, replicated } from "../replicated.ts"
 import type { CommandGuard } from "../versions.ts"

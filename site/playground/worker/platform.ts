@@ -3,8 +3,8 @@
  * site/.vitepress/config.ts lists them.
  */
 import * as Effect from "effect/Effect"
-import type * as Server from "../../../src/testing/exhaustive/serve.ts"
-import type * as Files from "../../../src/testing/run/files.ts"
+import type * as Server from "../../../src/testing/model-checker/serve.ts"
+import type * as Files from "../../../src/testing/simulator/run/files.ts"
 
 /** A browser has no disk and no port, so the diagram and the server are kept here. */
 export const kept: {

@@ -12,8 +12,8 @@
  */
 import { assert } from "../../base/assert.ts"
 import { bytesEqual, hexOf, NO_BYTES, secretsEqual } from "../../base/bytes.ts"
+import { isSmallOrder } from "../../base/ed25519.ts"
 import type { Crypto, Exchange, Signer } from "../../base/ports.ts"
-import { isSmallOrder } from "../../base/smallOrder.ts"
 import { LINK_VERSIONS } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import {
@@ -26,8 +26,8 @@ import {
   type LinkHello,
   type LinkStrength
 } from "../../wire/linkHello.ts"
+import { Sealing } from "./frameCipher.ts"
 import { type LinkRole, linkKeys, proofPreimage, sessionOf } from "./linkKeys.ts"
-import { Sealing } from "./sealing.ts"
 
 interface Common {
   /** Absent for a host without a key, which has plaintext links only. */

@@ -5,7 +5,7 @@ import { sha256 } from "../../base/sha256.ts"
 
 export type LinkRole = "dialer" | "acceptor"
 
-/** No tag is a prefix of another one, nor of those in src/signatures/signedBytes.ts. */
+/** No tag is a prefix of another one, nor of those in src/wire/signedBytes.ts. */
 const TRANSCRIPT = asciiBytes("quorate-link/1")
 const PROOF = asciiBytes("quorate-link-proof/1")
 const KEYS = asciiBytes("quorate-link-keys/1")

@@ -7,12 +7,11 @@
  * first frame, it sends its packets in the answers to the dialer's calls.
  */
 import { NO_BYTES } from "../../base/bytes.ts"
+import { mark } from "../../base/coverageMark.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
-import { mark } from "../../base/mark.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
-import type { MethodId } from "../../messages/Message.ts"
 import {
   decodePacket,
   encodeFrame,
@@ -20,6 +19,7 @@ import {
   LINK_CHANNEL,
   PACKET_EXTRA_BYTES_MAX
 } from "../../wire/frame.ts"
+import type { MethodId } from "../../wire/messages/message.ts"
 import {
   callOf,
   LINK_HEADER,

@@ -6,21 +6,21 @@ import * as Stream from "effect/Stream"
 import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata, NO_METADATA, readMetadata } from "../../base/metadata.ts"
 import { isNodeId, type NodeId } from "../../base/NodeId.ts"
-import type { CallPort } from "../../quorum/calls/callTypes.ts"
-import { CallFailed } from "../../quorum/client/CallFailed.ts"
+import type { CallPort } from "../../client/callTypes.ts"
+import { CallFailed } from "../../client/effect/CallError.ts"
 import {
   correctables,
   type QuorumCallSpec,
   quorumCall,
   replies
-} from "../../quorum/client/QuorumCall.ts"
+} from "../../client/effect/quorumCall.ts"
 import { first, matching, type Policy, quorum } from "../../quorum/Policy.ts"
-import type { Codec } from "../../server/types/Protocol.ts"
-import { traceCall } from "../observe/spans.ts"
-import type { CallOptions, HedgedCallOptions } from "../protocol/Call.ts"
+import type { Codec } from "../../server/types/protocol.ts"
+import type { CallOptions, HedgedCallOptions } from "../protocol/call.ts"
 import { codecOf } from "../protocol/codec.ts"
 import { type ClientCall, interceptCall, interceptorsOf } from "../protocol/Interceptor.ts"
 import { type MethodInfo, methodsOf } from "../protocol/methodOptions.ts"
+import { traceCall } from "../telemetry/spans.ts"
 import { readStreams } from "./streamCalls.ts"
 
 /** The port of each client. */

@@ -1,11 +1,11 @@
 /** A client's channel to one node over a link. */
 import type { Channel } from "../../link/link.ts"
 import type { LastingChannelPort } from "../../link/linkPool.ts"
-import type { ClientMessage, Message, Reply } from "../../messages/Message.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import type { NodeChannel, NodeChannelOptions } from "../carrier/Carrier.ts"
+import type { ClientMessage, Message, Reply } from "../../wire/messages/message.ts"
 import type { Group } from "../group/Group.ts"
 import { checkIdentity } from "../group/hostIdentity.ts"
+import type { NodeChannel, NodeChannelOptions } from "../transport/Transport.ts"
 
 /** A channel that is opened again whenever it ends. */
 export interface KeptChannel {

@@ -11,14 +11,14 @@ import {
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { ITEM_BYTES } from "../../node/streamBuffer.ts"
-import type { CallPort, NodeOutcome } from "../../quorum/calls/callTypes.ts"
-import { CallFailed } from "../../quorum/client/CallFailed.ts"
-import { type QuorumCallSpec, quorumCall } from "../../quorum/client/QuorumCall.ts"
+import type { CallPort, NodeOutcome } from "../../client/callTypes.ts"
+import { CallFailed } from "../../client/effect/CallError.ts"
+import { type QuorumCallSpec, quorumCall } from "../../client/effect/quorumCall.ts"
 import { first } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import { randomBytes } from "../carrier/clocks.ts"
+import { ITEM_BYTES } from "../../replica/streamBuffer.ts"
 import { STREAM_NAME_BYTES } from "../protocol/streamMethod.ts"
+import { randomBytes } from "../transport/clocks.ts"
 
 /** In one answer of a correct node. */
 const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_BYTES

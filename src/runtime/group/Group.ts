@@ -7,11 +7,11 @@ import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { Agreement, Learner } from "../../quorum/learners.ts"
 import type { QuorumRules, System } from "../../quorum/QuorumSystem.ts"
 import type { LinkStrength } from "../../wire/linkHello.ts"
-import { GroupInvalid } from "./Errors.ts"
+import { GroupInvalid } from "./errors.ts"
 import { type Addresses, nodesOf } from "./nodeLists.ts"
 import { parseGroup } from "./parseGroup.ts"
 
-export { GroupInvalid } from "./Errors.ts"
+export { GroupInvalid } from "./errors.ts"
 export type { Addresses } from "./nodeLists.ts"
 export { isAddress, parseGroup } from "./parseGroup.ts"
 

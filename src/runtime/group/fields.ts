@@ -1,4 +1,4 @@
-import { groupInvalid, shown } from "./Errors.ts"
+import { groupInvalid, shown } from "./errors.ts"
 
 export type Fields = { readonly [key: string]: unknown }
 

@@ -1,9 +1,9 @@
 /** Encodes an epoch's group file, for members and clients that do not have it. */
 import { bytesEqual, hexOf } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
-import type { EpochPlan } from "../../messages/epochState.ts"
 import { faultsMax } from "../../quorum/FaultModel.ts"
-import { GroupInvalid } from "./Errors.ts"
+import type { EpochPlan } from "../../wire/messages/epochState.ts"
+import { GroupInvalid } from "./errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "./Group.ts"
 
 export interface GroupPlan extends EpochPlan {

@@ -12,9 +12,9 @@ import {
   type Handshake,
   type LinkSession
 } from "../../link/security/handshake.ts"
-import { plainClientsKey } from "../../signatures/signedBytes.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
+import { plainClientsKey } from "../../wire/signedBytes.ts"
 import type { Group } from "./Group.ts"
 import { isMember, type Linked, mayLink, servesPlainClients } from "./linkPolicy.ts"
 

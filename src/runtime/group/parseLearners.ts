@@ -2,7 +2,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Agreement, Learner, Learners } from "../../quorum/learners.ts"
 import { membersIn } from "../../quorum/quorumRule.ts"
-import { groupInvalid, shown } from "./Errors.ts"
+import { groupInvalid, shown } from "./errors.ts"
 import { type Fields, fieldsOf, isObject } from "./fields.ts"
 import { ruleParser } from "./parseQuorums.ts"
 

@@ -2,7 +2,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumRules } from "../../quorum/QuorumSystem.ts"
 import type { QuorumRule } from "../../quorum/quorumRule.ts"
-import { groupInvalid, shown } from "./Errors.ts"
+import { groupInvalid, shown } from "./errors.ts"
 import { isObject } from "./fields.ts"
 
 const QUORUMS_MAX = 64

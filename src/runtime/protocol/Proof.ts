@@ -3,28 +3,32 @@ import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
-import { laneOfBytes } from "../../messages/laneKey.ts"
-import { type MethodId, methodId } from "../../messages/Message.ts"
+import type { Quorum, System } from "../../quorum/QuorumSystem.ts"
+import type { VoteValue } from "../../quorum/tally.ts"
+import type { Vote } from "../../quorum/Vote.ts"
+import type { CallId } from "../../server/types/directive.ts"
+import { rootOf } from "../../wire/merkleBatch.ts"
+import { laneOfBytes } from "../../wire/messages/laneKey.ts"
+import { type MethodId, methodId } from "../../wire/messages/message.ts"
 import {
   type Certificate,
   nameOf as digestOf,
   messagesIn,
   type SignedMessage,
   type SignedRequest
-} from "../../messages/SignedMessage.ts"
-import type { Quorum, System } from "../../quorum/QuorumSystem.ts"
-import type { VoteValue } from "../../quorum/Tally.ts"
-import type { Vote } from "../../quorum/Vote.ts"
-import type { CallId } from "../../server/types/Directive.ts"
-import { rootOf } from "../../signatures/signatureTree.ts"
-import { evidenceJobs, proofJobs } from "../../signatures/signedBytes.ts"
+} from "../../wire/messages/signedMessage.ts"
+import { evidenceJobs, proofJobs } from "../../wire/signedBytes.ts"
 import type { Group } from "../group/Group.ts"
-import { certifies, votesAgree } from "./certifies.ts"
+import { certifies, votesAgree } from "./certificateCheck.ts"
 import { codecOf } from "./codec.ts"
-import type { Input, KeyOf } from "./Method.ts"
+import type { Input, KeyOf } from "./method.ts"
 import { methodsOf } from "./methodOptions.ts"
 
-export type { Certificate, SignedMessage, SignedRequest } from "../../messages/SignedMessage.ts"
+export type {
+  Certificate,
+  SignedMessage,
+  SignedRequest
+} from "../../wire/messages/signedMessage.ts"
 
 /** A generated service class whose methods are `M`. */
 export interface ServiceOf<M> {

@@ -8,9 +8,9 @@ import {
   ScalarType,
   toBinary
 } from "@bufbuild/protobuf"
+import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
-import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/wire.ts"
-import type { Codec } from "../../server/types/Protocol.ts"
+import type { Codec } from "../../server/types/protocol.ts"
 import { counterCheckOf, isCount, isCounter } from "./counters.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 

@@ -1,6 +1,6 @@
 /** Finds the signed messages, certificates and requests that a message carries. */
 import type { DescField, DescMessage } from "@bufbuild/protobuf"
-import type { Proof } from "../../messages/SignedMessage.ts"
+import type { Proof } from "../../wire/messages/signedMessage.ts"
 
 const KINDS: { readonly [typeName: string]: Proof["kind"] } = {
   "quorate.v1.SignedMessage": "message",

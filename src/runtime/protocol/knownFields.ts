@@ -12,7 +12,7 @@ import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bu
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire"
 import { asciiBytes } from "../../base/bytes.ts"
 import { crc32c } from "../../base/crc32c.ts"
-import { errorText } from "../../base/errorText.ts"
+import { errorText } from "../../base/errorMessage.ts"
 
 /** Returns the ID of every field and enum value that a message of this type can contain. */
 export const fieldIdsOf = (schema: DescMessage): Array<number> => {

@@ -10,9 +10,9 @@ import {
   on_cancel,
   signed
 } from "../../../gen/quorate/v1/options_pb.ts"
-import type { CallKind } from "../../messages/Message.ts"
-import { type MethodId, methodId } from "../../messages/Message.ts"
 import { ProtocolInvalid } from "../../server/handlers/registry.ts"
+import type { CallKind } from "../../wire/messages/message.ts"
+import { type MethodId, methodId } from "../../wire/messages/message.ts"
 
 export interface MethodInfo {
   readonly desc: DescMethod

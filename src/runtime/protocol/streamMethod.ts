@@ -9,11 +9,11 @@ import {
   StreamItemsSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
-import { ITEM_BYTES } from "../../node/streamBuffer.ts"
-import type { Codec, HandlerFunction, MethodSpec } from "../../server/types/Protocol.ts"
-import { HandlerStreams } from "../node/handlerStreams.ts"
+import { ITEM_BYTES } from "../../replica/streamBuffer.ts"
+import type { Codec, HandlerFunction, MethodSpec } from "../../server/types/protocol.ts"
+import { HandlerStreams } from "../server/handlerStreams.ts"
 import { codecOf } from "./codec.ts"
-import type { Failed } from "./Failed.ts"
+import type { Failed } from "./HandlerError.ts"
 
 /** The request of a call that reads a stream, with the method's own request decoded. */
 interface Read extends Omit<ReadStream, "request"> {

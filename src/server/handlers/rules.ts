@@ -4,7 +4,7 @@ import type {
   AnyHandler,
   HandlerFunction,
   KeyedHandler
-} from "../types/Protocol.ts"
+} from "../types/protocol.ts"
 
 /**
  * One function of a phase, and upon what it acts. While it returns `wait`, it runs again whenever

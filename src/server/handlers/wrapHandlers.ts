@@ -6,7 +6,7 @@ import {
   type Hooks,
   type MethodSpec,
   type ProtocolSpec
-} from "../types/Protocol.ts"
+} from "../types/protocol.ts"
 import { AuthorMistake } from "./directives.ts"
 import { wrapRules } from "./rules.ts"
 

@@ -7,8 +7,8 @@ import {
   laneOfBytes,
   laneText,
   SESSION_BYTES
-} from "../../messages/laneKey.ts"
-import type { CallId } from "./Directive.ts"
+} from "../../wire/messages/laneKey.ts"
+import type { CallId } from "./directive.ts"
 
 /** One command of an index, and the call that its result answers. */
 export interface Item {

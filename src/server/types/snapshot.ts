@@ -1,6 +1,6 @@
-import type { Blob, BlobLists } from "../../base/blob.ts"
 import { joinPieces } from "../../base/bytes.ts"
-import { NotPlain, type Part, piecesOf } from "../../base/plainData.ts"
+import type { Blob, BlobLists } from "../../state/blob.ts"
+import { NotPlain, type Part, piecesOf } from "../../state/stateCodec.ts"
 
 /**
  * An application's state after `index`, for the log, and for nodes that lag too far to replay it.
@@ -17,7 +17,7 @@ export class Snapshot implements Blob {
   /** Where each piece ends. */
   private readonly ends: Array<number> = []
 
-  /** @param parts see `capture` in src/base/plainData.ts */
+  /** @param parts see `capture` in src/state/stateCodec.ts */
   constructor(index: number, parts: ReadonlyArray<Part>, lists: BlobLists) {
     this.index = index
     this.parts = parts

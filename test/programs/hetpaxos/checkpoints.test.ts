@@ -3,7 +3,7 @@ import { checkpoint } from "../../../apps/hetpaxos/checkpoints.ts"
 import { NodeSet } from "../../../src/base/nodeSet.ts"
 import { makeSystem, type System } from "../../../src/quorum/QuorumSystem.ts"
 import { rulesOf } from "../../../src/server/handlers/rules.ts"
-import type { AnyHandler } from "../../../src/server/types/Protocol.ts"
+import type { AnyHandler } from "../../../src/server/types/protocol.ts"
 import { GRAPHS } from "./graphs.ts"
 
 const system = makeSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.sharedCore).merged()!

@@ -8,7 +8,10 @@ import { log as application } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { programsOf, simulate } from "../../../src/testing/index.ts"
-import type { LearnerOptions, SimulationParts } from "../../../src/testing/run/simulateOptions.ts"
+import type {
+  LearnerOptions,
+  SimulationParts
+} from "../../../src/testing/simulator/run/simulateOptions.ts"
 import { RUNS, withSlots } from "../../../tools/protocols.ts"
 import { agree, some } from "./graphs.ts"
 

@@ -3,8 +3,8 @@ import { describe, expect, it } from "vitest"
 import { ask } from "../../../apps/paxos/election.ts"
 import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
 import { initial } from "../../../apps/paxos/state.ts"
-import { methodId, type PeerMessage } from "../../../src/messages/Message.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
 import { KEPT, PATIENCE_MS, PaxosGroup } from "../../support/paxosGroup.ts"
 
 const leaderOf = (group: PaxosGroup, id: number): number =>

@@ -1,6 +1,6 @@
 /** The engines of a closing epoch end it with its last call. */
 import { expect, it } from "vitest"
-import { Application } from "../../../src/server/application.ts"
+import { Application } from "../../../src/server/stateMachine.ts"
 import { PaxosGroup } from "../../support/paxosGroup.ts"
 
 const NEXT = Uint8Array.of(2)

@@ -15,8 +15,8 @@ import { changingMembers } from "../../../apps/paxos/members.ts"
 import { apply, initial, read, type State } from "../../../apps/paxos/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { decodePlain, encodePlain } from "../../../src/base/plainData.ts"
-import { plainText } from "../../../src/testing/history/plainText.ts"
+import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
+import { plainText } from "../../../src/testing/linearizability/formatValue.ts"
 
 const { DENIED, DONE } = Result_Outcome
 const callerOf = (byte: number, operator = false) => ({

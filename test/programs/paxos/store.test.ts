@@ -27,8 +27,8 @@ import {
 } from "../../../apps/paxos/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { decodePlain, encodePlain } from "../../../src/base/plainData.ts"
-import { plainText } from "../../../src/testing/history/plainText.ts"
+import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
+import { plainText } from "../../../src/testing/linearizability/formatValue.ts"
 import { ORIGIN, storeModel } from "../../../tools/storeModel.ts"
 
 const { DONE, FULL, TOO_LARGE } = Result_Outcome

@@ -24,9 +24,9 @@ import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { SIGNATURE_BYTES_MAX, signatureTree } from "../../../src/signatures/signatureTree.ts"
-import { TOGETHER_MAX } from "../../../src/signatures/signing.ts"
-import { START_MS } from "../../../src/testing/network/world.ts"
+import { TOGETHER_MAX } from "../../../src/replica/signing/batchSigner.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
+import { SIGNATURE_BYTES_MAX, signatureTree } from "../../../src/wire/merkleBatch.ts"
 import {
   Accomplice,
   afterMs,

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest"
 import { clientOf } from "../../../apps/pbft/client.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import type { SimulationParts } from "../../../src/testing/run/simulateOptions.ts"
+import type { SimulationParts } from "../../../src/testing/simulator/run/simulateOptions.ts"
 import { afterMs, CHECKPOINT_EVERY, evil, type Handlers, put, tryOut } from "./evil.ts"
 
 const LAST_VIEW = 5

@@ -16,10 +16,10 @@ import {
 } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { methodId } from "../../../src/messages/Message.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { rulesOf } from "../../../src/server/handlers/rules.ts"
-import type { AnyHandler } from "../../../src/server/types/Protocol.ts"
+import type { AnyHandler } from "../../../src/server/types/protocol.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
 
 /** Who signed the same message, and in which phase. */
 interface Signed {

@@ -5,7 +5,7 @@ import { Simulation } from "quorate/testing"
 import { clientOf } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
-import { START_MS } from "../../../src/testing/network/world.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { evil, inShort, proposing } from "./evil.ts"
 
 const HOUR_MS = 3_600_000

@@ -8,7 +8,7 @@ import {
   ChoiceSchema,
   ProposalSchema
 } from "../../../gen/pbft/v1/pbft_pb.ts"
-import { laneBytes, lastSession } from "../../../src/messages/laneKey.ts"
+import { laneBytes, lastSession } from "../../../src/wire/messages/laneKey.ts"
 import {
   Accomplice,
   afterMs,

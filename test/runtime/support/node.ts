@@ -1,12 +1,12 @@
 /** Starts one node at a real port, and gives tests access to its host. */
 import { Effect } from "effect"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
-import { STOPPING } from "../../../src/node/groupNode.ts"
-import type { Listener } from "../../../src/runtime/carrier/Carrier.ts"
+import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
+import { STOPPING } from "../../../src/replica/endpoint.ts"
 import { type Group, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { Host } from "../../../src/runtime/node/Host.ts"
-import { HostedNode } from "../../../src/runtime/node/hostedNode.ts"
-import { makeConnectCarrier } from "../../../src/runtime/platform-node/http2/connectCarrier.ts"
+import { Host } from "../../../src/runtime/server/host.ts"
+import { HostedNode } from "../../../src/runtime/server/hostBinding.ts"
+import type { Listener } from "../../../src/runtime/transport/Transport.ts"
 import { freePorts } from "../../support/processes.ts"
 import { Kv, kv } from "./services.ts"
 

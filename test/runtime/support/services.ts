@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import * as Rb from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { Failed } from "../../../src/runtime/protocol/Failed.ts"
+import { Failed } from "../../../src/runtime/protocol/HandlerError.ts"
 import { Kv } from "../../plugin/golden/ts/kv/v1/kv_quorate.ts"
 
 export const ReliableBroadcast = Rb.ReliableBroadcast

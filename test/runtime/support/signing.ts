@@ -1,12 +1,12 @@
 /** Starts groups whose nodes have keys, and run a service with signed methods. */
 import { Effect, Layer } from "effect"
-import { Carrier } from "../../../src/runtime/carrier/Carrier.ts"
+import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
+import { nodeVerifier, readSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { generateKey } from "../../../src/platform-node/NodeGroup.ts"
 import { Group, type GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { Member } from "../../../src/runtime/node/Member.ts"
-import * as Replica from "../../../src/runtime/node/Replica.ts"
-import { makeConnectCarrier } from "../../../src/runtime/platform-node/http2/connectCarrier.ts"
-import { nodeVerifier, readSigner } from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
-import { generateKey } from "../../../src/runtime/platform-node/NodeGroup.ts"
+import { Member } from "../../../src/runtime/server/Member.ts"
+import * as Replica from "../../../src/runtime/server/Replica.ts"
+import { Carrier } from "../../../src/runtime/transport/Transport.ts"
 import { type Committed, proving } from "../../support/proving.ts"
 import { type Kind, makeTestGroup } from "./testGroup.ts"
 

@@ -55,7 +55,7 @@ it("has three machines, then five, then three, by the commands of the guide", as
     commands
       .replace(/10\.0\.0\.(\d):7100/g, (_, i) => `127.1:${ports[i - 1]}`)
       .replace("node server.ts", run("examples/booking/server.ts"))
-      .replace("npx quorate", run("apps/quorate.ts"))
+      .replace("npx quorate", run("apps/cli/main.ts"))
       // Else the shell would get the signals of the program.
       .replace(/^NODES=/m, "exec env NODES=")
   const cwd = temporaryFolder()

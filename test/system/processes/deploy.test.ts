@@ -108,7 +108,7 @@ afterAll(() => rmSync(PROGRAMS, { recursive: true }))
 beforeAll(async () => {
   const { output, ...input } = quorateKv as RolldownOptions
   await (await rolldown(input)).write({ ...output, dir: PROGRAMS } as OutputOptions)
-  await bundle("apps/quorate.ts", join(PROGRAMS, "quorate"))
+  await bundle("apps/cli/main.ts", join(PROGRAMS, "quorate"))
   for (const file of ["quorate", "quorate-kv.cjs"]) chmodSync(join(PROGRAMS, file), 0o755)
 })
 

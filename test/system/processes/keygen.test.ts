@@ -12,10 +12,10 @@ import {
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { afterAll, beforeEach, describe, expect, it } from "vitest"
+import { keygen } from "../../../apps/cli/keygen.ts"
 import { hexOf } from "../../../src/base/bytes.ts"
+import { readSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { type Group, GroupInvalid, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { keygen } from "../../../src/runtime/platform-node/keygen.ts"
-import { readSigner } from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
 import { execute, Program } from "../../support/processes.ts"
 
 const root = mkdtempSync(join(tmpdir(), "quorate-keygen-"))
@@ -231,7 +231,7 @@ describe("a command line that is not understood", () => {
 })
 
 describe("the command", () => {
-  const MAIN = "apps/quorate.ts"
+  const MAIN = "apps/cli/main.ts"
   it("runs", async () => {
     const told = await execute(process.execPath, [MAIN, "keygen", ...GROUP, "--out", out])
     expect(told).toContain("private key of node 4")

@@ -16,7 +16,7 @@ it("a group that keygen made runs, for the clients it lists", async () => {
   const shape = ["--group", "store", "--nodes", "3", "--faults", "crash", "--durable"]
   const more = ["--links", "encrypted", "--clients", "1", "--out", out]
   const keygen = ["keygen", ...shape, ...more, ...addresses]
-  const made = await runSource("apps/quorate.ts", keygen).ended
+  const made = await runSource("apps/cli/main.ts", keygen).ended
   assert.strictEqual(made.code, 0, made.stderr)
 
   const start = (id: number, key: ReadonlyArray<string>, ...init: ReadonlyArray<string>) => {

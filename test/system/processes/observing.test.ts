@@ -6,7 +6,7 @@ import { collector } from "../../support/collector.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { freePorts, runSource } from "../../support/processes.ts"
 
-const QUORATE = "apps/quorate.ts"
+const QUORATE = "apps/cli/main.ts"
 
 it.live("variables turn on logs in JSON, and traces", () =>
   Effect.gen(function* () {

@@ -13,7 +13,7 @@ import { type Ended, freePorts, runSource } from "../../support/processes.ts"
 import { SIZE, Theatre } from "../../support/theatre.ts"
 
 const recover = (...args: ReadonlyArray<string>): Promise<Ended> =>
-  runSource("apps/quorate.ts", ["recover", ...args]).ended
+  runSource("apps/cli/main.ts", ["recover", ...args]).ended
 
 /** The files of a folder, with what stands in them. */
 const contents = (folder: string): ReadonlyArray<readonly [string, string]> =>

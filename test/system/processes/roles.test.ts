@@ -5,7 +5,7 @@ import { assert, it } from "vitest"
 import { KV } from "../../runtime/support/spawn.ts"
 import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
 
-const QUORATE = "apps/quorate.ts"
+const QUORATE = "apps/cli/main.ts"
 
 it("clients do what their roles allow, which operators change while the group runs", async () => {
   const out = join(temporaryFolder(), "store")

@@ -16,7 +16,7 @@ import {
   type GroupInvalid,
   NodeGroup,
   type StoreInvalid
-} from "../../../src/runtime/platform-node/index.ts"
+} from "../../../src/platform-node/index.ts"
 import {
   BroadcastClient,
   BroadcastCluster,

@@ -1,6 +1,6 @@
 /** Every node has its own front, so peers and clients connect through proxies. */
 import { assert, describe, it } from "vitest"
-import { makeConnectCarrier } from "../../../src/runtime/platform-node/http2/connectCarrier.ts"
+import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
 import { BroadcastCluster } from "../../support/broadcastCluster.ts"
 import { makeAuthority } from "../../support/certificates.ts"
 import { listen, Side } from "../../support/connections.ts"

@@ -4,9 +4,9 @@ import { compareAndSet, put } from "../../../apps/paxos/commands.ts"
 import { ReplicatedStore, requestOf } from "../../../apps/paxos/replicatedStore.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { Engine } from "../../../src/server/engine.ts"
-import type { LogEntry } from "../../../src/server/types/LogRecord.ts"
+import type { LogEntry } from "../../../src/server/types/logRecord.ts"
 import {
   choicesOf,
   type Decorate,

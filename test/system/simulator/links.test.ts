@@ -3,8 +3,8 @@
  * in them. `npm run sim -- --network links` has longer runs.
  */
 import { afterEach, describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
 import type { Cipher } from "../../../src/base/ports.ts"
 import {
   Channel,
@@ -21,8 +21,8 @@ import {
   shrink,
   simulate
 } from "../../../src/testing/index.ts"
-import { SimCrypto } from "../../../src/testing/network/simCrypto.ts"
-import type { SimLinks } from "../../../src/testing/network/simLinks.ts"
+import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
+import type { SimLinks } from "../../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../../src/wire/frame.ts"
 import { PROTOCOLS } from "../../../tools/protocols.ts"
 import { firstFailure } from "../../simulator/support.ts"

@@ -1,7 +1,11 @@
 /** Two halves of a group with as large a backlog for each other as fits. */
 import { describe, expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
-import { type Traffic, trafficByKind, trafficSince } from "../../../src/testing/network/traffic.ts"
+import {
+  type Traffic,
+  trafficByKind,
+  trafficSince
+} from "../../../src/testing/simulator/network/traffic.ts"
 import { BRACHA, type Group, watched } from "../../simulator/watched.ts"
 
 const [PARTED_MS, HEALED_MS] = [1_500, 5_000]

@@ -5,9 +5,7 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
-import { sessionKey } from "../../../src/messages/laneKey.ts"
-import { type ClientMessage, methodId, type PeerMessage } from "../../../src/messages/Message.ts"
-import type { PenaltyPolicy } from "../../../src/node/penalties.ts"
+import type { PenaltyPolicy } from "../../../src/replica/penalties.ts"
 import {
   choicesOf,
   type SimulateOptions,
@@ -15,9 +13,15 @@ import {
   type SimulationRun,
   simulate
 } from "../../../src/testing/index.ts"
-import { clientChannels } from "../../../src/testing/network/endpoints.ts"
-import { START_MS } from "../../../src/testing/network/world.ts"
+import { clientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
+import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import {
+  type ClientMessage,
+  methodId,
+  type PeerMessage
+} from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../../tools/protocols.ts"
 import { seedsOf } from "../../support/seeds.ts"
 

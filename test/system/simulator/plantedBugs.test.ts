@@ -4,19 +4,19 @@
  */
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../../src/base/NodeId.ts"
-import type { PeerMessage } from "../../../src/messages/Message.ts"
 import type { Quorum } from "../../../src/quorum/QuorumSystem.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import type { Input } from "../../../src/server/types/Input.ts"
-import type { LogEntry } from "../../../src/server/types/LogRecord.ts"
-import type { Output } from "../../../src/server/types/Output.ts"
-import type { ProtocolSpec } from "../../../src/server/types/Protocol.ts"
+import type { Input } from "../../../src/server/types/input.ts"
+import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { Output } from "../../../src/server/types/output.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import {
   choicesOf,
   type Decorate,
   type SimulateOptions,
   simulate
 } from "../../../src/testing/index.ts"
+import type { PeerMessage } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../../tools/protocols.ts"
 import {
   callsRunAgain,

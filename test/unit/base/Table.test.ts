@@ -8,8 +8,8 @@ import {
   encodePlain,
   letRest,
   NotPlain
-} from "../../../src/base/plainData.ts"
-import { isMadeOfTables, RESTS_FROM, recordChanges, Table } from "../../../src/base/Table.ts"
+} from "../../../src/state/stateCodec.ts"
+import { isMadeOfTables, RESTS_FROM, recordChanges, Table } from "../../../src/state/Table.ts"
 
 /** UTF-16 and UTF-8 sort some of these differently. Two of them are half a character each. */
 const DIGITS = ["0", "A", "\x7f", "é", "€", "\ud800", "😀", "\udc00", "\ufeff", "\uffff"]

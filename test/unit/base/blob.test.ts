@@ -1,9 +1,9 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { BlobLists, blobOf, chunkDigest, chunkEnds, listBytesMax } from "../../../src/base/blob.ts"
 import { hexOf, joinPieces } from "../../../src/base/bytes.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { sha256 } from "../../../src/base/sha256.ts"
+import { BlobLists, blobOf, chunkDigest, chunkEnds, listBytesMax } from "../../../src/state/blob.ts"
 
 const bytes = Uint8Array.from({ length: 10 }, (_, i) => i)
 const random = (length: number, seed = 1): Uint8Array => {

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
-import { copyPlain } from "../../../src/base/copyPlain.ts"
-import { decodePlain, encodePages, encodePlain } from "../../../src/base/plainData.ts"
-import { Table } from "../../../src/base/Table.ts"
+import { copyPlain } from "../../../src/state/clone.ts"
+import { decodePlain, encodePages, encodePlain } from "../../../src/state/stateCodec.ts"
+import { Table } from "../../../src/state/Table.ts"
 
 const make = () => ({
   count: 1,

@@ -1,14 +1,10 @@
 /** Rules for keys and signatures of ed25519 on which libraries differ. */
 import { createHash, createPrivateKey } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { isSmallOrder } from "../../../src/base/smallOrder.ts"
-import { laneBytes, sessionKey } from "../../../src/messages/laneKey.ts"
-import {
-  generateKey,
-  readSigner,
-  verify
-} from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
-import { phaseJob, proofJobs, sessionDigest } from "../../../src/signatures/signedBytes.ts"
+import { isSmallOrder } from "../../../src/base/ed25519.ts"
+import { generateKey, readSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { laneBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { phaseJob, proofJobs, sessionDigest } from "../../../src/wire/signedBytes.ts"
 
 const P = 2n ** 255n - 19n
 const L = 2n ** 252n + 27742317777372353535851937790883648493n

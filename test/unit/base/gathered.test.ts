@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { Gathered } from "../../../src/base/gathered.ts"
+import { Gathered } from "../../../src/base/byteAccumulator.ts"
 import { Prng } from "../../../src/base/prng.ts"
 
 it.each([2, 16])("joins parts of any size, with at most %i times their memory", (growth) => {

@@ -1,6 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { IndexTable } from "../../../src/base/indexTable.ts"
+import { IndexTable } from "../../../src/base/ringMap.ts"
 
 /** A simple model: a Map that is sorted if order counts. */
 const expectSame = (table: IndexTable<string>, model: ReadonlyMap<number, string>): void => {

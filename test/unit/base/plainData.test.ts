@@ -1,6 +1,7 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { lastOf } from "../../../src/base/lastOf.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import { lastOf } from "../../../src/base/runToEnd.ts"
 import {
   cutPlain,
   decodePlain,
@@ -9,9 +10,8 @@ import {
   encodePlain,
   encodeSteps,
   NotPlain
-} from "../../../src/base/plainData.ts"
-import { Prng } from "../../../src/base/prng.ts"
-import { RESTS_FROM, Table } from "../../../src/base/Table.ts"
+} from "../../../src/state/stateCodec.ts"
+import { RESTS_FROM, Table } from "../../../src/state/Table.ts"
 
 const units = fc
   .array(fc.oneof(fc.integer({ min: 0, max: 0xffff }), fc.integer({ min: 0xd7f0, max: 0xe010 })))

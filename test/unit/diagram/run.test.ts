@@ -4,7 +4,7 @@ import { describe as describeEvent } from "../../../diagram/describe.ts"
 import { type Filter, layOut } from "../../../diagram/layout.ts"
 import { type Run, readRun } from "../../../diagram/run.ts"
 import { situationOf } from "../../../diagram/situation.ts"
-import type { LoggedEvent } from "../../../src/observe/eventLog.ts"
+import type { LoggedEvent } from "../../../src/telemetry/eventLog.ts"
 import { at, broadcast, CLIENT, ECHO } from "./runs.ts"
 
 const LANE = "019a".padEnd(44, "b")

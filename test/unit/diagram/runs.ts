@@ -1,5 +1,5 @@
 /** Small recorded runs. */
-import type { LoggedEvent } from "../../../src/observe/eventLog.ts"
+import type { LoggedEvent } from "../../../src/telemetry/eventLog.ts"
 
 export const at = (atMs: number, at: number | string) => ({ atMs, at })
 

@@ -13,7 +13,7 @@ import {
   RETRY_MS,
   VERIFICATIONS_PER_SECOND
 } from "../../../src/link/addressBook.ts"
-import { announcementPreimage } from "../../../src/signatures/signedBytes.ts"
+import { announcementPreimage } from "../../../src/wire/signedBytes.ts"
 
 const keyOf = (id: number): Uint8Array => bigEndian(id, 4)
 const STRANGER = 99

@@ -1,7 +1,7 @@
 /** Channels of one link have their own credit, and take turns. */
 import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
 import {
   helloOf,
   members,

@@ -1,7 +1,7 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
 import type { Packet } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { checkHello } from "../../../src/link/checkHello.ts"

@@ -1,12 +1,12 @@
 /** Faults of the peer for which a link closes. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
 import type { Packet } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import type { Message } from "../../../src/messages/Message.ts"
 import type { Frame, FrameContent } from "../../../src/wire/frame.ts"
+import type { Message } from "../../../src/wire/messages/message.ts"
 import { frame, frameProtobufBytes } from "../../support/frames.ts"
 import {
   helloOf,

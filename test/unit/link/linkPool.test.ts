@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { ErrorCode } from "../../../src/base/errorCode.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import type { LastingChannel } from "../../../src/link/linkPool.ts"

@@ -1,8 +1,8 @@
 /** Checkpoints of the log, with a crash at every disk operation and a tear at every byte. */
 import { describe, expect, it } from "vitest"
-import { recordMarks } from "../../../src/base/mark.ts"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { Disk, DiskFailure } from "../../../src/base/ports.ts"
-import { LogCore } from "../../../src/log/logCore.ts"
+import { LogCore } from "../../../src/replica/wal/wal.ts"
 import { MODEL_HEADER as HEADER } from "../../support/logModel.ts"
 import { changed, type Files, open, opened, replayed, SteppedDisk } from "../../support/logs.ts"
 import { someOf } from "../../support/seeds.ts"

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { crc32c } from "../../../src/base/crc32c.ts"
-import { recordMarks } from "../../../src/base/mark.ts"
 import type { Disk } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { LogCore, type StoreInvalid } from "../../../src/log/logCore.ts"
-import { SimDisk } from "../../../src/testing/node/simDisk.ts"
-import { VirtualTime } from "../../../src/testing/time/virtualTime.ts"
+import { LogCore, type StoreInvalid } from "../../../src/replica/wal/wal.ts"
+import { SimDisk } from "../../../src/testing/simulator/replica/simDisk.ts"
+import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 import {
   MODEL_HEADER as HEADER,
   modelBlock,

@@ -1,8 +1,8 @@
 /** A torn write is repaired, and damage is refused: every cut, every flipped byte, random ones. */
 import { describe, expect, it } from "vitest"
-import { recordMarks } from "../../../src/base/mark.ts"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { LogCore } from "../../../src/log/logCore.ts"
+import { LogCore } from "../../../src/replica/wal/wal.ts"
 import { MODEL_HEADER as HEADER, modelBlock, modelOpen } from "../../support/logModel.ts"
 import {
   changed,

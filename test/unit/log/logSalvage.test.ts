@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { salvageLog } from "../../../src/log/logSalvage.ts"
+import { salvageLog } from "../../../src/replica/wal/salvage.ts"
 import { MODEL_HEADER as HEADER } from "../../support/logModel.ts"
 import {
   changed,

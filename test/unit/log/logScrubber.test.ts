@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import type { Disk } from "../../../src/base/ports.ts"
-import { LogScrubber, SCRUB_READ_BYTES } from "../../../src/log/logScrubber.ts"
+import { LogScrubber, SCRUB_READ_BYTES } from "../../../src/replica/wal/scrubber.ts"
 import { MODEL_HEADER as HEADER } from "../../support/logModel.ts"
 import { type Files, opened, replayed, SteppedDisk, written } from "../../support/logs.ts"
 

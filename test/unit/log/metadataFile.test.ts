@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { crc32c } from "../../../src/base/crc32c.ts"
-import { encodeMetadataFile, readMetadataFile } from "../../../src/log/metadataFile.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../../src/replica/wal/metadataFile.ts"
 import { SteppedDisk } from "../../support/logs.ts"
 
 const VALUE = { id: 2, name: "sièges" }

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import type { PeerMessage, PhaseMessage } from "../../../src/messages/Message.ts"
-import { DuplicateFilter } from "../../../src/node/duplicates.ts"
+import { DuplicateFilter } from "../../../src/replica/duplicateFilter.ts"
+import type { PeerMessage, PhaseMessage } from "../../../src/wire/messages/message.ts"
 
 const vote = (sequence: number, index = sequence): PhaseMessage => {
   const position = { lane: "slots", index, method: 7, round: 0 }

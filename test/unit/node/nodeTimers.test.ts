@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { NodeCore } from "../../../src/node/nodeCore.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { NodeCore } from "../../../src/replica/replicaCore.ts"
 import { protocolOf, request } from "../../support/engines.ts"
 
 it("a node asks to be woken for its earliest timer, and an early wake does nothing", () => {

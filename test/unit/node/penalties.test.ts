@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import type { Evidence } from "../../../src/messages/SignedMessage.ts"
+import type { FaultModel } from "../../../src/quorum/FaultModel.ts"
+import { makeSystem, type System } from "../../../src/quorum/QuorumSystem.ts"
 import {
   bytesOf,
   Penalties,
   type Penalty,
   type PenaltyOptions
-} from "../../../src/node/penalties.ts"
-import type { FaultModel } from "../../../src/quorum/FaultModel.ts"
-import { makeSystem, type System } from "../../../src/quorum/QuorumSystem.ts"
+} from "../../../src/replica/penalties.ts"
+import type { Evidence } from "../../../src/wire/messages/signedMessage.ts"
 import { RED } from "../../support/learners.ts"
 import { signedBy } from "../../support/proofs.ts"
 import { echo } from "../../support/tries.ts"

@@ -1,13 +1,13 @@
 import fc from "fast-check"
 import { expect, it } from "vitest"
 import { asciiBytes, joinPieces, NO_BYTES } from "../../../src/base/bytes.ts"
-import { decodePlain, Encoded, encodePieces } from "../../../src/base/plainData.ts"
-import { isLastSession, lastSession } from "../../../src/messages/laneKey.ts"
-import { methodId } from "../../../src/messages/Message.ts"
-import { survivingLog } from "../../../src/node/recovery.ts"
-import { RanCalls } from "../../../src/server/ranCalls.ts"
+import { survivingLog } from "../../../src/replica/recovery.ts"
+import { RanCalls } from "../../../src/server/replyCache.ts"
 import type { Batch } from "../../../src/server/types/batch.ts"
-import type { LogEntry, LogRecord } from "../../../src/server/types/LogRecord.ts"
+import type { LogEntry, LogRecord } from "../../../src/server/types/logRecord.ts"
+import { decodePlain, Encoded, encodePieces } from "../../../src/state/stateCodec.ts"
+import { isLastSession, lastSession } from "../../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
 
 /** An application whose state is the list of its commands. It takes the entries of a log. */
 class Application {

@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { StartGate } from "../../../src/node/startGate.ts"
 import type { FaultModel } from "../../../src/quorum/FaultModel.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { StartGate } from "../../../src/replica/startupBarrier.ts"
 
 const gateOf = (model: FaultModel, size: number, durable = true) => {
   const time = { nowMs: 5_000 }

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
-import { StreamBuffer } from "../../../src/node/streamBuffer.ts"
+import { StreamBuffer } from "../../../src/replica/streamBuffer.ts"
 import { seedsOf } from "../../support/seeds.ts"
 
 it("gives every item once and in order to a reader whose answers get lost", () => {

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { EventLog, type LoggedEvent } from "../../../src/observe/eventLog.ts"
+import { EventLog, type LoggedEvent } from "../../../src/telemetry/eventLog.ts"
 
 it("a listener that throws stops neither the node that records, nor other listeners", () => {
   const eventLog = new EventLog()

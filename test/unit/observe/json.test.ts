@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { jsonOf } from "../../../src/observe/json.ts"
+import { jsonOf } from "../../../src/telemetry/json.ts"
 
 describe("a value as JSON", () => {
   it("has text for what JSON lacks", () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import { Histogram, type Metric, Metrics, mergeMetrics } from "../../../src/observe/metrics.ts"
-import { prometheusText } from "../../../src/observe/prometheusText.ts"
+import { Histogram, type Metric, Metrics, mergeMetrics } from "../../../src/telemetry/metrics.ts"
+import { prometheusText } from "../../../src/telemetry/prometheusText.ts"
 import { readExposition } from "../../support/exposition.ts"
 
 const counter = (value: number, labels = {}): Metric => ({

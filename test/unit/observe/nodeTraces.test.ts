@@ -1,11 +1,11 @@
 /** Traced calls at a node: which messages carry their context, and the limits. */
 import { describe, expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
-import { sessionKey } from "../../../src/messages/laneKey.ts"
-import { methodId, type PhaseMessage, type Request } from "../../../src/messages/Message.ts"
-import { NodeTraces, type Traced } from "../../../src/observe/nodeTraces.ts"
-import type { LogEntry } from "../../../src/server/types/LogRecord.ts"
-import type { Output } from "../../../src/server/types/Output.ts"
+import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { Output } from "../../../src/server/types/output.ts"
+import { NodeTraces, type Traced } from "../../../src/telemetry/replicaTraces.ts"
+import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
 import { protocolOf } from "../../support/engines.ts"
 
 const wait = () => ({ kind: "wait" })

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { checkpointWarning, NodeWatch } from "../../../src/observe/nodeWatch.ts"
+import { checkpointWarning, NodeWatch } from "../../../src/telemetry/replicaMonitor.ts"
 
 /** A node whose parts a test sets, and a clock that ticks as a host does. */
 const watched = () => {

@@ -1,6 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { Tally, type TallyGroup, type VoteValue, valuesEqual } from "../../../src/quorum/Tally.ts"
+import { Tally, type TallyGroup, type VoteValue, valuesEqual } from "../../../src/quorum/tally.ts"
 
 const bytes = (...values: Array<number>): Uint8Array => Uint8Array.from(values)
 const group = <V>(result: TallyGroup<V> | string): TallyGroup<V> => {

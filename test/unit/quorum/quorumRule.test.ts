@@ -1,9 +1,9 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { NodeSet } from "../../../src/base/nodeSet.ts"
+import { quorumsApart } from "../../../src/quorum/intersection.ts"
 import { apart, makeSystem, reachedBy } from "../../../src/quorum/QuorumSystem.ts"
 import { type QuorumRule, RuledQuorum } from "../../../src/quorum/quorumRule.ts"
-import { quorumsApart } from "../../../src/quorum/quorumsApart.ts"
 
 const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed, of })
 const every = (...of: QuorumRule["of"]): QuorumRule => some(of.length, ...of)

@@ -2,8 +2,8 @@ import fc from "fast-check"
 import { describe, expect, it, vi } from "vitest"
 import { changesBetween, withChanges } from "../../../apps/replicated/changes.ts"
 import { freeze, keysChanged, run } from "../../../apps/replicated/draft.ts"
-import { decodePlain, encodePlain, NotPlain } from "../../../src/base/plainData.ts"
-import { Table } from "../../../src/base/Table.ts"
+import { decodePlain, encodePlain, NotPlain } from "../../../src/state/stateCodec.ts"
+import { Table } from "../../../src/state/Table.ts"
 
 const KEYS = ["a", "b", "constructor", "__proto__", "toString"]
 const key = fc.constantFrom(...KEYS)

@@ -7,7 +7,7 @@ import { digestOf } from "../../../apps/replicated/idempotency.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
 import { answerOf, type Machine, stateOf } from "../../../apps/replicated/machine.ts"
 import { OrderSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
-import { encodePlain } from "../../../src/base/plainData.ts"
+import { encodePlain } from "../../../src/state/stateCodec.ts"
 
 const SINCE_MS = Date.UTC(2030, 0)
 const first = replicated({

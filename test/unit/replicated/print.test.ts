@@ -1,5 +1,5 @@
 import { assert, describe, it } from "vitest"
-import { csv, jsonLines, jsonOf, rowOf, textTable } from "../../../apps/replicated/cli/print.ts"
+import { csv, jsonLines, jsonOf, rowOf, textTable } from "../../../apps/cli/replicated/print.ts"
 
 describe("output of quorate state", () => {
   it("quotes CSV fields that contain separators", () => {

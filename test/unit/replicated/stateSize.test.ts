@@ -4,8 +4,8 @@ import { changesBetween } from "../../../apps/replicated/changes.ts"
 import { boxed, runIn } from "../../../apps/replicated/draft.ts"
 import { replicated } from "../../../apps/replicated/index.ts"
 import { checkedSizeAfter, sizeOf } from "../../../apps/replicated/stateSize.ts"
-import { decodePlain, encodePlain } from "../../../src/base/plainData.ts"
-import { Table } from "../../../src/base/Table.ts"
+import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
+import { Table } from "../../../src/state/Table.ts"
 import { MemoryGroup, MODES, statusOf } from "../../support/memoryGroup.ts"
 
 describe("checkedSizeAfter", () => {

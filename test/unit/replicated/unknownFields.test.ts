@@ -12,8 +12,8 @@ import { logOf } from "../../../apps/replicated/protocol.ts"
 import type { Program } from "../../../apps/replicated/versions.ts"
 import { EntriesSchema, OrderSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
-import { encodePlain } from "../../../src/base/plainData.ts"
-import { CallFailed } from "../../../src/quorum/client/CallFailed.ts"
+import { CallFailed } from "../../../src/client/effect/CallError.ts"
+import { encodePlain } from "../../../src/state/stateCodec.ts"
 import { MemoryGroup, MODES, statusOf } from "../../support/memoryGroup.ts"
 
 interface Outbox {

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto"
 import { Effect } from "effect"
 import { assert, it } from "vitest"
-import { GroupInvalid } from "../../../src/runtime/group/Errors.ts"
+import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
 import { Group, type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
 import {
   callerOf,

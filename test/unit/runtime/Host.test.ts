@@ -1,10 +1,10 @@
 /** The turns of a host, which its nodes share equally. */
 import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { STOPPING } from "../../../src/node/groupNode.ts"
-import { makeMemoryNetwork } from "../../../src/runtime/carrier/memoryCarrier.ts"
+import { STOPPING } from "../../../src/replica/endpoint.ts"
 import type { Group } from "../../../src/runtime/group/Group.ts"
-import { Host, type Hosted } from "../../../src/runtime/node/Host.ts"
+import { Host, type Hosted } from "../../../src/runtime/server/host.ts"
+import { makeMemoryNetwork } from "../../../src/runtime/transport/memoryTransport.ts"
 import { eventually } from "../../support/eventually.ts"
 
 const hostOf = (): Host => {

@@ -1,6 +1,6 @@
 /** The options for penalties. */
 import { describe, expect, it } from "vitest"
-import { type Penalties, penaltiesProblem } from "../../../src/runtime/node/Penalties.ts"
+import { type Penalties, penaltiesProblem } from "../../../src/runtime/server/penaltyOptions.ts"
 
 const problem = (penalties: object): string | undefined => {
   const found = penaltiesProblem(penalties as Penalties)

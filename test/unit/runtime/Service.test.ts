@@ -2,13 +2,13 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { ReliableBroadcast } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import type { CallPort, CallSpec } from "../../../src/quorum/calls/callTypes.ts"
+import type { CallPort, CallSpec } from "../../../src/client/callTypes.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { Carrier } from "../../../src/runtime/carrier/Carrier.ts"
 import { makeClient } from "../../../src/runtime/client/callFunctions.ts"
 import { Group } from "../../../src/runtime/group/Group.ts"
-import type { Failed } from "../../../src/runtime/protocol/Failed.ts"
+import type { Failed } from "../../../src/runtime/protocol/HandlerError.ts"
 import * as Interceptor from "../../../src/runtime/protocol/Interceptor.ts"
+import { Carrier } from "../../../src/runtime/transport/Transport.ts"
 import { Kv, type KvClient } from "../../plugin/golden/ts/kv/v1/kv_quorate.ts"
 
 /** A call table that records its calls. */

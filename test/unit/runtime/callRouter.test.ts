@@ -1,9 +1,9 @@
 /** The choice of a node, among several at one address, for a call outside links. */
 import type { DescService } from "@bufbuild/protobuf"
 import { assert, describe, it } from "vitest"
-import type { FetchCall, UnaryCall } from "../../../src/runtime/carrier/Carrier.ts"
-import { CallRouter, type NodeServices } from "../../../src/runtime/node/callRouter.ts"
-import type { Host } from "../../../src/runtime/node/Host.ts"
+import { CallRouter, type NodeServices } from "../../../src/runtime/server/callRouter.ts"
+import type { Host } from "../../../src/runtime/server/host.ts"
+import type { FetchCall, UnaryCall } from "../../../src/runtime/transport/Transport.ts"
 import { Kv, ReliableBroadcast } from "../../runtime/support/services.ts"
 
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"

@@ -2,7 +2,7 @@ import { expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { Channel } from "../../../src/link/link.ts"
 import type { LastingChannelPort } from "../../../src/link/linkPool.ts"
-import { openBeside } from "../../../src/runtime/client/channelBeside.ts"
+import { openBeside } from "../../../src/runtime/client/sharedChannel.ts"
 
 it("a channel that was open opens again soon, however often it has closed", () => {
   let nowMs = 0

@@ -1,5 +1,5 @@
 import { afterEach, expect, it, vi } from "vitest"
-import { makeClock } from "../../../src/runtime/carrier/clocks.ts"
+import { makeClock } from "../../../src/runtime/transport/clocks.ts"
 
 afterEach(() => void vi.restoreAllMocks())
 

@@ -1,7 +1,7 @@
 import { execFileSync } from "node:child_process"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { isAltered, shown, split } from "../../../src/runtime/platform-node/CommandLine.ts"
+import { isAltered, shown, split } from "../../../src/platform-node/CommandLine.ts"
 
 const texts = fc.string({ unit: "binary" }).filter((text) => !isAltered(text))
 const bytes = fc.uint8Array({ maxLength: 20 })

@@ -14,11 +14,11 @@ import {
   RecordSchema
 } from "../../../examples/single-decree/gen/decree/v1/decree_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { methodId } from "../../../src/messages/Message.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { type AnyHandlers, compile } from "../../../src/runtime/protocol/compileProtocol.ts"
 import { methodsOf } from "../../../src/runtime/protocol/methodOptions.ts"
 import { ProtocolInvalid, Registry, type Running } from "../../../src/server/handlers/registry.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
 import { compileProtos } from "../../plugin/generate.ts"
 import { Kv as kv, PutReplySchema } from "../../plugin/golden/ts/kv/v1/kv_pb.ts"
 import {

@@ -3,7 +3,7 @@ import { create, createFileRegistry, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { codecOf, compileCodec } from "../../../src/runtime/protocol/codec.ts"
 import { compile } from "../../../src/runtime/protocol/compileProtocol.ts"
-import type { LaneSpec } from "../../../src/server/types/Protocol.ts"
+import type { LaneSpec } from "../../../src/server/types/protocol.ts"
 import { compileProtos } from "../../plugin/generate.ts"
 
 const PROTO = `

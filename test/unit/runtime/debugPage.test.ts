@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { isNear, isOwnHost } from "../../../src/runtime/platform-node/debugPage.ts"
+import { isNear, isOwnHost } from "../../../src/platform-node/debugPage.ts"
 
 it("only programs of this machine may read the log", () => {
   const near = ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"]

@@ -3,7 +3,7 @@
 import { expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { Gateway, type GatewayOptions } from "../../../src/runtime/node/gateway.ts"
+import { Gateway, type GatewayOptions } from "../../../src/runtime/server/gateway.ts"
 import { bracha, protocolOf, session } from "../../support/engines.ts"
 import { helloOf } from "../../support/link.ts"
 

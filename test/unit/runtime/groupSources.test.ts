@@ -1,8 +1,8 @@
 /** Where a group's members come from: values and strings. The guide has the first programs. */
 import { Effect, type Layer } from "effect"
 import { describe, expect, it, vi } from "vitest"
+import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import { Group, type GroupConfig } from "../../../src/runtime/group/Group.ts"
-import * as NodeGroup from "../../../src/runtime/platform-node/NodeGroup.ts"
 
 const KEYS = ["1", "2", "3"].map((digit) => digit.repeat(64))
 

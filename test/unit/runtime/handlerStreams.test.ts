@@ -1,7 +1,7 @@
 import { Effect, Stream } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { OpenStreams } from "../../../src/runtime/node/handlerStreams.ts"
+import { OpenStreams } from "../../../src/runtime/server/handlerStreams.ts"
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }))
 afterEach(() => void vi.useRealTimers())

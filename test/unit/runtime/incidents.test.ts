@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { Incidents } from "../../../src/runtime/observe/incidents.ts"
+import { Incidents } from "../../../src/runtime/telemetry/incidents.ts"
 
 const open = () => {
   const clock = { nowMs: 0 }

@@ -1,8 +1,8 @@
 import { assert, it } from "vitest"
-import { GroupInvalid } from "../../../src/runtime/group/Errors.ts"
+import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
 import { type Group, parseGroup } from "../../../src/runtime/group/Group.ts"
 import { planOf, readPlan } from "../../../src/runtime/group/groupDescription.ts"
-import { viewedAt, viewedBy } from "../../../src/runtime/group/views.ts"
+import { viewedAt, viewedBy } from "../../../src/runtime/group/learnerViews.ts"
 import { RED_AND_BLUE } from "../../support/learners.ts"
 
 const config = RED_AND_BLUE

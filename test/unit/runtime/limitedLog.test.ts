@@ -1,5 +1,5 @@
 import { assert, describe, it } from "vitest"
-import { Reporter } from "../../../src/runtime/observe/limitedLog.ts"
+import { Reporter } from "../../../src/runtime/telemetry/rateLimitedLog.ts"
 
 const ABOUT = { reason: "test" }
 

@@ -2,7 +2,7 @@
 import { createFileRegistry } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { methodsOf } from "../../../src/runtime/protocol/methodOptions.ts"
-import type { ProtocolSpec } from "../../../src/server/types/Protocol.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { compileProtos } from "../../plugin/generate.ts"
 import { bracha, Nodes, request, session } from "../../support/engines.ts"
 

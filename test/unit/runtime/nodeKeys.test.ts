@@ -8,7 +8,7 @@ import {
   nodeVerifier,
   readSigner,
   verify
-} from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
+} from "../../../src/platform-node/keys/nodeKeys.ts"
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const verdicts = (verifier: Verifier, jobs: ReadonlyArray<VerifyJob>) =>

@@ -2,9 +2,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Console, Context, Effect, Logger, References } from "effect"
 import { vi } from "vitest"
-import { sessionKey } from "../../../src/messages/laneKey.ts"
-import { Reporter } from "../../../src/runtime/observe/limitedLog.ts"
-import { makePrint } from "../../../src/runtime/observe/operatorLog.ts"
+import { makePrint } from "../../../src/runtime/telemetry/operatorLog.ts"
+import { Reporter } from "../../../src/runtime/telemetry/rateLimitedLog.ts"
+import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
 
 const LABELS = { group: "demo", node: 3 }
 

@@ -3,7 +3,7 @@ import { Writable } from "node:stream"
 import { Code } from "@connectrpc/connect"
 import { universalResponseToNodeResponse } from "@connectrpc/connect-node"
 import { describe, expect, it } from "vitest"
-import { abortOnWriteError } from "../../../src/runtime/platform-node/http2/plainClientRoutes.ts"
+import { abortOnWriteError } from "../../../src/platform-node/http2/anonymousRoutes.ts"
 
 describe("abortOnWriteError", () => {
   it("turns a canceled write into an aborted request, which Connect does not log", async () => {

@@ -2,7 +2,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Effect, Stream } from "effect"
 import { expect, it } from "vitest"
 import { ReadStreamSchema, StreamItemsSchema } from "../../../gen/quorate/v1/stream_pb.ts"
-import type { CallPort } from "../../../src/quorum/calls/callTypes.ts"
+import type { CallPort } from "../../../src/client/callTypes.ts"
 import { readStreams } from "../../../src/runtime/client/streamCalls.ts"
 
 /** Reads the stream of a node that gives these answers. */

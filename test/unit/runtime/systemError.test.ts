@@ -5,7 +5,7 @@ import {
   listenRemedy,
   systemErrorRemedy,
   systemErrorText
-} from "../../../src/runtime/platform-node/files/systemError.ts"
+} from "../../../src/platform-node/files/systemError.ts"
 
 const failure = (code: string): Error =>
   Object.assign(new Error(`${code}: it went wrong, open '/data'`), { code })

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from "vitest"
-import { Turn } from "../../../src/runtime/carrier/turn.ts"
+import { Turn } from "../../../src/runtime/transport/turn.ts"
 
 const eventLoopRound = (): Promise<void> => new Promise((done) => setImmediate(done))
 

@@ -1,9 +1,9 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { TestClock } from "effect/testing"
-import { GroupInvalid } from "../../../src/runtime/group/Errors.ts"
+import { FILE_MS, watchGroup } from "../../../src/platform-node/files/watchGroup.ts"
+import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
 import { type GroupValue, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { FILE_MS, watchGroup } from "../../../src/runtime/platform-node/files/watchGroup.ts"
 
 const RAISE = "raise it by one with each change of members"
 const nodes = (port: number, size = 3) =>

@@ -3,9 +3,9 @@ import { chmodSync, writeFileSync } from "node:fs"
 import { assert, it } from "@effect/vitest"
 import { Clock, Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { Metrics } from "../../../src/observe/metrics.ts"
-import { CurrentMetrics } from "../../../src/runtime/observe/Observe.ts"
-import { LOOK_MS, openTls } from "../../../src/runtime/platform-node/files/watchTls.ts"
+import { LOOK_MS, openTls } from "../../../src/platform-node/files/watchTls.ts"
+import { CurrentMetrics } from "../../../src/runtime/telemetry/Telemetry.ts"
+import { Metrics } from "../../../src/telemetry/metrics.ts"
 import { type Certificate, makeAuthority } from "../../support/certificates.ts"
 
 const authority = makeAuthority()

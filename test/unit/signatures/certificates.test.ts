@@ -3,26 +3,18 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { sessionKey } from "../../../src/messages/laneKey.ts"
-import { methodId, type PhaseMessage, type Request } from "../../../src/messages/Message.ts"
-import { certificateOf, messagesIn, type Signed } from "../../../src/messages/SignedMessage.ts"
+import { generateKey, readSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { Group } from "../../../src/runtime/group/Group.ts"
 import { parseGroup } from "../../../src/runtime/group/Group.ts"
-import {
-  generateKey,
-  readSigner,
-  verify
-} from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
-import { certifies } from "../../../src/runtime/protocol/certifies.ts"
+import { certifies } from "../../../src/runtime/protocol/certificateCheck.ts"
 import { type Certificate, verifyCertificate } from "../../../src/runtime/protocol/Proof.ts"
-import {
-  phasePreimage,
-  requestPreimage,
-  sessionDigest
-} from "../../../src/signatures/signedBytes.ts"
-import { garbled } from "../../../src/testing/node/inventedMessages.ts"
+import { garbled } from "../../../src/testing/simulator/replica/forgedMessages.ts"
 import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
+import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
+import { certificateOf, messagesIn, type Signed } from "../../../src/wire/messages/signedMessage.ts"
+import { phasePreimage, requestPreimage, sessionDigest } from "../../../src/wire/signedBytes.ts"
 import { DIGEST, keyOf, provingHost, signedBy } from "../../support/proofs.ts"
 import { type Committed, PREPARE, proving } from "../../support/proving.ts"
 

@@ -1,14 +1,14 @@
 /** One signature covers many messages, and nothing else. */
 import { describe, expect, it } from "vitest"
 import { asciiBytes, joinBytes } from "../../../src/base/bytes.ts"
-import { makeSigner, verify } from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
+import { makeSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
 import {
   isSignature,
   rootOf,
   SIGNATURE_BYTES,
   SIGNED_TOGETHER_MAX,
   signatureTree
-} from "../../../src/signatures/signatureTree.ts"
+} from "../../../src/wire/merkleBatch.ts"
 
 const signer = makeSigner()
 const { publicKey: key } = signer

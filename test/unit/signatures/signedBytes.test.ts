@@ -1,17 +1,17 @@
 /** docs/PROTOCOL.md 15: the signed bytes, with the key of RFC 8032, 7.1, test 1. */
 import { createPrivateKey } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { laneBytes, sessionKey } from "../../../src/messages/laneKey.ts"
-import { methodId } from "../../../src/messages/Message.ts"
-import { nameOf } from "../../../src/messages/SignedMessage.ts"
-import { readSigner, verify } from "../../../src/runtime/platform-node/keys/nodeKeys.ts"
-import { signatureTree } from "../../../src/signatures/signatureTree.ts"
+import { readSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { signatureTree } from "../../../src/wire/merkleBatch.ts"
+import { laneBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
+import { nameOf } from "../../../src/wire/messages/signedMessage.ts"
 import {
   opens,
   phasePreimage,
   requestPreimage,
   sessionDigest
-} from "../../../src/signatures/signedBytes.ts"
+} from "../../../src/wire/signedBytes.ts"
 import { vectorsOf } from "../../support/vectors.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")

@@ -1,12 +1,16 @@
 /** A node signs the messages of a turn, and verifies those of others in order. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { laneBytes, laneOfBytes, sessionKey } from "../../../src/messages/laneKey.ts"
-import { methodId, type PhaseMessage, type Request } from "../../../src/messages/Message.ts"
-import { certificateOf, type Proof, signedMessage } from "../../../src/messages/SignedMessage.ts"
-import { NodeCore } from "../../../src/node/nodeCore.ts"
-import { proofJobs, requestPreimage, sessionDigest } from "../../../src/signatures/signedBytes.ts"
+import { NodeCore } from "../../../src/replica/replicaCore.ts"
 import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
+import { laneBytes, laneOfBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
+import {
+  certificateOf,
+  type Proof,
+  signedMessage
+} from "../../../src/wire/messages/signedMessage.ts"
+import { proofJobs, requestPreimage, sessionDigest } from "../../../src/wire/signedBytes.ts"
 import { json, protocolOf, request, session } from "../../support/engines.ts"
 import {
   allSigned,

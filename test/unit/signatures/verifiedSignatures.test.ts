@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { VerifiedSignatures } from "../../../src/signatures/verifiedSignatures.ts"
+import { VerifiedSignatures } from "../../../src/replica/signing/verifiedCache.ts"
 
 const job = (n: number, length = 10) => ({
   key: new Uint8Array(32).fill(1),

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { readSites } from "../../../bench/sites.ts"
-import { checkSites, Path } from "../../../src/testing/network/sites.ts"
+import { checkSites, Path } from "../../../src/testing/simulator/network/sites.ts"
 
 const world = readSites("bench/world.json")
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
 import type { Learners } from "../../../src/quorum/learners.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { trustIn, type Waiting } from "../../../src/testing/checkers/trust.ts"
+import { trustIn, type Waiting } from "../../../src/testing/invariants/trust.ts"
 import { RED } from "../../support/learners.ts"
 
 const SEPARATE = RED.learners!

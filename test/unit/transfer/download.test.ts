@@ -1,8 +1,8 @@
 /** Blobs are fetched from several peers, some of which send wrong bytes, are slow or disconnect. */
 import { describe, expect, it } from "vitest"
-import { blobOf } from "../../../src/base/blob.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import type { FetchAsk } from "../../../src/transfer/download.ts"
+import type { FetchAsk } from "../../../src/replica/transfer/download.ts"
+import { blobOf } from "../../../src/state/blob.ts"
 import { blobWith, FetchTest, HABITS, type Habit, TINY } from "../../support/fetching.ts"
 
 const { correct, wrong, short, silent, busy, empty, away } = HABITS

@@ -1,8 +1,12 @@
 /** Beside a proven link only its two hosts can make the token of a range, or open the range. */
 import { describe, expect, it } from "vitest"
-import { nodeCrypto } from "../../../src/runtime/platform-node/keys/nodeCrypto.ts"
-import { FETCH_SEAL_BYTES, openPass, sealedPass } from "../../../src/transfer/fetchSealing.ts"
-import type { FetchRange } from "../../../src/transfer/offers.ts"
+import { nodeCrypto } from "../../../src/platform-node/keys/nodeCrypto.ts"
+import {
+  FETCH_SEAL_BYTES,
+  openPass,
+  sealedPass
+} from "../../../src/replica/transfer/fetchCipher.ts"
+import type { FetchRange } from "../../../src/replica/transfer/offers.ts"
 
 const exporter = nodeCrypto.random(32)
 const token = nodeCrypto.random(16)

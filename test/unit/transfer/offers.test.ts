@@ -1,8 +1,8 @@
 /** The blobs that a node offers, and for how long. */
 import { describe, expect, it } from "vitest"
-import { type Blob, blobOf } from "../../../src/base/blob.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { Offers } from "../../../src/transfer/offers.ts"
+import { Offers } from "../../../src/replica/transfer/offers.ts"
+import { type Blob, blobOf } from "../../../src/state/blob.ts"
 
 const limits = {
   ...LIMITS,

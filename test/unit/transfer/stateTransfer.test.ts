@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest"
-import { type Blob, blobOf } from "../../../src/base/blob.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
-import type { Input } from "../../../src/server/types/Input.ts"
-import type { FetchAsk } from "../../../src/transfer/download.ts"
-import { StateTransfer } from "../../../src/transfer/stateTransfer.ts"
+import type { FetchAsk } from "../../../src/replica/transfer/download.ts"
+import { StateTransfer } from "../../../src/replica/transfer/stateTransfer.ts"
+import type { Input } from "../../../src/server/types/input.ts"
+import { type Blob, blobOf } from "../../../src/state/blob.ts"
 
 const blob = blobOf(new Uint8Array(9), LIMITS.fetchChunkBytes)
 const wanted = { kind: "fetch", protocol: 7, digest: blob.digest, length: 9, from: [2] } as const

@@ -2,8 +2,8 @@ import { describe, expect, it } from "vitest"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { hexOf } from "../../../src/base/bytes.ts"
 import { sha256 } from "../../../src/base/sha256.ts"
-import type { MethodSpec, ProtocolSpec } from "../../../src/server/types/Protocol.ts"
-import { protocolsDigest } from "../../../src/wire/protocolsDigest.ts"
+import { protocolsDigest } from "../../../src/server/protocolsDigest.ts"
+import type { MethodSpec, ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { bracha } from "../../support/engines.ts"
 
 const digest = (...protocols: ReadonlyArray<ProtocolSpec>): string =>

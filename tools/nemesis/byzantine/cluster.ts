@@ -15,7 +15,7 @@ import type { Network } from "../network.ts"
 import { Replica } from "../replica.ts"
 import { type Status, type Target, type Workload, WRITE } from "./targets.ts"
 
-const QUORATE = fileURLToPath(new URL("../../../apps/quorate.ts", import.meta.url))
+const QUORATE = fileURLToPath(new URL("../../../apps/cli/main.ts", import.meta.url))
 /** A group that acknowledges no write for this long has stalled, and the run fails. */
 const STALL_MS = 60_000
 const POLL_MS = 20

@@ -117,7 +117,7 @@ export const SERVICE_FAULTS: { readonly [name: string]: (place: Place) => Promis
   }
 }
 
-const QUORATE = fileURLToPath(new URL("../../../apps/quorate.ts", import.meta.url))
+const QUORATE = fileURLToPath(new URL("../../../apps/cli/main.ts", import.meta.url))
 const quorate = async (...args: ReadonlyArray<string>): Promise<void> => {
   const node = ["--conditions=quorate-source", QUORATE]
   await promisify(execFile)(process.execPath, [...node, ...args])

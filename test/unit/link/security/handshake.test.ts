@@ -6,7 +6,7 @@ import type {
   LinkSession,
   Proven
 } from "../../../../src/link/security/handshake.ts"
-import { nodeCrypto } from "../../../../src/runtime/platform-node/keys/nodeCrypto.ts"
+import { nodeCrypto } from "../../../../src/platform-node/keys/nodeCrypto.ts"
 import { LINK_VERSION } from "../../../../src/wire/channelHello.ts"
 import type { LinkStrength } from "../../../../src/wire/linkHello.ts"
 import {

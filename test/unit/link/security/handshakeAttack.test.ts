@@ -9,7 +9,7 @@ import {
   proofPreimage,
   sessionOf
 } from "../../../../src/link/security/linkKeys.ts"
-import { nodeCrypto } from "../../../../src/runtime/platform-node/keys/nodeCrypto.ts"
+import { nodeCrypto } from "../../../../src/platform-node/keys/nodeCrypto.ts"
 import { LINK_VERSION } from "../../../../src/wire/channelHello.ts"
 import {
   decodeLinkHello,

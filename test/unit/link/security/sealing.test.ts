@@ -2,8 +2,8 @@
 
 import { describe, expect, it } from "vitest"
 import { TAG_BYTES } from "../../../../src/base/ports.ts"
-import { Sealing } from "../../../../src/link/security/sealing.ts"
-import { nodeCrypto } from "../../../../src/runtime/platform-node/keys/nodeCrypto.ts"
+import { Sealing } from "../../../../src/link/security/frameCipher.ts"
+import { nodeCrypto } from "../../../../src/platform-node/keys/nodeCrypto.ts"
 
 const key = nodeCrypto.random(32)
 const sealer = (k = key) => new Sealing(nodeCrypto.cipher(k))

@@ -2,9 +2,9 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../../src/base/limits.ts"
 import { callOf, LINK_HEADER, packetOf, routeOf } from "../../../../src/link/unary/unaryHeaders.ts"
-import { sessionKey } from "../../../../src/messages/laneKey.ts"
-import { methodId, type PhaseMessage } from "../../../../src/messages/Message.ts"
 import { decodeFrame, encodeFrame } from "../../../../src/wire/frame.ts"
+import { sessionKey } from "../../../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage } from "../../../../src/wire/messages/message.ts"
 import { vectorsOf } from "../../../support/vectors.ts"
 
 const NAME = "kv.v1.Store/Get"

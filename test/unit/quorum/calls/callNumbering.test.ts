@@ -2,8 +2,8 @@
 
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../../src/base/limits.ts"
-import type { CallKind } from "../../../../src/messages/Message.ts"
 import { all, first } from "../../../../src/quorum/Policy.ts"
+import type { CallKind } from "../../../../src/wire/messages/message.ts"
 import {
   type Asked,
   bytes,

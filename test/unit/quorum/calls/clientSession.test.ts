@@ -1,16 +1,16 @@
 /** Sessions of a client: their indexes, and when they open and end. */
 
 import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../../src/base/coverageMark.ts"
 import { LIMITS } from "../../../../src/base/limits.ts"
-import { recordMarks } from "../../../../src/base/mark.ts"
-import { CALL_INDEX_MAX } from "../../../../src/messages/laneKey.ts"
-import type { CallKind } from "../../../../src/messages/Message.ts"
 import {
   type ClientSession,
   IDLE_MS_MAX,
   SessionPool
-} from "../../../../src/quorum/calls/clientSession.ts"
+} from "../../../../src/client/clientSession.ts"
 import { all, first } from "../../../../src/quorum/Policy.ts"
+import { CALL_INDEX_MAX } from "../../../../src/wire/messages/laneKey.ts"
+import type { CallKind } from "../../../../src/wire/messages/message.ts"
 import {
   type Asked,
   answerOf,

@@ -1,10 +1,10 @@
 /** Digests in place of answers: what the call table makes of them. */
 import { describe, expect, it } from "vitest"
 import { sha256 } from "../../../../src/base/sha256.ts"
-import type { Reply } from "../../../../src/messages/Message.ts"
-import type { CallSpec } from "../../../../src/quorum/calls/callTypes.ts"
-import { DESIGNATED_REST_MS } from "../../../../src/quorum/calls/retries.ts"
+import type { CallSpec } from "../../../../src/client/callTypes.ts"
+import { DESIGNATED_REST_MS } from "../../../../src/client/retries.ts"
 import { matching, quorum } from "../../../../src/quorum/Policy.ts"
+import type { Reply } from "../../../../src/wire/messages/message.ts"
 import {
   type Asked,
   bytes,

@@ -1,6 +1,6 @@
 /** Hedged calls, in virtual time. */
 import { describe, expect, it } from "vitest"
-import { LATENCY_STALE_MS } from "../../../../src/quorum/calls/retries.ts"
+import { LATENCY_STALE_MS } from "../../../../src/client/retries.ts"
 import { all, first, fold, matching } from "../../../../src/quorum/Policy.ts"
 import { atLeast } from "../../../../src/quorum/QuorumSystem.ts"
 import type { Vote } from "../../../../src/quorum/Vote.ts"

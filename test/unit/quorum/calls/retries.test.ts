@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
-import { recordMarks } from "../../../../src/base/mark.ts"
-import type { CallKind } from "../../../../src/messages/Message.ts"
+import { recordMarks } from "../../../../src/base/coverageMark.ts"
 import { all, first, majority } from "../../../../src/quorum/Policy.ts"
+import type { CallKind } from "../../../../src/wire/messages/message.ts"
 import { answerOf, bytes, EMPTY, nodesOf, TestClient, textOf } from "../../../support/testClient.ts"
 
 describe("attempts", () => {

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { Prng } from "../../../../src/base/prng.ts"
-import { type Timed, Timers } from "../../../../src/quorum/calls/timerHeap.ts"
+import { type Timed, Timers } from "../../../../src/client/timerHeap.ts"
 
 it("the earliest timer is always the first", () => {
   for (let seed = 0; seed < 50; seed++) {

@@ -1,7 +1,7 @@
 /** What a failed call says about its effect. */
 import { describe, expect, it } from "vitest"
 import { ERROR_CODES, type ErrorCode } from "../../../../src/base/errorCode.ts"
-import { effectText, tookEffect } from "../../../../src/quorum/calls/callOutcome.ts"
+import { effectText, tookEffect } from "../../../../src/client/callOutcome.ts"
 import { TestClient } from "../../../support/testClient.ts"
 
 const UNCLEAR = "; it may have taken effect, or may still do so"

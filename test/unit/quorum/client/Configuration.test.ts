@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
-import type { NodeOutcome } from "../../../../src/quorum/calls/callTypes.ts"
-import { CallFailed } from "../../../../src/quorum/client/CallFailed.ts"
-import * as Configuration from "../../../../src/quorum/client/Configuration.ts"
+import type { NodeOutcome } from "../../../../src/client/callTypes.ts"
+import { CallFailed } from "../../../../src/client/effect/CallError.ts"
+import * as Configuration from "../../../../src/client/effect/Configuration.ts"
 
 const { union, intersect, except, equals, withoutFailed } = Configuration
 

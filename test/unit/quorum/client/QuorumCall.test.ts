@@ -1,12 +1,12 @@
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Stream } from "effect"
 import type { ErrorCode } from "../../../../src/base/errorCode.ts"
-import { CallFailed } from "../../../../src/quorum/client/CallFailed.ts"
+import { CallFailed } from "../../../../src/client/effect/CallError.ts"
 import {
   type QuorumCallSpec,
   quorumCall,
   replies
-} from "../../../../src/quorum/client/QuorumCall.ts"
+} from "../../../../src/client/effect/quorumCall.ts"
 import {
   all,
   first,

@@ -2,7 +2,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { LIMITS } from "../../../../src/base/limits.ts"
-import { nodeChanges } from "../../../../src/quorum/client/nodeChanges.ts"
+import { nodeChanges } from "../../../../src/client/effect/nodeChanges.ts"
 import { all } from "../../../../src/quorum/Policy.ts"
 import { TestClient } from "../../../support/testClient.ts"
 

@@ -1,5 +1,5 @@
-import type { Model } from "../../../../src/testing/history/Model.ts"
-import type { Operation } from "../../../../src/testing/history/Operation.ts"
+import type { Model } from "../../../../src/testing/linearizability/model.ts"
+import type { Operation } from "../../../../src/testing/linearizability/operation.ts"
 
 /**
  * The slow twin of checkLinearizability: tries all orders of the answered operations, with and

@@ -1,13 +1,13 @@
 /** What the checker tells people. */
 import { describe, expect, it } from "vitest"
-import { contradictionText } from "../../../../src/testing/history/contradictionText.ts"
+import { contradictionText } from "../../../../src/testing/linearizability/formatViolation.ts"
 import {
   checkLinearizability,
   type SearchLimits
-} from "../../../../src/testing/history/Linearizability.ts"
-import type { Model } from "../../../../src/testing/history/Model.ts"
-import * as Models from "../../../../src/testing/history/Models.ts"
-import type { Operation } from "../../../../src/testing/history/Operation.ts"
+} from "../../../../src/testing/linearizability/linearizability.ts"
+import * as Models from "../../../../src/testing/linearizability/Models.ts"
+import type { Model } from "../../../../src/testing/linearizability/model.ts"
+import type { Operation } from "../../../../src/testing/linearizability/operation.ts"
 
 type Row = readonly [
   beganMs: number,

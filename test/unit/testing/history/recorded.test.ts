@@ -1,7 +1,7 @@
 /** Histories of other systems, whose results are known: test/unit/testing/histories/README.md. */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "vitest"
-import { checkLinearizability } from "../../../../src/testing/history/Linearizability.ts"
+import { checkLinearizability } from "../../../../src/testing/linearizability/linearizability.ts"
 import { FORMATS, readHistory } from "../../../../tools/recordedHistories.ts"
 
 const FOLDER = new URL("../histories/", import.meta.url)

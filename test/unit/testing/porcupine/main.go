@@ -1,4 +1,4 @@
-// Checks histories with Porcupine, as a second opinion on src/testing/history.
+// Checks histories with Porcupine, as a second opinion on src/testing/linearizability.
 //
 // Reads a history a line, as JSON, and prints 1 for each that is linearizable, and 0 for others.
 package main

@@ -9,7 +9,7 @@
 import { spawnSync } from "node:child_process"
 import { writeFileSync } from "node:fs"
 import { fileURLToPath } from "node:url"
-import { checkLinearizability } from "../../../../src/testing/history/Linearizability.ts"
+import { checkLinearizability } from "../../../../src/testing/linearizability/linearizability.ts"
 import { drawHistory, SUBJECTS } from "../../../support/histories.ts"
 
 const cwd = fileURLToPath(new URL(".", import.meta.url))

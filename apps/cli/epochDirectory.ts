@@ -1,0 +1,141 @@
+/** Makes the data folder with which a member begins an epoch that goes on from a saved state. */
+import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
+import { join } from "node:path"
+import { joinPieces, NO_BYTES } from "../../src/base/bytes.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import type { NodeId } from "../../src/base/NodeId.ts"
+import type { Disk } from "../../src/base/ports.ts"
+import {
+  FileDisk,
+  makeFolder,
+  openFileDisk,
+  syncFolder
+} from "../../src/platform-node/files/fileDisk.ts"
+import type { Applied } from "../../src/replica/recovery.ts"
+import { encodeRecord } from "../../src/replica/wal/recordCodec.ts"
+import { LogCore, type StoreInvalid as Problem } from "../../src/replica/wal/wal.ts"
+import { StoreInvalid } from "../../src/runtime/group/errors.ts"
+import type { GroupPlan } from "../../src/runtime/group/groupDescription.ts"
+import { ownerOf } from "../../src/runtime/server/epochRuntime.ts"
+import { EpochStore } from "../../src/runtime/server/epochStore.ts"
+import { randomBytes } from "../../src/runtime/transport/clocks.ts"
+import type { LogRecord } from "../../src/server/types/logRecord.ts"
+import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
+import { Stop } from "./command.ts"
+
+/** Holds the files of {@link createDataDirectory} until they are complete. */
+const STAGING = ".quorate-staging"
+
+/**
+ * Creates a data directory with the files that `fill` writes. The directory may already exist if it
+ * is empty, like a freshly mounted volume. A mount point cannot be replaced by a rename, so the
+ * files are staged inside it. If `fill` throws, the directory is left as it was.
+ * @throws Stop if the directory is not empty
+ */
+export const createDataDirectory = <A>(path: string, fill: (staging: string) => A): A => {
+  const existed = existsSync(path)
+  const names = existed ? readdirSync(path) : []
+  const other = names.find((name) => name !== STAGING && name !== "lost+found")
+  if (other !== undefined)
+    throw new Stop(1, `${path} is not empty (it contains ${other}): use a new or empty directory`)
+  const staging = join(path, STAGING)
+  // An interrupted attempt may have left its files behind.
+  rmSync(staging, { recursive: true, force: true })
+  makeFolder(staging)
+  let result: A
+  try {
+    result = fill(staging)
+  } catch (error) {
+    rmSync(staging, { recursive: true })
+    if (!existed) rmdirSync(path)
+    throw error
+  }
+  // Metadata files move last, so that they never refer to a log directory that is missing.
+  const entries = readdirSync(staging, { withFileTypes: true })
+  for (const { name } of entries.sort((a, b) => Number(a.isFile()) - Number(b.isFile()))) {
+    renameSync(join(staging, name), join(path, name))
+    syncFolder(path)
+  }
+  rmdirSync(staging)
+  return result
+}
+
+interface Epoch {
+  readonly id: NodeId
+  readonly plan: GroupPlan
+  /** The epochs that it takes the place of. Their members and clients are told so. */
+  readonly before: ReadonlyArray<GroupPlan>
+  /** See `Recovered`. It is the same at all members. */
+  readonly name: string
+}
+
+/**
+ * @param folder an empty folder
+ * @param copy hands over the records of the log, and returns how far the member was
+ * @returns what `copy` returns
+ */
+export const makeEpoch = <A extends ReadonlyArray<Applied> | undefined>(
+  folder: string,
+  { id, plan, before, name }: Epoch,
+  copy: (append: (record: LogRecord) => void) => A
+): A => {
+  const disk = openedDisk(folder, true)
+  try {
+    const store = valid(EpochStore.open(disk, plan.group.name))
+    for (const ended of before) store.end(ended, () => {})
+    // Instances that join give themselves ids that no old member has: see apps/replicated/place.ts.
+    for (const ended of before) store.cancel(ended)
+    const log = openLog(writtenAtOnce(store.diskOf(plan.number)), id, plan.group.name, true)
+    let bytes = 0
+    const append = (record: LogRecord): void => {
+      const encoded = encodeRecord(record)
+      log.queue(encoded)
+      bytes += encoded.length
+      if (bytes < WRITE_BYTES) return
+      bytes = 0
+      log.flush()
+    }
+    const copied = copy(append)
+    store.goesOnAfter(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
+    append({
+      entries: [
+        { kind: "recovered", name },
+        { kind: "epoch", state: "active", next: NO_BYTES }
+      ]
+    })
+    log.flush()
+    store.add(plan)
+    return copied
+  } finally {
+    disk.close()
+  }
+}
+/** So many bytes share a write. */
+const WRITE_BYTES = 1_048_576
+
+/** Locks the folder until the disk is closed. @throws StoreInvalid */
+export const openedDisk = (folder: string, init = false): FileDisk => {
+  const disk = openFileDisk({ folder, init })
+  if (disk instanceof FileDisk) return disk
+  throw new StoreInvalid(disk)
+}
+
+/** @throws StoreInvalid */
+export const openLog = (disk: Disk, id: NodeId, group: string, init = false): LogCore => {
+  const storeId = randomBytes(STORE_ID_BYTES)
+  return valid(LogCore.open({ disk, init, limits: LIMITS, storeId, owner: ownerOf(id, group) }))
+}
+
+export const valid = <A extends object>(made: A | Problem): A => {
+  if ("what" in made) throw new StoreInvalid(made)
+  return made
+}
+
+/** Nothing else waits for this disk. */
+const writtenAtOnce = (disk: Disk): Disk =>
+  Object.assign(Object.create(disk), {
+    append: (name: string, chunks: ReadonlyArray<Uint8Array>, done: () => void): void => {
+      appendFileSync(join(disk.where, name), joinPieces(chunks), { flush: true, mode: 0o600 })
+      done()
+    }
+  })

@@ -1,0 +1,218 @@
+/** The instance at which `quorate state` and `quorate backup` look. */
+import type { MessageInitShape } from "@bufbuild/protobuf"
+import { Code, ConnectError, createClient } from "@connectrpc/connect"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Stream from "effect/Stream"
+import { Inspection as Described } from "../../../gen/replicated/v1/inspection_pb.ts"
+import {
+  type About,
+  Inspection,
+  type InspectionClient,
+  type Piece,
+  type QuestionSchema,
+  type Ran,
+  Role
+} from "../../../gen/replicated/v1/inspection_quorate.ts"
+import type { CallFailed } from "../../../src/client/effect/CallError.ts"
+import { readJson } from "../../../src/platform-node/files/readText.ts"
+import { systemErrorText } from "../../../src/platform-node/files/systemError.ts"
+import { mayRequireTls, transportTo } from "../../../src/platform-node/http2/controlTransport.ts"
+import { networkErrorText } from "../../../src/platform-node/http2/http2Sessions.ts"
+import type { DialTls } from "../../../src/platform-node/http2/tls.ts"
+import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
+import type { GroupConfig, GroupInvalid } from "../../../src/runtime/group/Group.ts"
+import { Stop } from "../command.ts"
+import { checkAddress, dialWith, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
+
+export const SOURCE_OPTIONS = {
+  ...TLS_OPTIONS,
+  group: { type: "string" },
+  key: { type: "string" }
+} as const
+export const SOURCE_HELP = `${TLS_HELP}      --group FILE --key FILE
+                             where instances may lie: the group file, and the key of the instance
+                             or of an operator
+`
+type Values = { readonly [Name in keyof typeof SOURCE_OPTIONS]?: string | undefined }
+
+export interface Shown<State = Uint8Array> {
+  readonly about: About
+  /** The part that was asked for, as plain data. */
+  readonly state: State
+}
+
+interface Selection {
+  /** The keys that lead to a part of the state. Default: the whole state. */
+  readonly path?: ReadonlyArray<string>
+  /** Truncates a collection to its first entries. Default: all entries. */
+  readonly entriesMax?: number | undefined
+  /** The address of the replica. Default: the address of the source. */
+  readonly at?: string
+  /** Fails unless a quorum confirms that the replica is up to date. Default: only warns. */
+  readonly linearizable?: boolean
+}
+
+/** Calls to one instance. */
+interface Line {
+  readonly show: (
+    question: MessageInitShape<typeof QuestionSchema>,
+    options: Cancelable
+  ) => AsyncIterable<Piece>
+  readonly follow: (nothing: object, options: Cancelable) => AsyncIterable<Ran>
+}
+
+interface Cancelable {
+  readonly signal: AbortSignal
+}
+
+export class Source {
+  readonly address: string
+  private readonly tls: DialTls | undefined
+  private readonly lineTo: (address: string) => Line
+
+  /** @throws Stop */
+  constructor(address: string, values: Values) {
+    checkAddress(address)
+    const { group, key } = values
+    this.address = address
+    this.tls = group === undefined ? dialWith(values) : undefined
+    this.lineTo =
+      group === undefined
+        ? (at) => createClient(Described, transportTo(at, this.tls))
+        : (at) => linkTo(at, group, key)
+  }
+
+  /**
+   * Gets the state as it is at one moment, or the part at the path.
+   * @param entriesMax only so many entries of it; absent: all
+   * @throws Stop
+   */
+  async show(
+    path: ReadonlyArray<string> = [],
+    entriesMax?: number,
+    at = this.address
+  ): Promise<Shown> {
+    return this.stream({ path, entriesMax, at }, async ({ about, state }) => {
+      const parts: Array<Uint8Array> = []
+      for await (const bytes of state) parts.push(bytes)
+      return { about, state: new Uint8Array(Buffer.concat(parts)) }
+    })
+  }
+
+  /**
+   * Passes a consistent snapshot to `use` piece by piece, with backpressure. The request is
+   * canceled when `use` settles.
+   * @throws Stop
+   */
+  async stream<A>(
+    { path = [], entriesMax, at = this.address, linearizable = false }: Selection,
+    use: (shown: Shown<AsyncIterable<Uint8Array>>) => Promise<A>
+  ): Promise<A> {
+    const question = { path: [...path], ...(entriesMax !== undefined && { entriesMax }) }
+    const request = new AbortController()
+    const timer = setTimeout(() => request.abort(LATE), ANSWER_MS_MAX)
+    const { signal } = request
+    const pieces = this.read(at, (line) => line.show(question, { signal }))
+    try {
+      const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
+      const about = first?.about
+      if (about === undefined) throw new Stop(1, `${at} ended before it had shown its state`)
+      if (about.role === Role.CUT_OFF && linearizable)
+        throw new Stop(
+          1,
+          `${at} cannot reach a quorum, so its state may be stale: use another replica`
+        )
+      if (!about.isThere) throw new Stop(1, await this.missing(path, at))
+      if (about.role === Role.CUT_OFF && at === this.address) this.warn(about)
+      return await use({ about, state: bytesOf(pieces) })
+    } finally {
+      request.abort()
+      await pieces.return()
+    }
+  }
+
+  /** Also where only a program reads the output. */
+  private warn({ address, timeMs }: About): void {
+    if (this.isWarned) return
+    this.isWarned = true
+    const last = new Date(timeMs).toISOString()
+    process.stderr.write(
+      `${address} is cut off from the others: the last command that it has is of ${last}, and ` +
+        "later ones may be missing. Ask another instance.\n"
+    )
+  }
+  private isWarned = false
+
+  private async missing(path: ReadonlyArray<string>, at: string): Promise<string> {
+    const [name] = path
+    const { parts } = (await this.show([], 0, at)).about
+    if (parts.some((part) => part.name === name))
+      return (
+        `${name} has no ${path.slice(1).join(" ")} now; to see what there is: ` +
+        `quorate state ${at} ${name}`
+      )
+    return `there is no part ${name}; there are: ${parts.map((part) => part.name).join(", ")}`
+  }
+
+  /** Emits each command that runs from now on. Throws {@link Stop} in the end. */
+  async *follow(): AsyncGenerator<Ran, void> {
+    const request = new AbortController()
+    try {
+      yield* this.read(this.address, (line) => line.follow({}, { signal: request.signal }))
+    } finally {
+      request.abort()
+    }
+  }
+
+  private async *read<A>(
+    at: string,
+    items: (line: Line) => AsyncIterable<A>
+  ): AsyncGenerator<A, void> {
+    try {
+      yield* items(this.lineTo(at))
+    } catch (error) {
+      throw error instanceof Stop ? error : new Stop(1, `${at}: ${whyOf(error)}`)
+    }
+  }
+}
+
+async function* bytesOf(pieces: AsyncIterable<Piece>): AsyncGenerator<Uint8Array, void> {
+  for await (const { bytes } of pieces) yield bytes
+}
+
+/** An instance that is cut off looks for the others first: see `STALE_MS_MAX`. */
+const ANSWER_MS_MAX = 10_000
+const LATE = new ConnectError("late", Code.DeadlineExceeded)
+
+const whyOf = (error: unknown): string => {
+  if (!(error instanceof ConnectError)) return systemErrorText(error)
+  const { cause, code, rawMessage } = error
+  if (code === Code.DeadlineExceeded) return "it does not answer in time"
+  if (mayRequireTls(error)) return NO_TLS
+  if (rawMessage === "Protocol error") return NOT_HTTP2
+  return cause === undefined ? rawMessage : networkErrorText(cause)
+}
+const NOT_HTTP2 = 'it speaks HTTP/1: use an address from "nodes", not that of a web server'
+const NO_TLS =
+  "it ends connections without TLS; if it has a secret, set QUORATE_SECRET; if certificates, " +
+  "give --ca, --cert and --cert-key"
+
+/** Where instances may lie, their links prove who asks. */
+const linkTo = (address: string, file: string, key: string | undefined): Line => {
+  const { nodes } = readJson(file) as GroupConfig
+  const node = nodes.find((one) => one.address === address)?.id
+  if (node === undefined) throw new Stop(1, `${file} has no instance at ${address}`)
+  const client = Inspection.layer.pipe(Layer.provide(NodeGroup.layerFile(file, { key })))
+  const read = <A>(
+    items: (client: InspectionClient) => Stream.Stream<A, CallFailed>
+  ): AsyncIterable<A> =>
+    Stream.unwrap(Inspection.use((it) => Effect.succeed(items(it)))).pipe(
+      Stream.provide(client),
+      (all: Stream.Stream<A, CallFailed | GroupInvalid>) => Stream.toAsyncIterable(all)
+    )
+  return {
+    show: (question) => read((it) => it.show(node, question)),
+    follow: () => read((it) => it.follow(node, {}))
+  }
+}

@@ -1,0 +1,74 @@
+/**
+ * Opens a surviving member's logs for `quorate recover`, salvaging the ones that are corrupt.
+ *
+ * Invariant: whatever is discarded from a log appears in {@link SurvivorLogs.describeLosses}.
+ */
+
+import type { NodeId } from "../../src/base/NodeId.ts"
+import type { Disk } from "../../src/base/ports.ts"
+import { lastOf } from "../../src/base/runToEnd.ts"
+import type { Applied, EpochLog } from "../../src/replica/recovery.ts"
+import { replayLog } from "../../src/replica/replicaCore.ts"
+import { decisionsIn } from "../../src/replica/wal/recordCodec.ts"
+import { type Salvaged, salvageLog } from "../../src/replica/wal/salvage.ts"
+import { causeOf, StoreInvalid } from "../../src/runtime/group/errors.ts"
+import { ownerOf } from "../../src/runtime/server/epochRuntime.ts"
+import type { LaneKey } from "../../src/wire/messages/laneKey.ts"
+import { openLog } from "./epochDirectory.ts"
+
+export class SurvivorLogs {
+  readonly logs: ReadonlyArray<EpochLog>
+  private readonly salvaged: Array<Salvaged> = []
+  private readonly truncations = new Set<string>()
+  /** The highest index in each lane that any record shows to be decided. */
+  private readonly lastDecided = new Map<LaneKey, number>()
+
+  /** @param disks the disk of each epoch by its number, oldest first; writes must be disabled */
+  constructor(disks: ReadonlyMap<number, Disk>, id: NodeId, group: string) {
+    this.logs = Array.from(disks, ([number, whole]): EpochLog => {
+      const salvaged = salvageLog(whole, ownerOf(id, group))
+      if (salvaged !== undefined) this.salvaged.push(salvaged)
+      salvaged?.readDiscarded((record) => this.noteDecisions(decisionsIn(record)))
+      const disk = salvaged === undefined ? whole : salvaged.prefix
+      const replay: EpochLog["replay"] = (each) => {
+        if (disk === undefined) return
+        const log = openLog(disk, id, group)
+        const replaying = replayLog(log, (record) => {
+          this.noteDecisions(record.entries.filter((entry) => entry.kind === "decided"))
+          each(record)
+        })
+        const invalid = lastOf(replaying)
+        if (invalid !== undefined) throw new StoreInvalid(invalid)
+        if (log.repaired !== undefined) this.truncations.add(log.repaired)
+      }
+      return { number, replay, isSalvaged: salvaged !== undefined }
+    })
+  }
+
+  /** Describes each corruption on one line. */
+  get corruptions(): ReadonlyArray<string> {
+    return this.salvaged.map(({ corruption }) => causeOf(corruption))
+  }
+
+  /** Returns lines that state what was discarded, given how far the recovered state reaches. */
+  describeLosses(recovered: ReadonlyArray<Applied>): ReadonlyArray<string> {
+    const lines = [...this.truncations].map((line) => `Warning: ${line}.`)
+    if (this.salvaged.length === 0) return lines
+    const missing = Array.from(this.lastDecided).flatMap(([lane, last]) => {
+      const index = recovered.find((applied) => applied.lane === lane)?.index ?? 0
+      return last > index ? [`${lane} ${index + 1} to at least ${last}`] : []
+    })
+    return [
+      ...lines,
+      ...this.corruptions.map((line) => `Warning: ${line}.`),
+      "Only the records before the corruption were salvaged.",
+      `Missing: ${missing.join(", ") || "any command that is only in the corrupt part"}.`,
+      "Another member's data directory may contain more; recover each one and compare."
+    ]
+  }
+
+  private noteDecisions(decisions: ReadonlyArray<Applied>): void {
+    for (const { lane, index } of decisions)
+      this.lastDecided.set(lane, Math.max(index, this.lastDecided.get(lane) ?? 0))
+  }
+}

@@ -1,0 +1,131 @@
+/** Types of the client's call table (callTable.ts). */
+
+import type { ErrorCode, Ran } from "../base/errorCode.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import type { Clock } from "../base/ports.ts"
+import type { Policy } from "../quorum/Policy.ts"
+import type { System } from "../quorum/QuorumSystem.ts"
+import type { Sha256 } from "../state/blob.ts"
+import type { LaneKey } from "../wire/messages/laneKey.ts"
+import type { CallKind, ClientMessage, MethodId } from "../wire/messages/message.ts"
+
+export interface CallPorts {
+  readonly clock: Clock
+  /** Returns a unique name of a session, from `openedMs`, the client, the group and a nonce. */
+  readonly sessionKey: (openedMs: number) => LaneKey
+  /** Sends `message`. Returns false if the link is down; `linkUp` follows later. */
+  readonly send: (node: NodeId, message: ClientMessage) => boolean
+  /** Default: an implementation in JavaScript. */
+  readonly sha256?: Sha256 | undefined
+  /** Returns a random integer from 0 to `below` - 1. */
+  readonly random: (below: number) => number
+  /**
+   * Asks for a call of `tick` at `atMs`. One timer is enough, because each request replaces the one
+   * before. Extra ticks do no harm.
+   */
+  readonly wake: (atMs: number) => void
+  readonly watch?: CallWatch | undefined
+}
+
+/** Observes the begin and end of calls. */
+export interface CallWatch {
+  /** @returns a number that `ended` gets as `started` */
+  readonly started: (id: number, spec: Called) => number
+  readonly ended: (id: number, spec: Called, started: number, code: CallEnd) => void
+}
+export type CallEnd = ErrorCode | "ok" | "interrupted"
+type Called = Pick<CallSpec<unknown, unknown>, "method" | "name">
+
+export interface CallSpec<R, A> {
+  readonly method: MethodId
+  /** "package.Service/Method", for messages. */
+  readonly name?: string
+  /** The client signs the requests. */
+  readonly signed?: boolean
+  /** The call changes nothing, so it may run again in another epoch. */
+  readonly readOnly?: boolean | undefined
+  /** Any kind but "phase". The answer of a one-way call is `undefined`. */
+  readonly call: CallKind
+  /** Returns the request for `node`, or `undefined` to skip the node. Called once a call. */
+  readonly body: (node: NodeId) => Uint8Array | undefined
+  /** Members to call. Pass the same array in each call, because the table keeps data about it. */
+  readonly targets: ReadonlyArray<NodeId>
+  /** Decodes a reply. If it throws, the node has failed with `malformed`. */
+  readonly decode: (body: Uint8Array) => R
+  readonly policy: Policy<R, A>
+  /** More than 0, at most `callTimeoutMsMax`. */
+  readonly deadlineMs: number
+  /**
+   * A node may answer late on purpose. So no other call waits for the end of this one, and it tells
+   * nothing about latencies. Not for multiparty calls.
+   */
+  readonly waits?: boolean | undefined
+  /**
+   * For calls that each node answers on its own: the nearest nodes that are enough for the policy
+   * get the call first, and the others after so many milliseconds. Absent: all get it at once.
+   */
+  readonly hedgeMs?: number | undefined
+  /** The trace context, which goes with each attempt. Absent: the call is not traced. */
+  readonly trace?: Uint8Array | undefined
+  /** See {@link Request.metadata}. */
+  readonly metadata?: Uint8Array | undefined
+  /** See {@link Request.caller}. */
+  readonly caller?: string | undefined
+  /** Gets each reply before the policy does, at most one per node. */
+  readonly each?: ((from: NodeId, reply: R, metadata?: Uint8Array) => void) | undefined
+  /** Called when the call has failed at a node for good. */
+  readonly failed?: ((node: NodeId, code: ErrorCode, detail?: string) => void) | undefined
+  /** Called once, perhaps before `start` returns; never after `cancel`. Must not throw. */
+  readonly done: (result: CallResult<A>) => void
+}
+
+export type CallResult<A> =
+  | { readonly ok: true; readonly answer: A }
+  | {
+      readonly ok: false
+      readonly code: ErrorCode
+      readonly needed: number
+      readonly got: number
+      /** One per target, in member order. */
+      readonly outcomes: ReadonlyArray<NodeOutcome>
+      /** Explains the code, for example with an error that the policy threw. */
+      readonly detail?: string
+    }
+
+/**
+ * The outcome of a call at one node. A `pending` node has not answered, and `detail` tells what the
+ * call waits for. The reply of a `disagreed` node did not bring the policy nearer to an answer.
+ */
+export interface NodeOutcome {
+  readonly node: NodeId
+  readonly outcome: "replied" | "pending" | "failed" | "disagreed"
+  readonly code?: ErrorCode
+  readonly detail?: string
+  /** Whether the node ran the call. */
+  readonly ran: Ran
+}
+
+/** A client knows this of a node. */
+export interface NodeState {
+  readonly node: NodeId
+  /** True while the client has a link to the node. */
+  readonly isUp: boolean
+  /** Why there is no link. */
+  readonly detail?: string
+  /**
+   * Milliseconds until the node replies: an average of its last replies, without those of
+   * MULTIPARTY calls. Absent: none came yet.
+   */
+  readonly latencyMs?: number
+}
+
+/** Starts calls in a call table. */
+export interface CallPort {
+  readonly system: System
+  /** Members come and go: a call to one that has left is `unavailable`. Absent: it is `invalid`. */
+  readonly changes?: true
+  /** The members: those with a link first, and of these the nearest. */
+  readonly nodes: () => ReadonlyArray<NodeState>
+  /** Starts a call. Returns a function that cancels it if it is still open. */
+  readonly start: <R, A>(spec: CallSpec<R, A>) => () => void
+}

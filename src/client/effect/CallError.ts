@@ -1,0 +1,55 @@
+import * as Data from "effect/Data"
+import type { ErrorCode } from "../../base/errorCode.ts"
+import { effectText, tookEffect } from "../callOutcome.ts"
+import type { NodeOutcome } from "../callTypes.ts"
+
+/** Most nodes that {@link CallFailed.message} shows. `outcomes` has all of them. */
+const NODES_SHOWN_MAX = 16
+const DETAIL_SHOWN_MAX = 200
+
+/**
+ * A call without an answer. If all failed nodes have one code, `code` is that code. Otherwise it is
+ * `unavailable` (no answer is possible any more), `deadline_exceeded`, `overloaded` (too many calls
+ * are open), `outcome_unknown` (the nodes have evicted the session, and the call may have taken
+ * effect), `cancelled` (the client is closed), `invalid` or `internal`.
+ */
+export class CallFailed extends Data.TaggedError("CallFailed")<{
+  readonly code: ErrorCode
+  /** "package.Service/Method" */
+  readonly method: string
+  /** Fewest replies that make an answer. */
+  readonly needed: number
+  readonly got: number
+  /** One for each called node, also for pending ones. */
+  readonly outcomes: ReadonlyArray<NodeOutcome>
+  readonly detail?: string
+}> {
+  /**
+   * Whether the call took effect. `no` is certain, now and later: then it is safe to make the call
+   * again. `maybe`: a node may have run it, or may still run it.
+   */
+  get tookEffect(): "maybe" | "no" {
+    return tookEffect(this.outcomes)
+  }
+
+  override get message(): string {
+    const detail = this.detail === undefined ? "" : ` (${line(this.detail)})`
+    const nodes = this.outcomes.slice(0, NODES_SHOWN_MAX).map(show)
+    const more = this.outcomes.length - nodes.length
+    if (more > 0) nodes.push(`and ${more} more`)
+    const list = nodes.length === 0 ? "no node was called" : nodes.join("; ")
+    const effect = effectText(this.outcomes)
+    return `[${this.code}] ${this.method}: ${this.got} of ${this.needed}${detail}${effect}; ${list}`
+  }
+}
+
+const show = ({ node, outcome, code, detail }: NodeOutcome): string => {
+  const why = [code, detail === undefined ? undefined : line(detail)].filter((w) => w !== undefined)
+  return `node ${node} ${outcome}${why.length === 0 ? "" : ` (${why.join(": ")})`}`
+}
+
+/** Puts a peer's text into one line of limited length. */
+const line = (text: string): string => {
+  const cut = text.length > DETAIL_SHOWN_MAX ? `${text.slice(0, DETAIL_SHOWN_MAX)}…` : text
+  return cut.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]+/g, " ")
+}

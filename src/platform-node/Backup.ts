@@ -1,0 +1,232 @@
+/**
+ * Files with the state of a group: what its application and the answers to its clients were after
+ * one index. `quorate recover` makes a new group of such a file.
+ *
+ * A file has a line of JSON, the state, and the digest of both. It is written and read piece by
+ * piece, so a large state needs no more memory than a small one.
+ */
+import { createHash, randomBytes } from "node:crypto"
+import {
+  closeSync,
+  fsyncSync,
+  openSync,
+  readSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeSync
+} from "node:fs"
+import { dirname } from "node:path"
+import { joinBytes, joinPieces, NO_BYTES } from "../base/bytes.ts"
+import { LIMITS } from "../base/limits.ts"
+import type { SavedState } from "../replica/recovery.ts"
+import { blobOf } from "../state/blob.ts"
+import { syncFolder } from "./files/fileDisk.ts"
+import { systemErrorCode } from "./files/systemError.ts"
+import { nodeSha256 } from "./keys/nodeCrypto.ts"
+
+export type { SavedState } from "../replica/recovery.ts"
+
+interface WithState {
+  readonly state: Uint8Array
+}
+
+/** The digest by which members name such a state. */
+export const digestOf = (state: Uint8Array): Uint8Array =>
+  blobOf(state, LIMITS.fetchChunkBytes, nodeSha256).digest
+
+const STANDARD_OUTPUT = 1
+
+/**
+ * A file that is written piece by piece. An older file stays until the new one is on disk, and only
+ * this user may read it. Links are followed. A pipe or a device gets the bytes, and is never
+ * replaced.
+ */
+export class NewFile {
+  private readonly fd: number
+  /** Absent for a pipe or a device. */
+  private readonly target: string | undefined
+  /** Receives the bytes. A temporary file is unique, because two backups may overlap. */
+  private readonly path: string
+  private readonly digest = createHash("sha256")
+  private isOpen = true
+
+  /** @param file `-`: the standard output */
+  constructor(file: string) {
+    const there = file === "-" ? undefined : statSync(file, { throwIfNoEntry: false })
+    const isPlain = file !== "-" && (there === undefined || there.isFile())
+    this.target = isPlain ? (there === undefined ? file : realpathSync(file)) : undefined
+    this.path = isPlain ? `${this.target}.${randomBytes(4).toString("hex")}.new` : file
+    this.fd = file === "-" ? STANDARD_OUTPUT : openSync(this.path, isPlain ? "wx" : "w", 0o600)
+  }
+
+  write(part: string | Uint8Array): void {
+    const bytes = typeof part === "string" ? Buffer.from(part) : part
+    this.digest.update(bytes)
+    for (let left = bytes; left.length > 0; ) {
+      try {
+        left = left.subarray(writeSync(this.fd, left))
+      } catch (error) {
+        // The reader of a pipe is slower.
+        if (systemErrorCode(error) !== "EAGAIN") throw error
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, FULL_MS)
+      }
+    }
+  }
+
+  /** Adds the digest of all that was written. {@link unsealed} checks it. */
+  seal(): void {
+    this.write(`${this.digest.copy().digest("hex")}\n`)
+  }
+
+  /**
+   * Puts the file in its place.
+   * @returns false if the bytes went into a pipe or a device, where nothing may follow them
+   */
+  end(): boolean {
+    if (this.target !== undefined) fsyncSync(this.fd)
+    this.close()
+    if (this.target === undefined) return false
+    renameSync(this.path, this.target)
+    syncFolder(dirname(this.target))
+    return true
+  }
+
+  /** Leaves the older file as it is. */
+  drop(): void {
+    this.close()
+    if (this.target !== undefined) rmSync(this.path, { force: true })
+  }
+
+  private close(): void {
+    if (this.isOpen && this.fd !== STANDARD_OUTPUT) closeSync(this.fd)
+    this.isOpen = false
+  }
+}
+const FULL_MS = 5
+
+/**
+ * Writes the parts of a file, and the digest of them if the file is sealed.
+ * @returns what {@link NewFile.end} does
+ */
+export const writeFile = (
+  file: string,
+  parts: Iterable<string | Uint8Array>,
+  isSealed = false
+): boolean => {
+  const made = new NewFile(file)
+  try {
+    for (const part of parts) made.write(part)
+    if (isSealed) made.seal()
+    return made.end()
+  } catch (error) {
+    made.drop()
+    throw error
+  }
+}
+
+/** Writes a line of JSON, and the state after it, as {@link writeFile} does. */
+export const write = <A extends WithState>(file: string, { state, ...about }: A): boolean =>
+  writeFile(file, [lineOf(about), state], true)
+
+/** The same for a state that arrives piece by piece. */
+export const writeStream = async (
+  file: string,
+  about: object,
+  state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+): Promise<boolean> => {
+  const made = new NewFile(file)
+  try {
+    made.write(lineOf(about))
+    for await (const piece of state) made.write(piece)
+    made.seal()
+    return made.end()
+  } catch (error) {
+    made.drop()
+    throw error
+  }
+}
+/** The format version in the first line of a backup. A file with any other version is rejected. */
+const FORMAT = 1
+const lineOf = (about: object): string => `${JSON.stringify({ format: FORMAT, ...about })}\n`
+
+const READ_BYTES = 1_048_576
+/** 64 digits, and the end of a line. */
+const SEAL_BYTES = 65
+const DAMAGED = "it is damaged, or no backup; take another one"
+
+/**
+ * Reads a file that {@link NewFile.seal} has sealed, piece by piece.
+ * @throws Error after the last piece if any of them is damaged
+ */
+export function* unsealed(file: string): Generator<Uint8Array, void> {
+  const fd = openSync(file, "r")
+  try {
+    const digest = createHash("sha256")
+    // The last bytes may be the digest.
+    let rest: Uint8Array = NO_BYTES
+    for (;;) {
+      const bytes = new Uint8Array(rest.length + READ_BYTES)
+      bytes.set(rest)
+      const read = readSync(fd, bytes, rest.length, READ_BYTES, null)
+      if (read === 0) break
+      const end = Math.max(0, rest.length + read - SEAL_BYTES)
+      rest = bytes.slice(end, rest.length + read)
+      if (end === 0) continue
+      digest.update(bytes.subarray(0, end))
+      yield bytes.subarray(0, end)
+    }
+    if (Buffer.from(rest).toString("latin1") !== `${digest.digest("hex")}\n`)
+      throw new Error(DAMAGED)
+  } finally {
+    closeSync(fd)
+  }
+}
+
+/** What stands in the first line of a backup, and the state, which can be read once. */
+export interface Opened<A> {
+  readonly about: Omit<A, "state">
+  /** Throws after the last piece if the file is damaged. */
+  readonly state: Iterable<Uint8Array>
+}
+
+/** @throws Error if the file is no backup */
+export const open = <A extends WithState = SavedState>(file: string): Opened<A> => {
+  const pieces = unsealed(file)
+  let first: Uint8Array = NO_BYTES
+  let end = -1
+  while (end < 0) {
+    const { done, value } = pieces.next()
+    if (done === true) throw new Error(DAMAGED)
+    first = joinBytes(first, value)
+    end = first.indexOf(LINE_END)
+  }
+  const { format, ...about } = aboutIn(first.subarray(0, end)) ?? {}
+  if (format !== FORMAT) {
+    pieces.return()
+    if (format === undefined) throw new Error(DAMAGED)
+    const remedy = "use the version of Quorate that wrote it"
+    throw new Error(`unsupported backup format version ${format} (expected ${FORMAT}); ${remedy}`)
+  }
+  function* state(): Generator<Uint8Array, void> {
+    yield first.subarray(end + 1)
+    yield* pieces
+  }
+  return { about, state: state() }
+}
+const LINE_END = 10
+
+const aboutIn = (line: Uint8Array) => {
+  try {
+    return JSON.parse(Buffer.from(line).toString())
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns all of a backup at once. @throws Error if the file is damaged, or no backup */
+export const read = <A extends WithState = SavedState>(file: string): A => {
+  const { about, state } = open<A>(file)
+  return { ...about, state: joinPieces([...state]) } as A
+}

@@ -1,0 +1,241 @@
+/** Serves the metrics of a process to Prometheus. */
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http"
+import type { AddressInfo, Socket } from "node:net"
+import { hostname } from "node:os"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { errorText } from "../base/errorMessage.ts"
+import { VERSION } from "../base/version.ts"
+import { MetricsFailed } from "../runtime/group/errors.ts"
+import { oneLine } from "../runtime/telemetry/rateLimitedLog.ts"
+import { CurrentMetrics } from "../runtime/telemetry/Telemetry.ts"
+import { type Metric, Metrics } from "../telemetry/metrics.ts"
+import { EXPOSITION_TYPE, prometheusText } from "../telemetry/prometheusText.ts"
+import { debugText, isNear, isOwnHost } from "./debugPage.ts"
+import { listenRemedy } from "./files/systemError.ts"
+import { hostAndPort, networkErrorText } from "./http2/http2Sessions.ts"
+
+export { readDebug } from "./readDebug.ts"
+
+export interface PrometheusOptions {
+  /**
+   * A port of 127.0.0.1, or any `host:port`, such as "0.0.0.0:9100" or "[::]:9100". Port 0 takes a
+   * free one, and `listening` gets its number. Nothing here is secret, and there is no password.
+   */
+  readonly listen: number | string
+  /**
+   * What `/readyz` asks: the program can answer if it succeeds within a second. Default: the nodes
+   * of this process reach a quorum, and have caught up with it.
+   */
+  readonly ready?: Effect.Effect<unknown, unknown>
+  /** Called once with the address, such as "http://127.0.0.1:9464/metrics". */
+  readonly listening?: (url: string) => void
+}
+
+/** Open connections; further ones are dropped. */
+const CONNECTIONS_MAX = 16
+/** The longest time for a request to arrive. */
+const REQUEST_MS_MAX = 5_000
+/** Probes of Kubernetes wait so long by default. */
+const READY_MS_MAX = 1_000
+
+/**
+ * Serves `GET /metrics` in the text format of Prometheus until the scope ends. Nodes and clients
+ * built with this layer add their metrics. A process needs one: labels tell nodes apart. Beside it
+ * are `/healthz`, which the process answers as long as it runs, `/readyz`, and `/debug` for
+ * programs of this machine: see `npx quorate debug --help`.
+ */
+export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, MetricsFailed> =>
+  Layer.effect(
+    CurrentMetrics,
+    Effect.gen(function* () {
+      const metrics = new Metrics()
+      metrics.add(processMetrics)
+      const { ready = nodesReady(metrics), listening } = options
+      const scrape = oncePerTurn(() => prometheusText(metrics.read()))
+      const debug = oncePerTurn(() => debugText(metrics))
+      const pages = new Map<string, Page>([
+        ["/metrics", async () => ({ text: await scrape(), type: EXPOSITION_TYPE })],
+        ["/healthz", async () => ({ text: "this process runs\n" })],
+        ["/readyz", readyPage(ready)],
+        ["/debug", async (isNear) => (isNear ? { text: await debug() } : FAR)]
+      ])
+      const names = () => [
+        hostname(),
+        String(options.listen).replace(/:\d+$/, ""),
+        ...[...metrics.nodes].flatMap(({ config }) => Object.values(config.nodes).map(hostOf))
+      ]
+      const site = { pages, isOwn: (host?: string) => isOwnHost(host, names()) }
+      const server = yield* Effect.acquireRelease(listen(site, options), close)
+      const { address, port, family } = server.address() as AddressInfo
+      const host = family === "IPv6" ? `[${address}]` : address
+      listening?.(`http://${host}:${port}/metrics`)
+      return metrics
+    })
+  )
+
+/**
+ * Shares one rendering among the requests of an event-loop turn. A single packet can carry
+ * thousands of pipelined requests, and the application's gauges may be expensive.
+ */
+const oncePerTurn = (render: () => string): (() => Promise<string>) => {
+  let next: Promise<string> | undefined
+  return () =>
+    (next ??= new Promise((turn) => setImmediate(turn)).then(() => {
+      next = undefined
+      return render()
+    }))
+}
+
+const hostOf = (address: string): string => hostAndPort(address).host
+
+interface Site {
+  readonly pages: ReadonlyMap<string, Page>
+  /** Returns true for a `Host` by which others may ask. */
+  readonly isOwn: (host?: string) => boolean
+}
+interface Answer {
+  readonly text: string
+  /** Default: 200. */
+  readonly status?: number
+  readonly type?: string
+}
+/** @param isNear the request comes from this machine */
+type Page = (isNear: boolean) => Promise<Answer>
+
+const FOREIGN: Answer = {
+  status: 421,
+  text: "this name is not known here: ask for the IP address, or for a name in the group file\n"
+}
+/** Lines of the log may name users of the application. */
+const FAR: Answer = { status: 403, text: "only programs of this machine may read this\n" }
+
+const nodesReady = (metrics: Metrics): Effect.Effect<void, string> =>
+  Effect.suspend(() => {
+    const unready = metrics.unready()
+    return unready === undefined ? Effect.void : Effect.fail(unready)
+  })
+
+/** All who ask at once get one answer. */
+const readyPage = (ready: Effect.Effect<unknown, unknown>): Page => {
+  const ask = ready.pipe(
+    Effect.timeoutOrElse({
+      duration: READY_MS_MAX,
+      orElse: () => Effect.fail(`no answer within ${READY_MS_MAX} ms`)
+    }),
+    Effect.match({
+      onSuccess: (): Answer => ({ text: "ready\n" }),
+      onFailure: (why) => ({ status: 503, text: `not ready: ${oneLine(errorText(why))}\n` })
+    })
+  )
+  let asking: Promise<Answer> | undefined
+  return () => (asking ??= Effect.runPromise(ask).finally(() => (asking = undefined)))
+}
+
+const listen = (
+  site: Site,
+  { listen: at }: PrometheusOptions
+): Effect.Effect<Server, MetricsFailed> =>
+  Effect.callback((resume) => {
+    const [, host = "127.0.0.1", port] = /^(?:\[?([^[\]]+)\]?:)?(\d+)$/.exec(String(at)) ?? []
+    const isAddress = port !== undefined && Number(port) <= PORT_MAX
+    const where = `metrics at ${isAddress ? `${host}:${port}` : at}`
+    const fail = (what: string, remedy: string): void =>
+      resume(Effect.fail(new MetricsFailed({ where, what, remedy })))
+    if (!isAddress)
+      return fail("this is no address", 'give a port, or "host:port" such as 0.0.0.0:9100')
+    const options = { requestTimeout: REQUEST_MS_MAX, headersTimeout: REQUEST_MS_MAX }
+    const server = createServer(options, (request, response) => void serve(site, request, response))
+    const used = new Set<Socket>()
+    const use = (socket: Socket): void => {
+      used.delete(socket)
+      used.add(socket)
+    }
+    server.on("connection", (socket) => {
+      use(socket)
+      socket.once("close", () => used.delete(socket))
+      // Silent connections must not keep out a probe.
+      if (used.size > CONNECTIONS_MAX) [...used][0]!.destroy()
+    })
+    server.on("request", ({ socket }) => use(socket))
+    // Later errors concern one connection, for example for lack of file descriptors.
+    server.on("error", (error) =>
+      fail(networkErrorText(error), listenRemedy(error, "give another port"))
+    )
+    server.listen(Number(port), host, () => resume(Effect.succeed(server)))
+  })
+
+const PORT_MAX = 65_535
+
+const close = (server: Server): Effect.Effect<void> =>
+  Effect.callback((resume) => {
+    server.close(() => resume(Effect.void))
+    server.closeAllConnections()
+  })
+
+const serve = async (
+  { pages, isOwn }: Site,
+  { url = "", method, socket, headers }: IncomingMessage,
+  response: ServerResponse
+): Promise<void> => {
+  if (!isOwn(headers.host)) return answer(response, FOREIGN)
+  const page = pages.get(url.split("?")[0]!)
+  if (page === undefined)
+    return answer(response, { status: 404, text: `here are ${[...pages.keys()].join(", ")}\n` })
+  if (method !== "GET" && method !== "HEAD") {
+    response.setHeader("allow", "GET, HEAD")
+    return answer(response, { status: 405, text: "GET it\n" })
+  }
+  const text = (error: unknown) => `the metrics cannot be read: ${errorText(error)}\n`
+  answer(
+    response,
+    await page(isNear(socket.remoteAddress)).catch((error) => ({
+      status: 500,
+      text: text(error)
+    }))
+  )
+}
+
+const answer = (
+  response: ServerResponse,
+  { status = 200, text, type = "text/plain; charset=utf-8" }: Answer
+): void => {
+  // Node.js leaves out the body of an answer to HEAD.
+  response.writeHead(status, { "content-type": type, "content-length": Buffer.byteLength(text) })
+  response.end(text)
+}
+
+/** Metrics of the process, under the names that others use, too. */
+const processMetrics = (): ReadonlyArray<Metric> => {
+  const { user, system } = process.cpuUsage()
+  const gauge = (name: string, help: string, value: number): Metric => ({
+    name,
+    help,
+    type: "gauge",
+    samples: [{ labels: {}, value }]
+  })
+  return [
+    {
+      name: "quorate_build_info",
+      help: "1, with the version of Quorate.",
+      type: "gauge",
+      samples: [{ labels: { version: VERSION }, value: 1 }]
+    },
+    {
+      name: "process_cpu_seconds_total",
+      help: "User and system CPU time spent, in seconds.",
+      type: "counter",
+      samples: [{ labels: {}, value: (user + system) / 1e6 }]
+    },
+    gauge(
+      "process_resident_memory_bytes",
+      "Resident memory size in bytes.",
+      process.memoryUsage.rss()
+    ),
+    gauge(
+      "process_start_time_seconds",
+      "Start time of the process since 1970 in seconds.",
+      Math.round(Date.now() / 1000 - process.uptime())
+    )
+  ]
+}

@@ -1,0 +1,515 @@
+/** Layers for clients and nodes of a group that a JSON file describes, over HTTP/2. */
+import { existsSync } from "node:fs"
+import { dirname, join, resolve } from "node:path"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import { hexOf } from "../base/bytes.ts"
+import { brokenBy } from "../base/checkLimits.ts"
+import { LIMITS } from "../base/limits.ts"
+import { isNodeId, type NodeId } from "../base/NodeId.ts"
+import type { Signer } from "../base/ports.ts"
+import { diskRefused, isOfStore, QUARANTINE } from "../replica/wal/scan.ts"
+import {
+  GroupInvalid,
+  groupInvalid,
+  type ReplicaFailed,
+  StoreInvalid
+} from "../runtime/group/errors.ts"
+import {
+  Group,
+  type GroupConfig,
+  isAddress,
+  parseGroup,
+  type Transport
+} from "../runtime/group/Group.ts"
+import { learnerProblem, viewedAt, viewedBy } from "../runtime/group/learnerViews.ts"
+import { listenProblem } from "../runtime/group/linkPolicy.ts"
+import { Member } from "../runtime/server/Member.ts"
+import { penaltiesProblem } from "../runtime/server/penaltyOptions.ts"
+import type { Operator } from "../runtime/server/Reconfigurator.ts"
+import { makeSharedHost, SharedHost } from "../runtime/server/SharedHost.ts"
+import { makePrint } from "../runtime/telemetry/operatorLog.ts"
+import { Carrier, type NodeChannelOptions } from "../runtime/transport/Transport.ts"
+import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
+import { checked } from "./files/readText.ts"
+import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
+import { followGroup, watchGroup } from "./files/watchGroup.ts"
+import { openTls } from "./files/watchTls.ts"
+import { HostPorts } from "./hostPorts.ts"
+import { hostAndPort } from "./http2/http2Sessions.ts"
+import { overHttp2 } from "./http2/tcpLinks.ts"
+import { isSecure } from "./http2/tls.ts"
+import { openUnaryChannel } from "./http2/unaryClient.ts"
+import { nodeSha256 } from "./keys/nodeCrypto.ts"
+import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
+
+export type { Announcement } from "../link/addressBook.ts"
+export type { Discovery, DiscoveryListener, DiscoverySession } from "./discovery/discovery.ts"
+export { type DnsSrvOptions, dnsSrv } from "./discovery/dnsSrv.ts"
+export { multicastDns } from "./discovery/mdns.ts"
+export type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
+export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
+
+export interface FileOptions {
+  /**
+   * `link`: one long-lived stream over HTTP/2 per node, which carries many calls in each message.
+   * `unary`: an ordinary Connect call for each call, for networks that let nothing else pass; takes
+   * about ten times the CPU. Default: that of the group file, which may be `tcp`. On proven links
+   * `unary` is no default.
+   */
+  readonly transport?: Exclude<Transport, "tcp">
+  /** TLS for nodes with `"tls": true`; default: that of Node.js. */
+  readonly tls?: DialTlsFiles | undefined
+  /**
+   * True: the client reads the file again and again, and follows it to other addresses and to a
+   * later epoch. Default: false.
+   */
+  readonly watch?: boolean
+  /**
+   * The path of the client's private key (PEM). A closed group admits only the keys that it lists.
+   * @defaultValue in a closed group, `client.pem` next to the group file; otherwise a new key
+   */
+  readonly key?: string | undefined
+  /** The learner whose view the client takes; default: the first one of the group. */
+  readonly learner?: string | undefined
+  /**
+   * Finds the members' addresses with {@link multicastDns} or {@link dnsSrv}. Membership, quorums
+   * and keys still come from the group, which must have encrypted links.
+   * @defaultValue none: the client dials the addresses in the group file
+   */
+  readonly discovery?: Discovery | undefined
+}
+
+/** The group of a file, for a client. Fails with a line that names the mistake and its remedy. */
+export const layerFile = (
+  path: string,
+  options?: FileOptions
+): Layer.Layer<Group | Carrier, GroupInvalid> =>
+  layerClient(
+    path,
+    options,
+    (options?.watch === true ? watchedGroup : groupOf)(path, options?.learner)
+  )
+
+/** An open group needs no key, and there `client.pem` may well be a TLS certificate. */
+const defaultKeyOf = (groupFile: string, { clients }: Group["Service"]): string | undefined => {
+  if (groupFile === VALUE || clients === "any") return undefined
+  const file = join(dirname(groupFile), CLIENT_KEY_FILE)
+  return existsSync(file) ? file : undefined
+}
+
+/** The same for a group that stands in no file. */
+export const layer = (
+  config: GroupConfig,
+  options?: Omit<FileOptions, "watch">
+): Layer.Layer<Group | Carrier, GroupInvalid> =>
+  layerClient(VALUE, options, groupOf(config, options?.learner))
+
+/** Stands for the path in errors about a group that has no file. */
+const VALUE = "group"
+
+const layerClient = (
+  where: string,
+  options: FileOptions | undefined,
+  group: Effect.Effect<Group["Service"], GroupInvalid>
+) =>
+  Layer.provideMerge(
+    Layer.effect(Carrier, makeClientCarrier(where, options)),
+    Layer.effect(Group, group)
+  )
+
+const makeClientCarrier = Effect.fnUntraced(function* (
+  path: string,
+  options: FileOptions | undefined
+) {
+  const carrier = yield* makeCarrier(path, options)
+  const key = options?.key ?? defaultKeyOf(path, yield* Group)
+  const signer = key === undefined ? undefined : yield* readKey(key)
+  const keyed = signer === undefined ? carrier : { ...carrier, makeKey: () => signer }
+  return yield* discovering(keyed, { where: path, discovery: options?.discovery })
+})
+
+/** Adds discovery to a carrier if the options ask for it. */
+const discovering = Effect.fnUntraced(function* (
+  carrier: Carrier["Service"],
+  {
+    discovery,
+    key,
+    ...host
+  }: Pick<MemberOptions, "discovery" | "key"> & { readonly where: string; readonly self?: NodeId }
+) {
+  if (discovery === undefined) return carrier
+  const group = yield* Group
+  const signer = key === undefined ? carrier.makeKey!() : yield* readKey(key)
+  const print = makePrint(yield* Effect.context<never>(), { group: group.name })
+  return yield* withDiscovery(carrier, { ...host, discovery, group, signer, print })
+})
+
+const makeCarrier = Effect.fnUntraced(function* (
+  path: string,
+  options:
+    | (Pick<FileOptions, "tls" | "transport"> & Pick<MemberOptions, "listenTls" | "sharedAddress">)
+    | undefined,
+  node?: NodeId
+) {
+  const group = yield* Group
+  if (options?.tls !== undefined && ![...group.addresses.values()].some(isSecure)) {
+    const what = `"tls" was given, and group "${group.name}" has no node that is dialled with TLS`
+    const remedy = 'write "tls": true beside the addresses of those that are'
+    return yield* groupInvalid(path, what, remedy)
+  }
+  const files = { dial: options?.tls, listen: options?.listenTls }
+  const isNode = node !== undefined
+  const { dial, listen } = yield* openTls(files, {
+    name: isNode ? `node ${node}` : `client of group ${group.name}`,
+    print: makePrint(yield* Effect.context<never>(), {
+      group: group.name,
+      ...(isNode && { node })
+    }),
+    isNode
+  })
+  const carrier = (yield* HostPorts).makeCarrier({
+    dial,
+    listen,
+    sharedAddress: options?.sharedAddress
+  })
+  const usual = group.links === "plaintext" ? group.transport : "link"
+  if ((options?.transport ?? usual) === "unary") {
+    return { ...carrier, unary: (channel: NodeChannelOptions) => openUnaryChannel(channel, dial) }
+  }
+  return options?.transport === undefined ? carrier : overHttp2(carrier)
+})
+
+const makeMemberCarrier = Effect.fnUntraced(function* (
+  path: string,
+  id: NodeId,
+  options: MemberOptions | undefined
+) {
+  const shared = yield* Effect.serviceOption(SharedHost)
+  const { discovery, key } = options ?? {}
+  if (Option.isNone(shared)) {
+    const carrier = yield* makeCarrier(path, options, id)
+    return yield* discovering(carrier, { where: path, self: id, discovery, key })
+  }
+  if (discovery !== undefined) {
+    const what = "discovery is not supported on a shared host"
+    return yield* groupInvalid(path, what, 'give the node its own host, or remove "discovery"')
+  }
+  const given = HOST_OPTIONS.find((option) => options?.[option] !== undefined)
+  if (given === undefined) return shared.value.carrier
+  const what = `"${given}" is the host's, which the node shares with others`
+  return yield* groupInvalid(path, what, "give it to NodeGroup.layerHost")
+})
+
+export interface MemberOptions
+  extends Pick<Member["Service"], "learner" | "operator" | "penalties" | "plainClients"> {
+  /** Folder for the node's log; required in a durable group. No two processes may share it. */
+  readonly dataFolder?: string
+  /**
+   * Makes the data folder if it is missing. Only for a member that has never run: with an empty log
+   * in place of a lost one, it may contradict messages that it has sent.
+   */
+  readonly init?: boolean
+  /** File with the node's private key (PEM), for encrypted links and signed methods. */
+  readonly key?: string | undefined
+  /**
+   * `host:port` to listen at, if others reach the node at another address, as behind a proxy or in
+   * a container. Default: the node's address in the group file.
+   */
+  readonly listen?: string | undefined
+  /** TLS for listening, if no proxy before the node ends it. */
+  readonly listenTls?: ListenTlsFiles | undefined
+  /** TLS for dialling nodes with `"tls": true`; default: that of Node.js. */
+  readonly tls?: DialTlsFiles | undefined
+  /**
+   * True where all connections come from one address, as behind a proxy. The limits per address
+   * then do not apply, only those for all connections together. Default: false.
+   */
+  readonly sharedAddress?: boolean
+  /**
+   * True: the node reads its group file again and again. Once that has the next epoch, the node
+   * goes on with its members. Default: false.
+   */
+  readonly watch?: boolean
+  /**
+   * Finds the other members' addresses with {@link multicastDns}, which also announces this node,
+   * or {@link dnsSrv}. The group must have encrypted links. Unless `listen` is set, the node then
+   * listens on all IPv4 interfaces, at the port of its address in the group file.
+   * @defaultValue none: the node dials the addresses in the group file
+   */
+  readonly discovery?: Discovery | undefined
+  /** Limits of this node, in place of the usual ones. */
+  readonly limits?: NodeLimits
+}
+
+/** Limits that an operator may set, for each node of its own. */
+export interface NodeLimits {
+  /** Connected clients, at most 1,024, which is the default. One more is refused. */
+  readonly clientLinksMax?: number
+  /** Open calls of all clients, and of one. One more is refused with `overloaded`. */
+  readonly callsMax?: number
+  readonly callsPerClientMax?: number
+  /** Bytes that are kept for the calls and answers of all clients, and of one. */
+  readonly clientsBytesMax?: number
+  readonly clientBytesMax?: number
+  /** Bytes that are logged between two checkpoints; default 1 GiB. Then calls are refused. */
+  readonly logBytesMax?: number
+}
+
+export interface HostOptions extends Pick<MemberOptions, "listenTls" | "sharedAddress" | "tls"> {
+  /** `host:port` to listen at: the nodes' address in their group files, or that behind a proxy. */
+  readonly listen: string
+  /** File with the private key (PEM) of the host and all its nodes. */
+  readonly key?: string
+}
+
+/**
+ * A host for the nodes of several groups. They share its address, its key and its links. Provide
+ * this layer to the layers of all these nodes. If a node's disk fails, only that node halts.
+ */
+export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupInvalid> =>
+  Layer.effect(
+    SharedHost,
+    Effect.gen(function* () {
+      const { listen: address, key, listenTls, tls, sharedAddress } = options
+      if (!isAddress(address)) {
+        const what = `a host cannot listen at "${address}"`
+        return yield* unusable("NodeGroup.layerHost", what, 'write "host:port", port 1 to 65535')
+      }
+      const signer = key === undefined ? undefined : yield* readKey(key)
+      const name = `host ${address}`
+      const print = makePrint(yield* Effect.context<never>(), { host: address })
+      const files = { dial: tls, listen: listenTls }
+      const { dial, listen } = yield* openTls(files, { name, print, isNode: true })
+      const carrier = (yield* HostPorts).makeCarrier({ dial, listen, sharedAddress })
+      return yield* makeSharedHost({ carrier, signer, address, name, print })
+    })
+  )
+
+/** Options that a node on a shared host cannot have of its own. */
+const HOST_OPTIONS = ["listen", "listenTls", "tls", "sharedAddress", "key"] as const
+
+/**
+ * Member `id` of a group. Its data folder is locked until the scope ends.
+ * @param group the path of the group file, or what stands in it
+ */
+export const layerMember = (
+  group: string | GroupConfig,
+  id: NodeId,
+  options?: MemberOptions
+): Layer.Layer<Group | Carrier | Member, GroupInvalid | StoreInvalid> => {
+  const where = typeof group === "string" ? group : VALUE
+  return Layer.effect(Member, makeMember(where, id, options)).pipe(
+    Layer.provideMerge(Layer.effect(Carrier, makeMemberCarrier(where, id, options))),
+    Layer.provideMerge(
+      Layer.effect(
+        Group,
+        Effect.map(groupOf(group, options?.learner), (it) =>
+          viewedAt(it, { id, learner: options?.learner })
+        )
+      )
+    )
+  )
+}
+
+const makeMember = Effect.fnUntraced(function* (
+  path: string,
+  id: NodeId,
+  options: MemberOptions | undefined
+) {
+  const group = yield* Group
+  if (group.system.rank(id) < 0) {
+    const members = group.system.members.join(", ")
+    // A program that reads the id from its arguments gets NaN for a missing one.
+    return yield* isNodeId(id)
+      ? groupInvalid(path, `group "${group.name}" has no node ${id}`, `its nodes are ${members}`)
+      : groupInvalid(
+          path,
+          `the node id given to this process is missing or no whole number (${id})`,
+          `give one of ${members}`
+        )
+  }
+  const init = options?.init === true
+  const shared = Option.getOrUndefined(yield* Effect.serviceOption(SharedHost))
+  const own = options?.key === undefined ? undefined : yield* readKey(options.key)
+  const signer = shared?.signer ?? own
+  // A shared host may have a key that only some of its groups need.
+  const keyed = shared === undefined || group.keys.size > 0
+  if (signer !== undefined && keyed) {
+    yield* checkMemberKey(group, id, { signer, path: options?.key ?? path })
+  }
+  const listen = shared === undefined ? yield* checkListen(group, id, path, options) : {}
+  const listensAt = shared?.address ?? listen.listen
+  const reached = listenProblem(group, listensAt)
+  if (reached !== undefined) return yield* new GroupInvalid({ where: path, ...reached })
+  const { plainClients, learner, penalties, limits } = options ?? {}
+  // A port may serve several nodes. It has room for the usual number of clients.
+  const { clientLinksMax } = LIMITS
+  const broken = limits && brokenBy({ ...LIMITS, ...limits, clientLinksMax })
+  if (broken !== undefined) {
+    const what = `with these limits it would no longer hold that ${broken}`
+    return yield* groupInvalid(path, what, "change all limits that this is about")
+  }
+  const operator = options?.watch === true ? yield* followed(path, options) : options?.operator
+  const problem = penalties && penaltiesProblem(penalties)
+  if (problem !== undefined) return yield* new GroupInvalid({ where: path, ...problem })
+  const ports = yield* HostPorts
+  const same = {
+    id,
+    init,
+    halted,
+    verifier: ports.verifier,
+    sha256: nodeSha256,
+    ...listen,
+    development: process.env["NODE_ENV"] === "development",
+    signer,
+    plainClients,
+    learner,
+    penalties,
+    limits,
+    operator,
+    ...ports.member
+  }
+  if (!group.durable) return Member.of({ ...same, disk: undefined })
+  if (options?.dataFolder === undefined) {
+    const what = `group "${group.name}" is durable, and node ${id} was given no data folder`
+    return yield* groupInvalid(path, what, 'name one with "dataFolder"')
+  }
+  const disk = yield* openDisk(options.dataFolder, init)
+  return Member.of({ ...same, disk })
+})
+
+/** Lets the node follow its group file, from when it listens until the scope ends. */
+const followed = Effect.fnUntraced(function* (path: string, { operator }: MemberOptions) {
+  const { readJson } = yield* HostPorts
+  const over = yield* Effect.acquireRelease(
+    Effect.sync(() => new AbortController()),
+    (over) => Effect.sync(() => over.abort())
+  )
+  return (running: Operator) => {
+    const warn = (message: string) => void process.emitWarning(message)
+    void followGroup(() => readJson(path), running, over.signal, warn)
+    operator?.(running)
+  }
+})
+
+/** Checks that the node listens as others dial it: with TLS, or without. */
+const checkListen = (
+  group: Group["Service"],
+  id: NodeId,
+  where: string,
+  options: MemberOptions | undefined
+): Effect.Effect<{ readonly listen?: string }, GroupInvalid> => {
+  const { listen, listenTls } = options ?? {}
+  const fail = (what: string, remedy: string) => groupInvalid(where, what, remedy)
+  if (listen !== undefined && !isAddress(listen)) {
+    return fail(`node ${id} cannot listen at "${listen}"`, 'write "host:port", port 1 to 65535')
+  }
+  if (listen !== undefined) return Effect.succeed({ listen })
+  const dialled = isSecure(group.addresses.get(id)!)
+  if (dialled && listenTls === undefined) {
+    const what = `node ${id} is dialled with TLS, and listens there itself without`
+    const remedy = "give it listenTls (--cert), or the address behind the proxy that ends TLS"
+    return fail(what, `${remedy} (listen)`)
+  }
+  if (!dialled && listenTls !== undefined) {
+    const what = `node ${id} has listenTls, and is dialled without TLS`
+    return fail(what, `write "tls": true beside its address, or leave listenTls out`)
+  }
+  if (options?.discovery === undefined) return Effect.succeed({})
+  return Effect.succeed({ listen: `0.0.0.0:${hostAndPort(group.addresses.get(id)!).port}` })
+}
+
+const unusable = (path: string, what: string, remedy: string) =>
+  groupInvalid(resolve(path), what, remedy)
+
+/** Reads a private key from a file. */
+const readKey = (path: string): Effect.Effect<Signer, GroupInvalid> =>
+  Effect.flatMap(HostPorts, (ports) => checked(() => ports.readKey(path)))
+
+const checkMemberKey = Effect.fnUntraced(function* (
+  group: Group["Service"],
+  id: NodeId,
+  { signer, path }: { readonly signer: Signer; readonly path: string }
+) {
+  const key = hexOf(signer.publicKey)
+  const listed = group.keys.get(id)
+  if (listed !== undefined && hexOf(listed) === key) return
+  const named = listed === undefined ? "no key" : `key ${hexOf(listed)}`
+  const what = `its public key is ${key}, and the group file has ${named} for node ${id}`
+  const remedy = `name node ${id}'s own file, or write "key": "${key}" in every group file`
+  return yield* unusable(path, what, remedy)
+})
+
+/**
+ * Moves the contents of a data directory into its subdirectory `quarantine`, which no node reads.
+ * Use it before a node with corrupt or stale data joins the next epoch with `init: true`. The node
+ * must never start with `init` in an epoch in which it has run, because it could vote twice.
+ *
+ * Fails with `StoreInvalid` if a node is using the directory, or if the disk rejects the move.
+ * @returns the path of the subdirectory, or `undefined` if there was nothing to move
+ */
+export const quarantine = (dataFolder: string): Effect.Effect<string | undefined, StoreInvalid> =>
+  Effect.scoped(
+    Effect.flatMap(openDisk(dataFolder, true), (disk) =>
+      Effect.try({
+        try: () => {
+          const names = disk.list().filter((name) => isOfStore(name) && name !== QUARANTINE)
+          if (names.length === 0) return undefined
+          const { where } = disk.folder!(QUARANTINE)
+          disk.moveInto!(QUARANTINE, names)
+          return where
+        },
+        catch: (thrown) => new StoreInvalid(diskRefused(disk.where, thrown))
+      })
+    )
+  )
+
+const openDisk = (folder: string, init: boolean) =>
+  Effect.acquireRelease(
+    Effect.flatMap(HostPorts, (ports) => {
+      const disk = ports.openDisk({ folder, init })
+      return "what" in disk ? Effect.fail(new StoreInvalid(disk)) : Effect.succeed(disk)
+    }),
+    (disk) =>
+      Effect.callback<void>((resume) => {
+        // The disk may stand still.
+        const timer = setTimeout(() => resume(Effect.void), LIMITS.shutdownMs)
+        disk.close(() => {
+          clearTimeout(timer)
+          resume(Effect.void)
+        })
+      })
+  )
+
+/**
+ * @param source the path of a group file, or what stands in it
+ * @param learner whose view is wanted
+ */
+const groupOf = (
+  source: string | GroupConfig,
+  learner: string | undefined
+): Effect.Effect<Group["Service"], GroupInvalid> =>
+  Effect.flatMap(HostPorts, ({ readJson }) =>
+    checked(() => {
+      const where = typeof source === "string" ? source : VALUE
+      const group = parseGroup(typeof source === "string" ? readJson(source) : source, where)
+      if (group instanceof GroupInvalid) throw group
+      const problem = learnerProblem(group, learner)
+      if (problem !== undefined) throw new GroupInvalid({ where, ...problem })
+      return viewedBy(group, learner)
+    })
+  )
+
+const watchedGroup = Effect.fnUntraced(function* (path: string, learner: string | undefined) {
+  const read = Effect.provideService(groupOf(path, learner), HostPorts, yield* HostPorts)
+  const group = yield* read
+  return Group.of({ ...group, watch: (changed) => watchGroup(group, path, read, changed) })
+})
+
+/** Stops the process of a halted node with exit code 1, so that nobody takes it for alive. */
+const halted = (_: ReplicaFailed): void => {
+  process.exitCode = 1
+  process.kill(process.pid, "SIGTERM")
+}

@@ -1,0 +1,246 @@
+/**
+ * Connects a source of addresses, such as multicast DNS, to the transport of a node or client.
+ *
+ * Discovery works like a name resolver below the links. The group, its epochs and its quorums never
+ * see a discovered address, and nothing waits for discovery: a member that has not been found is
+ * unreachable like any other, and its link is redialed until the member appears.
+ *
+ * Invariant: links and state transfers dial only addresses from the address book
+ * (src/link/addressBook.ts), which decides what to accept.
+ */
+import { networkInterfaces } from "node:os"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { hexOf } from "../../base/bytes.ts"
+import { LIMITS } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { Connection, ConnectionEvents, Signer } from "../../base/ports.ts"
+import { AddressBook, type Announcement } from "../../link/addressBook.ts"
+import { type GroupInvalid, groupInvalid } from "../../runtime/group/errors.ts"
+import { type Group, isAddress } from "../../runtime/group/Group.ts"
+import { linkTarget } from "../../runtime/group/hostIdentity.ts"
+import type { Print } from "../../runtime/telemetry/operatorLog.ts"
+import { Reporter } from "../../runtime/telemetry/rateLimitedLog.ts"
+import { makeClock, randomBelow } from "../../runtime/transport/clocks.ts"
+import type { Carrier, FetchChannel } from "../../runtime/transport/Transport.ts"
+import { announcementPreimage } from "../../wire/signedBytes.ts"
+import { hostAndPort } from "../http2/http2Sessions.ts"
+import { isSecure } from "../http2/tls.ts"
+import { Prober } from "./prober.ts"
+
+/** A source of addresses for the members of a group: see `multicastDns` and `dnsSrv`. */
+export interface Discovery {
+  /** Starts the source. The source stops, and must report nothing more, when the scope closes. */
+  readonly open: (
+    listener: DiscoveryListener
+  ) => Effect.Effect<DiscoverySession, GroupInvalid, Scope.Scope>
+}
+
+/** Receives what a {@link Discovery} finds. Malformed, repeated and stale reports are harmless. */
+export interface DiscoveryListener {
+  /** Reports an announcement from a source that anyone can write to. */
+  readonly announced: (announcement: Announcement) => void
+  /** Reports a `host:port` from a source that only the operator can write to. */
+  readonly listed: (address: string) => void
+  /** Logs a warning. The next lookup is the retry. */
+  readonly failed: (message: string) => void
+}
+
+export interface DiscoverySession {
+  /** Asks for the current addresses. It is called at least every five seconds. */
+  readonly lookup: () => void
+  /** Starts announcing a node. Call `current` for each announcement, because addresses change. */
+  readonly announce?: (current: () => ReadonlyArray<Announcement>) => void
+}
+
+export interface DiscoveringOptions {
+  readonly discovery: Discovery
+  readonly group: Group["Service"]
+  /** The group file, for errors. */
+  readonly where: string
+  /** The key of this host, for probes and announcements. */
+  readonly signer: Signer
+  /** The id of this node; absent for a client. */
+  readonly self?: NodeId | undefined
+  readonly print: Print
+}
+
+/** The interval between lookups doubles from the first value to the second. */
+const LOOKUP_MS_MIN = 250
+const LOOKUP_MS_MAX = 5_000
+const ANNOUNCED_ADDRESSES_MAX = 8
+const NOT_FOUND =
+  "address not discovered yet: check that the node is running with discovery enabled"
+
+/** Returns a carrier that dials each member at its discovered address, until the scope closes. */
+export const withDiscovery = Effect.fnUntraced(function* (
+  carrier: Carrier["Service"],
+  options: DiscoveringOptions
+): Effect.fn.Return<Carrier["Service"], GroupInvalid, Scope.Scope> {
+  const { discovery, group, where, signer } = options
+  yield* checkGroup(group, where)
+  const resolver = yield* Effect.acquireRelease(
+    Effect.sync(() => new Resolver(carrier, options)),
+    (it) => Effect.sync(() => it.close())
+  )
+  const session = yield* discovery.open(resolver.listener)
+  yield* keepLookingUp(session)
+  return {
+    ...carrier,
+    dial: (target, events, key) => resolver.dial(target, events, key!),
+    fetches: (target, limits, key) =>
+      resolver.fetches(target, key!, (found) => carrier.fetches(found, limits)),
+    listen: (address, host) =>
+      Effect.tap(carrier.listen(address, host), () =>
+        Effect.sync(() => session.announce?.(() => announcementsOf(group.name, address, signer)))
+      )
+  }
+})
+
+const checkGroup = (group: Group["Service"], where: string): Effect.Effect<void, GroupInvalid> => {
+  if (group.links === "plaintext") {
+    const what = "discovery requires encrypted links, because any host could pose as a member"
+    const remedy =
+      group.keys.size === 0
+        ? "create keys with npx quorate keygen --from FILE --out DIR"
+        : 'set "links" to "encrypted"'
+    return groupInvalid(where, what, remedy)
+  }
+  if (group.transport === "unary")
+    return groupInvalid(
+      where,
+      'discovery does not support transport "unary"',
+      'use "link" or "tcp"'
+    )
+  if (new Set([...group.addresses.values()].map(isSecure)).size > 1) {
+    const what = "discovery cannot tell whether an address needs TLS, because the nodes differ"
+    return groupInvalid(where, what, 'set "tls" for all nodes or for none')
+  }
+  return Effect.void
+}
+
+/** Uses real time, like the links do, even if the context has a test clock. */
+const keepLookingUp = (session: DiscoverySession): Effect.Effect<void, never, Scope.Scope> => {
+  let timer: ReturnType<typeof setTimeout> | undefined
+  const lookup = (waitMs: number): void => {
+    timer = setTimeout(lookup, waitMs, Math.min(2 * waitMs, LOOKUP_MS_MAX))
+    session.lookup()
+  }
+  return Effect.acquireRelease(
+    Effect.sync(() => lookup(LOOKUP_MS_MIN)),
+    () => Effect.sync(() => clearTimeout(timer))
+  )
+}
+
+/** Redirects connections to the addresses in the address book. */
+class Resolver {
+  readonly listener: DiscoveryListener
+  private readonly carrier: Carrier["Service"]
+  private readonly prober: Prober
+  private readonly book: AddressBook
+  /** The open connections, each with the key of its member in hexadecimal. */
+  private readonly connections = new Map<ConnectionEvents, string>()
+
+  constructor(carrier: Carrier["Service"], { group, signer, self, print }: DiscoveringOptions) {
+    const clock = makeClock()
+    const reporter = new Reporter((line, about) => print("Warn", line, about), clock.nowMs)
+    const failed = (message: string) => reporter.log(message, { reason: "discovery" })
+    const scheme = schemeOf(linkTarget(group, group.system.members[0]!).address)
+    const ids = new Map([...group.keys].map(([id, key]) => [hexOf(key), id]))
+    this.carrier = carrier
+    this.prober = new Prober({ carrier, signer, clock, limits: LIMITS, failed })
+    this.book = new AddressBook({
+      group: group.name,
+      clock,
+      random: randomBelow,
+      verify: carrier.suite!.verifyNow,
+      probe: (address, done) => this.prober.probe(scheme + address, done),
+      moved: (key, address) => {
+        this.disconnect(key, `the node has moved to ${address}`)
+        if (self === undefined) return
+        const peer = ids.get(key)
+        const member = peer === undefined ? `key ${key}` : `node ${peer}`
+        print("Info", `member discovered: ${member} at ${address}`, { reason: "discovery", peer })
+      }
+    })
+    for (const key of group.keys.values()) this.book.track(key)
+    this.listener = {
+      announced: (it) => void (isAddress(it.address) && this.book.onAnnounced(it)),
+      listed: (address) => void (isAddress(address) && this.book.onListed(address)),
+      failed
+    }
+  }
+
+  dial(target: string, events: ConnectionEvents, key: Uint8Array): Connection {
+    const found = this.resolve(target, key)
+    if (found === undefined) {
+      setImmediate(events.closed, NOT_FOUND)
+      return { remote: target, backlogBytes: 0, send: () => {}, trust: () => {}, close: () => {} }
+    }
+    this.connections.set(events, hexOf(key))
+    return this.carrier.dial(found, {
+      ...events,
+      closed: (reason) => void (this.connections.delete(events) && events.closed(reason))
+    })
+  }
+
+  /** Returns a channel that resolves the member again for each request. */
+  fetches(target: string, key: Uint8Array, open: (found: string) => FetchChannel): FetchChannel {
+    let last: { readonly found: string; readonly channel: FetchChannel } | undefined
+    return {
+      ask: (call, done) => {
+        const found = this.resolve(target, key)
+        if (found === undefined) return void setImmediate(done, { kind: "unreachable" })
+        if (found !== last?.found) {
+          last?.channel.close()
+          last = { found, channel: open(found) }
+        }
+        last.channel.ask(call, done)
+      },
+      close: () => last?.channel.close()
+    }
+  }
+
+  close(): void {
+    this.prober.close()
+  }
+
+  /** Members of later epochs become known here. Their configured address is one more hint. */
+  private resolve(target: string, key: Uint8Array): string | undefined {
+    const scheme = schemeOf(target)
+    this.book.track(key)
+    this.book.onListed(target.slice(scheme.length))
+    const address = this.book.addressOf(key)
+    return address === undefined ? undefined : scheme + address
+  }
+
+  /** A machine that has vanished resets no connection, so its links would have to time out. */
+  private disconnect(key: string, reason: string): void {
+    for (const [events, member] of [...this.connections]) {
+      if (member !== key) continue
+      this.connections.delete(events)
+      events.closed(reason)
+    }
+  }
+}
+
+/** Returns `https://`, `tcp://` or the empty string. */
+const schemeOf = (target: string): string => target.slice(0, target.lastIndexOf("/") + 1)
+
+const announcementsOf = (group: string, listen: string, signer: Signer): Array<Announcement> =>
+  reachableAt(listen).map((address) => ({
+    address,
+    key: signer.publicKey,
+    signature: signer.sign(announcementPreimage(group, address))
+  }))
+
+/** Expands a wildcard address to the machine's current IPv4 addresses. */
+const reachableAt = (listen: string): ReadonlyArray<string> => {
+  const { host, port } = hostAndPort(listen)
+  if (host !== "0.0.0.0" && host !== "::") return [listen]
+  const external = Object.values(networkInterfaces())
+    .flatMap((addresses) => addresses ?? [])
+    .filter(({ family, internal }) => family === "IPv4" && !internal)
+    .map(({ address }) => `${address}:${port}`)
+  return external.length === 0 ? [`127.0.0.1:${port}`] : external.slice(0, ANNOUNCED_ADDRESSES_MAX)
+}

@@ -1,0 +1,60 @@
+/**
+ * Discovery through DNS SRV records. The records need not say which member is where, because each
+ * host identifies itself in the handshake.
+ * @source RFC 2782
+ */
+import { Resolver } from "node:dns/promises"
+import * as Effect from "effect/Effect"
+import { errorText } from "../../base/errorMessage.ts"
+import { groupInvalid } from "../../runtime/group/errors.ts"
+import type { Discovery } from "./discovery.ts"
+
+export interface DnsSrvOptions {
+  /**
+   * The IP addresses of the DNS servers to ask for SRV records, each with an optional port.
+   * @defaultValue the servers of the operating system
+   */
+  readonly servers?: ReadonlyArray<string>
+}
+
+/**
+ * Finds members through the SRV records of `service`, which are read again every five seconds.
+ * A failed lookup is logged and retried, and known addresses stay in use.
+ *
+ * @example
+ * NodeGroup.layerFile("group.json", { discovery: NodeGroup.dnsSrv("_kv._tcp.example.org") })
+ */
+export const dnsSrv = (service: string, { servers }: DnsSrvOptions = {}): Discovery => ({
+  open: Effect.fnUntraced(function* ({ listed, failed }) {
+    const resolver = new Resolver({ timeout: 2_000, tries: 2 })
+    yield* Effect.try({
+      try: () => servers && resolver.setServers(servers),
+      catch: (error) => groupInvalid(service, errorText(error), 'give IP addresses in "servers"')
+    })
+    let state: "idle" | "resolving" | "closed" = "idle"
+    yield* Effect.addFinalizer(() =>
+      Effect.sync(() => {
+        state = "closed"
+        resolver.cancel()
+      })
+    )
+    const finish = (report: () => void): void => {
+      if (state === "closed") return
+      state = "idle"
+      report()
+    }
+    const lookup = (): void => {
+      if (state !== "idle") return
+      state = "resolving"
+      resolver.resolveSrv(service).then(
+        (records) =>
+          finish(() => {
+            for (const { name, port } of records) listed(`${name}:${port}`)
+          }),
+        (error) =>
+          finish(() => failed(`SRV lookup failed: ${errorText(error)}; check the DNS records`))
+      )
+    }
+    return { lookup }
+  })
+})

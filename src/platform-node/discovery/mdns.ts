@@ -1,0 +1,83 @@
+/**
+ * Discovery on the local network, through DNS-based service discovery over multicast DNS (mDNS).
+ *
+ * Each announcement is one service instance, whose TXT record holds the signed address. This module
+ * keeps nothing that it receives, so a flood cannot make it grow.
+ * @source RFC 6762 and RFC 6763
+ */
+import { createSocket } from "node:dgram"
+import * as Effect from "effect/Effect"
+import { errorText } from "../../base/errorMessage.ts"
+import type { Announcement } from "../../link/addressBook.ts"
+import { groupInvalid } from "../../runtime/group/errors.ts"
+import type { Discovery } from "./discovery.ts"
+import { announcementsIn, limitPackets, responseOf, SERVICE } from "./mdnsRecords.ts"
+
+/** The shortest interval between two responses of a node, however many queries arrive. */
+const RESPONSE_INTERVAL_MS = 250
+
+/**
+ * Finds members on the local IPv4 network with multicast DNS. A node also announces itself, signed
+ * with its key. The layer fails with `GroupInvalid` if UDP port 5353 cannot be opened.
+ *
+ * @example
+ * NodeGroup.layerFile("group.json", { discovery: NodeGroup.multicastDns() })
+ */
+export const multicastDns = (): Discovery => ({
+  open: Effect.fnUntraced(function* ({ announced, failed }) {
+    const socket = yield* openSocket
+    const sent = (error: Error | null): void => {
+      if (error) failed(`multicast failed: ${errorText(error)}; add a route to 224.0.0.251`)
+    }
+    let own = (): ReadonlyArray<Announcement> => []
+    let pause: ReturnType<typeof setTimeout> | undefined
+    let isResponseDue = false
+    const respond = (): void => {
+      isResponseDue = pause !== undefined
+      if (isResponseDue) return
+      for (const announcement of own()) socket.respond(responseOf(announcement), sent)
+      pause = setTimeout(() => {
+        pause = undefined
+        if (isResponseDue) respond()
+      }, RESPONSE_INTERVAL_MS)
+    }
+    socket.on("response", (response) => announcementsIn(response).forEach(announced))
+    socket.on("query", ({ questions = [] }) => {
+      if (questions.some(({ name }) => name.toLowerCase() === SERVICE)) respond()
+    })
+    yield* Effect.addFinalizer(() =>
+      Effect.sync(() => {
+        socket.removeAllListeners("response").removeAllListeners("query")
+        clearTimeout(pause)
+      })
+    )
+    return {
+      lookup: () => socket.query([{ name: SERVICE, type: "PTR" }], sent),
+      announce: (current) => {
+        own = current
+        respond()
+      }
+    }
+  })
+})
+
+const openSocket = Effect.gen(function* () {
+  // Programs without discovery do not load the library.
+  const library = yield* Effect.promise(() => import("multicast-dns"))
+  const socket = yield* Effect.acquireRelease(
+    Effect.sync(() => {
+      const udp = createSocket({ type: "udp4", reuseAddr: true })
+      const mdns = library.default({ socket: udp })
+      limitPackets(udp)
+      return mdns
+    }),
+    (it) => Effect.callback<void>((resume) => it.destroy(() => resume(Effect.void)))
+  )
+  const remedy = "stop the program that holds UDP port 5353 exclusively"
+  yield* Effect.callback<void, Error>((resume) => {
+    socket.once("ready", () => resume(Effect.void))
+    // This listener stays, because an error without a listener would end the process.
+    socket.on("error", (error) => resume(Effect.fail(error)))
+  }).pipe(Effect.mapError((error) => groupInvalid("multicast DNS", errorText(error), remedy)))
+  return socket
+})

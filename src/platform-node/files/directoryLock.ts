@@ -1,0 +1,99 @@
+/**
+ * Locks a folder against other processes, for as long as this process lives. The kernel must keep
+ * the lock: numbers and names of processes and hosts differ between containers, or are the same.
+ * Node.js offers no such lock itself, but its SQLite takes one on its database. The file `lock` is
+ * an empty database on which this process has an open transaction. It stays in the folder: if an
+ * owner deleted it, two others could lock two files of that name.
+ */
+import * as fs from "node:fs"
+import { join } from "node:path"
+import type { DatabaseSync } from "node:sqlite"
+import type { StoreInvalid } from "../../replica/wal/wal.ts"
+import { systemErrorCode, systemErrorText } from "./systemError.ts"
+
+const LOCK = "lock"
+/** True if a file of this name is the lock. */
+export const isLock = (name: string): boolean => name === LOCK
+
+/** Two processes that start at once may each see the other for a moment. */
+const WAIT_MS = 200
+/** Result codes of SQLite: another connection has a lock; the file is no database. */
+const BUSY = 5
+const NO_DATABASE = 26
+
+/**
+ * Locks `folder`. Returns a function that unlocks it, or a refusal that names the owner.
+ * @throws what the system says if the file cannot be made or written
+ */
+export const lockFolder = (folder: string): (() => void) | StoreInvalid => {
+  const path = join(folder, LOCK)
+  // Never open the file but with SQLite: closing it would release the lock of this process.
+  try {
+    fs.writeFileSync(path, "", { flag: "wx", mode: 0o600 })
+  } catch (thrown) {
+    if (systemErrorCode(thrown) !== "EEXIST") throw thrown
+  }
+  const module = sqlite()
+  if (module === undefined) {
+    const what = "it cannot be locked, because this Node.js has no SQLite"
+    return { where: folder, what, remedy: "use Node 22.19 or newer" }
+  }
+  let database: DatabaseSync | undefined
+  try {
+    database = new module.DatabaseSync(path, { timeout: WAIT_MS })
+    database.exec("PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE")
+    const locked = database
+    return () => locked.close()
+  } catch (thrown) {
+    database?.close()
+    const { errcode } = thrown as { errcode?: number }
+    if (errcode === BUSY) return inUse(folder, path)
+    if (errcode === NO_DATABASE) {
+      const remedy = "delete that file, and no other, while no process uses the folder"
+      return { where: path, what: "this file should be empty", remedy }
+    }
+    // SQLite does not say why it cannot write.
+    fs.accessSync(folder, fs.constants.W_OK)
+    return {
+      where: folder,
+      what: `it cannot be locked: ${systemErrorText(thrown)}`,
+      remedy: "keep it on a file system that has locks, such as a local disk"
+    }
+  }
+}
+
+/** Node.js 22 prints a warning when it loads the module, because its functions may still change. */
+const sqlite = (): typeof import("node:sqlite") | undefined => {
+  const { emitWarning } = process
+  process.emitWarning = () => {}
+  try {
+    return process.getBuiltinModule("node:sqlite")
+  } finally {
+    process.emitWarning = emitWarning
+  }
+}
+
+const inUse = (folder: string, path: string): StoreInvalid => {
+  const owner = ownerOf(path)
+  const elsewhere = "another process has it open, perhaps in another container or on another host"
+  return {
+    where: folder,
+    what:
+      owner === undefined
+        ? elsewhere
+        : `${owner === process.pid ? "this process" : `process ${owner}`} has it open`,
+    remedy: "stop that process first, or give every node a folder of its own"
+  }
+}
+
+/** Linux lists the owners of locks, but not those in other containers. */
+const ownerOf = (path: string): number | undefined => {
+  try {
+    const { ino } = fs.statSync(path)
+    const locks = fs.readFileSync("/proc/locks", "utf8").split("\n")
+    const lock = locks.find((line) => line.includes(`:${ino} `))
+    return lock === undefined ? undefined : Number(lock.trim().split(/\s+/)[4])
+  } catch {
+    return undefined
+  }
+}

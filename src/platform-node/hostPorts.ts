@@ -1,0 +1,46 @@
+/**
+ * The sockets, files and thread pool that the layers of NodeGroup.ts use.
+ *
+ * The simulator of `quorate/replicated` replaces these ports, so that it runs the same layers as a
+ * real process. Any I/O that those layers perform for a replica must therefore go through a port.
+ */
+import * as Context from "effect/Context"
+import type { Disk, Signer, Verifier } from "../base/ports.ts"
+import type { StoreInvalid } from "../replica/wal/wal.ts"
+import type { Member } from "../runtime/server/Member.ts"
+import type { Carrier } from "../runtime/transport/Transport.ts"
+import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
+import { readJson, readKeyFile } from "./files/readText.ts"
+import { makeConnectCarrier } from "./http2/connectTransport.ts"
+import { nodeVerifier } from "./keys/nodeKeys.ts"
+
+/** A directory that this process has locked. */
+export interface LockedDisk extends Disk {
+  /** Releases the lock once the write in flight has completed, and then calls `released`. */
+  readonly close: (released?: () => void) => void
+}
+
+export interface HostPorts {
+  readonly makeCarrier: (options: Parameters<typeof makeConnectCarrier>[1]) => Carrier["Service"]
+  /** Opens and locks the directory of a write-ahead log. */
+  readonly openDisk: (options: FileDiskOptions) => LockedDisk | StoreInvalid
+  /** Reads a group file. @throws GroupInvalid */
+  readonly readJson: (path: string) => unknown
+  /** Reads a private key. @throws GroupInvalid */
+  readonly readKey: (path: string) => Signer
+  readonly verifier: Verifier
+  /** Adjusts every node, so that a short simulation reaches states that take days in production. */
+  readonly member?: Pick<Member["Service"], "limits" | "makeCore">
+}
+
+export const nodeHostPorts: HostPorts = {
+  makeCarrier: (options) => makeConnectCarrier(undefined, options),
+  openDisk: openFileDisk,
+  readJson,
+  readKey: readKeyFile,
+  verifier: nodeVerifier
+}
+
+export const HostPorts = Context.Reference<HostPorts>("quorate/HostPorts", {
+  defaultValue: () => nodeHostPorts
+})

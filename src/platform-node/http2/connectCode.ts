@@ -1,0 +1,117 @@
+/** Error codes and ids of calls outside links, in the terms of the Connect protocol. */
+import { bytesOfHex, hexOf, joinBytes } from "../../base/bytes.ts"
+import type { ErrorCode } from "../../base/errorCode.ts"
+import type { UnaryReply } from "../../runtime/transport/Transport.ts"
+import { isSignature } from "../../wire/merkleBatch.ts"
+import type { RequestProof } from "../../wire/messages/message.ts"
+import { KEY_BYTES, NONCE_BYTES } from "../../wire/signedBytes.ts"
+
+interface ConnectCode {
+  readonly name: string
+  readonly httpStatus: number
+}
+const as = (name: string, httpStatus: number): ConnectCode => ({ name, httpStatus })
+
+/** @source https://connectrpc.com/docs/protocol, "Error Codes" */
+const INVALID_ARGUMENT = as("invalid_argument", 400)
+const FAILED_PRECONDITION = as("failed_precondition", 400)
+const RESOURCE_EXHAUSTED = as("resource_exhausted", 429)
+const UNAVAILABLE = as("unavailable", 503)
+const INTERNAL = as("internal", 500)
+const UNAUTHENTICATED = as("unauthenticated", 401)
+
+const CODES: { readonly [K in ErrorCode]: ConnectCode } = {
+  invalid: INVALID_ARGUMENT,
+  not_found: as("not_found", 404),
+  conflict: as("aborted", 409),
+  unavailable: UNAVAILABLE,
+  internal: INTERNAL,
+  poisoned: INTERNAL,
+  already_acknowledged: FAILED_PRECONDITION,
+  session_expired: FAILED_PRECONDITION,
+  unknown_method: as("unimplemented", 501),
+  malformed: INVALID_ARGUMENT,
+  too_large: RESOURCE_EXHAUSTED,
+  deadline_exceeded: as("deadline_exceeded", 504),
+  cancelled: as("canceled", 499),
+  outcome_unknown: as("unknown", 500),
+  overloaded: RESOURCE_EXHAUSTED,
+  too_early: UNAVAILABLE,
+  redirect: UNAVAILABLE,
+  window: RESOURCE_EXHAUSTED,
+  not_ready: UNAVAILABLE,
+  wrong_group: FAILED_PRECONDITION,
+  unsupported_version: FAILED_PRECONDITION,
+  unauthenticated: UNAUTHENTICATED,
+  link_overrun: UNAVAILABLE,
+  replaced: UNAVAILABLE,
+  wrong_store: FAILED_PRECONDITION,
+  altered: UNAVAILABLE,
+  epoch_closing: UNAVAILABLE,
+  epoch_ended: FAILED_PRECONDITION,
+  epoch_gone: FAILED_PRECONDITION,
+  bad_signature: UNAUTHENTICATED
+}
+
+export const connectCode = (code: ErrorCode): ConnectCode => CODES[code]
+
+/** Headers of calls that bring their ids, and of their replies. */
+export const HEADER = {
+  /** `request` or `oneWay`: a Quorate client calls, and sends the ids of its call. */
+  call: "quorate-call",
+  /** The client's session, which is the lane of its calls: 44 hexadecimal digits. */
+  lane: "quorate-lane",
+  /** The call's number in its session. */
+  index: "quorate-index",
+  /** The client has its answers to all calls of the session below this number. */
+  acknowledged: "quorate-acknowledged",
+  /** For signed methods: client key, nonce and signature, 224 hexadecimal digits. */
+  proof: "quorate-proof",
+  /** Metadata of a call or an answer: the encoded message in base64url. */
+  metadata: "quorate-metadata",
+  /** The code of an error, as error.proto names it, in lower case. */
+  code: "quorate-code",
+  /** The node that accepts the call; with `redirect`. */
+  node: "quorate-node",
+  /** The node's expiry watermark; with `session_expired`. */
+  expiryWatermark: "quorate-expiry-watermark"
+} as const
+
+/** The headers of a reply. */
+export const replyHeaders = ({
+  code,
+  node,
+  expiryWatermarkMs,
+  metadata
+}: UnaryReply): Record<string, string> => ({
+  ...metadataHeader(metadata),
+  ...(code === undefined ? {} : { [HEADER.code]: code }),
+  ...(node === undefined ? {} : { [HEADER.node]: String(node) }),
+  ...(expiryWatermarkMs === undefined
+    ? {}
+    : { [HEADER.expiryWatermark]: String(expiryWatermarkMs) })
+})
+
+export const metadataHeader = (metadata: Uint8Array | undefined): Record<string, string> =>
+  metadata === undefined ? {} : { [HEADER.metadata]: Buffer.from(metadata).toString("base64url") }
+
+export const metadataIn = (headers: {
+  readonly [name: string]: unknown
+}): { readonly metadata?: Uint8Array } => {
+  const header = headers[HEADER.metadata]
+  return typeof header === "string" ? { metadata: Buffer.from(header, "base64url") } : {}
+}
+
+export const proofHeader = ({ clientKey, nonce, signature }: RequestProof): string =>
+  hexOf(joinBytes(clientKey, nonce, signature))
+
+export const proofOf = (header: string): RequestProof | undefined => {
+  const bytes = /^[0-9a-f]*$/.test(header) ? bytesOfHex(header) : undefined
+  const signature = bytes?.slice(KEY_BYTES + NONCE_BYTES)
+  if (bytes === undefined || signature === undefined || !isSignature(signature)) return undefined
+  return {
+    clientKey: bytes.slice(0, KEY_BYTES),
+    nonce: bytes.slice(KEY_BYTES, KEY_BYTES + NONCE_BYTES),
+    signature
+  }
+}

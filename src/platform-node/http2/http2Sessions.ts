@@ -1,0 +1,103 @@
+/** Options and error texts of HTTP/2 sessions, for hosts and clients. */
+import type { Http2Session } from "node:http2"
+import { errorText } from "../../base/errorMessage.ts"
+import type { Limits } from "../../base/limits.ts"
+import { dialFailureText } from "./tls.ts"
+
+/** Open streams of a session. Further calls on the unary transport wait at the client. */
+const STREAMS_MAX = 1024
+/** Headers of a request or reply. Quorate's own take less than 4 KiB. */
+const HEADER_BYTES_MAX = 16_384
+
+/**
+ * The window of a stream is as large as a link's queue. So the credit of channels controls the
+ * flow, which keeps groups apart, and not HTTP/2. `maxSessionMemory` is in MB.
+ */
+export const sessionOptions = ({ linkQueueBytesMax }: Limits) => ({
+  settings: {
+    initialWindowSize: linkQueueBytesMax,
+    enablePush: false,
+    maxConcurrentStreams: STREAMS_MAX,
+    maxHeaderListSize: HEADER_BYTES_MAX
+  },
+  maxSessionMemory: Math.ceil((2 * linkQueueBytesMax) / 1_000_000) + 16
+})
+
+/** Sets the limits of a server's session, and closes it when it is idle. */
+export const boundSession = (session: Http2Session, limits: Limits): void => {
+  widenWindow(session, limits)
+  // Open streams go on.
+  session.setTimeout(limits.connectionIdleMsMax, () => session.close())
+}
+
+/** Widens the window of the whole session: the default of 64 KiB would stall its streams. */
+export const widenWindow = (session: Http2Session, { linkQueueBytesMax }: Limits): void => {
+  if (!session.destroyed) session.setLocalWindowSize(2 * linkQueueBytesMax)
+}
+
+/** Splits `host:port`. The host may be in brackets, and the prefix `https://` is dropped. */
+export const hostAndPort = (address: string): { readonly host: string; readonly port: number } => {
+  const colon = address.lastIndexOf(":")
+  const host = address.slice(address.lastIndexOf("/") + 1, colon).replace(/^\[(.*)\]$/, "$1")
+  return { host, port: Number(address.slice(colon + 1)) }
+}
+
+/** Text of a GOAWAY. Nodes send it when they stop; proxies also to limit a session's length. */
+export const leavingText = (code: number): string =>
+  code === 0
+    ? "the other side takes no new streams"
+    : `the other side ends the session (${errorCodeText(code)})`
+
+/** Short text of an error. If a stream ended with its session, the text is the session's error. */
+export const networkErrorText = (error: unknown): string => {
+  const code = error instanceof Error && "code" in error ? String(error.code) : ""
+  if (code === "ERR_HTTP2_STREAM_CANCEL" && error instanceof Error && error.cause !== undefined) {
+    return networkErrorText(error.cause)
+  }
+  const text = errorText(error)
+  return TEXTS[code] ?? dialFailureText(error) ?? (text === BAD_MAGIC ? NO_PREFACE : text)
+}
+/** True for errors of the network, which say nothing about the other side. */
+export const isBreak = (error: unknown): boolean =>
+  error instanceof Error && "code" in error && String(error.code) in TEXTS
+
+/** The name of a code of RST_STREAM or GOAWAY. */
+export const errorCodeText = (code: number): string => CODES[code] ?? String(code)
+
+/** @source RFC 9113, 7 */
+const CODES = [
+  "NO_ERROR",
+  "PROTOCOL_ERROR",
+  "INTERNAL_ERROR",
+  "FLOW_CONTROL_ERROR",
+  "SETTINGS_TIMEOUT",
+  "STREAM_CLOSED",
+  "FRAME_SIZE_ERROR",
+  "REFUSED_STREAM",
+  "CANCEL",
+  "COMPRESSION_ERROR",
+  "CONNECT_ERROR",
+  "ENHANCE_YOUR_CALM",
+  "INADEQUATE_SECURITY",
+  "HTTP_1_1_REQUIRED"
+]
+
+/** The error of nghttp2 if the other side does not begin with HTTP/2. */
+const BAD_MAGIC = "Received bad client magic byte string"
+const NO_PREFACE =
+  'it spoke no HTTP/2; if that was TLS, leave "tls" out of its group file, or give listenTls here'
+
+const TEXTS: { readonly [code: string]: string } = {
+  ECONNREFUSED: "connection refused",
+  ECONNRESET: "connection reset",
+  ETIMEDOUT: "connection timed out",
+  EPIPE: "connection reset",
+  EADDRINUSE: "the address is in use",
+  EADDRNOTAVAIL: "the address is not this machine's",
+  EACCES: "no right to use this port",
+  ENOTFOUND: "the host name is unknown",
+  EAI_AGAIN: "the name service does not answer",
+  EHOSTUNREACH: "there is no way to that host",
+  ENETUNREACH: "there is no way to its network",
+  EMFILE: "this process has too many open files"
+}

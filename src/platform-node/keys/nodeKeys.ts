@@ -1,0 +1,132 @@
+/** Ed25519 keys and signatures, by `node:crypto`. It works on the thread pool of Node.js. */
+import {
+  createPrivateKey,
+  createPublicKey,
+  generateKeyPairSync,
+  type KeyObject,
+  sign,
+  verify as verifyOne
+} from "node:crypto"
+import { hexOf } from "../../base/bytes.ts"
+import type { Signer, Verifier, VerifyJob } from "../../base/ports.ts"
+import { SIGNATURE_BYTES } from "../../wire/merkleBatch.ts"
+
+/** The key that `keygen` writes next to a group file, and that clients use by default. */
+export const CLIENT_KEY_FILE = "client.pem"
+
+export interface GeneratedKey {
+  /** PKCS #8 in PEM, for the file that `layerMember` takes as `key`. Keep it secret. */
+  readonly privateKey: string
+  /** 64 hexadecimal digits: the `key` of the node in the group file. */
+  readonly publicKey: string
+}
+
+/** Makes a key for a member. */
+export const generateKey = (): GeneratedKey => {
+  const { privateKey, publicKey } = generateKeyPairSync("ed25519")
+  return {
+    privateKey: privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
+    publicKey: hexOf(rawOf(publicKey))
+  }
+}
+
+/** Makes a key for a client that signs its requests, and forgets the key when it ends. */
+export const makeSigner = (): Signer => signerOf(generateKeyPairSync("ed25519").privateKey)
+
+/** Reads a private key. `undefined`: the text is no ed25519 key in PEM. */
+export const readSigner = (pem: string): Signer | undefined => {
+  try {
+    const key = createPrivateKey(pem)
+    return key.asymmetricKeyType === "ed25519" ? signerOf(key) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+const signerOf = (key: KeyObject): Signer => ({
+  publicKey: rawOf(createPublicKey(key)),
+  sign: (message) => new Uint8Array(sign(null, message, key))
+})
+
+/** True if `key` (32 bytes) signed the message. Blocks the thread for about 0.1 ms. */
+export const verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Array): boolean => {
+  const known = keyOf(key)
+  if (known === undefined || signature.length !== SIGNATURE_BYTES) return false
+  return verifyOne(null, message, known, signature)
+}
+
+/** To wake another thread takes as long as to verify a signature, so few are verified here. */
+const HERE_MAX = 4
+
+export const nodeVerifier: Verifier = {
+  verify: (jobs, done) => {
+    if (jobs.length <= HERE_MAX)
+      return done(jobs.map(({ key, message, signature }) => verify(key, message, signature)))
+    const one = ({ key, message, signature }: VerifyJob, ended: (valid: boolean) => void): void => {
+      const known = keyOf(key)
+      if (known === undefined) return setImmediate(ended, false) && undefined
+      verifyOne(null, message, known, signature, (failure, valid) =>
+        ended(failure === null && valid)
+      )
+    }
+    inTurns(jobs, one, done)
+  }
+}
+
+/** Limits the signatures in the thread pool. It also syncs files, and logs must not wait long. */
+const IN_FLIGHT = 32
+let inFlight = 0
+/** Each starts its next item, and returns true if it has more. Batches take turns. */
+const batches: Array<() => boolean> = []
+
+const inTurns = <T, R>(
+  items: ReadonlyArray<T>,
+  one: (item: T, ended: (result: R) => void) => void,
+  done: (results: ReadonlyArray<R>) => void
+): void => {
+  const results = new Array<R>(items.length)
+  let [next, left] = [0, items.length]
+  batches.push(() => {
+    const i = next++
+    one(items[i]!, (result) => {
+      results[i] = result
+      inFlight--
+      begin()
+      if (--left === 0) done(results)
+    })
+    return next < items.length
+  })
+  begin()
+}
+
+const begin = (): void => {
+  while (inFlight < IN_FLIGHT) {
+    const batch = batches.shift()
+    if (batch === undefined) return
+    inFlight++
+    if (batch()) batches.push(batch)
+  }
+}
+
+const RAW = { kty: "OKP", crv: "Ed25519" } as const
+/** Returns the 32 bytes of a public key. */
+export const rawOf = (publicKey: KeyObject): Uint8Array =>
+  new Uint8Array(Buffer.from(publicKey.export({ format: "jwk" }).x!, "base64url"))
+
+/** Public keys that are cached, 200 bytes each. */
+const KEYS_MAX = 4096
+const keys = new Map<string, KeyObject>()
+
+const keyOf = (raw: Uint8Array): KeyObject | undefined => {
+  const x = Buffer.from(raw).toString("base64url")
+  const before = keys.get(x)
+  if (before !== undefined) return before
+  try {
+    const key = createPublicKey({ key: { ...RAW, x }, format: "jwk" })
+    if (keys.size >= KEYS_MAX) keys.delete(keys.keys().next().value!)
+    keys.set(x, key)
+    return key
+  } catch {
+    return undefined
+  }
+}

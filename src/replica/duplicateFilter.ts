@@ -1,0 +1,126 @@
+/**
+ * Separates a peer's duplicates from legitimate retransmission, before signatures are verified.
+ *
+ * No rate separates a flood from a correct peer that is catching up, so this filter uses the rules
+ * of the link instead. A correct peer sends its messages in passes: the stream that follows a
+ * REWIND, or one search of its sent log after RETRANSMIT_LANE. Every pass answers a request of this
+ * node. Within a pass, sequence numbers increase and no position (lane, index, phase, round and
+ * author) occurs twice.
+ *
+ * Invariant: the filter never flags a message from a correct peer. The simulator checks this in
+ * every run. The filter flags every unrequested repeat of a sequence number. It can miss copies
+ * under fresh sequence numbers, because it remembers only recent positions and a sample of older
+ * ones, and a peer can compute which positions those are.
+ */
+import type { NodeId } from "../base/NodeId.ts"
+import type { LaneKey } from "../wire/messages/laneKey.ts"
+import type { MethodId, PeerMessage, PhaseMessage } from "../wire/messages/message.ts"
+import { NAME_BYTES } from "../wire/messages/signedMessage.ts"
+
+const SAMPLE_BITS = 8
+/**
+ * Sample `i` is kept for `4 ** (i % LIFETIMES)` messages, so that the samples catch a replay of any
+ * length up to four million messages.
+ */
+const LIFETIMES = 12
+
+interface Sample {
+  readonly lane: LaneKey
+  readonly index: number
+  readonly method: MethodId
+  readonly round: number
+  readonly author: NodeId | undefined
+  readonly pass: number
+  /** The message count at which a newer position may replace this sample. */
+  readonly expires: number
+}
+
+/** The state for one link. A reconnect starts with a new filter. */
+export class DuplicateFilter {
+  /** Requests of this node that the peer may still answer. */
+  private readonly owed = { rewind: false, searches: 0, names: 0 }
+  /** The peer has sent RETRANSMIT, and this node has not answered it yet. */
+  private isRewindDue = false
+  private passes = 0
+  /** The current passes, each with its last sequence number. */
+  private readonly stream = { pass: 0, sequence: 0 }
+  private readonly search = { pass: 0, sequence: Number.POSITIVE_INFINITY }
+  /** By the hash of a position: the latest message, and an older one that has not expired. */
+  private readonly recent = new Array<Sample | undefined>(2 ** SAMPLE_BITS)
+  private readonly samples = new Array<Sample | undefined>(2 ** SAMPLE_BITS)
+  private messages = 0
+
+  /** Records a message from this node to the peer. */
+  sent(message: PeerMessage): void {
+    const { owed } = this
+    if (message.kind === "retransmit") owed.rewind = true
+    else if (message.kind === "retransmitLane") owed.searches++
+    else if (message.kind === "retransmitNamed") owed.names += message.body.length / NAME_BYTES
+    else if (message.kind === "rewind") this.isRewindDue = false
+  }
+
+  /** Records a message from the peer. Returns true if a correct peer would not have sent it. */
+  isDuplicate(message: PeerMessage): boolean {
+    switch (message.kind) {
+      case "phase":
+        return message.sequence === 0 ? this.isUnrequested(message) : this.isRepeated(message)
+      case "rewind":
+        if (!this.owed.rewind) return true
+        this.owed.rewind = false
+        this.stream.pass = ++this.passes
+        this.stream.sequence = message.sequence - 1
+        return false
+      case "retransmit":
+        // A correct peer waits for the answer before it asks again.
+        if (this.isRewindDue) return true
+        this.isRewindDue = true
+        return false
+      default:
+        return false
+    }
+  }
+
+  /** A message without a sequence number answers RETRANSMIT_NAMED, or belongs to a vote tree. */
+  private isUnrequested({ voters }: PhaseMessage): boolean {
+    // Only crash-tolerant groups have vote trees. Elsewhere the engine treats these as faults.
+    if (voters !== undefined) return false
+    if (this.owed.names === 0) return true
+    this.owed.names--
+    return false
+  }
+
+  private isRepeated(message: PhaseMessage): boolean {
+    const { stream, search, owed } = this
+    const current = message.sequence > stream.sequence ? stream : search
+    if (message.sequence <= current.sequence) {
+      if (owed.searches === 0) return true
+      owed.searches--
+      search.pass = ++this.passes
+    }
+    current.sequence = message.sequence
+    return this.wasSeen(message, current.pass)
+  }
+
+  /** Returns true if the position has occurred in this pass, under another sequence number. */
+  private wasSeen({ lane, index, method, round, author }: PhaseMessage, pass: number): boolean {
+    const mixed = Math.imul(index, 31) + Math.imul(round, 8191) + lane.charCodeAt(lane.length - 1)
+    const at = Math.imul(mixed ^ method, 0x9e3779b1) >>> (32 - SAMPLE_BITS)
+    const now = ++this.messages
+    const expires = now + (1 << (2 * (at % LIFETIMES)))
+    const current = { lane, index, method, round, author, pass, expires }
+    const sample = this.samples[at]
+    if (isSame(this.recent[at], current) || isSame(sample, current)) return true
+    this.recent[at] = current
+    const isLive = sample?.pass === pass || sample?.pass === this.stream.pass
+    if (!isLive || now >= sample.expires) this.samples[at] = current
+    return false
+  }
+}
+
+const isSame = (a: Sample | undefined, b: Sample): boolean =>
+  a?.pass === b.pass &&
+  a.index === b.index &&
+  a.method === b.method &&
+  a.round === b.round &&
+  a.author === b.author &&
+  a.lane === b.lane

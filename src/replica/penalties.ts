@@ -1,0 +1,326 @@
+/**
+ * Reports, throttles and disconnects members and clients that send too much or break the protocol.
+ *
+ * A correct member is never disconnected: its rate only slows it down, and it commits no faults.
+ * At most f members are kept out at once, so a node keeps its links to a quorum.
+ */
+
+import type { Limits } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { NodeSet } from "../base/nodeSet.ts"
+import { RateLimiter } from "../base/rateLimiter.ts"
+import type { FaultModel } from "../quorum/FaultModel.ts"
+import type { System } from "../quorum/QuorumSystem.ts"
+import { knownClient } from "../server/sessions.ts"
+import type { Route } from "../server/types/input.ts"
+import type { Fault, ReportAbout } from "../server/types/output.ts"
+import { type ClientMessage, type PeerMessage, payloadBytes } from "../wire/messages/message.ts"
+import type { Evidence } from "../wire/messages/signedMessage.ts"
+
+export interface PenaltyPolicy {
+  /**
+   * For senders above their rate. `throttle`: a member gets no more credit for a while; a client's
+   * calls are `overloaded`. `disconnect`: a client that continues is also disconnected.
+   */
+  readonly onSpam: "report" | "throttle" | "disconnect"
+  /** For a member that breaks the protocol again and again. */
+  readonly onFault: "report" | "disconnect"
+}
+
+export interface PenaltyOptions extends Partial<PenaltyPolicy> {
+  /**
+   * Links do not prove who is at the other end, so another process could have a member kept out.
+   * Therefore faults are only reported.
+   */
+  readonly unproven?: boolean
+  /** Called for each new equivocation, whatever the policy. */
+  readonly onEvidence?: (evidence: Evidence) => void
+  /** For the simulator: called for each duplicate, even if forgiven, and each excess reconnect. */
+  readonly onDuplicate?: (member: NodeId) => void
+}
+
+export const defaultPolicy = (model: FaultModel): PenaltyPolicy =>
+  model === "crash"
+    ? { onSpam: "throttle", onFault: "report" }
+    : { onSpam: "disconnect", onFault: "disconnect" }
+
+/** Size of the smallest message in a frame. */
+const MESSAGE_BYTES_MIN = 16
+/** Counted for each message in addition to its body and metadata. */
+export const HEADER_BYTES = 64
+/** The size of a message as the rates count it. */
+export const bytesOf = (message: PeerMessage | ClientMessage): number =>
+  HEADER_BYTES + payloadBytes(message)
+
+export type Penalty =
+  /** Gives the member no more credit until `untilMs`. No message is lost. */
+  | { readonly kind: "throttle"; readonly member: NodeId; readonly untilMs: number }
+  /** Closes the member's channel. {@link Penalties.refuses} keeps it out until `untilMs`. */
+  | {
+      readonly kind: "disconnect"
+      readonly member: NodeId
+      readonly untilMs: number
+      readonly detail: string
+    }
+  | { readonly kind: "disconnectClient"; readonly route: Route; readonly detail: string }
+
+export interface PenaltiesParts {
+  readonly system: System
+  readonly limits: Limits
+  readonly options: PenaltyOptions
+  readonly penalise: (penalty: Penalty) => void
+  /** One line for the operator. A line about a member has an event and a peer. */
+  readonly report: (detail: string, about?: ReportAbout) => void
+}
+
+type PenaltyEvent = "peer throttled" | "peer disconnected" | "peer misbehaving"
+
+interface Member {
+  readonly node: NodeId
+  readonly messages: RateLimiter
+  readonly faults: RateLimiter
+  readonly duplicates: RateLimiter
+  readonly reconnects: RateLimiter
+  throttledUntilMs: number
+  outUntilMs: number
+  /** How long it is kept out next time. */
+  nextMs: number
+  /** The event is not reported again before this time. */
+  readonly quietUntilMs: Map<PenaltyEvent, number>
+}
+/** The route of a client's link, or the name of the clients that call from one address. */
+type Sender = Route | string
+interface Client {
+  readonly messages: RateLimiter
+  readonly refused: RateLimiter
+  quietUntilMs: number
+}
+
+/** Shortest time between two reports about one sender. */
+const REPORT_MS = 10_000
+
+export class Penalties {
+  readonly counters = {
+    throttled: 0,
+    refused: 0,
+    faults: 0,
+    duplicates: 0,
+    disconnected: 0,
+    clientsDisconnected: 0,
+    /** Faulty members that stayed connected, because f others were kept out already. */
+    spared: 0
+  }
+  private readonly parts: PenaltiesParts
+  private readonly policy: PenaltyPolicy
+  /** The rate's time for a burst and a full credit of the smallest messages. */
+  private readonly creditMs: number
+  private readonly members: ReadonlyMap<NodeId, Member>
+  /** By sender. A full table forgets clients within their rate, or else the oldest one. */
+  private readonly clients = new Map<Sender, Client>()
+
+  constructor(parts: PenaltiesParts) {
+    this.parts = parts
+    const { limits, system, options } = parts
+    this.policy = { ...defaultPolicy(system.model), ...defined(options) }
+    const smallest = limits.creditBytes / MESSAGE_BYTES_MIN
+    this.creditMs = limits.rateBurstMs + (1_000 * smallest) / limits.memberMessagesPerSecond
+    const rate = {
+      messagesPerSecond: limits.memberMessagesPerSecond,
+      bytesPerSecond: limits.memberBytesPerSecond,
+      burstMs: limits.rateBurstMs
+    }
+    const faults = { messagesPerSecond: 1, bytesPerSecond: 1, burstMs: 1_000 * limits.faultsMax }
+    // Per `redialMsMin`, a correct host redials at most twice and replaces a link at most once.
+    const reconnects = {
+      messagesPerSecond: 3_000 / limits.redialMsMin,
+      bytesPerSecond: 1,
+      burstMs: limits.helloTimeoutMs
+    }
+    const members = system.members.map((node): [NodeId, Member] => [
+      node,
+      {
+        node,
+        messages: new RateLimiter(rate),
+        faults: new RateLimiter(faults),
+        duplicates: new RateLimiter({ ...faults, burstMs: 1_000 * limits.duplicatesMax }),
+        reconnects: new RateLimiter(reconnects),
+        throttledUntilMs: 0,
+        outUntilMs: 0,
+        nextMs: limits.penaltyMsMin,
+        quietUntilMs: new Map()
+      }
+    ])
+    this.members = new Map(members)
+  }
+
+  /** Counts a message of a member. It is always accepted. */
+  countMember(node: NodeId, bytes: number, atMs: number): void {
+    const member = this.members.get(node)
+    if (member === undefined) return
+    const aheadMs = member.messages.take(bytes, atMs)
+    if (aheadMs === 0) return
+    this.throttle(member, aheadMs, atMs, "is exceeding its rate limit")
+    // A throttled member that respects flow control cannot send more than this.
+    if (aheadMs > this.creditMs) this.fault(node, "spam", atMs)
+  }
+
+  /**
+   * Counts a message that src/replica/duplicateFilter.ts has flagged. Beyond `duplicatesMax` the
+   * member is throttled. Each further duplicate is also a fault, because throttling alone cannot
+   * stop a member that reconnects for new credit, or that repeats messages which need no credit.
+   *
+   * @returns false if the node must drop the message
+   */
+  allowsDuplicate(node: NodeId, atMs: number): boolean {
+    const member = this.members.get(node)
+    if (member === undefined) return true
+    this.counters.duplicates++
+    this.parts.options.onDuplicate?.(node)
+    if (member.duplicates.take(0, atMs) === 0) return true
+    this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is flooding duplicate messages")
+    this.fault(node, "duplicate", atMs)
+    return this.policy.onSpam === "report"
+  }
+
+  /** Counts a new channel of a member. Each channel comes with credit and starts a rewind. */
+  countReconnect(node: NodeId, atMs: number): void {
+    const member = this.members.get(node)
+    if (member === undefined || member.reconnects.allows(0, atMs)) return
+    this.parts.options.onDuplicate?.(node)
+    this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is reconnecting too often")
+    this.fault(node, "spam", atMs)
+  }
+
+  /** Counts a message of a client. Returns false if the node must refuse it. */
+  allowsClient(sender: Sender, name: string, bytes: number, atMs: number): boolean {
+    const client = this.clients.get(sender) ?? this.addClient(sender, atMs)
+    if (client.messages.allows(bytes, atMs)) return true
+    this.counters.refused++
+    const { onSpam } = this.policy
+    const persists = client.refused.take(bytes, atMs) > 0
+    if (persists && onSpam === "disconnect" && typeof sender === "number") {
+      this.counters.clientsDisconnected++
+      this.forgetClient(sender)
+      this.parts.penalise({
+        kind: "disconnectClient",
+        route: sender,
+        detail: `it keeps sending ${SPAM}`
+      })
+      return false
+    }
+    if (atMs >= client.quietUntilMs) {
+      client.quietUntilMs = atMs + REPORT_MS
+      const done = onSpam === "report" ? "nothing is done about it" : "the rest is overloaded"
+      const who =
+        knownClient(name) === ""
+          ? `callers without a link ${name} send`
+          : `client ${name.slice(0, 8)} sends`
+      this.parts.report(`${who} ${SPAM}: ${done}; let it wait for answers before it calls again`)
+    }
+    return onSpam === "report"
+  }
+
+  forgetClient(route: Route): void {
+    this.clients.delete(route)
+  }
+
+  /** Counts a fault of a member, and disconnects a member that commits too many. */
+  fault(node: NodeId, fault: Fault, atMs: number, evidence?: Evidence): void {
+    const member = this.members.get(node)
+    if (member === undefined) return
+    this.counters.faults++
+    if (evidence !== undefined) this.parts.options.onEvidence?.(evidence)
+    if (member.faults.idle(atMs)) member.nextMs = this.parts.limits.penaltyMsMin
+    if (member.faults.take(0, atMs) === 0 || member.outUntilMs > atMs) return
+    const detail = `node ${node} keeps violating the protocol (last violation: ${fault})`
+    if (this.policy.onFault === "report" || this.parts.options.unproven === true) {
+      return this.tell(member, atMs, "peer misbehaving", `${detail}; ${LOOK}`)
+    }
+    if (!this.mayKeepOut(member, atMs)) {
+      this.counters.spared++
+      return this.tell(member, atMs, "peer misbehaving", `${detail}; ${SPARED}`)
+    }
+    const { nextMs } = member
+    member.outUntilMs = atMs + nextMs
+    member.nextMs = Math.min(2 * nextMs, this.parts.limits.penaltyMsMax)
+    this.counters.disconnected++
+    this.tell(member, atMs, "peer disconnected", `${detail}; it is banned for ${nextMs} ms`)
+    this.parts.penalise({ kind: "disconnect", member: node, untilMs: member.outUntilMs, detail })
+  }
+
+  /** Returns why links of this member are refused now. */
+  refuses(node: NodeId, atMs: number): string | undefined {
+    const member = this.members.get(node)
+    if (member === undefined || member.outUntilMs <= atMs) return undefined
+    // The text is constant, so that the log of repeated refusals can be rate limited.
+    return `node ${node} is temporarily banned for protocol violations`
+  }
+
+  /** Members that are kept out now. */
+  keptOut(atMs: number): ReadonlyArray<NodeId> {
+    const members = [...this.members.values()]
+    return members.filter(({ outUntilMs }) => outUntilMs > atMs).map(({ node }) => node)
+  }
+
+  /** Number of clients in the table. */
+  get clientCount(): number {
+    return this.clients.size
+  }
+
+  /** Returns true if a quorum is left without this member and those that are kept out now. */
+  private mayKeepOut({ node }: Member, atMs: number): boolean {
+    const { system } = this.parts
+    const out = NodeSet.of(system.size, [node, ...this.keptOut(atMs)].map(system.rank))
+    return system.quorum.has(out.complement())
+  }
+
+  private throttle(member: Member, forMs: number, atMs: number, why: string): void {
+    if (atMs < member.throttledUntilMs) return
+    const { policy } = this
+    const { limits, penalise } = this.parts
+    member.throttledUntilMs = atMs + Math.max(forMs, limits.tickMs)
+    this.counters.throttled++
+    const event = policy.onSpam === "report" ? "peer misbehaving" : "peer throttled"
+    this.tell(member, atMs, event, `node ${member.node} ${why}; ${LOOK}`)
+    if (policy.onSpam === "report") return
+    penalise({ kind: "throttle", member: member.node, untilMs: member.throttledUntilMs })
+  }
+
+  private tell(member: Member, atMs: number, event: PenaltyEvent, line: string): void {
+    if (atMs < (member.quietUntilMs.get(event) ?? 0)) return
+    member.quietUntilMs.set(event, atMs + REPORT_MS)
+    this.parts.report(line, { event, peer: member.node })
+  }
+
+  private addClient(sender: Sender, atMs: number): Client {
+    const { limits } = this.parts
+    if (this.clients.size >= limits.clientLinksMax) this.makeRoom(atMs)
+    const rate = {
+      messagesPerSecond: limits.clientMessagesPerSecond,
+      bytesPerSecond: limits.clientBytesPerSecond,
+      burstMs: limits.rateBurstMs
+    }
+    const [messages, refused] = [new RateLimiter(rate), new RateLimiter(rate)]
+    const client = { messages, refused, quietUntilMs: 0 }
+    this.clients.set(sender, client)
+    return client
+  }
+
+  private makeRoom(atMs: number): void {
+    for (const [sender, { messages }] of this.clients)
+      if (messages.idle(atMs)) this.clients.delete(sender)
+    if (this.clients.size < this.parts.limits.clientLinksMax) return
+    const [oldest] = this.clients.keys()
+    this.clients.delete(oldest!)
+  }
+}
+
+/** Leaves out options that are `undefined`, so that they do not replace defaults. */
+const defined = ({ onSpam, onFault }: PenaltyOptions): Partial<PenaltyPolicy> => ({
+  ...(onSpam && { onSpam }),
+  ...(onFault && { onFault })
+})
+
+const SPAM = "more than its rate allows"
+const LOOK = "check its software version, and whether its host is compromised"
+const SPARED = "it stays connected, because this node needs links to a quorum"

@@ -1,0 +1,632 @@
+/**
+ * The core of one node: its inbox, its engine and the durability gate, which holds each output
+ * until the log records that it depends on are durable (P11). A host and the simulator drive it.
+ */
+import { NO_BYTES } from "../base/bytes.ts"
+import { mark } from "../base/coverageMark.ts"
+import { Fifo } from "../base/fifo.ts"
+import type { Limits } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { lastOf } from "../base/runToEnd.ts"
+import { Engine, type EngineOptions } from "../server/engine.ts"
+import { knownClient } from "../server/sessions.ts"
+import { CallView } from "../server/types/batch.ts"
+import type { Input, Route } from "../server/types/input.ts"
+import type { Delivered, LogEntry, LogRecord } from "../server/types/logRecord.ts"
+import type { Output } from "../server/types/output.ts"
+import { type EffectNews, mayForget, type ProtocolSpec } from "../server/types/protocol.ts"
+import type { EpochStatus } from "../wire/messages/epochState.ts"
+import { isSession, laneText } from "../wire/messages/laneKey.ts"
+import {
+  type ClientMessage,
+  type MethodId,
+  methodId,
+  type PeerMessage,
+  type PhaseMessage
+} from "../wire/messages/message.ts"
+import type { Keyring } from "../wire/signedBytes.ts"
+import { DuplicateFilter } from "./duplicateFilter.ts"
+import type { NodeObservers } from "./observers.ts"
+import { bytesOf, HEADER_BYTES, Penalties, type PenaltyOptions } from "./penalties.ts"
+import type { NodePorts } from "./ports.ts"
+import { methodsOf, type Outgoing, refuseSigned, Signing } from "./signing/batchSigner.ts"
+import { type Incoming, incomingOf, Verifying } from "./signing/batchVerifier.ts"
+import { StateTransfer } from "./transfer/stateTransfer.ts"
+import { Repeats } from "./wal/dedup.ts"
+import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
+import { undecodable } from "./wal/scan.ts"
+import type { LogCore, StoreInvalid } from "./wal/wal.ts"
+
+/** The part of an {@link Engine} that a node core uses. */
+export type NodeEngine = Omit<Engine, "state">
+
+export interface NodeCoreOptions extends Omit<EngineOptions, "sign" | "hasLog"> {
+  /** Absent in a group without durability. */
+  readonly log: LogCore | undefined
+  readonly ports: NodePorts
+  /** Needed for signed methods. */
+  readonly keyring?: Keyring | undefined
+  readonly observers?: NodeObservers | undefined
+  readonly penalties?: PenaltyOptions | undefined
+  /** For the simulator: wraps the engine. */
+  readonly makeEngine?: ((make: () => Engine) => NodeEngine) | undefined
+}
+
+/**
+ * Time in each `tickMs` for reads that found nothing, and look at a newer state. The rest look
+ * later: one read of each client, then the next ones.
+ */
+export const READ_AGAIN_MS = 3
+/** A turn reads the clock once for so many bytes, because reading it costs more than an input. */
+const BYTES_PER_CLOCK_READ = 65_536
+/** An input without a message takes as long as one with so many bytes. */
+const INPUT_BYTES = 1_024
+
+/** A node ticks as usual for so long after a call or a new link: their work needs some ticks. */
+const STIRRED_MS = 2_000
+
+/** An output that leaves when the log is durable up to record `needs`. */
+interface Gated {
+  readonly needs: number
+  /** Number of the peer's link for which the engine made the message; 0 for other outputs. */
+  readonly link: number
+  readonly output: Output
+}
+
+export class NodeCore {
+  readonly engine: NodeEngine
+  readonly penalties: Penalties
+  readonly fetches: StateTransfer
+  private readonly limits: Limits
+  private readonly log: LogCore | undefined
+  private readonly repeats = new Repeats()
+  private readonly ports: NodePorts
+  private readonly observers: NodeObservers | undefined
+  private readonly deliveries: Deliveries
+  /** Phases with `mayForget`, and protocols whose application has it. */
+  private readonly forgettable: ReadonlySet<MethodId>
+  /** Number of the last record that the node must not forget. */
+  private lastKept = 0
+  /** Absent without a keyring, like `verifying`. */
+  private readonly signing: Signing | undefined
+  private readonly verifying: Verifying | undefined
+  private readonly inbox = new Fifo<Input>()
+  private readonly gate = new Fifo<Gated>()
+  /** The number of messages for each peer that are waiting at the durability barrier. */
+  private readonly gatedTo = new Map<NodeId, number>()
+  /** Barriers of decisions that the engine may apply once the log is durable up to `needs`. */
+  private readonly barriers = new Fifo<{ readonly needs: number; readonly token: number }>()
+  /** Number of the open link to each peer. */
+  private readonly links = new Map<NodeId, number>()
+  /** Number of the newest link to each peer that the engine has heard of. */
+  private readonly engineLinks = new Map<NodeId, number>()
+  private linkCount = 0
+  /** The filter of the open link to each peer. */
+  private readonly filters = new Map<NodeId, DuplicateFilter>()
+  /** Numbers of the links whose `peerUp` waits in the inbox. */
+  private readonly linksUp = new Fifo<number>()
+  private ticked = false
+  private stirredMs = 0
+  /** Time for which reads may look again until the next tick. Negative: a read took longer. */
+  private readMs = 0
+  private woken = false
+  /** The node takes part. Before that its inputs wait. */
+  begun = false
+  /** The node stops or has halted: nothing leaves it any more. */
+  stopped = false
+  /** A handler threw and may have left a state half written, so no checkpoint is made any more. */
+  private halting = false
+  private logFull = false
+  /** The time at which the host will call `timeUp`. */
+  private wakeAtMs = Number.POSITIVE_INFINITY
+  /** The durable expiry watermark, which clients are told. */
+  expiryWatermarkMs = 0
+
+  /** @throws ProtocolInvalid */
+  constructor(options: NodeCoreOptions) {
+    const { keyring, limits, ports, self, sha256 } = options
+    this.limits = limits
+    this.log = options.log
+    this.ports = ports
+    this.observers = options.observers
+    this.deliveries = new Deliveries(options.self, options.protocols)
+    const methods = methodsOf(options.protocols)
+    const phases = [...methods.values()].filter(mayForget).map(({ fullName }) => fullName)
+    const decided = options.protocols.filter((it) => it.stateful?.application?.mayForget === true)
+    this.forgettable = new Set([...phases, ...decided.map(({ name }) => name)].map(methodId))
+    if (keyring === undefined) refuseSigned(methods)
+    const { clock, ask } = ports
+    const hand = (input: Input): void => this.push(input)
+    const applied = options.protocols.filter(({ stateful }) => stateful?.application !== undefined)
+    const fetched = applied.map(({ name }) => methodId(name))
+    this.fetches = new StateTransfer({ protocols: fetched, limits, clock, ask, sha256, hand })
+    this.penalties = new Penalties({
+      system: options.system,
+      limits,
+      options: options.penalties ?? {},
+      penalise: (penalty) => ports.penalise?.(penalty),
+      report: (detail, about) =>
+        ports.report(about === undefined ? "penalty" : "event", detail, about)
+    })
+    if (keyring !== undefined) {
+      const send = (message: Outgoing): void => this.send(message)
+      this.signing = new Signing({ self, keyring, methods, send })
+      this.verifying = new Verifying({ limits, keyring, methods, hand })
+    }
+    const sign = (envelope: PhaseMessage): Uint8Array => this.signing!.now(envelope)
+    const hasLog = this.log !== undefined
+    const make = (): Engine => new Engine({ ...options, hasLog, ...(keyring && { sign }) })
+    this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
+  }
+
+  /** Replays the log, and begins unless told otherwise. Call it once, before anything else. */
+  boot(begins = true): StoreInvalid | undefined {
+    return lastOf(this.booting(begins))
+  }
+  /** The same in steps: see {@link LogCore.replaying}. */
+  *booting(begins = true): Generator<number, StoreInvalid | undefined> {
+    const { log } = this
+    if (log !== undefined) {
+      const invalid = yield* replayLog(log, (record) => this.step({ kind: "replay", record }))
+      if (invalid !== undefined) return invalid
+      log.listen({
+        durable: () => this.wake(),
+        failed: (failure) => this.halt(`the log cannot be written: ${failure}`)
+      })
+    }
+    const { epoch: output } = this.engine
+    if (output !== undefined) this.emit({ output, link: 0, needs: 0 })
+    if (begins) this.begin()
+    return undefined
+  }
+
+  /** @param groupMs the group's time. `startMs`: the same when this process started */
+  begin(groupMs = this.ports.clock.nowMs(), startMs = groupMs): void {
+    const atMs = this.ports.clock.nowMs()
+    const expiryWatermarkMs = this.watermarkAt(startMs)
+    this.begun = true
+    this.step({ kind: "booted", atMs, expiryWatermarkMs, groupMs })
+    this.release()
+  }
+
+  /**
+   * Without a log the node does not know what it sent before a restart, so it takes no part in
+   * sessions of that time.
+   */
+  private watermarkAt(startMs: number): number {
+    return this.log === undefined ? startMs + this.limits.sessionAheadMsMax : 0
+  }
+
+  /** @param startMs corrects the value that `begin` received */
+  peerUp(
+    peer: NodeId,
+    storeId: string,
+    groupMs = this.ports.clock.nowMs(),
+    startMs?: number
+  ): void {
+    if (this.stopped) return
+    this.verifying?.forget(peer)
+    this.fetches.forget(peer)
+    this.links.set(peer, ++this.linkCount)
+    this.filters.set(peer, new DuplicateFilter())
+    this.linksUp.push(this.linkCount)
+    const corrected = startMs !== undefined && { expiryWatermarkMs: this.watermarkAt(startMs) }
+    const atMs = this.ports.clock.nowMs()
+    this.push({ kind: "peerUp", atMs, peer, storeId, groupMs, ...corrected })
+    this.penalties.countReconnect(peer, atMs)
+  }
+
+  peerDown(peer: NodeId): void {
+    this.links.delete(peer)
+    this.filters.delete(peer)
+    this.verifying?.forget(peer)
+    this.push({ kind: "peerDown", atMs: this.ports.clock.nowMs(), peer })
+  }
+
+  /** Accepts every message except excess duplicates. Flow control bounds the peer's backlog. */
+  receive(from: NodeId, message: PeerMessage): void {
+    const atMs = this.ports.clock.nowMs()
+    const bytes = HEADER_BYTES + ("body" in message ? message.body.length : 0)
+    this.penalties.countMember(from, bytes, atMs)
+    const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
+    if (isDuplicate && !this.penalties.allowsDuplicate(from, atMs)) return
+    this.verify(from, { kind: "message", atMs, from, message })
+  }
+
+  fromClient(route: Route, message: ClientMessage, client = ""): void {
+    const atMs = this.ports.clock.nowMs()
+    // A call outside links has a route of its own, so the callers of one address share one rate.
+    const name = (message.kind === "request" && message.caller) || client
+    const sender = knownClient(name) === "" ? name : route
+    if (!this.penalties.allowsClient(sender, name, bytesOf(message), atMs))
+      return this.refuse(route, message)
+    // A disk that stands still must not make the gate grow without end.
+    const waiting = Math.max(this.inbox.length, this.gate.length, this.verifying?.waiting ?? 0)
+    if (waiting >= this.limits.inboxMax) return this.refuse(route, message)
+    if (!this.verify(-route, incomingOf(atMs, route, message, client))) this.refuse(route, message)
+  }
+
+  /** Returns false when there is no room for the message. */
+  private verify(from: number, input: Incoming): boolean {
+    if (this.verifying === undefined || this.stopped) {
+      this.push(input)
+      return true
+    }
+    this.wake()
+    return this.verifying.take(from, input)
+  }
+
+  /** Takes news of an Effect that {@link NodePorts.run} started. */
+  ran(token: number, result: EffectNews): void {
+    this.push({ kind: "ran", atMs: this.ports.clock.nowMs(), token, result })
+  }
+
+  /** @param begins the node begins if it waits for other members, which may have left for good */
+  advanceEpoch(status: EpochStatus, begins = true): void {
+    if (!this.begun && begins) this.begin()
+    this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
+  }
+
+  /** See {@link LogCore.wantCheckpoint}. */
+  secure(): boolean {
+    return this.log?.wantCheckpoint() === true
+  }
+
+  /** No call is unfinished here, and every member has received all messages of this node. */
+  get idle(): boolean {
+    const { instances, running, effects, sent } = this.engine.size()
+    return instances! + running! + effects! + sent! + this.inbox.length === 0
+  }
+
+  /** The inbox is empty and little waits for the log, so others may send more. */
+  get caughtUp(): boolean {
+    return this.inbox.length === 0 && this.gate.length < this.limits.drainInputsMax
+  }
+
+  /**
+   * Ticks may come less often. For a while nothing has come but phase messages and progress, such
+   * as those by which an idle leader shows that it is alive.
+   */
+  get rests(): boolean {
+    return this.ports.clock.nowMs() >= this.stirredMs + STIRRED_MS && this.engine.rests
+  }
+
+  /** Call it every `tickMs`, or every `restTickMs` while the node {@link rests}. */
+  tick(): void {
+    this.ticked = true
+    if (!this.stopped) this.fetches.tick()
+    this.wake()
+  }
+
+  /** Call it at the time that {@link NodePorts.wakeAt} named. */
+  timeUp(): void {
+    this.wakeAtMs = Number.POSITIVE_INFINITY
+    this.wake()
+  }
+
+  /**
+   * Runs one turn: handles up to `drainInputsMax` inputs, or as many as there are above `inboxMax`,
+   * because messages of peers are never refused.
+   * @returns true when more inputs wait; `wake` has been called for them
+   */
+  drain(): boolean {
+    this.woken = false
+    if (this.stopped || !this.begun) return false
+    this.verifying?.flush()
+    this.checkLogSpace()
+    this.passBarriers()
+    const { inboxMax, drainInputsMax, turnMs } = this.limits
+    const untilMs = this.ports.clock.nowMs() + turnMs
+    let unclocked = 0
+    for (let left = Math.max(drainInputsMax, this.inbox.length - inboxMax); left > 0; left--) {
+      if (unclocked >= BYTES_PER_CLOCK_READ) {
+        if (this.ports.clock.nowMs() >= untilMs) break
+        unclocked = 0
+      }
+      const input = this.inbox.shift()
+      if (input === undefined) break
+      unclocked += INPUT_BYTES + ("message" in input ? bytesOf(input.message) : 0)
+      // The engine may hear of a link that is down again.
+      if (input.kind === "peerUp") this.engineLinks.set(input.peer, this.linksUp.shift()!)
+      this.step(input)
+      this.passBarriers()
+    }
+    const atMs = this.ports.clock.nowMs()
+    const isTick = this.ticked
+    this.step({ kind: isTick ? "tick" : "turnEnd", atMs })
+    if (isTick) this.readMs = Math.min(this.readMs + READ_AGAIN_MS, READ_AGAIN_MS)
+    this.ticked = false
+    if (this.log?.checkpointDue === true && !this.halting) this.checkpoint(this.log)
+    if (isTick) this.log?.want()
+    this.log?.flush()
+    this.release()
+    this.readAgain()
+    this.armWake()
+    const hasWork = this.inbox.length > 0 || this.isBarrierDue
+    if (hasWork) this.wake()
+    return hasWork
+  }
+
+  private get isBarrierDue(): boolean {
+    const next = this.barriers.peek()
+    return next !== undefined && next.needs <= this.log!.durable
+  }
+
+  /** Tells the engine which decisions a power failure can no longer undo. */
+  private passBarriers(): void {
+    if (!this.isBarrierDue) return
+    let token = 0
+    while (this.isBarrierDue) token = this.barriers.shift()!.token
+    this.step({ kind: "durable", atMs: this.ports.clock.nowMs(), token })
+  }
+
+  /** Reads that have found nothing look again, after all other work, and for a part of the time. */
+  private readAgain(): void {
+    if (!this.engine.readsDue) return
+    const { clock } = this.ports
+    for (let atMs = clock.nowMs(); this.readMs > 0 && this.engine.readsDue; ) {
+      this.step({ kind: "readAgain", atMs })
+      const endMs = clock.nowMs()
+      this.readMs -= endMs - atMs
+      atMs = endMs
+    }
+    this.release()
+  }
+
+  /** Lets nothing leave any more. The log still writes the records that it has. */
+  stop(): void {
+    this.stopped = true
+    this.log?.want()
+    this.log?.flush()
+  }
+
+  /** Lengths of the queues, for metrics. */
+  queues(): { readonly [queue: string]: number } {
+    const { inbox, gate, verifying } = this
+    return { inbox: inbox.length, gate: gate.length, verifying: verifying?.waiting ?? 0 }
+  }
+
+  private push(input: Input): void {
+    if (this.stopped) return
+    const kind = input.kind === "message" ? input.message.kind : input.kind
+    if (kind !== "phase" && kind !== "progress" && "atMs" in input) this.stirredMs = input.atMs
+    this.inbox.push(input)
+    this.wake()
+  }
+
+  /** A timer that was armed again for later needs no new wake: the old one does nothing. */
+  private armWake(): void {
+    const { dueMs } = this.engine
+    if (dueMs === undefined || dueMs >= this.wakeAtMs || this.stopped) return
+    this.wakeAtMs = dueMs
+    this.ports.wakeAt(dueMs)
+  }
+
+  private wake(): void {
+    if (this.woken) return
+    this.woken = true
+    this.ports.wake()
+  }
+
+  private step(input: Input): void {
+    this.observers?.before(input)
+    const outputs = this.engine.step(input)
+    this.observers?.after(outputs, this.engine.counters)
+    for (const output of outputs) {
+      if (output.kind === "halt") this.halting = true
+      if (output.kind === "store") {
+        this.store(output.record)
+      } else if (output.kind === "barrier") {
+        this.barriers.push({ needs: this.lastKept, token: output.token })
+      } else {
+        const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
+        const needs = this.neededFor(output)
+        this.log?.want(needs)
+        this.enterGate({ needs, link, output })
+      }
+    }
+  }
+
+  /** A message that needs no record leaves at once, unless its peer has messages waiting. */
+  private enterGate(gated: Gated): void {
+    const { needs, output } = gated
+    if (output.kind === "send") {
+      const waiting = this.gatedTo.get(output.to) ?? 0
+      if (needs === 0 && waiting === 0 && this.gate.length > 0 && this.log !== undefined)
+        return this.emit(gated)
+      this.gatedTo.set(output.to, waiting + 1)
+    }
+    this.gate.push(gated)
+  }
+
+  /** Returns the number of the last record that the output depends on. */
+  private neededFor(output: Output): number {
+    if (output.kind === "reply") return this.lastKept
+    const isForgettable =
+      output.kind === "send" &&
+      output.message.kind === "phase" &&
+      this.forgettable.has(output.message.method)
+    if (isForgettable) return 0
+    // `store` came first, so this covers the record of the same step, and all earlier ones.
+    return this.log?.appended ?? 0
+  }
+
+  private store(record: LogRecord): void {
+    const { log, forgettable } = this
+    if (log === undefined) return
+    const { entries } = record
+    const canWait = entries.every((entry) => {
+      const { kind } = entry
+      if (kind === "decided") return forgettable.has(entry.protocol)
+      return kind === "heard" || kind === "heardBy"
+    })
+    if (entries.some(({ kind }) => kind === "installed")) log.queueParts(this.inParts(record))
+    else log.queue(encodeRecord(record, this.repeats), canWait)
+    if (!canWait) this.lastKept = log.appended
+  }
+
+  private checkpoint(log: LogCore): void {
+    const record = checkpointOf(this.engine, this.gate.all())
+    if (typeof record === "string") this.halt(record)
+    else log.checkpoint(this.inParts(record))
+  }
+
+  /** A reader may begin with such a record, or find only a part of it. */
+  private inParts(record: LogRecord): Iterable<Uint8Array> {
+    this.repeats.clear()
+    return encodeParts(record, this.limits.logPartBytes)
+  }
+
+  /** Opens the gate, in order, for outputs whose records are durable. */
+  private release(): void {
+    const durable = this.log?.durable ?? 0
+    for (let next = this.gate.peek(); next !== undefined; next = this.gate.peek()) {
+      if (next.needs > durable || this.stopped) break
+      this.gate.shift()
+      const { output } = next
+      if (output.kind === "send") this.gatedTo.set(output.to, this.gatedTo.get(output.to)! - 1)
+      this.emit(next)
+    }
+    this.signing?.flush()
+  }
+
+  private send({ to, link, message }: Outgoing): void {
+    // A message for an earlier link must not go over this one, for which the peer asks anew.
+    if (this.links.get(to) !== link || this.stopped) return
+    this.filters.get(to)!.sent(message)
+    this.ports.sendToPeer(to, this.observers?.sent(to, message) ?? message)
+  }
+
+  private emit({ output, link }: Gated): void {
+    const { ports } = this
+    switch (output.kind) {
+      case "send": {
+        const { to, message } = output
+        if (this.signing === undefined) return this.send({ to, link, message })
+        return this.signing.take({ to, link, message })
+      }
+      case "reply":
+        this.observers?.replied(output.route, output.reply)
+        return ports.sendToClient(output.route, output.reply)
+      case "deliver": {
+        const failure = this.deliveries.deliver(output.delivered)
+        return failure === undefined ? undefined : this.halt(failure)
+      }
+      case "offer":
+        return this.fetches.offer(output.protocol, output.blob)
+      case "fetch":
+        return this.fetches.start(output)
+      case "fetchWaiting":
+        return this.fetches.failIfStuck(output.protocol)
+      case "run":
+        return ports.run(output.token, this.observers?.effect(output) ?? output.effect)
+      case "interrupt":
+        return ports.interrupt(output.token)
+      case "expiryWatermark":
+        return void (this.expiryWatermarkMs = output.expiryWatermarkMs)
+      case "epoch":
+        return ports.epoch?.(output.of, output.status)
+      case "report":
+        return ports.report(output.what, output.detail, output.about)
+      case "fault": {
+        const { of, fault, evidence } = output
+        return this.penalties.fault(of, fault, ports.clock.nowMs(), evidence)
+      }
+      case "halt":
+        return this.halt(output.reason)
+      case "store":
+      case "barrier":
+        return
+    }
+  }
+
+  halt(reason: string, remedy?: string, dataLoss?: boolean): void {
+    if (this.stopped) return
+    this.stopped = true
+    this.ports.halt(reason, remedy, dataLoss)
+  }
+
+  private checkLogSpace(): void {
+    const full = this.log?.full ?? false
+    if (full === this.logFull) return
+    this.logFull = full
+    this.step({ kind: "logFull", atMs: this.ports.clock.nowMs(), full })
+  }
+
+  private refuse(route: Route, message: ClientMessage): void {
+    if (message.kind !== "request") return
+    const { session, index } = message
+    const reply = { kind: "reply", session, index, body: NO_BYTES, code: "overloaded" } as const
+    this.observers?.refused(route, reply)
+    this.ports.sendToClient(route, reply)
+  }
+}
+
+/** Hands the messages that protocols deliver to the node's own program. */
+export class Deliveries {
+  private readonly self: NodeId
+  private readonly specs: ReadonlyMap<MethodId, ProtocolSpec>
+
+  constructor(self: NodeId, protocols: ReadonlyArray<ProtocolSpec>) {
+    this.self = self
+    this.specs = new Map(protocols.map((spec) => [methodId(spec.name), spec]))
+  }
+
+  /** @returns why the node must stop: the message does not decode, or the program threw */
+  deliver({ protocol, lane, index, call, body }: Delivered): string | undefined {
+    const spec = this.specs.get(protocol)
+    const target = spec?.stateful?.deliver
+    if (spec === undefined || target === undefined) return undefined
+    const view = isSession(lane) ? new CallView(lane, index, call) : undefined
+    try {
+      const message = target.message.decode(body)
+      target.to(message, { self: this.self, lane: laneText(lane), index, call: view })
+      return undefined
+    } catch (thrown) {
+      return `deliver of ${spec.name} threw: ${String(thrown)}`
+    }
+  }
+}
+
+/**
+ * Returns a checkpoint of the engine as a log record.
+ * @param waiting outputs in the durability gate. Messages to deliver are written anew, because the
+ * checkpoint replaces the records that hold them.
+ * @returns a reason if a state cannot be encoded
+ */
+const checkpointOf = (
+  engine: Pick<Engine, "checkpoint">,
+  waiting: ReadonlyArray<{ readonly output: Output }>
+): LogRecord | string => {
+  let record: LogRecord
+  try {
+    record = engine.checkpoint()
+  } catch (thrown) {
+    return `the state cannot be logged: ${(thrown as Error).message}`
+  }
+  const delivered = waiting.flatMap(
+    ({ output }): ReadonlyArray<LogEntry> => (output.kind === "deliver" ? [output.delivered] : [])
+  )
+  mark("node: checkpoint")
+  return { entries: [...record.entries, ...delivered] }
+}
+
+/**
+ * Decodes each record of the log, and hands it to `each`, in steps.
+ * @returns why a record is invalid; later records are not handed over
+ */
+export function* replayLog(
+  log: LogCore,
+  each: (record: LogRecord) => void
+): Generator<number, StoreInvalid | undefined> {
+  let count = 0
+  let invalid: StoreInvalid | undefined
+  const repeats = new Repeats()
+  const unreadable = yield* log.replaying((bytes) => {
+    count++
+    const record = invalid === undefined ? decodeRecord(bytes, repeats) : undefined
+    if (record !== undefined) each(record)
+    else invalid ??= undecodable(count)
+  })
+  return unreadable ?? invalid
+}

@@ -1,0 +1,234 @@
+/**
+ * Verifies the signatures of messages from others before the engine gets them. Later messages of
+ * the same sender wait behind them. Each sender has its own batch, so none delays another.
+ */
+
+import { Fifo } from "../../base/fifo.ts"
+import type { Limits } from "../../base/limits.ts"
+import type { VerifyJob } from "../../base/ports.ts"
+import type { Input, Route } from "../../server/types/input.ts"
+import { proofsIn } from "../../server/types/nestedProofs.ts"
+import type { MethodSpec } from "../../server/types/protocol.ts"
+import { rootOf } from "../../wire/merkleBatch.ts"
+import { laneBytes } from "../../wire/messages/laneKey.ts"
+import { type ClientMessage, type MethodId, payloadBytes } from "../../wire/messages/message.ts"
+import { type GroupKeys, type Keyring, phaseJob, proofJobs } from "../../wire/signedBytes.ts"
+import { isSameJob, OpenedSessions, VerifiedSignatures } from "./verifiedCache.ts"
+
+/** Inputs that may bear signatures. */
+export type Incoming = Extract<Input, { kind: "message" | "request" | "oneWay" | "cancel" }>
+
+interface Waiting {
+  readonly input: Incoming
+  readonly bytes: number
+  /** Signatures that are not verified yet. */
+  left: number
+  forged: boolean
+}
+interface Due {
+  readonly waiting: Waiting
+  readonly job: VerifyJob
+}
+interface Sender {
+  readonly queue: Fifo<Waiting>
+  bytes: number
+  /** Signatures for the next batch. */
+  due: Array<Due>
+}
+
+/** Memory for a message in addition to its body. */
+const EXTRA_BYTES = 64
+const NONE: ReadonlyArray<VerifyJob> = []
+
+export interface VerifyingOptions {
+  readonly limits: Limits
+  readonly keyring: Keyring
+  readonly methods: ReadonlyMap<MethodId, MethodSpec>
+  /** Gets each message in order. One whose signature is not valid is marked `forged`. */
+  readonly hand: (input: Incoming) => void
+}
+
+export class Verifying {
+  /** Messages that wait. */
+  waiting = 0
+  private readonly options: VerifyingOptions
+  private readonly senders = new Map<number, Sender>()
+  private readonly verified: VerifiedSignatures
+  private readonly keys: GroupKeys
+  /** Bytes that wait, of all clients. */
+  private clientsBytes = 0
+
+  constructor(options: VerifyingOptions) {
+    this.options = options
+    this.verified = new VerifiedSignatures(options.limits.verifiedBytesMax)
+    const { scope, keys } = options.keyring
+    this.keys = { scope, keys, opens: new OpenedSessions(scope).opens }
+  }
+
+  /**
+   * @param from a member's id, or the negative of a client's route
+   * @returns false when there is no room for the message
+   */
+  take(from: number, input: Incoming): boolean {
+    const jobs = this.jobs(input)?.filter((job) => !this.verified.has(job))
+    const forged = jobs === undefined
+    let sender = this.senders.get(from)
+    if (sender === undefined && (forged || jobs.length === 0)) {
+      this.options.hand(forged ? asForged(input) : input)
+      return true
+    }
+    const bytes = bytesOf(input)
+    if (!this.fits(from, sender?.bytes ?? 0, bytes)) return false
+    if (sender === undefined) {
+      sender = { queue: new Fifo(), bytes: 0, due: [] }
+      this.senders.set(from, sender)
+    }
+    const waiting = { input, bytes, left: jobs?.length ?? 0, forged }
+    sender.queue.push(waiting)
+    this.charge(from, sender, bytes)
+    this.waiting++
+    for (const job of jobs ?? NONE) sender.due.push({ waiting, job })
+    return true
+  }
+
+  /** Drops the waiting messages of a sender whose connection has ended. */
+  forget(from: number): void {
+    const sender = this.senders.get(from)
+    if (sender === undefined) return
+    this.waiting -= sender.queue.length
+    this.charge(from, sender, -sender.bytes)
+    this.senders.delete(from)
+  }
+
+  /** Begins to verify the messages that have arrived since the last call. */
+  flush(): void {
+    for (const [from, sender] of this.senders) {
+      if (sender.due.length === 0) continue
+      const roots = byRoot(sender.due)
+      sender.due = []
+      const jobs = roots.map(({ root }) => root)
+      this.options.keyring.verifier.verify(jobs, (valid) => {
+        for (const [i, { due }] of roots.entries()) {
+          for (const { waiting, job } of due) {
+            waiting.left--
+            if (valid[i] === true) this.verified.add(job)
+            else waiting.forged = true
+          }
+        }
+        if (this.senders.get(from) === sender) this.release(from, sender)
+      })
+    }
+  }
+
+  /**
+   * A member has room for all that flow control lets it send, and one message. Clients share a
+   * room. None may hold more than is free, so that there is always some left for the next client.
+   * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
+   * IEEE/ACM Transactions on Networking, 1998
+   */
+  private fits(from: number, held: number, bytes: number): boolean {
+    const { peerInFlightBytesMax, unverifiedBytesMax } = this.options.limits
+    if (held > 0 && held + bytes > 2 * peerInFlightBytesMax) return false
+    return from > 0 || held + bytes <= unverifiedBytesMax - this.clientsBytes
+  }
+
+  private charge(from: number, sender: Sender, bytes: number): void {
+    sender.bytes += bytes
+    if (from < 0) this.clientsBytes += bytes
+  }
+
+  private release(from: number, sender: Sender): void {
+    const { queue } = sender
+    for (let next = queue.peek(); next?.left === 0; next = queue.peek()) {
+      queue.shift()
+      this.charge(from, sender, -next.bytes)
+      this.waiting--
+      this.options.hand(next.forged ? asForged(next.input) : next.input)
+    }
+    if (queue.length === 0) this.senders.delete(from)
+  }
+
+  /** Returns the signatures to verify, or `undefined` if the message is certainly forged. */
+  private jobs(input: Incoming): ReadonlyArray<VerifyJob> | undefined {
+    if (input.kind === "cancel") return NONE
+    const message = input.kind === "request" ? input.request : input.message
+    const method = "method" in message ? this.options.methods.get(message.method) : undefined
+    if (method === undefined || !("body" in message)) return NONE
+    const own = method.signed === true ? this.ownJobs(input) : NONE
+    const nested = own && this.nestedJobs(method, message.body)
+    return nested && (own.length === 0 ? nested : [...own, ...nested])
+  }
+
+  /** The signature of the message itself. */
+  private ownJobs(input: Incoming): ReadonlyArray<VerifyJob> | undefined {
+    const { keys } = this
+    if (input.kind === "message" && input.message.kind === "phase") {
+      const { author = input.from, signature } = input.message
+      const job = signature && phaseJob(keys, { ...input.message, author, signature })
+      return job && [job]
+    }
+    if (input.kind !== "request" || input.request.proof === undefined) return undefined
+    const { proof, ...request } = input.request
+    const session = laneBytes(request.session)
+    return proofJobs(keys, { ...request, session, ...proof })
+  }
+
+  /** The signatures of proofs in the message. */
+  private nestedJobs(method: MethodSpec, body: Uint8Array): ReadonlyArray<VerifyJob> | undefined {
+    if (method.proofs === undefined) return NONE
+    let message: object
+    try {
+      message = method.input.decode(body)
+    } catch {
+      // The engine counts it as malformed.
+      return NONE
+    }
+    const { limits, methods } = this.options
+    const found = proofsIn((id) => methods.get(id), method, message, limits.signaturesPerMessageMax)
+    const jobs = found?.map((proof) => proofJobs(this.keys, proof))
+    return jobs?.every((some) => some !== undefined) === true ? jobs.flat() : undefined
+  }
+}
+
+/** Messages of one tree follow one another, and need one verification. */
+const byRoot = (due: ReadonlyArray<Due>) => {
+  const roots: Array<{ readonly root: VerifyJob; readonly due: Array<Due> }> = []
+  for (const one of due) {
+    const root = rootOf(one.job)
+    const last = roots.at(-1)
+    if (last !== undefined && isSameJob(last.root, root)) last.due.push(one)
+    else roots.push({ root, due: [one] })
+  }
+  return roots
+}
+
+export const incomingOf = (
+  atMs: number,
+  route: Route,
+  message: ClientMessage,
+  client: string
+): Incoming => {
+  switch (message.kind) {
+    case "request":
+      return { kind: "request", atMs, route, request: message, client }
+    case "oneWay":
+      return { kind: "oneWay", atMs, route, message, client }
+    case "cancel": {
+      const { session, index } = message
+      return { kind: "cancel", atMs, route, session, index }
+    }
+  }
+}
+
+const asForged = (input: Incoming): Incoming => {
+  if (input.kind === "cancel") return input
+  return input.kind === "request"
+    ? { ...input, request: { ...input.request, forged: true } }
+    : ({ ...input, message: { ...input.message, forged: true } } as Incoming)
+}
+
+const bytesOf = (input: Incoming): number => {
+  if (input.kind === "cancel") return EXTRA_BYTES
+  const message = input.kind === "request" ? input.request : input.message
+  return EXTRA_BYTES + payloadBytes(message)
+}

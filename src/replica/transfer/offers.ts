@@ -1,0 +1,194 @@
+/**
+ * The blobs that a node offers to its peers. An offer ends when nobody has asked for it for a
+ * while. Each peer has its own rate. Nothing here is durable.
+ */
+
+import { bigEndian, hexOf, joinPieces } from "../../base/bytes.ts"
+import type { Limits } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import { RateLimiter } from "../../base/rateLimiter.ts"
+import { type Blob, DIGEST_BYTES, listBytesMax } from "../../state/blob.ts"
+import type { MethodId } from "../../wire/messages/message.ts"
+
+export interface FetchRange {
+  readonly digest: Uint8Array
+  /** The range is in the blob's list of chunk digests, not in the blob. */
+  readonly list: boolean
+  readonly offset: number
+  /** The answer is shorter where the blob ends. */
+  readonly length: number
+}
+export type FetchAnswer =
+  | { readonly kind: "given"; readonly bytes: Uint8Array }
+  | { readonly kind: "not_offered" }
+  /** The peer has used up its rate. */
+  | { readonly kind: "later"; readonly waitMs: number }
+
+/** The longest range: of chunks, or the list of the largest blob. */
+export const rangeBytesMax = (limits: Limits): number =>
+  Math.max(limits.fetchRangeBytes, listBytesMax(limits.fetchBytesMax, limits.fetchChunkBytes))
+
+export const fetchRate = ({ fetchBytesPerSecond }: Limits): RateLimiter =>
+  new RateLimiter({ bytesPerSecond: fetchBytesPerSecond, burstMs: 100 })
+
+interface Offer {
+  readonly blob: Blob
+  /** When it was last offered or asked for. */
+  usedMs: number
+  asked: boolean
+  /** Peers that have all of it. */
+  readonly fetchedBy: Set<NodeId>
+}
+
+/** A state that a member keeps for others. */
+export interface Offered {
+  readonly protocol: MethodId
+  readonly digest: Uint8Array
+  readonly length: number
+}
+const OFFERED_BYTES = 4 + DIGEST_BYTES + 8
+
+const encodeOffered = ({ protocol, digest, length }: Offered): Uint8Array =>
+  joinPieces([bigEndian(protocol, 4), digest, bigEndian(length, 8)])
+
+/** `undefined`: these bytes are no answer to a request without a digest. */
+export const decodeOffered = (bytes: Uint8Array): ReadonlyArray<Offered> | undefined => {
+  if (bytes.length % OFFERED_BYTES !== 0) return undefined
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+  return Array.from({ length: bytes.length / OFFERED_BYTES }, (_, i) => {
+    const at = i * OFFERED_BYTES
+    return {
+      protocol: view.getUint32(at),
+      digest: bytes.slice(at + 4, at + 4 + DIGEST_BYTES),
+      length: Number(view.getBigUint64(at + 4 + DIGEST_BYTES))
+    }
+  })
+}
+
+const NOT_OFFERED: FetchAnswer = { kind: "not_offered" }
+
+export class Offers {
+  readonly counters = { given: 0, givenBytes: 0, later: 0 }
+  private readonly limits: Limits
+  /** By digest. */
+  private readonly offers = new Map<string, Offer>()
+  /** By protocol: the digest of its newest offer. It never ends: members that come back need it. */
+  private readonly newest = new Map<MethodId, string>()
+  private readonly rates = new Map<NodeId, RateLimiter>()
+  /** When each peer has last asked for anything, if it has asked for the newest offers. */
+  private readonly askedMs = new Map<NodeId, number>()
+
+  constructor(limits: Limits) {
+    this.limits = limits
+  }
+
+  /** The newest offer always has room: members that lag are told of that one. */
+  offer(protocol: MethodId, blob: Blob, nowMs: number): void {
+    const key = hexOf(blob.digest)
+    this.newest.set(protocol, key)
+    const before = this.offers.get(key)
+    if (before !== undefined) {
+      before.usedMs = nowMs
+      return
+    }
+    this.expire(nowMs)
+    while (!this.hasRoom(blob)) this.makeRoom(nowMs)
+    this.offers.set(key, { blob, usedMs: nowMs, asked: false, fetchedBy: new Set() })
+  }
+
+  ask(peer: NodeId, range: FetchRange, nowMs: number): FetchAnswer {
+    const { digest, list, offset, length } = range
+    if (digest.length === 0) {
+      this.askedMs.set(peer, nowMs)
+      return { kind: "given", bytes: this.newestOffers() }
+    }
+    if (this.askedMs.has(peer)) this.askedMs.set(peer, nowMs)
+    const offer = digest.length === DIGEST_BYTES ? this.offers.get(hexOf(digest)) : undefined
+    if (offer === undefined) return NOT_OFFERED
+    const { blob } = offer
+    const isInside = offset <= (list ? blob.list : blob).length
+    if (!isInside || length > rangeBytesMax(this.limits)) return NOT_OFFERED
+    offer.usedMs = nowMs
+    offer.asked = true
+    if (!list && offset === blob.length) offer.fetchedBy.add(peer)
+    let rate = this.rates.get(peer)
+    if (rate === undefined) this.rates.set(peer, (rate = fetchRate(this.limits)))
+    // Check the rate first, so that a flood of requests does not make the node copy ranges.
+    if (rate.waitMs(nowMs) > 0) {
+      this.counters.later++
+      return { kind: "later", waitMs: Math.ceil(rate.waitMs(nowMs)) }
+    }
+    const bytes = list ? blob.list.subarray(offset, offset + length) : blob.slice(offset, length)
+    rate.take(bytes.length, nowMs)
+    this.counters.given++
+    this.counters.givenBytes += bytes.length
+    return { kind: "given", bytes }
+  }
+
+  /**
+   * Tells whether the peer has all of the newest offers. `undefined`: it has not asked, or asks no
+   * more. Perhaps it has got the state in the epoch before.
+   */
+  hasFetched(peer: NodeId, nowMs: number): boolean | undefined {
+    const askedMs = this.askedMs.get(peer)
+    if (askedMs === undefined) return undefined
+    const newest = [...this.newest.values()].map((key) => this.offers.get(key))
+    if (newest.length > 0 && newest.every((offer) => offer?.fetchedBy.has(peer))) return true
+    return nowMs - askedMs < this.limits.fetchStallMs ? false : undefined
+  }
+
+  /** The peer may have lost what it has fetched. */
+  forget(peer: NodeId): void {
+    for (const { fetchedBy } of this.offers.values()) fetchedBy.delete(peer)
+  }
+
+  /** Lets the newest offers end like others. */
+  release(): void {
+    this.newest.clear()
+  }
+
+  /** Deletes offers that nobody has asked for, but not the newest ones. */
+  expire(nowMs: number): void {
+    for (const [key, { usedMs }] of this.offers) {
+      const isIdle = nowMs - usedMs >= this.limits.fetchIdleMs
+      if (isIdle && !this.isNewest(key)) this.offers.delete(key)
+    }
+  }
+
+  get size(): { readonly offers: number; readonly bytes: number } {
+    const bytes = [...this.offers.values()].reduce((sum, { blob }) => sum + blob.length, 0)
+    return { offers: this.offers.size, bytes }
+  }
+
+  private hasRoom(next: Blob): boolean {
+    const { fetchOffersMax, fetchSmallBytes, fetchRangeBytes } = this.limits
+    if (this.offers.size < fetchOffersMax) return true
+    const blobs = [next, ...[...this.offers.values()].map(({ blob }) => blob)]
+    const sizes = blobs.map(({ length }) => Math.max(length, fetchRangeBytes))
+    return sizes.reduce((sum, size) => sum + size, 0) <= fetchSmallBytes
+  }
+
+  private newestOffers(): Uint8Array {
+    const offered = [...this.newest].flatMap(([protocol, key]) => {
+      const blob = this.offers.get(key)?.blob
+      if (blob === undefined) return []
+      const { digest, length } = blob
+      return encodeOffered({ protocol, digest, length })
+    })
+    return joinPieces(offered)
+  }
+
+  private isNewest(key: string): boolean {
+    return [...this.newest.values()].includes(key)
+  }
+
+  /** Deletes the oldest offer that nobody needs now, or else the oldest. */
+  private makeRoom(nowMs: number): void {
+    const all = [...this.offers]
+    const idle = all.filter(
+      ([, { asked, usedMs }]) => !asked || nowMs - usedMs >= this.limits.fetchTimeoutMs
+    )
+    const [key] = idle.find(([digest]) => !this.isNewest(digest)) ?? idle[0] ?? all[0]!
+    this.offers.delete(key)
+  }
+}

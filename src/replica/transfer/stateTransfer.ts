@@ -1,0 +1,124 @@
+/** The large states that a node fetches for its protocols, and those that it offers to others. */
+
+import type { Limits } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { Clock } from "../../base/ports.ts"
+import { sha256 } from "../../base/sha256.ts"
+import type { Input } from "../../server/types/input.ts"
+import type { Output } from "../../server/types/output.ts"
+import type { Blob, Sha256 } from "../../state/blob.ts"
+import type { MethodId } from "../../wire/messages/message.ts"
+import { Download, type FetchAsk, type FetchResult } from "./download.ts"
+import { type FetchAnswer, type FetchRange, Offers } from "./offers.ts"
+import { FetchAhead } from "./prefetch.ts"
+
+export interface StateTransferOptions {
+  /** Those that have an application. */
+  readonly protocols: ReadonlyArray<MethodId>
+  readonly limits: Limits
+  readonly clock: Clock
+  /** Sends a request to a peer. Absent: this host fetches nothing. */
+  readonly ask: ((ask: FetchAsk) => void) | undefined
+  /** Absent: a portable one. */
+  readonly sha256: Sha256 | undefined
+  readonly hand: (input: Input) => void
+}
+
+export class StateTransfer {
+  private readonly options: StateTransferOptions
+  private readonly offers: Offers
+  private readonly download: Download
+  private readonly ahead: FetchAhead
+  /** Protocols that fetch the state which their group has decided. */
+  private readonly wanted = new Set<MethodId>()
+
+  constructor(options: StateTransferOptions) {
+    const { limits } = options
+    this.options = options
+    this.offers = new Offers(limits)
+    const ports = {
+      ask: (ask: FetchAsk): void => options.ask?.(ask),
+      ended: (key: string, digest: Uint8Array, result: Uint8Array | string): void =>
+        this.ended(Number(key), digest, result),
+      sha256: options.sha256 ?? sha256
+    }
+    this.download = new Download(limits, ports)
+    this.ahead = new FetchAhead(limits, {
+      protocols: options.protocols,
+      ask: ports.ask,
+      start: (protocol, wanted) =>
+        this.download.start(String(protocol), wanted, options.clock.nowMs())
+    })
+  }
+
+  offer(protocol: MethodId, blob: Blob): void {
+    this.offers.offer(protocol, blob, this.options.clock.nowMs())
+  }
+
+  start({ protocol, ...wanted }: Extract<Output, { kind: "fetch" }>): void {
+    // It may take the place of one of these fetches.
+    this.ahead.stop()
+    this.wanted.add(protocol)
+    if (this.options.ask === undefined)
+      return this.ended(protocol, wanted.digest, "this host fetches nothing")
+    this.download.start(String(protocol), wanted, this.options.clock.nowMs())
+  }
+
+  /** See {@link Download.failIfStuck}. */
+  failIfStuck(protocol: MethodId): void {
+    this.download.failIfStuck(String(protocol), this.options.clock.nowMs())
+  }
+
+  /**
+   * Fetches what the members offer before the epoch begins. Call it every `tickMs`.
+   * @param members that are connected, with rising ids
+   */
+  fetchAhead(members: ReadonlyArray<NodeId>): void {
+    if (this.wanted.size > 0) return
+    const nowMs = this.options.clock.nowMs()
+    this.download.keep(nowMs)
+    this.ahead.tick(members, nowMs)
+  }
+  /** See {@link Offers.hasFetched}. */
+  hasFetched(member: NodeId): boolean | undefined {
+    return this.offers.hasFetched(member, this.options.clock.nowMs())
+  }
+  /** The member has connected anew. It may have started again. */
+  forget(member: NodeId): void {
+    this.offers.forget(member)
+  }
+  /** The epoch begins. Its applications offer their own states. */
+  release(): void {
+    this.offers.release()
+  }
+
+  answered(id: number, result: FetchResult): void {
+    if (id < 0) return this.ahead.answered(id, result)
+    this.download.answered(id, result, this.options.clock.nowMs())
+  }
+
+  /** @param peer has proven who it is */
+  serve(peer: NodeId, range: FetchRange): FetchAnswer {
+    return this.offers.ask(peer, range, this.options.clock.nowMs())
+  }
+
+  tick(): void {
+    const nowMs = this.options.clock.nowMs()
+    this.offers.expire(nowMs)
+    this.download.tick(nowMs)
+  }
+
+  get size(): { readonly offers: number; readonly offered: number; readonly fetched: number } {
+    const { offers, bytes } = this.offers.size
+    return { offers, offered: bytes, fetched: this.download.size.bytes }
+  }
+  get counters(): Download["counters"] & Offers["counters"] {
+    return { ...this.download.counters, ...this.offers.counters }
+  }
+
+  private ended(protocol: MethodId, digest: Uint8Array, result: Uint8Array | string): void {
+    if (!this.wanted.delete(protocol)) return this.ahead.ended(digest, result)
+    const atMs = this.options.clock.nowMs()
+    this.options.hand({ kind: "fetched", atMs, protocol, digest, result })
+  }
+}

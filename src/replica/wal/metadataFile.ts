@@ -1,0 +1,56 @@
+/**
+ * Checksummed metadata files, such as the list of epochs and a replica's identity.
+ *
+ * A flipped bit in plain JSON often leaves valid JSON with a different member id or epoch number.
+ * Every metadata file is therefore a JSON object whose first field is a CRC-32C of the bytes that
+ * follow that field: `{"crc32c":"1a2b3c4d","format":1,"id":2,…}`. Every format version keeps this
+ * checksum, so that a corrupt version is not mistaken for a newer one.
+ *
+ * Invariant: a reader receives either the durable value that was written, or an error. Files are
+ * replaced atomically, so a checksum mismatch always means corruption, and never a torn write.
+ */
+import { bytesEqual, joinBytes } from "../../base/bytes.ts"
+import { crc32c } from "../../base/crc32c.ts"
+import type { Disk } from "../../base/ports.ts"
+import { encoder, utf8Decode } from "../../base/utf8.ts"
+import { readFailed, type StoreInvalid } from "./scan.ts"
+
+/** The format version of every metadata file. A file with any other version is rejected. */
+const FORMAT = 1
+
+const prefixFor = (body: Uint8Array): Uint8Array => {
+  const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
+  return encoder.encode(`{"crc32c":"${checksum}",`)
+}
+const PREFIX_BYTES = '{"crc32c":"00000000",'.length
+
+/** Returns the contents of a metadata file for `value`. */
+export const encodeMetadataFile = (value: object): Uint8Array => {
+  const body = encoder.encode(JSON.stringify({ format: FORMAT, ...value }).slice(1))
+  return joinBytes(prefixFor(body), body)
+}
+
+/** Syncs, reads and verifies a metadata file. If the file is missing, `value` is `undefined`. */
+export const readMetadataFile = <A extends object>(
+  disk: Disk,
+  name: string
+): { readonly value: A | undefined } | StoreInvalid => {
+  const where = `${disk.where}/${name}`
+  let bytes: Uint8Array
+  try {
+    if (!disk.list().includes(name)) return { value: undefined }
+    disk.sync(name)
+    bytes = disk.read(name)
+  } catch (thrown) {
+    return readFailed(where, thrown)
+  }
+  const body = bytes.subarray(PREFIX_BYTES)
+  if (body.length === 0 || !bytesEqual(bytes.subarray(0, PREFIX_BYTES), prefixFor(body))) {
+    const remedy = "delete nothing, and replace this node with a new member"
+    return { where, what: "the file is corrupt: checksum mismatch", remedy, dataLoss: true }
+  }
+  const { format, ...value } = JSON.parse(`{${utf8Decode(body, 0, body.length)}`)
+  if (format === FORMAT) return { value }
+  const what = `unsupported metadata format version ${format} (expected ${FORMAT})`
+  return { where, what, remedy: "use the version of Quorate that wrote it" }
+}

@@ -1,0 +1,338 @@
+/**
+ * The bytes of a log record: a format version, then its entries. An entry is the number of its kind
+ * and its fields, in the order of {@link ENTRIES}. A change of this table needs a new version.
+ */
+import { assert } from "../../base/assert.ts"
+import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
+import { joinPieces, NO_BYTES } from "../../base/bytes.ts"
+import { type ErrorCode, errorCodeNumber, errorCodeOf } from "../../base/errorCode.ts"
+import { isNodeId, type NodeId } from "../../base/NodeId.ts"
+import type { Batch, CallName, Item } from "../../server/types/batch.ts"
+import type { Decided, Installed, LogEntry, LogRecord } from "../../server/types/logRecord.ts"
+import { decodeMessage, laneAt, phaseMessageWire } from "../../wire/envelope.ts"
+import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochState.ts"
+import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../wire/messages/message.ts"
+import { type Place, type Repeat, Repeats } from "./dedup.ts"
+
+/** First byte of every record. */
+export const RECORD_VERSION = 1
+
+/** No field of a record is longer than a segment of the log could be. */
+const BLOCK_BYTES_MAX = 0x7fff_ffff
+/** A number, a length, or a short name with its length. */
+const SMALL_BYTES_MAX = 32
+
+/** An invalid value makes the reader fail. */
+interface Field<T> {
+  readonly write: (to: Writer, value: T) => void
+  readonly read: (from: Reader) => T
+}
+
+const uint: Field<number> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX)
+    to.uint(value)
+  },
+  read: (from) => from.uint()
+}
+const protocol: Field<number> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX)
+    to.fixed32(value)
+  },
+  read: (from) => from.fixed32()
+}
+const block: Field<Uint8Array> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX + value.length)
+    to.block(value)
+  },
+  read: (from) => from.copy(from.blockLength(BLOCK_BYTES_MAX))
+}
+const text: Field<string> = {
+  write: (to, value) => {
+    to.reserve(SMALL_BYTES_MAX + 3 * value.length)
+    to.text(value)
+  },
+  read: (from) => from.text(BLOCK_BYTES_MAX)
+}
+const lane: Field<LaneKey> = {
+  write: (to, value) => {
+    const fits = value.length >= 1 && value.length <= SESSION_BYTES
+    assert(fits, "a lane is a session or a short name")
+    to.reserve(SMALL_BYTES_MAX)
+    to.latin(value)
+  },
+  read: laneAt
+}
+
+const checked = <T>(field: Field<T>, holds: (value: T) => boolean, promise: string): Field<T> => ({
+  write: (to, value) => {
+    assert(holds(value), promise)
+    field.write(to, value)
+  },
+  read: (from) => {
+    const value = field.read(from)
+    if (!holds(value)) from.fail()
+    return value
+  }
+})
+const index = checked(uint, (value) => value >= 1, "an index is at least 1")
+const session = checked(lane, isSession, "a session has the name of a session")
+const node = checked(uint, isNodeId, "a member has a node id")
+/** Empty if the member has not shown a store yet. */
+const storeId = checked(text, (value) => /^[ -~]{0,256}$/.test(value), "a store id is short ASCII")
+
+/** 0 means that the call succeeded. */
+const code: Field<ErrorCode | undefined> = {
+  write: (to, value) => uint.write(to, value === undefined ? 0 : errorCodeNumber(value)),
+  read: (from) => {
+    const number = from.uint()
+    return number === 0 ? undefined : (errorCodeOf(number) ?? refuse(from))
+  }
+}
+const detail: Field<string | undefined> = {
+  write: (to, value) => text.write(to, value ?? ""),
+  read: (from) => text.read(from) || undefined
+}
+const epochState: Field<EpochState> = {
+  write: (to, value) => uint.write(to, EPOCH_STATES.indexOf(value) + 1),
+  read: (from) => EPOCH_STATES[from.uint() - 1] ?? refuse(from)
+}
+const refuse = (from: Reader): never => from.fail() as never
+
+/** The number of items, then the items. */
+const list = <T>({ write, read }: Field<T>): Field<ReadonlyArray<T>> => ({
+  write: (to, items) => {
+    uint.write(to, items.length)
+    for (const item of items) write(to, item)
+  },
+  read: (from) => {
+    const items: Array<T> = []
+    for (let left = from.uint(); left > 0 && from.ok; left--) items.push(read(from))
+    return items
+  }
+})
+const distances = list(index)
+/** Rising numbers. Each is written as its distance from the one before. */
+const rising: Field<ReadonlyArray<number>> = {
+  write: (to, numbers) => {
+    const steps = numbers.map((number, i) => number - (numbers[i - 1] ?? 0))
+    assert(
+      steps.every((step) => step > 0),
+      "numbers rise"
+    )
+    distances.write(to, steps)
+  },
+  read: (from) => {
+    let number = 0
+    const numbers = distances.read(from).map((step) => (number += step))
+    return number <= Number.MAX_SAFE_INTEGER ? numbers : refuse(from)
+  }
+}
+/** The call that a command answers, if there is one. */
+const called: Field<{ readonly call?: CallName }> = {
+  write: (to, { call }) => {
+    uint.write(to, call === undefined ? 0 : 1)
+    if (call === undefined) return
+    session.write(to, call.session)
+    index.write(to, call.index)
+    text.write(to, call.method)
+  },
+  read: (from) => {
+    const calls = from.uint()
+    if (calls === 0) return {}
+    if (calls > 1) return refuse(from)
+    const call = { session: session.read(from), index: index.read(from), method: text.read(from) }
+    return { call }
+  }
+}
+const items: Field<Batch> = list<Item>({
+  write: (to, item) => {
+    block.write(to, item.command)
+    called.write(to, item)
+  },
+  read: (from) => ({ command: block.read(from), ...called.read(from) })
+})
+const places: Field<ReadonlyArray<Place>> = list<Place>({
+  write: (to, place) => {
+    uint.write(to, place.start)
+    uint.write(to, place.length)
+    called.write(to, place)
+  },
+  read: (from) => ({ start: from.uint(), length: from.uint(), ...called.read(from) })
+})
+
+type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | "snapshot">]-?: Field<E[K]> }
+type OtherEntry = Exclude<LogEntry, PhaseMessage> | Repeat
+type Entries = {
+  readonly [K in OtherEntry["kind"]]: readonly [
+    number: number,
+    fields: Fields<Extract<OtherEntry, { readonly kind: K }>>
+  ]
+}
+
+const PHASE = 1
+const ENTRIES: Entries = {
+  final: [2, { session, index, code, detail, body: block }],
+  stored: [3, { protocol, body: block }],
+  decided: [4, { protocol, lane, index: uint, items }],
+  checkpoint: [5, { firstSent: uint, lastSent: uint }],
+  session: [6, { session, ackedBelow: uint, unfinished: rising }],
+  lane: [7, { lane, firstUnfinished: uint, ahead: rising }],
+  state: [8, { protocol, body: block }],
+  lowWaterMark: [9, { lane, index }],
+  delivered: [10, { protocol, lane, index, call: text, body: block }],
+  expiryWatermark: [11, { expiryWatermarkMs: uint }],
+  member: [12, { node, storeId, finished: uint }],
+  installed: [13, { protocol, lane, index: uint, body: block }],
+  epoch: [14, { state: epochState, next: block }],
+  heard: [15, { node, sequence: uint }],
+  heardBy: [16, { node, sequence: uint }],
+  offered: [17, { protocol, index: uint }],
+  part: [18, { protocol, place: uint, body: block }],
+  recovered: [19, { name: text }],
+  snapshotDue: [20, { protocol, index }],
+  storedSent: [21, { protocol, head: block }],
+  decidedStored: [22, { protocol, lane, index: uint, back: index, places }]
+}
+
+interface Layout {
+  readonly kind: string
+  readonly number: number
+  readonly fields: ReadonlyArray<readonly [name: string, field: Field<unknown>]>
+}
+const layouts = Object.entries(ENTRIES).map(([kind, [number, fields]]): Layout => {
+  return { kind, number, fields: Object.entries(fields) }
+})
+const byKind = new Map(layouts.map((layout) => [layout.kind, layout]))
+const byNumber = new Map(layouts.map((layout) => [layout.number, layout]))
+
+const scratch = new Writer(4096, SHARED_BYTES_MAX)
+
+/**
+ * The caller may keep the bytes.
+ * @param repeats what the log has already. Without it, each entry has all of its bytes
+ */
+export const encodeRecord = ({ entries }: LogRecord, repeats?: Repeats): Uint8Array => {
+  begin(scratch)
+  for (const entry of entries) writeEntry(scratch, repeats?.shorten(entry) ?? entry)
+  return scratch.take()
+}
+
+/**
+ * Encodes a large record as several, one after the other, each of about `partBytes`. A restart that
+ * replays them in this order comes to the same.
+ * @throws NotPlain if a state is no plain data
+ */
+export function* encodeParts({ entries }: LogRecord, partBytes: number): Generator<Uint8Array> {
+  const writer = new Writer(4096, SHARED_BYTES_MAX)
+  begin(writer)
+  for (const entry of entries) {
+    const smaller = entry.kind === "installed" ? partsOf(entry, partBytes) : [entry]
+    for (const one of smaller) {
+      if (writer.length >= partBytes) {
+        yield writer.take()
+        begin(writer)
+      }
+      writeEntry(writer, one)
+    }
+  }
+  yield writer.take()
+}
+
+/** A small state stays in one entry. */
+function* partsOf(entry: Installed, partBytes: number): Generator<LogEntry> {
+  const { snapshot, kind, protocol, lane, index } = entry
+  if (snapshot === undefined) return yield entry
+  let first: Array<Uint8Array> = []
+  let [place, bytes] = [0, 0]
+  for (const piece of snapshot.encode()) {
+    first.push(piece)
+    bytes += piece.length
+    if (bytes < partBytes) continue
+    for (const body of first) yield { kind: "part", protocol, place: place++, body }
+    first = []
+  }
+  yield { kind, protocol, lane, index, body: place > 0 ? NO_BYTES : joinPieces(first) }
+}
+
+const begin = (to: Writer): void => {
+  to.clear()
+  to.reserve(1)
+  to.byte(RECORD_VERSION)
+}
+
+const writeEntry = (to: Writer, entry: LogEntry | Repeat): void => {
+  if (entry.kind === "phase") return writePhaseMessage(to, entry)
+  const { number, fields } = byKind.get(entry.kind)!
+  uint.write(to, number)
+  const values = entry as unknown as Record<string, unknown>
+  for (const [name, field] of fields) field.write(to, values[name])
+}
+
+/** The log holds the envelope that is sent, so it is encoded only once. */
+const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
+  uint.write(to, PHASE)
+  // 0: all members receive it. Otherwise the number of receivers plus 1.
+  uint.write(to, message.to === undefined ? 0 : message.to.length + 1)
+  for (const receiver of message.to ?? []) node.write(to, receiver)
+  block.write(to, phaseMessageWire(message))
+}
+
+/**
+ * Returns a record that shares no memory with `bytes`, or `undefined` if it is malformed or of
+ * another version.
+ * @param repeats has seen the records before it
+ */
+export const decodeRecord = (
+  bytes: Uint8Array,
+  repeats: Pick<Repeats, "restore"> = new Repeats()
+): LogRecord | undefined => {
+  const reader = new Reader()
+  reader.set(bytes, 0, bytes.length)
+  if (reader.byte() !== RECORD_VERSION) return undefined
+  const entries: Array<LogEntry> = []
+  while (reader.more) {
+    const number = reader.uint()
+    const read = number === PHASE ? readPhaseMessage(reader) : readEntry(reader, number)
+    const entry = read && repeats.restore(read)
+    if (entry === undefined || !reader.ok) return undefined
+    entries.push(entry)
+  }
+  return reader.ok ? { entries } : undefined
+}
+
+/** Returns the positions that a record decides, without needing the records that it refers to. */
+export const decisionsIn = (bytes: Uint8Array): ReadonlyArray<Pick<Decided, "lane" | "index">> => {
+  const restore = (read: LogEntry | Repeat): LogEntry => {
+    if (read.kind === "decidedStored") return { ...read, kind: "decided", items: [] }
+    return read.kind === "storedSent" ? { ...read, kind: "stored", body: read.head } : read
+  }
+  return decodeRecord(bytes, { restore })?.entries.filter((it) => it.kind === "decided") ?? []
+}
+
+const readEntry = (from: Reader, number: number): LogEntry | Repeat | undefined => {
+  const layout = byNumber.get(number)
+  if (layout === undefined) return undefined
+  const entry: Record<string, unknown> = { kind: layout.kind }
+  for (const [name, field] of layout.fields) {
+    const value = field.read(from)
+    if (value !== undefined) entry[name] = value
+  }
+  return entry as unknown as LogEntry | Repeat
+}
+
+const readPhaseMessage = (from: Reader): PhaseMessage | undefined => {
+  const named = from.uint()
+  const to: Array<NodeId> = []
+  for (let i = 1; i < named && from.ok; i++) to.push(node.read(from))
+  const length = from.blockLength(BLOCK_BYTES_MAX)
+  const start = from.at
+  from.at = start + length
+  const options = { bodyBytesMax: BLOCK_BYTES_MAX, copy: true }
+  const message = from.ok ? decodeMessage(from.bytes, start, start + length, options) : undefined
+  if (message?.kind !== "phase") return undefined
+  return named === 0 ? message : { ...message, to }
+}

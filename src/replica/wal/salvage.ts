@@ -1,0 +1,109 @@
+/**
+ * Salvages the intact prefix of a corrupt write-ahead log (WAL), for `quorate recover`.
+ *
+ * Salvaging hides everything from the first corrupt byte on, and lets the ordinary reader open
+ * what remains. The reader's own checks therefore decide whether the prefix is usable.
+ *
+ * Invariants:
+ * - The salvaged log is one that a crash at an earlier time could have left. In particular, it
+ *   never contains part of a checkpoint, or a record that follows a gap.
+ * - No file is modified.
+ *
+ * A salvaged log lacks votes that the node has sent, so the node must never resume its epoch.
+ */
+
+import type { Disk } from "../../base/ports.ts"
+import { lastOf } from "../../base/runToEnd.ts"
+import {
+  blockHeaderAt,
+  blockHeaderNext,
+  blockRecords,
+  blockSeed,
+  blockWhole,
+  segmentName,
+  segmentNumber
+} from "./format.ts"
+import { findStore, type LogPosition, readStore, type StoreInvalid } from "./scan.ts"
+
+export interface Salvaged {
+  /** The corruption at which the salvaged log ends. */
+  readonly corruption: StoreInvalid
+  /** A view of the disk with the intact prefix. It is absent if the log has no usable prefix. */
+  readonly prefix: Disk | undefined
+  /** Passes the intact records after the corruption to `each`, to describe what is missing. */
+  readonly readDiscarded: (each: (record: Uint8Array) => void) => void
+}
+
+/** Salvages the log of `owner`. Returns `undefined` unless the log is corrupt. */
+export const salvageLog = (disk: Disk, owner: string): Salvaged | undefined => {
+  let result = verify(disk, owner)
+  if (result instanceof Uint8Array || result?.corruptAt === undefined) return undefined
+  // Segment headers are verified first, so a prefix may reveal corruption at an earlier position.
+  for (let corruption = result; ; corruption = result) {
+    const end = corruption.corruptAt!
+    const prefix = endingAt(disk, end)
+    result = verify(prefix, owner)
+    if (result instanceof Uint8Array) {
+      const seed = blockSeed(result)
+      return { corruption, prefix, readDiscarded: (each) => readFrom(disk, end, seed, each) }
+    }
+    if (result?.corruptAt === undefined || !isWithin(prefix, result.corruptAt, end))
+      return { corruption, prefix: undefined, readDiscarded: () => {} }
+  }
+}
+
+/** Whether `at` is in the prefix. Otherwise, the prefix is invalid because it is too short. */
+const isWithin = (prefix: Disk, at: LogPosition, end: LogPosition): boolean =>
+  prefix.list().includes(segmentName(at.segment)) &&
+  (at.segment < end.segment || at.offset < end.offset)
+
+/** Returns the store id of a valid log, the problem with an invalid one, or nothing for no log. */
+const verify = (disk: Disk, owner: string): Uint8Array | StoreInvalid | undefined => {
+  const store = findStore(disk, owner)
+  if (typeof store === "string") return undefined
+  if ("what" in store) return store
+  const scan = lastOf(readStore(disk, store, () => {}))
+  return "what" in scan ? scan : store.storeId
+}
+
+/** Returns a view of `disk` in which the log ends at `end`. */
+const endingAt = (disk: Disk, end: LogPosition): Disk => {
+  const last = segmentName(end.segment)
+  const isHidden = (name: string): boolean =>
+    name === last ? end.offset === 0 : (segmentNumber(name) ?? 0) > end.segment
+  const readInto: Disk["readInto"] = (name, from, into) => {
+    const length = name === last ? Math.max(0, end.offset - from) : into.length
+    return disk.readInto(name, from, into.subarray(0, length))
+  }
+  const read: Disk["read"] = (name) => {
+    if (name !== last) return disk.read(name)
+    const bytes = new Uint8Array(end.offset)
+    return bytes.subarray(0, readInto(name, 0, bytes))
+  }
+  const list = () => disk.list().filter((name) => !isHidden(name))
+  return Object.assign(Object.create(disk), { list, read, readInto })
+}
+
+const readFrom = (
+  disk: Disk,
+  from: LogPosition,
+  seed: number,
+  each: (record: Uint8Array) => void
+): void => {
+  for (const name of disk.list()) {
+    const segment = segmentNumber(name) ?? 0
+    if (segment < from.segment) continue
+    let bytes: Uint8Array
+    try {
+      bytes = disk.read(name)
+    } catch {
+      // The caller reports a lower bound, which remains true without an unreadable segment.
+      continue
+    }
+    let at = blockHeaderNext(bytes, segment === from.segment ? from.offset : 0, seed)
+    for (; at >= 0; at = blockHeaderNext(bytes, at + 1, seed)) {
+      const header = blockHeaderAt(bytes, at, seed)!
+      if (blockWhole(bytes, at, header, seed)) blockRecords(bytes, at, header.end, each)
+    }
+  }
+}

@@ -1,0 +1,507 @@
+/**
+ * Reads the store that a boot finds, without changing it. Tells a torn write from damage: only the
+ * write that was under way at a crash can be torn, and it is at the end of the last segment. A
+ * store that is broken elsewhere is refused, and never repaired.
+ *
+ * The log is read once: its records are handed over while it is checked. A node acts on them only
+ * when all of it has been read.
+ */
+import { errorText, isDataLoss, remedyOf } from "../../base/errorMessage.ts"
+import type { Disk } from "../../base/ports.ts"
+import {
+  BLOCK_HEADER_BYTES,
+  blockHeaderAt,
+  blockHeaderNext,
+  blockRecords,
+  blockSeed,
+  blockWhole,
+  decodeSegmentHeader,
+  isOfCheckpoint,
+  LOG_VERSION,
+  SEGMENT_HEADER_BYTES,
+  type SegmentHeader,
+  segmentName,
+  segmentNumber,
+  tornSegmentHeader
+} from "./format.ts"
+
+/** Tells an operator why a store was not opened. Each text is one line. */
+export interface StoreInvalid {
+  readonly where: string
+  readonly what: string
+  readonly remedy: string
+  /** True if data that was durable is corrupt or missing, so the node may have forgotten votes. */
+  readonly dataLoss?: boolean
+  /** The start of the corrupt or unreadable part of a log. */
+  readonly corruptAt?: LogPosition
+}
+
+/** A byte offset in a segment. */
+export interface LogPosition {
+  readonly segment: number
+  readonly offset: number
+}
+
+/** Stops the reading of a store. */
+class Refused extends Error {
+  readonly why: StoreInvalid
+
+  constructor(why: StoreInvalid) {
+    super(why.what)
+    this.why = why
+  }
+}
+const whyOf = (thrown: unknown): StoreInvalid => {
+  if (thrown instanceof Refused) return thrown.why
+  throw thrown
+}
+
+interface Segment {
+  readonly name: string
+  readonly number: number
+  /** `undefined`: that of the last segment does not read. */
+  readonly header: SegmentHeader | undefined
+}
+
+/** A store of which only the headers were read. */
+export interface Store {
+  readonly storeId: Uint8Array
+  /** Without a gap. The log begins with the first one. */
+  readonly segments: ReadonlyArray<Segment>
+  /** Names of older segments, which a crash kept from being deleted. */
+  readonly leftovers: ReadonlyArray<string>
+}
+
+/** What is in a store. */
+export interface Scan {
+  /**
+   * By the number of each segment, where its last whole block ends. 0: its header is torn, and is
+   * written again.
+   */
+  readonly ends: ReadonlyMap<number, number>
+  /** Size of the last file. It is larger than its end if a write was torn. */
+  readonly lastSize: number
+  /** Sequence number of the last whole block. */
+  readonly blocks: number
+  /** Size of the checkpoint that begins the log; 0 if the log begins with segment 1. */
+  readonly checkpointBytes: number
+  /** Size of the rest, without the parts of checkpoints that a crash has ended. */
+  readonly newBytes: number
+}
+
+const RESTORE =
+  "delete nothing; restore this folder exactly as it last was (an older copy lacks messages that " +
+  "this node has sent), or replace this node by a member with a new id"
+const INIT = "start with init only if this member has never run"
+
+/** The folder is missing or holds no segment, and `init` is not set. */
+export const storeMissing = (where: string): StoreInvalid => ({
+  where,
+  what: "the folder is empty or missing",
+  remedy: `check that the disk is mounted and the path is right; ${INIT}`,
+  dataLoss: true
+})
+
+/** A crash came before the header of the first segment was durable. */
+export const storeUnfinished = (where: string): StoreInvalid => ({
+  where,
+  what: "a crash interrupted the making of the store; it holds nothing",
+  remedy: INIT,
+  dataLoss: true
+})
+
+/** `init` is set, and the folder has files that no store writes. */
+export const storeForeign = (where: string, name: string): StoreInvalid => ({
+  where,
+  what: `it holds no store, but another file: ${name}`,
+  remedy: "name a folder of the node's own, empty or not yet made"
+})
+
+const wrongOwner = (where: string, found: string, ours: string): StoreInvalid => ({
+  where,
+  what: `this is the store of ${found}, not of ${ours}`,
+  remedy: `name the data folder of ${ours}`
+})
+
+const newer = (where: string, version: number): StoreInvalid => ({
+  where,
+  what: `unsupported log format version ${version} (expected ${LOG_VERSION})`,
+  remedy: "start the node with the version of Quorate that wrote this log"
+})
+
+export const undecodable = (recordNumber: number): StoreInvalid => ({
+  where: `log record ${recordNumber}`,
+  what: "its checksum holds, but it is no record of this version",
+  remedy: "start the version of Quorate that wrote it"
+})
+
+const damaged = (disk: Disk, name: string, offset: number, what: string): Refused =>
+  new Refused({
+    where: `${disk.where}/${name} at byte ${offset}`,
+    what: `the log is damaged: ${what}`,
+    remedy: RESTORE,
+    dataLoss: true,
+    corruptAt: { segment: segmentNumber(name)!, offset }
+  })
+
+/** @throws Refused if the disk cannot read the file */
+const onDisk = <A>(disk: Disk, name: string, offset: number, read: () => A): A => {
+  try {
+    return read()
+  } catch (thrown) {
+    const why = readFailed(`${disk.where}/${name}`, thrown)
+    const corruptAt = { segment: segmentNumber(name)!, offset }
+    throw new Refused(why.dataLoss === true ? { ...why, corruptAt } : why)
+  }
+}
+
+export const diskRefused = (where: string, thrown: unknown): StoreInvalid => ({
+  where,
+  what: errorText(thrown),
+  remedy: remedyOf(thrown, "check the disk")
+})
+
+/** Describes a failed read. Unlike a failed write, it can mean that durable data is lost. */
+export const readFailed = (where: string, thrown: unknown): StoreInvalid => ({
+  ...diskRefused(where, thrown),
+  dataLoss: isDataLoss(thrown)
+})
+
+/** The subdirectory of a data directory that receives corrupt data. No node ever reads it. */
+export const QUARANTINE = "quarantine"
+
+/** Files of this store, of an interrupted `create`, of other epochs, and what was moved aside. */
+const OF_STORE = /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside|quarantine)$/
+export const isOfStore = (name: string): boolean => OF_STORE.test(name)
+/** A new file system has this folder. */
+const isForeign = (name: string): boolean => !isOfStore(name) && name !== "lost+found"
+
+/** Returns the name of a file in the folder that no store writes, if there is one. */
+export const foreignFile = (disk: Disk): string | StoreInvalid | undefined => {
+  try {
+    return disk.list().find(isForeign)
+  } catch (thrown) {
+    return diskRefused(disk.where, thrown)
+  }
+}
+
+/** Refuses a folder in which no store is, and none may be made. `names`: its files. */
+export const storeAbsent = (
+  where: string,
+  names: ReadonlyArray<string>,
+  init: boolean
+): StoreInvalid | undefined => {
+  if (names.some(isOfStore)) return undefined
+  if (!init) return storeMissing(where)
+  const foreign = names.find(isForeign)
+  return foreign === undefined ? undefined : storeForeign(where, foreign)
+}
+
+/**
+ * Finds the store in a folder. Refuses the store of another owner.
+ * @returns `"missing"` if there is no segment, and `"unfinished"` if the only one has a torn
+ * header and thus no records
+ */
+export const findStore = (
+  disk: Disk,
+  owner: string
+): Store | StoreInvalid | "missing" | "unfinished" => {
+  let names: ReadonlyArray<string>
+  try {
+    names = disk.list()
+  } catch (thrown) {
+    return diskRefused(disk.where, thrown)
+  }
+  const numbers = names.map(segmentNumber).filter((number) => number !== undefined)
+  numbers.sort((a, b) => a - b)
+  if (numbers.length === 0) return "missing"
+  try {
+    return storeOf(disk, owner, numbers)
+  } catch (thrown) {
+    return whyOf(thrown)
+  }
+}
+
+const storeOf = (
+  disk: Disk,
+  owner: string,
+  numbers: ReadonlyArray<number>
+): Store | "unfinished" => {
+  const start = startOf(disk, numbers)
+  const live = numbers.filter((number) => number >= start)
+  const segments: Array<Segment> = []
+  let storeId: Uint8Array | undefined
+  for (const [at, number] of live.entries()) {
+    const name = segmentName(start + at)
+    if (number !== start + at) throw damaged(disk, name, 0, "this segment is missing")
+    const last = number === live.at(-1)
+    const [header, bytes] = headerOf(disk, name)
+    segments.push({ name, number, header })
+    if (header === undefined) {
+      // The first segment is synced before its first block, and a later one together with it.
+      if (number === 1 && last && tornSegmentHeader(bytes)) return "unfinished"
+      if (!last || storeId === undefined) throw unreadable(disk, name)
+      continue
+    }
+    if (header.owner !== owner) throw new Refused(wrongOwner(disk.where, header.owner, owner))
+    const wrong = headerMismatch(header, number, last ? number : start, storeId)
+    if (wrong !== undefined) throw damaged(disk, name, 0, wrong)
+    storeId = header.storeId
+  }
+  const leftovers = numbers.filter((number) => number < start).map(segmentName)
+  return { storeId: storeId!, segments, leftovers }
+}
+
+/**
+ * Returns the number of the segment at which the log begins. The newest segment names it that has a
+ * whole first block: this may be the end of a checkpoint. Crashes may have left some without.
+ */
+const startOf = (disk: Disk, numbers: ReadonlyArray<number>): number => {
+  const file = new Window(disk)
+  for (const number of numbers.toReversed()) {
+    const name = segmentName(number)
+    const [header] = headerOf(disk, name)
+    if (header === undefined) continue
+    if (number === 1) return header.start
+    const seed = blockSeed(header.storeId)
+    const first = blockHeaderAt(file.at(name, SEGMENT_HEADER_BYTES), 0, seed)
+    if (first === undefined) continue
+    const block = file.at(name, SEGMENT_HEADER_BYTES, first.end)
+    if (blockWhole(block, 0, first, seed)) return header.start
+  }
+  return numbers[0]!
+}
+
+/** Also returns the bytes, and one more if there is one. */
+const headerOf = (
+  disk: Disk,
+  name: string
+): readonly [header: SegmentHeader | undefined, bytes: Uint8Array] => {
+  const into = new Uint8Array(SEGMENT_HEADER_BYTES + 1)
+  const bytes = into.subarray(
+    0,
+    onDisk(disk, name, 0, () => disk.readInto(name, 0, into))
+  )
+  const header = decodeSegmentHeader(bytes)
+  if (typeof header === "number") throw new Refused(newer(`${disk.where}/${name}`, header))
+  return [header, bytes]
+}
+
+const unreadable = (disk: Disk, name: string): Refused =>
+  damaged(disk, name, 0, "its header does not read")
+
+/** @param startMax the last segment with which the log may begin as the header says */
+const headerMismatch = (
+  header: SegmentHeader,
+  number: number,
+  startMax: number,
+  storeId: Uint8Array | undefined
+): string | undefined => {
+  if (header.number !== number) return `this is segment ${header.number} under another name`
+  if (storeId !== undefined && header.storeId.some((byte, at) => byte !== storeId[at])) {
+    return "this segment belongs to another store"
+  }
+  if (header.start > startMax) {
+    return `it says that the log begins with segment ${header.start}, not with ${startMax}`
+  }
+  return undefined
+}
+
+/** Bytes of a file that are read at once, unless a block has more. */
+const WINDOW_BYTES = 1_048_576
+/** Tests open thousands of short logs. To clear a whole window for each took them a minute. */
+const FIRST_BYTES = 4_096
+
+/** Reads files piece by piece into the same memory, so that a long log takes no more of it. */
+class Window {
+  private readonly disk: Disk
+  private memory = new Uint8Array(FIRST_BYTES)
+  private name = ""
+  private from = 0
+  private length = 0
+
+  constructor(disk: Disk) {
+    this.disk = disk
+  }
+
+  /**
+   * Returns the bytes of a file from `at` on: `least` or more, unless it ends before. The next call
+   * may write over them.
+   */
+  at(name: string, at: number, least = BLOCK_HEADER_BYTES + 1): Uint8Array {
+    const isHere = name === this.name && at >= this.from && at + least <= this.from + this.length
+    if (!isHere) {
+      const wanted = Math.max(least, this.length < FIRST_BYTES ? 0 : WINDOW_BYTES)
+      if (wanted > this.memory.length) this.memory = new Uint8Array(wanted)
+      this.length = onDisk(this.disk, name, at, () => this.disk.readInto(name, at, this.memory))
+      this.name = name
+      this.from = at
+    }
+    return this.memory.subarray(at - this.from, this.length)
+  }
+}
+
+/**
+ * Checks every byte of a store, and hands over its records on the way: first those of the
+ * checkpoint, then the others, in order. Yields how much is done, up to 1.
+ * @param each may not keep the bytes: later ones take their place
+ */
+export function* readStore(
+  disk: Disk,
+  store: Store,
+  each: (record: Uint8Array) => void
+): Generator<number, Scan | StoreInvalid> {
+  try {
+    return yield* new StoreReader(disk, store, each).read()
+  } catch (thrown) {
+    return whyOf(thrown)
+  }
+}
+
+/** The whole blocks of a segment. */
+interface Blocks {
+  readonly count: number
+  /** Size of the first one. */
+  readonly firstBytes: number
+  /** Size of those that have parts of a large checkpoint. */
+  readonly partBytes: number
+  /** Offset at which the last one ends. */
+  readonly end: number
+  /** Size of the file. */
+  readonly size: number
+}
+
+class StoreReader {
+  private readonly disk: Disk
+  private readonly segments: ReadonlyArray<Segment>
+  private readonly each: (record: Uint8Array) => void
+  private readonly seed: number
+  private readonly file: Window
+  /** Sequence number of the last part of the checkpoint that was handed over. */
+  private lastPart = 0
+  private done = 0
+
+  constructor(disk: Disk, { storeId, segments }: Store, each: (record: Uint8Array) => void) {
+    this.disk = disk
+    this.segments = segments
+    this.each = each
+    this.seed = blockSeed(storeId)
+    this.file = new Window(disk)
+  }
+
+  *read(): Generator<number, Scan> {
+    const { disk, segments, seed } = this
+    const { number: start, header: first } = segments[0]!
+    const parts = yield* this.readParts()
+    let blocks = first!.sequence - 1
+    let checkpointBytes = parts.reduce((sum, { partBytes }) => sum + partBytes, 0)
+    let [newBytes, lastSize] = [0, 0]
+    const ends = new Map<number, number>()
+    for (const [i, { name, number, header }] of segments.entries()) {
+      if (header === undefined) {
+        const bytes = onDisk(disk, name, 0, () => disk.read(name))
+        if (blockBehind(bytes, 0, seed, blocks) >= 0) throw unreadable(disk, name)
+        ends.set(number, 0)
+        lastSize = bytes.length
+        break
+      }
+      const { sequence } = header
+      if (sequence !== blocks + 1) {
+        const before = `the segment before ends with block ${blocks}`
+        throw damaged(disk, name, 0, `it begins with block ${sequence}, ${before}`)
+      }
+      const part = parts[i]!
+      // A large state fills whole segments, and nothing else is in them.
+      const isRead = i < parts.length - 1 && part.partBytes === part.end - SEGMENT_HEADER_BYTES
+      const read = isRead ? part : yield* this.readBlocks(i, false)
+      blocks += read.count
+      // The last segment ends a checkpoint that is torn. The segments before it still count.
+      const end = header.start > start ? 0 : read.end
+      ends.set(number, end)
+      newBytes += end - read.partBytes
+      lastSize = read.size
+      if (i > 0 || start === 1) continue
+      if (read.count === 0)
+        throw damaged(disk, name, SEGMENT_HEADER_BYTES, "its checkpoint does not read")
+      if (parts.length > 0) continue
+      checkpointBytes = read.firstBytes
+      newBytes -= read.firstBytes
+    }
+    return { ends, lastSize, blocks, checkpointBytes, newBytes }
+  }
+
+  /** Hands over a checkpoint that stands in several segments, between other records. */
+  private *readParts(): Generator<number, ReadonlyArray<Blocks>> {
+    const { segments } = this
+    const start = segments[0]!.number
+    const last = start === 1 ? 0 : segments.findIndex(({ header }) => header?.start === start)
+    const parts: Array<Blocks> = []
+    for (let i = 0; last > 0 && i <= last; i++)
+      parts.push(yield* this.readBlocks(i, true, i < last ? undefined : 1))
+    return parts
+  }
+
+  /**
+   * Checks the blocks of a segment, and hands over their records: only parts of the checkpoint, or
+   * only the others. The first pass verifies every block, because a corrupt flag could otherwise
+   * hide a part of the checkpoint. The second pass skips the parts.
+   */
+  private *readBlocks(i: number, ofParts: boolean, most = Infinity): Generator<number, Blocks> {
+    const { disk, file, seed, segments } = this
+    const { name, header: segment } = segments[i]!
+    const last = i === segments.length - 1
+    let [count, firstBytes, partBytes, at] = [0, 0, 0, SEGMENT_HEADER_BYTES]
+    while (count < most) {
+      const beginning = file.at(name, at)
+      if (beginning.length === 0) break
+      const sequence = segment!.sequence + count
+      const header = blockHeaderAt(beginning, 0, seed)
+      if (header !== undefined && header.sequence !== sequence) {
+        const what = `block ${header.sequence} stands where block ${sequence} should`
+        throw damaged(disk, name, at, what)
+      }
+      const isPart = isOfCheckpoint(beginning, 0)
+      const isLeft = !ofParts && isPart && sequence <= this.lastPart
+      const block = header === undefined || isLeft ? beginning : file.at(name, at, header.end)
+      if (header !== undefined && (isLeft || blockWhole(block, 0, header, seed))) {
+        count += 1
+        if (count === 1) firstBytes = header.end
+        if (isPart) partBytes += header.end
+        if (isPart === ofParts) blockRecords(block, 0, header.end, this.each)
+        if (ofParts && isPart) this.lastPart = sequence
+        at += header.end
+        this.done = Math.max(this.done, i / segments.length)
+        yield this.done
+        continue
+      }
+      if (!last) throw damaged(disk, name, at, `block ${sequence} does not read`)
+      // One write runs at a time. So a block with another one behind it was durable once.
+      const bytes = onDisk(disk, name, at, () => disk.read(name))
+      const next = at + (header?.end ?? 0)
+      const behind =
+        header === undefined
+          ? blockBehind(bytes, at, seed, sequence - 1)
+          : next < bytes.length
+            ? next
+            : -1
+      if (behind < 0) return { count, firstBytes, partBytes, end: at, size: bytes.length }
+      const what = `block ${sequence} does not read, and more was written at byte ${behind}`
+      throw damaged(disk, name, at, what)
+    }
+    return { count, firstBytes, partBytes, end: at, size: at }
+  }
+}
+
+/**
+ * Looks behind the unreadable bytes at `from` for a block that proves that they were once durable.
+ * @param blocks the number of the last block before them
+ * @returns the offset of that block, or -1
+ */
+const blockBehind = (bytes: Uint8Array, from: number, seed: number, blocks: number): number => {
+  for (let at = from; ; at += BLOCK_HEADER_BYTES) {
+    at = blockHeaderNext(bytes, at, seed)
+    if (at < 0) return -1
+    const header = blockHeaderAt(bytes, at, seed)!
+    if (header.sequence > blocks + 1 || blockWhole(bytes, at, header, seed)) return at
+  }
+}

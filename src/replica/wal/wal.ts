@@ -1,0 +1,564 @@
+/**
+ * The log of one node. It makes opaque records durable in the order in which they are appended.
+ *
+ * Group commit: at most one write runs, and the next one takes all records that came meanwhile. A
+ * write is one block, all or nothing. See format.ts for the bytes, scan.ts for opening a log.
+ *
+ * A checkpoint has the whole state of a node, and may take many seconds. So it is encoded and
+ * written part by part, one in a turn, and the log goes on between them. Until the last part is
+ * durable, the log begins where it began before.
+ */
+import { assert } from "../../base/assert.ts"
+import { bytesIn } from "../../base/bytes.ts"
+import { mark } from "../../base/coverageMark.ts"
+import { errorText } from "../../base/errorMessage.ts"
+import type { Limits } from "../../base/limits.ts"
+import type { Disk, DiskFailure } from "../../base/ports.ts"
+import { lastOf } from "../../base/runToEnd.ts"
+import { STORE_ID_BYTES } from "../../wire/channelHello.ts"
+import {
+  BLOCK_HEADER_BYTES,
+  blockSeed,
+  encodeBlock,
+  encodeSegmentHeader,
+  SEGMENT_HEADER_BYTES,
+  type SplitRecord,
+  segmentName,
+  splitRecord
+} from "./format.ts"
+import {
+  diskRefused,
+  findStore,
+  foreignFile,
+  readStore,
+  type Scan,
+  type Store,
+  type StoreInvalid,
+  storeForeign,
+  storeMissing,
+  storeUnfinished
+} from "./scan.ts"
+
+export { type StoreInvalid, storeAbsent, storeMissing } from "./scan.ts"
+
+export interface LogOptions {
+  readonly disk: Disk
+  readonly limits: Pick<Limits, "logBytesMax" | "logSegmentBytes">
+  /** Creates a missing store. Only for a member that has never run. */
+  readonly init: boolean
+  /** 16 random bytes: the id of a new store. */
+  readonly storeId: Uint8Array
+  /**
+   * The node that writes the log, e.g. `node 3 of group "reg"`: at most 96 characters of ASCII. The
+   * store of another owner is refused, so that no node sends the messages of another.
+   */
+  readonly owner: string
+  /** Called when a write begins. The returned function is called once that is durable. */
+  readonly watch?: (() => () => void) | undefined
+}
+
+/** Parts of a state, which are encoded when their turn comes. */
+class Parts {
+  private readonly all: Iterator<Uint8Array>
+  private next: IteratorResult<Uint8Array> | undefined
+
+  constructor(all: Iterable<Uint8Array>) {
+    this.all = all[Symbol.iterator]()
+  }
+  /** There is at least one. @throws what the encoder throws */
+  take(): { readonly part: Uint8Array; readonly isLast: boolean } {
+    const { value: part } = this.next ?? this.all.next()
+    this.next = this.all.next()
+    return { part, isLast: this.next.done === true }
+  }
+}
+
+/** The checkpoint under way. */
+interface Checkpoint {
+  readonly parts: Parts
+  /** Number of queued records that come before it. */
+  before: number
+  /** Number of the segment with its first part; 0: none is written. */
+  start: number
+  bytes: number
+}
+
+export interface LogListener {
+  /**
+   * {@link LogCore.durable} has grown, or a part of a state is durable. Call {@link LogCore.flush}
+   * for the next one, when other work had its turn.
+   */
+  readonly durable: () => void
+  /** A write or its sync failed. Called once, because nothing becomes durable any more. */
+  readonly failed: (failure: DiskFailure) => void
+}
+
+/**
+ * Most bytes of a checkpoint in one write, unless one part has more. It keeps pace with the records
+ * that come meanwhile.
+ */
+const PACE_BYTES_MAX = 2 ** 20
+
+export class LogCore {
+  readonly storeId: Uint8Array
+  /** `open` has created the store. */
+  readonly made: boolean
+
+  private readonly disk: Disk
+  private readonly limits: LogOptions["limits"]
+  private readonly owner: string
+  private readonly watch: LogOptions["watch"]
+  private readonly seed: number
+  /** What `open` found, until it is replayed. */
+  private found: Store | undefined
+  private cut: string | undefined
+  /** Segments to delete, because a newer checkpoint is durable; the oldest first. */
+  private readonly old: Array<{ readonly name: string; readonly bytes: number }> = []
+  private listener: LogListener | undefined
+  private failed: DiskFailure | undefined
+
+  /** Number of the newest segment, and its size when the write under way has ended. */
+  private segment = 1
+  private segmentBytes = 0
+  /** Number of the segment at which the log begins. */
+  private start = 1
+  /** Durable bytes of each segment by number, oldest first. */
+  private readonly sizes = new Map<number, number>()
+  /** Sequence number of the next block. */
+  private block = 1
+  private waiting: Array<SplitRecord | Parts> = []
+  /** Bytes of the newest checkpoint. */
+  private checkpointBytes = 0
+  /** Bytes appended since that checkpoint. */
+  private newBytes = 0
+  private underWay: Checkpoint | undefined
+  /** Size of the last write of records; 0: a part of the checkpoint came after it. */
+  private recordBytes = 0
+  /** A checkpoint is due, however little the log has grown. */
+  private checkpointWanted = false
+  /** The newest segment that is known to be corrupt; 0 if there is none. */
+  private corruptSegment = 0
+  private deleting = false
+  /** A write is under way. */
+  private writing = false
+  private lastAppended = 0
+  private lastDurable = 0
+  /** Somebody waits for the records up to here. */
+  private wantedTo = 0
+  private allBytes = 0
+
+  private constructor(options: LogOptions, store: Store, made: boolean) {
+    this.storeId = store.storeId
+    this.made = made
+    this.disk = options.disk
+    this.limits = options.limits
+    this.owner = options.owner
+    this.watch = options.watch
+    this.seed = blockSeed(store.storeId)
+    this.found = store
+  }
+
+  /**
+   * Opens the store in the folder of `disk`, or makes it. {@link replay} reads and checks what is
+   * in it, and comes before the first append.
+   */
+  static open(options: LogOptions): LogCore | StoreInvalid {
+    const { disk, init, owner } = options
+    assert(options.storeId.length === STORE_ID_BYTES, "a storeId has 16 bytes")
+    const store = findStore(disk, owner)
+    if (store !== "missing" && store !== "unfinished")
+      return "what" in store ? store : new LogCore(options, store, false)
+    if (!init) return (store === "missing" ? storeMissing : storeUnfinished)(disk.where)
+    if (store === "unfinished") mark("log: making a store was interrupted")
+    const made = make(options)
+    if ("what" in made) return made
+    const log = new LogCore(options, made, true)
+    const end = SEGMENT_HEADER_BYTES
+    const ends = new Map([[1, end]])
+    log.goOn(made, { ends, lastSize: end, blocks: 0, checkpointBytes: 0, newBytes: end })
+    return log
+  }
+
+  /**
+   * Hands every record to `each`, which may not keep the bytes: first those of the checkpoint, then
+   * the others, in order. Checks every byte meanwhile, and then cuts off a torn write. Every record
+   * is durable before `each` receives it, even if a killed process did not sync it.
+   * @returns why the store is refused: it is damaged, and stays as it is. Then the records mean
+   * nothing
+   */
+  replay(each: (record: Uint8Array) => void): StoreInvalid | undefined {
+    return lastOf(this.replaying(each))
+  }
+  /** The same in steps. Yields how much of the reading is done, up to 1. */
+  *replaying(each: (record: Uint8Array) => void): Generator<number, StoreInvalid | undefined> {
+    const { disk, found } = this
+    assert(this.lastAppended === 0, "replay comes before append")
+    // A new store has no records.
+    if (found === undefined) return undefined
+    // Only one write is in flight at a time, so only the last segment can contain unsynced bytes.
+    const { name, number } = found.segments.at(-1)!
+    try {
+      disk.sync(name)
+    } catch (thrown) {
+      return diskRefused(`${disk.where}/${name}`, thrown)
+    }
+    const scan = yield* readStore(disk, found, each)
+    if ("what" in scan) return scan
+    const end = scan.ends.get(number)!
+    if (end < scan.lastSize) {
+      try {
+        disk.truncate(name, end)
+      } catch (thrown) {
+        return diskRefused(`${disk.where}/${name}`, thrown)
+      }
+      mark(end === 0 ? "log: torn segment header" : "log: torn write")
+      this.cut =
+        `log tail truncated: ${disk.where}/${name}: cut ${scan.lastSize - end} bytes at byte ` +
+        `${end}, which a crash left incomplete or the disk corrupted; unless the node crashed, ` +
+        "check the disk"
+    }
+    this.goOn(found, scan)
+    return undefined
+  }
+
+  /** Writes behind what was read. */
+  private goOn({ segments, leftovers }: Store, scan: Scan): void {
+    this.found = undefined
+    this.start = segments[0]!.number
+    this.segment = segments.at(-1)!.number
+    this.block = scan.blocks + 1
+    for (const [number, end] of scan.ends) {
+      this.sizes.set(number, end)
+      this.segmentBytes = end
+      this.allBytes += end
+    }
+    this.checkpointBytes = scan.checkpointBytes
+    this.newBytes = scan.newBytes
+    if (leftovers.length > 0) mark("log: leftovers")
+    for (const name of leftovers) this.old.push({ name, bytes: 0 })
+    this.deleteOld()
+  }
+
+  /** The warning for the operator if {@link replay} has truncated an invalid last write. */
+  get repaired(): string | undefined {
+    return this.cut
+  }
+
+  /** Call it at most once. */
+  listen(listener: LogListener): void {
+    assert(this.listener === undefined, "a log has one listener")
+    this.listener = listener
+  }
+
+  /** Calls {@link queue}, then {@link flush}. */
+  append(record: Uint8Array): number {
+    const sequence = this.queue(record)
+    this.flush()
+    return sequence
+  }
+
+  /**
+   * Starts the next write, unless one runs: that one starts the next, if it is of records. Call it
+   * at the end of each turn.
+   */
+  flush(): void {
+    if (this.writing || this.failed !== undefined) return
+    if (this.isPartDue) this.writePart(this.underWay!)
+    else if (this.isWriteDue) this.write()
+  }
+
+  private get isWriteDue(): boolean {
+    return this.waiting.length > 0 && this.wantedTo > this.lastDurable
+  }
+
+  /** Somebody waits for the records up to this number, by default for all. */
+  want(sequence = this.lastAppended): void {
+    if (sequence > this.wantedTo) this.wantedTo = sequence
+  }
+
+  /**
+   * Queues `record`, which must not change any more. After a failure it is only counted.
+   * @param canWait it is written together with the next record that cannot, or once {@link want}
+   * is called: that saves a write
+   * @returns its sequence number, from 1 on since `open`. It is durable when {@link durable} has
+   * reached this number.
+   */
+  queue(record: Uint8Array, canWait = false): number {
+    assert(this.found === undefined, "replay comes before append")
+    this.lastAppended += 1
+    if (!canWait) this.want()
+    if (this.failed !== undefined) return this.lastAppended
+    const split = splitRecord(record)
+    this.allBytes += split.bytes
+    this.newBytes += split.bytes
+    this.waiting.push(split)
+    return this.lastAppended
+  }
+
+  /**
+   * Queues a record in parts, which a restart replays as so many records if the last one is
+   * durable, and maybe without the last ones otherwise. Later records wait for it.
+   * @returns the sequence number of all of them together
+   */
+  queueParts(parts: Iterable<Uint8Array>): number {
+    this.lastAppended += 1
+    this.want()
+    if (this.failed === undefined) this.waiting.push(new Parts(parts))
+    return this.lastAppended
+  }
+
+  /**
+   * Begins a checkpoint, whose parts take the place of all records so far. Once all are durable,
+   * the segments before them are deleted.
+   */
+  checkpoint(parts: Iterable<Uint8Array>): void {
+    assert(this.underWay === undefined, "one checkpoint is under way at a time")
+    this.checkpointWanted = false
+    this.newBytes = 0
+    // They come before it.
+    this.want()
+    this.underWay = { parts: new Parts(parts), before: this.waiting.length, start: 0, bytes: 0 }
+  }
+
+  /** Makes a checkpoint due if the log has none. Returns true once it begins with one. */
+  wantCheckpoint(): boolean {
+    const isMissing = this.checkpointBytes === 0
+    this.checkpointWanted = isMissing && this.underWay === undefined
+    return !isMissing
+  }
+
+  /** Makes checkpoints due until the log no longer depends on a corrupt segment. */
+  replaceSegment(segment: number): void {
+    this.corruptSegment = Math.max(this.corruptSegment, segment)
+  }
+
+  /** The durable size in bytes of each segment that a restart would read, by segment number. */
+  get segmentSizes(): ReadonlyMap<number, number> {
+    return this.sizes
+  }
+
+  /**
+   * The log has grown by a segment, and by half the size of the last checkpoint, since that
+   * checkpoint. A start needs about as long to run these commands again as to read the checkpoint.
+   * One is also due before the log is full, however large the last was: nothing else makes room.
+   */
+  get checkpointDue(): boolean {
+    const { logSegmentBytes, logBytesMax } = this.limits
+    const enough = Math.min(Math.max(logSegmentBytes, this.checkpointBytes / 2), logBytesMax / 2)
+    const busy = this.checkpointing || this.old.length > 0
+    const isCorrupt = this.corruptSegment >= this.start
+    const isDue = this.checkpointWanted || isCorrupt || this.newBytes >= enough
+    return !busy && this.failed === undefined && isDue
+  }
+  /** A checkpoint is queued or being written. */
+  get checkpointing(): boolean {
+    return this.underWay !== undefined
+  }
+
+  /** Sequence number of the newest record since `open`; 0 before the first. */
+  get appended(): number {
+    return this.lastAppended
+  }
+  /** Sequence number up to which all records are durable. */
+  get durable(): number {
+    return this.lastDurable
+  }
+  /** Size of the log on disk, with the records that wait to be written. */
+  get bytes(): number {
+    return this.allBytes
+  }
+  /** Size of the last checkpoint: about that of the applications' states. */
+  get stateBytes(): number {
+    return this.checkpointBytes
+  }
+  /**
+   * The disk is too slow for the next checkpoint: `logBytesMax` bytes came since the last one. The
+   * log still takes records, but the node takes no new calls.
+   */
+  get full(): boolean {
+    return this.newBytes >= this.limits.logBytesMax
+  }
+  /** Why the log has stopped, if it has. */
+  get failure(): DiskFailure | undefined {
+    return this.failed
+  }
+
+  /**
+   * The first part of a checkpoint is written between the records that it covers and the others.
+   * Then the others and the checkpoint take turns.
+   */
+  private get isPartDue(): boolean {
+    if (this.underWay === undefined || this.underWay.before > 0) return false
+    return this.underWay.start === 0 || this.recordBytes > 0 || this.waiting.length === 0
+  }
+
+  /** Writes the next records, or a part of one. */
+  private write(): void {
+    const [first] = this.waiting
+    if (first instanceof Parts) {
+      const next = this.takePart(first)
+      if (next === undefined) return
+      this.allBytes += next.split.bytes
+      this.newBytes += next.split.bytes
+      if (next.isLast) this.took(1)
+      return this.appendBlock([next.split], next.isLast ? 1 : 0)
+    }
+    const records = this.take()
+    this.took(records.length)
+    this.recordBytes = records.reduce((sum, { bytes }) => sum + bytes, 0)
+    this.appendBlock(records, records.length)
+  }
+
+  /** Takes at least one record, and as many as fit a segment. */
+  private take(): ReadonlyArray<SplitRecord> {
+    const room = this.limits.logSegmentBytes - SEGMENT_HEADER_BYTES - BLOCK_HEADER_BYTES
+    const most = this.underWay?.before || this.waiting.length
+    const records: Array<SplitRecord> = []
+    let bytes = 0
+    for (const next of this.waiting) {
+      if (next instanceof Parts || records.length === most) break
+      bytes += next.bytes
+      if (records.length > 0 && bytes > room) break
+      records.push(next)
+    }
+    return records
+  }
+
+  private took(count: number): void {
+    if (count === this.waiting.length) this.waiting = []
+    else this.waiting.splice(0, count)
+    if (this.underWay !== undefined && this.underWay.before > 0) this.underWay.before -= count
+  }
+
+  private takePart(
+    parts: Parts
+  ): { readonly split: SplitRecord; readonly isLast: boolean } | undefined {
+    try {
+      const { part, isLast } = parts.take()
+      return { split: splitRecord(part), isLast }
+    } catch (thrown) {
+      this.fail(`a state cannot be logged: ${errorText(thrown)}`)
+      return undefined
+    }
+  }
+
+  /** Writes as much of the checkpoint as the last records had, so that it ends before they do. */
+  private writePart(checkpoint: Checkpoint): void {
+    const isFirst = checkpoint.start === 0
+    const parts: Array<SplitRecord> = []
+    let [bytes, isLast] = [0, false]
+    while (!isLast && (bytes === 0 || bytes < Math.min(this.recordBytes, PACE_BYTES_MAX))) {
+      const next = this.takePart(checkpoint.parts)
+      if (next === undefined) return
+      parts.push(next.split)
+      bytes += next.split.bytes
+      isLast = next.isLast
+    }
+    this.recordBytes = 0
+    this.allBytes += bytes
+    checkpoint.bytes += bytes
+    if (isFirst || isLast) this.beginSegment()
+    if (isFirst) checkpoint.start = this.segment
+    else if (isLast) mark("log: a checkpoint in many parts")
+    if (isLast) this.start = checkpoint.start
+    this.appendBlock(parts, 0, { ofCheckpoint: !(isFirst && isLast), isLast })
+  }
+
+  private beginSegment(): void {
+    // A segment with a torn header has 0 bytes here. It is written anew, as none may follow it.
+    if (this.segmentBytes > 0) this.segment += 1
+    this.segmentBytes = 0
+  }
+
+  /** @param count the records that are durable with this block */
+  private appendBlock(
+    records: ReadonlyArray<SplitRecord>,
+    count: number,
+    { ofCheckpoint = false, isLast = false } = {}
+  ): void {
+    const chunks = [...encodeBlock(records, this.block, this.seed, ofCheckpoint)]
+    const length = bytesIn(chunks)
+    const roomless = this.segmentBytes + length > this.limits.logSegmentBytes
+    if (roomless && this.segmentBytes > SEGMENT_HEADER_BYTES) this.beginSegment()
+    if (this.segmentBytes === 0) {
+      const { storeId, owner, segment: number, start, block: sequence } = this
+      chunks.unshift(encodeSegmentHeader({ storeId, owner, number, start, sequence }))
+    }
+    const bytes = bytesIn(chunks)
+    for (const record of records) this.allBytes -= record.bytes
+    this.allBytes += bytes
+    this.segmentBytes += bytes
+    this.block += 1
+    this.writing = true
+    const name = segmentName(this.segment)
+    const ended = this.watch?.()
+    this.disk.append(name, chunks, (failure) => {
+      ended?.()
+      this.written(failure, count, isLast)
+    })
+  }
+
+  private written(failure: DiskFailure | undefined, count: number, isCheckpoint: boolean): void {
+    assert(this.writing, "a write ends once")
+    if (failure !== undefined) return this.fail(failure)
+    this.lastDurable += count
+    this.sizes.set(this.segment, this.segmentBytes)
+    this.writing = false
+    if (isCheckpoint) this.dropOldSegments()
+    // Start the next write first, so that the disk and the listener work at the same time. A part
+    // of a state waits for the next turn, because somebody has to encode it.
+    const isNext = this.isWriteDue && !(this.waiting[0] instanceof Parts)
+    if (isNext && !this.isPartDue) this.write()
+    this.listener?.durable()
+  }
+
+  private fail(failure: DiskFailure): void {
+    if (this.failed !== undefined) return
+    // Do not try again: after a failed sync a second one may succeed although data is lost.
+    this.failed = failure
+    this.waiting = []
+    this.listener?.failed(failure)
+  }
+
+  /** A checkpoint is durable, so the segments before it can go. */
+  private dropOldSegments(): void {
+    this.checkpointBytes = this.underWay!.bytes
+    this.underWay = undefined
+    for (const [number, bytes] of this.sizes) {
+      if (number >= this.start) continue
+      this.sizes.delete(number)
+      this.old.push({ name: segmentName(number), bytes })
+    }
+    this.deleteOld()
+  }
+
+  /** Deletes one segment after the other. After a crash the next boot deletes the rest. */
+  private deleteOld(): void {
+    const next = this.old[0]
+    if (next === undefined || this.deleting) return
+    this.deleting = true
+    this.disk.remove(next.name, (failure) => {
+      this.deleting = false
+      if (failure !== undefined) return this.fail(failure)
+      this.old.shift()
+      this.allBytes -= next.bytes
+      this.deleteOld()
+    })
+  }
+}
+
+const make = (options: LogOptions): Store | StoreInvalid => {
+  const { disk, owner } = options
+  const foreign = foreignFile(disk)
+  if (typeof foreign === "string") return storeForeign(disk.where, foreign)
+  if (foreign !== undefined) return foreign
+  const storeId = options.storeId.slice()
+  const name = segmentName(1)
+  const header = { storeId, owner, number: 1, start: 1, sequence: 1 }
+  try {
+    disk.create(name, encodeSegmentHeader(header))
+  } catch (thrown) {
+    return diskRefused(`${disk.where}/${name}`, thrown)
+  }
+  return { storeId, segments: [{ name, number: 1, header }], leftovers: [] }
+}

@@ -1,0 +1,45 @@
+/** The links to a group, which its clients for all services of a program share. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type { CallPort } from "../../client/callTypes.ts"
+import { Group } from "../group/Group.ts"
+import { observers } from "../telemetry/attachObservers.ts"
+import { Carrier } from "../transport/Transport.ts"
+import { GroupClient } from "./groupClient.ts"
+
+export class ClientLinks extends Context.Service<
+  ClientLinks,
+  CallPort & {
+    /** Sizes of the client's tables, for tests. */
+    readonly size: () => Record<string, number>
+  }
+>()("quorate/ClientLinks") {
+  /**
+   * Dials every node of the group, again and again if a node is away. So a client may start before
+   * the nodes.
+   */
+  static readonly layer: Layer.Layer<ClientLinks, never, Group | Carrier> = Layer.effect(
+    ClientLinks,
+    Effect.gen(function* () {
+      const group = yield* Group
+      const carrier = yield* Carrier
+      const on = yield* observers
+      const client = yield* Effect.acquireRelease(
+        Effect.sync(() => new GroupClient({ group, carrier, observers: on })),
+        (it) => Effect.sync(() => it.close())
+      )
+      if (group.watch !== undefined) {
+        yield* Effect.forkScoped(group.watch((changed) => client.follow(changed)))
+      }
+      return ClientLinks.of({
+        get system() {
+          return client.system
+        },
+        nodes: () => client.nodes(),
+        start: (spec) => client.start(spec),
+        size: () => client.size()
+      })
+    })
+  )
+}

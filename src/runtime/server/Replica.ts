@@ -1,0 +1,199 @@
+/** A node of a group as a layer. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import { LIMITS } from "../../base/limits.ts"
+import { ReplicaFailed } from "../group/errors.ts"
+import { Group } from "../group/Group.ts"
+import { learnerProblem, viewedAt } from "../group/learnerViews.ts"
+import { linksNotice } from "../group/linkPolicy.ts"
+import type { Protocol } from "../Service.ts"
+import { observers, preciseMs } from "../telemetry/attachObservers.ts"
+import { makePrint, type Print } from "../telemetry/operatorLog.ts"
+import { Carrier } from "../transport/Transport.ts"
+import { type NodeParts, type NodeRun, protocolFailed } from "./epochRuntime.ts"
+import { EpochStore } from "./epochStore.ts"
+import { Member } from "./Member.ts"
+import { ReplicaEpochs } from "./replicaEpochs.ts"
+import { makeSharedHost, SharedHost } from "./SharedHost.ts"
+import { memberProblem, type Role } from "./validateMember.ts"
+
+export { ReplicaFailed } from "../group/errors.ts"
+
+type RequirementsOf<P> = P extends Protocol<any, infer R> ? R : never
+type ServiceOf<P> = P extends Protocol<infer Self, any> ? Self : never
+/** What the handlers need beside the clients of the node's own services. */
+type Needs<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
+
+/**
+ * Runs the node that `Member` names, with these protocols, until the scope ends. Then the node
+ * refuses new calls, waits for its log, and closes its links, within two seconds. It prints a line
+ * once it listens, and fails with a line where it cannot start.
+ *
+ * Effects of handlers may call the services of `protocols`: the node is then a client of its own
+ * group, over the links that it has with the other members, and calls itself without a link.
+ */
+export const layer = <const P extends ReadonlyArray<Protocol<any, any>>>(
+  ...protocols: P
+): Layer.Layer<never, ReplicaFailed, Needs<P[number]> | Group | Member | Carrier> =>
+  Layer.effectDiscard(start(protocols)) as Layer.Layer<never, ReplicaFailed, any>
+
+const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any, any>>) {
+  const [given, member, carrier] = [yield* Group, yield* Member, yield* Carrier]
+  const group = viewedAt(given, member)
+  const context = yield* Effect.context<never>()
+  const print = makePrint(context, { group: group.name, node: member.id })
+  const role = { protocols, member, carrier }
+  yield* checkProtocols(role, group)
+  const unknown = learnerProblem(group, member.learner)
+  if (unknown !== undefined) {
+    return yield* new ReplicaFailed({ where: `node ${member.id}`, ...unknown })
+  }
+  const invalid = memberProblem(role, group)
+  if (invalid !== undefined) return yield* invalid
+  const store = yield* openStore(member, group)
+  const parts: NodeParts = {
+    ...role,
+    context,
+    observers: yield* observers,
+    limits: { ...LIMITS, ...member.limits },
+    sharedHost: yield* sharedHostOf(role, homeOf(group, store), print),
+    print
+  }
+  const epochs = new ReplicaEpochs(parts, group, store)
+  yield* Effect.addFinalizer(() => stop(parts, epochs))
+  yield* open(epochs, parts, group)
+  yield* epochs.start
+  // Before the line is printed: a program that waits for it may then operate the node.
+  member.operator?.(epochs)
+  for (const run of epochs.runs.values()) {
+    print("Info", startLine(run, parts), { reason: "listening" })
+  }
+  const notice = linksNotice(group, carrier.isSecure)
+  if (notice !== undefined) {
+    print("Info", `node ${member.id}: ${notice}`, { reason: "plaintext" })
+  }
+  const forgetful = protocols.find(({ spec }) => spec.stateful?.record !== undefined)
+  if (!group.durable && forgetful !== undefined) {
+    const what = `a restart loses what ${forgetful.spec.name} stores: the group is not durable`
+    const remedy = 'write "durable": true in the group file'
+    print("Warn", `node ${member.id}: ${what}; ${remedy}`, { reason: "not_durable" })
+  }
+})
+
+const openStore = (
+  member: Member["Service"],
+  group: Group["Service"]
+): Effect.Effect<EpochStore | undefined, ReplicaFailed> =>
+  Effect.suspend(() => {
+    if (member.disk === undefined || !group.durable) return Effect.undefined
+    const store = EpochStore.open(member.disk, group.name, (one) => viewedAt(one, member))
+    return "what" in store ? new ReplicaFailed(store) : Effect.succeed(store)
+  })
+
+/** The group with the node's address: the newest one, if the epoch of the file has ended. */
+const homeOf = (group: Group["Service"], store: EpochStore | undefined): Group["Service"] => {
+  const newest = store?.live.at(-1)?.group
+  return newest === undefined || group.epoch > store!.ended ? group : newest
+}
+
+/** Reads the logs. In between the process does other work: it answers probes, for example. */
+const open = (
+  epochs: ReplicaEpochs,
+  { observers: { metrics }, member }: NodeParts,
+  { name, addresses }: Group["Service"]
+): Effect.Effect<void, ReplicaFailed> => {
+  const steps = epochs.opening()
+  let read = 0
+  const isOpen = Effect.suspend(() => {
+    try {
+      for (const untilMs = preciseMs() + STEP_MS; preciseMs() < untilMs; ) {
+        const { done, value } = steps.next()
+        if (done === true) return Effect.succeed(true)
+        read = value
+      }
+      return Effect.succeed(false)
+    } catch (error) {
+      if (!(error instanceof ReplicaFailed)) throw error
+      return error
+    }
+  })
+  const begin = Effect.sync(() =>
+    metrics?.add(() => [], {
+      name: `node ${member.id} of group ${name}`,
+      isReady: () => false,
+      starting: () => `reads its log: ${Math.floor(100 * read)} %`,
+      config: { nodes: Object.fromEntries(addresses) }
+    })
+  )
+  const work = Effect.gen(function* () {
+    while (!(yield* isOpen)) yield* pause(0)
+  })
+  return Effect.acquireUseRelease(
+    begin,
+    () => work,
+    (end) => Effect.sync(() => end?.())
+  )
+}
+
+const STEP_MS = 50
+
+/** Compiles the protocols, and fails with the author's first mistake. */
+const checkProtocols = (
+  { protocols, member }: Role,
+  group: Group["Service"]
+): Effect.Effect<void, ReplicaFailed> =>
+  Effect.suspend(() => {
+    try {
+      for (const protocol of protocols) void protocol.spec
+      return Effect.void
+    } catch (error) {
+      return protocolFailed(error, `node ${member.id} of group "${group.name}"`)
+    }
+  })
+
+/** The host in the context, or a new one for this node alone. */
+const sharedHostOf = Effect.fnUntraced(function* (
+  { member, carrier }: Role,
+  group: Group["Service"],
+  print: Print
+) {
+  const shared = yield* Effect.serviceOption(SharedHost)
+  // A shared host stops with its own scope: it may have nodes of other groups.
+  if (Option.isSome(shared)) return { ...shared.value, refuse: () => {} }
+  const address = member.listen ?? group.addresses.get(member.id)!
+  const { signer } = member
+  return yield* makeSharedHost({ carrier, signer, address, name: `node ${member.id}`, print })
+})
+
+const startLine = ({ group, log, disk }: NodeRun, parts: NodeParts): string => {
+  const { id } = parts.member
+  const { address } = parts.sharedHost
+  const made = log?.made === true ? " (made)" : ""
+  const store = log === undefined ? "none" : `${disk?.where}${made}`
+  const name = group.epoch === 1 ? group.name : `${group.name}, epoch ${group.epoch}`
+  return `node ${id}: group ${name}, address ${address}, store ${store}`
+}
+
+const POLL_MS = 5
+
+/** Waits in real time, also where the context has a test clock. */
+const pause = (ms: number): Effect.Effect<void> =>
+  Effect.callback((resume) => {
+    const timer = setTimeout(() => resume(Effect.void), ms)
+    return Effect.sync(() => clearTimeout(timer))
+  })
+
+const stop = Effect.fnUntraced(function* ({ sharedHost }: NodeParts, epochs: ReplicaEpochs) {
+  sharedHost.refuse()
+  epochs.refuse()
+  const runs = [...epochs.runs.values()]
+  yield* Effect.all(runs.map((run) => run.stopHandlers))
+  const writing = () => runs.some((run) => run.writing)
+  for (let left = LIMITS.shutdownMs / 2; left > 0 && writing(); left -= POLL_MS) {
+    yield* pause(POLL_MS)
+  }
+  // One more turn sends the messages whose records have just become durable.
+  yield* pause(0)
+  epochs.stop()
+})

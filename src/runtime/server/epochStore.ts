@@ -1,0 +1,289 @@
+/**
+ * The stores of a node, one per epoch of its group. The first epoch's store is the data folder
+ * itself, each later one a folder in it. The file `epochs` lists the running and the ended epochs.
+ * It is replaced as a whole, and is durable before a store is made or deleted.
+ *
+ * The folder `set-aside` has the stores of epochs that others have ended without this node. It is
+ * built like a data folder, so `quorate recover` reads it.
+ */
+import { bytesEqual, bytesOfHex, hexOf } from "../../base/bytes.ts"
+import { errorText, isDataLoss, remedyOf } from "../../base/errorMessage.ts"
+import { LIMITS } from "../../base/limits.ts"
+import type { Disk, DiskFailure } from "../../base/ports.ts"
+import { encodeMetadataFile, readMetadataFile } from "../../replica/wal/metadataFile.ts"
+import type { StoreInvalid } from "../../replica/wal/wal.ts"
+import { type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
+
+/** The third argument of {@link readPlan}. */
+type View = Parameters<typeof readPlan>[2]
+type Done = (failure: DiskFailure | undefined) => void
+
+const FILE = "epochs"
+/** It lies in the data folder, which may be a disk of its own: a file cannot leave that. */
+export const SET_ASIDE = "set-aside"
+/**
+ * Number of ended epochs whose digests are kept. Whoever knows only one of them is told where the
+ * group is now.
+ */
+export const ENDED_MAX = 64
+
+interface Kept {
+  /** The highest number of an ended epoch; 0: none has ended. */
+  readonly ended: number
+  /** Group digests of ended epochs, newest last. */
+  readonly digests: ReadonlyArray<Uint8Array>
+  /** The hex keys of the members of ended epochs, newest last; at most `membersMax`. */
+  readonly formerKeys: ReadonlyArray<string>
+  /** The running epochs. */
+  readonly live: ReadonlyArray<GroupPlan>
+  /** Cancelled epochs. Their stores stay until an earlier epoch has ended. */
+  readonly cancelled: ReadonlyArray<GroupPlan>
+  readonly recovered?: WentOn | undefined
+}
+
+/** The name prefix of a directory that is being deleted. */
+const DISCARDED = "discarded-"
+
+const NO_EPOCHS: Kept = { ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] }
+
+/** {@link Kept} as it is stored, with digests in hex and each epoch as its group file. */
+interface EpochsFile {
+  readonly ended: number
+  readonly digests: ReadonlyArray<string>
+  readonly formerKeys: ReadonlyArray<string>
+  readonly live: ReadonlyArray<unknown>
+  readonly cancelled: ReadonlyArray<unknown>
+  readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
+}
+
+/** The group has lost members, and went on without them: see src/replica/recovery.ts. */
+export interface WentOn {
+  /** The last index that the group had run, as far as it knew. */
+  readonly index: number
+  /** Group digests of the epochs that it left. */
+  readonly digests: ReadonlyArray<Uint8Array>
+}
+
+export class EpochStore {
+  private readonly disk: Disk
+  private readonly group: string
+  private kept: Kept
+
+  private constructor(disk: Disk, group: string, kept: Kept) {
+    this.disk = disk
+    this.group = group
+    this.kept = kept
+  }
+
+  /** Reads the file, and deletes the stores of ended epochs that a crash has left behind. */
+  static open(disk: Disk, group: string, view?: View): EpochStore | StoreInvalid {
+    const where = `${disk.where}/${FILE}`
+    const file = readMetadataFile<EpochsFile>(disk, FILE)
+    if ("what" in file) return file
+    if (file.value === undefined) return new EpochStore(disk, group, NO_EPOCHS)
+    try {
+      const kept = keptOf(file.value, group, view)
+      if (kept === undefined) {
+        const what = `it does not say which epochs of group "${group}" this node is in`
+        return { where, what, remedy: "check that the data directory belongs to this group" }
+      }
+      const store = new EpochStore(disk, group, kept)
+      for (const number of store.leftovers()) store.remove(number, () => {})
+      for (const name of disk.list())
+        if (name.startsWith(DISCARDED)) disk.removeFolder!(name, () => {})
+      return store
+    } catch (thrown) {
+      const remedy = remedyOf(thrown, "check the disk")
+      return { where, what: errorText(thrown), remedy, dataLoss: isDataLoss(thrown) }
+    }
+  }
+
+  get ended(): number {
+    return this.kept.ended
+  }
+  get digests(): ReadonlyArray<Uint8Array> {
+    return this.kept.digests
+  }
+  get live(): ReadonlyArray<GroupPlan> {
+    return this.kept.live
+  }
+  get cancelled(): ReadonlyArray<GroupPlan> {
+    return this.kept.cancelled
+  }
+  get recovered(): WentOn | undefined {
+    return this.kept.recovered
+  }
+  /** True where the disk has folders, which later epochs need. */
+  get keepsSeveral(): boolean {
+    return this.disk.folder !== undefined
+  }
+
+  /** Returns true if this key belonged to a member of an epoch that has ended. */
+  wasMember(key: Uint8Array): boolean {
+    return this.kept.formerKeys.includes(hexOf(key))
+  }
+
+  /** The disk of an epoch's store. @throws Error with a text for the operator */
+  diskOf(number: number): Disk {
+    return number === 1 ? this.disk : this.disk.folder!(folderOf(number))
+  }
+
+  /**
+   * Deletes any store that has the number of this epoch but does not belong to it. Call it before
+   * opening an epoch at runtime. Such a store is unused, because its epoch never began here.
+   * @throws Error, as `diskOf`
+   */
+  discardRival(plan: GroupPlan, done: Done): void {
+    const { live, cancelled } = this.kept
+    const listed = [...live, ...cancelled].find(({ number }) => number === plan.number)
+    if (listed !== undefined && bytesEqual(listed.group.digest, plan.group.digest)) return
+    if (listed !== undefined) this.write({ ...this.kept, ...this.without(plan) })
+    const name = folderOf(plan.number)
+    if (!this.disk.list().includes(name)) return
+    // Deletion is asynchronous, so the store first moves out of the way.
+    const discarded = DISCARDED + name
+    this.disk.folder!(discarded)
+    this.disk.moveInto!(discarded, [name])
+    this.disk.removeFolder!(discarded, done)
+  }
+
+  /** Lists an epoch as running, before its node sends anything. @throws Error, as `diskOf` */
+  add(plan: GroupPlan): void {
+    const { live, cancelled } = this.without(plan)
+    this.write({
+      ...this.kept,
+      cancelled,
+      live: [...live, plan].sort((a, b) => a.number - b.number)
+    })
+  }
+
+  /** Lists an epoch as cancelled, and keeps its store. @throws Error, as `diskOf` */
+  cancel(plan: GroupPlan): void {
+    const { live, cancelled } = this.without(plan)
+    this.write({ ...this.kept, live, cancelled: [...cancelled, plan] })
+  }
+
+  /**
+   * Lists an epoch as ended, then deletes its store. `done` is called for each file of the first
+   * epoch, and once for a later one. @throws Error, as `diskOf`
+   */
+  end(plan: GroupPlan, done: Done): void {
+    const { ended, digests, formerKeys, live } = this.kept
+    const keys = new Set([...plan.group.keys.values()].map(hexOf))
+    const older = formerKeys.filter((key) => !keys.has(key))
+    // A cancelled epoch can end before an earlier one.
+    const isFirst = live.every(({ number }) => number >= plan.number)
+    this.write({
+      ...this.without(plan),
+      ended: isFirst ? Math.max(ended, plan.number) : ended,
+      digests: [...digests, plan.group.digest].slice(-ENDED_MAX),
+      formerKeys: [...older, ...keys].slice(-LIMITS.membersMax)
+    })
+    this.remove(plan.number, done)
+  }
+
+  /**
+   * Lists an epoch as ended, then moves its store into the folder {@link SET_ASIDE}.
+   * @returns the path of that folder. @throws Error, as `diskOf`
+   */
+  setAside(plan: GroupPlan, done: Done): string {
+    const aside = this.disk.folder!(SET_ASIDE)
+    // The list there tells after a crash that the store is to be moved, and not deleted.
+    openedAside(aside, plan.group.name).add(plan)
+    this.end(plan, done)
+    return aside.where
+  }
+
+  /** Notes that the group goes on after this index without the epochs that have ended here. */
+  goesOnAfter(index: number): void {
+    this.write({ ...this.kept, recovered: { index, digests: this.kept.digests } })
+  }
+
+  private without({ number }: GroupPlan): Pick<Kept, "live" | "cancelled"> {
+    const { live, cancelled } = this.kept
+    const others = (plans: ReadonlyArray<GroupPlan>) => plans.filter((it) => it.number !== number)
+    return { live: others(live), cancelled: others(cancelled) }
+  }
+
+  private write(kept: Kept): void {
+    const { ended, digests, formerKeys, live, cancelled, recovered } = kept
+    const file: EpochsFile = {
+      ended,
+      digests: digests.map(hexOf),
+      formerKeys,
+      live: live.map(fileOf),
+      cancelled: cancelled.map(fileOf),
+      ...(recovered && {
+        recovered: { index: recovered.index, digests: recovered.digests.map(hexOf) }
+      })
+    }
+    this.disk.create(FILE, encodeMetadataFile(file))
+    this.kept = kept
+  }
+
+  /** Numbers of ended epochs whose stores still exist. */
+  private leftovers(): ReadonlyArray<number> {
+    const lives = new Set(this.kept.live.map(({ number }) => number))
+    const numbers = this.disk.list().map((name) => {
+      if (name.startsWith("log-")) return 1
+      return Number(/^epoch-(\d+)$/.exec(name)?.[1] ?? 0)
+    })
+    const gone = numbers.filter((it) => it > 0 && it <= this.kept.ended && !lives.has(it))
+    return [...new Set(gone)]
+  }
+
+  private remove(number: number, done: Done): void {
+    // A node has no store of an epoch without it.
+    if (number > 1 && !this.disk.list().includes(folderOf(number))) return
+    if (this.isSetAside(number)) return this.move(number, done)
+    if (number > 1) return this.disk.removeFolder!(folderOf(number), done)
+    const files = this.disk.list().filter((name) => name.startsWith("log-"))
+    for (const name of files) this.disk.remove(name, done)
+  }
+
+  private isSetAside(number: number): boolean {
+    if (!this.disk.list().includes(SET_ASIDE)) return false
+    const { live } = openedAside(this.disk.folder!(SET_ASIDE), this.group)
+    return live.some((plan) => plan.number === number)
+  }
+
+  private move(number: number, done: Done): void {
+    const isOfEpoch = (name: string): boolean =>
+      number === 1 ? name.startsWith("log-") : name === folderOf(number)
+    try {
+      this.disk.moveInto!(SET_ASIDE, this.disk.list().filter(isOfEpoch))
+      done(undefined)
+    } catch (thrown) {
+      done(`${this.disk.where}/${SET_ASIDE}: ${errorText(thrown)}`)
+    }
+  }
+}
+
+/** @throws Error with a text for the operator */
+const openedAside = (disk: Disk, group: string): EpochStore => {
+  const store = EpochStore.open(disk, group)
+  if (store instanceof EpochStore) return store
+  throw Object.assign(new Error(`${store.where}: ${store.what}`), store)
+}
+
+const fileOf = ({ group }: GroupPlan): unknown =>
+  JSON.parse(new TextDecoder().decode(planOf(group).description))
+const folderOf = (number: number): string => `epoch-${number}`
+
+/** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
+const keptOf = (file: EpochsFile, group: string, view?: View): Kept | undefined => {
+  const plan = (config: unknown) =>
+    readPlan(new TextEncoder().encode(JSON.stringify(config)), group, view)
+  const [live, cancelled] = [file.live.map(plan), file.cancelled.map(plan)]
+  if (!isWhole(live) || !isWhole(cancelled)) return undefined
+  const digestsOf = (hexes: ReadonlyArray<string>) => hexes.map((hex) => bytesOfHex(hex)!)
+  const recovered = file.recovered && {
+    index: file.recovered.index,
+    digests: digestsOf(file.recovered.digests)
+  }
+  const { ended, formerKeys } = file
+  return { ended, digests: digestsOf(file.digests), formerKeys, live, cancelled, recovered }
+}
+
+const isWhole = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>
+  !items.includes(undefined)

@@ -1,0 +1,63 @@
+/** Runs the Effects that entry handlers return, in the context of the node's layer. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import { errorText } from "../../base/errorMessage.ts"
+import { type EffectNews, type HandlerResult, RELEASED } from "../../server/types/protocol.ts"
+import { Failed } from "../protocol/HandlerError.ts"
+import { Release } from "../protocol/Sequential.ts"
+import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
+
+export class HandlerFibers {
+  private readonly context: Context.Context<never>
+  private readonly fibers = new Map<number, Fiber.Fiber<unknown, unknown>>()
+  private readonly streams = new OpenStreams()
+  private stopped = false
+
+  constructor(context: Context.Context<never>) {
+    const all = Context.add(context, HandlerStreams, this.streams)
+    // To add a service to a context of one map takes a tenth of the time.
+    this.context = Context.makeUnsafe(new Map(all.mapUnsafe))
+  }
+
+  /** Calls `tell` with the result, unless the Effect is interrupted. */
+  start(token: number, effect: unknown, tell: (news: EffectNews) => void): void {
+    if (this.stopped) return
+    const run = Effect.runForkWith(Context.add(this.context, Release, () => tell(RELEASED)))
+    const fiber = run(effect as Effect.Effect<HandlerResult, unknown>)
+    this.fibers.set(token, fiber)
+    fiber.addObserver((exit) => {
+      if (!this.fibers.delete(token)) return
+      tell(endOf(exit))
+    })
+    // The Effect's first steps ran within `run`, and may have stopped the node.
+    if (this.stopped) this.interrupt(token)
+  }
+
+  interrupt(token: number): void {
+    const fiber = this.fibers.get(token)
+    this.fibers.delete(token)
+    fiber?.interruptUnsafe()
+  }
+
+  /** Interrupts all Effects, and waits until they have ended. */
+  readonly stop: Effect.Effect<void> = Effect.suspend(() => {
+    this.stopped = true
+    const fibers = [...this.fibers.values()]
+    this.fibers.clear()
+    return Effect.andThen(Fiber.interruptAll(fibers), this.streams.stop)
+  })
+
+  get count(): number {
+    return this.fibers.size
+  }
+}
+
+const endOf = (exit: Exit.Exit<unknown, unknown>): EffectNews => {
+  if (Exit.isSuccess(exit)) return exit.value as HandlerResult
+  const error = Cause.squash(exit.cause)
+  if (error instanceof Failed) return { kind: "fail", code: error.code, detail: error.detail }
+  return { failure: errorText(error) }
+}

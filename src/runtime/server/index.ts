@@ -1,0 +1,11 @@
+/** The entry point `quorate/server`: the nodes of a group. */
+export type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
+export { GroupInvalid, ReplicaFailed, StoreInvalid } from "../group/errors.ts"
+export { Group, type GroupConfig } from "../group/Group.ts"
+export { Failed } from "../protocol/HandlerError.ts"
+export type { HostServices, Listener } from "../transport/Transport.ts"
+export { Carrier } from "../transport/Transport.ts"
+export { Member } from "./Member.ts"
+export type { EpochHere, Operator } from "./Reconfigurator.ts"
+export * as Replica from "./Replica.ts"
+export { SharedHost } from "./SharedHost.ts"

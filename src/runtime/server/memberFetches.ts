@@ -1,0 +1,80 @@
+/**
+ * Fetches states and blobs from the hosts of other members, and serves theirs:
+ * src/replica/transfer. That runs outside links, so each request shows a pass of the link.
+ */
+import { secretsEqual } from "../../base/bytes.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { Channel } from "../../link/link.ts"
+import type { GroupNode } from "../../replica/endpoint.ts"
+import type { FetchAsk, FetchResult } from "../../replica/transfer/download.ts"
+import { type FetchPass, openPass, sealedPass } from "../../replica/transfer/fetchCipher.ts"
+import type { FetchAnswer } from "../../replica/transfer/offers.ts"
+import type { Goodbye } from "../../wire/goodbye.ts"
+import type { FetchCall, FetchChannel } from "../transport/Transport.ts"
+import type { HostedNodeOptions } from "./hostBinding.ts"
+
+const UNREACHABLE: FetchResult = { kind: "unreachable" }
+
+export class MemberFetches {
+  private readonly options: HostedNodeOptions
+  private readonly nodeOf: () => GroupNode<Channel>
+  private readonly channels = new Map<NodeId, FetchChannel>()
+  private stopped = false
+
+  constructor(options: HostedNodeOptions, nodeOf: () => GroupNode<Channel>) {
+    this.options = options
+    this.nodeOf = nodeOf
+  }
+
+  readonly ask = ({ id, peer, ...range }: FetchAsk): void => {
+    if (this.stopped) return
+    const { group, self } = this.options
+    const answered = (id: number, result: FetchResult): void =>
+      this.nodeOf().core.fetches.answered(id, result)
+    const pass = this.passOf(peer, "theirs")
+    // `answered` must not run within this call.
+    if (pass === undefined) return void setImmediate(answered, id, UNREACHABLE)
+    const call = { groupDigest: group.digest, node: self, token: pass.token, ...range }
+    this.channelTo(peer).ask(call, (result) => {
+      if (result.kind !== "given") return answered(id, result)
+      const bytes = pass.open(range, result.bytes)
+      // Bytes that were changed on the way are no fault of the member.
+      answered(id, bytes === undefined ? UNREACHABLE : { kind: "given", bytes })
+    })
+  }
+
+  readonly serve = ({ node, token, ...range }: FetchCall): FetchAnswer | Goodbye => {
+    const pass = this.passOf(node, "ours")
+    if (pass === undefined || !secretsEqual(pass.token, token))
+      return { code: "unauthenticated", detail: `node ${node} was given another token` }
+    const answer = this.nodeOf().core.fetches.serve(node, range)
+    if (answer.kind !== "given") return answer
+    return { kind: "given", bytes: pass.seal(range, answer.bytes) }
+  }
+
+  stop(): void {
+    this.stopped = true
+    for (const channel of this.channels.values()) channel.close()
+  }
+
+  /** @param host whose hello has the token: the host that serves */
+  private passOf(member: NodeId, host: "ours" | "theirs"): FetchPass | undefined {
+    const { carrier } = this.options
+    // The hellos of the members' link carried the tokens.
+    const link = this.nodeOf().channelTo(member)
+    const token = link?.[host]?.fetchToken
+    if (token === undefined) return undefined
+    const proven = link!.session?.proven
+    return proven ? sealedPass(carrier.suite!, proven.exporter, token) : openPass(token)
+  }
+
+  private channelTo(peer: NodeId): FetchChannel {
+    const { group, carrier, limits } = this.options
+    let channel = this.channels.get(peer)
+    if (channel === undefined) {
+      channel = carrier.fetches(group.addresses.get(peer)!, limits, group.keys.get(peer))
+      this.channels.set(peer, channel)
+    }
+    return channel
+  }
+}

@@ -1,0 +1,50 @@
+/** The options of a member for senders that exceed their rate or break the protocol. */
+
+import type { PenaltyOptions, PenaltyPolicy } from "../../replica/penalties.ts"
+import type { Evidence as Kept } from "../../wire/messages/signedMessage.ts"
+import { signedMessage } from "../../wire/messages/signedMessage.ts"
+import type { Evidence } from "../protocol/Proof.ts"
+
+/** docs/reference/options.md explains the values. */
+export interface Penalties extends Partial<PenaltyPolicy> {
+  /** Called for each member that sent two values where it may send one. It must not throw. */
+  readonly onEvidence?: (evidence: Evidence) => void
+}
+
+/** Describes an invalid option and its remedy. */
+export const penaltiesProblem = ({
+  onSpam,
+  onFault
+}: Penalties): { readonly what: string; readonly remedy: string } | undefined => {
+  const wrong = [
+    ["onSpam", onSpam, ["report", "throttle", "disconnect"]],
+    ["onFault", onFault, ["report", "disconnect"]]
+  ] as const
+  for (const [name, value, values] of wrong) {
+    if (value === undefined || (values as ReadonlyArray<string>).includes(value)) continue
+    const remedy = `write ${values.map((it) => `"${it}"`).join(" or ")}`
+    return { what: `penalties: ${name} is ${JSON.stringify(value)}`, remedy }
+  }
+  return undefined
+}
+
+/** @param proven true where links prove the keys of their hosts */
+export const penaltyOptions = (
+  { onEvidence, ...same }: Penalties,
+  proven: boolean
+): PenaltyOptions => ({
+  ...same,
+  unproven: !proven,
+  ...(onEvidence && { onEvidence: (kept) => onEvidence(toEvidence(kept)) })
+})
+
+/** Evidence as signed messages, which a third party can verify. */
+const toEvidence = ({ first, second, signatures, ...place }: Kept): Evidence => ({
+  author: place.author,
+  proven: signatures !== undefined,
+  messages: [
+    signedMessage({ ...place, body: first, signature: signatures?.[0] ?? NONE }),
+    signedMessage({ ...place, body: second, signature: signatures?.[1] ?? NONE })
+  ]
+})
+const NONE = new Uint8Array(0)

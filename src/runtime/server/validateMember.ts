@@ -1,0 +1,77 @@
+/** Why a node cannot be a member of a group: what the group needs, and what the node was given. */
+import { apart } from "../../quorum/QuorumSystem.ts"
+import { ReplicaFailed } from "../group/errors.ts"
+import type { Group } from "../group/Group.ts"
+import { groupProblem, RAISE_NEEDED } from "../group/requirements.ts"
+import type { Protocol } from "../Service.ts"
+import type { Carrier } from "../transport/Transport.ts"
+import type { Member } from "./Member.ts"
+
+/** The protocols that a node is to run, as which member, over which carrier. */
+export interface Role {
+  readonly protocols: ReadonlyArray<Protocol<any, any>>
+  readonly member: Member["Service"]
+  readonly carrier: Carrier["Service"]
+}
+
+/** Returns why the node cannot start in this group, if it cannot. */
+export const memberProblem = (
+  { protocols, member, carrier }: Role,
+  group: Group["Service"]
+): ReplicaFailed | undefined => {
+  const fail = (what: string, remedy: string) =>
+    new ReplicaFailed({ where: `node ${member.id} of group "${group.name}"`, what, remedy })
+  if (group.system.rank(member.id) < 0) {
+    const members = group.system.members.join(", ")
+    return fail("the group has no such node", `start one of its nodes: ${members}`)
+  }
+  if (group.links !== "plaintext") {
+    if (member.signer === undefined) {
+      const what = `links are ${group.links}, and this node was given no private key`
+      return fail(what, 'name the file of its key with "key"')
+    }
+    if (carrier.suite === undefined) {
+      return fail(`links are ${group.links}, and this carrier has none`, "take another carrier")
+    }
+  }
+  if (group.transport === "unary" && carrier.dialUnary === undefined) {
+    return fail("its members use unary calls, and this carrier has none", "take another carrier")
+  }
+  if (group.epoch > 1 && (!group.durable || group.transport === "unary")) {
+    const what = `it is epoch ${group.epoch}, and its members cannot change`
+    return fail(what, 'leave "epoch" out, or write "durable": true and "transport": "link"')
+  }
+  if (group.durable && member.disk === undefined) {
+    return fail("the group is durable, and this node has no data folder", "give it a dataFolder")
+  }
+  const proven = protocols
+    .flatMap(({ spec }) => spec.methods)
+    .find((method) => method.signed === true || method.proofs !== undefined)
+  if (proven !== undefined && group.keys.size === 0) {
+    return fail(
+      `${proven.fullName} needs signatures, and the group's nodes have no keys`,
+      'give each node of the group file a "key": npx quorate keygen --from makes them'
+    )
+  }
+  if (proven !== undefined && (member.signer === undefined || member.verifier === undefined)) {
+    return fail(
+      `${proven.fullName} needs signatures, and this node was given no private key`,
+      'name the file of its key with "key"'
+    )
+  }
+  const laned = protocols.find(({ spec }) => Object.keys(spec.stateful?.lanes ?? {}).length > 0)
+  if (!group.durable && laned !== undefined) {
+    return fail(
+      `${laned.spec.name} has lanes, which a node must remember, and the group is not durable`,
+      'write "durable": true in the group file'
+    )
+  }
+  const { system } = group
+  const broken = Object.keys(system.learners?.named ?? {})
+    .map((name) => apart(system.viewOf(name), [name, name]))
+    .find((what) => what !== undefined)
+  if (broken !== undefined) return fail(broken, RAISE_NEEDED)
+  const specs = protocols.map(({ spec }) => spec)
+  const problem = groupProblem(specs, system)
+  return problem && fail(problem.what, problem.remedy)
+}

@@ -1,0 +1,213 @@
+/** Makes the spans of traced calls with Effect's tracer, for whatever exporter a program has. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Tracer from "effect/Tracer"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { NodeSpan, Traced, TraceEvent, TracePort } from "../../telemetry/replicaTraces.ts"
+import { laneText } from "../../wire/messages/laneKey.ts"
+import { spanIdOf, traceContext, traceIdOf } from "../../wire/traceContext.ts"
+import { SampleRate } from "./Telemetry.ts"
+
+const EMPTY = Context.empty()
+const wallMs = (): number => BEGAN_MS + steady.now()
+/** Read once: the global is a slow accessor. */
+const steady = globalThis.performance
+const BEGAN_MS = steady.timeOrigin
+const nanosOf = (ms: number): bigint => BigInt(Math.round(ms * 1000)) * 1000n
+
+interface Begin {
+  readonly name: string
+  readonly kind: Tracer.SpanKind
+  readonly parent: Tracer.AnySpan | undefined
+  readonly startMs: number
+  readonly links?: ReadonlyArray<Tracer.SpanLink>
+}
+
+const begin = (tracer: Tracer.Tracer, { name, kind, parent, startMs, links = [] }: Begin) =>
+  tracer.span({
+    name,
+    kind,
+    annotations: EMPTY,
+    links: [...links],
+    sampled: true,
+    parent: Option.fromUndefinedOr(parent),
+    root: parent === undefined,
+    startTime: nanosOf(startMs)
+  })
+
+/** A span of another process. Its ids become text only when somebody reads them. */
+class RemoteSpan implements Tracer.ExternalSpan {
+  readonly _tag = "ExternalSpan"
+  readonly sampled = true
+  readonly annotations = EMPTY
+  private readonly context: Uint8Array
+
+  constructor(context: Uint8Array) {
+    this.context = context
+  }
+  get traceId(): string {
+    return traceIdOf(this.context)
+  }
+  get spanId(): string {
+    return spanIdOf(this.context)
+  }
+}
+
+/** @source https://opentelemetry.io/docs/specs/semconv/rpc: the names of attributes */
+const describe = (span: Tracer.Span, method: string): void => {
+  const slash = method.lastIndexOf("/")
+  span.attribute("rpc.system", "quorate")
+  span.attribute("rpc.service", method.slice(0, Math.max(0, slash)))
+  span.attribute("rpc.method", method.slice(slash + 1))
+}
+
+/** Returns the tracer of an exporter; `undefined` where the program has none. */
+export const pluggedIn = (tracer: Tracer.Tracer | undefined): Tracer.Tracer | undefined =>
+  tracer === Tracer.nativeTracer ? undefined : tracer
+
+// ------------------------------------------------------------ clients
+
+/** The client's span of a traced call. */
+export interface CallSpan {
+  readonly context: Uint8Array
+  readonly end: (exit: Exit.Exit<unknown, unknown>) => void
+}
+
+/** @param parent absent: the trace begins here */
+export const beginCall = (
+  tracer: Tracer.Tracer,
+  name: string,
+  kind: "client" | "server",
+  parent: Tracer.AnySpan | undefined
+): CallSpan | undefined => {
+  const span = begin(tracer, { name, kind, parent, startMs: wallMs() })
+  const context = traceContext(span)
+  describe(span, name)
+  return (
+    context && {
+      context,
+      end: (exit) => span.end(nanosOf(wallMs()), exit)
+    }
+  )
+}
+
+/** Samples a call once, where it begins: as its caller's span is, else at {@link SampleRate}. */
+export const traceCall = (fiber: Fiber.Fiber<any, any>, name: string): CallSpan | undefined => {
+  const { tracer: current, tracerEnabled, span: parent } = fiber.cache
+  const tracer = pluggedIn(current)
+  if (tracer === undefined || !tracerEnabled) return undefined
+  const taken = parent === undefined ? Math.random() < rateOf(fiber) : parent.sampled === true
+  return taken ? beginCall(tracer, name, "client", parent) : undefined
+}
+
+let rated: { readonly context: object; readonly rate: number } | undefined
+/** Caches the latest context: the next call mostly has the same one. */
+const rateOf = (fiber: Fiber.Fiber<any, any>): number => {
+  const { context } = fiber
+  if (rated?.context !== context) rated = { context, rate: fiber.getRef(SampleRate) }
+  return rated.rate
+}
+
+/** Samples a plain client's call: as its `traceparent` says, else at `sampleRate`. */
+export const traceIncoming = (
+  tracer: Tracer.Tracer | undefined,
+  sampleRate: number,
+  name: string,
+  trace: Uint8Array | undefined
+): CallSpan | undefined => {
+  if (tracer === undefined) return undefined
+  if (trace !== undefined) return beginCall(tracer, name, "server", new RemoteSpan(trace))
+  return Math.random() < sampleRate ? beginCall(tracer, name, "server", undefined) : undefined
+}
+
+// ------------------------------------------------------------ nodes
+
+export const makeTracePort = (tracer: Tracer.Tracer, node: NodeId): TracePort => ({
+  nowMs: wallMs,
+  begin: (parent, { method, startMs }) => {
+    const from = new RemoteSpan(parent)
+    const span = begin(tracer, { name: method, kind: "server", parent: from, startMs })
+    span.attribute("rpc.system", "quorate")
+    span.attribute("quorate.node", node)
+    return nodeSpan(tracer, span, parent, node)
+  }
+})
+
+const nodeSpan = (
+  tracer: Tracer.Tracer,
+  span: Tracer.Span,
+  parent: Uint8Array,
+  node: NodeId
+): NodeSpan => ({
+  // An exporter's span without W3C ids is skipped: its children continue the parent's context.
+  context: () => traceContext(span) ?? parent,
+  within: (effect) =>
+    Effect.provideService(effect as Effect.Effect<unknown>, Tracer.ParentSpan, span),
+  end: (traced) => {
+    const { code, endMs } = traced
+    if (traced.hasPhases) phaseSpans(tracer, span, traced, node)
+    span.end(nanosOf(endMs), code === undefined ? Exit.void : Exit.fail(code))
+  }
+})
+
+const phaseSpans = (
+  tracer: Tracer.Tracer,
+  span: Tracer.Span,
+  traced: Traced,
+  node: NodeId
+): void => {
+  const { lane, index, missed, events, endMs } = traced
+  span.attribute("quorate.instance", `${laneText(lane)}/${index}`)
+  if (missed > 0) span.attribute("quorate.events_missed", missed)
+  for (const { kind, atMs, method } of events) {
+    if (method === undefined) span.event(kind, nanosOf(atMs))
+  }
+  for (const messages of phasesOf(events)) phaseSpan(tracer, span, messages, endMs, node)
+}
+
+type MessageEvent = TraceEvent & { readonly method: string }
+
+/** The phase messages by phase, instance and round. */
+const phasesOf = (events: Traced["events"]): ReadonlyArray<ReadonlyArray<MessageEvent>> => {
+  const phases = new Map<string, Array<MessageEvent>>()
+  for (const event of events) {
+    const { method, lane, index, round } = event
+    if (method === undefined) continue
+    const key = `${method} ${lane} ${index} ${round}`
+    const known = phases.get(key)
+    if (known === undefined) phases.set(key, [{ ...event, method }])
+    else known.push({ ...event, method })
+  }
+  return [...phases.values()]
+}
+
+/** Lasts from the phase's first message to the last one before the node had finished. */
+const phaseSpan = (
+  tracer: Tracer.Tracer,
+  parent: Tracer.Span,
+  messages: ReadonlyArray<MessageEvent>,
+  doneMs: number,
+  node: NodeId
+): void => {
+  const { atMs: startMs, method, round, lane = "", index } = messages[0]!
+  const links = messages.flatMap(({ trace, from }) =>
+    trace === undefined
+      ? []
+      : [{ span: new RemoteSpan(trace), attributes: { "quorate.from": from } }]
+  )
+  const span = begin(tracer, { name: method, kind: "internal", parent, startMs, links })
+  span.attribute("quorate.node", node)
+  span.attribute("quorate.round", round)
+  span.attribute("quorate.instance", `${laneText(lane)}/${index}`)
+  span.attribute("quorate.messages", messages.length)
+  let endMs = startMs
+  for (const { kind, atMs, from } of messages) {
+    if (atMs <= doneMs) endMs = atMs
+    if (kind === "logged") span.event("logged", nanosOf(atMs))
+    else span.event("vote", nanosOf(atMs), { "quorate.from": from })
+  }
+  span.end(nanosOf(endMs), Exit.void)
+}

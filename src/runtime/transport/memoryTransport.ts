@@ -1,0 +1,177 @@
+/** A carrier between hosts of one process: for tests, and for a group inside one program. */
+import * as Effect from "effect/Effect"
+import { LIMITS } from "../../base/limits.ts"
+import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
+import type { Carrier, FetchChannel, HostServices, Listener, NotListening } from "./Transport.ts"
+
+export interface MemoryNetwork {
+  readonly carrier: Carrier["Service"]
+  /** Breaks every connection to the host that listens at `address`. */
+  readonly cut: (address: string) => void
+  /** Tells everybody who dialled the host at `address` that it is `leaving`. Connections stay. */
+  readonly leave: (address: string, why: string) => void
+  /** Number of open connections. */
+  readonly connections: () => number
+}
+
+/** One end of a connection. Packets wait in `incoming` for the next turn of the event loop. */
+class End implements Connection {
+  readonly remote: string
+  readonly address: string
+  other: End | undefined
+  events: ConnectionEvents | undefined
+  backlogBytes = 0
+  readonly incoming: Array<Packet> = []
+  /** The reason for the end, once there is one. It is told after the packets in `incoming`. */
+  ending: string | undefined
+  private readonly network: Network
+  private frameBytesMax = LIMITS.handshakeFrameBytesMax
+  private left = false
+  private over = false
+
+  constructor(network: Network, remote: string, address: string) {
+    this.network = network
+    this.remote = remote
+    this.address = address
+  }
+  send(packet: Packet): void {
+    if (this.over || this.other === undefined || this.other.ending !== undefined) return
+    this.backlogBytes += packet.frame.length
+    this.other.incoming.push(packet)
+    this.network.busy(this.other)
+  }
+  trust(): void {
+    this.frameBytesMax = LIMITS.batchBytesMax
+  }
+  leave(why: string): void {
+    if (this.left || this.over) return
+    this.left = true
+    this.events?.leaving(why)
+  }
+  close(): void {
+    this.end("closed by this side")
+    this.other?.end("closed by the other side")
+  }
+  end(reason: string): void {
+    if (this.ending !== undefined) return
+    this.ending = reason
+    this.network.busy(this)
+  }
+  deliver(): void {
+    const packets = this.incoming.splice(0)
+    for (const packet of packets) {
+      if (packet.frame.length > this.frameBytesMax) {
+        this.end(`a message of ${packet.frame.length} bytes`)
+        this.other?.end("connection reset")
+        break
+      }
+      this.events?.packet(packet)
+    }
+    if (packets.length > 0) this.other?.taken()
+    if (this.ending === undefined || this.over) return
+    this.over = true
+    this.network.forget(this)
+    this.events?.closed(this.ending)
+  }
+  private taken(): void {
+    this.backlogBytes = this.other!.incoming.reduce((sum, { frame }) => sum + frame.length, 0)
+    if (this.backlogBytes === 0 && !this.over) this.events?.drained()
+  }
+}
+
+class Network {
+  private readonly hosts = new Map<string, HostServices>()
+  private readonly ends = new Set<End>()
+  private readonly waiting = new Set<End>()
+  private scheduled = false
+
+  /** Delivers what waits at `end` in the next turn, never within the call that sent it. */
+  busy(end: End): void {
+    this.waiting.add(end)
+    if (this.scheduled) return
+    this.scheduled = true
+    setImmediate(() => {
+      this.scheduled = false
+      const ends = [...this.waiting]
+      this.waiting.clear()
+      for (const waiting of ends) waiting.deliver()
+    })
+  }
+  forget(end: End): void {
+    this.ends.delete(end)
+  }
+  dial(address: string, events: ConnectionEvents): Connection {
+    const near = new End(this, address, address)
+    near.events = events
+    this.ends.add(near)
+    const host = this.hosts.get(address)
+    if (host === undefined) {
+      near.end("connection refused")
+      return near
+    }
+    const far = new End(this, "memory", address)
+    this.ends.add(far)
+    near.other = far
+    far.other = near
+    far.events = host.accept(far)
+    return near
+  }
+  listen(address: string, host: HostServices): Listener | NotListening {
+    if (this.hosts.has(address)) {
+      return { what: "the address is in use", remedy: "give each host an address of its own" }
+    }
+    this.hosts.set(address, host)
+    const refuse = () => {
+      if (this.hosts.get(address) === host) this.hosts.delete(address)
+    }
+    return {
+      refuse,
+      close: Effect.sync(() => {
+        refuse()
+        this.cut(address)
+      })
+    }
+  }
+  /** Fetches need no connection. Each answer comes in a later turn. */
+  fetches(address: string): FetchChannel {
+    return {
+      ask: (call, done) => {
+        setImmediate(() => {
+          const given = this.hosts.get(address)?.fetch?.(call)
+          done(given === undefined || "code" in given ? { kind: "unreachable" } : given)
+        })
+      },
+      close: () => {}
+    }
+  }
+  cut(address: string): void {
+    for (const end of this.ends) {
+      if (end.address === address) end.end("connection reset")
+    }
+  }
+  leave(address: string, why: string): void {
+    for (const end of this.ends) if (end.remote === address) end.leave(why)
+  }
+  connections(): number {
+    return this.ends.size / 2
+  }
+}
+
+/** Makes a network. A host reaches only hosts of its own network. */
+export const makeMemoryNetwork = (): MemoryNetwork => {
+  const network = new Network()
+  return {
+    carrier: {
+      dial: (address, events) => network.dial(address, events),
+      listen: (address, host) =>
+        Effect.suspend(() => {
+          const listener = network.listen(address, host)
+          return "what" in listener ? Effect.fail(listener) : Effect.succeed(listener)
+        }),
+      fetches: (address) => network.fetches(address)
+    },
+    cut: (address) => network.cut(address),
+    leave: (address, why) => network.leave(address, why),
+    connections: () => network.connections()
+  }
+}

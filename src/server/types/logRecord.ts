@@ -1,0 +1,169 @@
+/** The log record of one step: all or nothing. src/replica/wal/recordCodec.ts makes bytes of it. */
+import type { ErrorCode } from "../../base/errorCode.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { EpochStatus } from "../../wire/messages/epochState.ts"
+import type { LaneKey } from "../../wire/messages/laneKey.ts"
+import type { MethodId, PhaseMessage } from "../../wire/messages/message.ts"
+import type { Batch } from "./batch.ts"
+import type { Snapshot } from "./snapshot.ts"
+
+/** A call's final reply or failure at this node. */
+export interface Final {
+  readonly kind: "final"
+  readonly session: LaneKey
+  readonly index: number
+  readonly code?: ErrorCode
+  readonly detail?: string
+  readonly body: Uint8Array
+}
+/** A record that a handler stored. A restart gives it to `evolve` again. */
+export interface Stored {
+  readonly kind: "stored"
+  /** {@link MethodId} of "package.Service". */
+  readonly protocol: MethodId
+  readonly body: Uint8Array
+}
+/** The application's state after `index`: fetched, or, in a checkpoint, the node's own. */
+export interface Installed {
+  readonly kind: "installed"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
+  readonly index: number
+  /** Empty if parts come before it. */
+  readonly body: Uint8Array
+  /** The same state, from which the log takes part by part. Absent in what was read from a log. */
+  readonly snapshot?: Snapshot
+}
+/** A part of a state that is too large for one record. After the last one comes `installed`. */
+export interface InstalledPart {
+  readonly kind: "part"
+  readonly protocol: MethodId
+  /** 0, 1, 2 … A crash may have ended an earlier row. */
+  readonly place: number
+  readonly body: Uint8Array
+}
+/** The protocol offered the application's state after `index` to other members. */
+export interface Offered {
+  readonly kind: "offered"
+  readonly protocol: MethodId
+  readonly index: number
+}
+/** The commands that an index is decided to be. The application runs them again after a restart. */
+export interface Decided {
+  readonly kind: "decided"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
+  readonly index: number
+  readonly items: Batch
+}
+/** A snapshot follows an index that is decided, and has not run yet. */
+export interface SnapshotDue {
+  readonly kind: "snapshotDue"
+  readonly protocol: MethodId
+  readonly index: number
+}
+/** A message that the node delivered to its program. A restart delivers it again. */
+export interface Delivered {
+  readonly kind: "delivered"
+  readonly protocol: MethodId
+  readonly lane: LaneKey
+  readonly index: number
+  /** Local name of the call's method; empty in a protocol lane, and where it is unknown. */
+  readonly call: string
+  readonly body: Uint8Array
+}
+/**
+ * Sessions opened at or below this time were evicted: none of their calls runs here again. The
+ * first entry of its record.
+ */
+export interface ExpiryWatermark {
+  readonly kind: "expiryWatermark"
+  readonly expiryWatermarkMs: number
+}
+/** The protocol needs no instance below `index` of its lane any more. */
+export interface LowWaterMark {
+  readonly kind: "lowWaterMark"
+  readonly lane: LaneKey
+  readonly index: number
+}
+/** The group has lost members, and goes on from here. The log may lack what they had decided. */
+export interface Recovered {
+  readonly kind: "recovered"
+  /** A new one each time. */
+  readonly name: string
+}
+/** Begins a checkpoint: a record that replaces the log before it. */
+export interface Checkpoint {
+  readonly kind: "checkpoint"
+  /** The sent log has no gap from here on: its messages are further entries of the record. */
+  readonly firstSent: number
+  readonly lastSent: number
+}
+/** The store that another member showed first, and how far it had finished this node's messages. */
+export interface MemberKept {
+  readonly kind: "member"
+  readonly node: NodeId
+  readonly storeId: string
+  readonly finished: number
+}
+/** This node has received the member's messages up to `sequence`, ever. */
+export interface Heard {
+  readonly kind: "heard"
+  readonly node: NodeId
+  readonly sequence: number
+}
+/** The member can have received this node's messages up to `sequence`. */
+export interface HeardBy {
+  readonly kind: "heardBy"
+  readonly node: NodeId
+  readonly sequence: number
+}
+/** A session. Its answers follow as {@link Final}. */
+export interface SessionKept {
+  readonly kind: "session"
+  readonly session: LaneKey
+  readonly ackedBelow: number
+  /** Unfinished below `ackedBelow`, rising. */
+  readonly unfinished: ReadonlyArray<number>
+}
+/** A protocol lane. */
+export interface LaneKept {
+  readonly kind: "lane"
+  readonly lane: LaneKey
+  readonly firstUnfinished: number
+  /** Finished above `firstUnfinished`, rising. */
+  readonly ahead: ReadonlyArray<number>
+}
+/** A protocol's durable state, as plain data. */
+export interface StateKept {
+  readonly kind: "state"
+  readonly protocol: MethodId
+  readonly body: Uint8Array
+}
+/**
+ * Entries of checkpoints. A step also logs `member` when it first sees a store, and `lane` when a
+ * handler threw in the lane.
+ */
+export type CheckpointEntry = Checkpoint | MemberKept | SessionKept | LaneKept | StateKept
+export type LogEntry =
+  | PhaseMessage
+  | Final
+  | Stored
+  | Decided
+  | SnapshotDue
+  | Delivered
+  | Installed
+  | InstalledPart
+  | Offered
+  | LowWaterMark
+  | ExpiryWatermark
+  | EpochStatus
+  | Heard
+  | HeardBy
+  | Recovered
+  | CheckpointEntry
+
+/** Entries in the order in which the step made them. */
+export interface LogRecord {
+  readonly entries: ReadonlyArray<LogEntry>
+}

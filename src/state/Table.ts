@@ -1,0 +1,545 @@
+/**
+ * A map for the state of an application, sorted by key. A node can take back its last changes, and
+ * encodes only those pages again that have changed. Replace a value to change it: a write into it
+ * goes unnoticed. A copy shares all pages, and takes its own of those that change later.
+ *
+ * The pages are the leaves of a B+ tree. So a copy and a change cost about as much in a table with
+ * a million entries as in one with a thousand.
+ */
+export class Table<Value> {
+  /** Absent in an empty table. No part of it is empty. */
+  private root: Part<Value> | undefined
+  private count = 0
+  /** Parts with this mark are in no other table. `undefined`: the table is frozen. */
+  private own: object | undefined = {}
+  /** Pages with entries that should rest now. */
+  private written = new Set<Page<Value>>()
+  /** The frozen table of which this one is a copy. */
+  base: Table<Value> | undefined
+  /** Rises whenever entries may stand in other places than before. */
+  private moves = 0
+
+  get size(): number {
+    return this.count
+  }
+  /** All of them, in order. Whoever asks looks at the whole table. */
+  get pages(): ReadonlyArray<Page<Value>> {
+    return pagesOf(this.roots)
+  }
+  private get roots(): Parts<Value> {
+    return this.root === undefined ? [] : [this.root]
+  }
+
+  get(key: string): Value | undefined {
+    const page = this.pageOf(key)
+    if (page === undefined) return undefined
+    const at = page.placeOf(key)
+    return page.keyAt(at) === key ? page.valueAt(at) : undefined
+  }
+
+  /** True if the entry is there, as bytes. */
+  rests(key: string): boolean {
+    const page = this.pageOf(key)
+    const at = page?.placeOf(key) ?? 0
+    return page?.keyAt(at) === key && page.awakeAt(at) === undefined
+  }
+
+  has(key: string): boolean {
+    const page = this.pageOf(key)
+    return page?.keyAt(page.placeOf(key)) === key
+  }
+
+  set(key: string, value: Value): this {
+    this.root ??= new Page<Value>(this.writer, [])
+    const [page, above] = this.ownPage(key)
+    const at = page.placeOf(key)
+    if (page.keyAt(at) === key) {
+      if (changes !== undefined) {
+        const before = page.valueAt(at)
+        this.remember(() => this.set(key, before))
+      }
+      page.write(at, { key, value })
+      return this
+    }
+    if (changes !== undefined) this.remember(() => this.delete(key))
+    page.insert(at, { key, value })
+    this.count++
+    this.moves++
+    if (page.size > PARTS_MAX) {
+      const next = page.split()
+      this.addBehind(page, next, above)
+      if (this.written.has(page)) this.written.add(next)
+    }
+    return this
+  }
+
+  /** Returns false if there is no such key. */
+  delete(key: string): boolean {
+    const found = this.pageOf(key)
+    const at = found?.placeOf(key) ?? 0
+    if (found?.keyAt(at) !== key) return false
+    const [page, above] = this.ownPage(key)
+    if (changes !== undefined) {
+      const before = page.valueAt(at)
+      this.remember(() => this.set(key, before))
+    }
+    page.remove(at)
+    if (page.size === 0) {
+      this.remove(page, above)
+      this.written.delete(page)
+    }
+    this.count--
+    this.moves++
+    return true
+  }
+
+  /** Adds a page behind the others. Returns `undefined` if the keys do not rise from there. */
+  push(entries: Array<Entry<Value>>): Page<Value> | undefined {
+    const before = this.pageOf()
+    let last = before?.keyAt(before.size - 1)
+    for (const { key } of entries) {
+      if (last !== undefined && key <= last) return undefined
+      last = key
+    }
+    const page = new Page(this.writer, entries)
+    this.count += page.size
+    if (before === undefined) this.root = page
+    else this.addBehind(before, page, this.ownPage(page.first)[1])
+    return page
+  }
+
+  /** Returns a table of its own with the same values. */
+  copy(): Table<Value> {
+    const copy = new Table<Value>()
+    copy.root = this.root
+    copy.count = this.count
+    copy.base = this.isFrozen ? this : this.base
+    if (!this.isFrozen) this.own = {}
+    return copy
+  }
+
+  get isFrozen(): boolean {
+    return this.own === undefined
+  }
+  /** From now on every write throws. A copy can be changed. */
+  freeze(): this {
+    this.own = undefined
+    this.base = undefined
+    return this
+  }
+
+  /** True if one is a copy of the other, and nobody has written into them since. */
+  isCopyOf(other: Table<Value>): boolean {
+    return this.root === other.root
+  }
+
+  /**
+   * Finds the entries that another table lacks or has in another place, and those that only the
+   * other one has. Where one table comes from the other, this looks only at pages that have
+   * changed. Entries with one key come together. They may be equal all the same.
+   */
+  *comparedWith(other: Table<Value>): Generator<Compared<Value>, void> {
+    const [own, others] = unshared(this.roots, other.roots)
+    let [i, j, at, otherAt] = [0, 0, 0, 0]
+    for (;;) {
+      const page = own[i]
+      const otherPage = others[j]
+      const shared = otherPage === undefined ? 0 : (page?.sharedFrom(at, otherPage, otherAt) ?? 0)
+      at += shared
+      otherAt += shared
+      if (page === undefined && otherPage === undefined) return
+      if (at === page?.size) [i, at] = [i + 1, 0]
+      else if (otherAt === otherPage?.size) [j, otherAt] = [j + 1, 0]
+      else {
+        const order = compare(page?.keyAt(at), otherPage?.keyAt(otherAt))
+        const place = order <= 0 ? new Place(page!, at++) : undefined
+        yield [place, order >= 0 ? new Place(otherPage!, otherAt++) : undefined]
+      }
+    }
+  }
+
+  /**
+   * The entries of a range of keys, in their order. The table may change meanwhile: then this goes
+   * on behind the last key.
+   * @param range a text stands for `from`
+   */
+  *entries(range: string | KeyRange = ""): Generator<readonly [key: string, value: Value], void> {
+    const { from = "", to, reverse, limit } = typeof range === "string" ? { from: range } : range
+    const step = reverse === true ? -1 : 1
+    let [page, at] = reverse === true ? this.lastUpTo(to) : this.firstFrom(from)
+    for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; left--) {
+      if (page !== undefined && (at < 0 || at === page.size)) {
+        page = beside(this.root, page.first, step)
+        at = step < 0 ? (page?.size ?? 0) - 1 : 0
+      }
+      const key = page?.keyAt(at)
+      if (key === undefined || (step < 0 ? key < from : to !== undefined && key > to)) return
+      const { moves } = this
+      yield [key, page!.valueAt(at)]
+      if (moves === this.moves) at += step
+      else {
+        ;[page, at] = this.firstFrom(key)
+        // If the key is gone, the next one stands in its place.
+        if (step < 0 || page?.keyAt(at) === key) at += step
+      }
+    }
+  }
+
+  /** Where the first key stands that is not below `key`: perhaps behind the last one of a page. */
+  private firstFrom(key: string): [page: Page<Value> | undefined, at: number] {
+    const page = this.pageOf(key)
+    return [page, page?.placeOf(key) ?? 0]
+  }
+  /** Where the last key stands that is not above `key`: perhaps before the first one of a page. */
+  private lastUpTo(key?: string): [page: Page<Value> | undefined, at: number] {
+    if (key === undefined) {
+      const last = this.pageOf()
+      return [last, (last?.size ?? 0) - 1]
+    }
+    const [page, at] = this.firstFrom(key)
+    return [page, page?.keyAt(at) === key ? at : at - 1]
+  }
+
+  /** Returns the pages with entries that should rest now, once. */
+  takeWritten(): ReadonlyArray<Page<Value>> {
+    if (this.written.size === 0) return NO_PAGES
+    const pages = [...this.written]
+    this.written.clear()
+    return pages
+  }
+
+  /** A table that was frozen meanwhile is a value of another one, which takes the value back. */
+  private remember(takeBack: () => void): void {
+    changes?.push(() => this.own && takeBack())
+  }
+
+  private get writer(): object {
+    if (this.own === undefined) throw new TypeError("this table is frozen: change a copy of it")
+    return this.own
+  }
+
+  /** The page for a key, and the branches above it from the root on, for a change. */
+  private ownPage(key: string): [page: Page<Value>, above: Array<Branch<Value>>] {
+    const above: Array<Branch<Value>> = []
+    let part = (this.root = this.owned(this.root!))
+    while (part instanceof Branch) {
+      above.push(part)
+      const at = part.placeOf(key)
+      part = part.parts[at] = this.owned(part.parts[at]!)
+    }
+    if (this.count >= RESTS_FROM) this.written.add(part)
+    return [part, above]
+  }
+  private owned(part: Part<Value>): Part<Value> {
+    if (part.owner === this.own) return part
+    const own = part.copy(this.writer)
+    if (part instanceof Page) this.written.delete(part)
+    this.moves++
+    return own
+  }
+
+  /** @param above the branches above `part`, from the root on */
+  private addBehind(part: Part<Value>, next: Part<Value>, above: Array<Branch<Value>>): void {
+    const branch = above.pop()
+    if (branch === undefined) {
+      this.root = new Branch(this.writer, [part, next])
+      return
+    }
+    branch.parts.splice(branch.parts.indexOf(part) + 1, 0, next)
+    if (branch.parts.length > PARTS_MAX) this.addBehind(branch, branch.split(), above)
+  }
+  private remove(part: Part<Value>, above: Array<Branch<Value>>): void {
+    const branch = above.pop()
+    branch?.parts.splice(branch.parts.indexOf(part), 1)
+    if (branch === undefined) this.root = undefined
+    else if (branch.parts.length === 0) this.remove(branch, above)
+  }
+
+  /** The only page that may have the key. Without a key: the last one. */
+  private pageOf(key?: string): Page<Value> | undefined {
+    let part = this.root
+    while (part instanceof Branch)
+      part = part.parts[key === undefined ? part.parts.length - 1 : part.placeOf(key)]
+    return part
+  }
+}
+
+/** Both ends belong to it. */
+export interface KeyRange {
+  readonly from?: string | undefined
+  readonly to?: string | undefined
+  /** The last one comes first. */
+  readonly reverse?: boolean | undefined
+  /** Default: all of them. */
+  readonly limit?: number | undefined
+}
+
+interface Entry<Value> {
+  readonly key: string
+  value: Value
+}
+/** The bytes of entries. Each has a place. */
+export interface Rest {
+  /** Returns the place of a new one. */
+  readonly add: (entry: Entry<unknown>) => number
+  readonly keyAt: (place: number) => string
+  /** The key at this place is below `key`. */
+  readonly isBelow: (place: number, key: string) => boolean
+  readonly valueAt: (place: number) => unknown
+  readonly bytesAt: (place: number) => Uint8Array
+  /** The page needs this one no more; without a place: it needs only half of them. */
+  readonly drop: (place?: number) => void
+  /** Too many of them are not needed. */
+  readonly isStale: boolean
+}
+
+/** A table is a page, or a branch with pages or other branches. */
+type Part<Value> = Page<Value> | Branch<Value>
+
+class Branch<Value> {
+  readonly owner: object
+  /** In order. */
+  readonly parts: Array<Part<Value>>
+
+  constructor(owner: object, parts: Array<Part<Value>>) {
+    this.owner = owner
+    this.parts = parts
+  }
+  get first(): string {
+    return this.parts[0]!.first
+  }
+  /** The place of the only part that may have the key. */
+  placeOf(key: string): number {
+    let [low, high] = [1, this.parts.length]
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if (this.parts[middle]!.first <= key) low = middle + 1
+      else high = middle
+    }
+    return low - 1
+  }
+  /** Returns the second half, which this branch has no more. */
+  split(): Branch<Value> {
+    return new Branch(this.owner, this.parts.splice(this.parts.length / 2))
+  }
+  copy(owner: object): Branch<Value> {
+    return new Branch(owner, [...this.parts])
+  }
+}
+
+/**
+ * Some entries of a table, in order. Those of a large table rest: they are bytes, at which the
+ * garbage collector need not look. Whoever asks for a value gets a new one each time.
+ */
+export class Page<Value> {
+  readonly owner: object
+  /** Its entries as src/state/stateCodec.ts encodes them, in pieces; `undefined` after a change. */
+  bytes: ReadonlyArray<Uint8Array> | undefined
+  rest: Rest | undefined
+  /** The first key. */
+  first: string
+  /** In order. For those that rest, their places in `rest`. */
+  private items: Array<Entry<Value> | number>
+
+  constructor(owner: object, items: Array<Entry<Value> | number>, rest?: Rest) {
+    this.owner = owner
+    this.items = items
+    this.rest = rest
+    this.first = this.keyAt(0) ?? ""
+  }
+
+  get size(): number {
+    return this.items.length
+  }
+  /** Returns `undefined` behind the last one. */
+  keyAt(at: number): string | undefined {
+    const item = this.items[at]
+    return typeof item === "number" ? this.rest!.keyAt(item) : item?.key
+  }
+  valueAt(at: number): Value {
+    const item = this.items[at]!
+    return typeof item === "number" ? (this.rest!.valueAt(item) as Value) : item.value
+  }
+  /** The bytes of an entry that rests. */
+  bytesAt(at: number): Uint8Array | undefined {
+    const item = this.items[at]
+    return typeof item === "number" ? this.rest!.bytesAt(item) : undefined
+  }
+  /** The first place whose key is not below `key`. */
+  placeOf(key: string): number {
+    const { items, rest } = this
+    let [low, high] = [0, items.length]
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      const item = items[middle]!
+      if (typeof item === "number" ? rest!.isBelow(item, key) : item.key < key) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+  /** An entry that does not rest, also for a change of its value in place. */
+  awakeAt(at: number): Entry<Value> | undefined {
+    const item = this.items[at]
+    return typeof item === "number" ? undefined : item
+  }
+  /** How many entries from here on are those of another page. Copies share what has not changed. */
+  sharedFrom(at: number, other: Page<Value>, otherAt: number): number {
+    const [own, others] = [this.items, other.items]
+    let next = at
+    // Places in the bytes of two pages may be equal by accident.
+    if (this.rest === other.rest)
+      while (next < own.length && own[next] === others[otherAt + next - at]) next++
+    return next - at
+  }
+
+  write(at: number, entry: Entry<Value>): void {
+    this.drop(at)
+    this.items[at] = entry
+  }
+  insert(at: number, entry: Entry<Value>): void {
+    this.bytes = undefined
+    this.items.splice(at, 0, entry)
+    if (at === 0) this.first = entry.key
+  }
+  remove(at: number): void {
+    this.drop(at)
+    this.items.splice(at, 1)
+    if (at === 0) this.first = this.keyAt(0) ?? ""
+  }
+  private drop(at: number): void {
+    this.bytes = undefined
+    const item = this.items[at]
+    if (typeof item === "number") this.rest!.drop(item)
+  }
+  /** Returns the second half, which this page has no more. */
+  split(): Page<Value> {
+    this.rest?.drop()
+    return new Page(this.owner, this.items.splice(this.items.length / 2), this.rest)
+  }
+  copy(owner: object): Page<Value> {
+    return new Page(owner, [...this.items], this.rest)
+  }
+
+  /** Lets new entries rest beside the others. */
+  settle(rest: Rest): void {
+    const { items } = this
+    for (let at = 0; at < items.length; at++) {
+      const item = items[at]!
+      if (typeof item !== "number") items[at] = rest.add(item)
+    }
+  }
+  /** Lets all entries rest. @param places where they are in `rest` */
+  settleAll(rest: Rest, places: Array<number>): void {
+    this.rest = rest
+    this.items = places
+  }
+}
+/** Entries of a page, and parts of a branch. */
+const PARTS_MAX = 128
+const NO_PAGES: ReadonlyArray<never> = []
+
+type Parts<Value> = ReadonlyArray<Part<Value>>
+const partsIn = <Value>(part: Part<Value>): Parts<Value> =>
+  part instanceof Page ? [part] : part.parts
+const arePages = <Value>(parts: Parts<Value>): parts is ReadonlyArray<Page<Value>> =>
+  parts.every((part) => part instanceof Page)
+const pagesOf = <Value>(parts: Parts<Value>): ReadonlyArray<Page<Value>> =>
+  arePages(parts) ? parts : pagesOf(parts.flatMap(partsIn))
+
+/** Finds the page behind the one that begins with this key, or before it. */
+const beside = <Value>(
+  part: Part<Value> | undefined,
+  first: string,
+  step: 1 | -1
+): Page<Value> | undefined => {
+  if (part instanceof Page) return part.first === first ? undefined : part
+  for (let at = part?.placeOf(first) ?? 0; part?.parts[at] !== undefined; at += step) {
+    const found = beside(part.parts[at], first, step)
+    if (found !== undefined) return found
+  }
+  return undefined
+}
+
+/** Returns the pages that only one of two tables has. It looks into no branch that both have. */
+const unshared = <Value>(
+  one: Parts<Value>,
+  other: Parts<Value>
+): readonly [ReadonlyArray<Page<Value>>, ReadonlyArray<Page<Value>>] => {
+  const [own, others]: [Array<Part<Value>>, Array<Part<Value>>] = [[], []]
+  let at = 0
+  for (const part of one) {
+    while (other[at] !== part && at < other.length && other[at]!.first < part.first)
+      others.push(other[at++]!)
+    if (other[at] === part) at++
+    else own.push(part)
+  }
+  while (at < other.length) others.push(other[at++]!)
+  return arePages(own) && arePages(others)
+    ? [own, others]
+    : unshared(own.flatMap(partsIn), others.flatMap(partsIn))
+}
+
+/** An entry in a table. */
+export class Place<Value> {
+  private readonly page: Page<Value>
+  private readonly at: number
+
+  constructor(page: Page<Value>, at: number) {
+    this.page = page
+    this.at = at
+  }
+  get key(): string {
+    return this.page.keyAt(this.at)!
+  }
+  get value(): Value {
+    return this.page.valueAt(this.at)
+  }
+  /** Absent if it does not rest. */
+  get bytes(): Uint8Array | undefined {
+    return this.page.bytesAt(this.at)
+  }
+  /** Absent if it rests. */
+  get awake(): Entry<Value> | undefined {
+    return this.page.awakeAt(this.at)
+  }
+}
+/** An entry that one table has, and the one with the same key that another table has. */
+type Compared<Value> = readonly [Place<Value> | undefined, Place<Value> | undefined]
+
+/** `undefined` stands behind all keys. */
+const compare = (a: string | undefined, b: string | undefined): number =>
+  a === b ? 0 : b === undefined || (a !== undefined && a < b) ? -1 : 1
+
+/** The entries of a smaller table do not rest. */
+export const RESTS_FROM = 8_192
+
+let changes: Array<() => void> | undefined
+
+/** Calls a function. Returns its result, and a function that takes back its changes of tables. */
+export const recordChanges = <A>(run: () => A): readonly [result: A, undo: () => void] => {
+  const own: Array<() => void> = []
+  changes = own
+  try {
+    const result = run()
+    return [
+      result,
+      () => {
+        for (const undo of own.reverse()) undo()
+      }
+    ]
+  } finally {
+    changes = undefined
+  }
+}
+
+/** True if {@link recordChanges} sees every change of a state: it is a table, or made of tables. */
+export const isMadeOfTables = (state: unknown): boolean =>
+  state instanceof Table ||
+  (typeof state === "object" &&
+    state !== null &&
+    Object.getPrototypeOf(state) === Object.prototype &&
+    Object.values(state).every((part) => part instanceof Table))
+
+/** The tables in which a state has its many things. */
+export const tablesOf = (state: unknown): ReadonlyArray<Table<unknown>> =>
+  [state, ...Object.values(state ?? {})].filter((part) => part instanceof Table)

@@ -1,0 +1,53 @@
+import type { NodeId } from "../../base/NodeId.ts"
+import type { Delivered } from "../../server/types/logRecord.ts"
+import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import { isSession, laneText } from "../../wire/messages/laneKey.ts"
+
+/** Checks that a correct node delivers each index once, and only after that is durable. */
+export class DeliveryChecker {
+  private readonly fail: (what: string) => void
+  private readonly durable: boolean
+  /** Durable deliveries, as "node lane/index". */
+  private readonly loggedAt = new Set<string>()
+
+  constructor(fail: (what: string) => void, durable: boolean) {
+    this.fail = fail
+    this.durable = durable
+  }
+
+  logged(node: NodeId, { lane, index }: Delivered): void {
+    const where = at(node, laneText(lane), index)
+    if (this.loggedAt.has(where))
+      this.fail(`at most once: node ${node} delivered ${laneText(lane)}/${index} twice`)
+    this.loggedAt.add(where)
+  }
+
+  /** In a lane of the protocol a delivery ends the instance. In a session the final reply does. */
+  finishedAt(node: NodeId, lane: string, index: number): boolean {
+    return !isSession(lane) && this.loggedAt.has(at(node, lane, index))
+  }
+
+  /** Returns the protocol with a check before each delivery. */
+  wrap(spec: ProtocolSpec): ProtocolSpec {
+    const deliver = spec.stateful?.deliver
+    if (deliver === undefined) return spec
+    return {
+      ...spec,
+      stateful: {
+        ...spec.stateful,
+        deliver: {
+          ...deliver,
+          to: (message, delivery) => {
+            const { self, lane, index } = delivery
+            if (this.durable && !this.loggedAt.has(at(self, lane, index))) {
+              this.fail(`P11: node ${self} delivered ${lane}/${index} before that was durable`)
+            }
+            deliver.to(message, delivery)
+          }
+        }
+      }
+    }
+  }
+}
+
+const at = (node: NodeId, lane: string, index: number): string => `${node} ${lane}/${index}`

@@ -1,0 +1,192 @@
+/**
+ * Checks each stream of the simulated network: its frames, and the messages that its channels send
+ * and receive. It has its own tables, and trusts neither side.
+ */
+import { bytesEqual } from "../../base/bytes.ts"
+import { Fifo } from "../../base/fifo.ts"
+import type { Limits } from "../../base/limits.ts"
+import type { Packet } from "../../base/ports.ts"
+import type { LinkEnd } from "../../link/link.ts"
+import { isControl } from "../../link/link.ts"
+import { encodeMessage } from "../../wire/envelope.ts"
+import { decodeFrame, type Frame } from "../../wire/frame.ts"
+import type { Goodbye } from "../../wire/goodbye.ts"
+import type { Message } from "../../wire/messages/message.ts"
+import type { Side, SimStream } from "../simulator/network/simStream.ts"
+
+export interface StreamCheckerOptions {
+  readonly limits: Limits
+  readonly name: string
+  /** The frames are not encrypted. */
+  readonly readable: boolean
+  readonly nowMs: () => number
+  readonly fail: (what: string) => void
+}
+
+/** Messages that one side has sent on a channel, and the other side has not received. */
+interface InFlight {
+  readonly messages: Fifo<Uint8Array>
+  /** Control messages by {@link keyOf}. Of each key only the newest must arrive. */
+  readonly control: Map<string, Array<Uint8Array>>
+}
+
+/** The frames that one side has sent. */
+interface Direction {
+  sequence: number
+  /** Bytes sent, by channel. */
+  readonly sent: Map<number, number>
+  /** Credit that the other side has granted, by channel. */
+  readonly granted: Map<number, number>
+}
+
+const makeDirection = (): Direction => ({
+  sequence: 0,
+  sent: new Map(),
+  granted: new Map()
+})
+
+/** Codes with which a side never ends a link to a correct side. */
+const FAULTS: ReadonlySet<string> = new Set([
+  "malformed",
+  "too_large",
+  "unauthenticated",
+  "altered"
+])
+
+export class StreamChecker {
+  private readonly options: StreamCheckerOptions
+  private readonly directions = [makeDirection(), makeDirection()] as const
+  private readonly frames = new WeakMap<Packet, Frame>()
+  private readonly inFlight = new Map<string, InFlight>()
+  /** The number of open channels at each side. */
+  private readonly channels: [number, number] = [0, 0]
+  private readonly idleSinceMs: [number, number]
+  stream: SimStream | undefined
+
+  constructor(options: StreamCheckerOptions) {
+    this.options = options
+    const now = options.nowMs()
+    this.idleSinceMs = [now, now]
+  }
+
+  /** A side sends a packet. */
+  packetSent(from: Side, packet: Packet): void {
+    const { readable, limits } = this.options
+    if (!readable || this.stream?.tampered !== false) return
+    const frame = decodeFrame(packet.frame, limits)
+    if (frame === undefined) return this.fail("a frame that cannot be decoded")
+    this.frames.set(packet, frame)
+    const direction = this.directions[from]
+    if (frame.sequence !== ++direction.sequence) this.fail(`frame ${frame.sequence} out of turn`)
+    const { content, credit } = frame
+    if (credit > 0 && "channel" in content) this.checkCredit(from, content.channel, credit)
+    if (content.kind === "goodbye") return this.checkGoodbye(content.goodbye)
+    const messages = content.kind === "messages" && !content.messages.every(isControl)
+    if (!messages && content.kind !== "fragment") return
+    const { channel } = content
+    const bytes = packet.frame.length
+    const sum = (direction.sent.get(channel) ?? 0) + bytes
+    direction.sent.set(channel, sum)
+    const granted = direction.granted.get(channel) ?? limits.creditBytes
+    if (sum > granted) this.fail(`credit: ${sum} bytes on channel ${channel}, ${granted} granted`)
+  }
+
+  /** A receiver may grant at most one window more than it has received. That bounds its memory. */
+  private checkCredit(from: Side, channel: number, credit: number): void {
+    const received = this.directions[from === 0 ? 1 : 0].sent.get(channel) ?? 0
+    const most = received + this.options.limits.creditBytes
+    if (credit > most) this.fail(`credit: ${credit} bytes are granted, at most ${most} may be`)
+  }
+
+  /** A packet arrives as it was sent. */
+  packetArrived(to: Side, packet: Packet): void {
+    const frame = this.frames.get(packet)
+    if (frame === undefined) return
+    if (frame.credit > 0 && "channel" in frame.content)
+      this.directions[to].granted.set(frame.content.channel, frame.credit)
+  }
+
+  opened(side: Side): void {
+    this.channels[side]++
+  }
+
+  closed(side: Side, wasOpen: boolean, { by, goodbye }: LinkEnd): void {
+    if (wasOpen && --this.channels[side] === 0) this.idleSinceMs[side] = this.options.nowMs()
+    if (goodbye === undefined || by === "peer") return
+    if (goodbye.detail.startsWith("nothing was received") && this.stream?.holds(side) === true)
+      this.fail("a side takes it for dead while received packets wait")
+    this.checkGoodbye(goodbye)
+  }
+
+  private checkGoodbye({ code, detail }: Goodbye): void {
+    if (!FAULTS.has(code) || this.stream?.tampered !== false) return
+    this.fail(`a side ends it, though nobody tampers with it: ${code}: ${detail}`)
+  }
+
+  /**
+   * A side sends a message on a channel.
+   * @returns the number of its bytes
+   */
+  sent(from: Side, channel: number, message: Message): number {
+    const inFlight = this.inFlightOn(from, channel)
+    const bytes = encodeMessage(message)
+    if (isControl(message)) {
+      const key = keyOf(message)
+      inFlight.control.set(key, [...(inFlight.control.get(key) ?? []), bytes])
+    } else inFlight.messages.push(bytes)
+    return bytes.length
+  }
+
+  /**
+   * A channel delivers a message. Messages arrive in order and without gaps, control messages at
+   * most once.
+   */
+  received(to: Side, channel: number, message: Message): void {
+    const inFlight = this.inFlightOn(to === 0 ? 1 : 0, channel)
+    const bytes = encodeMessage(message)
+    const what = `${message.kind} on channel ${channel}`
+    if (!isControl(message)) {
+      const next = inFlight.messages.shift()
+      if (next === undefined || !bytesEqual(next, bytes)) this.fail(`FIFO: ${what} is not the next`)
+      return
+    }
+    const waiting = inFlight.control.get(keyOf(message)) ?? []
+    const at = waiting.findIndex((one) => bytesEqual(one, bytes))
+    if (at < 0) this.fail(`FIFO: ${what} was never sent, or is old`)
+    else waiting.splice(0, at + 1)
+  }
+
+  /** Checks that the sides close a link without channels. Called at intervals. */
+  checkIdle(): void {
+    const { limits, nowMs } = this.options
+    const { helloTimeoutMs, silenceMsMax, tickMs } = limits
+    const { stream } = this
+    if (stream === undefined) return
+    for (const side of [0, 1] as const) {
+      const end = stream.ends[side]
+      if (end.over || end.closing || end.events === undefined || this.channels[side] > 0) continue
+      const idleMs = nowMs() - this.idleSinceMs[side]
+      if (idleMs > helloTimeoutMs + silenceMsMax + 4 * tickMs)
+        this.fail(`it has had no channel for ${idleMs} ms`)
+    }
+  }
+
+  private inFlightOn(from: Side, channel: number): InFlight {
+    const key = `${from} ${channel}`
+    let inFlight = this.inFlight.get(key)
+    if (inFlight === undefined) {
+      inFlight = { messages: new Fifo(), control: new Map() }
+      this.inFlight.set(key, inFlight)
+    }
+    return inFlight
+  }
+
+  private fail(what: string): void {
+    this.options.fail(`link ${this.options.name}: ${what}`)
+  }
+}
+
+const keyOf = (message: Message): string => {
+  const lane = "lane" in message ? message.lane : ""
+  return `${message.kind} ${lane} ${"from" in message ? message.from : ""}`
+}

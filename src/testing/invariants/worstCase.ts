@@ -1,0 +1,117 @@
+/** Computes how much memory a node of a group can need, table by table. */
+import type { Limits } from "../../base/limits.ts"
+import { rangeBytesMax } from "../../replica/transfer/offers.ts"
+
+export interface WorstGroup {
+  readonly members: number
+  /** The number of phases of its protocols, times the rounds that are kept. */
+  readonly rows: number
+  /** The sum of the windows of its protocols' own lanes. */
+  readonly laneInstances: number
+  readonly applications: number
+  /** The most rules of one phase; default 1. */
+  readonly rules?: number
+}
+
+export interface WorstRow {
+  readonly what: string
+  readonly count: number
+  /** The table's name in `size()` of the engine. */
+  readonly table?: string
+  /** With the overhead of the runtime, as measured on V8 and rounded up. */
+  readonly bytesEach: number
+  readonly bytes: number
+}
+
+/** The size of an object with a few fields, its place in a table, and the header of a body. */
+const ENTRY_BYTES = 256
+/** A call in each ring of its session, and in the set of late calls. */
+const RING_BYTES = 96
+/** A member's vote in a vote set. */
+const VOTE_BYTES = 96
+const TRACKED_BYTES = 60
+/** Memory for a byte of a message: the byte, and a 64th of the entry of a signature (64 bytes). */
+const VERIFIED = 1 + ENTRY_BYTES / 64
+
+/** Description, count, bytes of each, and the name in `size()`. */
+type Row = readonly [string, number, number, string?]
+
+export const worstCase = (l: Limits, group: WorstGroup): ReadonlyArray<WorstRow> => {
+  const peers = group.members - 1
+  const links = peers + l.clientLinksMax
+  const session = 4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls
+  const answers = l.sessionsMax * l.windowCalls
+  const instances = l.callsMax + group.laneInstances
+  const votes = instances * group.rows * group.members
+  // An application may be `applyAheadMax` behind, a window may wait for a missing index, and as
+  // many decisions may be applied tentatively.
+  const undecided = 2 * (group.applications * l.applyAheadMax + group.laneInstances)
+  const applies = Math.min(1, group.applications)
+  const waiting = 2 * l.peerInFlightBytesMax
+  const offered = applies * Math.max(l.fetchOffersMax * l.fetchBytesMax, l.fetchSmallBytes)
+  const rows: ReadonlyArray<Row> = [
+    ["sessions", l.sessionsMax, session, "sessions"],
+    [
+      "bytes of open calls (again as decoded) and kept answers",
+      l.clientsBytesMax,
+      2,
+      "clientBytes"
+    ],
+    ["kept answers, without bodies", answers, ENTRY_BYTES, "answers"],
+    ["open calls without phases, without bodies", l.callsMax, ENTRY_BYTES, "running"],
+    ["open instances, without votes", instances, ENTRY_BYTES * (1 + group.rows), "instances"],
+    ["votes of open instances, without bodies", votes, VOTE_BYTES],
+    ["bodies of these votes", votes, l.bodyBytesMax],
+    ["early votes, without bodies", peers * l.earlyVotesMax, ENTRY_BYTES, "earlyVotes"],
+    ["bytes of early votes", peers, l.peerInFlightBytesMax],
+    // Four times as many, as in src/server/engine.ts.
+    [
+      "missing instances that members named",
+      4 * peers * l.earlyVotesMax,
+      ENTRY_BYTES,
+      "missingVotes"
+    ],
+    ["deferred instances", l.earlyVotesMax, ENTRY_BYTES, "deferred"],
+    ["messages that wait for others", votes + group.members * l.namingMax, ENTRY_BYTES, "naming"],
+    ["bytes of second values that wait", group.members, l.peerInFlightBytesMax],
+    ["rules that wait", votes * (group.rules ?? 1), ENTRY_BYTES, "waits"],
+    ["decisions that are not applied", undecided, l.bodyBytesMax, "decided"],
+    ["reads that wait", group.applications * l.readsMax, ENTRY_BYTES, "reads"],
+    ["members' messages that are tracked", peers * l.peerUnfinishedMax, TRACKED_BYTES],
+    ["bytes of the sent log", l.sentLogBytesMax, 1],
+    ["bytes of blobs that the node offers", offered, 1],
+    ["answers to fetches, in flight", 2 * applies * peers * l.fetchAsksMax, rangeBytesMax(l)],
+    // A new fetch reuses the chunks of the last one.
+    ["blobs that the node fetches", 2 * group.applications, l.fetchBytesMax],
+    ["running Effects of handlers", l.runsMax, 4 * ENTRY_BYTES, "effects"],
+    ["items of handlers' streams", l.streamsMax, l.streamBytesMax + l.bodyBytesMax],
+    ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
+    ["bytes in flight to and from clients", l.clientLinksMax, 3 * l.creditBytes + l.bodyBytesMax],
+    [
+      "bytes of members' calls that arrived before their turn (transport unary)",
+      peers,
+      l.linkQueueBytesMax
+    ],
+    [
+      "bytes of members' messages that wait to be verified",
+      peers,
+      VERIFIED * (waiting + l.bodyBytesMax)
+    ],
+    ["bytes of clients' messages that wait to be verified", l.unverifiedBytesMax, VERIFIED],
+    ["rates of members and clients", links, 2 * ENTRY_BYTES],
+    ["bytes of requests that have not arrived whole", l.requestsArrivingBytesMax, 1],
+    ["addresses that are remembered", l.addressesMax, 2 * ENTRY_BYTES],
+    ["events of traced calls", l.tracesMax * l.traceEventsMax, ENTRY_BYTES],
+    ["equivocations kept as evidence", l.evidenceMax, 2 * l.bodyBytesMax],
+    ["descriptions of next epochs, by member", group.members * l.epochsMax, l.bodyBytesMax]
+  ]
+  return rows.map(toRow)
+}
+
+const toRow = ([what, count, bytesEach, table]: Row): WorstRow => ({
+  what,
+  count,
+  ...(table !== undefined && { table }),
+  bytesEach,
+  bytes: count * bytesEach
+})

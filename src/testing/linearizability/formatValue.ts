@@ -1,0 +1,60 @@
+/**
+ * Writes plain data as one line of text, such as `{key: "a", value: 1}`. Two values have the same
+ * text if and only if they are equal. `null`, `undefined` and an absent property are equal. The
+ * order of properties does not count.
+ */
+import { hexOf } from "../../base/bytes.ts"
+import { Table } from "../../state/Table.ts"
+
+/**
+ * @param shown writes some objects in another way
+ * @throws TypeError for a function, a symbol, or an object of a class without `toJSON`
+ */
+export const plainText = (
+  value: unknown,
+  shown: (value: object) => string | undefined = () => undefined
+): string => {
+  switch (typeof value) {
+    case "undefined":
+      return "null"
+    case "string":
+      return JSON.stringify(value)
+    case "number":
+    case "boolean":
+      return String(value)
+    case "bigint":
+      return `${value}n`
+    case "object":
+      return value === null
+        ? "null"
+        : (shown(value) ?? objectText(value, (inner) => plainText(inner, shown)))
+    default:
+      throw new TypeError(`a history holds plain data, not a ${typeof value}`)
+  }
+}
+
+/** Properties that protobuf-es adds to messages. */
+const ADDED = new Set(["$typeName", "$unknown"])
+
+const objectText = (value: object, textOf: (value: unknown) => string): string => {
+  if (Array.isArray(value)) return `[${value.map(textOf).join(", ")}]`
+  if (value instanceof Uint8Array) return `0x${hexOf(value)}`
+  if (value instanceof Set) return `Set [${[...value].map(textOf).join(", ")}]`
+  if (value instanceof Map || value instanceof Table) {
+    const pairs = [...value.entries()].map(([key, item]) => `${textOf(key)}: ${textOf(item)}`)
+    return `${value instanceof Map ? "Map" : "Table"} {${pairs.join(", ")}}`
+  }
+  const { toJSON } = value as { readonly toJSON?: unknown }
+  if (typeof toJSON === "function") return textOf(toJSON.call(value))
+  const prototype: unknown = Object.getPrototypeOf(value)
+  if (prototype !== null && prototype !== Object.prototype) {
+    const name = (value as { readonly constructor?: { readonly name?: unknown } }).constructor?.name
+    throw new TypeError(`a history holds plain data, not an object of class ${String(name)}`)
+  }
+  const properties = Object.entries(value)
+    .filter(([name, item]) => item !== undefined && item !== null && !ADDED.has(name))
+    .map(([name, item]) => `${nameText(name)}: ${textOf(item)}`)
+  return `{${properties.sort().join(", ")}}`
+}
+
+const nameText = (name: string): string => (/^\w+$/.test(name) ? name : JSON.stringify(name))

@@ -1,0 +1,96 @@
+/** Properties of histories, for simulated and recorded ones. */
+
+import { plainText } from "./formatValue.ts"
+import { contradictionText, operationText } from "./formatViolation.ts"
+import { checkLinearizability } from "./linearizability.ts"
+import type { Model } from "./model.ts"
+import type { Operation } from "./operation.ts"
+
+export type Verdict = { readonly holds: true } | Broken
+
+export interface Broken {
+  readonly holds: false
+  /** The reason; may have several lines. */
+  readonly why: string
+  /** True if it may hold later: a simulated run then goes on, for up to a minute of its time. */
+  readonly yet?: boolean
+}
+
+type History = ReadonlyArray<Operation>
+
+export const HOLDS: Verdict = { holds: true }
+const broken = (what: string, ...operations: History): Verdict => ({
+  holds: false,
+  why: [what, ...operations.map((one) => `  ${operationText(one)}`)].join("\n")
+})
+
+/**
+ * Some order of the operations explains all answers, and is the order in real time where operations
+ * did not overlap. A history that is too long to search does not hold.
+ */
+export const linearizable = (history: History, model: Model): Verdict => {
+  const result = checkLinearizability(history, model)
+  if (result.kind === "linearizable") return HOLDS
+  if (result.kind === "not-linearizable")
+    return { holds: false, why: `not linearizable\n${contradictionText(result.contradiction)}` }
+  return broken("linearizable or not: the search was too long. Let clients do less")
+}
+
+/** Every operation that began at `sinceMs` or later was answered. */
+export const allAnswered = (history: History, sinceMs = 0): Verdict => {
+  const open = history.find(
+    ({ beganMs, outcome }) => beganMs >= sinceMs && outcome.kind !== "answered"
+  )
+  return open === undefined ? HOLDS : broken("this operation has no answer", open)
+}
+
+/**
+ * No effect happened twice.
+ * @param effectOf returns what an answered operation did, for example the ticket that it sold, or
+ * `undefined` if it did nothing
+ */
+export const atMostOnce = (
+  history: History,
+  effectOf: (operation: Operation<any, any>) => unknown
+): Verdict => {
+  const seen = new Map<string, Operation>()
+  for (const operation of answeredOf(history)) {
+    const effect = effectOf(operation)
+    if (effect === undefined) continue
+    const text = plainText(effect)
+    const first = seen.get(text)
+    if (first !== undefined) return broken(`${text} happened twice`, first, operation)
+    seen.set(text, operation)
+  }
+  return HOLDS
+}
+
+/**
+ * An operation that began after another was answered does not come before it.
+ * @param placeOf returns an operation's place in the order that the service claims, for example a
+ * version or the index in a log
+ */
+export const inRealTimeOrder = (
+  history: History,
+  placeOf: (operation: Operation<any, any>) => number
+): Verdict => {
+  const answered = answeredOf(history)
+  const byEnd = answered.toSorted((a, b) => a.endedMs - b.endedMs)
+  /** Of those that have ended, the one with the highest place. */
+  let last: Operation | undefined
+  let next = 0
+  for (const operation of answered) {
+    for (; byEnd[next] !== undefined && byEnd[next]!.endedMs < operation.beganMs; next++) {
+      if (last === undefined || placeOf(byEnd[next]!) > placeOf(last)) last = byEnd[next]
+    }
+    if (last !== undefined && placeOf(operation) < placeOf(last))
+      return broken("the second operation is placed before the first", last, operation)
+  }
+  return HOLDS
+}
+
+/** In the order in which they began. */
+const answeredOf = (history: History): History =>
+  history
+    .filter(({ outcome }) => outcome.kind === "answered")
+    .toSorted((a, b) => a.beganMs - b.beganMs)

@@ -1,0 +1,358 @@
+/** A node as an automaton. The engine of production computes its transitions. */
+import { bytesEqual, hexOf } from "../../base/bytes.ts"
+import { LIMITS, type Limits } from "../../base/limits.ts"
+import type { NodeId } from "../../base/NodeId.ts"
+import type { System } from "../../quorum/QuorumSystem.ts"
+import { Engine } from "../../server/engine.ts"
+import type { Sign } from "../../server/handlers/registry.ts"
+import type { Input } from "../../server/types/input.ts"
+import type { Decided, Final, LogRecord } from "../../server/types/logRecord.ts"
+import type { Output } from "../../server/types/output.ts"
+import type { ProtocolSpec } from "../../server/types/protocol.ts"
+import { methodId, type PhaseMessage } from "../../wire/messages/message.ts"
+import { Automaton, type Event, type Events } from "./automaton.ts"
+import type { Identities } from "./identities.ts"
+import { type Memento, Mementos } from "./memento.ts"
+
+interface Running {
+  engine: Engine
+  /** The time of its last input in a simulated run, or 0. */
+  repeatedMs: number
+  readonly log: Array<LogRecord>
+  readonly sent: Set<number>
+  /** Timers that have fired early or late. */
+  fired: number
+  /** The steps of its clock. */
+  clock: number
+  readonly finals: Map<string, Final>
+  readonly decided: Map<string, Decided>
+  readonly wrong: Set<string>
+}
+
+/** The clock of each node moves on `steps` times, by `stepMs`. */
+export interface Clock {
+  /** All clocks begin here. Default: soon after the first sessions were opened */
+  readonly beginMs?: number
+  readonly stepMs: number
+  readonly steps: number
+}
+
+export interface NumberedNodeOptions {
+  readonly self: NodeId
+  readonly system: System
+  readonly spec: ProtocolSpec
+  /** Default: those of a real node */
+  readonly limits?: Limits | undefined
+  readonly events: Events
+  /** How often its timers may fire early or late, all together. */
+  readonly timers: number
+  readonly clock: Clock
+  readonly isCorrect: (node: NodeId) => boolean
+  readonly identities: Identities
+}
+
+/** Makes a short text of bytes. Different bytes have different texts. */
+const latin1 = new TextDecoder("latin1")
+const BEGIN_MS = 2_000
+/** Each node has a buffer for a chunk, and states here are small. */
+const SMALL = { ...LIMITS, fetchChunkBytes: 1_024 }
+/** Some 10 KB each. */
+const MEMENTOS_MAX = 16_384
+
+export class NumberedNode extends Automaton {
+  private readonly options: NumberedNodeOptions
+  private readonly sign: Sign | undefined
+  private readonly running: Running
+  /** The state in which it is now. */
+  private at = 0
+  /** By state. Later ones are some events away from one of these. */
+  private readonly mementos = new Map<number, Memento>()
+  /** By state: the next one after a message that the engine drops. */
+  private readonly turns = new Map<number, number>()
+  /** Objects that the engines of this node never change. */
+  private readonly fixed: Set<object>
+  private readonly objects: Mementos
+
+  constructor(options: NumberedNodeOptions) {
+    super(options.events)
+    this.options = options
+    this.sign = options.identities.signerOf(options.self)
+    const { limits = SMALL } = options
+    this.fixed = new Set([options.spec, options.system.merged() ?? options.system, limits])
+    this.running = this.start()
+    this.objects = new Mementos(this.running, this.fixed)
+    this.comeTo(this.number(this.running, -1, -1))
+  }
+
+  protected compute(from: number, event: number): number {
+    const { state, dueMs = Number.POSITIVE_INFINITY } = this.engineIn(from)
+    if (!this.ignores(event)) return this.run(from, event)
+    const known = this.turns.get(from)
+    if (known !== undefined) return known
+    // Such a message still ends a turn, and the node may have more to do there.
+    const isIdle = state.ran.size === 0 && dueMs > this.timeOf(this.running)
+    const to = isIdle ? from : this.run(from, event)
+    this.turns.set(from, to)
+    return to
+  }
+
+  private run(from: number, event: number): number {
+    this.take(this.running, event)
+    return this.comeTo(this.number(this.running, from, event))
+  }
+
+  /**
+   * Returns true if the engine drops a message: it has the message already, or has finished what it
+   * belongs to. That the message came before is not enough: the node may have had no place for it,
+   * or have started again since.
+   */
+  ignores(number: number): boolean {
+    const { events, identities, isCorrect } = this.options
+    const { state } = this.running.engine
+    const event = events.all[number]!
+    // An event of a simulated run happens as it did there, whatever it does.
+    if (events.inputs.has(number)) return false
+    if (event.kind === "request") {
+      const { session, index } = event.request
+      const known = state.sessions.get(session)
+      // The program of a client gets a reply to each request.
+      if (identities.ownerOf(session, index) < 0) return false
+      return known?.finished(index) === true || known?.call(index)?.refused === false
+    }
+    if (event.kind !== "phase") return false
+    const { lane, index, method, round, body } = event.message
+    if (state.finished(lane, index)) return true
+    const instance = state.lane(lane)?.open.get(index)
+    const { number: phase, named } = state.handlers.byId.get(method)!
+    const rank = state.system.rank(event.from)
+    if (instance?.isOld(phase, round, rank) === true) return true
+    const vote = instance?.votesIn(phase, round)?.of(rank)
+    if (vote === undefined) return false
+    // A second value counts nowhere. But it shows that the author lies, and messages may name it.
+    return bytesEqual(vote.body, body) || !(isCorrect(event.from) || named)
+  }
+
+  /** Returns the engine in this state, until the next call. */
+  engineIn(state: number): Engine {
+    const { running, mementos } = this
+    if (this.at === state) return running.engine
+    const memento = mementos.get(state)
+    if (memento !== undefined) this.objects.restore(memento)
+    else {
+      const { parent, event } = this.states[state]!
+      this.engineIn(parent)
+      this.take(running, event)
+    }
+    this.at = state
+    return running.engine
+  }
+
+  private comeTo(state: number): number {
+    const { objects, mementos } = this
+    if (!mementos.has(state) && mementos.size < MEMENTOS_MAX) mementos.set(state, objects.note())
+    return (this.at = state)
+  }
+
+  private start(): Running {
+    const engine = this.makeEngine()
+    const [sent, wrong] = [new Set<number>(), new Set<string>()]
+    const running = {
+      engine,
+      repeatedMs: 0,
+      log: [],
+      sent,
+      fired: 0,
+      clock: 0,
+      finals: new Map(),
+      decided: new Map(),
+      wrong
+    }
+    this.step(running, { kind: "booted", atMs: this.timeOf(running), expiryWatermarkMs: 0 })
+    return running
+  }
+
+  private makeEngine(): Engine {
+    const { self, system, spec, limits = SMALL } = this.options
+    const engine = new Engine({
+      ...(this.sign && { sign: this.sign }),
+      self,
+      system: system.merged() ?? system,
+      protocols: [spec],
+      limits,
+      isEffect: () => false,
+      secret: () => {
+        throw new RangeError("draws a random number, and this search cannot try all of them")
+      }
+    })
+    for (const protocol of engine.state.handlers.protocols.values()) {
+      const { methods, hooks, timers, waits, state, durable } = protocol
+      for (const method of [methods, hooks, timers].flatMap((all) => [...all.values()]))
+        this.fixed.add(method)
+      // Proxies of the state have nothing of their own. To read through them would wake rules.
+      for (const shown of [waits.view, waits.writable])
+        if (shown !== state && shown !== durable) this.fixed.add(shown as object)
+    }
+    return engine
+  }
+
+  private take(running: Running, number: number): void {
+    const { all, inputs } = this.options.events
+    const event = all[number]!
+    const repeated = inputs.get(number)
+    if (repeated !== undefined) return this.repeat(running, event, repeated)
+    if (event.kind === "clock") running.clock++
+    const atMs = this.timeOf(running)
+    switch (event.kind) {
+      case "phase":
+        return this.step(running, { ...event, kind: "message", atMs })
+      case "request":
+        return this.step(running, { ...event, atMs, route: 1 })
+      case "timer":
+        running.fired++
+        return this.step(running, { ...event, atMs })
+      case "clock":
+        // Timers fire where a turn ends.
+        return this.endTurn(running)
+      case "restart":
+        running.engine = this.makeEngine()
+        this.objects.forget()
+        for (const record of running.log) running.engine.step({ kind: "replay", record })
+        return this.step(running, { kind: "booted", atMs, expiryWatermarkMs: 0 })
+    }
+  }
+
+  private timeOf({ clock, repeatedMs }: Pick<Running, "clock" | "repeatedMs">): number {
+    const { beginMs = BEGIN_MS, stepMs } = this.options.clock
+    return Math.max(repeatedMs, beginMs + clock * stepMs)
+  }
+
+  /** Takes what the engine took in a simulated run. */
+  private repeat(running: Running, event: Event, inputs: ReadonlyArray<Input>): void {
+    if (event.kind === "restart") {
+      running.engine = this.makeEngine()
+      // The disk has lost what it had not written.
+      running.log.length = 0
+    }
+    for (const [i, input] of inputs.entries()) {
+      if (input.kind === "replay") running.log.push(input.record)
+      else running.repeatedMs = input.atMs
+      const { dueMs = Number.POSITIVE_INFINITY } = running.engine
+      const ends = input.kind === "turnEnd" || input.kind === "tick"
+      // If the step of a timer is left out, the timer does not fire in another one.
+      const isEarly = ends && !(i === 0 && event.kind === "timer") && dueMs <= input.atMs
+      this.note(running, running.engine.step(isEarly ? { ...input, atMs: dueMs - 1 } : input))
+    }
+    this.noteFinals(running)
+  }
+
+  /** One event is one turn. */
+  private step(running: Running, input: Input): void {
+    this.note(running, running.engine.step(input))
+    this.endTurn(running)
+  }
+
+  private endTurn(running: Running): void {
+    const { engine } = running
+    const atMs = this.timeOf(running)
+    this.note(running, engine.step({ kind: "turnEnd", atMs }))
+    while (engine.readsDue) this.note(running, engine.step({ kind: "readAgain", atMs }))
+    this.noteFinals(running)
+  }
+
+  private noteFinals({ engine, finals }: Running): void {
+    const { identities } = this.options
+    // The log has no answers of applications, which a replay gives again.
+    for (const { key: session, answers } of engine.state.sessions.table.values())
+      for (const index of answers.keys())
+        if (identities.ownerOf(session, index) > 0)
+          finals.set(`${session}/${index}`, {
+            ...answers.get(index)!,
+            kind: "final",
+            session,
+            index
+          })
+  }
+
+  private note(running: Running, outputs: ReadonlyArray<Output>): void {
+    const { events, self, isCorrect, identities } = this.options
+    const { log, sent, decided, wrong } = running
+    for (const output of outputs) {
+      if (output.kind === "halt") wrong.add(`halts: ${output.reason}`)
+      if (output.kind === "report" && output.what === "poisoned") wrong.add(output.detail)
+      if (output.kind === "fault" && isCorrect(output.of))
+        wrong.add(`blames node ${output.of}, which is correct: ${output.fault}`)
+      if (output.kind === "reply" && output.reply.tentative !== true) {
+        const { reply } = output
+        const to = identities.ownerOf(reply.session, reply.index)
+        if (to < 0) sent.add(events.number({ kind: "reply", from: self, to, reply }))
+      }
+      if (output.kind !== "store") continue
+      log.push(output.record)
+      for (const entry of output.record.entries) {
+        if (entry.kind === "phase") sent.add(this.phase(entry))
+        if (entry.kind === "decided") decided.set(`${entry.lane}/${entry.index}`, entry)
+      }
+    }
+  }
+
+  /** Returns the event that a message of this node is at others. */
+  private phase(entry: PhaseMessage): number {
+    const { events, self, spec } = this.options
+    // Its number on a link means nothing here.
+    const message = { ...entry, sequence: 1 }
+    const { length } = events.all
+    const number = events.number({ kind: "phase", from: self, message })
+    if (events.all.length === length) return number
+    const method = spec.methods.find(({ fullName }) => methodId(fullName) === entry.method)
+    if (method?.signed === true) message.signature = this.sign!(message)
+    return number
+  }
+
+  private number(running: Running, parent: number, event: number): number {
+    const { events, timers, clock } = this.options
+    const { engine, fired } = running
+    const endMs = this.timeOf({ ...running, clock: clock.steps })
+    // Timers that come after the last step are alike.
+    const due = [...engine.timers.values()].map((dueMs) => Math.min(dueMs, endMs + 1))
+    const sent = [...running.sent].sort((a, b) => a - b)
+    const seen = this.seenOf(running)
+    const times = `${fired} ${running.clock} ${due}`
+    return this.add(`${sent} ${times} ${seen} ${latin1.decode(engine.facts)}`, () => {
+      const mayFire = fired < timers
+      const armed = mayFire ? [...engine.timers.keys()] : []
+      return {
+        parent,
+        event,
+        sent,
+        timers: armed.map((name) => events.number({ kind: "timer", name })),
+        hasIdleTimer: !mayFire && clock.steps === 0 && engine.timers.size > 0,
+        clock: running.clock,
+        seen,
+        moments: []
+      }
+    })
+  }
+
+  private seenOf({ finals, decided, wrong }: Running): number {
+    const seen = {
+      end: this.options.self,
+      finals: sortedValues(finals),
+      decided: sortedValues(decided),
+      wrong: [...wrong].sort()
+    }
+    const answers = seen.finals.map(({ session, index, code, body }) => {
+      return `${session}/${index} ${code} ${hexOf(body)}`
+    })
+    return this.see([...answers, ...seen.decided.map(decidedText), ...seen.wrong].join("\n"), seen)
+  }
+}
+
+const sortedValues = <T>(map: ReadonlyMap<string, T>): ReadonlyArray<T> =>
+  [...map].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, value]) => value)
+
+export const decidedText = ({ lane, index, items }: Decided): string => {
+  const commands = items.map(
+    ({ command, call }) => `${hexOf(command)} ${call?.session}/${call?.index}`
+  )
+  return `${lane}/${index}: ${commands}`
+}

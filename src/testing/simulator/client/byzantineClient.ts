@@ -1,0 +1,108 @@
+/**
+ * A client that breaks all rules. It opens many sessions with wrong times, uses indexes far ahead,
+ * acknowledges calls that it never made, sends different requests under one index, and calls
+ * methods that clients must not call. Other clients must not notice it.
+ */
+import type { Limits } from "../../../base/limits.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { System } from "../../../quorum/QuorumSystem.ts"
+import type { ProtocolSpec } from "../../../server/types/protocol.ts"
+import { encodeMessage } from "../../../wire/envelope.ts"
+import { type LaneKey, sessionKey } from "../../../wire/messages/laneKey.ts"
+import { type ClientMessage, methodId } from "../../../wire/messages/message.ts"
+import type { Checkers } from "../../invariants/checkers.ts"
+import { clientChannels } from "../network/endpoints.ts"
+import type { Endpoint } from "../network/simNetwork.ts"
+import { START_MS, type World } from "../network/world.ts"
+import type { CallChoice } from "./randomCalls.ts"
+
+export interface RogueClientOptions {
+  readonly world: World
+  readonly endpoint: Endpoint
+  readonly system: System
+  readonly limits: Limits
+  readonly random: Prng
+  readonly checkers: Checkers
+  readonly spec: ProtocolSpec
+  readonly choices: ReadonlyArray<CallChoice>
+  /** Sends nodes different requests under one index. A crash group does not tolerate that. */
+  readonly equivocates: boolean
+}
+
+/** An index that no correct client reaches. */
+const FAR = 2 ** 40
+const SESSIONS_MAX = 24
+
+export class RogueClient {
+  readonly endpoint: Endpoint
+  private readonly options: RogueClientOptions
+  private readonly sessions: Array<LaneKey> = []
+
+  constructor(options: RogueClientOptions) {
+    this.options = options
+    this.endpoint = options.endpoint
+  }
+
+  start(fromMs: number, untilMs: number): void {
+    const { world, system, random } = this.options
+    world.network.attach(this.endpoint, clientChannels(this.endpoint))
+    for (const node of system.members) world.network.join(this.endpoint, node)
+    const act = (): void => {
+      if (world.time.nowMs > untilMs) return
+      const burst = random.chance(100) ? 1 + random.below(12) : 1
+      for (let i = 0; i < burst; i++) this.act()
+      world.time.after(1 + random.below(150), act)
+    }
+    world.time.after(fromMs, act)
+  }
+
+  private act(): void {
+    const { random, system, world } = this.options
+    const session = this.session()
+    const number = 1 + random.below(6)
+    const index = random.chance(150) ? this.far(number) : number
+    const ackedBelow = random.chance(300) ? this.far(index) : 1
+    for (const node of system.members) {
+      if (random.chance(200)) continue
+      const message = this.message(session, index, ackedBelow)
+      world.network.send(this.endpoint, node, encodeMessage(message), message.kind)
+    }
+  }
+
+  private message(session: LaneKey, index: number, ackedBelow: number): ClientMessage {
+    const { random, choices, spec, checkers, equivocates } = this.options
+    const number = (session.charCodeAt(9) + index) % choices.length
+    const choice = equivocates ? random.pick(choices) : choices[number]!
+    const { body } = choice
+    const dice = random.below(100)
+    if (dice < 8) return { kind: "cancel", session, index }
+    if (dice < 12) {
+      return { kind: "oneWay", method: methodId(random.pick(spec.methods).fullName), body }
+    }
+    const other = dice < 18 ? random.pick(spec.methods) : choice.method
+    const method = dice < 20 && dice > 17 ? random.below(2 ** 31) : methodId(other.fullName)
+    const deadlineMs = random.pick([0, 0, 1, 500, 2 ** 31])
+    checkers.sentByRogue(session, index, ackedBelow)
+    return { kind: "request", session, index, ackedBelow, method, deadlineMs, body }
+  }
+
+  /** Returns one of its sessions, or a new one that was opened now, long ago, or in the future. */
+  private session(): LaneKey {
+    const { random, world } = this.options
+    const full = this.sessions.length >= SESSIONS_MAX
+    if (full || (this.sessions.length > 0 && random.chance(700))) {
+      return random.pick(this.sessions)
+    }
+    const awayMs = random.pick([0, 0, 0, -10_000, 50_000, 10_000_000])
+    const openedMs = START_MS + world.time.nowMs + awayMs
+    const session = sessionKey(openedMs, random.bytes(16))
+    this.sessions.push(session)
+    return session
+  }
+
+  private far(from: number): number {
+    const { random, limits } = this.options
+    const { windowCalls } = limits
+    return random.pick([from, from + 1, from + windowCalls - 1, from + windowCalls, 2000, FAR])
+  }
+}

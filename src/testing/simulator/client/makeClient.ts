@@ -1,0 +1,70 @@
+import type { Limits } from "../../../base/limits.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { History } from "../../History.ts"
+import type { Trust } from "../../invariants/trust.ts"
+import type { SimEpoch } from "../replica/simHost.ts"
+import type { SimProofs } from "../replica/simProofs.ts"
+import { drawHabits } from "../run/randomGroup.ts"
+import type { SimulateOptions } from "../run/simulateOptions.ts"
+import { drawSkewMs } from "../time/randomTimings.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+import { ClientProgram, type Program } from "./clientProgram.ts"
+import { DrawnCalls } from "./randomCalls.ts"
+import { type ClientWork, SimClient } from "./simClient.ts"
+
+interface Parts {
+  readonly options: SimulateOptions
+  readonly time: VirtualTime
+  readonly random: Prng
+  readonly limits: Limits
+  readonly epochs: ReadonlyArray<SimEpoch>
+  readonly signs: SimProofs | undefined
+  readonly trust: Trust
+  readonly nextNumber: () => number
+  readonly operations: History
+  readonly calls: History
+  /** Gets the errors with which programs ended. */
+  readonly errors: Array<string>
+}
+
+/** @param program what the client runs; `undefined`: calls drawn from the seed */
+export const makeClient = (
+  endpoint: number,
+  program: Program | undefined,
+  { options, trust, operations, calls, errors, ...same }: Parts
+): SimClient => {
+  const { time, random, limits, epochs } = same
+  const { spec, choices } = options
+  const isMisled = trust.classOf(endpoint) < 0
+  const isServed = trust.isServed(endpoint)
+  const skewMs = drawSkewMs(random)
+  const habits = drawHabits(random, options)
+  const work = (client: SimClient): ClientWork => {
+    if (program === undefined) {
+      const deadlineMs = limits.callTimeoutMsMax
+      return new DrawnCalls({ client, time, random, habits, choices, deadlineMs })
+    }
+    return new ClientProgram({
+      client,
+      time,
+      random,
+      program,
+      methods: spec.methods,
+      history: operations,
+      pauseMsMax: habits.gapMsMax,
+      fail: (what) => (isMisled ? errors.push(what) : epochs[0]!.checkers.fail(what)),
+      failed: (what) => errors.push(what)
+    })
+  }
+  const { duplicates } = habits
+  return new SimClient({
+    ...same,
+    endpoint,
+    skewMs,
+    duplicates,
+    history: calls,
+    work,
+    isMisled,
+    isServed
+  })
+}

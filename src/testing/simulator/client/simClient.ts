@@ -1,0 +1,307 @@
+/**
+ * A simulated client: production's call tables, one for each epoch, over the simulated network. Its
+ * {@link ClientWork} decides what it calls.
+ */
+import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { Prng } from "../../../base/prng.ts"
+import { tookEffect } from "../../../client/callOutcome.ts"
+import { CallTable } from "../../../client/callTable.ts"
+import type { CallResult, CallSpec, NodeState } from "../../../client/callTypes.ts"
+import { ClientEpochs, inEpoch } from "../../../client/clientEpochs.ts"
+import type { ClientKey } from "../../../client/clientKey.ts"
+import type { System } from "../../../quorum/QuorumSystem.ts"
+import type { Vote } from "../../../quorum/Vote.ts"
+import type { MethodSpec } from "../../../server/types/protocol.ts"
+import type { ClientEvents } from "../../../telemetry/eventRecorders.ts"
+import { encodeMessage } from "../../../wire/envelope.ts"
+import type { EpochPlan } from "../../../wire/messages/epochState.ts"
+import { sessionKey } from "../../../wire/messages/laneKey.ts"
+import type { ClientMessage } from "../../../wire/messages/message.ts"
+import type { History } from "../../History.ts"
+import { callKey } from "../../invariants/checkResults.ts"
+import type { SimCall } from "../../invariants/simCall.ts"
+import type { Outcome } from "../../linearizability/operation.ts"
+import { clientChannels } from "../network/endpoints.ts"
+import type { Endpoint } from "../network/simNetwork.ts"
+import { START_MS } from "../network/world.ts"
+import { observeClient } from "../replica/simEvents.ts"
+import { planOf, type SimEpoch } from "../replica/simHost.ts"
+import type { SimProofs } from "../replica/simProofs.ts"
+
+/** What a client does in a run. */
+export interface ClientWork {
+  readonly start: (delayMs: number) => void
+  /** The client will make no more calls, and needs no more answers. */
+  readonly done: boolean
+  /** Ends the work in order. Absent: it can only be killed. */
+  readonly interrupt?: () => void
+}
+
+export interface SimClientOptions {
+  readonly endpoint: Endpoint
+  /** All epochs of the run, in order. */
+  readonly epochs: ReadonlyArray<SimEpoch>
+  /** The epoch to which the client connects first. Default: the first epoch of the run. */
+  readonly firstEpoch?: EpochPlan
+  readonly limits: Limits
+  readonly random: Prng
+  /** `undefined` if no method is signed. */
+  readonly signs: SimProofs | undefined
+  readonly skewMs: number
+  /** It trusts nodes that lie, so nothing is promised to it. */
+  readonly isMisled: boolean
+  /** Its calls must be answered. */
+  readonly isServed: boolean
+  /** The chance per mille that it sends a message again up to 2 s later, also after the answer. */
+  readonly duplicates: number
+  /** Numbers the calls of all clients: 1, 2, 3 … */
+  readonly nextNumber: () => number
+  /** Records all calls, except those that tell nodes different things. */
+  readonly history: History
+  readonly work: (client: SimClient) => ClientWork
+}
+
+/** How the checkers see a call. */
+export interface CallNotes {
+  readonly method: MethodSpec
+  /** See {@link SimCall}. */
+  readonly consistent: boolean
+  readonly demanded: boolean
+}
+
+export class SimClient {
+  readonly endpoint: Endpoint
+  private readonly options: SimClientOptions
+  /** By epoch. It is the same key, but signs for that epoch only. */
+  private readonly keys = new Map<number, ClientKey>()
+  private readonly clientEpochs: ClientEpochs
+  private readonly tables = new Map<number, CallTable>()
+  /** Calls by the bytes of their request, which the call table does not copy. */
+  private readonly byBody = new WeakMap<Uint8Array, SimCall>()
+  private readonly events: ClientEvents | undefined
+  private readonly work: ClientWork
+  private isDead = false
+
+  constructor(options: SimClientOptions) {
+    this.options = options
+    const { endpoint, epochs } = options
+    this.endpoint = endpoint
+    this.work = options.work(this)
+    this.events = observeClient(epochs[0]!.world, endpoint)
+    this.clientEpochs = new ClientEpochs(options.firstEpoch ?? epochs[0]!.plan, {
+      clock: { nowMs: () => this.nowMs() },
+      read: (description) => planOf(epochs, description),
+      open: (plan) => this.makeTable(epochs[plan.number - 1]!),
+      close: (number) => {
+        this.tables.delete(number)
+        epochs[number - 1]!.world.network.detach(endpoint)
+      }
+    })
+  }
+
+  /** The client needs nothing more of the group. */
+  get done(): boolean {
+    return this.isDead || this.work.done
+  }
+  get dead(): boolean {
+    return this.isDead
+  }
+  /** Epochs in which it has calls or links. */
+  get epochs(): ReadonlyArray<number> {
+    return this.isDead ? [] : this.clientEpochs.numbers
+  }
+  /** The quorum system of the newest epoch that it knows. */
+  get system(): System {
+    return this.clientEpochs.newest.system
+  }
+  /** See `CallPort.nodes`. */
+  nodes(): ReadonlyArray<NodeState> {
+    return this.tables.get(this.clientEpochs.newest.number)!.nodes()
+  }
+  /** It has open calls, which keep their epochs. */
+  get waits(): boolean {
+    return [...this.tables.values()].some((table) => table.size()["calls"]! > 0)
+  }
+  private nowMs(): number {
+    return START_MS + this.options.skewMs + this.options.epochs[0]!.world.time.nowMs
+  }
+
+  start(delayMs: number): void {
+    const { limits, epochs } = this.options
+    const { time } = epochs[0]!.world
+    this.work.start(delayMs)
+    const tick = (): void => {
+      if (this.isDead) return
+      this.clientEpochs.tick()
+      time.after(limits.tickMs, tick)
+    }
+    if (epochs.length > 1) time.after(limits.tickMs, tick)
+  }
+
+  /** Interrupts the client's program, which may still clean up. */
+  interrupt(): void {
+    if (this.isDead) return
+    if (this.work.interrupt === undefined) this.die()
+    else this.work.interrupt()
+  }
+
+  /** Ends the client's process. Its calls need no answers any more. */
+  die(): void {
+    if (this.isDead) return
+    this.isDead = true
+    for (const [number, table] of this.tables) {
+      const { world, checkers } = this.options.epochs[number - 1]!
+      world.happened("client dies", this.endpoint, number)
+      for (const call of checkers.calls) if (call.client === this.endpoint) call.demanded = false
+      world.network.detach(this.endpoint)
+      table.close()
+    }
+  }
+
+  /** A node refused the link of an epoch. */
+  refused(epoch: number, node: NodeId, next?: Uint8Array): void {
+    this.clientEpochs.ended(epoch, node, next)
+  }
+
+  /** Makes a call. Returns a function that cancels it. */
+  call<R, A>(spec: CallSpec<R, A>, wanted: CallNotes): () => void {
+    const { epochs, nextNumber, isMisled, isServed } = this.options
+    const notes: CallNotes = {
+      ...wanted,
+      consistent: wanted.consistent && !isMisled,
+      demanded: wanted.demanded && isServed
+    }
+    const { system } = this
+    const number = nextNumber()
+    const end = this.record(spec, notes)
+    let call: SimCall | undefined
+    // Runs again when the call moves to another epoch, where it is a new call.
+    const cancel = this.clientEpochs.start<R, A>((plan) => {
+      const epoch = epochs[plan.number - 1]!
+      const { world, checkers } = epoch
+      const moved = inEpoch(spec, system, plan)
+      if (call !== undefined) call.demanded = false
+      if (moved === undefined) return undefined
+      const made: SimCall = {
+        ...notes,
+        number,
+        client: this.endpoint,
+        key: undefined,
+        result: undefined,
+        calledMs: world.time.nowMs,
+        endedMs: 0
+      }
+      call = made
+      checkers.calls.push(made)
+      world.happened("call", this.endpoint, number)
+      return {
+        ...moved,
+        body: (node) => {
+          const body = moved.body(node)
+          if (body !== undefined) this.byBody.set(body, made)
+          return body
+        },
+        done: (result) => {
+          // A dead process learns nothing.
+          if (this.isDead) return
+          this.ended(epoch, made, result)
+          // One that trusts nodes that lie may have got bytes that are no answer.
+          if (notes.consistent) end(outcomeOf(notes.method, result))
+          moved.done(result)
+        }
+      }
+    })
+    return () => {
+      end({ kind: "unknown", error: "interrupted" })
+      cancel()
+    }
+  }
+
+  private record(
+    spec: CallSpec<any, any>,
+    { method, consistent }: CallNotes
+  ): (end: Outcome) => void {
+    if (!consistent) return () => {}
+    const body = spec.targets.map((node) => spec.body(node)).find((one) => one !== undefined)
+    const input = body && method.input.decode(body)
+    return this.options.history.recorder(this.endpoint)(method.name, input)
+  }
+
+  private ended({ world, checkers }: SimEpoch, call: SimCall, result: CallResult<unknown>): void {
+    world.happened(result.ok ? "answered" : result.code, this.endpoint, call.number)
+    checkers.ended(call, result)
+  }
+
+  private makeTable(epoch: SimEpoch): CallTable {
+    const { limits, random, signs } = this.options
+    const { plan, world } = epoch
+    const key = signs?.clientKey(`client ${this.endpoint}`, random, plan.number)
+    if (key !== undefined) this.keys.set(plan.number, key)
+    const table: CallTable = new CallTable({
+      system: plan.system,
+      limits,
+      ports: {
+        clock: { nowMs: () => this.nowMs() },
+        sessionKey: (openedMs) => key?.session(openedMs) ?? sessionKey(openedMs, random.bytes(16)),
+        send: (node, message) => this.send(epoch, node, message),
+        random: (below) => random.below(below),
+        watch: this.events,
+        wake: (atMs) =>
+          world.time.after(Math.max(0, atMs - this.nowMs()), () => {
+            if (!this.isDead && this.tables.has(plan.number)) table.tick()
+          })
+      }
+    })
+    this.tables.set(plan.number, table)
+    const channels = clientChannels(this.endpoint, {
+      opened: (node, theirs) => {
+        this.events?.link("up", node)
+        table.linkUp(node, theirs)
+      },
+      closed: (node) => {
+        this.events?.link("down", node)
+        table.linkDown(node, "the connection broke")
+      },
+      receive: (node, reply) => {
+        this.events?.received(node, reply)
+        this.clientEpochs.onReply(plan.number, node, reply)
+      }
+    })
+    world.network.attach(this.endpoint, channels)
+    return table
+  }
+
+  private send({ plan, world, checkers }: SimEpoch, node: NodeId, message: ClientMessage): boolean {
+    const { duplicates, random, signs } = this.options
+    if (message.kind === "request") {
+      const call = this.byBody.get(message.body)
+      if (call === undefined) checkers.fail("the call table sent a request that nobody made")
+      else checkers.sentCall(call, callKey(message.session, message.index))
+    }
+    const key = this.keys.get(plan.number)
+    const bytes = encodeMessage(key === undefined ? message : signs!.proven(key, message))
+    const send = () => world.network.send(this.endpoint, node, bytes, message.kind)
+    if (random.chance(duplicates)) {
+      world.time.after(random.below(2000), () => void (this.isDead || send()))
+    }
+    const sent = send()
+    if (sent) this.events?.sent(node, message)
+    return sent
+  }
+}
+
+const outcomeOf = (method: MethodSpec, result: CallResult<unknown>): Outcome => {
+  if (result.ok) return { kind: "answered", output: decoded(method, result.answer) }
+  const kind = tookEffect(result.outcomes) === "no" ? "failed" : "unknown"
+  return { kind, error: result.code }
+}
+
+/** Decodes the answers of calls that compare encoded replies. */
+const decoded = ({ output }: MethodSpec, answer: unknown): unknown => {
+  if (answer instanceof Uint8Array) return output.decode(answer)
+  if (!Array.isArray(answer)) return answer
+  return answer.map((vote: Vote<unknown>) =>
+    vote.message instanceof Uint8Array ? { ...vote, message: output.decode(vote.message) } : vote
+  )
+}

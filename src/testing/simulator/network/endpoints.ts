@@ -1,0 +1,82 @@
+/** Hellos of the nodes and clients of a run, and the channels of clients. */
+import { NO_BYTES } from "../../../base/bytes.ts"
+import { NODE_ID_MAX, type NodeId } from "../../../base/NodeId.ts"
+import { sha256 } from "../../../base/sha256.ts"
+import { SENDER } from "../../../link/link.ts"
+import type { NodeChannel } from "../../../replica/endpoint.ts"
+import {
+  type Hello,
+  INCARNATION_BYTES,
+  LINK_VERSION,
+  STORE_ID_BYTES
+} from "../../../wire/channelHello.ts"
+import type { Message, Reply } from "../../../wire/messages/message.ts"
+import { KEY_BYTES } from "../../../wire/signedBytes.ts"
+import type { Endpoint, PortTo } from "./simNetwork.ts"
+
+export const GROUP = { name: "simulated", digest: sha256(Uint8Array.of(1)) }
+
+export const isNode = (endpoint: Endpoint): boolean => endpoint <= NODE_ID_MAX
+
+export const named = (end: Endpoint): string => (isNode(end) ? `node ${end}` : `client ${end}`)
+export const pairText = ([a, b]: readonly [Endpoint, Endpoint]): string =>
+  `${named(a)} and ${named(b)}`
+
+/** The hello of an endpoint without a {@link GroupNode}. */
+export const helloOf = (endpoint: Endpoint, group = GROUP.name): Hello => {
+  const clientKey = new Uint8Array(KEY_BYTES)
+  new DataView(clientKey.buffer).setUint32(0, endpoint)
+  return {
+    version: LINK_VERSION,
+    group,
+    groupDigest: GROUP.digest,
+    node: isNode(endpoint) ? endpoint : 0,
+    clientKey: isNode(endpoint) ? NO_BYTES : clientKey,
+    storeId: isNode(endpoint) ? new Uint8Array(STORE_ID_BYTES) : NO_BYTES,
+    incarnation: new Uint8Array(INCARNATION_BYTES),
+    expiryWatermarkMs: 0,
+    heard: 0,
+    clockMs: 0
+  }
+}
+
+export const endpointOf = ({ node, clientKey }: Hello): Endpoint =>
+  node === 0 ? new DataView(clientKey.buffer, clientKey.byteOffset).getUint32(0) : node
+
+/** A channel accepts such messages of `from` to `to`. */
+export const maySend = (from: Endpoint, to: Endpoint, { kind }: Message): boolean =>
+  SENDER[kind] === (!isNode(from) ? "client" : isNode(to) ? "member" : "node")
+
+/** The events of a client's channels. */
+export interface ClientPort {
+  readonly opened: (node: NodeId, theirs: Hello) => void
+  readonly closed: (node: NodeId) => void
+  readonly receive: (node: NodeId, reply: Reply) => void
+}
+
+const IGNORE: ClientPort = { opened: () => {}, closed: () => {}, receive: () => {} }
+
+/** The channels of a client. It keeps the newest one to each node. */
+export const clientChannels = (client: Endpoint, port = IGNORE): PortTo => {
+  const channels = new Map<NodeId | undefined, NodeChannel>()
+  return (node) => ({
+    hello: () => helloOf(client),
+    check: () => undefined,
+    opened: (channel, theirs) => {
+      const old = channels.get(node)
+      old?.close({ code: "replaced", detail: "the client has a newer channel" })
+      channels.set(node, channel)
+      port.opened(node!, theirs)
+    },
+    receive: (channel, message) => {
+      channel.release()
+      port.receive(node!, message as Reply)
+    },
+    closed: (channel) => {
+      if (channels.get(node) !== channel) return
+      channels.delete(node)
+      port.closed(node!)
+    },
+    failed: () => port.closed(node!)
+  })
+}

@@ -1,0 +1,96 @@
+/** Draws from the seed the properties of links, their limits, and faults that only links have. */
+import { unreachable } from "../../../base/assert.ts"
+import { LIMITS, type Limits } from "../../../base/limits.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { LinkStrength } from "../../../wire/linkHello.ts"
+import { named, pairText } from "./endpoints.ts"
+import type { Endpoint } from "./simNetwork.ts"
+
+export interface LinkPlan {
+  readonly strength: LinkStrength
+  /** The rate at which a socket accepts bytes. */
+  readonly bytesPerMs: number
+  /** A second group floods the same links, and stops reading now and then. */
+  readonly noise: boolean
+}
+
+export const drawLinkPlan = (random: Prng): LinkPlan => ({
+  strength: random.pick(["plaintext", "encrypted"] as const),
+  bytesPerMs: random.pick([100_000, 100_000, 2000, 300]),
+  noise: random.chance(250)
+})
+
+/** Draws limits that are reached within the few seconds of a run. */
+export const drawLinkLimits = (random: Prng, limits: Limits): Partial<Limits> => {
+  const { bodyBytesMax, creditBytes, batchBytesTarget } = limits
+  const fragmentBytes = random.pick([24, 64, limits.fragmentBytes])
+  const least = Math.max(
+    4 * (batchBytesTarget + fragmentBytes),
+    Math.ceil((4 * (bodyBytesMax + 1024)) / 3)
+  )
+  const keepAliveMs = 100 + random.below(600)
+  const drawn = {
+    keepAliveMs,
+    unaryKeepAliveMs: keepAliveMs,
+    silenceMsMax: 2 * keepAliveMs + 800 + random.below(1000),
+    helloTimeoutMs: 1500 + random.below(2000),
+    linkRenewMs: random.chance(400) ? 400 + random.below(4000) : LIMITS.linkRenewMs,
+    linkSentBytesMax: random.chance(300) ? 2000 + random.below(60_000) : LIMITS.linkSentBytesMax,
+    fragmentBytes,
+    creditBytes: random.chance(500) ? creditBytes : least,
+    backlogBytesMax: random.pick([1, 1000, LIMITS.backlogBytesMax]),
+    redialRefusedMsMax: 3000
+  }
+  return { ...drawn, linkAgeMsMax: drawn.linkRenewMs + 2_000 }
+}
+
+/** Faults that the `envelopes` network does not have. */
+export type LinkFault =
+  /** The proxy before a node is drained: it takes no new streams, and later ends the old ones. */
+  | { readonly kind: "drain"; readonly node: Endpoint; readonly endsMs: number }
+  /** Sockets between the two accept few bytes. */
+  | {
+      readonly kind: "slow"
+      readonly between: readonly [Endpoint, Endpoint]
+      readonly bytesPerMs: number
+      readonly forMs: number
+    }
+  /** A process is suspended: packets wait, and its timers are late. */
+  | { readonly kind: "suspend"; readonly node: Endpoint; readonly forMs: number }
+  /** A man in the middle changes, drops, repeats and invents packets between the two. */
+  | {
+      readonly kind: "tamper"
+      readonly between: readonly [Endpoint, Endpoint]
+      readonly forMs: number
+    }
+
+export const drawLinkFault = (
+  random: Prng,
+  nodes: ReadonlyArray<Endpoint>,
+  clients: ReadonlyArray<Endpoint>
+): LinkFault => {
+  const node = random.pick(nodes)
+  const other = random.pick([...nodes, ...clients].filter((end) => end !== node))
+  const between = [node, other] as const
+  const forMs = 50 + random.below(1000)
+  const dice = random.below(5)
+  if (dice === 0) return { kind: "drain", node, endsMs: random.below(2000) }
+  if (dice === 1) return { kind: "slow", between, bytesPerMs: 1 + random.below(40), forMs }
+  if (dice === 2) return { kind: "suspend", node, forMs: random.below(4000) }
+  return { kind: "tamper", between, forMs }
+}
+
+export const linkFaultText = (fault: LinkFault): string => {
+  switch (fault.kind) {
+    case "drain":
+      return `the proxy before ${named(fault.node)} closes its connections`
+    case "slow":
+      return `${pairText(fault.between)}: ${fault.bytesPerMs} bytes a ms, for ${fault.forMs} ms`
+    case "suspend":
+      return `${named(fault.node)} stands still for ${fault.forMs} ms`
+    case "tamper":
+      return `${pairText(fault.between)}: a man in the middle for ${fault.forMs} ms`
+    default:
+      return unreachable(fault)
+  }
+}

@@ -1,0 +1,347 @@
+/**
+ * The `links` network. Nodes and clients send through the links of production. The streams below
+ * are slow, break at any byte, die silently, are drained by proxies, and are tampered with.
+ */
+import { assert } from "../../../base/assert.ts"
+import { hexOf } from "../../../base/bytes.ts"
+import type { Limits } from "../../../base/limits.ts"
+import type { ConnectionEvents, Packet, Signer } from "../../../base/ports.ts"
+import type { Prng } from "../../../base/prng.ts"
+import { decodeMessage } from "../../../wire/envelope.ts"
+import type { Goodbye } from "../../../wire/goodbye.ts"
+import { StreamChecker } from "../../invariants/checkStreams.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+import { isNode, maySend } from "./endpoints.ts"
+import { type LinkDelay, NO_DELAY } from "./linkDelay.ts"
+import type { LinkFault, LinkPlan } from "./linkFaults.ts"
+import { LinkHost, type LinkWorld, type StreamEnd } from "./linkHost.ts"
+import { ManInTheMiddle } from "./manInTheMiddle.ts"
+import { NoisyGroup } from "./noisyNeighbor.ts"
+import { SimCrypto } from "./simCrypto.ts"
+import { SimKeys } from "./simKeys.ts"
+import {
+  type Endpoint,
+  type Network,
+  type NetworkTiming,
+  type PortTo,
+  pathOf
+} from "./simNetwork.ts"
+import { type Side, SimStream } from "./simStream.ts"
+import { type Traffic, TrafficCount } from "./traffic.ts"
+
+export interface SimLinksOptions {
+  readonly time: VirtualTime
+  readonly random: Prng
+  readonly timing: NetworkTiming
+  readonly limits: Limits
+  readonly plan: LinkPlan
+  /** The time at which the noisy group stops, and no process is suspended any more. */
+  readonly faultsUntilMs: number
+  readonly fail: (what: string) => void
+}
+
+/** Two endpoints. The first keeps a link to the second while both run. */
+interface Pair {
+  readonly ends: readonly [Endpoint, Endpoint]
+  readonly streams: Set<StreamEnd>
+  blockedUntilMs: number
+  readonly mutedUntilMs: [number, number]
+  readonly delays: [LinkDelay, LinkDelay]
+  slow: { readonly untilMs: number; readonly bytesPerMs: number }
+  tamperedUntilMs: number
+  /** The time from which one of the two has had no channel to the other. */
+  downSinceMs: number | undefined
+  readonly traffic: readonly [TrafficCount, TrafficCount]
+}
+
+const CHECK_MS = 200
+/** The number of processes in 1,000 that a signal stops. The others are killed. */
+const STOPPED = 300
+const STOPPING: Goodbye = { code: "not_ready", detail: "the process stops" }
+/** The number of failed dials in 1,000 that get no answer. The others are refused. */
+const UNANSWERED = 300
+
+export class SimLinks implements Network {
+  private readonly options: SimLinksOptions
+  private readonly world: LinkWorld
+  private readonly keys = new SimKeys()
+  private readonly signers = new Map<Endpoint, Signer>()
+  private readonly owners = new Map<string, Endpoint>()
+  private readonly pairs = new Map<string, Pair>()
+  private readonly hosts = new Map<
+    Endpoint,
+    { readonly host: LinkHost; readonly noise?: NoisyGroup }
+  >()
+  /** Endpoints that have been attached at least once. */
+  private readonly known = new Set<Endpoint>()
+  private readonly manInTheMiddle: ManInTheMiddle
+  private streams = 0
+  /** The number of times that an endpoint lost its last channel to another one. */
+  breaks = 0
+
+  constructor(options: SimLinksOptions) {
+    this.options = options
+    const { random, limits, plan, time } = options
+    this.manInTheMiddle = new ManInTheMiddle(random.fork(), plan.strength === "plaintext")
+    this.world = {
+      time,
+      limits,
+      strength: plan.strength,
+      crypto: new SimCrypto(random.fork(), this.keys),
+      signerOf: (endpoint) => this.signerOf(endpoint),
+      ownerOf: (key) => this.owners.get(hexOf(key)),
+      dial: (from, to, events) => this.dial(from, to, events),
+      sent: (from, to, kind, bytes) => {
+        const pair = this.pairs.get(pairKey(from, to))!
+        pair.traffic[sideOf(pair, from)].add(kind, bytes)
+      },
+      down: () => {
+        this.breaks++
+      }
+    }
+    time.after(CHECK_MS, () => this.check())
+  }
+
+  join(dialer: Endpoint, acceptor: Endpoint): void {
+    const key = pairKey(dialer, acceptor)
+    assert(!this.pairs.has(key), "a pair is joined once")
+    const pair: Pair = {
+      ends: [dialer, acceptor],
+      streams: new Set(),
+      blockedUntilMs: 0,
+      mutedUntilMs: [0, 0],
+      delays: [NO_DELAY, NO_DELAY],
+      slow: { untilMs: 0, bytesPerMs: 1 },
+      tamperedUntilMs: 0,
+      downSinceMs: undefined,
+      traffic: [new TrafficCount(), new TrafficCount()]
+    }
+    this.pairs.set(key, pair)
+    for (const end of pair.ends) this.signerOf(end)
+    this.keep(pair)
+  }
+
+  attach(endpoint: Endpoint, portTo: PortTo): void {
+    assert(!this.hosts.has(endpoint), "an endpoint is attached once at a time")
+    this.signerOf(endpoint)
+    const { random, plan, faultsUntilMs: untilMs } = this.options
+    const world = this.world
+    const host = new LinkHost(world, endpoint, portTo, random.fork())
+    const noise =
+      plan.noise &&
+      isNode(endpoint) &&
+      new NoisyGroup({ host, world, random: random.fork(), untilMs })
+    this.known.add(endpoint)
+    this.hosts.set(endpoint, { host, ...(noise && { noise }) })
+    for (const pair of this.pairs.values()) if (pair.ends[0] === endpoint) this.keep(pair)
+  }
+
+  private keep({ ends: [dialer, acceptor] }: Pair): void {
+    const near = this.hosts.get(dialer)
+    near?.host.keep(acceptor)
+    near?.noise?.keep(acceptor)
+  }
+
+  detach(endpoint: Endpoint): void {
+    const gone = this.hosts.get(endpoint)
+    if (gone === undefined) return
+    gone.host.die()
+    gone.noise?.die()
+    this.hosts.delete(endpoint)
+    // A process that is stopped sends its queues and a goodbye first.
+    if (this.options.random.chance(STOPPED)) return gone.host.links.close(STOPPING)
+    for (const pair of this.pairs.values()) {
+      const side = pair.ends.indexOf(endpoint)
+      if (side < 0) continue
+      for (const { stream } of [...pair.streams]) stream.abandon(side as Side)
+    }
+  }
+
+  cut(a: Endpoint, b: Endpoint, apartMs: number): void {
+    const pair = this.pairs.get(pairKey(a, b))
+    if (pair === undefined) return
+    pair.blockedUntilMs = Math.max(pair.blockedUntilMs, this.options.time.nowMs + apartMs)
+    for (const { stream } of [...pair.streams]) stream.break()
+  }
+
+  mute(from: Endpoint, to: Endpoint, muteMs: number): void {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair !== undefined) pair.mutedUntilMs[sideOf(pair, from)] = this.options.time.nowMs + muteMs
+  }
+
+  delay(from: Endpoint, to: Endpoint, delay: LinkDelay): void {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair !== undefined) pair.delays[sideOf(pair, from)] = delay
+  }
+
+  heal(): void {
+    for (const pair of this.pairs.values()) {
+      pair.blockedUntilMs = 0
+      pair.mutedUntilMs.fill(0)
+      pair.slow = { untilMs: 0, bytesPerMs: 1 }
+      pair.tamperedUntilMs = 0
+    }
+  }
+
+  injectFault(fault: LinkFault): void {
+    const { nowMs } = this.options.time
+    if (fault.kind === "drain") return this.drain(fault.node, fault.endsMs)
+    if (fault.kind === "suspend") {
+      const untilMs = Math.min(nowMs + fault.forMs, this.options.faultsUntilMs)
+      return this.hosts.get(fault.node)?.host.suspend(untilMs)
+    }
+    const pair = this.pairs.get(pairKey(...fault.between))
+    if (pair === undefined) return
+    const untilMs = nowMs + fault.forMs
+    if (fault.kind === "slow") pair.slow = { untilMs, bytesPerMs: fault.bytesPerMs }
+    else pair.tamperedUntilMs = untilMs
+  }
+
+  send(from: Endpoint, to: Endpoint, bytes: Uint8Array): boolean {
+    const host = this.hosts.get(from)?.host
+    const channel = host?.channelTo(to)
+    if (host === undefined || channel === undefined) return false
+    const { bodyBytesMax } = this.options.limits
+    const message = decodeMessage(bytes, 0, bytes.length, { bodyBytesMax, copy: false })
+    if (message !== undefined && maySend(from, to, message)) channel.send(message)
+    else host.inject(channel, bytes)
+    return true
+  }
+
+  isUp(from: Endpoint, to: Endpoint): boolean {
+    return this.hosts.get(from)?.host.channelTo(to) !== undefined
+  }
+
+  traffic(): ReadonlyArray<Traffic> {
+    return [...this.pairs.values()].flatMap(({ ends: [a, b], traffic }) => [
+      ...traffic[0].rows(a, b),
+      ...traffic[1].rows(b, a)
+    ])
+  }
+
+  /**
+   * Finds two running endpoints without a link. Fails the run if, after the faults, that lasts for
+   * longer than the endpoints need to notice it and to dial.
+   * @param counts which endpoints are checked
+   */
+  unlinked(faultsUntilMs: number, counts: (endpoint: Endpoint) => boolean): string | undefined {
+    const { nowMs } = this.options.time
+    for (const { ends, downSinceMs } of this.pairs.values()) {
+      if (downSinceMs === undefined || !ends.every(counts)) continue
+      const downMs = nowMs - Math.max(faultsUntilMs, downSinceMs)
+      const what = `${ends[0]} and ${ends[1]} have no link for ${downMs} ms`
+      if (downMs > this.boundMs) this.options.fail(`links: ${what}`)
+      return what
+    }
+    return undefined
+  }
+
+  private get boundMs(): number {
+    const { helloTimeoutMs, silenceMsMax, redialRefusedMsMax } = this.options.limits
+    return 2 * (helloTimeoutMs + redialRefusedMsMax) + silenceMsMax
+  }
+
+  private check(): void {
+    const { time } = this.options
+    for (const pair of this.pairs.values()) {
+      const [a, b] = pair.ends
+      const both = this.hosts.has(a) && this.hosts.has(b)
+      if (!both || (this.isUp(a, b) && this.isUp(b, a))) pair.downSinceMs = undefined
+      else pair.downSinceMs ??= time.nowMs
+      for (const { checker } of pair.streams) checker.checkIdle()
+      this.checkOldLinks(pair)
+    }
+    time.after(CHECK_MS, () => this.check())
+  }
+
+  /** A link must end soon after a newer one has replaced it. */
+  private checkOldLinks({ ends, streams }: Pair): void {
+    const old = this.options.time.nowMs - this.boundMs
+    const live = [...streams].filter(({ stream }) => stream.bornMs < old && stream.isLive)
+    if (live.length < 3) return
+    this.options.fail(`links: ${live.length} old links of ${ends[0]} and ${ends[1]} still live`)
+  }
+
+  private signerOf(endpoint: Endpoint): Signer {
+    let signer = this.signers.get(endpoint)
+    if (signer === undefined) {
+      signer = this.keys.signer(`host ${endpoint}`)
+      this.signers.set(endpoint, signer)
+      this.owners.set(hexOf(signer.publicKey), endpoint)
+    }
+    return signer
+  }
+
+  private dial(from: Endpoint, to: Endpoint, events: ConnectionEvents): StreamEnd {
+    const { time, random, timing } = this.options
+    const pair = this.pairs.get(pairKey(from, to))!
+    const end = this.makeStream(pair)
+    const { stream, checker } = end
+    stream.ends[0].events = events
+    pair.streams.add(end)
+    const delayMs = 1 + random.below(timing.dialMsMax)
+    if (time.nowMs < pair.blockedUntilMs || !this.hosts.has(to)) {
+      // A dial to an endpoint that never ran is always refused.
+      if (!this.known.has(to) || !random.chance(UNANSWERED)) stream.refuse(delayMs)
+      return end
+    }
+    time.after(delayMs, () => {
+      if (stream.ends[0].over) return
+      const far = this.hosts.get(to)
+      if (far === undefined) return stream.refuse(0)
+      stream.connect(far.host.accept({ stream, checker, side: 1 }, stream.ends[1]))
+    })
+    return end
+  }
+
+  private makeStream(pair: Pair): StreamEnd {
+    const { time, random, timing, limits, plan, fail } = this.options
+    const [a, b] = pair.ends
+    const name = `${++this.streams} of ${a} and ${b}`
+    const readable = plan.strength !== "encrypted"
+    const checker = new StreamChecker({ limits, name, readable, nowMs: () => time.nowMs, fail })
+    const stream: SimStream = new SimStream({
+      time,
+      random,
+      timing,
+      paths: [pathOf(timing, a, b), pathOf(timing, b, a)],
+      handshakeFrameBytesMax: limits.handshakeFrameBytesMax,
+      remotes: [`${b}`, `${a}`],
+      bytesPerMs: () => (time.nowMs < pair.slow.untilMs ? pair.slow.bytesPerMs : plan.bytesPerMs),
+      mutedUntilMs: (side) => pair.mutedUntilMs[side],
+      delay: (side) => pair.delays[side],
+      pausedUntilMs: (side) => this.hosts.get(pair.ends[side])?.host.pausedUntilMs ?? 0,
+      sent: (side, packet) => checker.packetSent(side, packet),
+      arriving: (side, packet) => this.arriving(pair, end, side, packet),
+      over: () => void pair.streams.delete(end)
+    })
+    checker.stream = stream
+    const end: StreamEnd = { stream, side: 0, checker }
+    return end
+  }
+
+  private arriving(
+    pair: Pair,
+    { stream, checker }: StreamEnd,
+    to: Side,
+    packet: Packet
+  ): ReadonlyArray<Packet> {
+    checker.packetArrived(to, packet)
+    if (this.options.time.nowMs >= pair.tamperedUntilMs) return [packet]
+    return this.manInTheMiddle.replace(stream, packet)
+  }
+
+  private drain(node: Endpoint, endsMs: number): void {
+    const { time, random } = this.options
+    for (const pair of this.pairs.values()) {
+      if (pair.ends[1] !== node) continue
+      for (const { stream } of pair.streams) {
+        time.after(random.below(50), () => stream.drain(0))
+        time.after(50 + endsMs, () => stream.finish())
+      }
+    }
+  }
+}
+
+const pairKey = (a: Endpoint, b: Endpoint): string => (a < b ? `${a} ${b}` : `${b} ${a}`)
+const sideOf = (pair: Pair, endpoint: Endpoint): Side => (pair.ends[0] === endpoint ? 0 : 1)

@@ -1,0 +1,419 @@
+import { assert } from "../../../base/assert.ts"
+import { Fifo } from "../../../base/fifo.ts"
+import type { Prng } from "../../../base/prng.ts"
+import { type ChannelPort, type LinkEnd, textOf } from "../../../link/link.ts"
+import type { NodeChannel } from "../../../replica/endpoint.ts"
+import type { Hello } from "../../../wire/channelHello.ts"
+import { decodeMessage, encodeMessage } from "../../../wire/envelope.ts"
+import type { Goodbye } from "../../../wire/goodbye.ts"
+import type { Message } from "../../../wire/messages/message.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+import { maySend } from "./endpoints.ts"
+import { departureMs, type LinkDelay, NO_DELAY } from "./linkDelay.ts"
+import { Path, type Sites, siteOf } from "./sites.ts"
+import { type Traffic, TrafficCount } from "./traffic.ts"
+
+/** A node by its id, a client by a number above every node id. */
+export type Endpoint = number
+
+export interface SimPort extends ChannelPort<NodeChannel> {
+  /** A dial failed. */
+  readonly failed?: () => void
+}
+/** Returns the port of channels that this endpoint dials, or of those that others open. */
+export type PortTo = (dialled?: Endpoint) => SimPort
+
+/** Delays in integer milliseconds. */
+export interface NetworkTiming {
+  /** An ordinary message takes 1 to this many. */
+  readonly delayMsMax: number
+  /** The number of messages in 1,000 that take up to `slowMsMax`. Those behind them wait (FIFO). */
+  readonly slowPerMille: number
+  readonly slowMsMax: number
+  /** A new connection is tried within this time. */
+  readonly dialMsMax: number
+  /** A side notices a broken connection within this time. */
+  readonly noticeMsMax: number
+  /** Messages take the times of this network instead. */
+  readonly sites?: Sites | undefined
+}
+
+/** Draws when bytes arrive that leave now. Without sites, any message may be slow. */
+export const arrivalMs = (
+  path: Path | undefined,
+  bytes: number,
+  nowMs: number,
+  random: Prng,
+  { delayMsMax, slowPerMille, slowMsMax }: NetworkTiming
+): number => {
+  if (path !== undefined) return Math.ceil(path.send(bytes, nowMs, (below) => random.below(below)))
+  const slow = random.chance(slowPerMille)
+  return nowMs + 1 + random.below(slow ? slowMsMax : delayMsMax)
+}
+
+/** Returns the way between two endpoints at sites. Clients are spread over them, as nodes are. */
+export const pathOf = ({ sites }: NetworkTiming, from: Endpoint, to: Endpoint): Path | undefined =>
+  sites && new Path(sites, siteOf(sites, from), siteOf(sites, to))
+
+/** A network of a run: `envelopes` ({@link SimNetwork}) or `links` ({@link SimLinks}). */
+export interface Network {
+  /** From now on the two keep a connection while both are attached. */
+  readonly join: (dialer: Endpoint, acceptor: Endpoint) => void
+  /** The endpoint's process starts. */
+  readonly attach: (endpoint: Endpoint, portTo: PortTo) => void
+  /** The endpoint's process ends. Its port is not called any more. */
+  readonly detach: (endpoint: Endpoint) => void
+  readonly cut: (a: Endpoint, b: Endpoint, apartMs: number) => void
+  readonly mute: (from: Endpoint, to: Endpoint, muteMs: number) => void
+  /** Delays the messages from `from` to `to`. Replaces an earlier delay of that direction. */
+  readonly delay: (from: Endpoint, to: Endpoint, delay: LinkDelay) => void
+  readonly heal: () => void
+  /**
+   * Sends any bytes on the newest channel of the two.
+   * @param kind the kind under which {@link traffic} counts them
+   * @returns false if `from` has no channel to `to`
+   */
+  send: (from: Endpoint, to: Endpoint, bytes: Uint8Array, kind?: string) => boolean
+  readonly isUp: (from: Endpoint, to: Endpoint) => boolean
+  /** All messages so far, by direction, then by kind. `trafficSince` compares two readings. */
+  readonly traffic: () => ReadonlyArray<Traffic>
+  readonly breaks: number
+  /** Gets all messages that arrive. Only the `envelopes` network calls it. */
+  received?: ((from: Endpoint, to: Endpoint, bytes: Uint8Array) => void) | undefined
+}
+
+/** The part of the network that a node uses. */
+export type NodeNetwork = Pick<Network, "attach" | "detach" | "send">
+
+/** Two endpoints that keep a connection while both run. */
+interface Pair {
+  /** The dialer and the acceptor. */
+  readonly ends: readonly [Endpoint, Endpoint]
+  /** The dialer's end of the newest connection, if it is not broken. */
+  current: SimChannel | undefined
+  /** The newest open channel of each end. */
+  readonly open: [SimChannel | undefined, SimChannel | undefined]
+  /** There is no new connection before this time. */
+  blockedUntilMs: number
+  /** Messages of an end are lost before this time. */
+  readonly mutedUntilMs: [number, number]
+  readonly delays: [LinkDelay, LinkDelay]
+  readonly traffic: readonly [TrafficCount, TrafficCount]
+}
+
+/** One end of a connection. */
+class SimChannel implements NodeChannel {
+  id = 0
+  client = ""
+  theirs: Hello | undefined
+  readonly session = undefined
+  readonly pair: Pair
+  readonly side: 0 | 1
+  readonly port: SimPort
+  other!: SimChannel
+  closed = false
+  /** The time at which the last message arrives at the other end. Later ones arrive after it. */
+  lastMs = 0
+  /** A message was lost. The connection is a stream, so no later one arrives either. */
+  dead = false
+  /** Bytes that the port has received and not released. Above `CREDIT_BYTES` messages wait. */
+  unreleased = 0
+  readonly waiting = new Fifo<Uint8Array>()
+  readonly path: Path | undefined
+  private readonly network: SimNetwork
+  private mine: Hello | undefined
+
+  constructor(network: SimNetwork, pair: Pair, side: 0 | 1, port: SimPort) {
+    this.network = network
+    this.path = pathOf(network.timing, pair.ends[side], pair.ends[1 - side]!)
+    this.pair = pair
+    this.side = side
+    this.port = port
+  }
+  get ours(): Hello {
+    return (this.mine ??= this.port.hello(this.theirs))
+  }
+  get remote(): string {
+    return String(this.pair.ends[1 - this.side])
+  }
+  send(message: Message): void {
+    if (this.closed) return
+    const { pair, side } = this
+    this.network.send(pair.ends[side], pair.ends[1 - side]!, encodeMessage(message), message.kind)
+  }
+  release(): void {
+    this.network.release(this)
+  }
+  close(goodbye: Goodbye): void {
+    this.network.close(this, goodbye)
+  }
+}
+
+/** An endpoint notices within this time that a direction is dead. */
+const DEAD_MS_MAX = 1500
+/** A refused endpoint tries again after this time. */
+const REFUSED_MS = 1000
+const CREDIT_BYTES = 32_768
+const ENDPOINTS_MAX = 2_097_152
+const BROKE: LinkEnd = { what: "link", by: "us", goodbye: undefined, text: "the connection broke" }
+const MALFORMED: Goodbye = { code: "malformed", detail: "the sender may not send this" }
+
+/**
+ * The `envelopes` network. Every pair has one connection at a time, which delays messages and keeps
+ * their order. A break loses the messages that arrive after the receiver has noticed it. The two
+ * ends notice at different times, and one may get a new connection before it has noticed.
+ */
+export class SimNetwork implements Network {
+  private readonly time: VirtualTime
+  private readonly random: Prng
+  readonly timing: NetworkTiming
+  private readonly ports = new Map<Endpoint, PortTo>()
+  private readonly pairs = new Map<number, Pair>()
+  private readonly pairsOf = new Map<Endpoint, Array<Pair>>()
+  received: Network["received"]
+  /** The number of messages that were lost in breaks. */
+  lost = 0
+  breaks = 0
+
+  constructor(time: VirtualTime, random: Prng, timing: NetworkTiming) {
+    this.time = time
+    this.random = random
+    this.timing = timing
+  }
+
+  join(dialer: Endpoint, acceptor: Endpoint): void {
+    const key = pairKey(dialer, acceptor)
+    assert(!this.pairs.has(key), "a pair is joined once")
+    const pair: Pair = {
+      ends: [dialer, acceptor],
+      current: undefined,
+      open: [undefined, undefined],
+      blockedUntilMs: 0,
+      mutedUntilMs: [0, 0],
+      delays: [NO_DELAY, NO_DELAY],
+      traffic: [new TrafficCount(), new TrafficCount()]
+    }
+    this.pairs.set(key, pair)
+    for (const end of pair.ends) {
+      const pairs = this.pairsOf.get(end)
+      if (pairs === undefined) this.pairsOf.set(end, [pair])
+      else pairs.push(pair)
+    }
+    this.planDial(pair, 0)
+  }
+
+  attach(endpoint: Endpoint, portTo: PortTo): void {
+    assert(!this.ports.has(endpoint), "an endpoint is attached once at a time")
+    this.ports.set(endpoint, portTo)
+    for (const pair of this.pairsOf.get(endpoint) ?? []) this.planDial(pair, 0)
+  }
+
+  detach(endpoint: Endpoint): void {
+    this.ports.delete(endpoint)
+    for (const pair of this.pairsOf.get(endpoint) ?? []) {
+      const side = sideOf(pair, endpoint)
+      const opening = side === 0 ? pair.current : pair.current?.other
+      for (const end of [opening, pair.open[side]]) if (end !== undefined) end.closed = true
+      pair.open[side] = undefined
+      this.break(pair.current)
+    }
+  }
+
+  /** Breaks the connection of two endpoints, if there is one, and keeps them apart. */
+  cut(a: Endpoint, b: Endpoint, apartMs: number): void {
+    const pair = this.pairs.get(pairKey(a, b))
+    if (pair === undefined) return
+    pair.blockedUntilMs = Math.max(pair.blockedUntilMs, this.time.nowMs + apartMs)
+    this.break(pair.current)
+    this.planDial(pair, pair.blockedUntilMs - this.time.nowMs)
+  }
+
+  /**
+   * Loses all messages from `from` to `to` for a while. The other direction works. Both ends see
+   * the connection as open, until one notices that nothing arrives.
+   */
+  mute(from: Endpoint, to: Endpoint, muteMs: number): void {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair !== undefined) pair.mutedUntilMs[sideOf(pair, from)] = this.time.nowMs + muteMs
+  }
+
+  delay(from: Endpoint, to: Endpoint, delay: LinkDelay): void {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair !== undefined) pair.delays[sideOf(pair, from)] = delay
+  }
+
+  /** Ends all effects of `cut` and `mute`. */
+  heal(): void {
+    for (const pair of this.pairs.values()) {
+      pair.blockedUntilMs = 0
+      pair.mutedUntilMs.fill(0)
+      this.planDial(pair, 0)
+    }
+  }
+
+  send(from: Endpoint, to: Endpoint, bytes: Uint8Array, kind = "bytes"): boolean {
+    const pair = this.pairs.get(pairKey(from, to))
+    if (pair === undefined) return false
+    const side = sideOf(pair, from)
+    const end = pair.open[side]
+    if (end === undefined) return false
+    pair.traffic[side].add(kind, bytes.length)
+    this.transmit(end, () => this.arrive(end.other, bytes), bytes.length)
+    return true
+  }
+
+  isUp(from: Endpoint, to: Endpoint): boolean {
+    const pair = this.pairs.get(pairKey(from, to))
+    return pair?.open[sideOf(pair, from)] !== undefined
+  }
+
+  traffic(): ReadonlyArray<Traffic> {
+    return [...this.pairs.values()].flatMap(({ ends: [a, b], traffic }) => [
+      ...traffic[0].rows(a, b),
+      ...traffic[1].rows(b, a)
+    ])
+  }
+
+  /** Grants the sender another `CREDIT_BYTES`. */
+  release(end: SimChannel): void {
+    end.unreleased = 0
+    if (end.waiting.length === 0) return
+    this.time.after(0, () => {
+      while (end.waiting.length > 0 && end.unreleased < CREDIT_BYTES) {
+        this.hand(end, end.waiting.shift()!)
+      }
+    })
+  }
+
+  /** Closes the channel from one end. The goodbye arrives after the messages of this end. */
+  close(end: SimChannel, goodbye: Goodbye): void {
+    if (end.closed) return
+    const text = textOf(goodbye)
+    const wasOpen = end.pair.open[end.side] === end
+    const ended = (by: "us" | "peer"): LinkEnd => ({ what: "channel", by, goodbye, text })
+    const arrives = this.transmit(end, () => this.ended(end.other, ended("peer")))
+    if (!arrives) this.notice(end.other, DEAD_MS_MAX)
+    if (end.pair.current === connectionOf(end)) {
+      end.pair.current = undefined
+      this.planDial(end.pair, wasOpen ? 0 : REFUSED_MS)
+    }
+    this.ended(end, ended("us"))
+  }
+
+  /** @returns false if it is lost on the way */
+  private transmit(end: SimChannel, arrive: () => void, bytes = 0): boolean {
+    if (this.time.nowMs < end.pair.mutedUntilMs[end.side]) this.kill(end)
+    if (end.dead) {
+      this.lost++
+      return false
+    }
+    const now = this.time.nowMs
+    const leftMs = departureMs(end.pair.delays[end.side], now)
+    end.lastMs = Math.max(end.lastMs, arrivalMs(end.path, bytes, leftMs, this.random, this.timing))
+    this.time.after(end.lastMs - now, arrive)
+    return true
+  }
+
+  private arrive(end: SimChannel, bytes: Uint8Array): void {
+    if (end.closed || end.theirs === undefined) this.lost++
+    else if (end.unreleased >= CREDIT_BYTES || end.waiting.length > 0) end.waiting.push(bytes)
+    else this.hand(end, bytes)
+  }
+
+  private hand(end: SimChannel, bytes: Uint8Array): void {
+    if (end.closed) return
+    const [from, to] = [end.pair.ends[1 - end.side]!, end.pair.ends[end.side]]
+    this.received?.(from, to, bytes)
+    const message = decodeMessage(bytes, 0, bytes.length)
+    if (message === undefined || !maySend(from, to, message)) return this.close(end, MALFORMED)
+    end.unreleased += bytes.length
+    end.port.receive(end, message)
+  }
+
+  /** Loses all later messages of this end. */
+  private kill(end: SimChannel): void {
+    if (end.dead) return
+    end.dead = true
+    this.time.after(1 + this.random.below(DEAD_MS_MAX), () => {
+      if (end.pair.current !== connectionOf(end)) return
+      this.break(end.pair.current)
+      this.planDial(end.pair, 0)
+    })
+  }
+
+  private planDial(pair: Pair, apartMs: number): void {
+    const delayMs = apartMs + 1 + this.random.below(this.timing.dialMsMax)
+    this.time.after(delayMs, () => this.dial(pair))
+  }
+
+  /**
+   * The dialer sends its hello, the acceptor answers. An end opens when it gets the other's hello.
+   */
+  private dial(pair: Pair): void {
+    const [dialer, acceptor] = pair.ends
+    const [dialing, accepting] = [this.ports.get(dialer), this.ports.get(acceptor)]
+    if (dialing === undefined || accepting === undefined) return
+    if (pair.current !== undefined || this.time.nowMs < pair.blockedUntilMs) return
+    const near = new SimChannel(this, pair, 0, dialing(acceptor))
+    const far = new SimChannel(this, pair, 1, accepting())
+    near.other = far
+    far.other = near
+    pair.current = near
+    const hello = near.ours
+    this.transmit(near, () => {
+      if (!this.accepts(far, hello)) return
+      const answer = far.ours
+      this.transmit(far, () => {
+        if (this.accepts(near, answer)) this.open(near, answer)
+      })
+      this.open(far, hello)
+    })
+  }
+
+  private accepts(end: SimChannel, theirs: Hello): boolean {
+    if (end.closed || end.pair.current !== connectionOf(end)) return false
+    end.theirs = theirs
+    const refusal = end.port.check(theirs, end)
+    if (refusal !== undefined) this.close(end, refusal)
+    return refusal === undefined
+  }
+
+  private open(end: SimChannel, theirs: Hello): void {
+    end.pair.open[end.side] = end
+    end.port.opened(end, theirs)
+  }
+
+  private ended(end: SimChannel, how: LinkEnd): void {
+    if (end.closed) return
+    end.closed = true
+    const { pair, side } = end
+    if (pair.open[side] === end) pair.open[side] = undefined
+    end.port.closed(end, how)
+  }
+
+  /** Breaks the connection. Its ends notice within `noticeMsMax`. */
+  private break(connection: SimChannel | undefined): void {
+    if (connection === undefined) return
+    connection.pair.current = undefined
+    this.breaks++
+    for (const end of [connection, connection.other]) {
+      end.dead = true
+      // Half of the ends notice at once, and lose all messages in flight. The others notice later.
+      this.notice(end, this.random.chance(500) ? 0 : this.timing.noticeMsMax)
+    }
+  }
+
+  private notice(end: SimChannel, withinMs: number): void {
+    const delayMs = withinMs === 0 ? 0 : this.random.below(withinMs)
+    this.time.after(delayMs, () => this.ended(end, BROKE))
+  }
+}
+
+/** Returns the dialer's end, which is the same for both ends. */
+const connectionOf = (end: SimChannel): SimChannel => (end.side === 0 ? end : end.other)
+
+const pairKey = (a: Endpoint, b: Endpoint): number => {
+  assert(a !== b && a < ENDPOINTS_MAX && b < ENDPOINTS_MAX, "two endpoints differ")
+  return a < b ? a * ENDPOINTS_MAX + b : b * ENDPOINTS_MAX + a
+}
+const sideOf = (pair: Pair, endpoint: Endpoint): 0 | 1 => (pair.ends[0] === endpoint ? 0 : 1)

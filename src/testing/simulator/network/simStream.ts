@@ -1,0 +1,330 @@
+/**
+ * One connection of two hosts. It keeps packets in order. Each direction has a queue, a socket with
+ * a limited rate, and a delay. The connection can break at any byte, and each end notices that at
+ * its own time. It can also die silently: then nothing arrives any more.
+ */
+import { assert } from "../../../base/assert.ts"
+import { Fifo } from "../../../base/fifo.ts"
+import type { Connection, ConnectionEvents, Packet } from "../../../base/ports.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+import { departureMs, type LinkDelay } from "./linkDelay.ts"
+import { arrivalMs, type NetworkTiming } from "./simNetwork.ts"
+import type { Path } from "./sites.ts"
+
+/** 0 is the dialer, 1 the acceptor. */
+export type Side = 0 | 1
+
+export interface StreamOptions {
+  readonly time: VirtualTime
+  readonly random: Prng
+  readonly timing: NetworkTiming
+  /** The way of what each side sends, if the hosts are at sites. */
+  readonly paths: readonly [Path | undefined, Path | undefined]
+  readonly handshakeFrameBytesMax: number
+  /** The address of the other end, for each side. */
+  readonly remotes: readonly [string, string]
+  /** The present rate of a socket. */
+  readonly bytesPerMs: (from: Side) => number
+  /** The time until which packets of this side are lost, or wait. */
+  readonly mutedUntilMs: (from: Side) => number
+  /** The current delay of the packets that this side sends. */
+  readonly delay: (from: Side) => LinkDelay
+  /** The time until which the process is suspended. Packets wait for it in order. */
+  readonly pausedUntilMs: (to: Side) => number
+  readonly sent: (from: Side, packet: Packet) => void
+  /** Returns the packets that arrive in place of this one. */
+  readonly arriving: (to: Side, packet: Packet) => ReadonlyArray<Packet>
+  /** Both ends have noticed that the connection is over. */
+  readonly over: () => void
+}
+
+/** Packets that arrive together. */
+interface Burst {
+  readonly packets: Array<Packet>
+}
+
+/** The framing of HTTP/2 and of the stream. */
+const PACKET_EXTRA_BYTES = 14
+/** The number of bursts in 1,000 that arrive in two parts. */
+const PARTS = 200
+/** The number of packets in 1,000 that TCP sends again after a mute. The others are lost. */
+const REPEATED = 400
+
+const sizeOf = ({ frame, tag }: Packet): number =>
+  frame.length + (tag?.length ?? 0) + PACKET_EXTRA_BYTES
+
+const sum = (sizes: ReadonlyArray<number>): number => sizes.reduce((all, size) => all + size, 0)
+
+class End implements Connection {
+  readonly remote: string
+  readonly queue = new Fifo<Packet>()
+  backlogBytes = 0
+  events: ConnectionEvents | undefined
+  /** This end has noticed the end of the connection, or its process has ended. */
+  over = false
+  closing = false
+  draining = false
+  trusted = false
+  private readonly busy: () => void
+  private readonly sent: (packet: Packet) => void
+
+  constructor(remote: string, sent: (packet: Packet) => void, busy: () => void) {
+    this.remote = remote
+    this.sent = sent
+    this.busy = busy
+  }
+  send(packet: Packet): void {
+    if (this.over || this.closing) return
+    this.sent(packet)
+    this.queue.push(packet)
+    this.backlogBytes += sizeOf(packet)
+    this.busy()
+  }
+  trust(): void {
+    this.trusted = true
+  }
+  close(): void {
+    if (this.closing) return
+    this.closing = true
+    this.busy()
+  }
+}
+
+class Direction {
+  /** Bytes that the socket accepts now. */
+  room = 0
+  pumping = false
+  /** The time at which the last packet arrives. Later ones arrive after it. */
+  lastMs = 0
+  /** A packet was lost, so no later one arrives. */
+  dead = false
+  readonly bursts = new Fifo<Burst>()
+  /** Arrivals that wait for a suspended process. */
+  readonly held = new Fifo<() => void>()
+}
+
+export class SimStream {
+  readonly ends: readonly [End, End]
+  /** Packets were changed or invented, so no side is to blame for an error. */
+  tampered = false
+  readonly bornMs: number
+  private readonly options: StreamOptions
+  private readonly directions = [new Direction(), new Direction()] as const
+  private connected = false
+  private broken = false
+
+  constructor(options: StreamOptions) {
+    this.options = options
+    this.bornMs = options.time.nowMs
+    const end = (side: Side): End =>
+      new End(
+        options.remotes[side],
+        (packet) => options.sent(side, packet),
+        () => this.busy(side)
+      )
+    this.ends = [end(0), end(1)]
+  }
+
+  /** Both ends still use the connection. */
+  get isLive(): boolean {
+    return this.ends.every(({ over, closing }) => !over && !closing)
+  }
+
+  /** Packets wait for the process of this side. */
+  holds(to: Side): boolean {
+    return this.directions[to === 0 ? 1 : 0].held.length > 0
+  }
+
+  /** The acceptor accepts the connection. Queued packets leave. */
+  connect(far: ConnectionEvents): void {
+    this.ends[1].events = far
+    this.connected = true
+    for (const side of [0, 1] as const) this.busy(side)
+  }
+
+  /** The dial fails. */
+  refuse(delayMs: number): void {
+    this.ends[1].over = true
+    this.options.time.after(delayMs, () => this.ended(0, "connection refused"))
+  }
+
+  /** Resets the connection. Of the bytes in flight a part of random length still arrives. */
+  break(): void {
+    if (this.broken) return
+    this.broken = true
+    const { random, time, timing } = this.options
+    for (const side of [0, 1] as const) {
+      this.cutAnywhere(this.directions[side])
+      const delayMs = random.chance(500) ? 0 : random.below(timing.noticeMsMax)
+      time.after(delayMs, () => this.ended(side, "connection reset"))
+    }
+  }
+
+  /** A process ends. The other side gets a reset, or nothing, as in a power failure. */
+  abandon(side: Side): void {
+    this.ends[side].over = true
+    if (this.options.random.chance(500)) this.break()
+    else for (const direction of this.directions) direction.dead = true
+    this.check()
+  }
+
+  /** A proxy between the two takes no new streams. This one goes on. */
+  drain(side: Side): void {
+    const end = this.ends[side]
+    if (end.over || end.draining || !this.connected) return
+    end.draining = true
+    end.events?.leaving("a proxy is drained")
+  }
+
+  /** Ends the connection in order, as a proxy does. */
+  finish(): void {
+    for (const end of this.ends) end.close()
+  }
+
+  /** Sends a packet that no link sends. */
+  inject(from: Side, packet: Packet): void {
+    this.tampered = true
+    this.ends[from].send(packet)
+  }
+
+  private busy(side: Side): void {
+    const direction = this.directions[side]
+    const { time } = this.options
+    if (!this.connected) {
+      if (this.ends[side].closing) time.after(1, () => this.ended(side, "closed by this side"))
+      return
+    }
+    if (direction.pumping) return
+    direction.pumping = true
+    time.after(0, () => this.pump(side))
+  }
+
+  /** Moves packets from the queue to the socket, as far as its rate allows. */
+  private pump(side: Side): void {
+    const { time, bytesPerMs } = this.options
+    const [direction, end] = [this.directions[side], this.ends[side]]
+    direction.pumping = false
+    if (end.over || this.broken) return
+    const rate = bytesPerMs(side)
+    direction.room = Math.max(direction.room, rate)
+    const leaving: Array<Packet> = []
+    let next = end.queue.peek()
+    for (; next !== undefined && sizeOf(next) <= direction.room; next = end.queue.peek()) {
+      end.queue.shift()
+      direction.room -= sizeOf(next)
+      end.backlogBytes -= sizeOf(next)
+      leaving.push(next)
+    }
+    if (leaving.length > 0) this.transmit(side, leaving)
+    if (next !== undefined) {
+      const waitMs = Math.ceil((sizeOf(next) - direction.room) / rate)
+      direction.room = sizeOf(next)
+      direction.pumping = true
+      return time.after(waitMs, () => this.pump(side))
+    }
+    direction.room = 0
+    assert(end.backlogBytes === 0, "an empty queue has no bytes")
+    if (end.closing) return this.endInOrder(side)
+    if (leaving.length > 0) end.events?.drained()
+  }
+
+  private transmit(from: Side, packets: Array<Packet>): void {
+    const { random } = this.options
+    if (packets.length > 1 && random.chance(PARTS)) {
+      const at = 1 + random.below(packets.length - 1)
+      this.burst(from, packets.slice(0, at))
+      return this.burst(from, packets.slice(at))
+    }
+    this.burst(from, packets)
+  }
+
+  private burst(from: Side, packets: Array<Packet>): void {
+    const direction = this.directions[from]
+    const { time } = this.options
+    const arrivesMs = this.arrivalMs(from, sum(packets.map(sizeOf)))
+    if (direction.dead) return
+    const burst = { packets }
+    direction.bursts.push(burst)
+    time.after(arrivesMs - time.nowMs, () => {
+      direction.bursts.shift()
+      const to = from === 0 ? 1 : 0
+      this.whenAwake(from, () => this.arrive(to, burst))
+    })
+  }
+
+  /** Runs `then` when the process that receives from `from` is not suspended. */
+  private whenAwake(from: Side, then: () => void): void {
+    const { time, pausedUntilMs } = this.options
+    const { held } = this.directions[from]
+    const pausedMs = pausedUntilMs(from === 0 ? 1 : 0) - time.nowMs
+    if (pausedMs <= 0 && held.length === 0) return then()
+    held.push(then)
+    if (held.length > 1) return
+    time.after(Math.max(0, pausedMs), () => {
+      for (let next = held.peek(); next !== undefined; next = held.peek()) {
+        next()
+        held.shift()
+      }
+    })
+  }
+
+  /** Draws the time at which a burst arrives, after all earlier ones and after a mute. */
+  private arrivalMs(from: Side, bytes = 0): number {
+    const { time, random, timing, mutedUntilMs, delay, paths } = this.options
+    const direction = this.directions[from]
+    const mutedMs = Math.max(time.nowMs, mutedUntilMs(from))
+    if (mutedMs > time.nowMs && !random.chance(REPEATED)) direction.dead = true
+    const leftMs = departureMs(delay(from), mutedMs)
+    const arrivesMs = arrivalMs(paths[from], bytes, leftMs, random, timing)
+    return (direction.lastMs = Math.max(direction.lastMs, arrivesMs))
+  }
+
+  private arrive(to: Side, { packets }: Burst): void {
+    const end = this.ends[to]
+    for (const packet of packets) {
+      for (const arrived of this.options.arriving(to, packet)) {
+        if (end.over) return
+        if (!end.trusted && arrived.frame.length > this.options.handshakeFrameBytesMax) {
+          return this.break()
+        }
+        end.events?.packet(arrived)
+      }
+    }
+  }
+
+  private cutAnywhere(direction: Direction): void {
+    const bursts = direction.bursts.all()
+    const bytes = bursts.flatMap(({ packets }) => packets.map(sizeOf))
+    let left = this.options.random.below(1 + sum(bytes))
+    for (const { packets } of bursts) {
+      const whole = packets.findIndex((packet) => (left -= sizeOf(packet)) < 0)
+      if (whole >= 0) packets.splice(whole)
+    }
+    direction.dead = true
+  }
+
+  /** Ends the connection after the packets that this side has sent. */
+  private endInOrder(side: Side): void {
+    const { time } = this.options
+    const other = side === 0 ? 1 : 0
+    const arrivesMs = this.arrivalMs(side)
+    const direction = this.directions[side]
+    time.after(arrivesMs - time.nowMs, () => {
+      if (!direction.dead) this.whenAwake(side, () => this.ended(other, "closed by the other side"))
+      this.ended(side, "closed by this side")
+    })
+  }
+
+  private ended(side: Side, reason: string): void {
+    const end = this.ends[side]
+    if (end.over) return
+    end.over = true
+    end.events?.closed(reason)
+    this.check()
+  }
+
+  private check(): void {
+    if (this.ends.every(({ over }) => over)) this.options.over()
+  }
+}

@@ -1,0 +1,50 @@
+import type { EventLog } from "../../../telemetry/eventLog.ts"
+import type { EventHash } from "../time/eventHash.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+import { SimFetches } from "./simFetches.ts"
+import type { Endpoint, Network } from "./simNetwork.ts"
+
+/** The time of day at virtual time 0: 2026-01-01, in Unix milliseconds. */
+export const START_MS = 1_767_225_600_000
+
+/** The parts that all nodes and clients of one epoch share. */
+export interface World {
+  readonly time: VirtualTime
+  readonly network: Network
+  readonly fetches: SimFetches
+  /** The event log of the run, if it has one. */
+  readonly events: EventLog | undefined
+  /** Notes an event for the hash and the trace. */
+  readonly happened: (what: string, who: Endpoint, value: number) => void
+}
+
+/** Receives the events of a run as text. */
+export type Trace = (line: string) => void
+
+export const makeWorld = (
+  time: VirtualTime,
+  network: Network,
+  hash: EventHash,
+  trace?: Trace,
+  eventLog?: EventLog
+): World => {
+  network.received = (from, to, bytes) => {
+    hash.int(time.nowMs)
+    hash.int(from)
+    hash.int(to)
+    hash.bytes(bytes)
+  }
+  return {
+    time,
+    network,
+    fetches: new SimFetches(time, network),
+    events: eventLog,
+    happened: (what, who, value) => {
+      hash.int(time.nowMs)
+      hash.text(what)
+      hash.int(who)
+      hash.int(value)
+      trace?.(`${time.nowMs} ${who}: ${what} ${value}`)
+    }
+  }
+}

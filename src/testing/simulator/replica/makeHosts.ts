@@ -1,0 +1,145 @@
+import * as Context from "effect/Context"
+import type { Limits } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { Prng } from "../../../base/prng.ts"
+import { frozen, twice } from "../../../server/handlers/wrapHandlers.ts"
+import { inheritsState } from "../../../server/types/protocol.ts"
+import type { NodeNetwork } from "../network/simNetwork.ts"
+import { skipAhead } from "../run/highIndexes.ts"
+import type { SimulateOptions } from "../run/simulateOptions.ts"
+import { diskTiming, drawSkewMs } from "../time/randomTimings.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+import { Adversary } from "./byzantine.ts"
+import { SimDisk } from "./simDisk.ts"
+import { type HostPorts, type SimEpoch, SimHost } from "./simHost.ts"
+import { SimNode } from "./simNode.ts"
+import type { SimProofs } from "./simProofs.ts"
+import { Twins } from "./twins.ts"
+import { Upgrade } from "./upgrade.ts"
+
+interface Parts {
+  readonly options: SimulateOptions
+  readonly time: VirtualTime
+  readonly random: Prng
+  readonly limits: Limits
+  /** As the node's learner trusts their members. */
+  readonly epochs: ReadonlyArray<SimEpoch>
+  readonly signs: SimProofs | undefined
+  readonly byzantine: ReadonlySet<NodeId>
+  /** See {@link skipAhead}. */
+  readonly skipped: number
+}
+
+/**
+ * In one run of so many, the first among them, handlers run twice, and can change neither messages
+ * nor the state. That is slow, and only wrong handlers behave differently.
+ */
+const STRICT_EVERY = 16
+
+/** Makes the host of a node. One Byzantine node in eight is a pair of twins. */
+export const makeHosts = (node: NodeId, parts: Parts): ReadonlyArray<SimHost> => {
+  const { options, epochs, byzantine } = parts
+  const random = parts.random.fork()
+  const isByzantine = byzantine.has(node)
+  const hasProtocol = options.byzantineSpec !== undefined
+  if (!isByzantine || hasProtocol || !random.chance(125)) {
+    const adversary = isByzantine && !hasProtocol ? new Adversary(random) : undefined
+    return [makeHost(node, parts, ({ world }) => world.network, adversary)]
+  }
+  const twins = epochs.map(({ world }) => new Twins(world.network, node, random.fork()))
+  return ([0, 1] as const).map((copy) =>
+    makeHost(node, parts, ({ plan }) => twins[plan.number - 1]!.copy(copy), undefined)
+  )
+}
+
+const makeHost = (
+  node: NodeId,
+  parts: Parts,
+  networkOf: (epoch: SimEpoch) => NodeNetwork,
+  adversary: Adversary | undefined
+): SimHost => {
+  const { options, limits, epochs, byzantine } = parts
+  const random = parts.random.fork()
+  // Members that lie about the time can stop a group without disks whose clocks disagree.
+  const agree = options.durable === false && byzantine.size > 0
+  const skewMs = agree ? random.below(200) : drawSkewMs(random)
+  const previous = byzantine.has(node) ? undefined : options.previous
+  const upgrade = previous && new Upgrade(previous, parts.time, random, (ms) => host.restart(ms))
+  const host = new SimHost({
+    node,
+    random,
+    limits,
+    epochs,
+    inherits: inheritsState([options.spec]),
+    makeNode: (epoch, ports) =>
+      makeNode(
+        node,
+        parts,
+        epoch,
+        ports,
+        {
+          network: networkOf(epoch),
+          adversary,
+          skewMs,
+          random: random.fork()
+        },
+        upgrade
+      )
+  })
+  return host
+}
+
+const makeNode = (
+  node: NodeId,
+  { options, time, limits, signs, byzantine, skipped }: Parts,
+  { plan, world, checkers }: SimEpoch,
+  host: HostPorts,
+  own: Pick<
+    ConstructorParameters<typeof SimNode>[0],
+    "network" | "adversary" | "skewMs" | "random"
+  >,
+  upgrade: Upgrade | undefined
+): SimNode => {
+  const { byzantineSpec, services = Context.empty(), durable = true } = options
+  const isByzantine = byzantine.has(node)
+  const { kills, mayPoison = false, policy, epochs = 1, decorate: planted = {} } = options
+  const decorate = typeof planted === "function" ? planted(plan.number) : planted
+  const { random } = own
+  const spec: typeof decorate.spec = (current, ...of) => {
+    const plain = upgrade?.boot(current) ?? current
+    const changed = decorate.spec?.(plain, ...of) ?? plain
+    return options.seed % STRICT_EVERY === 1 ? twice(frozen(changed)) : changed
+  }
+  const ports: typeof decorate.ports = (given) => {
+    const ports = decorate.ports?.(given, node) ?? given
+    const halt = (reason: string): void => {
+      ports.halt(reason)
+      host.halt(reason)
+    }
+    const hosted = epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
+    return upgrade?.watch(hosted) ?? hosted
+  }
+  const engine: typeof decorate.engine = (made) => {
+    skipAhead(made, skipped)
+    return decorate.engine?.(made, node) ?? made
+  }
+  return new SimNode({
+    ...own,
+    world,
+    node,
+    checkers,
+    services,
+    mayPoison,
+    policy,
+    spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,
+    system: plan.system,
+    limits,
+    signs,
+    isByzantine,
+    attack: isByzantine ? options.attack : undefined,
+    disk: durable ? new SimDisk(time, random.fork(), diskTiming(random)) : undefined,
+    decorate: { ...decorate, ports, spec, ...(skipped > 0 && { engine }) },
+    epoch: plan.number,
+    ...(kills && { kills })
+  })
+}

@@ -1,0 +1,37 @@
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { FailCode } from "../../../base/errorCode.ts"
+import type { Step } from "../../../server/types/directive.ts"
+import type { HandlerResult } from "../../../server/types/protocol.ts"
+
+/** Runs the Effect of a handler or an application synchronously. */
+type RunEffect = (effect: unknown) => HandlerResult | { readonly failure: string } | "async"
+
+/** The error of an entry handler's Effect, with the fields of `Failed` of src/runtime. */
+interface Failure {
+  readonly code: FailCode
+  readonly detail: string
+}
+
+/**
+ * Runs entry handlers' Effects synchronously, with the services of `context`. An Effect that waits
+ * for real time or IO cannot be repeated from a seed. It gives "async".
+ */
+export const runEffectIn = (context: Context.Context<never>): RunEffect => {
+  const run = Effect.runSyncExitWith(context)
+  return (effect) => {
+    const exit = run(effect as Effect.Effect<Step, Failure>)
+    if (Exit.isSuccess(exit)) return exit.value
+    for (const reason of exit.cause.reasons) {
+      if (Cause.isFailReason(reason)) {
+        return { kind: "fail", code: reason.error.code, detail: reason.error.detail }
+      }
+      if (Cause.isDieReason(reason) && Cause.isAsyncFiberError(reason.defect)) return "async"
+    }
+    return { failure: String(Cause.squash(exit.cause)) }
+  }
+}
+
+export const isEffect = (value: unknown): boolean => Effect.isEffect(value)

@@ -1,0 +1,270 @@
+import { assert } from "../../../base/assert.ts"
+import type { Disk, DiskFailure } from "../../../base/ports.ts"
+import type { Prng } from "../../../base/prng.ts"
+import { ProcessKilled, untilKilled } from "../time/processKilled.ts"
+import type { VirtualTime } from "../time/virtualTime.ts"
+
+/** Times of a write and its sync, in milliseconds. */
+export interface DiskTiming {
+  /** An ordinary sync takes 1 to this many. */
+  readonly syncMsMax: number
+  /** The number of syncs in 1,000 that take up to `slowMsMax`. */
+  readonly slowPerMille: number
+  readonly slowMsMax: number
+}
+
+/** The synced bytes of a disk's files. */
+export type DiskCopy = ReadonlyMap<string, Uint8Array>
+
+/** A file. Its first `synced` bytes survive a crash, and a random part of those after them. */
+interface SimFile {
+  bytes: Uint8Array
+  length: number
+  synced: number
+  /** A write is under way. */
+  busy: boolean
+  /** The file is deleted, but the folder is not synced, so a crash may restore the file. */
+  removed?: true
+}
+
+/**
+ * A disk that loses writes. In a crash only a random part of the bytes that are not synced
+ * survives. The disk outlives the node's processes, each of which opens it with `mount`.
+ */
+export class SimDisk {
+  private readonly time: VirtualTime
+  private readonly random: Prng
+  private timing: DiskTiming
+  private readonly files = new Map<string, SimFile>()
+  /** The number of files made, truncated and removed, and of writes begun and synced. */
+  operations = 0
+  /** Called after each operation, before its callback. True kills the process. */
+  kills: (operation: number) => boolean = () => false
+  /** A write was refused since the last crash. */
+  refused = false
+  /** No sync ends before this time. */
+  private stalledUntilMs = 0
+  private failing = false
+  private killed = false
+  /** Counts mounts and crashes, so that callbacks of earlier processes are dropped. */
+  private mounts = 0
+
+  constructor(time: VirtualTime, random: Prng, timing: DiskTiming) {
+    this.time = time
+    this.random = random
+    this.timing = timing
+  }
+
+  /** Opens the disk for one process, until the next mount, `close` or crash. */
+  mount(): Disk {
+    const mount = ++this.mounts
+    this.killed = false
+    const open = (): void => assert(mount === this.mounts, "a dead process uses its disk")
+    return {
+      where: "memory",
+      list: () => {
+        open()
+        return [...this.files.keys()].sort().filter((name) => !this.files.get(name)!.removed)
+      },
+      read: (name) => {
+        open()
+        const file = this.existing(name)
+        return file.bytes.slice(0, file.length)
+      },
+      readInto: (name, from, into) => {
+        open()
+        return readInto(this.existing(name), from, into)
+      },
+      readAsync: (name, from, into, done) => {
+        open()
+        this.time.after(1, () => {
+          if (mount !== this.mounts) return
+          const file = this.files.get(name)
+          done(file === undefined ? new Error(`${name}: no such file`) : readInto(file, from, into))
+        })
+      },
+      sync: (name) => {
+        open()
+        const file = this.existing(name)
+        file.synced = file.length
+        this.operated()
+      },
+      create: (name, bytes) => {
+        open()
+        const length = bytes.length
+        this.files.set(name, { bytes: bytes.slice(), length, synced: length, busy: false })
+        this.operated()
+      },
+      truncate: (name, length) => {
+        open()
+        const file = this.existing(name)
+        assert(length <= file.length, `${name} is shorter than ${length} bytes`)
+        file.length = length
+        file.synced = Math.min(file.synced, length)
+        this.operated()
+      },
+      append: (name, chunks, done) => {
+        open()
+        this.append(name, chunks, done)
+      },
+      remove: (name, done) => {
+        open()
+        const file = this.files.get(name)
+        if (file !== undefined) file.removed = true
+        this.time.after(this.syncMs(), () => {
+          if (mount !== this.mounts) return
+          this.files.delete(name)
+          untilKilled(() => {
+            this.operated()
+            done(undefined)
+          })
+        })
+        this.operated()
+      },
+      close: () => {
+        if (mount === this.mounts) this.mounts++
+      }
+    }
+  }
+
+  /**
+   * Simulates a power failure. Of each file a random part of the bytes that are not synced stays.
+   */
+  crash(): void {
+    this.mounts++
+    for (const [name, file] of this.files) {
+      const kept = this.random.below(file.length - file.synced + 1)
+      file.length = file.synced + kept
+      file.synced = file.length
+      file.busy = false
+      const gone = file.length === 0 || file.removed === true
+      delete file.removed
+      if (gone && this.random.chance(500)) this.files.delete(name)
+    }
+    this.failing = false
+    this.refused = false
+  }
+
+  /** Lets all writes fail until the next crash. A random part of them may stay. */
+  fail(): void {
+    this.failing = true
+  }
+
+  /** Ends no sync for this time. */
+  stall(stallMs: number): void {
+    this.stalledUntilMs = this.time.nowMs + stallMs
+  }
+
+  /** Ends all effects of `fail` and `stall`. A write that has failed stays failed. */
+  heal(): void {
+    this.failing = false
+    this.stalledUntilMs = 0
+  }
+
+  /** Finishes every later sync within this time. */
+  limitLatency(syncMsMax: number): void {
+    this.timing = { ...this.timing, syncMsMax, slowPerMille: 0 }
+  }
+
+  /** Deletes all files. Call it only while no process uses the disk. */
+  wipe(): void {
+    this.mounts++
+    this.files.clear()
+  }
+
+  /** Copies what a power failure would leave at most of all files, for {@link restore}. */
+  copy(): DiskCopy {
+    const files = [...this.files].filter(([, { synced }]) => synced > 0)
+    return new Map(files.map(([name, { bytes, synced }]) => [name, bytes.slice(0, synced)]))
+  }
+
+  /** Replaces all files. Call it only while no process uses the disk. */
+  restore(copy: DiskCopy): void {
+    this.wipe()
+    for (const [name, bytes] of copy) {
+      const { length } = bytes
+      this.files.set(name, { bytes: bytes.slice(), length, synced: length, busy: false })
+    }
+  }
+
+  get empty(): boolean {
+    return this.files.size === 0
+  }
+
+  /** @throws ProcessKilled when the process that mounted it last is dead */
+  live(): void {
+    if (this.killed) throw new ProcessKilled()
+  }
+
+  /** The number of bytes that are written and not synced. */
+  get unsyncedBytes(): number {
+    let bytes = 0
+    for (const file of this.files.values()) bytes += file.length - file.synced
+    return bytes
+  }
+
+  private append(
+    name: string,
+    chunks: ReadonlyArray<Uint8Array>,
+    done: (failure: DiskFailure | undefined) => void
+  ): void {
+    let file = this.files.get(name)
+    if (file === undefined) {
+      file = { bytes: new Uint8Array(4096), length: 0, synced: 0, busy: false }
+      this.files.set(name, file)
+    }
+    assert(!file.busy, `two writes to ${name} at once`)
+    file.busy = true
+    for (const chunk of chunks) write(file, chunk)
+    const mount = this.mounts
+    const end = file.length
+    const written = file
+    const failing = this.failing
+    const stalledMs = Math.max(0, this.stalledUntilMs - this.time.nowMs)
+    const ended = (): void => {
+      if (mount !== this.mounts) return
+      written.busy = false
+      if (failing) this.refused = true
+      else written.synced = end
+      this.operated()
+      done(failing ? "no space left on device" : undefined)
+    }
+    this.operated()
+    const delayMs = stalledMs + this.syncMs()
+    if (delayMs === 0) ended()
+    else this.time.after(delayMs, () => untilKilled(ended))
+  }
+
+  private operated(): void {
+    this.killed = this.kills(++this.operations)
+    if (this.killed) throw new ProcessKilled()
+  }
+
+  private syncMs(): number {
+    const { syncMsMax, slowPerMille, slowMsMax } = this.timing
+    return this.random.below(1 + (this.random.chance(slowPerMille) ? slowMsMax : syncMsMax))
+  }
+
+  private existing(name: string): SimFile {
+    const file = this.files.get(name)
+    if (file === undefined) throw new Error(`${name}: no such file`)
+    return file
+  }
+}
+
+const readInto = (file: SimFile, from: number, into: Uint8Array): number => {
+  const bytes = file.bytes.subarray(from, Math.min(file.length, from + into.length))
+  into.set(bytes)
+  return bytes.length
+}
+
+const write = (file: SimFile, chunk: Uint8Array): void => {
+  const needed = file.length + chunk.length
+  if (needed > file.bytes.length) {
+    const larger = new Uint8Array(Math.max(needed, 2 * file.bytes.length))
+    larger.set(file.bytes.subarray(0, file.length))
+    file.bytes = larger
+  }
+  file.bytes.set(chunk, file.length)
+  file.length = needed
+}

@@ -1,0 +1,426 @@
+import * as Context from "effect/Context"
+import { restTickMs } from "../../../base/limits.ts"
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { ChannelPort, LinkEnd } from "../../../link/link.ts"
+import { isHealthy } from "../../../link/linkPool.ts"
+import { GroupNode, type GroupNodePorts, type NodeChannel } from "../../../replica/endpoint.ts"
+import type { Penalty } from "../../../replica/penalties.ts"
+import type { NodePorts } from "../../../replica/ports.ts"
+import { NodeCore, type NodeEngine } from "../../../replica/replicaCore.ts"
+import type { LogCore } from "../../../replica/wal/wal.ts"
+import { attackedPorts } from "../../../runtime/server/Attack.ts"
+import type { Engine } from "../../../server/engine.ts"
+import { encodeMessage } from "../../../wire/envelope.ts"
+import type { PeerMessage } from "../../../wire/messages/message.ts"
+import { endpointOf, GROUP } from "../network/endpoints.ts"
+import { START_MS } from "../network/world.ts"
+import { machineOf } from "../time/effectServices.ts"
+import { ProcessKilled, untilKilled } from "../time/processKilled.ts"
+import { isEffect, runEffectIn } from "./runEffect.ts"
+import { serveFetches } from "./serveFetches.ts"
+import { observeNode, recordByzantine, recordCrash } from "./simEvents.ts"
+import type { KillPoint, SimNodeOptions } from "./simNodeOptions.ts"
+import { SimStore } from "./simStore.ts"
+
+/** A process that `kills` has killed starts again after this time. */
+const KILLED_DOWN_MS = 60
+
+/** One node: production's {@link GroupNode} over a simulated disk. It lasts through restarts. */
+export class SimNode {
+  readonly node: NodeId
+  private readonly options: SimNodeOptions
+  /** `undefined` in a group without durability. */
+  private readonly store: SimStore | undefined
+  /** Members that this node disconnected, and how long it slowed each one down. */
+  readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
+  /** `undefined` while the process is down. */
+  group: GroupNode | undefined
+  private isAlive = false
+  private skewMs: number
+  private failedDownMs = 0
+  /** Present while the node has an older copy of its disk: puts the newest one back. */
+  private newest: (() => void) | undefined
+  /** The number of steps of the engine, over all restarts. */
+  steps = 0
+  /** The number of messages that left before their records were durable. */
+  private unwritten = 0
+  /** The epoch is over here. */
+  isOver = false
+  /** The node has refused to start, because its disk is empty. */
+  lostLog = false
+  /** Counts boots and crashes, so that timers and callbacks of an earlier process do nothing. */
+  private incarnation = 0
+  private bootCount = 0
+
+  constructor(options: SimNodeOptions) {
+    this.options = options
+    this.node = options.node
+    this.skewMs = options.skewMs
+    const { disk } = options
+    this.store = disk && new SimStore({ ...options, disk })
+    if (disk !== undefined) disk.kills = (count) => this.kills("disk", count)
+  }
+
+  get alive(): boolean {
+    return this.isAlive
+  }
+  get boots(): number {
+    return this.bootCount
+  }
+  get core(): NodeCore | undefined {
+    return this.group?.core
+  }
+
+  /** Starts the process from the contents of its disk. */
+  boot(): void {
+    if (!this.isAlive) untilKilled(() => this.bootUp())
+  }
+
+  private bootUp(): void {
+    const { world, network, checkers, random, limits, disk, isByzantine } = this.options
+    this.isAlive = true
+    const incarnation = ++this.incarnation
+    this.bootCount++
+    world.happened("boot", this.node, this.bootCount)
+    world.happened("clock is ahead", this.node, this.skewMs)
+    if (this.bootCount === 1 && isByzantine) recordByzantine(world, this.node)
+    const log = this.openLog()
+    this.lostLog = log === undefined && this.store !== undefined
+    if (this.lostLog) return this.crash()
+    checkers.booted(this.node)
+    const group = this.makeNode(incarnation, log)
+    const { core } = group
+    const invalid = group.boot()
+    // It may have died while it cut off a torn write.
+    disk?.live()
+    if (invalid !== undefined) {
+      return checkers.fail(`node ${this.node} does not boot: ${invalid.where}: ${invalid.what}`)
+    }
+    this.group = group
+    network.attach(this.node, (node) =>
+      this.checkedPort(group.port(node === undefined ? node : { node, address: `node ${node}` }))
+    )
+    world.fetches.attach(this.node, this, serveFetches(core, this.options))
+    let skippedMs = 0
+    const tick = (): void => {
+      if (incarnation !== this.incarnation) return
+      skippedMs += limits.tickMs
+      if (!core.rests || skippedMs >= restTickMs(limits)) skippedMs = 0
+      if (skippedMs === 0) core.tick()
+      world.time.after(limits.tickMs, tick)
+    }
+    world.time.after(random.below(limits.tickMs), tick)
+  }
+
+  /** Kills the process in a power failure. */
+  crash(): void {
+    if (!this.isAlive) return
+    const { world, network, disk, checkers } = this.options
+    this.incarnation++
+    this.isAlive = false
+    this.group = undefined
+    world.happened("crash", this.node, disk?.unsyncedBytes ?? 0)
+    recordCrash(world, this.node)
+    disk?.crash()
+    if (disk === undefined) checkers.forgot(this.node)
+    network.detach(this.node)
+    world.fetches.detach(this.node, this)
+  }
+
+  /** Lets the next write fail. The node halts, and starts again `downMs` later. */
+  failDisk(downMs: number): void {
+    this.failedDownMs = downMs
+    this.options.disk?.fail()
+  }
+
+  stallDisk(stallMs: number): void {
+    this.options.disk?.stall(stallMs)
+  }
+
+  healDisk(): void {
+    this.options.disk?.heal()
+  }
+
+  limitDiskLatency(syncMsMax: number): void {
+    this.options.disk?.limitLatency(syncMsMax)
+  }
+
+  /** Kills the node, and empties its disk. */
+  loseDisk(): void {
+    this.crash()
+    this.store?.lose()
+  }
+  /** Orders a new log on the empty disk. */
+  initDisk(): void {
+    this.store?.init()
+  }
+
+  /**
+   * Copies the disk. The result restarts the node from this copy. `forGood`: the newest disk never
+   * comes back, so the node counts as faulty.
+   */
+  copyDisk(): (forGood: boolean) => void {
+    const { disk, checkers } = this.options
+    const copy = disk?.copy()
+    const sent = checkers.messages.sentBy(this.node)?.length ?? 0
+    const wasOver = this.isOver
+    return (forGood) => {
+      this.crash()
+      if (copy === undefined || this.newest !== undefined) return
+      if (forGood) checkers.forgot(this.node)
+      // Nobody has received what the copy lacks, or all was decided: it is as good as the newest.
+      else if (wasOver || !checkers.messages.hasArrived(this.node, sent + 1)) return
+      this.newest = this.store?.goBack(copy)
+    }
+  }
+
+  endedAt(member: NodeId): void {
+    this.group?.endedAt(member, { code: "epoch_gone", detail: "" })
+  }
+
+  restoreDisk(): void {
+    this.crash()
+    this.newest?.()
+    this.newest = undefined
+  }
+
+  jumpClock(byMs: number): void {
+    this.skewMs += byMs
+  }
+
+  private kills(what: KillPoint, count: number): boolean {
+    if (this.options.kills?.(this.node, what, count) !== true) return false
+    this.crash()
+    this.options.world.time.after(KILLED_DOWN_MS, () => this.boot())
+    return true
+  }
+
+  private openLog(): LogCore | undefined {
+    const { decorate } = this.options
+    const log = this.store?.open()
+    return log && (decorate.log?.(log, this.node) ?? log)
+  }
+
+  private makeNode(incarnation: number, log: LogCore | undefined): GroupNode {
+    const { system, limits, decorate, checkers, signs, random } = this.options
+    const { spec: plain, world, disk, epoch = 1, policy, attack } = this.options
+    const spec = decorate.spec?.(plain, this.node, checkers.isCorrect(this.node)) ?? plain
+    const later = (delayMs: number, then: () => void): void =>
+      this.later(incarnation, delayMs, then)
+    const verifyLater = (then: () => void): void => {
+      const delayMs = random.below(3)
+      if (delayMs === 0) then()
+      else later(delayMs, then)
+    }
+    const keyring = signs?.keyringOf(this.node, verifyLater, epoch)
+    const makeEngine = this.wrapEngine()
+    return new GroupNode({
+      self: this.node,
+      system: decorate.system?.(system, this.node) ?? system,
+      ...observeNode(world, this.node, checkers.wrap(spec, this.node)),
+      limits,
+      log,
+      isEffect,
+      epoch,
+      penalties: { ...policy, onDuplicate: (peer) => this.checkDuplicate(peer) },
+      keyring,
+      group: { ...GROUP, durable: disk !== undefined, keys: new Map() },
+      ports: this.ports(incarnation),
+      makeCore: (core) => {
+        const checked = { ...core, ports: this.checkedPorts(core.ports) }
+        const ports = attack === undefined ? checked.ports : attackedPorts(attack, checked, later)
+        return new NodeCore({
+          ...core,
+          ports: decorate.ports?.(ports, this.node) ?? ports,
+          makeEngine: makeEngine && ((make) => makeEngine(make()))
+        })
+      }
+    })
+  }
+
+  /** Wraps the engine for planted bugs, and for kills between two steps. */
+  private wrapEngine(): ((engine: Engine) => NodeEngine) | undefined {
+    const { decorate, kills } = this.options
+    const planted = (engine: Engine): NodeEngine => decorate.engine?.(engine, this.node) ?? engine
+    if (kills === undefined) return decorate.engine && planted
+    return (engine) => {
+      const inner = planted(engine)
+      const step: NodeEngine["step"] = (input) => {
+        const outputs = inner.step(input)
+        if (this.kills("step", ++this.steps)) throw new ProcessKilled()
+        return outputs
+      }
+      return Object.assign(Object.create(inner) as NodeEngine, { step })
+    }
+  }
+
+  /** Runs `then` after the delay if the process still runs. */
+  private later(incarnation: number, delayMs: number, then: () => void): void {
+    this.options.world.time.after(delayMs, () => {
+      if (incarnation === this.incarnation) untilKilled(then)
+    })
+  }
+
+  private ports(incarnation: number): GroupNodePorts {
+    const { world, checkers, random, services, mayPoison } = this.options
+    const correct = (): boolean => checkers.isCorrect(this.node)
+    // Like the clock of production, it notices a jump of the machine's clock at the next start.
+    const startMs = START_MS + this.skewMs
+    const nowMs = (): number => startMs + world.time.nowMs
+    const runEffect = runEffectIn(Context.merge(services, machineOf(random, nowMs)))
+    const later = (delayMs: number, then: () => void): void =>
+      this.later(incarnation, delayMs, then)
+    return {
+      clock: { nowMs },
+      randomBytes: (length) => random.bytes(length),
+      run: (token, effect) => {
+        const result = runEffect(effect)
+        if (result === "async") {
+          checkers.fail("an entry handler's Effect is asynchronous: the simulator runs none")
+        } else later(random.below(5), () => this.core?.ran(token, result))
+      },
+      interrupt: () => {},
+      ask: (ask) =>
+        world.fetches.ask(this.node, ask, random, (result) =>
+          later(0, () => this.core?.fetches.answered(ask.id, result))
+        ),
+      report: (what, detail) => {
+        world.happened(`${what} ${detail}`, this.node, 0)
+        if (what === "stuck") checkers.stuck.set(this.node, detail)
+        if (what === "poisoned" && !mayPoison && correct()) {
+          checkers.fail(`node ${this.node} poisoned an instance: ${detail}`)
+        }
+      },
+      halt: (reason) => {
+        world.happened("halted", this.node, 0)
+        if (this.options.disk?.refused === true) return later(0, () => this.restartHalted())
+        if (correct() && this.newest === undefined)
+          checkers.fail(`node ${this.node} halted: ${reason}`)
+      },
+      wake: () =>
+        later(random.below(2), () => {
+          this.group?.drain()
+          this.reportWatermark()
+        }),
+      // A real timer may fire late, but not early.
+      wakeAt: (atMs) => {
+        const delayMs = Math.max(0, Math.ceil(atMs) - nowMs())
+        later(delayMs + random.below(5), () => this.core?.timeUp())
+      }
+    }
+  }
+
+  /** Tells the checkers the watermark of a node without a log, which can rise after it begins. */
+  private reportWatermark(): void {
+    const { core } = this
+    if (this.store !== undefined || core?.begun !== true) return
+    this.options.checkers.startedWithoutLog(this.node, core.expiryWatermarkMs)
+  }
+
+  private restartHalted(): void {
+    this.crash()
+    this.options.world.time.after(this.failedDownMs, () => this.boot())
+  }
+
+  /** Checks what the core sends. On a Byzantine node the adversary changes it first. */
+  private checkedPorts(ports: NodePorts): NodePorts {
+    const { checkers, adversary, network } = this.options
+    return {
+      ...ports,
+      sendToPeer: (peer, message) => {
+        if (adversary === undefined) {
+          const isUnwritten = checkers.sent(this.node, message)
+          ports.sendToPeer(peer, message)
+          return this.left(isUnwritten)
+        }
+        for (const changed of adversary.toPeer(peer, message)) {
+          const signed = this.signed(changed)
+          checkers.sent(this.node, signed)
+          network.send(this.node, peer, adversary.bytes(encodeMessage(signed)), signed.kind)
+        }
+      },
+      sendToClient: (route, reply) => {
+        const sent = adversary === undefined ? reply : adversary.toClient(reply)
+        if (sent === undefined) return
+        const isUnwritten = checkers.replied(this.node, sent)
+        ports.sendToClient(route, sent)
+        this.left(isUnwritten)
+      },
+      penalise: (penalty) => {
+        this.note(penalty, ports.clock.nowMs())
+        ports.penalise?.(penalty)
+      }
+    }
+  }
+
+  /** @throws ProcessKilled if the process dies now */
+  private left(isUnwritten: boolean): void {
+    if (isUnwritten && this.kills("message", ++this.unwritten)) throw new ProcessKilled()
+  }
+
+  private signed(message: PeerMessage): PeerMessage {
+    const { signs, random, epoch } = this.options
+    if (signs === undefined || message.kind !== "phase" || message.sequence === 0) return message
+    return signs.signFalsely(this.node, message, random, epoch)
+  }
+
+  private note(penalty: Penalty, atMs: number): void {
+    const { disconnected, slowedMs } = this.penalties
+    if (penalty.kind === "disconnect") disconnected.push(penalty.member)
+    if (penalty.kind !== "throttle") return
+    const { member, untilMs } = penalty
+    slowedMs.set(member, (slowedMs.get(member) ?? 0) + untilMs - atMs)
+  }
+
+  /** Wraps the port, so that the checkers see all messages. */
+  private checkedPort(port: ChannelPort<NodeChannel>): ChannelPort<NodeChannel> {
+    const { checkers, adversary, signs } = this.options
+    return {
+      hello: (theirs) => {
+        const hello = port.hello(theirs)
+        return adversary === undefined ? hello : adversary.hello(hello)
+      },
+      // Members have received more than the correct core of a Byzantine node has sent.
+      check: (theirs, channel) =>
+        port.check(adversary === undefined ? theirs : { ...theirs, heard: 0 }, channel),
+      opened: (channel, theirs) => {
+        if (theirs.node !== 0) checkers.order.linkUp(this.node, theirs.node)
+        // A restarted node may begin now.
+        untilKilled(() => port.opened(channel, theirs))
+        this.reportWatermark()
+      },
+      receive: (channel, message) => {
+        const { node } = channel.theirs!
+        if (adversary !== undefined && message.kind === "phase" && message.sequence > 0) {
+          adversary.saw(message)
+          signs?.saw(this.node, node, message)
+        }
+        if (node !== 0) checkers.received(this.node, node, message as PeerMessage)
+        port.receive(channel, message)
+      },
+      closed: (channel, end) => {
+        this.checkEnd(channel, end)
+        port.closed(channel, end)
+      }
+    }
+  }
+
+  /** Whatever a correct member retransmits, it must never count as a duplicate. */
+  private checkDuplicate(peer: NodeId): void {
+    const { checkers } = this.options
+    if (checkers.isCorrect(this.node) && checkers.isCorrect(peer))
+      checkers.fail(`node ${this.node} charged node ${peer}, which is correct, for a duplicate`)
+  }
+
+  /** A correct node must not refuse or disconnect a correct member. */
+  private checkEnd({ theirs }: NodeChannel, { what, by, goodbye, text }: LinkEnd): void {
+    const { world, checkers } = this.options
+    if (what === "link" || by === "peer" || goodbye === undefined || theirs === undefined) return
+    if (isHealthy(goodbye) || goodbye.code === "link_overrun") return
+    const peer = endpointOf(theirs)
+    world.happened(`refused: ${goodbye.code}`, this.node, peer)
+    if (!checkers.isCorrect(this.node) || !checkers.isCorrect(peer)) return
+    if (this.newest !== undefined) return
+    checkers.fail(`node ${this.node} disconnected node ${peer}, which is correct: ${text}`)
+  }
+}

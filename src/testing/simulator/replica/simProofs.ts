@@ -1,0 +1,187 @@
+/**
+ * The keys of a simulated group whose protocol signs, and the forgeries of its Byzantine nodes.
+ */
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { Prng } from "../../../base/prng.ts"
+import { sha256 } from "../../../base/sha256.ts"
+import { ClientKey } from "../../../client/clientKey.ts"
+import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
+import { laneOfBytes } from "../../../wire/messages/laneKey.ts"
+import {
+  type ClientMessage,
+  type MethodId,
+  methodId,
+  type PhaseMessage
+} from "../../../wire/messages/message.ts"
+import type { Proof } from "../../../wire/messages/signedMessage.ts"
+import {
+  type Keyring,
+  phasePreimage,
+  requestPreimage,
+  type Scope
+} from "../../../wire/signedBytes.ts"
+import { type Later, SimKeys } from "../network/simKeys.ts"
+
+/** The number of signed messages that a Byzantine node remembers. */
+const SEEN_MAX = 16
+
+/** As in production, the digest of a group has the number of the epoch. */
+const scopeOf = (epoch = 1): Scope => ({ digest: sha256(Uint8Array.of(epoch)), epoch: 0 })
+
+export class SimProofs {
+  private readonly simulated = new SimKeys()
+  private readonly members: ReadonlyArray<NodeId>
+  private readonly keys: ReadonlyMap<NodeId, Uint8Array>
+  private readonly methods: ReadonlyMap<MethodId, MethodSpec>
+  /** Signed messages that each Byzantine node has received. */
+  private readonly seen = new Map<NodeId, Array<PhaseMessage>>()
+
+  /** Returns `undefined` if the protocol has neither signed methods nor proofs. */
+  static of(spec: ProtocolSpec, members: ReadonlyArray<NodeId>): SimProofs | undefined {
+    const needed = spec.methods.some(({ signed, proofs }) => signed === true || proofs)
+    return needed ? new SimProofs(spec, members) : undefined
+  }
+
+  private constructor(spec: ProtocolSpec, members: ReadonlyArray<NodeId>) {
+    this.members = members
+    this.keys = new Map(members.map((node) => [node, this.signer(node).publicKey]))
+    this.methods = new Map(spec.methods.map((method) => [methodId(method.fullName), method]))
+  }
+
+  private signer(node: NodeId) {
+    return this.simulated.signer(`node ${node}`)
+  }
+
+  keyringOf(node: NodeId, later: Later, epoch?: number): Keyring {
+    const verifier = this.simulated.verifier(later)
+    return { scope: scopeOf(epoch), keys: this.keys, signer: this.signer(node), verifier }
+  }
+
+  clientKey(name: string, random: Prng, epoch?: number): ClientKey {
+    const signer = this.simulated.signer(name)
+    const bytes = (length: number): Uint8Array => random.bytes(length)
+    return new ClientKey({
+      scope: scopeOf(epoch),
+      publicKey: signer.publicKey,
+      signer,
+      random: bytes,
+      members: this.members.length
+    })
+  }
+
+  proven(key: ClientKey, message: ClientMessage): ClientMessage {
+    const isSigned = message.kind === "request" && this.methods.get(message.method)?.signed
+    return isSigned === true ? key.prove(message) : message
+  }
+
+  /**
+   * Remembers a message that a Byzantine node has received, so that it can misuse the signature.
+   */
+  saw(node: NodeId, from: NodeId, message: PhaseMessage): void {
+    if (message.signature === undefined) return
+    const seen = this.seen.get(node) ?? []
+    this.seen.set(node, seen)
+    seen.push({ ...message, author: message.author ?? from })
+    if (seen.length > SEEN_MAX) seen.shift()
+  }
+
+  /**
+   * Signs a message of a Byzantine node with its own key, or shows a false or missing signature,
+   * perhaps one of an earlier epoch.
+   */
+  signFalsely(node: NodeId, sent: PhaseMessage, random: Prng, epoch?: number): PhaseMessage {
+    const scope = scopeOf(epoch)
+    const message = random.chance(300) ? this.withForgedProof(node, sent, random, scope) : sent
+    const { wire: _, signature: __, ...bare } = message
+    const other = random.pick(this.members)
+    if (this.methods.get(message.method)?.signed !== true) {
+      return random.chance(50) ? { ...bare, author: other } : message
+    }
+    const own = { ...bare, author: node }
+    const signature = this.signer(node).sign(phasePreimage(scope, own))
+    const seen = this.seen.get(node)?.at(random.below(SEEN_MAX))
+    switch (random.below(16)) {
+      case 0:
+        return bare
+      case 1:
+        return { ...bare, author: other, signature }
+      case 2:
+        // A valid message of another author, relayed.
+        return seen === undefined ? { ...bare, signature } : moved(seen, message, {})
+      case 3:
+        return seen === undefined
+          ? bare
+          : { ...bare, author: seen.author!, signature: seen.signature! }
+      case 4:
+        return seen === undefined ? bare : moved(seen, message, { index: seen.index + 1 })
+      case 5:
+        return seen === undefined
+          ? bare
+          : moved(seen, message, { lane: message.lane, index: message.index })
+      case 6:
+        return seen === undefined ? bare : moved(seen, message, { method: message.method })
+      default:
+        return { ...bare, signature }
+    }
+  }
+
+  /** Changes one of the proofs inside a message, if it has any. */
+  private withForgedProof(
+    node: NodeId,
+    outer: PhaseMessage,
+    random: Prng,
+    scope: Scope
+  ): PhaseMessage {
+    const method = this.methods.get(outer.method)
+    if (method?.proofs === undefined) return outer
+    let message: object
+    try {
+      message = method.input.decode(outer.body.slice())
+    } catch {
+      // The adversary has changed the body before.
+      return outer
+    }
+    const proofs = method.proofs(message)
+    if (proofs.length === 0) return outer
+    this.forge(node, random.pick(proofs), random, scope)
+    const { wire: _, ...other } = outer
+    return { ...other, body: method.input.encode(message) }
+  }
+
+  /** Changes the proof in place. Its bytes are those of the message. */
+  private forge(node: NodeId, proof: Proof, random: Prng, scope: Scope): void {
+    if (proof.kind === "certificate") {
+      const signatures = proof.votes.map(({ signature }) => signature)
+      if (signatures.length < 2) return flip(proof.body, random)
+      return overwrite(random.pick(signatures), random.pick(signatures))
+    }
+    const bytes = [proof.body, proof.signature]
+    if (proof.kind === "message") return flip(random.pick([...bytes, proof.lane]), random)
+    const others = [proof.session, proof.clientKey, proof.nonce]
+    flip(random.chance(500) ? proof.body : random.pick([...bytes, ...others]), random)
+    if (random.chance(500)) return
+    // The node signs the request as if it were the client.
+    const { publicKey, sign } = this.signer(node)
+    const session = laneOfBytes(proof.session)
+    if (random.chance(500)) overwrite(proof.clientKey, publicKey)
+    overwrite(proof.signature, sign(requestPreimage(scope, { ...proof, session })))
+  }
+}
+
+const overwrite = (bytes: Uint8Array, other: Uint8Array): void => {
+  if (bytes.length === other.length) bytes.set(other)
+}
+
+const flip = (bytes: Uint8Array, random: Prng): void => {
+  if (bytes.length > 0) bytes[random.below(bytes.length)]! ^= 1 << random.below(8)
+}
+
+/** Puts a message of another author in the place of one of the node's own. */
+const moved = (
+  seen: PhaseMessage,
+  { sequence, ackedBelow }: PhaseMessage,
+  to: Partial<PhaseMessage>
+): PhaseMessage => {
+  const { wire: _, ...message } = seen
+  return { ...message, sequence, ackedBelow, ...to }
+}

@@ -1,0 +1,366 @@
+/**
+ * The faults of the simulator. To add one, add an entry to `FAULTS`: how often the fault happens,
+ * what the seed decides about it, how it is told, and what it does to the run. A run plans its
+ * faults before it begins, as plain data, so that a failing run can be repeated with fewer of them.
+ *
+ * Byzantine nodes are in src/testing/simulator/replica/byzantine.ts.
+ */
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { SimClient } from "../client/simClient.ts"
+import { named, pairText } from "../network/endpoints.ts"
+import { drawLinkFault, linkFaultText } from "../network/linkFaults.ts"
+import type { SimLinks } from "../network/simLinks.ts"
+import type { Endpoint, Network } from "../network/simNetwork.ts"
+import type { World } from "../network/world.ts"
+import type { SimHost } from "../replica/simHost.ts"
+import { drawSkewMs } from "../time/randomTimings.ts"
+
+/** Decides which faults a run can have. Times are virtual milliseconds. */
+export interface FaultOptions {
+  readonly nodes: ReadonlyArray<NodeId>
+  readonly clients: ReadonlyArray<Endpoint>
+  /** Nodes that may crash. */
+  readonly crashing: ReadonlyArray<NodeId>
+  /** Nodes that lose their disk, once each. */
+  readonly forgetting: ReadonlyArray<NodeId>
+  /**
+   * A node may go on for good with an empty disk, or with an older copy of it. Only a Byzantine
+   * group survives that, because some members may not notice.
+   */
+  readonly amnesia: boolean
+  /** Nodes that start from an older copy after the faults, when all members are connected. */
+  readonly restored: ReadonlyArray<NodeId>
+  /** Nodes have disks. */
+  readonly durable: boolean
+  /** Faults begin at `fromMs` and end at `untilMs`. */
+  readonly fromMs: number
+  readonly untilMs: number
+  /** Longest time between two faults. */
+  readonly gapMsMax: number
+  /** Longest time that a crashed node stays down. */
+  readonly downMsMax: number
+  /** The run has links, which break in more ways. */
+  readonly links?: boolean
+  /** The run has long link delays for certain. Default: one run in three has them. */
+  readonly delays?: boolean
+}
+
+/** The parts of a run in which faults happen. */
+export interface FaultyRun {
+  readonly world: Pick<World, "time" | "happened" | "events">
+  readonly random: Prng
+  /** One for each epoch of the group. */
+  readonly networks: ReadonlyArray<
+    Pick<Network, "cut" | "mute" | "delay" | "heal"> & Partial<SimLinks>
+  >
+  readonly hosts: ReadonlyArray<SimHost>
+  readonly clients: ReadonlyArray<SimClient>
+}
+
+interface FaultKind<Drawn> {
+  /** The frequency relative to other kinds; 0: never in such a run. */
+  readonly weight: (run: FaultOptions) => number
+  readonly draw: (random: Prng, run: FaultOptions) => Drawn
+  /** Tells people what happens, e.g. "node 2 loses its disk". */
+  readonly text: (drawn: Drawn) => string
+  readonly happen: (drawn: Drawn, run: FaultyRun) => void
+}
+const kind = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<Drawn> => fault
+
+const FAULTS = {
+  /** Pairs lose their connections and get no new ones for a while: a partition of any shape. */
+  cut: kind({
+    weight: () => 61,
+    draw: (random, run) => ({ apartMs: apartMs(random), pairs: drawPairs(random, run) }),
+    text: ({ pairs, apartMs }) => `no connection for ${apartMs} ms: ${pairsText(pairs)}`,
+    happen: ({ pairs, apartMs }, { networks }) => {
+      for (const network of networks) for (const [a, b] of pairs) network.cut(a, b, apartMs)
+    }
+  }),
+  /** One direction of a connection loses all messages. Both ends still see it as open. */
+  mute: kind({
+    weight: () => 4,
+    draw: (random, { nodes, clients }) => {
+      const from = random.pick(nodes)
+      const to = random.pick([...nodes, ...clients].filter((end) => end !== from))
+      return { from, to, muteMs: apartMs(random) }
+    },
+    text: ({ from, to, muteMs }) => `${named(from)} does not reach ${named(to)} for ${muteMs} ms`,
+    happen: ({ from, to, muteMs }, { networks }) => {
+      for (const network of networks) network.mute(from, to, muteMs)
+    }
+  }),
+  /** One direction of a link delivers its messages late, but completely and in order. */
+  delay: kind({
+    // Delays overlap the other faults, so they have their own schedule in `planFaults`.
+    weight: () => 0,
+    draw: (random, { nodes, clients, fromMs, untilMs }) => {
+      const ends = nodes.length === 1 || random.chance(150) ? [...nodes, ...clients] : nodes
+      const node = random.pick(nodes)
+      const other = random.pick(ends.filter((end) => end !== node))
+      const [from, to] = random.chance(500) ? [node, other] : [other, node]
+      const forMs = Math.min(200 + random.below(random.chance(100) ? 2800 : 600), untilMs - fromMs)
+      // Most delays hold all messages until they end. The others are a sustained high latency.
+      return { from, to, forMs, delayMs: random.chance(750) ? forMs : Math.ceil(forMs / 2) }
+    },
+    text: ({ from, to, delayMs, forMs }) =>
+      `messages from ${named(from)} to ${named(to)} are delayed by up to ${delayMs} ms, ` +
+      `for ${forMs} ms`,
+    happen: ({ from, to, delayMs, forMs }, { networks, world }) => {
+      const delay = { delayMs, untilMs: world.time.nowMs + forMs }
+      for (const network of networks) network.delay(from, to, delay)
+    }
+  }),
+  /** Hosts are killed, and start again from what their disks kept. */
+  crash: kind({
+    weight: ({ crashing }) => (crashing.length > 0 ? 25 : 0),
+    draw: (random, { crashing, downMsMax }) => {
+      const nodes = random.chance(120) ? crashing : [random.pick(crashing)]
+      return { nodes: nodes.map((node) => ({ node, downMs: 20 + random.below(downMsMax) })) }
+    },
+    text: ({ nodes }) =>
+      nodes.map(({ node, downMs }) => `node ${node} crashes, down for ${downMs} ms`).join(", "),
+    happen: ({ nodes }, run) => {
+      for (const { node, downMs } of nodes) {
+        for (const host of hostsOf(run, node)) host.restart(downMs)
+      }
+    }
+  }),
+  /** The disk refuses the next write: the node halts, and is started again. */
+  diskFails: kind({
+    weight: ({ durable, crashing }) => (durable && crashing.length > 0 ? 3 : 0),
+    draw: (random, { crashing, downMsMax }) => ({
+      node: random.pick(crashing),
+      downMs: 20 + random.below(downMsMax)
+    }),
+    text: ({ node }) => `the disk of node ${node} refuses the next write`,
+    happen: ({ node, downMs }, run) => {
+      for (const host of hostsOf(run, node)) host.failDisk(downMs)
+    }
+  }),
+  /** The disk finishes no sync for a while. */
+  diskStalls: kind({
+    weight: ({ durable }) => (durable ? 2 : 0),
+    draw: (random, { nodes }) => ({
+      node: random.pick(nodes),
+      stallMs: 200 + random.below(2500)
+    }),
+    text: ({ node, stallMs }) => `the disk of node ${node} stalls for ${stallMs} ms`,
+    happen: ({ node, stallMs }, run) => {
+      for (const host of hostsOf(run, node)) host.each((one) => one.stallDisk(stallMs))
+    }
+  }),
+  /** The disk is empty after a restart; `anew`: an operator starts the node nevertheless. */
+  diskLost: kind({
+    // Planned once for each node that may lose its disk, not drawn among the others.
+    weight: () => 0,
+    draw: (random, { forgetting, downMsMax, amnesia }) => ({
+      node: random.pick(forgetting),
+      downMs: 20 + random.below(downMsMax),
+      anew: random.chance(500) && amnesia
+    }),
+    text: ({ node, anew }) =>
+      `node ${node} loses its disk${anew ? ", and starts as a new node" : ""}`,
+    happen: ({ node, downMs, anew }, run) => {
+      for (const host of hostsOf(run, node)) host.loseDisk(downMs, anew)
+    }
+  }),
+  /** A node starts from an older copy of its disk. `backMs` later it gets the newest one back. */
+  diskOlder: kind({
+    // Planned like `diskLost`.
+    weight: () => 0,
+    draw: (random, { forgetting, downMsMax, amnesia }) => ({
+      node: random.pick(forgetting),
+      ageMs: 200 + random.below(2300),
+      downMs: 20 + random.below(amnesia ? downMsMax : 100),
+      backMs: amnesia ? 0 : BACK_MS
+    }),
+    text: ({ node, ageMs }) => `${ageMs} ms later node ${node} goes back to its disk of this time`,
+    happen: ({ node, ...times }, run) => {
+      for (const host of hostsOf(run, node)) host.goBack(times)
+    }
+  }),
+  /** Somebody sets the clock of a machine. Its node notices it when it starts next. */
+  clockJumps: kind({
+    weight: () => 2,
+    draw: (random, { nodes }) => ({ node: random.pick(nodes), byMs: drawSkewMs(random) }),
+    text: ({ node, byMs }) => `the clock of node ${node} jumps by ${byMs} ms`,
+    happen: ({ node, byMs }, run) => {
+      for (const host of hostsOf(run, node)) host.each((one) => one.jumpClock(byMs))
+    }
+  }),
+  /** A client's process is killed, or its program is interrupted. */
+  clientDies: kind({
+    weight: () => 3,
+    draw: (random, { clients }) => ({
+      client: random.pick(clients),
+      interrupted: random.chance(500)
+    }),
+    text: ({ client, interrupted }) =>
+      `${named(client)} ${interrupted ? "is interrupted" : "dies"}`,
+    happen: ({ client, interrupted }, { clients }) => {
+      for (const one of clients) {
+        if (one.endpoint !== client) continue
+        if (interrupted) one.interrupt()
+        else one.die()
+      }
+    }
+  }),
+  /** A fault that only the `links` network has. */
+  link: kind({
+    weight: ({ links }) => (links === true ? 50 : 0),
+    draw: (random, { nodes, clients }) => drawLinkFault(random, nodes, clients),
+    text: linkFaultText,
+    happen: (fault, { networks }) => {
+      for (const network of networks) network.injectFault?.(fault)
+    }
+  })
+}
+
+/** After the faults all members are up and connected within this time. */
+const HEALED_MS = 500
+/** A node on an older disk runs for so long, which is more than `startWaitMs`. */
+const BACK_MS = 2500
+/** With the most delays, about half of the links among five nodes are slow at once. */
+const DELAYS_PER_NODE_MAX = 16
+
+/** This long after the faults, a node that ran on an older disk is back on its newest disk. */
+export const RESTORED_MS = HEALED_MS + BACK_MS + 100
+
+type Faults = typeof FAULTS
+type Kind = keyof Faults
+export type PlannedFault = {
+  [K in Kind]: {
+    readonly atMs: number
+    readonly kind: K
+    readonly drawn: ReturnType<Faults[K]["draw"]>
+  }
+}[Kind]
+
+const kindOf = ({ kind }: PlannedFault) => FAULTS[kind] as unknown as FaultKind<unknown>
+export const faultText = (fault: PlannedFault): string => kindOf(fault).text(fault.drawn)
+
+export const FAULT_KINDS = Object.keys(FAULTS) as ReadonlyArray<Kind>
+
+/** Draws the faults of a run. */
+export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<PlannedFault> => {
+  const { fromMs, untilMs } = run
+  const weights = FAULT_KINDS.map((kind) => FAULTS[kind].weight(run))
+  const total = weights.reduce((sum, weight) => sum + weight, 0)
+  const pick = (): Kind => {
+    let at = random.below(total)
+    return FAULT_KINDS.find((_, i) => (at -= weights[i]!) < 0)!
+  }
+  const plan = (atMs: number, kind: Kind, of: FaultOptions): PlannedFault =>
+    ({ atMs, kind, drawn: FAULTS[kind].draw(random, of) }) as PlannedFault
+  const planned: Array<PlannedFault> = []
+  for (let atMs = fromMs; atMs < untilMs; atMs += 1 + random.below(run.gapMsMax)) {
+    planned.push(plan(atMs, pick(), run))
+  }
+  for (const node of run.forgetting) {
+    const atMs = fromMs + random.below(untilMs - fromMs)
+    const kind = run.amnesia && random.chance(500) ? "diskOlder" : "diskLost"
+    planned.push(plan(atMs, kind, { ...run, forgetting: [node] }))
+  }
+  for (const node of run.restored) {
+    const fault = plan(0, "diskOlder", { ...run, amnesia: false, forgetting: [node] })
+    const { ageMs } = fault.drawn as { readonly ageMs: number }
+    planned.push({ ...fault, atMs: untilMs + HEALED_MS - ageMs })
+  }
+  // Delays are drawn last, so that a run without them keeps the rest of its plan.
+  const isDelayed = random.chance(333) || run.delays === true
+  const delays = isDelayed ? (1 + random.below(DELAYS_PER_NODE_MAX)) * run.nodes.length : 0
+  const starts = Array.from({ length: delays }, () => fromMs + random.below(untilMs - fromMs))
+  for (const atMs of starts.sort((a, b) => a - b)) {
+    planned.push(plan(atMs, "delay", { ...run, fromMs: atMs }))
+  }
+  return planned
+}
+
+/**
+ * Schedules the planned faults. At `untilMs` everything is repaired for good.
+ * @param drop numbers, from 1, of faults that are left out
+ */
+export const startFaults = (
+  run: FaultyRun,
+  planned: ReadonlyArray<PlannedFault>,
+  untilMs: number,
+  drop: ReadonlySet<number>
+): void => {
+  const { time, happened, events: eventLog } = run.world
+  const record = (what: string, detail: string): void =>
+    eventLog?.push({ atMs: time.nowMs, at: "simulator", kind: "fault", what, detail })
+  for (const [i, fault] of planned.entries()) {
+    if (drop.has(i + 1)) continue
+    const { atMs, kind, drawn } = fault
+    time.after(atMs, () => {
+      happened(`fault ${kind}`, 0, i + 1)
+      record(kind, faultText(fault))
+      kindOf(fault).happen(drawn, run)
+    })
+  }
+  time.after(untilMs, () => {
+    happened("faults end", 0, 0)
+    record("end", "all faults end")
+    for (const network of run.networks) network.heal()
+    for (const host of run.hosts) {
+      host.each((node) => node.healDisk())
+      time.after(run.random.below(200), () => host.boot())
+    }
+  })
+}
+
+/** Returns the host of a node. If the node has twins: one of them, or both. */
+const hostsOf = ({ hosts, random }: FaultyRun, node: NodeId): ReadonlyArray<SimHost> => {
+  const all = hosts.filter((host) => host.node === node)
+  return all.length > 1 && random.chance(700) ? [random.pick(all)] : all
+}
+
+const apartMs = (random: Prng): number => random.below(random.chance(250) ? 3000 : 300)
+
+type Pairs = ReadonlyArray<readonly [Endpoint, Endpoint]>
+
+/** Draws one pair, one node and all others, or a partition. */
+const drawPairs = (random: Prng, { nodes, clients }: FaultOptions): Pairs => {
+  const node = random.pick(nodes)
+  const dice = random.below(61)
+  if (dice < 6) return partition(random, nodes, clients)
+  const others = [...nodes, ...clients].filter((end) => end !== node)
+  if (dice < 13) return others.map((end) => [node, end])
+  return [[node, random.pick(dice < 27 ? clients : others)]]
+}
+
+/**
+ * Draws a partition into two or three parts, into two parts and a node that reaches both (a
+ * bridge), or into a ring in which each node reaches two others. A client reaches the nodes of one
+ * part, or in a ring one node.
+ */
+const partition = (
+  random: Prng,
+  nodes: ReadonlyArray<NodeId>,
+  clients: ReadonlyArray<Endpoint>
+): Pairs => {
+  const order = random.shuffled(nodes)
+  const ring = random.chance(250)
+  const groups = ring ? order.length : 2 + random.below(2)
+  const bridge = random.chance(300) ? order[0] : undefined
+  const groupOf = new Map<Endpoint, number>()
+  for (const [i, node] of order.entries()) groupOf.set(node, i % groups)
+  for (const client of clients) groupOf.set(client, random.below(groups))
+  const apart = (a: Endpoint, b: Endpoint): boolean => {
+    if (a === bridge || b === bridge) return false
+    const steps = Math.abs(groupOf.get(a)! - groupOf.get(b)!)
+    return steps > (ring ? 1 : 0) && !(ring && steps === groups - 1)
+  }
+  return order.flatMap((a, i) =>
+    [...order.slice(i + 1), ...clients].flatMap((b) => (apart(a, b) ? [[a, b] as const] : []))
+  )
+}
+
+const PAIRS_MAX = 4
+const pairsText = (pairs: Pairs): string => {
+  const more = pairs.length - PAIRS_MAX
+  const texts = pairs.slice(0, PAIRS_MAX).map(pairText).join(", ")
+  return more > 0 ? `${texts}, and ${more} more` : texts
+}

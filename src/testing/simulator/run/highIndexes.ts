@@ -1,0 +1,35 @@
+/**
+ * Starts some runs just below 2^31 or 2^32, where 32-bit arithmetic and 32-bit fields overflow.
+ *
+ * A real group takes weeks to get there, so the simulator skips ahead. Every node begins as if it
+ * had already applied that many empty indexes, as it does after a membership change, and as if its
+ * process had already received that many calls.
+ */
+import { Prng } from "../../../base/prng.ts"
+import type { Engine } from "../../../server/engine.ts"
+import type { SimulateOptions } from "./simulateOptions.ts"
+
+/** The most indexes that remain below the boundary. Nearly every run uses more than that. */
+const REMAINING_MAX = 6
+
+/** Returns the number of indexes and calls that a run skips, which is 0 in two runs of three. */
+export const drawSkipped = ({
+  seed,
+  highIndexes = false
+}: Pick<SimulateOptions, "seed" | "highIndexes">): number => {
+  // A separate generator leaves all other choices of the run unchanged.
+  const random = new Prng(seed).fork().fork()
+  if (!highIndexes || !random.chance(333)) return 0
+  return random.pick([2 ** 31, 2 ** 32]) - 1 - random.below(REMAINING_MAX)
+}
+
+/** Advances the counters of a new engine. Call it before the engine replays its log. */
+export const skipAhead = ({ state }: Engine, skipped: number): void => {
+  for (const { calls } of state.handlers.protocols.values()) calls.skip(skipped)
+  // A later epoch continues from the last index of the previous epoch.
+  if (state.epoch.number > 1) return
+  for (const { lane } of state.applications.values()) {
+    lane.applied = skipped
+    lane.raise(skipped + 1)
+  }
+}

@@ -1,0 +1,162 @@
+import type { NodeId } from "../../../base/NodeId.ts"
+import { NodeSet } from "../../../base/nodeSet.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { SimEpoch, SimHost } from "../replica/simHost.ts"
+
+const OPERATE_MS = 250
+/** An epoch begins one to two times this after the one before. */
+const STAGE_MS = 1300
+/** The longest downtime of a host that the operator restarts. */
+const RESTART_MS_MAX = 500
+
+export interface OperatorOptions {
+  readonly random: Prng
+  readonly hosts: ReadonlyArray<SimHost>
+  readonly epochs: ReadonlyArray<SimEpoch>
+  /** The time at which faults end. */
+  readonly calmMs: number
+  /** The operator shuts down removed members and restarts others. */
+  readonly decommissions: boolean
+  /** Nodes that are Byzantine or may lose their disk. */
+  readonly faulty: ReadonlySet<NodeId>
+  /** The limit `epochLingerMs`. */
+  readonly lingerMs: number
+}
+
+/** Takes a group from one epoch to the next, as a human operator does. */
+export class Operator {
+  private readonly options: OperatorOptions
+  /** The number of planned shutdowns and restarts that have not happened yet. */
+  private pending = 0
+
+  constructor(options: OperatorOptions) {
+    this.options = options
+    let stage = 0
+    for (const { givenUp, plan } of options.epochs.slice(1)) {
+      if (givenUp) this.giveUp(plan.number, stage * STAGE_MS)
+      else this.begin(plan.number, ++stage * STAGE_MS)
+    }
+  }
+
+  /**
+   * Announces the epoch to its members and to those of the epoch before, until all older epochs
+   * have ended. Activates it at a few correct members. After the faults it activates it at all
+   * members, because some were away until the epoch before had ended.
+   */
+  private begin(number: number, fromMs: number): void {
+    const { random, epochs, calmMs } = this.options
+    const [before, { plan, world }] = [this.before(number), epochs[number - 1]!]
+    const { time } = world
+    const count = before.plan.system.oneCorrect.needed + random.below(2)
+    const early = random.shuffled(before.checkers.live).slice(0, count)
+    let mustDecommission = this.options.decommissions
+    const act = (): void => {
+      const calm = time.nowMs > calmMs
+      if (mustDecommission && this.isEstablished(number)) {
+        mustDecommission = false
+        this.decommission(number)
+      }
+      for (const host of this.isInForce(before.plan.number) ? this.concerned(number) : []) {
+        host.operate("announce", plan)
+        if (calm || early.includes(host.node)) host.operate("activate", plan)
+      }
+      const isDone = this.isInForce(number) && this.old(number) === undefined
+      if (!calm || !isDone) time.after(OPERATE_MS, act)
+    }
+    time.after(fromMs + random.below(STAGE_MS), act)
+  }
+
+  /**
+   * Shuts down the hosts that are in neither this epoch nor a later one, and restarts some of the
+   * others. Each step happens at a random time while the previous epoch may still be live.
+   */
+  private decommission(number: number): void {
+    const { random, hosts, epochs, lingerMs } = this.options
+    const { time } = epochs[0]!.world
+    for (const host of hosts) {
+      const isRemoved = epochs
+        .slice(number - 1)
+        .every(({ plan }) => plan.system.rank(host.node) < 0)
+      if (isRemoved ? host.isGone : random.chance(500)) continue
+      this.pending++
+      time.after(random.below(random.pick([OPERATE_MS, lingerMs, 2 * lingerMs])), () => {
+        this.pending--
+        if (isRemoved) host.decommission()
+        else host.restart(random.below(RESTART_MS_MAX))
+      })
+    }
+  }
+
+  /** Takes each step at some members only, or not at all. */
+  private giveUp(number: number, fromMs: number): void {
+    const { random, epochs } = this.options
+    const { plan, world } = epochs[number - 1]!
+    const before = this.before(number).plan.number
+    let atMs = fromMs + random.below(STAGE_MS)
+    for (const step of ["announce", "activate", "cancel"] as const) {
+      const share = random.pick([0, 500, 1000])
+      world.time.after(atMs, () => {
+        if (!this.isInForce(before)) return
+        for (const host of this.concerned(number))
+          if (random.chance(share)) host.operate(step, plan)
+      })
+      atMs += random.below(2 * OPERATE_MS)
+    }
+  }
+
+  /** The last epoch before this one that the operator has not given up. */
+  private before(number: number): SimEpoch {
+    return this.options.epochs.findLast(({ plan, givenUp }) => plan.number < number && !givenUp)!
+  }
+
+  /** The members that a change concerns. */
+  private concerned(number: number): ReadonlyArray<SimHost> {
+    const { hosts, epochs } = this.options
+    const from = this.before(number).plan.number
+    const known = epochs.slice(from - 1, number)
+    return hosts.filter(({ node }) => known.some(({ plan }) => plan.system.rank(node) >= 0))
+  }
+
+  /**
+   * Checks the liveness property "every old epoch ends". Returns the reason why the last epoch is
+   * not yet the only one at all correct hosts, or `undefined` if it is.
+   */
+  unfinished(): string | undefined {
+    if (this.pending > 0) return "the operator has not finished its shutdowns and restarts"
+    const last = this.options.epochs.length
+    return this.old(last) ?? (this.isInForce(last) ? undefined : `epoch ${last} is not active`)
+  }
+
+  /** All correct members have activated the epoch. */
+  private isInForce(number: number): boolean {
+    const { live } = this.options.epochs[number - 1]!.checkers
+    return this.options.hosts.every((it) => !live.includes(it.node) || hasActivated(it, number))
+  }
+
+  /** A quorum of members that never fail has activated the epoch. Others may still lag. */
+  private isEstablished(number: number): boolean {
+    const { hosts, epochs, faulty } = this.options
+    const { system } = epochs[number - 1]!.plan
+    const active = hosts.filter((host) => !faulty.has(host.node) && hasActivated(host, number))
+    const ranks = active.map(({ node }) => system.rank(node))
+    return system.quorum.has(NodeSet.of(system.size, ranks))
+  }
+
+  /** Finds an epoch before this one that has not ended at a correct node. */
+  private old(number: number): string | undefined {
+    const { hosts, epochs } = this.options
+    for (const host of hosts) {
+      for (const old of host.liveEpochs) {
+        // An epoch without this host matters only if it takes up room at a current member.
+        const { live } = epochs[(host.nodes.has(old) ? old : number) - 1]!.checkers
+        if (old >= number || !live.includes(host.node)) continue
+        const state = host.stateOf(old) ?? "announced"
+        return `every old epoch ends: epoch ${old} is still ${state} at node ${host.node}`
+      }
+    }
+    return undefined
+  }
+}
+
+const hasActivated = (host: SimHost, number: number): boolean =>
+  host.hasEnded(number) || (host.stateOf(number) ?? "announced") !== "announced"

@@ -1,0 +1,318 @@
+/**
+ * The bounded-recovery property: after a stable period, a group survives one more leader failure
+ * within a stated multiple of its base timeout, whatever happened before.
+ *
+ * The other liveness checks only require that every call is answered eventually, so they miss a
+ * timeout that has grown and never shrinks. This check begins when they have passed, in four steps:
+ * 1. It builds the history that such bugs need and that a few seconds of random faults rarely
+ *    produce: repeated leader failures, a long period of slow links, and a restart of all nodes.
+ * 2. It waits for one answer, all links and all state transfers, and then keeps the group stable,
+ *    idle or busy.
+ * 3. It crashes the leader, or silences it without closing its connections.
+ * 4. It measures how long a client waits, and then restarts the crashed node.
+ *
+ * Invariants:
+ * - The check does not change the events that precede it, and has its own random numbers.
+ * - During the measurement, the crashed node and the faulty nodes stay within the fault budget.
+ *
+ * See docs/decisions/0054-bounded-recovery.md.
+ */
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { Prng } from "../../../base/prng.ts"
+import type { Endpoint } from "../network/simNetwork.ts"
+import type { SimEpoch, SimHost } from "../replica/simHost.ts"
+
+/** How quickly a protocol promises to replace a failed leader. */
+export interface RecoveryBound {
+  /** The protocol's base timeout, in milliseconds. */
+  readonly timeoutMs: number
+  /**
+   * The longest time that a call may take after the failure, in base timeouts. Messages and disk
+   * syncs then take up to 5 ms each, unless the run has `sites`.
+   */
+  readonly multiple: number | ((group: GroupAtFailure) => number)
+  /**
+   * The minimum stable period, in milliseconds. The protocol must undo its backoff within
+   * this time, even if no client calls it.
+   * @defaultValue 10 base timeouts
+   */
+  readonly stableMs?: number
+}
+
+/** The state of a group when its leader fails. */
+export interface GroupAtFailure {
+  /** The number of members. */
+  readonly nodes: number
+  /** The number of faulty members, including the crashed node. */
+  readonly faulty: number
+  /** The number of members that were Byzantine or had lost their disk before the crash. */
+  readonly alreadyFaulty: number
+}
+
+/** The failover that a run measured. */
+export interface Recovery {
+  /** The node that crashed. */
+  readonly node: NodeId
+  /** False if faulty nodes had used up the fault budget, so that a faulty follower crashed. */
+  readonly wasLeader: boolean
+  /** The longest time that a call took after the crash. */
+  readonly tookMs: number
+  readonly boundMs: number
+}
+
+export interface RecoveryCheckOptions {
+  readonly bound: RecoveryBound
+  readonly random: Prng
+  /** The last epoch of the run, and the hosts of its members. */
+  readonly epoch: SimEpoch
+  readonly hosts: ReadonlyArray<SimHost>
+  /** Members that are Byzantine or have lost their disk. */
+  readonly faulty: ReadonlyArray<NodeId>
+  /** Returns true if calls must be answered although this correct node has crashed. */
+  readonly tolerates: (node: NodeId) => boolean
+  /** The kinds of faults that the history may contain. */
+  readonly allows: { readonly crash: boolean; readonly delay: boolean }
+  /** The endpoint of the client that makes the calls. */
+  readonly client: Endpoint
+  /** Makes one call, and retries it until it is answered. */
+  readonly call: (answered: () => void) => void
+}
+
+/** From the start of the check, a message or a disk sync takes at most this long. */
+export const TIMELY_MS = 5
+/** A call that takes this much longer than the bound counts as never answered. */
+const STALLED_MS = 120_000
+const POLL_MS = 100
+/** The numbers of consecutive leader failures from which a history is drawn. */
+const LEADER_FAILURES = [0, 0, 1, 3, 6]
+/** A period of slow links lasts for this many message delays. */
+const SLOW_DELAYS = 8
+/** The number of calls in a stable period that has traffic. */
+const STABLE_CALLS = 4
+/** Some stable periods end with up to this much idle time, in which timers may slow down. */
+const LONG_IDLE_MS = 20_000
+
+/** A step of the check. It yields functions that receive the callback with which it resumes. */
+type Steps<Result = void> = Generator<(resume: () => void) => void, Result>
+
+export class RecoveryCheck {
+  isOver = false
+  /** `undefined` if the run failed first, or if the group cannot tolerate any crash. */
+  measured: Recovery | undefined
+  private readonly options: RecoveryCheckOptions
+  /** What the check has done so far, for the failure report. */
+  private readonly history: Array<string> = []
+  /** The number of calls that have not been answered. */
+  private pending = 0
+  /** Resumes the check when the last pending call is answered. */
+  private onAnswered: (() => void) | undefined
+
+  constructor(options: RecoveryCheckOptions) {
+    this.options = options
+  }
+
+  /** Schedules the check. It reports a violation to the checkers of the epoch. */
+  start(): void {
+    const steps = this.check()
+    const resume = (): void => {
+      const step = steps.next()
+      if (step.done) this.isOver = true
+      else step.value(resume)
+    }
+    resume()
+  }
+
+  private *check(): Steps {
+    const { random, allows } = this.options
+    if (allows.crash) yield* this.failLeaders(random.pick(LEADER_FAILURES))
+    if (allows.delay && random.chance(250)) yield* this.slowLinks()
+    if (allows.crash && random.chance(500)) yield* this.restartAll()
+    if (!(yield* this.request(STALLED_MS)))
+      return this.fail(`no call was answered within ${STALLED_MS} ms of the last fault`)
+    // Links redial with a backoff of their own, which the simulator bounds separately.
+    if (!(yield* this.waitUntil(() => this.isConnected())))
+      return this.fail("the correct nodes did not reconnect")
+    // A transfer whose source has crashed waits for `fetchTimeoutMs` before it retries.
+    if (!(yield* this.waitUntil(() => !this.awaitsTransfer())))
+      return this.fail("a state transfer did not end")
+    yield* this.stayStable()
+    yield* this.measure()
+    for (const host of this.options.hosts) host.boot()
+  }
+
+  /** Crashes one leader after another. These crashes may exceed the fault budget. */
+  private *failLeaders(count: number): Steps {
+    const { random, bound, epoch } = this.options
+    for (let i = 0; i < count; i++) {
+      const node = this.leader() ?? random.pick(epoch.plan.system.members)
+      const downMs = this.boundMs(1) + random.below(4 * bound.timeoutMs)
+      this.crash(node, downMs)
+      this.call()
+      yield* this.sleep(downMs + bound.timeoutMs)
+    }
+    if (count > 0) this.history.push(count === 1 ? "1 leader failure" : `${count} leader failures`)
+  }
+
+  /** Delays all messages between nodes for longer than a timeout, so that leaders are replaced. */
+  private *slowLinks(): Steps {
+    const { random, bound, epoch } = this.options
+    const { network, time } = epoch.world
+    const { members } = epoch.plan.system
+    const delayMs = bound.timeoutMs + random.below(this.boundMs(1))
+    const delay = { delayMs, untilMs: time.nowMs + SLOW_DELAYS * delayMs }
+    for (const from of members) {
+      for (const to of members) if (from !== to) network.delay(from, to, delay)
+    }
+    this.call()
+    yield* this.sleep(SLOW_DELAYS * delayMs)
+    this.history.push(`link delays of ${delayMs} ms`)
+  }
+
+  private *restartAll(): Steps {
+    const { random, bound, epoch } = this.options
+    const isRolling = random.chance(500)
+    for (const node of random.shuffled(epoch.plan.system.members)) {
+      this.crash(node, random.below(bound.timeoutMs))
+      if (isRolling) yield* this.sleep(2 * bound.timeoutMs)
+    }
+    yield* this.sleep(bound.timeoutMs)
+    this.history.push(isRolling ? "a rolling restart" : "a restart of all nodes")
+  }
+
+  private *stayStable(): Steps {
+    const { random, bound } = this.options
+    const { timeoutMs, stableMs = 10 * timeoutMs } = bound
+    const calls = random.chance(500) ? STABLE_CALLS : 0
+    for (let i = 0; i < calls; i++) {
+      this.call()
+      yield* this.sleep(Math.ceil(stableMs / calls))
+    }
+    // A random extension moves the crash relative to the protocol's timers.
+    const extraMs = random.below(random.chance(100) ? LONG_IDLE_MS : timeoutMs)
+    yield* this.sleep((calls === 0 ? stableMs : 0) + extraMs)
+    const traffic = calls === 0 ? "no" : calls
+    this.history.push(`a stable period of ${stableMs + extraMs} ms with ${traffic} calls`)
+  }
+
+  private *measure(): Steps {
+    const { random, epoch, faulty, tolerates } = this.options
+    const { members } = epoch.plan.system
+    const leader = this.leader()
+    const candidates = members.filter((node) => faulty.includes(node) || tolerates(node))
+    if (candidates.length === 0) return
+    const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
+    const boundMs = this.boundMs(new Set([...faulty, node]).size, faulty.length)
+    // Without a stable leader, the crashed node's turn comes within one call per member.
+    const calls = leader === undefined ? members.length : 1
+    // A closed connection lets a protocol skip its timeout, which would hide a backoff.
+    const isSilent = !faulty.includes(node) && random.chance(500)
+    if (isSilent) this.silence(node, calls * boundMs + 1)
+    else this.crash(node, calls * (boundMs + STALLED_MS))
+    let tookMs = 0
+    for (let i = 0; i < calls; i++) {
+      const startMs = epoch.world.time.nowMs
+      const isAnswered = yield* this.request(boundMs + STALLED_MS)
+      tookMs = Math.max(tookMs, epoch.world.time.nowMs - startMs)
+      this.measured = { node, wasLeader: leader === undefined || node === leader, tookMs, boundMs }
+      if (tookMs <= boundMs) continue
+      const { timeoutMs } = this.options.bound
+      return this.fail(
+        `a call ${isAnswered ? "took" : "had no answer after"} ${tookMs} ms when ` +
+          `${node === leader ? `the leader, node ${node},` : `node ${node}`} ` +
+          `${isSilent ? "became unresponsive" : "crashed"}; ` +
+          `the bound is ${boundMs} ms (${boundMs / timeoutMs} × ${timeoutMs} ms)`
+      )
+    }
+  }
+
+  private boundMs(faulty: number, alreadyFaulty = 0): number {
+    const { timeoutMs, multiple } = this.options.bound
+    const nodes = this.options.epoch.plan.system.size
+    const group = { nodes, faulty, alreadyFaulty }
+    const timeouts = typeof multiple === "number" ? multiple : multiple(group)
+    return Math.round(timeouts * timeoutMs)
+  }
+
+  /** Returns the leader that the `leader` hooks of most correct nodes report. */
+  private leader(): NodeId | undefined {
+    const { hosts, epoch, faulty } = this.options
+    const reported = hosts
+      .filter(({ node }) => !faulty.includes(node))
+      .flatMap(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.leader ?? [])
+      .filter((it) => it !== 0)
+    const votes = (node: NodeId): number => reported.filter((it) => it === node).length
+    return reported.toSorted((a, b) => votes(b) - votes(a))[0]
+  }
+
+  /** Returns true if the client and all correct nodes have links to each other. */
+  private isConnected(): boolean {
+    const { epoch, faulty, client } = this.options
+    const ends = [client, ...epoch.plan.system.members.filter((node) => !faulty.includes(node))]
+    return ends.every((a) => ends.every((b) => a === b || epoch.world.network.isUp(a, b)))
+  }
+
+  /** Returns true if a correct node is fetching a snapshot that it needs. */
+  private awaitsTransfer(): boolean {
+    const { hosts, epoch, faulty } = this.options
+    return hosts
+      .filter(({ node }) => !faulty.includes(node))
+      .some(({ nodes }) => nodes.get(epoch.plan.number)?.core?.engine.awaitsTransfer)
+  }
+
+  private crash(node: NodeId, downMs: number): void {
+    const { hosts, epoch } = this.options
+    epoch.world.happened("recovery check crashes", node, downMs)
+    for (const host of hosts) if (host.node === node) host.restart(downMs)
+  }
+
+  /** Holds back everything that a node sends, as if its machine had frozen. */
+  private silence(node: NodeId, durationMs: number): void {
+    const { epoch, client } = this.options
+    const { network, time } = epoch.world
+    epoch.world.happened("recovery check silences", node, durationMs)
+    const delay = { delayMs: durationMs, untilMs: time.nowMs + durationMs }
+    for (const to of [client, ...epoch.plan.system.members])
+      if (to !== node) network.delay(node, to, delay)
+  }
+
+  private call(): void {
+    this.pending++
+    this.options.call(() => {
+      if (--this.pending === 0) this.onAnswered?.()
+    })
+  }
+
+  /** Makes a call. Returns true if it and all earlier calls are answered within the time. */
+  private *request(withinMs: number): Steps<boolean> {
+    const { time } = this.options.epoch.world
+    this.call()
+    yield (resume) => {
+      const end = (): void => {
+        if (this.onAnswered !== end) return
+        this.onAnswered = undefined
+        time.after(0, resume)
+      }
+      this.onAnswered = end
+      time.after(withinMs, end)
+    }
+    return this.pending === 0
+  }
+
+  /** Polls a condition. Returns false if it still does not hold after {@link STALLED_MS}. */
+  private *waitUntil(holds: () => boolean): Steps<boolean> {
+    for (let waitedMs = 0; !holds(); waitedMs += POLL_MS) {
+      if (waitedMs > STALLED_MS) return false
+      yield* this.sleep(POLL_MS)
+    }
+    return true
+  }
+
+  private *sleep(durationMs: number): Steps {
+    yield (resume) => this.options.epoch.world.time.after(durationMs, resume)
+  }
+
+  private fail(what: string): void {
+    const history = ["the run's faults", ...this.history].join(", then ")
+    this.options.epoch.checkers.fail(`bounded recovery: ${what}. History: ${history}`)
+  }
+}

@@ -1,0 +1,204 @@
+/** A simulated run, as a property sees it. */
+import type { NodeId } from "../../../base/NodeId.ts"
+import type { VoteValue } from "../../../quorum/tally.ts"
+import { valuesEqual } from "../../../quorum/tally.ts"
+import type { KeyOf, Output } from "../../../runtime/Service.ts"
+import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
+import type { AgreementChecker } from "../../invariants/checkAgreement.ts"
+import type { Checkers } from "../../invariants/checkers.ts"
+import { callText } from "../../invariants/checkResults.ts"
+import { difference } from "../../invariants/diff.ts"
+import type { SimCall } from "../../invariants/simCall.ts"
+import type { Operation } from "../../linearizability/operation.ts"
+import { HOLDS, type Verdict } from "../../linearizability/properties.ts"
+import type { Endpoint } from "../network/simNetwork.ts"
+import type { SimulationRun } from "./simulateOptions.ts"
+
+/** The answer of a correct node. */
+export interface SimulatedReply<A> {
+  readonly from: NodeId
+  /** The number of the call in the run: 1, 2, 3 … */
+  readonly call: number
+  readonly message: A
+}
+
+/**
+ * The outcome of one run. In a group with learners it shows the nodes and clients of one class:
+ * learners that must agree while the nodes in `byzantine` lie.
+ */
+export interface Run<M> {
+  readonly seed: number
+  /** Nodes that lied, or lost their disk. */
+  readonly byzantine: ReadonlyArray<NodeId>
+  /** The learners of the class. Empty in a group without learners. */
+  readonly learners: ReadonlyArray<string>
+  /** The time at which all faults have ended. */
+  readonly faultsEndMs: number
+  /** What the programs of clients did, as `operation` names it. */
+  readonly operations: ReadonlyArray<Operation<any, any>>
+  /** All calls of clients, named by method. The input is the request. */
+  readonly calls: ReadonlyArray<Operation<any, any>>
+  /** All answers of correct nodes to multiparty calls, by call, then by node. */
+  readonly replies: <K extends KeyOf<M, "multiparty">>(
+    method: K
+  ) => ReadonlyArray<SimulatedReply<Output<M, K>>>
+  /** Correct nodes gave answers with the same `key` to each call. */
+  readonly agreement: <K extends KeyOf<M, "multiparty">>(
+    method: K,
+    key: (reply: Output<M, K>) => VoteValue
+  ) => Verdict
+  /** If one correct node answered a call, all correct nodes did. */
+  readonly totality: (method: KeyOf<M, "multiparty">) => Verdict
+  /**
+   * At least `needed` correct nodes answered each call that its client waited for. Calls that their
+   * client has left a window behind do not count: a slow node may never finish them.
+   *
+   * A client asks until it has its answer. So a node that votes only when it is asked may never
+   * vote. Then more than one answer is sure only if no node stops for good.
+   */
+  readonly answered: (method: KeyOf<M, "multiparty">, needed: number) => Verdict
+  /** No correct node still works on a call. */
+  readonly nothingOpen: () => Verdict
+}
+
+/**
+ * @param at the place of the class in `run.trust`
+ * @param look is told how many answers the property gets to see
+ */
+export const runOf = <M>(
+  run: SimulationRun,
+  spec: ProtocolSpec,
+  at: number,
+  look: (answers: number) => void
+): Run<M> => {
+  const { learners } = run.trust.classes[at]!
+  const isShown = (end: Endpoint): boolean => run.trust.classOf(end) === at
+  const callsOf = (name: string): ReadonlyArray<ShownCall> =>
+    run.epochs.flatMap(({ checkers }) =>
+      checkers.calls.flatMap((call) => {
+        const agreement = checkers.agreements[at]!
+        const answers = agreement.answers.answersOf(call.key ?? "")
+        return call.method.name === name ? [{ call, checkers, agreement, answers }] : []
+      })
+    )
+  const replies = (name: string): ReadonlyArray<SimulatedReply<any>> => {
+    const { output } = methodOf(spec, name)
+    const found = callsOf(name).flatMap(({ call, agreement, answers }) =>
+      agreement.live.flatMap((from) => {
+        const body = answers.get(from)
+        return body === undefined ? [] : [{ from, call: call.number, message: output.decode(body) }]
+      })
+    )
+    look(found.length)
+    return found
+  }
+  const seen = (all: ReadonlyArray<Operation>): ReadonlyArray<Operation<any, any>> => {
+    const history = all.filter(({ client }) => isShown(Number(client)))
+    look(history.filter(({ outcome }) => outcome.kind === "answered").length)
+    return history
+  }
+  return {
+    seed: run.seed,
+    byzantine: run.byzantine,
+    learners,
+    faultsEndMs: run.faultsEndMs,
+    get operations() {
+      return seen(run.operations)
+    },
+    get calls() {
+      return seen(run.calls)
+    },
+    replies: (method) => replies(String(method)),
+    agreement: (method, key) => agreementOf(replies(String(method)), key),
+    totality: (method) => {
+      look(replies(String(method)).length)
+      for (const { checkers } of run.epochs) {
+        const why = checkers.partlyFinished(String(method), [checkers.agreements[at]!])
+        if (why !== undefined) return { holds: false, why, yet: true }
+      }
+      return HOLDS
+    },
+    answered: (method, needed) => {
+      const calls = callsOf(String(method))
+      for (const { answers } of calls) look(answers.size)
+      const own = calls.filter(({ call }) => isShown(call.client))
+      // A class of learners may have fewer nodes that must answer.
+      const { served } = run.epochs[0]!.checkers.agreements[at]!
+      return answeredBy(own, learners.length === 0 ? needed : Math.min(needed, served.length))
+    },
+    nothingOpen: () => {
+      look(run.answered)
+      return nothingOpen(run, isShown)
+    }
+  }
+}
+
+/** A call in one epoch, and the answers of the class that a run shows. */
+interface ShownCall {
+  readonly call: SimCall
+  readonly checkers: Checkers
+  readonly agreement: AgreementChecker
+  readonly answers: ReadonlyMap<NodeId, Uint8Array>
+}
+
+const answeredBy = (calls: ReadonlyArray<ShownCall>, needed: number): Verdict => {
+  for (const { call, checkers, agreement, answers } of calls) {
+    const isAwaited = call.demanded || call.result?.ok === true
+    if (!isAwaited || answers.size >= needed) continue
+    const { key = "" } = call
+    // A call whose session has expired may end with an unknown outcome, for example because nodes
+    // without a log restarted.
+    if (call.result?.ok === false && key !== "" && checkers.sessions.isEvicted(key)) continue
+    // A client that has its answer asks no other node, which may have one too.
+    const silent = agreement.live.filter((node) => !answers.has(node))
+    const got = answers.size + silent.filter((n) => agreement.decisions.ranAt(n, key)).length
+    // A node that was away may have given the call up.
+    if (got >= needed || checkers.sessions.outrun(key)) continue
+    const name = key === "" ? "a call that was never sent" : callText(key)
+    const why = `answered: ${name} has ${got} of ${needed} answers`
+    return { holds: false, why, yet: true }
+  }
+  return HOLDS
+}
+
+const nothingOpen = (
+  { nodes, correct }: SimulationRun,
+  isShown: (node: NodeId) => boolean
+): Verdict => {
+  for (const { node, core } of nodes) {
+    const running =
+      correct.includes(node) && isShown(node) ? (core?.engine.size()["running"] ?? 0) : 0
+    if (running === 0) continue
+    return { holds: false, why: `node ${node} still works on ${running} calls`, yet: true }
+  }
+  return HOLDS
+}
+
+/** @throws RangeError if the protocol has no such method */
+export const methodOf = (spec: ProtocolSpec, name: string): MethodSpec => {
+  const method = spec.methods.find((method) => method.name === name)
+  if (method === undefined) throw new RangeError(`calls: ${spec.name} has no method ${name}`)
+  return method
+}
+
+export const agreementOf = (
+  replies: ReadonlyArray<SimulatedReply<any>>,
+  key: (reply: any) => VoteValue
+): Verdict => {
+  const firsts = new Map<number, { readonly reply: SimulatedReply<any>; readonly key: VoteValue }>()
+  for (const reply of replies) {
+    const { call, from, message } = reply
+    const mine = key(message)
+    const first = firsts.get(call)
+    if (first === undefined) firsts.set(call, { reply, key: mine })
+    else if (!valuesEqual(first.key, mine)) {
+      const [mine, other] = [
+        `node ${from} answered call ${call} with`,
+        `node ${first.reply.from} with`
+      ]
+      const what = difference(mine, message, other, first.reply.message)
+      return { holds: false, why: `agreement: ${what}` }
+    }
+  }
+  return HOLDS
+}

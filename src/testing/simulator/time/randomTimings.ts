@@ -1,0 +1,24 @@
+/** Draws the delays of networks and disks from the seed. */
+import type { Prng } from "../../../base/prng.ts"
+
+/** Draws by how much a clock is wrong: most by less than a second, some by minutes or years. */
+export const drawSkewMs = (random: Prng): number => {
+  const dice = random.below(100)
+  const [steps, stepMs] =
+    dice < 60 ? [200, 1] : dice < 75 ? [20_000, 1] : dice < 90 ? [40, 60_000] : [7300, 86_400_000]
+  return (random.below(steps) - steps / 2) * stepMs
+}
+
+export const networkTiming = (random: Prng) => ({
+  delayMsMax: 1 + random.below(20),
+  slowPerMille: random.below(100),
+  slowMsMax: 20 + random.below(200),
+  dialMsMax: 1 + random.below(200),
+  noticeMsMax: 1 + random.below(300)
+})
+
+export const diskTiming = (random: Prng) => ({
+  syncMsMax: 1 + random.below(15),
+  slowPerMille: random.below(100),
+  slowMsMax: 20 + random.below(150)
+})

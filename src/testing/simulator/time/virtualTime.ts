@@ -1,0 +1,57 @@
+import { assert } from "../../../base/assert.ts"
+import { Fifo } from "../../../base/fifo.ts"
+import { type Timed, Timers } from "../../../client/timerHeap.ts"
+
+/** The most events of one simulated run. A run with more is in an endless loop. */
+const EVENTS_MAX = 16_777_216
+
+/** Everything that happens at one time, in the order in which it was planned. */
+interface Moment extends Timed {
+  readonly actions: Fifo<() => void>
+}
+
+/**
+ * The clock and the event queue of a run. Events happen in the order of their time, and at the same
+ * time in the order in which they were planned. Nothing else drives the simulator.
+ */
+export class VirtualTime {
+  /** Milliseconds since the run began. */
+  nowMs = 0
+  steps = 0
+  private readonly moments = new Timers<Moment>()
+  private readonly byTime = new Map<number, Moment>()
+
+  /** Runs `action` in `delayMs` milliseconds, which must be an integer of at least 0. */
+  after(delayMs: number, action: () => void): void {
+    assert(Number.isInteger(delayMs) && delayMs >= 0, "a delay is a natural number of milliseconds")
+    assert(this.steps < EVENTS_MAX, `more than ${EVENTS_MAX} events in one run`)
+    this.at(this.nowMs + delayMs, action)
+  }
+
+  /** Runs `action` at any time that has not passed. */
+  at(atMs: number, action: () => void): void {
+    let moment = this.byTime.get(atMs)
+    if (moment === undefined) {
+      moment = { atMs, place: -1, actions: new Fifo() }
+      this.byTime.set(atMs, moment)
+      this.moments.add(moment)
+    }
+    moment.actions.push(action)
+  }
+
+  /** Runs the next event; false if there is none. */
+  next(): boolean {
+    const moment = this.moments.first
+    if (moment === undefined) return false
+    const { atMs, actions } = moment
+    const action = actions.shift()!
+    if (actions.length === 0) {
+      this.moments.remove(moment)
+      this.byTime.delete(atMs)
+    }
+    this.nowMs = atMs
+    this.steps++
+    action()
+    return true
+  }
+}
