@@ -27,7 +27,7 @@ if (major < 22 || (major === 22 && minor < 19)) {
 
 export default defineConfig({
   ...PROGRAM,
-  input: { "quorate-kv": "apps/paxos/cli/main.ts" },
+  input: { "quorate-kv": "apps/paxos/kv/cli/main.ts" },
   // Effect asks whether a browser's bundler has set variables.
   checks: { emptyImportMeta: false },
   output: {

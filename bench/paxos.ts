@@ -2,9 +2,9 @@
  * Measures the replicated key-value store: each command is ordered, logged at a majority, and run.
  */
 import { Effect } from "effect"
-import { put } from "../apps/paxos/commands.ts"
+import { put } from "../apps/paxos/kv/commands.ts"
+import { requestOf } from "../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../apps/paxos/protocol.ts"
-import { requestOf } from "../apps/paxos/replicatedStore.ts"
 import type { ClusterBench } from "./Bench.ts"
 import { benchOf } from "./program.ts"
 import { WAYS } from "./ways.ts"
@@ -13,7 +13,7 @@ const KEYS = 1000
 
 /** Only a client loads the command line: in a node it would count as the memory of the store. */
 const leadFirst = Effect.flatMap(
-  Effect.promise(() => import("../apps/paxos/cli/lead.ts")),
+  Effect.promise(() => import("../apps/paxos/kv/cli/transferLeadership.ts")),
   ({ makeLeader, LEAD_MS_MAX }) => makeLeader(1, LEAD_MS_MAX)
 )
 

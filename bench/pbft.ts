@@ -1,6 +1,6 @@
 /** Measures PBFT: each operation is ordered and run by nodes of which one may be Byzantine. */
 import { Effect } from "effect"
-import { ATTACKS } from "../apps/pbft/attacks.ts"
+import { ATTACKS } from "../apps/pbft/cli/attacks.ts"
 import { clientOf } from "../apps/pbft/client.ts"
 import { Pbft, pbft as protocol } from "../apps/pbft/protocol.ts"
 import { store } from "../apps/pbft/store.ts"

@@ -3,12 +3,12 @@
  * ways alone.
  */
 import { Application, Ballot } from "quorate"
+import { ReplicatedStore } from "../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../apps/paxos/kv/store.ts"
 import { slots } from "../apps/paxos/paxos.ts"
 import { forget } from "../apps/paxos/proposing.ts"
 import { Paxos, partsOf } from "../apps/paxos/protocol.ts"
-import { ReplicatedStore } from "../apps/paxos/replicatedStore.ts"
 import { leads, type On, type When } from "../apps/paxos/state.ts"
-import { store } from "../apps/paxos/store.ts"
 
 const { declarations, handlers } = partsOf(store)
 

@@ -19,8 +19,8 @@ const pinned = (...names: ReadonlyArray<string>) =>
 const TEMPLATES = {
   service: {
     example: "booking",
-    files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "theatre.ts"],
-    scripts: { start: "node theatre.ts", test: "tsc && vitest run" },
+    files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
+    scripts: { start: "node demo.ts", test: "tsc && vitest run" },
     tools: []
   },
   protocol: {

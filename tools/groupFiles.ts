@@ -15,8 +15,8 @@ import {
   type Property,
   programsOf
 } from "quorate/testing"
-import { localGroup } from "../apps/paxos/cli/localGroup.ts"
-import { pbftGroup } from "../apps/pbft/groupFiles.ts"
+import { localGroup } from "../apps/paxos/kv/cli/localGroup.ts"
+import { pbftGroup } from "../apps/pbft/cli/groupFiles.ts"
 import { makeWorker } from "../examples/allreduce/worker.ts"
 import { BenOrNode } from "../examples/ben-or/benOr.ts"
 import { publish, subscribe } from "../examples/bus/bus.ts"

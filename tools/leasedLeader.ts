@@ -6,11 +6,11 @@ import { Effect } from "effect"
 import { Quorum } from "quorate"
 import { type Exhaustive, operation, type Verdict } from "quorate/testing"
 import { booted, prepareAfter } from "../apps/paxos/election.ts"
+import { NOTHING } from "../apps/paxos/kv/client.ts"
+import { requestOf } from "../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../apps/paxos/kv/store.ts"
 import { Paxos, partsOf } from "../apps/paxos/protocol.ts"
-import { requestOf } from "../apps/paxos/replicatedStore.ts"
 import { initial } from "../apps/paxos/state.ts"
-import { store } from "../apps/paxos/store.ts"
-import { NOTHING } from "../apps/paxos/storeClient.ts"
 
 /** The first ballot of node 1. */
 const BALLOT = 3

@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url"
 import { parseArgs } from "node:util"
 import * as Effect from "effect/Effect"
 import { History, linearizable, Models } from "quorate/testing"
-import { clientOf } from "../apps/paxos/cli/connect.ts"
+import { clientOf } from "../apps/paxos/kv/cli/connect.ts"
 import { freeAddresses } from "../bench/freePorts.ts"
 import { Paxos } from "../gen/paxos/v1/paxos_quorate.ts"
 import { Prng } from "../src/base/prng.ts"
@@ -125,7 +125,7 @@ const fileOf = async (name: string, addressOf: (id: number) => string): Promise<
 }
 const groupFile = await fileOf("group", (id) => network.addresses[id - 1]!)
 const clientFile = await fileOf("client", (id) => network.addressOf(id))
-const KV = fileURLToPath(new URL("../apps/paxos/cli/main.ts", import.meta.url))
+const KV = fileURLToPath(new URL("../apps/paxos/kv/cli/main.ts", import.meta.url))
 const makeReplica = (id: number, file: string): Replica => {
   const preloaded = { routes: network.routesOf(id), bug }
   return new Replica(id, [KV, "serve", "--group", file], join(folder, `data-${id}`), preloaded)

@@ -1,7 +1,7 @@
 /** Runs without faults. `npm run sim:crashes` repeats them with a crash at every step. */
 import { choicesOf, type SimulateOptions } from "quorate/testing"
-import { put } from "../apps/paxos/commands.ts"
-import { requestOf } from "../apps/paxos/replicatedStore.ts"
+import { put } from "../apps/paxos/kv/commands.ts"
+import { requestOf } from "../apps/paxos/kv/replicatedStore.ts"
 import { calmOf, PROTOCOLS } from "./protocols.ts"
 
 /** The smallest limits: a node writes a checkpoint every few calls. */

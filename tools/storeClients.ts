@@ -4,7 +4,6 @@ import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import * as Stream from "effect/Stream"
 import { linearizable, operation, type Property } from "quorate/testing"
-import { type CommandInit, commandOf, compareAndSet, get, put } from "../apps/paxos/commands.ts"
 import {
   BEGINNING,
   NOTHING,
@@ -14,7 +13,8 @@ import {
   readStale,
   submit as submitted,
   watch
-} from "../apps/paxos/storeClient.ts"
+} from "../apps/paxos/kv/client.ts"
+import { type CommandInit, commandOf, compareAndSet, get, put } from "../apps/paxos/kv/commands.ts"
 import { Paxos } from "../gen/paxos/v1/paxos_quorate.ts"
 import {
   type Command,

@@ -15,8 +15,8 @@ import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import * as Stream from "effect/Stream"
 import { NodeGroup } from "quorate/platform-node"
-import { put } from "../apps/paxos/commands.ts"
-import { readPages, submit } from "../apps/paxos/storeClient.ts"
+import { readPages, submit } from "../apps/paxos/kv/client.ts"
+import { put } from "../apps/paxos/kv/commands.ts"
 import { freeAddresses } from "../bench/freePorts.ts"
 import { Paxos } from "../gen/paxos/v1/paxos_quorate.ts"
 import { bundle } from "./bundle.ts"
@@ -60,7 +60,7 @@ const jobs = natural("jobs", values.jobs, 1, 100)
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-year-"))
 const PROGRAM = join(folder, "quorate-kv.mjs")
-await bundle(fileURLToPath(new URL("../apps/paxos/cli/main.ts", import.meta.url)), PROGRAM)
+await bundle(fileURLToPath(new URL("../apps/paxos/kv/cli/main.ts", import.meta.url)), PROGRAM)
 const [first, second, third, fourth, fifth, sixth, seventh] = await freeAddresses(7)
 let commands = 0
 

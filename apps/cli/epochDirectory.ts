@@ -83,7 +83,8 @@ export const makeEpoch = <A extends ReadonlyArray<Applied> | undefined>(
   try {
     const store = valid(EpochStore.open(disk, plan.group.name))
     for (const ended of before) store.end(ended, () => {})
-    // Instances that join give themselves ids that no old member has: see apps/replicated/place.ts.
+    // Instances that join give themselves ids that no old member has: see
+    // apps/replicated/crash/identity.ts.
     for (const ended of before) store.cancel(ended)
     const log = openLog(writtenAtOnce(store.diskOf(plan.number)), id, plan.group.name, true)
     let bytes = 0

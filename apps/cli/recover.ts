@@ -94,7 +94,9 @@ interface Survivor extends Member {
   readonly address?: string | undefined
 }
 
-/** An instance keeps its place in the group beside its log: see apps/replicated/place.ts. */
+/**
+ * An instance keeps its place in the group beside its log: see apps/replicated/crash/identity.ts.
+ */
 const PLACE = "place.json"
 
 const survivorIn = (folder: string, file?: string, id?: string): Survivor => {

@@ -6,9 +6,9 @@
  */
 import { Application, Ballot, type NodeId, type ReadOnly, type System } from "quorate"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
+import { untilLook } from "./idle.ts"
 import { hold, isFollowing, LEASE_MS } from "./lease.ts"
 import { slots } from "./paxos.ts"
-import { untilLook } from "./rest.ts"
 import { leads, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** How often a node looks for progress. */

@@ -1,10 +1,10 @@
-/** Lets clients change the members of the running store, one call a step: see cli/members.ts. */
+/** Lets clients change the members of the running store, one call a step: see kv/cli/members.ts. */
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
 import type { Operator } from "quorate/server"
 import type { Epoch, Here } from "../../gen/paxos/v1/members_pb.ts"
 import { Members, type Step } from "../../gen/paxos/v1/members_quorate.ts"
-import { nameOf, noOperator } from "./roles.ts"
+import { nameOf, noOperator } from "./kv/roles.ts"
 
 /** Makes the protocol for one node, and the function that gives it the node's operator. */
 export const changingMembers = () => {

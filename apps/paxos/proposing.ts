@@ -2,8 +2,8 @@
 import type { DescMessage } from "@bufbuild/protobuf"
 import { Application } from "quorate"
 import { takeOver } from "./election.ts"
+import { stayAwake } from "./idle.ts"
 import { hold } from "./lease.ts"
-import { stayAwake } from "./rest.ts"
 import { leads, type On, type When } from "./state.ts"
 
 const BATCH_MAX = 512

@@ -5,7 +5,7 @@
 import type { DescMessage } from "@bufbuild/protobuf"
 import { Application, VERSION } from "quorate"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { checkpoint, digested, dispute } from "./digests.ts"
+import { checkpoint, digested, dispute } from "./divergence.ts"
 import {
   ask,
   booted,

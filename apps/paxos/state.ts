@@ -45,7 +45,7 @@ export interface Volatile {
   sent: Array<{ readonly slot: number; readonly uptimeMs: number }>
   /** The ballot that the last leader has promised to make room for this node; 0: it has not. */
   over: number
-  /** See rest.ts. */
+  /** See idle.ts. */
   busyMs: number
   /** See election.ts. `refused`: since that check, a node has refused this node's pre-vote. */
   looked: { readonly applied: number; readonly idle: number; readonly refused?: boolean }
@@ -53,7 +53,7 @@ export interface Volatile {
   own: { readonly fields: ReadonlyArray<number> }
   /** The fields that other nodes lack. It has an entry only for nodes that lack some. */
   lacking: Map<NodeId, ReadonlySet<number>>
-  /** The slot of the last digest that the node has computed since it started. See digests.ts. */
+  /** The slot of the last digest that the node has computed since it started. See divergence.ts. */
   digested: number
   /** Whether another node's digest has differed, and no quorum has confirmed this node's since. */
   disputed: boolean

@@ -15,7 +15,7 @@ import {
   type Time,
   type View
 } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { initialPace, type Pace } from "./pace.ts"
+import { initialPace, type Pace } from "./throughputMonitor.ts"
 import { startTimer, type ViewTimer } from "./viewTimer.ts"
 
 export interface State extends Durable, Volatile {}

@@ -18,9 +18,9 @@
 import type { ReadOnly } from "quorate"
 import { installed, settle, stateIn, windowOf } from "./checkpoints.ts"
 import { batched } from "./ordering.ts"
-import { paceAfter, paceExpected } from "./pace.ts"
 import { isProven, shortest, viewFrom } from "./proofs.ts"
 import { isEarly, type On, primaryOf, type State, type When } from "./state.ts"
+import { paceAfter, paceExpected } from "./throughputMonitor.ts"
 import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
 
 /**

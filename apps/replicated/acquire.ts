@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { OutcomeUnknown, Refused } from "./errors.ts"
-import type { CallOptions } from "./instance.ts"
+import type { CallOptions } from "./replica.ts"
 import type { Commands, Node, Replicated, StartOptions } from "./replicated.ts"
 
 type Run<Call> = Call extends (input: infer Input, options?: CallOptions) => Promise<infer Answer>

@@ -21,7 +21,7 @@ import {
 } from "../../src/state/stateCodec.ts"
 import type { Table } from "../../src/state/Table.ts"
 import { type Failure, Refused } from "./errors.ts"
-import { sizeOf } from "./stateSize.ts"
+import { sizeOf } from "./state/stateSize.ts"
 
 export const KEY_TTL_MS_DEFAULT = 600_000
 /** Seven days. The limit keeps a faulty client from occupying the store indefinitely. */

@@ -5,7 +5,7 @@
 export { type Acquired, acquire } from "./acquire.ts"
 export { type CheckedCommand, command, type Schema } from "./command.ts"
 export { OutcomeUnknown, Refused } from "./errors.ts"
-export type { CallOptions } from "./instance.ts"
+export type { CallOptions } from "./replica.ts"
 export {
   type Connected,
   type ConnectOptions,
@@ -15,4 +15,4 @@ export {
   replicated,
   type StartOptions
 } from "./replicated.ts"
-export { type Sorted, type SortKey, type SortRange, sortedBy } from "./sortedBy.ts"
+export { type Sorted, type SortKey, type SortRange, sortedBy } from "./state/secondaryIndex.ts"

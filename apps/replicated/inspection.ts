@@ -22,9 +22,9 @@ import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { encodePlain, encodeSteps } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
-import { isRecord } from "./changes.ts"
 import { type Export, Exports, makeThrottle } from "./inspectionLimits.ts"
-import { type Instance, STALE_MS_MAX } from "./instance.ts"
+import { type Instance, STALE_MS_MAX } from "./replica.ts"
+import { isRecord } from "./state/patches.ts"
 
 /** What an instance tells about its group. */
 export interface Surroundings {

@@ -4,11 +4,11 @@
  */
 import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
-import { type Box, boxed, runIn } from "./draft.ts"
 import { Refused } from "./errors.ts"
 import { sourceDigest, track } from "./inputFields.ts"
-import { boxOf, type Machine } from "./machine.ts"
-import type { Timed } from "./timed.ts"
+import type { Timed } from "./scheduled.ts"
+import { type Box, boxed, runIn } from "./state/draft.ts"
+import { boxOf, type Machine } from "./stateMachine.ts"
 
 /** A program's view of the state, and its commands. */
 export interface Program<State> {

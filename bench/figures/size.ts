@@ -44,7 +44,7 @@ const PROGRAMS: ReadonlyArray<Program> = [
   {
     protocol: "PBFT, the normal case",
     by: "Quorate",
-    files: ["apps/pbft/normal.ts", "proto/pbft/v1/normal.proto"]
+    files: ["apps/pbft/normalCase.ts", "proto/pbft/v1/normal.proto"]
   },
   {
     protocol: "",
@@ -68,7 +68,7 @@ const PROGRAMS: ReadonlyArray<Program> = [
       "apps/pbft/proofs.ts",
       "apps/pbft/state.ts",
       "apps/pbft/protocol.ts",
-      "apps/pbft/pace.ts",
+      "apps/pbft/throughputMonitor.ts",
       "apps/pbft/viewTimer.ts",
       "proto/pbft/v1/pbft.proto"
     ]

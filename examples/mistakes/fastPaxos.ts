@@ -4,7 +4,7 @@
  */
 import { Ballot } from "quorate"
 import { Paxos } from "./gen/mistakes/v1/mistakes_quorate.ts"
-import { decision, newest, stateful, VOTER } from "./oneText.ts"
+import { decision, newest, stateful, VOTER } from "./singleValue.ts"
 
 /** Counts the votes of round 0. Later on the node that has proposed counts them. */
 const LEARNER = 3

@@ -1,8 +1,8 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Exhaustive } from "quorate/testing"
-import { calls, oneText } from "./oneText.ts"
 import { RaftNode } from "./raft.ts"
+import { calls, oneText } from "./singleValue.ts"
 
 it.effect("one entry is committed, whoever leads", () =>
   Effect.gen(function* () {

@@ -4,7 +4,7 @@
  */
 import { Ballot } from "quorate"
 import { Raft } from "./gen/mistakes/v1/mistakes_quorate.ts"
-import { decision, stateful, VOTER } from "./oneText.ts"
+import { decision, stateful, VOTER } from "./singleValue.ts"
 
 export const RaftNode = Raft.protocol(
   {

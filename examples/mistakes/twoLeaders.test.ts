@@ -2,7 +2,7 @@ import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Exhaustive } from "quorate/testing"
 import { FastPaxos } from "./fastPaxos.ts"
-import { calls, oneText } from "./oneText.ts"
+import { calls, oneText } from "./singleValue.ts"
 
 it.effect("one text is chosen if nodes 1 and 3 begin later rounds", () =>
   Effect.gen(function* () {

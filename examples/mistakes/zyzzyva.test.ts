@@ -1,7 +1,7 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Exhaustive } from "quorate/testing"
-import { calls, oneText } from "./oneText.ts"
+import { calls, oneText } from "./singleValue.ts"
 import { ZyzzyvaNode } from "./zyzzyva.ts"
 
 it.effect("one text is chosen, although the first primary lies", () =>

@@ -6,7 +6,7 @@
  */
 import { Ballot } from "quorate"
 import { Zyzzyva } from "./gen/mistakes/v1/mistakes_quorate.ts"
-import { decision, newest, stateful } from "./oneText.ts"
+import { decision, newest, stateful } from "./singleValue.ts"
 
 export const ZyzzyvaNode = Zyzzyva.protocol(
   {

@@ -29,7 +29,7 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
   {
     name: "broadcast",
     title: "Reliable broadcast",
-    files: broadcast("bracha.test.ts", "everyOrder.test.ts"),
+    files: broadcast("bracha.test.ts", "modelCheck.test.ts"),
     mistake: [
       [
         ",\n      quorum: ({ votes, reply }) => reply({ text: votes.value })\n    }",
@@ -46,7 +46,7 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
       "decree.ts",
       "proto/decree/v1/decree.proto",
       "decree.test.ts",
-      "everyOrder.test.ts"
+      "modelCheck.test.ts"
     ),
     mistake: [
       ["last?.text ?? calls.oldest?.message.text", "calls.oldest?.message.text ?? last?.text"]
@@ -90,7 +90,11 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
   {
     name: "pbft",
     title: "PBFT, the normal case",
-    files: ["apps/pbft/normal.ts", "proto/pbft/v1/normal.proto", "apps/pbft/normal.test.ts"],
+    files: [
+      "apps/pbft/normalCase.ts",
+      "proto/pbft/v1/normal.proto",
+      "apps/pbft/normalCase.test.ts"
+    ],
     mistake: [
       [
         "agreed: ({ votes, apply }) => apply(votes.value)",
@@ -106,7 +110,7 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
   {
     name: "fast-paxos",
     title: "Fast Paxos (Lamport, 2006)",
-    files: fromPaper("fastPaxos.ts", "fastPaxos.test.ts", "oneText.ts"),
+    files: fromPaper("fastPaxos.ts", "fastPaxos.test.ts", "singleValue.ts"),
     mistake: [["round === 0 ? system.all : system.quorum", "system.quorum"]],
     solution:
       "A majority decides the fast round. Then a later majority cannot tell which text was chosen."
@@ -114,7 +118,7 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
   {
     name: "epaxos",
     title: "Rounds of EPaxos (Sutra, 2020)",
-    files: fromPaper("fastPaxos.ts", "twoLeaders.test.ts", "oneText.ts"),
+    files: fromPaper("fastPaxos.ts", "twoLeaders.test.ts", "singleValue.ts"),
     mistake: [
       [
         "const { proposal } = state",
@@ -126,21 +130,21 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
   {
     name: "raft",
     title: "Raft (Ongaro, Ousterhout, 2014)",
-    files: fromPaper("raft.ts", "raft.test.ts", "oneText.ts"),
+    files: fromPaper("raft.ts", "raft.test.ts", "singleValue.ts"),
     mistake: [["entry.round < round", "entry.round > round"]],
     solution: "A leader commits an entry of an earlier term because a majority has it (figure 8)."
   },
   {
     name: "zyzzyva",
     title: "Zyzzyva (Abraham et al., 2017)",
-    files: fromPaper("zyzzyva.ts", "zyzzyva.test.ts", "oneText.ts"),
+    files: fromPaper("zyzzyva.ts", "zyzzyva.test.ts", "singleValue.ts"),
     mistake: [["newest([...certified, ...accepted])", "newest(certified) ?? newest(accepted)"]],
     solution: "A new primary prefers an old certificate to what all have accepted since."
   },
   {
     name: "two-phases",
     title: "Two-phase commit (Bernstein et al., 1987)",
-    files: fromPaper("twoPhases.ts", "twoPhases.test.ts", "transaction.ts"),
+    files: fromPaper("twoPhaseCommit.ts", "twoPhaseCommit.test.ts", "transaction.ts"),
     mistake: [
       ["state: (): {", "volatile: (): {"],
       ["    evolve: (state, { committed }) => void (state.committed = committed),\n", ""],
@@ -152,7 +156,7 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
   {
     name: "three-phases",
     title: "Three-phase commit (Bernstein et al., 1987)",
-    files: fromPaper("threePhases.ts", "threePhases.test.ts", "transaction.ts"),
+    files: fromPaper("threePhaseCommit.ts", "threePhaseCommit.test.ts", "transaction.ts"),
     mistake: [
       [
         "patience: ({ wait }) => wait",
@@ -186,7 +190,7 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
   {
     name: "totality",
     title: "Totality of a broadcast (Cachin et al., 2011)",
-    files: broadcast("everyOrder.test.ts"),
+    files: broadcast("modelCheck.test.ts"),
     mistake: [
       ["      oneCorrect: ({ votes, forward }) => forward.ready({ text: votes.value }),\n", ""]
     ],

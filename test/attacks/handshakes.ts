@@ -2,7 +2,7 @@
  * Finding 7: one connection asks for handshakes without end. Each costs the node a key exchange and
  * a signature.
  */
-import { ReplicatedStore } from "../../apps/paxos/replicatedStore.ts"
+import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { AttackedGroup, show } from "./attackedGroup.ts"
 import { floodHandshakes } from "./handshakeFlood.ts"
 

@@ -3,10 +3,10 @@
  * restart: it still has the file without the list.
  */
 import { Effect } from "effect"
-import { makeLeader } from "../../apps/paxos/cli/lead.ts"
-import { commandOf, get, put } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore } from "../../apps/paxos/replicatedStore.ts"
-import { submit } from "../../apps/paxos/storeClient.ts"
+import { makeLeader } from "../../apps/paxos/kv/cli/transferLeadership.ts"
+import { submit } from "../../apps/paxos/kv/client.ts"
+import { commandOf, get, put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { AttackedGroup, makeKey, PATIENT, show } from "./attackedGroup.ts"
 import { asked, textOf } from "./storeTexts.ts"

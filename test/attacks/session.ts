@@ -3,10 +3,10 @@
  * session first. Finding 4: encrypted links do not keep strangers out.
  */
 import { Quorum } from "quorate"
-import { makeLeader } from "../../apps/paxos/cli/lead.ts"
-import { get, put } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore } from "../../apps/paxos/replicatedStore.ts"
-import { submit } from "../../apps/paxos/storeClient.ts"
+import { makeLeader } from "../../apps/paxos/kv/cli/transferLeadership.ts"
+import { submit } from "../../apps/paxos/kv/client.ts"
+import { get, put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { AttackedGroup, PATIENT, show } from "./attackedGroup.ts"
 import { delaying, hold, thief, victim } from "./eavesdropper.ts"

@@ -1,8 +1,8 @@
 /** What the key-value store answers, as text. */
 import { Application } from "quorate"
-import type { CommandInit } from "../../apps/paxos/commands.ts"
-import { requestOf } from "../../apps/paxos/replicatedStore.ts"
-import { store } from "../../apps/paxos/store.ts"
+import type { CommandInit } from "../../apps/paxos/kv/commands.ts"
+import { requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
 import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import { type AttackedGroup, PATIENT } from "./attackedGroup.ts"

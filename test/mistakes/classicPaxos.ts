@@ -1,7 +1,7 @@
 /** Paxos for one text, and forms of it that let a group choose two. */
 import { Ballot, type NodeId } from "quorate"
 import { Paxos } from "../../examples/mistakes/gen/mistakes/v1/mistakes_quorate.ts"
-import { decision, newest, stateful, VOTER } from "../../examples/mistakes/oneText.ts"
+import { decision, newest, stateful, VOTER } from "../../examples/mistakes/singleValue.ts"
 
 export interface Forms {
   /** A node that accepts in a round takes part in no lower one. Default: true */

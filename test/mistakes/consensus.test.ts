@@ -2,7 +2,7 @@
 import { it } from "@effect/vitest"
 import { Simulation } from "quorate/testing"
 import { Paxos } from "../../examples/mistakes/gen/mistakes/v1/mistakes_quorate.ts"
-import { calls, oneText, VOTER } from "../../examples/mistakes/oneText.ts"
+import { calls, oneText, VOTER } from "../../examples/mistakes/singleValue.ts"
 import { seedsOf } from "../support/seeds.ts"
 import { classicPaxos } from "./classicPaxos.ts"
 import { searchBoth } from "./searchBoth.ts"

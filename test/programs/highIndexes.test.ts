@@ -1,7 +1,7 @@
 /** Runs the protocols across slots 2^31 and 2^32. */
 import { describe, expect, it } from "vitest"
+import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos, partsOf } from "../../apps/paxos/protocol.ts"
-import { store } from "../../apps/paxos/store.ts"
 import type { Codec } from "../../src/server/types/protocol.ts"
 import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"

@@ -1,8 +1,8 @@
 /** P13: The same seed gives the same run, to the byte. */
 import { Clock, Effect, Random } from "effect"
 import { describe, expect, it } from "vitest"
-import { put } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { protocolOf } from "../support/engines.ts"

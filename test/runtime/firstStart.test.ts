@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
 import { begin } from "../../apps/cli/replicated/bootstrap.ts"
-import { httpControlPlane } from "../../apps/replicated/controlPlane.ts"
-import { FirstStart } from "../../apps/replicated/firstStart.ts"
+import { FirstStart } from "../../apps/replicated/crash/bootstrap.ts"
+import { httpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
 import { freePorts } from "../support/processes.ts"
 
 it("wakes the first instance when one comes, and that one when the group begins", async () => {

@@ -1,6 +1,6 @@
 /** Nodes tick less often while nothing happens. */
 import { assert, it, onTestFinished } from "vitest"
-import { ReplicatedStore } from "../../apps/paxos/replicatedStore.ts"
+import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { NodeObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"

@@ -3,7 +3,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Attack, Simulation } from "quorate/testing"
-import { NormalCase } from "../../apps/pbft/normal.ts"
+import { NormalCase } from "../../apps/pbft/normalCase.ts"
 import { Normal, OrderedSchema } from "../../gen/pbft/v1/normal_quorate.ts"
 import { acting } from "../support/acting.ts"
 

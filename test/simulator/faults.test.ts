@@ -1,7 +1,7 @@
 /** The faults of a run: how they are planned, and what they do to networks and disks. */
 import { describe, expect, it } from "vitest"
-import { put } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"

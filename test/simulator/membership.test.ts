@@ -1,8 +1,8 @@
 /** Scripted membership changes of `quorate/replicated`, run on the deterministic simulator. */
 import { assert, describe, it } from "vitest"
 import { epochsOf } from "../../apps/paxos/members.ts"
+import { ask, nextGroup } from "../../apps/replicated/crash/identity.ts"
 import { replicated } from "../../apps/replicated/index.ts"
-import { ask, nextGroup } from "../../apps/replicated/place.ts"
 import { Cluster } from "../../apps/replicated/simulation/cluster.ts"
 import { withSimulatedGlobals } from "../../apps/replicated/simulation/globals.ts"
 import type { AnyService, SimReplica } from "../../apps/replicated/simulation/replica.ts"

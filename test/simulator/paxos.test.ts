@@ -1,7 +1,7 @@
 /** Paxos in the simulator, and bugs that the simulator must find. */
 import { describe, expect, it } from "vitest"
-import { compareAndSet, del, get, put } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
+import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
 import {
   choicesOf,
   type Decorate,

@@ -1,6 +1,6 @@
 /** Simulated runs that count events of nodes, and the sizes of their sent logs. */
-import { put } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Engine } from "../../src/server/engine.ts"

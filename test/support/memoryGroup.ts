@@ -3,17 +3,17 @@
  * are real, and consensus is replaced by applying each operation at all replicas in turn.
  */
 import { create, type Message } from "@bufbuild/protobuf"
-import { ByzantineCalls } from "../../apps/replicated/byzantineGroup.ts"
-import { everywhere } from "../../apps/replicated/everywhere.ts"
+import { everywhere } from "../../apps/replicated/byzantine/execute.ts"
+import { ByzantineCalls } from "../../apps/replicated/byzantine/join.ts"
+import { logOf } from "../../apps/replicated/crash/protocol.ts"
 import {
   type CallOptions,
   type GroupPort,
   Instance,
   type Order,
   type Outcome
-} from "../../apps/replicated/instance.ts"
-import type { Machine } from "../../apps/replicated/machine.ts"
-import { logOf } from "../../apps/replicated/protocol.ts"
+} from "../../apps/replicated/replica.ts"
+import type { Machine } from "../../apps/replicated/stateMachine.ts"
 import type { Program } from "../../apps/replicated/versions.ts"
 import {
   EntriesSchema,

@@ -6,17 +6,17 @@ import { Layer, ManagedRuntime } from "effect"
 import { Application, Quorum } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { onTestFinished } from "vitest"
-import { compareAndSet, del, get, put } from "../../apps/paxos/commands.ts"
-import { requestOf } from "../../apps/paxos/replicatedStore.ts"
-import { store } from "../../apps/paxos/store.ts"
-import { submit } from "../../apps/paxos/storeClient.ts"
+import { submit } from "../../apps/paxos/kv/client.ts"
+import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
+import { requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import type { Limits } from "../../src/base/limits.ts"
 import { ROOT } from "../repository/sources.ts"
 import { freePorts, Program, programOf, temporaryFolder } from "./processes.ts"
 
-const KV = "apps/paxos/cli/main.ts"
+const KV = "apps/paxos/kv/cli/main.ts"
 /** The deadline of calls. It is longer than all replicas are ever down. */
 const CALL_MS_MAX = 300_000
 

@@ -1,6 +1,6 @@
 /** Engines of the key-value store: their time, links and applied slots. */
-import { get, put as putOf } from "../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/replicatedStore.ts"
+import { get, put as putOf } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
 import { bytesEqual } from "../../src/base/bytes.ts"
 import { methodId, type Request } from "../../src/wire/messages/message.ts"
 import { Nodes, request, session } from "./engines.ts"

@@ -4,7 +4,7 @@ import { join } from "node:path"
 import { type Effect, Layer, ManagedRuntime } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { onTestFinished } from "vitest"
-import { keyFile, writeGroup } from "../../apps/pbft/groupFiles.ts"
+import { keyFile, writeGroup } from "../../apps/pbft/cli/groupFiles.ts"
 import { Pbft } from "../../apps/pbft/protocol.ts"
 import { eventually, PATIENT } from "./eventually.ts"
 import { freePorts, type Program, runSource, temporaryFolder } from "./processes.ts"
@@ -47,7 +47,7 @@ export class PbftCluster {
     const command = attack === undefined ? ["serve"] : ["attack", "--as", attack]
     const member = ["--group", group, "--id", `${id}`, "--key", keyFile(this.folder, id)]
     const data = ["--data", this.dataFolder(id), ...(this.running.has(id) ? [] : ["--init"])]
-    const program = runSource("apps/pbft/main.ts", [...command, ...member, ...data])
+    const program = runSource("apps/pbft/cli/main.ts", [...command, ...member, ...data])
     this.running.set(id, program)
     await program.started
   }

@@ -10,8 +10,8 @@ import { bundle } from "../../tools/bundle.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const PROGRAMS = [
-  "apps/paxos/cli/main.ts",
-  "apps/pbft/main.ts",
+  "apps/paxos/kv/cli/main.ts",
+  "apps/pbft/cli/main.ts",
   "examples/queue/server.ts",
   "examples/reliable-broadcast/client.ts",
   "examples/reliable-broadcast/server.ts",

@@ -2,14 +2,14 @@
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { operation } from "quorate/testing"
-import { type CommandInit, compareAndSet, get, put } from "../../apps/paxos/commands.ts"
 import {
   BEGINNING,
   read,
   readLeased,
   submit as submitted,
   watch
-} from "../../apps/paxos/storeClient.ts"
+} from "../../apps/paxos/kv/client.ts"
+import { type CommandInit, compareAndSet, get, put } from "../../apps/paxos/kv/commands.ts"
 import type { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import type { Prng } from "../../src/base/prng.ts"

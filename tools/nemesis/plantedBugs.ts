@@ -55,6 +55,6 @@ export const BUGS: { readonly [name: string]: (spec: ProtocolSpec) => ProtocolSp
 
 /** Changes the protocol of this process, before its program uses it. */
 export const plant = async (bug: string): Promise<void> => {
-  const { ReplicatedStore } = await import("../../apps/paxos/replicatedStore.ts")
+  const { ReplicatedStore } = await import("../../apps/paxos/kv/replicatedStore.ts")
   Object.assign(ReplicatedStore.spec, BUGS[bug]!(ReplicatedStore.spec))
 }

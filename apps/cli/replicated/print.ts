@@ -3,7 +3,7 @@
 import { shown } from "../../../src/platform-node/CommandLine.ts"
 import type { PlainEntry } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
-import { isRecord } from "../../replicated/changes.ts"
+import { isRecord } from "../../replicated/state/patches.ts"
 
 type Row = Readonly<Record<string, unknown>>
 

@@ -1,8 +1,8 @@
 /** The command `quorate remove`. */
 import { parseArgs } from "node:util"
 import { errorText } from "../../../src/base/errorMessage.ts"
-import { httpControlPlane } from "../../replicated/controlPlane.ts"
-import { removeReplicas } from "../../replicated/removeReplicas.ts"
+import { httpControlPlane } from "../../replicated/crash/controlPlane.ts"
+import { removeReplicas } from "../../replicated/crash/removeReplicas.ts"
 import { type Ended, readOptions, runCommand, Stop } from "../command.ts"
 import { dialWith, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
 import { Source } from "./source.ts"

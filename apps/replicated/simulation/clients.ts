@@ -5,7 +5,7 @@
 import type { Prng } from "../../../src/base/prng.ts"
 import type { Operation, Outcome } from "../../../src/testing/linearizability/operation.ts"
 import { OutcomeUnknown, Refused } from "../errors.ts"
-import type { CallOptions } from "../instance.ts"
+import type { CallOptions } from "../replica.ts"
 import type { Cluster } from "./cluster.ts"
 import { type Observer, textOf } from "./observer.ts"
 import type { Running } from "./replica.ts"

@@ -9,7 +9,7 @@
  * one member is without its data at any time.
  */
 import { Prng } from "../../../src/base/prng.ts"
-import { duesOf } from "../timed.ts"
+import { duesOf } from "../scheduled.ts"
 import type { Clients } from "./clients.ts"
 import { type Cluster, type Mode, SIZE_MIN } from "./cluster.ts"
 import type { Observer } from "./observer.ts"

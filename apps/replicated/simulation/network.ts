@@ -19,7 +19,7 @@ import {
   type BootstrapHandler,
   type ControlPlane,
   MEMBERSHIP_TIMEOUT_MS
-} from "../controlPlane.ts"
+} from "../crash/controlPlane.ts"
 import type { Scheduler, SimProcess } from "./scheduler.ts"
 
 /** A process, and the address of its machine. */

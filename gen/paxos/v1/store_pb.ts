@@ -165,7 +165,7 @@ export type Operation = Message<"paxos.v1.Operation"> & {
     case: "renew";
   } | {
     /**
-     * A second has passed since the store had counted so many. See temporaryKeys.ts.
+     * A second has passed since the store had counted so many. See ttl.ts.
      *
      * @generated from field: uint32 second = 9;
      */

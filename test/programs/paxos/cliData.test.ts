@@ -1,6 +1,6 @@
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { wordsOf } from "../../../apps/paxos/cli/data.ts"
+import { wordsOf } from "../../../apps/paxos/kv/cli/encoding.ts"
 
 describe("a line is split into words", () => {
   it.each([

@@ -1,7 +1,7 @@
 /** Who leads the key-value store, whatever connections fail. */
 import { describe, expect, it } from "vitest"
 import { ask } from "../../../apps/paxos/election.ts"
-import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { initial } from "../../../apps/paxos/state.ts"
 import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"

@@ -3,7 +3,7 @@ import { it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import { expect } from "vitest"
-import { handOver } from "../../../apps/paxos/cli/lead.ts"
+import { handOver } from "../../../apps/paxos/kv/cli/transferLeadership.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 
 /** Returns who leads after node `self` of five has stopped. Node 2 has run more slots. */

@@ -2,14 +2,9 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { linearizable, Simulation } from "quorate/testing"
-import { commandOf, compareAndSet, dataBytes, get, put } from "../../../apps/paxos/commands.ts"
-import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
-import {
-  read,
-  readLeased,
-  readStale,
-  submit as submitted
-} from "../../../apps/paxos/storeClient.ts"
+import { read, readLeased, readStale, submit as submitted } from "../../../apps/paxos/kv/client.ts"
+import { commandOf, compareAndSet, dataBytes, get, put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { asked, submit as submitAll } from "../../../tools/storeClients.ts"
 import { storeModel } from "../../../tools/storeModel.ts"
 import { readSource } from "../../repository/sources.ts"

@@ -2,6 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Random } from "effect"
 import { operation, type Property, Simulation } from "quorate/testing"
+import { read, submit } from "../../../apps/paxos/kv/client.ts"
 import {
   type CommandInit,
   commandOf,
@@ -10,11 +11,10 @@ import {
   put,
   putTemporary,
   renew
-} from "../../../apps/paxos/commands.ts"
-import { countSeconds } from "../../../apps/paxos/countSeconds.ts"
-import { type Owned, own, whileOwned, withLock } from "../../../apps/paxos/lock.ts"
-import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
-import { read, submit } from "../../../apps/paxos/storeClient.ts"
+} from "../../../apps/paxos/kv/commands.ts"
+import { type Owned, own, whileOwned, withLock } from "../../../apps/paxos/kv/lock.ts"
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { countSeconds } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import { seedsOf } from "../../support/seeds.ts"

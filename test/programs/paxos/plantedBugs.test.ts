@@ -1,8 +1,8 @@
 /** The simulator finds bugs that were planted into the elections and votes of Paxos. */
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { put } from "../../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/replicatedStore.ts"
+import { put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { checkRun, choicesOf, Exhaustive } from "../../../src/testing/index.ts"
 import { PROTOCOLS, RUNS } from "../../../tools/protocols.ts"

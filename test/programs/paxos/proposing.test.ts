@@ -1,7 +1,7 @@
 /** What the leader proposes, and what it refuses. */
 import { expect, it } from "vitest"
-import { put } from "../../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/replicatedStore.ts"
+import { put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { CommandSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { joinBytes } from "../../../src/base/bytes.ts"
 import { codecOf } from "../../../src/runtime/protocol/codec.ts"

@@ -10,9 +10,9 @@ import {
   type OperationInit,
   put,
   wrongWith
-} from "../../../apps/paxos/commands.ts"
+} from "../../../apps/paxos/kv/commands.ts"
+import { apply, initial, read, type State } from "../../../apps/paxos/kv/store.ts"
 import { changingMembers } from "../../../apps/paxos/members.ts"
-import { apply, initial, read, type State } from "../../../apps/paxos/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"

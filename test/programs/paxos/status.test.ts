@@ -1,6 +1,6 @@
 import { create } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
-import { statusLine } from "../../../apps/paxos/cli/status.ts"
+import { statusLine } from "../../../apps/paxos/kv/cli/status.ts"
 import { Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 
 describe("quorate-kv status", () => {

@@ -14,8 +14,8 @@ import {
   putTemporary,
   renew,
   wrongWith
-} from "../../../apps/paxos/commands.ts"
-import { CHANGES_ITEMS_MAX, RANGE_ITEMS_MAX } from "../../../apps/paxos/lookUp.ts"
+} from "../../../apps/paxos/kv/commands.ts"
+import { CHANGES_ITEMS_MAX, RANGE_ITEMS_MAX } from "../../../apps/paxos/kv/query.ts"
 import {
   apply,
   CHANGES_BYTES_MIN,
@@ -24,7 +24,7 @@ import {
   read,
   type State,
   store
-} from "../../../apps/paxos/store.ts"
+} from "../../../apps/paxos/kv/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"

@@ -2,10 +2,10 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
-import { put } from "../../../apps/paxos/commands.ts"
+import { put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { store } from "../../../apps/paxos/kv/store.ts"
 import { paxos } from "../../../apps/paxos/protocol.ts"
-import { ReplicatedStore } from "../../../apps/paxos/replicatedStore.ts"
-import { store } from "../../../apps/paxos/store.ts"
 import { follower, likeOneStore, submit } from "../../../tools/storeClients.ts"
 import { seedsOf } from "../../support/seeds.ts"
 

@@ -1,7 +1,7 @@
 /** The variants of the store that benchmarks compare are correct, too. */
 import { expect, it } from "vitest"
-import { compareAndSet, get, put } from "../../../apps/paxos/commands.ts"
-import { requestOf } from "../../../apps/paxos/replicatedStore.ts"
+import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
+import { requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { WAYS } from "../../../bench/ways.ts"
 import { choicesOf } from "../../../src/testing/index.ts"
 import { firstFailure } from "../../simulator/support.ts"

@@ -1,6 +1,6 @@
 /** When a node finds its primary slow. */
 import { expect, it } from "vitest"
-import { initialPace, paceAfter } from "../../../apps/pbft/pace.ts"
+import { initialPace, paceAfter } from "../../../apps/pbft/throughputMonitor.ts"
 
 /** So many looks, with so many calls open at each, and so many that end before each. */
 type Phase = readonly [looks: number, open: number, ending: number]

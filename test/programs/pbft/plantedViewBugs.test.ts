@@ -1,7 +1,7 @@
 /** The simulator finds bugs that were planted into the view changes of PBFT. */
 import { fromBinary } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { ATTACKS } from "../../../apps/pbft/attacks.ts"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { ProposalSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import {
   afterMs,

@@ -1,6 +1,6 @@
 /** The shipped attacks are reported, and only the attacker is named. */
 import { describe, expect, it } from "vitest"
-import { ATTACKS } from "../../../apps/pbft/attacks.ts"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { recordEvents } from "../../support/recordEvents.ts"
 import { tryOut, writer } from "./evil.ts"
 

@@ -4,7 +4,7 @@ import { Effect } from "effect"
 import { Application } from "quorate"
 import { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it, vi } from "vitest"
-import { runLines, SESSIONS } from "../../../apps/pbft/session.ts"
+import { runLines, SESSIONS } from "../../../apps/pbft/cli/shell.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 

@@ -1,7 +1,7 @@
 /** Attacks that never harmed a group of four. docs/protocols/pbft-attacks.md says why. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { it } from "@effect/vitest"
-import { ATTACKS } from "../../../apps/pbft/attacks.ts"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import {
   ChangeSchema,
   ChangesSchema,

@@ -2,7 +2,7 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { ATTACKS } from "../../../apps/pbft/attacks.ts"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { type Durable, evolve, initial } from "../../../apps/pbft/state.ts"
 import { booted } from "../../../apps/pbft/viewChange.ts"
 import { RecordSchema } from "../../../gen/pbft/v1/pbft_pb.ts"

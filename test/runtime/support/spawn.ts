@@ -9,7 +9,7 @@ import { freePorts, type Program, runSource, temporaryFolder } from "../../suppo
 export const SERVER = "examples/reliable-broadcast/server.ts"
 export const CLIENT = "examples/reliable-broadcast/client.ts"
 /** `quorate-kv` */
-export const KV = "apps/paxos/cli/main.ts"
+export const KV = "apps/paxos/kv/cli/main.ts"
 export const COMES_AND_GOES = relative(
   ROOT,
   fileURLToPath(new URL("./comesAndGoes.ts", import.meta.url))

@@ -5,7 +5,7 @@ import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { connect } from "node:tls"
 import { assert, it } from "vitest"
-import { keyFile, writeGroup } from "../../../apps/pbft/groupFiles.ts"
+import { keyFile, writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import { KV } from "../../runtime/support/spawn.ts"
 import { type Certificate, makeAuthority, secure } from "../../support/certificates.ts"
@@ -132,7 +132,7 @@ it("the ledger of apps/pbft takes the same flags", async () => {
   secure(group)
   const flags = ["--group", group, ...flagsOf(authority.issue())]
   const pbft = (args: ReadonlyArray<string>, input?: string) =>
-    runSource("apps/pbft/main.ts", [...args, ...flags], input === undefined ? {} : { input })
+    runSource("apps/pbft/cli/main.ts", [...args, ...flags], input === undefined ? {} : { input })
   const nodes = [1, 2, 3, 4].map((id) => {
     const own = ["--id", `${id}`, "--key", keyFile(folder, id), "--data", join(folder, `${id}`)]
     return pbft(["serve", ...own, "--init", "--client-ca", authority.file])

@@ -256,7 +256,9 @@ it.live("the example goes from epoch to epoch as its operator signals", () =>
     writeFileSync(fileOf(folder, 1), JSON.stringify(shape))
     writeFileSync(join(folder, "next.json"), JSON.stringify({ ...shape, epoch: 2 }))
     const args = ["epoch-1.json", "1", "data", "next.json"]
-    const program = runSource("examples/reliable-broadcast/operated.ts", args, { cwd: folder })
+    const program = runSource("examples/reliable-broadcast/reconfigurable.ts", args, {
+      cwd: folder
+    })
     await program.prints(/node 1: group rb, address/)
     program.child.kill("SIGUSR2")
     await program.prints(/epoch 2: it is not announced; announce it first/)

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
-import { writeGroup } from "../../../apps/pbft/groupFiles.ts"
+import { writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import { eventually } from "../../support/eventually.ts"
 import { installedStates } from "../../support/installedStates.ts"
 import { Payers } from "../../support/payers.ts"
@@ -53,7 +53,7 @@ it("a replica that begins with nothing fetches the state while clients pay", asy
 it("pbft keygen writes a group of the largest supported size", async () => {
   const cwd = temporaryFolder()
   const args = ["keygen", "--out", ".", "--nodes", "31"]
-  assert.strictEqual((await runSource("apps/pbft/main.ts", args, { cwd }).ended).code, 0)
+  assert.strictEqual((await runSource("apps/pbft/cli/main.ts", args, { cwd }).ended).code, 0)
   assert.include(readdirSync(cwd), "node-31.pem")
 })
 
@@ -72,8 +72,9 @@ it.each([
   const cwd = temporaryFolder()
   writeGroup(cwd, ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"])
   const files = readdirSync(cwd)
-  const { code, stdout, stderr } = await runSource("apps/pbft/main.ts", args.split(" "), { cwd })
-    .ended
+  const { code, stdout, stderr } = await runSource("apps/pbft/cli/main.ts", args.split(" "), {
+    cwd
+  }).ended
   assert.match(stderr, /^[^\n]+\n$/)
   assert.match(stderr.trimEnd(), line)
   assert.strictEqual(stdout, "")
@@ -83,7 +84,7 @@ it.each([
 
 it("the demonstration ends well, and writes its page", async () => {
   const folder = temporaryFolder()
-  const { code, stdout, stderr } = await runSource("apps/pbft/demo.ts", [], {
+  const { code, stdout, stderr } = await runSource("apps/pbft/cli/demo.ts", [], {
     env: { TMPDIR: folder }
   }).ended
   assert.strictEqual(code, 0, stdout + stderr)

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { keyFile } from "../../../apps/pbft/groupFiles.ts"
+import { keyFile } from "../../../apps/pbft/cli/groupFiles.ts"
 import { Payers } from "../../support/payers.ts"
 import { PbftCluster } from "../../support/pbftCluster.ts"
 import { freePorts, runSource } from "../../support/processes.ts"
@@ -20,7 +20,7 @@ it("replaces a replica for the operator, and for nobody else", async () => {
   await payers.more(30)
 
   const members = (...args: ReadonlyArray<string>) =>
-    runSource("apps/pbft/main.ts", ["members", ...args, "--group", cluster.groupFile])
+    runSource("apps/pbft/cli/main.ts", ["members", ...args, "--group", cluster.groupFile])
   const [port, nobody] = await freePorts(2)
   const newcomer = NodeGroup.generateKey()
   writeFileSync(keyFile(cluster.folder, 5), newcomer.privateKey, { mode: 0o600 })

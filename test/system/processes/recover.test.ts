@@ -132,14 +132,14 @@ it("a ledger is restored from a backup that a lying replica could not change", a
   const key = join(cluster.folder, "ann.pem")
   writeFileSync(key, NodeGroup.generateKey().privateKey, { mode: 0o600 })
   const pbft = async (...args: ReadonlyArray<string>) => {
-    const { code, stdout, stderr } = await runSource("apps/pbft/main.ts", args).ended
+    const { code, stdout, stderr } = await runSource("apps/pbft/cli/main.ts", args).ended
     assert.strictEqual(code, 0, stderr)
     return stdout
   }
   const calls = (...lines: ReadonlyArray<string>) => {
     const args = ["client", "--group", cluster.groupFile, "--key", key]
     const input = lines.map((line) => `${line}\n`).join("")
-    return runSource("apps/pbft/main.ts", args, { input }).ended.then(({ stdout }) => stdout)
+    return runSource("apps/pbft/cli/main.ts", args, { input }).ended.then(({ stdout }) => stdout)
   }
   const payers = new Payers(cluster)
   await payers.more(30)

@@ -1,7 +1,7 @@
 /** Nodes that write checkpoints, crash and restart from them; and bugs that must be found. */
 import { describe, expect, it } from "vitest"
-import { compareAndSet, put } from "../../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/replicatedStore.ts"
+import { compareAndSet, put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { recordMarks } from "../../../src/base/coverageMark.ts"

@@ -1,7 +1,7 @@
 /** States that are larger than a message, and are fetched during all other faults. */
 import { afterEach, describe, expect, it, vi } from "vitest"
-import { put } from "../../../apps/paxos/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/replicatedStore.ts"
+import { put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { Download } from "../../../src/replica/transfer/download.ts"
 import type { FetchAnswer } from "../../../src/replica/transfer/offers.ts"

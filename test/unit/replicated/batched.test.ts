@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { batched } from "../../../apps/replicated/batched.ts"
+import { batched } from "../../../apps/replicated/crash/batched.ts"
 import { eventually } from "../../support/eventually.ts"
 
 it("sends the parts of a turn in one message, if it has room for them", async () => {

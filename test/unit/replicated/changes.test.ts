@@ -1,7 +1,7 @@
 import fc from "fast-check"
 import { describe, expect, it, vi } from "vitest"
-import { changesBetween, withChanges } from "../../../apps/replicated/changes.ts"
-import { freeze, keysChanged, run } from "../../../apps/replicated/draft.ts"
+import { freeze, keysChanged, run } from "../../../apps/replicated/state/draft.ts"
+import { changesBetween, withChanges } from "../../../apps/replicated/state/patches.ts"
 import { decodePlain, encodePlain, NotPlain } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 

@@ -1,6 +1,6 @@
 import { assert, describe, it } from "vitest"
-import { checkReplicated } from "../../../apps/replicated/check.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
+import { checkReplicated } from "../../../apps/replicated/testing.ts"
 import { seats } from "../../../examples/booking/seats.ts"
 
 const message = (checked: Promise<unknown>): Promise<string> =>

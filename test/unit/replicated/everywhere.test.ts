@@ -1,11 +1,11 @@
 /** Commands where instances may lie: each instance runs them all, by the rules of one version. */
 import { create } from "@bufbuild/protobuf"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { agreed } from "../../../apps/replicated/agreed.ts"
-import { everywhere } from "../../../apps/replicated/everywhere.ts"
+import { everywhere } from "../../../apps/replicated/byzantine/execute.ts"
+import { agreed } from "../../../apps/replicated/deterministic.ts"
 import { digestOf } from "../../../apps/replicated/idempotency.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
-import { answerOf, type Machine, stateOf } from "../../../apps/replicated/machine.ts"
+import { answerOf, type Machine, stateOf } from "../../../apps/replicated/stateMachine.ts"
 import { OrderSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
 import { encodePlain } from "../../../src/state/stateCodec.ts"
 

@@ -1,7 +1,7 @@
 import { expect, it } from "vitest"
 import { OutcomeUnknown } from "../../../apps/replicated/errors.ts"
-import { type GroupPort, Instance } from "../../../apps/replicated/instance.ts"
-import { makeMachine, take } from "../../../apps/replicated/machine.ts"
+import { type GroupPort, Instance } from "../../../apps/replicated/replica.ts"
+import { makeMachine, take } from "../../../apps/replicated/stateMachine.ts"
 import { encodePlain } from "../../../src/state/stateCodec.ts"
 
 const program = { version: 1, initial: () => ({ bookings: 0 }), migrate: {}, commands: {} }

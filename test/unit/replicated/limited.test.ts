@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process"
 import { expect, it } from "vitest"
-import { limited, TooLong } from "../../../apps/replicated/limited.ts"
+import { limited, TooLong } from "../../../apps/replicated/cpuLimit.ts"
 
 /** Uses the processor for so long. */
 const work = (ms: number) => {

@@ -1,7 +1,7 @@
 /** Locks that a service gives, as the guide shows them. */
 import { assert, it } from "vitest"
-import { checkReplicated } from "../../../apps/replicated/check.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
+import { checkReplicated } from "../../../apps/replicated/testing.ts"
 
 interface Lock {
   readonly owner: string

@@ -1,7 +1,7 @@
 /** A service whose users may not all do the same, as the guide shows it. */
 import { assert, it } from "vitest"
-import { checkReplicated } from "../../../apps/replicated/check.ts"
 import { Refused, replicated } from "../../../apps/replicated/index.ts"
+import { checkReplicated } from "../../../apps/replicated/testing.ts"
 
 interface Notes {
   /** Each writer, and who has allowed it. */

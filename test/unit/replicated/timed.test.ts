@@ -1,8 +1,8 @@
 /** Commands that run when their time has come. */
 import { assert, it } from "vitest"
-import { checkReplicated } from "../../../apps/replicated/check.ts"
 import { replicated } from "../../../apps/replicated/index.ts"
-import { callWhenDue } from "../../../apps/replicated/timed.ts"
+import { callWhenDue } from "../../../apps/replicated/scheduled.ts"
+import { checkReplicated } from "../../../apps/replicated/testing.ts"
 
 const MINUTE_MS = 60_000
 const theatreWith = (isFreed: (untilMs: number) => boolean) =>

@@ -8,7 +8,7 @@ import { linearizable, Models, type Operation, operation } from "quorate/testing
 import { clientOf as hetpaxosClientOf } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
-import { ATTACKS } from "../../../apps/pbft/attacks.ts"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { clientOf as pbftClientOf } from "../../../apps/pbft/client.ts"
 import { Pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
@@ -66,7 +66,7 @@ const equalNodes = (count: number): GroupConfig => ({
 const pbft: Target<Pbft> = {
   group: (nodes = 4) => equalNodes(nodes),
   command: (groupFile, attack) => [
-    pathOf("../../../apps/pbft/main.ts"),
+    pathOf("../../../apps/pbft/cli/main.ts"),
     ...(attack === undefined ? ["serve"] : ["attack", "--as", attack]),
     ...["--app", "store", "--group", groupFile]
   ],

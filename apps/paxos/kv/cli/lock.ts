@@ -1,0 +1,133 @@
+/** `quorate-kv lock` and `hold`: run a command while this program owns a key. */
+import { spawn } from "node:child_process"
+import { constants, hostname } from "node:os"
+import { setTimeout as sleep } from "node:timers/promises"
+import * as Console from "effect/Console"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import { isUnanswered, revisionText } from "../client.ts"
+import { type KeyLost, type NotWritten, own, withLock } from "../lock.ts"
+import { bytesOf, lineOf, secondsOf } from "./encoding.ts"
+import { NotDone, outcomeText, print } from "./results.ts"
+
+const COMMAND = Argument.String("command").pipe(
+  Argument.withDescription("the command and its arguments, after --"),
+  Argument.atLeast(1)
+)
+const TTL = Flag.String("ttl").pipe(
+  Flag.withDefault("10s"),
+  Flag.withDescription("if this program dies, its key goes after this time; default: 10s")
+)
+
+export const LOCK = Command.make(
+  "lock",
+  { name: Argument.String("name"), command: COMMAND, ttl: TTL },
+  Effect.fnUntraced(function* ({ name, command, ttl }) {
+    const ttlSeconds = yield* secondsOf(ttl)
+    const lock = { name: yield* bytesOf(name), owner: `${hostname()} ${process.pid}`, ttlSeconds }
+    yield* withLock(lock, (ticket) =>
+      Effect.flatMap(lineOf(ticket.key), (key) =>
+        run(command, {
+          QUORATE_LOCK_NUMBER: `${ticket.revision}`,
+          QUORATE_LOCK: `${key} ${revisionText(ticket)}`
+        })
+      )
+    ).pipe(
+      Effect.catchTags({
+        NotWritten: notWritten,
+        KeyLost: ({ message }: KeyLost) =>
+          Console.error(`the lock is lost: ${message}`).pipe(Effect.andThen(new NotDone()))
+      })
+    )
+  })
+).pipe(Command.withDescription("Runs a command at one place at a time, and waits in line for it."))
+
+const AGAIN_MS = 1_000
+
+export const HOLD = Command.make(
+  "hold",
+  { key: Argument.String("key"), value: Argument.String("value"), command: COMMAND, ttl: TTL },
+  Effect.fnUntraced(function* ({ key, value, command, ttl }) {
+    const owning = own(yield* bytesOf(key), yield* bytesOf(value), yield* secondsOf(ttl))
+    const held = Effect.scoped(Effect.flatMap(owning, ({ lost }) => lost)).pipe(
+      // The command may be well although nobody could renew its key. So the key comes back.
+      Effect.retry({
+        while: (error) => error._tag === "KeyLost" || isUnanswered(error),
+        schedule: Schedule.spaced(AGAIN_MS)
+      }),
+      Effect.catchTag("NotWritten", notWritten)
+    )
+    yield* Effect.raceFirst(held, run(command))
+  })
+).pipe(Command.withDescription("Writes a key that goes with a command, or with its machine."))
+
+const notWritten = ({ result }: NotWritten) =>
+  print(result, outcomeText).pipe(Effect.andThen(new NotDone()))
+
+/** What shells answer for a command that does not exist, and for one that a signal has ended. */
+const [NO_COMMAND, SIGNALLED] = [127, 128]
+
+/** Windows has no groups of processes. */
+const HAS_GROUPS = process.platform !== "win32"
+/** A process that ignores SIGTERM is killed then: somebody else may have the lock. */
+const END_MS_MAX = 3_000
+/** A killed process that waits for a disk may take so long to end. */
+const KILLED_MS_MAX = 10_000
+const LOOK_MS = 20
+
+/** Ends a group of processes: the command, and all that it has started. */
+const endGroup = async (leader: number, signal: NodeJS.Signals): Promise<void> => {
+  const send = (sent: NodeJS.Signals | 0): boolean => {
+    try {
+      return process.kill(-leader, sent)
+    } catch {
+      return false
+    }
+  }
+  const untilMs = performance.now() + END_MS_MAX
+  send(signal)
+  // In a container without an init process nobody removes those that have ended.
+  while (send(0) && performance.now() < untilMs + KILLED_MS_MAX) {
+    if (performance.now() > untilMs) send("SIGKILL")
+    await sleep(LOOK_MS)
+  }
+}
+
+/**
+ * Runs a command, and passes on its exit code. If it is interrupted, it ends the command with all
+ * that this has started: a shell would leave its steps behind.
+ */
+const run = (
+  [file, ...args]: ReadonlyArray<string>,
+  env: { readonly [name: string]: string } = {}
+): Effect.Effect<void, NotDone> =>
+  Effect.callback((resume) => {
+    const child = spawn(file!, args, {
+      stdio: "inherit",
+      env: { ...process.env, ...env },
+      detached: HAS_GROUPS
+    })
+    const ended = new Promise<void>((end) => {
+      child.once("error", ({ message }) => {
+        console.error(message)
+        process.exitCode = NO_COMMAND
+        end()
+      })
+      child.once("exit", (code, signal) => {
+        process.exitCode = code ?? SIGNALLED + constants.signals[signal!]
+        end()
+      })
+    })
+    // A terminal signals its own group alone, so the command hears of Ctrl-C from here.
+    let signal: NodeJS.Signals = "SIGTERM"
+    process.prependOnceListener("SIGINT", () => (signal = "SIGINT"))
+    ended.then(() => resume(Effect.void))
+    return Effect.promise(async () => {
+      if (HAS_GROUPS && child.pid !== undefined) await endGroup(child.pid, signal)
+      else child.kill(signal)
+      await ended
+    })
+  })

@@ -1,0 +1,319 @@
+/** `quorate-kv members`: shows and changes the members of a group while clients use it. */
+import { writeFileSync } from "node:fs"
+import * as Console from "effect/Console"
+import * as Context from "effect/Context"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { Group, type GroupConfig } from "quorate"
+import type { Epoch, Here } from "../../../../gen/paxos/v1/members_pb.ts"
+import { Members } from "../../../../gen/paxos/v1/members_quorate.ts"
+import { epochsOf, type Known, withNodes } from "../../members.ts"
+import { GroupFile, Links } from "./connect.ts"
+import { secondsOf, usageError } from "./encoding.ts"
+import { NotDone } from "./results.ts"
+
+type Node = GroupConfig["nodes"][number]
+
+const NODE = Argument.String("NODE").pipe(
+  Argument.withDescription("the new member, for example 4=10.0.0.4:7101")
+)
+const ID = Argument.Int("ID").pipe(Argument.withDescription("the member that leaves"))
+const PUBLIC_KEY = Flag.String("public-key").pipe(
+  Flag.optional,
+  Flag.withDescription("the public key of the new member, for groups that list keys")
+)
+export const WAIT = Flag.String("wait").pipe(
+  Flag.withDefault("1h"),
+  Flag.withDescription("gives the change up if the member does not come in time; default: 1h")
+)
+
+const nodeOf = (text: string, key: Option.Option<string>) => {
+  const [, id, address] = /^(\d+)=(.+)$/.exec(text) ?? []
+  if (id === undefined || address === undefined)
+    return usageError(`${text} is no member; write ID=HOST:PORT`)
+  const node: Node = { id: Number(id), address, ...(Option.isSome(key) && { key: key.value }) }
+  return Effect.succeed(node)
+}
+
+const ADD = Command.make(
+  "add",
+  { node: NODE, key: PUBLIC_KEY, wait: WAIT },
+  ({ node, key, wait }) =>
+    Effect.flatMap(nodeOf(node, key), (added) => change(undefined, added, wait))
+).pipe(Command.withDescription("Adds a member."))
+
+const REMOVE = Command.make("remove", { id: ID }, ({ id }) => change(id)).pipe(
+  Command.withDescription("Removes a member.")
+)
+
+const REPLACE = Command.make(
+  "replace",
+  { id: ID, node: NODE, key: PUBLIC_KEY, wait: WAIT },
+  ({ id, node, key, wait }) => Effect.flatMap(nodeOf(node, key), (added) => change(id, added, wait))
+).pipe(Command.withDescription("Puts a new member in the place of another one."))
+
+const MOVE = Command.make("move", { node: NODE, wait: WAIT }, ({ node, wait }) =>
+  Effect.gen(function* () {
+    const { id, address } = yield* nodeOf(node, Option.none())
+    const { known, newest } = yield* currentMembers
+    const member = newest.group.nodes.find((it) => it.id === id)
+    if (member === undefined) return yield* notMember(id, newest)
+    const nodes = newest.group.nodes.map((it) => (it === member ? { ...it, address } : it))
+    const start = (serve: string) =>
+      `stop it, and start it at ${address} with its data folder: ${serve}`
+    yield* complete(known, { ...newest.group, nodes }, { id, start, wait })
+    yield* Console.log(`node ${id} is at ${address}`)
+  })
+).pipe(Command.withDescription("Gives a member another address."))
+
+const LIST = Command.make("list", {}, () =>
+  Effect.gen(function* () {
+    const { known } = yield* currentMembers
+    for (const epoch of known) if (epoch.state !== "cancelled") yield* Console.log(lineOf(epoch))
+  })
+).pipe(Command.withDescription("Prints the members, and changes that are not complete."))
+
+const CANCEL = Command.make("cancel", {}, () =>
+  Effect.gen(function* () {
+    const announced = (yield* currentMembers).known.filter(isAnnounced)
+    if (announced.length === 0) {
+      yield* Console.error("no change is announced")
+      return yield* new NotDone()
+    }
+    for (const { number, group } of announced) {
+      yield* tell({ case: "cancel", value: number })
+      yield* Console.log(`cancelled: ${membersOf(group)}`)
+    }
+  })
+).pipe(Command.withDescription("Cancels a change that does not take effect yet."))
+
+export const MEMBERS = Command.make("members").pipe(
+  Command.withDescription("Shows and changes the members while clients use the store."),
+  Command.withSubcommands([LIST, ADD, REMOVE, REPLACE, MOVE, CANCEL])
+)
+
+const change = Effect.fnUntraced(function* (left?: number, added?: Node, wait = "") {
+  const { known, newest } = yield* currentMembers
+  const { nodes, quorums } = newest.group
+  const isMember = nodes.some(({ id }) => id === left)
+  // The same command was stopped while the new member fetched the state.
+  const isAgain =
+    !isMember && nodes.some((it) => it.id === added?.id && it.address === added.address)
+  if (left !== undefined && !isMember && !isAgain) return yield* notMember(left, newest)
+  // A member that has lost its disk may keep its id: in the next epoch it is like a new one.
+  const former = nodes.find(({ id }) => id === left && id === added?.id)
+  if (added !== undefined && !isAgain && !former && nodes.some(({ id }) => id === added.id)) {
+    const remedy = "give a new member another id, or move this one with: members move"
+    return yield* usageError(`node ${added.id} is a member; ${remedy}`)
+  }
+  const staying = nodes.filter(({ id }) => id !== left && id !== added?.id)
+  // A member that joins is dialled as all others are.
+  const tls = nodes.every((node) => node.tls) && { tls: true }
+  const joining = added === undefined ? [] : [{ ...former, ...added, ...tls }]
+  const members = [...staying, ...joining].sort((a, b) => a.id - b.id)
+  const next: GroupConfig = {
+    ...withNodes(newest.group, members),
+    ...(quorums && { quorums: renamed(quorums, left, added?.id) })
+  }
+  const starting = newest.linked.filter((id) => id !== left && !newest.begun.includes(id))
+  // After an earlier change a member may still need the one that leaves now.
+  for (const id of isAgain ? [added!.id] : starting) yield* fetched(id, newest.number)
+  const start = (serve: string) => `start it: ${serve} --init`
+  if (!isAgain) yield* complete(known, next, added && { id: added.id, start, wait })
+  const ids = members.map(({ id }) => id).join(", ")
+  const stops = left === undefined || former !== undefined ? "" : `; stop node ${left}`
+  yield* Console.log(`the members are ${ids}${stops}`)
+})
+
+export const notMember = (id: number, { group }: Known) =>
+  usageError(`node ${id} is no member; the members are ${membersOf(group)}`)
+
+/** The epochs that most members know, and the one that takes calls. */
+export const currentMembers = Effect.gen(function* () {
+  for (let tries = 1; ; tries++) {
+    const answers = yield* tell({ case: undefined })
+    const known = epochsOf(answers.values(), yield* needed)
+    const newest = known.findLast(({ state }) => state === "active")
+    // Between two epochs none is active.
+    if (newest !== undefined && answers.size * 2 > newest.group.nodes.length)
+      return { known, newest }
+    if (tries === TRIES_MAX) {
+      yield* Console.error(`${answers.size} members answer, and a change needs most of them`)
+      return yield* new NotDone()
+    }
+    yield* Effect.sleep(LOOK_MS)
+  }
+})
+
+/** A member that must start before the change can take effect. */
+interface Awaited {
+  readonly id: number
+  /**
+   * Tells the operator how to start the member, given the command that serves it. If this process
+   * starts the member itself, the Deferred receives the next group, and no group file is written.
+   */
+  readonly start: ((serve: string) => string) | Deferred.Deferred<GroupConfig>
+  /** The change is given up if the member does not come in this time, for example `1h`. */
+  readonly wait: string
+}
+
+/**
+ * Takes the group to its next epoch. Waits until the member `awaited` runs there and has the state.
+ * It can be stopped and started again at any time. Another change then takes the place of this one.
+ */
+export const complete = Effect.fnUntraced(function* (
+  known: ReadonlyArray<Known>,
+  next: GroupConfig,
+  awaited?: Awaited
+) {
+  const path = yield* GroupFile
+  const lateMs = awaited && performance.now() + 1_000 * (yield* secondsOf(awaited.wait))
+  const isLocal = awaited !== undefined && typeof awaited.start !== "function"
+  // A local member starts with an empty log, so it must not reuse an epoch that it may have joined.
+  const same = known.find((it) => !isLocal && isAnnounced(it) && isSame(it.group, next))
+  const epoch = same?.number ?? known.at(-1)!.number + 1
+  const text = fileOf({ ...next, epoch })
+  const least = yield* needed
+  const agree = (epochs: ReadonlyArray<Epoch>): boolean => epochs.length >= least
+  let [isReady, told] = [false, ""]
+  let waiting: string | undefined
+  for (;;) {
+    const answers = yield* tell({ case: "announce", value: text })
+    if (isReady) yield* tell({ case: "activate", value: epoch })
+    const here = next.nodes.flatMap(({ id }) => {
+      const known = answers.get(id)?.epochs.find(({ number }) => number === epoch)
+      return known === undefined || id === awaited?.id ? [] : [known]
+    })
+    const [active, others] = [true, false].map((is) =>
+      here.filter(({ state }) => (state === "active") === is)
+    )
+    if (agree(active!) && !agree(others!)) break
+    const wasReady = isReady
+    isReady = agree(here.filter(({ linked }) => !awaited || linked.includes(awaited.id)))
+    if (awaited !== undefined && !isReady && performance.now() > lateMs!)
+      return yield* giveUp(epoch, awaited)
+    if (awaited !== undefined && agree(here) && (!isReady || wasReady)) {
+      waiting ??= yield* requestStart(awaited, { ...next, epoch })
+      const line = isReady
+        ? `node ${awaited.id} fetches the state; the members change once it has that`
+        : waiting
+      if (line !== told) yield* Console.error(line)
+      told = line
+    }
+    yield* Effect.sleep(LOOK_MS)
+  }
+  if (!isLocal) writeFileSync(path, text)
+  if (awaited !== undefined) yield* fetched(awaited.id, epoch)
+})
+
+/** Hands the next group to whoever starts the member, and returns the line for the operator. */
+const requestStart = Effect.fnUntraced(function* ({ id, start }: Awaited, group: GroupConfig) {
+  if (typeof start !== "function") {
+    yield* Deferred.succeed(start, group)
+    return `starting node ${id} in epoch ${group.epoch}`
+  }
+  const file = `${(yield* GroupFile).replace(/\.json$/, "")}.epoch-${group.epoch}.json`
+  writeFileSync(file, fileOf(group))
+  const serve = `${yield* Serve} --group ${file} --id ${id} --data FOLDER`
+  return `waiting for node ${id}; ${start(serve)}`
+})
+
+const fileOf = (group: GroupConfig): string => `${JSON.stringify(group, undefined, 2)}\n`
+
+const giveUp = Effect.fnUntraced(function* (epoch: number, { id, wait }: Awaited) {
+  yield* tell({ case: "cancel", value: epoch })
+  yield* Console.error(`node ${id} did not come within ${wait}: the members stay as they are`)
+  return yield* new NotDone()
+})
+
+/**
+ * Waits until the member has the state. Before that nobody may stop the one that it replaces.
+ * @param epoch has begun. A member that leaves may know only earlier ones
+ */
+const fetched = Effect.fnUntraced(function* (id: number, epoch: number) {
+  let told = ""
+  for (;;) {
+    const known = epochsOf((yield* tell({ case: undefined })).values(), yield* needed)
+    const newest = known.findLast(({ number, state }) => number >= epoch && state === "active")
+    if (newest?.begun.includes(id) === true) return
+    if (newest !== undefined && !newest.group.nodes.some((node) => node.id === id))
+      return yield* notMember(id, newest)
+    const line = newest?.linked.includes(id)
+      ? `node ${id} fetches the state; stop no other node before it has that`
+      : `node ${id} has not got the state, and is not connected; start it again`
+    if (newest !== undefined && line !== told) yield* Console.error(line)
+    told = line
+    yield* Effect.sleep(LOOK_MS)
+  }
+})
+
+const isAnnounced = ({ state }: Known): boolean => state === "announced"
+
+const isSame = (one: GroupConfig, other: GroupConfig): boolean =>
+  JSON.stringify({ ...one, epoch: 0 }) === JSON.stringify({ ...other, epoch: 0 })
+
+const membersOf = ({ nodes }: GroupConfig): string =>
+  nodes.map(({ id, address }) => `${id}=${address}`).join(" ")
+
+const lineOf = ({ number, state, linked, begun, group }: Known): string => {
+  const missing = group.nodes.filter(({ id }) => !linked.includes(id)).map(({ id }) => id)
+  const away = missing.length === 0 ? "" : `; no connection to ${missing.join(", ")}`
+  const fetching = state === "active" ? linked.filter((id) => !begun.includes(id)) : []
+  const lacking = fetching.length === 0 ? "" : `; no state yet at ${fetching.join(", ")}`
+  return `epoch ${number}, ${state}: ${membersOf(group)}${away}${lacking}`
+}
+
+/** The new member takes the place of the other one in the quorums of the group file. */
+const renamed = (quorums: NonNullable<GroupConfig["quorums"]>, left?: number, added?: number) =>
+  JSON.parse(JSON.stringify(quorums), (name, value) =>
+    name !== "needed" && value === left ? (added ?? left) : value
+  )
+
+const LOOK_MS = 200
+/** The first answers may need new links. */
+const TRIES_MAX = 10
+/** Nodes that are down do not answer. */
+const ANSWER_MS_MAX = 1_000
+
+/** The command that starts a member. */
+export const Serve = Context.Reference("quorate-kv/Serve", {
+  defaultValue: () => "quorate-kv serve"
+})
+
+/** One of so many members is correct. */
+const needed = Effect.map(Group, ({ system }) => system.oneCorrect.needed)
+
+/** Tells all members. Returns the answers. Fails if a correct member has a problem. */
+const tell = Effect.fnUntraced(function* (step: Parameters<typeof take>[0]) {
+  const answers = yield* take(step)
+  const problems = [...answers].filter(([, { problem }]) => problem !== "")
+  const least = yield* needed
+  if (problems.length < least) return answers
+  for (const [node, { problem }] of problems.slice(0, least))
+    yield* Console.error(`node ${node}: ${problem}`)
+  return yield* new NotDone()
+})
+
+const take = Effect.fnUntraced(function* (
+  step:
+    | { readonly case: undefined }
+    | { readonly case: "announce"; readonly value: string }
+    | { readonly case: "activate" | "cancel"; readonly value: number }
+) {
+  const answers = new Map<number, Here>()
+  const { change } = yield* Members
+  yield* change.replies({ step }, { timeoutMs: ANSWER_MS_MAX }).pipe(
+    Stream.runForEach(({ from, message }) => Effect.sync(() => answers.set(from, message))),
+    Effect.catchTag("CallFailed", () => Effect.void)
+  )
+  return answers
+})
+
+/** Reaches the members through all their epochs. */
+export const MembersClient = Members.layer.pipe(Layer.provideMerge(Links))

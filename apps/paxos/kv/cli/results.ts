@@ -1,0 +1,43 @@
+/** Prints what the store has answered. */
+import { toJsonString } from "@bufbuild/protobuf"
+import * as Console from "effect/Console"
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import {
+  type Item,
+  type Result,
+  Result_Outcome,
+  ResultSchema
+} from "../../../../gen/paxos/v1/store_pb.ts"
+import { Json, lineOf } from "./encoding.ts"
+
+/** The store did not do what was asked. The user has read why. */
+export class NotDone extends Data.TaggedError("NotDone") {}
+
+/** Prints a result: as JSON, or as the lines that `text` makes of it. */
+export const print = Effect.fnUntraced(function* <E, R>(
+  result: Result,
+  text: (result: Result) => Effect.Effect<ReadonlyArray<string>, E, R>
+) {
+  if (yield* Json) yield* Console.log(toJsonString(ResultSchema, result))
+  else for (const line of yield* text(result)) yield* Console.log(line)
+  if (result.outcome !== Result_Outcome.DONE) yield* new NotDone()
+})
+
+const OUTCOMES: { readonly [outcome: number]: string } = {
+  [Result_Outcome.DONE]: "ok",
+  [Result_Outcome.OTHERWISE]: "conflict",
+  [Result_Outcome.FULL]: "full",
+  [Result_Outcome.TOO_LARGE]: "too large"
+}
+export const outcomeText = ({ outcome }: Result) => Effect.succeed([OUTCOMES[outcome]!])
+
+/** A line for each item: the key, a tab and the value. */
+export const itemsText = ({ answers }: Result) =>
+  Effect.forEach(
+    answers.flatMap(({ items }) => items),
+    itemText
+  )
+
+export const itemText = ({ key, value }: Item) =>
+  Effect.zipWith(lineOf(key), lineOf(value), (name, text) => `${name}\t${text}`)

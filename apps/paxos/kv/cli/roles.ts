@@ -1,0 +1,134 @@
+/** `quorate-kv roles`: who may do what. */
+import * as Console from "effect/Console"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Effect from "effect/Effect"
+import { Group } from "quorate"
+import type { Role } from "../../../../gen/paxos/v1/store_pb.ts"
+import { submit } from "../client.ts"
+import { commandOf, type OperationInit } from "../commands.ts"
+import { bytesOf, lineOf, usageError } from "./encoding.ts"
+import { complete, currentMembers } from "./members.ts"
+import { NotDone } from "./results.ts"
+
+const CLIENT = Argument.String("CLIENT").pipe(
+  Argument.withDescription('the public key of a client, or "everybody"')
+)
+const RIGHT = Argument.Literals("RIGHT", ["read", "write", "operator"]).pipe(
+  Argument.withDescription("write includes read, and an operator may do everything")
+)
+const PREFIX = Argument.String("PREFIX").pipe(
+  Argument.withDefault(""),
+  Argument.withDescription("only keys that begin with it; default: all keys")
+)
+const ROLE = { client: CLIENT, right: RIGHT, prefix: PREFIX }
+
+interface Typed {
+  readonly client: string
+  readonly right: "read" | "write" | "operator"
+  readonly prefix: string
+}
+const EVERYBODY = "everybody"
+const KEY = /^[0-9a-f]{64}$/i
+
+const roleOf = Effect.fnUntraced(function* ({ client, right, prefix }: Typed) {
+  if (client !== EVERYBODY && !KEY.test(client))
+    return yield* usageError(`${client} is no public key; \`quorate keygen --key FILE\` makes one`)
+  return {
+    client: client === EVERYBODY ? new Uint8Array() : Buffer.from(client, "hex"),
+    write: right === "write",
+    prefix: yield* bytesOf(prefix)
+  }
+})
+
+/** Returns what the roles were before the operations. */
+const run = (...operations: ReadonlyArray<OperationInit>) =>
+  Effect.map(
+    submit(commandOf({ case: "roles", value: {} }, ...operations)),
+    ({ answers }) => answers[0]!
+  )
+
+/**
+ * The group file lists the operators. So the group goes on with another file, and the same members.
+ * @returns false if the client is an operator already, or is none
+ */
+const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: Typed, adds: boolean) {
+  if (!KEY.test(client) || prefix !== "")
+    return yield* usageError("an operator has a public key, and may do everything: leave the rest")
+  const { known, newest } = yield* currentMembers
+  const { operators = [] } = newest.group
+  const key = client.toLowerCase()
+  if (operators.includes(key) === adds) return false
+  const next = adds ? [...operators, key].sort() : operators.filter((one) => one !== key)
+  yield* complete(known, { ...newest.group, operators: next })
+  return true
+})
+
+const hexOf = (key: Uint8Array): string => Buffer.from(key).toString("hex")
+
+const textOf = Effect.fnUntraced(function* ({ client, write, prefix }: Role) {
+  const who = client.length === 0 ? EVERYBODY : hexOf(client)
+  const right = write ? "write" : "read"
+  return prefix.length === 0 ? `${who} ${right}` : `${who} ${right} ${yield* lineOf(prefix)}`
+})
+
+/** A role has no effect for a client that a closed group does not admit. */
+const warnIfUnlisted = Effect.fnUntraced(function* (client: string) {
+  const { clients, operators } = yield* Group
+  const key = client.toLowerCase()
+  if (client === EVERYBODY || clients === "any" || clients.has(key) || operators?.has(key)) return
+  yield* Console.error(`client ${key} cannot connect yet: add it to "clients" in each group file`)
+})
+
+const GRANT = Command.make(
+  "grant",
+  ROLE,
+  Effect.fnUntraced(function* (typed) {
+    if (typed.right === "operator") return void (yield* changeOperators(typed, true))
+    const before = yield* run({ case: "grant", value: yield* roleOf(typed) })
+    yield* warnIfUnlisted(typed.client)
+    if (before.roleChanges.length > 0) return
+    yield* Console.error("from now on a client may do only what its roles allow")
+  })
+).pipe(Command.withDescription("Gives a client a role."))
+
+const REVOKE = Command.make(
+  "revoke",
+  ROLE,
+  Effect.fnUntraced(function* (typed) {
+    if (yield* typed.right === "operator" ? changeOperators(typed, false) : revoke(typed)) return
+    yield* Console.error("there is no such role; `roles list` shows all")
+    yield* new NotDone()
+  })
+).pipe(Command.withDescription("Takes back a role."))
+
+const revoke = Effect.fnUntraced(function* (typed: Typed) {
+  const value = yield* roleOf(typed)
+  const text = yield* textOf(value as Role)
+  const { roles } = yield* run({ case: "revoke", value })
+  return (yield* Effect.forEach(roles, textOf)).includes(text)
+})
+
+const LIST = Command.make("list", {}, () =>
+  Effect.gen(function* () {
+    const { roles } = yield* run()
+    const { operators = [] } = (yield* currentMembers).newest.group
+    for (const key of operators) yield* Console.log(`${key} operator`)
+    for (const role of roles) yield* Console.log(yield* textOf(role))
+  })
+).pipe(Command.withDescription("Prints all roles."))
+
+const LOG = Command.make("log", {}, () =>
+  Effect.gen(function* () {
+    const { roleChanges } = yield* run()
+    for (const { role, revoked, by, timeMs } of roleChanges) {
+      const what = `${revoked ? "revoke" : "grant"} ${yield* textOf(role!)}`
+      yield* Console.log(`${new Date(timeMs).toISOString()} ${hexOf(by)} ${what}`)
+    }
+  })
+).pipe(Command.withDescription("Prints who has granted and revoked roles to read and write."))
+
+export const ROLES = Command.make("roles").pipe(
+  Command.withDescription("Shows and changes what clients may do. Needs the key of an operator."),
+  Command.withSubcommands([LIST, GRANT, REVOKE, LOG])
+)

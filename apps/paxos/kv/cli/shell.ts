@@ -1,0 +1,127 @@
+/** Runs lines one after another against the store. On a terminal it is a prompt. */
+
+import { createInterface, type Interface } from "node:readline"
+import * as Console from "effect/Console"
+import * as Command from "effect/cli/Command"
+import * as Effect from "effect/Effect"
+import { CommandLine } from "quorate/platform-node"
+import { OUTPUT_FLAGS, wordsOf } from "./encoding.ts"
+import { GET_LINE, RANGE } from "./readCommands.ts"
+import { NotDone } from "./results.ts"
+import { runWords } from "./run.ts"
+import { STATUS } from "./status.ts"
+import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
+
+/** An input of lines, and the output for the prompt. */
+export interface Terminal {
+  readonly input: NodeJS.ReadableStream
+  readonly output: NodeJS.WritableStream
+  /** True for a terminal: the shell has a prompt, `help` and `quit`. */
+  readonly interactive: boolean
+}
+
+const GREETING = 'a replicated store; "help" lists the commands, "quit" ends'
+
+const LINE = Command.make("store").pipe(
+  Command.withSubcommands([GET_LINE, PUT, DEL, CAS, TXN, RANGE, STATUS]),
+  Command.withGlobalFlags(OUTPUT_FLAGS)
+)
+
+/** Executes lines until the input ends, or until `quit`. Fails in the end if a line has failed. */
+export const runShell = ({ input, output, interactive }: Terminal) =>
+  Effect.gen(function* () {
+    const summary = new Summary()
+    let number = 0
+    const prompt = interactive ? promptOn(input, output) : undefined
+    const nextLine = yield* CommandLine.readLines(
+      prompt === undefined ? CommandLine.pipedLines(input) : promptedLines(prompt)
+    )
+
+    const execute = Effect.fnUntraced(function* (line: string) {
+      const words = line.trim() === "help" ? ["--help"] : yield* wordsOf(line)
+      if (words.length === 0) return
+      const start = performance.now()
+      yield* runWords(LINE, words).pipe(Effect.catchTag("NotDone", () => Effect.void))
+      summary.add(words[0]!, performance.now() - start)
+    })
+
+    if (interactive) yield* Console.log(GREETING)
+    for (;;) {
+      prompt?.prompt()
+      const line = yield* nextLine
+      number++
+      if (line === undefined || (interactive && line.trim() === "quit")) break
+      yield* execute(line).pipe(
+        Effect.catch((error) => {
+          summary.failures++
+          // On a terminal the user sees the line.
+          return Console.log(`error: ${error.message}${interactive ? "" : ` (line ${number})`}`)
+        })
+      )
+    }
+    yield* Console.error(summary.lines().join("\n"))
+    if (summary.failures > 0) yield* new NotDone()
+  }).pipe(Effect.scoped)
+
+/** The shell on standard input and output. */
+export const standardShell = Effect.suspend(() =>
+  runShell({
+    input: process.stdin,
+    output: process.stdout,
+    interactive: process.stdin.isTTY === true
+  })
+)
+
+export const SHELL = Command.make("shell", {}, () => standardShell).pipe(
+  Command.withDescription("Executes the lines of standard input. On a terminal it is a prompt.")
+)
+
+const promptOn = (input: NodeJS.ReadableStream, output: NodeJS.WritableStream): Interface => {
+  const lines = createInterface({ input, output, prompt: "> " })
+  // In raw mode a terminal sends no signal for Ctrl-C, so this does.
+  lines.on("SIGINT", () => {
+    output.write("\n")
+    process.kill(process.pid, "SIGINT")
+  })
+  return lines
+}
+
+const promptedLines = (lines: Interface): CommandLine.LineSource => ({
+  listen: (line, end) => {
+    lines.on("line", line)
+    lines.once("close", end)
+  },
+  pause: () => {},
+  resume: () => {},
+  close: () => lines.close()
+})
+
+/** Latencies by kind of command, and a table of them. */
+class Summary {
+  private readonly samplesMs = new Map<string, Array<number>>()
+  /** Lines that could not be read or executed. */
+  failures = 0
+
+  add(kind: string, ms: number): void {
+    const samples = this.samplesMs.get(kind)
+    if (samples === undefined) this.samplesMs.set(kind, [ms])
+    else samples.push(ms)
+  }
+
+  /** One line per kind, milliseconds, and one for the lines that failed. */
+  lines(): ReadonlyArray<string> {
+    if (this.samplesMs.size === 0 && this.failures === 0) return ["no commands"]
+    const head = "command  count     min  median     p99     max  (ms)"
+    const rows = [...this.samplesMs].map(([kind, samples]) => {
+      const sorted = samples.toSorted((a, b) => a - b)
+      const at = (part: number): string => {
+        const rank = Math.min(sorted.length - 1, Math.floor(part * sorted.length))
+        return sorted[rank]!.toFixed(1).padStart(8)
+      }
+      const count = String(sorted.length).padStart(7)
+      return `${kind.padEnd(7)}${count}${at(0)}${at(0.5)}${at(0.99)}${at(1)}`
+    })
+    if (this.failures > 0) rows.push(`${"failed".padEnd(7)}${String(this.failures).padStart(7)}`)
+    return [head, ...rows]
+  }
+}

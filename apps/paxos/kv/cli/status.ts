@@ -1,0 +1,68 @@
+/** `quorate-kv status`: how far each node is. */
+import * as Console from "effect/Console"
+import * as Command from "effect/cli/Command"
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import { Application } from "quorate"
+import { type NodeStatus, Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { type Result, Result_Outcome } from "../../../../gen/paxos/v1/store_pb.ts"
+import { SIZE } from "../client.ts"
+import { store } from "../store.ts"
+import { Json } from "./encoding.ts"
+import { NotDone } from "./results.ts"
+
+/** Nodes that are down or stuck do not answer. */
+const ANSWER_MS_MAX = 2_000
+const UNKNOWN = "unknown"
+
+export const STATUS = Command.make("status", {}, () =>
+  Effect.gen(function* () {
+    const { status, read } = yield* Paxos
+    const json = yield* Json
+    const stores = new Map<number, Result>()
+    yield* read.replies(Application.operationOf(store, SIZE), { timeoutMs: ANSWER_MS_MAX }).pipe(
+      Stream.runForEach(({ from, message }) =>
+        Effect.sync(() => stores.set(from, Application.resultOf(store, message)))
+      ),
+      // The next call names the nodes that do not answer.
+      Effect.ignore
+    )
+    const print = (node: number, it: NodeStatus) =>
+      Console.log(statusLine(node, it, stores.get(node), json))
+    yield* status.replies({}, { timeoutMs: ANSWER_MS_MAX }).pipe(
+      Stream.runForEach(({ from, message }) => print(from, message)),
+      Effect.catchTag("CallFailed", ({ outcomes }) => {
+        const silent = outcomes.filter(({ outcome }) => outcome !== "replied")
+        return Effect.forEach(silent, ({ node, detail = "no reply" }) =>
+          Console.error(`node ${node}: ${UNKNOWN} (${detail})`)
+        ).pipe(Effect.andThen(new NotDone()))
+      })
+    )
+  })
+).pipe(Command.withDescription("Prints how far each node is, and what its store has."))
+
+/**
+ * Formats a node's status as text or JSON.
+ * @param size the node's reply to the size query; `undefined` if it did not reply in time
+ */
+export const statusLine = (
+  node: number,
+  { leader, accepted, applied, version }: Omit<NodeStatus, "$typeName">,
+  size: Result | undefined,
+  json: boolean
+): string => {
+  const store = storeOf(size)
+  if (json) return JSON.stringify({ node, leader, accepted, applied, ...store, version })
+  const role = leader === node ? "leads" : leader === 0 ? "has no leader" : `follows node ${leader}`
+  const slots = `ran ${applied} of ${accepted} slots`
+  const data = store && `revision ${store.revision}, ${store.keys} keys, ${store.bytes} bytes; `
+  return `node ${node}: ${role}, ${slots}; ${data ?? ""}version ${version}`
+}
+
+/** Returns `undefined` if the client is not authorized to read the size of the store. */
+const storeOf = (result: Result | undefined) => {
+  if (result === undefined) return { revision: UNKNOWN, keys: UNKNOWN, bytes: UNKNOWN }
+  if (result.outcome === Result_Outcome.DENIED) return undefined
+  const { keys, bytes } = result.answers[0]!.size!
+  return { revision: `${result.revision}`, keys, bytes }
+}

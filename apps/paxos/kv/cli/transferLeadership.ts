@@ -1,0 +1,65 @@
+/** `quorate-kv lead`, and what a leader does before it stops. */
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { isUnanswered } from "../client.ts"
+
+/** The node did not become the leader in time. */
+export class NotLeading extends Data.TaggedError("NotLeading")<{ readonly message: string }> {}
+
+/** Followers notice in less than a second that they have no leader, and elect one. */
+export const LEAD_MS_MAX = 10_000
+
+export const LEAD = Command.make(
+  "lead",
+  {
+    node: Argument.Int("NODE").pipe(Argument.withDescription("the member that leads from now on"))
+  },
+  ({ node }) => makeLeader(node, LEAD_MS_MAX)
+).pipe(Command.withDescription("Makes a node the leader, in place of the one that leads now."))
+
+const AGAIN_MS = 100
+const STATUS_MS_MAX = 500
+
+/**
+ * Tells the node to lead until most nodes follow it. An election, or a broken link, can undo an
+ * order. A leader before it may not know yet that it leads no more, if much else waits for it.
+ */
+export const makeLeader = Effect.fnUntraced(function* (node: number, timeoutMs: number) {
+  const { lead, status } = yield* Paxos
+  const order = lead(node, {}).pipe(
+    Effect.andThen(Effect.sleep(AGAIN_MS)),
+    Effect.andThen(status({}, undefined, { timeoutMs: STATUS_MS_MAX })),
+    Effect.catchIf(isUnanswered, () => Effect.succeed([]))
+  )
+  yield* order.pipe(
+    Effect.repeat({
+      until: (nodes) => nodes.length > 0 && nodes.every(({ message }) => message.leader === node)
+    }),
+    Effect.timeoutOrElse({
+      duration: timeoutMs,
+      orElse: () => {
+        const remedy = "`status` tells whether it runs, and lacks slots"
+        return new NotLeading({ message: `node ${node} does not lead yet: ${remedy}` })
+      }
+    })
+  )
+})
+
+/** A group without a leader needs no longer to replace it. */
+const HAND_OVER_MS_MAX = 2_000
+
+/** If the node leads, makes the follower that is most up to date the leader. */
+export const handOver = (self: number) =>
+  Effect.gen(function* () {
+    const { status } = yield* Paxos
+    const nodes = yield* status({}, undefined, { timeoutMs: STATUS_MS_MAX })
+    // Enough others may have answered before this node did.
+    const leads = nodes.some(({ message }) => message.leader === self)
+    const followers = nodes.filter(({ from }) => from !== self)
+    if (!leads || followers.length === 0) return
+    const next = followers.reduce((a, b) => (a.message.applied < b.message.applied ? b : a))
+    yield* makeLeader(next.from, HAND_OVER_MS_MAX)
+  })

@@ -1,0 +1,208 @@
+/** Writes into the store, reads it without a slot, and follows its changes. */
+import type { Message, MessageInitShape } from "@bufbuild/protobuf"
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import type { CallFailed } from "quorate"
+import {
+  type Answer,
+  type Item,
+  type Range,
+  type RangeSchema,
+  type Result,
+  Result_Outcome
+} from "../../../gen/paxos/v1/store_pb.ts"
+import { type CallOptions, clientOf } from "../client.ts"
+import { type CommandInit, charsOf, commandOf } from "./commands.ts"
+import { store } from "./store.ts"
+
+const { submit: run, readEach, readFirst } = clientOf(store)
+
+export { readEach }
+
+/** No role allows this client what it asked for. The message has the remedy. */
+export class Denied extends Data.TaggedError("Denied")<{ readonly message: string }> {}
+
+const isDenied = ({ outcome }: Result): boolean => outcome === Result_Outcome.DENIED
+
+/** Runs a command once. Fails with {@link Denied} if it did not run because of the roles. */
+export const submit = (command: CommandInit, options?: CallOptions) =>
+  Effect.flatMap(run(command, options), (result) =>
+    isDenied(result) ? new Denied({ message: result.denied }) : Effect.succeed(result)
+  )
+
+/** A node that lags may not know a new role yet. Then the command gets a place in the order. */
+const unlessDenied = (result: Result, command: CommandInit, options?: CallOptions) =>
+  isDenied(result) ? submit(command, options) : Effect.succeed(result)
+
+/**
+ * Answers a command that writes nothing, with everything that anybody was told before. It needs
+ * an "elect" quorum of nodes, and no leader.
+ */
+export const read = (command: CommandInit, options?: CallOptions) =>
+  Effect.flatMap(readEach(command, options), (results) =>
+    unlessDenied(results.find(isDenied) ?? results.reduce(newer), command, options)
+  )
+
+export const SIZE = commandOf({ case: "size", value: {} })
+
+const UNANSWERED: ReadonlyArray<string> = [
+  "deadline_exceeded",
+  "outcome_unknown",
+  "overloaded",
+  "unavailable"
+]
+/** True if the same call may get an answer later. */
+export const isUnanswered = (error: { readonly _tag: string }): error is CallFailed =>
+  error._tag === "CallFailed" && UNANSWERED.includes((error as CallFailed).code)
+
+/** A leader that was cut off may have a lease, and wait for others. */
+const LEADER_MS = 500
+/** The same from the leader alone while it has a lease, and else from a quorum. See lease.ts. */
+export const readLeased = (command: CommandInit) =>
+  readFirst(command, { timeoutMs: LEADER_MS }, { latest: true, leased: true }).pipe(
+    Effect.flatMap((result) => unlessDenied(result, command)),
+    Effect.catchTag("CallFailed", () => read(command))
+  )
+
+const newer = (a: Result, b: Result): Result => (a.revision < b.revision ? b : a)
+
+/** The same from the first node that answers. It may lack the last changes. */
+export const readStale = (command: CommandInit) =>
+  Effect.flatMap(readFirst(command), (result) => unlessDenied(result, command))
+
+interface Pages extends Partial<Omit<Range, keyof Message>> {
+  /** The most items on all pages together. 0: all. */
+  readonly limit: number
+}
+
+/** The items of a range, page by page. A later page is newer if the store changes meanwhile. */
+export const readPages = (range: Pages, by: typeof read | typeof readStale = read) =>
+  Stream.paginate(range, (rest) =>
+    Effect.map(by(commandOf({ case: "range", value: rest })), (result) => {
+      const { items, more } = result.answers[0]!
+      const left = rest.limit - items.length
+      if (!more || left === 0) return [[result], Option.none()] as const
+      const start = keyAfter(items.at(-1)!.key)
+      // Without a limit `left` is negative.
+      return [[result], Option.some({ ...rest, start, limit: Math.max(left, 0) })] as const
+    })
+  )
+
+/** All items at one revision. Fails as {@link readInOrder} does. */
+export const readAll = Effect.fnUntraced(function* <E, R>(
+  by: (command: CommandInit) => Effect.Effect<Result, E, R>
+) {
+  const all = new Map<string, Item>()
+  const take = (items: ReadonlyArray<Item>) =>
+    Effect.sync(() => items.forEach((item) => all.set(charsOf(item.key), item)))
+  const { changed, ...revision } = yield* readInOrder(by, take)
+  for (const [key, item] of changed) {
+    if (item.deleted) all.delete(key)
+    else all.set(key, item)
+  }
+  return { ...revision, items: [...all.values()] }
+})
+
+/**
+ * Hands all items to `take`, in the order of their keys. Each answer has the next items, and what
+ * has changed meanwhile in those before. Fails with `ChangesForgotten` if the store forgets changes
+ * between two answers.
+ * @returns a revision, and what has changed up to it in items that were handed over
+ */
+export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
+  by: (command: CommandInit) => Effect.Effect<Result, E, R>,
+  take: (items: ReadonlyArray<Item>) => Effect.Effect<void, F>
+) {
+  const changed = new Map<string, Item>()
+  let seen: Revision = yield* by(NOTHING)
+  // All keys below it have been read. No key is smaller.
+  let start = Uint8Array.of(0)
+  for (;;) {
+    const since = { after: seen.revision, origin: seen.origin }
+    const command = commandOf(
+      { case: "changes", value: { range: { end: start }, ...since } },
+      { case: "range", value: { start } }
+    )
+    const result = yield* by(command)
+    const [changes, page] = result.answers as [Answer, Answer]
+    if (changes.forgotten) return yield* new ChangesForgotten(seen)
+    for (const item of changes.items) changed.set(charsOf(item.key), item)
+    yield* take(page.items)
+    const { revision, origin } = result
+    if (!changes.more && !page.more) return { revision, origin, changed }
+    seen = { revision: changes.more ? changes.items.at(-1)!.revision : revision, origin }
+    if (page.items.length > 0) start = keyAfter(page.items.at(-1)!.key)
+  }
+})
+
+/** Reads no item, because no key is so small. The answer has the revision of the store. */
+export const NOTHING = commandOf({ case: "range", value: { end: Uint8Array.of(0) } })
+
+const keyAfter = (key: Uint8Array) => Buffer.concat([key, Buffer.of(0)])
+
+/** A revision of one store. Each result has that of the store after the command. */
+export interface Revision {
+  readonly revision: bigint
+  /** Names the store. One that was restored from a backup is another one. */
+  readonly origin: string
+}
+/** Before the first change of any store. */
+export const BEGINNING: Revision = { revision: 0n, origin: "" }
+/** Names a revision as users read and write it. */
+export const revisionText = ({ revision, origin }: Revision): string => `${revision}@${origin}`
+
+/** The store lacks changes that a watch has not seen. Read the range, and watch again. */
+export class ChangesForgotten extends Data.TaggedError("ChangesForgotten")<Revision> {
+  override get message(): string {
+    const what = `the store has no changes after revision ${revisionText(this)}`
+    const why = "it has forgotten them, or began anew"
+    return `${what}: ${why}; read the range, and watch from there`
+  }
+}
+
+/** All that one command has changed in the range of a watch. */
+export interface WatchEvent extends Revision {
+  readonly items: ReadonlyArray<Item>
+}
+
+/** How long a node keeps a question for changes open. Then the client asks again. */
+const ASK_MS = 60_000
+/** Some questions fail at once, for example while the nodes restart. */
+const AGAIN_MS = 100
+/**
+ * A node looks at the changes since the client's revision after each slot. So it answers after so
+ * many other changes, too, and the client asks again with the new revision.
+ */
+const OTHERS_MAX = 1_000n
+
+/**
+ * All changes of a range after a revision, in their order, for ever. The client asks all nodes, and
+ * takes the first answer. So it goes on while nodes and connections fail. A program that starts
+ * again goes on after the last change that it has handled.
+ */
+export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revision) =>
+  Stream.paginate(from, (seen) =>
+    Effect.suspend(() => {
+      const { revision: after, origin } = seen
+      const command = commandOf({ case: "changes", value: { range, after, origin } })
+      return readFirst({ ...command, until: after + OTHERS_MAX }, { timeoutMs: ASK_MS }).pipe(
+        Effect.flatMap((result) => unlessDenied(result, command))
+      )
+    }).pipe(
+      Effect.flatMap(({ revision, origin, answers }) => {
+        const { items, more, forgotten } = answers[0]!
+        if (forgotten) return new ChangesForgotten(seen)
+        const byRevision = Map.groupBy(items, (item) => item.revision)
+        const changes = Array.from(byRevision, ([revision, items]): WatchEvent => {
+          return { revision, origin, items }
+        })
+        const last = more ? changes.at(-1)! : { revision, origin }
+        return Effect.succeed([changes, Option.some<Revision>(last)] as const)
+      }),
+      Effect.catchIf(isUnanswered, () =>
+        Effect.as(Effect.sleep(AGAIN_MS), [[], Option.some(seen)] as const)
+      )
+    )
+  )

@@ -1,0 +1,166 @@
+/**
+ * Keys that go with their owner, and locks made of them.
+ *
+ * Who wants a lock writes a key of its own below the lock's name: its ticket. The revision that
+ * wrote the ticket is the place in line, and the lowest one has the lock. So whoever gets the lock
+ * later has a higher number, and a resource can refuse those who had it before.
+ * @source Burrows, The Chubby lock service for loosely-coupled distributed systems, OSDI 2006,
+ * section 2.4: sequencers
+ */
+import * as Clock from "effect/Clock"
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Random from "effect/Random"
+import * as Schedule from "effect/Schedule"
+import * as Stream from "effect/Stream"
+import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
+import { isUnanswered, type Revision, readPages, submit, watch } from "./client.ts"
+import { type Data as Bytes, charsOf, dataBytes, del, putTemporary, renew } from "./commands.ts"
+
+/** The store has deleted the key of an owner, or may do so soon. */
+export class KeyLost extends Data.TaggedError("KeyLost")<{ readonly message: string }> {}
+
+/** The key cannot be written. */
+export class NotWritten extends Data.TaggedError("NotWritten")<{ readonly result: Result }> {}
+
+/** A key, and the revision that wrote it. */
+export interface Owned extends Revision {
+  readonly key: Uint8Array
+}
+
+/**
+ * An owner renews its key when a quarter of the time has passed. After three quarters without an
+ * answer it gives up, so it can end its work before others take its place.
+ */
+const RENEWED_AFTER = 1 / 4
+const LOST_AFTER = 3 / 4
+
+/** Some calls fail at once, for example while the nodes restart. */
+const AGAIN_MS = 100
+/** Calls may not take much longer. */
+const RENEW_MS_MAX = 60_000
+/** A key that its owner cannot delete goes by itself. */
+const RELEASE_MS = 2_000
+
+/** This one never jumps. */
+const nowMs = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
+
+/** A command with this part does nothing if the key was deleted, or written again. */
+export const whileOwned = ({ key, revision, origin }: Owned) => ({
+  compare: [{ key, test: { case: "revision", value: revision } as const, origin }]
+})
+
+/**
+ * Writes a key, renews it until the scope ends, and then deletes it. If its owner dies, the store
+ * deletes it after `ttlSeconds`.
+ * @returns the key, and an Effect that fails with `KeyLost` when the key may be gone
+ */
+export const own = Effect.fnUntraced(function* (key: Bytes, value: Bytes, ttlSeconds: number) {
+  const ttlMs = 1_000 * ttlSeconds
+  /** The key lives for `ttlMs` at least from this time on. */
+  let aliveMs = 0
+  const owned = yield* Effect.acquireRelease(
+    Effect.gen(function* () {
+      aliveMs = yield* nowMs
+      const result = yield* submit(putTemporary(key, value, ttlSeconds))
+      if (result.outcome !== Result_Outcome.DONE) return yield* new NotWritten({ result })
+      return { key: dataBytes(key), revision: result.revision, origin: result.origin }
+    }),
+    (owned) =>
+      Effect.ignore(submit({ ...whileOwned(owned), ...del(key) }, { timeoutMs: RELEASE_MS }))
+  )
+  const again = { ...whileOwned(owned), ...renew(owned.key) }
+  const renewing = Effect.gen(function* () {
+    for (;;) {
+      const dueMs = aliveMs + ttlMs * RENEWED_AFTER
+      yield* Effect.sleep(Math.max(AGAIN_MS, dueMs - (yield* nowMs)))
+      const askedMs = yield* nowMs
+      const leftMs = aliveMs + ttlMs * LOST_AFTER - askedMs
+      if (leftMs < 1) return yield* new KeyLost({ message: "the group does not answer" })
+      const timeoutMs = Math.min(Math.floor(leftMs), RENEW_MS_MAX)
+      const result = yield* submit(again, { timeoutMs }).pipe(
+        Effect.catchIf(isUnanswered, () => Effect.undefined)
+      )
+      if (result?.outcome === Result_Outcome.OTHERWISE)
+        return yield* new KeyLost({ message: "the store has deleted it" })
+      if (result !== undefined) aliveMs = askedMs
+    }
+  })
+  // Somebody may delete it long before it is renewed. Then the next owner begins at once.
+  const watching = watch({ prefix: owned.key }, owned).pipe(
+    Stream.filter(({ items }) => items.some((item) => charsOf(item.key) === charsOf(owned.key))),
+    Stream.take(1),
+    Stream.runDrain,
+    Effect.andThen(new KeyLost({ message: "the store has deleted it" })),
+    // Who cannot watch hears it when the key is renewed.
+    Effect.catchIf(
+      (error) => !(error instanceof KeyLost),
+      () => Effect.never
+    )
+  )
+  const fiber = yield* Effect.forkScoped(Effect.raceFirst(renewing, watching))
+  return { owned, lost: Fiber.join(fiber) }
+})
+
+export interface LockOptions {
+  readonly name: Bytes
+  /** Tells others who has the lock, or waits for it. */
+  readonly owner: Bytes
+  /** The lock is free so many seconds after its owner has died, or somewhat later. */
+  readonly ttlSeconds: number
+}
+
+/**
+ * Waits in line for a lock, and then runs a job. Fails with `KeyLost`, and interrupts the job, when
+ * somebody else may have the lock soon. The lock is free once the job has ended.
+ * @param job gets its ticket, whose revision rises from owner to owner. What the job writes with
+ * `whileOwned` is refused once the lock is lost
+ */
+export const withLock = <A, E, R>(
+  { name, owner, ttlSeconds }: LockOptions,
+  job: (ticket: Owned) => Effect.Effect<A, E, R>
+) =>
+  Effect.suspend(() => {
+    const tickets = Buffer.concat([dataBytes(name), dataBytes("/lock-")])
+    let hasBegun = false
+    const attempt = Effect.gen(function* () {
+      const id = Math.floor((yield* Random.next) * 2 ** 52).toString(16)
+      const key = Buffer.concat([tickets, dataBytes(id.padStart(ID_CHARS, "0"))])
+      const { owned, lost } = yield* own(key, owner, ttlSeconds)
+      const turn = Effect.gen(function* () {
+        yield* waitInLine(tickets, owned)
+        hasBegun = true
+        return yield* job(owned)
+      })
+      return yield* Effect.raceFirst(lost, turn)
+    })
+    // Whoever has lost a place in line takes another one.
+    const isWaiting = (error: unknown) => error instanceof KeyLost && !hasBegun
+    return Effect.retry(Effect.scoped(attempt), { while: isWaiting })
+  })
+const ID_CHARS = 13
+
+/** Each one waits for the ticket before its own. So a lock that is free wakes nobody else. */
+const waitInLine = Effect.fnUntraced(function* (tickets: Uint8Array, { key, revision }: Owned) {
+  for (;;) {
+    const pages = yield* Stream.runCollect(readPages({ prefix: tickets, limit: 0 })).pipe(
+      Effect.retry({ while: isUnanswered, schedule: Schedule.spaced(AGAIN_MS) })
+    )
+    const line = pages
+      .flatMap(({ answers }) => answers.flatMap(({ items }) => items))
+      // The name of another lock may begin like this one.
+      .filter((item) => item.key.length === key.length && item.revision <= revision)
+      .sort((a, b) => Number(a.revision - b.revision))
+    if (line.at(-1)?.revision !== revision)
+      return yield* new KeyLost({ message: "the store has deleted it" })
+    const before = line.at(-2)
+    if (before === undefined) return
+    yield* watch({ prefix: before.key }, pages[0]!).pipe(
+      Stream.take(1),
+      Stream.runDrain,
+      // Others have changed much meanwhile.
+      Effect.catchTag("ChangesForgotten", () => Effect.void)
+    )
+  }
+})

@@ -1,0 +1,144 @@
+/** Answers the operations that read the store. */
+import type { MessageInitShape } from "@bufbuild/protobuf"
+import type { ReadOnly } from "quorate"
+import type {
+  AnswerSchema,
+  Changes,
+  ItemSchema,
+  Operation,
+  Range
+} from "../../../gen/paxos/v1/store_pb.ts"
+import { bytesOfChars, charsOf } from "./commands.ts"
+import { rolesBytes, rolesIn } from "./roles.ts"
+import type { Change, State } from "./store.ts"
+
+type Answer = MessageInitShape<typeof AnswerSchema>
+type Item = MessageInitShape<typeof ItemSchema>
+
+/**
+ * The maximum number of items in all the ranges of one result. Encoding an item takes several
+ * microseconds however small it is, so a limit on bytes alone would allow 250 ms per request.
+ */
+export const RANGE_ITEMS_MAX = 1_024
+/**
+ * A page of changes ends with the revision that reaches this many items. It is larger than a page
+ * of a range, because a backup must keep up with the writers.
+ */
+export const CHANGES_ITEMS_MAX = 4_096
+
+/** What ranges and changes may still add to a result. */
+export interface Room {
+  bytes: number
+  rangeItems: number
+}
+
+/** The size of what an operation gets, which is never left out. */
+export const gotBytes = (
+  { items, rules }: ReadOnly<State>,
+  { case: kind, value }: Operation["operation"]
+): number => {
+  if (kind === "roles") return rolesBytes(rules)
+  if (kind !== "get") return 0
+  const key = charsOf(value)
+  const item = items.get(key)
+  return item === undefined ? 0 : sizeOf(key, item.value)
+}
+
+/** An operation that writes has an empty answer. */
+export const lookUp = (
+  state: ReadOnly<State>,
+  { case: kind, value }: Operation["operation"],
+  room: Room
+): Answer => {
+  if (kind === "range") {
+    const page = fill(
+      itemsIn(state, value),
+      Math.min(value.limit || Infinity, room.rangeItems),
+      room
+    )
+    room.rangeItems -= page.items.length
+    return page
+  }
+  if (kind === "changes") return changesAfter(state, value, room)
+  if (kind === "size") {
+    const { items, bytes, seconds, temporary } = state
+    return { size: { keys: items.size, bytes, seconds, temporary: temporary.size } }
+  }
+  if (kind === "roles") return rolesIn(state.rules)
+  if (kind !== "get") return {}
+  const key = charsOf(value)
+  const item = state.items.get(key)
+  return item === undefined ? {} : { items: [itemOf({ key, ...item })] }
+}
+
+/** Items stay together in an answer if one revision wrote them. An item is its last change. */
+type Group = ReadonlyArray<Change>
+
+function* itemsIn({ items }: ReadOnly<State>, range: Range): Generator<Group> {
+  const has = within(range)
+  const [, first] = [charsOf(range.prefix), charsOf(range.start)].sort()
+  for (const [key, item] of items.entries(first)) {
+    if (!has(key)) return
+    yield [{ key, ...item }]
+  }
+}
+
+const changesAfter = (state: ReadOnly<State>, wanted: Changes, room: Room): Answer => {
+  const { range, after, origin } = wanted
+  if (after > 0n && origin !== state.origin) return { forgotten: true }
+  if (after >= state.revision) return {}
+  const [[, [oldest]] = ["", []]] = state.changes.entries()
+  if (oldest === undefined || after + 1n < oldest.revision) return { forgotten: true }
+  const limit = Math.min(range?.limit || Infinity, CHANGES_ITEMS_MAX)
+  return fill(changesFrom(state, Number(after) + 1, range), limit, room)
+}
+
+function* changesFrom(
+  { changes }: ReadOnly<State>,
+  first: number,
+  range: Range | undefined
+): Generator<Group> {
+  const has = range === undefined ? () => true : within(range)
+  for (const [, block] of changes.entries(blockKey(first))) {
+    const wanted = block.filter(({ key, revision }) => revision >= first && has(key))
+    if (wanted.length > 0) yield* Map.groupBy(wanted, ({ revision }) => revision).values()
+  }
+}
+
+const within = (range: Range): ((key: string) => boolean) => {
+  const prefix = charsOf(range.prefix)
+  const start = charsOf(range.start)
+  const end = charsOf(range.end)
+  return (key) => key.startsWith(prefix) && key >= start && (end === "" || key < end)
+}
+
+/** Takes the first groups, as long as they fit. */
+const fill = (groups: Iterable<Group>, limit: number, room: Room) => {
+  const items: Array<Item> = []
+  for (const group of groups) {
+    if (group.length === 0) continue
+    const bytes = group.reduce((sum, { key, value }) => sum + sizeOf(key, value), 0)
+    if (bytes > room.bytes || items.length >= limit) return { items, more: true }
+    room.bytes -= bytes
+    items.push(...group.map(itemOf))
+  }
+  return { items }
+}
+
+const itemOf = ({ key, value, revision, ttl = 0 }: Change): Item => ({
+  key: bytesOfChars(key),
+  value: bytesOfChars(value ?? ""),
+  revision: BigInt(revision),
+  deleted: value === undefined,
+  ttlSeconds: ttl
+})
+
+/** An item takes some bytes more than its key and value, here and in messages. */
+const ITEM_BYTES = 32
+export const sizeOf = (key: string, value = ""): number => ITEM_BYTES + key.length + value.length
+
+/** The changes of so many revisions are kept together, which is faster than one by one. */
+const BLOCK_REVISIONS = 16
+/** The key of a revision's block. Texts of one length sort like their numbers. */
+export const blockKey = (revision: number): string =>
+  String(1_000_000_000_000_000 + Math.floor(revision / BLOCK_REVISIONS))

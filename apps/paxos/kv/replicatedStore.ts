@@ -1,0 +1,10 @@
+/** The key-value store as a group replicates it. */
+import { Application } from "quorate"
+import { paxos } from "../protocol.ts"
+import type { CommandInit } from "./commands.ts"
+import { store } from "./store.ts"
+
+export const ReplicatedStore = paxos(store)
+
+/** The request of a command: see the clients in client.ts. */
+export const requestOf = (command: CommandInit) => Application.operationOf(store, command)

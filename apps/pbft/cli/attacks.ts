@@ -1,0 +1,62 @@
+/** Lies and delays of a Byzantine node. `pbft attack` shows that its group survives them. */
+import { fromBinary, toBinary } from "@bufbuild/protobuf"
+import { ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import { Attack } from "quorate/testing"
+import {
+  ChoiceSchema,
+  Pbft,
+  type Proposal,
+  ProposalSchema
+} from "../../../gen/pbft/v1/pbft_quorate.ts"
+
+const withoutFirst = (proposal: Proposal): Proposal => {
+  const { batch } = proposal
+  return batch === undefined
+    ? proposal
+    : { ...proposal, batch: { ...batch, requests: batch.requests.slice(1) } }
+}
+
+const ones = (length: number): Uint8Array => new Uint8Array(length).fill(1)
+
+/** Replaces the content of a result. Other replies, such as a status, pass unchanged. */
+const forgedResult = (body: Uint8Array): Uint8Array => {
+  try {
+    const result = fromBinary(ResultSchema, body)
+    const isResult = Buffer.compare(toBinary(ResultSchema, result), body) === 0
+    return isResult
+      ? toBinary(ResultSchema, { ...result, content: ones(result.content.length) })
+      : body
+  } catch {
+    return body
+  }
+}
+
+export const ATTACKS: { readonly [name: string]: Attack.Attack & { readonly about: string } } = {
+  silent: {
+    about: "sends nothing",
+    toMember: () => undefined,
+    toClient: () => undefined
+  },
+  equivocate: {
+    about: "as primary proposes other batches to half of the nodes",
+    ...Attack.equivocate(Pbft, { prePrepare: withoutFirst })
+  },
+  censor: {
+    about: "as primary leaves out the first request of each batch",
+    toMember: ({ phase, body }) =>
+      phase === "prePrepare"
+        ? toBinary(ProposalSchema, withoutFirst(fromBinary(ProposalSchema, body)))
+        : body
+  },
+  delay: { about: "sends each message a second late", delayMs: 1_000 },
+  forge: {
+    about: "prepares and commits what nobody proposed, and gives clients wrong results",
+    toMember: ({ phase, body }) => {
+      if (phase !== "prepare" && phase !== "commit") return body
+      const choice = fromBinary(ChoiceSchema, body)
+      return toBinary(ChoiceSchema, { ...choice, digest: ones(choice.digest.length) })
+    },
+    toClient: forgedResult
+  },
+  flood: { about: "sends each message a hundred times", copies: 100 }
+}

@@ -1,0 +1,17 @@
+import { it } from "@effect/vitest"
+import { Simulation } from "quorate/testing"
+import { NormalCase } from "./normalCase.ts"
+
+it.effect("all correct nodes give the same sums, as long as the primary is correct", () =>
+  Simulation.check(
+    NormalCase,
+    {
+      nodes: 4,
+      byzantine: [4],
+      leader: 1,
+      runs: 10,
+      calls: { add: [{ amount: 1 }, { amount: 7 }] }
+    },
+    (run) => [run.agreement("add", ({ sum }) => sum), run.answered("add", 3)]
+  )
+)

@@ -1,0 +1,133 @@
+/**
+ * The first start of a group. Instances with empty disks wait at their addresses until all of them
+ * do: one that does not may know of a group. On several machines they also wait for `quorate
+ * begin`. Three empty disks after a power cut look like a new group, which would sell every seat
+ * again, and only a person can tell them apart.
+ */
+import { setTimeout as sleep } from "node:timers/promises"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import type { BootstrapHandler, BootstrapOrder, ControlPlane } from "./controlPlane.ts"
+
+const TRIES = 5
+const RESUME_POLL_MS = 1_000
+
+export class FirstStart implements BootstrapHandler {
+  /** The group begins. */
+  isOrdered = false
+  /** Resolves when it does. Then nobody runs whom one could ask. */
+  readonly ordered: Promise<void>
+  private readonly order: () => void
+  private readonly addresses: ReadonlyArray<string>
+  private readonly address: string
+  /** The service name and the addresses, on which all replicas must agree. */
+  private readonly identity: string
+  private readonly control: ControlPlane
+  /** The addresses whose conflict has been reported. */
+  private readonly conflicting = new Set<string>()
+
+  constructor({ group, nodes }: GroupConfig, address: string, control: ControlPlane) {
+    this.addresses = nodes.map((node) => node.address)
+    this.address = address
+    this.identity = `service "${group}" at ${this.addresses.join()}`
+    this.control = control
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.ordered = promise
+    this.order = () => {
+      this.isOrdered = true
+      resolve()
+      this.wake()
+    }
+  }
+
+  connected(): void {
+    // Whoever starts looks for the others. If all of them did so then, they would never rest.
+    if (this.address === this.addresses[0]) this.wake()
+  }
+
+  /** Resolves when the group begins. At the first instance also when another one may have come. */
+  news(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.wake = resolve
+    return promise
+  }
+  private wake = (): void => {}
+
+  /**
+   * Lets the group begin if all others wait, too.
+   * @returns what is wrong with one of them
+   */
+  async begin(): Promise<string | undefined> {
+    const problems = await this.eachOther((address) => this.problemAt(address))
+    const problem = problems.find((text) => text !== undefined)
+    if (problem !== undefined) return problem
+    // Once this instance has left, nobody could tell the others whether it has begun.
+    await this.eachOther((address) => this.go(address, TRIES))
+    this.order()
+    return undefined
+  }
+
+  async handle(order: BootstrapOrder): ReturnType<BootstrapHandler["handle"]> {
+    const problem = order === "begin" ? await this.begin() : undefined
+    if (problem !== undefined) return { isDone: false, told: problem }
+    if (order !== "status") this.order()
+    return { isDone: true, told: this.identity }
+  }
+
+  private async problemAt(address: string): Promise<string | undefined> {
+    const text = await this.identityAt(address)
+    if (text === undefined) {
+      const remedy = "start all instances, and delete no disk: one with a state is of an old group"
+      return `${address} does not wait for a first start: ${remedy}`
+    }
+    return this.conflictWith(address, text)
+  }
+
+  /** Describes each peer that is waiting for a different service or address list, only once. */
+  async newConflicts(): Promise<ReadonlyArray<string>> {
+    const conflicts = await this.eachOther(async (address) => {
+      const identity = await this.identityAt(address)
+      const conflict = identity && this.conflictWith(address, identity)
+      if (conflict === undefined || this.conflicting.has(address)) return undefined
+      this.conflicting.add(address)
+      return conflict
+    })
+    return conflicts.filter((conflict) => conflict !== undefined)
+  }
+
+  private identityAt(address: string): Promise<string | undefined> {
+    return this.control.askWaiting(address, "status").catch(() => undefined)
+  }
+
+  private conflictWith(address: string, identity: string): string | undefined {
+    if (identity === this.identity) return undefined
+    const what = `${address} is waiting for ${identity}, but this replica for ${this.identity}`
+    return `configuration mismatch: ${what}; use the same name and "nodes" on every replica`
+  }
+
+  private eachOther<A>(ask: (address: string) => Promise<A>): Promise<ReadonlyArray<A>> {
+    return Promise.all(this.addresses.filter((one) => one !== this.address).map(ask))
+  }
+
+  private go(address: string, tries: number): Promise<unknown> {
+    return this.control
+      .askWaiting(address, "announce")
+      .catch(() => (tries > 1 ? this.go(address, tries - 1) : undefined))
+  }
+}
+
+/**
+ * Repeats the bootstrap of a founding member whose peers crashed before they had persisted it. They
+ * wait for a bootstrap again, but cannot start one while this member is running. Repeating it is as
+ * safe as the first attempt, because all peers are empty and this member has never met any of them.
+ * @returns a promise that rejects when the signal aborts
+ */
+export const resumeBootstrap = async (
+  firstStart: FirstStart,
+  hasMetPeer: () => boolean,
+  signal: AbortSignal
+): Promise<never> => {
+  for (;;) {
+    await sleep(RESUME_POLL_MS, undefined, { signal })
+    if (!hasMetPeer()) await firstStart.begin()
+  }
+}

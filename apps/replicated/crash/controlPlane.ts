@@ -1,0 +1,106 @@
+/**
+ * The calls that work without links, because the caller is not a member of the group yet:
+ * bootstrap requests and membership changes. This file only transports them. The decisions are in
+ * bootstrap.ts and identity.ts.
+ */
+import { create, toBinary } from "@bufbuild/protobuf"
+import { createClient } from "@connectrpc/connect"
+import * as Effect from "effect/Effect"
+import { type Here, Members, type Step } from "../../../gen/paxos/v1/members_pb.ts"
+import { Bootstrap, BootstrapReplySchema } from "../../../gen/replicated/v1/bootstrap_pb.ts"
+import { Inspection } from "../../../gen/replicated/v1/inspection_pb.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import type { LiveTls } from "../../../src/platform-node/files/watchTls.ts"
+import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
+import { mayRequireTls, transportTo } from "../../../src/platform-node/http2/controlTransport.ts"
+import { type HostServices, refusal } from "../../../src/runtime/transport/Transport.ts"
+
+/** The timeout of a membership call. */
+export const MEMBERSHIP_TIMEOUT_MS = 1_000
+/** The timeout of a bootstrap request. */
+export const BOOTSTRAP_TIMEOUT_MS = 2_000
+
+/** A method of the `Bootstrap` service. */
+export type BootstrapOrder = keyof typeof Bootstrap.method
+
+/** A replica that is waiting for its group to be bootstrapped. */
+export interface BootstrapHandler {
+  /** Called when another replica probes this one with a membership call. */
+  readonly connected: () => void
+  readonly handle: (
+    order: BootstrapOrder
+  ) => Promise<{ readonly isDone: boolean; readonly told: string }>
+}
+
+export interface ControlPlane {
+  /**
+   * Calls `Members.change` on a running replica. Rejects if no replica responds in time.
+   * @param closed called if the peer closes a plaintext connection, which suggests that it uses TLS
+   */
+  readonly changeMembers: (
+    address: string,
+    step: Step["step"],
+    closed?: (address: string) => void
+  ) => Promise<Here>
+  /** Sends a bootstrap request. Rejects unless a waiting replica responds in time. */
+  readonly askWaiting: (address: string, order: BootstrapOrder) => Promise<string>
+  /** Serves bootstrap requests. Resolves with a function that releases the address. */
+  readonly serveBootstrap: (
+    address: string,
+    handler: BootstrapHandler
+  ) => Promise<() => Promise<void>>
+}
+
+export const httpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
+  changeMembers: async (address, step, closed) => {
+    const members = createClient(Members, transportTo(address, tls?.dial))
+    try {
+      return await members.change({ step }, { timeoutMs: MEMBERSHIP_TIMEOUT_MS })
+    } catch (error) {
+      if (mayRequireTls(error)) closed?.(address)
+      throw error
+    }
+  },
+  askWaiting: async (address, order) => {
+    const bootstrap = createClient(Bootstrap, transportTo(address, tls?.dial))
+    return (await bootstrap[order]({}, { timeoutMs: BOOTSTRAP_TIMEOUT_MS })).message
+  },
+  serveBootstrap: async (address, handler) => {
+    const addressHint = 'name another port, or take any free one with listen: "127.0.0.1:0"'
+    const carrier = makeConnectCarrier(LIMITS, { listen: tls?.listen, addressHint })
+    const listener = await carrier.listen(address, bootstrapHost(handler)).pipe(
+      Effect.mapError(({ what, remedy }) => new Error(`${address}: ${what}; ${remedy}`)),
+      Effect.runPromise
+    )
+    return () => Effect.runPromise(listener.close)
+  }
+})
+
+const WAITING = {
+  code: "not_ready",
+  detail: "the replica has no state and is waiting to join a group; see quorate begin --help"
+} as const
+
+/** Serves the `Bootstrap` service, and rejects links and all other calls. */
+const bootstrapHost = (handler: BootstrapHandler): HostServices => ({
+  services: [Bootstrap, Members, Inspection],
+  unary: ({ method }, done) => {
+    const rpc = Bootstrap.methods.find(({ name }) => method === `${Bootstrap.typeName}/${name}`)
+    if (rpc === undefined) {
+      handler.connected()
+      done(refusal(WAITING.code, WAITING.detail))
+    } else {
+      void handler.handle(rpc.localName as BootstrapOrder).then(({ isDone: ok, told: message }) => {
+        const reply = create(BootstrapReplySchema, { ok, message })
+        done({ body: toBinary(BootstrapReplySchema, reply) })
+      })
+    }
+    return () => {}
+  },
+  accept: (connection) => {
+    connection.close()
+    return { packet: () => {}, drained: () => {}, leaving: () => {}, closed: () => {} }
+  },
+  greet: () => WAITING,
+  garbage: () => {}
+})

@@ -1,0 +1,130 @@
+/**
+ * How a starting replica stops being a member of a crash-tolerant group.
+ *
+ * Every member counts toward the quorum, whether it runs or not. Two invariants keep the membership
+ * in line with the replicas that can run:
+ * - A replica that added itself and then fails to start, for any reason, removes itself again.
+ * - A replica that the group has removed never waits in its old epoch. It rejoins as a new member.
+ */
+import { setTimeout as sleep } from "node:timers/promises"
+import type { Here } from "../../../gen/paxos/v1/members_pb.ts"
+import { isNodeDataLoss, ReplicaFailed } from "../../../src/runtime/group/errors.ts"
+import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
+import { epochsOf, type Known } from "../../paxos/members.ts"
+import type { ControlPlane } from "./controlPlane.ts"
+import { ask, nextGroup, Overtaken, type Place } from "./identity.ts"
+
+const WITHDRAW_POLL_MS = 200
+/** Long enough for old epochs to end if the group is at `epochsMax`. */
+const WITHDRAW_MS_MAX = 30_000
+/** The caller of an aborted start is waiting, and a membership change takes about a second. */
+const ABORTED_WITHDRAW_MS_MAX = 3_000
+const REMOVAL_POLL_MS = 1_000
+
+type Member = Pick<Place, "id" | "group">
+
+const addressOf = ({ id, group }: Member): string =>
+  group.nodes.find((node) => node.id === id)!.address
+
+const peersOf = (member: Member, group = member.group): ReadonlyArray<string> =>
+  group.nodes.map(({ address }) => address).filter((address) => address !== addressOf(member))
+
+/** The id alone does not identify a member, because a group can reuse the id of a removed one. */
+const includes = ({ nodes }: GroupConfig, member: Member): boolean =>
+  nodes.some(({ id, address }) => id === member.id && address === addressOf(member))
+
+const activeOf = (epochs: ReadonlyArray<Known>): Known | undefined =>
+  epochs.findLast(({ state }) => state === "active")
+
+/**
+ * Removes a replica whose start has failed from the group that it was joining. Call it while the
+ * node still runs, because the change may need the node's vote.
+ *
+ * Cancelling the epoch that adds the replica would race with its activation. A later epoch without
+ * the replica has the same result whether or not the earlier one took effect.
+ * @returns false if the group did not confirm the removal in time
+ */
+export const withdraw = async (
+  member: Member,
+  control: ControlPlane,
+  signal: AbortSignal | undefined
+): Promise<boolean> => {
+  const startMs = performance.now()
+  const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_MS_MAX)
+  for (; performance.now() < startMs + limitMs(); await sleep(WITHDRAW_POLL_MS)) {
+    const answers = await ask(peersOf(member), { case: undefined }, control)
+    const epochs = epochsOf(answers)
+    const active = activeOf(epochs)
+    if (active === undefined) continue
+    if (active.number <= member.group.epoch! || includes(active.group, member))
+      await proposeRemoval(member, active, epochs.at(-1)!, control)
+    else if (isActiveAtMajority(active, answers)) return true
+  }
+  return false
+}
+
+const proposeRemoval = async (
+  member: Member,
+  active: Known,
+  last: Known,
+  control: ControlPlane
+): Promise<void> => {
+  const staying = active.group.nodes.filter(({ id }) => id !== member.id)
+  const isRetry =
+    last.state === "announced" && JSON.stringify(last.group.nodes) === JSON.stringify(staying)
+  const epoch = isRetry ? last.number : Math.max(last.number, member.group.epoch!) + 1
+  const next = nextGroup(active.group, staying, epoch)
+  const peers = peersOf(member, next)
+  const answers = await ask(peers, { case: "announce", value: JSON.stringify(next) }, control)
+  if (2 * answers.filter(({ problem }) => problem === "").length > staying.length)
+    await ask(peers, { case: "activate", value: epoch }, control)
+}
+
+const isActiveAtMajority = ({ number, group }: Known, answers: ReadonlyArray<Here>): boolean =>
+  activeOf(epochsOf(answers, Math.floor(group.nodes.length / 2) + 1))?.number === number
+
+/** The group has continued without the member in this data directory. */
+export class Removed extends Error {
+  /** Set if nothing proves that the group has this member's data, which must then be kept. */
+  readonly dataLoss: string | undefined
+
+  constructor(dataLoss?: string) {
+    super(dataLoss ?? "the group has removed this replica")
+    this.dataLoss = dataLoss
+  }
+}
+
+/** Whether a start that failed with this error continues under a new member id. */
+export const mayRejoinAfter = (error: unknown): boolean =>
+  error instanceof Overtaken ||
+  error instanceof Removed ||
+  (error instanceof ReplicaFailed && error.removed === true) ||
+  isNodeDataLoss(error)
+
+/**
+ * Polls the peers of a restarting replica until the signal aborts. A peer that has already ended
+ * the replica's epoch rejects its links, so the node itself detects that case.
+ * @param current returns the newest configuration that the node knows to have taken effect
+ * @throws Removed
+ */
+export const watchForRemoval = async (
+  member: Member,
+  current: () => GroupConfig,
+  control: ControlPlane,
+  signal: AbortSignal
+): Promise<never> => {
+  for (; ; await sleep(REMOVAL_POLL_MS, undefined, { signal })) {
+    const group = current()
+    const epochs = epochsOf(await ask(peersOf(member, group), { case: undefined }, control))
+    const active = activeOf(epochs)
+    if (active === undefined || active.number <= (group.epoch ?? 1)) continue
+    const wasMember = epochs.some((it) => it.state === "over" && includes(it.group, member))
+    if (wasMember && !includes(active.group, member)) throw new Removed()
+    const hasKnownPeer = group.nodes.some(
+      ({ id }) => id !== member.id && includes(active.group, { id, group })
+    )
+    // Members that joined later do not know the replica's epoch, and would never reject its links.
+    if (!hasKnownPeer && epochs[0]!.number > (group.epoch ?? 1))
+      throw new Removed("every other member was replaced while this replica was down")
+  }
+}

@@ -1,0 +1,152 @@
+/**
+ * The changes that a command has made in the state. The log holds these and not the command, so
+ * that nodes with different versions of the command, or different clocks, end with the same state.
+ */
+import { bytesEqual } from "../../../src/base/bytes.ts"
+import { type Place, Table } from "../../../src/state/Table.ts"
+import { freeze, keysChanged, keysMoved, plainOf, run } from "./draft.ts"
+import { hasPart, partOf } from "./largeObject.ts"
+
+/** Names a place in the state: keys of objects and tables, and indexes of arrays. */
+type Path = ReadonlyArray<string | number>
+
+export type Change =
+  /** The place has this value now. */
+  | { readonly at: Path; readonly value: unknown }
+  /** The key is gone. */
+  | { readonly gone: Path }
+  /** In the list at this place `added` takes the place of `count` items from `from` on. */
+  | {
+      readonly list: Path
+      readonly from: number
+      readonly count: number
+      readonly added: ReadonlyArray<unknown>
+    }
+
+/** Finds what differs between two states. They must be frozen: what they share is not looked at. */
+export const changesBetween = (before: unknown, after: unknown): ReadonlyArray<Change> => [
+  ...between(before, after, [])
+]
+
+function* between(before: unknown, after: unknown, at: Path): Generator<Change> {
+  if (Object.is(before, after)) return
+  if (before instanceof Table && after instanceof Table) return yield* inTable(before, after, at)
+  if (Array.isArray(before) && Array.isArray(after)) return yield* inList(before, after, at)
+  if (isRecord(before) && isRecord(after)) {
+    const moved = movedIn(before, after)
+    const keys =
+      keysChanged(before, after) ??
+      new Set([after, before].flatMap((one) => Object.keys(plainOf(one) as object)))
+    for (const key of keys) {
+      const place = [...at, key]
+      if (!hasPart(after, key)) yield { gone: place }
+      else if (hasPart(before, key) && !moved.has(key))
+        yield* between(partOf(before, key), partOf(after, key), place)
+      else {
+        // A key that was gone for a while stands last, as in any object.
+        if (hasPart(before, key)) yield { gone: place }
+        yield { at: place, value: plainOf(partOf(after, key)) }
+      }
+    }
+    return
+  }
+  if (before instanceof Uint8Array && after instanceof Uint8Array && bytesEqual(before, after))
+    return
+  yield { at, value: plainOf(after) }
+}
+
+/** The keys of both that stand behind others now. */
+const movedIn = (before: object, after: object): ReadonlySet<PropertyKey> => {
+  const known = keysMoved(before, after)
+  if (known !== undefined) return known
+  const [old, now] = [before, after].map((one) => Object.keys(plainOf(one) as object))
+  const stay = old!.filter((key) => hasPart(after, key))
+  const from = stay.findIndex((key, i) => key !== now![i])
+  return new Set(from < 0 ? [] : now!.slice(from))
+}
+
+export const isRecord = (value: unknown): value is Record<string, unknown> =>
+  typeof value === "object" &&
+  value !== null &&
+  !Array.isArray(value) &&
+  !(value instanceof Table) &&
+  !(value instanceof Uint8Array)
+
+/** Most lists change at their end, or in one item. */
+function* inList(
+  before: ReadonlyArray<unknown>,
+  after: ReadonlyArray<unknown>,
+  at: Path
+): Generator<Change> {
+  const shorter = Math.min(before.length, after.length)
+  let from = 0
+  while (from < shorter && Object.is(before[from], after[from])) from++
+  let same = 0
+  while (same < shorter - from && Object.is(before.at(-1 - same), after.at(-1 - same))) same++
+  const count = before.length - same - from
+  const added = after.slice(from, after.length - same)
+  if (count === 1 && added.length === 1)
+    return yield* between(before[from], added[0], [...at, from])
+  yield { list: at, from, count, added }
+}
+
+function* inTable(before: Table<unknown>, after: Table<unknown>, at: Path): Generator<Change> {
+  for (const [is, was] of after.comparedWith(before)) {
+    if (is === undefined) yield { gone: [...at, was!.key] }
+    else if (was === undefined || !isSame(was, is)) yield { at: [...at, is.key], value: is.value }
+  }
+}
+/** An entry that rests gives a new value each time, so its bytes are compared. */
+const isSame = (one: Place<unknown>, other: Place<unknown>): boolean =>
+  one.bytes !== undefined && other.bytes !== undefined
+    ? bytesEqual(one.bytes, other.bytes)
+    : Object.is(one.value, other.value)
+
+const ITEMS_AT_ONCE = 10_000
+
+/**
+ * Returns the state with the changes.
+ * @throws if they belong to another state
+ */
+export const withChanges = <State extends object>(
+  state: State,
+  changes: ReadonlyArray<Change>
+): State =>
+  run(
+    state,
+    (draft) => {
+      for (const change of changes) {
+        if ("list" in change) {
+          const list = find(draft, change.list) as Array<unknown>
+          // Later changes must not write into the log.
+          const added = change.added.map((item) => freeze(item))
+          list.splice(change.from, change.count)
+          // No call takes a hundred thousand arguments.
+          for (let i = 0; i < added.length; i += ITEMS_AT_ONCE)
+            list.splice(change.from + i, 0, ...added.slice(i, i + ITEMS_AT_ONCE))
+          continue
+        }
+        const path = [...("gone" in change ? change.gone : change.at)]
+        const key = path.pop()!
+        const place = find(draft, path)
+        if (Array.isArray(place) && !(Number(key) < place.length))
+          throw new Error("the changes belong to another state")
+        if (place instanceof Table) {
+          if ("gone" in change) place.delete(String(key))
+          else place.set(String(key), freeze(change.value))
+        } else if ("gone" in change) Reflect.deleteProperty(place, key)
+        else Reflect.set(place, key, freeze(change.value))
+      }
+    },
+    []
+  ).state
+
+/** A path comes from the log. It must not lead to what all objects inherit, such as a class. */
+const find = (from: object, path: Path): object => {
+  let place = from
+  for (const key of path) {
+    if (!Object.hasOwn(place, key)) throw new Error("the changes belong to another state")
+    place = Reflect.get(place, key)
+  }
+  return place
+}

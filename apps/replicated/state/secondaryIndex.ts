@@ -1,0 +1,155 @@
+/**
+ * Finds the entries of a table in another order than that of their keys. The order is no part of
+ * the state: an instance makes it when a command or a request asks for the first time, and then
+ * looks only at what has changed. So it needs no `migrate`, and the log does not grow.
+ */
+import { Table } from "../../../src/state/Table.ts"
+import { changesBetween } from "./patches.ts"
+
+/** Where an entry stands. Numbers come before texts, and lists are compared part by part. */
+export type SortKey = number | string | ReadonlyArray<number | string>
+
+export interface SortRange<Value> {
+  /** Both ends belong to the range. A list stands for all that begin with it. */
+  readonly from?: SortKey | undefined
+  readonly to?: SortKey | undefined
+  /** Selects the entries whose sort key begins with this one. `from` and `to` narrow it further. */
+  readonly only?: SortKey | undefined
+  /**
+   * A cursor, such as the last entry of the previous page: iteration resumes after it. A cursor
+   * only narrows the range, so it is safe to accept one from a client. Pass the value as it was
+   * returned, because the entry may have moved since then.
+   * @throws RangeError if the value has no sort key
+   */
+  readonly after?: readonly [key: string, value: Value] | undefined
+  /** The last one comes first. */
+  readonly reverse?: boolean | undefined
+  /** Default: all of them. */
+  readonly limit?: number | undefined
+}
+
+/** The entries of a range, in order. The table may change meanwhile. */
+export type Sorted<Value> = (
+  table: Pick<Table<Value>, "size" | "get" | "has" | "entries">,
+  range?: SortRange<Value>
+) => Generator<readonly [key: string, value: Value], void>
+
+interface Order<Value> {
+  /** The table as it was then. */
+  readonly of: Table<Value>
+  /** The keys of its entries, in order. */
+  readonly keys: Table<string>
+}
+
+/**
+ * Sorts the entries of tables, such as jobs by their time:
+ *
+ * ```ts
+ * const byTime = sortedBy((job: Job) => job.dueMs)
+ * const [next] = byTime(state.jobs, { to: Date.now() })
+ * ```
+ * @param sortKey depends on the entry alone. Where it returns `undefined`, the entry is left out
+ */
+export const sortedBy = <Value>(
+  sortKey: (value: Value, key: string) => SortKey | undefined
+): Sorted<Value> => {
+  const none: Order<Value> = { of: new Table(), keys: new Table() }
+  /** Commands run ahead of the state that everybody reads, so each of the two has its own. */
+  const last = { read: none, commands: none }
+  /** Two entries may have one sort key, so their own keys come behind it. */
+  const placeOf = (key: string, value: Value): string | undefined => {
+    const by = sortKey(value, key)
+    return by === undefined ? undefined : encoded(by) + END + key
+  }
+  const placeIn = (table: Table<Value>, key: string): string | undefined =>
+    table.has(key) ? placeOf(key, table.get(key)!) : undefined
+
+  const keysOf = (table: Table<Value>, by: keyof typeof last = "read"): Table<string> => {
+    // A command sees a copy of the state's table, and may go on to write into its own entries.
+    if (table.base !== undefined)
+      return keysAfter(keysOf(table.base, "commands"), table.base, table)
+    const keys = keysAfter(last[by].keys, last[by].of, table)
+    if (table.isFrozen) last[by] = { of: table, keys }
+    return keys
+  }
+  /** Returns the keys for `after` from those for `before`. */
+  const keysAfter = (
+    keys: Table<string>,
+    before: Table<Value>,
+    after: Table<Value>
+  ): Table<string> => {
+    if (after.isCopyOf(before)) return keys
+    if (before.size === 0) return sortAll(after)
+    const next = keys.copy()
+    for (const change of changesBetween(before, after)) {
+      const [key] = ("gone" in change ? change.gone : "at" in change ? change.at : []) as [string]
+      const [was, is] = [placeIn(before, key), placeIn(after, key)]
+      if (was === is) continue
+      if (was !== undefined) next.delete(was)
+      if (is !== undefined) next.set(is, key)
+    }
+    return next
+  }
+  /** Faster than one by one. */
+  const sortAll = (table: Table<Value>): Table<string> => {
+    const entries: Array<{ key: string; value: string }> = []
+    for (const [key, value] of table.entries()) {
+      const place = placeOf(key, value)
+      if (place !== undefined) entries.push({ key: place, value: key })
+    }
+    entries.sort((a, b) => (a.key < b.key ? -1 : 1))
+    const keys = new Table<string>()
+    for (let at = 0; at < entries.length; at += PAGE) keys.push(entries.slice(at, at + PAGE))
+    return keys
+  }
+  return function* (given, { only, from, to, after, reverse, limit } = {}) {
+    const table = given as Table<Value>
+    const keys = keysOf(table)
+    const seen = after && placeOf(...after)
+    if (after !== undefined && seen === undefined)
+      throw new RangeError(`invalid cursor: entry ${JSON.stringify(after[0])} has no sort key`)
+    // The range is the intersection of all bounds, so that none of them can widen another.
+    const lower = [only, from].flatMap((key) => (key === undefined ? [] : encoded(key)))
+    const upper = [only, to].flatMap((key) => (key === undefined ? [] : encoded(key) + BEHIND))
+    if (seen !== undefined) (reverse === true ? upper : lower).push(seen)
+    const ends = { from: lower.sort().at(-1), to: upper.sort()[0] }
+    let left = limit ?? Number.POSITIVE_INFINITY
+    for (const [place, key] of keys.entries({ ...ends, reverse })) {
+      // The caller may have deleted it meanwhile.
+      if (place === seen || !table.has(key)) continue
+      if (left-- <= 0) return
+      yield [key, table.get(key)!]
+    }
+  }
+}
+
+/** Entries of a new page. */
+const PAGE = 64
+
+// A table sorts texts, so lists and numbers become texts that sort as they do.
+/** Ends each part: "ann" comes before "anna". */
+const END = "\u0001"
+/** Comes after all that begin with the same parts. */
+const BEHIND = "\u0002"
+
+const encoded = (key: SortKey): string =>
+  typeof key === "object" ? key.map(encodedPart).join(END) : encodedPart(key)
+
+const encodedPart = (part: number | string): string =>
+  typeof part === "string" ? `t${part.replace(/\p{Cc}/gu, escaped)}` : `n${encodedNumber(part)}`
+
+/** A text cannot pose as two parts. */
+const escaped = (control: string): string =>
+  control > BEHIND ? control : BEHIND + String.fromCharCode(control.charCodeAt(0) + 3)
+
+const float = new DataView(new ArrayBuffer(8))
+const encodedNumber = (value: number): string => {
+  // -0 and 0 are one number.
+  float.setFloat64(0, value + 0)
+  const bits = float.getBigUint64(0)
+  // Negative numbers have the first bit, and rise as their bits fall.
+  const rising = bits >> 63n === 1n ? ~bits & ALL_BITS : bits | SIGN_BIT
+  return rising.toString(16).padStart(16, "0")
+}
+const SIGN_BIT = 1n << 63n
+const ALL_BITS = (1n << 64n) - 1n

@@ -1,0 +1,180 @@
+/**
+ * The entry point `quorate/replicated/testing`: tests a service in the deterministic simulator.
+ *
+ * The simulator (simulation/simulateService.ts) checks the replication. This file adds the checks
+ * that commands terminate and are deterministic, and reports failures.
+ */
+import { bytesEqual } from "../../src/base/bytes.ts"
+import { Prng } from "../../src/base/prng.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
+import type { Operation } from "../../src/testing/linearizability/operation.ts"
+import { limited, TooLong } from "./cpuLimit.ts"
+import { agreed } from "./deterministic.ts"
+import type { Definition } from "./replicated.ts"
+import { type Draw, type Inputs as Draws, PROBE, READ } from "./simulation/clients.ts"
+import { textOf } from "./simulation/observer.ts"
+import { type ServiceRun, simulateService } from "./simulation/simulateService.ts"
+import { freeze, run } from "./state/draft.ts"
+import { type CommandGuard, commandOf, type Program, type ProgramWith } from "./versions.ts"
+
+export interface CheckOptions<State> {
+  /**
+   * Returns false, or throws, if a state is invalid. Within a run, it receives the states in order.
+   * Commands that commit together produce only one state.
+   */
+  readonly invariant?: (state: State) => unknown
+  /** The version that is deployed now. Each run starts with it and performs a rolling upgrade. */
+  readonly before?: { readonly definition: Definition<any, any> }
+  /**
+   * The fault model. `byzantine` runs four replicas with PBFT, and also checks that every command
+   * is deterministic.
+   * @defaultValue "crash"
+   */
+  readonly faults?: "crash" | "byzantine"
+  /**
+   * The number of runs. A run makes about 100 calls and takes about a second of CPU time.
+   * @defaultValue 5
+   */
+  readonly runs?: number
+  /**
+   * The seed of the first run. Each further run uses the next seed.
+   * @defaultValue 1
+   */
+  readonly seed?: number
+}
+
+/** Draws the input of each command. A command that is absent never runs. */
+type Inputs<Commands> = {
+  readonly [Name in keyof Commands]?: Commands[Name] extends (
+    state: never,
+    input: infer Input
+  ) => unknown
+    ? (draw: Draw) => Input
+    : never
+}
+
+/**
+ * So many commands may never end, and are found. To guard one takes a thread, and on a busy machine
+ * a millisecond: a check runs thousands.
+ */
+const GUARDED_MAX = 500
+interface Budget {
+  guarded: number
+}
+
+const CALLS_SHOWN = 30
+
+/**
+ * Tests a service by running it on a simulated cluster, with random commands and random faults:
+ * power cuts, torn writes, corruption, partitions, disk loss and resizing. The replicas run the
+ * production code in virtual time, without sockets or files. The same seed gives the same run.
+ *
+ * @param inputs a function for each command that draws its input
+ * @throws Error for the first run in which the invariant fails, a command takes too long or throws
+ * an error other than `Refused`, or the cluster loses a command, diverges or stalls. The message
+ * lists the faults, the last calls and the seed.
+ *
+ * @example
+ * await checkReplicated(
+ *   seats,
+ *   { book: (draw) => ({ seat: draw("A1", "A2"), user: draw("ann", "bob") }) },
+ *   { invariant: ({ owners, bookings }) => Object.keys(owners).length === bookings }
+ * )
+ */
+export const checkReplicated = async <State, Commands>(
+  service: {
+    readonly program: ProgramWith<State, Commands>
+    readonly definition: Definition<any, any>
+  },
+  inputs: Inputs<Commands>,
+  options: CheckOptions<State> = {}
+): Promise<void> => {
+  const { runs = 5, seed: first = 1, faults: mode = "crash", invariant, before } = options
+  const budget = { guarded: GUARDED_MAX }
+  const draws = inputs as Draws
+  if (mode === "byzantine") checkAlike(service.program as Program<any>, draws, first, budget)
+  for (let seed = first; seed < first + runs; seed++) {
+    const result = await simulateService({
+      seed,
+      mode,
+      definition: service.definition,
+      before: before?.definition,
+      inputs: draws,
+      invariant,
+      faults: "all",
+      guard: (fail) => guardOf(budget, fail)
+    })
+    if (result.failure !== undefined) throw new Error(describe(result, seed))
+  }
+}
+
+const guardOf = (budget: Budget, fail: (violation: string) => void): CommandGuard => {
+  let tooLong: TooLong | undefined
+  return (name, command) => {
+    // Every further command could take as long again, and the run has already failed.
+    if (tooLong !== undefined) throw tooLong
+    // A command that is terminated cannot restore the globals that it has replaced.
+    const [clock, random] = [Date, Math.random]
+    try {
+      return limited(name, command, budget.guarded-- > 0)
+    } catch (error) {
+      if (error instanceof TooLong) {
+        tooLong = error
+        fail(error.message)
+      }
+      throw error
+    } finally {
+      globalThis.Date = clock
+      Math.random = random
+    }
+  }
+}
+
+const describe = ({ failure, schedule, history }: ServiceRun, seed: number): string => {
+  const calls = history.filter(({ name }) => name !== PROBE && name !== READ)
+  const shown = calls.slice(-CALLS_SHOWN)
+  return [
+    failure,
+    `Faults: ${schedule.length}`,
+    ...schedule.map((line) => `  ${line}`),
+    `Last ${shown.length} of ${calls.length} calls, in the order of their invocation:`,
+    ...shown.map((call) => `  ${callText(call)}`),
+    `Repeat it with { seed: ${seed}, runs: 1 }`
+  ].join("\n  ")
+}
+
+const callText = ({ name, input, outcome }: Operation): string =>
+  outcome.kind === "answered"
+    ? `${name}(${textOf(input)}) → ${textOf(outcome.output)}`
+    : `${name}(${textOf(input)}): ${outcome.error}`
+
+/** Runs each command twice, as two machines would. */
+const checkAlike = (program: Program<any>, inputs: Draws, seed: number, budget: Budget): void => {
+  const random = new Prng(seed)
+  const draws = Object.entries(inputs)
+  const states = [0, 1].map(() => freeze(agreed(0, "", program.initial)))
+  if (!bytesEqual(encodePlain(states[0]), encodePlain(states[1])))
+    throw new Error("the first state differs: in a Byzantine group all machines need the same")
+  let state: unknown = states[0]
+  for (let i = 0; i < ALIKE_RUNS; i++) {
+    const [name, draw] = random.pick(draws)
+    const input = draw((...items) => random.pick(items))
+    const [one, other] = [0, 1].map(() => {
+      try {
+        const command = () => run(state, commandOf(program, { name, input }))
+        // Each try gets the same clock. One that is ended from outside does not give back its own.
+        const again = () => agreed(i, `${i}`, command)
+        return agreed(i, "", () => limited(name, again, budget.guarded-- > 0))
+      } catch (error) {
+        if (error instanceof TooLong) throw error
+        return { state, answer: String(error) }
+      }
+    })
+    if (!bytesEqual(encodePlain(one), encodePlain(other))) {
+      const what = `${name}(${textOf(input)}) gives ${textOf(one)} and ${textOf(other)}`
+      throw new Error(`${what}: in a Byzantine group it must do the same on every machine`)
+    }
+    state = one!.state
+  }
+}
+const ALIKE_RUNS = 100

@@ -1,0 +1,15 @@
+import { expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Exhaustive } from "quorate/testing"
+import { TwoPhases } from "./twoPhaseCommit.ts"
+
+it.effect("all nodes commit, or none, although one starts again", () =>
+  Effect.gen(function* () {
+    const result = yield* Exhaustive.check(
+      TwoPhases,
+      { nodes: 3, calls: { transact: [{}] }, crashes: 1 },
+      (group) => group.agreement("transact", ({ committed }) => committed)
+    )
+    expect(result.isComplete).toBe(true)
+  })
+)
