@@ -9,7 +9,7 @@ plugins:
     opt: [target=ts, import_extension=ts, erasable_syntax=true]
   # The plugin reads the options, and must not depend on quorate: it has a copy.
   - local: protoc-gen-es
-    out: plugin/src/gen
+    out: packages/protoc-gen-quorate/src/gen
     opt: [target=ts, import_extension=ts, erasable_syntax=true]
     types: [quorate.v1.call, quorate.v1.forwards, quorate.v1.signed, quorate.v1.on_cancel]
   - local: protoc-gen-quorate

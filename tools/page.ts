@@ -10,20 +10,20 @@ const pathOf = (path: string): string => fileURLToPath(new URL(`../${path}`, imp
 const read = (path: string): string => readFileSync(pathOf(path), "utf8")
 
 const { output } = await build({
-  input: pathOf("diagram/main.ts"),
+  input: pathOf("packages/viewer/main.ts"),
   write: false,
   output: { format: "iife", minify: true }
 })
-const style = read("diagram/page.css")
-const page = read("diagram/page.html")
+const style = read("packages/viewer/page.css")
+const page = read("packages/viewer/page.html")
   .replace("<style>", (tag) => `${tag}\n${style}`)
   .replace("<script>", (tag) => tag + output[0].code.trim())
 
 mkdirSync(pathOf("src/telemetry/gen"), { recursive: true })
 writeFileSync(
   pathOf("src/telemetry/gen/page.ts"),
-  `// Made of the folder diagram by tools/page.ts.
+  `// Made of packages/viewer by tools/page.ts.
 export const PAGE = ${JSON.stringify(page)}
-export const EXPLORER_STYLE = ${JSON.stringify(style + read("diagram/explorer.css"))}
+export const EXPLORER_STYLE = ${JSON.stringify(style + read("packages/viewer/explorer.css"))}
 `
 )

@@ -33,7 +33,7 @@ jobs:
           path: tmp/release
       - uses: actions/upload-pages-artifact@v4
         with:
-          path: site/dist
+          path: docs/site/dist
   # Only this job has the right to publish, and it runs no code of the repository.
   publish:
     needs: pack

@@ -150,9 +150,9 @@ const LIBRARY: ReadonlyArray<readonly [part: string, who: string, ...files: Arra
     "gRPC or Gorums has most of it",
     "src/runtime",
     "src/platform-node",
-    "plugin/src"
+    "packages/protoc-gen-quorate/src"
   ],
-  ["metrics, traces and diagrams", "few", "src/telemetry", "diagram"],
+  ["metrics, traces and diagrams", "few", "src/telemetry", "packages/viewer"],
   ["the simulator and its checkers", "hardly anybody", "src/testing"]
 ]
 

@@ -12,7 +12,7 @@ import {
   type FileDescriptorSet,
   FileDescriptorSetSchema
 } from "@bufbuild/protobuf/wkt"
-import { plugin } from "../../plugin/src/plugin.ts"
+import { plugin } from "../../packages/protoc-gen-quorate/src/plugin.ts"
 
 const repo = new URL("../..", import.meta.url).pathname
 

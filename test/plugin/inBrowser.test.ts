@@ -1,6 +1,6 @@
 /** The playground generates without buf. It must get the same code. */
 import { describe, expect, it } from "vitest"
-import { generate } from "../../site/playground/generator/generate.ts"
+import { generate } from "../../docs/site/playground/generator/generate.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 
 /** The playground leaves out the comments of the .proto file. */

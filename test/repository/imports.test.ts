@@ -101,7 +101,7 @@ describe("the check of imports", () => {
       ["src/runtime/server/hostBinding.ts"]
     ],
     ["src/index.ts", 'export { Effect } from "effect"', []],
-    ["plugin/src/plugin.ts", 'import "../../src/index.ts"', ["src/index.ts"]],
+    ["packages/protoc-gen-quorate/src/plugin.ts", 'import "../../src/index.ts"', ["src/index.ts"]],
     ["apps/paxos/protocol.ts", 'import "../../src/index.ts"', ["src/index.ts"]],
     ["apps/paxos/protocol.ts", 'import "../pbft/protocol.ts"', ["apps/pbft/protocol.ts"]],
     ["apps/paxos/protocol.ts", 'import { Simulation } from "quorate/testing"', []],

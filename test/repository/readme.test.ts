@@ -9,7 +9,8 @@ const docs = PATHS.filter((path) => /\.md$/.test(path)).map(readSource)
 const GUIDE = /^docs\/((?:learn|do|protocols|reference)\/.*\.md|gorums\.md)$/
 const readmes = docs.filter(
   ({ path }) =>
-    /^(plugin\/|examples\/[^/]+\/|apps\/[^/]+\/)?README\.md$/.test(path) || GUIDE.test(path)
+    /^(packages\/protoc-gen-quorate\/|(examples|apps)\/[^/]+\/)?README\.md$/.test(path) ||
+    GUIDE.test(path)
 )
 const { scripts, engines } = JSON.parse(readSource("package.json").text) as {
   scripts: object
@@ -36,15 +37,17 @@ describe("a new project", () => {
   })
 
   it("generates as the plugin's README says", () => {
-    const [shown] = blocksOf(readSource("plugin/README.md").text)
-    const { text } = readSource("create/files/protocol/buf.gen.yaml")
+    const [shown] = blocksOf(readSource("packages/protoc-gen-quorate/README.md").text)
+    const { text } = readSource("packages/create-quorate/files/protocol/buf.gen.yaml")
     expect(`${shown?.code}\n`).toBe(`# buf.gen.yaml\n${text}`)
   })
 
   it("excepts the lint rules that quorate excepts for phases", () => {
     const excepted = (path: string) =>
       readSource(path).text.match(/(?<=^ {4}- )(RPC|SERVICE)_\w+/gm)
-    expect(excepted("create/files/protocol/buf.yaml")).toEqual(excepted("buf.yaml"))
+    expect(excepted("packages/create-quorate/files/protocol/buf.yaml")).toEqual(
+      excepted("buf.yaml")
+    )
   })
 })
 

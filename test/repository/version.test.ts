@@ -4,9 +4,9 @@ import { readSource } from "./sources.ts"
 
 it.each([
   ["package.json", `"version": "${VERSION}"`],
-  ["plugin/package.json", `"version": "${VERSION}"`],
-  ["plugin/src/plugin.ts", `VERSION = "${VERSION}"`],
-  ["create/package.json", `"version": "${VERSION}"`],
+  ["packages/protoc-gen-quorate/package.json", `"version": "${VERSION}"`],
+  ["packages/protoc-gen-quorate/src/plugin.ts", `VERSION = "${VERSION}"`],
+  ["packages/create-quorate/package.json", `"version": "${VERSION}"`],
   ["CITATION.cff", `\nversion: ${VERSION}\n`],
   ["CHANGELOG.md", `\n## ${VERSION}`]
 ])("%s has the version that programs tell", (path, text) => {

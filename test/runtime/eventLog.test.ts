@@ -1,7 +1,7 @@
 /** The event log of real nodes and clients, also as a stream. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
-import { readRun } from "../../diagram/run.ts"
+import { readRun } from "../../packages/viewer/run.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import * as Observe from "../../src/runtime/telemetry/Telemetry.ts"
 import { PATIENT } from "../support/eventually.ts"

@@ -3,13 +3,13 @@ import { existsSync, globSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import type { Page } from "playwright-core"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
-import { FROM_PAPERS, PROTOCOLS } from "../../../site/playground/examples.ts"
+import { FROM_PAPERS, PROTOCOLS } from "../../../docs/site/playground/examples.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "../../repository/sources.ts"
 import { openUrl } from "../../support/browser.ts"
 import { staticHost } from "../../support/staticHost.ts"
 
-const DIST = join(ROOT, "site/dist")
+const DIST = join(ROOT, "docs/site/dist")
 /** As on GitHub Pages. */
 const BASE = "/quorate/"
 const host = await staticHost(DIST, BASE)

@@ -1,9 +1,9 @@
 /** What the page of a recorded run finds in its events. */
 import { describe, expect, it } from "vitest"
-import { describe as describeEvent } from "../../../diagram/describe.ts"
-import { type Filter, layOut } from "../../../diagram/layout.ts"
-import { type Run, readRun } from "../../../diagram/run.ts"
-import { situationOf } from "../../../diagram/situation.ts"
+import { describe as describeEvent } from "../../../packages/viewer/describe.ts"
+import { type Filter, layOut } from "../../../packages/viewer/layout.ts"
+import { situationOf } from "../../../packages/viewer/nodeState.ts"
+import { type Run, readRun } from "../../../packages/viewer/run.ts"
 import type { LoggedEvent } from "../../../src/telemetry/eventLog.ts"
 import { at, broadcast, CLIENT, ECHO } from "./runs.ts"
 

@@ -1,0 +1,115 @@
+import { globSync } from "node:fs"
+import { join, posix } from "node:path"
+import { type DefaultTheme, defineConfig, type Plugin } from "vitepress"
+import manifest from "../../../package.json" with { type: "json" }
+import { declarations } from "../declarations.ts"
+import { PAGES, ROOT, read } from "../folders.ts"
+import { routeOf } from "../pages.ts"
+import { FROM_PAPERS, PROTOCOLS } from "../playground/examples.ts"
+
+const apiPages = (): Array<DefaultTheme.SidebarItem> =>
+  globSync("**/*.md", { cwd: join(PAGES, "reference/api") })
+    .filter((path) => path !== "index.md")
+    .map((path) => ({
+      text: path.replace(/(\/index)?\.md$/, "").replace(/.*\/namespaces\//, "· "),
+      link: `/reference/api/${path}`,
+      // The namespaces of an entry point stand right below it.
+      key: path.replace(/(\/index)?\.md$/, "").replace("/namespaces/", " ")
+    }))
+    .sort((a, b) => (a.key < b.key ? -1 : 1))
+
+/** docs/README.md has a heading for each part, and below it a list of its pages. */
+const sidebar = read("docs/README.md")
+  .split("\n## ")
+  .slice(1)
+  .map((part, i) => ({
+    text: part.slice(0, part.indexOf("\n")),
+    collapsed: i > 0,
+    items: Array.from(part.matchAll(/^- \[(.+?)\]\((.+?)\)/gm), ([, text, target]) => ({
+      text: text!,
+      link: `/${routeOf(posix.join("docs", target!))}`,
+      ...(text === "API" && { collapsed: true, items: apiPages() })
+    }))
+  })) satisfies DefaultTheme.Sidebar
+
+/** These modules need Node. The worker of the playground has another one in their place. */
+const NEED_NODE = /\/(run\/files|model-checker\/serve|time\/cpuMs)\.ts$|^\.\/(files|serve)\.ts$/
+
+const library = (): Plugin => ({
+  name: "quorate in a browser",
+  enforce: "pre",
+  resolveId: (name, importer = "") => {
+    if (NEED_NODE.test(name) && importer.includes("/src/testing/"))
+      return join(ROOT, "docs/site/playground/worker/platform.ts")
+    const entry = manifest.exports[name.replace(/^quorate/, ".") as "."]
+    return name.startsWith("quorate") ? join(ROOT, entry["quorate-source"]) : undefined
+  }
+})
+
+const playground: Plugin = {
+  name: "playground",
+  enforce: "pre",
+  resolveId: (name) => (name === "virtual:playground" ? `\0${name}` : undefined),
+  load: (id) => {
+    // The plugins write TypeScript here, so they need no compiler to make JavaScript of it.
+    if (/protoplugin\/dist\/\w+\/transpile\.js$/.test(id)) return "export const transpile = 0"
+    if (id !== "\0virtual:playground") return undefined
+    const paths = [...PROTOCOLS, ...FROM_PAPERS].flatMap(({ files }) => files)
+    const sources = Object.fromEntries(paths.map((path) => [path, read(path)]))
+    return `export const SOURCES = ${JSON.stringify(sources)}
+      export const DECLARATIONS = ${JSON.stringify(declarations())}`
+  }
+}
+
+export default defineConfig({
+  title: "Quorate",
+  description: manifest.description,
+  srcDir: PAGES,
+  outDir: "dist",
+  cacheDir: "tmp/cache",
+  transformHead: ({ siteData: { base } }) => [["link", { rel: "icon", href: `${base}logo.svg` }]],
+  markdown: {
+    attrs: false,
+    languageAlias: { hex: "txt" },
+    // Links to headings are those of GitHub.
+    anchor: {
+      slugify: (heading) =>
+        heading
+          .trim()
+          .toLowerCase()
+          .replace(/[^\p{L}\p{N}\s_-]/gu, "")
+          .replace(/\s/g, "-")
+    }
+  },
+  themeConfig: {
+    logo: { src: "/logo.svg", alt: "" },
+    nav: [
+      ...sidebar.map(({ text, items }) => ({ text, link: items[0]!.link })),
+      { text: "Playground", link: "/playground" }
+    ],
+    sidebar,
+    outline: [2, 3],
+    search: {
+      provider: "local",
+      options: {
+        detailedView: true,
+        miniSearch: {
+          // An error code such as wrong_store is one term.
+          options: { tokenize: (text) => text.split(/[^\p{L}\p{N}_]+/u) },
+          searchOptions: {
+            combineWith: "AND",
+            // The guides come first.
+            boostDocument: (id) => (/\/(api|decisions)\/|CHANGELOG|PROTOCOL/.test(id) ? 0.2 : 1)
+          }
+        }
+      }
+    },
+    footer: { message: `Version ${manifest.version}. MIT license.` }
+  },
+  vite: {
+    plugins: [library(), playground],
+    worker: { format: "es", plugins: () => [library()] },
+    // The editor is large, and only the playground loads it.
+    build: { chunkSizeWarningLimit: 8_000, reportCompressedSize: false }
+  }
+})

@@ -1,0 +1,57 @@
+/** Collects the types that the editor of the playground knows. */
+import { readFileSync } from "node:fs"
+import { join, relative } from "node:path"
+import ts from "typescript"
+import { PACKAGE, ROOT } from "./folders.ts"
+import type { Declarations } from "./playground/editor.ts"
+
+const ENTRY_POINTS = [
+  "quorate",
+  "quorate/testing",
+  "quorate/gen/quorate/v1/call_pb.js",
+  "quorate/gen/quorate/v1/options_pb.js",
+  "quorate/gen/quorate/v1/proof_pb.js",
+  "@bufbuild/protobuf/codegenv2",
+  "@bufbuild/protobuf/wkt"
+]
+/** The playground has small modules of its own for these packages. */
+const OWN = { effect: "effect.ts", "@effect/vitest": "vitest.ts" }
+
+const RESOLUTION = {
+  module: ts.ModuleKind.ESNext,
+  moduleResolution: ts.ModuleResolutionKind.Bundler
+}
+const addressOf = (path: string): string => `file:///types/${relative(ROOT, path)}`
+
+export const declarations = (): Declarations => {
+  const files: Record<string, string> = {}
+  const paths: Record<string, Array<string>> = {}
+
+  const add = (path: string): void => {
+    if (addressOf(path) in files) return
+    const text = readFileSync(path, "utf8")
+    // The comments of Effect are nine tenths of its bytes.
+    files[addressOf(path)] = path.includes("node_modules") ? withoutComments(text) : text
+    for (const { fileName } of ts.preProcessFile(files[addressOf(path)]!).importedFiles)
+      follow(fileName, path)
+  }
+  const follow = (name: string, importer: string): void => {
+    const { resolvedModule } = ts.resolveModuleName(name, importer, RESOLUTION, ts.sys)
+    if (resolvedModule === undefined) throw new Error(`${importer}: ${name} has no types`)
+    if (!name.startsWith(".")) paths[name] = [addressOf(resolvedModule.resolvedFileName)]
+    add(resolvedModule.resolvedFileName)
+  }
+
+  for (const name of ENTRY_POINTS) follow(name, join(PACKAGE, "index.ts"))
+  for (const [name, file] of Object.entries(OWN)) {
+    const path = join(ROOT, "docs/site/playground/worker", file)
+    paths[name] = [addressOf(path)]
+    add(path)
+  }
+  return { files, paths }
+}
+
+const withoutComments = (text: string): string =>
+  ts
+    .createPrinter({ removeComments: true })
+    .printFile(ts.createSourceFile("any.d.ts", text, ts.ScriptTarget.Latest))

@@ -1,0 +1,43 @@
+/** `npm run site`: builds the site from the pages of the repository. */
+import { execFileSync } from "node:child_process"
+import { cpSync, rmSync } from "node:fs"
+import { join } from "node:path"
+import { parseArgs } from "node:util"
+import { build, serve } from "vitepress"
+import { writeApi } from "./api.ts"
+import { PACKAGE, PAGES, ROOT } from "./folders.ts"
+import { writePages } from "./pages.ts"
+
+const HELP = `npm run site -- [options]
+
+Builds the site, with the playground, into docs/site/dist. Any host of static files can serve it.
+
+Options
+  --base PATH   the path at which the host serves it, such as /quorate/. Default: /
+  --serve       serves it on this machine afterwards
+  --help        this text
+`
+const { values } = parseArgs({
+  options: {
+    base: { type: "string", default: "/" },
+    serve: { type: "boolean", default: false },
+    help: { type: "boolean", short: "h", default: false }
+  }
+})
+
+const tsc = (...args: ReadonlyArray<string>): void =>
+  void execFileSync("tsc", args, { cwd: ROOT, stdio: "inherit" })
+
+if (values.help) process.stdout.write(HELP)
+else {
+  for (const folder of [PACKAGE, PAGES]) rmSync(folder, { recursive: true, force: true })
+  // `npm run check` cannot do this, because it does not install the packages of the site.
+  tsc("-p", "docs/site")
+  tsc("-p", "tsconfig.build.json", "--emitDeclarationOnly", "--outDir", join(PACKAGE, "dist"))
+  cpSync(join(ROOT, "package.json"), join(PACKAGE, "package.json"))
+  writePages()
+  await writeApi()
+  const root = import.meta.dirname
+  await build(root, { base: values.base })
+  if (values.serve) await serve({ root, base: values.base })
+}

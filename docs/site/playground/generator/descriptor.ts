@@ -1,0 +1,167 @@
+/**
+ * Reads a .proto file. No protobuf compiler runs in a browser, so protobufjs parses the text, and
+ * this module makes the descriptor that a compiler would give to the plugins.
+ */
+import {
+  create,
+  type DescFile,
+  getExtension,
+  type MessageInitShape,
+  setExtension
+} from "@bufbuild/protobuf"
+import { nestedTypes } from "@bufbuild/protobuf/reflect"
+import {
+  type DescriptorProtoSchema,
+  type FieldDescriptorProtoSchema,
+  FieldOptionsSchema,
+  type FileDescriptorProto,
+  FileDescriptorProtoSchema,
+  FieldDescriptorProto_Label as Label,
+  type MethodOptions,
+  MethodOptionsSchema,
+  FieldDescriptorProto_Type as Type
+} from "@bufbuild/protobuf/wkt"
+import protobuf from "protobufjs"
+import { counter, file_quorate_v1_options } from "../../../../gen/quorate/v1/options_pb.ts"
+
+type Field = MessageInitShape<typeof FieldDescriptorProtoSchema>
+type Message = MessageInitShape<typeof DescriptorProtoSchema>
+
+/**
+ * @param name the path below the folder `proto`
+ * @param importable the files that it may import
+ * @throws Error that names the line, where that is known
+ */
+export const descriptorOf = (
+  name: string,
+  text: string,
+  importable: ReadonlyArray<DescFile>
+): FileDescriptorProto => {
+  const parsed = protobuf.parse(text, { keepCase: true, alternateCommentMode: true })
+  if (!/^syntax\s*=\s*"proto3"/m.test(text)) throw new Error('write syntax = "proto3"; (line 1)')
+  const lineOf = (pattern: string): number =>
+    text.split("\n").findIndex((line) => new RegExp(`^[^/]*${pattern}`).test(line))
+  const refuse = (what: string, at: string): never => {
+    throw new Error(`${what} (line ${lineOf(at.replace(/\W/g, "\\$&")) + 1})`)
+  }
+  const imported = (parsed.imports ?? []).map(
+    (path) =>
+      importable.find(({ proto }) => proto.name === path) ??
+      refuse(`import one of ${importable.map(({ proto }) => proto.name).join(", ")}`, path)
+  )
+  const foreign = imported.flatMap((file) => [...nestedTypes(file)])
+
+  const typeOf = (type: string, user: protobuf.ReflectionObject): Field => {
+    const scalar = Type[type.toUpperCase() as keyof typeof Type]
+    if (type in protobuf.types.basic) return { type: scalar }
+    const own = user.parent!.lookup(type, [protobuf.Type, protobuf.Enum])
+    if (own !== null)
+      return {
+        type: own instanceof protobuf.Enum ? Type.ENUM : Type.MESSAGE,
+        typeName: own.fullName
+      }
+    const { kind, typeName } =
+      foreign.find((it) => it.typeName === type.replace(/^\./, "")) ??
+      refuse(`no message is called ${type}: declare it, or import its file`, type)
+    return { type: kind === "enum" ? Type.ENUM : Type.MESSAGE, typeName: `.${typeName}` }
+  }
+
+  const messageOf = (message: protobuf.Type): Message => {
+    const entries: Array<Message> = []
+    const fieldOf = (field: protobuf.Field): Field => {
+      const { name, id: number, partOf, repeated } = field
+      const named = { name, number, jsonName: name.replace(/_(.)/g, (_, c) => c.toUpperCase()) }
+      if (field instanceof protobuf.MapField) {
+        // A map is a list of messages with a key and a value.
+        const entry = `${named.jsonName.replace(/^./, (c) => c.toUpperCase())}Entry`
+        const key = { name: "key", number: 1, ...typeOf(field.keyType, field) }
+        const value = { name: "value", number: 2, ...typeOf(field.type, field) }
+        entries.push({ name: entry, field: [key, value], options: { mapEntry: true } } as Message)
+        const typeName = `${message.fullName}.${entry}`
+        return { ...named, label: Label.REPEATED, type: Type.MESSAGE, typeName }
+      }
+      return {
+        ...named,
+        ...typeOf(field.type, field),
+        label: repeated ? Label.REPEATED : Label.OPTIONAL,
+        ...(partOf && { oneofIndex: message.oneofsArray.indexOf(partOf) }),
+        ...(field.options?.["proto3_optional"] && { proto3Optional: true }),
+        ...(field.options?.[`(${counter.typeName})`] === true && { options: counterOptions() })
+      }
+    }
+    const field = message.fieldsArray.map(fieldOf)
+    return {
+      name: message.name,
+      field,
+      oneofDecl: message.oneofsArray.map(({ name }) => ({ name })),
+      nestedType: [...entries, ...inside(message, protobuf.Type).map(messageOf)],
+      enumType: inside(message, protobuf.Enum).map(enumOf)
+    }
+  }
+
+  const optionsOf = ({ parsedOptions }: protobuf.Method): MethodOptions => {
+    const options = create(MethodOptionsSchema)
+    const entries = [parsedOptions ?? []].flat().flatMap(Object.entries)
+    const known = entries.map(([key, given]) => {
+      const option =
+        file_quorate_v1_options.extensions.find(({ typeName }) => key === `(${typeName})`) ??
+        refuse(`Quorate has no option ${key}`, key)
+      return { key, given, option }
+    })
+    for (const { key, given, option } of known.sort((a, b) => a.option.number - b.option.number)) {
+      const value =
+        option.enum === undefined
+          ? given
+          : (option.enum.values.find(({ name }) => name === given)?.number ??
+            refuse(`${key} cannot be ${given}`, `= ${given}`))
+      const before = getExtension(options, option)
+      setExtension(options, option, Array.isArray(before) ? [...before, value] : value)
+    }
+    return options
+  }
+
+  const scope = parsed.package === undefined ? parsed.root : parsed.root.define(parsed.package)
+  const services = inside(scope, protobuf.Service)
+  return create(FileDescriptorProtoSchema, {
+    name,
+    package: parsed.package ?? "",
+    syntax: "proto3",
+    dependency: imported.map(({ proto }) => proto.name),
+    messageType: inside(scope, protobuf.Type).map(messageOf),
+    enumType: inside(scope, protobuf.Enum).map(enumOf),
+    service: services.map(({ name, methodsArray }) => ({
+      name,
+      method: methodsArray.map((method) => ({
+        name: method.name,
+        inputType: typeOf(method.requestType, method).typeName!,
+        outputType: typeOf(method.responseType, method).typeName!,
+        ...(method.requestStream && { clientStreaming: true }),
+        ...(method.responseStream && { serverStreaming: true }),
+        ...(method.parsedOptions && { options: optionsOf(method) })
+      }))
+    })),
+    // With these the plugin names the line of a method that is wrong.
+    sourceCodeInfo: {
+      location: services.flatMap(({ methodsArray }, i) =>
+        methodsArray.map(({ name }, j) => ({
+          path: [6, i, 2, j],
+          span: [lineOf(`rpc ${name}\\b`)]
+        }))
+      )
+    }
+  })
+}
+
+const counterOptions = () => {
+  const options = create(FieldOptionsSchema)
+  setExtension(options, counter, true)
+  return options
+}
+
+const inside = <T>(scope: protobuf.NamespaceBase, kind: new (...args: never) => T): Array<T> =>
+  scope.nestedArray.filter((it) => it instanceof kind) as Array<T>
+
+const enumOf = ({ name, values }: protobuf.Enum) => ({
+  name,
+  value: Object.entries(values).map(([name, number]) => ({ name, number }))
+})

@@ -1,0 +1,46 @@
+/** Does in a browser what `buf generate` does in a project, with the same two plugins. */
+import { create, type DescFile } from "@bufbuild/protobuf"
+import {
+  CodeGeneratorRequestSchema,
+  file_google_protobuf_descriptor,
+  file_google_protobuf_empty
+} from "@bufbuild/protobuf/wkt"
+import { protocGenEs } from "@bufbuild/protoc-gen-es/dist/cjs/src/protoc-gen-es-plugin.js"
+import type { Plugin } from "@bufbuild/protoplugin"
+import { file_quorate_v1_call } from "../../../../gen/quorate/v1/call_pb.ts"
+import { file_quorate_v1_options } from "../../../../gen/quorate/v1/options_pb.ts"
+import { file_quorate_v1_proof } from "../../../../gen/quorate/v1/proof_pb.ts"
+import { plugin } from "../../../../packages/protoc-gen-quorate/src/plugin.ts"
+import type { Files } from "../examples.ts"
+import { descriptorOf } from "./descriptor.ts"
+
+/** Each file stands behind those that it imports. */
+const IMPORTABLE: ReadonlyArray<DescFile> = [
+  file_google_protobuf_descriptor,
+  file_google_protobuf_empty,
+  file_quorate_v1_options,
+  file_quorate_v1_call,
+  file_quorate_v1_proof
+]
+
+const OPTIONS = "target=ts,import_extension=ts"
+const PLUGINS: ReadonlyArray<readonly [Pick<Plugin, "run">, string]> = [
+  [protocGenEs as never, `${OPTIONS},erasable_syntax=true,map_imports=quorate/v1/:quorate/gen`],
+  [plugin, OPTIONS]
+]
+
+/**
+ * Returns the files of the folder `gen` for one file of the folder `proto`.
+ * @throws Error if the text is wrong
+ */
+export const generate = (path: string, text: string): Files => {
+  const own = descriptorOf(path.replace(/^proto\//, ""), text, IMPORTABLE)
+  const protoFile = [...IMPORTABLE.map(({ proto }) => proto), own]
+  const files = PLUGINS.flatMap(([{ run }, parameter]) => {
+    const request = { fileToGenerate: [own.name], protoFile, parameter }
+    const { error, file } = run(create(CodeGeneratorRequestSchema, request))
+    if (error !== "") throw new Error(error)
+    return file
+  })
+  return Object.fromEntries(files.map(({ name, content }) => [`gen/${name}`, content]))
+}

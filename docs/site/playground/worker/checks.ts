@@ -1,0 +1,65 @@
+/** Loads the files of a project, and finds the checks that its tests would run. */
+import * as protobuf from "@bufbuild/protobuf"
+import * as codegen from "@bufbuild/protobuf/codegenv2"
+import * as wkt from "@bufbuild/protobuf/wkt"
+import * as Effect from "effect/Effect"
+import * as quorate from "quorate"
+import * as testing from "quorate/testing"
+import * as call from "../../../../gen/quorate/v1/call_pb.ts"
+import * as options from "../../../../gen/quorate/v1/options_pb.ts"
+import * as proof from "../../../../gen/quorate/v1/proof_pb.ts"
+import type { Files } from "../examples.ts"
+import * as effect from "./effect.ts"
+import * as vitest from "./vitest.ts"
+
+/** The arguments of the first check of each kind. */
+export interface Checks {
+  random?: Parameters<typeof testing.Simulation.check<any, never>>
+  everyOrder?: Parameters<typeof testing.Exhaustive.check<any>>
+}
+
+/** @param program the files as CommonJS */
+export const checksIn = (program: Files): Checks => {
+  const checks: Checks = {}
+  // A test ends at its check. The page runs that, with the options that people have chosen.
+  const noting =
+    <Kind extends keyof Checks>(kind: Kind) =>
+    (...args: NonNullable<Checks[Kind]>) => {
+      checks[kind] ??= args
+      return Effect.interrupt
+    }
+  const modules = new Map<string, object>(
+    Object.entries({
+      "@bufbuild/protobuf": protobuf,
+      "@bufbuild/protobuf/codegenv2": codegen,
+      "@bufbuild/protobuf/wkt": wkt,
+      "@effect/vitest": vitest,
+      effect,
+      quorate,
+      "quorate/gen/quorate/v1/call_pb.js": call,
+      "quorate/gen/quorate/v1/options_pb.js": options,
+      "quorate/gen/quorate/v1/proof_pb.js": proof,
+      "quorate/testing": {
+        ...testing,
+        Simulation: { ...testing.Simulation, check: noting("random") },
+        Exhaustive: { ...testing.Exhaustive, check: noting("everyOrder") }
+      }
+    })
+  )
+
+  const load = (name: string): object => {
+    const known = modules.get(name)
+    if (known !== undefined) return known
+    if (!(name in program)) throw new Error(`the playground has no module ${name}`)
+    const exports = {}
+    modules.set(name, exports)
+    const require = (wanted: string): object =>
+      load(wanted.startsWith(".") ? new URL(wanted, `file:///${name}`).pathname.slice(1) : wanted)
+    new Function("exports", "require", program[name]!)(exports, require)
+    return exports
+  }
+
+  for (const name of Object.keys(program)) if (name.endsWith(".test.ts")) load(name)
+  for (const test of vitest.tests) Effect.runSyncExit(test())
+  return checks
+}

@@ -1,0 +1,62 @@
+/**
+ * Writes the two projects into `dist`, when npm packs this package. Their programs are examples of
+ * the repository, and their packages have the versions that the repository is tested with.
+ */
+import { cpSync, rmSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import manifest from "../../package.json" with { type: "json" }
+
+const here = (...parts: ReadonlyArray<string>): string => join(import.meta.dirname, ...parts)
+
+const VERSIONS: Record<string, string> = {
+  ...manifest.devDependencies,
+  quorate: manifest.version,
+  "protoc-gen-quorate": manifest.version
+}
+const pinned = (...names: ReadonlyArray<string>) =>
+  Object.fromEntries(names.toSorted().map((name) => [name, VERSIONS[name]]))
+
+const TEMPLATES = {
+  service: {
+    example: "booking",
+    files: ["seats.ts", "booking.test.ts", "server.ts", "page.html", "demo.ts"],
+    scripts: { start: "node demo.ts", test: "tsc && vitest run" },
+    tools: []
+  },
+  protocol: {
+    example: "reliable-broadcast",
+    files: [
+      "proto",
+      "bracha.ts",
+      "bracha.test.ts",
+      "server.ts",
+      "client.ts",
+      "start.ts",
+      "group.json"
+    ],
+    scripts: {
+      generate: "buf generate",
+      start: "buf generate && node start.ts",
+      test: "buf generate && tsc && vitest run"
+    },
+    tools: ["@bufbuild/buf", "@bufbuild/protoc-gen-es", "protoc-gen-quorate", "@effect/vitest"]
+  }
+}
+
+rmSync(here("dist"), { recursive: true, force: true })
+for (const [kind, { example, files, scripts, tools }] of Object.entries(TEMPLATES)) {
+  const recursive = true
+  for (const own of ["both", kind]) cpSync(here("files", own), here("dist", kind), { recursive })
+  for (const file of files)
+    cpSync(here("../../examples", example, file), here("dist", kind, file), { recursive })
+  const project = {
+    private: true,
+    type: "module",
+    scripts,
+    dependencies: pinned("quorate", "effect", "@bufbuild/protobuf"),
+    // main.js leaves `node` out where that of the machine is new enough.
+    devDependencies: pinned("node", "typescript", "@types/node", "vite", "vitest", ...tools),
+    engines: manifest.engines
+  }
+  writeFileSync(here("dist", kind, "package.json"), JSON.stringify(project))
+}

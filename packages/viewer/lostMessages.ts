@@ -1,0 +1,35 @@
+import type { LoggedEvent, Who } from "../../src/telemetry/eventLog.ts"
+import type { At, Message } from "./run.ts"
+
+/**
+ * Finds the messages that can arrive no more. A link keeps the order of its messages. So a message
+ * is lost if a later one of its sender has arrived, its link has ended, or its receiver has
+ * stopped. All others may have been on their way when the run ended.
+ */
+export const findLost = (
+  events: ReadonlyArray<LoggedEvent>,
+  messages: ReadonlyArray<Message>
+): ReadonlySet<Message> => {
+  /** By link or receiver: messages that were sent before this event arrived or are lost. */
+  const settled = new Map<string, At>()
+  const settle = (key: string, at: At): void => {
+    settled.set(key, Math.max(at, settled.get(key) ?? 0))
+  }
+  for (const { from, to, sent, arrived } of messages) {
+    if (arrived !== undefined) settle(linkOf(from, to), sent)
+  }
+  for (const [at, event] of events.entries()) {
+    if (event.kind === "up" || event.kind === "down") {
+      settle(linkOf(event.at, event.peer), at)
+      settle(linkOf(event.peer, event.at), at)
+    } else if (event.kind === "halted" || event.kind === "booted") settle(`${event.at}`, at)
+  }
+  const lost = messages.filter(
+    ({ from, to, sent, arrived }) =>
+      arrived === undefined &&
+      sent < Math.max(settled.get(linkOf(from, to)) ?? 0, settled.get(`${to}`) ?? 0)
+  )
+  return new Set(lost)
+}
+
+const linkOf = (from: Who, to: Who): string => `${from} to ${to}`

@@ -1,0 +1,108 @@
+/** The page of a recorded run: connects keys, mouse and buttons with the diagram. */
+import type { RecordedRun } from "../../src/telemetry/recordedRun.ts"
+import { byId, element } from "./elements.ts"
+import { localName, placeName } from "./names.ts"
+import { Page } from "./page.ts"
+import { type Call, type Run, readRun, timeOf } from "./run.ts"
+import { groupsOf } from "./theme.ts"
+
+const scroll = byId("scroll")
+const canvas = byId("canvas")
+const callList = byId<HTMLSelectElement>("calls")
+
+const ZOOM_STEP = 1.4
+
+const save = (svg: string): void => {
+  const href = URL.createObjectURL(new Blob([svg], { type: "image/svg+xml" }))
+  element("a", { href, download: "diagram.svg" }).click()
+  URL.revokeObjectURL(href)
+}
+
+const fillControls = (page: Page): void => {
+  const { run } = page
+  callList.append(new Option("all", "-1"))
+  for (const [i, { client, number, method, called, ended }] of run.calls.entries()) {
+    const end = ended === undefined ? undefined : run.events[ended]
+    const outcome = end?.kind === "ended" ? `, ${end.code}` : ""
+    const name = `${placeName(client)}, ${number}: ${localName(method)}${outcome}`
+    callList.append(new Option(`${name}, at ${timeOf(run, called)}`, String(i)))
+  }
+  callList.onchange = () => page.showCall(run.calls[Number(callList.value)])
+  for (const [group, name, colour] of groupsOf(run)) {
+    const toggle = element(
+      "button",
+      { type: "button", ariaPressed: `${group !== "control"}` },
+      name
+    )
+    toggle.style.setProperty("--own", `var(${colour})`)
+    toggle.onclick = () => {
+      toggle.ariaPressed = `${page.toggle(group)}`
+    }
+    byId("groups").append(toggle)
+  }
+  byId("back").onclick = () => page.step(-1)
+  byId("forward").onclick = () => page.step(1)
+  byId("in").onclick = () => page.zoomBy(ZOOM_STEP)
+  byId("out").onclick = () => page.zoomBy(1 / ZOOM_STEP)
+  byId("all").onclick = () => page.zoomTo(0)
+  byId("save").onclick = () => save(page.picture())
+}
+
+const KEYS: { readonly [key: string]: (page: Page) => void } = {
+  ArrowDown: (page) => page.step(1),
+  ArrowUp: (page) => page.step(-1),
+  ArrowRight: (page) => page.step(1, true),
+  ArrowLeft: (page) => page.step(-1, true),
+  "+": (page) => page.zoomBy(ZOOM_STEP),
+  "=": (page) => page.zoomBy(ZOOM_STEP),
+  "-": (page) => page.zoomBy(1 / ZOOM_STEP),
+  "0": (page) => page.zoomTo(0),
+  Escape: (page) => page.select(undefined)
+}
+
+const listen = (page: Page): void => {
+  scroll.tabIndex = 0
+  document.onkeydown = (event) => {
+    const act = KEYS[event.key]
+    if (act === undefined || event.ctrlKey || event.metaKey || event.target === callList) return
+    event.preventDefault()
+    act(page)
+  }
+  scroll.onscroll = () => page.repaint()
+  canvas.onpointermove = ({ offsetX, offsetY }) => page.point(offsetX, offsetY)
+  canvas.onpointerleave = () => page.leave()
+  canvas.onclick = () => page.click()
+  const zoom = (event: WheelEvent): void => {
+    if (!event.ctrlKey) return
+    event.preventDefault()
+    page.zoomBy(2 ** (-event.deltaY / 200), event.offsetY)
+  }
+  canvas.addEventListener("wheel", zoom, { passive: false })
+  new ResizeObserver(() => page.resize()).observe(scroll)
+  matchMedia("(prefers-color-scheme: dark)").onchange = () => page.recolour()
+}
+
+/** Returns the call that the first line of a failure names. The others would hide it. */
+const callIn = (failure: string, { calls }: Run): Call | undefined => {
+  const [, index, session] = /^.*?call (\d+) of session (\w+)/.exec(failure) ?? []
+  return calls.find(({ instances }) => instances.has(`${session}/${index}`))
+}
+
+const start = (recorded: RecordedRun): void => {
+  const { title, failure } = recorded
+  document.title = title
+  byId("title").textContent = title
+  byId("failure").textContent = failure ?? ""
+  byId("failure").hidden = failure === undefined
+  const page = new Page(readRun(recorded))
+  fillControls(page)
+  listen(page)
+  page.describe()
+  page.resize()
+  page.showCall(callIn(failure ?? "", page.run))
+  // The end of a run that failed is the moment of its failure.
+  if (failure !== undefined) scroll.scrollTop = scroll.scrollHeight
+  scroll.focus()
+}
+
+start(JSON.parse(byId("run").textContent))

@@ -1,0 +1,186 @@
+/** What the page shows: the events that are chosen, the zoom, and what is selected. */
+import { Columns, HEADER } from "./columns.ts"
+import { byId } from "./elements.ts"
+import { type Picked, pick } from "./hitTest.ts"
+import { type Layout, layOut } from "./layout.ts"
+import { Painter, type Scene, type Theme, type View } from "./paint.ts"
+import { eventPanel, placePanel, runPanel } from "./panel.ts"
+import type { At, Call, Run } from "./run.ts"
+import { SvgPen } from "./svgPen.ts"
+import { readTheme } from "./theme.ts"
+
+const scroll = byId("scroll")
+const paper = byId("paper")
+const panel = byId("panel")
+const canvas = byId<HTMLCanvasElement>("canvas")
+
+/** Browsers cannot scroll much further. */
+const HEIGHT_MAX = 15_000_000
+const ZOOM_MAX = 40
+
+export class Page {
+  readonly run: Run
+  private readonly hidden = new Set(["control"])
+  private call: Call | undefined
+  private layout: Layout
+  private columns: Columns
+  private theme: Theme
+  private zoom = 1
+  private selected: At | undefined
+  private pointed: Picked | undefined
+  private isWaiting = false
+
+  constructor(run: Run) {
+    this.run = run
+    this.layout = layOut(run, { hidden: this.hidden })
+    this.columns = new Columns(this.layout.places, scroll.clientWidth)
+    this.theme = readTheme(run)
+  }
+
+  private get scene(): Scene {
+    const { run, layout, columns, theme, selected, pointed } = this
+    const focus = pointed !== undefined && "event" in pointed ? pointed.event : selected
+    return { run, layout, columns, theme, focus }
+  }
+
+  /** Paints once before the browser shows the next frame. */
+  repaint(): void {
+    if (this.isWaiting) return
+    this.isWaiting = true
+    requestAnimationFrame(() => {
+      this.isWaiting = false
+      this.paint()
+    })
+  }
+
+  private get view(): View {
+    const { clientWidth: width, clientHeight: height, scrollLeft: left, scrollTop: top } = scroll
+    return { left, top, width, height, zoom: this.zoom }
+  }
+
+  private paint(): void {
+    const to = canvas.getContext("2d", { alpha: false })!
+    to.setTransform(devicePixelRatio, 0, 0, devicePixelRatio, 0, 0)
+    new Painter(to, this.scene, this.view).paint()
+  }
+
+  /** The visible part as SVG. */
+  picture(): string {
+    const { view } = this
+    const to = new SvgPen()
+    new Painter(to, this.scene, view).paint()
+    return to.toSvg(view.width, view.height)
+  }
+
+  /** Adapts the diagram to the size of the window and to the zoom. */
+  resize(): void {
+    const { clientWidth: width, clientHeight: height } = scroll
+    this.columns = new Columns(this.layout.places, width)
+    canvas.width = width * devicePixelRatio
+    canvas.height = height * devicePixelRatio
+    canvas.style.width = `${width}px`
+    canvas.style.height = `${height}px`
+    paper.style.width = `${this.columns.width}px`
+    paper.style.height = `${this.layout.height * this.zoom + HEADER}px`
+    this.repaint()
+  }
+
+  recolour(): void {
+    this.theme = readTheme(this.run)
+    this.repaint()
+  }
+
+  /** Zooms, and keeps what is at the height `at` of the window in its place. */
+  zoomTo(zoom: number, at = scroll.clientHeight / 2): void {
+    const whole = (scroll.clientHeight - HEADER) / this.layout.height
+    const most = Math.min(ZOOM_MAX, HEIGHT_MAX / this.layout.height)
+    const before = (scroll.scrollTop + at - HEADER) / this.zoom
+    this.zoom = Math.min(most, Math.max(Math.min(1, whole), zoom))
+    this.resize()
+    scroll.scrollTop = before * this.zoom - at + HEADER
+  }
+  zoomBy(factor: number, at?: number): void {
+    this.zoomTo(this.zoom * factor, at)
+  }
+
+  toggle(group: string): boolean {
+    if (!this.hidden.delete(group)) this.hidden.add(group)
+    this.filter()
+    return !this.hidden.has(group)
+  }
+
+  showCall(call: Call | undefined): void {
+    this.call = call
+    byId<HTMLSelectElement>("calls").value = `${call ? this.run.calls.indexOf(call) : -1}`
+    this.filter()
+  }
+
+  private filter(): void {
+    this.layout = layOut(this.run, { call: this.call, hidden: this.hidden })
+    this.zoomTo(this.zoom)
+    if (this.selected !== undefined) this.reveal(this.selected)
+  }
+
+  select(at: At | undefined): void {
+    this.selected = at
+    this.pointed = undefined
+    if (at !== undefined) this.reveal(at)
+    this.describe()
+  }
+
+  private reveal(at: At): void {
+    const y = this.layout.ys[at]! * this.zoom
+    const { scrollTop, clientHeight } = scroll
+    const isSeen = y > scrollTop + 20 && y < scrollTop + clientHeight - HEADER - 20
+    if (!Number.isNaN(y) && !isSeen) scroll.scrollTop = y - clientHeight / 2
+  }
+
+  /** Selects the next event, or the one before; `here`: at the same node or client. */
+  step(by: 1 | -1, here = false): void {
+    const { stops, ys } = this.layout
+    const from = this.selected
+    const place = from === undefined ? undefined : this.run.events[from]!.at
+    const top = scroll.scrollTop / this.zoom
+    const current = from === undefined ? -1 : stops.indexOf(from)
+    let next = current < 0 ? stops.findIndex((at) => ys[at]! >= top) : current + by
+    while (here && stops[next] !== undefined && this.run.events[stops[next]!]!.at !== place) {
+      next += by
+    }
+    if (stops[next] !== undefined) this.select(stops[next])
+  }
+
+  point(x: number, y: number): void {
+    const [left, top] = [x + scroll.scrollLeft, y + scroll.scrollTop - HEADER]
+    this.pointed = pick(this.scene, left, top, this.zoom)
+    canvas.style.cursor = this.pointed !== undefined && "event" in this.pointed ? "pointer" : ""
+    this.describe()
+  }
+  leave(): void {
+    this.pointed = undefined
+    this.describe()
+  }
+  click(): void {
+    const { pointed } = this
+    if (pointed !== undefined) this.select("event" in pointed ? pointed.event : pointed.after)
+  }
+
+  /** Fills the panel: with what is pointed at, else what is selected, else the whole run. */
+  describe(): void {
+    const { run, selected, pointed, call } = this
+    const actions = {
+      select: (at: At) => this.select(at),
+      showCall: (one: Call) => this.showCall(one)
+    }
+    if (pointed !== undefined && "place" in pointed) {
+      panel.replaceChildren(...placePanel(run, pointed.place, pointed.after, call?.instances))
+    } else {
+      const at = pointed?.event ?? selected
+      panel.replaceChildren(
+        ...(at === undefined ? runPanel(run, actions) : eventPanel(run, at, actions))
+      )
+    }
+    // A button that was pressed in the panel is gone.
+    if (document.activeElement === document.body) scroll.focus()
+    this.repaint()
+  }
+}

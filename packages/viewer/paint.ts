@@ -1,0 +1,382 @@
+/** Draws the visible part of the diagram on a canvas. */
+import type { LoggedEvent, Who } from "../../src/telemetry/eventLog.ts"
+import { AXIS, type Columns, HEADER } from "./columns.ts"
+import { firstFrom, groupOf, type Layout } from "./layout.ts"
+import { type Line, lineOf, STUB } from "./messageLine.ts"
+import { messageName, msText, type Of, placeName } from "./names.ts"
+import type { At, Call, Message, Run } from "./run.ts"
+import { type Pen, SvgPath, SvgPen } from "./svgPen.ts"
+
+/** Colours of the page, from its style sheet. */
+export interface Theme {
+  readonly ink: string
+  readonly muted: string
+  readonly line: string
+  readonly place: string
+  readonly surface: string
+  readonly bad: string
+  readonly accent: string
+  /** By group of messages. */
+  readonly groups: ReadonlyMap<string, string>
+}
+
+/** The visible part, in pixels of the page. */
+export interface View {
+  readonly left: number
+  readonly top: number
+  readonly width: number
+  readonly height: number
+  readonly zoom: number
+}
+
+export interface Scene {
+  readonly run: Run
+  readonly layout: Layout
+  readonly columns: Columns
+  readonly theme: Theme
+  /** The event that is selected or pointed at. */
+  readonly focus: At | undefined
+}
+
+/** If more messages are visible, only what went wrong has signs: they would hide the lines. */
+const SIGNS_MAX = 1000
+/** In a dense picture a message that falls by less is drawn level. */
+const FLAT = 3
+/** Below this zoom faults have no text. */
+const TEXTS_FROM = 0.5
+/** Room for the text of a sign at its right. */
+const LABEL = 100
+
+export class Painter {
+  /** The messages in the visible part. */
+  private readonly seen: ReadonlyArray<Message>
+  private readonly isDense: boolean
+  private readonly to: Pen
+  private readonly scene: Scene
+  private readonly view: View
+
+  constructor(to: Pen, scene: Scene, view: View) {
+    this.to = to
+    this.scene = scene
+    this.view = view
+    this.seen = this.findSeen()
+    this.isDense = this.seen.length > SIGNS_MAX
+  }
+
+  paint(): void {
+    const { to, view } = this
+    to.fillStyle = this.scene.theme.surface
+    to.fillRect(0, 0, view.width, view.height)
+    to.save()
+    to.translate(-view.left, 0)
+    to.lineWidth = 1
+    this.axis()
+    this.lines()
+    this.messages()
+    this.calls()
+    this.marks()
+    this.focus()
+    to.restore()
+    this.header()
+  }
+
+  /** Returns the place in the window of a height in the layout. */
+  private height(y: number): number {
+    return y * this.view.zoom - this.view.top + HEADER
+  }
+  private y(at: At): number {
+    return this.height(this.scene.layout.ys[at]!)
+  }
+  private x(place: Who): number {
+    return this.scene.columns.x(place) ?? Number.NaN
+  }
+  /** The events that have signs of their own, in the visible part. */
+  private visible(): ReadonlyArray<At> {
+    const { stops, ys } = this.scene.layout
+    const { top, height, zoom } = this.view
+    const first = firstFrom(stops, (at) => ys[at]!, (top - HEADER - STUB) / zoom)
+    const last = firstFrom(stops, (at) => ys[at]!, (top + height) / zoom)
+    return stops.slice(first, last)
+  }
+
+  private text(text: string, x: number, y: number, colour: string): void {
+    const { to } = this
+    to.lineWidth = 3
+    to.strokeStyle = this.scene.theme.surface
+    to.strokeText(text, x, y)
+    to.fillStyle = colour
+    to.fillText(text, x, y)
+    to.lineWidth = 1
+  }
+
+  private axis(): void {
+    const { to, view } = this
+    const { layout, theme, columns, run } = this.scene
+    to.font = "12px system-ui, sans-serif"
+    to.textAlign = "right"
+    let free = HEADER + 10
+    const from = firstFrom(layout.moments, ({ y }) => y, view.top / view.zoom)
+    for (const { atMs, y: height } of layout.moments.slice(from)) {
+      const y = this.height(height)
+      if (y > view.height) break
+      if (y < free) continue
+      free = y + 44
+      to.fillStyle = theme.line
+      to.fillRect(AXIS - 8, Math.round(y), columns.width - AXIS, 1)
+      to.fillStyle = theme.muted
+      to.fillText(msText(atMs - run.beganMs), AXIS - 14, y + 4)
+    }
+  }
+
+  /** Draws a line for each place; it is dashed while a node is down. */
+  private lines(): void {
+    const { to, view } = this
+    const { layout, columns, theme } = this.scene
+    const bottom = this.height(layout.height)
+    to.fillStyle = theme.place
+    for (const place of columns.places) to.fillRect(this.x(place) - 0.5, HEADER, 1.5, bottom)
+    to.setLineDash([2, 5])
+    for (const { place, from, until } of layout.pauses) {
+      const [x, y] = [this.x(place), this.height(from)]
+      const end = until === undefined ? bottom : this.height(until)
+      if (end < HEADER || y > view.height) continue
+      to.fillStyle = theme.surface
+      to.fillRect(x - 2, y, 4, end - y)
+      to.strokeStyle = theme.bad
+      to.beginPath()
+      to.moveTo(x, y)
+      to.lineTo(x, end)
+      to.stroke()
+    }
+    to.setLineDash([])
+  }
+
+  private findSeen(): ReadonlyArray<Message> {
+    const seen: Array<Message> = []
+    for (const message of this.scene.layout.messages) {
+      if (this.y(message.sent) > this.view.height) break
+      if (this.y(message.arrived ?? message.sent) > -STUB) seen.push(message)
+    }
+    return seen
+  }
+
+  private messages(): void {
+    const { run, theme } = this.scene
+    // Requests and phases come last, and so lie on top of replies.
+    const groups = [...theme.groups].reverse()
+    const byGroup = new Map(groups.map(([group]) => [group, [] as Array<Message>]))
+    for (const message of this.isDense ? this.distinct() : this.seen) {
+      byGroup.get(groupOf(run.events[message.sent]!) ?? "")?.push(message)
+    }
+    for (const [group, colour] of groups) this.arrows(byGroup.get(group)!, colour)
+  }
+
+  /** Leaves out messages that would cover one another. */
+  private distinct(): ReadonlyArray<Message> {
+    const taken = new Set<string>()
+    return this.seen.filter(({ from, to, sent, arrived }) => {
+      const key = `${from} ${to} ${Math.round(this.y(sent) / 2)} ${arrived === undefined}`
+      return !taken.has(key) && taken.add(key)
+    })
+  }
+
+  /** Draws messages of one colour in one path, which is many times as fast as one by one. */
+  private arrows(messages: ReadonlyArray<Message>, colour: string): void {
+    const { to, isDense } = this
+    const { run, theme } = this.scene
+    const [lines, tips, crosses] = [this.path(), this.path(), this.path()]
+    to.fillStyle = colour
+    for (const message of messages) {
+      const line = this.line(message)
+      if (line === undefined) continue
+      const { x1, y1, x2, y2 } = line
+      if (isDense && Math.abs(y2 - y1) < FLAT) {
+        // Five times as fast as a line.
+        to.fillRect(Math.round(Math.min(x1, x2)), Math.round(y1), Math.round(Math.abs(x2 - x1)), 1)
+        continue
+      }
+      lines.moveTo(x1, y1)
+      lines.lineTo(x2, y2)
+      if (run.lost.has(message)) cross(crosses, x2, y2)
+      else if (!isDense && message.arrived !== undefined) tip(tips, x1, y1, x2, y2)
+    }
+    to.strokeStyle = colour
+    to.stroke(lines)
+    to.fill(tips)
+    to.strokeStyle = theme.bad
+    to.lineWidth = 1.5
+    to.stroke(crosses)
+    to.lineWidth = 1
+  }
+
+  private path(): Path2D {
+    return this.to instanceof SvgPen ? (new SvgPath() as unknown as Path2D) : new Path2D()
+  }
+
+  private line(message: Message): Line | undefined {
+    const line = lineOf(message, this.scene, this.view.zoom)
+    const down = HEADER - this.view.top
+    return line && { ...line, y1: line.y1 + down, y2: line.y2 + down }
+  }
+
+  /** Draws a bar for each call of a client, from its beginning to its end. */
+  private calls(): void {
+    const { to, view } = this
+    const { run, layout, theme } = this.scene
+    to.font = "12px system-ui, sans-serif"
+    to.textAlign = "right"
+    const free = new Map<Who, number>()
+    for (const call of run.calls) {
+      if (run.events[call.called]!.kind !== "called") continue
+      if (Number.isNaN(layout.ys[call.called]!)) continue
+      const from = this.y(call.called)
+      const until = call.ended === undefined ? this.height(layout.height) : this.y(call.ended)
+      if (until < 0 || from > view.height) continue
+      const x = this.x(call.client) - 6 - 5 * ((call.number - 1) % 4)
+      to.fillStyle = colourOfCall(run, call, theme)
+      to.fillRect(x - 1.5, from, 3, Math.max(3, until - from))
+      const y = Math.max(from + 5, HEADER + 14)
+      if (this.isDense || y < (free.get(call.client) ?? 0) || y > until + 12) continue
+      free.set(call.client, y + 14)
+      this.text(String(call.number), x - 6, y, theme.ink)
+    }
+  }
+
+  private marks(): void {
+    const { run, theme } = this.scene
+    this.to.font = "12px system-ui, sans-serif"
+    const [free, diamonds] = [new Map<Who, number>(), new Map<Who, number>()]
+    for (const at of this.visible()) {
+      const event = run.events[at]!
+      const sign = run.messageOf.has(at) ? undefined : signOf(event, theme)
+      if (sign === undefined || (this.isDense && sign.colour !== theme.bad)) continue
+      const [x, y] = [this.x(event.at), this.y(at)]
+      if (event.kind === "fault") this.fault(event, y, free)
+      else if (sign.label === undefined) {
+        if (y < (diamonds.get(event.at) ?? 0)) continue
+        diamonds.set(event.at, y + 4)
+        this.diamond(x, y, sign.colour)
+      } else {
+        this.to.fillStyle = sign.colour
+        this.to.fillRect(x - 3, y - 3, 6, 6)
+        if (y < (free.get(event.at) ?? 0)) continue
+        free.set(event.at, y + 14)
+        const isLast = x > this.scene.columns.width - LABEL
+        this.to.textAlign = isLast ? "right" : "left"
+        this.text(sign.label, x + (isLast ? -8 : 8), y + 4, sign.colour)
+      }
+    }
+  }
+
+  private fault({ at, detail }: Of<"fault">, y: number, free: Map<Who, number>): void {
+    const { to, view, scene } = this
+    const { theme, columns } = scene
+    to.fillStyle = theme.bad
+    to.fillRect(AXIS - 8, y - 1, 12, 3)
+    if (view.zoom < TEXTS_FROM || y < (free.get(at) ?? 0)) return
+    free.set(at, y + 15)
+    to.textAlign = "left"
+    to.fillRect(AXIS, y, columns.width, 1)
+    this.text(detail, AXIS + 8, y - 5, theme.bad)
+  }
+
+  private diamond(x: number, y: number, colour: string): void {
+    const { to } = this
+    to.fillStyle = colour
+    to.beginPath()
+    to.moveTo(x, y - 6)
+    to.lineTo(x + 6, y)
+    to.lineTo(x, y + 6)
+    to.lineTo(x - 6, y)
+    to.fill()
+  }
+
+  /** Marks the event that is selected, and its message. */
+  private focus(): void {
+    const { to } = this
+    const { run, layout, columns, focus, theme } = this.scene
+    if (focus === undefined || Number.isNaN(layout.ys[focus]!)) return
+    const message = run.messageOf.get(focus)
+    to.strokeStyle = theme.accent
+    to.lineWidth = 3
+    const line = message && this.line(message)
+    if (line !== undefined) {
+      const { x1, y1, x2, y2 } = line
+      to.beginPath()
+      to.moveTo(x1, y1)
+      to.lineTo(x2, y2)
+      to.stroke()
+    }
+    to.beginPath()
+    // A fault stands at the left.
+    to.arc(columns.x(run.events[focus]!.at) ?? AXIS - 2, this.y(focus), 8, 0, 2 * Math.PI)
+    to.stroke()
+    to.lineWidth = 1
+  }
+
+  private header(): void {
+    const { to, view } = this
+    const { columns, theme } = this.scene
+    to.fillStyle = theme.surface
+    to.fillRect(0, 0, view.width, HEADER)
+    to.fillStyle = theme.line
+    to.fillRect(0, HEADER, view.width, 1)
+    to.fillStyle = theme.ink
+    to.font = "600 12px system-ui, sans-serif"
+    to.textAlign = "center"
+    for (const place of columns.places) {
+      to.fillText(placeName(place), this.x(place) - view.left, 20)
+    }
+  }
+}
+
+const colourOfCall = ({ events }: Run, { ended }: Call, theme: Theme): string => {
+  if (ended === undefined) return theme.muted
+  return (events[ended] as Of<"ended">).code === "ok" ? theme.ink : theme.bad
+}
+
+/** The sign of an event without a message; a diamond has no label. */
+const signOf = (
+  event: LoggedEvent,
+  { bad, ink, muted }: Theme
+): { readonly colour: string; readonly label?: string } | undefined => {
+  switch (event.kind) {
+    case "decided":
+      return { colour: ink }
+    case "final":
+      return { colour: event.code === undefined ? ink : bad }
+    case "booted":
+      return { colour: muted, label: "starts" }
+    case "halted":
+      return { colour: bad, label: event.reason }
+    case "timer":
+      return { colour: muted, label: `timer ${event.name}` }
+    case "report":
+      return { colour: bad, label: event.what }
+    case "up":
+    case "down":
+      return { colour: muted, label: `${placeName(event.peer)} ${event.kind}` }
+    case "fault":
+      return { colour: bad }
+    case "received":
+      return { colour: muted, label: messageName(event) }
+    default:
+      return undefined
+  }
+}
+
+const cross = (path: Path2D, x: number, y: number): void => {
+  path.moveTo(x - 4, y - 4)
+  path.lineTo(x + 4, y + 4)
+  path.moveTo(x + 4, y - 4)
+  path.lineTo(x - 4, y + 4)
+}
+
+const tip = (path: Path2D, x1: number, y1: number, x2: number, y2: number): void => {
+  const length = Math.max(1, Math.hypot(x2 - x1, y2 - y1))
+  const [dx, dy] = [(x2 - x1) / length, (y2 - y1) / length]
+  const [x, y] = [x2 - 9 * dx, y2 - 9 * dy]
+  path.moveTo(x2, y2)
+  path.lineTo(x - 3.5 * dy, y + 3.5 * dx)
+  path.lineTo(x + 3.5 * dy, y - 3.5 * dx)
+}
