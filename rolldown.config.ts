@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs"
 import { defineConfig } from "rolldown"
-import { PROGRAM } from "./tools/bundle.ts"
+import { PROGRAM } from "./tools/lib/bundle.ts"
 
 const MDNS_PACKAGES = ["multicast-dns", "dns-packet", "thunky", "@leichtgewicht/ip-codec"]
 const licenseOf = (name: string): string =>

@@ -1,8 +1,7 @@
 /** `npm run bench -- NAME`: runs a benchmark and prints its result. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync } from "node:fs"
-import type { Measured, Points } from "./Bench.ts"
-import { runCluster } from "./cluster.ts"
-import { type Command, helpText, readCommands, Usage } from "./options.ts"
+import { runCluster } from "./harness/cluster.ts"
+import { type Command, helpText, readCommands, Usage } from "./harness/options.ts"
 import {
   intervalsText,
   machineOf,
@@ -14,7 +13,8 @@ import {
   resultOf,
   rowOf,
   tableOf
-} from "./report.ts"
+} from "./harness/report.ts"
+import type { Measured, Points } from "./harness/types.ts"
 
 /** Ctrl-C ends the processes and deletes the folder of the run. */
 const interrupt = new AbortController()

@@ -44,7 +44,7 @@ const status: On<"status"> = ({ state, self, system, lanes: { slots }, reply }) 
     version: VERSION
   })
 
-/** The parts of the protocol, also for variants: see bench/ways.ts. */
+/** The parts of the protocol, also for variants: see bench/workloads/variants.ts. */
 export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
   application: Application.Application<State, Op, Res>
 ) => ({

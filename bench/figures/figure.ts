@@ -1,8 +1,9 @@
 /** The picture and the tables of a figure. */
-import { type Axis, axisOf } from "../../src/chart/curves.ts"
-import { drawChart } from "../../src/chart/drawChart.ts"
-import { type Interval, intervalOf } from "../../src/chart/statistics.ts"
-import { markdown } from "../report.ts"
+
+import { markdown } from "../harness/report.ts"
+import { type Axis, axisOf } from "./chart/curves.ts"
+import { drawChart } from "./chart/drawChart.ts"
+import { type Interval, intervalOf } from "./chart/statistics.ts"
 import { type Row, sourceText } from "./csv.ts"
 import { DELAYED, type Figure, networksOf, VIRTUAL, valuesOf, type X } from "./list.ts"
 

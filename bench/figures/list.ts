@@ -1,5 +1,5 @@
 /** The figures of docs/evaluation.md, which says what each of them means. */
-import type { Axis } from "../../src/chart/curves.ts"
+import type { Axis } from "./chart/curves.ts"
 
 type Args = ReadonlyArray<string>
 export type X = number | string

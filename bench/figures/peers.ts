@@ -1,5 +1,5 @@
 /** The table of `npm run bench -- peers`, for the page: ours, a peer and the floor in each row. */
-import { medianOf, type Result, ROW_TITLES, ratioOf, rowOf } from "../report.ts"
+import { medianOf, type Result, ROW_TITLES, ratioOf, rowOf } from "../harness/report.ts"
 import { type Row, sourceText } from "./csv.ts"
 
 export const PEERS_ARGS = ["peers", "--pairs=10", "--seconds=2"]

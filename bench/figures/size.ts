@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { markdown } from "../report.ts"
+import { markdown } from "../harness/report.ts"
 
 interface Program {
   readonly protocol: string
@@ -39,7 +39,7 @@ const PROGRAMS: ReadonlyArray<Program> = [
   {
     protocol: "",
     by: "a quorum call of Gorums",
-    files: ["bench/gorums/paxos/replica.go", "bench/gorums/paxos/paxos.proto"]
+    files: ["bench/peers/gorums/paxos/replica.go", "bench/peers/gorums/paxos/paxos.proto"]
   },
   {
     protocol: "PBFT, the normal case",

@@ -8,7 +8,7 @@ import { Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
 import { Carrier, type GroupConfig, type Protocol } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { freePorts } from "../../bench/freePorts.ts"
+import { freePorts } from "../../tools/lib/freePorts.ts"
 
 /** A folder for the attack, and additional fields for its group file. */
 const [folder = "", more = "{}"] = process.argv.slice(2)

@@ -7,7 +7,7 @@ import type { Model } from "../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../examples/allreduce/train.ts"
 import { makeWorker } from "../../examples/allreduce/worker.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { matchesLocalTraining, SMALL_MODEL, training } from "../../tools/training.ts"
+import { matchesLocalTraining, SMALL_MODEL, training } from "../../tools/sim/training.ts"
 
 /** Returns the options of a run with the default limits and without random faults. */
 const calm = (

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { choicesOf, simulate } from "../../src/testing/index.ts"
-import { RUNS } from "../../tools/protocols.ts"
+import { RUNS } from "../../tools/sim/protocols.ts"
 
 const HOUR_MS = 3_600_000
 const [CUT_MS, BACK_MS, REPAIRED_MS] = [2_500, 3_000, 20_000]

@@ -5,7 +5,7 @@ import { Paxos, partsOf } from "../../apps/paxos/protocol.ts"
 import type { Codec } from "../../src/server/types/protocol.ts"
 import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
-import { RUNS } from "../../tools/protocols.ts"
+import { RUNS } from "../../tools/sim/protocols.ts"
 import { firstFailure } from "../simulator/support.ts"
 import { PaxosGroup } from "../support/paxosGroup.ts"
 

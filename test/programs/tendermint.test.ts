@@ -2,7 +2,7 @@ import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import { choicesOf, simulate } from "quorate/testing"
 import { VoteSchema } from "../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
-import { RUNS } from "../../tools/protocols.ts"
+import { RUNS } from "../../tools/sim/protocols.ts"
 
 // Otherwise nobody could show it with its certificate, and the group would stop.
 it("nodes refuse a command that fills a message", () => {

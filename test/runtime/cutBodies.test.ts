@@ -6,9 +6,9 @@ import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/b
 import { HEADER } from "../../src/platform-node/http2/connectCode.ts"
 import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
+import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { address, hostServices, Side } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
-import { FaultProxy } from "../support/faultProxy.ts"
 
 const IDS = {
   [HEADER.call]: "request",

@@ -6,8 +6,8 @@ import { LIMITS } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
 import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
 import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
+import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { address, listen, Side } from "../support/connections.ts"
-import { FaultProxy } from "../support/faultProxy.ts"
 import { helloOf } from "../support/link.ts"
 
 const LARGE = new Uint8Array(1_000_000)

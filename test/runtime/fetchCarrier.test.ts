@@ -15,10 +15,10 @@ import type {
   Listener
 } from "../../src/runtime/transport/Transport.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
+import { FaultProxy } from "../../tools/lib/faultProxy.ts"
 import { carrierTls } from "../support/certificates.ts"
 import { address, hostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
-import { FaultProxy } from "../support/faultProxy.ts"
 
 const limits = { ...LIMITS, fetchTimeoutMs: 500 }
 const bytes = Uint8Array.from({ length: 262_144 }, (_, i) => (i * 7) % 251)

@@ -1,7 +1,7 @@
 /** The leader's disk is put back from an older copy while all nodes are down. */
 import { expect, it } from "vitest"
 import { choicesOf, type Decorate, simulate } from "../../src/testing/index.ts"
-import { PROTOCOLS } from "../../tools/protocols.ts"
+import { PROTOCOLS } from "../../tools/sim/protocols.ts"
 import { forgetting } from "../simulator/support.ts"
 
 const { spec, model, nodes, calls, promises } = PROTOCOLS["paxos"]!

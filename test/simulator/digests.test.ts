@@ -8,7 +8,7 @@ import { store } from "../../apps/pbft/store.ts"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
-import { PROTOCOLS } from "../../tools/protocols.ts"
+import { PROTOCOLS } from "../../tools/sim/protocols.ts"
 import { stepping } from "./support.ts"
 
 const BYTES = 4096

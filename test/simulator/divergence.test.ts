@@ -5,8 +5,8 @@ import { hetpaxos, hetpaxosClient, paxos, paxosClient, pbft, pbftClient } from "
 import { choicesOf, programsOf, type SimulateOptions, simulate } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { DISPUTE_MS } from "../../apps/paxos/divergence.ts"
-import { newPayments, oldPayments, type Payments } from "../../tools/payments.ts"
-import { RUNS, withSlots } from "../../tools/protocols.ts"
+import { newPayments, oldPayments, type Payments } from "../../tools/sim/payments.ts"
+import { RUNS, withSlots } from "../../tools/sim/protocols.ts"
 import { seedsOf } from "../support/seeds.ts"
 
 type ProtocolOf = (application: Payments) => Protocol<any, never>

@@ -3,8 +3,8 @@ import { expect, it } from "vitest"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import { choicesOf, simulate } from "../../src/testing/index.ts"
-import { Graph } from "../../tools/graph.ts"
-import { json } from "../../tools/sum.ts"
+import { Graph } from "../../tools/sim/dagProtocol.ts"
+import { json } from "../../tools/sim/sumProtocol.ts"
 import { seedsOf } from "../support/seeds.ts"
 
 const toMember = ({ to, body }: { readonly to: number; readonly body: Uint8Array }) =>

@@ -4,13 +4,13 @@ import { Context, Effect } from "effect"
 import type { GroupConfig } from "quorate"
 import { Simulation, simulate } from "quorate/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { GROUP_FILES } from "../../tools/groupFiles.ts"
-import { runSeeds } from "../../tools/seeds.ts"
+import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
+import { runSeeds } from "../../tools/sim/seeds.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 import { seedsOf } from "../support/seeds.ts"
 
 describe("the shipped group files", () => {
-  it("all have an entry in tools/groupFiles.ts", () => {
+  it("all have an entry in tools/sim/groupFiles.ts", () => {
     const isGroupFile = (path: string): boolean =>
       ["group", "nodes"].every((key) => readSource(path).text.includes(`"${key}":`))
     const files = PATHS.filter((path) => /^(?!test\/).*\.json$/.test(path) && isGroupFile(path))

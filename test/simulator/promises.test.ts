@@ -19,7 +19,7 @@ import { seenOnce } from "../../src/testing/invariants/checkHandlers.ts"
 import { OrderChecker } from "../../src/testing/invariants/checkOrder.ts"
 import { sessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../src/wire/messages/message.ts"
-import { calmOf, PROTOCOLS } from "../../tools/protocols.ts"
+import { calmOf, PROTOCOLS } from "../../tools/sim/protocols.ts"
 import { protocolOf } from "../support/engines.ts"
 import { seedsOf } from "../support/seeds.ts"
 

@@ -10,7 +10,7 @@ import {
   type TimedCall
 } from "../../src/testing/invariants/checkRealTime.ts"
 import { callKey } from "../../src/testing/invariants/checkResults.ts"
-import { json, Sum } from "../../tools/sum.ts"
+import { json, Sum } from "../../tools/sim/sumProtocol.ts"
 import { firstFailure, stepping } from "./support.ts"
 
 describe("the checker of real time", () => {

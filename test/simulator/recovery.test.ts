@@ -5,8 +5,8 @@ import { choicesOf, type SimulateOptions, Simulation, simulate } from "quorate/t
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { RUNS } from "../../tools/protocols.ts"
-import { RECOVERY_BOUNDS } from "../../tools/recoveryBounds.ts"
+import { RUNS } from "../../tools/sim/protocols.ts"
+import { RECOVERY_BOUNDS } from "../../tools/sim/recoveryBounds.ts"
 import { changing } from "../support/changing.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 

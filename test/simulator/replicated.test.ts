@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto"
 import { assert, describe, it } from "vitest"
 import { withSimulatedGlobals } from "../../apps/replicated/simulation/globals.ts"
 import { Scheduler, SimProcess } from "../../apps/replicated/simulation/scheduler.ts"
-import { runReplicated } from "../../tools/replicatedSeeds.ts"
+import { runReplicated } from "../../tools/sim/replicatedSeeds.ts"
 
 describe("the simulation of a replicated service", () => {
   it.each([

@@ -8,9 +8,9 @@ import {
   type Decorate,
   type SimulateOptions
 } from "../../src/testing/index.ts"
-import { PROTOCOLS } from "../../tools/protocols.ts"
-import { SCENARIOS } from "../../tools/scenarios.ts"
-import { Sum } from "../../tools/sum.ts"
+import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { SCENARIOS } from "../../tools/sim/scenarios.ts"
+import { Sum } from "../../tools/sim/sumProtocol.ts"
 import { firstFailure, stepping } from "./support.ts"
 
 const { application } = Sum.stateful!

@@ -8,7 +8,7 @@ import { START_MS } from "../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 import { sessionKey } from "../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../tools/protocols.ts"
+import { PROTOCOLS } from "../../tools/sim/protocols.ts"
 import { seedsOf } from "../support/seeds.ts"
 
 const SMALL: Partial<Limits> = {

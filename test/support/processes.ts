@@ -7,7 +7,7 @@ import { delimiter, join } from "node:path"
 import { inject, onTestFinished } from "vitest"
 import { ROOT } from "../repository/sources.ts"
 
-export { freePorts } from "../../bench/freePorts.ts"
+export { freePorts } from "../../tools/lib/freePorts.ts"
 
 /** Makes a folder that is removed when the test ends. */
 export const temporaryFolder = (): string => {

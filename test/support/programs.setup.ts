@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import type { TestProject } from "vitest/node"
-import { bundle } from "../../tools/bundle.ts"
+import { bundle } from "../../tools/lib/bundle.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const PROGRAMS = [
@@ -16,9 +16,9 @@ const PROGRAMS = [
   "examples/reliable-broadcast/client.ts",
   "examples/reliable-broadcast/server.ts",
   "apps/cli/main.ts",
-  "tools/crashes.ts",
-  "tools/lin.ts",
-  "tools/sim.ts"
+  "tools/sim/crashes.ts",
+  "tools/linearizability/main.ts",
+  "tools/sim/main.ts"
 ]
 /** Tests set limits from outside, in the module that the program uses. */
 const LIMITS = join(ROOT, "src/base/limits.ts")

@@ -20,7 +20,7 @@ import type { CallChoice } from "../../src/testing/simulator/client/randomCalls.
 import type { LinkStrength } from "../../src/wire/linkHello.ts"
 import { isSession } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
-import type { Drawn } from "./faultProxy.ts"
+import type { Drawn } from "../../tools/lib/faultProxy.ts"
 import { RealGroup, type RealTransport } from "./realGroup.ts"
 
 export interface RealRunOptions {

@@ -7,9 +7,9 @@ import { promisify } from "node:util"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { rowsIn } from "../../bench/figures/csv.ts"
 import { DELAYED, VIRTUAL } from "../../bench/figures/list.ts"
-import { withHosts } from "../../bench/hosts.ts"
-import { readCommand, readCommands } from "../../bench/options.ts"
-import { NAMES } from "../../bench/registry.ts"
+import { withHosts } from "../../bench/harness/hosts.ts"
+import { readCommand, readCommands } from "../../bench/harness/options.ts"
+import { NAMES } from "../../bench/harness/registry.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const MOMENT = ["--seconds", "0.2", "--warmup", "0.1"]
@@ -201,7 +201,7 @@ describe("npm run bench", () => {
     [["epaxos"], "epaxos needs --hosts"],
     [["pbft", "--hosts", "bench/world.json"], 'needs "folder", "client" with "ssh"'],
     [["pbft", "--hosts", "namespaces", "--sites", "bench/world.json"], "are for one machine"],
-    [["bench/usage.ts"], "lacks service, protocol, faults, call"],
+    [["bench/harness/usage.ts"], "lacks service, protocol, faults, call"],
     [["raw", "--speed", "9"], "Unknown option '--speed'"]
   ])("explains what is wrong with %j", async (args, what) => {
     await expect(readCommand(args)).rejects.toThrow(what)

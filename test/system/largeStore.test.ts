@@ -11,7 +11,7 @@ const PAUSE_MS = 120
 
 it("a large store stops no node, and takes less than three times its size", async () => {
   const sizes = [KEYS, VALUE_BYTES, 3].map(String)
-  const { code, stdout, stderr } = await runSource("bench/largeStore.ts", sizes).ended
+  const { code, stdout, stderr } = await runSource("bench/workloads/largeStore.ts", sizes).ended
   expect(code, stderr).toBe(0)
   const used = [...stdout.matchAll(/(\d+) ms, (\d+) MiB/g)]
   // Three nodes fill up in four parts; then one is away, gets the state, and all start again.

@@ -10,7 +10,7 @@ import { programOf } from "../support/processes.ts"
 const FOLDER = join(ROOT, "test/unit/testing/histories")
 
 const lin = (args: ReadonlyArray<string>, { from = ROOT, cwd = ROOT } = {}) => {
-  const command = [...programOf("tools/lin.ts"), ...args]
+  const command = [...programOf("tools/linearizability/main.ts"), ...args]
   const env = { ...process.env, INIT_CWD: from }
   const { stdout, stderr, status } = spawnSync(process.execPath, command, {
     cwd,

@@ -8,7 +8,7 @@ import { runSource } from "../support/processes.ts"
 
 it("the key-value store is linearizable while its nodes fail", async () => {
   const args = ["--seconds", "8", "--clients", "4", "--seed", "6"]
-  const { code, stdout, stderr } = await runSource("tools/nemesis.ts", args).ended
+  const { code, stdout, stderr } = await runSource("tools/nemesis/main.ts", args).ended
   expect({ code, stderr }).toEqual({ code: 0, stderr: "" })
   const right = "changes: each came once\nthe history is linearizable\n"
   expect(stdout).toMatch(/^[1-9]\d* operations, .*\nfaults: \w.*\n.*\n2 watches of [1-9]/)
@@ -17,7 +17,7 @@ it("the key-value store is linearizable while its nodes fail", async () => {
 
 it("a replicated service does each operation once while its instances fail", async () => {
   const args = ["--service", "--seconds", "8", "--clients", "4"]
-  const { code, stdout, stderr } = await runSource("tools/nemesis.ts", args).ended
+  const { code, stdout, stderr } = await runSource("tools/nemesis/main.ts", args).ended
   expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: "" })
   expect(stdout).toMatch(
     /^[1-9]\d* operations, .*\nfaults: \w.*\n.*\neach operation took effect once\n$/
@@ -29,7 +29,7 @@ it.each([
   ["hetpaxos", "all restarted"]
 ])("%s stays safe and live as real processes under the fault '%s'", async (protocol, fault) => {
   const args = ["--protocol", protocol, "--fault", fault, "--seconds", "1", "--clients", "2"]
-  const { code, stdout, stderr } = await runSource("tools/nemesis.ts", args).ended
+  const { code, stdout, stderr } = await runSource("tools/nemesis/main.ts", args).ended
   expect({ code, stderr }, stdout).toEqual({ code: 0, stderr: "" })
   expect(stdout).toMatch(new RegExp(`^[1-9]\\d* operations, .*\\n${fault}: .*\\n.* no anomaly\\n$`))
 })
@@ -86,7 +86,7 @@ it("says what is wrong with a watch", () => {
 })
 
 it("says what is wrong with its options", async () => {
-  const { code, stderr } = await runSource("tools/nemesis.ts", ["--nodes", "2"]).ended
+  const { code, stderr } = await runSource("tools/nemesis/main.ts", ["--nodes", "2"]).ended
   const line = "nemesis: --nodes 2 is no whole number from 3 to 9; --help lists the options\n"
   expect({ code, stderr }).toEqual({ code: 2, stderr: line })
 })

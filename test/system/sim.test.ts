@@ -19,8 +19,8 @@ const ran = async (program: string, args: ReadonlyArray<string>) => {
     (failed: { stdout: string; stderr: string; code: number }) => failed
   )
 }
-const sim = (...args: ReadonlyArray<string>) => ran("tools/sim.ts", args)
-const crashes = (...args: ReadonlyArray<string>) => ran("tools/crashes.ts", args)
+const sim = (...args: ReadonlyArray<string>) => ran("tools/sim/main.ts", args)
+const crashes = (...args: ReadonlyArray<string>) => ran("tools/sim/crashes.ts", args)
 const json = async (...args: ReadonlyArray<string>) => {
   const { stdout } = await sim("--json", ...args)
   return stdout

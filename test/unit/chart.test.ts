@@ -1,8 +1,8 @@
 /** Pictures of runs. test/repository/evaluationPage.test.ts draws those of the evaluation. */
 
 import { expect, it } from "vitest"
-import { curvesOf } from "../../src/chart/curves.ts"
-import { drawChart } from "../../src/chart/drawChart.ts"
+import { curvesOf } from "../../bench/figures/chart/curves.ts"
+import { drawChart } from "../../bench/figures/chart/drawChart.ts"
 
 const textsOf = (svg: string) => Array.from(svg.matchAll(/>([^<>]+)<\/text>/g), ([, text]) => text)
 /** How far right a text stands. */

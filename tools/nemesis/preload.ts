@@ -5,7 +5,7 @@
  */
 import { Socket } from "node:net"
 import { LIMITS } from "../../src/base/limits.ts"
-import { plant } from "./plantedBugs.ts"
+import { plant } from "./mutants.ts"
 
 export interface Preloaded {
   readonly routes: { readonly [port: number]: number }

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os"
 import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import manifest from "../../package.json" with { type: "json" }
-import { MANAGERS, Newcomer } from "./newcomer.ts"
+import { MANAGERS, Newcomer } from "./quickstart.ts"
 import { pack, publish } from "./registry.ts"
 import { ROOT, sh } from "./shell.ts"
 

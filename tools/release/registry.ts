@@ -3,7 +3,7 @@ import { spawn } from "node:child_process"
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
-import { freePorts } from "../../bench/freePorts.ts"
+import { freePorts } from "../lib/freePorts.ts"
 import { ROOT, sh } from "./shell.ts"
 
 const here = { cwd: ROOT, env: process.env }

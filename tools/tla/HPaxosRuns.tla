@@ -1,6 +1,6 @@
 ----------------------------- MODULE HPaxosRuns ------------------------------
 (* Recorded runs are behaviours of the authors' module HPaxos. TLC stops in a state without a  *)
-(* next one if the event `at` of a run is no step of theirs. tools/tla.ts writes the module    *)
+(* next one if the event `at` of a run is no step of theirs. tools/tla/main.ts writes the module    *)
 (* Recorded.                                                                                   *)
 (* Their acceptor receives one message after the other, and answers at once. Ours looks at all *)
 (* that has come, and names it. So here an acceptor receives what its message names, right     *)

@@ -1,6 +1,6 @@
 ------------------------------ MODULE PaxosRuns ------------------------------
 (* Recorded runs are behaviours of Lamport's module Paxos. TLC stops in a state without a next *)
-(* one if the event `at` of a run is no step of his. tools/tla.ts writes the module Recorded.  *)
+(* one if the event `at` of a run is no step of his. tools/tla/main.ts writes the module Recorded.  *)
 EXTENDS Paxos, Sequences, FiniteSets, Recorded
 
 VARIABLES run, at

@@ -11,9 +11,9 @@ import {
   type Sets
 } from "../../apps/hetpaxos/learnerGraph.ts"
 import type { State } from "../../apps/hetpaxos/state.ts"
-import { simulationOf } from "../groupFiles.ts"
-import type { Specified } from "../tla.ts"
-import { type Logged, loggedIn } from "./loggedIn.ts"
+import { simulationOf } from "../sim/groupFiles.ts"
+import { type Logged, loggedIn } from "./loggedMessages.ts"
+import type { Specified } from "./main.ts"
 
 /** The slot whose messages are checked. */
 const SLOT = 1

@@ -2,8 +2,8 @@
 import { choicesOf } from "quorate/testing"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import type { Specified } from "../tla.ts"
-import { type Logged, loggedIn } from "./loggedIn.ts"
+import { type Logged, loggedIn } from "./loggedMessages.ts"
+import type { Specified } from "./main.ts"
 
 const NODES = 3
 const TEXTS = ["a", "b", "c"]

@@ -2,7 +2,7 @@ import { expect, it } from "vitest"
 import { leaderOf, timeOf } from "../../../apps/hetpaxos/ballots.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { choicesOf, simulate } from "../../../src/testing/index.ts"
-import { RUNS } from "../../../tools/protocols.ts"
+import { RUNS } from "../../../tools/sim/protocols.ts"
 
 it("a node that was away fetches the log, and takes part again", () => {
   const { spec, model, nodes, calls, promises } = RUNS["hetpaxos"]!

@@ -12,7 +12,7 @@ import type {
   LearnerOptions,
   SimulationParts
 } from "../../../src/testing/simulator/run/simulateOptions.ts"
-import { RUNS, withSlots } from "../../../tools/protocols.ts"
+import { RUNS, withSlots } from "../../../tools/sim/protocols.ts"
 import { agree, some } from "./graphs.ts"
 
 const learnersIn = (path: string) => {

@@ -1,7 +1,7 @@
 import { Attack, choicesOf, simulate } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
-import { RUNS } from "../../../tools/protocols.ts"
+import { RUNS } from "../../../tools/sim/protocols.ts"
 import { recordEvents } from "../../support/recordEvents.ts"
 
 /** It leads the first ballot of slot 1. */

@@ -1,10 +1,10 @@
 /** Elections among nodes that are far from each other. */
 import { expect, it } from "vitest"
 import { leads } from "../../../apps/paxos/state.ts"
-import { readSites } from "../../../bench/sites.ts"
+import { readSites } from "../../../bench/harness/sites.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import { choicesOf, type SimulationParts, simulate } from "../../../src/testing/index.ts"
-import { PROTOCOLS } from "../../../tools/protocols.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { seedsOf } from "../../support/seeds.ts"
 
 const world = readSites("bench/world.json")

@@ -29,7 +29,7 @@ import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/
 import { LIMITS } from "../../../src/base/limits.ts"
 import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
 import { plainText } from "../../../src/testing/linearizability/formatValue.ts"
-import { ORIGIN, storeModel } from "../../../tools/storeModel.ts"
+import { ORIGIN, storeModel } from "../../../tools/sim/storeModel.ts"
 
 const { DONE, FULL, TOO_LARGE } = Result_Outcome
 const SIZE = commandOf({ case: "size", value: {} })

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { WAYS } from "../../../bench/ways.ts"
+import { WAYS } from "../../../bench/workloads/variants.ts"
 import { choicesOf } from "../../../src/testing/index.ts"
 import { firstFailure } from "../../simulator/support.ts"
 import { seedsOf } from "../../support/seeds.ts"

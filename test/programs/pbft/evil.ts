@@ -30,7 +30,7 @@ import type { Run } from "../../../src/testing/simulator/run/run.ts"
 import { type LaneKey, laneBytes } from "../../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
 import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
-import { withSlots } from "../../../tools/protocols.ts"
+import { withSlots } from "../../../tools/sim/protocols.ts"
 import { acting } from "../../support/acting.ts"
 
 /** Slots from one checkpoint to the next. */

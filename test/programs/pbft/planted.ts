@@ -9,8 +9,8 @@ import { store } from "../../../apps/pbft/store.ts"
 import { startTimer } from "../../../apps/pbft/viewTimer.ts"
 import { ChangeSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import { withSlots } from "../../../tools/protocols.ts"
-import { PRIMARY_LIES } from "../../../tools/smallGroups.ts"
+import { withSlots } from "../../../tools/sim/protocols.ts"
+import { PRIMARY_LIES } from "../../../tools/sim/smallGroups.ts"
 import { Accomplice, evil, type Handler, type Handlers, type Scripted, tryOut } from "./evil.ts"
 
 /** Two clients put a value. Nobody lies, so any majority is a quorum. */

@@ -17,7 +17,7 @@ import {
   makeMemoryNetwork
 } from "../../../src/runtime/transport/memoryTransport.ts"
 import { Carrier } from "../../../src/runtime/transport/Transport.ts"
-import { type Drawn, FaultProxy } from "../../support/faultProxy.ts"
+import { type Drawn, FaultProxy } from "../../../tools/lib/faultProxy.ts"
 import { freePorts } from "../../support/processes.ts"
 
 /**

@@ -6,8 +6,8 @@ import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { crashAt, crashPoints, type SimulationRun, simulate } from "../../../src/testing/index.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
-import { calmOf } from "../../../tools/protocols.ts"
-import { SCENARIOS } from "../../../tools/scenarios.ts"
+import { calmOf } from "../../../tools/sim/protocols.ts"
+import { SCENARIOS } from "../../../tools/sim/scenarios.ts"
 import { forgetting } from "../../simulator/support.ts"
 
 describe.each(Object.entries(SCENARIOS))("in %s", (_, scenario) => {

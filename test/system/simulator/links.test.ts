@@ -24,7 +24,7 @@ import {
 import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../../src/wire/frame.ts"
-import { PROTOCOLS } from "../../../tools/protocols.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { firstFailure } from "../../simulator/support.ts"
 import { seedsOf } from "../../support/seeds.ts"
 

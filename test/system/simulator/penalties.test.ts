@@ -22,7 +22,7 @@ import {
   methodId,
   type PeerMessage
 } from "../../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../../tools/protocols.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import { seedsOf } from "../../support/seeds.ts"
 
 const STRICT: PenaltyPolicy = { onSpam: "disconnect", onFault: "disconnect" }

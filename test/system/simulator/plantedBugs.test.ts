@@ -17,7 +17,7 @@ import {
   simulate
 } from "../../../src/testing/index.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
-import { PROTOCOLS } from "../../../tools/protocols.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import {
   callsRunAgain,
   forgetting,

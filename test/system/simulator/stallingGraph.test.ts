@@ -5,7 +5,7 @@
 import { expect, it } from "vitest"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import { choicesOf, FAULT_KINDS, groupOptions, simulate } from "../../../src/testing/index.ts"
-import { RUNS } from "../../../tools/protocols.ts"
+import { RUNS } from "../../../tools/sim/protocols.ts"
 
 /** About one seed in twelve stalls. The search is long so that it survives changed schedules. */
 const SEEDS_MAX = 300

@@ -1,8 +1,8 @@
 /** How sure a comparison of benchmarks is. */
 
 import { expect, it } from "vitest"
-import { medianOf, type Result, ratioOf, ratioText, rowOf } from "../../../bench/report.ts"
-import { intervalOf } from "../../../src/chart/statistics.ts"
+import { intervalOf } from "../../../bench/figures/chart/statistics.ts"
+import { medianOf, type Result, ratioOf, ratioText, rowOf } from "../../../bench/harness/report.ts"
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => count - i)
 

@@ -1,8 +1,8 @@
 import { once } from "node:events"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
 import { describe, expect, it, onTestFinished } from "vitest"
+import { FaultProxy, type ProxyOptions } from "../../../tools/lib/faultProxy.ts"
 import { eventually } from "../../support/eventually.ts"
-import { FaultProxy, type ProxyOptions } from "../../support/faultProxy.ts"
 
 /** One end of a connection, with the bytes that it received and its end. */
 class End {

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { readSites } from "../../../bench/sites.ts"
+import { readSites } from "../../../bench/harness/sites.ts"
 import { checkSites, Path } from "../../../src/testing/simulator/network/sites.ts"
 
 const world = readSites("bench/world.json")

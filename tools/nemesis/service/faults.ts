@@ -5,8 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import type { Prng } from "../../../src/base/prng.ts"
-import type { BankGroup } from "./BankGroup.ts"
-import type { BankInstance } from "./BankInstance.ts"
+import type { BankGroup } from "./bankGroup.ts"
+import type { BankInstance } from "./bankReplica.ts"
 
 interface Place {
   readonly group: BankGroup

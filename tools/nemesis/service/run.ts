@@ -2,10 +2,10 @@
 import { mkdtemp, rm } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { freeAddresses } from "../../../bench/freePorts.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { Machines } from "../machines.ts"
-import { BankGroup } from "./BankGroup.ts"
+import { freeAddresses } from "../../lib/freePorts.ts"
+import { Machines } from "../../lib/machines.ts"
+import { BankGroup } from "./bankGroup.ts"
 import { HOUR_MS, SERVICE_FAULTS } from "./faults.ts"
 
 export interface ServiceOptions {

@@ -80,7 +80,7 @@ describe("linearizability", () => {
 
   // If histories are drawn differently, make the results again with porcupine/main.ts.
   it.each(
-    readFileSync(new URL("../porcupine/results.txt", import.meta.url), "utf8")
+    readFileSync(new URL("../../../fuzz/porcupine/results.txt", import.meta.url), "utf8")
       .trimEnd()
       .split("\n")
       .map((line) => line.split(" ") as [keyof typeof SUBJECTS, string])

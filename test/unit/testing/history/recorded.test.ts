@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "vitest"
 import { checkLinearizability } from "../../../../src/testing/linearizability/linearizability.ts"
-import { FORMATS, readHistory } from "../../../../tools/recordedHistories.ts"
+import { FORMATS, readHistory } from "../../../../tools/linearizability/recordedHistories.ts"
 
 const FOLDER = new URL("../histories/", import.meta.url)
 const read = (path: string): string => readFileSync(new URL(path, FOLDER), "utf8")

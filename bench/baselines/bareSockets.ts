@@ -1,0 +1,347 @@
+/**
+ * The floors: the messages of a benchmark written by hand on bare sockets. They have no recovery,
+ * no sessions, no elections and no typed messages. So they show how far a benchmark is from what
+ * this machine and Node can do.
+ *
+ * A frame is its length (4 bytes), its kind (1), a number (4), and a body.
+ */
+import { constants, openSync, write } from "node:fs"
+import { connect, createServer, type Socket } from "node:net"
+import { setTimeout as sleep } from "node:timers/promises"
+import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
+
+const HEAD_BYTES = 9
+/** The leader has at most so many batches under way, as in apps/paxos. */
+const UNDER_WAY = 8
+const KEYS = 1000
+/** A replica then begins its file anew, as others delete old parts of their logs. */
+const FILE_BYTES_MAX = 2 ** 26
+
+const ASK = 0
+const ANSWER = 1
+const PROPOSAL = 2
+/** And the kinds after it: a vote in the second phase. */
+const VOTE = 3
+
+// A floor uses nothing of the library, so its quorums stand here.
+const majorityOf = (nodes: number): number => Math.floor(nodes / 2) + 1
+/** Two quorums of a Byzantine group share a correct node. */
+const quorumOf = (nodes: number): number => Math.floor((nodes + liarsOf(nodes)) / 2) + 1
+const liarsOf = (nodes: number): number => Math.floor((nodes - 1) / 3)
+
+type Take = (kind: number, number: number, body: Buffer) => void
+
+const frame = (kind: number, number: number, body: Uint8Array): Buffer => {
+  const bytes = Buffer.allocUnsafe(HEAD_BYTES + body.length)
+  bytes.writeUInt32LE(bytes.length, 0)
+  bytes[4] = kind
+  bytes.writeUInt32LE(number, 5)
+  bytes.set(body, HEAD_BYTES)
+  return bytes
+}
+const EMPTY = new Uint8Array(0)
+
+/** Hands over each frame, then calls `after` once for all that came together. */
+const read = (socket: Socket, take: Take, after: () => void): Socket => {
+  let rest: Buffer = Buffer.alloc(0)
+  socket.on("error", () => {})
+  socket.on("data", (chunk: Buffer) => {
+    const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
+    let at = 0
+    while (bytes.length - at >= HEAD_BYTES) {
+      const end = at + bytes.readUInt32LE(at)
+      if (end > bytes.length) break
+      take(bytes[at + 4]!, bytes.readUInt32LE(at + 5), bytes.subarray(at + HEAD_BYTES, end))
+      at = end
+    }
+    rest = bytes.subarray(at)
+    after()
+  })
+  return socket
+}
+
+const placeOf = (address: string) => {
+  const { hostname, port } = new URL(`tcp://${address}`)
+  return { host: hostname, port: Number(port) }
+}
+
+const listen = (address: string, accept: (socket: Socket) => void): Promise<void> =>
+  new Promise((resolve) => {
+    createServer({ noDelay: true }, accept).listen(placeOf(address), resolve)
+  })
+
+/**
+ * Connects as soon as the other process listens. Without `noDelay`, a message may wait for 40 ms
+ * until the other process has acknowledged the one before.
+ */
+const dial = async (address: string): Promise<Socket> => {
+  for (;;) {
+    const socket = connect({ ...placeOf(address), noDelay: true })
+    const isOpen = await new Promise<boolean>((resolve) => {
+      socket.once("connect", () => resolve(true))
+      socket.once("error", () => resolve(false))
+    })
+    if (isOpen) return socket
+    await sleep(20)
+  }
+}
+
+/** Frames that leave together, as one write to each socket. */
+class Outbox {
+  private frames: Array<Buffer> = []
+
+  add(kind: number, number: number, body: Uint8Array = EMPTY): void {
+    this.frames.push(frame(kind, number, body))
+  }
+  flush(sockets: Iterable<Socket>): void {
+    if (this.frames.length === 0) return
+    const bytes = this.frames.length === 1 ? this.frames[0]! : Buffer.concat(this.frames)
+    this.frames = []
+    for (const socket of sockets) socket.write(bytes)
+  }
+}
+
+/** Asks all nodes. An operation ends with the answers of `needed` of them. */
+const load = async (
+  { addresses, payloadBytes }: ClusterSettings,
+  needed: number
+): Promise<Client> => {
+  const body = Buffer.alloc(1 + payloadBytes, "a")
+  const waiting = new Map<number, { done: (failed: boolean) => void; answers: number }>()
+  const outbox = new Outbox()
+  let last = 0
+  const sockets = await Promise.all(addresses.map(dial))
+  const flush = (): void => outbox.flush(sockets)
+  const answered: Take = (_, number) => {
+    const one = waiting.get(number)
+    if (one === undefined || ++one.answers < needed) return
+    waiting.delete(number)
+    one.done(false)
+  }
+  for (const socket of sockets) read(socket, answered, flush)
+  const operation: Client["operation"] = (done) => {
+    waiting.set(++last, { done, answers: 0 })
+    outbox.add(ASK, last, body)
+    process.nextTick(flush)
+  }
+  await new Promise<void>((resolve) => operation(() => resolve()))
+  return {
+    operation,
+    close: async () => {
+      for (const socket of sockets) socket.destroy()
+    }
+  }
+}
+
+const echo = async ({ addresses }: ClusterSettings, id: number): Promise<void> =>
+  listen(addresses[id - 1]!, (socket) => {
+    const outbox = new Outbox()
+    read(
+      socket,
+      (_, number, body) => outbox.add(ANSWER, number, body),
+      () => outbox.flush([socket])
+    )
+  })
+
+/** The nodes of a group connect to each other, and one client to all. */
+const join = async (
+  { addresses }: ClusterSettings,
+  id: number,
+  peers: Array<Socket>,
+  accept: (socket: Socket) => void
+): Promise<void> => {
+  await listen(addresses[id - 1]!, accept)
+  const others = addresses.filter((_, i) => i !== id - 1)
+  peers.push(...(await Promise.all(others.map(dial))))
+}
+
+/** All tell all what the client sent, in two phases. */
+const broadcast = async (settings: ClusterSettings, id: number): Promise<void> => {
+  const { nodes } = settings
+  const calls = new Map<number, { body: Buffer; votes: [number, number] }>()
+  const peers: Array<Socket> = []
+  const outbox = new Outbox()
+  const answers = new Outbox()
+  let client: Socket | undefined
+  const vote = (phase: number, number: number, body: Buffer): void => {
+    let call = calls.get(number)
+    if (call === undefined) calls.set(number, (call = { body, votes: [0, 0] }))
+    const count = ++call.votes[phase]!
+    if (count === quorumOf(nodes)) {
+      if (phase === 0) say(1, number, body)
+      else answers.add(ANSWER, number, body)
+    }
+    if (phase === 1 && count === nodes) calls.delete(number)
+  }
+  const say = (phase: number, number: number, body: Buffer): void => {
+    outbox.add(VOTE + phase, number, body)
+    vote(phase, number, body)
+  }
+  await join(settings, id, peers, (socket) => {
+    const take: Take = (kind, number, body) => {
+      if (kind !== ASK) return vote(kind - VOTE, number, body)
+      client = socket
+      say(0, number, body)
+    }
+    read(socket, take, () => {
+      outbox.flush(peers)
+      if (client !== undefined) answers.flush([client])
+    })
+  })
+}
+
+/**
+ * A replica of a map. Node 1 leads for ever. All tell all up to which batch they have the log on
+ * disk. With two phases, all then tell all up to which batch a quorum has it.
+ */
+class Replica {
+  readonly peers: Array<Socket> = []
+  private readonly id: number
+  private readonly leads: boolean
+  private readonly quorum: number
+  private readonly disk: number
+  private readonly map = new Map<number, string>()
+  private client: Socket | undefined
+  private readonly outbox = new Outbox()
+  private readonly answers = new Outbox()
+  /** Puts that no batch has yet, as frames. */
+  private asked: Array<Buffer> = []
+  private readonly batches = new Map<number, Buffer>()
+  private proposed = 0
+  private applied = 0
+  /** For each phase, the last batch that each node has voted for. */
+  private readonly votes: ReadonlyArray<Array<number>>
+  private toWrite: Array<Buffer> = []
+  /** The last batch in `toWrite`, or before it. */
+  private kept = 0
+  private isWriting = false
+  private writtenTo = 0
+
+  constructor({ addresses, folder }: ClusterSettings, id: number, phases: number, quorum: number) {
+    const { O_WRONLY, O_CREAT, O_DSYNC = 0 } = constants
+    this.disk = openSync(`${folder}/floor-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
+    this.id = id
+    this.leads = id === 1
+    this.quorum = quorum
+    this.votes = Array.from({ length: phases }, () => addresses.map(() => 0))
+  }
+
+  accept(socket: Socket): void {
+    const take: Take = (kind, number, body) => {
+      if (kind === ASK) {
+        this.client = socket
+        if (this.leads) this.asked.push(frame(ASK, number, body))
+      } else if (kind === PROPOSAL) this.keep(number, body)
+      else this.votes[kind - VOTE]![body[0]! - 1] = number
+    }
+    read(socket, take, () => this.turn())
+  }
+
+  private keep(number: number, batch: Buffer): void {
+    this.batches.set(number, batch)
+    this.toWrite.push(batch)
+    this.kept = number
+  }
+
+  private turn(): void {
+    const decided = this.votes.reduce((_, votes, phase) => {
+      const agreed = votes.toSorted((a, b) => b - a)[this.quorum - 1]!
+      if (phase + 1 < this.votes.length) this.vote(phase + 1, agreed)
+      return agreed
+    }, 0)
+    this.apply(decided)
+    if (this.leads && this.asked.length > 0 && this.proposed - this.applied < UNDER_WAY) {
+      const batch = Buffer.concat(this.asked)
+      this.asked = []
+      this.outbox.add(PROPOSAL, ++this.proposed, batch)
+      this.keep(this.proposed, batch)
+    }
+    this.outbox.flush(this.peers)
+    this.write()
+  }
+
+  private vote(phase: number, upTo: number): void {
+    const votes = this.votes[phase]!
+    if (votes[this.id - 1]! >= upTo) return
+    votes[this.id - 1] = upTo
+    this.outbox.add(VOTE + phase, upTo, Uint8Array.of(this.id))
+  }
+
+  private write(): void {
+    if (this.isWriting || this.toWrite.length === 0) return
+    this.isWriting = true
+    const upTo = this.kept
+    const bytes = Buffer.concat(this.toWrite)
+    this.toWrite = []
+    const from = this.writtenTo < FILE_BYTES_MAX ? this.writtenTo : 0
+    this.writtenTo = from + bytes.length
+    write(this.disk, bytes, 0, bytes.length, from, (error) => {
+      if (error !== null) throw error
+      this.isWriting = false
+      this.vote(0, upTo)
+      this.turn()
+    })
+  }
+
+  private apply(decided: number): void {
+    while (this.applied < decided) {
+      const batch = this.batches.get(this.applied + 1)
+      if (batch === undefined) break
+      this.batches.delete(++this.applied)
+      for (let at = 0; at < batch.length; at += batch.readUInt32LE(at)) {
+        const number = batch.readUInt32LE(at + 5)
+        const end = at + batch.readUInt32LE(at)
+        this.map.set(number % KEYS, batch.toString("latin1", at + HEAD_BYTES, end))
+        this.answers.add(ANSWER, number)
+      }
+    }
+    if (this.client !== undefined) this.answers.flush([this.client])
+  }
+}
+
+const replicate =
+  (phases: number, quorum: (nodes: number) => number) =>
+  async (settings: ClusterSettings, id: number): Promise<void> => {
+    const replica = new Replica(settings, id, phases, quorum(settings.nodes))
+    await join(settings, id, replica.peers, (socket) => replica.accept(socket))
+  }
+
+const common = {
+  kind: "cluster",
+  transports: ["tcp"],
+  nodes: 3,
+  inflight: 64,
+  payloadBytes: 16,
+  // A floor has few functions to compile.
+  warmupSeconds: 2
+} as const
+const lowest = "by hand on bare sockets: as little as it can cost"
+
+export const floors = {
+  "floor-call": {
+    ...common,
+    about: `the messages of quorum-call ${lowest}`,
+    node: echo,
+    client: (settings) => load(settings, majorityOf(settings.nodes))
+  },
+  "floor-broadcast": {
+    ...common,
+    about: `the messages of all-to-all ${lowest}`,
+    nodes: 4,
+    node: broadcast,
+    client: (settings) => load(settings, liarsOf(settings.nodes) + 1)
+  },
+  "floor-paxos": {
+    ...common,
+    about: `the messages of paxos, durable, ${lowest}`,
+    node: replicate(1, majorityOf),
+    client: (settings) => load(settings, 1)
+  },
+  "floor-pbft": {
+    ...common,
+    about: `the messages of pbft, durable but not signed, ${lowest}`,
+    nodes: 4,
+    node: replicate(2, quorumOf),
+    client: (settings) => load(settings, liarsOf(settings.nodes) + 1)
+  }
+} satisfies { readonly [name: string]: ClusterBench }

@@ -1,0 +1,306 @@
+/** Parses the command line, and has the text of `--help`. */
+import { existsSync } from "node:fs"
+import { parseArgs } from "node:util"
+import { FOLDERS } from "./cluster.ts"
+import { COMPARISONS, PEERS } from "./comparisons.ts"
+import { NAMESPACES, readHosts } from "./hosts.ts"
+import { isFile, loadBench, NAMES } from "./registry.ts"
+import { readSites } from "./sites.ts"
+import type { Bench, Fault, Links, Points, Settings, Transport } from "./types.ts"
+
+const SECONDS = 5
+/** Node compiles a function well once it has run some thousand times. */
+const WARMUP_SECONDS = 10
+const VIRTUAL_WARMUP_SECONDS = 1
+const INFLIGHT_MAX = 32_768
+const PAYLOAD_BYTES_MAX = 1_000_000
+const NODES_MAX = 1024
+
+/** A mistake on the command line. The program prints it as a line, with exit code 2. */
+export class Usage extends Error {}
+
+export interface Command {
+  /** In the order in which they run. */
+  readonly runs: ReadonlyArray<{ readonly bench: Bench; readonly points: Points }>
+  readonly compare: boolean
+  /** How often each benchmark of a comparison is started and measured. */
+  readonly rounds: number
+  readonly json: boolean
+  readonly profileFolder: string | undefined
+  /** Has what is measured already, if the command was stopped. */
+  readonly keptFile: string | undefined
+}
+
+const OPTIONS = {
+  nodes: { type: "string" },
+  inflight: { type: "string" },
+  seconds: { type: "string" },
+  warmup: { type: "string" },
+  payload: { type: "string" },
+  pairs: { type: "string" },
+  logs: { type: "string" },
+  keep: { type: "string" },
+  stopped: { type: "string" },
+  rate: { type: "string" },
+  transport: { type: "string" },
+  links: { type: "string" },
+  fault: { type: "string" },
+  "fan-out": { type: "string" },
+  hedge: { type: "string" },
+  clients: { type: "string" },
+  sites: { type: "string" },
+  site: { type: "string" },
+  hosts: { type: "string" },
+  virtual: { type: "boolean", default: false },
+  timeout: { type: "string" },
+  profile: { type: "string" },
+  json: { type: "boolean", default: false },
+  help: { type: "boolean", short: "h", default: false }
+} as const
+
+type Values = ReturnType<typeof parse>["values"]
+const parse = (args: ReadonlyArray<string>) => {
+  try {
+    return parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true })
+  } catch (error) {
+    // Only the first sentence: the rest is about arguments that begin with a dash.
+    throw new Usage((error as Error).message.split(/\.\s/)[0]!)
+  }
+}
+
+const TABLE = "peers"
+
+/** Returns a command for each row of a table, or only one. None: `--help`. @throws Usage */
+export const readCommands = async (
+  args: ReadonlyArray<string>
+): Promise<ReadonlyArray<Command>> => {
+  const options = args.filter((arg) => arg !== TABLE)
+  const rows = options.length < args.length ? PEERS : [[]]
+  const commands = await Promise.all(rows.map((row) => readCommand([...options, ...row])))
+  return commands.filter((command) => command !== undefined)
+}
+
+/** Returns `undefined` for `--help`. @throws Usage */
+export const readCommand = async (args: ReadonlyArray<string>): Promise<Command | undefined> => {
+  const { values, positionals } = parse(args)
+  if (values.help) return undefined
+  const [name, ...more] = positionals
+  const known = `benchmarks: ${[...NAMES, ...Object.keys(COMPARISONS), TABLE].join(", ")}`
+  if (name === undefined) throw new Usage(`which benchmark? ${known}`)
+  if (more.length > 0) throw new Usage(`one benchmark a run, not "${positionals.join(" ")}"`)
+  const comparison = COMPARISONS[name]
+  const compare = comparison !== undefined
+  if (!compare && !NAMES.includes(name) && !(isFile(name) && existsSync(name)))
+    throw new Usage(`no benchmark "${name}"; ${known}`)
+  if (compare && (values.transport ?? values.links) !== undefined) {
+    const option = values.transport === undefined ? "--links" : "--transport"
+    throw new Usage(`${name} sets the links of each benchmark: leave ${option} out`)
+  }
+  if (!compare && values.pairs !== undefined)
+    throw new Usage(`${name} is no comparison: leave --pairs out`)
+  const listed = listedIn(values)
+  if (listed.length > 1 && (compare || (values.fault ?? values.profile) !== undefined))
+    throw new Usage("a comparison, --fault and --profile take one point, and no list")
+  if (values.site !== undefined && values.sites === undefined)
+    throw new Usage("--site names one of --sites FILE")
+  const runs = await Promise.all(
+    (comparison?.runs ?? [{ bench: name }]).map(async ({ bench: each, ...own }) => {
+      const bench = await loadBench(each)
+      const asked = Object.keys(values).filter((key) => values[key as keyof Values] !== undefined)
+      const kept = Object.fromEntries(Object.entries(own).filter(([key]) => !asked.includes(key)))
+      const [first, ...more] = listed.map((it) => ({ ...settingsOf(each, bench, it), ...kept }))
+      return { bench, points: [first!, ...more] as const }
+    })
+  )
+  return {
+    runs,
+    compare,
+    rounds: whole("pairs", values.pairs, 1, 1000) ?? 1,
+    json: values.json,
+    profileFolder: values.profile,
+    keptFile: values.keep
+  }
+}
+
+/** Returns the options of each point: some may be lists, such as `--inflight 1,16,64`. */
+const listedIn = (values: Values): ReadonlyArray<Values> =>
+  (["inflight", "rate", "site"] as const).reduce(
+    (points, option) =>
+      points.flatMap((it) => it[option]?.split(",").map((one) => ({ ...it, [option]: one })) ?? it),
+    [values]
+  )
+
+/** @throws Usage if the benchmark cannot run in the network that the options name */
+const checkNetwork = (name: string, bench: Bench, values: Values, nodes: number): void => {
+  const { virtual, hosts, sites, fault, profile } = values
+  const refuse = (why: string): never => {
+    throw new Usage(why)
+  }
+  const needsHosts = bench.kind === "local" && bench.needsHosts === true
+  if (virtual && (bench.kind === "local" || bench.virtual === undefined))
+    refuse(`${name} cannot run in virtual time: leave --virtual out`)
+  if (virtual && (hosts !== undefined || fault === "hangs"))
+    refuse("--virtual has no processes: leave --hosts and --fault hangs out")
+  if (needsHosts && hosts === undefined) refuse(`${name} needs --hosts FILE, or ${NAMESPACES}`)
+  if (bench.kind === "local" && !needsHosts && (hosts ?? sites) !== undefined)
+    refuse(`${name} runs in one place: leave --sites and --hosts out`)
+  if (!needsHosts && hosts !== undefined && (sites ?? profile) !== undefined)
+    refuse("--sites and --profile are for one machine: leave them or --hosts out")
+  if (hosts !== undefined && hosts !== NAMESPACES) asUsage(() => readHosts(hosts, nodes))
+}
+
+const settingsOf = (name: string, bench: Bench, values: Values): Settings => {
+  const { sites, site, hosts, virtual, timeout } = values
+  const nodes = whole("nodes", values.nodes, 1, NODES_MAX) ?? bench.nodes
+  checkNetwork(name, bench, values, nodes)
+  const warmup = virtual ? VIRTUAL_WARMUP_SECONDS : (bench.warmupSeconds ?? WARMUP_SECONDS)
+  return {
+    bench: name,
+    transport: transportOf(name, bench, values.transport),
+    links: linksOf(name, bench, values.links),
+    nodes,
+    inflight: whole("inflight", values.inflight, 1, INFLIGHT_MAX) ?? bench.inflight,
+    ratePerSec: whole("rate", values.rate, 1, 10_000_000),
+    seconds: seconds("seconds", values.seconds, SECONDS),
+    warmupSeconds: seconds("warmup", values.warmup, warmup),
+    payloadBytes: whole("payload", values.payload, 0, PAYLOAD_BYTES_MAX) ?? bench.payloadBytes,
+    logs: logsOf(values.logs),
+    stopped: whole("stopped", values.stopped, 0, NODES_MAX) ?? 0,
+    ...(values.fault !== undefined && { fault: faultOf(name, bench, values.fault) }),
+    voteFanOut: fanOutOf(values["fan-out"], nodes),
+    ...(values.hedge !== undefined && { hedgeMs: whole("hedge", values.hedge, 0, 60_000)! }),
+    clients: whole("clients", values.clients, 1, INFLIGHT_MAX) ?? 1,
+    ...(sites !== undefined && { sites: asUsage(() => readSites(sites, site)) }),
+    ...(hosts !== undefined && { hosts }),
+    ...(virtual && { isVirtual: true }),
+    ...(timeout !== undefined && { timeoutMs: whole("timeout", timeout, 1, 10_000)! })
+  }
+}
+
+const logsOf = (given: string | undefined): Settings["logs"] => {
+  const hasMemory = existsSync(FOLDERS.memory)
+  if (given === "disk" || (given === undefined && !hasMemory)) return "disk"
+  if (given !== undefined && given !== "memory")
+    throw new Usage(`--logs is memory or disk, not "${given}"`)
+  if (!hasMemory) throw new Usage(`this machine has no ${FOLDERS.memory}: set --logs disk`)
+  return "memory"
+}
+
+/** A file that is wrong counts as a mistake on the command line. */
+const asUsage = <A>(read: () => A): A => {
+  try {
+    return read()
+  } catch (error) {
+    throw new Usage((error as Error).message)
+  }
+}
+
+const transportOf = (name: string, bench: Bench, given: string | undefined): Transport => {
+  const transport = bench.transports.find((each) => each === (given ?? bench.transports[0]))
+  if (transport !== undefined) return transport
+  throw new Usage(`${name} runs on --transport ${bench.transports.join(" or ")}, not "${given}"`)
+}
+
+const faultOf = (name: string, bench: Bench, given: string): Fault => {
+  const { faults: known = bench.kind === "cluster" ? (["dies", "hangs"] as const) : [] } = bench
+  const fault = known.find((each) => each === given)
+  if (fault !== undefined) return fault
+  if (known.length === 0) throw new Usage(`no node of ${name} can fail: leave --fault out`)
+  throw new Usage(`in ${name} node 1 ${known.join(" or ")}, not "${given}"`)
+}
+
+const fanOutOf = (given: string | undefined, nodes: number): number => {
+  if (given === "one") return nodes
+  // Two levels below the root.
+  if (given === "tree") return Math.ceil(Math.sqrt(nodes))
+  return whole("fan-out", given, 0, NODES_MAX) ?? 0
+}
+
+const linksOf = (name: string, bench: Bench, given: string | undefined): Links => {
+  const known = bench.links ?? ["plaintext"]
+  const links = known.find((each) => each === (given ?? known[0]))
+  if (links !== undefined) return links
+  throw new Usage(`${name} runs on --links ${known.join(" or ")}, not "${given}"`)
+}
+
+const whole = (
+  option: string,
+  given: string | undefined,
+  min: number,
+  max: number
+): number | undefined => {
+  if (given === undefined) return undefined
+  const value = Number(given)
+  if (given.trim() !== "" && Number.isSafeInteger(value) && value >= min && value <= max) {
+    return value
+  }
+  throw new Usage(`--${option} is a whole number from ${min} to ${max}, not "${given}"`)
+}
+
+const seconds = (option: string, given: string | undefined, otherwise: number): number => {
+  const value = given === undefined ? otherwise : Number(given)
+  if (given?.trim() !== "" && value > 0 && value <= 3600) return value
+  throw new Usage(`--${option} is a number of seconds above 0, at most 3600, not "${given}"`)
+}
+
+export const helpText = async (): Promise<string> => {
+  const names = await Promise.all(
+    NAMES.map(async (name) => {
+      const { about, nodes, transports } = await loadBench(name)
+      const defaults = `${nodes} nodes; ${transports.join(" or ")}`
+      return `  ${name.padEnd(17)} ${about} (${defaults})`
+    })
+  )
+  const comparisons = Object.entries(COMPARISONS)
+    .map(([name, { about }]) => `  ${name.padEnd(17)} ${about}`)
+    .join("\n")
+  return `npm run bench -- NAME [options]
+
+Measures one benchmark, each node and the client in a process of its own on this machine. NAME is
+one of these, or a file with a protocol of your own, such as examples/tendermint/bench.ts.
+
+${names.join("\n")}
+
+Several benchmarks in turns, with the ratios of the first one to the others:
+${comparisons}
+  ${TABLE.padEnd(17)} a table of all: beside etcd, Gorums and BFT-SMaRt, each with its floor
+
+Options
+  --nodes N         nodes of the group
+  --inflight K      operations under way at once (closed loop). A list, such as 1,16,64, measures
+                    one after the other in one start. So does one of --rate or --site
+  --rate R          begin R operations a second instead (open loop)
+  --payload BYTES   bytes of one request, or of one text
+  --stopped N       stops so many nodes (SIGSTOP) while it measures
+  --pairs N         starts each benchmark of a comparison so often, every second time in the other
+                    order, default 1. Shows medians, and from 6 on how sure they are
+  --keep FILE       puts results there, and measures only what the file lacks of this commit: so a
+                    command that was stopped goes on
+  --seconds S       measured time, default ${SECONDS}
+  --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and floors, more
+                    for Java. It takes up to 6 times as long, until its last quarter has as many
+                    operations as the one before, to 5 %. Else the result counts as "not warm"
+  --logs WHERE      where nodes have their data folders: memory (${FOLDERS.memory}), or
+                    disk (${FOLDERS.disk}), which is the default without ${FOLDERS.memory}
+  --transport T     one of those that the benchmark has
+  --links L         plaintext or encrypted; default: the first that the benchmark has
+  --fault F         dies, hangs or lies: what happens to node 1 after a third of the time
+  --fan-out N       "voteFanOut" of the group file, or "one" (one node gathers all votes) or "tree"
+  --hedge MS        paxos: asks the leader alone, and the others after so long
+  --clients N       paxos, etcd: operations take turns with so many clients
+  --sites FILE      puts the nodes at these sites, such as bench/world.json, with their round trips
+  --site NAME       the site of the client, default the first
+  --hosts FILE      starts the processes on these machines, over ssh. With "${NAMESPACES}" in place
+                    of a file these are network namespaces of this one, which needs root and sshd
+  --virtual         runs the nodes in virtual time, each with a core of its own
+  --timeout MS      pbft, bftsmart: the time between two looks whether the primary serves a node
+  --profile DIR     writes a CPU profile of the measured time of each process to DIR
+  --json            one JSON object a line, instead of a table
+  --help            this text
+
+Exit code: 0 measured without an error, 1 an operation or a process failed, 2 wrong command line.
+CPU per operation counts all processes together. "core %" is how much of a core a node takes, and
+"MiB" the memory of a node. Absolute figures depend on the machine and on what else it does: compare
+what was measured in one run.
+`
+}

@@ -1,0 +1,111 @@
+/** Starts nodes and clients of Quorate for a benchmark. */
+import { readFileSync, writeFileSync } from "node:fs"
+import { writeFile } from "node:fs/promises"
+import { join } from "node:path"
+import { type Context, Effect, Exit, Layer, Scope } from "effect"
+import type { FaultModel, Protocol } from "quorate"
+import { NodeGroup } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { Attack } from "quorate/testing"
+import type { Client, ClusterSettings } from "./types.ts"
+
+const keyFile = ({ folder }: ClusterSettings, id: number): string => join(folder, `node-${id}.pem`)
+const GROUP = "group.json"
+
+/** Writes a group file for one process, which may reach the nodes at other addresses. */
+const groupFile = ({ folder, addresses }: ClusterSettings, id: number): string => {
+  const group = JSON.parse(readFileSync(join(folder, GROUP), "utf8"))
+  for (const [i, address] of addresses.entries()) group.nodes[i].address = address
+  const file = join(folder, `group-${id}.json`)
+  writeFileSync(file, JSON.stringify(group))
+  return file
+}
+
+export const writeGroup = async (
+  settings: ClusterSettings,
+  { faults, durable }: { readonly faults: FaultModel; readonly durable: boolean }
+): Promise<void> => {
+  const { links } = settings
+  const proven = links !== "plaintext"
+  const keys = settings.addresses.map((_, i) => {
+    const { privateKey, publicKey } = NodeGroup.generateKey()
+    if (proven) writeFileSync(keyFile(settings, i + 1), privateKey, { mode: 0o600 })
+    return proven ? { key: publicKey } : {}
+  })
+  // Benchmarks may use groups that are too small to survive a fault.
+  const few = keys.length < (faults === "crash" ? 3 : 4)
+  const among = { link: "link", tcp: "tcp", unary: "link", "unary-alone": "unary" } as const
+  const transport = among[settings.transport]
+  const { voteFanOut = 0 } = settings
+  const own = { group: "bench", faults, durable, links, clients: "any", transport, voteFanOut }
+  const shape = { ...own, ...(few && { f: 0 }) }
+  const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
+  await writeFile(join(settings.folder, GROUP), JSON.stringify({ ...shape, nodes }))
+}
+
+interface ServeOptions {
+  readonly observed?: Layer.Layer<never>
+  /** Changes what the node sends. */
+  readonly attack?: Attack.Attack | undefined
+}
+
+/** Runs a node until the process ends. */
+export const serve = async <Self>(
+  settings: ClusterSettings,
+  id: number,
+  protocol: Protocol<Self, never>,
+  { observed = Layer.empty, attack }: ServeOptions = {}
+): Promise<void> => {
+  const dataFolder = join(settings.folder, `node-${id}`)
+  const key = settings.links === "plaintext" ? {} : { key: keyFile(settings, id) }
+  const options = { dataFolder, init: true, ...key }
+  const member = NodeGroup.layerMember(groupFile(settings, id), id, options)
+  const itself = attack === undefined ? member : Layer.provideMerge(Attack.layer(attack), member)
+  const replica = Replica.layer(protocol).pipe(Layer.provide(itself), Layer.provide(observed))
+  await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))
+}
+
+/** A service class that the generator has made. */
+export interface ServiceKey<Self, C> extends Context.Service<Self, C> {
+  readonly layer: Layer.Layer<Self, never, Provided>
+}
+type Provided = Layer.Success<ReturnType<typeof NodeGroup.layerFile>>
+
+interface ConnectOptions<Self> {
+  readonly observed?: Layer.Layer<never>
+  /** Runs before all calls. */
+  readonly first?: Effect.Effect<unknown, unknown, Self>
+}
+
+/** Makes a client. Each operation runs the Effect that `call` returns. */
+export const connect = async <Self, C>(
+  settings: ClusterSettings,
+  service: ServiceKey<Self, C>,
+  call: (client: C) => Effect.Effect<unknown, unknown, Self>,
+  { observed = Layer.empty, first = Effect.void }: ConnectOptions<Self> = {}
+): Promise<Client> => {
+  const scope = Scope.makeUnsafe()
+  const { transport } = settings
+  // Without this option, clients use the transport of the group file if they can.
+  const options = transport === "link" || transport === "unary" ? { transport } : {}
+  const group = NodeGroup.layerFile(groupFile(settings, 0), options)
+  const layer = service.layer.pipe(Layer.provide(group), Layer.provideMerge(observed))
+  const make = async () => {
+    const context = await Effect.runPromise(Layer.buildWithScope(Layer.fresh(layer), scope))
+    const client = await Effect.runPromise(Effect.provideContext(service, context))
+    await Effect.runPromise(Effect.provideContext(first, context))
+    await Effect.runPromiseWith(context)(call(client))
+    const run = Effect.runForkWith(context)
+    return () => run(call(client))
+  }
+  const clients = [await make()]
+  while (clients.length < settings.clients) clients.push(await make())
+  let last = 0
+  return {
+    operation: (done) => {
+      const run = clients[++last % clients.length]!
+      run().addObserver((exit) => done(Exit.isFailure(exit)))
+    },
+    close: () => Effect.runPromise(Scope.close(scope, Exit.void))
+  }
+}

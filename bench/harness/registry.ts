@@ -1,0 +1,57 @@
+/** The benchmarks by name. Each is loaded when it runs, so that its imports do not slow others. */
+import type { Bench } from "./types.ts"
+
+const loaders: { readonly [name: string]: () => Promise<Bench> } = {
+  unary: async () => (await import("../baselines/unary.ts")).unary,
+  "quorum-call": async () => (await import("../workloads/quorumCall.ts")).quorumCall,
+  "hedged-call": async () => (await import("../workloads/quorumCall.ts")).hedgedCall,
+  "all-to-all": async () => (await import("../workloads/allToAll.ts")).allToAll,
+  "crash-broadcast": async () => (await import("../workloads/allToAll.ts")).crashBroadcast,
+  "untyped-broadcast": async () => (await import("../workloads/ablations.ts")).untyped,
+  paxos: async () => (await import("../workloads/paxos.ts")).paxos,
+  "paxos-leader": async () => (await import("../workloads/paxos.ts")).paxosLeader,
+  "paxos-call": async () => (await import("../workloads/paxos.ts")).paxosCall,
+  "paxos-no-sessions": async () => (await import("../workloads/ablations.ts")).noSessions,
+  idle: async () => (await import("../workloads/paxos.ts")).idle,
+  "simple-paxos": async () => (await import("../workloads/simplePaxos.ts")).simplePaxos,
+  etcd: async () => (await import("../peers/etcd.ts")).etcd,
+  "etcd-idle": async () => (await import("../peers/etcd.ts")).etcdIdle,
+  bus: async () => (await import("../workloads/bus.ts")).bus,
+  "bus-delivery": async () => (await import("../workloads/bus.ts")).busDelivery,
+  nats: async () => (await import("../peers/nats.ts")).nats,
+  "nats-delivery": async () => (await import("../peers/nats.ts")).natsDelivery,
+  bftsmart: async () => (await import("../peers/bftsmart.ts")).bftsmart,
+  "classic-paxos": async () =>
+    (await import("../peers/externalPrograms.ts")).swiftPaxosPeers["classic-paxos"],
+  n2paxos: async () => (await import("../peers/externalPrograms.ts")).swiftPaxosPeers.n2paxos,
+  epaxos: async () => (await import("../peers/externalPrograms.ts")).swiftPaxosPeers.epaxos,
+  "relab-hotstuff": async () => (await import("../peers/externalPrograms.ts")).relabHotstuff,
+  gorums: async () => (await import("../peers/gorums.ts")).gorums,
+  "gorums-paxos": async () => (await import("../peers/gorumsPaxos.ts")).gorumsPaxos,
+  "floor-call": async () => (await import("../baselines/bareSockets.ts")).floors["floor-call"],
+  "floor-broadcast": async () =>
+    (await import("../baselines/bareSockets.ts")).floors["floor-broadcast"],
+  "floor-paxos": async () => (await import("../baselines/bareSockets.ts")).floors["floor-paxos"],
+  "floor-pbft": async () => (await import("../baselines/bareSockets.ts")).floors["floor-pbft"],
+  pbft: async () => (await import("../workloads/pbft.ts")).pbft,
+  "pbft-unsigned": async () => (await import("../workloads/ablations.ts")).unsigned,
+  hetpaxos: async () => (await import("../workloads/hetpaxos.ts")).hetpaxos,
+  "hetpaxos-rules": async () => (await import("../workloads/hetpaxos.ts")).hetpaxosRules,
+  link: async () => (await import("../micro/link.ts")).link,
+  raw: async () => (await import("../baselines/rawHttp2.ts")).raw,
+  engine: async () => (await import("../micro/engine.ts")).engine,
+  proofs: async () => (await import("../micro/proofs.ts")).proofs,
+  observe: async () => (await import("../micro/telemetry.ts")).observe
+}
+
+export const NAMES: ReadonlyArray<string> = Object.keys(loaders)
+
+/** In place of a name: the file of a program. */
+export const isFile = (name: string): boolean => /\.[jt]s$/.test(name)
+
+export const loadBench = async (name: string): Promise<Bench> => {
+  if (isFile(name)) return (await import("./program.ts")).loadProgram(name)
+  const load = loaders[name]
+  if (load === undefined) throw new Error(`no benchmark is called "${name}"`)
+  return load()
+}

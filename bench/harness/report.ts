@@ -1,0 +1,240 @@
+/** Prints results as a table and as JSON. */
+import { execFileSync } from "node:child_process"
+import { cpus } from "node:os"
+// The entry point would load ECharts, which each start of a benchmark would wait for.
+import { type Interval, intervalOf, SURE } from "../figures/chart/statistics.ts"
+import type { Measured, Settings } from "./types.ts"
+
+/** A line of `--json`. */
+export interface Result {
+  readonly bench: string
+  readonly transport: string
+  readonly links: string
+  readonly nodes: number
+  readonly inflight: number
+  readonly clients: number
+  readonly payloadBytes: number
+  readonly logs: string
+  readonly seconds: number
+  readonly opsPerSec: number
+  readonly meanUs: number
+  readonly p50Us: number
+  readonly p99Us: number
+  readonly p999Us: number
+  readonly maxUs: number
+  /** User and system time of all processes during the measurement. */
+  readonly cpuUsPerOp: number
+  readonly cpuUsPerOpClient: number
+  readonly cpuUsPerOpNodes: number
+  /** How much of a core a node takes. */
+  readonly corePercent: number
+  /** Memory of a node at the end. */
+  readonly rssMiB: number
+  readonly operations: number
+  readonly errors: number
+  /** 1 if the load was not steady when it was measured. */
+  readonly notWarm: number
+  readonly [more: string]: string | number
+}
+
+const round = (value: number, digits: number): number => {
+  const factor = 10 ** digits
+  return Math.round(value * factor) / factor
+}
+
+export const resultOf = (settings: Settings, measured: Measured): Result => {
+  const { operations, errors, elapsedUs, cpuUs, rssBytes } = measured
+  const perOp = (us: number) => round(us / Math.max(1, operations), 3)
+  return {
+    bench: settings.bench,
+    transport: settings.transport,
+    links: settings.links,
+    nodes: settings.nodes,
+    inflight: settings.inflight,
+    clients: settings.clients,
+    ...(settings.ratePerSec !== undefined && { ratePerSec: settings.ratePerSec }),
+    ...(settings.sites && { site: settings.sites.names[settings.sites.client]! }),
+    payloadBytes: settings.payloadBytes,
+    logs: settings.logs,
+    seconds: round(elapsedUs / 1e6, 3),
+    opsPerSec: round((operations * 1e6) / elapsedUs, 3),
+    meanUs: round(measured.meanUs, 3),
+    p50Us: round(measured.p50Us, 3),
+    p99Us: round(measured.p99Us, 3),
+    p999Us: round(measured.p999Us, 3),
+    maxUs: round(measured.maxUs, 3),
+    cpuUsPerOp: perOp(cpuUs.client + cpuUs.nodes),
+    cpuUsPerOpClient: perOp(cpuUs.client),
+    cpuUsPerOpNodes: perOp(cpuUs.nodes),
+    corePercent: round((100 * cpuUs.nodes) / elapsedUs / settings.nodes, 1),
+    rssMiB: round(rssBytes / 2 ** 20, 1),
+    operations,
+    errors,
+    notWarm: measured.warm === false ? 1 : 0,
+    ...measured.more
+  }
+}
+
+/** Returns the medians of some rounds. Errors add up, and so do rounds that were not warm. */
+export const medianOf = (rounds: ReadonlyArray<Result>): Result => {
+  const fields = Object.entries(rounds[0]!).map(([field, first]) => {
+    const values = rounds.map((result) => Number(result[field]))
+    const sums = field === "errors" || field === "notWarm"
+    const sum = values.reduce((all, value) => all + value, 0)
+    return [field, typeof first === "string" ? first : sums ? sum : intervalOf(values).median]
+  })
+  return Object.fromEntries(fields)
+}
+
+/** The ratios of two benchmarks: those of each round, in which one ran soon after the other. */
+export interface Ratio {
+  readonly ratio: string
+  readonly rounds: number
+  readonly opsPerSec: Interval
+  /** Below 1: the first takes less CPU. */
+  readonly cpuUsPerOp: Interval
+  /** Below 1: 99 % of its operations take less time. */
+  readonly p99Us: Interval
+}
+
+const nameOf = ({ bench, links }: Result): string =>
+  links === "plaintext" ? bench : `${bench} ${links}`
+
+export const ratioOf = (one: ReadonlyArray<Result>, other: ReadonlyArray<Result>): Ratio => {
+  const of = (field: "opsPerSec" | "cpuUsPerOp" | "p99Us"): Interval =>
+    intervalOf(one.map((result, i) => result[field] / other[i]![field]))
+  return {
+    ratio: `${nameOf(one[0]!)}/${nameOf(other[0]!)}`,
+    rounds: one.length,
+    opsPerSec: of("opsPerSec"),
+    cpuUsPerOp: of("cpuUsPerOp"),
+    p99Us: of("p99Us")
+  }
+}
+
+/** A median with its interval. An interval that has 1 shows no difference. */
+const intervalText = ({ median, low, high }: Interval): string => {
+  const [middle, from, to] = [median, low, high].map((value) => Number(value.toPrecision(3)))
+  const equal = low <= 1 && high >= 1 ? ": equal" : ""
+  return low === high ? `${middle}` : `${middle} (${from} to ${to}${equal})`
+}
+
+export const ratioText = ({ ratio, opsPerSec, cpuUsPerOp, p99Us }: Ratio): string =>
+  `${ratio}: ${intervalText(opsPerSec)} times the operations per second, ` +
+  `${intervalText(cpuUsPerOp)} times the CPU of one, ` +
+  `${intervalText(p99Us)} times the latency of the slowest percent`
+
+/** Says what the parentheses around ratios mean. */
+export const intervalsText = (rounds: number): string => {
+  const { sure } = intervalOf(Array.from({ length: rounds }, () => 1))
+  return sure >= SURE
+    ? `In parentheses: the true median is between these ratios with ${round(100 * sure, 1)} %`
+    : `In parentheses: the range of ${rounds} rounds. It takes 6 to be sure with 95 %`
+}
+
+const COLUMNS: ReadonlyArray<
+  readonly [title: string, field: keyof Result & string, digits: number]
+> = [
+  ["bench", "bench", 0],
+  ["transport", "transport", 0],
+  ["links", "links", 0],
+  ["nodes", "nodes", 0],
+  ["in flight", "inflight", 0],
+  ["payload B", "payloadBytes", 0],
+  ["op/s", "opsPerSec", 0],
+  ["p50 µs", "p50Us", 1],
+  ["p99 µs", "p99Us", 1],
+  ["CPU µs/op", "cpuUsPerOp", 2],
+  ["client", "cpuUsPerOpClient", 2],
+  ["nodes", "cpuUsPerOpNodes", 2],
+  ["core %", "corePercent", 0],
+  ["MiB", "rssMiB", 0],
+  ["errors", "errors", 0],
+  ["not warm", "notWarm", 0]
+]
+const HIDDEN = ["seconds", "clients", "logs", "meanUs", "p999Us", "maxUs", "operations"]
+const SHOWN = new Set([...HIDDEN, ...COLUMNS.map(([, field]) => field)])
+
+const cell = (value: string | number, digits: number): string =>
+  typeof value === "string"
+    ? value
+    : value.toLocaleString("en-US", {
+        minimumFractionDigits: digits,
+        maximumFractionDigits: digits
+      })
+
+export const tableOf = (results: ReadonlyArray<Result>): string => {
+  const rows = [
+    COLUMNS.map(([title]) => title),
+    ...results.map((result) => COLUMNS.map(([, field, digits]) => cell(result[field]!, digits)))
+  ]
+  const widths = COLUMNS.map((_, i) => Math.max(...rows.map((row) => row[i]!.length)))
+  const lines = rows.map((row) =>
+    row.map((text, i) => (i < 3 ? text.padEnd(widths[i]!) : text.padStart(widths[i]!))).join("  ")
+  )
+  const more = results.flatMap((result) => {
+    const extra = Object.entries(result).filter(([field]) => !SHOWN.has(field))
+    if (extra.length === 0) return []
+    const texts = extra.map(([field, value]) => `${field} ${cell(value, 1)}`)
+    return [`${result.bench}: ${texts.join(", ")}`]
+  })
+  return [...lines, ...more].join("\n")
+}
+
+const ROW: ReadonlyArray<readonly [title: string, field: keyof Result & string]> = [
+  ["benchmarks", "bench"],
+  ["under way", "inflight"],
+  ["clients", "clients"],
+  ["bytes", "payloadBytes"],
+  ["logs", "logs"],
+  ["throughput (op/s)", "opsPerSec"],
+  ["CPU of all nodes per operation (µs)", "cpuUsPerOpNodes"],
+  ["CPU of a node (% of a core)", "corePercent"],
+  ["memory of a node (MiB)", "rssMiB"],
+  ["starts that were not warm", "notWarm"]
+]
+type Cells = ReadonlyArray<string | number>
+const markdownRow = (cells: Cells): string => `| ${cells.join(" | ")} |`
+/** Returns a table in Markdown. Its first row has the titles. */
+export const markdown = ([titles = [], ...rows]: ReadonlyArray<Cells>): string =>
+  [titles, titles.map(() => "---"), ...rows].map(markdownRow).join("\n")
+
+export const ROW_TITLES = markdown([
+  [...ROW.map(([title]) => title), "throughput, first to second"]
+])
+
+/** Returns a row of a table in Markdown: the medians of a comparison. */
+export const rowOf = (results: ReadonlyArray<Result>, { opsPerSec }: Ratio): string => {
+  const cells = ROW.map(([, field]) => {
+    const digits = field === "corePercent" ? 1 : 0
+    const texts = results.map((result) => cell(result[field]!, digits))
+    return new Set(texts).size === 1 ? texts[0]! : texts.join(" / ")
+  })
+  return markdownRow([...cells, intervalText(opsPerSec)])
+}
+
+/** The machine and the commit, without which figures mean nothing. */
+export const machineOf = (): { readonly machine: string; readonly commit: string } => {
+  const [cpu] = cpus()
+  const model = cpu?.model.trim() ?? "unknown CPU"
+  return {
+    machine: `${cpus().length} x ${model} with Node ${process.versions.node}`,
+    commit: commit()
+  }
+}
+
+const git = (...args: ReadonlyArray<string>): string =>
+  execFileSync("git", args, { encoding: "utf8", stdio: ["ignore", "pipe", "ignore"] }).trim()
+
+let head: string | undefined
+/** @throws outside a clone */
+export const headOf = (): string => (head ??= git("rev-parse", "--short=8", "HEAD"))
+
+const commit = (): string => {
+  try {
+    const changed = git("status", "--porcelain", "--untracked-files=no", "--", ":!docs") !== ""
+    return `${headOf()}${changed ? " with changes" : ""}`
+  } catch {
+    return "unknown"
+  }
+}

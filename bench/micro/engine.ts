@@ -1,0 +1,287 @@
+/**
+ * Measures the engine alone: the cost of a message from inbox to directive, without codecs, links
+ * and disks. One node of a Byzantine group runs reliable broadcasts. The messages of the other
+ * members are made before the clock starts.
+ */
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { Load } from "quorate/platform-node"
+import { LIMITS } from "../../src/base/limits.ts"
+import { makeSystem, type System } from "../../src/quorum/QuorumSystem.ts"
+import { Engine } from "../../src/server/engine.ts"
+import type { Input } from "../../src/server/types/input.ts"
+import type {
+  AnyHandler,
+  Codec,
+  MethodSpec,
+  ProtocolSpec
+} from "../../src/server/types/protocol.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import {
+  methodId,
+  type PeerMessage,
+  type PhaseMessage,
+  type Request
+} from "../../src/wire/messages/message.ts"
+import type { LocalBench, Measured, Settings } from "../harness/types.ts"
+import { usageNow } from "../harness/usage.ts"
+
+const NODES_MIN = 4
+const SELF = 1
+const AT_MS = 1_000_000
+/** Messages of a turn. */
+const TURN_MESSAGES = 64
+/** Open instances whose memory is measured. */
+const INSTANCES = 8192
+
+export const engine: LocalBench = {
+  kind: "local",
+  about:
+    "the pure engine in this process: an operation is one message, so nsPerMessage is 10^9 by " +
+    "op/s; memory per open instance",
+  transports: ["link"],
+  nodes: NODES_MIN,
+  inflight: 64,
+  payloadBytes: 16,
+  run: (settings) => Promise.resolve(run(settings))
+}
+
+const SERVICE = "rb.v1.ReliableBroadcast"
+const codec: Codec = {
+  decode: (body) => ({ body }),
+  encode: (message) => (message as { readonly body: Uint8Array }).body
+}
+const method = (
+  name: string,
+  handler: AnyHandler,
+  forwards: ReadonlyArray<string>
+): MethodSpec => ({
+  name,
+  fullName: `${SERVICE}/${name[0]!.toUpperCase()}${name.slice(1)}`,
+  call: name === "broadcast" ? "multiparty" : "phase",
+  input: codec,
+  output: codec,
+  forwards,
+  replies: name === "broadcast" ? [] : ["broadcast"],
+  handler
+})
+/** @source Bracha, Asynchronous Byzantine agreement protocols, 1987 */
+export const untypedBracha: ProtocolSpec = {
+  name: SERVICE,
+  methods: [
+    method("broadcast", ({ message, forward }) => forward.echo(message), ["echo"]),
+    method("echo", { agreed: ({ votes, forward }) => forward.ready(votes.value) }, ["ready"]),
+    method(
+      "ready",
+      {
+        agreed: {
+          oneCorrect: ({ votes, forward }) => forward.ready(votes.value),
+          quorum: ({ votes, reply }) => reply(votes.value)
+        }
+      },
+      ["ready"]
+    )
+  ]
+}
+const [BROADCAST, ECHO, READY] = untypedBracha.methods.map((m) => methodId(m.fullName)) as [
+  number,
+  number,
+  number
+]
+
+/** A node, and the messages that the other members send to it. */
+class Group {
+  readonly engine: Engine
+  readonly system: System
+  private readonly body: Uint8Array
+  private readonly peers: ReadonlyArray<number>
+  private readonly sequences: Array<number>
+  private session = ""
+  private sessions = 0
+  private index = 0
+
+  constructor({ nodes, payloadBytes }: Settings) {
+    const members = Array.from({ length: Math.max(nodes, NODES_MIN) }, (_, i) => i + 1)
+    this.system = makeSystem(members, "byzantine")
+    this.peers = members.slice(1)
+    this.sequences = members.map(() => 0)
+    this.body = new Uint8Array(payloadBytes).fill(1)
+    this.engine = new Engine({
+      self: SELF,
+      system: this.system,
+      protocols: [untypedBracha],
+      limits: LIMITS,
+      isEffect: () => false
+    })
+    this.engine.step({ kind: "booted", atMs: AT_MS, expiryWatermarkMs: 0 })
+    for (const peer of this.peers) {
+      this.engine.step({ kind: "peerUp", atMs: AT_MS, peer, storeId: `${peer}` })
+      this.engine.step(this.from(peer, { kind: "retransmit", sequence: 0 }))
+    }
+    this.openSession()
+  }
+
+  openSession(): void {
+    this.session = sessionKey(AT_MS, new Uint8Array(16).fill(++this.sessions))
+    this.index = 0
+  }
+
+  /** Makes the messages of `count` broadcasts that run at once, phase after phase. */
+  broadcasts(count: number, phases: ReadonlyArray<readonly [id: number, authors: number]>) {
+    const first = this.index + 1
+    this.index += count
+    const indexes = Array.from({ length: count }, (_, i) => first + i)
+    const requests = indexes.map((index) => this.request(index, first))
+    const votes = phases.flatMap(([id, authors]) =>
+      this.peers
+        .slice(0, authors)
+        .flatMap((peer) =>
+          indexes.map((index) => this.from(peer, this.vote(peer, id, index, first)))
+        )
+    )
+    return [...requests, ...votes]
+  }
+
+  /** Makes the messages in which all others say that they have finished with this node's. */
+  finished(sequence: number): ReadonlyArray<Input> {
+    return this.peers.map((peer) =>
+      this.from(peer, { kind: "progress", received: sequence, finished: sequence })
+    )
+  }
+
+  private from(from: number, message: PeerMessage): Input {
+    return { kind: "message", atMs: AT_MS, from, message }
+  }
+  private request(index: number, ackedBelow: number): Input {
+    const request: Request = {
+      kind: "request",
+      session: this.session,
+      index,
+      ackedBelow,
+      method: BROADCAST,
+      deadlineMs: 5000,
+      body: this.body.slice()
+    }
+    return { kind: "request", atMs: AT_MS, route: 1, request }
+  }
+  private vote(peer: number, id: number, index: number, ackedBelow: number): PhaseMessage {
+    const sequence = ++this.sequences[peer - 1]!
+    const { session: lane, body } = this
+    const message = { kind: "phase", sequence, lane, index, round: 0, ackedBelow } as const
+    return { ...message, method: id, body: body.slice() }
+  }
+}
+
+const run = (settings: Settings): Measured => {
+  if (settings.nodes < NODES_MIN) {
+    throw new Error(`engine needs --nodes ${NODES_MIN} or more: one of them may be faulty`)
+  }
+  const { inflight } = settings
+  if (inflight > LIMITS.windowCalls) {
+    throw new Error(`engine takes --inflight up to ${LIMITS.windowCalls}, the window of a session`)
+  }
+  const steps = new Steps(new Group(settings), inflight)
+  steps.runFor(settings.warmupSeconds)
+  steps.forget()
+  steps.runFor(settings.seconds)
+  const measured = steps.measured()
+  return { ...measured, more: { ...measured.more, ...memory(settings) } }
+}
+
+class Steps {
+  private readonly group: Group
+  private readonly inflight: number
+  private durations = new Load.Durations()
+  private messages = 0
+  private instances = 0
+  private sent = 0
+  private missing = 0
+  private elapsedNs = 0
+  private cpuUs = 0
+
+  constructor(group: Group, inflight: number) {
+    this.group = group
+    this.inflight = inflight
+  }
+
+  runFor(seconds: number): void {
+    const endMs = performance.now() + seconds * 1000
+    do this.block()
+    while (performance.now() < endMs)
+  }
+
+  forget(): void {
+    this.durations = new Load.Durations()
+    this.messages = this.instances = this.elapsedNs = this.cpuUs = 0
+  }
+
+  measured(): Measured {
+    const { messages, instances, durations, elapsedNs, cpuUs, missing } = this
+    return {
+      operations: messages,
+      errors: missing,
+      elapsedUs: elapsedNs / 1000,
+      ...durations.latencies(),
+      cpuUs: { client: 0, nodes: cpuUs },
+      rssBytes: usageNow().rssBytes,
+      more: { nsPerMessage: Math.round(elapsedNs / messages), instances }
+    }
+  }
+
+  /** Runs `inflight` broadcasts from request to reply. Times the steps of the engine only. */
+  private block(): void {
+    const { group, inflight } = this
+    const others = group.system.size - 1
+    const inputs = group.broadcasts(inflight, [
+      [ECHO, others],
+      [READY, others]
+    ])
+    const finished = group.finished((this.sent += 2 * inflight))
+    const cpu = usageNow().cpuUs
+    const startMs = performance.now()
+    const replies = stepAll(group.engine, inputs)
+    stepAll(group.engine, finished)
+    const ns = (performance.now() - startMs) * 1e6
+    this.cpuUs += usageNow().cpuUs - cpu
+    this.elapsedNs += ns
+    this.messages += inputs.length
+    this.instances += inflight
+    this.missing += inflight - replies
+    this.durations.add(ns / inputs.length)
+  }
+}
+
+/** Gives `inputs` to the engine, turn by turn. Returns the number of replies. */
+const stepAll = (stepped: Engine, inputs: ReadonlyArray<Input>): number => {
+  let replies = 0
+  let turn = 0
+  for (const input of inputs) {
+    for (const output of stepped.step(input)) if (output.kind === "reply") replies++
+    if (++turn % TURN_MESSAGES === 0) stepped.step({ kind: "turnEnd", atMs: AT_MS })
+  }
+  stepped.step({ kind: "turnEnd", atMs: AT_MS })
+  return replies
+}
+
+/** Measures the heap of an open instance, whose echoes are one short of a quorum. */
+const memory = (settings: Settings): { readonly [name: string]: number } => {
+  const group = new Group(settings)
+  const authors = group.system.quorum.needed - 2
+  const before = heapBytes()
+  let instances = 0
+  while (instances < INSTANCES) {
+    stepAll(group.engine, group.broadcasts(LIMITS.windowCalls, [[ECHO, authors]]))
+    instances += LIMITS.windowCalls
+    group.openSession()
+  }
+  const bytes = heapBytes() - before
+  if (group.engine.size()["instances"] !== instances) throw new Error("instances are not open")
+  return { bytesPerInstance: Math.round(bytes / instances), votesPerInstance: authors + 1 }
+}
+
+const heapBytes = (): number => {
+  setFlagsFromString("--expose-gc")
+  const collect = runInNewContext("gc") as () => void
+  collect()
+  return process.memoryUsage().heapUsed
+}

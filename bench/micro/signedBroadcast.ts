@@ -1,0 +1,196 @@
+/**
+ * Reliable broadcast among four nodes in this process, with or without signatures. It runs whole
+ * nodes except for links and disks.
+ */
+import { LIMITS } from "../../src/base/limits.ts"
+import { ClientKey } from "../../src/client/clientKey.ts"
+import { makeSigner, nodeVerifier } from "../../src/platform-node/keys/nodeKeys.ts"
+import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import type { NodePorts } from "../../src/replica/ports.ts"
+import { NodeCore } from "../../src/replica/replicaCore.ts"
+import type {
+  AnyHandler,
+  Codec,
+  MethodSpec,
+  ProtocolSpec
+} from "../../src/server/types/protocol.ts"
+import { decodeMessage, encodeMessage } from "../../src/wire/envelope.ts"
+import type { LaneKey } from "../../src/wire/messages/laneKey.ts"
+import { methodId, type PeerMessage, type Request } from "../../src/wire/messages/message.ts"
+import type { Keyring } from "../../src/wire/signedBytes.ts"
+
+const MEMBERS = [1, 2, 3, 4]
+/** A node without a disk takes no session that was opened before it started. */
+const BOOTED_AGO_MS = 120_000
+const ROUTE = 1
+
+const codec: Codec = {
+  decode: (body) => ({ body }),
+  encode: (message) => (message as { readonly body: Uint8Array }).body
+}
+
+/** @source Bracha, Asynchronous Byzantine agreement protocols, 1987 */
+const bracha = (signed: boolean): ProtocolSpec => {
+  const method = (name: string, handler: AnyHandler, forwards: string): MethodSpec => ({
+    name,
+    fullName: `rb/${name}`,
+    call: name === "broadcast" ? "multiparty" : "phase",
+    input: codec,
+    output: codec,
+    forwards: [forwards],
+    replies: name === "broadcast" ? [] : ["broadcast"],
+    handler,
+    signed
+  })
+  return {
+    name: "rb",
+    methods: [
+      method("broadcast", ({ message, forward }) => forward.echo(message), "echo"),
+      method("echo", { agreed: ({ votes, forward }) => forward.ready(votes.value) }, "ready"),
+      method(
+        "ready",
+        {
+          agreed: {
+            oneCorrect: ({ votes, forward }) => forward.ready(votes.value),
+            quorum: ({ votes, reply }) => reply(votes.value)
+          }
+        },
+        "ready"
+      )
+    ]
+  }
+}
+
+const signers = new Map(MEMBERS.map((node) => [node, makeSigner()]))
+const keys = new Map(MEMBERS.map((node) => [node, signers.get(node)!.publicKey]))
+const scope = { digest: new Uint8Array(32).fill(1), epoch: 0 }
+const keyringOf = (node: number): Keyring => ({
+  scope,
+  keys,
+  signer: signers.get(node)!,
+  verifier: nodeVerifier
+})
+
+export class SignedBroadcast {
+  /** Broadcasts that all four nodes have answered. */
+  finished = 0
+  /** Failed answers, and reports of nodes. */
+  errors = 0
+  private readonly cores = new Map<number, NodeCore>()
+  private readonly client: ClientKey
+  private readonly session: LaneKey
+  private readonly payload: number
+  private readonly signed: boolean
+  private asked = 0
+  private answers = new Map<number, number>()
+  private next = (): void => {}
+  private agoMs = BOOTED_AGO_MS
+  private readonly timers = new Map<number, NodeJS.Timeout>()
+
+  constructor(signed: boolean, payload: number) {
+    this.signed = signed
+    this.payload = payload
+    const signer = makeSigner()
+    const random = (length: number): Uint8Array => crypto.getRandomValues(new Uint8Array(length))
+    this.client = new ClientKey({ scope, publicKey: signer.publicKey, signer, random, members: 4 })
+    this.session = this.client.session(Date.now())
+    for (const node of MEMBERS) this.cores.set(node, this.core(node))
+    this.agoMs = 0
+    for (const [node, core] of this.cores) {
+      for (const peer of MEMBERS) if (peer !== node) core.peerUp(peer, `store ${peer}`)
+    }
+  }
+
+  /** Runs `count` broadcasts, `open` of them at once. */
+  async run(count: number, open: number): Promise<void> {
+    const until = this.finished + count
+    await new Promise<void>((resolve) => {
+      this.next = () => {
+        if (this.finished + this.errors >= until) return resolve()
+        if (this.asked < until) this.ask()
+      }
+      for (let i = Math.min(open, count); i > 0; i--) this.ask()
+    })
+    // Lets the last messages arrive, so that this run pays for them.
+    await new Promise((resolve) => setTimeout(resolve, 2))
+    for (const core of this.cores.values()) core.tick()
+  }
+
+  close(): void {
+    for (const timer of this.timers.values()) clearTimeout(timer)
+  }
+
+  private ask(): void {
+    const index = ++this.asked
+    const body = new Uint8Array(this.payload)
+    const plain: Request = {
+      kind: "request",
+      session: this.session,
+      index,
+      method: methodId("rb/broadcast"),
+      body,
+      ackedBelow: this.finished > 64 ? this.finished - 64 : 1,
+      deadlineMs: 0
+    }
+    const wire = encodeMessage(this.signed ? this.client.prove(plain) : plain)
+    for (const core of this.cores.values()) {
+      core.fromClient(ROUTE, decodeMessage(wire, 0, wire.length) as Request)
+    }
+  }
+
+  private answered(index: number, failed: boolean): void {
+    if (failed) this.errors++
+    const count = (this.answers.get(index) ?? 0) + 1
+    this.answers.set(index, count)
+    if (count < MEMBERS.length) return
+    this.answers.delete(index)
+    this.finished++
+    this.next()
+  }
+
+  private core(self: number): NodeCore {
+    let woken = false
+    const nowMs = (): number => Date.now() - this.agoMs
+    const soon = (): void => {
+      if (woken) return
+      woken = true
+      setImmediate(() => {
+        woken = false
+        core.drain()
+      })
+    }
+    const ports: NodePorts = {
+      clock: { nowMs },
+      sendToPeer: (to, message) => {
+        const wire = encodeMessage(message)
+        this.cores.get(to)!.receive(self, decodeMessage(wire, 0, wire.length) as PeerMessage)
+      },
+      sendToClient: (_, reply) => this.answered(reply.index, reply.code !== undefined),
+      run: () => {},
+      interrupt: () => {},
+      report: () => this.errors++,
+      halt: () => this.errors++,
+      wake: soon,
+      wakeAt: (atMs) => {
+        clearTimeout(this.timers.get(self))
+        const delayMs = Math.max(0, atMs - nowMs())
+        this.timers.set(
+          self,
+          setTimeout(() => core.timeUp(), delayMs)
+        )
+      }
+    }
+    const core: NodeCore = new NodeCore({
+      self,
+      system: makeSystem(MEMBERS, "byzantine"),
+      protocols: [bracha(this.signed)],
+      limits: LIMITS,
+      log: undefined,
+      isEffect: () => false,
+      ...(this.signed && { keyring: keyringOf(self) }),
+      ports
+    })
+    core.boot()
+    return core
+  }
+}

@@ -1,0 +1,108 @@
+/** The process of the benchmark `observe`: six groups with their clients, which take turns. */
+import { setTimeout as sleep } from "node:timers/promises"
+import { Effect, Layer, Tracer } from "effect"
+import { Observe, Quorum } from "quorate"
+import { Load } from "quorate/platform-node"
+import { Bench as Service } from "../../gen/bench/v1/bench_quorate.ts"
+import { connect, serve, writeGroup } from "../harness/quorate.ts"
+import type { Client, ClusterSettings, Measured } from "../harness/types.ts"
+import { usageNow } from "../harness/usage.ts"
+
+export type Variant = "nothing" | "metrics" | "traces"
+export type ToObserved =
+  | {
+      readonly kind: "begin"
+      readonly place: number
+      readonly variant: Variant
+      readonly settings: ClusterSettings
+    }
+  | { readonly kind: "round"; readonly place: number; readonly ms: number }
+
+/** The result of a round. */
+export interface Round extends Omit<Measured, "cpuUs" | "more"> {
+  readonly kind: "round"
+  readonly cpuUs: number
+  readonly spans: number
+}
+export type FromObserved = Round | { readonly kind: "failed"; readonly why: string }
+
+let spans = 0
+/** An exporter that drops its spans: the cost of exporting is not measured. */
+const tracer = Tracer.make({
+  span: (options) => {
+    spans++
+    return new Tracer.NativeSpan(options)
+  }
+})
+const metrics = new Observe.Metrics()
+const layers: { readonly [K in Variant]: Layer.Layer<never> } = {
+  nothing: Layer.empty,
+  metrics: Observe.layerMetrics(metrics),
+  traces: Layer.mergeAll(
+    Observe.layerMetrics(metrics),
+    Observe.layerSampleRate(0.01),
+    Layer.succeed(Tracer.Tracer, tracer)
+  )
+}
+
+const Echo = Service.protocol({ echo: ({ message, reply }) => reply(message) })
+
+interface Group {
+  readonly client: Client
+  readonly settings: ClusterSettings
+}
+const groups: Array<Group> = []
+
+const begin = async (
+  place: number,
+  variant: Variant,
+  settings: ClusterSettings
+): Promise<Round> => {
+  const layer = layers[variant]
+  await writeGroup(settings, { faults: "crash", durable: false })
+  for (let id = 1; id <= settings.nodes; id++) await serve(settings, id, Echo, { observed: layer })
+  const body = new Uint8Array(settings.payloadBytes).fill(1)
+  const call = (bench: Service["Service"]) => bench.echo({ body }, Quorum.majority())
+  if (variant === "traces") {
+    // Only one call in a hundred is traced. Without this V8 would compile that code too late.
+    const traced = (bench: Service["Service"]) =>
+      Effect.provideService(call(bench), Observe.SampleRate, 1)
+    groups[place] = {
+      settings,
+      client: await connect(settings, Service, traced, { observed: layer })
+    }
+    await round(place, Math.max(1, 500 * settings.warmupSeconds))
+    await groups[place]!.client.close()
+  }
+  groups[place] = { settings, client: await connect(settings, Service, call, { observed: layer }) }
+  return round(place, 1)
+}
+
+const round = async (place: number, ms: number): Promise<Round> => {
+  const { client, settings } = groups[place]!
+  const load = new Load.Loop({ ...settings, warmupSeconds: 0 }, client.operation)
+  const before = usageNow()
+  const spansBefore = spans
+  void load.warmUp()
+  load.measure()
+  await sleep(ms)
+  await load.some()
+  const measured = await load.measured()
+  const { cpuUs, rssBytes } = usageNow()
+  await load.stop()
+  const used = { cpuUs: cpuUs - before.cpuUs, rssBytes, spans: spans - spansBefore }
+  return { kind: "round", ...measured, ...used }
+}
+
+const run = (message: ToObserved): Promise<Round> =>
+  message.kind === "begin"
+    ? begin(message.place, message.variant, message.settings)
+    : round(message.place, message.ms)
+
+process.on("message", (message: ToObserved) => {
+  run(message).then(
+    (found) => process.send?.(found),
+    (thrown) => process.send?.({ kind: "failed", why: String(thrown?.stack ?? thrown) })
+  )
+})
+process.on("disconnect", () => process.exit(0))

@@ -1,0 +1,63 @@
+/**
+ * Measures BFT-SMaRt as apps/pbft is measured. Its clients sign nothing, and its
+ * replicas one message for each batch. Ours sign all of them.
+ * @source Bessani, Sousa, Alchieri, State machine replication for the masses with BFT-SMaRt, DSN
+ * 2014
+ */
+import { type ChildProcess, execFileSync } from "node:child_process"
+import { appendFileSync, cpSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { createInterface } from "node:readline"
+import { freeAddresses } from "../../tools/lib/freePorts.ts"
+import { folderOf, peerBench } from "./peerBench.ts"
+
+const { BFT_SMART = "" } = process.env
+const MISSING = "set BFT_SMART to a folder with lib and config of bft-smart/library at 681cec8"
+
+/** BFT-SMaRt itself prints something before. */
+const ready = async ({ stdout }: ChildProcess): Promise<void> => {
+  for await (const line of createInterface(stdout!)) if (line === "ready") return
+}
+
+export const bftsmart = peerBench({
+  about: "BFT-SMaRt: puts into a replicated store, with logs in memory; needs BFT_SMART",
+  name: "bftsmart",
+  nodes: 4,
+  warmupSeconds: 40,
+  closedLoop: true,
+  build: (name, folder) => {
+    if (BFT_SMART === "") throw new Error(MISSING)
+    cpSync(join(BFT_SMART, "config"), join(folder, "config"), { recursive: true })
+    writeFileSync(join(folder, "silent.xml"), '<configuration><root level="OFF"/></configuration>')
+    const options = [
+      // With 1 GiB its replicas run out of memory if values have 16 KiB.
+      "-Xmx4g",
+      "-Djava.security.properties=config/java.security",
+      "-Dlogback.configurationFile=silent.xml"
+    ]
+    const libraries = join(BFT_SMART, "lib", "*")
+    const program = join(folderOf(name), "Store.java")
+    execFileSync("javac", ["-cp", libraries, "-d", folder, program], { stdio: "inherit" })
+    return ["java", ...options, "-cp", `${folder}:${libraries}`, "Store"]
+  },
+  serve: async ({ addresses, start, program, folder, settings: { timeoutMs } }) => {
+    // A replica has a port for clients, and one for other replicas.
+    const others = await freeAddresses(addresses.length)
+    const hosts = addresses.map((address, id) => {
+      const [host, port] = address.split(":")
+      return `${id} ${host} ${port} ${others[id]!.split(":")[1]}\n`
+    })
+    writeFileSync(join(folder, "config", "hosts.config"), hosts.join(""))
+    // The last line that sets a property counts.
+    const group = [
+      `system.servers.num = ${hosts.length}`,
+      `system.servers.f = ${Math.floor((hosts.length - 1) / 3)}`,
+      `system.initial.view = ${hosts.map((_, id) => id).join()}`,
+      ...(timeoutMs === undefined ? [] : [`system.totalordermulticast.timeout = ${timeoutMs}`])
+    ]
+    appendFileSync(join(folder, "config", "system.config"), `\n${group.join("\n")}\n`)
+    const replicas = hosts.map((_, id) => start(...program, `${id}`))
+    await Promise.all(replicas.map(ready))
+    return replicas
+  }
+})

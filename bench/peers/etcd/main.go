@@ -1,0 +1,53 @@
+// Loads etcd with puts. bench/peers/etcd.ts starts it; bench/peers/load has the arguments and the output. If one
+// more argument follows, it does nothing.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"quorate/bench/load"
+)
+
+const (
+	keys  = 1000
+	start = 20 * time.Second
+)
+
+func main() {
+	log.SetFlags(0)
+	options := load.Read()
+	clients := make([]*clientv3.Client, options.Clients)
+	for i := range clients {
+		config := clientv3.Config{Endpoints: options.Addresses, DialTimeout: start}
+		client, err := clientv3.New(config)
+		if err != nil {
+			log.Fatal(err)
+		}
+		clients[i] = client
+	}
+	value := strings.Repeat("a", options.Bytes)
+	put := func(ctx context.Context, number int) error {
+		_, err := clients[number%len(clients)].Put(ctx, fmt.Sprintf("key-%d", number%keys), value)
+		return err
+	}
+	// The members elect a leader first.
+	first, cancel := context.WithTimeout(context.Background(), start)
+	defer cancel()
+	if err := put(first, 0); err != nil {
+		log.Fatal(err)
+	}
+	call := func(number int) error { return put(context.Background(), number) }
+	if len(os.Args) > 6 {
+		call = func(int) error {
+			time.Sleep(time.Second)
+			return nil
+		}
+	}
+	load.Measure(options, call)
+}

@@ -1,0 +1,189 @@
+/**
+ * These peers are whole programs, with clients of their own. The hosts need them on their PATH.
+ * The programs listen on all addresses, so they run with `--hosts` only.
+ */
+import { once } from "node:events"
+import { createInterface } from "node:readline"
+import { text } from "node:stream/consumers"
+import { Load } from "quorate/platform-node"
+import { type Host, type Hosts, quoted, startOn, withHosts } from "../harness/hosts.ts"
+import type { LocalBench, Measured, Settings } from "../harness/types.ts"
+
+/** The programs, at the commits of the evaluation. */
+const COMMITS = {
+  swiftpaxos: ["imdea-software/swiftpaxos", "3e9ff4fa8e80a807aaaaa3ab54fb56ddf8d871c1"],
+  hotstuff: ["relab/hotstuff", "3179c6e62929294961acbfd9bf8445769716a121"]
+} as const
+
+const outsidePeer = (
+  program: keyof typeof COMMITS,
+  about: string,
+  defaults: Pick<LocalBench, "nodes" | "inflight" | "warmupSeconds">,
+  run: (hosts: Hosts, points: ReadonlyArray<Settings>) => Promise<ReadonlyArray<Measured>>
+): LocalBench => ({
+  kind: "local",
+  about: `${about}, in Go; needs ${program} and --hosts`,
+  transports: ["link"],
+  payloadBytes: 16,
+  needsHosts: true,
+  ...defaults,
+  run: (settings, ...more) =>
+    withHosts(settings.hosts!, settings.nodes, async (hosts) => {
+      const [repository, commit] = COMMITS[program]
+      // Go writes the commit into a program, unless `-buildvcs` is off.
+      const check = `grep -qs vcs.revision=${commit} "$(command -v ${program})"`
+      const [code] = await once(startOn(hosts.client, check), "exit")
+      if (code === 0) return run(hosts, [settings, ...more])
+      throw new Error(`the hosts need ${program} on their PATH: ${repository} at commit ${commit}`)
+    })
+})
+
+/** These clients tell neither CPU nor memory. */
+const UNKNOWN = { errors: 0, cpuUs: { client: 0, nodes: 0 }, rssBytes: 0 }
+
+/** Runs a command in a new folder with these files. The command ends with its standard input. */
+const startWith = (host: Host, files: { readonly [name: string]: string }, command: string) => {
+  const writes = Object.entries(files).map(([name, text]) => `printf %s ${quoted(text)} > ${name}`)
+  const ends = "exec 3<&0; { cat <&3; kill $p; } >/dev/null 2>&1 & wait $p; rm -r $d"
+  const script = ["d=$(mktemp -d)", "cd $d", ...writes, `${command} 2>&1 & p=$!`, ends]
+  return startOn(host, script.join("; "))
+}
+
+// ---------------------------------------------------------------- the repository of SwiftPaxos
+
+/** A client makes so many puts, one after the other. */
+const PUTS = 30
+const PUTS_MS_MAX = 120_000
+
+/**
+ * Node i is at site i. The clients of all points run at once, each on the host of its site's node,
+ * and each with a key of its own. The program itself delays what it receives.
+ * @source Ryabinin, Gotsman and Sutra, SwiftPaxos, NSDI 2024
+ */
+const swiftPaxosWith = (protocol: string, about: string): LocalBench =>
+  outsidePeer("swiftpaxos", about, { nodes: 5, inflight: 1 }, async ({ nodes }, points) => {
+    const [{ sites, payloadBytes }] = points as [Settings]
+    if (sites?.names.length !== nodes.length || points.some(({ inflight }) => inflight > 1))
+      throw new Error(`${protocol} needs --sites with a site for each node, and --inflight 1`)
+    const ips = nodes.map(({ address }) => address.split(":")[0]!)
+    const each = (line: (ip: string, i: number) => string) => ips.map(line).join("\n")
+    const files = {
+      config: [
+        `-- Replicas --\n${each((ip, i) => `node${i} ${ip}`)}`,
+        `-- Clients --\n${each((ip, i) => `client${i} ${ip}`)}`,
+        `-- Master --\nmaster ${ips[0]}\nmasterPort: 7087\nprotocol: ${protocol}`,
+        `reqs: ${PUTS}\nwrites: 100\nconflicts: 0\ncommandSize: ${payloadBytes}\nfast: true`,
+        `-- Proxy --\n${each((_, i) => `server_alias node${i}\nclient${i} (local)`)}\n---`
+      ].join("\n"),
+      latency: each((ip, i) => each((to, k) => `${ip} ${to} ${sites.roundTripMs[i]![k]}ms`)),
+      // This file names the leader of N²Paxos.
+      quorum: "l node0"
+    }
+    const options = "-config config -latency latency -quorum quorum"
+    const started: Array<ReturnType<typeof startOn>> = []
+    const start = (at: number, role: string, alias: string) => {
+      const command = `swiftpaxos -run ${role} -alias ${alias} ${options}`
+      started.push(startWith(nodes[at]!, files, command))
+      return started.at(-1)!.stdout
+    }
+    const stop = () => {
+      for (const { stdin } of started) stdin.end()
+    }
+    const late = setTimeout(stop, PUTS_MS_MAX)
+    try {
+      await lineOf(start(0, "master", "master"), /waiting for/)
+      await Promise.all(ips.map((_, i) => lineOf(start(i, "server", `node${i}`), /client conn/)))
+      const clients = points.map(({ sites }) => sites!.client)
+      const logs = await Promise.all(clients.map((at) => text(start(at, "client", `client${at}`))))
+      if (protocol === "paxos") checkLeader(logs[0]!, ips[0]!)
+      return logs.map(putsIn)
+    } finally {
+      clearTimeout(late)
+      stop()
+      await Promise.all(started.map((one) => one.exitCode ?? once(one, "exit")))
+    }
+  })
+
+/** Waits for a line, and drops all others. */
+const lineOf = (output: NodeJS.ReadableStream, wanted: RegExp): Promise<void> =>
+  new Promise((resolve, reject) => {
+    let last = ""
+    createInterface(output)
+      .on("line", (line) => wanted.test((last = line)) && resolve())
+      .on("close", () => reject(new Error(`swiftpaxos has ended: ${last}`)))
+  })
+
+/** Their Paxos is led by the node that answers a ping of the master soonest: mostly its own. */
+const checkLeader = (log: string, wanted: string): void => {
+  const replicas = / replicas \[(.*)\]/.exec(log)?.[1]?.split(" ")
+  const leader = replicas?.[Number(/ leader id (\d+)/.exec(log)?.[1])]
+  if (leader?.startsWith(`${wanted}:`) === false) throw new Error(`${leader} leads: measure again`)
+}
+
+const putsIn = (log: string): Measured => {
+  const durations = new Load.Durations()
+  for (const [, ms] of log.matchAll(/ latency ([\d.]+)/g)) durations.add(Number(ms) * 1e6)
+  if (durations.count < PUTS)
+    throw new Error(`a client of swiftpaxos has ended: ${log.slice(-300)}`)
+  const [operations, latencies] = [durations.count, durations.latencies()]
+  return { ...UNKNOWN, operations, elapsedUs: operations * latencies.meanUs, ...latencies }
+}
+
+export const swiftPaxosPeers = {
+  "classic-paxos": swiftPaxosWith("paxos", "the Paxos of the authors of SwiftPaxos"),
+  n2paxos: swiftPaxosWith("n2paxos", "their N²Paxos, with votes from all to all"),
+  epaxos: swiftPaxosWith("epaxos", "their EPaxos, without conflicts")
+}
+
+// ---------------------------------------------------------------- relab/hotstuff
+
+/**
+ * One process has all replicas and the client. Its leader waits for full blocks, and four of them
+ * decide one, so a block has a quarter of the calls. It tells no quantiles of its latency.
+ * @source Gogada, Meling, Jehl and Olsen, An extensible framework for implementing and validating
+ * Byzantine fault-tolerant protocols, ApPLIED 2023
+ */
+export const relabHotstuff = outsidePeer(
+  "hotstuff",
+  "chained HotStuff of relab/hotstuff, with a fixed leader",
+  { nodes: 4, inflight: 64, warmupSeconds: 2 },
+  async ({ client }, points) => {
+    const results: Array<Measured> = []
+    for (const { nodes, inflight, payloadBytes, warmupSeconds, seconds } of points) {
+      const options = [
+        `--replicas ${nodes} --leader-rotation fixed --fixed-timeout 5s --ssh-config /dev/null`,
+        `--max-concurrent ${inflight} --batch-size ${Math.max(1, inflight >> 2)}`,
+        `--payload-size ${payloadBytes} --client-timeout 10s --log-level error`,
+        `--duration ${warmupSeconds + seconds}s --measurement-interval ${INTERVAL_SECONDS}s`
+      ]
+      const run = `hotstuff run ${options.join(" ")} --output out >&2; cat out/local/measure*`
+      const child = startWith(client, {}, `sh -c ${quoted(run)}`)
+      const output = await text(child.stdout)
+      child.stdin.end()
+      results.push(commandsIn(output, warmupSeconds))
+    }
+    return results
+  }
+)
+
+const INTERVAL_SECONDS = 0.5
+
+/** The client of hotstuff tells this about an interval. A count of 0 is left out. */
+interface Interval {
+  readonly "@type": string
+  readonly Event: { readonly Timestamp: string }
+  readonly Count?: string
+}
+
+const commandsIn = (output: string, warmupSeconds: number): Measured => {
+  const begins = output.search(/^\[$/m)
+  if (begins < 0) throw new Error(`hotstuff has ended: ${output.slice(-300)}`)
+  const all = (JSON.parse(output.slice(begins)) as ReadonlyArray<Interval>)
+    .filter((event) => event["@type"].endsWith("LatencyMeasurement"))
+    .map(({ Event, Count = 0 }) => ({ endMs: Date.parse(Event.Timestamp), count: Number(Count) }))
+  const [warmup, ...measured] = all.slice(Math.ceil(warmupSeconds / INTERVAL_SECONDS) - 1)
+  const operations = measured.reduce((sum, { count }) => sum + count, 0)
+  if (operations === 0) throw new Error("hotstuff has answered no call: set --seconds higher")
+  const elapsedUs = 1000 * (measured.at(-1)!.endMs - warmup!.endMs)
+  return { ...UNKNOWN, ...new Load.Durations().latencies(), operations, elapsedUs }
+}

@@ -1,0 +1,49 @@
+// Runs a node, or a client under load, of github.com/relab/gorums. bench/peers/gorums.ts starts it.
+//
+//	gorums ADDRESS  a node. With more arguments it is a client: see bench/peers/load
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net"
+	"os"
+
+	"github.com/relab/gorums"
+	"github.com/relab/gorums/benchmark"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"quorate/bench/load"
+)
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) == 2 {
+		serve(os.Args[1])
+		return
+	}
+	options := load.Read()
+	config, err := gorums.NewConfig(
+		gorums.WithNodeList(options.Addresses),
+		gorums.WithDialOptions(grpc.WithTransportCredentials(insecure.NewCredentials())),
+	)
+	if err != nil {
+		log.Fatal(err)
+	}
+	calls := config.Context(context.Background())
+	message := benchmark.Echo_builder{Payload: make([]byte, options.Bytes)}.Build()
+	load.Measure(options, func(int) error {
+		_, err := benchmark.QuorumCall(calls, message).Majority()
+		return err
+	})
+}
+
+func serve(address string) {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("serves")
+	log.Fatal(benchmark.NewBenchServer().Serve(listener))
+}

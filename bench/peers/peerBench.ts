@@ -1,0 +1,163 @@
+/**
+ * Measures another system with its best client, which is written in the language of that system. A
+ * folder beside this file has the program. Its arguments and its output are those of
+ * bench/peers/load.
+ */
+import { type ChildProcess, execFileSync, spawn } from "node:child_process"
+import { once } from "node:events"
+import { rmSync } from "node:fs"
+import { mkdtemp } from "node:fs/promises"
+import { join } from "node:path"
+import { createInterface } from "node:readline"
+import { fileURLToPath } from "node:url"
+import { Load } from "quorate/platform-node"
+import { freeAddresses } from "../../tools/lib/freePorts.ts"
+import { FOLDERS, SIGNALS } from "../harness/cluster.ts"
+import type { LocalBench, Measured, Settings } from "../harness/types.ts"
+import { type Usage, usageOf, usedBetween } from "../harness/usage.ts"
+
+/** A program and its first arguments. */
+export type Command = readonly [program: string, ...args: ReadonlyArray<string>]
+
+interface Parts {
+  readonly addresses: ReadonlyArray<string>
+  /** Starts a process that ends with the run. */
+  readonly start: (...command: Command) => ChildProcess
+  /** The program from the folder beside this file. */
+  readonly program: Command
+  /** The working folder of all processes. It is empty at first, and deleted after the run. */
+  readonly folder: string
+  readonly settings: Settings
+}
+
+interface PeerBench extends Pick<LocalBench, "about" | "warmupSeconds"> {
+  readonly name: string
+  readonly nodes?: number
+  readonly payloadBytes?: number
+  /** Its client can only begin a call after the last one. */
+  readonly closedLoop?: boolean
+  /** Arguments of the client after those of bench/peers/load. */
+  readonly more?: ReadonlyArray<string>
+  /** Builds the program. Default: `goProgram` */
+  readonly build?: (name: string, folder: string) => Command
+  /** Starts the nodes. */
+  readonly serve: (parts: Parts) => Promise<ReadonlyArray<ChildProcess>>
+}
+
+/** The packages of Debian that have the programs of peers. */
+const PACKAGES: { readonly [program: string]: string } = {
+  go: "golang",
+  java: "default-jdk",
+  javac: "default-jdk"
+}
+
+const explain = (error: unknown): unknown => {
+  const { code, path = "" } = error as { code?: string; path?: string }
+  if (code !== "ENOENT" || PACKAGES[path] === undefined) return error
+  return new Error(`${path} is not on the PATH; on Debian: apt install ${PACKAGES[path]}`)
+}
+
+/** The first build downloads what the program needs. */
+export const goProgram = (name: string): Command => {
+  // Go leaves a program alone that is up to date.
+  const program = folderOf(`../../node_modules/.cache/peers/${name.replace("/", "-")}`)
+  const build = ["build", "-buildvcs=false", "-o", program, "."]
+  execFileSync("go", build, { cwd: folderOf(name), stdio: "inherit" })
+  return [program]
+}
+
+export const folderOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
+
+export const peerBench = ({
+  about,
+  name,
+  nodes = 3,
+  payloadBytes = 16,
+  // Go compiles nothing while it runs.
+  warmupSeconds = 2,
+  closedLoop = false,
+  more = [],
+  build = goProgram,
+  serve
+}: PeerBench): LocalBench => ({
+  kind: "local",
+  about,
+  transports: ["link"],
+  faults: ["dies", "hangs"],
+  nodes,
+  inflight: 64,
+  payloadBytes,
+  warmupSeconds,
+  run: async (settings) => {
+    if (closedLoop && settings.ratePerSec !== undefined)
+      throw new Error(`a client of ${name} has one call under way: leave --rate out`)
+    const folder = await mkdtemp(join(FOLDERS[settings.logs], `quorate-${name}-`))
+    const children: Array<ChildProcess> = []
+    const end = (): void => {
+      for (const child of children) child.kill("SIGKILL")
+      rmSync(folder, { recursive: true, force: true })
+    }
+    const start: Parts["start"] = (program, ...args) => {
+      const child = spawn(program, args, { cwd: folder, stdio: ["pipe", "pipe", "inherit"] })
+      children.push(child)
+      return child
+    }
+    process.once("exit", end)
+    try {
+      const program = build(name, folder)
+      const addresses = await freeAddresses(settings.nodes)
+      const members = await serve({ addresses, start, program, folder, settings })
+      return await measure(settings, members, (...args) =>
+        start(...program, addresses.join(), ...args, ...more)
+      )
+    } catch (error) {
+      throw explain(error)
+    } finally {
+      process.off("exit", end)
+      end()
+    }
+  }
+})
+
+const measure = async (
+  settings: Settings,
+  nodes: ReadonlyArray<ChildProcess>,
+  load: (...args: ReadonlyArray<string>) => ChildProcess
+): Promise<Measured> => {
+  const { payloadBytes, seconds, ratePerSec = 0, clients, fault } = settings
+  const client = load(...[payloadBytes, seconds, ratePerSec, clients].map(String))
+  const exited = once(client, "exit")
+  const counted = [client, ...(fault === "dies" ? nodes.slice(1) : nodes)]
+  const usages = (): ReadonlyArray<Usage> => counted.map(({ pid }) => usageOf(pid!))
+  const lines = createInterface(client.stdout!)[Symbol.asyncIterator]()
+  // A client that has ended says why on its standard error.
+  client.stdin!.on("error", () => {})
+  const warm = await Load.warmUp(settings, async (inflight) => {
+    client.stdin!.write(`${inflight}\n`)
+    const { value, done } = await lines.next()
+    if (done) throw new Error("the client ended before it measured")
+    return Number(value)
+  })
+  const durations = new Load.Durations()
+  const before = usages()
+  let after: ReadonlyArray<Usage> | undefined
+  client.stdin!.write("measure\n")
+  if (fault) setTimeout(() => nodes[0]!.kill(SIGNALS[fault]), (seconds * 1000) / 3)
+  for await (const ns of lines) {
+    // The client prints all calls after the load.
+    after ??= usages()
+    durations.add(Number(ns))
+  }
+  const [code] = await exited
+  if (code !== 0) throw new Error(`the client ended with exit code ${code}`)
+  if (after === undefined)
+    throw new Error("no call began and ended while it measured: set --seconds and --warmup higher")
+  return {
+    operations: durations.count,
+    errors: 0,
+    elapsedUs: seconds * 1e6,
+    ...durations.latencies(),
+    warm,
+    ...usedBetween(before, after)
+  }
+}

@@ -1,0 +1,86 @@
+/**
+ * Benchmarks without a part that no user may switch off. Each changes the library within its own
+ * processes, and breaks a promise to show what that costs.
+ */
+import crypto from "node:crypto"
+import { syncBuiltinESMExports } from "node:module"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import type { CallPort } from "../../src/client/callTypes.ts"
+import { matching } from "../../src/quorum/Policy.ts"
+import { portOf } from "../../src/runtime/client/callFunctions.ts"
+import { RanCalls } from "../../src/server/replyCache.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
+import { connect, serve } from "../harness/quorate.ts"
+import type { ClusterBench } from "../harness/types.ts"
+import { untypedBracha } from "../micro/engine.ts"
+import { allToAll } from "./allToAll.ts"
+import { paxos } from "./paxos.ts"
+import { pbft } from "./pbft.ts"
+
+const changed = (
+  { virtual: _, ...bench }: ClusterBench,
+  about: string,
+  change: () => void
+): ClusterBench => ({
+  ...bench,
+  about,
+  node: (settings, id) => {
+    change()
+    return bench.node(settings, id)
+  },
+  client: (settings) => {
+    change()
+    return bench.client(settings)
+  }
+})
+
+export const noSessions = changed(
+  paxos,
+  "paxos, but nodes keep neither calls that have run nor answers: a repeated call runs twice",
+  () => {
+    RanCalls.prototype.add = () => {}
+    RanCalls.prototype.mayRun = () => true
+    RanCalls.prototype.isSettled = () => true
+  }
+)
+
+export const unsigned = changed(
+  pbft,
+  "pbft, but it takes no time to sign or to verify: everybody can pose as everybody",
+  () => {
+    const { privateKey } = crypto.generateKeyPairSync("ed25519")
+    const signature = crypto.sign(null, new Uint8Array(), privateKey)
+    const verify = (...args: ReadonlyArray<any>) =>
+      args.length < 5 || setImmediate(args[4], null, true)
+    Object.assign(crypto, { sign: () => signature, verify })
+    syncBuiltinESMExports()
+  }
+)
+
+const { virtual: _, ...typed } = allToAll
+
+export const untyped: ClusterBench = {
+  ...typed,
+  about: "all-to-all on the bare engine: handlers get bytes, and calls are no Effects",
+  node: (settings, id) => serve(settings, id, { ...Bracha, spec: untypedBracha }),
+  client: async (settings) => {
+    let port: CallPort | undefined
+    const { close } = await connect(settings, ReliableBroadcast, (client) => {
+      port = portOf(client)
+      return client.broadcast({})
+    })
+    const bytes = new Uint8Array(2 + settings.payloadBytes)
+    const call = {
+      method: methodId(untypedBracha.methods[0]!.fullName),
+      call: "multiparty",
+      body: () => bytes,
+      targets: port!.system.members,
+      decode: (body: Uint8Array) => body,
+      policy: matching((body: Uint8Array) => body),
+      deadlineMs: LIMITS.callTimeoutMs
+    } as const
+    return { operation: (done) => port!.start({ ...call, done: ({ ok }) => done(!ok) }), close }
+  }
+}

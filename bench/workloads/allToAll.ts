@@ -1,0 +1,30 @@
+/** Reliable broadcast: all nodes talk to each other in two phases before they answer. */
+import type { FaultModel } from "quorate"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { benchOf } from "../harness/program.ts"
+import type { ClusterBench } from "../harness/types.ts"
+
+const broadcastOf = (faults: FaultModel, about: string): ClusterBench => ({
+  ...benchOf(about, {
+    service: ReliableBroadcast,
+    protocol: Bracha,
+    faults,
+    durable: false,
+    call: ({ payloadBytes }) => {
+      const text = "a".repeat(payloadBytes)
+      return ReliableBroadcast.use((rb) => rb.broadcast({ text }))
+    }
+  }),
+  transports: ["link", "tcp", "unary", "unary-alone"],
+  links: ["plaintext", "encrypted"],
+  nodes: 4
+})
+
+export const allToAll = broadcastOf(
+  "byzantine",
+  "reliable broadcast (two phases, all to all) in a Byzantine group that keeps nothing"
+)
+
+/** Here votes may go through others, with `--fan-out`. */
+export const crashBroadcast = broadcastOf("crash", "the same in a group whose nodes may only crash")

@@ -1,0 +1,92 @@
+/** Measures Heterogeneous Paxos: the log of four nodes, and its rules alone. */
+import { Load } from "quorate/platform-node"
+import { Attack } from "quorate/testing"
+import { clientOf } from "../../apps/hetpaxos/client.ts"
+import type { LearnerGraph } from "../../apps/hetpaxos/learnerGraph.ts"
+import { log } from "../../apps/hetpaxos/log.ts"
+import { HetPaxos, hetpaxos as protocol } from "../../apps/hetpaxos/protocol.ts"
+import { add, type Draft, emptySlot, promise, vote } from "../../apps/hetpaxos/slot.ts"
+import { benchOf } from "../harness/program.ts"
+import type { LocalBench, Measured } from "../harness/types.ts"
+import { usageNow } from "../harness/usage.ts"
+
+export const hetpaxos = benchOf("apps/hetpaxos: appends to the log, durable", {
+  service: HetPaxos,
+  protocol: protocol(log),
+  faults: "byzantine",
+  call: ({ payloadBytes }) =>
+    clientOf(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
+  // As a leader it shows half of the nodes a batch without its first call.
+  attack: Attack.equivocate(HetPaxos, {
+    propose: ({ value }) => {
+      if (value.case !== "batch") return undefined
+      const batch = { ...value.value, requests: value.value.requests.slice(1) }
+      return { value: { case: "batch" as const, value: batch } }
+    }
+  })
+})
+
+/** A slot has so many messages only if nothing is decided for a long time. */
+const MESSAGES = 100_000
+/** The first and the last messages are measured apart. */
+const PART = MESSAGES / 10
+const NODES = 4
+
+export const hetpaxosRules: LocalBench = {
+  kind: "local",
+  about: `the rules of apps/hetpaxos, for ${MESSAGES} messages in one slot: an operation is one`,
+  transports: ["link"],
+  nodes: NODES,
+  inflight: 1,
+  payloadBytes: 0,
+  run: () => Promise.resolve(runRules())
+}
+
+const threeOfFour = { needed: 3, of: [0, 1, 2, 3] }
+const GRAPH: LearnerGraph = {
+  acceptors: ["1", "2", "3", "4"],
+  learners: ["everybody"],
+  quorums: [threeOfFour],
+  trust: [[threeOfFour]],
+  isMerged: true,
+  allowStalls: false
+}
+
+/** Four acceptors promise and vote in one ballot after the other. The first one is measured. */
+const runRules = (): Measured => {
+  const slots = Array.from({ length: NODES }, (_, self) => emptySlot(GRAPH, self))
+  const durations = new Load.Durations()
+  const partsNs: Array<number> = []
+  let messages = 0
+  const send = (draft: Draft | undefined): void => {
+    if (draft === undefined) return
+    const message = { ...draft, name: `${++messages}` }
+    const start = performance.now()
+    add(GRAPH, slots[0]!, message)
+    const ns = (performance.now() - start) * 1e6
+    durations.add(ns)
+    const part = Math.floor(messages / PART)
+    partsNs[part] = (partsNs[part] ?? 0) + ns
+    for (const slot of slots.slice(1)) add(GRAPH, slot, message)
+  }
+  const { cpuUs } = usageNow()
+  for (let number = 0; messages < MESSAGES; number++) {
+    const ballot = { number, value: `value ${number % 3}` }
+    for (const slot of slots) send(promise(slot, ballot))
+    for (const slot of slots) send(vote(GRAPH, slot))
+  }
+  const end = usageNow()
+  const elapsedUs = partsNs.reduce((sum, ns) => sum + ns, 0) / 1000
+  return {
+    operations: messages,
+    errors: 0,
+    elapsedUs,
+    ...durations.latencies(),
+    cpuUs: { client: end.cpuUs - cpuUs, nodes: 0 },
+    rssBytes: end.rssBytes,
+    more: {
+      firstNsPerMessage: Math.round(partsNs[1]! / PART),
+      lastNsPerMessage: Math.round(partsNs[9]! / PART)
+    }
+  }
+}

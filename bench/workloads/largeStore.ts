@@ -1,0 +1,185 @@
+/**
+ * `node --conditions=quorate-source bench/workloads/largeStore.ts [keys] [bytes of a value]
+ * [nodes]`: fills the key-value store, and measures what its nodes need for it. Each node is a
+ * process.
+ */
+import { type ChildProcess, fork } from "node:child_process"
+import { once } from "node:events"
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { Effect, Exit, Layer, Scope, Stream } from "effect"
+import type { GroupConfig } from "quorate"
+import { NodeGroup } from "quorate/platform-node"
+import { Replica } from "quorate/server"
+import { submit } from "../../apps/paxos/kv/client.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Paxos } from "../../apps/paxos/protocol.ts"
+import { Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
+import { freePorts } from "../../tools/lib/freePorts.ts"
+
+/** A node reports these figures. After each report it counts from 0. */
+interface NodeUsage {
+  /**
+   * The longest time for which the node did nothing else, without the time in which the machine ran
+   * other programs.
+   */
+  readonly pauseMs: number
+  readonly rssBytes: number
+}
+
+const ONE_NODE = "--node"
+
+const cpuMs = (): number => {
+  const { user, system } = process.threadCpuUsage()
+  return (user + system) / 1_000
+}
+
+const runNode = async (group: GroupConfig, id: number, dataFolder: string): Promise<void> => {
+  const member = NodeGroup.layerMember(group, id, { dataFolder, init: true })
+  const replica = Replica.layer(ReplicatedStore).pipe(Layer.provide(member))
+  await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))
+  // Before this nobody could reach the node.
+  let [pauseMs, beforeMs] = [0, cpuMs()]
+  setInterval(() => {
+    const nowMs = cpuMs()
+    pauseMs = Math.max(pauseMs, nowMs - beforeMs)
+    beforeMs = nowMs
+  }, 1)
+  process.on("message", () => {
+    process.send!({ pauseMs, rssBytes: process.memoryUsage.rss() } satisfies NodeUsage)
+    pauseMs = 0
+  })
+  // The node ends without a last write, as in a crash.
+  process.on("disconnect", () => process.exit(0))
+  process.send!("runs")
+}
+
+class NodeProcess {
+  private child: ChildProcess | undefined
+  private readonly args: ReadonlyArray<string>
+
+  constructor(group: GroupConfig, id: number, folder: string) {
+    this.args = [ONE_NODE, JSON.stringify(group), String(id), join(folder, `node-${id}`)]
+  }
+  async start(): Promise<void> {
+    const execArgv = ["--conditions=quorate-source", ...process.execArgv.slice(1)]
+    this.child = fork(import.meta.filename, this.args, { execArgv })
+    await once(this.child, "message")
+  }
+  async usage(): Promise<NodeUsage> {
+    this.child!.send("usage")
+    const [usage] = await once(this.child!, "message")
+    return usage as NodeUsage
+  }
+  async kill(): Promise<void> {
+    const ended = once(this.child!, "exit")
+    this.child!.disconnect()
+    await ended
+  }
+}
+
+/** Bytes of the values in one command. */
+const COMMAND_BYTES = 400_000
+const AT_ONCE = 4
+
+const main = async (): Promise<void> => {
+  const [keys = 100_000, valueBytes = 1_000, size = 3] = process.argv.slice(2).map(Number)
+  const folder = mkdtempSync(join(tmpdir(), "quorate-large-"))
+  const ports = await freePorts(size)
+  const group: GroupConfig = {
+    group: "large",
+    faults: "crash",
+    durable: true,
+    ...(size < 3 && { f: 0 }),
+    stateBytesMax: Math.max(2 ** 20, Math.ceil(1.1 * keys * (valueBytes + 64))),
+    nodes: ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
+  }
+  const nodes = group.nodes.map(({ id }) => new NodeProcess(group, id, folder))
+  const report = async (what: string, of = nodes): Promise<void> => {
+    const used = await Promise.all(of.map((node) => node.usage()))
+    const text = used.map(
+      ({ pauseMs, rssBytes }) => `${pauseMs.toFixed(0)} ms, ${(rssBytes / 2 ** 20).toFixed(0)} MiB`
+    )
+    console.log(`${what}: longest pause and memory of each node: ${text.join("; ")}`)
+  }
+  const started = async (what: string, of = nodes): Promise<void> => {
+    const startMs = performance.now()
+    await Promise.all(of.map((node) => node.start()))
+    console.log(`${what} after ${((performance.now() - startMs) / 1_000).toFixed(1)} s`)
+  }
+  const scope = Scope.makeUnsafe()
+  const client = Paxos.layer.pipe(Layer.provide(NodeGroup.layer(group)))
+  const value = "v".repeat(valueBytes)
+  const inCommand = Math.max(1, Math.min(100, Math.floor(COMMAND_BYTES / valueBytes)))
+  await started("all nodes run")
+  const context = await Effect.runPromise(Layer.buildWithScope(client, scope))
+  const write = async (what: string, from: number, to: number, step = 1): Promise<void> => {
+    const times: Array<number> = []
+    let next = from
+    const one = async (): Promise<void> => {
+      while (next < to) {
+        const operations = []
+        for (; next < to && operations.length < inCommand; next++) {
+          const key = `key-${String((next * step) % keys).padStart(9, "0")}`
+          operations.push(...put(key, value).operations)
+        }
+        const startMs = performance.now()
+        const { outcome } = await Effect.runPromise(
+          Effect.provideContext(submit({ operations }, { timeoutMs: 60_000 }), context)
+        )
+        if (outcome !== Result_Outcome.DONE) throw new Error(`a put ended with outcome ${outcome}`)
+        times.push(performance.now() - startMs)
+      }
+    }
+    const startMs = performance.now()
+    await Promise.all(Array.from({ length: AT_ONCE }, one))
+    const seconds = ((performance.now() - startMs) / 1_000).toFixed(1)
+    times.sort((a, b) => a - b)
+    const [median, slow, most] = [0.5, 0.99, 1].map((share) =>
+      times[Math.floor(share * (times.length - 1))]!.toFixed(0)
+    )
+    const latency = `half of the commands within ${median} ms, 99 % within ${slow}, all ${most}`
+    console.log(`${what}: ${to - from} keys in ${seconds} s; ${latency}`)
+  }
+  /** Waits until all nodes have run the same commands. Nobody writes meanwhile. */
+  const caughtUp = async (): Promise<void> => {
+    const startMs = performance.now()
+    const applied = Paxos.use((paxos) => Stream.runCollect(paxos.status.replies({}))).pipe(
+      Effect.map((all) => all.map(({ message }) => message.applied)),
+      Effect.orElseSucceed(() => [])
+    )
+    for (let all: ReadonlyArray<number> = []; all.length < size || new Set(all).size > 1; )
+      all = await Effect.runPromise(Effect.provideContext(applied, context))
+    console.log(`it has all after ${((performance.now() - startMs) / 1_000).toFixed(1)} s`)
+  }
+  for (let part = 0; part < 4; part++) {
+    await write("new", (keys * part) / 4, (keys * (part + 1)) / 4)
+    await report("filling")
+  }
+  const last = nodes.at(-1)!
+  const others = nodes.slice(0, -1)
+  if (size >= 3) await last.kill()
+  // The keys lie far from each other, so that all pages change.
+  await write("changed", 0, keys / 5, 7_919)
+  if (size >= 3) {
+    await report("changing", others)
+    await started("the node that was away runs", [last])
+    await caughtUp()
+    await report("giving it the state", others)
+    await report("taking it", [last])
+  } else await report("changing")
+  await Promise.all(nodes.map((node) => node.kill()))
+  await started("all run again")
+  await write("changed", 0, inCommand)
+  await report("started")
+  await Promise.all(nodes.map((node) => node.kill()))
+  await Effect.runPromise(Scope.close(scope, Exit.void))
+  rmSync(folder, { recursive: true })
+}
+
+if (process.argv[2] === ONE_NODE) {
+  const [, , , group, id, folder] = process.argv
+  await runNode(JSON.parse(group!), Number(id), folder!)
+} else await main()

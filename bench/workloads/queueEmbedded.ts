@@ -1,0 +1,61 @@
+/**
+ * `node --conditions=quorate-source bench/workloads/queueEmbedded.ts [instances] [workers]`:
+ * measures the job queue of examples/queue with workers in its instances, so without HTTP. A job is
+ * three commands.
+ */
+import { type ChildProcess, fork } from "node:child_process"
+import { once } from "node:events"
+import { mkdtempSync, rmSync } from "node:fs"
+import { join } from "node:path"
+import { setTimeout as sleep } from "node:timers/promises"
+import { queue } from "../../examples/queue/queue.ts"
+import { freeAddresses } from "../../tools/lib/freePorts.ts"
+import { FOLDERS } from "../harness/cluster.ts"
+
+const [INSTANCES = 3, WORKERS = 96] = process.argv.slice(2).map(Number)
+const WARMUP_MS = 20_000
+const MEASURED_MS = 10_000
+
+/** Starts when its parent says so, and tells it when it has answered, and how fast it is. */
+const runInstance = async (): Promise<void> => {
+  process.on("disconnect", () => process.exit())
+  process.send!("loaded")
+  const [options] = await once(process, "message")
+  const node = await queue.start(options)
+  let added = 0
+  const add = () => node.add({ id: `${options.self}-${added++}`, payload: { to: "ann" } })
+  await add()
+  process.send!("answered")
+  const work = async (worker: string): Promise<void> => {
+    await Promise.all([add(), add()])
+    for (;;) {
+      const job = await node.take({ worker })
+      if (job !== null) await add().then(() => node.finish(job))
+    }
+  }
+  for (let i = 0; i < WORKERS / INSTANCES; i++) void work(`worker ${i}`)
+  await sleep(WARMUP_MS)
+  const { done } = node.state
+  await sleep(MEASURED_MS)
+  process.send!((1_000 * (node.state.done - done)) / MEASURED_MS)
+}
+
+const main = async (): Promise<void> => {
+  const folder = mkdtempSync(join(FOLDERS.disk, "quorate-queue-"))
+  const nodes = await freeAddresses(INSTANCES)
+  const instances = nodes.map(() => fork(import.meta.filename, process.argv.slice(2)))
+  const next = (one: ChildProcess) => once(one, "message")
+  await Promise.all(instances.map(next))
+  const startMs = performance.now()
+  for (const [i, one] of instances.entries())
+    one.send({ nodes: nodes.join(), self: `${i + 1}`, data: join(folder, `${i + 1}`) })
+  await Promise.all(instances.map(next))
+  console.log(`all have answered ${Math.round(performance.now() - startMs)} ms after their start`)
+  const [[jobs]] = (await Promise.all(instances.map(next))) as [[number]]
+  console.log(`${Math.round(jobs)} jobs a second`)
+  for (const one of instances) one.kill("SIGKILL")
+  await Promise.all(instances.map((one) => once(one, "exit")))
+  rmSync(folder, { recursive: true })
+}
+
+await (process.send === undefined ? main() : runInstance())

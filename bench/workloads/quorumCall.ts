@@ -1,0 +1,38 @@
+/**
+ * Measures a quorum call of Quorate, from the client's function to the nodes' handlers and back.
+ */
+import { Quorum } from "quorate"
+import { Bench as Service } from "../../gen/bench/v1/bench_quorate.ts"
+import { connect, serve, writeGroup } from "../harness/quorate.ts"
+import type { ClusterBench } from "../harness/types.ts"
+
+const EchoProtocol = Service.protocol({
+  echo: ({ message, reply }) => reply(message)
+})
+
+/** Makes the client of one of the benchmarks below. */
+const client =
+  (options?: { readonly hedgeMs: number }): ClusterBench["client"] =>
+  (settings) => {
+    const body = new Uint8Array(settings.payloadBytes).fill(1)
+    return connect(settings, Service, (bench) => bench.echo({ body }, Quorum.majority(), options))
+  }
+
+export const quorumCall: ClusterBench = {
+  kind: "cluster",
+  about: "a QUORUM call to every node through quorate, waiting for a majority",
+  transports: ["link", "tcp", "unary"],
+  links: ["plaintext", "encrypted"],
+  nodes: 3,
+  inflight: 64,
+  payloadBytes: 16,
+  prepare: (settings) => writeGroup(settings, { faults: "crash", durable: false }),
+  node: (settings, id) => serve(settings, id, EchoProtocol),
+  client: client()
+}
+
+export const hedgedCall: ClusterBench = {
+  ...quorumCall,
+  about: "the same to the nearest majority, and to the other nodes after 20 ms",
+  client: client({ hedgeMs: 20 })
+}

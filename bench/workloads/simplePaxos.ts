@@ -1,0 +1,20 @@
+/**
+ * One phase of Paxos, all to all: the first node gives each call a slot, and all tell all what they
+ * have accepted. `gorums-paxos` does the same with quorum calls.
+ */
+import { SimpleCounter } from "../../examples/counter/gen/counter/v1/simple_quorate.ts"
+import { SimpleNode } from "../../examples/counter/simple.ts"
+import { benchOf } from "../harness/program.ts"
+import type { ClusterBench } from "../harness/types.ts"
+
+const ABOUT = "examples/counter/simple.ts: one phase of Paxos for each call, all to all, durable"
+
+export const simplePaxos: ClusterBench = {
+  ...benchOf(ABOUT, {
+    service: SimpleCounter,
+    protocol: SimpleNode,
+    faults: "crash",
+    call: SimpleCounter.use((counter) => counter.add({ amount: 1 }))
+  }),
+  payloadBytes: 0
+}

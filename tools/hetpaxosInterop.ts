@@ -1,0 +1,172 @@
+/**
+ * Runs clusters of acceptors of both kinds: those of the Heterogeneous Paxos reference, and those
+ * of apps/hetpaxos/reference. The reference's programs must be built already.
+ */
+import { type ChildProcess, spawn } from "node:child_process"
+import { once } from "node:events"
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
+import { connect } from "node:net"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { createInterface } from "node:readline"
+import { setTimeout } from "node:timers/promises"
+import { parseArgs } from "node:util"
+import { makeConfigs } from "../apps/hetpaxos/reference/keygen.ts"
+import { freePorts } from "./lib/freePorts.ts"
+import { naturalOf, parsed, usageOf } from "./lib/options.ts"
+
+const HELP = `Runs four acceptors of Heterogeneous Paxos: none of them in TypeScript, then one, then
+two, up to all four. The others are those of the Rust reference, whose proposer and learner take
+part. Checks that both learners decide, and that all acceptors have the same messages.
+
+  node --conditions=quorate-source tools/hetpaxosInterop.ts --binaries FOLDER
+
+  --binaries FOLDER  the reference's programs acceptor, learner and proposer
+  --typescript N     only the cluster with N acceptors in TypeScript
+  --help             this text
+
+Exit code: 0; 1 when something did not hold; 2 for wrong options.
+`
+const ACCEPTORS = 4
+const PATIENCE_MS = 60_000
+const POLL_MS = 200
+const MAIN = join(import.meta.dirname, "../apps/hetpaxos/main.ts")
+
+/** Waits until `done` returns something. */
+const until = async <T>(what: string, done: () => T | undefined | Promise<T | undefined>) => {
+  const endMs = Date.now() + PATIENCE_MS
+  while (Date.now() < endMs) {
+    const result = await done()
+    if (result !== undefined) return result
+    await setTimeout(POLL_MS)
+  }
+  throw new Error(`waited ${PATIENCE_MS / 1_000} s until ${what}`)
+}
+
+const answers = async (port: number): Promise<true | undefined> => {
+  const socket = connect(port, "::1")
+  const isUp = await once(socket, "connect").then(
+    () => true as const,
+    () => undefined
+  )
+  socket.destroy()
+  return isUp
+}
+
+/** The processes of one cluster. */
+class Cluster {
+  private readonly binaries: string
+  private readonly processes: Array<ChildProcess> = []
+
+  constructor(binaries: string) {
+    this.binaries = binaries
+  }
+
+  /** Starts a program, and returns its lines. */
+  start(kind: "rust" | "typescript", role: string, config: string): ReadonlyArray<string> {
+    const lines: Array<string> = []
+    const [program, args] =
+      kind === "rust"
+        ? [join(this.binaries, role), [config]]
+        : [process.execPath, ["--conditions=quorate-source", MAIN, "reference", role, config]]
+    // When a peer ends, an acceptor of the reference keeps a thread busy, and prints errors.
+    const env = { ...process.env, TOKIO_WORKER_THREADS: "16" }
+    const child = spawn(program, args, { env, stdio: ["ignore", "pipe", "ignore"] })
+    createInterface({ input: child.stdout }).on("line", (line) => lines.push(line))
+    child.on("error", ({ message }) => lines.push(message))
+    this.processes.push(child)
+    return lines
+  }
+
+  /** Ends the process that was started last. */
+  stopLast(): void {
+    this.processes.pop()?.kill("SIGKILL")
+  }
+
+  stop(): void {
+    for (const child of this.processes) child.kill("SIGKILL")
+  }
+}
+
+/** Returns the hashes of the messages that an acceptor printed, in either form. */
+const hashesOf = (lines: ReadonlyArray<string>): ReadonlySet<string> =>
+  new Set(
+    lines.flatMap(
+      (line) => /^(?:forwarding message Hash256\{)?([0-9a-f]{64})/.exec(line)?.[1] ?? []
+    )
+  )
+
+/** Returns the hash of the value that a learner decided on, whichever program it is. */
+const decidedIn = (lines: ReadonlyArray<string>): string | undefined => {
+  const line = lines.find((one) => /^(Learner )?Eve decided/.test(one))
+  const numbers = line?.matchAll(/bytes\d+_through\d+: (\d+)/g) ?? []
+  const hex = Array.from(numbers, ([, number]) => BigInt(number!).toString(16).padStart(16, "0"))
+  return hex.length > 0 ? hex.join("") : line?.split(" ")[2]
+}
+
+/** Runs a cluster until both learners have decided and all is quiet. Returns what happened. */
+const run = async (cluster: Cluster, folder: string, typescript: number): Promise<string> => {
+  const ports = await freePorts(ACCEPTORS, "::1")
+  const files = makeConfigs(ports).map((text, i) => {
+    const file = join(folder, `${i}.json`)
+    writeFileSync(file, text)
+    return file
+  })
+  const printed: Array<ReadonlyArray<string>> = []
+  for (const [i, file] of files.entries()) {
+    printed.push(cluster.start(i < typescript ? "typescript" : "rust", "acceptor", file))
+    // The reference dials each acceptor once, so the next one waits.
+    await until(`acceptor ${i + 1} serves`, () => answers(ports[i]!))
+  }
+  const learners = (["rust", "typescript"] as const).map((kind) =>
+    cluster.start(kind, "learner", files[0]!)
+  )
+  cluster.start("rust", "proposer", files[0]!)
+  const [theirs, ours] = await until("both learners decide", () => {
+    const decisions = learners.map(decidedIn)
+    return decisions.includes(undefined) ? undefined : decisions
+  })
+  cluster.stopLast()
+  if (theirs !== ours) throw new Error(`the reference's learner decided ${theirs}, ours ${ours}`)
+  let before = ""
+  const count = await until("all acceptors have the same messages", () => {
+    const [first, ...others] = printed.map(hashesOf) as [ReadonlySet<string>]
+    const all = [...first].toSorted().join()
+    const isQuiet = all === before
+    before = all
+    const equal = (other: ReadonlySet<string>) => other.symmetricDifference(first).size === 0
+    return isQuiet && others.every(equal) ? first.size : undefined
+  })
+  return `both learners decided ${ours!.slice(0, 8)}; all acceptors have the same ${count} messages`
+}
+
+const usage = usageOf("mixedCluster")
+const options = {
+  binaries: { type: "string" },
+  typescript: { type: "string" },
+  help: { type: "boolean", default: false }
+} as const
+const { binaries, typescript, help } = parsed(usage, () => parseArgs({ options }))
+if (help) process.stdout.write(HELP)
+else if (binaries === undefined) usage("give --binaries FOLDER")
+else {
+  const every = Array.from({ length: ACCEPTORS + 1 }, (_, count) => count)
+  const counts =
+    typescript === undefined ? every : [naturalOf(usage)("typescript", typescript, 0, ACCEPTORS)]
+  for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1))
+  for (const count of counts) {
+    const cluster = new Cluster(binaries)
+    process.once("exit", () => cluster.stop())
+    const folder = mkdtempSync(join(tmpdir(), "hetpaxos-"))
+    const name = `${count} in TypeScript, ${ACCEPTORS - count} in Rust`
+    try {
+      console.log(`${name}: ${await run(cluster, folder, count)}`)
+    } catch (cause) {
+      console.log(`${name}: ${(cause as Error).message}`)
+      process.exitCode = 1
+    } finally {
+      cluster.stop()
+      rmSync(folder, { recursive: true })
+    }
+  }
+}

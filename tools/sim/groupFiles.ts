@@ -1,0 +1,143 @@
+/**
+ * Maps every group file that the repository ships to the protocol and the clients that run on it,
+ * for `npm run sim -- --group`. The simulator reads the files themselves, so no setting is copied.
+ *
+ * Invariant: every group file outside test/ has an entry (test/simulator/groupFiles.test.ts).
+ */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import { Application, type GroupConfig } from "quorate"
+import {
+  groupOptions,
+  linearizable,
+  Models,
+  operation,
+  type Property,
+  programsOf
+} from "quorate/testing"
+import { localGroup } from "../../apps/paxos/kv/cli/localGroup.ts"
+import { pbftGroup } from "../../apps/pbft/cli/groupFiles.ts"
+import { makeWorker } from "../../examples/allreduce/worker.ts"
+import { BenOrNode } from "../../examples/ben-or/benOr.ts"
+import { publish, subscribe } from "../../examples/bus/bus.ts"
+import { BusNode, bus as busApplication } from "../../examples/bus/node.ts"
+import { clientsOf, list } from "../../examples/bus/workload.ts"
+import { RegisterNode } from "../../examples/register/node.ts"
+import { read, write } from "../../examples/register/register.ts"
+import { run as prompt } from "../../examples/storage/commands.ts"
+import { StorageNode } from "../../examples/storage/node.ts"
+import { RUNS, type SimulatedProtocol } from "./protocols.ts"
+import { matchesLocalTraining, SMALL_MODEL, training } from "./training.ts"
+
+/** A protocol and its clients. The group file supplies the nodes and the fault model. */
+type Workload = Omit<SimulatedProtocol, "nodes" | "model" | "calls"> & Partial<SimulatedProtocol>
+
+interface ShippedGroup {
+  readonly workload: Workload
+  /** The contents of a file that a command generates. Other entries are named by their path. */
+  readonly generated?: GroupConfig
+}
+
+const promises = { totality: "decisions", quorums: false } as const
+const likeRegister: Property = (run) => linearizable(run.operations, Models.register(""))
+
+const worker = makeWorker(SMALL_MODEL)
+
+const allReduce: Workload = {
+  spec: worker.spec,
+  promises,
+  programs: programsOf(worker, [training(SMALL_MODEL, 6)]),
+  // The coordinator must survive, so that every run has final weights to check.
+  without: ["clientDies"],
+  property: matchesLocalTraining
+}
+
+const benOr: Workload = {
+  spec: BenOrNode.spec,
+  promises,
+  calls: { agree: [{ yes: [1, 2] }, { yes: [2, 3, 5] }, { yes: [] }] },
+  property: (run) => [
+    run.agreement("agree", (reply) => (reply as { yes: boolean }).yes),
+    run.answered("agree", 1)
+  ]
+}
+
+const bus: Workload = {
+  spec: BusNode.spec,
+  recoveryBound: RUNS["paxos"]!.recoveryBound!,
+  // A request without a payload publishes nothing, so the model does not need to know about it.
+  calls: { submit: [Application.operationOf(busApplication, { topic: "news" })] },
+  promises: { totality: false, quorums: false },
+  programs: programsOf(BusNode, clientsOf({ publish, subscribe })),
+  // Subscribers wait for a fixed number of events, so the publishers must not die.
+  without: ["clientDies"],
+  property: (run) => linearizable(run.operations, list)
+}
+
+const writer = (name: string) =>
+  Effect.forEach([1, 2, 3, 4], (i) => operation("write", `${name}${i}`, write(`${name}${i}`)))
+const reader = Effect.repeat(operation("read", null, read), { times: 7 })
+
+const register: Workload = {
+  spec: RegisterNode.spec,
+  promises,
+  programs: programsOf(RegisterNode, [writer("a"), writer("b"), reader, reader]),
+  property: likeRegister
+}
+
+/** The storage example supports one writer per key, so each client writes and reads its own key. */
+const storageUser = (key: string) =>
+  Effect.forEach(["1", "2", "3", "4"], (value) => {
+    const written = Stream.runDrain(prompt(`write ${key} ${value}`))
+    const found = Stream.mkString(prompt(`read ${key}`)).pipe(
+      Effect.map((line) => / = (\w+)/.exec(line)?.[1] ?? null)
+    )
+    return Effect.all([
+      operation("put", { key, value }, written),
+      Effect.sleep(300),
+      operation("get", { key }, found)
+    ])
+  })
+
+const storage: Workload = {
+  spec: StorageNode.spec,
+  promises,
+  programs: programsOf(StorageNode, ["a", "b", "c"].map(storageUser)),
+  property: (run) => linearizable(run.operations, Models.map())
+}
+
+/** `pbft keygen` and `pbft demo` write this file with random keys. */
+const pbftFile = pbftGroup(
+  [1, 2, 3, 4].map((id) => ({ id, address: `127.0.0.1:${7000 + id}`, key: `${id}`.repeat(64) })),
+  ["5".repeat(64)]
+)
+
+/** Paths are relative to the repository's root, where npm runs its scripts. */
+export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
+  // The file promises agreement only while nodes 2, 3 and 4 are correct.
+  "apps/hetpaxos/payments.json": { workload: { ...RUNS["hetpaxos"]!, byzantine: [1, 5] } },
+  "apps/paxos/flexible.json": { workload: RUNS["paxos"]! },
+  "apps/paxos/group.json": { workload: RUNS["paxos"]! },
+  "examples/allreduce/group.json": { workload: allReduce },
+  "examples/ben-or/group.json": { workload: benOr },
+  "examples/bus/group.json": { workload: bus },
+  "examples/deploy/kubernetes/group.json": { workload: RUNS["paxos"]! },
+  "examples/register/group.json": { workload: register },
+  // `npm create quorate` copies this file into new protocol projects.
+  "examples/reliable-broadcast/group.json": { workload: RUNS["reliable-broadcast"]! },
+  "examples/storage/group.json": { workload: storage },
+  "examples/tendermint/group.json": { workload: RUNS["tendermint"]! },
+  "generated:pbft": { workload: RUNS["pbft"]!, generated: pbftFile },
+  "generated:quorate-kv": { workload: RUNS["paxos"]!, generated: localGroup([7001, 7002, 7003]) }
+}
+
+/**
+ * Returns the simulation of a group file.
+ * @param name a key of {@link GROUP_FILES}, or with `protocol` the path of any group file
+ * @param protocol a key of `RUNS`. Default: the workload that ships with the file
+ */
+export const simulationOf = (name: string, protocol?: string): SimulatedProtocol => {
+  const shipped = GROUP_FILES[name]
+  const workload = protocol === undefined ? shipped!.workload : RUNS[protocol]!
+  return { calls: {}, ...workload, ...groupOptions(shipped?.generated ?? name) }
+}

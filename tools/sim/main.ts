@@ -1,0 +1,345 @@
+/** `npm run sim`: runs a protocol in the simulator, seed after seed. */
+import { writeFileSync } from "node:fs"
+import { availableParallelism, tmpdir } from "node:os"
+import { join, relative } from "node:path"
+import { parseArgs } from "node:util"
+import { Worker } from "node:worker_threads"
+import {
+  EventHash,
+  FAULT_KINDS,
+  type NetworkKind,
+  type RecordedRun,
+  type Recovery,
+  runJson,
+  runPage,
+  trafficByKind
+} from "quorate/testing"
+import { naturalOf, parsed, type Usage, usageOf } from "../lib/options.ts"
+import { GROUP_FILES, simulationOf } from "./groupFiles.ts"
+import { exhaustAll } from "./modelCheck.ts"
+import { RUNS } from "./protocols.ts"
+import { REPLICATED_MODES } from "./replicatedSeeds.ts"
+import { runSeeds, type Seeds, type SeedsDone } from "./seeds.ts"
+import { SMALL_GROUPS } from "./smallGroups.ts"
+
+const HELP = `Runs a protocol under random schedules in virtual time, and checks every run.
+
+  npm run sim -- --protocol NAME [options]
+  npm run sim -- --group FILE [--protocol NAME] [options]
+
+  --protocol NAME   ${Object.keys(RUNS).join(" | ")} | all
+                    all: each in turn, with its own number of nodes
+                    replicated | replicated-byzantine: the production stack of quorate/replicated,
+                    with power cuts, torn writes, corruption, partitions, disk loss, resizing and
+                    upgrades. Not part of all, and without --nodes, --network, --traffic, --diagram
+  --group FILE      simulates a group file unchanged. A file of this repository runs its own
+                    protocol and clients (tools/sim/groupFiles.ts); any other file needs --protocol.
+                    all: every group file of this repository in turn
+  --nodes N         members of the group; default: 4 (Byzantine) or 3 (crash)
+  --seed S          seed of the first run; default 1. Run i has seed S + i
+  --runs R          default 100
+  --faults all      partitions, connections that lose one direction, long delays on single links,
+                    nodes that crash and restart from their disks, disks that stall, fail and are
+                    lost, clocks that jump, clients that die; in a Byzantine group also (N-1)/3
+                    Byzantine nodes, and equivocating clients. Default: none, short delays only. An
+                    entry of tools/sim/protocols.ts can name nodes that are always Byzantine
+  --faults A,B      only these kinds of faults, without Byzantine nodes:
+                    ${FAULT_KINDS.join(", ")}
+  --network N       envelopes: messages over simple connections, fast; links: the links of
+                    production, over streams that are slow, break at any byte and are tampered
+                    with; both: one after the other. Default: envelopes
+  --workers W       number of threads, or auto: one a core. The result is the same. 0: no thread but
+                    the main one. Default: auto, and 0 for a few runs
+  --drop 2,5        leaves out the 2nd and the 5th planned fault
+  --shrink          leaves out faults while a failing run still fails, and prints the others
+  --json            one JSON object on stdout: protocol, network, runs, failures, decided (calls
+                    answered), steps, stepsPerSec, seconds, virtualSeconds, logHash (over all
+                    runs), traffic (by kind: messages and bytes), and for leader-based protocols
+                    recovery (failovers, longestMs, boundMs)
+  --traffic         prints messages and bytes by kind, below the last line
+  --diagram FILE    writes a page that shows the run as a space-time diagram, or with a name that
+                    ends in .json the recorded run; with --runs 1, of one protocol
+  --trace           prints the events of each run on stderr
+  --exhaust         tries every order of messages in small groups instead, one a core; --protocol
+                    has some of ${Object.keys(SMALL_GROUPS).join(", ")}
+  --seconds S       of each such group; default 60
+  --help            this text
+
+Exit code: 0; 1 when a run broke a promise, with a line that repeats it; 2 for wrong options.
+`
+const FAILURES_SHOWN = 10
+const PROGRESS_MS = 5_000
+/** Runs between two looks at the clock. */
+const CHUNK = 20
+
+const NETWORKS: { readonly [name: string]: ReadonlyArray<NetworkKind> } = {
+  envelopes: ["envelopes"],
+  links: ["links"],
+  both: ["envelopes", "links"]
+}
+
+const usage: Usage = usageOf("sim")
+const natural = naturalOf(usage)
+
+const readOptions = () =>
+  parsed(usage, () =>
+    parseArgs({
+      options: {
+        protocol: { type: "string" },
+        group: { type: "string" },
+        nodes: { type: "string" },
+        seed: { type: "string", default: "1" },
+        runs: { type: "string", default: "100" },
+        faults: { type: "string", default: "none" },
+        network: { type: "string", default: "envelopes" },
+        workers: { type: "string" },
+        drop: { type: "string", default: "" },
+        shrink: { type: "boolean", default: false },
+        json: { type: "boolean", default: false },
+        traffic: { type: "boolean", default: false },
+        diagram: { type: "string" },
+        trace: { type: "boolean", default: false },
+        exhaust: { type: "boolean", default: false },
+        seconds: { type: "string", default: "60" },
+        help: { type: "boolean", default: false }
+      }
+    })
+  )
+
+const numbers = (text: string): ReadonlySet<number> =>
+  new Set(text === "" ? [] : text.split(",").map((one) => natural("drop", one, 1, 1_000_000)))
+
+/** Runs seeds in this thread or another. */
+type RunSeeds = (seeds: Seeds) => Promise<SeedsDone>
+
+const workers: Array<Worker> = []
+/** Each thread loads some 500 modules. With this it takes half the time, as in vitest.config.ts. */
+const env = { ...process.env, NODE_COMPILE_CACHE: join(tmpdir(), "quorate-compiled") }
+const startWorker = (): RunSeeds => {
+  const worker = new Worker(new URL("./seedsWorker.ts", import.meta.url), { env })
+  workers.push(worker)
+  return (seeds) =>
+    new Promise((resolve, reject) => {
+      worker.removeAllListeners()
+      worker.once("message", resolve)
+      worker.once("error", reject)
+      worker.postMessage(seeds)
+    })
+}
+
+/** Adds up the results. The hash is over the runs in the order of their seeds. */
+class Totals {
+  failures = 0
+  decided = 0
+  steps = 0
+  virtualMs = 0
+  runs = 0
+  traffic: SeedsDone["traffic"] = {}
+  recorded: RecordedRun | undefined
+  /** The number of measured leader failures, and the slowest recovery among them. */
+  failovers = 0
+  slowest: Recovery | undefined
+  private readonly hash = new EventHash()
+  private readonly early = new Map<number, SeedsDone>()
+  private next = 0
+
+  /** @param at number of the chunk, from 0 */
+  add(at: number, done: SeedsDone): void {
+    this.early.set(at, done)
+    for (let next = this.early.get(this.next); next; next = this.early.get(this.next)) {
+      this.early.delete(this.next++)
+      for (const hash of next.hashes) this.hash.text(hash)
+      for (const recovery of next.recoveries) {
+        this.failovers++
+        if (recovery.tookMs > (this.slowest?.tookMs ?? -1)) this.slowest = recovery
+      }
+    }
+    for (const what of done.failures) {
+      if (++this.failures <= FAILURES_SHOWN) process.stderr.write(what)
+    }
+    this.decided += done.answered
+    this.steps += done.steps
+    this.virtualMs += done.virtualMs
+    this.runs += done.hashes.length
+    this.recorded = done.recorded
+    this.traffic = trafficByKind(rowsOf(this.traffic), rowsOf(done.traffic))
+  }
+
+  get logHash(): string {
+    return this.hash.digest()
+  }
+}
+
+const rowsOf = (traffic: SeedsDone["traffic"]) =>
+  Object.entries(traffic).map(([kind, amount]) => ({ kind, ...amount }))
+
+type Values = ReturnType<typeof readOptions>
+
+/** A protocol, a group file, or both. */
+type Target = Pick<Seeds, "protocol" | "group">
+
+/** Returns the kinds of faults that `--faults` lists, or `undefined` for "all" and "none". */
+const kindsOf = (faults: string): Seeds["only"] =>
+  faults === "all" || faults === "none"
+    ? undefined
+    : faults
+        .split(",")
+        .map(
+          (name) =>
+            FAULT_KINDS.find((kind) => kind === name) ??
+            usage(`invalid --faults ${name}: expected all, none or some of ${FAULT_KINDS.join()}`)
+        )
+
+/** Runs one target; returns the number of runs that failed. */
+const simulateAll = async (
+  target: Target,
+  network: NetworkKind,
+  values: Values,
+  runners: ReadonlyArray<RunSeeds>
+): Promise<number> => {
+  const protocol = target.group ?? target.protocol!
+  const { nodes: usual, learners } = RUNS[protocol] ?? {}
+  const nodes = values.nodes === undefined ? usual : natural("nodes", values.nodes, 1, 64)
+  if (learners !== undefined && nodes !== usual)
+    return usage(`--nodes ${nodes}: the learners of ${protocol} need ${usual} nodes`)
+  const first = natural("seed", values.seed, 0, 2 ** 52)
+  const runs = natural("runs", values.runs, 1, 10_000_000)
+  const same = {
+    ...target,
+    nodes,
+    faults: values.faults === "none" ? "none" : "all",
+    only: kindsOf(values.faults),
+    network,
+    drop: numbers(values.drop),
+    shrink: values.shrink,
+    record: values.diagram !== undefined
+  } as const
+  const totals = new Totals()
+  const startMs = performance.now()
+  let printedMs = startMs
+  let chunk = 0
+  const work = async (run: RunSeeds): Promise<void> => {
+    for (let at = chunk++; at * CHUNK < runs; at = chunk++) {
+      const count = Math.min(CHUNK, runs - at * CHUNK)
+      totals.add(at, await run({ ...same, first: first + at * CHUNK, count, trace: values.trace }))
+      if (performance.now() < printedMs + PROGRESS_MS) continue
+      printedMs = performance.now()
+      const done = `${totals.runs} of ${runs} runs, ${totals.failures} failures`
+      process.stderr.write(`${nameOf(protocol, network)}: ${done}\n`)
+    }
+  }
+  await Promise.all(runners.map(work))
+  print({ protocol, network }, values, totals, Math.round(performance.now() - startMs) / 1000)
+  if (values.diagram !== undefined) writeRun(values.diagram, totals.recorded!)
+  return totals.failures
+}
+
+const writeRun = (file: string, run: RecordedRun): void =>
+  writeFileSync(file, file.endsWith(".json") ? runJson(run) : runPage(run))
+
+interface What {
+  readonly protocol: string
+  readonly network: NetworkKind
+}
+const nameOf = (protocol: string, network: NetworkKind): string =>
+  network === "envelopes" ? protocol : `${protocol} over ${network}`
+
+const print = (what: What, values: Values, totals: Totals, seconds: number): void => {
+  const { protocol, network } = what
+  const { runs, failures, decided, steps, logHash, traffic, failovers, slowest } = totals
+  const recovery = slowest && { failovers, longestMs: slowest.tookMs, boundMs: slowest.boundMs }
+  const stepsPerSec = Math.round(steps / Math.max(seconds, 0.001))
+  const virtualSeconds = Math.round(totals.virtualMs / 1000)
+  const line = {
+    protocol,
+    network,
+    runs,
+    failures,
+    decided,
+    steps,
+    stepsPerSec,
+    seconds,
+    virtualSeconds
+  }
+  if (values.json) {
+    return void process.stdout.write(`${JSON.stringify({ ...line, logHash, traffic, recovery })}\n`)
+  }
+  process.stdout.write(
+    `${nameOf(protocol, network)}: ${runs} runs, ${failures} failures, ` +
+      `${decided} calls answered, ` +
+      `${steps} steps in ${seconds} s (${stepsPerSec}/s), log ${logHash}\n`
+  )
+  if (recovery !== undefined) {
+    process.stdout.write(
+      `  longest recovery: ${recovery.longestMs} ms (bound: ${recovery.boundMs} ms), ` +
+        `leader failures: ${failovers}\n`
+    )
+  }
+  if (!values.traffic) return
+  for (const [kind, { messages, bytes }] of Object.entries(traffic)) {
+    process.stdout.write(`  ${kind}: ${messages} messages, ${bytes} bytes\n`)
+  }
+}
+
+const exhaust = async (protocol: string | undefined, seconds: number): Promise<void> => {
+  const known = Object.keys(SMALL_GROUPS)
+  const names = protocol === undefined || protocol === "all" ? known : protocol.split(",")
+  const unknown = names.find((name) => !known.includes(name))
+  if (unknown !== undefined) return usage(`--protocol ${unknown} is none of ${known.join(", ")}`)
+  if (!(await exhaustAll(names, seconds))) process.exitCode = 1
+}
+
+const protocolTargets = (protocol: string | undefined): ReadonlyArray<Target> => {
+  const names = [...Object.keys(RUNS), ...Object.keys(REPLICATED_MODES), "all"]
+  if (protocol === undefined) return usage(`--protocol is missing, one of ${names.join(", ")}`)
+  if (!names.includes(protocol))
+    return usage(`--protocol ${protocol} is none of ${names.join(", ")}`)
+  return (protocol === "all" ? Object.keys(RUNS) : [protocol]).map((protocol) => ({ protocol }))
+}
+
+const groupTargets = (file: string, { protocol, nodes }: Values): ReadonlyArray<Target> => {
+  if (nodes !== undefined) return usage("--nodes conflicts with --group: the file lists the nodes")
+  const groups = file === "all" ? Object.keys(GROUP_FILES) : [relative(".", file)]
+  const isKnown =
+    protocol === undefined ? Object.hasOwn(GROUP_FILES, groups[0]!) : Object.hasOwn(RUNS, protocol)
+  if (!isKnown) return usage(`--group ${file} needs --protocol: ${Object.keys(RUNS).join(", ")}`)
+  // An invalid file is reported here, before any thread starts.
+  for (const group of groups) parsed(usage, () => ({ values: simulationOf(group, protocol) }))
+  return groups.map((group) => ({ protocol, group }))
+}
+
+const main = async (): Promise<void> => {
+  const values = readOptions()
+  if (values.help) return void process.stdout.write(HELP)
+  const { protocol, group, faults } = values
+  if (values.exhaust) return exhaust(protocol, natural("seconds", values.seconds, 1, 86_400))
+  const targets = group === undefined ? protocolTargets(protocol) : groupTargets(group, values)
+  const networks = NETWORKS[values.network]
+  if (networks === undefined)
+    return usage(`--network ${values.network} is none of ${Object.keys(NETWORKS).join(", ")}`)
+  const isForEngine =
+    kindsOf(faults) ??
+    values.nodes ??
+    values.diagram ??
+    (values.traffic || values.network !== "envelopes")
+  if (protocol !== undefined && protocol in REPLICATED_MODES && isForEngine)
+    return usage(
+      `--protocol ${protocol} does not support --nodes, --network, --traffic, --diagram ` +
+        "or a list of --faults"
+    )
+  if (values.diagram !== undefined && (values.runs !== "1" || targets.length > 1))
+    return usage("--diagram draws one run: give --runs 1 and one protocol")
+  // A thread needs more than a second to load the protocols.
+  const { workers: given = Number(values.runs) > 2 * CHUNK ? "auto" : "0" } = values
+  const wanted = given === "auto" ? String(availableParallelism()) : given
+  const threads = natural("workers", wanted, 0, 64)
+  const runners = threads === 0 ? [runSeeds] : Array.from({ length: threads }, startWorker)
+  for (const target of targets) {
+    for (const network of networks) {
+      if ((await simulateAll(target, network, values, runners)) > 0) process.exitCode = 1
+    }
+  }
+  await Promise.all(workers.map((worker) => worker.terminate()))
+}
+
+await main()

@@ -1,0 +1,273 @@
+/** The protocols that the simulator's tools and tests run. */
+import type * as Effect from "effect/Effect"
+import { Application, type Protocol, type QuorumRule } from "quorate"
+import { hetpaxosClient, paxos, paxosClient, pbftClient } from "quorate/consensus"
+import {
+  choicesOf,
+  type FAULT_KINDS,
+  type Property,
+  programsOf,
+  type SimulateOptions
+} from "quorate/testing"
+import { log } from "../../apps/hetpaxos/log.ts"
+import { hetpaxos as hetpaxosOf } from "../../apps/hetpaxos/protocol.ts"
+import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { CounterNode } from "../../examples/counter/counter.ts"
+import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
+import { RaftNode } from "../../examples/raft/raft.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
+import { Graph } from "./dagProtocol.ts"
+import { impatientClient, newPayments, oldPayments, type Payments } from "./payments.ts"
+import { RECOVERY_BOUNDS } from "./recoveryBounds.ts"
+import { likeOneStore, storeClients } from "./storeClients.ts"
+import { Sum } from "./sumProtocol.ts"
+import { Waiting } from "./waitingProtocol.ts"
+
+export interface SimulatedProtocol
+  extends Pick<
+      SimulateOptions,
+      "spec" | "model" | "promises" | "leader" | "epochs" | "limits" | "givesUp" | "decommissions"
+    >,
+    Pick<
+      SimulateOptions,
+      "learners" | "agree" | "allowStalls" | "mayWait" | "programs" | "windows"
+    >,
+    Pick<SimulateOptions, "previous" | "group" | "f"> {
+  readonly nodes: number
+  /** Default: as many as the group survives. */
+  readonly byzantine?: SimulateOptions["byzantine"]
+  /** The protocol's own state counts indexes from 1, so its runs cannot use `highIndexes`. */
+  readonly startsAtOne?: boolean
+  /** The bound on failover that `npm run sim` checks. The protocol's page derives it. */
+  readonly recoveryBound?: SimulateOptions["recovery"]
+  /** What some clients send. Others run `programs`. */
+  readonly calls: Parameters<typeof choicesOf>[1]
+  /** The kinds of faults that the clients cannot tolerate. */
+  readonly without?: typeof FAULT_KINDS
+  /** Checks what clients saw. */
+  readonly property?: Property
+}
+
+/** The protocol with so many open slots at once. So a few calls are enough for many checkpoints. */
+export const withSlots = (spec: SimulateOptions["spec"], window: number): typeof spec => {
+  const { lanes = {}, ...stateful } = spec.stateful!
+  const slots = { ...lanes["slots"], window }
+  return { ...spec, stateful: { ...stateful, lanes: { ...lanes, slots } } }
+}
+
+const texts = ["a", "b", "c"].map((text) => ({ text }))
+const amounts = [1, 20, -3].map((amount) => ({ amount }))
+const [key, value] = ["k", "v"]
+const commands = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map(
+  requestOf
+)
+const promises = { totality: true, quorums: true }
+
+export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
+  "reliable-broadcast": {
+    spec: Bracha.spec,
+    model: "byzantine",
+    promises,
+    nodes: 4,
+    calls: { broadcast: texts }
+  },
+  counter: {
+    spec: CounterNode.spec,
+    model: "crash",
+    promises,
+    nodes: 3,
+    windows: { slots: 2 },
+    calls: { add: [{ amount: 1 }, { amount: 20 }, { amount: -3 }] }
+  },
+  sum: {
+    // Node 1 orders the commands.
+    spec: Sum,
+    model: "crash",
+    promises,
+    nodes: 3,
+    leader: 1,
+    startsAtOne: true,
+    calls: { add: [{ by: 1 }, { by: 20 }, { by: 300 }] }
+  },
+  waiting: {
+    spec: Waiting,
+    model: "crash",
+    nodes: 3,
+    calls: { ask: texts },
+    // A node that its client never reached knows nothing of the call.
+    promises: { totality: false, quorums: true }
+  },
+  paxos: {
+    spec: ReplicatedStore.spec,
+    model: "crash",
+    promises,
+    nodes: 3,
+    windows: { slots: 4 },
+    recoveryBound: RECOVERY_BOUNDS.paxos,
+    calls: { submit: commands, read: [{ ...requestOf(get(key)), latest: true }] }
+  }
+}
+
+const operations = [
+  { case: "put", value: { key, value } },
+  { case: "get", value: key },
+  { case: "put", value: { key, value: "w" } },
+  { case: "delete", value: key }
+] as const
+
+/** So many nodes of each organisation, or of one. */
+const ofEach = (needed: number, organisations: number): QuorumRule => ({
+  needed: organisations,
+  of: [
+    { needed, of: [1, 2, 3] },
+    { needed, of: [4, 5, 6] }
+  ]
+})
+
+const organisations = {
+  learners: { ours: { quorum: ofEach(2, 2) }, theirs: { quorum: ofEach(2, 2) } },
+  agree: [{ learners: ["ours", "theirs"], while: ofEach(3, 1) }]
+}
+const hetpaxos: SimulatedProtocol = {
+  spec: withSlots(hetpaxosOf(log).spec, 8),
+  recoveryBound: RECOVERY_BOUNDS.hetpaxos,
+  model: "byzantine",
+  nodes: 4,
+  // A node that others left behind gets the log at the next checkpoint.
+  promises: { totality: false, quorums: true },
+  calls: {
+    submit: texts.map(({ text: value }) =>
+      Application.operationOf(log, { operation: { case: "append", value } })
+    )
+  }
+}
+const threeOf = (...of: ReadonlyArray<number>): QuorumRule => ({ needed: 3, of })
+
+const pbftStore: SimulatedProtocol = {
+  spec: withSlots(pbft(store).spec, 8),
+  recoveryBound: RECOVERY_BOUNDS.pbft,
+  model: "byzantine",
+  nodes: 4,
+  // A node that others left behind gets the state at the next checkpoint or view change.
+  promises: { totality: false, quorums: true },
+  calls: { submit: operations.map((operation) => Application.operationOf(store, { operation })) },
+  // A view change shows certificates, so it needs room.
+  limits: { bodyBytesMax: 1_048_576 }
+}
+
+const CHANGES = { epochs: 3, decommissions: true }
+
+/** A rolling upgrade in which a client uses new fields too early. */
+const upgradeOf = <Self>(
+  protocolOf: (application: Payments) => Protocol<Self, never>,
+  client: Effect.Effect<unknown, unknown, Self>
+) => ({
+  spec: withSlots(protocolOf(newPayments).spec, 8),
+  previous: protocolOf(oldPayments).spec,
+  programs: programsOf(protocolOf(newPayments), [client]),
+  calls: { submit: [1, 20].map((amount) => Application.operationOf(oldPayments, { amount })) }
+})
+
+/** The runs that `npm run sim` knows. In one of them members join and leave while clients call. */
+export const RUNS: typeof PROTOCOLS = {
+  ...PROTOCOLS,
+  paxos: {
+    ...PROTOCOLS["paxos"]!,
+    programs: programsOf(ReplicatedStore, storeClients),
+    property: likeOneStore,
+    // Nobody records what a rogue client writes, so it only reads.
+    calls: { submit: [requestOf(get(key))], read: [{ ...requestOf(get(key)), latest: true }] }
+  },
+  pbft: pbftStore,
+  tendermint: {
+    spec: TendermintNode.spec,
+    recoveryBound: RECOVERY_BOUNDS.tendermint,
+    startsAtOne: true,
+    model: "byzantine",
+    promises,
+    nodes: 4,
+    calls: { submit: amounts },
+    // Proposals show certificates.
+    limits: { bodyBytesMax: 1_048_576 }
+  },
+  raft: {
+    spec: RaftNode.spec,
+    recoveryBound: RECOVERY_BOUNDS.raft,
+    startsAtOne: true,
+    model: "crash",
+    promises: { totality: "decisions", quorums: false },
+    nodes: 3,
+    calls: { add: amounts }
+  },
+  hotstuff: {
+    spec: HotStuffNode.spec,
+    recoveryBound: RECOVERY_BOUNDS.hotstuff,
+    startsAtOne: true,
+    model: "byzantine",
+    // A node that fell behind installs a snapshot at the next checkpoint.
+    promises: { totality: false, quorums: false },
+    nodes: 4,
+    calls: { submit: amounts },
+    // Proposals include certificates.
+    limits: { bodyBytesMax: 1_048_576 }
+  },
+  hetpaxos,
+  "hetpaxos-equal": {
+    ...hetpaxos,
+    learners: { red: { quorum: threeOf(1, 2, 3, 4) }, blue: { quorum: threeOf(1, 2, 3, 4) } },
+    agree: [{ learners: ["red", "blue"], while: threeOf(1, 2, 3, 4) }]
+  },
+  "hetpaxos-organisations": { ...hetpaxos, ...organisations, nodes: 6, byzantine: 2 },
+  "two-organisations": {
+    ...PROTOCOLS["reliable-broadcast"]!,
+    // All nodes of one organisation lie.
+    ...organisations,
+    nodes: 6,
+    byzantine: [4, 5, 6]
+  },
+  graph: {
+    spec: Graph,
+    model: "byzantine",
+    nodes: 4,
+    calls: { ask: texts },
+    // A node answers alone.
+    promises: { totality: false, quorums: false }
+  },
+  "paxos-upgrade": {
+    ...PROTOCOLS["paxos"]!,
+    ...upgradeOf(paxos, impatientClient(paxosClient(newPayments).submit)),
+    // An old node logs its own rejection of a call, which the other nodes do not repeat.
+    promises: { totality: "decisions", quorums: true }
+  },
+  "pbft-upgrade": {
+    ...pbftStore,
+    ...upgradeOf(pbft, impatientClient(pbftClient(newPayments).submit))
+  },
+  "hetpaxos-upgrade": {
+    ...hetpaxos,
+    ...upgradeOf(hetpaxosOf, impatientClient(hetpaxosClient(newPayments).submit))
+  },
+  "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...CHANGES, givesUp: true },
+  "paxos-members": { ...PROTOCOLS["paxos"]!, ...CHANGES, givesUp: true },
+  // A change that some members never hear of, and others begin, can leave too few for a quorum.
+  "pbft-members": { ...pbftStore, ...CHANGES },
+  "hetpaxos-members": { ...hetpaxos, ...CHANGES }
+}
+
+/** A run without faults: three calls of one client. */
+export const calmOf = (name: string, seed: number): SimulateOptions => {
+  const { spec, model, promises, nodes, calls } = PROTOCOLS[name]!
+  const choices = choicesOf(spec, calls)
+  const calm = {
+    faults: "none",
+    crash: false,
+    byzantine: 0,
+    clients: 1,
+    callsPerClient: 3
+  } as const
+  return { spec, model, promises, nodes, seed, choices, ...calm }
+}

@@ -1,0 +1,120 @@
+/** Runs `npm run sim -- --protocol replicated`: a sample service on the production stack. */
+import { Table } from "quorate"
+import { Refused, replicated } from "quorate/replicated"
+import { checkLinearizability, contradictionText, type Model } from "quorate/testing"
+import type { Inputs } from "../../apps/replicated/simulation/clients.ts"
+import {
+  type ServiceRun,
+  type ServiceSimulation,
+  simulateService
+} from "../../apps/replicated/simulation/simulateService.ts"
+import type { Seeds, SeedsDone } from "./seeds.ts"
+
+export const REPLICATED_MODES: { readonly [protocol: string]: ServiceSimulation["mode"] } = {
+  replicated: "crash",
+  "replicated-byzantine": "byzantine"
+}
+
+const initial = () => ({ total: 0, owners: new Table<string>(), sold: 0 })
+type Sales = ReturnType<typeof initial>
+
+const commands = {
+  add: (state: Sales, amount: number) => (state.total += amount),
+  book: (state: Sales, { seat, user }: { seat: string; user: string }) => {
+    if (state.owners.has(seat)) throw new Refused(`${seat} is taken`)
+    state.owners.set(seat, user)
+    return ++state.sold
+  }
+}
+const first = replicated({ name: "sales", state: initial, commands }).definition
+const second = replicated({
+  name: "sales",
+  version: 2,
+  migrate: { 2: (old) => ({ ...old, migrations: (old.migrations ?? 0) + 1 }) },
+  state: () => ({ ...initial(), migrations: 1 }),
+  commands
+}).definition
+
+const DIGITS = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
+const inputs: Inputs = {
+  add: (draw) => 1 + draw(...DIGITS),
+  book: (draw) => ({ seat: draw("A", "B", "C") + draw(...DIGITS), user: draw("ann", "bob") })
+}
+const invariant = ({ owners, sold, migrations = 1 }: Sales & { migrations?: number }): boolean =>
+  owners.size === sold && migrations === 1
+
+/** The counter is linearizable. The invariant covers the seats. */
+const COUNTER: Model<number> = {
+  initial: 0,
+  operations: {
+    add: (total, amount) => ({ state: total + amount, output: total + amount }),
+    read: (total) => ({ state: total, output: total })
+  },
+  isRead: ({ name }) => name === "read"
+}
+
+const linearizabilityProblem = ({ history }: ServiceRun): string | undefined => {
+  const operations = history.flatMap((operation) => {
+    const { name, outcome } = operation
+    if (name === "add") return [operation]
+    if (name !== "read" || outcome.kind !== "answered") return []
+    return [{ ...operation, outcome: { ...outcome, output: (outcome.output as Sales).total } }]
+  })
+  const result = checkLinearizability(operations, COUNTER)
+  return result.kind === "not-linearizable" ? contradictionText(result.contradiction) : undefined
+}
+
+type ReplicatedSeeds = Seeds & { readonly protocol: string }
+type RunOptions = Pick<ReplicatedSeeds, "protocol" | "faults"> &
+  Partial<Pick<Seeds, "drop" | "trace">>
+
+/** With faults, every third seed includes a rolling upgrade. */
+export const runReplicated = async (options: RunOptions, seed: number): Promise<ServiceRun> => {
+  const { protocol, faults, drop } = options
+  const upgrades = faults === "all" && seed % 3 === 0
+  const run = await simulateService({
+    seed,
+    mode: REPLICATED_MODES[protocol]!,
+    ...(upgrades ? { definition: second, before: first } : { definition: first }),
+    inputs,
+    invariant,
+    faults,
+    drop,
+    trace: options.trace ? (line) => void process.stderr.write(`${line}\n`) : undefined
+  })
+  return { ...run, failure: run.failure ?? linearizabilityProblem(run) }
+}
+
+export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<SeedsDone> => {
+  const failures: Array<string> = []
+  const hashes: Array<string> = []
+  let [answered, steps, virtualMs] = [0, 0, 0]
+  for (let seed = seeds.first; seed < seeds.first + seeds.count; seed++) {
+    const run = await runReplicated(seeds, seed)
+    answered += run.history.filter(({ outcome }) => outcome.kind === "answered").length
+    steps += run.events
+    virtualMs += run.virtualMs
+    hashes.push(run.hash)
+    if (run.failure !== undefined) failures.push(await describe(seeds, seed, run))
+  }
+  const sums = { answered, steps, virtualMs, hashes, traffic: {} }
+  return { failures, ...sums, recoveries: [], recorded: undefined }
+}
+
+/** Returns the violation, the faults that led to it, and the command that reproduces it. */
+const describe = async (
+  seeds: ReplicatedSeeds,
+  seed: number,
+  failed: ServiceRun
+): Promise<string> => {
+  let [run, drop] = [failed, seeds.drop]
+  for (let fault = seeds.shrink ? run.planned : 0; fault > 0; fault--) {
+    const more = new Set([...drop, fault])
+    const smaller = await runReplicated({ ...seeds, drop: more, trace: false }, seed)
+    if (smaller.failure !== undefined) [run, drop] = [smaller, more]
+  }
+  const repeat =
+    `npm run sim -- --protocol ${seeds.protocol} --seed ${seed} --runs 1 --faults ${seeds.faults}` +
+    (drop.size > 0 ? ` --drop ${[...drop].sort((a, b) => a - b).join(",")}` : "")
+  return `${[`seed ${seed}: ${run.failure}`, ...run.schedule, `repeat: ${repeat}`].join("\n  ")}\n`
+}

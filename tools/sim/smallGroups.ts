@@ -1,0 +1,218 @@
+/** Groups of which `npm run sim -- --exhaust` tries every order of messages. */
+import type * as Effect from "effect/Effect"
+import { Application } from "quorate"
+import { Exhaustive, linearizable, Models, operation, type Verdict } from "quorate/testing"
+import { log } from "../../apps/hetpaxos/log.ts"
+import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { NormalCase } from "../../apps/pbft/normalCase.ts"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { SimpleNode } from "../../examples/counter/simple.ts"
+import { FastPaxosNode } from "../../examples/fast-paxos/fastPaxos.ts"
+import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
+import { oneText } from "../../examples/mistakes/singleValue.ts"
+import { RegisterNode } from "../../examples/register/node.ts"
+import { read, write } from "../../examples/register/register.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { DecreeNode } from "../../examples/single-decree/decree.ts"
+import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
+import { LEASE_GROUP, LeasedLeader, leadsAlone } from "./leasedLeader.ts"
+
+interface Limits {
+  readonly seconds: number
+  readonly onProgress: (soFar: Exhaustive.Progress) => void
+}
+interface SmallGroup {
+  readonly about: string
+  readonly check: (limits: Limits) => Effect.Effect<Exhaustive.Exhausted, Exhaustive.OrderFound>
+}
+
+const HOLDS: Verdict = { holds: true }
+const [a, b] = [{ text: "a" }, { text: "b" }]
+const puts = ["a", "b"].map((value) =>
+  Application.operationOf(store, { operation: { case: "put", value: { key: "k", value } } })
+)
+/** A group of PBFT whose primary lies about the first slot. */
+export const PRIMARY_LIES = {
+  nodes: 4,
+  byzantine: [1],
+  mayLie: (phase: string, { slot, view }: { slot?: number; view?: number }): boolean =>
+    slot === 1 && view === 0 && ["prePrepare", "prepare", "commit"].includes(phase),
+  timers: 0,
+  calls: { submit: puts }
+}
+
+/** Node 1 proposes at once, and the second one when its timer fires. */
+export const TWO_PROPOSE = {
+  nodes: 3,
+  calls: { propose: [a, b] },
+  reaches: (call: number): ReadonlyArray<number> => [call + 1],
+  timers: [0, 1, 0]
+}
+
+/** Nobody lies, so two nodes are a quorum. Node 2 proposes in round 0, and node 3 in round 1. */
+export const TWO_ROUNDS = {
+  nodes: 3,
+  byzantine: [],
+  calls: { submit: [{ amount: 1 }, { amount: 2 }] },
+  reaches: (call: number): ReadonlyArray<number> => [call + 2],
+  timers: [0, 0, 1]
+}
+
+/** Red trusts node 1 alone, and blue needs both. They agree while node 1 is correct. */
+export const TWO_LEARNERS = {
+  nodes: 2,
+  learners: {
+    red: { quorum: { needed: 1, of: [1] } },
+    blue: { quorum: { needed: 2, of: [1, 2] } }
+  },
+  agree: [{ learners: ["red", "blue"], while: { needed: 1, of: [1] } }],
+  timers: 0,
+  calls: {
+    submit: [Application.operationOf(log, { operation: { case: "append", value: "a" } })]
+  }
+}
+
+export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
+  broadcast: {
+    about: "reliable broadcast, 4 nodes: one lies, and so does the client",
+    check: (limits) =>
+      Exhaustive.check(
+        Bracha,
+        { nodes: 4, byzantine: [4], calls: { broadcast: [a, b] }, lyingClient: true, ...limits },
+        (group) => group.agreement("broadcast", ({ text }) => text),
+        (group) => group.totality("broadcast")
+      )
+  },
+  decree: {
+    about: "single-decree Paxos, 3 nodes: two propose",
+    check: (limits) => Exhaustive.check(DecreeNode, { ...TWO_PROPOSE, ...limits }, oneText)
+  },
+  "decree-restart": {
+    about: "single-decree Paxos, 3 nodes: two propose, and one restarts",
+    check: (limits) =>
+      Exhaustive.check(DecreeNode, { ...TWO_PROPOSE, crashes: 1, ...limits }, oneText)
+  },
+  "fast-paxos": {
+    about: "Fast Paxos, 3 nodes: two texts collide, and a node begins a round",
+    check: (limits) =>
+      Exhaustive.check(
+        FastPaxosNode,
+        {
+          nodes: 3,
+          quorums: {
+            fast: { needed: 3, of: [1, 2, 3] },
+            classic: { needed: 2, of: [1, 2, 3] }
+          },
+          calls: { propose: [a, b] },
+          reaches: (call) => (call === 0 ? [1] : [2, 3]),
+          timers: [1, 0, 0],
+          ...limits
+        },
+        oneText
+      )
+  },
+  counter: {
+    about: "a phase of Paxos with a fixed leader, 3 nodes: two calls",
+    check: (limits) =>
+      Exhaustive.check(
+        SimpleNode,
+        { nodes: 3, calls: { add: [{ amount: 1 }, { amount: 2 }] }, ...limits },
+        () => HOLDS
+      )
+  },
+  register: {
+    about: "an atomic register, 3 nodes: one client writes, one reads",
+    check: (limits) =>
+      Exhaustive.check(
+        RegisterNode,
+        {
+          nodes: 3,
+          clients: [operation("write", "a", write("a")), operation("read", null, read)],
+          ...limits
+        },
+        ({ operations }) => linearizable(operations, Models.register(""))
+      )
+  },
+  tendermint: {
+    about: "Tendermint, 3 nodes: two propose, in two rounds",
+    check: (limits) =>
+      Exhaustive.check(TendermintNode, { ...TWO_ROUNDS, ...limits }, (group) =>
+        group.agreement("submit", ({ sum }) => sum)
+      )
+  },
+  "pbft-lies": {
+    about: "PBFT, 4 nodes: the primary lies about the first slot, and has two puts",
+    check: (limits) => Exhaustive.check(pbft(store), { ...PRIMARY_LIES, ...limits }, () => HOLDS)
+  },
+  "pbft-view": {
+    about: "PBFT, 4 nodes: the primary is silent, and two nodes look for it",
+    check: (limits) =>
+      Exhaustive.check(
+        pbft(store),
+        {
+          nodes: 4,
+          byzantine: [1],
+          mayLie: () => false,
+          timers: [0, 3, 3, 0],
+          calls: { submit: puts.slice(0, 1) },
+          ...limits
+        },
+        () => HOLDS,
+        (group) => group.totality("submit")
+      )
+  },
+  "pbft-normal": {
+    about: "the normal case of PBFT alone, 4 nodes: the primary lies",
+    check: (limits) =>
+      Exhaustive.check(
+        NormalCase,
+        {
+          nodes: 4,
+          byzantine: [1],
+          mayLie: (_, { slot }) => slot === 1,
+          timers: 0,
+          calls: { add: [{ amount: 1 }, { amount: 2 }] },
+          reaches: () => [1],
+          ...limits
+        },
+        () => HOLDS
+      )
+  },
+  hetpaxos: {
+    about: "Heterogeneous Paxos, 2 nodes: two learners, and a second ballot",
+    check: (limits) =>
+      Exhaustive.check(hetpaxos(log), { ...TWO_LEARNERS, timers: [1, 0], ...limits }, () => HOLDS)
+  },
+  paxos: {
+    about: "Multi-Paxos, 3 nodes: the first election, and a put",
+    check: (limits) =>
+      Exhaustive.check(
+        ReplicatedStore,
+        { nodes: 3, timers: [1, 0, 0], calls: { submit: [requestOf(put("k", "a"))] }, ...limits },
+        () => HOLDS
+      )
+  },
+  "paxos-lease": {
+    about: "Multi-Paxos, 3 nodes: a leader has a lease, and another node wants to lead",
+    check: (limits) => Exhaustive.check(LeasedLeader, { ...LEASE_GROUP, ...limits }, leadsAlone)
+  },
+  hotstuff: {
+    about: "HotStuff, 2 nodes: one leads after the other",
+    check: (limits) =>
+      Exhaustive.check(
+        HotStuffNode,
+        {
+          nodes: 2,
+          byzantine: [],
+          calls: { submit: [{ amount: 1 }, { amount: 2 }] },
+          reaches: (call) => [call + 1],
+          timers: [0, 2],
+          ...limits
+        },
+        () => HOLDS
+      )
+  }
+}

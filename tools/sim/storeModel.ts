@@ -1,0 +1,130 @@
+/**
+ * What the store of apps/paxos does, as slowly and simply as possible: the state has the list of
+ * all changes that were ever made.
+ */
+import { create, type MessageInitShape } from "@bufbuild/protobuf"
+import type { Model } from "quorate/testing"
+import {
+  type AnswerSchema,
+  type Command,
+  type Item,
+  ItemSchema,
+  type Operation,
+  type Range,
+  Result_Outcome,
+  ResultSchema
+} from "../../gen/paxos/v1/store_pb.ts"
+
+type Changes = ReadonlyArray<Item>
+
+interface State {
+  readonly revision: bigint
+  readonly changes: Changes
+  /** That have passed, and the second in which each temporary key goes. */
+  readonly seconds: number
+  readonly ends: ReadonlyArray<{ readonly key: Uint8Array; readonly second: number }>
+}
+
+/** Of each store: the model does not know which call comes first. */
+export const ORIGIN = "0000000000001"
+const originOf = (revision: bigint): string => (revision > 0n ? ORIGIN : "")
+
+const same = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
+
+const latest = (changes: Changes): Changes =>
+  changes
+    .filter(({ key }, i) => !changes.slice(i + 1).some((later) => same(later.key, key)))
+    .filter(({ deleted }) => !deleted)
+    .sort((a, b) => Buffer.compare(a.key, b.key))
+
+const within = ({ prefix, start, end }: Range, { key }: Item): boolean =>
+  same(key.subarray(0, prefix.length), prefix) &&
+  Buffer.compare(key, start) >= 0 &&
+  (end.length === 0 || Buffer.compare(key, end) < 0)
+
+/** Items of one revision stay together. */
+const limited = (items: Changes, limit: number) => {
+  const last = limit === 0 ? undefined : items[limit - 1]
+  const taken = items.filter((item, i) => !last || i < limit || item.revision === last.revision)
+  return { items: [...taken], more: taken.length < items.length }
+}
+
+const answer = (
+  { revision, changes }: Pick<State, "revision" | "changes">,
+  { operation: { case: kind, value } }: Operation
+): MessageInitShape<typeof AnswerSchema> => {
+  if (kind === "get") return { items: latest(changes).filter(({ key }) => same(key, value)) }
+  if (kind === "range") {
+    const items = latest(changes).filter((item) => within(value, item))
+    return {
+      items: items.slice(0, value.limit || undefined),
+      more: items.length > value.limit && value.limit > 0
+    }
+  }
+  if (kind !== "changes") return {}
+  const { range, after, origin } = value
+  if (after > 0n && origin !== originOf(revision)) return { forgotten: true }
+  // Nobody can tell whether changes stood where the store was raised before its first one.
+  const first = changes[0]?.revision ?? revision + 1n
+  if (after < revision && after + 1n < first) return { forgotten: true }
+  const later = changes.filter(({ revision }) => revision > after)
+  return limited(range ? later.filter((item) => within(range, item)) : later, range?.limit ?? 0)
+}
+
+const submit = ({ revision: last, changes, seconds, ends }: State, command: Command) => {
+  const items = latest(changes)
+  const held = command.compare.every(({ key, test, origin }) => {
+    const item = items.find((one) => same(one.key, key))
+    if (test.case === "value") return item !== undefined && same(item.value, test.value)
+    return test.value === (item?.revision ?? 0n) && (item === undefined || origin === ORIGIN)
+  })
+  const operations = held ? command.operations : command.otherwise
+  const raised = operations.flatMap(({ operation: it }) => (it.case === "raise" ? it.value : []))
+  const before = [last, ...raised].reduce((a, b) => (a > b ? a : b))
+  const revision = before + 1n
+  const counts = operations.some(
+    ({ operation: it }) => it.case === "second" && it.value === seconds
+  )
+  const over = ends.filter(({ second }) => counts && second === seconds + 1).map(({ key }) => key)
+  const made = operations.flatMap(({ operation: { case: kind, value } }) => {
+    if (kind === "put" || kind === "temporary") {
+      const ttl = kind === "temporary" && { ttlSeconds: value.ttlSeconds }
+      return create(ItemSchema, { key: value.key, value: value.value, revision, ...ttl })
+    }
+    return (kind === "delete" ? [value] : kind === "second" ? over.sort(Buffer.compare) : [])
+      .filter((key) => items.some((item) => same(item.key, key)))
+      .map((key) => create(ItemSchema, { key, revision, deleted: true }))
+  })
+  const now = made.length > 0 ? revision : before
+  const output = create(ResultSchema, {
+    outcome: held ? Result_Outcome.DONE : Result_Outcome.OTHERWISE,
+    revision: now,
+    answers: operations.map((operation) => answer({ revision: before, changes }, operation))
+  })
+  const renewed = items.filter(({ key }) =>
+    operations.some(({ operation: it }) => it.case === "renew" && same(it.value, key))
+  )
+  const touched = [...renewed, ...made]
+  const begun = latest(touched).filter(({ ttlSeconds }) => ttlSeconds > 0)
+  const state = {
+    revision: now,
+    changes: [...changes, ...made],
+    seconds: counts ? seconds + 1 : seconds,
+    ends: [
+      ...ends.filter((end) => !touched.some(({ key }) => same(key, end.key))),
+      ...begun.map(({ key, ttlSeconds }) => ({ key, second: seconds + 1 + ttlSeconds }))
+    ]
+  }
+  return { state, output: { ...output, origin: originOf(now) } }
+}
+
+const READS = ["get", "range", "changes"]
+
+export const storeModel: Model<State> = {
+  initial: { revision: 0n, changes: [], seconds: 0, ends: [] },
+  operations: { submit },
+  isRead: ({ input }) =>
+    [...input.operations, ...input.otherwise].every(({ operation }) =>
+      READS.includes(operation.case)
+    )
+}

@@ -1,0 +1,55 @@
+/**
+ * The simulator's plainest protocol with messages that wait, and a state per call: a vote on calls
+ * that a node knows from their client alone. Votes wait until their call has come.
+ */
+import type { SimulateOptions } from "quorate/testing"
+import { json } from "./sumProtocol.ts"
+
+type Spec = SimulateOptions["spec"]
+
+const shared = { input: json, output: json }
+
+export const Waiting: Spec = {
+  name: "sim.Waiting",
+  methods: [
+    {
+      name: "ask",
+      fullName: "sim.Waiting/ask",
+      call: "multiparty",
+      ...shared,
+      forwards: ["vote"],
+      replies: [],
+      handler: ({ message, call, store, forward }) => [
+        store({ key: call.key }),
+        forward.vote(message)
+      ]
+    },
+    {
+      name: "vote",
+      fullName: "sim.Waiting/vote",
+      call: "phase",
+      ...shared,
+      forwards: [],
+      replies: ["ask"],
+      handler: {
+        each: ({ message, author, call, state, system, store, reply, wait }) => {
+          const { key } = call
+          const votes = state.votes.get(key)
+          if (votes === undefined) return wait
+          const record = store({ key, author })
+          const others = votes.size - (votes.has(author) ? 1 : 0)
+          return others + 1 < system.quorum.needed ? record : [record, reply(message)]
+        }
+      }
+    }
+  ],
+  stateful: {
+    state: () => ({ votes: new Map<string, Set<number>>() }),
+    record: json,
+    evolve: (state, { key, author }: { key: string; author?: number }) => {
+      const votes = state.votes.get(key) ?? new Set<number>()
+      if (author !== undefined) votes.add(author)
+      state.votes.set(key, votes)
+    }
+  }
+}
