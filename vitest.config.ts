@@ -24,8 +24,8 @@ export default defineConfig({
         extends: true,
         test: {
           name: "quick",
-          include: ["test/**/*.test.ts", "apps/**/*.test.ts", "examples/**/*.test.ts"],
-          exclude: [SYSTEM],
+          include: ["{apps,bench,examples,packages,src,test}/**/*.test.ts"],
+          exclude: [SYSTEM, "**/node_modules/**", "packages/*/dist/**"],
           // A process loads the modules once, and not for each of 200 files.
           isolate: false
         }

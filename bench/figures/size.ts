@@ -15,7 +15,7 @@ interface Program {
 }
 const CODE = /\.(ts|go|java|rs|proto)$/
 /** Also what protocols elsewhere bring along to store their log. */
-const NOT_COUNTED = /(\.pb|_test|_string|state_trace\w*|^storage)\.go$/
+const NOT_COUNTED = /(\.pb|_test|_string|state_trace\w*|^storage)\.go$|\.test\.ts$/
 const THESIS = "aleksander-vedvik/Master"
 
 /** Each has all that the protocol says, and the messages. None has its transport or its storage. */

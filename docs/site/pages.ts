@@ -7,6 +7,8 @@ import { dirname, extname, join, posix } from "node:path"
 import { PAGES, ROOT, read } from "./folders.ts"
 
 const LANGUAGES = /^(ts|js|json|proto|yaml|go|sh|html)$/
+/** The page of a folder omits generated code and tests. */
+const UNLISTED = /^(gen|testdata)$|\.test\.ts$/
 
 const isFolder = (path: string): boolean => statSync(join(ROOT, path)).isDirectory()
 
@@ -25,7 +27,7 @@ const textOf = (path: string): string => {
   if (path.endsWith(".md")) return read(path)
   const head = `---\nsearch: false\naside: false\n---\n# ${path}\n`
   if (isFolder(path)) {
-    const names = readdirSync(join(ROOT, path)).filter((name) => name !== "gen")
+    const names = readdirSync(join(ROOT, path)).filter((name) => !UNLISTED.test(name))
     return head + names.map((name) => `- [${name}](${posix.basename(path)}/${name})\n`).join("")
   }
   const language = LANGUAGES.exec(extname(path).slice(1))?.[0] ?? "text"

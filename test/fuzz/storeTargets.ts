@@ -7,7 +7,7 @@ import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts
 import { LogCore } from "../../src/replica/wal/wal.ts"
 import { GroupInvalid, parseGroup } from "../../src/runtime/group/Group.ts"
 import { decodePlain, encodePlain, NotPlain } from "../../src/state/stateCodec.ts"
-import { type Files, open, replayed, SteppedDisk } from "../support/logs.ts"
+import { type Files, open, replayed, SteppedDisk } from "../support/wal.ts"
 import { entry } from "../support/wire.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"

@@ -7,7 +7,7 @@ import { writeSync } from "node:fs"
 import { LIMITS } from "../../src/base/limits.ts"
 import { openFileDisk } from "../../src/platform-node/files/fileDisk.ts"
 import { LogCore } from "../../src/replica/wal/wal.ts"
-import { OWNER } from "./logs.ts"
+import { OWNER } from "./wal.ts"
 
 const fail = (invalid: { where: string; what: string; remedy: string }): never => {
   writeSync(2, `${invalid.where}: ${invalid.what}; ${invalid.remedy}\n`)

@@ -15,7 +15,7 @@ import { eventually } from "../support/eventually.ts"
 import { Program } from "../support/processes.ts"
 import { RealGroup } from "../support/realGroup.ts"
 
-const FLOOD = fileURLToPath(new URL("../runtime/support/flood.ts", import.meta.url))
+const FLOOD = fileURLToPath(new URL("../support/flood.ts", import.meta.url))
 const VICTIM = 1
 const NAME = "rb.v1.ReliableBroadcast/Broadcast"
 const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")

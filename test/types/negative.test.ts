@@ -14,7 +14,7 @@ const FILES = {
   "negativeStreams.ts": 4,
   "negativeDirectives.ts": 11,
   "negativeTimers.ts": 10,
-  "negativeApplications.ts": 10,
+  "negativeStateMachines.ts": 10,
   "negativeReplicated.ts": 6,
   "negativeRecords.ts": 7
 }

@@ -6,15 +6,15 @@
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
 import { type ClientCall, Failed, type Service, type System, type Vote } from "quorate"
-import { Kv } from "../plugin/golden/ts/kv/v1/kv_quorate.ts"
-import { type Slot, TwinSchema } from "../plugin/golden/ts/kv/v1/types_pb.ts"
+import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
+import { type Slot, TwinSchema } from "../support/golden/ts/kv/v1/types_pb.ts"
 import {
   DeliverySchema,
   type Message,
   MessageSchema,
   ReliableBroadcast
-} from "../plugin/golden/ts/rb/v1/broadcast_quorate.ts"
-import { Audit, idle, is, Ledger } from "./is.ts"
+} from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
+import { Audit, idle, is, Ledger } from "./assertions.ts"
 
 const { protocol } = ReliableBroadcast
 const rest = { echo: idle, ready: idle }

@@ -14,16 +14,16 @@ import {
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { type Member, Replica } from "quorate/server"
 import { Simulation } from "quorate/testing"
-import { Kv as KvJs } from "../plugin/golden/js/kv/v1/kv_quorate.js"
-import { type GetReply, Kv } from "../plugin/golden/ts/kv/v1/kv_quorate.ts"
+import { Kv as KvJs } from "../support/golden/js/kv/v1/kv_quorate.js"
+import { type GetReply, Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import {
   type Delivery,
   type Message,
   MessageSchema,
   ReliableBroadcast,
   type ReliableBroadcastMethods
-} from "../plugin/golden/ts/rb/v1/broadcast_quorate.ts"
-import { Audit, idle, is } from "./is.ts"
+} from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
+import { Audit, idle, is } from "./assertions.ts"
 
 declare const foreign: Quorum.Policy<Message & { n: 1 }, 1>
 export const client = Effect.gen(function* () {

@@ -4,14 +4,14 @@ import {
   type Message,
   MessageSchema,
   ReliableBroadcast
-} from "../plugin/golden/ts/rb/v1/broadcast_quorate.ts"
+} from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import {
   type Note,
   NoteSchema,
   type Proposal,
   Slots
-} from "../plugin/golden/ts/slots/v1/slots_quorate.ts"
-import { idle, is } from "./is.ts"
+} from "../support/golden/ts/slots/v1/slots_quorate.ts"
+import { idle, is } from "./assertions.ts"
 
 // tentative replies: of calls with phases
 ReliableBroadcast.protocol({

@@ -1,6 +1,6 @@
 /** These protocols must not compile. Their record is one of several cases. */
 import { Decree, RecordSchema } from "../../examples/single-decree/gen/decree/v1/decree_quorate.ts"
-import { idle } from "./is.ts"
+import { idle } from "./assertions.ts"
 
 const lane = { lane: "decree", index: () => 1 } as const
 const [each, agreed] = [

@@ -2,7 +2,7 @@
 import { Schema } from "effect"
 import { command, type Node, replicated, type Schema as Standard } from "quorate/replicated"
 import { checkReplicated } from "quorate/replicated/testing"
-import { is } from "./is.ts"
+import { is } from "./assertions.ts"
 
 const Order = Schema.toStandardSchemaV1(Schema.Struct({ seat: Schema.String }))
 const seats = replicated({

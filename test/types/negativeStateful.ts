@@ -2,8 +2,8 @@
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
 import type { CallName, Service, Vote } from "quorate"
-import { SlotSchema } from "../plugin/golden/ts/kv/v1/types_pb.ts"
-import { ReliableBroadcast } from "../plugin/golden/ts/rb/v1/broadcast_quorate.ts"
+import { SlotSchema } from "../support/golden/ts/kv/v1/types_pb.ts"
+import { ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import {
   type Command,
   CommandSchema,
@@ -11,8 +11,8 @@ import {
   NoteSchema,
   type Proposal,
   Slots
-} from "../plugin/golden/ts/slots/v1/slots_quorate.ts"
-import { Audit, idle, is } from "./is.ts"
+} from "../support/golden/ts/slots/v1/slots_quorate.ts"
+import { Audit, idle, is } from "./assertions.ts"
 
 // state and records, inferred; phases still belong to calls
 export const withState = ReliableBroadcast.protocol(

@@ -8,8 +8,8 @@ import {
   Quorum,
   type Vote
 } from "quorate"
-import { type Event, Feed } from "../plugin/golden/ts/feed/v1/feed_quorate.ts"
-import { Audit, type DbError, idle, is, Ledger } from "./is.ts"
+import { type Event, Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
+import { Audit, type DbError, idle, is, Ledger } from "./assertions.ts"
 
 export const Node = Feed.protocol({
   // The services that the stream needs, and those that it needs to begin.

@@ -1,13 +1,13 @@
 /** Hooks and timers that must not compile. */
 import { Effect } from "effect"
-import { ReliableBroadcast } from "../plugin/golden/ts/rb/v1/broadcast_quorate.ts"
+import { ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import {
   type Note,
   NoteSchema,
   type Proposal,
   Slots
-} from "../plugin/golden/ts/slots/v1/slots_quorate.ts"
-import { idle, is } from "./is.ts"
+} from "../support/golden/ts/slots/v1/slots_quorate.ts"
+import { idle, is } from "./assertions.ts"
 
 const handlers = {
   submit: idle,

@@ -2,7 +2,7 @@
  * Maps every group file that the repository ships to the protocol and the clients that run on it,
  * for `npm run sim -- --group`. The simulator reads the files themselves, so no setting is copied.
  *
- * Invariant: every group file outside test/ has an entry (test/simulator/groupFiles.test.ts).
+ * Invariant: every group file outside test/ has an entry (test/simulation/groupFiles.test.ts).
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"

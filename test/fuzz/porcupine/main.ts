@@ -4,7 +4,7 @@
  *
  *     node --conditions=quorate-source test/fuzz/porcupine/main.ts 10000
  *
- * With ACCEPT=1 it writes Porcupine's results to results.txt, for Linearizability.test.ts.
+ * With ACCEPT=1 it writes Porcupine's results to results.txt, for linearizability.test.ts.
  */
 import { spawnSync } from "node:child_process"
 import { writeFileSync } from "node:fs"

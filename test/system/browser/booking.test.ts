@@ -1,8 +1,8 @@
 /** The page of examples/booking in a real browser, while the instance behind it is killed. */
 import { expect, it } from "vitest"
+import { Theatre } from "../../support/bookingCluster.ts"
 import { openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
-import { Theatre } from "../../support/theatre.ts"
 
 it("shows the seats live at all instances, also after one was killed", async () => {
   const theatre = await Theatre.open()

@@ -10,7 +10,7 @@ import { type At, readRun } from "../../../packages/viewer/run.ts"
 import { runJson } from "../../../src/telemetry/recordedRun.ts"
 import { openFile } from "../../support/browser.ts"
 import { temporaryFolder } from "../../support/processes.ts"
-import { broadcast } from "../../unit/diagram/runs.ts"
+import { broadcast } from "../../support/recordedRuns.ts"
 
 const CALLS = 800
 const events = Array.from({ length: CALLS }, (_, i) =>

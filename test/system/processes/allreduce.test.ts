@@ -2,10 +2,10 @@
 import { mkdirSync, symlinkSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { blocksOf } from "../../repository/pages.ts"
+import { blocksOf } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
-import { groupFolder, ready } from "../../runtime/support/spawn.ts"
 import { Program } from "../../support/processes.ts"
+import { groupFolder, ready } from "../../support/spawn.ts"
 
 const EXAMPLE = "examples/allreduce"
 const [setup, server, client] = blocksOf(readSource(`${EXAMPLE}/README.md`).text)

@@ -3,8 +3,8 @@ import { mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } fro
 import { createServer } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import { CLIENT, groupFolder, KV, SERVER, start } from "../../runtime/support/spawn.ts"
 import { temporaryFolder } from "../../support/processes.ts"
+import { CLIENT, groupFolder, KV, SERVER, start } from "../../support/spawn.ts"
 
 /** Returns the error of a program, which must be one line. */
 const refusal = async (

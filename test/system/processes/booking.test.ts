@@ -1,10 +1,10 @@
 /** Clients book seats while the instances that sell them are killed and started again. */
 import { assert, it } from "vitest"
-import { blocksOf } from "../../repository/pages.ts"
+import { blocksOf } from "../../docs/pages.ts"
 import { readSource } from "../../repository/sources.ts"
+import { SIZE, Theatre } from "../../support/bookingCluster.ts"
 import { eventually } from "../../support/eventually.ts"
 import { execute, freePorts, Program, programOf, temporaryFolder } from "../../support/processes.ts"
-import { SIZE, Theatre } from "../../support/theatre.ts"
 
 const CLIENTS = 8
 const KILLS = 4

@@ -7,7 +7,6 @@ import { connect } from "node:tls"
 import { assert, it } from "vitest"
 import { keyFile, writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { KV } from "../../runtime/support/spawn.ts"
 import { type Certificate, makeAuthority, secure } from "../../support/certificates.ts"
 import { eventually } from "../../support/eventually.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
@@ -18,6 +17,7 @@ import {
   runSource,
   temporaryFolder
 } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 const authority = makeAuthority()
 

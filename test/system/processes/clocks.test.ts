@@ -1,8 +1,8 @@
 /** Calls go on although the clocks of machines disagree by minutes or years. */
 import { assert, it } from "vitest"
-import { CLIENT, groupFolder, KV, ready, SERVER } from "../../runtime/support/spawn.ts"
 import { eventually } from "../../support/eventually.ts"
 import { type Program, type ProgramOptions, runSource } from "../../support/processes.ts"
+import { CLIENT, groupFolder, KV, ready, SERVER } from "../../support/spawn.ts"
 
 const MINUTE_MS = 60_000
 const YEAR_MS = 365 * 24 * 60 * MINUTE_MS

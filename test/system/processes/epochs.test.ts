@@ -11,9 +11,9 @@ import { Member } from "../../../src/runtime/server/Member.ts"
 import type { Operator } from "../../../src/runtime/server/Reconfigurator.ts"
 import * as Replica from "../../../src/runtime/server/Replica.ts"
 import type { EpochState } from "../../../src/wire/messages/epochState.ts"
-import { ReliableBroadcast } from "../../runtime/support/services.ts"
 import { eventually } from "../../support/eventually.ts"
 import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { ReliableBroadcast } from "../../support/services.ts"
 
 const EPOCHS = [
   [1, 2, 3, 4],

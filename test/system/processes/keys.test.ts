@@ -1,8 +1,8 @@
 /** A group with keys from `keygen`: three processes, and clients with and without a key. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
 import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 it("a group that keygen made runs, for the clients it lists", async () => {
   const out = join(temporaryFolder(), "store")

@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { Backup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { isAlive, type Program, runSource } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 const startCluster = async () => {
   const cluster = await PaxosCluster.make()

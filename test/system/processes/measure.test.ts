@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { groupFolder, ready, start } from "../../runtime/support/spawn.ts"
+import { groupFolder, ready, start } from "../../support/spawn.ts"
 
 it("prints the latencies of the calls, and saves them as JSON", async () => {
   const { folder } = await groupFolder({ size: 5, faults: "crash" })

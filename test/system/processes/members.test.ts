@@ -2,10 +2,10 @@
 import { copyFileSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
 import { eventually } from "../../support/eventually.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { freePorts, runSource } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 /** Counts up a key of its own. A command that is lost or runs twice makes the next one fail. */
 class Counter {

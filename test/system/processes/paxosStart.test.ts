@@ -1,7 +1,6 @@
 /** `npm start` runs three nodes and a client, and leaves no files or processes. */
 import { existsSync, readdirSync } from "node:fs"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
 import { eventually } from "../../support/eventually.ts"
 import {
   isAlive,
@@ -11,6 +10,7 @@ import {
   runSource,
   temporaryFolder
 } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 /** The longest time of a stop, on a machine that runs other tests too. */
 const STOP_MS_MAX = 2_000

@@ -14,9 +14,9 @@ import {
 } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { type Program, runSource, temporaryFolder } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 /** Returns the error of a program, which must be one line. */
 const refusal = async (program: Program): Promise<string> => {

@@ -1,11 +1,11 @@
 /** The commands of the guide, by which tools use a running group without its `.proto` files. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { blocksOf } from "../../repository/pages.ts"
+import { blocksOf } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
-import { groupFolder, SERVER, start } from "../../runtime/support/spawn.ts"
 import { eventually } from "../../support/eventually.ts"
 import { execute } from "../../support/processes.ts"
+import { groupFolder, SERVER, start } from "../../support/spawn.ts"
 
 const PLACE = "127.0.0.1:7001"
 const PAGE = readSource("docs/do/deploy.md").text

@@ -3,14 +3,14 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
+import { SIZE, Theatre } from "../../support/bookingCluster.ts"
 import { eventually } from "../../support/eventually.ts"
 import { openPaths } from "../../support/openPaths.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { Payers } from "../../support/payers.ts"
 import { PbftCluster } from "../../support/pbftCluster.ts"
 import { type Ended, freePorts, runSource } from "../../support/processes.ts"
-import { SIZE, Theatre } from "../../support/theatre.ts"
+import { KV } from "../../support/spawn.ts"
 
 const recover = (...args: ReadonlyArray<string>): Promise<Ended> =>
   runSource("apps/cli/main.ts", ["recover", ...args]).ended

@@ -1,6 +1,6 @@
 /** The example's server and client, as processes over HTTP/2. */
 import { assert, it } from "@effect/vitest"
-import { CLIENT, groupFolder, ready, SERVER, start } from "../../runtime/support/spawn.ts"
+import { CLIENT, groupFolder, ready, SERVER, start } from "../../support/spawn.ts"
 
 it("a client gets its text delivered while one of four nodes is away", async () => {
   const { folder } = await groupFolder()

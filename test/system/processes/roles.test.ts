@@ -2,8 +2,8 @@
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { KV } from "../../runtime/support/spawn.ts"
 import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { KV } from "../../support/spawn.ts"
 
 const QUORATE = "apps/cli/main.ts"
 

@@ -3,8 +3,8 @@ import { connect } from "node:http2"
 import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import { COMES_AND_GOES, groupFolder, KV, SERVER, start } from "../../runtime/support/spawn.ts"
 import type { Program } from "../../support/processes.ts"
+import { COMES_AND_GOES, groupFolder, KV, SERVER, start } from "../../support/spawn.ts"
 
 /** A stop takes two seconds on an idle machine. */
 const STOP_MS_MAX = 20_000

@@ -1,0 +1,56 @@
+/**
+ * testdata/referenceRuns.json has messages, and what acceptors of the reference printed about them.
+ */
+import { readFileSync } from "node:fs"
+import { fromBinary } from "@bufbuild/protobuf"
+import { expect, it } from "vitest"
+import { Acceptor, Connection, type Entry } from "../../../apps/hetpaxos/reference/acceptor.ts"
+import { type Config, parseConfig } from "../../../apps/hetpaxos/reference/config.ts"
+import { makeConfigs } from "../../../apps/hetpaxos/reference/keygen.ts"
+import { hashOfValue, readMessage, signerOf } from "../../../apps/hetpaxos/reference/message.ts"
+import { decidedBy } from "../../../apps/hetpaxos/reference/predicates.ts"
+import { ConsensusMessageSchema } from "../../../gen/hetpaxosref/messages_pb.ts"
+
+interface Run {
+  /** Without a private key. */
+  readonly config: { readonly addresses: ReadonlyArray<object> }
+  readonly messages: ReadonlyArray<readonly [finding: string, base64: string]>
+}
+const NAMES = ["cluster", "caught", "buried"] as const
+const file = new URL("testdata/referenceRuns.json", import.meta.url)
+const RUNS = JSON.parse(readFileSync(file, "utf8")) as Readonly<Record<(typeof NAMES)[number], Run>>
+
+const configOf = ({ config }: Run): Config => {
+  const { privateKey, addresses } = JSON.parse(makeConfigs([1, 2, 3, 4])[0]!)
+  const self = { ...addresses[0], name: "Test" }
+  const all = [...config.addresses, self]
+  return parseConfig({ ...config, privateKey, addresses: all, allowStalls: true })
+}
+
+const findingOf = ({ addresses }: Config, entry: Entry | undefined): string => {
+  if (entry === undefined) return "refused"
+  const { signer, freshFor, votesFor } = entry
+  if (signer === undefined) return "1a"
+  const fresh = Array.from(freshFor, (learner) => `1b ${learner}`)
+  const votes = Array.from(votesFor, (learner) => `2a ${learner}`)
+  return `${addresses[signer]!.name}: ${[...fresh, ...votes].toSorted().join(", ")}`.trim()
+}
+
+it.each(NAMES)("finds what the reference found: %s", (name) => {
+  const run = RUNS[name]
+  const config = configOf(run)
+  const { learners, addresses } = config
+  const keys = addresses.map(({ key }) => key)
+  const node = new Acceptor({ learners, signerOf: (message) => signerOf(message, keys) })
+  for (const [i, [finding, base64]] of run.messages.entries()) {
+    const count = node.known.length
+    const body = fromBinary(ConsensusMessageSchema, Buffer.from(base64, "base64"))
+    node.receive(readMessage(body)!, new Connection())
+    expect(findingOf(config, node.known[count]), `message ${i}`).toBe(finding)
+  }
+  if (name === "cluster") {
+    const decisions = node.known.filter((vote) => decidedBy(learners, vote, node.known).length > 0)
+    const values = new Set(decisions.map(({ ballot }) => ballot.value))
+    expect([...values]).toEqual([hashOfValue("my_proposal_0")])
+  }
+})

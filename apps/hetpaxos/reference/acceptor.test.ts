@@ -1,0 +1,196 @@
+import { expect, it } from "vitest"
+import { type Acceptor, Connection } from "../../../apps/hetpaxos/reference/acceptor.ts"
+import { hashOfValue, type Message, readMessage } from "../../../apps/hetpaxos/reference/message.ts"
+import {
+  decidedBy,
+  type Known,
+  type Learners
+} from "../../../apps/hetpaxos/reference/predicates.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import {
+  A,
+  acceptor,
+  B,
+  C,
+  D,
+  EVE,
+  learnersOf,
+  listener,
+  proposal,
+  signed
+} from "../../../test/support/hetpaxos/referenceNodes.ts"
+
+/** Each node tells the others all that it knows, until nobody has news. */
+const talk = (nodes: ReadonlyArray<Acceptor>): void => {
+  const connection = new Connection()
+  const told = nodes.map(() => 0)
+  while (nodes.some(({ known }, i) => told[i]! < known.length)) {
+    for (const [i, { known }] of nodes.entries()) {
+      const next = known[told[i]!]
+      if (next === undefined) continue
+      told[i]!++
+      for (const node of nodes) node.receive(next.message, connection)
+    }
+  }
+}
+const proposeTo = (nodes: ReadonlyArray<Acceptor>, message: Message): void => {
+  for (const node of nodes) node.receive(message, new Connection())
+  talk(nodes)
+}
+
+const decisions = (learners: Learners, { known }: Acceptor): ReadonlyArray<string> => {
+  const decided = known.flatMap((vote, i) =>
+    decidedBy(learners, vote, known.slice(0, i + 1)).map(
+      (learner) => `${learner} ${vote.ballot.atMs / 1_000} ${vote.ballot.value}`
+    )
+  )
+  return [...new Set(decided)]
+}
+const kinds = ({ known }: Acceptor) => ({
+  promises: known.filter(({ freshFor }) => freshFor.size > 0).length,
+  votes: known.filter(({ votesFor }) => votesFor.size > 0).length
+})
+
+it("decides with four acceptors, in as many messages as the reference", () => {
+  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  proposeTo(nodes, proposal("v", 1))
+  for (const node of nodes) {
+    expect(kinds(node)).toEqual({ promises: 4, votes: 8 })
+    expect(decisions(EVE, node)).toEqual([`Eve 1 ${hashOfValue("v")}`])
+  }
+})
+
+it("decides without a crashed acceptor, where the reference's learner does not", () => {
+  const nodes = [A, B, C].map((rank) => acceptor(EVE, rank))
+  proposeTo(nodes, proposal("v", 1))
+  expect(kinds(nodes[A]!)).toEqual({ promises: 3, votes: 3 })
+  expect(decisions(EVE, nodes[A]!)).toEqual([`Eve 1 ${hashOfValue("v")}`])
+})
+
+it("never decides on a second value", () => {
+  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  proposeTo(nodes, proposal("v", 1))
+  proposeTo(nodes, proposal("w", 2))
+  expect(kinds(nodes[A]!)).toEqual({ promises: 4, votes: 8 })
+  proposeTo(nodes, proposal("v", 3))
+  const v = hashOfValue("v")
+  expect(decisions(EVE, nodes[A]!)).toEqual([`Eve 1 ${v}`, `Eve 3 ${v}`])
+})
+
+it("catches an acceptor that contradicts itself, and decides without it", () => {
+  const nodes = [A, B, C].map((rank) => acceptor(EVE, rank))
+  const [v, w] = [proposal("v", 1), proposal("w", 2)]
+  for (const one of [v, w]) {
+    proposeTo(nodes, one)
+    proposeTo(nodes, signed(D, [one.hash]))
+  }
+  proposeTo(nodes, proposal("v", 3))
+  const [{ known }] = nodes as [Acceptor]
+  expect(known.at(-1)!.caught).toEqual(new Set([D]))
+  expect(known.every(({ caught }) => caught.isSubsetOf(new Set([D])))).toBe(true)
+  const decided = [1, 3].map((ballot) => `Eve ${ballot} ${hashOfValue("v")}`)
+  expect(decisions(EVE, nodes[A]!)).toEqual(decided)
+})
+
+/** The order of the curve P-256. @source FIPS 186-4, section D.1.2.3 */
+const ORDER = 0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551n
+
+/** Returns the other signature that ECDSA accepts for the same content: n - s in place of s. */
+const otherSignature = (signature: Uint8Array): Uint8Array => {
+  const at = 4 + signature[3]!
+  const s = BigInt(`0x${Buffer.from(signature.subarray(at + 2)).toString("hex")}`)
+  const other = Buffer.from((ORDER - s).toString(16).padStart(66, "0"), "hex")
+  const digits = other.subarray(other.findIndex((byte, i) => byte > 0 || other[i + 1]! > 127))
+  const body = [...signature.subarray(2, at), 2, digits.length, ...digits]
+  return Uint8Array.of(0x30, body.length, ...body)
+}
+
+it("catches a correct acceptor if anybody changes its signature, as the reference does", () => {
+  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  proposeTo(nodes, proposal("v", 1))
+  const { message } = nodes[A]!.known.find(({ signer }) => signer === A)!
+  const body = structuredClone(message.body)
+  if (body.messageOneof.case !== "signedHashSet") throw new Error("this is a proposal")
+  const signature = body.messageOneof.value.signature!
+  signature.bytes = otherSignature(signature.bytes)
+  proposeTo(nodes, readMessage(body)!)
+  proposeTo(nodes, proposal("v", 2))
+  for (const { known } of nodes) expect(known.at(-1)!.caught).toEqual(new Set([A]))
+})
+
+/** Signs messages for anybody, and shows what a node makes of them. */
+const scribe = (learners: Learners) => {
+  const node = listener(learners)
+  const take = (message: Message): Known => {
+    node.receive(message, new Connection())
+    const last = node.known.at(-1)!
+    expect(last.hash).toBe(message.hash)
+    return last
+  }
+  return {
+    propose: (value: string, ballot: number): Known => take(proposal(value, ballot)),
+    signs: (rank: number, ...named: ReadonlyArray<Known>): Known => {
+      const refs = named.map(({ hash }) => hash)
+      return take(signed(rank, refs))
+    }
+  }
+}
+
+it("keeps a learner from a value while a vote is buried for another learner only", () => {
+  // a needs all three, l any two.
+  const { propose, signs } = scribe(learnersOf({ a: "ABC", l: "AB BC AC" }, "ABC"))
+  const [v, w1, w2, w3] = ["v", "w", "w", "w"].map((value, i) => propose(value, i + 1)) as Known[]
+  const [a1, b1] = [signs(A, v!), signs(B, v!)]
+  const vote = signs(A, a1, b1)
+  expect(vote.votesFor).toEqual(new Set(["l"]))
+  const [b2, c2] = [signs(B, b1, w1!), signs(C, w1!)]
+  const [b3, c3] = [signs(B, b2, c2), signs(C, b2, c2)]
+  const [b4, c4] = [signs(B, b3, vote, w2!), signs(C, c3, vote, w2!)]
+  // In the paper it is fresh for both.
+  expect(signs(A, vote, b4, c4, w3!).freshFor).toEqual(new Set(["l"]))
+})
+
+it("takes messages that the paper refuses and the reference takes", () => {
+  const { propose, signs } = scribe(EVE)
+  const v = propose("v", 1)
+  const [a, b] = [signs(A, v), signs(B, v)]
+  const c = signs(C, v, a)
+  expect(c.freshFor, "a 1b that knows another of its ballot").toEqual(new Set(["Eve"]))
+  expect(signs(D, a, b, c).votesFor, "a 2a without its signer's 1b").toEqual(new Set(["Eve"]))
+  const both = signs(B, v, a, b, c)
+  expect([both.freshFor, both.votesFor], "a 1b and 2a").toEqual([
+    new Set(["Eve"]),
+    new Set(["Eve"])
+  ])
+})
+
+it("goes on while messages wait for what never comes, and bounds them", () => {
+  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  const connection = new Connection()
+  const names = Array.from({ length: 1_000 }, (_, i) => i.toString(16).padStart(64, "0"))
+  const waiting = signed(D, names)
+  const taken = names.slice(0, 100).map(() => nodes[A]!.receive(waiting, connection))
+  expect([taken[0], taken.at(-1)]).toEqual([true, false])
+  proposeTo(nodes, proposal("v", 1))
+  expect(decisions(EVE, nodes[A]!)).toHaveLength(1)
+})
+
+it("learns the same from messages in any order", () => {
+  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  for (const [i, value] of ["v", "w", "v"].entries()) proposeTo(nodes, proposal(value, i + 1))
+  const findings = ({ known }: Acceptor) =>
+    new Map(
+      known.map(({ message: _, past, promises, ...rest }) => [
+        rest.hash,
+        { ...rest, past: past.size }
+      ])
+    )
+  for (let seed = 1; seed <= 2; seed++) {
+    const late = listener(EVE)
+    const connection = new Connection()
+    late.connections.add(connection)
+    const random = new Prng(seed)
+    for (const { message } of random.shuffled(nodes[A]!.known)) late.receive(message, connection)
+    expect(findings(late)).toEqual(findings(nodes[A]!))
+  }
+})

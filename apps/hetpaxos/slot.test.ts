@@ -1,0 +1,284 @@
+import { describe, expect, it } from "vitest"
+import { Prng } from "../../src/base/prng.ts"
+import { Acceptor, decisionsOf } from "../../test/support/hetpaxos/acceptor.ts"
+import { agree, GRAPHS, graphOf, graph as learnersOf } from "../../test/support/hetpaxos/graphs.ts"
+import { type Ballot, derive, type Highest, type Node, raise } from "./dag.ts"
+import { type Defined, define } from "./definitions.ts"
+import { type LearnerGraph, meetsAll, ranksOf, stallsIn } from "./learnerGraph.ts"
+import { add, valueToRepeat } from "./slot.ts"
+
+const { one, equal, apart, ring, redAndBlue, twoCompanies } = GRAPHS
+const SERVED = [redAndBlue, one, equal, apart, ring, twoCompanies].map(graphOf)
+const VALUES = ["v", "w", "x"]
+
+describe("the highest votes", () => {
+  it("are the highest, and the highest with another value", () => {
+    const prng = new Prng(1)
+    for (let run = 0; run < 300; run++) {
+      const votes = Array.from({ length: 6 }, (_, depth) => {
+        const number = prng.below(20)
+        return { ballot: { number, value: VALUES[number % 3]! }, depth }
+      })
+      const sorted = [...votes].sort((a, b) => b.ballot.number - a.ballot.number)
+      const first = sorted[0]!.ballot
+      const second = sorted.find(({ ballot }) => ballot.value !== first.value)?.ballot
+      const highest = votes.reduce<Highest>(raise, {})
+      expect([highest.first?.ballot, highest.second?.ballot], `run ${run}`).toEqual([first, second])
+    }
+  })
+})
+
+/** Compares random messages, also such as no run would bring, and counts what they were. */
+const compare = (graph: LearnerGraph, seed: number, seen: { [what: string]: number }): void => {
+  const prng = new Prng(seed)
+  const known: Array<readonly [Node, Defined]> = []
+  const nodes = new Map<string, Node>()
+  const forks = prng.chance(300) ? 60 : 0
+  let number = 0
+  for (let i = 0; i < 90 && known.length < 30; i++) {
+    const author = prng.below(graph.acceptors.length)
+    // Its own last message, unless it is Byzantine, and some of the last ones of others.
+    const refs = graph.acceptors.flatMap((_, rank) => {
+      const last = known.findLast(([node]) => node.author === rank)
+      return last && prng.chance(rank === author ? 1_000 - forks : 333) ? [last] : []
+    })
+    if (prng.chance(250)) number++
+    const answers = prng.chance(500) ? { number, value: VALUES[(number * 7) % 3]! } : undefined
+    const message = { name: `${i}`, author, refs: refs.map(([{ name }]) => name), answers }
+    const node = derive(graph, nodes, message)
+    const defined = define(
+      graph,
+      message,
+      refs.map(([, other]) => other)
+    )
+    const where = `seed ${seed}, message ${i}`
+    if (typeof node === "string" || defined === undefined) {
+      expect(typeof node === "string" && defined === undefined, where).toBe(true)
+      seen["refused"]!++
+      continue
+    }
+    const { ballot, caught, fresh, votes } = defined
+    const ours = [node.ballot, node.caught, answers && node.fresh, node.votes]
+    expect(ours, where).toEqual([ballot, caught, answers && fresh, votes])
+    known.push([node, defined])
+    nodes.set(node.name, node)
+    seen["messages"]!++
+    if (votes !== 0) seen["votes"]!++
+    if (caught !== 0) seen["caught"]!++
+    const others = node.own.some(({ first }) => first && first.ballot.value !== ballot.value)
+    if (answers !== undefined && others) seen[fresh === 0 ? "bound" : "freed"]!++
+  }
+}
+
+describe("what follows from a message", () => {
+  it("is what the paper's definitions tell", () => {
+    const seen = { messages: 0, refused: 0, votes: 0, caught: 0, bound: 0, freed: 0 }
+    for (const graph of SERVED) for (let seed = 1; seed <= 12; seed++) compare(graph, seed, seen)
+    expect(seen.messages).toBeGreaterThan(1_500)
+    for (const [what, count] of Object.entries(seen)) expect(count, what).toBeGreaterThan(20)
+  })
+})
+
+describe("an acceptor that has voted for another value", () => {
+  it("does not help until a quorum knows its vote, and a higher one", () => {
+    const graph = graphOf(equal)
+    const [a, b, c] = [0, 1, 2].map((rank) => new Acceptor(graph, rank)) as [
+      Acceptor,
+      Acceptor,
+      Acceptor
+    ]
+    const lastOf = ({ slot, messages }: Acceptor) => slot.nodes.get(messages.at(-1)!.name)!
+    for (const one of [a, b]) one.promise({ number: 1, value: "v" })
+    a.hear(b)
+    a.vote()
+    expect(lastOf(a).votes).toBe(0b11)
+    for (const one of [b, c]) one.promise({ number: 2, value: "w" })
+    b.hear(c)
+    b.vote()
+    // The others know the higher vote, but not that of a.
+    c.hear(b)
+    a.hear(c)
+    for (const one of [a, b, c]) one.promise({ number: 3, value: "w" })
+    expect(lastOf(a).fresh).toBe(0)
+    a.hear(b)
+    a.hear(c)
+    const { length } = a.messages
+    a.vote()
+    expect(a.messages).toHaveLength(length)
+    // Now b knows both.
+    b.hear(a)
+    b.promise({ number: 4, value: "w" })
+    a.hear(b)
+    a.promise({ number: 5, value: "w" })
+    expect(lastOf(a).fresh).toBe(0b11)
+  })
+})
+
+it("a Byzantine acceptor that promises many times keeps no other one from voting", () => {
+  const graph = graphOf(one)
+  const acceptors = [0, 1, 2].map((rank) => new Acceptor(graph, rank))
+  const ballot = { number: 0, value: "v" }
+  for (const acceptor of acceptors) acceptor.promise(ballot)
+  const [first] = acceptors
+  for (let i = 0; i < 64; i++)
+    add(graph, first!.slot, { name: `fork ${i}`, author: 3, refs: [], answers: ballot })
+  for (const acceptor of acceptors) first!.hear(acceptor)
+  first!.vote()
+  expect(first!.messages).toHaveLength(4)
+})
+
+it("a Byzantine acceptor cannot stall a slot by hiding its vote behind later messages", () => {
+  const graph = graphOf(one)
+  const correct = [0, 1, 2].map((rank) => new Acceptor(graph, rank))
+  const [first, second, third] = correct
+  const byzantine = new Acceptor(graph, 3)
+  const voteFor = (voter: Acceptor, ballot: Ballot) => {
+    for (const acceptor of [voter, second!, third!]) acceptor.promise(ballot)
+    for (const other of [second!, third!]) voter.hear(other)
+    voter.vote()
+  }
+  voteFor(first!, { number: 0, value: "v" })
+  const answers = { number: 1, value: "w" }
+  voteFor(byzantine, answers)
+  // Leaders now repeat "w", which the first acceptor supports only once its own vote is buried.
+  for (const acceptor of correct) {
+    acceptor.hear(byzantine)
+    for (let i = 0; i < 124; i++)
+      add(graph, acceptor.slot, { name: `fork ${i}`, author: 3, refs: [], answers })
+  }
+  const exchange = () => {
+    for (const to of correct) for (const from of correct) to.hear(from)
+  }
+  for (const number of [2, 3, 4]) {
+    const value = valueToRepeat(second!.slot, number)!
+    for (const acceptor of correct) acceptor.promise({ number, value })
+    exchange()
+    for (const acceptor of correct) acceptor.vote()
+    exchange()
+  }
+  expect(correct.map(({ slot }) => slot.decided[0]?.value)).toEqual(["w", "w", "w"])
+})
+
+/** Acceptors with random messages, of which some are Byzantine. */
+const play = (graph: LearnerGraph, seed: number) => {
+  const prng = new Prng(seed)
+  const faulty = graph.acceptors.reduce((set, _, r) => (prng.chance(250) ? set | (1 << r) : set), 0)
+  const acceptors = graph.acceptors.flatMap((_, rank) => {
+    const twin = (faulty >>> rank) & 1 ? [new Acceptor(graph, rank, `${rank}'`)] : []
+    return [new Acceptor(graph, rank), ...twin]
+  })
+  const any = () => acceptors[prng.below(acceptors.length)]!
+  for (let number = 0; number < 5; number++) {
+    const ballot = { number, value: VALUES[prng.below(3)]! }
+    for (const acceptor of acceptors) if (prng.chance(800)) acceptor.promise(ballot)
+    for (let step = prng.below(40); step > 0; step--) {
+      const [from, to] = [any(), any()]
+      to.hear(from, 1 + prng.below(from.messages.length + 1))
+      to.vote()
+    }
+  }
+  return { acceptors, faulty }
+}
+
+describe("learners", () => {
+  it("agree while the acceptors that both trust are correct", () => {
+    let [decided, differ] = [0, 0]
+    for (const graph of SERVED) {
+      for (let seed = 1; seed <= 25; seed++) {
+        const { acceptors, faulty } = play(graph, seed)
+        const decisions = decisionsOf(graph, acceptors)
+        for (const [a, some] of decisions.entries()) {
+          decided += some.size
+          for (const [b, others] of decisions.entries()) {
+            if (new Set([...some, ...others]).size < 2) continue
+            const mustAgree = !meetsAll(graph.trust[a]![b]!, faulty)
+            expect(mustAgree, `${graph.learners}, seed ${seed}: ${a} and ${b}`).toBe(false)
+            differ++
+          }
+        }
+      }
+    }
+    expect(decided).toBeGreaterThan(50)
+    expect(differ).toBeGreaterThan(0)
+  })
+
+  /** All acceptors hear everything, in each ballot. */
+  const goOn = (acceptors: ReadonlyArray<Acceptor>, ballots: ReadonlyArray<Ballot>): void => {
+    const share = () => {
+      for (const to of acceptors) for (const from of acceptors) to.hear(from)
+    }
+    for (const ballot of ballots) {
+      share()
+      for (const acceptor of acceptors) acceptor.promise(ballot)
+      share()
+      for (const acceptor of acceptors) acceptor.vote()
+    }
+  }
+
+  it("with equal quorums all decide once their acceptors hear each other", () => {
+    for (const graph of [one, equal, twoCompanies].map(graphOf)) {
+      for (let seed = 1; seed <= 12; seed++) {
+        const { acceptors, faulty } = play(graph, seed)
+        if (faulty !== 0) continue
+        for (const number of [8, 9, 10]) {
+          goOn(acceptors, [{ number, value: valueToRepeat(acceptors[0]!.slot, number) ?? "v" }])
+        }
+        const decisions = decisionsOf(graph, acceptors).map(({ size }) => size)
+        expect(decisions, `seed ${seed}`).toEqual(graph.learners.map(() => 1))
+      }
+    }
+  })
+
+  it("decide with 21 of 31 acceptors, including the highest rank, but not with 20", () => {
+    const rule = { needed: 21, of: Array.from({ length: 31 }, (_, i) => i + 1) }
+    const graph = graphOf(learnersOf({ red: rule }, agree("red", rule)))
+    const decisionsWith = (count: number) => {
+      const acceptors = Array.from({ length: count }, (_, i) => new Acceptor(graph, 30 - i))
+      goOn(acceptors, [{ number: 0, value: "v" }])
+      return [...decisionsOf(graph, acceptors)[0]!]
+    }
+    expect([decisionsWith(21), decisionsWith(20)]).toEqual([["v"], []])
+  })
+
+  it("decide although a vote for another value is higher, which nobody else can follow", () => {
+    const graph = graphOf(redAndBlue)
+    const acceptors = graph.acceptors.map((_, rank) => new Acceptor(graph, rank))
+    const [first, second, third, fourth] = acceptors
+    const others = [second!, third!]
+    const voteFor = (one: Acceptor, ballot: Ballot) => {
+      for (const acceptor of [one, ...others]) acceptor.promise(ballot)
+      for (const other of others) one.hear(other)
+      one.vote()
+    }
+    voteFor(fourth!, { number: 0, value: "v" })
+    voteFor(first!, { number: 1, value: "w" })
+    for (const other of others) other.hear(first!)
+    // The first and the last one fall silent.
+    const left = [...others, fourth!]
+    for (const number of [2, 3, 4, 5])
+      goOn(left, [{ number, value: valueToRepeat(second!.slot, number)! }])
+    expect(decisionsOf(graph, left).map((values) => [...values])).toEqual([["v"], ["v"]])
+  })
+
+  it("can wait for ever in the way that the checker of graphs warns of", () => {
+    const cases = [redAndBlue, ring]
+      .map(graphOf)
+      .flatMap((graph) => stallsIn(graph).map((wait) => ({ graph, wait })))
+    expect(cases.length).toBeGreaterThan(3)
+    for (const { graph, wait } of cases) {
+      const { learner, other, quorum, rest } = wait
+      const acceptors = graph.acceptors.map((_, rank) => new Acceptor(graph, rank))
+      const some = (set: number) => ranksOf(set).map((rank) => acceptors[rank]!)
+      // All promise the first value, but only the rest get to vote for it.
+      for (const acceptor of acceptors) acceptor.promise({ number: 0, value: "v" })
+      const promises = acceptors.map((from) => ({ from, count: from.messages.length }))
+      for (const to of some(rest)) for (const { from, count } of promises) to.hear(from, count)
+      for (const acceptor of some(rest)) acceptor.vote()
+      goOn(some(quorum), [{ number: 1, value: "w" }])
+      expect([...decisionsOf(graph, acceptors)[other]!]).toEqual(["w"])
+      const later = Array.from({ length: 12 }, (_, i) => ({ number: 2 + i, value: VALUES[i % 3]! }))
+      goOn(acceptors, later)
+      expect([...decisionsOf(graph, acceptors)[learner]!]).toEqual([])
+    }
+  })
+})

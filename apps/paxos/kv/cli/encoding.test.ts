@@ -1,0 +1,22 @@
+import { Effect } from "effect"
+import { describe, expect, it } from "vitest"
+import { wordsOf } from "./encoding.ts"
+
+describe("a line is split into words", () => {
+  it.each([
+    ["put a 1", ["put", "a", "1"]],
+    ["  put\ta   1 \r", ["put", "a", "1"]],
+    [`put "a b" 'it "is"'`, ["put", "a b", 'it "is"']],
+    [`put a"b c"d ''`, ["put", "ab cd", ""]],
+    ["put ключ €\u2028\u0085🎉", ["put", "ключ", "€\u2028\u0085🎉"]],
+    ["\t\r ", []]
+  ])("%j", (line, words) => {
+    expect(Effect.runSync(wordsOf(line))).toEqual(words)
+  })
+
+  it.each([`put a "b`, `put a it's`, `put a 'b" c`])("%j has an open quote", (line) => {
+    expect(Effect.runSync(Effect.flip(wordsOf(line))).message).toBe(
+      "a quote is not closed, or has an unknown escape"
+    )
+  })
+})

@@ -1,0 +1,160 @@
+import { Console as NodeConsole } from "node:console"
+import { PassThrough } from "node:stream"
+import { text } from "node:stream/consumers"
+import { create } from "@bufbuild/protobuf"
+import { Console, Effect, Exit, Fiber, type Layer } from "effect"
+import { Application } from "quorate"
+import { assert, describe, it } from "vitest"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { CommandSchema } from "../../../../gen/quorate/v1/application_pb.ts"
+import { LIMITS } from "../../../../src/base/limits.ts"
+import { initial, store } from "../store.ts"
+import { runShell } from "./shell.ts"
+
+/** One replica without the others. */
+const replica = (state = initial()): Layer.Layer<Paxos> => {
+  const { apply, read } = Application.hosted(store)
+  return Paxos.mock(
+    {
+      submit: ({ content }) =>
+        apply(state, create(CommandSchema, { content }), {
+          call: undefined,
+          stateBytesMax: LIMITS.stateBytesMax
+        })!,
+      read: (query) => read(state, query)!
+    },
+    { nodes: 1, faults: "crash" }
+  )
+}
+
+/** Returns the lines of both outputs, and whether a line failed. */
+const shell = async (
+  interactive: boolean,
+  write: (input: PassThrough) => void,
+  state = initial()
+) => {
+  const [input, output, errors] = [new PassThrough(), new PassThrough(), new PassThrough()]
+  const printed = Promise.all([text(output), text(errors)])
+  write(input)
+  const exit = await Effect.runPromiseExit(
+    runShell({ input, output, interactive }).pipe(
+      Effect.provide(replica(state)),
+      Effect.provideService(Console.Console, new NodeConsole(output, errors))
+    )
+  )
+  output.end()
+  errors.end()
+  const [lines, summary] = (await printed).map((all) => all.split("\n")) as [string[], string[]]
+  const kinds = summary.slice(0, -1).map((line) => line.split(" ")[0]!)
+  return { lines, kinds, failed: Exit.isFailure(exit) }
+}
+
+describe("lines from a pipe", () => {
+  it("are executed in order, the last one without its end of line too", async () => {
+    const { lines, failed, kinds } = await shell(false, (input) => {
+      input.end("put a 1\r\nget a\n\n\ncas a 2 3\ndel a\nget a")
+    })
+    assert.deepEqual(lines, ["ok", "1", "conflict", "ok", "(nil)", ""])
+    assert.isFalse(failed)
+    assert.deepEqual(kinds, ["command", "put", "get", "cas", "del"])
+  })
+
+  it("that cannot be read are errors, and the rest goes on", async () => {
+    const { lines, failed, kinds } = await shell(false, (input) => {
+      input.end("quit\nput a\nput a '1\nput a '1 2'\nget a\n")
+    })
+    assert.deepEqual(lines, [
+      'error: Unknown subcommand "quit" for "store" Did you mean this? put; try --help (line 1)',
+      "error: Missing required argument: value; try --help (line 2)",
+      "error: a quote is not closed, or has an unknown escape (line 3)",
+      "ok",
+      "1 2",
+      ""
+    ])
+    assert.isTrue(failed)
+    assert.deepEqual(kinds, ["command", "put", "get", "failed"])
+  })
+
+  it("may be none at all", async () => {
+    const { lines, kinds } = await shell(false, (input) => input.end("\n"))
+    assert.deepEqual(lines, [""])
+    assert.deepEqual(kinds, ["no"])
+  })
+
+  it("may be cut anywhere, inside a character too", async () => {
+    const bytes = Buffer.from("put ключ 'zäh €\u2028\u0085🎉'\nget ключ\n")
+    for (let at = 0; at <= bytes.length; at++) {
+      const { lines } = await shell(false, (input) => {
+        input.write(bytes.subarray(0, at))
+        input.end(bytes.subarray(at))
+      })
+      assert.deepEqual(lines, ["ok", "$'zäh €\\xe2\\x80\\xa8\\xc2\\x85🎉'", ""])
+    }
+  })
+
+  it("show a value of any bytes as one line, which can be typed again", async () => {
+    const { lines } = await shell(false, (input) => {
+      input.write(
+        `\uFEFFput a $'one\\ntwo\\t'\nget a\nput b (nil)\nget b\nput --base64 /w== AA==\n`
+      )
+      input.end(Buffer.from("range\nput c \xff\ntxn --if 'a 1 2' --then 'get a'\n", "latin1"))
+    })
+    assert.deepEqual(lines, [
+      "ok",
+      "$'one\\ntwo\\t'",
+      "ok",
+      "$'(nil)'",
+      "ok",
+      "a\t$'one\\ntwo\\t'",
+      "b\t$'(nil)'",
+      "$'\\xff'\t$'\\x00'",
+      "error: \uFFFD is no UTF-8; use --base64 (line 7)",
+      'error: "a 1 2" is not KEY VALUE; quote what has spaces (line 8)',
+      ""
+    ])
+  })
+
+  it("that are longer than a message may be are cut, and still too long", async () => {
+    const state = initial()
+    const write = (input: PassThrough): void => {
+      input.write("put a ")
+      for (let mebibytes = 0; mebibytes < 5; mebibytes++) input.write("x".repeat(1_048_576))
+      input.end("\n")
+    }
+    assert.deepEqual((await shell(false, write, state)).lines, ["ok", ""])
+    assert.strictEqual(state.items.get("a")!.value.length, 2_097_152 - "put a ".length)
+  })
+
+  it("end as soon as the session is interrupted, though no line comes", async () => {
+    const [input, output] = [new PassThrough(), new PassThrough()]
+    const running = Effect.runFork(
+      runShell({ input, output, interactive: false }).pipe(
+        Effect.provide(replica()),
+        Effect.provideService(Console.Console, new NodeConsole(output, output))
+      )
+    )
+    input.write("put a 1\n")
+    assert.strictEqual(String(await new Promise((r) => output.once("data", r))), "ok\n")
+    await Effect.runPromise(Fiber.interrupt(running))
+    assert.isTrue(input.isPaused())
+  })
+})
+
+describe("on a terminal", () => {
+  it("there is a prompt, help and quit", async () => {
+    const { lines, failed } = await shell(true, (input) => {
+      input.write("put a 1\nhelp\nfrob\nget a\n")
+      input.write("  quit \nget never\n")
+    })
+    const all = lines.join("\n")
+    assert.match(all, /^a replicated store; "help" lists the commands, "quit" ends\n> ok\n/)
+    assert.match(all, /\n {2}put +Writes a value\.\n/)
+    assert.match(all, /\n> error: Unknown subcommand "frob" for "store"; try --help\n> 1\n> $/)
+    assert.isTrue(failed)
+  })
+
+  it("Ctrl-D ends it", async () => {
+    const { lines } = await shell(true, (input) => input.end("get a\n"))
+    assert.deepEqual(lines.slice(1), ["> (nil)", "> "])
+  })
+})

@@ -1,0 +1,30 @@
+/** What a node of the key-value store does before it stops. */
+import { it } from "@effect/vitest"
+import { Effect, Fiber } from "effect"
+import { TestClock } from "effect/testing"
+import { expect } from "vitest"
+import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
+import { handOver } from "./transferLeadership.ts"
+
+/** Returns who leads after node `self` of five has stopped. Node 2 has run more slots. */
+const leaderAfter = Effect.fnUntraced(function* (self: number, before: number) {
+  let leader = before
+  const status = (_: unknown, node: number) => ({ leader, applied: node === 2 ? 8 : 7 })
+  const lead = (_: unknown, node: number) => {
+    leader = node
+    return {}
+  }
+  const nodes = Paxos.mock({ status, lead }, { nodes: 5, faults: "crash" })
+  const stopping = yield* Effect.forkChild(Effect.provide(handOver(self), nodes))
+  yield* TestClock.adjust("1 second")
+  yield* Fiber.join(stopping)
+  return leader
+})
+
+it.effect("a leader hands over, also when enough others answer before it does", () =>
+  Effect.gen(function* () {
+    const leaders = yield* Effect.forEach([1, 2, 3, 4, 5], (self) => leaderAfter(self, self))
+    expect(leaders).toEqual([2, 1, 2, 2, 2])
+    expect(yield* leaderAfter(4, 5)).toBe(5)
+  })
+)

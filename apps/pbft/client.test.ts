@@ -1,0 +1,35 @@
+/** What clients believe, for groups of all sizes. */
+import { create, toBinary } from "@bufbuild/protobuf"
+import { assert, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import { StoreResultSchema } from "../../gen/pbft/v1/applications_pb.ts"
+import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
+import { clientOf } from "./client.ts"
+import { store } from "./store.ts"
+
+const get = { operation: { case: "get", value: "x" } } as const
+const result = (value: string) => ({
+  content: toBinary(StoreResultSchema, create(StoreResultSchema, { value }))
+})
+
+it.effect("5.1: f nodes that lie and f that lag never decide what a client reads", () =>
+  Effect.gen(function* () {
+    for (let nodes = 4; nodes <= 10; nodes++) {
+      const f = Math.floor((nodes - 1) / 3)
+      // A quorum has run the last write, and shares more than f nodes with those that agree.
+      const isBelieved = (count: number) => 2 * count - nodes > f
+      for (let old = 0; old <= nodes; old++) {
+        const group = Pbft.mock(
+          {
+            read: (_, node) => result(node <= old ? "old" : "new"),
+            submit: (_, node) => result(node <= f ? "lie" : "ordered")
+          },
+          { nodes }
+        )
+        const { value } = yield* Effect.provide(clientOf(store).read(get), group)
+        const read = isBelieved(old) ? "old" : isBelieved(nodes - old) ? "new" : "ordered"
+        assert.strictEqual(value, read, `${old} of ${nodes} nodes are old`)
+      }
+    }
+  })
+)

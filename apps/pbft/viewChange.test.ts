@@ -1,0 +1,58 @@
+/** A primary that stops is replaced by the next one. Nodes do not notice at the same time. */
+import { create, type MessageInitShape } from "@bufbuild/protobuf"
+import { assert, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import { RecordSchema } from "../../gen/pbft/v1/pbft_pb.ts"
+import { afterMs, expectView, put, survives } from "../../test/simulation/pbft/byzantine.ts"
+import { ATTACKS } from "./cli/attacks.ts"
+import { type Durable, evolve, initial } from "./state.ts"
+import { booted } from "./viewChange.ts"
+
+const client = Effect.andThen(put("x", "a"), expectView(1))
+
+it.effect.each([90, 100, 105, 230])("4.4: a new primary has time to serve: %d ms", (ms) =>
+  survives({ attack: ATTACKS["silent"]!, clients: [afterMs(ms, client)], seed: ms + 1 })
+)
+
+const add = (state: Durable, init: MessageInitShape<typeof RecordSchema>): void => {
+  const { record } = create(RecordSchema, init)
+  const change = evolve[record.case!] as ((state: Durable, value: unknown) => void) | undefined
+  if (change === undefined) Object.assign(state, { [record.case!]: record.value })
+  else change(state, record.value)
+}
+
+it("4.3: a stable checkpoint replaces what came before it, and a view begins above", () => {
+  const state = initial()
+  for (let slot = 1; slot <= 6; slot++) {
+    add(state, { record: { case: "accepted", value: { proposal: { slot } } } })
+    add(state, { record: { case: "prepared", value: { index: slot } } })
+  }
+  add(state, { record: { case: "stable", value: { round: 4 } } })
+  assert.deepStrictEqual([...state.prepared.keys()], [5, 6])
+  assert.deepStrictEqual(
+    [...state.batches.values()].map(({ slot }) => slot),
+    [5, 6]
+  )
+  add(state, { record: { case: "begun", value: { view: 1, above: 4 } } })
+  assert.strictEqual(state.next, 5)
+})
+
+it("a node that starts vouches for the last state of the epoch before, but no later one", () => {
+  const boot = (state: Durable) =>
+    booted(250)({
+      state,
+      lanes: { slots: { applied: 17 } },
+      set: { timer: () => "starts" },
+      arm: () => "looks",
+      wait: "waits",
+      snapshot: () => ({ index: 17 }),
+      offer: () => "offers",
+      forward: { checkpoint: () => "vouches" }
+    } as unknown as Parameters<ReturnType<typeof booted>>[0])
+  assert.deepStrictEqual(boot(initial()), ["starts", "looks", "offers", "vouches"] as never)
+  // It has run slots of this epoch. A view that began later proposes from the first one on.
+  const state = initial()
+  add(state, { record: { case: "accepted", value: { proposal: { slot: 17 } } } })
+  add(state, { record: { case: "begun", value: { view: 1 } } })
+  assert.deepStrictEqual(boot(state), ["starts", "looks", "waits"] as never)
+})

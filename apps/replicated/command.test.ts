@@ -1,0 +1,18 @@
+import { expect, it } from "vitest"
+import { checkInput, command, type Schema } from "./command.ts"
+
+const slow: Schema<string, string> = {
+  "~standard": { validate: async (value) => ({ value: String(value) }) }
+}
+
+it("refuses schemas with promises where each instance checks the input itself", async () => {
+  const greet = command(slow, (_: object, name) => name)
+  await expect(checkInput(greet, "ann", true)).rejects.toThrow("must check at once")
+  await expect(checkInput(greet, "ann", false)).resolves.toBeInstanceOf(Uint8Array)
+})
+
+it("refuses input for which no message has room", async () => {
+  const large = "x".repeat(1_000_000)
+  const why = { statusCode: 413, message: expect.stringContaining("may have 1000000") }
+  await expect(checkInput(() => {}, large, false)).rejects.toMatchObject(why)
+})

@@ -1,0 +1,220 @@
+/** Calls between replicas whose commands differ, although their version number is the same. */
+import { create } from "@bufbuild/protobuf"
+import * as Schema from "effect/Schema"
+import { describe, expect, it } from "vitest"
+import { EntriesSchema, OrderSchema } from "../../gen/replicated/v1/replicated_pb.ts"
+import { NO_BYTES } from "../../src/base/bytes.ts"
+import { CallFailed } from "../../src/client/effect/CallError.ts"
+import { encodePlain } from "../../src/state/stateCodec.ts"
+import { MemoryGroup, MODES, statusOf } from "../../test/support/memoryGroup.ts"
+import { describeCaller, preflight } from "./byzantine/admission.ts"
+import { everywhere } from "./byzantine/execute.ts"
+import { checkInput } from "./command.ts"
+import { logOf } from "./crash/protocol.ts"
+import { digestOf } from "./idempotency.ts"
+import { command, replicated } from "./index.ts"
+import { stateOf } from "./stateMachine.ts"
+import type { Program } from "./versions.ts"
+
+interface Outbox {
+  readonly sent: Array<unknown>
+}
+type Send = (state: Outbox, input: any) => number | boolean
+const state = (): Outbox => ({ sent: [] })
+const serviceOf = (send: Send) => replicated({ name: "mail", state, commands: { send } })
+const store: Send = ({ sent }, input) => sent.push(input)
+const storing = (fields: Record<string, Schema.Codec<any>>) =>
+  command(Schema.toStandardSchemaV1(Schema.Struct(fields)), store)
+
+const ABOUT = {
+  call: "",
+  clientKey: NO_BYTES,
+  operator: false,
+  timeMs: 0,
+  version: 1,
+  stateBytesMax: 2 ** 20
+}
+
+const orderOf = ({ program }: { readonly program: Program<Outbox> }, given: unknown) => {
+  const input = encodePlain(given)
+  const call = digestOf("send", input)
+  return create(OrderSchema, {
+    call,
+    name: "send",
+    input,
+    ...describeCaller(program, "send", input)
+  })
+}
+const replicaOf = ({ program }: { readonly program: Program<Outbox> }) =>
+  everywhere(
+    program,
+    () => {},
+    () => {}
+  )
+
+describe.each<{ added: string; old: Send; next: Send; input: object; reason: RegExp }>([
+  {
+    added: "field",
+    old: ({ sent }, { to }) => sent.push(to),
+    next: ({ sent }, { to, dryRun }) => dryRun || sent.push(to),
+    input: { to: "ann", dryRun: true },
+    reason: /"dryRun"/
+  },
+  {
+    added: "field in a list item",
+    old: ({ sent }, { list }) => sent.push(list[0].to),
+    next: ({ sent }, { list }) => list[0].dryRun || sent.push(list[0].to),
+    input: { list: [{ to: "ann", dryRun: true }] },
+    reason: /dryRun"/
+  },
+  {
+    added: "nested schema field",
+    old: storing({ mail: Schema.Struct({ to: Schema.String }) }),
+    next: storing({ mail: Schema.Struct({ to: Schema.String, cc: Schema.String }) }),
+    input: { mail: { to: "ann", cc: "bob" } },
+    reason: /unknown field "mail.cc"/
+  },
+  {
+    added: "schema literal",
+    old: storing({ by: Schema.Literals(["mail"]) }),
+    next: storing({ by: Schema.Literals(["mail", "fax"]) }),
+    input: { by: "fax" },
+    reason: /by: Expected/
+  }
+])("a call with a new $added", ({ input, reason, ...sends }) => {
+  const [old, next] = [serviceOf(sends.old), serviceOf(sends.next)]
+
+  it("is rejected by an old leader, and accepted once the leader is upgraded", async () => {
+    const group = new MemoryGroup("crash", old)
+    group.restart(2, next)
+    await expect(group.call(2, "send", input)).rejects.toMatchObject({
+      statusCode: 503,
+      message: expect.stringMatching(reason)
+    })
+    expect(group.replica(2).instance.state).toEqual({ sent: [] })
+    group.restart(1, next)
+    expect(await statusOf(group.call(2, "send", input))).toBe("ok")
+  })
+
+  it("is rejected by an old Byzantine replica, which halts if it commits anyway", () => {
+    const order = orderOf(next, input)
+    expect(replicaOf(next).wrong!(order, false)).toBeUndefined()
+    const { wrong, initial, apply } = replicaOf(old)
+    expect(wrong!(order, false)).toMatch(reason)
+    expect(() => apply(initial(), order, ABOUT)).toThrow("cannot interpret a committed log entry")
+  })
+})
+
+describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
+  it("accepts a field that the command reads only sometimes", async () => {
+    const service = serviceOf(({ sent }, input) => input.isDraft || sent.push(input.to))
+    const input = { isDraft: true, to: "ann" }
+    expect(await new MemoryGroup(mode, service).call(2, "send", input)).toBe(true)
+    expect(replicaOf(service).wrong!(orderOf(service, input), false)).toBeUndefined()
+  })
+
+  it("treats inputs that differ only in key order as equal under one idempotency key", async () => {
+    const group = new MemoryGroup(mode, serviceOf(store))
+    expect(await group.call(1, "send", { a: 1, b: { c: 2, d: 3 } }, { once: "key" })).toBe(1)
+    expect(await group.call(2, "send", { b: { d: 3, c: 2 }, a: 1 }, { once: "key" })).toBe(1)
+  })
+
+  it("applies a schema's transformation exactly once", async () => {
+    const group = new MemoryGroup(mode, serviceOf(storing({ count: Schema.FiniteFromString })))
+    await group.call(2, "send", { count: "7" })
+    expect(group.replica(3).instance.state).toEqual({ sent: [{ count: 7 }] })
+  })
+})
+
+describe("checkInput", () => {
+  const send = storing({ to: Schema.String, data: Schema.Unknown })
+
+  it.each([false, true])("rejects a field that the schema drops (Byzantine: %s)", async (mode) => {
+    await expect(checkInput(send, { to: "ann", data: 1, cc: "bob" }, mode)).rejects.toMatchObject({
+      statusCode: 400,
+      message: expect.stringContaining('unknown field "cc"')
+    })
+  })
+
+  it("accepts undefined fields, and fields that the schema passes through", async () => {
+    const input = { to: "ann", data: { any: [{ thing: 1 }] }, cc: undefined }
+    expect(await checkInput(send, input, false)).toEqual(encodePlain(input))
+  })
+})
+
+describe("a Byzantine replica", () => {
+  it("rejects a newer version's field alike before and after its own upgrade", () => {
+    const old = serviceOf(({ sent }, { to }) => sent.push(to))
+    const send: Send = ({ sent }, { to, dryRun }) => dryRun || sent.push(to)
+    const next = replicated({
+      name: "mail",
+      version: 2,
+      migrate: { 2: () => {} },
+      before: old,
+      since: new Date(1),
+      state,
+      commands: { send }
+    })
+    const order = orderOf(next, { to: "ann", dryRun: true })
+    for (const { wrong, initial, apply } of [old, next].map(replicaOf)) {
+      const machine = initial()
+      expect(wrong!(order, false)).toBeUndefined()
+      expect(apply(machine, order, ABOUT).rejection).toMatchObject({ statusCode: 503 })
+      expect(stateOf(machine)).toEqual({ sent: [] })
+    }
+  })
+
+  it("does not halt on an order that it admitted, even if its schema reads the clock", () => {
+    const isFuture = Schema.makeFilter((atMs: number) => atMs > Date.now())
+    const service = serviceOf(storing({ atMs: Schema.Number.check(isFuture) }))
+    const order = { ...orderOf(service, { atMs: 5 }), timeMs: 0 }
+    const { wrong, initial, apply } = replicaOf(service)
+    expect(wrong!(order, false)).toBeUndefined()
+    expect(apply(initial(), order, { ...ABOUT, timeMs: 9 }).failure?.statusCode).toBe(400)
+  })
+})
+
+describe("preflight", () => {
+  it("reports every rejection, and asks only once about accepted fields", async () => {
+    const asked: Array<boolean> = []
+    const objection = preflight(async ({ fields }) => {
+      asked.push(fields.includes("cc"))
+      if (!fields.includes("cc")) return
+      const outcomes = [
+        { node: 2, outcome: "failed", ran: "yes", code: "invalid", detail: "no cc" }
+      ] as const
+      throw new CallFailed({ code: "invalid", method: "Read", needed: 3, got: 1, outcomes })
+    })
+    const service = serviceOf(({ sent }, { to, cc }) => sent.push(to, cc))
+    const reasons = []
+    for (const input of [{ to: "ann" }, { to: "bob" }, { cc: "ann" }, { cc: "ann" }])
+      reasons.push(await objection(orderOf(service, input)))
+    expect(reasons).toEqual([undefined, undefined, "no cc", "no cc"])
+    expect(asked).toEqual([false, true, true])
+  })
+})
+
+describe("the log of a crash-tolerant group", () => {
+  const { wrong, initial, apply, comparable } = logOf<unknown>(() => {})
+  const entry = { id: "a", after: "", timeMs: 0, call: "a", answer: 0 }
+  const operationOf = (more: object) =>
+    create(EntriesSchema, { entries: [encodePlain({ ...entry, ...more })] })
+
+  it.each([
+    ["field", { changes: [], priority: 1 }],
+    ["kind of change", { changes: [{ move: ["state"], to: ["other"] }] }]
+  ])("rejects an entry with an unknown %s, and halts if it commits anyway", (_, more) => {
+    const operation = operationOf(more)
+    expect(wrong!(operation, false)).toMatch(/^invalid log entry/)
+    expect(() => apply(initial(), operation, ABOUT)).toThrow("cannot interpret a committed")
+  })
+
+  it("compares equal whether or not a reader has applied the pending changes", () => {
+    const [read, unread] = [initial(), initial()]
+    const operation = operationOf({ changes: [{ at: ["state"], value: { a: 1 } }] })
+    for (const machine of [read, unread]) apply(machine, operation, ABOUT)
+    stateOf(read)
+    expect(encodePlain(read)).not.toEqual(encodePlain(unread))
+    expect(encodePlain(comparable!(read))).toEqual(encodePlain(comparable!(unread)))
+  })
+})

@@ -1,0 +1,94 @@
+/** Commands that run when their time has come. */
+import { assert, it } from "vitest"
+import { replicated } from "./index.ts"
+import { callWhenDue } from "./scheduled.ts"
+import { checkReplicated } from "./testing.ts"
+
+const MINUTE_MS = 60_000
+const theatreWith = (isFreed: (untilMs: number) => boolean) =>
+  replicated({
+    name: "theatre",
+    state: () => ({ holds: {} as Record<string, number>, lost: 0 }),
+    commands: {
+      hold: ({ holds }, seat: string) => {
+        holds[seat] ??= Date.now() + 10 * MINUTE_MS
+      },
+      release: (state) => {
+        for (const [seat, untilMs] of Object.entries(state.holds)) {
+          if (!isFreed(untilMs)) continue
+          if (untilMs > Date.now()) state.lost++
+          delete state.holds[seat]
+        }
+      }
+    },
+    timed: { release: ({ holds }) => Object.values(holds) }
+  })
+const inputs = { hold: (draw: <const T>(...of: ReadonlyArray<T>) => T) => draw("1A", "1B") }
+
+it("run in the check of a service, and never too early", async () => {
+  const invariant = ({ lost }: { readonly lost: number }) => lost === 0
+  await checkReplicated(
+    theatreWith((untilMs) => untilMs <= Date.now()),
+    inputs,
+    { invariant, runs: 2 }
+  )
+  const found = await checkReplicated(
+    theatreWith(() => true),
+    inputs,
+    { invariant }
+  ).then(() => "nothing", String)
+  assert.match(found, /the invariant is false for .*"lost":1/)
+})
+
+const theatre = replicated({
+  name: "theatre",
+  state: () => ({ holds: {} as Record<string, number> }),
+  commands: {
+    hold: ({ holds }, seat: string) => {
+      holds[seat] ??= Date.now() + 10 * 60_000
+    },
+    release: ({ holds }) => {
+      for (const [seat, untilMs] of Object.entries(holds))
+        if (untilMs <= Date.now()) delete holds[seat]
+    }
+  },
+  timed: { release: ({ holds }) => Object.values(holds) }
+})
+
+it("end the holds of the guide", async () => {
+  const held: Array<number> = []
+  await checkReplicated(theatre, inputs, {
+    runs: 2,
+    invariant: ({ holds }) => held.push(Object.keys(holds).length)
+  })
+  // A new run begins without any, so only `release` makes one of two.
+  assert.include(held.join(), "2,1")
+})
+
+it("warn where nobody can tell when they are due, and go on", async () => {
+  const over = new AbortController()
+  const warnings: Array<unknown> = []
+  const movedWithin = async (): Promise<void> => {
+    if (warnings.length === 2) over.abort()
+  }
+  const instance = { runsCommands: true, state: {}, now: 0, movedWithin }
+  const timed = { release: () => assert.fail("no holds") }
+  await callWhenDue(instance as never, timed, over.signal, (line) => warnings.push(line))
+  assert.match(String(warnings), /no holds.*no holds/)
+})
+
+it("wait for no other one that fails", async () => {
+  const over = new AbortController()
+  const warnings: Array<string> = []
+  const called: Array<string> = []
+  const call = async (name: string): Promise<void> => {
+    called.push(name)
+    if (name === "free") over.abort()
+    else throw new Error("the price list lacks this item")
+  }
+  const instance = { runsCommands: true, state: {}, now: 5, movedWithin: async () => {}, call }
+  const timed = { bill: () => 1, free: () => 2 }
+  await callWhenDue(instance as never, timed, over.signal, (line) => warnings.push(line))
+  assert.deepEqual(called, ["bill", "free"])
+  assert.match(String(warnings), /^"bill" was due, and failed: .*lacks this item/)
+})

@@ -1,0 +1,300 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { answerOf, type Entry, makeMachine, stateOf, take } from "./stateMachine.ts"
+import { Term } from "./term.ts"
+import type { Program } from "./versions.ts"
+
+interface Seats {
+  readonly owners: Record<string, string>
+  bookings: number
+  /** Since version 2. One entry of the log has no room for it. */
+  plan?: string
+}
+const PLAN = "x".repeat(100)
+const programOf = (version: number): Program<Seats> => ({
+  version,
+  initial: () => ({ owners: {}, bookings: 0, ...(version === 2 && { plan: PLAN }) }),
+  migrate: { 2: (old: Seats) => void (old.plan = PLAN) },
+  commands: {}
+})
+
+interface Proposed {
+  readonly term: () => Term<Seats>
+  readonly entry: Entry
+}
+
+/** Nodes that may all think that they lead, and a log that takes their entries in any order. */
+class Group {
+  readonly log: Array<Proposed> = []
+  readonly proposed: Array<Proposed> = []
+  /** How the calls ended that changed nothing. */
+  readonly refused = new Map<string, unknown>()
+  readonly homeless: Array<string> = []
+  private readonly seats = new Map<string, string>()
+  /** Has the whole log. */
+  private readonly machine = makeMachine<Seats>()
+  /** That of the group after each entry of the log. */
+  private readonly states: Array<string> = []
+  /** The length of the log when a call came. */
+  private readonly came = new Map<string, number>()
+  private names = 0
+  readonly nodes = [1, 1, 2].map((version) => ({
+    program: programOf(version),
+    machine: makeMachine<Seats>(),
+    term: undefined as Term<Seats> | undefined,
+    catchingUp: [] as Array<{ readonly number: number; readonly length: number }>,
+    taken: 0
+  }))
+
+  lead(node: number): void {
+    const { machine, program, catchingUp, term } = this.nodes[node]!
+    if (term?.isOver === false) return
+    catchingUp.length = 0
+    const next: Term<Seats> = new Term({
+      machine,
+      program,
+      partBytes: 60,
+      now: () => 0,
+      stateBytesMax: 2 ** 20,
+      makeName: () => `name ${++this.names}`,
+      propose: (entry) => void this.proposed.push({ entry, term: () => next }),
+      catchUp: (number) => void catchingUp.push({ number, length: this.log.length }),
+      failed: (call, thrown) => this.refuse(call, thrown as Error),
+      ended: (calls) => void this.homeless.push(...calls)
+    })
+    this.nodes[node]!.term = next
+  }
+  /** Every command books a seat, and is told which booking it is. */
+  book(node: number, call: string, seat = this.seats.get(call)!): void {
+    this.seats.set(call, seat)
+    if (!this.came.has(call)) this.came.set(call, this.log.length)
+    const run = (state: Seats): number => {
+      if (state.owners[seat] !== undefined)
+        throw new Error(`${seat} is taken`, { cause: JSON.stringify(state) })
+      state.owners[seat] = call
+      return ++state.bookings
+    }
+    const { term } = this.nodes[node]!
+    if (term === undefined) this.homeless.push(call)
+    else term.run({ call, name: "book", run })
+  }
+  /** The caller may act on the error, so the group must have had what the command saw. */
+  private refuse(call: string, thrown: Error): void {
+    this.refused.set(call, thrown)
+    const before = Math.max(0, this.came.get(call)! - 1)
+    if (thrown.cause !== undefined) expect(this.states.slice(before)).toContain(thrown.cause)
+  }
+  decide(which: number): void {
+    for (const one of this.proposed.splice(which % Math.max(1, this.proposed.length), 1)) {
+      this.log.push(one)
+      take(this.machine, one.entry)
+      this.states.push(JSON.stringify(stateOf(this.machine)) ?? "")
+    }
+  }
+  lose(which: number): void {
+    for (const { term, entry } of this.proposed.splice(which, 1)) term().lost(entry)
+  }
+  follow(node: number, count = 1): void {
+    for (let i = 0; i < count; i++) this.followOne(node)
+  }
+  private followOne(node: number): void {
+    const one = this.nodes[node]!
+    const next = this.log[one.taken]
+    if (next !== undefined) {
+      one.taken++
+      take(one.machine, next.entry)
+      one.term?.moved()
+      if (next.term() === one.term && !one.machine.calls.has(next.entry.call))
+        one.term.lost(next.entry)
+    }
+    const ready = one.catchingUp.filter(({ length }) => length <= one.taken)
+    one.catchingUp.splice(0, ready.length)
+    for (const { number } of ready) one.term?.confirm(number)
+  }
+  /** Lets the node with the new program lead, and asks it until each call has ended. */
+  settle(): void {
+    const isOpen = () => this.proposed.length > 0 || this.homeless.length > 0
+    for (let turn = 0; turn === 0 || isOpen(); turn++) {
+      expect(turn).toBeLessThan(20)
+      this.lead(2)
+      for (const call of this.homeless.splice(0)) {
+        const isDone = this.nodes[2]!.machine.calls.has(call) || this.refused.has(call)
+        if (!isDone) this.book(2, call)
+      }
+      while (this.proposed.length > 0) this.decide(0)
+      for (const node of this.nodes.keys()) {
+        while (this.nodes[node]!.taken < this.log.length) this.follow(node)
+        this.follow(node)
+      }
+    }
+  }
+  get seatsOf(): ReadonlyMap<string, string> {
+    return this.seats
+  }
+}
+
+const node = fc.nat(2)
+const seat = fc.constantFrom("1A", "1B", "constructor")
+const step = fc.oneof(
+  { weight: 3, arbitrary: fc.record({ kind: fc.constant("book" as const), node, seat }) },
+  {
+    weight: 4,
+    arbitrary: fc.record({
+      kind: fc.constant("follow" as const),
+      node,
+      count: fc.integer({ min: 1, max: 4 })
+    })
+  },
+  { weight: 3, arbitrary: fc.record({ kind: fc.constant("decide" as const), which: fc.nat(9) }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("lose" as const), which: fc.nat(9) }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant("lead" as const), node }) }
+)
+
+describe("a term whose migration fails on a newer state", () => {
+  it.each(["moved", "lost"])("ends and returns its commands from %s()", (event) => {
+    const machine = makeMachine<Seats>()
+    const proposed: Array<Entry> = []
+    const returned: Array<string> = []
+    let names = 0
+    const lead = (version: number) =>
+      new Term({
+        machine,
+        program: programOf(version),
+        partBytes: 1_000,
+        now: () => 0,
+        stateBytesMax: 300,
+        makeName: () => `name ${++names}`,
+        propose: (entry) => void proposed.push(entry),
+        catchUp: () => {},
+        failed: () => {},
+        ended: (calls) => void returned.push(...calls)
+      })
+    const old = lead(1)
+    take(machine, proposed[0]!)
+    old.moved()
+    // The old leader's last command fits, but leaves no room for the migration.
+    old.run({ call: "old", name: "book", run: ({ owners }) => (owners["a"] = "x".repeat(200)) })
+    const next = lead(2)
+    next.run({ call: "new", name: "book", run: () => {} })
+    take(machine, proposed[1]!)
+    if (event === "moved") next.moved()
+    else next.lost(proposed[2]!)
+    expect([next.isOver, returned]).toEqual([true, ["new"]])
+    expect(() => lead(2)).toThrow("state is full")
+  })
+})
+
+describe("commands", () => {
+  it("see what others have changed that ran after one that was refused", () => {
+    const group = new Group()
+    group.lead(0)
+    const decideAll = () => {
+      while (group.proposed.length > 0) group.decide(0)
+    }
+    group.book(0, "ann", "1A")
+    // Its caller is told later: perhaps this node has missed something.
+    group.book(0, "bob", "1A")
+    group.book(0, "eve", "1B")
+    decideAll()
+    const { machine } = group.nodes[0]!
+    for (const { entry } of group.log) take(machine, entry)
+    group.nodes[0]!.term!.moved()
+    group.book(0, "dan", "1B")
+    decideAll()
+    for (const { entry } of group.log) take(machine, entry)
+    expect(stateOf(machine)).toMatchObject({ owners: { "1A": "ann", "1B": "eve" }, bookings: 2 })
+  })
+
+  it("are not refused by a node that has missed what others changed before", () => {
+    const group = new Group()
+    const decideAll = () => {
+      while (group.proposed.length > 0) group.decide(0)
+    }
+    group.lead(0)
+    decideAll()
+    group.follow(0)
+    group.book(0, "ann", "1A")
+    decideAll()
+    group.follow(1, 2)
+    group.lead(1)
+    group.book(1, "bob", "1B")
+    decideAll()
+    group.book(0, "eve", "1A")
+    group.follow(0)
+    expect([...group.refused.keys()]).toEqual([])
+    group.follow(0)
+    expect(group.homeless).toEqual(["eve"])
+  })
+
+  it("are refused only once no earlier try of theirs can count", () => {
+    const group = new Group()
+    group.lead(0)
+    const { machine, term } = group.nodes[0]!
+    group.decide(0)
+    group.decide(0)
+    const takeAll = () => {
+      for (const { entry } of group.log) take(machine, entry)
+      term!.moved()
+    }
+    while (group.proposed.length > 0) group.decide(0)
+    takeAll()
+    let isOpen = true
+    const run = (state: Seats) => {
+      if (!isOpen) throw new Error("the sale is over")
+      return ++state.bookings
+    }
+    term!.run({ call: "late", name: "buy", run })
+    const [earlier] = group.proposed.splice(0)
+    // Its message ran out of time, and is still on its way.
+    isOpen = false
+    term!.lost(earlier!.entry)
+    term!.confirm(1)
+    expect(group.refused.size).toBe(0)
+    while (group.proposed.length > 0) group.decide(0)
+    takeAll()
+    term!.confirm(1)
+    expect([...group.refused.keys()]).toEqual(["late"])
+    take(machine, earlier!.entry)
+    expect(stateOf(machine).bookings).toBe(0)
+  })
+
+  it("fail every read of the state if their changes do not fit it", () => {
+    const machine = makeMachine()
+    const changes = [{ at: ["state", "b", "c"], value: 1 }]
+    take(machine, { id: "a", after: "", timeMs: 0, call: "a", changes, answer: 0 })
+    expect(() => stateOf(machine)).toThrow("replica state diverged")
+    expect(() => stateOf(machine)).toThrow("replica state diverged")
+  })
+
+  it("run as if one node had run them all, each once, whoever leads", () => {
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
+        const group = new Group()
+        for (const [i, one] of steps.entries()) {
+          if (one.kind === "book") group.book(one.node, `call ${i}`, one.seat)
+          else if (one.kind === "lead") group.lead(one.node)
+          else if (one.kind === "decide") group.decide(one.which)
+          else if (one.kind === "follow") group.follow(one.node, one.count)
+          else group.lose(one.which)
+        }
+        group.settle()
+        const [first, ...others] = group.nodes.map(({ machine }) => machine)
+        for (const other of others) expect(stateOf(other)).toEqual(stateOf(first!))
+        const { owners, bookings, plan } = stateOf(first!)
+        expect([first!.version, plan === PLAN]).toEqual([2, true])
+        expect(bookings).toBe(Object.keys(owners).length)
+        for (const [call, name] of group.seatsOf) {
+          const isBooked = owners[name] === call
+          expect(isBooked).toBe(answerOf(first!, call) !== undefined)
+          // A caller that was refused must not find later that it happened.
+          expect(group.refused.has(call)).toBe(!isBooked)
+        }
+        const answers = [...group.seatsOf.keys()].flatMap(
+          (one) => answerOf(first!, one)?.answer ?? []
+        )
+        expect(new Set(answers).size).toBe(answers.length)
+      }),
+      { numRuns: 300 }
+    )
+  })
+})

@@ -1,0 +1,124 @@
+import { assert, describe, it } from "vitest"
+import { seats } from "../../examples/booking/seats.ts"
+import { Refused, replicated } from "./index.ts"
+import { checkReplicated } from "./testing.ts"
+
+const message = (checked: Promise<unknown>): Promise<string> =>
+  checked.then(
+    () => assert.fail("nothing was found"),
+    (error: Error) => error.message
+  )
+
+const book = (draw: <const T>(...items: ReadonlyArray<T>) => T) => ({
+  seat: draw("A1", "A2", "A3"),
+  user: draw("ann", "bob")
+})
+
+describe("the check of a replicated service", () => {
+  it("names a command that never ends", async () => {
+    const endless = replicated({
+      name: "endless",
+      state: () => ({ count: 0 }),
+      commands: {
+        loop: (state) => {
+          while (true) state.count++
+        }
+      }
+    })
+    const real = Date
+    for (const faults of ["crash", "byzantine"] as const) {
+      const found = await message(checkReplicated(endless, { loop: () => undefined }, { faults }))
+      assert.match(found, /^loop takes longer than 300 ms of CPU time/)
+      assert.strictEqual(Date, real)
+    }
+  })
+
+  it("finds an invariant that breaks, with few commands", async () => {
+    const twice = replicated({
+      name: "seats",
+      state: () => ({ owners: {} as Record<string, string>, bookings: 0 }),
+      commands: {
+        book: (state, { seat, user }: { seat: string; user: string }) => {
+          // It forgets to look whether the seat is free.
+          state.owners[seat] = user
+          return ++state.bookings
+        }
+      }
+    })
+    const found = await message(
+      checkReplicated(
+        twice,
+        { book },
+        { invariant: ({ owners, bookings }) => Object.keys(owners).length === bookings }
+      )
+    )
+    assert.match(found, /^the invariant is false for \{"owners":.*"bookings":[23]\}\n/)
+    assert.match(found, /Repeat it with \{ seed: \d+, runs: 1 \}$/)
+  })
+
+  it("reports a command that throws an error other than Refused, in both modes", async () => {
+    const broken = replicated({
+      name: "broken",
+      state: () => ({ lists: {} as Record<string, Array<number>> }),
+      commands: { push: ({ lists }, name: string) => lists[name]!.push(1) }
+    })
+    for (const faults of ["crash", "byzantine"] as const) {
+      const found = await message(checkReplicated(broken, { push: () => "a" }, { faults }))
+      assert.match(found, /^push\("a"\) throws TypeError/)
+    }
+  })
+
+  it("finds commands that differ from machine to machine", async () => {
+    let calls = 0
+    const ticketsWith = (ticket: () => object | string | number) =>
+      replicated({
+        name: "tickets",
+        state: () => ({ last: undefined as unknown }),
+        commands: { take: (state, _: null) => (state.last = ticket()) }
+      })
+    const check = (ticket: () => object | string | number) =>
+      checkReplicated(ticketsWith(ticket), { take: () => null }, { faults: "byzantine", runs: 1 })
+    await check(() => {
+      const { random } = Math
+      return [new Date().toISOString(), Date.now(), random()]
+    })
+    assert.match(await message(check(() => ++calls)), /must do the same on every machine/)
+  })
+
+  it("updates the instances, and finds a migration that forgets something", async () => {
+    const sold = (leftOf: (old: { readonly bookings: number }) => number) =>
+      replicated({
+        name: "seats",
+        version: 2,
+        migrate: {
+          2: (old: { readonly bookings: number }) => ({ sold: old.bookings, left: leftOf(old) })
+        },
+        state: () => ({ sold: 0, left: 3 }),
+        commands: {
+          book: (state, _: { seat: string; user: string }) => {
+            if (state.left === 0) throw new Refused("all are sold")
+            state.left--
+            return ++state.sold
+          }
+        }
+      })
+    const options = {
+      before: seats,
+      runs: 2,
+      invariant: (state: { sold: number; left: number }) => state.sold + state.left === 3
+    }
+    await checkReplicated(
+      sold(({ bookings }) => 3 - bookings),
+      { book },
+      options
+    )
+    const found = await message(
+      checkReplicated(
+        sold(() => 3),
+        { book },
+        options
+      )
+    )
+    assert.match(found, /^the invariant is false for \{"sold":/)
+  })
+})

@@ -1,0 +1,186 @@
+/** What the page of a recorded run finds in its events. */
+import { describe, expect, it } from "vitest"
+import type { LoggedEvent } from "../../src/telemetry/eventLog.ts"
+import { at, broadcast, CLIENT, ECHO } from "../../test/support/recordedRuns.ts"
+import { describe as describeEvent } from "./describe.ts"
+import { type Filter, layOut } from "./layout.ts"
+import { situationOf } from "./nodeState.ts"
+import { type Run, readRun } from "./run.ts"
+
+const LANE = "019a".padEnd(44, "b")
+const OTHER = "019a".padEnd(44, "c")
+const ALL: Filter = { hidden: new Set() }
+
+const one = readRun({ events: broadcast(LANE, 0) })
+const two = readRun({ events: [...broadcast(LANE, 0), ...broadcast(OTHER, 100, 2)] })
+
+const find = (run: Run, wanted: (event: LoggedEvent) => boolean): number =>
+  run.events.findIndex(wanted)
+
+describe("messages", () => {
+  it("have both ends, and the lost one has none", () => {
+    expect(one.messages).toHaveLength(3 + 6 + 3 + 1)
+    const missing = one.messages.filter(({ arrived }) => arrived === undefined)
+    expect(missing).toMatchObject([{ from: 3, to: 1 }])
+  })
+
+  it("are lost if a later one arrived, the link ended, or the receiver stopped", () => {
+    const message = { message: "phase", lane: "log", method: "a.B/C" } as const
+    const sent = (atMs: number, to: number, index: number) =>
+      ({ ...at(atMs, 1), kind: "sent", to, ...message, index }) as const
+    const lostOf = (...events: ReadonlyArray<LoggedEvent>) =>
+      [...readRun({ events }).lost].map(({ to }) => to)
+    expect(lostOf(sent(0, 2, 1), sent(0, 3, 1), sent(0, 4, 1))).toEqual([])
+    expect(
+      lostOf(
+        ...[sent(0, 2, 1), sent(0, 3, 1), sent(0, 4, 1), sent(0, 5, 1), sent(1, 2, 2)],
+        { ...at(2, 2), kind: "received", from: 1, ...message, index: 2 },
+        { ...at(2, 1), kind: "down", peer: 3 },
+        { ...at(2, 4), kind: "halted", reason: "crash" }
+      )
+    ).toEqual([2, 3, 4])
+  })
+
+  it("that are sent again were lost the first time", () => {
+    const message = {
+      message: "phase",
+      lane: "log",
+      index: 3,
+      method: "a.B/C",
+      sequence: 1
+    } as const
+    const { messages } = readRun({
+      events: [
+        { ...at(0, 1), kind: "sent", to: 2, ...message },
+        { ...at(5, 1), kind: "sent", to: 2, ...message },
+        { ...at(7, 2), kind: "received", from: 1, ...message }
+      ]
+    })
+    expect(messages.map(({ arrived }) => arrived)).toEqual([undefined, 2])
+  })
+
+  it("go to the client that receives them, even if the node does not know its name", () => {
+    const reply = { message: "reply", lane: LANE, index: 1 } as const
+    const { messages } = readRun({
+      events: [
+        { ...at(0, 1), kind: "sent", to: "route 7", ...reply },
+        { ...at(5, CLIENT), kind: "received", from: 1, ...reply }
+      ]
+    })
+    expect(messages).toMatchObject([{ from: 1, to: CLIENT, arrived: 1 }])
+  })
+})
+
+describe("a call", () => {
+  it("is found by the requests of its client", () => {
+    expect(two.calls.map(({ number, instances }) => [number, [...instances]])).toEqual([
+      [1, [`${LANE}/1`]],
+      [2, [`${OTHER}/1`]]
+    ])
+  })
+
+  it("has the instances whose messages name it", () => {
+    const id = { session: `0x${LANE}`, index: 1, method: "broadcast" }
+    const proposal = { message: "phase", lane: "log", index: 3, content: { items: [id] } } as const
+    const events = [
+      ...broadcast(LANE, 0),
+      { ...at(50, 2), kind: "received", from: 1, ...proposal } as const
+    ]
+    expect([...readRun({ events }).calls[0]!.instances]).toEqual([`${LANE}/1`, "log/3"])
+  })
+})
+
+describe("the layout", () => {
+  it("goes down with time, and sets events of one place apart", () => {
+    const { stops, ys, height } = layOut(two, ALL)
+    const heights = stops.map((stop) => ys[stop]!)
+    expect(heights).toEqual(heights.toSorted((a, b) => a - b))
+    expect(height).toBeGreaterThan(heights.at(-1)!)
+    const places = stops.map((stop) => `${two.events[stop]!.at} ${ys[stop]}`)
+    expect(new Set(places).size).toBe(places.length)
+  })
+
+  it("shows one call alone, or leaves out a group of messages", () => {
+    const [call] = two.calls
+    const alone = layOut(two, { call, hidden: new Set() })
+    // All but one, which belongs to no call.
+    expect(alone.messages).toHaveLength(one.messages.length - 1)
+    expect(alone.height).toBeLessThan(layOut(two, ALL).height / 2 + 50)
+    const quiet = layOut(two, { hidden: new Set([ECHO, "reply"]) })
+    expect(quiet.messages).toHaveLength(6 + 2)
+  })
+
+  it("shows the faults before a call's end, and none after it", () => {
+    const fault = { at: "simulator", kind: "fault", what: "cut", detail: "" } as const
+    const run = readRun({
+      events: [{ ...fault, atMs: 0 }, ...broadcast(LANE, 10), { ...fault, atMs: 90 }]
+    })
+    const { stops } = layOut(run, { call: run.calls[0], hidden: new Set() })
+    expect(stops.filter((stop) => run.events[stop]!.kind === "fault")).toEqual([0])
+  })
+
+  it("breaks the line of a node while it is down", () => {
+    const { pauses } = layOut(
+      readRun({
+        events: [
+          { ...at(0, 1), kind: "booted" },
+          { ...at(10, 1), kind: "halted", reason: "crash" },
+          { ...at(20, 1), kind: "booted" },
+          { ...at(30, 2), kind: "halted", reason: "the disk is full" }
+        ]
+      }),
+      ALL
+    )
+    expect(pauses).toMatchObject([{ place: 1 }, { place: 2, until: undefined }])
+    expect(pauses[0]!.until! - pauses[0]!.from).toBe(40)
+  })
+})
+
+describe("the situation of a node", () => {
+  it("has the votes that it had counted at that moment", () => {
+    const authorsAt = (wanted: (event: LoggedEvent) => boolean) =>
+      situationOf(one, 2, find(one, wanted)).votes.map(({ authors }) => authors)
+    const fromNode = (node: number) => (event: LoggedEvent) =>
+      event.kind === "received" && event.at === 2 && event.from === node
+    expect(authorsAt((event) => event.at === 2)).toEqual([[2]])
+    expect(authorsAt(fromNode(1))).toEqual([[2, 1]])
+    expect(authorsAt(({ kind, at }) => kind === "final" && at === 2)).toEqual([[2, 1, 3]])
+  })
+
+  it("has its state and the last fault, and forgets the state when it stops", () => {
+    const run = readRun({
+      events: [
+        { ...at(0, 1), kind: "state", protocol: "a.B", state: { leader: 1 } },
+        { ...at(1, "simulator"), kind: "fault", what: "diskLost", detail: "node 1 loses its disk" },
+        { ...at(2, 1), kind: "timer", name: "silence", directives: [] },
+        { ...at(3, 1), kind: "halted", reason: "crash" }
+      ]
+    })
+    const { running, states, fault } = situationOf(run, 1, 2)
+    expect([running, [...states], fault?.what]).toEqual([
+      true,
+      [["a.B", { leader: 1 }]],
+      "diskLost"
+    ])
+    expect(situationOf(run, 1, 3)).toMatchObject({ running: false, states: new Map() })
+  })
+})
+
+describe("the description of a message", () => {
+  it("tells its way, its content, and what its receiver did", () => {
+    const request = find(one, ({ kind, at }) => kind === "received" && at === 2)
+    const { title, facts, content, answer } = describeEvent(one, request)
+    expect(title).toBe("Broadcast from client 1 to node 2")
+    expect(facts[0]).toBe("sent at 0 ms, arrived 4 ms later")
+    expect(facts).toContain("Broadcast returns forward")
+    expect(content).toEqual({ text: "a" })
+    expect(one.events[answer!]).toMatchObject({ at: CLIENT, from: 2, message: "reply" })
+  })
+
+  it("tells the content of a lost message from a copy that arrived", () => {
+    const { sent } = one.messages.find(({ arrived }) => arrived === undefined)!
+    const { facts, content } = describeEvent(one, sent)
+    expect(facts[0]).toBe("sent at 6 ms, lost")
+    expect(content).toEqual({ text: "a" })
+  })
+})

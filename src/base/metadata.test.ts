@@ -1,0 +1,29 @@
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import fc from "fast-check"
+import { expect, it } from "vitest"
+import { MetadataSchema } from "../../gen/quorate/v1/link_pb.ts"
+import { encodeMetadata, readMetadata } from "./metadata.ts"
+
+const text = fc.string({ unit: "binary", maxLength: 30 })
+const entries = fc.dictionary(fc.oneof(text, fc.constant("__proto__")), text, { maxKeys: 5 })
+
+it("has the bytes of a quorate.v1.Metadata, in both directions", () => {
+  fc.assert(
+    fc.property(entries, (given) => {
+      const bytes = encodeMetadata(given)
+      expect(fromBinary(MetadataSchema, bytes).entries).toEqual({ ...given })
+      expect({ ...readMetadata(bytes) }).toEqual({ ...given })
+      const theirs = toBinary(MetadataSchema, create(MetadataSchema, { entries: { ...given } }))
+      expect({ ...readMetadata(theirs) }).toEqual({ ...given })
+    })
+  )
+})
+
+it("takes bytes that are none as no entries", () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
+      expect(typeof readMetadata(bytes)).toBe("object")
+    })
+  )
+  expect(readMetadata(Uint8Array.of(0x0a, 0x7f))).toEqual({})
+})

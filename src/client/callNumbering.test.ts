@@ -1,0 +1,180 @@
+/** Calls that wait for an index in a session. See clientSession.test.ts for sessions. */
+
+import { describe, expect, it } from "vitest"
+import {
+  type Asked,
+  bytes,
+  type Caller,
+  group,
+  indexesOf,
+  rpc,
+  TestClient,
+  textOf
+} from "../../test/support/testClient.ts"
+import { LIMITS } from "../base/limits.ts"
+import { all, first } from "../quorum/Policy.ts"
+import type { CallKind } from "../wire/messages/message.ts"
+
+describe("windows", () => {
+  const small = { windowCalls: 8 }
+  const many = (start: (i: number) => Caller<unknown>, count: number) =>
+    Array.from({ length: count }, (_, i) => start(i))
+
+  it.each<CallKind>(["multiparty", "rpc"])("make %s calls above them wait in order", (call) => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    many((i) => client.call({ call, targets: [2], policy: first(), body: () => bytes(i) }), 20)
+    const sent: Array<number> = []
+    for (let asked = client.asked(); asked.length > 0; asked = client.asked()) {
+      for (const { message } of asked) {
+        expect(message.index).toBeLessThan(message.ackedBelow + 8)
+        sent.push(message.body[0]!)
+      }
+      client.reply(asked[0]!, 1)
+      // The other calls end first, but only the lowest one moves the window.
+      for (const attempt of asked.slice(1).reverse()) client.reply(attempt, 1)
+    }
+    expect(sent).toEqual(Array.from({ length: 20 }, (_, i) => i))
+    expect(client.core.size()).toMatchObject({ calls: 0, waiting: 0, bytes: 0 })
+  })
+
+  it("do not keep a waiting call that has ended", () => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    many(() => group(client), 8)
+    const waiting = many(() => group(client), 1_000)
+    const late = client.call({ call: "multiparty", deadlineMs: 30 })
+    const last = group(client)
+    const asked = client.asked()
+    for (const { id } of waiting) client.core.cancel(id)
+    client.pass(30)
+    expect(textOf(late.result)).toContain("1 pending (not sent: earlier calls come first)")
+    expect(client.core.size()).toMatchObject({ calls: 9, waiting: 1, timers: 9 })
+    expect(client.take()).toEqual([])
+    for (const attempt of asked.slice(0, 3)) client.reply(attempt, 1)
+    expect(indexesOf(client.asked())).toEqual([9, 9, 9])
+    client.core.cancel(last.id)
+  })
+
+  it("P14: of calls that nodes answer late on purpose delay no other call", () => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    const call = { call: "rpc", targets: [2], policy: first() } as const
+    for (let i = 0; i < 2 * LIMITS.clientSessionsMax; i++) {
+      client.call({ ...call, waits: true })
+      client.take()
+      many(() => client.call(call), small.windowCalls)
+      const asked = client.asked()
+      expect(asked).toHaveLength(small.windowCalls)
+      for (const attempt of asked) client.reply(attempt, 1)
+    }
+  })
+
+  it("P14: of a node that is stuck delay no call to others", () => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    const answer = () => {
+      for (let asked = client.asked(); asked.length > 0; asked = client.asked()) {
+        for (const attempt of asked) if (attempt.to !== 3) client.reply(attempt, 1)
+      }
+    }
+    const stuck = [
+      ...many(() => client.call({ policy: all() }), 50),
+      ...many(() => rpc(client, 3), 50)
+    ]
+    answer()
+    for (let i = 0; i < 50; i++) {
+      const others = [client.call(), rpc(client, 1), rpc(client, 2)]
+      answer()
+      for (const call of others) expect(textOf(call.result)).toBe("ok")
+    }
+    for (const call of stuck) expect(call.result).toBeUndefined()
+    // Node 3 has 8 calls, and 92 wait for it. The calls that have ended do not wait.
+    expect(client.core.size()).toMatchObject({ calls: 100, waiting: 92 })
+  })
+
+  it("do not stop because of one call that stays open", () => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    const slow = group(client)
+    const [first] = client.asked()
+    const sessions = new Set<string>()
+    for (let i = 0; i < 50; i++) {
+      const call = group(client)
+      const [attempt] = client.asked()
+      sessions.add(attempt!.message.session)
+      client.reply(attempt!, 1)
+      expect(call.result?.ok).toBe(true)
+    }
+    // The second session takes all later calls, because none of them stays open.
+    expect(sessions.size).toBe(2)
+    client.reply(first!, 1)
+    expect(slow.result?.ok).toBe(true)
+  })
+
+  it("stop if a call stays open in every session", () => {
+    const client = new TestClient({ limits: small }).up(1, 2, 3)
+    const slow: Array<Asked> = []
+    let sent = 0
+    for (let i = 0; i < 200; i++) {
+      group(client)
+      const [attempt] = client.asked()
+      if (attempt === undefined) continue
+      if (sent++ % 4 === 0) slow.push(attempt)
+      else client.reply(attempt, 1)
+    }
+    expect(sent).toBe(LIMITS.clientSessionsMax * small.windowCalls)
+    expect(client.core.size()).toMatchObject({
+      waiting: 200 - sent,
+      sessions: LIMITS.clientSessionsMax
+    })
+    for (const attempt of slow) client.reply(attempt, 1)
+    while (client.core.size()["calls"]! > 0)
+      for (const attempt of client.asked()) client.reply(attempt, 1)
+  })
+
+  it("allow bodies and metadata up to a quarter of linkQueueBytesMax, and always one", () => {
+    const limits = { linkQueueBytesMax: 400 }
+    const client = new TestClient({ limits }).up(1, 2, 3)
+    const sized = (size: number, metadata?: Uint8Array) =>
+      client.call({ targets: [1], policy: first(), body: () => new Uint8Array(size), metadata })
+    sized(50, new Uint8Array(10))
+    sized(40)
+    sized(1)
+    sized(300)
+    sized(1)
+    const sizes = (asked: ReadonlyArray<Asked>) => asked.map(({ message }) => message.body.length)
+    const early = client.asked()
+    expect(sizes(early)).toEqual([50, 40])
+    expect(client.core.size()).toMatchObject({ waiting: 3, bytes: 100 })
+    client.reply(early[1]!, 1)
+    const [small] = client.asked()
+    expect(small!.message.body).toHaveLength(1)
+    client.reply(early[0]!, 1)
+    expect(client.take()).toEqual([])
+    client.reply(small!, 1)
+    const [large] = client.asked()
+    expect(large!.message.body).toHaveLength(300)
+    client.reply(large!, 1)
+    expect(sizes(client.asked())).toEqual([1])
+  })
+
+  it("are free again when a refused link makes calls fail", () => {
+    const client = new TestClient({ limits: { windowCalls: 2, clientSessionsMax: 1 } }).up(1, 2, 3)
+    const failed = many(() => rpc(client, 1), 4)
+    client.take()
+    client.core.linkRefused(1, "unauthenticated", "no such key")
+    for (const { result } of failed) expect(textOf(result)).toMatch(/^unauthenticated /)
+    expect(client.core.size()).toMatchObject({ calls: 0, waiting: 0, bytes: 0 })
+    client.up(1)
+    rpc(client, 1)
+    expect(client.asked()).toHaveLength(1)
+  })
+
+  it("lose no waiting call when a link breaks", () => {
+    const client = new TestClient({ limits: { windowCalls: 2 } }).up(1, 2, 3)
+    const calls = many(() => rpc(client, 1), 4)
+    const asked = client.asked()
+    client.down(1)
+    for (const attempt of asked) client.reply(attempt, 1)
+    expect(client.take()).toEqual([])
+    client.up(1)
+    for (const attempt of client.asked()) client.reply(attempt, 1)
+    expect(calls.every(({ result }) => result?.ok)).toBe(true)
+  })
+})

@@ -1,0 +1,276 @@
+import { describe, expect, it } from "vitest"
+import {
+  answerOf,
+  bytes,
+  EMPTY,
+  nodesOf,
+  TestClient,
+  textOf
+} from "../../test/support/testClient.ts"
+import { all, first, matching, type Policy } from "../quorum/Policy.ts"
+
+const idle = (client: TestClient) => ({ ...client.core.size(), sessions: 0 })
+
+describe("replies", () => {
+  it("reach the policy once for each node", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const seen: Array<number> = []
+    const call = client.call({ each: (from) => seen.push(from) })
+    const [one, two] = client.asked()
+    client.reply(one!, 1)
+    client.reply(one!, 2)
+    client.fail(one!, "internal")
+    client.fail(one!, "overloaded")
+    expect(call.result).toBeUndefined()
+    expect(client.core.counters.repliesDropped).toBe(3)
+    client.reply(two!, 3)
+    expect(seen).toEqual([1, 2])
+    expect(answerOf(call)).toEqual([
+      { from: 1, message: 1 },
+      { from: 2, message: 3 }
+    ])
+  })
+
+  it("of unknown calls are dropped and counted", () => {
+    const client = new TestClient({ nodes: 4 }).up(1, 2, 3, 4)
+    const call = client.call({ targets: [1, 2, 3] })
+    const [one, two, three] = client.asked()
+    const { message } = one!
+    client.reply({ to: 1, message: { ...message, index: 2 } }, 1)
+    client.reply({ to: 1, message: { ...message, index: 0 } }, 1)
+    client.reply({ to: 1, message: { ...message, session: "x".repeat(22) } }, 1)
+    client.reply({ to: 4, message }, 1) // no target
+    client.reply({ to: 9, message }, 1) // no member
+    client.reply({ to: 2, message }, 1) // under another node's name
+    expect(client.core.counters.repliesDropped).toBe(6)
+    client.reply(two!, 1)
+    client.reply(three!, 1)
+    client.reply(one!, 1) // over
+    expect(client.core.counters.repliesDropped).toBe(7)
+    expect(call.ends).toBe(1)
+  })
+
+  it("that do not decode count as failures of their nodes", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call()
+    const [one, two, three] = client.asked()
+    client.core.onReply(1, { ...one!.message, kind: "reply", body: new Uint8Array(3) })
+    client.reply(two!, 1)
+    client.reply(three!, 1)
+    expect(call.result?.ok).toBe(true)
+    expect(client.core.counters.malformed).toBe(1)
+    const alone = client.call({ policy: all() })
+    client.core.onReply(1, {
+      ...client.asked()[0]!.message,
+      kind: "reply",
+      body: bytes(1).slice(1)
+    })
+    expect(textOf(alone.result)).toBe(
+      "malformed 0/3; 1 failed (malformed: a reply has 1 byte, not 0); " +
+        "2 pending (no answer yet); 3 pending (no answer yet)"
+    )
+  })
+
+  it("count although their attempt waits for a retry, or their link has ended", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call()
+    const [one, two] = client.asked()
+    client.fail(one!, "overloaded")
+    client.reply(one!, 1)
+    client.down(2)
+    client.reply(two!, 1)
+    expect(call.result?.ok).toBe(true)
+    expect(idle(client)).toEqual(EMPTY)
+  })
+
+  const thrown = () => {
+    throw new Error("mine")
+  }
+  const count = { on: () => undefined, possible: () => true, needed: 1, got: () => 0 }
+  it.each<[string, Policy<number, unknown>]>([
+    ["starts", { start: thrown }],
+    ["counts", { start: () => ({ ...count, on: thrown }) }],
+    ["is asked what it got", { start: () => ({ ...count, got: thrown }) }],
+    ["is asked what is possible", { start: () => ({ ...count, possible: thrown }) }]
+  ])("a policy that throws when it %s fails its call and no other", (_, policy) => {
+    const client = new TestClient().up(1, 2, 3)
+    const other = client.call()
+    const asked = client.asked()
+    const call = client.call({ policy })
+    for (const { to, message } of client.take()) {
+      if (message.kind === "request") client.reply({ to, message }, 1)
+    }
+    expect(call.result).toMatchObject({ ok: false, code: "internal" })
+    expect(textOf(call.result)).toContain("mine")
+    for (const attempt of asked) client.reply(attempt, 1)
+    expect(other.result?.ok).toBe(true)
+    expect(call.ends + other.ends).toBe(2)
+    expect(idle(client)).toEqual(EMPTY)
+  })
+
+  it.each([
+    ["body", { body: thrown }],
+    ["each", { each: thrown }],
+    ["failed", { failed: thrown }]
+  ])("a %s function that throws fails its call", (what, spec) => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call(spec)
+    for (const { to, message } of client.take()) {
+      if (message.kind !== "request") continue
+      if (what === "failed") client.fail({ to, message }, "conflict")
+      else client.reply({ to, message }, 1)
+    }
+    expect(call.result).toMatchObject({ ok: false, code: "internal" })
+    expect(call.ends).toBe(1)
+    expect(idle(client)).toEqual(EMPTY)
+  })
+})
+
+describe("a call", () => {
+  it("P9: fails at once when no answer is possible, with the outcome of each node", () => {
+    const client = new TestClient({ nodes: 5 }).up(1, 2, 3, 4)
+    client.down(5, "connection refused")
+    const call = client.call()
+    const [one, two, three, four] = client.asked()
+    client.reply(one!, 1)
+    client.fail(two!, "invalid", { detail: "too odd" })
+    client.fail(three!, "internal")
+    expect(call.result).toBeUndefined()
+    client.core.onReply(4, { ...four!.message, kind: "reply", code: "invalid", body: bytes(1) })
+    expect(textOf(call.result)).toBe(
+      "unavailable 1/3; 1 replied; 2 failed (invalid: too odd); 3 failed (internal); " +
+        "4 failed (invalid); 5 pending (no link: connection refused)"
+    )
+    expect(idle(client)).toEqual(EMPTY)
+  })
+
+  it("fails if its policy needs agreement and the replies differ", () => {
+    const client = new TestClient().up(1, 2)
+    const two = { quorum: ({ quorum }: { quorum: TestClient["system"]["quorum"] }) => quorum }
+    const call = client.call({ call: "multiparty", policy: matching((n: number) => n, two) })
+    const asked = client.asked()
+    client.reply(asked[0]!, 1)
+    client.reply(asked[1]!, 2)
+    expect(call.result).toBeUndefined()
+    client.up(3)
+    client.reply(client.asked()[0]!, 3)
+    expect(textOf(call.result)).toBe("unavailable 1/2; 1 replied; 2 disagreed; 3 disagreed")
+  })
+
+  it("fails with the code of its nodes if they all have the same", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ call: "rpc", targets: [2], policy: first() })
+    client.fail(client.asked()[0]!, "not_found", { detail: "no such key" })
+    expect(textOf(call.result)).toBe("not_found 0/1; 2 failed (not_found: no such key)")
+  })
+
+  it("fails before anything is sent if it has too few nodes", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ targets: [] })
+    expect(textOf(call.result)).toBe("unavailable 0/1; ")
+    expect(client.take()).toEqual([])
+  })
+
+  it("that has failed is cancelled at the nodes that have not answered", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call({ policy: all() })
+    const [one] = client.asked()
+    client.fail(one!, "invalid")
+    expect(nodesOf(client.cancels())).toEqual([2, 3])
+  })
+
+  it("fails at its deadline, with the state of each node", () => {
+    const client = new TestClient({ nodes: 4 }).up(1, 2)
+    client.down(3, "connection refused")
+    const call = client.call({ deadlineMs: 400, policy: all() })
+    const [one, two] = client.asked()
+    client.reply(one!, 1)
+    client.fail(two!, "overloaded")
+    client.pass(100)
+    client.pass(299)
+    expect(call.result).toBeUndefined()
+    client.pass(1)
+    expect(textOf(call.result)).toBe(
+      "deadline_exceeded 1/4; 1 replied; 2 pending (overloaded: refused once; no answer yet); " +
+        "3 pending (no link: connection refused); 4 pending (no link: not connected yet)"
+    )
+    expect(idle(client)).toEqual(EMPTY)
+  })
+
+  it.each([0, -1, Number.NaN, 3_600_001, Number.POSITIVE_INFINITY])(
+    "is refused with a deadline of %d ms",
+    (deadlineMs) => {
+      const client = new TestClient().up(1, 2, 3)
+      const call = client.call({ deadlineMs })
+      expect(textOf(call.result)).toContain("invalid (a deadline is more than 0 and at most")
+      expect(client.core.size()).toEqual(EMPTY)
+    }
+  )
+
+  it("is refused at once if too many are open", () => {
+    const client = new TestClient({ limits: { callsOpenMax: 2 } })
+    const open = [client.call(), client.call()]
+    const refused = client.call()
+    expect(textOf(refused.result)).toBe(
+      "overloaded (2 calls are open) 0/3; 1 pending (not sent); 2 pending (not sent); " +
+        "3 pending (not sent)"
+    )
+    expect(refused.ends).toBe(1)
+    client.core.cancel(open[0]!.id)
+    expect(client.call().result).toBeUndefined()
+    expect(client.core.counters.overloaded).toBe(1)
+  })
+
+  it("is cancelled at the nodes that work on it, and later replies are dropped", () => {
+    const client = new TestClient({ nodes: 4 }).up(1, 2, 3)
+    const call = client.call({ policy: all() })
+    const [one, two, three] = client.asked()
+    client.reply(one!, 1)
+    client.fail(two!, "overloaded")
+    client.core.cancel(call.id)
+    expect(client.cancels()).toEqual([
+      { to: 3, message: { kind: "cancel", session: three!.message.session, index: 1 } }
+    ])
+    client.core.cancel(call.id)
+    client.reply(three!, 1)
+    client.pass(10_000)
+    client.up(4)
+    expect(client.take()).toEqual([])
+    expect(call.ends).toBe(0)
+    expect(idle(client)).toEqual(EMPTY)
+  })
+
+  it("can be cancelled during its own reply", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ each: () => client.core.cancel(call.id) })
+    const asked = client.asked()
+    client.reply(asked[0]!, 1)
+    expect(nodesOf(client.cancels())).toEqual([2, 3])
+    expect(call.ends).toBe(0)
+    expect(idle(client)).toEqual(EMPTY)
+  })
+
+  it("ends when the client is closed, and none starts later", () => {
+    const client = new TestClient().up(1, 2)
+    const calls = [
+      client.call(),
+      client.call({ call: "multiparty", targets: [3] }),
+      client.call({ call: "rpc", targets: [3] }),
+      client.call({ call: "unicast", targets: [3] })
+    ]
+    const asked = client.asked()
+    client.core.close()
+    expect(nodesOf(client.cancels())).toEqual([1, 2])
+    for (const call of calls) {
+      expect(call.ends).toBe(1)
+      expect(call.result).toMatchObject({ ok: false, code: "cancelled" })
+    }
+    expect(client.core.size()).toEqual(EMPTY)
+    client.up(3)
+    for (const attempt of asked) client.reply(attempt, 1)
+    client.pass(10_000)
+    expect(textOf(client.call().result)).toContain("cancelled (the client is closed)")
+    expect(client.take()).toEqual([])
+    expect(client.core.size()).toEqual(EMPTY)
+  })
+})

@@ -1,0 +1,285 @@
+/** A client whose group moves to another epoch. */
+
+import { describe, expect, it } from "vitest"
+import { bytes, decode } from "../../test/support/testClient.ts"
+import type { ErrorCode } from "../base/errorCode.ts"
+import { LIMITS } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { first, matching } from "../quorum/Policy.ts"
+import { makeSystem } from "../quorum/QuorumSystem.ts"
+import type { EpochPlan } from "../wire/messages/epochState.ts"
+import { sessionKey } from "../wire/messages/laneKey.ts"
+import type { Request } from "../wire/messages/message.ts"
+import { CallTable } from "./callTable.ts"
+import type { CallResult, CallSpec } from "./callTypes.ts"
+import { ClientEpochs } from "./clientEpochs.ts"
+
+const planOf = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
+  number,
+  system: makeSystem(members, "byzantine"),
+  description: Uint8Array.from([number, ...members])
+})
+const ONE = planOf(1, 1, 2, 3, 4)
+const TWO = planOf(2, 3, 4, 5, 6)
+
+class Client {
+  readonly cores = new Map<number, CallTable>()
+  readonly asked: Array<{ readonly number: number; readonly to: NodeId; readonly it: Request }> = []
+  readonly results: Array<CallResult<number>> = []
+  readonly epochs: ClientEpochs
+  nowMs = 1_700_000_000_000
+  private nonce = 0
+
+  constructor() {
+    const clock = { nowMs: () => this.nowMs }
+    this.epochs = new ClientEpochs(ONE, {
+      clock,
+      read: (text) => [ONE, TWO].find((plan) => plan.description.join() === text.join()),
+      open: ({ number, system }) => {
+        const core = new CallTable({
+          system,
+          limits: LIMITS,
+          ports: {
+            clock,
+            sessionKey: (ms) => sessionKey(ms, new Uint8Array(16).fill(++this.nonce)),
+            send: (to, it) => {
+              if (it.kind === "request") this.asked.push({ number, to, it })
+              return true
+            },
+            random: () => 0,
+            wake: () => {}
+          }
+        })
+        this.cores.set(number, core)
+        return core
+      },
+      close: (number) => this.cores.delete(number)
+    })
+    this.up(ONE)
+  }
+
+  up({ number, system }: EpochPlan): void {
+    const hello = { expiryWatermarkMs: 0, clockMs: 0 }
+    for (const node of system.members) this.cores.get(number)?.linkUp(node, hello)
+  }
+  call(deadlineMs = 5_000, kind: Partial<CallSpec<number, number>> = {}): () => void {
+    return this.epochs.start<number, number>(({ system }) => ({
+      method: 1,
+      call: "multiparty",
+      body: () => bytes(1),
+      targets: system.members,
+      decode,
+      policy: matching((value: number) => value),
+      deadlineMs,
+      ...kind,
+      done: (result) => this.results.push(result)
+    }))
+  }
+  /** Lets nodes answer the newest attempt that each has received in an epoch. */
+  reply(number: number, of: ReadonlyArray<NodeId>, code?: ErrorCode, body = bytes(7)): void {
+    for (const node of of) {
+      const { it } = this.asked.findLast(
+        (attempt) => attempt.number === number && attempt.to === node
+      )!
+      const { session, index } = it
+      const reply = { kind: "reply", session, index, body } as const
+      this.epochs.onReply(number, node, code === undefined ? reply : { ...reply, code })
+    }
+  }
+  get ends(): ReadonlyArray<string | number> {
+    return this.results.map((result) => (result.ok ? result.answer : result.code))
+  }
+}
+
+describe("a client of a closing epoch", () => {
+  it("makes new calls in the next epoch once a correct node names it", () => {
+    const client = new Client()
+    client.call()
+    client.reply(1, [1], "epoch_closing", TWO.description)
+    client.reply(1, [2], "epoch_closing", bytes(9))
+    expect(client.epochs.newest.number).toBe(1)
+    client.reply(1, [2], "epoch_closing", TWO.description)
+    expect(client.epochs.newest.number).toBe(2)
+    client.up(TWO)
+    client.call()
+    expect(client.asked.map(({ number, to }) => `${number}:${to}`)).toEqual([
+      "1:1",
+      "1:2",
+      "1:3",
+      "1:4",
+      "2:3",
+      "2:4",
+      "2:5",
+      "2:6"
+    ])
+    client.reply(1, [3, 4])
+    client.reply(2, [5, 6], undefined, bytes(8))
+    expect(client.ends).toEqual([7, 8])
+  })
+
+  it("moves to the next epoch without a call when it is told to, and never back", () => {
+    const client = new Client()
+    client.epochs.moveTo(TWO)
+    client.up(TWO)
+    client.epochs.moveTo(ONE)
+    client.call()
+    expect(client.asked.map(({ number, to }) => `${number}: ${to}`)).toEqual(
+      TWO.system.members.map((node) => `2: ${node}`)
+    )
+    client.epochs.tick()
+    expect([...client.cores.keys()]).toEqual([2])
+  })
+
+  it("leaves the old epoch after its last call there", () => {
+    const client = new Client()
+    client.call()
+    client.reply(1, [1, 2], "epoch_closing", TWO.description)
+    client.epochs.tick()
+    expect(client.epochs.numbers).toEqual([1, 2])
+    client.reply(1, [3, 4])
+    client.epochs.tick()
+    expect([...client.cores.keys()]).toEqual([2])
+    client.reply(1, [1])
+    expect(client.ends).toEqual([7])
+  })
+})
+
+describe("a call whose epoch is over", () => {
+  it("is made again in the next if a quorum refuses it for good, and ends once", () => {
+    const client = new Client()
+    client.call()
+    client.reply(1, [1, 2], "epoch_ended", TWO.description)
+    client.up(TWO)
+    expect(client.results).toEqual([])
+    client.reply(1, [3], "epoch_ended", TWO.description)
+    client.reply(2, [3, 4])
+    expect(client.ends).toEqual([7])
+    const [first, again] = [client.asked[0]!.it, client.asked.at(-1)!.it]
+    expect(again.session).not.toBe(first.session)
+  })
+
+  it("is outcome_unknown if fewer nodes refuse it", () => {
+    const client = new Client()
+    client.call()
+    client.reply(1, [1, 2], "epoch_ended", TWO.description)
+    client.epochs.ended(1, 3)
+    // The last one may refuse it, too.
+    expect(client.ends).toEqual([])
+    client.reply(1, [4])
+    expect(client.ends).toEqual(["outcome_unknown"])
+    client.up(TWO)
+    expect(client.asked.every(({ number }) => number === 1)).toBe(true)
+  })
+
+  it("waits for the refusals of all correct members, although a faulty one has answered", () => {
+    const client = new Client()
+    client.call()
+    client.reply(1, [2], "conflict")
+    client.reply(1, [1, 4], "epoch_ended", TWO.description)
+    expect(client.ends).toEqual([])
+    client.reply(1, [3], "epoch_ended", TWO.description)
+    client.up(TWO)
+    client.reply(2, [3, 4])
+    expect(client.ends).toEqual([7])
+  })
+
+  it("does not wait for a member that is down, once a quorum has refused it", () => {
+    const client = new Client()
+    client.cores.get(1)!.linkDown(4, "not there yet")
+    client.call()
+    client.reply(1, [1, 2], "epoch_ended", TWO.description)
+    client.epochs.ended(1, 4, TWO.description)
+    client.up(TWO)
+    client.reply(2, [3, 4])
+    expect(client.ends).toEqual([7])
+  })
+
+  it("is made again if members that never had it name the next epoch", () => {
+    const client = new Client()
+    const cores = client.cores
+    for (const node of [1, 2, 3]) cores.get(1)!.linkDown(node, "not there yet")
+    client.call()
+    for (const node of [1, 2, 3]) client.epochs.ended(1, node, TWO.description)
+    client.up(TWO)
+    client.reply(2, [3, 4])
+    expect(client.ends).toEqual([7])
+  })
+
+  it("is made again if no member has got it, and the others have left", () => {
+    const client = new Client()
+    for (const node of [1, 2, 3, 4]) client.cores.get(1)!.linkDown(node, "not there yet")
+    client.call()
+    for (const node of [3, 4]) client.epochs.ended(1, node, TWO.description)
+    client.up(TWO)
+    client.reply(2, [3, 4])
+    expect(client.ends).toEqual([7])
+  })
+
+  it("is made again if it is a read that waits for a member which never begins the epoch", () => {
+    const client = new Client()
+    client.cores.get(1)!.linkDown(4, "not there")
+    client.call(5_000, { call: "quorum", readOnly: true })
+    client.reply(1, [1])
+    for (const node of [1, 2]) {
+      expect(client.asked.filter(({ number }) => number === 2)).toEqual([])
+      client.epochs.ended(1, node, TWO.description)
+    }
+    client.up(TWO)
+    client.reply(2, [3, 4])
+    expect(client.ends).toEqual([7])
+  })
+
+  it("does not wait for a member that never begins the epoch, once a quorum has ended it", () => {
+    const client = new Client()
+    client.cores.get(1)!.linkDown(4, "not there")
+    client.call(5_000, { policy: first() })
+    client.reply(1, [1], "epoch_ended", TWO.description)
+    client.epochs.ended(1, 1)
+    client.epochs.ended(1, 2, TWO.description)
+    expect(client.ends).toEqual([])
+    client.epochs.ended(1, 3, TWO.description)
+    expect(client.ends).toEqual(["outcome_unknown"])
+  })
+
+  it("has an unknown outcome if a quorum has ended the epoch, and it has run at some", () => {
+    const client = new Client()
+    client.cores.get(1)!.linkDown(4, "not there")
+    client.call()
+    client.reply(1, [1])
+    client.reply(1, [2], undefined, bytes(8))
+    client.epochs.moveTo(TWO)
+    for (const node of [1, 2, 3]) client.epochs.ended(1, node)
+    expect(client.ends).toEqual(["outcome_unknown"])
+  })
+
+  it("stays open if one node claims that alone", () => {
+    const client = new Client()
+    client.call()
+    client.epochs.ended(1, 1)
+    client.reply(1, [2], "epoch_ended", TWO.description)
+    client.reply(1, [3, 4])
+    expect(client.ends).toEqual([7])
+  })
+
+  it("keeps its deadline, and can be cancelled", () => {
+    const client = new Client()
+    client.call(5_000)
+    const cancel = client.call(5_000)
+    client.nowMs += 4_000
+    for (const node of [1, 2, 3]) {
+      for (const { it } of client.asked.filter(({ to }) => to === node)) {
+        const { session, index } = it
+        const reply = { kind: "reply", session, index, code: "epoch_ended" } as const
+        client.epochs.onReply(1, node, { ...reply, body: TWO.description })
+      }
+    }
+    client.up(TWO)
+    expect(client.asked.filter(({ number }) => number === 2)).toHaveLength(8)
+    expect(client.asked.at(-1)!.it.deadlineMs).toBe(1_000)
+    cancel()
+    client.nowMs += 1_000
+    client.cores.get(2)!.tick()
+    expect(client.ends).toEqual(["deadline_exceeded"])
+    expect(client.cores.get(2)!.size()["calls"]).toBe(0)
+  })
+})

@@ -1,0 +1,404 @@
+/** Sessions of a client: their indexes, and when they open and end. */
+
+import { describe, expect, it } from "vitest"
+import {
+  type Asked,
+  answerOf,
+  bytes,
+  EMPTY,
+  group,
+  indexesOf,
+  nodesOf,
+  openedOf,
+  rpc,
+  START_MS,
+  TestClient,
+  textOf
+} from "../../test/support/testClient.ts"
+import { recordMarks } from "../base/coverageMark.ts"
+import { LIMITS } from "../base/limits.ts"
+import { all, first } from "../quorum/Policy.ts"
+import { CALL_INDEX_MAX } from "../wire/messages/laneKey.ts"
+import type { CallKind } from "../wire/messages/message.ts"
+import { type ClientSession, IDLE_MS_MAX, SessionPool } from "./clientSession.ts"
+
+const AHEAD = LIMITS.sessionAheadMsMax
+/** So far ahead sessions open while nodes without logs start. */
+const LATE = AHEAD - LIMITS.retryMsMin
+const sessionsOf = (asked: ReadonlyArray<Asked>) =>
+  new Set(asked.map(({ message }) => message.session)).size
+
+describe("indexes", () => {
+  it.each<CallKind>(["multiparty", "quorum", "rpc"])(
+    "of %s calls are 1, 2, 3 …, and each call acknowledges the ended ones",
+    (call) => {
+      const client = new TestClient().up(1, 2, 3)
+      const start = () => {
+        const caller = client.call({ call, targets: [2], policy: first() })
+        return { caller, attempt: client.asked()[0]! }
+      }
+      const calls = [start(), start(), start()]
+      expect(indexesOf(calls.map(({ attempt }) => attempt))).toEqual([1, 2, 3])
+      client.reply(calls[1]!.attempt, 1)
+      expect(start().attempt.message).toMatchObject({ index: 4, ackedBelow: 1 })
+      client.core.cancel(calls[0]!.caller.id)
+      client.take()
+      expect(start().attempt.message).toMatchObject({ index: 5, ackedBelow: 3 })
+      client.fail(calls[2]!.attempt, "invalid")
+      expect(start().attempt.message).toMatchObject({ index: 6, ackedBelow: 4 })
+    }
+  )
+
+  it("run out, and then the next session begins", () => {
+    const byKey = new Map<string, ClientSession<string>>()
+    let keys = 0
+    const pool = new SessionPool<string>({
+      limits: LIMITS,
+      nowMs: () => START_MS,
+      key: () => `session ${++keys}`,
+      byKey,
+      opensMs: () => START_MS
+    })
+    const session = pool.pick()!
+    session.next = session.ackedBelow = CALL_INDEX_MAX - 1
+    expect([session.take("a"), session.take("b")]).toEqual([CALL_INDEX_MAX - 1, CALL_INDEX_MAX])
+    expect(session.room).toBe(false)
+    const next = pool.pick()!
+    expect([next.key, next.take("c")]).toEqual(["session 2", 1])
+    // Replies still reach its open calls. The session goes with the last of them.
+    expect([...byKey.keys()]).toEqual(["session 1", "session 2"])
+    for (const index of [CALL_INDEX_MAX, CALL_INDEX_MAX - 1]) pool.settle(session, index)
+    expect([...byKey.keys()]).toEqual(["session 2"])
+    expect(pool.pick()).toBe(next)
+  })
+
+  it("that are acknowledged meanwhile are named when an attempt is repeated", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const [one] = [rpc(client, 1), rpc(client, 1)]
+    const [, two] = client.asked()
+    client.core.cancel(one!.id)
+    client.take()
+    client.fail(two!, "window")
+    client.pass(100)
+    expect(client.asked()[0]!.message).toMatchObject({ index: 2, ackedBelow: 2 })
+  })
+
+  it("are the same at all nodes for a multiparty call, and differ for other calls", () => {
+    const client = new TestClient().up(1, 2, 3)
+    rpc(client, 2)
+    client.take()
+    group(client)
+    const shared = client.asked()
+    expect(sessionsOf(shared)).toBe(1)
+    expect(indexesOf(shared)).toEqual([1, 1, 1])
+    expect(shared[0]!.message).toBe(shared[2]!.message)
+    client.call()
+    const own = client.asked()
+    expect(sessionsOf([...shared, ...own])).toBe(4)
+    expect(indexesOf(own)).toEqual([1, 2, 1])
+  })
+})
+
+describe("a session opens", () => {
+  it("for multiparty calls after the hellos of a quorum", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2)
+    const call = group(client)
+    client.up(2)
+    expect(client.take()).toEqual([])
+    expect(textOf(call.result)).toBe("open")
+    client.up(4)
+    expect(nodesOf(client.asked())).toEqual([1, 2, 4])
+    client.up(3)
+    expect(nodesOf(client.asked())).toEqual([3])
+  })
+
+  it("for other calls after the hello of the node they go to", () => {
+    const client = new TestClient().up(2)
+    const call = rpc(client, 2)
+    client.call({ call: "quorum" })
+    const asked = client.asked()
+    expect(nodesOf(asked)).toEqual([2, 2])
+    client.reply(asked[0]!, 1)
+    expect(call.result?.ok).toBe(true)
+  })
+
+  it("or a multiparty call fails and names the missing hellos", () => {
+    const client = new TestClient().up(1)
+    const call = client.call({ call: "multiparty", deadlineMs: 10 })
+    client.pass(10)
+    expect(textOf(call.result)).toBe(
+      "deadline_exceeded 0/2; " +
+        "1 pending (waiting for links to a quorum: 1 more node must answer); " +
+        "2 pending (no link: not connected yet); 3 pending (no link: not connected yet)"
+    )
+  })
+
+  it("as late as nodes accept, if a watermark shows that nodes without logs have started", () => {
+    const opened = (watermarks: ReadonlyArray<number>) => {
+      const client = new TestClient()
+      watermarks.forEach((ms, i) => client.hello(i + 1, ms))
+      group(client)
+      return openedOf(client.asked()[0]!) - START_MS
+    }
+    expect(opened([0, 0, 0])).toBe(0)
+    expect(opened([START_MS - 1, 0, 0])).toBe(0)
+    expect(opened([START_MS, 0, 0])).toBe(LATE)
+    expect(opened([START_MS + 70, START_MS + 500, 0])).toBe(LATE)
+    expect(opened([START_MS + 70, START_MS + AHEAD + 5, 0])).toBe(AHEAD + 6)
+    // A faulty node tells a watermark that no session can be above.
+    expect(opened([START_MS + 70, START_MS + 2 * AHEAD, 0])).toBe(LATE)
+    expect(opened([START_MS + 2 * AHEAD, 0, 0])).toBe(0)
+    expect(opened([2 ** 48 - 2, 2 ** 48 - 1, 2 ** 50])).toBe(0)
+  })
+
+  it("after the hellos of another quorum, if all nodes have started again without logs", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2, 3, 4)
+    const before = group(client)
+    client.reply(client.asked()[0]!, 1)
+    expect(answerOf(before)).toBe(1)
+    for (const node of [1, 2, 3, 4]) client.down(node)
+    const call = group(client)
+    // Each node takes only sessions that open after its own start.
+    const started = (node: number) => client.hello(node, client.nowMs + AHEAD)
+    for (const node of [1, 2, 3]) {
+      expect(client.take()).toEqual([])
+      client.pass(LIMITS.retryMsMin)
+      started(node)
+    }
+    const asked = client.asked()
+    expect(nodesOf(asked)).toEqual([1, 2, 3])
+    expect(openedOf(asked[0]!)).toBeGreaterThan(client.nowMs + AHEAD)
+    client.reply(asked[2]!, 2)
+    expect(answerOf(call)).toBe(2)
+  })
+
+  it("by the clocks of the nodes, however wrong the client's own or one of theirs is", () => {
+    const YEAR = 365 * 86_400_000
+    for (const wrong of [-20 * YEAR, -300_000, 300_000, 20 * YEAR]) {
+      const client = new TestClient({ nodes: 4, model: "byzantine" })
+      for (const node of [1, 2, 3]) client.hello(node, 0, START_MS + wrong)
+      client.hello(4, 0, START_MS + 50 * YEAR)
+      group(client)
+      rpc(client, 1)
+      expect(client.asked().map(openedOf)).toEqual(new Array(5).fill(START_MS + wrong))
+    }
+  })
+
+  it("above the node's own expiry watermark if a call goes to one node", () => {
+    const client = new TestClient()
+    client.hello(1, START_MS + 5_000)
+    client.hello(2, START_MS + 70)
+    rpc(client, 2)
+    expect(openedOf(client.asked()[0]!)).toBe(START_MS + 71)
+    client.hello(3, START_MS + AHEAD + 50)
+    rpc(client, 3)
+    expect(openedOf(client.asked()[0]!)).toBe(START_MS + AHEAD + 51)
+  })
+
+  it("in the order of the calls", () => {
+    const client = new TestClient()
+    const targets = [[1], [1, 2, 3], [3], [2]]
+    for (const [i, to] of targets.entries()) {
+      client.call({ call: "multiparty", targets: to, body: () => bytes(i) })
+    }
+    client.up(1, 2)
+    const asked = client.asked()
+    expect(asked.map(({ to, message }) => [to, message.index, message.body[0]])).toEqual([
+      [1, 1, 0],
+      [1, 2, 1],
+      [2, 2, 1],
+      [2, 3, 3]
+    ])
+    client.up(3)
+    expect(indexesOf(client.asked())).toEqual([2, 4])
+  })
+})
+
+describe("a session", () => {
+  it("ends after session_expired, and its open calls go on", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const before = client.call({ call: "multiparty" })
+    const [one, two, three] = client.asked()
+    client.fail(one!, "session_expired", { expiryWatermarkMs: START_MS + 40 })
+    const after = client.call({ call: "multiparty" })
+    const asked = client.asked()
+    expect(asked.map(openedOf)).toEqual(new Array(3).fill(START_MS + LATE))
+    expect(indexesOf(asked)).toEqual([1, 1, 1])
+    client.reply(two!, 1)
+    expect(client.core.size()["sessions"]).toBe(2)
+    client.reply(three!, 1)
+    expect(answerOf(before)).toHaveLength(2)
+    expect(client.core.size()["sessions"]).toBe(1)
+    for (const attempt of asked) client.reply(attempt, 1)
+    expect(after.result?.ok).toBe(true)
+  })
+
+  it("is replaced by an acceptable session when a node without a log raises its watermark", () => {
+    const client = new TestClient()
+    for (const node of [1, 2, 3]) client.hello(node, START_MS + AHEAD - 500)
+    group(client)
+    const [one] = client.asked()
+    const expiryWatermarkMs = openedOf(one!) + 20
+    client.fail(one!, "session_expired", { expiryWatermarkMs })
+    group(client)
+    expect(client.asked().map(openedOf)).toEqual(new Array(3).fill(expiryWatermarkMs + 1))
+    expect(expiryWatermarkMs + 1).toBeLessThan(START_MS + AHEAD)
+  })
+
+  it("does not end because of a watermark below its opening time", () => {
+    const client = new TestClient().up(1, 2, 3)
+    group(client)
+    const [one] = client.asked()
+    client.fail(one!, "session_expired", { expiryWatermarkMs: START_MS - 1 })
+    group(client)
+    expect(client.asked()[0]!.message).toMatchObject({ session: one!.message.session, index: 2 })
+  })
+
+  it("rarely ends because of a faulty node that raises its watermark again and again", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2, 3, 4)
+    const marks = recordMarks(() => {
+      const sessions = new Set<string>()
+      for (let ms = 0; ms < 6_000; ms++) {
+        group(client)
+        const [, , , thief] = client.asked()
+        sessions.add(thief!.message.session)
+        const expiryWatermarkMs = ms % 2 === 0 ? openedOf(thief!) : client.nowMs + AHEAD + 1 + ms
+        client.fail(thief!, "session_expired", { expiryWatermarkMs: expiryWatermarkMs })
+        client.reply({ ...thief!, to: 1 }, 1)
+        client.pass(1)
+      }
+      expect(sessions.size).toBeLessThanOrEqual(1 + 6_000 / LIMITS.retryMsMax)
+    })
+    expect(marks.get("a watermark too far ahead")).toBeGreaterThan(0)
+    expect(marks.get("a watermark too soon")).toBeGreaterThan(0)
+    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+  })
+
+  it("ends at a node that has restarted without a log, whose watermark is higher", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call({ call: "multiparty" })
+    client.call()
+    const before = client.asked()
+    client.down(3)
+    client.hello(3, START_MS + AHEAD)
+    expect(client.asked().map(({ message }) => message.session)).toEqual([
+      before[2]!.message.session,
+      before[5]!.message.session
+    ])
+    client.call({ call: "multiparty" })
+    client.call()
+    const after = client.asked()
+    expect(after.map((attempt) => openedOf(attempt) - START_MS)).toEqual([
+      AHEAD + 1,
+      AHEAD + 1,
+      AHEAD + 1,
+      0,
+      0,
+      AHEAD + 1
+    ])
+  })
+
+  it("fails its multiparty calls with outcome_unknown if a correct node has expired it", () => {
+    const expired = (client: TestClient, count: number) => {
+      client.up(1, 2, 3, 4)
+      const call = client.call({ call: "multiparty", policy: all() })
+      for (const attempt of client.asked().slice(0, count)) {
+        if (call.result === undefined)
+          client.fail(attempt, "session_expired", { expiryWatermarkMs: START_MS })
+      }
+      return textOf(call.result).split(" ")[0]
+    }
+    expect(expired(new TestClient({ nodes: 4 }), 1)).toBe("outcome_unknown")
+    expect(expired(new TestClient({ nodes: 4, model: "byzantine" }), 1)).toBe("session_expired")
+  })
+
+  it("fails its multiparty calls as soon as no quorum is left that has not expired it", () => {
+    const endsAfter = (model: "crash" | "byzantine") => {
+      const client = new TestClient({ nodes: 4, model }).up(1, 2, 3, 4)
+      const call = group(client)
+      let after = 0
+      for (const attempt of client.asked()) {
+        if (call.result !== undefined) break
+        client.fail(attempt, "session_expired", { expiryWatermarkMs: START_MS })
+        after++
+      }
+      return [after, textOf(call.result).split(" ")[0]]
+    }
+    // Of 4 nodes, 3 are a quorum in both models, and 2 include a correct one.
+    expect(endsAfter("crash")).toEqual([2, "outcome_unknown"])
+    expect(endsAfter("byzantine")).toEqual([2, "outcome_unknown"])
+  })
+
+  it("does not fail its multiparty calls if only one of 5 nodes has expired it", () => {
+    const client = new TestClient({ nodes: 5 }).up(1, 2, 3, 4, 5)
+    const [answered, late] = [group(client), group(client)]
+    const asked = client.asked()
+    client.fail(asked[0]!, "session_expired", { expiryWatermarkMs: START_MS })
+    client.fail(asked[5]!, "session_expired", { expiryWatermarkMs: START_MS })
+    client.reply(asked[1]!, 7)
+    expect(answerOf(answered)).toBe(7)
+    expect(late.result).toBeUndefined()
+    client.pass(5_000)
+    expect(textOf(late.result).split(" ")[0]).toBe("outcome_unknown")
+  })
+
+  it("ends after a while without calls, because nodes evict the oldest sessions first", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = (): string => {
+      group(client)
+      const [attempt] = client.asked()
+      client.reply(attempt!, 1)
+      return attempt!.message.session
+    }
+    const first_ = call()
+    client.pass(IDLE_MS_MAX)
+    expect(call()).toBe(first_)
+    client.pass(IDLE_MS_MAX + 1)
+    const second = call()
+    expect(second).not.toBe(first_)
+    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+    // An open call keeps its session in use.
+    client.call({ call: "multiparty", deadlineMs: LIMITS.callTimeoutMsMax })
+    client.take()
+    client.pass(2 * IDLE_MS_MAX)
+    expect(call()).toBe(second)
+  })
+
+  it("leaves a call to one node to the next session if its only attempt came too late", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = rpc(client, 2)
+    const [attempt] = client.asked()
+    const expiryWatermarkMs = START_MS + 9
+    const marks = recordMarks(() =>
+      client.fail(attempt!, "session_expired", { expiryWatermarkMs: expiryWatermarkMs })
+    )
+    expect(marks.get("renumbered")).toBe(1)
+    const [renamed] = client.asked()
+    expect(openedOf(renamed!)).toBe(START_MS + 10)
+    client.reply(attempt!, 1)
+    expect(call.result).toBeUndefined()
+    client.reply(renamed!, 2)
+    expect(answerOf(call)).toBe(2)
+    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+  })
+
+  it("leaves no call to the next session that may have run", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const calls = [rpc(client, 1), rpc(client, 2), rpc(client, 3)]
+    const [one, two, three] = client.asked()
+    const expiryWatermarkMs = START_MS + 9
+    client.fail(one!, "overloaded")
+    client.pass(100)
+    client.down(2)
+    client.up(2)
+    expect(nodesOf(client.asked())).toEqual([1, 2])
+    for (const attempt of [one!, two!, three!])
+      client.fail(attempt, "session_expired", { expiryWatermarkMs: expiryWatermarkMs })
+    const [again] = client.asked()
+    expect(again!.to).toBe(3)
+    client.fail(again!, "session_expired", { expiryWatermarkMs: openedOf(again!) })
+    for (const call of calls) {
+      expect(call.result).toMatchObject({ ok: false, code: "outcome_unknown" })
+    }
+  })
+})

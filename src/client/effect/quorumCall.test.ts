@@ -1,0 +1,395 @@
+import { describe, expect, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Stream } from "effect"
+import {
+  bytes,
+  decode,
+  EMPTY,
+  nodesOf,
+  TestClient,
+  type TestClientOptions
+} from "../../../test/support/testClient.ts"
+import type { ErrorCode } from "../../base/errorCode.ts"
+import {
+  all,
+  first,
+  fold,
+  majority,
+  matching,
+  type Policy,
+  threshold
+} from "../../quorum/Policy.ts"
+import type { Vote } from "../../quorum/Vote.ts"
+import { CallFailed } from "./CallError.ts"
+import { type QuorumCallSpec, quorumCall, replies } from "./quorumCall.ts"
+
+const NAME = "test.v1.Test/Call"
+type RepliesSpec<R> = Parameters<typeof replies<R>>[1]
+
+const specOf = (client: TestClient): RepliesSpec<number> => ({
+  name: NAME,
+  method: 7,
+  call: "quorum",
+  body: () => bytes(1),
+  targets: client.system.members,
+  decode,
+  deadlineMs: 1_000
+})
+
+const callOf = <A>(
+  client: TestClient,
+  policy: Policy<number, A>,
+  more: Partial<QuorumCallSpec<number, A>> = {}
+) => quorumCall<number, A>(client.port, { ...specOf(client), policy, ...more })
+
+/** A node's answer to each request: a value, a failure, or none. */
+type Behaviour = (node: number) => number | ErrorCode | undefined
+
+const serve = (client: TestClient, behaviour: Behaviour): void => {
+  for (let asked = client.asked(); asked.length > 0; asked = client.asked()) {
+    for (const attempt of asked) {
+      const does = behaviour(attempt.to)
+      if (typeof does === "number") client.reply(attempt, does)
+      else if (does !== undefined) client.fail(attempt, does)
+    }
+  }
+}
+
+/** Runs a call until its deadline, with nodes that behave as given. */
+const run = <A>(call: (client: TestClient) => Effect.Effect<A, CallFailed>, behaviour: Behaviour) =>
+  Effect.gen(function* () {
+    const client = upOf({ nodes: 3 })
+    const fiber = yield* Effect.forkChild(call(client), { startImmediately: true })
+    serve(client, behaviour)
+    client.take()
+    client.pass(1_000)
+    const exit = yield* Fiber.await(fiber)
+    expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY)
+    return yield* exit
+  })
+
+const upOf = (options: TestClientOptions): TestClient => {
+  const client = new TestClient(options)
+  return client.up(...client.system.members)
+}
+
+const messages = <V>(votes: ReadonlyArray<Vote<V>>) => votes.map(({ message }) => message)
+
+describe("a quorum call", () => {
+  it.effect("succeeds with the policy's answer", () =>
+    Effect.gen(function* () {
+      const votes = yield* run(
+        (client) => callOf(client, majority()),
+        (node) => node * 10
+      )
+      expect(messages(votes)).toEqual([10, 20])
+    })
+  )
+
+  it.effect("starts each time that it is run", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const call = callOf(client, first())
+      expect(client.take()).toEqual([])
+      for (const index of [1, 2]) {
+        const fiber = yield* Effect.forkChild(call, { startImmediately: true })
+        const asked = client.asked()
+        expect(asked.map(({ message }) => message.index)).toEqual([index, index, index])
+        for (const attempt of asked) client.reply(attempt, index)
+        expect(yield* Fiber.join(fiber)).toBe(index)
+      }
+    })
+  )
+
+  it.effect(
+    "P10: is cancelled at its nodes when it is interrupted, and leaves nothing behind",
+    () =>
+      Effect.gen(function* () {
+        const client = upOf({ nodes: 3 })
+        const fiber = yield* Effect.forkChild(callOf(client, all()), { startImmediately: true })
+        const [one] = client.asked()
+        client.reply(one!, 1)
+        yield* Fiber.interrupt(fiber)
+        expect(nodesOf(client.cancels())).toEqual([2, 3])
+        expect(client.core.size()).toMatchObject({ ...EMPTY, sessions: 3 })
+      })
+  )
+
+  it.effect("sends no cancel when it is interrupted after its end", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const fiber = yield* Effect.forkChild(callOf(client, first()), { startImmediately: true })
+      client.reply(client.asked()[0]!, 1)
+      yield* Fiber.interrupt(fiber)
+      expect(client.take()).toEqual([])
+    })
+  )
+
+  it.effect("fails if it is refused at once", () =>
+    Effect.gen(function* () {
+      const client = new TestClient({ limits: { callsOpenMax: 0 } })
+      const failed = yield* Effect.flip(callOf(client, majority()))
+      expect(failed.code).toBe("overloaded")
+      client.core.close()
+      expect((yield* Effect.flip(callOf(client, majority()))).code).toBe("cancelled")
+    })
+  )
+
+  it.effect("fails with CallFailed, whose message is one line with the code first", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 5 })
+      client.down(5, "connection\nrefused")
+      const call = callOf(client, majority())
+      const fiber = yield* Effect.forkChild(Effect.flip(call), { startImmediately: true })
+      const [one, two, three] = client.asked()
+      client.reply(one!, 1)
+      client.fail(two!, "invalid", { detail: "line one\r\nline two" })
+      client.fail(three!, "overloaded")
+      client.pass(1_000)
+      const failed = yield* Fiber.join(fiber)
+      expect(failed).toBeInstanceOf(CallFailed)
+      expect(failed).toMatchObject({
+        _tag: "CallFailed",
+        code: "deadline_exceeded",
+        method: NAME,
+        needed: 3,
+        got: 1
+      })
+      expect(failed.outcomes).toHaveLength(5)
+      expect(failed.message).toBe(
+        `[deadline_exceeded] ${NAME}: 1 of 3; it may have taken effect, or may still do so; ` +
+          "node 1 replied; " +
+          "node 2 failed (invalid: line one line two); " +
+          "node 3 pending (overloaded: refused once; no answer yet); " +
+          "node 4 pending (no answer yet); node 5 pending (no link: connection refused)"
+      )
+    })
+  )
+
+  it("has 16 nodes in its message, and all in its outcomes", () => {
+    const outcomes = Array.from({ length: 20 }, (_, i) => ({
+      node: i + 1,
+      outcome: "failed" as const,
+      ran: "no" as const,
+      detail: "x".repeat(1_000)
+    }))
+    const more = { code: "unavailable", method: NAME, needed: 1, got: 0 } as const
+    const { message } = new CallFailed({ ...more, outcomes })
+    expect(message).toContain("node 16 failed")
+    expect(message).not.toContain("node 17")
+    expect(message).toMatch(/; and 4 more$/)
+    expect(message.length).toBeLessThan(16 * 250)
+    expect(new CallFailed({ ...more, outcomes: [] }).message).toContain("no node was called")
+  })
+})
+
+describe("the replies of a call", () => {
+  it.effect("arrive one by one, and end when every node has replied or failed", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 4 })
+      const seen: Array<Vote<number>> = []
+      const stream = Stream.runForEach(replies(client.port, specOf(client)), (vote) =>
+        Effect.sync(() => seen.push(vote))
+      )
+      const fiber = yield* Effect.forkChild(stream, { startImmediately: true })
+      const asked = client.asked()
+      for (const [i, to] of [3, 1, 4].entries()) {
+        client.reply(asked[to - 1]!, i)
+        while (seen.length <= i) yield* Effect.yieldNow
+      }
+      client.fail(asked[1]!, "invalid")
+      yield* Fiber.join(fiber)
+      expect(seen.map(({ from }) => from)).toEqual([3, 1, 4])
+      expect(client.core.size()).toMatchObject({ ...EMPTY, sessions: 4 })
+    })
+  )
+
+  it.effect("fail at the deadline, after those that arrived", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const seen: Array<number> = []
+      const stream = Stream.runForEach(replies(client.port, specOf(client)), ({ message }) =>
+        Effect.sync(() => seen.push(message))
+      )
+      const fiber = yield* Effect.forkChild(Effect.flip(stream), { startImmediately: true })
+      client.reply(client.asked()[1]!, 5)
+      client.pass(1_000)
+      const failed = yield* Fiber.join(fiber)
+      expect(seen).toEqual([5])
+      expect(failed).toMatchObject({ code: "deadline_exceeded", got: 1, needed: 3 })
+    })
+  )
+
+  it.effect("cancel the call if only some are taken", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const stream = Stream.take(replies(client.port, specOf(client)), 1)
+      const fiber = yield* Effect.forkChild(Stream.runCollect(stream), { startImmediately: true })
+      client.reply(client.asked()[2]!, 5)
+      expect(yield* Fiber.join(fiber)).toEqual([{ from: 3, message: 5 }])
+      expect(nodesOf(client.cancels())).toEqual([1, 2])
+    })
+  )
+
+  it.effect("cancel the call if they are interrupted", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const stream = Stream.runDrain(replies(client.port, specOf(client)))
+      const fiber = yield* Effect.forkChild(stream, { startImmediately: true })
+      client.asked()
+      yield* Fiber.interrupt(fiber)
+      expect(nodesOf(client.cancels())).toEqual([1, 2, 3])
+      expect(client.core.size()).toMatchObject({ calls: 0, timers: 0 })
+    })
+  )
+
+  it.effect("end at once if the call goes to no node", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const spec = { ...specOf(client), body: () => undefined }
+      expect(yield* Stream.runCollect(replies(client.port, spec))).toEqual([])
+    })
+  )
+})
+
+/** Gorums' own tests of calls, with their names there. */
+describe("as in Gorums", () => {
+  const ok = (count: number) => (node: number) => (node <= count ? node * 10 : "internal")
+  const values = Stream.map(({ message }: Vote<number>) => message)
+  const stream = (client: TestClient) => values(replies(client.port, specOf(client)))
+  const sum = (count: number): Policy<number, number> =>
+    fold(
+      0,
+      (total, value) => total + value,
+      (_, counted) => counted === count
+    )
+
+  it.effect.each<[string, Policy<number, unknown>, number, unknown]>([
+    ["First ok on one success", first(), 1, 10],
+    ["Majority 2/3 ok", majority(), 2, [10, 20]],
+    ["All 3/3 ok", all(), 3, [10, 20, 30]],
+    ["Threshold(2) ok", threshold(2), 2, [10, 20]],
+    ["Custom aggregation sums 10 + 20 + 30", sum(3), 3, 60],
+    ["Fail-fast filter keeps going after an error", sum(2), 2, 30]
+  ])("%s", ([_, policy, count, answer]) =>
+    Effect.gen(function* () {
+      const got = yield* run((client) => callOf(client, policy), ok(count))
+      expect(Array.isArray(got) ? messages(got) : got).toEqual(answer)
+    })
+  )
+
+  it.effect.each<[string, Policy<number, unknown>, number]>([
+    ["First all-errors fails", first(), 0],
+    ["Majority 1/3 fails", majority(), 1],
+    ["All with 1 error fails", all(), 2],
+    ["Threshold(2) insufficient fails", threshold(2), 1],
+    ["Threshold(4) of 3 fails at once", threshold(4), 3]
+  ])("%s", ([_, policy, count]) =>
+    Effect.gen(function* () {
+      const failed = yield* Effect.flip(run((client) => callOf(client, policy), ok(count)))
+      expect(["internal", "unavailable"]).toContain(failed.code)
+    })
+  )
+
+  it.effect("Majority of 4 needs 3", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 4 })
+      const call = callOf(client, majority())
+      const fiber = yield* Effect.forkChild(Effect.flip(call), { startImmediately: true })
+      serve(client, (node) => (node <= 2 ? node : "internal"))
+      expect(yield* Fiber.join(fiber)).toMatchObject({ needed: 3, got: 2 })
+    })
+  )
+
+  it.effect("PartialFailures: k of 3 nodes down", () =>
+    Effect.gen(function* () {
+      const down = (count: number) => (node: number) => (node <= count ? undefined : node)
+      for (const k of [0, 1, 2, 3]) {
+        const of = (policy: Policy<number, unknown>) =>
+          Effect.map(Effect.exit(run((client) => callOf(client, policy), down(k))), Exit.isSuccess)
+        expect([yield* of(first()), yield* of(majority()), yield* of(all())]).toEqual([
+          k <= 2,
+          k <= 1,
+          k === 0
+        ])
+      }
+    })
+  )
+
+  it.effect(
+    "CollectAll has 3 entries; CollectN(2) stops early; IgnoreErrors skips the failed",
+    () =>
+      Effect.gen(function* () {
+        const collect = (count: number, nodes: number) =>
+          run((client) => Stream.runCollect(Stream.take(stream(client), count)), ok(nodes))
+        expect(yield* collect(9, 3)).toEqual([10, 20, 30])
+        expect(yield* collect(2, 3)).toEqual([10, 20])
+        expect(yield* collect(9, 2)).toEqual([10, 20])
+      })
+  )
+
+  it.effect("Filter keeps some of the replies", () =>
+    Effect.gen(function* () {
+      const kept = (client: TestClient) =>
+        Stream.runCollect(Stream.filter(stream(client), (value) => value > 10))
+      expect(yield* run(kept, ok(3))).toEqual([20, 30])
+    })
+  )
+
+  it.effect("Correctable: the answer gets better with every reply", () =>
+    Effect.gen(function* () {
+      const best = (client: TestClient) =>
+        Stream.runCollect(
+          Stream.scan(
+            stream(client),
+            () => 0,
+            (most, value) => Math.max(most, value)
+          )
+        )
+      expect(yield* run(best, (node) => [30, 10, 40][node - 1])).toEqual([0, 30, 30, 40])
+    })
+  )
+
+  it.effect("MapRequest: nil skips a node, which is no success", () =>
+    Effect.gen(function* () {
+      const body = (node: number) => (node === 1 ? undefined : bytes(node))
+      const votes = yield* run((client) => callOf(client, all(), { body }), ok(3))
+      expect(messages(votes)).toEqual([20, 30])
+      const none = run((client) => callOf(client, first(), { body: () => undefined }), ok(3))
+      expect((yield* Effect.flip(none)).got).toBe(0)
+    })
+  )
+
+  it.effect("Matching: wrong replies do not count", () =>
+    Effect.gen(function* () {
+      const policy = matching((value: number) => value, { quorum: ({ quorum }) => quorum })
+      const got = yield* run(
+        (client) => callOf(client, policy),
+        (node) => (node === 2 ? 1 : 7)
+      )
+      expect(got).toBe(7)
+    })
+  )
+
+  it.effect("unresponsive: handler never returns; 100 calls with 10 ms all end", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 1 })
+      const call = Effect.flip(callOf(client, first(), { deadlineMs: 10 }))
+      for (let i = 0; i < 100; i++) {
+        const fiber = yield* Effect.forkChild(call, { startImmediately: true })
+        client.pass(10)
+        expect((yield* Fiber.join(fiber)).code).toBe("deadline_exceeded")
+      }
+      expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+    })
+  )
+
+  it.effect("1000 fire-and-forget multicasts leave 0 pending entries", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const call = callOf<unknown>(client, first(), { call: "multicast" })
+      for (let i = 0; i < 1_000; i++) yield* call
+      expect(client.take()).toHaveLength(3_000)
+      expect(client.core.size()).toEqual(EMPTY)
+    })
+  )
+})

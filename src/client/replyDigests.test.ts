@@ -1,0 +1,148 @@
+/** Digests in place of answers: what the call table makes of them. */
+import { describe, expect, it } from "vitest"
+import {
+  type Asked,
+  bytes,
+  EMPTY,
+  nodesOf,
+  TestClient,
+  type TestClientOptions
+} from "../../test/support/testClient.ts"
+import { sha256 } from "../base/sha256.ts"
+import { matching, quorum } from "../quorum/Policy.ts"
+import type { Reply } from "../wire/messages/message.ts"
+import type { CallSpec } from "./callTypes.ts"
+import { DESIGNATED_REST_MS } from "./retries.ts"
+
+const same = matching((value: number) => value, { quorum: (system) => system.quorum })
+
+const start = (spec: Partial<CallSpec<number, number>> = {}, options?: TestClientOptions) => {
+  const client = new TestClient({ nodes: 4, model: "byzantine", ...options }).up(1, 2, 3, 4)
+  const call = client.call<number>({ call: "multiparty", policy: same, ...spec })
+  const asked = client.asked()
+  const named = asked.find(({ to, message }) => message.designated === to)
+  const others = asked.filter((one) => one !== named)
+  /** A node sends the digest of its answer. */
+  const digest = ({ to, message }: Asked, value: number, more: Partial<Reply> = {}): void => {
+    const { session, index } = message
+    const body = sha256(bytes(value))
+    client.core.onReply(to, { kind: "reply", session, index, node: 1, body, ...more })
+  }
+  return { client, call, asked, named: named!, others, digest }
+}
+
+describe("a call that needs equal answers", () => {
+  it("asks one node for the whole answer, and another one in the next call", () => {
+    const { client, asked } = start()
+    expect(new Set(asked.map(({ message }) => message.designated)).size).toBe(1)
+    const named = new Set<number | undefined>()
+    client.down(2)
+    for (let i = 0; i < 8; i++) {
+      client.call({ call: i % 2 === 0 ? "quorum" : "multiparty", policy: same })
+      named.add(client.asked()[0]!.message.designated)
+    }
+    expect([...named].sort()).toEqual([1, 3, 4])
+  })
+
+  it("has an answer after one whole reply and the digests of a quorum, in any order", () => {
+    for (const place of [0, 1, 2]) {
+      const { client, call, named, others, digest } = start()
+      for (const [i, other] of others.slice(0, 2).entries()) {
+        if (i === place) client.reply(named, 7)
+        digest(other, 7)
+      }
+      expect(call.result?.ok ?? false).toBe(place < 2)
+      if (place === 2) client.reply(named, 7)
+      expect(call).toMatchObject({ ends: 1, result: { ok: true, answer: 7 } })
+      client.pass(10_000)
+      expect(client.take()).toEqual([])
+      expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY)
+    }
+  })
+
+  it("counts tentative digests with the tentative answer", () => {
+    const policy = matching((value: number) => value, { tentative: true })
+    const { client, call, named, others, digest } = start({ policy })
+    for (const other of others.slice(0, 2)) digest(other, 7, { tentative: true })
+    client.tentative(named, 7)
+    expect(call.result).toEqual({ ok: true, answer: 7 })
+  })
+
+  it("asks all nodes once more if the designated one is silent, and spares it for a while", () => {
+    const { client, call, named, others, digest } = start()
+    for (const other of others) digest(other, 7)
+    client.pass(client.limits.retryMsMin - 1)
+    expect(client.take()).toEqual([])
+    client.pass(1)
+    const again = client.asked()
+    expect(nodesOf(again)).toEqual([1, 2, 3, 4])
+    expect(again.every(({ message }) => message.designated === undefined)).toBe(true)
+    // Digests in place of whole answers are as good as silence.
+    for (const other of others) digest(other, 7)
+    client.pass(1_000)
+    expect([call.result, client.take()]).toEqual([undefined, []])
+    for (const other of others) client.reply(other, 7)
+    expect(call.result).toEqual({ ok: true, answer: 7 })
+    const next = () => {
+      client.call({ call: "multiparty", policy: same })
+      return client.asked()[0]!.message.designated
+    }
+    expect([next(), next(), next(), next()]).not.toContain(named.to)
+    client.pass(DESIGNATED_REST_MS)
+    expect([next(), next(), next(), next()]).toContain(named.to)
+  })
+
+  it("asks all others at once if the designated node's answer fits no digest", () => {
+    const { client, call, named, others, digest } = start()
+    client.reply(named, 9)
+    for (const other of others) digest(other, 7)
+    const again = client.asked()
+    expect(nodesOf(again)).toEqual(nodesOf(others))
+    for (const attempt of again) client.reply(attempt, 7)
+    expect(call.result).toEqual({ ok: true, answer: 7 })
+  })
+
+  it("takes a slow answer that comes after all", () => {
+    const { client, call, named, others, digest } = start()
+    for (const other of others) digest(other, 7)
+    client.pass(client.limits.retryMsMin)
+    client.reply(named, 7)
+    expect(call.result).toEqual({ ok: true, answer: 7 })
+  })
+
+  it("needs nothing of a node whose digest fits no answer", () => {
+    const { client, call, named, others, digest } = start()
+    const [liar, ...correct] = others
+    digest(liar!, 9)
+    client.reply(named, 7)
+    for (const other of correct) digest(other, 7)
+    expect(call.result).toEqual({ ok: true, answer: 7 })
+    expect(client.take()).toEqual([])
+  })
+
+  it("keeps one reply of each node, however many come", () => {
+    const { client, call, named, others, digest } = start()
+    for (let value = 0; value < 200; value++) {
+      client.tentative(named, value)
+      digest(others[0]!, value + 1, { tentative: true })
+    }
+    // The digest of an answer that its node has replaced.
+    for (const other of others) digest(other, 5)
+    expect(call.result).toBeUndefined()
+    client.reply(named, 5)
+    expect(call.result).toEqual({ ok: true, answer: 5 })
+  })
+})
+
+describe("all nodes send whole answers", () => {
+  it.each<[string, Partial<CallSpec<number, unknown>>, TestClientOptions?]>([
+    ["one reply is enough", { policy: matching((value: number) => value) }, { model: "crash" }],
+    ["the policy looks at each reply", { policy: quorum() }],
+    ["somebody else does", { each: () => {} }]
+  ])("where %s", (_, spec, options) => {
+    const { client, asked, digest } = start(spec as Partial<CallSpec<number, number>>, options)
+    expect(asked.map(({ message }) => message.designated)).toEqual(asked.map(() => undefined))
+    digest(asked[0]!, 7)
+    expect(client.core.counters.repliesDropped).toBe(1)
+  })
+})

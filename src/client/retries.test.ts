@@ -1,0 +1,323 @@
+import { describe, expect, it } from "vitest"
+import {
+  answerOf,
+  bytes,
+  EMPTY,
+  nodesOf,
+  TestClient,
+  textOf
+} from "../../test/support/testClient.ts"
+import { recordMarks } from "../base/coverageMark.ts"
+import { all, first, majority } from "../quorum/Policy.ts"
+import type { CallKind } from "../wire/messages/message.ts"
+
+describe("attempts", () => {
+  it("wait for nodes that start later than the client", () => {
+    const client = new TestClient()
+    const call = client.call()
+    client.pass(2_000)
+    expect(client.take()).toEqual([])
+    client.up(1, 2)
+    const asked = client.asked()
+    expect(nodesOf(asked)).toEqual([1, 2])
+    for (const attempt of asked) client.reply(attempt, 5)
+    expect(answerOf(call)).toEqual([
+      { from: 1, message: 5 },
+      { from: 2, message: 5 }
+    ])
+  })
+
+  it("go to each target when its link is up", () => {
+    const client = new TestClient({ nodes: 4 }).up(1, 2, 4)
+    client.call({ targets: [4, 1, 3] })
+    expect(nodesOf(client.asked())).toEqual([1, 4])
+    client.up(3)
+    expect(nodesOf(client.asked())).toEqual([3])
+  })
+
+  it.each<CallKind>(["rpc", "quorum", "multiparty"])(
+    "of %s calls are repeated without change after a broken link",
+    (call) => {
+      const client = new TestClient().up(1, 2, 3)
+      client.call({ call, policy: all() })
+      const [one, two, three] = client.asked()
+      client.reply(one!, 5)
+      client.down(1)
+      client.down(2)
+      client.pass(700)
+      expect(client.take()).toEqual([])
+      client.up(1, 2)
+      const [again, ...more] = client.asked()
+      expect(more).toEqual([])
+      expect(again).toEqual({ to: 2, message: { ...two!.message, deadlineMs: 4_300 } })
+      expect(three!.message.body).toBe(again!.message.body)
+    }
+  )
+
+  it("are not repeated while the link lasts", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ call: "multiparty" })
+    expect(client.asked()).toHaveLength(3)
+    client.pass(4_999)
+    expect(client.take()).toEqual([])
+    expect(call.result).toBeUndefined()
+  })
+
+  it("that a link did not take are sent when it is up again", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.links.delete(2)
+    client.call()
+    expect(nodesOf(client.asked())).toEqual([1, 3])
+    client.down(2)
+    client.up(2)
+    expect(nodesOf(client.asked())).toEqual([2])
+  })
+
+  it("are repeated over a new link that replaces one", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call()
+    client.asked()
+    client.up(2)
+    expect(nodesOf(client.asked())).toEqual([2])
+  })
+
+  it("have the time until the deadline", () => {
+    const client = new TestClient().up(1)
+    client.call({ deadlineMs: 1_000.5 })
+    expect(client.asked()[0]!.message.deadlineMs).toBe(1_001)
+    client.pass(1_000)
+    client.up(2)
+    expect(client.asked()[0]!.message.deadlineMs).toBe(1)
+  })
+
+  it("may have different bytes for each node", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call({ body: (node) => bytes(node * 10) })
+    expect(client.asked().map(({ message }) => message.body[0])).toEqual([10, 20, 30])
+    client.down(3)
+    client.up(3)
+    expect(client.asked().map(({ message }) => message.body[0])).toEqual([30])
+  })
+})
+
+describe("refused attempts", () => {
+  it("are repeated at that node with exponential back-off", () => {
+    for (const [random, delays] of [
+      [() => 0, [100, 100, 100, 100, 100, 100]],
+      [(below: number) => below - 1, [200, 400, 800, 1_500, 1_500, 1_500]]
+    ] as const) {
+      const client = new TestClient({ random }).up(1, 2, 3)
+      client.call({ deadlineMs: 60_000 })
+      const names = client.asked()
+      let attempt = names[1]!
+      for (const delay of delays) {
+        client.fail(attempt, "overloaded")
+        client.pass(delay - 1)
+        expect(client.take()).toEqual([])
+        client.pass(1)
+        attempt = client.asked()[0]!
+        expect(attempt).toMatchObject({
+          to: 2,
+          message: { index: 1, session: names[1]!.message.session }
+        })
+      }
+    }
+  })
+
+  it.each(["overloaded", "too_early", "redirect", "window", "not_ready"] as const)(
+    "are repeated after %s",
+    (code) => {
+      const client = new TestClient().up(1, 2, 3)
+      const call = client.call({ policy: all() })
+      const asked = client.asked()
+      client.fail(asked[0]!, code)
+      client.pass(100)
+      expect(nodesOf(client.asked())).toEqual([1])
+      for (const attempt of asked) client.reply(attempt, 1)
+      expect(call.result?.ok).toBe(true)
+    }
+  )
+
+  it("end at the deadline", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ deadlineMs: 350 })
+    for (let i = 0; i < 10; i++) {
+      for (const attempt of client.asked())
+        client.fail(attempt, "overloaded", { detail: "inbox full" })
+      client.pass(50)
+    }
+    expect(textOf(call.result)).toBe(
+      "deadline_exceeded 0/2; " +
+        [1, 2, 3]
+          .map(
+            (node) =>
+              `${node} pending (overloaded: refused 4 times, last: inbox full; to be tried again)`
+          )
+          .join("; ")
+    )
+  })
+
+  it("leave the node of the last redirect in the error", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ deadlineMs: 10, targets: [2], policy: first() })
+    for (const attempt of client.asked()) client.fail(attempt, "redirect", { node: 1 })
+    client.pass(10)
+    expect(textOf(call.result)).toBe(
+      "deadline_exceeded 0/1; 2 pending (redirect: refused once, last: redirected to node 1; " +
+        "to be tried again)"
+    )
+  })
+
+  it("wait for the link if it is down at the end of the back-off", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call()
+    client.fail(client.asked()[0]!, "not_ready")
+    client.down(1)
+    client.pass(1_000)
+    expect(client.take()).toEqual([])
+    client.up(1)
+    expect(nodesOf(client.asked())).toEqual([1])
+  })
+
+  it("keep their back-off when a link comes up", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call()
+    client.fail(client.asked()[0]!, "overloaded")
+    client.down(1)
+    client.up(1)
+    expect(client.take()).toEqual([])
+    client.pass(100)
+    expect(nodesOf(client.asked())).toEqual([1])
+  })
+
+  it("are repeated at once at the node that a redirect names", () => {
+    const client = new TestClient().up(1, 2, 3)
+    client.call({ call: "multiparty" })
+    const [one, two] = client.asked()
+    client.fail(two!, "overloaded")
+    const marks = recordMarks(() => client.fail(one!, "redirect", { node: 2 }))
+    expect(marks.get("redirected to a node that backs off")).toBe(1)
+    expect(nodesOf(client.asked())).toEqual([2])
+    client.pass(100)
+    expect(nodesOf(client.asked())).toEqual([1])
+  })
+
+  it("are not repeated at a node that has the request, has answered, or is no target", () => {
+    const client = new TestClient({ nodes: 4 }).up(1, 2, 3, 4)
+    client.call({ targets: [1, 2, 3], policy: all() })
+    const [one, two, three] = client.asked()
+    client.reply(three!, 1)
+    for (const node of [1, 2, 3, 4, 5]) client.fail(one!, "redirect", { node })
+    client.fail(two!, "redirect")
+    expect(client.take()).toEqual([])
+  })
+
+  it("keep their back-off between two nodes that redirect to each other", () => {
+    const client = new TestClient().up(1, 2)
+    client.call({ deadlineMs: 60_000 })
+    let attempts = 0
+    for (let ms = 0; ms < 1_000; ms++) {
+      for (let asked = client.asked(); asked.length > 0; asked = client.asked()) {
+        attempts += asked.length
+        for (const attempt of asked) client.fail(attempt, "redirect", { node: 3 - attempt.to })
+      }
+      client.pass(1)
+    }
+    expect(attempts).toBeLessThan(50)
+  })
+})
+
+describe("bodies", () => {
+  it.each([[[1]], [[2]], [[1, 2]], [[1, 3]]])(
+    "are not needed for every node: without those for %j",
+    (without) => {
+      const client = new TestClient().up(1, 2, 3)
+      const called = [1, 2, 3].filter((node) => !without.includes(node))
+      const body = (node: number) => (without.includes(node) ? undefined : bytes(1))
+      const call = client.call({ body, policy: all() })
+      const asked = client.asked()
+      expect(nodesOf(asked)).toEqual(called)
+      for (const attempt of asked) client.reply(attempt, 1)
+      expect(answerOf(call)).toEqual(called.map((from) => ({ from, message: 1 })))
+      const failing = client.call({ body, policy: majority() })
+      for (const attempt of client.asked()) client.fail(attempt, "invalid")
+      const outcomes = failing.result?.ok === false ? failing.result.outcomes : []
+      expect(outcomes.map(({ node }) => node)).toEqual(called)
+    }
+  )
+
+  it("that are all missing make the call fail", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ body: () => undefined, policy: first() })
+    expect(textOf(call.result)).toBe("unavailable 0/1; ")
+  })
+
+  it("above bodyBytesMax are not sent", () => {
+    const client = new TestClient({ limits: { bodyBytesMax: 4 } }).up(1, 2, 3)
+    const body = (node: number) => new Uint8Array(node === 1 ? 5 : 4)
+    expect(textOf(client.call({ body, policy: all() }).result)).toBe(
+      "too_large 0/3; 1 failed (too_large: 5 bytes, at most 4); " +
+        "2 pending (not sent: earlier calls come first); " +
+        "3 pending (not sent: earlier calls come first)"
+    )
+    expect(client.take()).toEqual([])
+    client.call({ body })
+    expect(nodesOf(client.asked())).toEqual([2, 3])
+  })
+})
+
+describe("one-way calls", () => {
+  it("end when the link of each target has taken them", () => {
+    const client = new TestClient().up(1, 2)
+    const call = client.call({ call: "multicast" })
+    expect(client.take().map(({ to, message }) => [to, message.kind])).toEqual([
+      [1, "oneWay"],
+      [2, "oneWay"]
+    ])
+    expect(call.result).toBeUndefined()
+    client.up(3)
+    expect(nodesOf(client.take())).toEqual([3])
+    expect(call.result).toEqual({ ok: true, answer: undefined })
+    expect(client.core.size()).toEqual(EMPTY)
+  })
+
+  it("are not repeated over a new link", () => {
+    const client = new TestClient().up(1, 2)
+    const call = client.call({ call: "multicast", targets: [1, 3] })
+    expect(nodesOf(client.take())).toEqual([1])
+    client.down(1)
+    client.up(1)
+    expect(client.take()).toEqual([])
+    expect(call.result).toBeUndefined()
+  })
+
+  it("fail at their deadline, with the state of each node", () => {
+    const client = new TestClient().up(1)
+    client.down(2, "connection refused")
+    const call = client.call({ call: "multicast", deadlineMs: 50 })
+    client.pass(50)
+    expect(textOf(call.result)).toBe(
+      "deadline_exceeded 1/3; 1 replied; 2 pending (no link: connection refused); " +
+        "3 pending (no link: not connected yet)"
+    )
+  })
+
+  it("go to the nodes for which they have a body, and succeed without any", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const some = client.call({
+      call: "multicast",
+      body: (node) => (node === 2 ? bytes(1) : undefined)
+    })
+    expect(nodesOf(client.take())).toEqual([2])
+    const none = client.call({ call: "multicast", body: () => undefined })
+    expect([some.result?.ok, none.result?.ok]).toEqual([true, true])
+  })
+
+  it("are sent to no node if one body is too large", () => {
+    const client = new TestClient({ limits: { bodyBytesMax: 4 } }).up(1, 2, 3)
+    const body = (node: number) => new Uint8Array(node === 1 ? 5 : 4)
+    const call = client.call({ call: "multicast", body })
+    expect(call.result).toMatchObject({ ok: false, code: "too_large", needed: 3, got: 0 })
+    expect(client.take()).toEqual([])
+  })
+})

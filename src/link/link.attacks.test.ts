@@ -1,0 +1,168 @@
+/** An attacker changes packets of a proven link: only sent messages arrive, and in order. */
+import { describe, expect, it } from "vitest"
+import { accepting, dialing } from "../../test/support/handshakes.ts"
+import {
+  helloOf,
+  pairOf,
+  phaseMessage,
+  retransmit,
+  Side,
+  sequences,
+  small
+} from "../../test/support/link.ts"
+import { seedsOf } from "../../test/support/seeds.ts"
+import type { Packet } from "../base/ports.ts"
+import { Prng } from "../base/prng.ts"
+import { encodeFrame } from "../wire/frame.ts"
+import type { LinkStrength } from "../wire/linkHello.ts"
+import { isBad } from "./link.ts"
+
+/** Two members on an open link, the first of which dialled. */
+const proven = (strength: LinkStrength): [Side, Side] =>
+  pairOf(
+    { hello: helloOf(1), limits: small, handshake: dialing({ strength }) },
+    { hello: helloOf(2), limits: small, handshake: accepting({ strengths: [strength] }) }
+  )
+
+const flipped = (random: Prng, bytes: Uint8Array): Uint8Array => {
+  const copy = bytes.slice()
+  copy[random.below(copy.length)]! ^= 1 << random.below(8)
+  return copy
+}
+/** A goodbye for the link with the right sequence, by an attacker without keys. */
+const forged = (random: Prng, sequence: number): Packet => ({
+  frame: encodeFrame({
+    sequence,
+    credit: 0,
+    content: {
+      kind: "goodbye",
+      channel: 0,
+      goodbye: { code: "replaced", detail: "so says nobody" }
+    }
+  }),
+  ...(random.chance(500) && { tag: random.bytes(16) })
+})
+
+/** Packets that an attacker has recorded: of this link and another one, in both directions. */
+interface Known {
+  readonly all: Array<Packet>
+  /** Packets sent in this direction. */
+  sent: number
+}
+
+/** One attack. Returns the packets that arrive instead of those that were sent. */
+const tampered = (random: Prng, packets: ReadonlyArray<Packet>, known: Known): Array<Packet> => {
+  const out = [...packets]
+  const at = random.below(out.length)
+  const { frame, tag } = out[at]!
+  const attacks: ReadonlyArray<() => void> = [
+    () => out.splice(at, 1, { frame: flipped(random, frame), tag: tag! }),
+    () => out.splice(at, 1, { frame, tag: flipped(random, tag!) }),
+    () => out.splice(at, 1, { frame }),
+    () => out.splice(at, 1, { frame: frame.subarray(0, random.below(frame.length)), tag: tag! }),
+    () => out.splice(at, 1, { frame, tag: tag!.subarray(0, random.below(16)) }),
+    () => out.splice(at, 0, out[at]!),
+    () => out.splice(at, 1),
+    () => out.splice(at, 0, random.pick(known.all)),
+    () => out.splice(at, 0, forged(random, known.sent - packets.length + at + 1)),
+    () => out.splice(random.below(at + 1), 0, ...out.splice(at, 1))
+  ]
+  random.pick(attacks)()
+  return out
+}
+
+const same = (a: ReadonlyArray<Packet>, b: ReadonlyArray<Packet>): boolean =>
+  a.length === b.length && a.every((packet, i) => packet === b[i])
+
+describe.each(["encrypted"] as const)("on %s links", (strength) => {
+  it.each([
+    ["altered", 100],
+    ["too_large", small.batchBytesMax + 1]
+  ])("an injected frame ends the link with %s, but is not the peer's fault", (code, length) => {
+    const [, b] = proven(strength)
+    const channel = b.channel!
+    b.core.receive({ frame: new Uint8Array(length), tag: new Uint8Array(16) })
+    expect(b.core.end?.goodbye?.code).toBe(code)
+    expect(isBad(channel, b.core.end!)).toBe(false)
+  })
+
+  it("large and small messages arrive in order", () => {
+    const [a, b] = proven(strength)
+    for (let i = 1; i <= 20; i++) {
+      a.channel!.send(phaseMessage(i, (i * 397) % 2000))
+      b.take(a.flushAll())
+      b.release()
+      a.take(b.flushAll())
+    }
+    expect(sequences(b)).toEqual(Array.from({ length: 20 }, (_, i) => i + 1))
+  })
+
+  it("no attack adds, changes or removes a message", () => {
+    let [cuts, arrived] = [0, 0]
+    for (let seed = 0; seed < seedsOf(75); seed++) {
+      const random = new Prng(seed)
+      const [a, b] = proven(strength)
+      const [, other] = proven(strength)
+      other.channel!.send(retransmit(9))
+      const known: Known = { all: other.flushAll(), sent: 0 }
+      let sequence = 0
+      let touched = false
+      // Frames 1 to 3: hello, proof, opening.
+      known.sent = 3
+      for (let round = 0; round < 6 && !b.core.isClosed; round++) {
+        for (let i = 1 + random.below(4); i > 0; i--) {
+          a.channel!.send(phaseMessage(++sequence, random.below(1500)))
+        }
+        const packets = a.flushAll()
+        known.sent += packets.length
+        const attack = packets.length > 0 && random.chance(300)
+        const passed = attack ? tampered(random, packets, known) : packets
+        touched ||= !same(passed, packets)
+        b.take(passed)
+        b.release()
+        const back = b.flushAll()
+        known.all.push(...packets, ...back)
+        if (!b.core.isClosed) a.take(back)
+        // What has arrived is always the beginning of what was sent.
+        const got = sequences(b)
+        expect(got, `seed ${seed}`).toEqual(got.map((_, i) => i + 1))
+      }
+      arrived += b.got.length
+      // A missing packet is noticed at the next one, if not before.
+      a.channel!.send(retransmit(sequence))
+      b.take(a.flushAll())
+      expect([seed, b.core.isClosed]).toEqual([seed, touched])
+      if (!touched) continue
+      cuts++
+      expect(b.core.end).toMatchObject({ by: "us", goodbye: { code: "altered" } })
+    }
+    expect(cuts).toBeGreaterThan(seedsOf(25))
+    expect(arrived).toBeGreaterThan(seedsOf(250))
+  })
+})
+
+describe("a goodbye without a tag", () => {
+  const bye = (sequence: number): Packet => {
+    const goodbye = { code: "deadline_exceeded", detail: "the handshake took too long" } as const
+    const content = { kind: "goodbye", channel: 0, goodbye } as const
+    return { frame: encodeFrame({ sequence, credit: 0, content }) }
+  }
+
+  it("from a host that gave up the handshake is no attack", () => {
+    const a = new Side({ hello: helloOf(1), handshake: dialing() })
+    const b = new Side({ hello: helloOf(2), handshake: accepting() })
+    b.take(a.flushAll())
+    b.core.close({ code: "deadline_exceeded", detail: "the handshake took too long" })
+    a.take(b.flushAll())
+    expect(a.core.end).toMatchObject({ by: "peer", goodbye: undefined })
+    expect(a.core.end!.text).toContain("given up the handshake")
+  })
+
+  it("is an attack later", () => {
+    const [a, b] = proven("encrypted")
+    b.channel!.send(phaseMessage(1, 10))
+    a.take(b.flushAll())
+    a.take([bye(4)])
+    expect(a.core.end).toMatchObject({ by: "us", goodbye: { code: "altered" } })
+  })
+})

@@ -1,0 +1,169 @@
+/** Channels of one link have their own credit, and take turns. */
+import { describe, expect, it } from "vitest"
+import {
+  helloOf,
+  members,
+  messages,
+  opened,
+  packet,
+  pairOf,
+  phaseMessage,
+  plainDialer,
+  pump,
+  retransmit,
+  Side,
+  sequences,
+  small
+} from "../../test/support/link.ts"
+import { recordMarks } from "../base/coverageMark.ts"
+import { LIMITS } from "../base/limits.ts"
+
+describe("credit", () => {
+  it("stops all messages but control until the receiver has processed the others", () => {
+    const [a, b] = members(small)
+    for (let i = 1; i < 10; i++) a.channel!.send(phaseMessage(i, 900))
+    pump(a, b)
+    const first = sequences(b).length
+    expect(first).toBeLessThan(9)
+    a.channel!.send(retransmit(3))
+    pump(a, b)
+    expect(b.got.at(-1), "control passes").toEqual(retransmit(3))
+    b.release()
+    pump(a, b)
+    expect(sequences(b)).toEqual(Array.from({ length: 9 }, (_, i) => i + 1))
+  })
+
+  it("is not needed by control messages, which share a frame", () => {
+    const [a, b] = members(small)
+    const asks = Array.from({ length: 150 }, (_, i) => {
+      return {
+        kind: "retransmitLane",
+        lane: "abcdefghijklmnopqrst",
+        from: 2 ** 50 + i,
+        to: 2 ** 51
+      } as const
+    })
+    a.channel!.send(phaseMessage(1, 500))
+    for (const ask of asks) a.channel!.send(ask)
+    pump(a, b)
+    expect(b.core.end).toBeUndefined()
+    expect(b.got.filter(({ kind }) => kind === "retransmitLane")).toEqual(asks)
+    expect(sequences(b)).toEqual([1])
+  })
+
+  it("belongs to one channel: a group that stands still delays no other", () => {
+    const stuck = new Side({ hello: helloOf(2, { group: "h" }) })
+    const [a, b] = pairOf(
+      { hello: helloOf(1), limits: small },
+      {
+        hello: helloOf(2),
+        limits: small,
+        receive: (channel) => channel.release(),
+        offered: ({ group }) => (group === "h" ? stuck.port : undefined)
+      }
+    )
+    const other = new Side({ hello: helloOf(1, { group: "h" }) })
+    a.core.open(other.port)
+    pump(a, b)
+    for (let i = 1; i < 11; i++) other.channel!.send(phaseMessage(i, 900))
+    for (let i = 1; i < 30; i++) {
+      a.channel!.send(phaseMessage(i, 900))
+      pump(a, b)
+    }
+    expect(sequences(stuck).length).toBeLessThan(10)
+    expect(sequences(b).length).toBe(29)
+  })
+
+  it("runs out for a client that does not read, which must ask for later answers again", () => {
+    const marks = recordMarks(() => {
+      const [client, node] = pairOf(
+        { hello: helloOf(0), limits: small },
+        { hello: helloOf(1), limits: small }
+      )
+      const session = "s".repeat(22)
+      for (let index = 1; index < 30; index++) {
+        node.channel!.send({ kind: "reply", session, index, body: new Uint8Array(900) })
+      }
+      expect(node.channel!.queuedBytes).toBeLessThan(2 * small.creditBytes + 2000)
+      for (let i = 0; i < 20; i++) {
+        pump(client, node)
+        client.release()
+        client.core.tick(i)
+      }
+      const codes = client.got.map((message) => (message.kind === "reply" ? message.code : ""))
+      expect(codes).toHaveLength(29)
+      const late = codes.indexOf("link_overrun")
+      expect(late).toBeGreaterThan(9)
+      expect(late).toBeLessThan(20)
+      expect(new Set(codes.slice(late))).toEqual(new Set(["link_overrun"]))
+      expect([client.ends, node.ends]).toEqual([[], []])
+    })
+    expect(marks.get("channel: reply held back")).toBeGreaterThan(9)
+  })
+
+  it("must not be exceeded", () => {
+    const side = opened(small)
+    let cut = 0
+    for (let i = 3; i < 12 && !side.core.isClosed; i++) {
+      side.core.receive(packet(i, messages(phaseMessage(i, 1900))))
+      cut = i
+    }
+    expect(cut).toBe(5)
+    expect(side.core.end?.goodbye?.detail).toContain("where 4800 were granted")
+  })
+})
+
+describe("channels of a link", () => {
+  it("take the largest body together with the longest metadata", () => {
+    const [client, node] = pairOf({ hello: helloOf(0) }, { hello: helloOf(2) })
+    pump(client, node)
+    const body = new Uint8Array(LIMITS.bodyBytesMax)
+    const metadata = new Uint8Array(LIMITS.metadataBytesMax)
+    client.channel!.send({ kind: "oneWay", method: 1, body, metadata })
+    pump(client, node)
+    expect(node.core.end).toBeUndefined()
+    expect(node.got).toHaveLength(1)
+  })
+
+  it("take turns: a small message passes between the fragments of another channel", () => {
+    const second = new Side({ hello: helloOf(2, { group: "h" }) })
+    const [a, b] = pairOf(
+      { hello: helloOf(1), limits: small },
+      {
+        hello: helloOf(2),
+        limits: small,
+        offered: ({ group }) => (group === "h" ? second.port : undefined)
+      }
+    )
+    const other = new Side({ hello: helloOf(1, { group: "h" }) })
+    a.core.open(other.port)
+    pump(a, b)
+    a.channel!.send(phaseMessage(1, 1900))
+    other.channel!.send(phaseMessage(1, 10))
+    a.channel!.send(retransmit(1))
+    const sent = a.contents().map((c) => [c.kind, "channel" in c ? c.channel : 0])
+    expect(sent).toEqual([
+      ["messages", 1],
+      ["messages", 3],
+      ["fragment", 1],
+      ["fragment", 1],
+      ["fragment", 1]
+    ])
+  })
+})
+
+describe("a channel that is replaced before it has answered", () => {
+  it("sends only its goodbye, and the link stays open", () => {
+    const b = new Side({ hello: helloOf(2) })
+    const a = new Side({ hello: helloOf(1), handshake: plainDialer() })
+    pump(a, b)
+    a.core.open(a.port)
+    b.take(a.flushAll())
+    b.channel!.send(retransmit(1))
+    b.channel!.close({ code: "replaced", detail: "a newer one" })
+    pump(a, b)
+    expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
+    expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["replaced"])
+    expect(a.got).toEqual([])
+  })
+})

@@ -1,0 +1,37 @@
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../base/limits.ts"
+import { KeepAlive } from "./link.ts"
+
+const { keepAliveMs, silenceMsMax, tickMs } = LIMITS
+
+describe("a keep-alive", () => {
+  it("is due each time this side has sent nothing for a while", () => {
+    const link = new KeepAlive(LIMITS)
+    const sent: Array<number> = []
+    for (let ms = 0; ms <= 3 * keepAliveMs; ms += tickMs) {
+      link.received()
+      if (link.tick(ms) !== "quiet") continue
+      link.sent()
+      sent.push(ms)
+    }
+    expect(sent.length).toBe(2)
+    expect(sent[0]).toBe(keepAliveMs)
+  })
+
+  it("finds a dead link when nothing was received for too long", () => {
+    const link = new KeepAlive(LIMITS)
+    let ms = 0
+    while (link.tick(ms) !== "dead") ms += tickMs
+    expect(ms).toBe(silenceMsMax + tickMs)
+  })
+
+  it("of a suspended process first looks at what has arrived", () => {
+    const link = new KeepAlive(LIMITS)
+    link.tick(0)
+    const wokenMs = 2 * silenceMsMax
+    expect(link.tick(wokenMs)).toBe("quiet")
+    link.received()
+    expect(link.tick(wokenMs + tickMs)).not.toBe("dead")
+    expect(link.tick(wokenMs + silenceMsMax)).not.toBe("dead")
+  })
+})

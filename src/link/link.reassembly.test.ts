@@ -1,0 +1,41 @@
+import { describe, expect, it } from "vitest"
+import { Prng } from "../base/prng.ts"
+import { Reassembly } from "./link.ts"
+
+describe("an envelope in fragments", () => {
+  it("is joined again, whatever the sizes of the fragments", () => {
+    const random = new Prng(5)
+    const envelope = new Reassembly()
+    for (let round = 0; round < 50; round++) {
+      const bytes = random.bytes(1 + random.below(2000))
+      let whole: unknown
+      for (let at = 0; at < bytes.length; ) {
+        expect(whole).toBeUndefined()
+        const part = bytes.subarray(at, at + 1 + random.below(300))
+        at += part.length
+        whole = envelope.take(part, bytes.length - at, 4000)
+      }
+      expect(whole).toEqual(bytes)
+      expect(envelope.size).toBe(0)
+    }
+  })
+
+  it("takes memory for the bytes that arrived, not for those that are announced", () => {
+    const envelope = new Reassembly()
+    for (let came = 1; came <= 1000; came++) {
+      envelope.take(Uint8Array.of(1), 1_000_000 - came, 1_000_000)
+      expect(envelope.size).toBeLessThanOrEqual(16 * came)
+    }
+  })
+
+  it("is refused when it is too large, or its lengths contradict each other", () => {
+    const part = new Uint8Array(10)
+    expect(new Reassembly().take(part, 91, 100)).toMatch(/^an envelope of 101 bytes/)
+    for (const left of [89, 91, 0, 80.5]) {
+      const envelope = new Reassembly()
+      envelope.take(part, 90, 100)
+      const fault = envelope.take(part, left, 200)
+      expect(fault).toMatch(/^a fragment that leaves/)
+    }
+  })
+})

@@ -1,0 +1,315 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import {
+  helloOf,
+  linkHello,
+  members,
+  packet,
+  pairOf,
+  phaseMessage,
+  plainDialer,
+  pump,
+  retransmit,
+  Side,
+  sequences,
+  small
+} from "../../test/support/link.ts"
+import { recordMarks } from "../base/coverageMark.ts"
+import { LIMITS } from "../base/limits.ts"
+import type { Packet } from "../base/ports.ts"
+import { Prng } from "../base/prng.ts"
+import { decodeFrame } from "../wire/frame.ts"
+import type { Goodbye } from "../wire/goodbye.ts"
+import { checkHello } from "./checkHello.ts"
+
+const kinds = (packets: ReadonlyArray<Packet>): ReadonlyArray<string> =>
+  packets.map((p) => decodeFrame(p.frame)!.content.kind)
+
+describe("opening a link", () => {
+  it("opens channels after the handshake", () => {
+    const a = new Side({ hello: helloOf(1), handshake: plainDialer() })
+    const b = new Side({ hello: helloOf(2) })
+    const channel = a.core.open(a.port)
+    channel.send(retransmit(1))
+    expect(b.flushAll(), "who was dialled waits").toEqual([])
+    const first = a.flushAll()
+    expect(kinds(first)).toEqual(["handshake"])
+    b.take(first)
+    expect(b.core.isOpen).toBe(true)
+    const second = b.flushAll()
+    expect(kinds(second)).toEqual(["handshake"])
+    a.take(second)
+    expect(a.core.isOpen).toBe(true)
+    const third = a.flushAll()
+    expect(kinds(third), "what is queued waits until the channel is open").toEqual(["open"])
+    b.take(third)
+    expect(b.opened).toEqual([helloOf(1)])
+    pump(a, b)
+    expect(a.opened).toEqual([helloOf(2)])
+    expect(b.got).toEqual([retransmit(1)])
+  })
+
+  it("is refused by the handshake: the other side gets only a goodbye", () => {
+    const a = new Side({ hello: helloOf(1), handshake: plainDialer() })
+    const b = new Side({ hello: helloOf(2) })
+    b.take([packet(1, linkHello(9))])
+    expect(b.core.end?.goodbye?.code).toBe("unsupported_version")
+    const sent = b.flushAll()
+    expect(kinds(sent)).toEqual(["goodbye"])
+    a.flushAll()
+    a.take(sent)
+    expect(a.core.end).toMatchObject({ by: "peer", goodbye: { code: "unsupported_version" } })
+    expect(a.flushAll()).toEqual([])
+  })
+})
+
+describe("opening a channel", () => {
+  it("is refused by check: the goodbye closes the channel only", () => {
+    const [a, b] = pairOf({ hello: helloOf(1) }, { hello: helloOf(2, { group: "h" }) })
+    const goodbye = checkHello(helloOf(2, { group: "h" }), helloOf(1))
+    expect(b.ends).toMatchObject([{ by: "us", goodbye }])
+    expect(a.ends).toMatchObject([{ by: "peer", goodbye }])
+    expect(a.opened.concat(b.opened)).toEqual([])
+    expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
+    a.core.open(a.port)
+    pump(a, b)
+    expect(a.ends.length, "the next one has a number of its own").toBe(2)
+  })
+
+  it("is refused between two clients, whatever check returns", () => {
+    const check = () => undefined
+    const [a] = pairOf({ hello: helloOf(0), check }, { hello: helloOf(0), check })
+    const goodbye = { code: "wrong_group", detail: "both sides are clients: dial a node" }
+    expect(a.ends).toMatchObject([{ goodbye }])
+  })
+
+  it("can be opened by both sides at once", () => {
+    const called = new Side({ hello: helloOf(1) })
+    const [a, b] = pairOf({ hello: helloOf(1), offered: () => called.port }, { hello: helloOf(2) })
+    const back = new Side({ hello: helloOf(2) })
+    a.core.open(a.port)
+    b.core.open(back.port)
+    pump(a, b)
+    expect([a, b, called, back].map(({ opened }) => opened.length)).toEqual([2, 2, 1, 1])
+    called.channel!.send(phaseMessage(1, 10))
+    pump(a, b)
+    expect([a, b, called, back].map(({ got }) => got.length)).toEqual([0, 0, 0, 1])
+  })
+
+  it("is refused for an unknown group, and beyond channelsMax", () => {
+    const limits = { ...LIMITS, channelsMax: 2 }
+    const goodbye: Goodbye = { code: "wrong_group", detail: "no such group" }
+    const [a, b] = pairOf(
+      { hello: helloOf(1) },
+      { hello: helloOf(2), limits, offered: ({ group }) => (group === "g" ? undefined : goodbye) }
+    )
+    const other = new Side({ hello: helloOf(1, { group: "h" }) })
+    a.core.open(other.port)
+    pump(a, b)
+    expect(other.ends).toMatchObject([{ by: "peer", goodbye }])
+    for (let i = 0; i < 3; i++) a.core.open(a.port)
+    pump(a, b)
+    expect(a.opened.length).toBe(2)
+    expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["overloaded", "overloaded"])
+    expect(b.core.channelCount).toBe(2)
+  })
+})
+
+describe("an open link", () => {
+  it("keeps order under every schedule, and both sides become quiet", () => {
+    fc.assert(
+      fc.property(fc.integer(), (seed) => {
+        runSchedule(new Prng(seed))
+      }),
+      { numRuns: 150 }
+    )
+  })
+
+  it("fills batches up to the target, and sends larger messages alone or in fragments", () => {
+    const [a, b] = members(small)
+    const sizes = [100, 100, 100, 100, 100, 100, 650, 1900, 10, 10]
+    for (const [i, size] of sizes.entries()) a.channel!.send(phaseMessage(i + 1, size))
+    for (let i = 11; i < 31; i++) a.channel!.send(phaseMessage(i, 0))
+    expect(a.hurries).toBeGreaterThan(0)
+    const packets = a.flushAll()
+    const lists = packets.map(({ frame: bytes }) => {
+      const { content } = decodeFrame(bytes)!
+      return content.kind === "messages" ? content.messages.length : content.kind
+    })
+    expect(lists).toEqual([4, 2, 1, "fragment", "fragment", "fragment", 8, 8, 6])
+    for (const { frame: bytes } of packets) expect(bytes.length).toBeLessThan(760)
+    b.take(packets)
+    expect(sequences(b)).toEqual(Array.from({ length: 30 }, (_, i) => i + 1))
+  })
+
+  it("keeps only the newest control message, and adds it to the next frame", () => {
+    const [a, b] = members()
+    for (let i = 1; i < 9; i++) a.channel!.send({ kind: "progress", received: i, finished: 0 })
+    a.channel!.send(phaseMessage(1, 10))
+    a.channel!.send(retransmit(7))
+    const packets = a.flushAll()
+    expect(packets.length).toBe(1)
+    b.take(packets)
+    expect(b.got.map(({ kind }) => kind)).toEqual(["phase", "progress", "retransmit"])
+    expect(b.got[1]).toEqual({ kind: "progress", received: 8, finished: 0 })
+  })
+
+  it("keeps control messages that ask for different things", () => {
+    const [a, b] = members()
+    const asked = [
+      { kind: "retransmitLane", lane: "slots", from: 7, to: 20 },
+      { kind: "retransmitLane", lane: "slots", from: 7, to: 8 }
+    ] as const
+    for (const one of asked) a.channel!.send(one)
+    pump(a, b)
+    expect(b.got).toEqual(asked)
+  })
+
+  it("answers with credit only, on a frame with messages if there is one", () => {
+    const [a, b] = members(small)
+    for (const [i, answer] of [retransmit(1), undefined].entries()) {
+      a.channel!.send(phaseMessage(i + 1, 1600))
+      b.take(a.flushAll())
+      b.core.tick(1)
+      expect(b.flushAll()).toEqual([])
+      b.release()
+      if (answer !== undefined) b.channel!.send(answer)
+      const frames = b.flushAll().map(({ frame }) => decodeFrame(frame)!)
+      const messages = answer === undefined ? [] : [answer]
+      expect(frames).toMatchObject([{ content: { kind: "messages", channel: 1, messages } }])
+      expect(frames[0]!.credit).toBeGreaterThan(small.creditBytes)
+    }
+  })
+
+  it("closes only the channel whose queue is too long", () => {
+    const marks = recordMarks(() => {
+      const [a, b] = members(small)
+      for (let i = 1; i < 8; i++) a.channel!.send(phaseMessage(i, 1900))
+      expect(a.ends).toMatchObject([{ by: "us", goodbye: { code: "link_overrun" } }])
+      expect(a.channel!.queuedBytes).toBe(0)
+      pump(a, b)
+      expect(b.ends).toMatchObject([{ by: "peer", goodbye: { code: "link_overrun" } }])
+      expect(b.got, "what was queued is dropped").toEqual([])
+      expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
+    })
+    expect(marks.get("channel: overrun")).toBe(1)
+  })
+
+  it("sends what was queued, then the goodbye, when it closes", () => {
+    const [a, b] = members()
+    const goodbye: Goodbye = { code: "not_ready", detail: "node 1 stops" }
+    a.channel!.send(phaseMessage(1, 10))
+    a.core.close(goodbye)
+    a.channel!.send(phaseMessage(2, 10))
+    a.core.close({ code: "replaced", detail: "" })
+    pump(a, b)
+    expect(sequences(b)).toEqual([1])
+    for (const [side, by] of [
+      [a, "us"],
+      [b, "peer"]
+    ] as const) {
+      expect(side.core.end).toMatchObject({ by, goodbye })
+      expect(side.ends).toEqual([side.core.end])
+    }
+    b.channel!.send(retransmit(1))
+    expect(b.flushAll()).toEqual([])
+  })
+
+  it("sends what was queued on a channel that closes, then its goodbye", () => {
+    const [a, b] = members()
+    a.channel!.send(phaseMessage(1, 10))
+    a.channel!.close({ code: "replaced", detail: "" })
+    a.channel!.send(phaseMessage(2, 10))
+    pump(a, b)
+    expect(sequences(b)).toEqual([1])
+    expect(b.ends).toMatchObject([{ by: "peer", goodbye: { code: "replaced" } }])
+    expect([a.core.channelCount, b.core.channelCount]).toEqual([0, 0])
+  })
+
+  it("delivers nothing more after the receiver of a message has closed the channel", () => {
+    const goodbye: Goodbye = { code: "replaced", detail: "a newer link" }
+    const [a, b] = members(LIMITS, { receive: (channel) => channel.close(goodbye) })
+    for (let i = 1; i < 4; i++) a.channel!.send(phaseMessage(i, 10))
+    b.take(a.flushAll())
+    expect(b.got.length).toBe(1)
+    pump(a, b)
+    expect(a.ends).toMatchObject([{ by: "peer", goodbye }])
+  })
+
+  it("tells its channels that the connection broke", () => {
+    const [a] = members()
+    a.core.broken("connection reset")
+    const end = { what: "link", by: "peer", goodbye: undefined, text: "connection reset" }
+    expect(a.core.end).toEqual(end)
+    expect(a.ends).toEqual([end])
+    expect(a.flushAll()).toEqual([])
+  })
+})
+
+describe("a quiet link", () => {
+  it("sends keep-alives, and closes when it receives nothing", () => {
+    const [a, b] = members()
+    for (const side of [a, b]) side.core.tick(1)
+    for (const side of [a, b]) side.core.tick(LIMITS.keepAliveMs)
+    expect([a.flushAll(), b.flushAll()]).toEqual([[], []])
+    a.core.tick(LIMITS.keepAliveMs + 1)
+    const alive = a.flushAll()
+    expect(kinds(alive)).toEqual(["messages"])
+    b.take(alive)
+    b.core.tick(LIMITS.silenceMsMax)
+    b.core.tick(2 * LIMITS.silenceMsMax - 1)
+    expect(b.core.isOpen, "it was heard").toBe(true)
+    for (const late of [0, LIMITS.tickMs]) b.core.tick(2 * LIMITS.silenceMsMax + late)
+    expect(b.core.end).toMatchObject({ by: "us", goodbye: { code: "deadline_exceeded" } })
+  })
+})
+
+/** Both sides send, flush, take packets, release and tick in any order; then all is drained. */
+const runSchedule = (prng: Prng): void => {
+  const sides = members(small)
+  const wires: [Array<Packet>, Array<Packet>] = [[], []]
+  const next = [1, 1]
+  let nowMs = 1
+  const step = (me: 0 | 1): void => {
+    const side = sides[me]
+    const peer = sides[1 - me]!
+    switch (prng.below(5)) {
+      case 0:
+        for (let i = prng.below(20); i > 0 && side.channel!.queuedBytes < 8000; i--) {
+          side.channel!.send(phaseMessage(next[me]!++, prng.pick([0, 10, 80, 600, 1900])))
+        }
+        return
+      case 1: {
+        const bytes = side.core.nextPacket()
+        if (bytes !== undefined) wires[me].push(bytes)
+        return
+      }
+      case 2:
+        if (prng.chance(300)) side.core.tick(nowMs++)
+        return
+      case 3:
+        return side.release()
+      default: {
+        const bytes = wires[me].shift()
+        if (bytes !== undefined) peer.core.receive(bytes)
+        expect(peer.core.end).toBeUndefined()
+      }
+    }
+  }
+  for (let i = 0; i < 400; i++) step(prng.below(2) as 0 | 1)
+  const [a, b] = sides
+  b.take(wires[0])
+  a.take(wires[1])
+  for (let i = 0; i < 40; i++) {
+    pump(a, b)
+    for (const side of sides) side.release()
+    for (const side of sides) side.core.tick(nowMs++)
+  }
+  sides.forEach((side, me) => {
+    expect(sequences(sides[1 - me]!)).toEqual(
+      Array.from({ length: next[me]! - 1 }, (_, i) => i + 1)
+    )
+    expect(side.channel!.queuedBytes).toBe(0)
+    expect(side.flushAll()).toEqual([])
+  })
+}

@@ -1,0 +1,416 @@
+import { describe, expect, it } from "vitest"
+import {
+  helloOf,
+  Owner,
+  phaseMessage,
+  plainAcceptor,
+  plainDialer,
+  sequences
+} from "../../test/support/link.ts"
+import { recordMarks } from "../base/coverageMark.ts"
+import type { ErrorCode } from "../base/errorCode.ts"
+import { LIMITS, type Limits } from "../base/limits.ts"
+import type { Connection, ConnectionEvents, Packet } from "../base/ports.ts"
+import { Prng } from "../base/prng.ts"
+import type { Goodbye } from "../wire/goodbye.ts"
+import type { LastingChannel } from "./linkPool.ts"
+import { LinkPool, type Target } from "./linkPool.ts"
+
+/** One end of a connection. Packets wait until the test moves them. */
+class End implements Connection {
+  readonly remote: string
+  backlogBytes = 0
+  readonly sent: Array<Packet> = []
+  events: ConnectionEvents | undefined
+  other: End | undefined
+  closed = false
+  constructor(remote: string) {
+    this.remote = remote
+  }
+  send(packet: Packet): void {
+    if (!this.closed) this.sent.push(packet)
+  }
+  trust(): void {}
+  close(): void {
+    this.closed = true
+  }
+  /** Delivers what was sent up to now. */
+  deliver(): void {
+    for (const packet of this.sent.splice(0)) this.other!.events!.packet(packet)
+  }
+}
+
+/** Hosts by name, with a clock and connections that the test moves. */
+class Hosts {
+  nowMs = 1_000
+  readonly hosts = new Map<string, LinkPool>()
+  readonly broke: Array<string> = []
+  /** The time and the caller of each dial. */
+  readonly dials: Array<readonly [number, string]> = []
+  ends: Array<End> = []
+  private readonly prng = new Prng(3)
+  readonly limits: Limits
+  constructor(limits: Partial<Limits> = {}) {
+    this.limits = { ...LIMITS, ...limits }
+  }
+  host(name: string, limits = this.limits): LinkPool {
+    const host = new LinkPool({
+      limits,
+      clock: { nowMs: () => this.nowMs },
+      random: (below) => this.prng.below(below),
+      dial: (address, events) => this.dial(name, address, events),
+      accepting: plainAcceptor,
+      wake: () => {},
+      broke: (_, end, wasOpen) => this.broke.push(`${wasOpen ? "open" : "opening"}: ${end.text}`)
+    })
+    this.hosts.set(name, host)
+    return host
+  }
+  private dial(from: string, address: string, events: ConnectionEvents): Connection {
+    this.dials.push([this.nowMs, from])
+    const near = new End(address)
+    near.events = events
+    this.ends.push(near)
+    const listener = this.hosts.get(address)
+    if (listener === undefined) return near
+    const far = new End(from)
+    near.other = far
+    far.other = near
+    this.ends.push(far)
+    far.events = listener.accept(far)
+    return near
+  }
+  /** Delivers everything, and what is sent in return. */
+  settle(): void {
+    for (let moved = true; moved; ) {
+      moved = false
+      for (const host of this.hosts.values()) host.flush()
+      for (const end of [...this.ends]) moved = this.move(end) || moved
+    }
+  }
+  private move(end: End): boolean {
+    const packets = end.sent.splice(0)
+    for (const packet of packets) end.other?.events?.packet(packet)
+    const over = end.closed || end.other === undefined
+    if (!over || !this.ends.includes(end)) return packets.length > 0
+    this.ends = this.ends.filter((it) => it !== end && it !== end.other)
+    end.events?.closed(end.closed ? "closed by this side" : "connection refused")
+    end.other?.events?.closed("closed by the other side")
+    return true
+  }
+  /** Breaks every connection. */
+  cut(): void {
+    const ends = this.ends.splice(0)
+    for (const end of ends) end.events?.closed("connection reset")
+  }
+  pass(ms: number): void {
+    for (const until = this.nowMs + ms; this.nowMs < until; ) {
+      this.nowMs += this.limits.tickMs
+      for (const host of this.hosts.values()) host.tick()
+      this.settle()
+    }
+  }
+}
+
+const target = (address: string): Target => ({ name: address, address, handshake: plainDialer })
+
+class Member extends Owner {
+  readonly failures: Array<string> = []
+  keep: LastingChannel | undefined
+  readonly links: LinkPool
+  constructor(links: LinkPool, node: number, group = "g", check?: () => Goodbye | undefined) {
+    super({ hello: helloOf(node, { group }), ...(check && { check }) })
+    this.links = links
+  }
+  dials(address: string): this {
+    const failed = (end: { readonly text: string }) => void this.failures.push(end.text)
+    this.keep = this.links.keepChannel(target(address), { ...this.port, failed })
+    return this
+  }
+  offers(): this {
+    const { group: name, groupDigest: digest } = this.port.hello()
+    this.links.offer({ name, digest }, this.port)
+    return this
+  }
+}
+
+/** Two hosts: a dials b for one group. */
+const two = (limits: Partial<Limits> = {}, check?: () => Goodbye | undefined) => {
+  const hosts = new Hosts(limits)
+  const [hostA, hostB] = [hosts.host("a"), hosts.host("b")]
+  const b = new Member(hostB, 2, "g", check).offers()
+  const a = new Member(hostA, 1).dials("b")
+  hosts.settle()
+  return { hosts, hostA, hostB, a, b }
+}
+
+describe("the links of a host", () => {
+  it("are shared by its groups, which have a channel each", () => {
+    const { hosts, hostA, hostB, a, b } = two()
+    const second = new Member(hostB, 7, "h").offers()
+    const other = new Member(hostA, 5, "h").dials("b")
+    hosts.settle()
+    expect([a, b, second, other].map((it) => it.opened.length)).toEqual([1, 1, 1, 1])
+    expect(hostA.size).toEqual({ links: 1, channels: 2, targets: 1 })
+    other.channel!.send(phaseMessage(1, 10))
+    hosts.settle()
+    expect([sequences(second), sequences(b)]).toEqual([[1], []])
+  })
+
+  it("open a channel for a group that the other host starts later", () => {
+    const { hosts, hostA, hostB } = two()
+    const early = new Member(hostA, 5, "h").dials("b")
+    hosts.settle()
+    expect(early.ends.map((end) => end.goodbye?.code)).toEqual(["not_ready"])
+    hosts.pass(LIMITS.helloTimeoutMs + LIMITS.redialMsMax)
+    expect(early.ends.at(-1)?.goodbye?.code).toBe("wrong_group")
+    new Member(hostB, 7, "h").offers()
+    hosts.pass(LIMITS.redialRefusedMsMax)
+    expect(early.opened.length).toBe(1)
+    expect(hosts.dials.length, "over the link there is").toBe(1)
+  })
+
+  it("tell epochs of a group apart by their digests", () => {
+    const hosts = new Hosts()
+    const [hostA, hostB] = [hosts.host("a"), hosts.host("b")]
+    const digest = (fill: number) => ({ groupDigest: new Uint8Array(32).fill(fill) })
+    const [first, second] = [2, 3].map((fill) => {
+      const owner = new Owner({ hello: helloOf(2, digest(fill)) })
+      hostB.offer({ name: "g", digest: digest(fill).groupDigest }, owner.port)
+      return owner
+    })
+    const late = new Owner({ hello: helloOf(1, digest(3)) })
+    hostA.keepChannel(target("b"), { ...late.port, failed: () => {} })
+    hosts.settle()
+    expect([first!.opened.length, second!.opened.length, late.opened.length]).toEqual([0, 1, 1])
+  })
+
+  it("are dialled as long as a group needs them", () => {
+    const { hosts, hostA, a } = two()
+    a.keep!.close({ code: "cancelled", detail: "" })
+    hosts.pass(2 * LIMITS.helloTimeoutMs)
+    expect(hostA.size).toEqual({ links: 0, channels: 0, targets: 0 })
+    expect(hosts.dials.length).toBe(1)
+  })
+})
+
+describe("a link that broke", () => {
+  it("is dialled again, and its channels open again", () => {
+    const { hosts, a, b } = two()
+    hosts.cut()
+    expect([a, b].map((it) => it.ends.map((end) => end.text))).toEqual([
+      ["connection reset"],
+      ["connection reset"]
+    ])
+    hosts.pass(100)
+    expect([a.opened.length, b.opened.length]).toEqual([2, 2])
+  })
+
+  it("is dialled with growing pauses while nobody listens, and its groups are told", () => {
+    const hosts = new Hosts()
+    const a = new Member(hosts.host("a"), 1).dials("b")
+    hosts.pass(10_000)
+    expect(new Set(a.failures)).toEqual(new Set(["connection refused"]))
+    const waits = hosts.dials.slice(1).map(([ms], i) => ms - hosts.dials[i]![0])
+    expect(Math.max(...waits.slice(0, 1))).toBeLessThanOrEqual(100)
+    for (const wait of waits.slice(-5)) expect(wait).toBeGreaterThanOrEqual(500)
+    for (const wait of waits) expect(wait).toBeLessThanOrEqual(LIMITS.redialMsMax + 50)
+  })
+
+  it.each<[ErrorCode, number]>([
+    ["wrong_group", LIMITS.redialRefusedMsMax],
+    ["overloaded", LIMITS.redialMsMax]
+  ])("is opened with growing pauses while it is refused: %s", (code, mostMs) => {
+    const { hosts, a } = two({}, () => ({ code, detail: "why" }))
+    const at: Array<number> = []
+    for (let seen = 1; at.length < 8; hosts.pass(50)) {
+      if (a.ends.length === seen) continue
+      seen = a.ends.length
+      at.push(hosts.nowMs)
+    }
+    const waits = at.slice(1).map((ms, i) => ms - at[i]!)
+    for (const wait of waits.slice(-2)) expect(wait).toBeGreaterThanOrEqual(mostMs / 2)
+    for (const wait of waits) expect(wait).toBeLessThanOrEqual(mostMs + 100)
+  })
+})
+
+describe("a link that wears out", () => {
+  it.each<[string, Partial<Limits>]>([
+    ["of age", { linkRenewMs: 5_000 }],
+    ["by bytes", { linkSentBytesMax: 4_000 }]
+  ])("%s is replaced before it ends, and its channels always have one", (_, limits) => {
+    const marks = recordMarks(() => {
+      const { hosts, hostA, a, b } = two(limits)
+      const first = a.channel
+      for (let i = 1; i <= 80; i++) {
+        a.channel!.send(phaseMessage(i, 100))
+        hosts.pass(100)
+        b.channel?.release()
+      }
+      expect(a.channel).not.toBe(first)
+      expect(sequences(b)).toEqual(Array.from({ length: 80 }, (_, i) => i + 1))
+      for (const end of a.ends) expect(end.goodbye?.code).toBe("replaced")
+      expect(hostA.size.links).toBe(1)
+    })
+    expect(marks.get("links: handed over")).toBeGreaterThan(0)
+  })
+
+  /** Few ticks, so that days pass soon. */
+  const slowly: Partial<Limits> = { tickMs: 10_000 }
+  const hourMs = 3_600_000
+
+  it("lasts less than a day with a correct dialer, and its group always has a channel", () => {
+    const { hosts, a, b } = two(slowly)
+    for (let hour = 1; hour <= 72; hour++) {
+      a.channel!.send(phaseMessage(hour, 100))
+      hosts.pass(hourMs)
+      b.channel!.release()
+      expect([a.channel!.isOpen, b.channel!.isOpen]).toEqual([true, true])
+    }
+    expect(sequences(b)).toEqual(Array.from({ length: 72 }, (_, i) => i + 1))
+    expect([a.opened.length, hosts.dials.length]).toEqual([4, 4])
+    expect(hosts.broke.filter((text) => text.includes("too old"))).toEqual([])
+  })
+
+  it("is closed after a day by the host that was dialled, if its dialer keeps it", () => {
+    const hosts = new Hosts(slowly)
+    const never = { linkRenewMs: Number.POSITIVE_INFINITY, linkAgeMsMax: Number.POSITIVE_INFINITY }
+    const b = new Member(hosts.host("b"), 2).offers()
+    new Member(hosts.host("a", { ...hosts.limits, ...never }), 1).dials("b")
+    hosts.settle()
+    hosts.pass(23 * hourMs)
+    expect(b.ends).toEqual([])
+    hosts.pass(hourMs)
+    const text = "replaced: the link and its keys are too old: dial a new one"
+    expect(b.ends.map((end) => [end.by, end.text])).toEqual([["us", text]])
+    hosts.pass(60_000)
+    expect(b.opened.length, "the faulty host may dial again, with new keys").toBe(2)
+  })
+
+  it("is replaced when its connection will close soon, and stays open meanwhile", () => {
+    const { hosts, a, b } = two()
+    hosts.ends[0]!.events!.leaving("the other side takes no new streams")
+    hosts.settle()
+    expect([a.opened.length, b.opened.length]).toEqual([2, 2])
+    expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["replaced"])
+    hosts.pass(LIMITS.helloTimeoutMs + 100)
+    expect([...hosts.hosts.values()].map(({ size }) => size.links)).toEqual([1, 1])
+  })
+
+  it("is replaced then as soon as the peer accepts a new one", () => {
+    const { hosts, hostB, a } = two()
+    hosts.hosts.delete("b")
+    hosts.ends[0]!.events!.leaving("the other side takes no new streams")
+    hosts.pass(1_000)
+    hosts.hosts.set("b", hostB)
+    hosts.pass(2_000)
+    expect(a.opened.length).toBe(2)
+  })
+
+  it("opens each channel once, even if the old one ends before the answer on the new one", () => {
+    const { hosts, hostA, hostB, a, b } = two()
+    const [near, far] = hosts.ends
+    const displaced = b.channel
+    near!.events!.leaving("the other side takes no new streams")
+    const newNear = hosts.ends[2]!
+    // The links shake hands, and the channel is opened on the new one.
+    for (const [end, host] of [
+      [newNear, hostB],
+      [newNear.other!, hostA],
+      [newNear, hostB]
+    ] as const) {
+      end.deliver()
+      host.flush()
+    }
+    displaced!.close({ code: "replaced", detail: "as nodes do" })
+    hostB.flush()
+    far!.deliver()
+    expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["replaced"])
+    hosts.pass(1_000)
+    expect([a.opened.length, b.opened.length, b.ends.length]).toEqual([2, 2, 1])
+  })
+
+  it("stays in use while its group is refused on the new one", () => {
+    let refused: Goodbye | undefined
+    const { hosts, hostA, a, b } = two({ linkRenewMs: 5_000 }, () => refused)
+    refused = { code: "overloaded", detail: "1 client is connected" }
+    hosts.pass(30_000)
+    expect([a.opened.length, a.channel!.isOpen, b.channel!.isOpen]).toEqual([1, true, true])
+    expect(hostA.size.links).toBeLessThanOrEqual(2)
+    refused = undefined
+    hosts.pass(2 * LIMITS.helloTimeoutMs)
+    expect(a.opened.length).toBeGreaterThan(1)
+  })
+
+  it("is not replaced when no group needs it", () => {
+    const { hosts, a } = two()
+    a.keep!.close({ code: "cancelled", detail: "" })
+    hosts.ends[0]!.events!.leaving("the other side takes no new streams")
+    hosts.settle()
+    expect(hosts.dials.length).toBe(1)
+  })
+
+  it("is replaced with pauses when each new one is sent away at once", () => {
+    const { hosts, a } = two()
+    for (let ms = 0; ms < 10_000; ms += 50) {
+      for (const end of hosts.ends) if (end.remote === "b") end.events!.leaving("come back later")
+      hosts.pass(50)
+    }
+    expect(a.channel!.isOpen).toBe(true)
+    expect(hosts.dials.length).toBeGreaterThan(5)
+    expect(hosts.dials.length).toBeLessThan(13)
+  })
+
+  it("stays when the new one is refused", () => {
+    const { hosts, hostA, a } = two({ linkRenewMs: 5_000 })
+    hosts.hosts.delete("b")
+    hosts.pass(8_000)
+    expect(a.channel!.isOpen).toBe(true)
+    expect(hostA.size.channels).toBe(1)
+    const dials = hosts.dials.length
+    expect(dials).toBeGreaterThan(2)
+    expect(dials, "with pauses in between").toBeLessThan(15)
+  })
+})
+
+describe("a link without use", () => {
+  it("closes when it does not open in time, or no group opens on it", () => {
+    const hosts = new Hosts()
+    const links = hosts.host("b")
+    const [mute, idle] = [new End("x"), new End("y")]
+    const events = [mute, idle].map((end) => links.accept(end))
+    events[1]!.packet(openingOf())
+    hosts.pass(LIMITS.helloTimeoutMs + 50)
+    expect(hosts.broke).toEqual([
+      "opening: deadline_exceeded: the handshake took too long",
+      "open: replaced: no group opened a channel on it in time"
+    ])
+    expect(links.size.links).toBe(0)
+  })
+
+  it("is refused by a host that stops, with the reason", () => {
+    const { hosts, hostB, a } = two()
+    hostB.close({ code: "not_ready", detail: "the node stops" })
+    hosts.settle()
+    expect(a.ends.map((end) => end.text)).toEqual(["not_ready: the node stops"])
+    hosts.pass(1_000)
+    expect(a.opened.length).toBe(1)
+  })
+})
+
+const openingOf = (): Packet => {
+  const ends: Array<End> = []
+  const links = new LinkPool({
+    limits: LIMITS,
+    clock: { nowMs: () => 1 },
+    random: () => 0,
+    dial: (address) => {
+      ends.push(new End(address))
+      return ends[0]!
+    },
+    wake: () => {},
+    broke: () => {}
+  })
+  new Member(links, 1).dials("b")
+  return ends[0]!.sent[0]!
+}

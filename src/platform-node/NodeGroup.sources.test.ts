@@ -1,0 +1,93 @@
+/** Where a group's members come from: values and strings. The guide has the first programs. */
+import { Effect, type Layer } from "effect"
+import { describe, expect, it, vi } from "vitest"
+import { Group, type GroupConfig } from "../runtime/group/Group.ts"
+import * as NodeGroup from "./NodeGroup.ts"
+
+const KEYS = ["1", "2", "3"].map((digit) => digit.repeat(64))
+
+/** What does not change: the group, and the public key of each node. */
+const groupOf = (nodes: GroupConfig["nodes"]): GroupConfig => ({
+  group: "kv",
+  faults: "crash",
+  durable: true,
+  nodes: nodes.map((node) => ({ ...node, key: KEYS[node.id - 1]! }))
+})
+/** From a variable such as "10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001". */
+const fromEnvironment = (name: string) => NodeGroup.layer(groupOf(Group.nodes(process.env[name])))
+
+const kv = { group: "kv", faults: "crash", durable: false, links: "plaintext" } as const
+
+/** The members and addresses of a group, or the line of its error. */
+const seen = <E extends Error>(layer: Layer.Layer<Group, E>): Promise<string> =>
+  Effect.runPromise(
+    Group.use(({ addresses }) => Effect.succeed([...addresses].map(String).join(" "))).pipe(
+      Effect.provide(layer),
+      Effect.catch((error) => Effect.succeed(error.message))
+    )
+  )
+const given = (addresses: Parameters<typeof Group.nodes>[0]) =>
+  seen(NodeGroup.layer({ ...kv, nodes: Group.nodes(addresses) }))
+
+describe("the nodes of a group", () => {
+  it.each([
+    ["a list", ["a:1", "b:2", "c:3"]],
+    ["an object", { 3: "c:3", 1: "a:1", 2: "b:2" }],
+    ["a text", "a:1,b:2, c:3,"],
+    ["a text with ids", " 1=a:1, 2 = b:2,3=c:3"]
+  ])("come from %s", async (_, addresses) => {
+    expect(await given(addresses)).toBe("1,a:1 2,b:2 3,c:3")
+  })
+
+  it("come from a map, in its order", async () => {
+    const addresses = new Map([
+      [7, "c:3"],
+      [5, "a:1"],
+      [6, "b:2"]
+    ])
+    expect(await given(addresses)).toBe("7,c:3 5,a:1 6,b:2")
+  })
+
+  it.each([
+    ["an empty list", [], /^group: "nodes" lists 0 members; list 1 to 1024$/],
+    ["a variable that is not set", undefined, /^group: "nodes" lists 0 members; list 1 to 1024$/],
+    [
+      "a missing port",
+      "a:1,b",
+      /^group: nodes\[1\]: "address": "b" is no address; write "host:port"/
+    ],
+    ["a bad id", "x=a:1", /^group: nodes\[0\]: "id": "x" is no node id; write a whole number from/],
+    ["a bad key", { one: "a:1" } as never, /"id": "one" is no node id; write a whole number from/],
+    [
+      "an id twice",
+      "1=a:1,1=b:1",
+      /^group: nodes\[1\]: node id 1 is used twice; give each node its/
+    ],
+    [
+      "two names of one address",
+      ["localhost:1", "127.0.0.1:1"],
+      /address 127.0.0.1:1 is used twice; give/
+    ],
+    [
+      "one name in two cases",
+      ["Node:1", "node:1"],
+      /^group: nodes\[1\]: address node:1 is used twice/
+    ]
+  ])("are refused with %s", async (_, addresses, line) => {
+    expect(await given(addresses)).toMatch(line)
+  })
+
+  it("may be given to a member too", async () => {
+    const nodes = Group.nodes(["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"])
+    expect(await seen(NodeGroup.layerMember({ ...kv, nodes }, 2))).toContain("2,127.0.0.1:7002")
+    const line = await seen(NodeGroup.layerMember({ ...kv, nodes }, 4))
+    expect(line).toBe('group: group "kv" has no node 4; its nodes are 1, 2, 3')
+  })
+
+  it("come from an environment variable, as in the guide", async () => {
+    vi.stubEnv("KV_NODES", "node-1.test:7001, node-2.test:7001, node-3.test:7001")
+    const nodes = await seen(fromEnvironment("KV_NODES"))
+    vi.unstubAllEnvs()
+    expect(nodes).toBe("1,node-1.test:7001 2,node-2.test:7001 3,node-3.test:7001")
+  })
+})

@@ -1,0 +1,334 @@
+import { spawn } from "node:child_process"
+import { once } from "node:events"
+import fs, {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+  writevSync
+} from "node:fs"
+import { syncBuiltinESMExports } from "node:module"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { fileURLToPath } from "node:url"
+import { afterAll, afterEach, describe, expect, it, vi } from "vitest"
+import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
+import { LogCore, type StoreInvalid } from "../../../src/replica/wal/wal.ts"
+import { openPaths } from "../../../test/support/openPaths.ts"
+import { opened, replayed } from "../../../test/support/wal.ts"
+
+const LOG = "log-0000000001"
+const root = mkdtempSync(join(tmpdir(), "quorate-disk-"))
+const disks: Array<FileDisk> = []
+let folders = 0
+const freshFolder = (): string => join(root, String(++folders))
+afterEach(() => {
+  vi.restoreAllMocks()
+  syncBuiltinESMExports()
+  for (const disk of disks.splice(0)) disk.close()
+})
+afterAll(() => rmSync(root, { recursive: true }))
+
+const diskAt = (folder: string, init = true, inMemory = false): FileDisk => {
+  const disk = openFileDisk({ folder, init, inMemory })
+  if (!(disk instanceof FileDisk)) throw new Error(`refused: ${disk.what}`)
+  disks.push(disk)
+  return disk
+}
+const refusedAt = (folder: string, init = true): StoreInvalid => {
+  const disk = openFileDisk({ folder, init })
+  if (disk instanceof FileDisk) throw new Error("opened")
+  for (const line of [disk.where, disk.what, disk.remedy]) expect(line).toMatch(/^[^\n]+$/)
+  return disk
+}
+const append = (disk: FileDisk, name: string, ...chunks: Array<string>) =>
+  new Promise<string | undefined>((ended) => {
+    const bytes = chunks.map((chunk) => new Uint8Array(Buffer.from(chunk)))
+    disk.append(name, bytes, ended)
+  })
+const text = (disk: FileDisk, name: string): string => Buffer.from(disk.read(name)).toString()
+/** Replaces a function of node:fs, also for those who imported it by name. */
+const patch = <K extends "writev" | "writevSync" | "fsync" | "fsyncSync">(
+  name: K,
+  by: (...args: Array<any>) => void
+) => {
+  vi.spyOn(fs, name).mockImplementation(by as never)
+  syncBuiltinESMExports()
+}
+
+describe("a folder of files", () => {
+  it.each([false, true])("appends, creates, truncates, reads, lists; in memory: %s", async (is) => {
+    const disk = diskAt(freshFolder(), true, is)
+    disk.create("a", Uint8Array.of(65, 66))
+    expect(await append(disk, "a", "cd", "", "ef")).toBe(undefined)
+    expect(await append(disk, "b", "new")).toBe(undefined)
+    expect(await append(disk, "a", "gh")).toBe(undefined)
+    expect([text(disk, "a"), text(disk, "b")]).toEqual(["ABcdefgh", "new"])
+    disk.truncate("a", 3)
+    expect(await append(disk, "a", "!")).toBe(undefined)
+    expect(text(disk, "a")).toBe("ABc!")
+    expect(disk.list().filter((name) => !name.startsWith("lock-"))).toEqual(["a", "b"])
+    expect(disk.read("a").slice).toBe(Uint8Array.prototype.slice)
+  })
+  it("replaces a file that it creates again", () => {
+    const disk = diskAt(freshFolder())
+    disk.create("a", new Uint8Array(9))
+    disk.create("a", Uint8Array.of(65))
+    expect(text(disk, "a")).toBe("A")
+  })
+  it("belongs to this user alone, with all that is in it", async () => {
+    const disk = diskAt(freshFolder())
+    disk.create("made", Uint8Array.of(65))
+    await append(disk, "log", "x")
+    const inner = disk.folder("inner")
+    await append(inner, "log", "x")
+    inner.close()
+    expect(disk.list()).toEqual(["inner", "log", "made"])
+    expect(openPaths(disk.where)).toEqual([])
+  })
+  it("that exists is closed to other users, and stays open to its group", () => {
+    const folder = freshFolder()
+    mkdirSync(folder)
+    chmodSync(folder, 0o755)
+    diskAt(folder)
+    expect(statSync(folder).mode & 0o777).toBe(0o750)
+  })
+  it("fails with texts for the operator", () => {
+    const disk = diskAt(freshFolder())
+    expect(() => disk.read("none")).toThrow(/^no such file or directory \(ENOENT\)$/)
+    mkdirSync(join(disk.where, "folder"))
+    expect(() => disk.read("folder")).toThrow(/^illegal operation on a directory \(EISDIR\)$/)
+    expect(() => disk.truncate("none", 0)).toThrow(/ENOENT/)
+  })
+  it("an append that cannot open its file calls back with the reason", async () => {
+    const disk = diskAt(freshFolder())
+    mkdirSync(join(disk.where, "a"))
+    const reason = `${disk.where}/a: illegal operation on a directory (EISDIR)`
+    expect(await append(disk, "a", "x")).toBe(reason)
+  })
+  it("syncs an append before it calls back, and the folder of a new file", async () => {
+    const disk = diskAt(freshFolder())
+    const calls: Array<string> = []
+    for (const name of ["fsync", "writev"] as const) {
+      const real = fs[name] as (...args: Array<any>) => void
+      patch(name, (...args) => {
+        calls.push(name)
+        real(...args)
+      })
+    }
+    for (const file of ["a", "a", "b"]) {
+      await append(disk, file, "x")
+      calls.push(file)
+    }
+    // The file was opened so that each write syncs.
+    expect(calls).toEqual(["fsync", "writev", "a", "writev", "a", "fsync", "writev", "b"])
+  })
+  it("continues a write of which the system took only a part", async () => {
+    const disk = diskAt(freshFolder())
+    const { writev } = fs
+    patch("writev", (fd, chunks, done) => {
+      const [first, ...others] = chunks.filter((chunk: Uint8Array) => chunk.length > 0)
+      const part = others.length === 0 ? [first.subarray(0, 1)] : [first]
+      writev(fd, part, done)
+    })
+    expect(await append(disk, "a", "abc", "", "de", "f")).toBe(undefined)
+    expect(await append(disk, "a", "ghi")).toBe(undefined)
+    expect(text(disk, "a")).toBe("abcdefghi")
+  })
+  it("deletes a file, then syncs its folder; one that is gone is deleted", async () => {
+    const disk = diskAt(freshFolder())
+    await append(disk, "a", "x")
+    const calls: Array<string> = []
+    const { fsync } = fs
+    patch("fsync", (...args) => {
+      calls.push("fsync")
+      ;(fsync as (...args: Array<any>) => void)(...args)
+    })
+    const remove = () => new Promise<string | undefined>((ended) => disk.remove("a", ended))
+    expect([await remove(), disk.list(), calls]).toEqual([undefined, [], ["fsync"]])
+    expect(await remove()).toBe(undefined)
+    mkdirSync(join(disk.where, "b"))
+    const failure = await new Promise<string | undefined>((ended) => disk.remove("b", ended))
+    expect(failure).toMatch(/^.*\/b: .*\((EISDIR|EPERM)\)$/)
+  })
+  it("removes a failed write, so that the next start does not take it for durable", async () => {
+    const disk = diskAt(freshFolder())
+    await append(disk, "a", "kept")
+    const failure = Object.assign(new Error("EIO: i/o error, writev"), { code: "EIO" })
+    patch("writev", (fd, chunks, done) => writevSync(fd, chunks) && done(failure))
+    expect(await append(disk, "a", "lost")).toBe(`${disk.where}/a: i/o error (EIO)`)
+    expect(text(disk, "a")).toBe("kept")
+    vi.restoreAllMocks()
+    const full = new Error("ENOSPC: no space left on device, write")
+    const { writev } = fs
+    let calls = 0
+    patch("writev", (fd, chunks, done) =>
+      ++calls === 1 ? writev(fd, [chunks[0].subarray(0, 2)], done) : done(full)
+    )
+    expect(await append(disk, "a", "lost")).toContain("no space left on device (ENOSPC)")
+    expect([text(disk, "a"), calls]).toEqual(["kept", 2])
+  })
+  it("in memory, continues a partial write, and removes a failed one", async () => {
+    const disk = diskAt(freshFolder(), true, true)
+    const { writevSync } = fs
+    patch("writevSync", (fd, chunks) => writevSync(fd, [chunks[0].subarray(0, 1)]))
+    expect(await append(disk, "a", "abc", "", "de")).toBe(undefined)
+    patch("writevSync", (fd, chunks) => {
+      writevSync(fd, chunks)
+      throw new Error("ENOSPC: no space left on device, write")
+    })
+    expect(await append(disk, "a", "lost")).toContain("no space left on device (ENOSPC)")
+    expect(text(disk, "a")).toBe("abcde")
+  })
+})
+
+describe("a folder belongs to one process", () => {
+  it("refuses what is no folder, and a missing one unless told init", () => {
+    const file = freshFolder()
+    writeFileSync(file, "")
+    for (const folder of [file, join(file, "below")]) {
+      expect(refusedAt(folder)).toEqual({
+        where: folder,
+        what: "a file stands where the data folder should be",
+        remedy: "name a folder, or move the file away"
+      })
+    }
+    const missing = refusedAt(freshFolder(), false)
+    expect(missing.what).toBe("the folder is empty or missing")
+    expect(existsSync(missing.where)).toBe(false)
+    expect(refusedAt(join(root, "n".repeat(300))).what).toBe("name too long (ENAMETOOLONG)")
+  })
+  it("names a lock that something else has written", () => {
+    const folder = freshFolder()
+    diskAt(folder).close()
+    writeFileSync(join(folder, "lock"), "x".repeat(1_000))
+    expect(refusedAt(folder)).toMatchObject({
+      where: join(folder, "lock"),
+      what: "this file should be empty"
+    })
+  })
+  it("names the cause and the remedy of what the system refuses", () => {
+    const full = Object.assign(new Error("ENOSPC: no space left on device, open"), {
+      code: "ENOSPC"
+    })
+    vi.spyOn(fs, "writeFileSync").mockImplementation(() => {
+      throw full
+    })
+    syncBuiltinESMExports()
+    const { what, remedy } = refusedAt(freshFolder())
+    expect(what).toBe("no space left on device (ENOSPC)")
+    expect(remedy).toBe("make room on that disk, but delete nothing in a data folder")
+  })
+  it("creates missing parent directories and syncs each new entry, but only with init", () => {
+    const top = freshFolder()
+    const folder = join(top, "a", "data")
+    refusedAt(folder, false)
+    expect(existsSync(top)).toBe(false)
+    const synced: Array<number> = []
+    patch("fsyncSync", (fd) => synced.push(fs.fstatSync(fd).ino))
+    expect(diskAt(folder).list()).toEqual([])
+    expect(synced).toEqual([root, top, join(top, "a")].map((path) => fs.statSync(path).ino))
+  })
+  it.runIf(existsSync("/proc/self/stat"))("refuses to be where no folder can be made", () => {
+    expect(refusedAt("/proc/foo").what).toBe("no such file or directory (ENOENT)")
+    expect(refusedAt("/proc/foo/bar").what).toBe("no such file or directory (ENOENT)")
+  })
+  it("with init takes a folder that a crash left empty", () => {
+    const folder = freshFolder()
+    const disk = diskAt(folder)
+    writeFileSync(join(folder, "log-0000000001.making"), "")
+    expect(disk.list()).toEqual(["log-0000000001.making"])
+    opened(disk, { init: true })
+    disk.close()
+  })
+  it("refuses a second opening in this process until the first is closed", () => {
+    const folder = freshFolder()
+    const disk = diskAt(folder)
+    expect(refusedAt(folder).what).toBe("this process has it open")
+    disk.close()
+    disk.close()
+    diskAt(folder)
+  })
+  it("keeps the folder until a write under way has ended, and calls back", async () => {
+    const folder = freshFolder()
+    const disk = diskAt(folder)
+    const write = append(disk, LOG, "abc")
+    disk.close()
+    expect(refusedAt(folder).what).toBe("this process has it open")
+    expect(await write).toBe(undefined)
+    expect(text(diskAt(folder), LOG)).toBe("abc")
+    expect(await append(disk, LOG, "late")).toBe(`${folder} is closed`)
+  })
+  it("changes nothing in a folder in which no store is, and none may be made", () => {
+    const empty = freshFolder()
+    mkdirSync(empty)
+    expect(refusedAt(empty, false).what).toBe("the folder is empty or missing")
+    expect(readdirSync(empty)).toEqual([])
+    writeFileSync(join(empty, "notes.txt"), "")
+    expect(refusedAt(empty, false).what).toBe("the folder is empty or missing")
+    expect(refusedAt(empty).what).toBe("it holds no store, but another file: notes.txt")
+    expect(readdirSync(empty)).toEqual(["notes.txt"])
+  })
+})
+
+describe("a process that is killed", () => {
+  const program = fileURLToPath(new URL("../../../test/support/appender.ts", import.meta.url))
+  const start = (folder: string) =>
+    spawn(process.execPath, [program, folder], { stdio: ["ignore", "pipe", "pipe"] })
+
+  it("leaves all that it acknowledged, in order, and the folder unlocked", async () => {
+    const folder = freshFolder()
+    let acknowledged = 0
+    for (const until of [1, 150, 700]) {
+      const child = start(folder)
+      const from = acknowledged
+      let output = ""
+      for await (const chunk of child.stdout) {
+        output += chunk
+        acknowledged = Number(output.split("\n").at(-2) ?? 0)
+        if (acknowledged < from + until) continue
+        child.kill("SIGKILL")
+      }
+      if (child.signalCode === null && child.exitCode === null) await once(child, "exit")
+      expect([child.signalCode, acknowledged >= from + until]).toEqual(["SIGKILL", true])
+      const disk = diskAt(folder, false)
+      const records = replayed(opened(disk))
+      disk.close()
+      expect(records.length).toBeGreaterThanOrEqual(acknowledged)
+      for (const [at, record] of records.entries()) {
+        const filler = new Array((at * 37) % 400).fill((at + 1) % 256)
+        expect(record).toEqual([0, 0, (at + 1) >> 8, (at + 1) % 256, ...filler])
+      }
+    }
+    expect(readdirSync(folder).length).toBeGreaterThan(2)
+  })
+  it("keeps others out after a second attempt of its own, also by another path", async () => {
+    const folder = freshFolder()
+    diskAt(folder)
+    const link = freshFolder()
+    symlinkSync(folder, link)
+    for (const path of [folder, link]) expect(refusedAt(path).what).toBe("this process has it open")
+    let output = ""
+    for await (const chunk of start(link).stderr) output += chunk
+    expect(output).toContain(`: process ${process.pid} has it open; `)
+  })
+  it("keeps others out while it lives, with one line that names it", async () => {
+    const folder = freshFolder()
+    const child = start(folder)
+    await once(child.stdout, "data")
+    const refused = refusedAt(folder)
+    expect(refused.what).toBe(`process ${child.pid} has it open`)
+    const second = start(folder)
+    let output = ""
+    for await (const chunk of second.stderr) output += chunk
+    expect(output).toBe(`${refused.where}: ${refused.what}; ${refused.remedy}\n`)
+    child.kill("SIGKILL")
+    await once(child, "exit")
+    expect(opened(diskAt(folder)) instanceof LogCore).toBe(true)
+  })
+})

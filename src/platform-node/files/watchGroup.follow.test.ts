@@ -1,0 +1,64 @@
+/** When a node that follows its group file begins with the next members. */
+import { writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { Effect } from "effect"
+import { afterEach, beforeEach, expect, it, vi } from "vitest"
+import { readJson } from "../../../src/platform-node/files/readText.ts"
+import { followGroup } from "../../../src/platform-node/files/watchGroup.ts"
+import type { EpochHere, Operator } from "../../../src/runtime/server/Reconfigurator.ts"
+import { eventually } from "../../../test/support/eventually.ts"
+import { temporaryFolder } from "../../../test/support/processes.ts"
+
+/** No member comes any more that has not come yet. */
+beforeEach(() => void vi.spyOn(performance, "now").mockReturnValue(1e9))
+afterEach(() => void vi.restoreAllMocks())
+
+const groupOf = (epoch: number, ...members: ReadonlyArray<number>) => {
+  const nodes = members.map((id) => ({ id, address: `127.0.0.1:${id}` }))
+  return { group: "a", epoch, faults: "byzantine", durable: true, nodes } as const
+}
+const [ONE, TWO] = [groupOf(1, 1, 2, 3, 4), groupOf(2, 1, 2, 3, 5)]
+
+/** Lets node 1 look at its file some times. Returns true if it begins with the next members. */
+const begins = async (
+  file: ReturnType<typeof groupOf>,
+  linked: ReadonlyArray<number>
+): Promise<boolean> => {
+  const path = join(temporaryFolder(), "group.json")
+  writeFileSync(path, JSON.stringify(file))
+  const members = { linked, seen: linked, starting: [] }
+  const epochs: ReadonlyArray<EpochHere> = [
+    { epoch: 1, state: "active", group: ONE, ...members },
+    { epoch: 2, state: "announced", group: TWO, ...members }
+  ]
+  let looks = 0
+  let isActivated = false
+  const operator = {
+    epochs: () => {
+      looks++
+      return epochs
+    },
+    announce: () => Effect.void,
+    activate: () => Effect.sync(() => void (isActivated = true))
+  } as Partial<Operator> as Operator
+  const over = new AbortController()
+  const following = followGroup(
+    () => readJson(path),
+    operator,
+    over.signal,
+    () => {}
+  )
+  await eventually(() => looks > 1)
+  over.abort()
+  await following
+  return isActivated
+}
+
+it.concurrent.each([
+  ["begins once all are connected", TWO, [2, 3, 5], true],
+  ["begins without a member that stays", TWO, [2, 5], true],
+  ["waits for a new member", TWO, [2, 3], false],
+  ["leaves the changes of others alone", ONE, [2, 3, 5], false]
+] as const)("%s", async (_, file, linked, expected) => {
+  expect(await begins(file, linked)).toBe(expected)
+})

@@ -1,0 +1,130 @@
+/** TLS follows its files, and tells before a certificate expires. */
+import { chmodSync, writeFileSync } from "node:fs"
+import { assert, it } from "@effect/vitest"
+import { Clock, Effect } from "effect"
+import { TestClock } from "effect/testing"
+import { LOOK_MS, openTls } from "../../../src/platform-node/files/watchTls.ts"
+import { CurrentMetrics } from "../../../src/runtime/telemetry/Telemetry.ts"
+import { Metrics } from "../../../src/telemetry/metrics.ts"
+import { type Certificate, makeAuthority } from "../../../test/support/certificates.ts"
+
+const authority = makeAuthority()
+const DAY_MS = 86_400_000
+
+/** Opens TLS for a node or a client, on a clock whose day ends with the next look at the files. */
+const opened = Effect.fnUntraced(function* ({ cert, key }: Certificate, isNode: boolean) {
+  const lines: Array<string> = []
+  const print = (level: string, line: string): void => {
+    lines.push(`${level}: ${line.replaceAll(authority.folder, "").replace(/ on .*;/, ";")}`)
+  }
+  const clock = yield* Clock.Clock
+  const startMs = Date.now()
+  const days = {
+    ...clock,
+    currentTimeMillisUnsafe: () => startMs + (clock.currentTimeMillisUnsafe() / LOOK_MS) * DAY_MS
+  }
+  const metrics = new Metrics()
+  const files = { dial: { cert, key }, listen: { cert, key } }
+  const tls = yield* openTls(files, { name: "node 1", print, isNode }).pipe(
+    Effect.provideService(Clock.Clock, days),
+    Effect.provideService(CurrentMetrics, metrics)
+  )
+  return { tls, lines, metrics }
+})
+const pass = (days: number) => TestClock.adjust(days * LOOK_MS)
+
+it.effect("a node warns 30 and 7 days before its certificate expires, and when it has", () =>
+  Effect.gen(function* () {
+    const certificate = authority.issue(undefined, 40)
+    const { lines, metrics } = yield* opened(certificate, true)
+    const file = certificate.cert.replace(authority.folder, "")
+    const expected: Array<string> = []
+    for (const [days, line] of [
+      [9, undefined],
+      [2, `Warn: node 1: ${file}: it expires; renew it`],
+      [21, undefined],
+      [2, `Warn: node 1: ${file}: it expires; renew it`],
+      [5, undefined],
+      [2, `Warn: node 1: ${file}: it expired; renew it`],
+      [9, undefined]
+    ] as const) {
+      yield* pass(days)
+      if (line !== undefined) expected.push(line)
+      assert.deepEqual(lines, expected)
+    }
+    authority.renew(certificate, 100)
+    yield* pass(1)
+    expected.push("Info: node 1: new connections use the renewed certificate files")
+    assert.deepEqual(lines, expected)
+    const [expiry] = metrics.read()
+    assert.strictEqual(expiry!.name, "quorate_certificate_expiry_timestamp_seconds")
+    const [{ labels, value }] = expiry!.samples as [{ labels: object; value: number }]
+    assert.deepEqual(labels, { file: certificate.cert })
+    assert.approximately(value, Date.now() / 1000 + 100 * 86_400, 60)
+  })
+)
+
+it.effect("files that are half renewed change nothing, and are reported if they stay so", () =>
+  Effect.gen(function* () {
+    const certificate = authority.issue(undefined, 60)
+    const { tls, lines } = yield* opened(certificate, true)
+    const next = authority.issue(undefined, 60).pem
+    writeFileSync(certificate.cert, next.cert)
+    yield* pass(1)
+    assert.deepEqual(lines, [])
+    yield* pass(10)
+    assert.lengthOf(lines, 1)
+    assert.match(lines[0]!, /^Warn: node 1: .*\.key: it is not the key of the certificate in /)
+    assert.deepInclude(tls.listen, certificate.pem)
+    writeFileSync(certificate.key, next.key)
+    yield* pass(1)
+    assert.deepInclude(tls.listen, next)
+    assert.deepInclude(tls.dial, next)
+  })
+)
+
+it.effect("a renewed key that other users can read is not used until that is mended", () =>
+  Effect.gen(function* () {
+    const certificate = authority.issue(undefined, 60)
+    const { tls, lines } = yield* opened(certificate, true)
+    chmodSync(certificate.key, 0o644)
+    const next = authority.renew(certificate, 60)
+    yield* pass(2)
+    assert.lengthOf(lines, 1)
+    assert.match(lines[0]!, /\.key: other users .* can read this private key .*; run chmod 6[04]0/)
+    assert.deepInclude(tls.listen, certificate.pem)
+    chmodSync(certificate.key, 0o600)
+    yield* pass(1)
+    assert.deepInclude(tls.listen, next)
+  })
+)
+
+it.effect("a client prints only warnings, and none when it has just begun", () =>
+  Effect.gen(function* () {
+    const certificate = authority.issue(undefined, 5)
+    const { tls, lines } = yield* opened(certificate, false)
+    const next = authority.renew(certificate, 6)
+    assert.deepEqual(lines, [])
+    yield* pass(1)
+    assert.deepInclude(tls.dial, next)
+    assert.lengthOf(lines, 1)
+    assert.match(lines[0]!, /^Warn: .* it expires; renew it$/)
+  })
+)
+
+it.effect("SIGHUP reaches all nodes of a process, by one listener", () =>
+  Effect.gen(function* () {
+    const before = process.listenerCount("SIGHUP")
+    const certificate = authority.issue(undefined, 60)
+    yield* Effect.gen(function* () {
+      const nodes = yield* Effect.all(Array.from({ length: 20 }, () => opened(certificate, true)))
+      assert.isAtMost(process.listenerCount("SIGHUP"), before + 1)
+      process.emit("SIGHUP")
+      // Far less than the time after which they look by themselves.
+      yield* TestClock.adjust(1)
+      for (const { lines } of nodes)
+        assert.deepEqual(lines, ["Info: node 1: the certificate files have not changed"])
+    }).pipe(Effect.scoped)
+    assert.strictEqual(process.listenerCount("SIGHUP"), before)
+  })
+)

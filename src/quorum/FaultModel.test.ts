@@ -1,0 +1,122 @@
+import { describe, expect, it } from "vitest"
+import { Defect } from "../base/assert.ts"
+import {
+  blockingSize,
+  type FaultModel,
+  faultsMax,
+  isFaultModel,
+  membersMin,
+  oneCorrectSize,
+  quorumSize
+} from "./FaultModel.ts"
+
+const models: ReadonlyArray<FaultModel> = ["crash", "byzantine"]
+
+/** All groups of up to 100 members, with every f that they allow. */
+const groups = (model: FaultModel): Array<{ n: number; f: number; q: number }> => {
+  const all: Array<{ n: number; f: number; q: number }> = []
+  for (let n = 1; n <= 100; n++) {
+    for (let f = 0; membersMin(model, f) <= n; f++) all.push({ n, f, q: quorumSize(model, n, f) })
+  }
+  return all
+}
+
+describe("FaultModel", () => {
+  it("has the sizes of the literature", () => {
+    const row = (model: FaultModel, n: number) => {
+      const f = faultsMax(model, n)
+      return [n, f, quorumSize(model, n), oneCorrectSize(model, n), blockingSize(model, n)]
+    }
+    //                      n f quorum oneCorrect blocking
+    expect(row("crash", 1)).toEqual([1, 0, 1, 1, 1])
+    expect(row("crash", 2)).toEqual([2, 0, 2, 1, 1])
+    expect(row("crash", 3)).toEqual([3, 1, 2, 1, 2])
+    expect(row("crash", 4)).toEqual([4, 1, 3, 1, 2])
+    expect(row("crash", 5)).toEqual([5, 2, 3, 1, 3])
+    expect(row("byzantine", 1)).toEqual([1, 0, 1, 1, 1])
+    expect(row("byzantine", 3)).toEqual([3, 0, 2, 1, 2])
+    expect(row("byzantine", 4)).toEqual([4, 1, 3, 2, 2])
+    expect(row("byzantine", 5)).toEqual([5, 1, 4, 2, 2])
+    expect(row("byzantine", 6)).toEqual([6, 1, 4, 2, 3])
+    expect(row("byzantine", 7)).toEqual([7, 2, 5, 3, 3])
+    expect(row("byzantine", 10)).toEqual([10, 3, 7, 4, 4])
+    expect(quorumSize("byzantine", 10, 1)).toBe(6)
+    expect(quorumSize("crash", 5, 1)).toBe(3)
+  })
+
+  it("has the largest f that the members allow", () => {
+    for (const model of models) {
+      for (let n = 1; n <= 100; n++) {
+        const f = faultsMax(model, n)
+        expect(membersMin(model, f)).toBeLessThanOrEqual(n)
+        expect(membersMin(model, f + 1)).toBeGreaterThan(n)
+      }
+    }
+  })
+
+  it("has quorums of which any two share a member, in Byzantine groups a correct one", () => {
+    for (const { n, q } of groups("crash")) expect(2 * q - n).toBeGreaterThanOrEqual(1)
+    for (const { n, f, q } of groups("byzantine")) expect(2 * q - n).toBeGreaterThanOrEqual(f + 1)
+  })
+
+  it("has the smallest such quorums", () => {
+    for (const { n, q } of groups("crash")) expect(2 * (q - 1) - n).toBeLessThan(1)
+    for (const { n, f, q } of groups("byzantine")) expect(2 * (q - 1) - n).toBeLessThan(f + 1)
+  })
+
+  it("has a quorum in any n - f members", () => {
+    for (const model of models) {
+      for (const { n, f, q } of groups(model)) expect(q).toBeLessThanOrEqual(n - f)
+    }
+  })
+
+  it("has more than f members in oneCorrect, and more than f correct ones in a quorum", () => {
+    for (const { n, f, q } of groups("byzantine")) {
+      expect(oneCorrectSize("byzantine", n, f)).toBe(f + 1)
+      expect(q - f).toBeGreaterThan(f)
+    }
+    for (const { n, f } of groups("crash")) expect(oneCorrectSize("crash", n, f)).toBe(1)
+  })
+
+  it("has the smallest blocking sets, which f faulty members never are", () => {
+    for (const model of models) {
+      for (const { n, f, q } of groups(model)) {
+        const blocking = blockingSize(model, n, f)
+        expect(n - blocking).toBeLessThan(q)
+        expect(n - (blocking - 1)).toBeGreaterThanOrEqual(q)
+        expect(blocking).toBeGreaterThan(f)
+      }
+    }
+  })
+
+  it("has quorums that share a correct member, whichever f are faulty (all n <= 7)", () => {
+    const size = (set: number): number => set.toString(2).replaceAll("0", "").length
+    for (let n = 1; n <= 7; n++) {
+      const subsets = Array.from({ length: 1 << n }, (_, set) => set)
+      for (let f = 0; membersMin("byzantine", f) <= n; f++) {
+        const quorums = subsets.filter((set) => size(set) === quorumSize("byzantine", n, f))
+        const faultySets = subsets.filter((set) => size(set) === f)
+        const safe = quorums.every((a) =>
+          quorums.every((b) => faultySets.every((faulty) => (a & b & ~faulty) !== 0))
+        )
+        expect(safe).toBe(true)
+      }
+    }
+  })
+
+  it("refuses impossible groups", () => {
+    for (const n of [0, -1, 1.5, Number.NaN]) expect(() => faultsMax("crash", n)).toThrow(Defect)
+    expect(() => quorumSize("crash", 2, 1)).toThrow(Defect)
+    expect(() => quorumSize("byzantine", 3, 1)).toThrow(Defect)
+    expect(() => oneCorrectSize("byzantine", 4, -1)).toThrow(Defect)
+    expect(() => blockingSize("byzantine", 4, 0.5)).toThrow(Defect)
+    expect(["crash", "byzantine", "Crash", "", undefined, 1].map(isFaultModel)).toEqual([
+      true,
+      true,
+      false,
+      false,
+      false,
+      false
+    ])
+  })
+})

@@ -1,0 +1,73 @@
+/** Correctable calls: answers that improve, over votes that a test gives by hand. */
+import { describe, expect, it } from "vitest"
+import { NodeSet } from "../base/nodeSet.ts"
+import { type Correctable, correctable } from "./correctable.ts"
+import { all, first, fold, matching, type Policy, quorum } from "./Policy.ts"
+import { makeSystem } from "./QuorumSystem.ts"
+
+type Reply = readonly [from: number, reply: string, kind?: "tentative"]
+
+const system = makeSystem([1, 2, 3, 4], "byzantine")
+
+/** Returns the answers as text, with their levels; `!` marks the final one. */
+const answers = <A>(policy: Policy<string, A>, replies: ReadonlyArray<Reply>): Array<string> => {
+  const shown: Array<string> = []
+  const show = ({ answer, level, isFinal }: Correctable<A>): void => {
+    const text = Array.isArray(answer) ? answer.map((v) => v.message).join("") : String(answer)
+    shown.push(`${level} ${text}${isFinal ? "!" : ""}`)
+  }
+  const count = correctable(policy, show).start(system, NodeSet.of(4, [0, 1, 2, 3]))
+  for (const [from, reply, kind] of replies) {
+    const done = kind === "tentative" ? count.tentative!(from, reply) : count.on(from, reply)
+    if (done === undefined) continue
+    show(done.answer)
+    break
+  }
+  return shown
+}
+
+describe("the answers of a correctable call", () => {
+  const same = matching((reply: string) => reply, { quorum: (it) => it.quorum })
+
+  it("are those of its policy over the replies so far", () => {
+    const replies: ReadonlyArray<Reply> = [
+      [3, "c"],
+      [1, "a"],
+      [2, "b"]
+    ]
+    expect(answers(quorum(), replies)).toEqual(["1 c", "2 ac", "3 abc!"])
+    expect(answers(first(), replies)).toEqual(["1 c!"])
+    expect(answers(all(), replies)).toEqual(["1 c", "2 ac", "3 abc"])
+    const longest = fold(
+      "",
+      (text, reply: string) => text + reply,
+      (_, count) => count === 2
+    )
+    expect(answers(longest, replies)).toEqual(["1 c", "2 ca!"])
+  })
+
+  it("have more nodes behind them each time, and may correct each other", () => {
+    const replies: ReadonlyArray<Reply> = [
+      [1, "x"],
+      [2, "y"],
+      [3, "y"],
+      [4, "y"]
+    ]
+    expect(answers(same, replies)).toEqual(["1 x", "2 y", "3 y!"])
+  })
+
+  it("count a node once, however often it replies", () => {
+    const chatty = Array.from({ length: 10 }, (): Reply => [1, "x", "tentative"])
+    expect(answers(same, chatty)).toEqual(["1 x"])
+    expect(answers(quorum(), chatty)).toEqual(["1 x"])
+  })
+
+  it("improve with tentative replies, which end the call only if the policy says so", () => {
+    const replies = [1, 2, 3].map((node): Reply => [node, "x", "tentative"])
+    expect(answers(same, replies)).toEqual(["1 x", "2 x", "3 x"])
+    const sooner = matching((reply: string) => reply, { tentative: true })
+    expect(answers(sooner, replies)).toEqual(["1 x", "2 x", "3 x!"])
+    const corrected: ReadonlyArray<Reply> = [...replies, [1, "y"], [2, "y"], [3, "y"]]
+    expect(answers(same, corrected)).toEqual(["1 x", "2 x", "3 x", "3 y!"])
+  })
+})

@@ -1,0 +1,162 @@
+import { describe, expect, it } from "vitest"
+import { Defect } from "../base/assert.ts"
+import { NodeSet } from "../base/nodeSet.ts"
+import { agreeing, type Learners, learnerOf } from "./learners.ts"
+import { makeSystem } from "./QuorumSystem.ts"
+import type { QuorumRule } from "./quorumRule.ts"
+
+const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed, of })
+const every = (...of: QuorumRule["of"]): QuorumRule => some(of.length, ...of)
+
+/** @param agree names of learners, with spaces between them, and while which members are correct */
+const graph = (
+  quorums: { readonly [name: string]: QuorumRule },
+  ...agree: ReadonlyArray<readonly [string, QuorumRule]>
+): Learners => ({
+  named: Object.fromEntries(Object.entries(quorums).map(([name, quorum]) => [name, { quorum }])),
+  agree: agree.map(([names, rule]) => ({ learners: names.split(" "), while: rule }))
+})
+
+const three = some(3, 1, 2, 3, 4)
+const twoOfEach = every(some(2, 1, 2, 3), some(2, 4, 5, 6))
+
+const GRAPHS = {
+  "one learner": [4, graph({ eve: three }, ["eve", three])],
+  "two learners that share one trusted member": [
+    3,
+    graph({ left: every(1, 2), right: every(1, 3) }, ["left right", every(1)])
+  ],
+  "two learners that share three of five members": [
+    5,
+    graph(
+      { red: three, blue: some(3, 2, 3, 4, 5) },
+      ["red", three],
+      ["blue", some(3, 2, 3, 4, 5)],
+      ["red blue", every(2, 3, 4)]
+    )
+  ],
+  "two organisations, one of which is correct": [
+    6,
+    graph({ ours: twoOfEach, theirs: twoOfEach }, [
+      "ours theirs",
+      some(1, every(1, 2, 3), every(4, 5, 6))
+    ])
+  ],
+  "three learners in a line": [
+    4,
+    graph({ a: every(1, 2), b: every(2, 3), c: every(3, 4) }, ["a b", every(2)], ["b c", every(3)])
+  ]
+} satisfies { readonly [what: string]: readonly [number, Learners] }
+
+const subsets = (size: number): ReadonlyArray<NodeSet> =>
+  Array.from({ length: 2 ** size }, (_, bits) =>
+    NodeSet.of(
+      size,
+      Array.from({ length: size }, (_, rank) => rank).filter((rank) => bits & (1 << rank))
+    )
+  )
+const nodesOf = (set: NodeSet) => new Set(set.ranks().map((rank) => rank + 1))
+
+describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
+  const names = Object.keys(learners.named)
+  const members = Array.from({ length: size }, (_, i) => i + 1)
+  const system = makeSystem(members, "byzantine", undefined, {}, learners)
+  const sets = subsets(size)
+  /** Sets of members of which one agreement says that they are enough. */
+  const trusted = (one: string, other: string): ReadonlyArray<NodeSet> =>
+    learners.agree
+      .filter((agreement) => agreement.learners.includes(one) && agreement.learners.includes(other))
+      .flatMap((agreement) => {
+        const { named } = makeSystem(members, "crash", 0, { while: agreement.while })
+        return sets.filter((set) => named("while").has(set))
+      })
+
+  it("agree while all members of a trusted set are correct, also over others", () => {
+    const pairs = new Map(names.map((a) => [a, names.map((b) => [b, trusted(a, b)] as const)]))
+    for (const faulty of sets) {
+      const reached = (from: string, seen: ReadonlySet<string>): ReadonlySet<string> => {
+        let all = seen
+        for (const [to, enough] of pairs.get(from)!) {
+          if (all.has(to) || !enough.some((set) => set.minus(faulty).count === set.count)) continue
+          all = reached(to, new Set([...all, to]))
+        }
+        return all
+      }
+      const expected = names.map((name) => [...reached(name, new Set())].sort())
+      const classes = agreeing(learners, nodesOf(faulty))
+      const found = names.map((name) => classes.filter((one) => one.includes(name)).flat())
+      expect(found.map((one) => one.toSorted())).toEqual(expected)
+    }
+  })
+
+  it("have views whose quorums follow from the trusted sets", () => {
+    for (const name of names) {
+      const view = system.viewOf(name)
+      const trusts = names.flatMap((other) => trusted(name, other))
+      for (const set of sets) {
+        const meetsAll = trusts.every((one) => one.minus(set).count < one.count)
+        expect(view.oneCorrect.has(set)).toBe(meetsAll)
+        expect(view.blocking.has(set)).toBe(!view.quorum.has(set.complement()))
+        expect(view.quorum.has(set)).toBe(system.named(name).has(set))
+      }
+      const sizes = sets.filter((set) => view.oneCorrect.has(set)).map((set) => set.count)
+      expect(view.oneCorrect.needed).toBe(Math.min(...sizes))
+      expect(view.faults).toBe(view.oneCorrect.needed - 1)
+    }
+  })
+})
+
+it("a group has the view of its first learner, and refuses unknown ones", () => {
+  const [, learners] = GRAPHS["two learners that share three of five members"]
+  const red = makeSystem([1, 2, 3, 4, 5], "byzantine", undefined, {}, learners)
+  expect([red.learner, red.viewOf("blue").learner]).toEqual(["red", "blue"])
+  expect(red.viewOf("blue").viewOf("red")).toBe(red)
+  expect(() => red.viewOf("green")).toThrow(Defect)
+  expect(makeSystem([1, 2, 3, 4], "byzantine").learner).toBeUndefined()
+})
+
+it("a learner is in no class while it may decide twice", () => {
+  const [, learners] = GRAPHS["two learners that share three of five members"]
+  expect(agreeing(learners, new Set())).toEqual([["red", "blue"]])
+  expect(agreeing(learners, new Set([2]))).toEqual([["red"], ["blue"]])
+  expect(agreeing(learners, new Set([1, 2]))).toEqual([["blue"]])
+  expect(agreeing(learners, new Set([2, 3]))).toEqual([])
+})
+
+it("has a merged view only if all quorums intersect under every agreement", () => {
+  const [, learners] = GRAPHS["two learners that share three of five members"]
+  const mergedOf = (it: Learners) => makeSystem([1, 2, 3, 4, 5], "byzantine", 0, {}, it).merged()
+  expect(mergedOf(learners)).toBeUndefined()
+  // Each learner relies on its own node and on the three shared ones.
+  const agree = [
+    { learners: ["red"], while: every(1, 2, 3, 4) },
+    { learners: ["blue"], while: every(2, 3, 4, 5) }
+  ]
+  const { quorum, oneCorrect, learner } = mergedOf({ ...learners, agree })!
+  const setOf = (...nodes: ReadonlyArray<number>) =>
+    NodeSet.of(
+      5,
+      nodes.map((node) => node - 1)
+    )
+  expect(learner).toBeUndefined()
+  expect([setOf(1, 2, 3), setOf(3, 4, 5), setOf(1, 3, 5)].map((it) => quorum.has(it))).toEqual([
+    true,
+    true,
+    false
+  ])
+  expect([setOf(1), setOf(5), setOf(3)].map((it) => oneCorrect.has(it))).toEqual([
+    false,
+    false,
+    true
+  ])
+})
+
+it("a member takes the view of the first learner whose quorum has it", () => {
+  const [, learners] = GRAPHS["two learners that share three of five members"]
+  expect([1, 4, 5, 6].map((node) => learnerOf(learners, node))).toEqual([
+    "red",
+    "red",
+    "blue",
+    undefined
+  ])
+})

@@ -1,0 +1,154 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { NodeSet } from "../base/nodeSet.ts"
+import { quorumsApart } from "./intersection.ts"
+import { apart, makeSystem, reachedBy } from "./QuorumSystem.ts"
+import { type QuorumRule, RuledQuorum } from "./quorumRule.ts"
+
+const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed, of })
+const every = (...of: QuorumRule["of"]): QuorumRule => some(of.length, ...of)
+
+const NODES = [1, 2, 3, 4, 5, 6, 7, 8, 9]
+const setOf = (nodes: ReadonlyArray<number>) =>
+  NodeSet.of(
+    9,
+    nodes.map((node) => node - 1)
+  )
+const holds = (rule: QuorumRule, ...nodes: ReadonlyArray<number>): boolean =>
+  new RuledQuorum("", rule, (node) => node - 1).has(setOf(nodes))
+
+describe("a rule", () => {
+  it("counts members", () => {
+    expect([holds(some(2, 1, 2, 3), 1, 3), holds(some(2, 1, 2, 3), 1, 4)]).toEqual([true, false])
+  })
+
+  it("has weights: node 1 has two votes of four", () => {
+    const weighted = some(3, 1, 1, 2, 3)
+    expect([holds(weighted, 1, 2), holds(weighted, 2, 3)]).toEqual([true, false])
+  })
+
+  it("is a grid: a row, and a node of every row", () => {
+    const rows = [[1, 2, 3] as const, [4, 5, 6] as const, [7, 8, 9] as const]
+    const read = every(...rows.map((row) => some(1, ...row)))
+    const write = some(1, ...rows.map((row) => every(...row)))
+    expect([holds(read, 1, 5, 9), holds(read, 1, 2, 3)]).toEqual([true, false])
+    expect([holds(write, 4, 5, 6), holds(write, 1, 5, 9)]).toEqual([true, false])
+    expect(quorumsApart(NODES, [read, write], some(1, ...NODES))).toBeUndefined()
+    expect(quorumsApart(NODES, [write, write], some(1, ...NODES))).toHaveLength(2)
+  })
+
+  it("is a list of sets, of which the smallest has two members", () => {
+    const sets = some(1, every(1, 2, 3), every(3, 4))
+    expect([holds(sets, 3, 4), holds(sets, 1, 2, 4)]).toEqual([true, false])
+    expect(new RuledQuorum("", sets, (node) => node - 1).needed).toBe(2)
+  })
+})
+
+const MEMBERS = [1, 2, 3, 4, 5]
+const rules = fc.letrec<{ rule: QuorumRule }>((tie) => ({
+  rule: fc
+    .array(fc.oneof({ depthSize: "small" }, fc.constantFrom(...MEMBERS), tie("rule")), {
+      minLength: 1,
+      maxLength: 5
+    })
+    .chain((of) => fc.integer({ min: 1, max: of.length }).map((needed) => ({ needed, of })))
+})).rule
+
+const subsets = Array.from({ length: 2 ** 5 }, (_, bits) =>
+  MEMBERS.filter((node) => bits & (1 << (node - 1)))
+)
+
+it("two quorums with too few common members are found if there are any", () => {
+  fc.assert(
+    fc.property(rules, rules, rules, (one, other, enough) => {
+      const quorums = (rule: QuorumRule) => subsets.filter((nodes) => holds(rule, ...nodes))
+      const meet = (a: ReadonlyArray<number>, b: ReadonlyArray<number>) =>
+        holds(enough, ...a.filter((node) => b.includes(node)))
+      const exist = quorums(one).some((a) => quorums(other).some((b) => !meet(a, b)))
+      const found = quorumsApart(MEMBERS, [one, other], enough)
+      expect(found !== undefined).toBe(exist)
+      if (found === undefined || found === "unknown") return
+      expect([holds(one, ...found[0]), holds(other, ...found[1])]).toEqual([true, true])
+      expect(meet(...found)).toBe(false)
+    })
+  )
+})
+
+it("three quorums without a common member are found if there are any", () => {
+  fc.assert(
+    fc.property(rules, rules, rules, (...three) => {
+      const [one, two, last] = three.map((rule) =>
+        subsets.filter((nodes) => holds(rule, ...nodes))
+      ) as [typeof subsets, typeof subsets, typeof subsets]
+      const areApart = (...sets: ReadonlyArray<ReadonlyArray<number>>) =>
+        MEMBERS.every((node) => sets.some((set) => !set.includes(node)))
+      const exist = one.some((a) => two.some((b) => last.some((c) => areApart(a, b, c))))
+      const found = quorumsApart(MEMBERS, three, some(1, ...MEMBERS))
+      expect(found !== undefined).toBe(exist)
+      if (found === undefined || found === "unknown") return
+      expect(three.map((rule, i) => holds(rule, ...found[i]!))).toEqual([true, true, true])
+      expect(areApart(...found)).toBe(true)
+    })
+  )
+})
+
+it("the highest value that a quorum has reached is found for every rule", () => {
+  fc.assert(
+    fc.property(rules, fc.array(fc.nat(3), { maxLength: 5 }), (rule, values) => {
+      const nodes = (least: number) => MEMBERS.filter((node) => (values[node - 1] ?? -1) >= least)
+      const reached = [3, 2, 1, 0].find((least) => holds(rule, ...nodes(least)))
+      const quorum = new RuledQuorum("", rule, (node) => node - 1)
+      expect(reachedBy(quorum, 5, values.entries())).toBe(reached)
+    })
+  )
+})
+
+describe("the quorums of a group", () => {
+  const members = Array.from({ length: 31 }, (_, i) => i + 1)
+
+  it("intersect by default, also in a large group", () => {
+    expect(apart(makeSystem(members, "crash"), ["a", "b"])).toBeUndefined()
+    expect(apart(makeSystem(members, "byzantine"), ["a", "b"])).toBeUndefined()
+  })
+
+  // Lamport, Fast Paxos, 2006, section 2.2: two fast quorums and a classic one share a node.
+  it("are those of Fast Paxos if four of five nodes are a fast one, and not three", () => {
+    const check = (needed: number) => {
+      const rules = { fast: some(needed, ...MEMBERS) }
+      return apart(makeSystem(MEMBERS, "crash", 0, rules), ["fast", "fast", "classic"])
+    }
+    expect(check(4)).toBeUndefined()
+    expect(check(3)).toMatch(/^the "fast" quorum .* and the "fast" .* and the "classic" .* have no/)
+  })
+
+  it("are named with the nodes that make them too small", () => {
+    const rules = { accept: some(2, ...MEMBERS), elect: some(3, ...MEMBERS) }
+    const system = makeSystem(MEMBERS, "crash", 2, rules)
+    expect(apart(system, ["elect", "accept"])).toMatch(
+      /^the "elect" quorum \{.*\} and the "accept" quorum \{.*\} have no node in common$/
+    )
+    const four = makeSystem([1, 2, 3, 4], "byzantine", 1, { accept: some(2, 1, 2, 3, 4) })
+    expect(apart(four, ["accept", "other"])).toMatch(/ share at most 1 nodes$/)
+  })
+
+  it("may have any name", () => {
+    expect(apart(makeSystem(MEMBERS, "crash"), ["constructor", "toString"])).toBeUndefined()
+  })
+
+  it("are compared within the budget for ten organizations of three nodes", () => {
+    const organizations = Array.from({ length: 10 }, (_, i) => members.slice(3 * i, 3 * i + 3))
+    const check = (needed: number) => {
+      const rules = { most: some(needed, ...organizations.map((nodes) => some(2, ...nodes))) }
+      return apart(makeSystem(members, "byzantine", 3, rules), ["most", "most"])
+    }
+    expect(check(7)).toBeUndefined()
+    expect(check(6)).toMatch(/ share at most 3 nodes$/)
+  })
+
+  it("are rejected if comparing them exceeds the budget", () => {
+    const pairs = (step: number) => members.map((node) => every(node, 1 + ((node * step) % 31)))
+    const rules = { one: some(17, ...pairs(7)), other: some(17, ...pairs(12)) }
+    const system = makeSystem(members, "crash", 1, rules)
+    expect(apart(system, ["one", "other"])).toMatch(/ too complex to compare$/)
+  })
+})

@@ -1,0 +1,704 @@
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../base/limits.ts"
+import type { NodeId } from "../base/NodeId.ts"
+import { makeSystem } from "../quorum/QuorumSystem.ts"
+import type { Snapshot } from "../server/types/snapshot.ts"
+import type { EpochPlan, EpochState, EpochStatus } from "../wire/messages/epochState.ts"
+import type { NodeChannel } from "./endpoint.ts"
+import { type EpochNode, Epochs } from "./epochs.ts"
+
+const planOf = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
+  number,
+  system: makeSystem(members, "byzantine"),
+  description: Uint8Array.from([number, ...members])
+})
+const ONE = planOf(1, 1, 2, 3, 4)
+const TWO = planOf(2, 2, 3, 4, 5)
+/** Has the number of `TWO`, but different members. */
+const RIVAL = planOf(2, 2, 3, 4, 6)
+const PLANS = [ONE, TWO, planOf(3, 1, 2, 3, 4), planOf(4, 1, 3, 4, 5)]
+const STATE = {} as Snapshot
+const LINGER = LIMITS.epochLingerMs
+
+/** A host whose engines enter a state at once, unless it is `stuck`. */
+class Host {
+  readonly events: Array<string> = []
+  readonly up = new Set<string>()
+  readonly epochs: Epochs
+  nowMs = 1_000
+  idle = true
+  stuck = false
+  /** Epochs whose node cores wait for the state of the one before. */
+  readonly waiting = new Set<number>()
+  /** Epochs whose node cores have not got the state of the one before. */
+  readonly lacking = new Set<number>()
+  /** Epochs whose own logs contain a state. */
+  readonly checkpointed = new Set<number>()
+  /** Members that have asked for the state, and whether they have it. */
+  readonly fetched = new Map<NodeId, boolean>()
+  secured = true
+  encoded = true
+  /** The next epoch that the last call of an epoch of applications names. */
+  chosen: EpochPlan | undefined
+
+  constructor(self: NodeId, ended = 0, inherits = false) {
+    this.epochs = new Epochs(
+      self,
+      LIMITS,
+      {
+        clock: { nowMs: () => this.nowMs },
+        inherits,
+        nodeOf: (number) => this.nodeOf(number, self),
+        read: (text) => PLANS.find((plan) => plan.description.join() === text.join()),
+        open: ({ number }) => this.events.push(`open ${number}`),
+        rest: ({ number }) => this.events.push(`cancel ${number}`),
+        drop: (number) => this.events.push(`drop ${number}`),
+        setAside: (number) => this.events.push(`set aside ${number}`),
+        report: (what) => this.events.push(what)
+      },
+      ended
+    )
+  }
+
+  private nodeOf(number: number, self: NodeId): EpochNode {
+    const engine = {
+      number,
+      ended: [],
+      encodeAhead: () => this.encoded,
+      statesAhead: () => new Map([[number, STATE]]),
+      hasChosen: (next: Uint8Array) => this.chosen?.description.join() === next.join(),
+      lacksState:
+        this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
+    }
+    return {
+      waits: this.waiting.has(number),
+      inherit: (before) => {
+        this.waiting.delete(number)
+        this.events.push(`begin ${number} after ${(before as typeof engine | undefined)?.number}`)
+      },
+      fetchAhead: () => void this.events.push(`fetch for ${number}`),
+      channelTo: (member) => (this.up.has(`${number} ${member}`) ? ({} as NodeChannel) : undefined),
+      core: {
+        engine,
+        fetches: {
+          offer: (before) => void this.events.push(`offer ${before} to ${number}`),
+          hasFetched: (member) => this.fetched.get(member)
+        },
+        idle: this.idle,
+        secure: () => this.secured,
+        advanceEpoch: (to) => {
+          this.events.push(`${number} ${to.state}`)
+          if (!this.stuck) this.epochs.heard(number, self, to)
+        }
+      }
+    }
+  }
+
+  links(number: number, ...members: ReadonlyArray<NodeId>): void {
+    for (const member of members) this.up.add(`${number} ${member}`)
+  }
+  hear(number: number, state: EpochState, next: EpochPlan | undefined, ...of: Array<NodeId>): void {
+    const status: EpochStatus = {
+      kind: "epoch",
+      state,
+      next: next?.description ?? new Uint8Array(0)
+    }
+    for (const node of of) this.epochs.heard(number, node, status)
+  }
+  /** Returns the events since the last tick. */
+  tick(laterMs = 0): ReadonlyArray<string> {
+    this.nowMs += laterMs
+    for (let i = 0; i < 3; i++) this.epochs.tick()
+    return this.events.splice(0)
+  }
+}
+
+const inTwo = (self: NodeId): Host => {
+  const host = new Host(self)
+  host.epochs.announce(ONE)
+  host.epochs.announce(TWO)
+  host.tick()
+  return host
+}
+
+describe("an announced epoch", () => {
+  it("becomes active when activated and linked to a quorum, and the one before closes", () => {
+    const host = inTwo(2)
+    host.links(2, 3)
+    host.epochs.activate(2)
+    expect(host.tick()).toEqual([])
+    host.links(2, 4)
+    expect(host.tick()).toEqual(["2 active", "1 closing"])
+    expect(host.tick(LINGER - 1)).toEqual([])
+  })
+
+  it("also becomes active when a correct member closes the one before", () => {
+    const host = inTwo(2)
+    host.links(2, 3, 4, 5)
+    expect(host.tick()).toEqual([])
+    host.hear(1, "closing", TWO, 3)
+    host.hear(2, "active", undefined, 3)
+    expect(host.tick()).toEqual([])
+    host.hear(1, "closing", TWO, 4)
+    expect(host.tick()).toEqual(["2 active", "1 closing"])
+  })
+
+  it("has begun at a member once that says so", () => {
+    const host = inTwo(2)
+    const states = () => [1, 2].map((number) => host.epochs.stateOf(number, 3))
+    expect(states()).toEqual(["active", "announced"])
+    host.hear(2, "active", undefined, 3)
+    expect(states()).toEqual(["active", "active"])
+  })
+
+  it("is learnt from members of which one is correct, if they name the same epoch", () => {
+    const host = new Host(3)
+    host.epochs.announce(ONE)
+    host.links(2, 2, 4, 5)
+    host.hear(1, "closing", TWO, 1)
+    host.hear(1, "closing", PLANS[2], 2)
+    expect(host.tick()).toEqual(["open 1"])
+    host.hear(1, "over", TWO, 2)
+    expect(host.tick()).toEqual(["open 2", "2 active", "1 closing"])
+  })
+
+  it("begins also after the next one, because others still finish calls in it", () => {
+    const host = new Host(5)
+    const next = planOf(3, 2, 3, 4, 5)
+    host.epochs.announce(TWO)
+    host.epochs.announce(next)
+    host.epochs.activate(3)
+    host.links(3, 2, 3)
+    host.hear(2, "closing", next, 2, 3)
+    expect(host.tick(LINGER)).toEqual(["open 2", "open 3", "3 active"])
+    host.links(2, 2, 3)
+    expect(host.tick()).toEqual(["2 active", "2 closing"])
+  })
+
+  it("waits after a restart until it can have heard of the others", () => {
+    const host = new Host(5)
+    host.epochs.announce(TWO)
+    host.epochs.announce(planOf(3, 2, 3, 4, 5))
+    host.hear(3, "active", undefined, 5)
+    expect(host.tick(LINGER - 1)).toEqual(["open 2", "open 3"])
+    expect(host.tick(1)).toEqual(["drop 2"])
+  })
+
+  it("also closes the one before at a member that leaves", () => {
+    const host = inTwo(1)
+    expect(host.epochs.numbers).toEqual([1])
+    host.epochs.activate(2)
+    expect(host.tick()).toEqual(["1 closing"])
+  })
+
+  it("is rejected if it has ended or differs from its first description", () => {
+    const host = new Host(2, 1)
+    host.epochs.announce(ONE)
+    host.epochs.announce(TWO)
+    host.epochs.announce({ ...planOf(2, 1, 2, 3, 5), system: TWO.system })
+    host.epochs.activate(3)
+    expect(host.tick()).toEqual([
+      "epoch 1 has ended here",
+      "open 2",
+      "epoch 2 is described in two ways: the first stands",
+      "epoch 3 is not announced: nothing is activated"
+    ])
+  })
+})
+
+describe("an announced epoch that is given up", () => {
+  const THREE = PLANS[2]!
+
+  it("is cancelled, or gives way to a later one", () => {
+    const host = inTwo(2)
+    host.links(2, 3, 4, 5)
+    host.epochs.cancel(2)
+    expect(host.tick()).toEqual(["cancel 2"])
+    host.epochs.announce(TWO)
+    host.epochs.announce(THREE)
+    expect(host.tick()).toEqual(["open 2", "cancel 2", "open 3"])
+  })
+
+  it("takes effect all the same where others have begun it", () => {
+    const host = inTwo(2)
+    host.links(2, 3, 4, 5)
+    host.epochs.cancel(2)
+    host.hear(1, "closing", TWO, 3, 4)
+    expect(host.tick()).toEqual(["cancel 2", "open 2", "2 active", "1 closing"])
+    host.epochs.cancel(2)
+    expect(host.tick()).toEqual([])
+  })
+
+  it("stays at a new member until the others have ended it, because it would not hear more", () => {
+    const host = new Host(5)
+    host.epochs.announce(TWO)
+    host.epochs.announce(THREE)
+    host.epochs.cancel(2)
+    expect(host.tick()).toEqual(["open 2"])
+    host.epochs.endedAt(2, 3)
+    host.epochs.endedAt(2, 4)
+    expect(host.tick()).toContain("drop 2")
+  })
+
+  it("stays also at one that knows an earlier change, which was given up, too", () => {
+    const host = new Host(5)
+    host.epochs.announce(TWO)
+    host.epochs.announce(planOf(3, 2, 3, 4, 5))
+    host.epochs.cancel(3)
+    expect(host.tick()).toEqual(["open 2", "open 3"])
+  })
+
+  it("ends at a member that has left, and had been told of it alone", () => {
+    const host = inTwo(2)
+    host.epochs.cancel(2)
+    for (const member of [1, 3, 4]) host.epochs.endedAt(1, member, PLANS[3]!.description)
+    expect(host.tick()).toContain("open 2")
+    expect(host.tick(LINGER)).toEqual(["1 over", "set aside 1", "drop 2"])
+  })
+
+  it("closes where the others follow a later one, and this member alone has begun it", () => {
+    const host = inTwo(2)
+    host.links(2, 3, 4, 5)
+    host.epochs.activate(2)
+    expect(host.tick()).toEqual(["2 active", "1 closing"])
+    host.hear(1, "closing", THREE, 1, 3, 4)
+    host.links(3, 1, 3, 4)
+    expect(host.tick()).toEqual(["open 3", "3 active", "2 closing"])
+  })
+
+  it("does not leave a group of applications between two changes, with too few for each", () => {
+    const host = new Host(3, 0, true)
+    host.epochs.announce(ONE)
+    host.epochs.announce(TWO)
+    host.epochs.announce(THREE)
+    host.hear(1, "closing", TWO, 1)
+    expect(host.tick()).not.toContain("1 closing")
+    host.hear(1, "closing", THREE, 2)
+    expect(host.tick()).toContain("1 closing")
+  })
+
+  it("gives way to the one that the last call of the applications names", () => {
+    const host = new Host(2, 0, true)
+    host.waiting.add(2).add(3)
+    host.lacking.add(3)
+    host.epochs.announce(ONE)
+    host.epochs.announce(THREE)
+    host.links(3, 1, 3, 4)
+    host.epochs.activate(3)
+    host.hear(1, "closing", TWO, 3)
+    expect(host.tick()).toEqual(["open 1", "open 3", "1 closing"])
+    host.chosen = TWO
+    expect(host.tick()).toEqual(["open 2", "1 closing", "cancel 3"])
+    host.hear(1, "over", TWO, 2)
+    expect(host.tick()).toEqual(["begin 2 after 1"])
+  })
+})
+
+describe("a closing epoch", () => {
+  const closing = (self: NodeId): Host => {
+    const host = inTwo(self)
+    host.links(2, 2, 3, 4, 5)
+    host.epochs.activate(2)
+    expect(host.tick().at(-1)).toBe("1 closing")
+    return host
+  }
+
+  it("is over after epochLingerMs, and dropped once all members agree", () => {
+    const host = closing(2)
+    host.hear(1, "over", TWO, 1, 3)
+    expect(host.tick(LINGER)).toEqual(["1 over"])
+    host.hear(1, "over", TWO, 4)
+    host.idle = false
+    expect(host.tick()).toEqual([])
+    host.idle = true
+    expect(host.tick()).toEqual(["drop 1"])
+    expect(host.epochs.numbers).toEqual([2])
+  })
+
+  it("ends after 2 epochLingerMs if a quorum agrees, and is kept if some had only left", () => {
+    const host = closing(2)
+    // The others may never follow, and need this member.
+    expect(host.tick(LINGER)).toEqual([])
+    host.hear(1, "closing", TWO, 1, 4)
+    expect(host.tick()).toEqual(["1 over"])
+    // Only two of the four members of the next epoch agree: this node and the new one.
+    expect(host.tick(3 * LINGER)).toEqual([])
+    host.idle = false
+    host.epochs.endedAt(1, 3)
+    expect(host.tick()).toEqual(["epoch 1 ends with work unfinished", "set aside 1"])
+  })
+
+  it("ends also where a member has ended a later one, and perhaps never heard of it", () => {
+    const host = closing(2)
+    host.hear(1, "closing", TWO, 1, 4)
+    expect(host.tick(LINGER)).toEqual(["1 over"])
+    expect(host.tick(3 * LINGER)).toEqual([])
+    host.epochs.endedAt(2, 3)
+    expect(host.tick()).toEqual(["set aside 1"])
+  })
+
+  it("goes on after a restart, from the states in the logs", () => {
+    const host = new Host(2)
+    host.epochs.announce(ONE)
+    host.epochs.announce(TWO)
+    host.hear(1, "over", TWO, 2)
+    host.hear(2, "active", undefined, 2)
+    expect(host.tick(2 * LINGER)).toEqual(["open 1", "open 2"])
+    host.hear(1, "over", TWO, 1, 3, 4)
+    expect(host.tick()).toEqual(["drop 1"])
+  })
+
+  it("is not activated twice while the log is slow", () => {
+    const host = inTwo(2)
+    host.stuck = true
+    host.links(2, 3, 4, 5)
+    host.epochs.activate(2)
+    expect([...host.tick(), ...host.tick(LINGER)]).toEqual(["2 active"])
+  })
+})
+
+describe("an epoch of applications", () => {
+  const inheriting = (self: NodeId): Host => {
+    const host = new Host(self, 0, true)
+    host.waiting.add(2)
+    host.epochs.announce(ONE)
+    host.epochs.announce(TWO)
+    host.links(2, 2, 3, 4, 5)
+    host.tick()
+    return host
+  }
+
+  it("closes first, and the next one begins with its last state", () => {
+    const host = inheriting(2)
+    host.lacking.add(2)
+    host.epochs.activate(2)
+    expect(host.tick(LINGER)).toEqual(["1 closing"])
+    host.hear(1, "over", TWO, 2)
+    expect(host.tick()).toEqual(["begin 2 after 1"])
+    host.lacking.delete(2)
+    expect(host.tick()).toEqual(["2 active"])
+  })
+
+  it("closes once each new member has fetched most of the state", () => {
+    const host = inheriting(2)
+    host.lacking.add(2)
+    host.epochs.activate(2)
+    expect(host.tick()).toEqual([])
+    host.fetched.set(5, false)
+    expect(host.tick(LINGER)).toEqual(["offer 1 to 2"])
+    host.fetched.set(5, true)
+    expect(host.tick()).toEqual(["1 closing"])
+  })
+
+  it("offers its state for each epoch that may follow, in whatever order it heard of them", () => {
+    const host = new Host(2, 0, true)
+    for (const plan of [ONE, PLANS[2]!, TWO]) host.epochs.add(plan)
+    host.fetched.set(4, false)
+    expect(host.tick()).toEqual(expect.arrayContaining(["offer 1 to 2", "offer 1 to 3"]))
+  })
+
+  it("also closes if a new member does not come, or goes again", () => {
+    for (const hasFetched of [undefined, false]) {
+      const host = inheriting(2)
+      host.up.delete("2 5")
+      if (hasFetched !== undefined) host.fetched.set(5, hasFetched)
+      host.epochs.activate(2)
+      expect(host.tick(LINGER - 1)).not.toContain("1 closing")
+      expect(host.tick(1)).toContain("1 closing")
+    }
+  })
+
+  it("also closes if a faulty member never ends its fetch", () => {
+    const host = inheriting(2)
+    host.fetched.set(5, false)
+    host.epochs.activate(2)
+    expect(host.tick(10 * LINGER - 1)).not.toContain("1 closing")
+    expect(host.tick(1)).toContain("1 closing")
+  })
+
+  it("lets a new member fetch the state until others have begun", () => {
+    const host = new Host(5, 0, true)
+    host.lacking.add(2)
+    host.epochs.announce(TWO)
+    expect(host.tick()).toContain("fetch for 2")
+    host.hear(2, "active", undefined, 3)
+    expect(host.tick()).toEqual([])
+  })
+
+  it("is not closed by a member that leaves: one that goes on must reach a quorum", () => {
+    const host = inheriting(1)
+    host.epochs.activate(2)
+    expect(host.tick()).toEqual([])
+    host.hear(1, "closing", TWO, 2, 3)
+    expect(host.tick()).toEqual(["1 closing"])
+  })
+
+  it("is kept until a quorum of the next one has the state", () => {
+    const host = inheriting(2)
+    host.epochs.activate(2)
+    host.hear(1, "over", TWO, 1, 2, 3)
+    host.hear(2, "active", undefined, 2)
+    expect(host.tick(3 * LINGER)).toEqual(["begin 2 after 1"])
+    host.hear(2, "active", undefined, 5)
+    expect(host.tick()).toEqual(["drop 1"])
+  })
+
+  it("is kept by a member that leaves until one that stays has ended it, or enough have it", () => {
+    const leaving = () => {
+      const host = inheriting(1)
+      // Node 2 may be faulty, and node 5 is new. Then node 4 needs what this one has.
+      host.hear(1, "over", TWO, 1, 2, 3)
+      expect(host.tick(9 * LINGER)).toEqual([])
+      return host
+    }
+    const [seeing, told] = [leaving(), leaving()]
+    seeing.hear(1, "over", TWO, 4)
+    expect(seeing.tick()).toEqual(["drop 1"])
+    for (const member of [3, 4]) told.epochs.endedAt(1, member)
+    expect(told.tick()).toEqual(["set aside 1"])
+  })
+
+  it("makes room where operators make one change after the other", () => {
+    const host = inheriting(2)
+    host.epochs.activate(2)
+    host.hear(1, "over", TWO, 1, 2, 3)
+    host.hear(2, "active", undefined, 2, 5)
+    expect(host.tick()).toEqual(["begin 2 after 1"])
+    host.epochs.add(planOf(11, 2, 3, 4, 5))
+    expect(host.tick(2 * LIMITS.callTimeoutMs)).toEqual(["open 11"])
+    host.epochs.add(planOf(12, 2, 3, 4, 5))
+    expect(host.tick()).toEqual(["open 12", "drop 1"])
+  })
+
+  it("begins after a restart once the one before has its own state again", () => {
+    const three = PLANS[2]!
+    const host = new Host(2, 0, true)
+    for (const number of [2, 3]) host.waiting.add(number)
+    // The last one comes first.
+    for (const plan of [three, ONE, TWO]) host.epochs.announce(plan)
+    host.hear(1, "over", TWO, 2)
+    host.hear(2, "over", three, 2)
+    host.hear(3, "active", undefined, 2)
+    const began = host.tick().filter((event) => event.startsWith("begin"))
+    expect(began).toEqual(["begin 2 after 1", "begin 3 after 2"])
+  })
+
+  it("is kept until the next one has its state here", () => {
+    const host = inheriting(2)
+    host.lacking.add(2)
+    host.epochs.activate(2)
+    expect(host.tick(LINGER)).toEqual(["1 closing"])
+    host.hear(1, "over", TWO, 1, 2, 3, 4)
+    expect(host.tick(3 * LINGER)).toEqual(["begin 2 after 1"])
+    host.hear(2, "active", undefined, 3, 4, 5)
+    expect(host.tick()).toEqual([])
+    host.lacking.delete(2)
+    expect(host.tick()).toEqual(["2 active", "drop 1"])
+  })
+
+  it("is given up where others have deleted it, and the next one begins without a state", () => {
+    const host = inheriting(2)
+    // Members that leave may delete it earlier.
+    host.epochs.endedAt(1, 1)
+    host.epochs.endedAt(1, 3)
+    expect(host.tick()).not.toContain("set aside 1")
+    host.epochs.endedAt(1, 4)
+    expect(host.tick()).toEqual(["set aside 1", "begin 2 after undefined"])
+  })
+
+  it("hands over no state that it has not got, because the log of an earlier one is gone", () => {
+    const three = PLANS[2]!
+    const host = new Host(2, 1, true)
+    host.waiting.add(3)
+    host.lacking.add(2)
+    host.epochs.announce(TWO)
+    host.epochs.announce(three)
+    host.hear(2, "over", three, 2)
+    expect(host.tick(LINGER)).toEqual(["open 2", "open 3"])
+    for (const member of [3, 4]) host.epochs.endedAt(2, member)
+    expect(host.tick()).toEqual(["set aside 2", "begin 3 after undefined"])
+  })
+})
+
+it("keeps so many cancelled epochs, and deletes the oldest", () => {
+  const host = new Host(2)
+  host.epochs.announce(ONE)
+  const count = LIMITS.epochsMax + 2
+  for (let number = 2; number < 2 + count; number++) {
+    const description = Uint8Array.of(number)
+    host.epochs.announce({ ...TWO, number, description })
+    host.epochs.cancel(number)
+  }
+  expect(host.epochs.cancelled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
+  expect(host.tick().filter((event) => event.startsWith("drop"))).toEqual(["drop 2", "drop 3"])
+})
+
+describe("a member that was away while its epoch ended", () => {
+  it("reports that to the operator", () => {
+    const host = new Host(2)
+    host.epochs.announce(ONE)
+    host.epochs.endedAt(1, 3)
+    host.epochs.endedAt(1, 4)
+    expect(host.tick()).toEqual([
+      "open 1",
+      "epoch 1 has ended while this node was away: start this node with the newest group file"
+    ])
+  })
+  it("goes on with the epoch that a correct member names in its place", () => {
+    const host = new Host(2, 0, true)
+    host.epochs.announce(ONE)
+    host.epochs.endedAt(1, 3, TWO.description)
+    expect(host.tick()).toEqual(["open 1"])
+    host.epochs.endedAt(1, 4, TWO.description)
+    expect(host.tick()).toEqual(["open 2", "set aside 1"])
+  })
+  it("deletes no log because others have gone on, whoever they are", () => {
+    for (const left of [1, 3]) {
+      const alone = planOf(2, left)
+      PLANS.push(alone)
+      for (const self of [1, 2, 3, 4].filter((id) => id !== left)) {
+        const host = new Host(self as NodeId, 0, true)
+        host.epochs.announce({ ...ONE, system: makeSystem([1, 2, 3, 4], "crash") })
+        host.epochs.endedAt(1, left as NodeId, alone.description)
+        expect(host.tick(3 * LINGER)).toEqual(["open 1", "set aside 1"])
+      }
+      PLANS.pop()
+    }
+  })
+  it("ends a stale epoch together with a later one, and sets its log aside", () => {
+    const three = PLANS[2]!
+    const host = inTwo(2)
+    host.epochs.add(three)
+    // The node has lost the log of epoch 1.
+    host.stuck = true
+    host.hear(2, "over", three, 2, 3, 4, 5)
+    host.hear(3, "active", undefined, 2)
+    expect(host.tick(2 * LINGER - 1)).toEqual(["open 3", "1 closing"])
+    expect(host.tick(1)).toEqual(["set aside 1", "drop 2"])
+    expect(host.epochs.numbers).toEqual([3])
+  })
+})
+
+describe("an old epoch that has lost its quorum", () => {
+  const THREE = PLANS[2]!
+  /** Node 2 after a restart. No other member of epochs 1 and 2 reports its status any more. */
+  const restarted = (inherits: boolean): Host => {
+    const host = new Host(2, 0, inherits)
+    for (const plan of [ONE, TWO, THREE]) host.epochs.add(plan)
+    host.hear(1, "over", TWO, 2)
+    host.hear(2, "over", THREE, 2)
+    host.hear(3, "active", undefined, 2, 3)
+    host.tick()
+    return host
+  }
+
+  it.each([true, false])("ends once a later epoch has an active quorum (state: %s)", (inherits) => {
+    const host = restarted(inherits)
+    expect(host.tick(9 * LINGER)).toEqual([])
+    host.hear(3, "active", undefined, 4)
+    host.tick()
+    expect(host.tick(2 * LINGER - 1)).toEqual([])
+    expect(host.tick(1)).toEqual(["drop 1", "drop 2"])
+  })
+
+  it("keeps its log until the later epoch has a checkpoint", () => {
+    const host = restarted(true)
+    host.secured = false
+    host.hear(3, "active", undefined, 4)
+    host.tick()
+    expect(host.tick(9 * LINGER)).toEqual([])
+    host.secured = true
+    expect(host.tick()).toEqual(["drop 1", "drop 2"])
+  })
+
+  it("does not block a checkpointed epoch after a crash between two deletions", () => {
+    const host = new Host(2, 1, true)
+    host.lacking.add(2)
+    host.waiting.add(3)
+    host.checkpointed.add(3)
+    for (const plan of [TWO, THREE]) host.epochs.add(plan)
+    host.hear(2, "over", THREE, 2)
+    expect(host.tick()).toContain("begin 3 after undefined")
+  })
+
+  it("ends at a removed member once a correct member of the next epoch has ended it", () => {
+    const host = new Host(1)
+    host.epochs.announce({ ...ONE, system: makeSystem([1, 2, 3, 4, 6], "crash") })
+    host.epochs.endedAt(1, 2, TWO.description)
+    host.tick()
+    expect(host.tick(2 * LINGER)).toEqual(["1 over", "set aside 1"])
+  })
+})
+
+describe("an abandoned epoch that a Byzantine member claims to use", () => {
+  it("ends once a later epoch has an active quorum", () => {
+    const host = new Host(5)
+    for (const plan of [TWO, PLANS[3]!]) host.epochs.add(plan)
+    host.hear(2, "active", undefined, 3)
+    host.hear(4, "active", undefined, 1, 4, 5)
+    host.tick()
+    expect(host.tick(2 * LINGER)).toEqual(["drop 2"])
+  })
+
+  it("ends at a removed member that has seen a later epoch take over", () => {
+    const four = PLANS[3]!
+    const host = inTwo(2)
+    host.hear(2, "active", undefined, 3)
+    host.hear(1, "over", four, 1, 2, 3, 4)
+    expect(host.tick(LINGER)).toEqual(["drop 1"])
+    expect(host.tick(LINGER)).toEqual(["drop 2"])
+  })
+})
+
+describe("two epochs that were announced with the same number", () => {
+  const misled = (): Host => {
+    const host = new Host(2, 0, true)
+    host.waiting.add(2)
+    for (const plan of [ONE, RIVAL]) host.epochs.announce(plan)
+    host.tick()
+    return host
+  }
+
+  it("resolves to the epoch that the last call has chosen", () => {
+    const host = misled()
+    host.hear(1, "over", TWO, 2)
+    expect(host.tick()).toEqual(["cancel 2", "open 2", "begin 2 after 1"])
+    expect(host.epochs.plans).toEqual([ONE, TWO])
+  })
+
+  it("resolves to the epoch that correct members run, if this node missed the change", () => {
+    const host = misled()
+    for (const member of [3, 4]) host.epochs.endedAt(1, member, TWO.description)
+    host.tick()
+    expect(host.epochs.plans).toEqual([TWO])
+  })
+})
+
+describe("the limit epochsMax", () => {
+  const later = (number: number): EpochPlan => planOf(number, 2, 3, 4, 5)
+
+  it("rejects an announcement, but leaves room for epochs that the group has chosen", () => {
+    const host = new Host(5)
+    for (const number of [11, 12, 13, 14, 15]) host.epochs.announce(later(number))
+    expect(host.tick().at(-1)).toBe("too many live epochs: ignoring epoch 15 (limit: 4)")
+    for (const number of [15, 16, 17, 18, 19]) host.epochs.add(later(number))
+    expect(host.tick().at(-1)).toBe("too many live epochs: ignoring epoch 19 (limit: 8)")
+    expect(host.epochs.numbers).toHaveLength(8)
+  })
+
+  it("does not count the abandoned epochs that an announcement replaces", () => {
+    const host = new Host(2)
+    for (const plan of [ONE, later(11), later(12), later(13)]) host.epochs.add(plan)
+    host.epochs.announce(later(14))
+    expect(host.epochs.numbers).toEqual([1, 14])
+  })
+
+  it("does not count an obsolete epoch without this host forever", () => {
+    const host = new Host(5)
+    for (const plan of [PLANS[2]!, PLANS[3]!]) host.epochs.announce(plan)
+    host.hear(4, "active", undefined, 1, 4, 5)
+    host.tick()
+    host.tick(2 * LINGER)
+    expect(host.epochs.plans).toEqual([PLANS[3]])
+  })
+})

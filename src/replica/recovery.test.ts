@@ -1,0 +1,200 @@
+import fc from "fast-check"
+import { expect, it } from "vitest"
+import { asciiBytes, joinPieces, NO_BYTES } from "../base/bytes.ts"
+import { RanCalls } from "../server/replyCache.ts"
+import type { Batch } from "../server/types/batch.ts"
+import type { LogEntry, LogRecord } from "../server/types/logRecord.ts"
+import { decodePlain, Encoded, encodePieces } from "../state/stateCodec.ts"
+import { isLastSession, lastSession } from "../wire/messages/laneKey.ts"
+import { methodId } from "../wire/messages/message.ts"
+import { survivingLog } from "./recovery.ts"
+
+/** An application whose state is the list of its commands. It takes the entries of a log. */
+class Application {
+  epoch = 1
+  applied = 0
+  commands: Array<string> = []
+  readonly decided = new Map<number, Batch>()
+  private readonly lane: string
+  private ran = new RanCalls()
+  private parts: Array<Uint8Array> = []
+
+  constructor(lane: string) {
+    this.lane = lane
+  }
+  get at() {
+    return { protocol: methodId(this.lane), lane: this.lane }
+  }
+  get isOver(): boolean {
+    return this.ran.lastCall(this.epoch) !== undefined
+  }
+  /** Its state, in one entry or in parts. */
+  saved(isInParts: boolean, more: ReadonlyArray<string> = []): ReadonlyArray<LogEntry> {
+    const pieces = encodePieces([0, new Encoded(this.ran.kept), [...this.commands, ...more]])
+    const index = this.applied + more.length
+    const installed = { kind: "installed", ...this.at, index } as const
+    if (!isInParts) return [{ ...installed, body: joinPieces(pieces) }]
+    const parts = pieces.map((body, place) => {
+      return { kind: "part", protocol: this.at.protocol, place, body } as const
+    })
+    // A crash has ended an earlier row.
+    return [parts[0]!, ...parts, { ...installed, body: NO_BYTES }]
+  }
+  take(entry: LogEntry): void {
+    if (!("protocol" in entry) || entry.protocol !== this.at.protocol) return
+    if (entry.kind === "part") this.parts = [...this.parts.slice(0, entry.place), entry.body]
+    if (entry.kind === "installed") {
+      const bytes = entry.body.length > 0 ? entry.body : joinPieces(this.parts.splice(0))
+      const [, ran, commands] = decodePlain(bytes) as [number, object, Array<string>]
+      Object.assign(this, { applied: entry.index, ran: new RanCalls(ran), commands })
+    }
+    if (entry.kind === "decided" && !this.decided.has(entry.index))
+      this.decided.set(entry.index, entry.items)
+    for (const index of this.decided.keys()) if (index <= this.applied) this.decided.delete(index)
+    this.run()
+  }
+  private run(): void {
+    for (let next = this.decided.get(this.applied + 1); next !== undefined && !this.isOver; ) {
+      this.decided.delete(++this.applied)
+      for (const { command, call } of next) {
+        if (this.isOver) break
+        if (call !== undefined && isLastSession(call.session)) this.ran.add(call, undefined)
+        else this.commands.push(String.fromCharCode(...command))
+      }
+      next = this.decided.get(this.applied + 1)
+    }
+  }
+}
+
+/** A member of a group with two applications. */
+class Member {
+  readonly applications = ["a", "b"].map((lane) => new Application(lane))
+  logs: Array<{ readonly number: number; records: Array<LogRecord> }> = [{ number: 1, records: [] }]
+  private names = 0
+
+  private get log() {
+    return this.logs.at(-1)!
+  }
+  private write(...entries: ReadonlyArray<LogEntry>): void {
+    this.log.records.push({ entries })
+    for (const entry of entries) for (const one of this.applications) one.take(entry)
+  }
+  private item = () => ({ command: asciiBytes(`${++this.names}`) })
+
+  /** Others may decide an index before those below it. */
+  decide(which: number, ahead: number): void {
+    const { at, applied, decided } = this.applications[which]!
+    const index = applied + 1 + ahead
+    if (!decided.has(index)) this.write({ kind: "decided", ...at, index, items: [this.item()] })
+  }
+  /** Commands after the last call of the epoch do not run. */
+  end(which: number): void {
+    const { at, applied, decided, isOver } = this.applications[which]!
+    const { number } = this.log
+    const call = { session: lastSession(asciiBytes(`${number}`)), index: number, method: "" }
+    const items = [this.item(), { command: NO_BYTES, call }, this.item()]
+    if (!isOver && !decided.has(applied + 1))
+      this.write({ kind: "decided", ...at, index: applied + 1, items })
+  }
+  /** The member was behind, and gets a state of another one. */
+  fetch(which: number, isInParts: boolean): void {
+    const one = this.applications[which]!
+    if (!one.isOver) this.write(...one.saved(isInParts, [`${++this.names}`, `${++this.names}`]))
+  }
+  checkpoint(isInParts: boolean): void {
+    const entries = this.applications.flatMap((one): ReadonlyArray<LogEntry> => {
+      const decided = [...one.decided].map(([index, items]) => {
+        return { kind: "decided", ...one.at, index, items } as const
+      })
+      return [...one.saved(isInParts), ...decided]
+    })
+    const begins = { kind: "checkpoint", firstSent: 1, lastSent: 0 } as const
+    this.log.records = [{ entries: [begins, ACTIVE, ...entries] }]
+  }
+  /** The next epoch begins with the last states of this one. */
+  goOn(): void {
+    for (const which of this.applications.keys()) {
+      while (!this.applications[which]!.isOver) {
+        this.end(which)
+        this.decide(which, 0)
+      }
+    }
+    this.begin(this.log.number + 1)
+    this.write(ACTIVE)
+  }
+  private begin(number: number): void {
+    this.logs.push({ number, records: [] })
+    for (const one of this.applications) {
+      one.epoch = number
+      one.decided.clear()
+    }
+  }
+
+  /** All other members are lost. */
+  recover(): void {
+    if (this.applications.some(({ isOver }) => isOver)) this.goOn()
+    const number = this.log.number + 2
+    const records: Array<LogRecord> = []
+    // Another epoch was announced, and has not begun.
+    const logs = [...this.logs, { number: number - 1, records: [] }].map((log) => ({
+      number: log.number,
+      replay: (each: (record: LogRecord) => void) => log.records.forEach(each)
+    }))
+    survivingLog(logs, (record) => records.push(record))
+    const again = this.applications.map(({ at }) => new Application(at.lane))
+    for (const one of again) one.epoch = number
+    for (const entry of records.flatMap(({ entries }) => entries)) {
+      for (const one of again) {
+        if (entry.kind === "lowWaterMark" && entry.lane === one.at.lane)
+          expect(entry.index).toBe(one.applied + 1)
+        one.take(entry)
+      }
+    }
+    expect(again.map(({ commands }) => commands)).toEqual(
+      this.applications.map(({ commands }) => commands)
+    )
+    records.push({ entries: [ACTIVE] })
+    this.logs = [{ number, records }]
+    for (const one of this.applications) one.epoch = number
+  }
+}
+const ACTIVE = { kind: "epoch", state: "active", next: NO_BYTES } as const
+
+it("survivingLog drops the epochs that build on the missing end of a salvaged log", () => {
+  const member = new Member()
+  member.decide(0, 0)
+  member.decide(0, 0)
+  member.goOn()
+  member.decide(0, 0)
+  const [first, second] = member.logs
+  const salvaged = first!.records.slice(0, 1)
+  const records: Array<LogRecord> = []
+  survivingLog(
+    [
+      { number: 1, replay: (each) => salvaged.forEach(each), isSalvaged: true },
+      { number: 2, replay: (each) => second!.records.forEach(each) }
+    ],
+    (record) => records.push(record)
+  )
+  expect(records).toEqual(salvaged)
+})
+
+it("a member that goes on alone has all that it had run, in whichever epochs", () => {
+  const [which, isInParts] = [fc.nat(1), fc.boolean()]
+  const step = fc.oneof(
+    { weight: 5, arbitrary: fc.tuple(fc.constant("decide" as const), which, fc.nat(2)) },
+    fc.tuple(fc.constant("end" as const), which),
+    fc.tuple(fc.constant("fetch" as const), which, isInParts),
+    fc.tuple(fc.constant("checkpoint" as const), isInParts),
+    fc.tuple(fc.constant("goOn" as const)),
+    fc.tuple(fc.constant("recover" as const))
+  )
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
+      const member = new Member()
+      for (const [name, ...args] of steps) (member[name] as (...args: any) => void)(...args)
+      member.recover()
+    }),
+    { numRuns: 300 }
+  )
+})

@@ -1,0 +1,65 @@
+import { expect, it } from "vitest"
+import { protocolOf, request } from "../../test/support/engines.ts"
+import { LIMITS } from "../base/limits.ts"
+import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { NodeCore } from "./replicaCore.ts"
+
+it("a node asks to be woken for its earliest timer, and an early wake does nothing", () => {
+  const fired: Array<string> = []
+  const fire = (timer: string): [] => {
+    fired.push(timer)
+    return []
+  }
+  const asked: Array<number> = []
+  let nowMs = 2_000
+  const node = new NodeCore({
+    self: 1,
+    system: makeSystem([1], "crash"),
+    protocols: [
+      protocolOf(
+        "t",
+        { ask: ["multiparty", ({ message, arm }) => arm(message.timer, message.ms)] },
+        {
+          timers: { a: () => fire("a"), b: () => fire("b") }
+        }
+      )
+    ],
+    limits: LIMITS,
+    log: undefined,
+    isEffect: () => false,
+    ports: {
+      clock: { nowMs: () => nowMs },
+      sendToPeer: () => {},
+      sendToClient: () => {},
+      run: () => {},
+      interrupt: () => {},
+      report: (_, detail) => fired.push(detail),
+      halt: (reason) => fired.push(reason),
+      wake: () => {},
+      wakeAt: (atMs) => asked.push(atMs)
+    }
+  })
+  node.boot()
+  // Without a log, sessions from before the start are refused. This one is newer.
+  const session = request("t", "ask", {}).session.replace(/^.{6}/s, "\0\0\0\x02\0\0")
+  nowMs = 2 ** 25
+  const ask = (index: number, timer: string, ms: number): void => {
+    node.fromClient(1, request("t", "ask", { timer, ms }, { session, index }))
+    node.drain()
+  }
+  ask(1, "a", 100)
+  ask(2, "b", 40)
+  // The timer is armed again for later, so the first wake does nothing.
+  ask(3, "b", 60)
+  expect(asked.map((atMs) => atMs - nowMs)).toEqual([100, 40])
+  nowMs += 40
+  node.timeUp()
+  node.drain()
+  expect(fired).toEqual([])
+  expect(asked.at(-1)! - nowMs).toBe(20)
+  nowMs += 60
+  node.timeUp()
+  node.drain()
+  expect(fired).toEqual(["b", "a"])
+  expect(asked).toHaveLength(3)
+})

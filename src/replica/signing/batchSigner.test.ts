@@ -1,0 +1,274 @@
+/** A node signs the messages of a turn, and verifies those of others in order. */
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { NodeCore } from "../../../src/replica/replicaCore.ts"
+import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
+import { laneBytes, laneOfBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
+import {
+  certificateOf,
+  type Proof,
+  signedMessage
+} from "../../../src/wire/messages/signedMessage.ts"
+import { proofJobs, requestPreimage, sessionDigest } from "../../../src/wire/signedBytes.ts"
+import { echo } from "../../../test/support/engineHelpers.ts"
+import { json, protocolOf, request, session } from "../../../test/support/engines.ts"
+import {
+  allSigned,
+  DIGEST,
+  keyOf,
+  keyringOf,
+  MEMBERS,
+  provingHost,
+  signedBy
+} from "../../../test/support/proofs.ts"
+
+const heard: Array<string> = []
+const listening = protocolOf(
+  "rb",
+  {
+    broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
+    echo: ["phase", ({ wait }) => wait],
+    slot: [
+      "phase",
+      {
+        lane: "slots",
+        index: () => 1,
+        each: (it) => {
+          heard.push(`${it.author} ${it.message.text}`)
+          return it.wait
+        }
+      }
+    ],
+    show: [
+      "phase",
+      {
+        lane: "slots",
+        index: () => 1,
+        each: (it) => {
+          heard.push(`${it.author} shows ${it.message.proofs.length}`)
+          return it.wait
+        }
+      }
+    ],
+    open: [
+      "phase",
+      {
+        lane: "slots",
+        index: () => 1,
+        each: (it) => {
+          heard.push(`${it.author} open`)
+          return it.wait
+        }
+      }
+    ]
+  },
+  { lanes: { slots: { window: 4 } } }
+)
+const spec = (() => {
+  const signed = allSigned(listening, "broadcast", "open", "show")
+  const proofs = (message: object) => (message as { proofs: ReadonlyArray<Proof> }).proofs
+  const methods = signed.methods.map((m) => (m.name === "show" ? { ...m, proofs } : m))
+  return { ...signed, methods }
+})()
+const slot = (sequence: number, method: string, message: object): PhaseMessage =>
+  echo(sequence, {
+    lane: "slots",
+    method: methodId(`rb/${method}`),
+    body: json.encode(message),
+    ackedBelow: 0
+  })
+/** Opened after the time in which an earlier run may have sent messages. */
+const OPENED_MS = 63_000
+const call = request("rb", "broadcast", { text: "a" }, { session: session(1, OPENED_MS) })
+const proving = () => {
+  heard.length = 0
+  return provingHost(spec)
+}
+
+describe("signing", () => {
+  it("the messages of a turn have one signature, and leave in order", () => {
+    const { host, take } = proving()
+    for (const index of [1, 2]) host.fromClient(7, { ...call, index })
+    host.receive(2, { kind: "retransmit", sequence: 1 })
+    host.drain()
+    const sent = take().flatMap((it) => (typeof it === "string" || it.to !== 2 ? [] : [it.message]))
+    expect(sent.map(({ kind }) => kind)).toEqual(["rewind", "phase", "phase"])
+    const roots = sent.flatMap((it) => (it.kind === "phase" ? [it.signature!.slice(0, 64)] : []))
+    expect(new Set(roots.map((root) => root.join())).size).toBe(1)
+  })
+
+  it("the signature is valid, and covers the same bytes after a restart", () => {
+    const { host, take } = proving()
+    host.fromClient(7, call)
+    host.drain()
+    const sent = take().flatMap((it) => (typeof it === "string" ? [] : [it.message]))
+    const wire = encodeMessage(sent[0]!)
+    const envelope = decodeMessage(wire, 0, wire.length) as PhaseMessage
+    const { signature, ...plain } = envelope
+    expect(signedBy(1, plain).signature).toEqual(signature)
+    expect(new Set(sent).size).toBe(1)
+  })
+})
+
+describe("verifying", () => {
+  it("keeps the order of a sender, and delays no other", () => {
+    const { host, work, later } = proving()
+    host.receive(2, signedBy(2, slot(1, "slot", { text: "a" })))
+    host.receive(2, slot(2, "open", {}))
+    host.receive(3, slot(1, "open", {}))
+    host.drain()
+    expect(heard).toEqual(["3 open"])
+    expect(later.length).toBe(1)
+    work()
+    host.drain()
+    expect(heard).toEqual(["3 open", "2 a", "2 open"])
+  })
+
+  it("verifies the messages of each sender as one batch per turn", () => {
+    const { host, work, later } = proving()
+    host.receive(2, signedBy(2, slot(1, "slot", { text: "a" })))
+    host.receive(2, slot(2, "open", {}))
+    for (const from of [3, 4]) host.receive(from, signedBy(from, slot(1, "slot", { text: "a" })))
+    host.drain()
+    expect(later.length).toBe(3)
+    later.splice(1, 1)[0]!()
+    host.drain()
+    expect(heard).toEqual(["3 a"])
+    work()
+    host.drain()
+    expect(heard).toEqual(["3 a", "2 a", "2 open", "4 a"])
+  })
+
+  it("P8: a large body with many signatures is not copied for each of them", () => {
+    const body = new Uint8Array(1_048_576)
+    const message = { lane: "slots", index: 1, method: 1, round: 0, body }
+    const signature = new Uint8Array(64).fill(9)
+    const votes = MEMBERS.flatMap((author) => ({ ...message, author, signature }))
+    const before = process.memoryUsage().arrayBuffers
+    const jobs = Array.from({ length: 100 }, () =>
+      proofJobs(keyringOf(1), { kind: "certificate", ...certificateOf(votes) })
+    )
+    expect(jobs.flat().length).toBe(400)
+    expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(10_000_000)
+  })
+
+  it("messages of a closed link are dropped, and asked for again", () => {
+    const { host, work } = proving()
+    host.receive(2, signedBy(2, slot(1, "slot", { text: "a" })))
+    host.drain()
+    host.peerDown(2)
+    work()
+    host.drain()
+    expect(heard).toEqual([])
+  })
+
+  it("drops and reports forged messages", () => {
+    const message = slot(1, "slot", { text: "a" })
+    const others: ReadonlyArray<PhaseMessage> = [
+      message,
+      signedBy(3, message),
+      signedBy(2, message, { index: 2 }),
+      signedBy(2, message, { round: 1 }),
+      signedBy(2, message, { lane: "other" }),
+      signedBy(2, message, { method: 1 }),
+      signedBy(2, message, { body: json.encode({ text: "b" }) }),
+      signedBy(2, message, { author: 3 }),
+      signedBy(2, message, {}, new Uint8Array(32)),
+      { ...signedBy(2, message), author: 3 },
+      { ...signedBy(2, message), author: 77 }
+    ]
+    for (const forged of others) {
+      const { host, take, work } = proving()
+      host.receive(2, forged)
+      host.drain()
+      work()
+      host.drain()
+      expect(heard).toEqual([])
+      expect(take()).toContainEqual(expect.stringMatching(/^bad_signature: node 2/))
+    }
+  })
+
+  it("finds the proofs in a message, and drops it if one is invalid", () => {
+    const envelope = slot(1, "slot", { text: "a" })
+    const by = (author: number) => ({ ...signedBy(author, envelope), author })
+    const good: ReadonlyArray<Proof> = [
+      { kind: "message", ...signedMessage(by(3)) },
+      { kind: "certificate", ...certificateOf([by(2), by(3), by(4)]) }
+    ]
+    const bad: ReadonlyArray<Proof> = [
+      { kind: "message", ...signedMessage({ ...by(3), author: 4 }) },
+      { kind: "certificate", ...certificateOf([by(2), by(2)]) },
+      { kind: "certificate", ...certificateOf([by(2), { ...by(3), author: 9 }]) }
+    ]
+    const shown = (proofs: ReadonlyArray<Proof>) => {
+      const { host, work } = proving()
+      host.receive(2, slot(1, "show", { proofs }))
+      host.drain()
+      work()
+      host.drain()
+      return heard.join()
+    }
+    expect(shown(good)).toBe("2 shows 2")
+    for (const one of bad) expect(shown([...good, one])).toBe("")
+  })
+
+  it("P8: does not verify a message with too many signatures", () => {
+    const phaseMessage = { ...signedBy(3, slot(1, "slot", { text: "a" })), author: 3 }
+    const { host, later } = proving()
+    const proofs = Array.from({ length: LIMITS.signaturesPerMessageMax + 1 }, () => ({
+      kind: "message",
+      ...signedMessage(phaseMessage)
+    }))
+    host.receive(2, slot(1, "show", { proofs }))
+    host.drain()
+    expect([heard, later.length]).toEqual([[], 0])
+    expect(host.engine.counters["bad_signature"]).toBe(1)
+  })
+})
+
+describe("a signed request", () => {
+  const signedCalls = allSigned(listening, "echo", "slot", "open", "show")
+  const key = keyOf(100)
+  const nonce = new Uint8Array(16).fill(3)
+  const own = sessionKey(OPENED_MS, sessionDigest(key.publicKey, DIGEST, nonce, OPENED_MS))
+  const asked = (more: Partial<Request> = {}, signer = key): Request => {
+    const it = { ...call, session: own, ...more }
+    const signature = signer.sign(requestPreimage({ digest: DIGEST, epoch: 0 }, it))
+    return { ...it, proof: { clientKey: key.publicKey, nonce, signature } }
+  }
+  const answerTo = (message: Request) => {
+    const { host, take, work } = provingHost(signedCalls)
+    host.fromClient(7, message)
+    host.drain()
+    work()
+    host.drain()
+    return take().map((it) => (typeof it === "string" ? it : it.message.kind))
+  }
+
+  it("runs if the client of the session signed it", () => {
+    expect(answerTo(asked())).toEqual(["phase", "phase", "phase"])
+  })
+
+  it("does not run without a signature or in the session of another client", () => {
+    const { proof, ...bare } = asked()
+    const others = [
+      bare,
+      asked({}, keyOf(101)),
+      asked({ session: session(1, OPENED_MS) }),
+      { ...asked(), index: 2 },
+      { ...asked(), body: json.encode({ text: "b" }) },
+      { ...bare, proof: { ...proof!, nonce: new Uint8Array(16) } }
+    ]
+    for (const other of others) expect(answerTo(other)).toEqual(["bad_signature to client 7"])
+    expect(laneOfBytes(laneBytes(own))).toBe(own)
+  })
+})
+
+describe("a node without keys", () => {
+  it("does not start a protocol that needs them", () => {
+    expect(() => new NodeCore({ self: 1, protocols: [spec] } as never)).toThrow(
+      "rb/echo needs signatures, and this node has no keys"
+    )
+  })
+})

@@ -1,0 +1,64 @@
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../base/limits.ts"
+import type { FaultModel } from "../quorum/FaultModel.ts"
+import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { StartGate } from "./startupBarrier.ts"
+
+const gateOf = (model: FaultModel, size: number, durable = true) => {
+  const time = { nowMs: 5_000 }
+  const members = Array.from({ length: size }, (_, i) => i + 1)
+  const clock = { nowMs: () => time.nowMs }
+  const gate = new StartGate(makeSystem(members, model), 0, LIMITS, clock, durable)
+  return { gate, wait: () => (time.nowMs += LIMITS.startWaitMs) }
+}
+
+describe("a restarted node", () => {
+  it("begins alone where it is the whole group", () => {
+    expect(gateOf("crash", 1).gate.isOpen).toBe(true)
+  })
+
+  it.each([
+    ["crash", 3, 1],
+    ["crash", 5, 2],
+    ["byzantine", 4, 2],
+    ["byzantine", 7, 4]
+  ] as const)("of a %s group of %i waits for all others, and later for %i", (model, size, few) => {
+    const [all, some] = [gateOf(model, size), gateOf(model, size)]
+    for (let rank = 1; rank < size; rank++) {
+      expect(all.gate.isOpen).toBe(false)
+      all.gate.confirm(rank)
+    }
+    expect(all.gate.isOpen).toBe(true)
+    some.wait()
+    for (let rank = 1; rank <= few; rank++) {
+      expect(some.gate.isOpen).toBe(false)
+      some.gate.confirm(rank)
+    }
+    expect(some.gate.isOpen).toBe(true)
+  })
+
+  it("of a group without disks begins with the first quorum, or alone if nobody comes", () => {
+    const [some, alone] = [gateOf("byzantine", 4, false), gateOf("byzantine", 4, false)]
+    some.gate.confirm(1)
+    expect(some.gate.isOpen).toBe(false)
+    some.gate.confirm(2)
+    expect(some.gate.isOpen).toBe(true)
+    expect(alone.gate.isOpen).toBe(false)
+    alone.wait()
+    expect(alone.gate.isOpen).toBe(true)
+  })
+
+  it("stops once a correct member has received what its log lacks", () => {
+    expect(gateOf("crash", 3).gate.deny(1)).toBe(true)
+    const { gate } = gateOf("byzantine", 4)
+    expect([gate.deny(1), gate.deny(1), gate.deny(2)]).toEqual([false, false, true])
+  })
+
+  it("does not wait for a Byzantine member that claims to have received more", () => {
+    const { gate } = gateOf("byzantine", 4)
+    gate.deny(1)
+    gate.confirm(2)
+    gate.confirm(3)
+    expect(gate.isOpen).toBe(true)
+  })
+})

@@ -1,0 +1,320 @@
+/** Blobs are fetched from several peers, some of which send wrong bytes, are slow or disconnect. */
+import { describe, expect, it } from "vitest"
+import { Prng } from "../../../src/base/prng.ts"
+import type { FetchAsk } from "../../../src/replica/transfer/download.ts"
+import { blobOf } from "../../../src/state/blob.ts"
+import {
+  blobWith,
+  FetchTest,
+  HABITS,
+  type Habit,
+  TINY
+} from "../../../test/support/fetchHarness.ts"
+
+const { correct, wrong, short, silent, busy, empty, away } = HABITS
+const blob = blobWith(5_050)
+
+const fetched = (habits: ReadonlyArray<Habit>, ms = 5_000): FetchTest => {
+  const test = new FetchTest()
+  test.start(blob, test.peers(blob, habits))
+  test.run(ms)
+  return test
+}
+const done = [["a", blob.bytes]]
+const reasonOf = ({ ended }: FetchTest): unknown => ended[0]?.[1]
+
+describe("a fetch", () => {
+  it("asks all peers that offer the blob, and returns it", () => {
+    const test = fetched([correct, correct, correct], 500)
+    expect(test.ended).toEqual(done)
+    for (const peer of [1, 2, 3]) expect(test.gave.get(peer)).toBeGreaterThan(1_200)
+    expect(test.core.size).toEqual({ fetches: 0, bytes: 5_050, asks: 0 })
+    test.run(TINY.fetchIdleMs)
+    expect(test.core.size).toEqual({ fetches: 0, bytes: 0, asks: 0 })
+  })
+
+  it("asks for each chunk once if all peers answer", () => {
+    // With this timeout, no request is overdue.
+    const test = new FetchTest({ fetchTimeoutMs: 1_000 })
+    test.start(blob, test.peers(blob, [correct, correct, correct]))
+    test.run(5_000)
+    const { asks, core } = test
+    const chunks = asks.filter(({ list }) => !list)
+    expect(new Set(chunks.map(({ offset }) => offset)).size).toBe(chunks.length)
+    expect(core.counters).toEqual({ chunks: 51, reused: 0, wrong: 0, slow: 0, late: 0 })
+  })
+
+  it("handles blobs of no bytes and of one byte", () => {
+    for (const length of [0, 1, 100, 101]) {
+      const small = blobWith(length)
+      const test = new FetchTest()
+      test.start(small, test.peers(small, [correct]))
+      test.run(100)
+      expect(test.ended).toEqual([["a", small.bytes]])
+    }
+  })
+
+  it("has a limit of open requests at each peer", () => {
+    const test = new FetchTest()
+    test.delays.set(1, 50)
+    test.start(blob, test.peers(blob, [correct]))
+    for (let i = 0; i < 100; i++) {
+      test.run(1)
+      expect(test.core.size.asks).toBeLessThanOrEqual(TINY.fetchAsksMax)
+    }
+  })
+
+  it("keeps its rate, for all fetches together", () => {
+    const test = new FetchTest({ fetchBytesPerSecond: 10_000 })
+    for (const [key, seed] of [
+      ["a", 1],
+      ["b", 2]
+    ] as const) {
+      const one = blobWith(9_000, seed)
+      test.start(one, test.peers(one, [correct, correct]), key)
+    }
+    test.run(2_000)
+    const gave = [...test.gave.values()].reduce((sum, bytes) => sum + bytes, 0)
+    expect(gave).toBeLessThanOrEqual(12_984 + 21_000)
+    expect(gave).toBeGreaterThan(9_000)
+    test.run(3_000)
+    expect(test.ended).toHaveLength(2)
+  })
+
+  it("shares the work among peers where its rate allows one request at a time", () => {
+    const test = new FetchTest({ fetchBytesPerSecond: 4_000 })
+    test.start(blob, test.peers(blob, [correct, correct]))
+    test.run(5_000)
+    for (const peer of [1, 2]) expect(test.gave.get(peer)).toBeGreaterThan(1_500)
+  })
+})
+
+describe("a peer that sends wrong bytes", () => {
+  it.each([
+    ["about bytes", wrong],
+    ["about their number", short]
+  ])("%s is found at its first range, and gets no more requests", (_, habit) => {
+    const test = fetched([habit, correct])
+    expect(test.ended).toEqual(done)
+    expect(test.asks.filter(({ peer }) => peer === 1)).toHaveLength(1)
+    expect(test.core.counters).toMatchObject({ wrong: 1 })
+  })
+
+  it("about a chunk costs only that chunk", () => {
+    const late: Habit = (ask, given) => (ask.offset > 2_000 ? wrong(ask, given) : given)
+    const test = fetched([late, correct])
+    expect(test.ended).toEqual(done)
+    expect(test.core.counters).toMatchObject({ wrong: 1, chunks: 51 })
+    const wasted = test.asks.filter(({ list }) => !list).length - 51
+    expect(wasted).toBeLessThanOrEqual(TINY.fetchAsksMax)
+  })
+
+  it("is not trusted when it offers the blob again", () => {
+    const test = new FetchTest()
+    test.start(blob, test.peers(blob, [wrong, correct]))
+    test.run(30)
+    test.start(blob, [1])
+    test.run(1_000)
+    expect(test.asks.filter(({ peer }) => peer === 1)).toHaveLength(1)
+  })
+
+  it("makes the fetch fail with that reason if there is no other", () => {
+    expect(reasonOf(fetched([wrong]))).toBe(
+      "no peer is left to ask: node 1 sent other bytes than the digest names"
+    )
+  })
+})
+
+describe("a peer that is slow", () => {
+  it("delays only its own ranges, gets one request at a time, and is dropped", () => {
+    const test = fetched([silent, correct], 600)
+    expect(test.ended).toEqual(done)
+    const mute: Habit = (ask, given) => (ask.list ? given : undefined)
+    const other = fetched([mute, correct], 3_000)
+    expect(other.ended).toEqual(done)
+    expect(other.asks.filter(({ peer, list }) => peer === 1 && !list).length).toBeLessThanOrEqual(
+      TINY.fetchAsksMax + 2
+    )
+  })
+
+  it.each<[string, Habit]>([
+    ["answers nothing", silent],
+    ["answers only the request for the list", (ask, given) => (ask.list ? given : undefined)]
+  ])("does not make the fetch wait for a timeout if it %s", (_, habit) => {
+    const small = blobWith(250)
+    const test = new FetchTest()
+    test.start(small, test.peers(small, [habit, correct]))
+    test.run(TINY.fetchTimeoutMs - 1)
+    expect(test.ended).toEqual([["a", small.bytes]])
+  })
+
+  it("is dropped after three timeouts, while there is another one", () => {
+    const test = fetched([silent, silent])
+    expect(test.core.counters).toMatchObject({ slow: 1 })
+    const why = "no good answer for too long: node 1 did not answer in time, node 2 was asked"
+    expect(reasonOf(test)).toBe(why)
+    // The last one may only have been busy.
+    const late: Habit = (_ask, given, nowMs) => (nowMs < 1_000 ? undefined : given)
+    expect(fetched([late]).ended).toEqual(done)
+  })
+
+  it("has its late answer ignored", () => {
+    const test = new FetchTest()
+    test.delays.set(1, 300)
+    test.start(blob, test.peers(blob, [correct]))
+    test.run(320)
+    expect(test.core.counters).toMatchObject({ late: 1, chunks: 0 })
+  })
+})
+
+describe("a peer that disconnects", () => {
+  it("is asked again, and its earlier chunks are kept", () => {
+    const test = new FetchTest()
+    const leaving: Habit = (_ask, given, nowMs) =>
+      nowMs > 60 && nowMs < 1_500 ? { kind: "unreachable" } : given
+    test.start(blob, test.peers(blob, [leaving]))
+    test.run(1_000)
+    const before = test.core.counters.chunks
+    expect(before).toBeGreaterThan(5)
+    expect(before).toBeLessThan(51)
+    test.run(1_500)
+    expect(test.ended).toEqual(done)
+    expect(test.core.counters.chunks).toBe(51)
+  })
+
+  it("or is busy, or has no blob, is asked until the fetch stalls", () => {
+    expect(reasonOf(fetched([away]))).toBe("no good answer for too long: node 1 was asked")
+    expect(reasonOf(fetched([busy]))).toBe("no good answer for too long: node 1 was asked")
+    const none = fetched([empty, empty], 100)
+    expect(reasonOf(none)).toBe(
+      "no peer is left to ask: node 1 no longer offers it, node 2 no longer offers it"
+    )
+  })
+
+  it("does not matter while another one has the blob", () => {
+    for (const habit of [away, busy, empty, silent]) {
+      expect(fetched([habit, correct], 1_000).ended).toEqual(done)
+    }
+  })
+
+  it("is asked again when it offers the blob again", () => {
+    const test = new FetchTest()
+    const later: Habit = (ask, given, nowMs) => (nowMs < 50 ? empty() : correct(ask, given))
+    test.start(blob, test.peers(blob, [later, silent]))
+    test.run(100)
+    test.start(blob, [1])
+    test.run(500)
+    expect(test.ended).toEqual(done)
+  })
+})
+
+describe("a fetch that has ended", () => {
+  const half = (): FetchTest => {
+    const test = new FetchTest()
+    const some: Habit = (ask, given) => (ask.offset < 2_500 ? given : undefined)
+    test.start(blob, test.peers(blob, [some]))
+    test.run(2_500)
+    expect(test.ended).toHaveLength(1)
+    return test
+  }
+
+  it("leaves its chunks to the next one of the same digest if it failed", () => {
+    const test = half()
+    test.start(blob, test.peers(blob, [correct], 2))
+    test.run(1_000)
+    expect(test.ended[1]).toEqual(["a", blob.bytes])
+    expect(test.core.counters).toMatchObject({ chunks: 51, reused: 25 })
+  })
+
+  it("leaves its chunks to another blob, at any place in it", () => {
+    const test = half()
+    const moved = new Uint8Array(5_150)
+    moved.set(blob.bytes, 100)
+    const next = blobOf(moved, TINY.fetchChunkBytes)
+    test.start(next, test.peers(next, [correct], 2))
+    test.run(1_000)
+    expect(test.ended[1]).toEqual(["a", moved])
+    expect(test.core.counters).toMatchObject({ reused: 25 })
+  })
+
+  it("leaves its chunks to a newer state, which costs only what changed", () => {
+    const test = fetched([correct], 1_000)
+    const changed = blobOf(blob.bytes.with(2_222, 255).with(4_444, 255), TINY.fetchChunkBytes)
+    test.start(changed, test.peers(changed, [correct], 2))
+    test.run(100)
+    expect(test.ended[1]).toEqual(["a", changed.bytes])
+    expect(test.core.counters).toMatchObject({ chunks: 53, reused: 49 })
+  })
+
+  it("is forgotten after a while", () => {
+    const test = half()
+    expect(test.core.size).toMatchObject({ fetches: 0, bytes: 5_050 })
+    test.run(TINY.fetchIdleMs)
+    expect(test.core.size.bytes).toBe(0)
+  })
+
+  it("is dropped without a result for another digest", () => {
+    const test = new FetchTest()
+    const next = blobWith(700, 2)
+    test.start(blob, test.peers(blob, [correct]))
+    test.run(40)
+    test.start(next, test.peers(next, [correct], 2))
+    test.run(1_000)
+    expect(test.ended).toEqual([["a", next.bytes]])
+  })
+
+  it("fails at once if the list does not fit the length", () => {
+    const test = new FetchTest()
+    const [peer] = test.peers(blob, [correct])
+    for (const [i, length] of [5_049, 100, 9_999].entries()) {
+      test.core.start("a", { digest: blob.digest, length, from: [peer!] }, test.nowMs)
+      test.run(100)
+      expect(test.ended[i]).toEqual(["a", `the digest names no list of ${length} bytes`])
+    }
+    expect(test.core.counters.wrong).toBe(0)
+  })
+})
+
+it("returns the right bytes or none, whatever peers do, and within its bounds", () => {
+  const kinds: ReadonlyArray<Habit> = [correct, wrong, short, silent, busy, empty, away]
+  let whole = 0
+  for (let seed = 1; seed <= 150; seed++) {
+    const random = new Prng(seed)
+    const test = new FetchTest({}, seed)
+    // Each peer changes its behaviour at times.
+    const habits = Array.from({ length: 1 + random.below(4) }, (): Habit => {
+      let now = random.pick(kinds)
+      return (ask: FetchAsk, given, nowMs) => {
+        if (random.chance(100)) now = random.pick(kinds)
+        return now(ask, given, nowMs)
+      }
+    })
+    const one = blobWith(1 + random.below(5_000), seed)
+    const from = test.peers(one, habits)
+    for (let tries = 0; tries < 20 && !test.ended.some(([, end]) => typeof end !== "string"); ) {
+      if (test.ended.length === tries++) test.start(one, from)
+      for (let i = 0; i < 50 && test.ended.length < tries; i++) {
+        test.run(100)
+        expect(test.core.size.bytes).toBeLessThanOrEqual(2 * one.bytes.length)
+      }
+    }
+    for (const [, end] of test.ended) if (typeof end !== "string") expect(end).toEqual(one.bytes)
+    if (test.ended.some(([, end]) => typeof end !== "string")) whole++
+  }
+  expect(whole).toBeGreaterThan(40)
+})
+
+describe("a request", () => {
+  it("asks for several chunks, and each is checked alone", () => {
+    const test = new FetchTest({ fetchRangeBytes: 1_000 })
+    const last: Habit = (ask, given) =>
+      given.kind === "given" && !ask.list ? { ...given, bytes: given.bytes.with(-1, 255) } : given
+    test.start(blob, test.peers(blob, [last, correct]))
+    test.run(1_000)
+    expect(test.ended).toEqual(done)
+    expect(test.core.counters).toMatchObject({ chunks: 51, wrong: 1 })
+    const ranges = test.asks.filter(({ list }) => !list)
+    expect(ranges.length).toBeLessThan(10)
+    for (const { length } of ranges) expect(length).toBeLessThanOrEqual(1_000)
+  })
+})

@@ -1,0 +1,184 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { NO_BYTES } from "../../../src/base/bytes.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import { Repeats } from "../../../src/replica/wal/dedup.ts"
+import { decodeRecord, encodeRecord, RECORD_VERSION } from "../../../src/replica/wal/recordCodec.ts"
+import type { LogEntry, LogRecord } from "../../../src/server/types/logRecord.ts"
+import { encodeMessage } from "../../../src/wire/envelope.ts"
+import { laneOfBytes, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
+import type { PhaseMessage } from "../../../src/wire/messages/message.ts"
+import { entry, envelope, mutate } from "../../../test/support/wire.ts"
+
+const record = fc.record({ entries: fc.array(entry, { maxLength: 5 }) })
+const { trace: _, ...message }: PhaseMessage = fc.sample(envelope, { seed: 5, numRuns: 1 })[0]!
+const bodyOf = (e: LogEntry): Uint8Array =>
+  e.kind === "decided"
+    ? (e.items[0]?.command ?? NO_BYTES)
+    : e.kind === "epoch"
+      ? e.next
+      : "body" in e
+        ? e.body
+        : NO_BYTES
+const withoutWire = ({ entries }: LogRecord): LogRecord => ({
+  entries: entries.map((e) => {
+    if (e.kind !== "phase") return e
+    const { wire: _, ...plain } = e
+    return plain
+  })
+})
+
+describe("the record codec", () => {
+  it("reads back what it wrote, in order", () => {
+    fc.assert(
+      fc.property(record, (r) => {
+        expect(decodeRecord(encodeRecord(r))).toEqual(withoutWire(r))
+      }),
+      { numRuns: 400 }
+    )
+  })
+
+  it("keeps the receivers of a phase message: all, some or none", () => {
+    for (const to of [undefined, [], [1], [3, 65_535]]) {
+      const sent: PhaseMessage = to === undefined ? { ...message } : { ...message, to }
+      const read = decodeRecord(encodeRecord({ entries: [sent] }))!.entries[0] as PhaseMessage
+      expect(read.to).toEqual(to)
+      expect("to" in read).toBe(to !== undefined)
+    }
+  })
+
+  it("holds a phase message as it goes on the wire, encoded once", () => {
+    const sent: PhaseMessage = { ...message }
+    const bytes = encodeRecord({ entries: [sent] })
+    expect(sent.wire).toBeDefined()
+    expect(Buffer.from(bytes).indexOf(encodeMessage(sent))).toBeGreaterThan(0)
+  })
+
+  it("leaves out the trace context", () => {
+    const trace = new Uint8Array(25).fill(7)
+    const bytes = encodeRecord({ entries: [{ ...message, trace }] })
+    expect(bytes).toEqual(encodeRecord({ entries: [message] }))
+  })
+
+  it("copies everything out of the segment", () => {
+    fc.assert(
+      fc.property(record, (r) => {
+        const bytes = encodeRecord(r)
+        const read = decodeRecord(bytes)!
+        bytes.fill(0xff)
+        expect(read).toEqual(withoutWire(r))
+        for (const e of read.entries) {
+          if (bodyOf(e).length > 0) expect(bodyOf(e).buffer).not.toBe(bytes.buffer)
+        }
+      }),
+      { numRuns: 50 }
+    )
+  })
+
+  it.each([0, RECORD_VERSION + 1])("rejects a record with unknown version %i", (version) => {
+    const bytes = encodeRecord({ entries: [message] })
+    expect(bytes[0]).toBe(1)
+    bytes[0] = version
+    expect(decodeRecord(bytes)).toBeUndefined()
+  })
+
+  it("refuses a wrong mark before the call of a command", () => {
+    const decided = {
+      kind: "decided",
+      protocol: 1,
+      lane: "a",
+      index: 1,
+      items: [{ command: new Uint8Array(0) }]
+    }
+    const bytes = encodeRecord({ entries: [decided as LogEntry] })
+    expect(decodeRecord(bytes)).toEqual({ entries: [decided] })
+    bytes[bytes.length - 1] = 2
+    const rest = new Uint8Array(3) // what a call of no session and no method is
+    expect(decodeRecord(Uint8Array.of(...bytes, ...rest))).toBeUndefined()
+  })
+
+  it("refuses a record that ends in the middle of an entry", () => {
+    const entries: ReadonlyArray<LogEntry> = fc.sample(entry, { seed: 6, numRuns: 12 })
+    const whole = new Set(
+      entries.map((_, i) => encodeRecord({ entries: entries.slice(0, i) }).length)
+    )
+    const bytes = encodeRecord({ entries }).subarray(0, 3000)
+    for (let length = 0; length < bytes.length; length++) {
+      const read = decodeRecord(bytes.subarray(0, length))
+      expect(read !== undefined, `cut at ${length}`).toBe(whole.has(length))
+    }
+  })
+})
+
+describe("an entry with bytes that the log has already", () => {
+  const body = Uint8Array.from({ length: 3000 }, (_, i) => i)
+  const call = { session: laneOfBytes(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
+  const stored: LogEntry = { kind: "stored", protocol: 1, body }
+  const decided = (...commands: ReadonlyArray<Uint8Array>): LogEntry => {
+    const items = commands.map((command) => ({ command, call }))
+    return { kind: "decided", protocol: 1, lane: "slots", index: 9, items }
+  }
+  const own = decided(body.subarray(10, 1500), body.subarray(1500, 2990))
+  /** Writes each entry as a record, and reads all again. */
+  const through = (entries: ReadonlyArray<LogEntry>, written = new Repeats()) => {
+    const records = entries.map((entry) => encodeRecord({ entries: [entry] }, written))
+    const read = new Repeats()
+    return { records, entries: records.flatMap((one) => decodeRecord(one, read)?.entries) }
+  }
+
+  it("names its commands in that record, and is read as if it had them", () => {
+    const { records, entries } = through([stored, own])
+    expect(entries).toEqual([stored, own])
+    expect(records[1]!.length).toBeLessThan(120)
+    expect(decodeRecord(records[1]!), "without that record").toBeUndefined()
+  })
+
+  it("finds the record although others came between, but only the last 16", () => {
+    const between = (count: number): Array<LogEntry> =>
+      Array.from({ length: count }, () => ({ ...stored, body: body.slice() }))
+    for (const count of [15, 16]) {
+      const { records, entries } = through([stored, ...between(count), own])
+      expect(entries.at(-1)).toEqual(own)
+      expect(records.at(-1)!.length < 120).toBe(count === 15)
+    }
+  })
+
+  it("has commands of its own where not all lie in one record", () => {
+    const mixed = decided(body.subarray(0, 1100), new Uint8Array(9))
+    const other = decided(body.slice())
+    expect(through([stored, mixed, other]).entries).toEqual([stored, mixed, other])
+  })
+
+  it("is stored as the end of the message that the node has sent, if that is equal", () => {
+    const [sent] = withoutWire({ entries: [{ ...message, body: body.slice(4) }] }).entries
+    const other = { ...stored, body: body.with(2999, 0) }
+    const { records, entries } = through([sent!, stored, own, other])
+    expect(entries.slice(1)).toEqual([stored, own, other])
+    expect(records.map(({ length }) => length > 2000)).toEqual([true, false, false, true])
+    expect(decodeRecord(records[1]!), "without that message").toBeUndefined()
+  })
+
+  it("names nothing from before a checkpoint", () => {
+    const written = new Repeats()
+    through([stored], written)
+    written.clear()
+    expect(through([own], written).entries).toEqual([own])
+  })
+})
+
+describe("random and mutated records", () => {
+  it("never throw; accepted ones can be written and read again", () => {
+    const prng = new Prng(13)
+    const valid = fc.sample(record, { seed: 13, numRuns: 300 }).map((it) => encodeRecord(it))
+    const small = valid.filter((bytes) => bytes.length < 1000)
+    let taken = 0
+    for (let i = 0; i < 60_000; i++) {
+      const read = decodeRecord(mutate(prng, prng.pick(small)))
+      if (read === undefined) continue
+      taken++
+      if (i % 8 === 0) expect(decodeRecord(encodeRecord(read))).toEqual(withoutWire(read))
+    }
+    expect(taken).toBeGreaterThan(5_000)
+    expect(taken).toBeLessThan(55_000)
+  })
+})

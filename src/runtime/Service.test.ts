@@ -1,0 +1,178 @@
+/** The client of a service: its calls in the call table, and its links. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Kv, type KvClient } from "../../test/support/golden/ts/kv/v1/kv_quorate.ts"
+import type { CallPort, CallSpec } from "../client/callTypes.ts"
+import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { makeClient } from "./client/callFunctions.ts"
+import { Group } from "./group/Group.ts"
+import type { Failed } from "./protocol/HandlerError.ts"
+import * as Interceptor from "./protocol/Interceptor.ts"
+import { Carrier } from "./transport/Transport.ts"
+
+/** A call table that records its calls. */
+const recorder = () => {
+  const specs: Array<CallSpec<any, any>> = []
+  const port: CallPort = {
+    system: makeSystem([1, 2, 3, 4], "byzantine"),
+    nodes: () => [],
+    start: (spec) => {
+      specs.push(spec)
+      spec.done({ ok: true, answer: "answer" as any })
+      return () => {}
+    }
+  }
+  return { specs, kv: makeClient(Kv.descriptor, port) as KvClient, port }
+}
+/** The answers of the nodes, in order. A string is a reply. */
+const answering = (...texts: ReadonlyArray<string | Failed>) =>
+  ReliableBroadcast.mock({
+    broadcast: (_, node) => {
+      const text = texts[node - 1]
+      return typeof text === "string" ? { text } : text
+    }
+  })
+const broadcast = Effect.flatMap(ReliableBroadcast, (rb) => rb.broadcast({ text: "m" }))
+
+describe("without a policy", () => {
+  it.effect("a multiparty call gives what oneCorrect nodes agree on, byte for byte", () =>
+    Effect.gen(function* () {
+      const { text } = yield* broadcast
+      assert.equal(text, "a")
+    }).pipe(Effect.provide(answering("x", "a", "y", "a")))
+  )
+  it.effect("a multiparty call on which all differ has no answer", () =>
+    Effect.gen(function* () {
+      const { needed, got } = yield* Effect.flip(broadcast)
+      assert.deepEqual([needed, got], [2, 1])
+    }).pipe(Effect.provide(answering("a", "b", "c", "d")))
+  )
+  it.effect("a quorum call gives the replies of a quorum", () =>
+    Effect.gen(function* () {
+      const kv = yield* Kv
+      const votes = yield* kv.read({ key: "" })
+      assert.deepEqual(
+        votes.map(({ from }) => from),
+        [1, 2, 3]
+      )
+    }).pipe(Effect.provide(Kv.mock({ read: () => ({}) })))
+  )
+})
+
+describe("calls in the call table", () => {
+  it.effect("each run of the Effect is a call, with its deadline and its nodes", () =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      const call = kv.put({ key: "k" }, undefined, { timeoutMs: 250, to: [3, 1, 3] })
+      assert.lengthOf(specs, 0)
+      yield* call
+      yield* call
+      assert.lengthOf(specs, 2)
+      const [first, second] = specs
+      assert.equal(first!.deadlineMs, 250)
+      assert.deepEqual(first!.targets, [1, 3])
+      assert.strictEqual(first!.targets, second!.targets, "one array per configuration")
+      assert.strictEqual(first!.body(1), first!.body(3), "encoded once")
+      yield* kv.put({})
+      assert.equal(specs[2]!.deadlineMs, 5_000)
+      assert.deepEqual(specs[2]!.targets, [1, 2, 3, 4])
+    })
+  )
+  it.effect("an intercepted call to the whole group may move to other members", () =>
+    Effect.gen(function* () {
+      const { specs, kv, port } = recorder()
+      yield* kv.put({}).pipe(Interceptor.around((call, next) => next(call)))
+      // The members of the next epoch take the place of this very array only.
+      assert.strictEqual(specs[0]!.targets, port.system.members)
+    })
+  )
+  it.effect("a caller may change its array of nodes between two calls", () =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      const to = [1, 2]
+      yield* kv.put({}, undefined, { to })
+      to[1] = 3
+      yield* kv.put({}, undefined, { to })
+      assert.deepEqual(specs[1]!.targets, [1, 3])
+    })
+  )
+  it.effect("one-way calls and calls of one node name their kind", () =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      yield* kv.info(2, {})
+      yield* kv.tell(3, {})
+      yield* kv.hint({})
+      assert.deepEqual(
+        specs.map(({ call, targets }) => [call, targets.join()]),
+        [
+          ["rpc", "2"],
+          ["unicast", "3"],
+          ["multicast", "1,2,3,4"]
+        ]
+      )
+    })
+  )
+  it.effect("a request that cannot be encoded fails its call, and is not sent", () =>
+    Effect.gen(function* () {
+      const { specs, kv } = recorder()
+      const wrong = yield* Effect.flip(kv.put({ mode: 1.5 as 1 }))
+      assert.include(wrong.message, "[invalid] kv.v1.Kv/Put")
+      assert.include(wrong.message, "kv.v1.PutRequest.mode")
+      const half = yield* Effect.flip(kv.put({ key: "\u{1f600}".slice(0, 1) }))
+      assert.include(half.message, "key has half a character")
+      const unknown = yield* Effect.flip(kv.put({}, undefined, { to: [1, 9] }))
+      assert.include(unknown.message, "node 9 is no member; members: 1, 2, 3, 4")
+      const nobody = yield* Effect.flip(kv.put({}, undefined, { to: [] }))
+      assert.include(nobody.message, "the call goes to no node")
+      const never = yield* Effect.flip(kv.read({}, undefined, { hedgeMs: Number.NaN }))
+      assert.include(never.message, "hedgeMs is NaN: write milliseconds, 0 or more")
+      const other = yield* Effect.flip(kv.info(5, {}))
+      assert.include(other.message, "node 5 is no member")
+      assert.lengthOf(specs, 0)
+    })
+  )
+})
+
+/** A carrier whose connections stay silent. It records their addresses. */
+const silent = (dialled: Array<string>) =>
+  Layer.succeed(Carrier, {
+    dial: (address) => {
+      dialled.push(address)
+      const nothing = () => {}
+      return { remote: address, backlogBytes: 0, send: nothing, trust: nothing, close: nothing }
+    },
+    listen: () => Effect.fail({ what: "nobody listens here", remedy: "" }),
+    fetches: () => ({ ask: () => {}, close: () => {} })
+  } as Carrier["Service"])
+const group = (port: number) =>
+  Group.layer({
+    group: `g${port}`,
+    faults: "crash",
+    durable: false,
+    nodes: [1, 2, 3].map((id) => ({ id, address: `127.0.0.1:${port + id}` }))
+  })
+
+describe("links", () => {
+  it.effect("services of one group share them", () =>
+    Effect.gen(function* () {
+      const dialled: Array<string> = []
+      const clients = Layer.merge(Kv.layer, ReliableBroadcast.layer)
+      yield* Layer.build(clients.pipe(Layer.provide(group(7000)), Layer.provide(silent(dialled))))
+      assert.deepEqual(dialled, ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"])
+    }).pipe(Effect.scoped)
+  )
+  it.effect("services of two groups do not, whatever they are called", () =>
+    Effect.gen(function* () {
+      const dialled: Array<string> = []
+      const second = ReliableBroadcast.named("second")
+      const clients = Layer.mergeAll(
+        ReliableBroadcast.layer.pipe(Layer.provide(group(7000))),
+        second.layer.pipe(Layer.provide(group(7100))),
+        Kv.layer.pipe(Layer.provide(group(7200)))
+      )
+      yield* Layer.build(clients.pipe(Layer.provide(silent(dialled))))
+      assert.lengthOf(new Set(dialled), 9)
+    }).pipe(Effect.scoped)
+  )
+})

@@ -1,0 +1,174 @@
+/** Channels take a host only for the node or client whose key it has proven. */
+import { describe, expect, it } from "vitest"
+import { hexOf, NO_BYTES } from "../../../src/base/bytes.ts"
+import type { LinkSession } from "../../../src/link/security/handshake.ts"
+import { nodeCrypto } from "../../../src/platform-node/keys/nodeCrypto.ts"
+import { makeSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
+import {
+  acceptsLinks,
+  checkIdentity,
+  dialsMember,
+  unlinkedProblem
+} from "../../../src/runtime/group/hostIdentity.ts"
+import type { Linked } from "../../../src/runtime/group/linkPolicy.ts"
+import { type Hello, LINK_VERSION } from "../../../src/wire/channelHello.ts"
+import type { LinkStrength } from "../../../src/wire/linkHello.ts"
+import { plainClientsKey } from "../../../src/wire/signedBytes.ts"
+import { alice, bob, dialing, eve, shake } from "../../../test/support/handshakes.ts"
+
+/** Alice is node 1, Bob is node 2, and Eve is no member. */
+const group = (links: LinkStrength, clients?: ReadonlyArray<Uint8Array>): Linked => ({
+  addresses: new Map([
+    [1, "127.0.0.1:7001"],
+    [2, "127.0.0.1:7002"]
+  ]),
+  keys: new Map([
+    [1, alice.publicKey],
+    [2, bob.publicKey]
+  ]),
+  faults: "crash",
+  links,
+  clients: clients === undefined ? "any" : new Set(clients.map(hexOf)),
+  plainClients: undefined,
+  operators: undefined
+})
+const hello = (node: number, clientKey = NO_BYTES): Hello => ({
+  version: LINK_VERSION,
+  group: "g",
+  groupDigest: new Uint8Array(32),
+  node,
+  clientKey,
+  storeId: NO_BYTES,
+  incarnation: new Uint8Array(16),
+  expiryWatermarkMs: 0,
+  heard: 0,
+  clockMs: 0
+})
+/** The session of a link to a host that proved this key. */
+const session = (strength: LinkStrength, peerKey?: Uint8Array): LinkSession => ({
+  version: LINK_VERSION,
+  strength,
+  ...(peerKey && { proven: { peerKey } as never })
+})
+const code = (...args: Parameters<typeof checkIdentity>) => checkIdentity(...args)?.code
+
+describe("a channel on a link that is not plaintext", () => {
+  const ours: Linked = group("encrypted")
+  it("is of the node whose key was proven, and of no other", () => {
+    const linked = session("encrypted", bob.publicKey)
+    expect(code(ours, hello(2), linked)).toBeUndefined()
+    expect(code(ours, hello(1), linked)).toBe("unauthenticated")
+    expect(code(ours, hello(3), linked)).toBe("unauthenticated")
+    expect(code(ours, hello(2), session("encrypted", eve.publicKey))).toBe("unauthenticated")
+  })
+
+  it("is of the client whose key was proven, and of no other", () => {
+    const linked = session("encrypted", eve.publicKey)
+    expect(code(ours, hello(0, eve.publicKey), linked)).toBeUndefined()
+    expect(code(ours, hello(0, bob.publicKey), linked)).toBe("unauthenticated")
+    const closed = group("encrypted", [alice.publicKey])
+    expect(code(closed, hello(0, eve.publicKey), linked)).toBe("unauthenticated")
+    const alices = session("encrypted", alice.publicKey)
+    expect(code(closed, hello(0, alice.publicKey), alices)).toBeUndefined()
+    // Members may call, too.
+    const bobs = session("encrypted", bob.publicKey)
+    expect(code(closed, hello(0, bob.publicKey), bobs)).toBeUndefined()
+    expect(code(closed, hello(2), bobs)).toBeUndefined()
+  })
+
+  it("needs a link that is as strong as its group asks, or stronger", () => {
+    const strengths: ReadonlyArray<LinkStrength> = ["plaintext", "encrypted"]
+    const taken = strengths.map((links) =>
+      strengths.map((strength) => {
+        const key = strength === "plaintext" ? undefined : bob.publicKey
+        return code(group(links), hello(2), session(strength, key)) === undefined
+      })
+    )
+    expect(taken).toEqual([
+      [true, true],
+      [false, true]
+    ])
+    expect(code(ours, hello(2), undefined)).toBe("unauthenticated")
+  })
+
+  it("is of a plain client without a key if a member brings it, and the group serves them", () => {
+    const open = { ...ours, plainClients: true }
+    const brought = (by: typeof bob, its: Linked = open) =>
+      code(its, hello(0, plainClientsKey(by.publicKey)), session("encrypted", by.publicKey))
+    expect(brought(bob)).toBeUndefined()
+    expect(brought(makeSigner())).toBe("unauthenticated")
+    expect(brought(bob, ours)).toBe("unauthenticated")
+    // A faulty member could else call in the sessions of a client whose key it knows.
+    for (const other of [eve.publicKey, plainClientsKey(alice.publicKey)])
+      expect(code(open, hello(0, other), session("encrypted", bob.publicKey))).toBe(
+        "unauthenticated"
+      )
+  })
+})
+
+describe("the handshakes of a group", () => {
+  const identity = (signer: typeof alice) => ({ signer, suite: nodeCrypto })
+  const dial = (ours: ReturnType<typeof group>, signer = alice, node = 2) =>
+    dialsMember(ours, node, identity(signer))
+
+  it("encrypt every frame, whichever version the dialer offers", () => {
+    const ours = group("encrypted")
+    const offer = (versions: ReadonlyArray<number>) =>
+      shake(dialing({ versions }), acceptsLinks([ours], identity(bob)))
+    expect(offer([2, 3])).toMatchObject({ acceptor: undefined, refused: ["unsupported_version"] })
+    const { acceptor } = offer([2, LINK_VERSION])
+    expect(acceptor).toMatchObject({ version: 1, proven: { peerKey: alice.publicKey } })
+    const { frame } = acceptor!.proven!.sealer.seal(1, Buffer.from("top secret"))
+    expect(Buffer.from(frame).includes("top secret")).toBe(false)
+  })
+
+  it("fail if another host is at the node's address", () => {
+    const ours: Linked = group("encrypted")
+    const wrong = shake(dial(ours, alice, 1), acceptsLinks([ours], identity(bob)))
+    expect(wrong).toMatchObject({ dialer: undefined, refused: ["unauthenticated"] })
+  })
+
+  it("are for members and those who may call", () => {
+    const closed = group("encrypted", [eve.publicKey])
+    const refused = (signer: typeof alice) =>
+      shake(dial(closed, signer), acceptsLinks([closed], identity(bob))).refused
+    expect([alice, eve, makeSigner()].map(refused)).toEqual([[], [], ["unauthenticated"]])
+  })
+
+  it("accept what any group on the host accepts; channels check the rest", () => {
+    const [open, closed] = [group("plaintext"), group("encrypted", [])]
+    const accepts = () => acceptsLinks([open, closed], identity(bob))
+    const { acceptor } = shake(dialsMember(open, 2, {}), accepts())
+    expect(code(closed, hello(1), acceptor)).toBe("unauthenticated")
+    expect(shake(dial(closed), accepts()).acceptor?.strength).toBe("encrypted")
+  })
+
+  it("need no keys where links are plaintext", () => {
+    const ours = group("plaintext")
+    expect(shake(dialsMember(ours, 2, {}), acceptsLinks([ours], {})).refused).toEqual([])
+  })
+})
+
+describe("calls outside links", () => {
+  it("are accepted with plaintext links, and from plain clients if the group serves them", () => {
+    const serving = (links: LinkStrength, plainClients: boolean): Linked => ({
+      ...group(links),
+      plainClients
+    })
+    const taken = (["plaintext", "encrypted"] as const).flatMap((links) => [
+      serving(links, true),
+      serving(links, false)
+    ])
+    expect(
+      taken.map((it) => [
+        unlinkedProblem(it, false) === undefined,
+        unlinkedProblem(it, true) === undefined
+      ])
+    ).toEqual([
+      [true, true],
+      [true, false],
+      [false, true],
+      [false, false]
+    ])
+  })
+})

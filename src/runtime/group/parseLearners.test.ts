@@ -1,0 +1,150 @@
+import { assert, it } from "vitest"
+import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
+import { type Group, parseGroup } from "../../../src/runtime/group/Group.ts"
+import { planOf, readPlan } from "../../../src/runtime/group/groupDescription.ts"
+import { viewedAt, viewedBy } from "../../../src/runtime/group/learnerViews.ts"
+import { RED_AND_BLUE } from "../../../test/support/learners.ts"
+
+const config = RED_AND_BLUE
+const { red, blue } = config.learners
+const NONE = { learners: undefined, agree: undefined }
+
+const parsed = (value: unknown): Group["Service"] => {
+  const group = parseGroup(value, "g.json")
+  if (group instanceof GroupInvalid) throw group
+  return group
+}
+
+it("a group file may have learners, each with its own quorums", () => {
+  const { system } = parsed(config)
+  assert.deepEqual(system.learners?.named, { red, blue })
+  assert.equal(system.learner, "red")
+  const { named } = system.viewOf("blue")
+  assert.deepEqual([named("red").name, named("blue").name], ["red", "blue"])
+})
+
+it("all that the file says about learners is in the digest, and their order", () => {
+  const changes = [
+    {},
+    NONE,
+    { learners: { blue, red } },
+    { agree: config.agree.map((one) => ({ ...one, while: { needed: 1, of: [3] } })) }
+  ]
+  const digests = changes.map((change) => parsed({ ...config, ...change }).digest.join())
+  assert.equal(new Set(digests).size, changes.length)
+})
+
+it("members and clients that lack the file get the learners too", () => {
+  const group = parsed(config)
+  const read = readPlan(planOf(group).description, "payments")!.group
+  assert.deepEqual(read.system.learners, group.system.learners)
+  assert.deepEqual(read.digest, group.digest)
+})
+
+it("a member takes the view of the first learner whose quorum has it, or of its own", () => {
+  const group = parsed(config)
+  const view = (id: number, learner?: string) => viewedAt(group, { id, learner }).system.learner
+  assert.deepEqual([view(1), view(4), view(5)], ["red", "red", "blue"])
+  assert.deepEqual([view(1, "blue"), view(5, "red"), view(5, "gone")], ["blue", "red", "blue"])
+  assert.isUndefined(viewedAt(parsed({ ...config, ...NONE }), { id: 1 }).system.learner)
+})
+
+it("gives members the merged view if the group has one, even if they name a learner", () => {
+  const group = parsed({ ...config, agree: config.agree.slice(-1) })
+  assert.isDefined(group.system.merged())
+  for (const member of [{ id: 1 }, { id: 5, learner: "red" }])
+    assert.strictEqual(viewedAt(group, member).system, group.system.merged())
+})
+
+it("later epochs are in the same view, as long as they have its learner", () => {
+  const blues = (group: Group["Service"]) => viewedBy(group, "blue")
+  const next = (change: object) =>
+    readPlan(planOf(parsed({ ...config, epoch: 2, ...change })).description, "payments", blues)!
+  assert.equal(next({}).system.learner, "blue")
+  const green = { learners: { green: { quorum: { needed: 4, of: [1, 2, 3, 4, 5] } } } }
+  const agree = [{ learners: ["green"], while: green.learners.green.quorum }]
+  assert.equal(next({ ...NONE, ...green, agree }).system.learner, "green")
+  assert.isUndefined(next(NONE).system.learner)
+})
+
+const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
+  ["a crash group", { faults: "crash" }, /^g\.json: "learners": .*; write "faults": "byzantine"$/],
+  [
+    "a number of faults",
+    { f: 1 },
+    /^g\.json: "f": .* "agree" says which nodes may be .*; leave it/
+  ],
+  [
+    "agreements of nobody",
+    { learners: undefined },
+    /^g\.json: "agree": the group has no learners; /
+  ],
+  [
+    "a list of learners",
+    { learners: [red] },
+    /^g\.json: "learners": .* is no object; write \{ "NA/
+  ],
+  ["no learner", { learners: {} }, /^g\.json: "learners": 0 learners; name 1 to 64$/],
+  [
+    "a number as a name",
+    { learners: { 7: red } },
+    /"learners": "7" is no name of a learner; write/
+  ],
+  [
+    "a learner without quorum",
+    { learners: { red: {}, blue } },
+    /^g\.json: "learners"\.red\.quorum: this is no quorum; write \{ "needed": 2, "of": \[1, 2, 3\]/
+  ],
+  [
+    "an unknown key of a learner",
+    { learners: { red: { ...red, trusts: 1 }, blue } },
+    /^g\.json: "learners"\.red: unknown key "trusts"; known keys: quorum$/
+  ],
+  [
+    "a quorum of strangers",
+    { learners: { red: { quorum: { needed: 1, of: [9] } }, blue } },
+    /^g\.json: "learners"\.red\.quorum\.of\[0\]: 9 is no node of the group; list node ids/
+  ],
+  [
+    "a node that no learner needs",
+    { learners: { red, blue: red } },
+    /: "learners": node 5 is in no learner's quorum; add it to .*, or remove it from "nodes"$/
+  ],
+  [
+    "a learner that does not exist",
+    { agree: [{ learners: ["green"], while: red.quorum }] },
+    /^g\.json: "agree"\[0\]\.learners: "green" is no learner; list some of "red", "blue"$/
+  ],
+  [
+    "a string instead of a list",
+    { agree: [{ learners: "red" }] },
+    /\.learners: "red" is no list; list some of/
+  ],
+  [
+    "a learner twice",
+    { agree: [{ learners: ["red", "red"] }] },
+    /\.learners: a learner is listed twice; list it/
+  ],
+  ["no agreement", { agree: undefined }, /^g\.json: "agree": it is missing; write \[\{ "learners"/],
+  [
+    "an agreement that is no list",
+    { agree: {} },
+    /^g\.json: "agree": \{\} is no list; write \[\{ /
+  ],
+  [
+    "a learner that may decide twice",
+    { agree: [config.agree[0]] },
+    /^g\.json: "agree": learner "blue" is in no agreement, so it could decide twice; add \{ "learn/
+  ],
+  [
+    "a learner with the name of a quorum",
+    { quorums: { red: red.quorum } },
+    /^g\.json: "quorums": "red" is also a learner, .*; rename one$/
+  ]
+]
+it.each(wrong)("refuses %s with one line", (_, change, message) => {
+  const group = parseGroup({ ...config, ...change }, "g.json")
+  assert.instanceOf(group, GroupInvalid)
+  assert.match((group as GroupInvalid).message, message)
+  assert.notInclude((group as GroupInvalid).message, "\n")
+})

@@ -1,0 +1,227 @@
+/** Proofs with changed bytes: nothing throws, and only what was signed is valid. */
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { describe, expect, it } from "vitest"
+import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import { generateKey, readSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import type { Group } from "../../../src/runtime/group/Group.ts"
+import { parseGroup } from "../../../src/runtime/group/Group.ts"
+import { certifies } from "../../../src/runtime/protocol/certificateCheck.ts"
+import { type Certificate, verifyCertificate } from "../../../src/runtime/protocol/Proof.ts"
+import { garbled } from "../../../src/testing/simulator/replica/forgedMessages.ts"
+import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
+import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
+import { certificateOf, messagesIn, type Signed } from "../../../src/wire/messages/signedMessage.ts"
+import { phasePreimage, requestPreimage, sessionDigest } from "../../../src/wire/signedBytes.ts"
+import { DIGEST, keyOf, provingHost, signedBy } from "../../../test/support/proofs.ts"
+import { type Committed, PREPARE, proving } from "../../../test/support/signedProtocol.ts"
+
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
+const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
+const method = methodId(PREPARE)
+
+describe("a certificate for a third party", () => {
+  const pairs = [1, 2, 3, 4].map(() => generateKey())
+  const group = parseGroup(
+    {
+      group: "demo",
+      faults: "byzantine",
+      durable: false,
+      nodes: pairs.map(({ publicKey }, i) => ({
+        id: i + 1,
+        address: `127.0.0.1:${7001 + i}`,
+        key: publicKey
+      }))
+    },
+    "g.json"
+  ) as Group["Service"]
+  const scope = { digest: group.digest, epoch: 0 }
+  const signed = new Set<string>()
+  const envelope = (author: number, index: number, text: string): Signed => {
+    const fields = { lane: "slots", index, method, round: 0, author, body: bytesOf(text) }
+    const message = phasePreimage(scope, fields)
+    signed.add(hex(message))
+    return { ...fields, signature: readSigner(pairs[author - 1]!.privateKey)!.sign(message) }
+  }
+  const certificates = [
+    certificateOf([1, 2, 3].map((author) => envelope(author, 7, "a"))),
+    certificateOf([envelope(2, 7, "a"), envelope(3, 7, "a"), envelope(4, 7, "b")]),
+    certificateOf([1, 2, 4].map((author) => envelope(author, 8, "b")))
+  ]
+  const wire = (certificate: Certificate): Uint8Array =>
+    toBinary(CertificateSchema, create(CertificateSchema, certificate as never))
+  /** "holds", or why it does not; throws where it holds and was not signed. */
+  const verdictOn = (bytes: Uint8Array): string => {
+    let certificate: Certificate
+    try {
+      certificate = fromBinary(CertificateSchema, bytes)
+    } catch {
+      return "no certificate"
+    }
+    const verdict = verifyCertificate(group, certificate, { verify, method: PREPARE })
+    if (!verdict.holds) return verdict.why.replaceAll(/\d+/g, "N")
+    for (const it of messagesIn(certificate)!) {
+      expect(signed.has(hex(phasePreimage(scope, it)))).toBe(true)
+    }
+    expect(new Set(messagesIn(certificate)!.map(({ body }) => hex(body))).size).toBe(1)
+    expect(new Set(verdict.authors).size).toBeGreaterThanOrEqual(3)
+    return "holds"
+  }
+  /** A certificate made from parts of others, as an attacker can make it. */
+  const patched = (random: Prng): Certificate => {
+    const [one, two] = [random.pick(certificates), random.pick(certificates)]
+    const votes = [...one.votes, ...two.votes].filter(() => random.chance(500))
+    const change = random.below(4)
+    return {
+      ...one,
+      index: random.pick([one.index, two.index, 0, one.index + 0.5, 2 ** 64]),
+      round: random.chance(100) ? 1 : 0,
+      lane: random.chance(100) ? new Uint8Array(random.below(400)) : one.lane,
+      body: random.pick([one.body, two.body]),
+      votes: votes.map((vote) => ({
+        ...vote,
+        ...(change === 0 && { author: random.below(6) }),
+        ...(change === 1 && { signature: random.pick(votes).signature }),
+        ...(change === 2 && { body: random.pick([one.body, two.body]) })
+      }))
+    }
+  }
+
+  it("P15: with changed bytes is valid only if it still shows what was signed", () => {
+    const random = new Prng(15)
+    const seen = new Set<string>()
+    for (let i = 0; i < 1_200; i++) {
+      seen.add(verdictOn(garbled(random, wire(random.pick(certificates)))))
+      seen.add(verdictOn(wire(patched(random))))
+      seen.add(verdictOn(random.bytes(random.below(64))))
+    }
+    for (const why of ["holds", "no certificate", "its phase is not proofs.vN.Proofs/Prepare"]) {
+      expect(seen).toContain(why)
+    }
+    expect(seen).toContain("its votes are for different values")
+    expect(seen).toContain("node N did not sign it")
+    expect(seen).toContain("an author is no member, or votes twice")
+  })
+})
+
+describe("a certificate with different votes", () => {
+  const system = makeSystem([1, 2, 3, 4], "byzantine")
+  const vote = (author: number, text: string): Signed => ({
+    lane: "slots",
+    index: 7,
+    method,
+    round: 0,
+    author,
+    body: bytesOf(text),
+    signature: new Uint8Array(64)
+  })
+  const certificate = certificateOf([vote(3, "a 3"), vote(1, "b 1"), vote(2, "b 2")])
+  const first = (body: Uint8Array): string => String.fromCharCode(body[0]!)
+
+  it("proves nothing: a faulty member could show its own value for those of others", () => {
+    expect(certifies(system, certificate, system.quorum)).toBe(false)
+    expect(certifies(system, certificate, system.quorum, first)).toBe(false)
+  })
+
+  it("proves the value that its reader compares", () => {
+    const one = certificateOf([vote(3, "b 3"), vote(1, "b 1"), vote(2, "b 2")])
+    expect(certifies(system, one, system.quorum)).toBe(false)
+    expect(certifies(system, one, system.quorum, first)).toBe(true)
+    const throwing = (): never => {
+      throw new Error("no message")
+    }
+    expect(certifies(system, one, system.quorum, throwing)).toBe(false)
+  })
+})
+
+describe("a node", () => {
+  const OPENED_MS = 63_000
+  const client = keyOf(100)
+  const nonce = new Uint8Array(16).fill(3)
+  const lane = sessionKey(OPENED_MS, sessionDigest(client.publicKey, DIGEST, nonce, OPENED_MS))
+  const scope = { digest: DIGEST, epoch: 0 }
+  const { spec } = proving()
+  const [submit, propose, prepare, commit] = spec.methods.map((it) => ({
+    input: it.input,
+    id: methodId(it.fullName)
+  }))
+  const request: Request = {
+    kind: "request",
+    session: lane,
+    index: 1,
+    ackedBelow: 1,
+    deadlineMs: 0,
+    method: submit!.id,
+    body: submit!.input.encode({ text: "a" })
+  }
+  const signature = client.sign(requestPreimage(scope, request))
+  const asked: Request = { ...request, proof: { clientKey: client.publicKey, nonce, signature } }
+  const { kind: _, ...shown } = { ...request, ...asked.proof!, session: undefined }
+  const at = { kind: "phase", lane, index: 1, round: 0, ackedBelow: 1, sequence: 1 } as const
+  const proposal: PhaseMessage = signedBy(2, {
+    ...at,
+    method: propose!.id,
+    body: propose!.input.encode({
+      request: { ...shown, session: new Uint8Array(Buffer.from(lane, "latin1")) }
+    })
+  })
+  const digest = request.body
+  const prepared = [2, 3, 4].map((author) => ({
+    ...signedBy(author, { ...at, method, body: prepare!.input.encode({ digest }) }),
+    author
+  }))
+  const committing: PhaseMessage = {
+    ...at,
+    method: commit!.id,
+    body: commit!.input.encode({ digest, prepared: certificateOf(prepared) })
+  }
+  // Node 1 also shows its own.
+  const truths = new Set(
+    [{ ...prepared[0]!, author: 1 }, ...prepared].map((it) => hex(phasePreimage(scope, it)))
+  )
+
+  const tried = (committed: Array<Committed>, act: (host: Hosted) => void) => {
+    committed.length = 0
+    const hosted = provingHost(proving(committed).spec)
+    act(hosted)
+    for (let i = 0; i < 3; i++) {
+      hosted.host.drain()
+      hosted.work()
+    }
+    hosted.host.drain()
+    return hosted
+  }
+  type Hosted = ReturnType<typeof provingHost>
+  /** Gives a message of node 2 or a client to the node. Malformed bytes close the link. */
+  const receive = ({ host }: Hosted, bytes: Uint8Array): void => {
+    const message = decodeMessage(bytes, 0, bytes.length)
+    if (message?.kind === "request") host.fromClient(7, message)
+    else if (message?.kind === "phase") host.receive(2, message)
+  }
+
+  it("P15: accepts changed messages and requests, and runs only what was signed", () => {
+    const random = new Prng(16)
+    const committed: Array<Committed> = []
+    let [count, forged] = [0, 0]
+    for (let i = 0; i < 400; i++) {
+      const wires = [asked, proposal, committing].map((it) => encodeMessage(it))
+      const which = random.below(3)
+      const { host, take } = tried(committed, (hosted) => {
+        for (const [j, wire] of wires.entries()) {
+          receive(hosted, j === which ? garbled(random, wire) : wire)
+        }
+      })
+      for (const { certificate } of committed) {
+        const messages = messagesIn(certificate)!
+        expect(messages.every((it) => truths.has(hex(phasePreimage(scope, it))))).toBe(true)
+      }
+      count += committed.length
+      forged += host.engine.counters["bad_signature"] ?? 0
+      expect(take().filter((it) => typeof it === "string" && it.startsWith("halt"))).toEqual([])
+    }
+    expect(count).toBeGreaterThan(130)
+    expect(forged).toBeGreaterThan(80)
+  })
+})

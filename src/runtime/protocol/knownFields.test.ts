@@ -1,0 +1,66 @@
+import { fromBinary, toBinary } from "@bufbuild/protobuf"
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { codecOf } from "../../../src/runtime/protocol/codec.ts"
+import { fieldIdsOf, findUnknown } from "../../../src/runtime/protocol/knownFields.ts"
+import { nodeSchema } from "../../../test/support/schemas.ts"
+
+const current = nodeSchema()
+const old = nodeSchema("text", "right", "BLUE")
+const { encode } = codecOf(current)
+const lacking = new Set(fieldIdsOf(current)).difference(new Set(fieldIdsOf(old)))
+
+const FIELD = "unknown field 1 in test.Node"
+const VALUE = "unknown value -1 of test.Color"
+
+describe("findUnknown", () => {
+  it.each([
+    ["a top-level field", { text: "a" }, FIELD],
+    ["a field of a nested message", { child: { child: { text: "a" } } }, FIELD],
+    ["a field of a list item", { children: [{}, { text: "a" }] }, FIELD],
+    ["a field of a map value", { nodes: { a: { text: "a" } } }, FIELD],
+    ["a oneof case", { side: { case: "right", value: 0 } }, "unknown field 9 in test.Node"],
+    ["an enum value", { color: -1 }, VALUE],
+    ["an enum value in a packed list", { colors: [0, -1] }, VALUE],
+    ["an enum value in a map", { paints: { 1: -1 } }, VALUE]
+  ])("reports %s that an older schema lacks", (_, message, expected) => {
+    const bytes = encode(message)
+    expect(findUnknown(current, bytes)).toBeUndefined()
+    expect(findUnknown(old, bytes)).toBe(expected)
+    expect(findUnknown(current, bytes, lacking)).toBe(expected)
+  })
+
+  it("accepts a newer message that uses only old fields", () => {
+    const bytes = encode({
+      colors: [0, 0],
+      nodes: { a: { side: { case: "left", value: 1.5 } } },
+      json: { a: [null, 1, "b"] }
+    })
+    expect(findUnknown(old, bytes)).toBeUndefined()
+    expect(findUnknown(current, bytes, lacking)).toBeUndefined()
+  })
+
+  it("reports a field whose wire type has changed", () => {
+    expect(findUnknown(current, Uint8Array.of(8, 0))).toBe(
+      "unexpected type of field 1 in test.Node"
+    )
+  })
+
+  it("never throws, and accepts only bytes in which the decoder skips nothing", () => {
+    const valid = encode({ child: { colors: [-1] }, nodes: { a: { color: -1 } }, paints: { 1: 0 } })
+    const mutation = fc.tuple(fc.nat(valid.length - 1), fc.nat(255))
+    const check = ([at, byte]: [number, number]) => {
+      const bytes = valid.with(at, byte)
+      if (findUnknown(current, bytes) !== undefined) return
+      const message = fromBinary(current, valid.with(at, byte))
+      const known = toBinary(current, message, { writeUnknownFields: false })
+      expect(toBinary(current, message)).toEqual(known)
+    }
+    // Bytes above 127 can be invalid UTF-8, which only the decoder detects.
+    const property = fc.property(
+      mutation.filter(([at, byte]) => byte < 128 || valid[at] !== 97),
+      check
+    )
+    fc.assert(property, { seed: 1, numRuns: 1_000 })
+  })
+})

@@ -1,0 +1,126 @@
+/** Clients without a link have shares of a node too: one for each address. */
+
+import { expect, it } from "vitest"
+import { NO_BYTES } from "../../../src/base/bytes.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { Gateway, type GatewayOptions } from "../../../src/runtime/server/gateway.ts"
+import { bracha, protocolOf, session } from "../../../test/support/engines.ts"
+import { helloOf } from "../../../test/support/link.ts"
+
+it("a plain client with many open calls has sessions apart from those of others", () => {
+  const apart: Array<boolean> = []
+  const client = {
+    start: ({ waits }: { readonly waits: boolean }) => {
+      apart.push(waits)
+      return () => {}
+    }
+  }
+  const group = {
+    links: "plaintext",
+    clients: "any",
+    plainClients: true,
+    epoch: 1,
+    system: { members: [1] }
+  }
+  const protocol = protocolOf("p", { ask: ["rpc", ({ wait }) => wait] })
+  const gateway = new Gateway({
+    client,
+    group,
+    observers: {},
+    self: 1,
+    limits: LIMITS,
+    protocols: [protocol]
+  } as unknown as GatewayOptions)
+  const call = (address: string) => {
+    const ask = { method: "p/ask", address, body: NO_BYTES, deadlineMs: 0, ids: undefined }
+    return gateway.call(ask, () => {})
+  }
+  const cancels = Array.from({ length: 100 }, () => call("10.0.0.1"))
+  expect(apart.filter(Boolean)).toHaveLength(36)
+  for (const cancel of cancels) for (const _ of [1, 2]) cancel()
+  for (const address of ["10.0.0.1", "10.0.0.2"]) call(address)
+  expect(apart.slice(-2)).toEqual([false, false])
+})
+
+it("names the address of a caller for its quotas, for calls of all kinds", () => {
+  const named: Array<string> = []
+  const name = (...call: ReadonlyArray<unknown>) => named.push(String(call.at(-1)))
+  const gateway = new Gateway({
+    node: { openRoute: () => 1, fromRoute: name, oneWay: name },
+    client: { start: ({ caller }: { readonly caller: string }) => name(caller) },
+    group: {
+      links: "plaintext",
+      clients: "any",
+      plainClients: true,
+      epoch: 1,
+      system: { members: [1] }
+    },
+    observers: {},
+    self: 1,
+    limits: LIMITS,
+    protocols: [bracha]
+  } as unknown as GatewayOptions)
+  const ids = { session: session(1), index: 1, ackedBelow: 1 }
+  const call = { method: "rb/broadcast", address: "10.0.0.1", body: NO_BYTES, deadlineMs: 0 }
+  for (const how of [ids, "oneWay", undefined] as const)
+    gateway.call({ ...call, ids: how }, () => {})
+  gateway.call({ ...call, address: "", ids }, () => {})
+  expect(named).toEqual(["at 10.0.0.1", "at 10.0.0.1", "at 10.0.0.1", ""])
+})
+
+it("cancels the call of a client that stops waiting, not of one whose connection broke", () => {
+  const sent: Array<string> = []
+  const gateway = new Gateway({
+    node: {
+      openRoute: () => 1,
+      closeRoute: () => sent.push("closed"),
+      fromRoute: (_: number, { kind }: { readonly kind: string }) => sent.push(kind)
+    },
+    group: {
+      links: "plaintext",
+      clients: "any",
+      plainClients: true,
+      epoch: 1,
+      system: { members: [1] }
+    },
+    observers: {},
+    self: 1,
+    limits: LIMITS,
+    protocols: [bracha]
+  } as unknown as GatewayOptions)
+  const ids = { session: session(1), index: 1, ackedBelow: 1 }
+  const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0, ids }
+  gateway.call(call, () => {})("broke")
+  gateway.call(call, () => {})("cancelled")
+  expect(sent).toEqual(["request", "closed", "request", "cancel", "closed"])
+})
+
+it("refuses signed calls of plain clients: a node signs for nobody else", () => {
+  const gateway = new Gateway({
+    group: {
+      links: "encrypted",
+      clients: "any",
+      plainClients: true,
+      epoch: 1,
+      system: { members: [1] }
+    },
+    observers: {},
+    self: 1,
+    limits: LIMITS,
+    protocols: [{ ...bracha, methods: bracha.methods.map((it) => ({ ...it, signed: true })) }]
+  } as unknown as GatewayOptions)
+  const details: Array<string | undefined> = []
+  const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0 }
+  gateway.call({ ...call, ids: undefined }, ({ detail }) => details.push(detail))
+  expect(details[0]).toMatch(/takes only what its client has signed, and this one has no key/)
+})
+
+it("rejects an unauthenticated greeting without describing the next epoch", () => {
+  const gateway = new Gateway({
+    node: { starting: { code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) } },
+    group: { links: "encrypted", clients: new Set(), epoch: 1 },
+    self: 1,
+    protocols: []
+  } as unknown as GatewayOptions)
+  expect(gateway.greet(helloOf(0))).toEqual({ code: "unauthenticated", detail: expect.any(String) })
+})

@@ -1,0 +1,73 @@
+/** The turns of a host, which its nodes share equally. */
+import { assert, describe, it, onTestFinished, vi } from "vitest"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { STOPPING } from "../../../src/replica/endpoint.ts"
+import type { Group } from "../../../src/runtime/group/Group.ts"
+import { Host, type Hosted } from "../../../src/runtime/server/host.ts"
+import { makeMemoryNetwork } from "../../../src/runtime/transport/memoryTransport.ts"
+import { eventually } from "../../../test/support/eventually.ts"
+
+const hostOf = (): Host => {
+  const { carrier } = makeMemoryNetwork()
+  const print = (): void => {}
+  return new Host({ limits: LIMITS, carrier, name: "host", print })
+}
+
+/** A node that takes `turns` turns for its work. */
+const hosted = (host: Host, log: Array<string>, name: string, turns: number): Hosted => {
+  let left = turns
+  const node: Hosted = {
+    group: { name } as Group["Service"],
+    transport: { dial: () => assert.fail("nobody dials") },
+    drain: () => {
+      log.push(name)
+      if (--left > 0) host.wake(node)
+    },
+    tick: () => {},
+    rests: false
+  }
+  host.join(node)
+  return node
+}
+
+describe("a host", () => {
+  it("gives each node that has work its part of every turn", async () => {
+    const host = hostOf()
+    const log: Array<string> = []
+    const busy = hosted(host, log, "busy", 5)
+    const other = hosted(host, log, "other", 2)
+    const idle = hosted(host, log, "idle", 1)
+    host.wake(busy)
+    host.wake(other)
+    await eventually(() => assert.isAtLeast(log.length, 7))
+    assert.deepEqual(log, ["busy", "other", "busy", "other", "busy", "busy", "busy"])
+    host.close(STOPPING)
+    host.leave(busy)
+    assert.strictEqual(host.size, 2)
+    for (const node of [other, idle]) host.leave(node)
+  })
+
+  it("ticks once a second while all of it rests, and as before after a turn", async () => {
+    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] })
+    onTestFinished(() => void vi.useRealTimers())
+    const host = hostOf()
+    const log: Array<string> = []
+    const node = Object.assign(hosted(host, log, "node", 1), { rests: true })
+    const other = { tick: vi.fn(), rests: false }
+    host.every(other)
+    const ticksIn = (ms: number): number => {
+      other.tick.mockClear()
+      vi.advanceTimersByTime(ms)
+      return other.tick.mock.calls.length
+    }
+    assert.strictEqual(ticksIn(1_000), 20)
+    other.rests = true
+    assert.strictEqual(ticksIn(10_000), 10)
+    other.rests = false
+    host.wake(node)
+    await eventually(() => assert.lengthOf(log, 1))
+    assert.strictEqual(ticksIn(1_000), 20)
+    host.leave(node)
+    assert.strictEqual(ticksIn(1_000), 0)
+  })
+})

@@ -1,0 +1,60 @@
+/** The open calls of a protocol with lanes, which its handlers may read. */
+import { expect, it } from "vitest"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+/** Accepts or refuses a call. `list` returns the texts of the open ones after a number. */
+const queue = protocolOf(
+  "q",
+  {
+    ask: [
+      "multiparty",
+      ({ message, refuse, reply, wait }) =>
+        message.refuse ? refuse.overloaded() : message.reply ? reply({}) : wait
+    ],
+    list: [
+      "rpc",
+      ({ message, calls, reply }) =>
+        reply({
+          oldest: calls.oldest?.message.text,
+          after: [...calls.after(message.after)].map(({ number, message }) => [
+            number,
+            message.text
+          ])
+        })
+    ]
+  },
+  { lanes: { any: { rounds: "latest" } } }
+)
+
+it("come in order, until they are answered or refused", () => {
+  const nodes = new Nodes(queue, 1, "crash")
+  const ask = (index: number, message: object) =>
+    nodes.call(1, request("q", "ask", message, { index }))
+  const list = (index: number, after = 0) => {
+    nodes.call(1, request("q", "list", { after }, { index: 100 + index }))
+    return json.decode(nodes.replies.at(-1)!.reply.body)
+  }
+  ask(1, { text: "a" })
+  ask(2, { text: "b", reply: true })
+  ask(3, { text: "c", refuse: true })
+  ask(4, { text: "d" })
+  expect(list(1)).toEqual({
+    oldest: "a",
+    after: [
+      [1, "a"],
+      [2, "d"]
+    ]
+  })
+  expect(list(2, 1)).toEqual({ oldest: "a", after: [[2, "d"]] })
+  // The client gives up the first call and repeats it later: it keeps its place.
+  ask(1, { text: "a" })
+  expect(list(3, 0)).toEqual({
+    oldest: "a",
+    after: [
+      [1, "a"],
+      [2, "d"]
+    ]
+  })
+  nodes.boot(1)
+  expect(list(4)).toEqual({ after: [] })
+})

@@ -1,0 +1,31 @@
+/** A client that gives one name to calls of two kinds harms only itself. */
+import { expect, it } from "vitest"
+import { bracha, json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+const methods = Object.fromEntries(
+  bracha.methods.map(({ name, call, handler }) => [name, [call, handler]] as const)
+)
+const spec = protocolOf("rb", { ...methods, info: ["rpc", ({ reply }) => reply({ up: true })] })
+
+it("P6: a node still delivers a call that its client also sent as another kind of call", () => {
+  const nodes = new Nodes(spec, 4, "byzantine")
+  nodes.settle()
+  nodes.call(1, request("rb", "info", {}))
+  for (const id of [2, 3, 4]) nodes.call(id, request("rb", "broadcast", { text: "a" }))
+  // No message of node 1 is finished before it has delivered.
+  nodes.settle((_from, to) => to === 1)
+  const told = nodes.queues
+    .get("1>2")!
+    .filter(({ kind }) => kind === "progress")
+    .at(-1)
+  expect(told).toMatchObject({ received: 1, finished: 0 })
+  nodes.settle()
+  expect(nodes.logged(1)).toEqual(["phase", "final"])
+  nodes.replies.length = 0
+  nodes.call(1, request("rb", "broadcast", { text: "a" }))
+  nodes.call(1, request("rb", "info", {}))
+  expect(nodes.replies.map(({ reply }) => json.decode(reply.body))).toEqual([
+    { text: "a" },
+    { up: true }
+  ])
+})

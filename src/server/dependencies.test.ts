@@ -1,0 +1,243 @@
+/** A message that names others by hash waits for them, and the node fetches what is missing. */
+import { describe, expect, it } from "vitest"
+import { joinBytes } from "../../src/base/bytes.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import type { KeyedHandler } from "../../src/server/types/protocol.ts"
+import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
+import { nameOf, type SignedMessage } from "../../src/wire/messages/signedMessage.ts"
+import { receive } from "../../test/support/engineHelpers.ts"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+const tell: KeyedHandler = {
+  lane: "slots",
+  index: (m) => m.slot,
+  round: (m) => m.round,
+  refs: (m) => m.refs,
+  each: ({ message, proof, store, ignore }) =>
+    message.text === "wrong" ? ignore("wrong") : store(proof)
+}
+type Messages = Map<string, SignedMessage>
+/** Each node keeps the messages that it has handled, by name. */
+const graph = (handler: KeyedHandler = tell, rounds: number | "latest" = 8, named = true) => {
+  const spec = protocolOf(
+    "graph",
+    {
+      say: ["multiparty", ({ message, forward }) => forward.tell(message)],
+      tell: ["phase", handler]
+    },
+    {
+      lanes: { slots: { window: 4, rounds } },
+      state: () => ({ messages: new Map() }),
+      record: json,
+      evolve: ({ messages }: { messages: Messages }, signed: SignedMessage) => {
+        const { lane, index, ...place } = signed
+        const name = nameOf({ ...place, lane: laneOfBytes(lane), index })
+        messages.set(laneOfBytes(name), signed)
+      },
+      ...(named && { named: ({ state, name }) => state.messages.get(laneOfBytes(name)) })
+    }
+  )
+  return { ...spec, methods: spec.methods.map((m) => ({ ...m, signed: m.name === "tell" })) }
+}
+
+type Told = PhaseMessage & { readonly author: number }
+/** A message as its author sends it. */
+const by = (author: number, round: number, text: string, ...named: ReadonlyArray<Told>): Told => ({
+  kind: "phase",
+  sequence: round + 1,
+  lane: "slots",
+  index: 1,
+  method: methodId("graph/tell"),
+  round,
+  ackedBelow: 0,
+  author,
+  signature: new Uint8Array(64).fill(author),
+  body: json.encode({ slot: 1, round, text, refs: named.map(nameOf) })
+})
+const fresh = (limits = {}, ...gone: ReadonlyArray<number>) => {
+  const nodes = new Nodes(graph(), 4, "byzantine", limits)
+  for (const id of gone) for (const other of nodes.ids) if (other !== id) nodes.cut(id, other)
+  return nodes
+}
+const tellAll = (nodes: Nodes, to: number, ...messages: ReadonlyArray<Told>) => {
+  for (const message of messages) receive(nodes, to, message.author, message)
+}
+/** Lets some ticks pass. */
+const pass = (nodes: Nodes, ticks = 1) => {
+  for (let i = 0; i < ticks; i++) {
+    nodes.atMs += LIMITS.tickMs
+    nodes.settle()
+  }
+}
+const texts = (nodes: Nodes, id: number) => {
+  const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
+  const { messages } = protocol!.state as { messages: Messages }
+  return [...messages.values()].map(({ body }) => (json.decode(body) as { text: string }).text)
+}
+const waiting = (nodes: Nodes, id: number) => nodes.engines.get(id)!.size()["naming"]
+const asked = (nodes: Nodes, by: number) =>
+  nodes.outputs.flatMap(({ from, output }) =>
+    from === by && output.kind === "send" && output.message.kind === "retransmitNamed"
+      ? [{ to: output.to, names: output.message.body.length / 32 }]
+      : []
+  )
+
+describe("a message that names others", () => {
+  it("waits for all of them, also for those that wait themselves", () => {
+    const nodes = fresh()
+    const [a, b] = [by(2, 0, "a"), by(3, 0, "b")]
+    const c = by(3, 1, "c", a, b)
+    tellAll(nodes, 1, by(4, 1, "d", c), c, a)
+    expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a"], 2])
+    tellAll(nodes, 1, b)
+    expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a", "b", "c", "d"], 0])
+    pass(nodes)
+    expect(asked(nodes, 1)).toEqual([])
+    expect(nodes.engines.get(1)!.state.naming.expected.size).toBe(0)
+  })
+
+  it("makes the node ask its author for what is missing, then the other members in turn", () => {
+    const nodes = fresh({}, 4)
+    const [a, b] = [by(4, 0, "a"), by(4, 1, "b")]
+    tellAll(nodes, 2, a, b)
+    tellAll(nodes, 1, by(3, 0, "c", a, b))
+    nodes.settle()
+    expect(asked(nodes, 1)).toEqual([])
+    pass(nodes)
+    expect([texts(nodes, 1), asked(nodes, 1)]).toEqual([[], [{ to: 3, names: 2 }]])
+    pass(nodes, 2)
+    expect(texts(nodes, 1)).toEqual(["a", "b", "c"])
+    expect(asked(nodes, 1)).toHaveLength(2)
+  })
+
+  it("a long chain comes at once: a member that answers is asked for the next message", () => {
+    const nodes = fresh({}, 4)
+    const chain = [by(4, 0, "0")]
+    for (const round of [1, 2, 3, 4, 5]) chain.push(by(4, round, `${round}`, chain.at(-1)!))
+    tellAll(nodes, 2, ...chain)
+    tellAll(nodes, 1, by(2, 0, "last", chain.at(-1)!))
+    pass(nodes)
+    expect(texts(nodes, 1)).toEqual(["0", "1", "2", "3", "4", "5", "last"])
+  })
+
+  it("comes again after a restart, which forgets what waits", () => {
+    const nodes = fresh({}, 4)
+    const a = by(4, 0, "a")
+    tellAll(nodes, 2, a)
+    nodes.call(2, request("graph", "say", { slot: 1, round: 0, text: "b", refs: [nameOf(a)] }))
+    nodes.settle()
+    expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([[], 1])
+    nodes.boot(1)
+    for (const id of [2, 3]) nodes.link(1, id)
+    pass(nodes, 2)
+    expect(texts(nodes, 1)).toEqual(["a", "b"])
+    nodes.boot(1)
+    expect(texts(nodes, 1)).toEqual(["a", "b"])
+  })
+
+  it("P14: if nobody has what it names, others do not wait, and requests get rare", () => {
+    const nodes = fresh()
+    const lie = by(4, 0, "lie", by(4, 7, "no message"))
+    tellAll(nodes, 1, lie, by(2, 0, "a"), by(3, 0, "b", lie))
+    pass(nodes, 64)
+    expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a"], 2])
+    expect(asked(nodes, 1).length).toBeLessThan(12)
+  })
+})
+
+describe("two values of an author in one place", () => {
+  const [first, second, third] = [by(4, 0, "first"), by(4, 0, "second"), by(4, 0, "third")] as const
+
+  it("the second one is handled if, and only if, others have built on it", () => {
+    const nodes = fresh({}, 4)
+    tellAll(nodes, 2, second)
+    tellAll(nodes, 1, first, second, third)
+    expect(texts(nodes, 1)).toEqual(["first"])
+    tellAll(nodes, 1, by(2, 1, "a", second))
+    pass(nodes)
+    expect(texts(nodes, 1)).toEqual(["first", "second", "a"])
+    // Nobody waits for it any more.
+    tellAll(nodes, 1, second, third)
+    expect(texts(nodes, 1)).toEqual(["first", "second", "a"])
+    expect(nodes.engines.get(1)!.state.equivocations.all).toHaveLength(1)
+  })
+
+  it("P8: second values that wait have a share. What it drops is fetched again", () => {
+    const nodes = fresh({ namingMax: 2 }, 4)
+    const rounds = [0, 1, 2, 3, 4, 5, 6, 7]
+    const chain: Array<Told> = []
+    for (const round of rounds) chain.push(by(4, round, `${round}`, ...chain.slice(-1)))
+    tellAll(nodes, 1, ...rounds.map((round) => by(4, round, "other")))
+    tellAll(nodes, 2, ...chain)
+    tellAll(nodes, 1, by(2, 0, "last", chain.at(-1)!))
+    pass(nodes)
+    const { counters } = nodes.engines.get(1)!
+    expect([waiting(nodes, 1), counters["second_value_dropped"]]).toEqual([1, 5])
+    pass(nodes, 32)
+    expect(texts(nodes, 1).slice(8)).toEqual([...rounds.map(String), "last"])
+  })
+})
+
+describe("a request for messages by name", () => {
+  const wanted = (body: Uint8Array, index = 1, lane = "slots") =>
+    ({ kind: "retransmitNamed", lane, index, body }) as const
+  const answers = (nodes: Nodes) =>
+    nodes.queues.get("2>1")!.flatMap((it) => (it.kind === "phase" ? [it] : []))
+
+  it("is answered with the messages as their authors signed them, once the peer has room", () => {
+    const nodes = fresh({ peerInFlightBytesMax: 100 })
+    nodes.settle()
+    const [a, b] = [by(4, 0, "a"), by(4, 1, "b")]
+    tellAll(nodes, 2, a, b)
+    receive(nodes, 2, 1, wanted(joinBytes(nameOf(a), nameOf(b))))
+    nodes.input(2, { kind: "turnEnd" })
+    const [first, second] = [a, b].map((message) => ({ ...message, sequence: 0 }))
+    expect(answers(nodes)).toEqual([first])
+    receive(nodes, 2, 1, { kind: "progress", received: 0, finished: 0 })
+    nodes.input(2, { kind: "turnEnd" })
+    expect(answers(nodes)).toEqual([first, second])
+  })
+
+  it("costs nothing where the names are unknown, or no names", () => {
+    const nodes = fresh()
+    nodes.settle()
+    const a = by(4, 0, "a")
+    tellAll(nodes, 2, a)
+    const name = nameOf(a)
+    for (const body of [new Uint8Array(0), name.subarray(1), new Uint8Array(32 * 100)])
+      receive(nodes, 2, 1, wanted(body))
+    receive(nodes, 2, 1, wanted(name, 1, "nowhere"))
+    nodes.input(2, { kind: "turnEnd" })
+    expect(answers(nodes)).toEqual([])
+  })
+})
+
+describe("an author's mistake", () => {
+  const { lane: _, ...elsewhere } = tell
+  it.each([
+    ["needs a lane that keeps its rounds", graph(elsewhere)],
+    ["needs a lane that keeps its rounds", graph(tell, "latest")],
+    ["needs a handler `each`", graph({ ...tell, each: [], agreed: ({ wait }) => wait })],
+    ["needs `named` in its protocol", graph(tell, 8, false)]
+  ])("%s", (why, spec) => {
+    expect(() => new Nodes(spec, 1, "crash")).toThrow(`graph/tell has refs, and ${why}`)
+  })
+
+  it("a `named` that throws is told, and finds nothing", () => {
+    const spec = graph()
+    const named = () => {
+      throw new Error("no state")
+    }
+    const nodes = new Nodes({ ...spec, stateful: { ...spec.stateful, named } }, 4, "byzantine")
+    tellAll(nodes, 1, by(3, 0, "b", by(2, 0, "a")))
+    expect([waiting(nodes, 1), nodes.engines.get(1)!.counters["poisoned"]]).toEqual([1, 1])
+  })
+
+  it("a name of another length makes the message malformed", () => {
+    const nodes = fresh()
+    const body = json.encode({ slot: 1, round: 0, text: "a", refs: [new Uint8Array(31)] })
+    receive(nodes, 1, 2, { ...by(2, 0, "a"), body })
+    expect(nodes.engines.get(1)!.counters["malformed"]).toBe(1)
+  })
+})

@@ -1,0 +1,208 @@
+import { describe, expect, it } from "vitest"
+import { runLaneHook } from "../../src/server/steps.ts"
+import type { StatefulSpec } from "../../src/server/types/protocol.ts"
+import { json, type Methods, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+const seen = (nodes: Nodes): ReadonlyArray<string> =>
+  nodes.outputs.flatMap(({ from, output }) =>
+    output.kind === "store"
+      ? output.record.entries.flatMap((e) =>
+          e.kind === "stored" ? [`${from}: ${json.decode(e.body)["saw" as never]}`] : []
+        )
+      : []
+  )
+const reports = (nodes: Nodes): ReadonlyArray<string> =>
+  nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
+
+const beat: Methods = {
+  ask: ["multiparty", ({ message, arm }) => arm(message.timer, message.ms)],
+  beat: [
+    "phase",
+    {
+      lane: "beats",
+      index: (m) => m.n,
+      each: ({ message, author, store }) => store({ saw: `beat ${message.n} of ${author}` })
+    }
+  ]
+}
+const stateful: StatefulSpec = {
+  state: () => ({}),
+  record: json,
+  evolve: () => {},
+  lanes: { beats: { window: 8 } },
+  timers: {
+    a: ({ store }) => store({ saw: "a" }),
+    b: ({ store, arm }) => [store({ saw: "b" }), arm("a", 1_000)],
+    again: ({ store, arm }) => [store({ saw: "again" }), arm("again", 0)],
+    forwards: ({ forward, self }) => forward.beat({ n: self })
+  }
+}
+const ask = (index: number, timer: string, ms: number, more = {}) =>
+  request("t", "ask", { timer, ms, ...more }, { index })
+
+const one = (more: StatefulSpec = {}): Nodes =>
+  new Nodes(protocolOf("t", beat, { ...stateful, ...more }), 1, "crash")
+const turn = (nodes: Nodes, afterMs: number): void => {
+  nodes.atMs += afterMs
+  nodes.input(1, { kind: "turnEnd" })
+}
+
+describe("timers", () => {
+  it("fire once, at the first turn that ends when they are due", () => {
+    const nodes = one()
+    nodes.call(1, ask(1, "a", 100))
+    expect(nodes.engines.get(1)!.dueMs).toBe(2_100)
+    turn(nodes, 99)
+    expect(seen(nodes)).toEqual([])
+    turn(nodes, 1)
+    turn(nodes, 100)
+    expect(seen(nodes)).toEqual(["1: a"])
+    expect(nodes.engines.get(1)!.dueMs).toBeUndefined()
+  })
+
+  it("get what the last arm gave them", () => {
+    const timers = { a: ({ argument, store }: any) => store({ saw: argument }) }
+    const nodes = one({
+      timers,
+      booted: ({ arm }) => [arm("a", 10, "early"), arm("a", 20, "late")]
+    })
+    turn(nodes, 20)
+    expect(seen(nodes)).toEqual(["1: late"])
+  })
+
+  it("fire once where they are armed again", () => {
+    const nodes = one()
+    nodes.call(1, ask(1, "a", 100))
+    nodes.call(1, ask(2, "a", 300))
+    turn(nodes, 200)
+    expect(seen(nodes)).toEqual([])
+    turn(nodes, 1_000)
+    expect(seen(nodes)).toEqual(["1: a"])
+  })
+
+  it("the earliest fires first, and one that it arms for later waits", () => {
+    const nodes = one()
+    nodes.call(1, ask(1, "a", 20))
+    nodes.call(1, ask(2, "b", 10))
+    expect(nodes.engines.get(1)!.dueMs).toBe(2_010)
+    turn(nodes, 30)
+    expect(seen(nodes)).toEqual(["1: b"])
+  })
+
+  it("one that arms itself for now fires in the next turn, so a turn ends", () => {
+    const nodes = one()
+    nodes.call(1, ask(1, "again", 0))
+    for (let i = 0; i < 3; i++) turn(nodes, 0)
+    expect(seen(nodes)).toEqual(["1: again", "1: again", "1: again"])
+  })
+
+  it("a timer's forward opens instances here and at the others", () => {
+    const nodes = new Nodes(protocolOf("t", beat, stateful), 3, "crash")
+    nodes.call(2, ask(1, "forwards", 5))
+    nodes.atMs += 5
+    nodes.settle()
+    expect([...seen(nodes)].sort()).toEqual([1, 2, 3].map((n) => `${n}: beat 2 of 2`))
+  })
+
+  it("are forgotten by a restart", () => {
+    const nodes = one()
+    nodes.call(1, ask(1, "a", 100))
+    nodes.boot(1)
+    turn(nodes, 1_000)
+    expect(seen(nodes)).toEqual([])
+  })
+
+  it.each([
+    [ask(1, "c", 1), 't/ask arms "c", which is no timer of its protocol'],
+    [ask(1, "a", -1), 't/ask arms "a" for -1 ms; a time is 0 or more'],
+    [ask(1, "a", null as never), 't/ask arms "a" for null ms; a time is 0 or more']
+  ])("what cannot be armed is its author's mistake", (wrong, message) => {
+    const nodes = one()
+    nodes.call(1, wrong)
+    expect(reports(nodes)).toEqual([message])
+    expect(nodes.engines.get(1)!.dueMs).toBeUndefined()
+  })
+})
+
+describe("hooks", () => {
+  it("booted runs after each start, once the log is replayed", () => {
+    const nodes = one({ booted: ({ arm }) => arm("a", 50) })
+    turn(nodes, 50)
+    nodes.boot(1)
+    turn(nodes, 50)
+    expect(seen(nodes)).toEqual(["1: a", "1: a"])
+  })
+
+  it("turnEnd runs once after a turn in which a handler ran, timers too", () => {
+    const nodes = one({ turnEnd: ({ store }) => store({ saw: "turn" }) })
+    turn(nodes, 0)
+    for (const index of [1, 2, 3]) nodes.call(1, ask(index, "a", 5))
+    turn(nodes, 0)
+    turn(nodes, 1)
+    expect(seen(nodes)).toEqual(["1: turn"])
+    turn(nodes, 4)
+    turn(nodes, 9)
+    expect(seen(nodes)).toEqual(["1: turn", "1: a", "1: turn"])
+  })
+
+  it("lagging and installed reach the protocol that declares the lane", () => {
+    const nodes = one({
+      lagging: ({ lane, firstUnfinished, store }) =>
+        store({ saw: `lagging ${lane} ${firstUnfinished}` }),
+      installed: ({ lane, index, store }) => store({ saw: `installed ${lane} ${index}` })
+    })
+    const { state } = nodes.engines.get(1)!
+    runLaneHook(state, "lagging", "beats", { firstUnfinished: 7 })
+    runLaneHook(state, "lagging", "others", { firstUnfinished: 7 })
+    runLaneHook(state, "installed", "beats", { index: 9 })
+    turn(nodes, 0)
+    expect(seen(nodes)).toEqual(["1: lagging beats 7", "1: installed beats 9"])
+  })
+
+  it("a throw is reported by the hook's name and hurts nothing else", () => {
+    const broken = (): never => {
+      throw new Error("oh")
+    }
+    const nodes = one({ booted: broken, timers: { ...stateful.timers, b: broken } })
+    nodes.call(1, ask(1, "b", 1))
+    nodes.call(1, ask(2, "a", 1))
+    turn(nodes, 1)
+    expect(reports(nodes)).toEqual(["t hook booted threw: Error: oh", "t timer b threw: Error: oh"])
+    expect(seen(nodes)).toEqual(["1: a"])
+  })
+
+  it("a timer whose handler threw fires again after the same time, at least a tick", () => {
+    const fails = ({ state, store }: any) => {
+      if (state.calm !== true) throw new Error("oh")
+      return store({ saw: "b" })
+    }
+    const evolve = (state: any, { calm }: any) => void (state.calm ||= calm)
+    const nodes = one({
+      evolve,
+      timers: { ...stateful.timers, b: fails, calm: ({ store }: any) => store({ calm: true }) }
+    })
+    nodes.call(1, ask(1, "b", 100))
+    nodes.call(1, ask(2, "calm", 150))
+    for (const afterMs of [100, 50, 49]) turn(nodes, afterMs)
+    expect(seen(nodes)).toHaveLength(1)
+    turn(nodes, 1)
+    expect(seen(nodes)).toEqual(["1: undefined", "1: b"])
+    turn(nodes, 500)
+    expect(seen(nodes)).toHaveLength(2)
+  })
+
+  it("without lanes a hook has no instance to forward in", () => {
+    const nodes = new Nodes(
+      protocolOf(
+        "t",
+        { go: ["multiparty", () => []], ping: ["phase", () => []] },
+        {
+          booted: ({ forward }) => forward.ping({})
+        }
+      ),
+      1,
+      "crash"
+    )
+    expect(reports(nodes)).toEqual(["t hook booted forwards to ping, which needs a lane here"])
+  })
+})

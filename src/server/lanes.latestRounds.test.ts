@@ -1,0 +1,205 @@
+/** Lanes with `rounds: "latest"`: views and ballots, in an instance that never finishes. */
+import { describe, expect, it } from "vitest"
+import { ProtocolLane } from "../../src/server/lanes.ts"
+import { SentMessages } from "../../src/server/sentLog.ts"
+import { isSession } from "../../src/wire/messages/laneKey.ts"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+/** `vote` sends a value in a view. Each node reports when two agree on it. */
+const views = protocolOf(
+  "v",
+  {
+    vote: [
+      "multiparty",
+      ({ message, forward }) => message.list.map((m: any) => forward.view(m, { to: m.to ?? "all" }))
+    ],
+    view: [
+      "phase",
+      {
+        lane: "views",
+        index: () => 1,
+        round: (m) => m.round,
+        agreeOn: (m) => {
+          if (m.value === "throw") throw new Error("no value")
+          return m.value
+        },
+        each: ({ votes, round, forward, wait }) =>
+          votes.count === 2
+            ? forward.two({ round, value: votes.value, all: votes.all.length })
+            : wait
+      }
+    ],
+    two: [
+      "phase",
+      { lane: "log", index: (m) => m.round, each: ({ message, store }) => store(message) }
+    ]
+  },
+  {
+    state: () => ({}),
+    record: json,
+    evolve: () => {},
+    lanes: { views: { rounds: "latest" }, log: { window: 64 } }
+  }
+)
+let calls = 0
+const vote = (nodes: Nodes, id: number, ...list: ReadonlyArray<object>): void =>
+  nodes.call(id, request("v", "vote", { list }, { index: ++calls }))
+const view = (round: number, value = "a", to?: number) => ({ round, value, to })
+/** Rounds in which the node saw two agree. */
+const agreed = (nodes: Nodes, id: number): ReadonlyArray<string> =>
+  nodes.logs
+    .get(id)!
+    .flatMap(({ entries }) => entries)
+    .flatMap((e) => (e.kind === "phase" && e.lane === "log" ? [json.decode(e.body)] : []))
+    .map((m: any) => `${m.round}${m.value}`)
+const counted = (nodes: Nodes, id: number, what: string) =>
+  nodes.engines.get(id)!.counters[what] ?? 0
+const started = (n = 3): Nodes => {
+  calls = 0
+  return new Nodes(views, n, "crash")
+}
+
+describe("latest rounds", () => {
+  it("votes of one round count together, those of others do not", () => {
+    const nodes = started()
+    vote(nodes, 1, view(1))
+    vote(nodes, 2, view(2))
+    nodes.settle()
+    expect(agreed(nodes, 3)).toEqual([])
+    vote(nodes, 1, view(2))
+    nodes.settle()
+    for (const id of nodes.ids) expect(agreed(nodes, id)).toEqual(["2a"])
+  })
+
+  it.each([2 ** 32, 2 ** 43, 2 ** 52 - 2])("keeps phases and rounds apart in round %i", (round) => {
+    const instance = new ProtocolLane("views", { rounds: "latest" }).instance(1)
+    const node = { self: 1, rank: 0, sent: new SentMessages(), system: { size: 3 } }
+    instance.voteSet(0, round + 1, 0, node)
+    instance.voteSet(1, round, 1, node)
+    instance.voteSet(0, round, 1, node)
+    expect(instance.votes.map(({ phase }) => phase)).toEqual([0, 1, 0])
+  })
+
+  it("a node never sends in a lower round again, also after a restart", () => {
+    const nodes = started()
+    vote(nodes, 1, view(5), view(3))
+    expect(counted(nodes, 1, "old_round")).toBe(1)
+    nodes.boot(1)
+    vote(nodes, 1, view(4))
+    vote(nodes, 1, view(5, "b"))
+    expect([counted(nodes, 1, "old_round"), counted(nodes, 1, "other_value")]).toEqual([1, 1])
+  })
+
+  it("a message that the same step replaces is sent, and counts nowhere", () => {
+    const nodes = started()
+    vote(nodes, 1, view(1), view(2))
+    vote(nodes, 2, view(1))
+    nodes.settle()
+    expect(agreed(nodes, 3)).toEqual([])
+  })
+
+  it("an author's vote leaves its round, whether or not the round was its own alone", () => {
+    const nodes = started(4)
+    vote(nodes, 1, view(1))
+    vote(nodes, 2, view(1, "b"))
+    nodes.settle()
+    vote(nodes, 1, view(2))
+    vote(nodes, 2, view(2))
+    nodes.settle()
+    expect(agreed(nodes, 4)).toEqual(["2a"])
+    // A late vote of round 1 finds it empty.
+    vote(nodes, 3, view(1))
+    nodes.settle()
+    expect(agreed(nodes, 4)).toEqual(["2a"])
+  })
+
+  it("a value that `agreeOn` cannot read leaves no trace, and its author goes on", () => {
+    const nodes = started()
+    vote(nodes, 1, view(1, "throw"))
+    vote(nodes, 2, view(1))
+    nodes.settle()
+    vote(nodes, 2, view(2))
+    vote(nodes, 1, view(2))
+    nodes.settle()
+    expect(agreed(nodes, 3)).toEqual(["2a"])
+  })
+
+  it("its messages leave the sent log once they are received, and memory does not grow", () => {
+    const nodes = started()
+    for (let round = 1; round <= 200; round++) {
+      for (const id of nodes.ids) vote(nodes, id, view(round, `of ${id}`))
+      nodes.settle()
+    }
+    for (const id of nodes.ids) {
+      expect(nodes.engines.get(id)!.size()).toMatchObject({ sent: 0 })
+      const { lanes } = (nodes.engines.get(id) as any).state
+      expect([...lanes.get("views").open.values()[0].voteSets.keys()]).toHaveLength(1)
+    }
+  })
+
+  it("a member that lost its memory gets the latest messages again, and only those", () => {
+    const nodes = started()
+    vote(nodes, 1, view(1))
+    nodes.settle()
+    vote(nodes, 1, view(7))
+    nodes.settle()
+    nodes.boot(3)
+    for (const id of [1, 2]) nodes.cut(id, 3)
+    for (const id of [1, 2]) nodes.link(id, 3)
+    const told: Array<number> = []
+    nodes.settle((from, to, message) => {
+      if (message.kind === "phase" && from === 1 && to === 3) told.push(message.round)
+      return true
+    })
+    expect(told).toEqual([7])
+    vote(nodes, 2, view(7))
+    nodes.settle()
+    expect(agreed(nodes, 3)).toEqual(["7a"])
+  })
+
+  it("a member that lost its memory gets them also if the next link breaks at any moment", () => {
+    for (let at = 0; at < 12; at++) {
+      const nodes = started()
+      vote(nodes, 1, view(7))
+      for (let round = 1; round <= 3; round++) {
+        vote(nodes, 2, view(round))
+        nodes.settle()
+      }
+      nodes.boot(3)
+      let passed = 0
+      for (const again of [true, false]) {
+        nodes.cut(1, 3)
+        nodes.link(1, 3)
+        nodes.settle((from, to) => !again || from + to !== 4 || passed++ < at)
+      }
+      vote(nodes, 2, view(7))
+      nodes.settle()
+      expect(agreed(nodes, 3), `broken after ${at} messages`).toEqual(["7a"])
+    }
+  })
+
+  it("a message to one member is sent to that member alone", () => {
+    const nodes = started()
+    vote(nodes, 1, view(3, "a", 2))
+    nodes.settle()
+    nodes.boot(2)
+    nodes.boot(3)
+    for (const id of [2, 3]) nodes.cut(1, id)
+    for (const id of [2, 3]) nodes.link(1, id)
+    const told: Array<number> = []
+    nodes.settle((_, to, message) => {
+      if (message.kind === "phase" && !isSession(message.lane)) told.push(to)
+      return true
+    })
+    expect(told).toEqual([2])
+  })
+
+  it.each([
+    [{ views: { window: 0, rounds: "latest" } }, "needs a window from 1 to 4096"],
+    [{ views: {} }, "needs a window from 1 to 4096"],
+    [{ views: { window: 4, rounds: "last" } }, 'needs rounds from 1 to 128, or "latest"']
+  ])("a lane that cannot be is refused at the start: %j", (lanes, message) => {
+    const stateful = { ...views.stateful!, lanes: { ...lanes, log: { window: 1 } } as never }
+    expect(() => new Nodes({ ...views, stateful: stateful }, 3, "crash")).toThrow(message)
+  })
+})

@@ -1,0 +1,175 @@
+/** Lanes with `finishBelow: true`: instances stay open until the protocol raises the mark. */
+import { describe, expect, it } from "vitest"
+import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+/** `do` votes or sets the low-water mark. Two equal votes of a round decide. */
+const slots = protocolOf(
+  "s",
+  {
+    do: [
+      "multiparty",
+      ({ message, forward, finishBelow, wait, lanes }) =>
+        message.view
+          ? forward.seen({
+              firstUnfinished: lanes.slots.firstUnfinished,
+              last: lanes.slots.last,
+              applied: lanes.slots.applied
+            })
+          : message.vote
+            ? forward.vote(message.vote)
+            : message.mark
+              ? finishBelow(...(message.mark as [string, number]))
+              : wait
+    ],
+    vote: [
+      "phase",
+      {
+        lane: "slots",
+        index: (m) => m.slot,
+        round: (m) => m.round,
+        agreeOn: (m) => m.value,
+        agreed: ({ votes, apply }) => apply({ value: votes.value })
+      }
+    ],
+    seen: ["phase", { lane: "seen", index: () => 1, round: (m) => m.own, each: () => [] }]
+  },
+  {
+    lanes: {
+      slots: { window: 4, finishBelow: true, rounds: "latest" },
+      seen: { rounds: "latest" },
+      plain: { window: 4 }
+    },
+    application: {
+      command: json,
+      initial: () => [] as Array<string>,
+      apply: (state, command) => void state.push(command.value) as undefined
+    }
+  }
+)
+let calls = 0
+const start = (): Nodes => {
+  calls = 0
+  return new Nodes(slots, 3, "crash")
+}
+const ask = (nodes: Nodes, id: number, message: object): void =>
+  nodes.call(id, request("s", "do", message, { index: ++calls }))
+const vote = (nodes: Nodes, id: number, slot: number, round = 0, value = `v${slot}`): void =>
+  ask(nodes, id, { vote: { slot, round, value } })
+const raise = (nodes: Nodes, id: number, index: number, lane = "slots"): void =>
+  ask(nodes, id, { mark: [lane, index] })
+const decide = (nodes: Nodes, ...list: ReadonlyArray<number>): void => {
+  for (const slot of list) for (const id of [1, 2]) vote(nodes, id, slot)
+  nodes.settle()
+}
+const laneOf = (nodes: Nodes, id: number) => {
+  const { firstUnfinished, applied, open } = (nodes.engines.get(id) as any).state.lanes.get("slots")
+  return { firstUnfinished, applied, open: open.keys() }
+}
+const reports = (nodes: Nodes): ReadonlyArray<string> =>
+  nodes.outputs.flatMap(({ output }) =>
+    output.kind === "report" ? [output.detail] : output.kind === "halt" ? [output.reason] : []
+  )
+
+describe("a low-water mark that the protocol sets", () => {
+  it("moves only by the directive: decided and applied instances stay open", () => {
+    const nodes = start()
+    decide(nodes, 1, 2)
+    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 1, applied: 2, open: [1, 2] })
+    raise(nodes, 3, 2)
+    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 2, applied: 2, open: [2] })
+    raise(nodes, 3, 1)
+    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 2, applied: 2, open: [2] })
+  })
+
+  it("a decided slot still votes: a higher round may need this node's vote", () => {
+    const nodes = start()
+    decide(nodes, 1)
+    for (const id of [1, 3]) vote(nodes, id, 1, 2)
+    nodes.settle()
+    const rounds = (id: number) =>
+      nodes.logs.get(id)!.flatMap(({ entries }) => entries.map((e) => "round" in e && e.round))
+    expect(rounds(1)).toContain(2)
+    expect(reports(nodes)).toEqual([])
+  })
+
+  it("another decision of an index halts, also after it was applied", () => {
+    const nodes = start()
+    decide(nodes, 1)
+    for (const id of [1, 3]) vote(nodes, id, 1, 2, "other")
+    nodes.settle()
+    expect(reports(nodes)).toContain("two commands were decided at slots/1")
+  })
+
+  it("messages stay in the sent log until every node has raised the mark above them", () => {
+    const nodes = start()
+    decide(nodes, 1, 2)
+    expect(nodes.engines.get(1)!.size()).toMatchObject({ sent: 2 })
+    for (const id of nodes.ids) raise(nodes, id, 3)
+    nodes.settle()
+    expect(nodes.engines.get(1)!.size()).toMatchObject({ sent: 0, instances: 3 })
+  })
+
+  it("forwards end at the window, which moves with the mark", () => {
+    const nodes = start()
+    vote(nodes, 1, 5)
+    const refused = () => nodes.replies.filter(({ reply }) => reply.code === "overloaded").length
+    expect(refused()).toBe(1)
+    decide(nodes, 1, 2, 3, 4)
+    vote(nodes, 2, 5)
+    raise(nodes, 1, 5)
+    vote(nodes, 1, 5)
+    expect(refused()).toBe(2)
+    expect(laneOf(nodes, 1).firstUnfinished).toBe(5)
+  })
+
+  it("messages above the window come again once the mark has moved", () => {
+    const nodes = start()
+    decide(nodes, 1, 2, 3, 4)
+    for (const id of [1, 2]) raise(nodes, id, 5)
+    decide(nodes, 5, 6)
+    expect(laneOf(nodes, 3).applied).toBe(4)
+    raise(nodes, 3, 5)
+    nodes.settle()
+    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 5, applied: 6, open: [5, 6] })
+  })
+
+  it("is logged, and kept by a restart", () => {
+    const nodes = start()
+    decide(nodes, 1, 2)
+    raise(nodes, 1, 3)
+    const entries = nodes.logs.get(1)!.flatMap((r) => decodeRecord(encodeRecord(r))!.entries)
+    expect(entries.filter(({ kind }) => kind === "lowWaterMark")).toEqual([
+      { kind: "lowWaterMark", lane: "slots", index: 3 }
+    ])
+    nodes.boot(1)
+    expect(laneOf(nodes, 1)).toEqual({ firstUnfinished: 3, applied: 2, open: [] })
+  })
+
+  it.each([
+    ["plain", 1, 'sets the low-water mark of "plain", which is no lane with finishBelow: true'],
+    ["none", 1, 'sets the low-water mark of "none", which is no lane with finishBelow: true'],
+    ["slots", 0, 'sets the low-water mark of "slots" at 0; indexes start at 1'],
+    ["slots", 2, 'sets the low-water mark of "slots" at 2, above what is applied']
+  ])("what cannot be is its author's mistake: %s at %i", (lane, index, message) => {
+    const nodes = start()
+    raise(nodes, 1, index, lane)
+    expect(reports(nodes)).toEqual([`s/do ${message}`])
+  })
+
+  it("handlers see the window of a lane", () => {
+    const nodes = start()
+    decide(nodes, 1, 2)
+    raise(nodes, 1, 2)
+    ask(nodes, 1, { view: true })
+    const sent = nodes.logs
+      .get(1)!
+      .flatMap(({ entries }) => entries)
+      .at(-1)
+    expect(sent?.kind === "phase" && json.decode(sent.body)).toEqual({
+      firstUnfinished: 2,
+      last: 5,
+      applied: 2
+    })
+  })
+})

@@ -1,0 +1,194 @@
+/** Truncated messages: nodes that lag, and calls that are lost. */
+import { describe, expect, it } from "vitest"
+import type { PeerMessage } from "../../src/wire/messages/message.ts"
+import { bracha, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+
+/** Slots that finish once every node has voted, and a hook that notes its events. */
+const slots = (heard: Array<number>) =>
+  protocolOf(
+    "sl",
+    {
+      go: [
+        "multiparty",
+        ({ message, forward }) => forward.vote({ slot: message.slot }),
+        { forwards: ["vote"] }
+      ],
+      vote: [
+        "phase",
+        {
+          lane: "slots",
+          index: (m) => m.slot,
+          agreed: ({ deliver }) => deliver({})
+        }
+      ]
+    },
+    {
+      lanes: { slots: { window: 8 } },
+      deliver: { message: json, to: () => {} },
+      lagging: ({ firstUnfinished, wait }) => {
+        heard.push(firstUnfinished)
+        return wait
+      }
+    }
+  )
+
+const lagging = (firstUnfinished: number): PeerMessage => ({
+  kind: "lagging",
+  lane: "slots",
+  firstUnfinished
+})
+
+describe("a node that is told that it lags", () => {
+  const told = (model: "crash" | "byzantine", claims: ReadonlyArray<readonly [number, number]>) => {
+    const heard: Array<number> = []
+    const nodes = new Nodes(slots(heard), 4, model)
+    nodes.settle()
+    for (const [from, firstUnfinished] of claims) {
+      nodes.input(1, { kind: "message", from, message: lagging(firstUnfinished) })
+    }
+    for (let i = 0; i < 3; i++) nodes.input(1, { kind: "tick" })
+    expect(nodes.engines.get(1)!.isLagging).toBe(heard.length > 0)
+    return heard
+  }
+
+  it("believes one member of a crash group, once", () => {
+    expect(told("crash", [[2, 5]])).toEqual([5])
+  })
+  it("believes no single member of a Byzantine group", () => {
+    expect(told("byzantine", [[2, 1_000_000]])).toEqual([])
+  })
+  it("believes the index that two of them have reached", () => {
+    const claims = [[2, 1_000_000] as const, [3, 7] as const]
+    expect(told("byzantine", claims)).toEqual([7])
+  })
+  it("drops an index that nobody can have reached", () => {
+    expect(told("crash", [[2, 2 ** 53]])).toEqual([])
+  })
+})
+
+describe("a full sent log", () => {
+  /** Node 4 is away while the others finish calls. */
+  const group = (): Nodes => {
+    const nodes = new Nodes(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
+    for (const other of [1, 2, 3]) nodes.cut(other, 4)
+    for (let index = 1; index <= 60; index++) {
+      const more = { index, ackedBelow: index }
+      for (const id of [1, 2, 3]) nodes.call(id, request("rb", "broadcast", { text: "a" }, more))
+      nodes.settle()
+    }
+    return nodes
+  }
+
+  it("deletes messages that n - f members have finished with, and every call is answered", () => {
+    const nodes = group()
+    for (const id of [1, 2, 3]) expect(nodes.engines.get(id)!.size().sentBytes).toBeLessThan(2_000)
+    expect(nodes.answers().filter((answer) => answer.startsWith("1:"))).toHaveLength(60)
+  })
+
+  it("is announced as truncated to a member that comes back, which then takes part again", () => {
+    const nodes = group()
+    const came: Array<string> = []
+    for (const other of [1, 2, 3]) nodes.link(other, 4)
+    nodes.settle((from, to, message) => {
+      if (from === 1 && to === 4) came.push(message.kind)
+      return true
+    })
+    expect(came.indexOf("truncated")).toBeGreaterThanOrEqual(0)
+    expect(came.indexOf("truncated")).toBeLessThan(came.indexOf("phase"))
+    nodes.cut(3, 1)
+    nodes.cut(3, 2)
+    nodes.cut(3, 4)
+    const more = { session: session(2), index: 1 }
+    for (const id of [1, 2, 4]) nodes.call(id, request("rb", "broadcast", { text: "b" }, more), 9)
+    nodes.settle()
+    const late = nodes.replies.filter(({ route }) => route === 9)
+    expect(late.map(({ from }) => from).sort()).toEqual([1, 2, 4])
+  })
+
+  it("keeps the messages of instances that are open on the node itself", () => {
+    const nodes = new Nodes(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
+    // The others receive these messages, but never the call.
+    nodes.call(1, request("rb", "broadcast", { text: "alone" }, { session: session(3) }))
+    nodes.settle()
+    for (let index = 1; index <= 60; index++) {
+      const more = { index, ackedBelow: index }
+      for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "a" }, more))
+      nodes.settle()
+    }
+    const { entries } = nodes.engines.get(1)!.checkpoint()
+    const messages = entries.flatMap((entry) => (entry.kind === "phase" ? [entry] : []))
+    expect(messages.some(({ lane }) => lane === session(3))).toBe(true)
+    for (const id of nodes.ids)
+      nodes.call(id, request("rb", "broadcast", { text: "alone" }, { session: session(3) }), 9)
+    nodes.settle()
+    expect(nodes.replies.filter(({ route }) => route === 9)).toHaveLength(4)
+  })
+})
+
+describe("truncated messages that a member still needs", () => {
+  /** Node 4 is away for long. Then it takes part in a call that the others have not finished. */
+  const group = (): Nodes => {
+    const limits = { sentLogBytesMax: 8_000, peerInFlightBytesMax: 600, bodyBytesMax: 300 }
+    const nodes = new Nodes(bracha, 4, "byzantine", limits)
+    const calls = (from: number, to: number, settle: () => void): void => {
+      for (let index = from; index <= to; index++) {
+        const more = { index, ackedBelow: Math.max(1, index - 5) }
+        for (const id of [1, 2, 3]) nodes.call(id, request("rb", "broadcast", { text: "a" }, more))
+        settle()
+      }
+    }
+    for (const id of [1, 2, 3]) nodes.cut(id, 4)
+    calls(1, 120, () => nodes.settle())
+    for (const id of [1, 2, 3]) nodes.link(id, 4)
+    nodes.settle()
+    expect(nodes.engines.get(4)!.counters["truncated"]).toBe(3)
+    const toOthers = (_: number, to: number): boolean => to !== 4
+    calls(121, 140, () => nodes.settle(toOthers))
+    const more = { session: session(2) }
+    for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "b" }, more), 9)
+    nodes.settle(toOthers)
+    for (const id of [1, 2, 3]) nodes.cut(id, 4)
+    return nodes
+  }
+  const answered = (nodes: Nodes): ReadonlyArray<string> => {
+    for (const id of [1, 2, 3]) nodes.link(id, 4)
+    nodes.settle()
+    const last = nodes.replies.filter(({ route }) => route === 9)
+    return last.map(({ from, reply }) => `${from} ${reply.code ?? "ok"}`).sort()
+  }
+  const ALL = ["1 ok", "2 ok", "3 ok", "4 ok"]
+
+  it("lose no call whose messages are still in flight", () => {
+    expect(answered(group())).toEqual(ALL)
+  })
+  it("are told as finished only after all messages that it asked for again", () => {
+    const nodes = group()
+    for (const id of [1, 2, 3]) nodes.link(id, 4)
+    nodes.settle()
+    // Node 2 does not finish the next call, so its messages are kept.
+    nodes.cut(1, 2)
+    for (let index = 1; index <= 20; index++) {
+      const more = { session: session(3), index }
+      for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "c" }, more))
+      nodes.settle()
+    }
+    nodes.outputs.length = 0
+    const again = { kind: "retransmitLane", lane: session(3), from: 1, to: 1_000 } as const
+    nodes.input(1, { kind: "message", from: 4, message: again })
+    nodes.input(1, { kind: "tick" })
+    const told = nodes.outputs.flatMap(({ output }) =>
+      output.kind === "send" && output.to === 4 ? [output.message] : []
+    )
+    expect(told.some(({ kind }) => kind === "phase")).toBe(true)
+    expect(told.filter(({ kind }) => kind === "progress")).toMatchObject([{ finished: 0 }])
+  })
+  it("lose no call after the others restarted from their checkpoints", () => {
+    const nodes = group()
+    for (const id of [1, 2, 3]) {
+      nodes.logs.set(id, [nodes.engines.get(id)!.checkpoint()])
+      nodes.boot(id)
+    }
+    for (const a of [1, 2, 3]) for (const b of [1, 2, 3]) if (a < b) nodes.link(a, b)
+    expect(answered(nodes)).toEqual(ALL)
+  })
+})

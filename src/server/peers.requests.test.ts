@@ -1,0 +1,45 @@
+/** How today's engine asks its peers for messages, and tells them how far it is: P5 and P6. */
+import { expect, it } from "vitest"
+import { echo, rb, receive } from "../../test/support/engineHelpers.ts"
+import { bracha, json, Nodes, protocolOf } from "../../test/support/engines.ts"
+
+it("a node asks for dropped votes again once the client acknowledges the calls before", () => {
+  const nodes = new Nodes(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
+  nodes.call(4, rb(1))
+  for (const from of [1, 2]) receive(nodes, 4, from, echo(1, { index: 9 }))
+  nodes.outputs.length = 0
+  nodes.call(4, rb(9, { ackedBelow: 9 }))
+  const wanted = nodes.outputs.flatMap(({ output }) =>
+    output.kind === "send" && output.message.kind === "retransmitLane" ? [output.to] : []
+  )
+  expect(wanted).toEqual([1, 2])
+})
+
+it("a node does not report a dropped message as finished", () => {
+  const some = protocolOf("rb", {
+    broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
+    echo: ["phase", ({ message, reply }) => (message.text === "wait" ? [] : reply(message))]
+  })
+  const nodes = new Nodes(some, 3, "crash", { peerUnfinishedMax: 3 })
+  nodes.settle()
+  for (let i = 1; i <= 4; i++) {
+    const body = json.encode({ text: i === 4 ? "wait" : "a" })
+    receive(nodes, 1, 2, echo(i, { index: i, body }))
+  }
+  nodes.outputs.length = 0
+  nodes.input(1, { kind: "tick" })
+  const finished = nodes.outputs.flatMap(({ output }) =>
+    output.kind === "send" && output.message.kind === "progress" ? [output.message.finished] : []
+  )
+  expect(finished).toEqual([3])
+})
+
+it("a node sends no phase message before the peer has asked from which number on", () => {
+  const nodes = new Nodes(bracha, 4, "byzantine")
+  for (const id of nodes.ids) nodes.call(id, rb(1))
+  for (const id of nodes.ids) nodes.input(id, { kind: "turnEnd" })
+  const sent = nodes.outputs.flatMap(({ output }) =>
+    output.kind === "send" ? [output.message.kind] : []
+  )
+  expect(sent).toEqual(Array.from({ length: 12 }, () => "retransmit"))
+})

@@ -1,0 +1,49 @@
+import { describe, expect, it } from "vitest"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { bracha } from "../../test/support/engines.ts"
+import { hexOf } from "../base/bytes.ts"
+import { sha256 } from "../base/sha256.ts"
+import { protocolsDigest } from "./protocolsDigest.ts"
+import type { MethodSpec, ProtocolSpec } from "./types/protocol.ts"
+
+const digest = (...protocols: ReadonlyArray<ProtocolSpec>): string =>
+  hexOf(protocolsDigest(protocols))
+const change = (more: Partial<MethodSpec>): ProtocolSpec => ({
+  ...bracha,
+  methods: bracha.methods.map((method, i) => (i === 1 ? { ...method, ...more } : method))
+})
+
+describe("the digest of protocols", () => {
+  it("is the hash of the text on the protocol page", () => {
+    const text =
+      '["quorate-protocols/1",["rb.v1.ReliableBroadcast",' +
+      '[["rb.v1.ReliableBroadcast/Broadcast","multiparty",false,["echo"],1],' +
+      '["rb.v1.ReliableBroadcast/Echo","phase",false,["ready"],1],' +
+      '["rb.v1.ReliableBroadcast/Ready","phase",false,["ready"],1]],[]]]'
+    expect(digest(Bracha.spec)).toBe(hexOf(sha256(new TextEncoder().encode(text))))
+  })
+
+  it("does not depend on the order of protocols, and differs for others", () => {
+    const other: ProtocolSpec = { ...bracha, name: "other.v1.Other" }
+    const laned: ProtocolSpec = { ...bracha, stateful: { lanes: { slots: { window: 8 } } } }
+    const backwards: ProtocolSpec = { ...bracha, methods: [...bracha.methods].reverse() }
+    expect(digest(bracha, other)).toBe(digest(other, bracha))
+    expect(digest(backwards)).toBe(digest(bracha))
+    const all = [
+      digest(bracha),
+      digest(bracha, other),
+      digest(laned),
+      digest({ ...bracha, stateful: { lanes: { slots: { window: 9 } } } }),
+      digest(change({ signed: true })),
+      digest(change({ forwards: [] })),
+      digest(change({ handler: { rounds: 2, each: () => [] } })),
+      digest(change({ fullName: "rb.v1.ReliableBroadcast/Ecco" }))
+    ]
+    expect(new Set(all).size).toBe(all.length)
+  })
+
+  it("lets a member with a service for clients run beside one without it", () => {
+    const forClients: ProtocolSpec = { ...bracha, name: "other.v1.Other", isForClients: true }
+    expect(digest(bracha, forClients)).toBe(digest(bracha))
+  })
+})

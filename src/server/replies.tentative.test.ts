@@ -1,0 +1,215 @@
+/** Tentative replies, on the node and at a client whose policy asks for them. */
+import { describe, expect, it } from "vitest"
+import type { NodeId } from "../../src/base/NodeId.ts"
+import { NodeSet } from "../../src/base/nodeSet.ts"
+import { matching, type Policy } from "../../src/quorum/Policy.ts"
+import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { laneBytes, laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import { EMPTY, TestClient } from "../../test/support/testClient.ts"
+
+/** Two votes reply tentatively, three finally. */
+const eager = protocolOf("eager", {
+  ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
+  tell: ["multiparty", ({ wait }) => wait],
+  vote: [
+    "phase",
+    ({ message, author, reply, wait, call }) => {
+      const named = message.session && {
+        call: { session: message.session, index: message.index, method: "tell" }
+      }
+      if (message.text === "final") return reply.tell({ ok: true }, named)
+      return author === 2 ? reply.tell.tentative({ by: author, key: call.index }, named) : wait
+    }
+  ],
+  plain: ["rpc", ({ reply }) => reply.tentative({})]
+})
+const ask = (index: number, message: object, to?: NodeId) =>
+  request("eager", "ask", { ...message, to }, { index })
+const told = (nodes: Nodes) =>
+  nodes.replies
+    .splice(0)
+    .map(
+      ({ from, route, reply }) =>
+        `${from}>${route} ${reply.tentative ? "~" : ""}${laneOfBytes(reply.body)}`
+    )
+
+describe("a node that replies tentatively", () => {
+  it("leaves the call open, repeats the reply, and replaces it by the final one", () => {
+    const nodes = new Nodes(eager, 2, "crash")
+    for (const id of nodes.ids) nodes.call(id, ask(1, { text: "a" }))
+    nodes.settle()
+    expect(told(nodes).sort()).toEqual(['1>1 ~{"by":2,"key":1}', '2>1 ~{"by":2,"key":1}'])
+    nodes.call(1, ask(1, { text: "a" }), 9)
+    expect(told(nodes)).toEqual(['1>9 ~{"by":2,"key":1}'])
+    expect(nodes.logged(1)).toEqual(["phase"])
+  })
+
+  it("answers a call of another instance, which stays open until its final reply", () => {
+    const nodes = new Nodes(eager, 2, "crash")
+    const other = { session: laneBytes(session(2)), index: 5 }
+    const tell = request("eager", "tell", {}, { session: session(2), index: 5 })
+    for (const id of nodes.ids) nodes.call(id, ask(1, { text: "a", ...other }))
+    nodes.settle()
+    // The call had not come yet.
+    expect(told(nodes)).toEqual([])
+    expect(nodes.engines.get(1)!.counters["tentative_without_call"]).toBe(1)
+    nodes.call(1, tell, 7)
+    for (const id of nodes.ids) nodes.call(id, ask(2, { text: "a", ...other }))
+    nodes.settle()
+    expect(told(nodes)).toEqual(['1>7 ~{"by":2,"key":2}'])
+    for (const id of nodes.ids) nodes.call(id, ask(3, { text: "final", ...other }))
+    nodes.settle()
+    expect(told(nodes)).toEqual(['1>7 {"ok":true}'])
+    for (const id of nodes.ids) nodes.call(id, ask(4, { text: "a", ...other }))
+    nodes.settle()
+    nodes.call(1, tell, 8)
+    expect(told(nodes)).toEqual(['1>8 {"ok":true}'])
+  })
+
+  it("answers a client whose request comes after the messages of members", () => {
+    const nodes = new Nodes(eager, 4, "crash")
+    nodes.call(2, ask(1, { text: "a" }))
+    nodes.settle()
+    told(nodes)
+    nodes.call(3, ask(1, { text: "a" }))
+    expect(told(nodes)).toEqual(['3>1 ~{"by":2,"key":1}'])
+  })
+
+  it("does so again after a restart, which forgets it", () => {
+    const nodes = new Nodes(eager, 2, "crash")
+    nodes.call(2, ask(1, { text: "a" }))
+    expect(told(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
+    nodes.boot(2)
+    nodes.call(2, ask(1, { text: "a" }))
+    expect(told(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
+  })
+
+  it("cannot do so for a call without phases", () => {
+    const nodes = new Nodes(eager, 1, "crash")
+    nodes.call(1, request("eager", "plain", {}))
+    expect(nodes.replies[0]!.reply.code).toBe("poisoned")
+    expect(nodes.replies[0]!.reply.detail).toBe("eager/plain replies tentatively, without phases")
+  })
+})
+
+const byzantine = makeSystem([1, 2, 3, 4], "byzantine")
+const start = (policy: Policy<string, string>) =>
+  policy.start(byzantine, new NodeSet(4).complement())
+const sooner = () => start(matching((text: string) => text, { tentative: true }))
+
+describe("matching with tentative replies", () => {
+  it("takes a quorum of tentative replies, or f + 1 final ones", () => {
+    const count = sooner()
+    expect([1, 2].map((node) => count.tentative!(node, "a"))).toEqual([undefined, undefined])
+    expect(count.tentative!(3, "a")).toEqual({ answer: "a" })
+    const finals = sooner()
+    for (const node of [1, 2]) expect(finals.tentative!(node, "b")).toBeUndefined()
+    expect(finals.on(3, "a")).toBeUndefined()
+    expect(finals.on(4, "a")).toEqual({ answer: "a" })
+  })
+
+  it("counts a node once: its final reply, or its latest tentative one", () => {
+    const count = sooner()
+    for (const text of ["a", "a", "a"]) expect(count.tentative!(1, text)).toBeUndefined()
+    expect(count.tentative!(2, "a")).toBeUndefined()
+    expect(count.on(2, "b")).toBeUndefined()
+    expect(count.tentative!(2, "a")).toBeUndefined()
+    expect(count.tentative!(1, "b")).toBeUndefined()
+    expect(count.tentative!(3, "a")).toBeUndefined()
+    // Nodes 1 and 4 reply b tentatively, node 2 finally.
+    expect(count.tentative!(4, "b")).toEqual({ answer: "b" })
+    expect(count.tentative!(3, "b")).toBeUndefined()
+  })
+
+  it("a final reply counts with the tentative ones of others", () => {
+    const count = sooner()
+    for (const node of [1, 2]) expect(count.tentative!(node, "a")).toBeUndefined()
+    expect(count.on(3, "a")).toEqual({ answer: "a" })
+  })
+
+  it("f faulty nodes and one tentative reply of a correct node make no quorum", () => {
+    const count = sooner()
+    expect(count.tentative!(1, "wrong")).toBeUndefined()
+    expect(count.tentative!(2, "wrong")).toBeUndefined()
+    expect(count.possible(NodeSet.of(4, [0, 1, 2, 3]))).toBe(true)
+    expect(count.tentative!(2, "truth")).toBeUndefined()
+    expect(count.tentative!(3, "truth")).toBeUndefined()
+    expect(count.tentative!(4, "truth")).toEqual({ answer: "truth" })
+  })
+
+  it("a reply whose key throws does not count, nor does the node's earlier one", () => {
+    const key = (text: string): string => {
+      if (text === "bad") throw new Error("mine")
+      return text
+    }
+    const count = start(matching(key, { tentative: true }))
+    for (const node of [1, 2]) count.tentative!(node, "a")
+    expect(count.tentative!(2, "bad")).toBeUndefined()
+    expect(count.tentative!(3, "a")).toBeUndefined()
+    expect(count.tentative!(4, "a")).toEqual({ answer: "a" })
+  })
+
+  it("other policies never see them", () => {
+    expect(start(matching((text: string) => text)).tentative).toBeUndefined()
+  })
+})
+
+describe("a call with tentative replies", () => {
+  const policy = matching((value: number) => value, { tentative: true })
+
+  it("ends with a quorum of them; late final ones are dropped, and nothing is left", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2, 3, 4)
+    const call = client.call({ policy })
+    const asked = client.asked()
+    for (const attempt of asked.slice(0, 2)) client.tentative(attempt, 5)
+    expect(call.result).toBeUndefined()
+    client.tentative(asked[2]!, 5)
+    expect(call.result).toEqual({ ok: true, answer: 5 })
+    client.reply(asked[0]!, 5)
+    expect([call.ends, client.core.counters.repliesDropped]).toEqual([1, 1])
+    client.pass(10_000)
+    expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY)
+  })
+
+  it("does not count them where the policy does not ask, and waits for the final ones", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2, 3, 4)
+    const call = client.call({ policy: matching((value: number) => value) })
+    const asked = client.asked()
+    for (const attempt of asked) client.tentative(attempt, 5)
+    expect(call.result).toBeUndefined()
+    for (const attempt of asked.slice(2)) client.reply(attempt, 6)
+    expect(call.result).toEqual({ ok: true, answer: 6 })
+  })
+
+  it("sends an attempt again where the link breaks after a tentative reply", () => {
+    const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2, 3, 4)
+    const call = client.call({ policy })
+    const [one, two] = client.asked()
+    client.tentative(one!, 5)
+    client.tentative(two!, 300)
+    client.core.onReply(2, {
+      ...two!.message,
+      kind: "reply",
+      body: new Uint8Array(2),
+      tentative: true
+    })
+    expect(client.core.counters.malformed).toBe(1)
+    client.down(1)
+    client.up(1)
+    expect(client.asked().map(({ to }) => to)).toEqual([1])
+    client.pass(6_000)
+    expect(call.result).toMatchObject({ ok: false, code: "deadline_exceeded" })
+  })
+
+  it("fails where the policy throws on one", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const count = { on: () => undefined, possible: () => true, needed: 1, got: () => 0 }
+    const tentative = () => {
+      throw new Error("mine")
+    }
+    const call = client.call({ policy: { start: () => ({ ...count, tentative }) } })
+    client.tentative(client.asked()[0]!, 1)
+    expect(call.result).toMatchObject({ ok: false, code: "internal" })
+  })
+})

@@ -1,0 +1,169 @@
+/** A call runs once, also if it is decided at several indexes. */
+import { describe, expect, it } from "vitest"
+import { bytesEqual } from "../../src/base/bytes.ts"
+import { REPLICATED } from "../../src/base/limits.ts"
+import { RanCalls } from "../../src/server/replyCache.ts"
+import { decodePlain, encodePieces, encodePlain } from "../../src/state/stateCodec.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { json, Nodes, session } from "../../test/support/engines.ts"
+import { ledgerOf, put, readable, textOf } from "../../test/support/ledger.ts"
+
+const name = (index: number, client = 1, openedMs = 1_000) => ({
+  session: session(client, openedMs),
+  index,
+  method: "put"
+})
+const sessionsOf = (ran: RanCalls): Map<string, { readonly above: Set<number> }> =>
+  (ran.kept as any).sessions
+const answer = (text: string) => ({ body: json.encode({ text }) })
+
+describe("the calls that have run", () => {
+  it("keep their answers, by session and index", () => {
+    const ran = new RanCalls()
+    ran.add(name(1), answer("a"))
+    expect(ran.answer(name(1))).toEqual(answer("a"))
+    expect([ran.answer(name(2)), ran.answer(name(1, 2))]).toEqual([undefined, undefined])
+  })
+
+  it("keep answers of each size, and failures, among those of other sessions", () => {
+    const ran = new RanCalls()
+    const answers = Array.from({ length: 300 }, (_, length) => ({
+      body: new Uint8Array(length).fill(length),
+      ...(length % 7 === 0 && { code: "poisoned" as const })
+    }))
+    for (const [client, one] of answers.entries()) ran.add(name(1, 1, client + 1), one)
+    expect(answers.map((_, client) => ran.answer(name(1, 1, client + 1)))).toEqual(answers)
+  })
+
+  it("are forgotten beyond the window of a client, and never run again", () => {
+    const ran = new RanCalls()
+    ran.add(name(3), answer("a"))
+    ran.add(name(REPLICATED.callsMax + 2), answer("b"))
+    expect(ran.answer(name(2))?.code).toBe("outcome_unknown")
+    expect(ran.answer(name(4))).toBeUndefined()
+    expect([...sessionsOf(ran).values()][0]!.above.size).toBe(1)
+  })
+
+  it("never run again once their session is evicted", () => {
+    const ran = new RanCalls()
+    for (let at = 1; at <= REPLICATED.sessionsMax + 1; at++) ran.add(name(1, 1, at), undefined)
+    expect(sessionsOf(ran).size).toBe(REPLICATED.sessionsMax)
+    expect(ran.answer(name(2, 1, 1))?.code).toBe("outcome_unknown")
+    expect(ran.answer(name(2, 1, 2))).toBeUndefined()
+    expect(ran.answer(name(1, 2, 1))?.code).toBe("outcome_unknown")
+  })
+
+  it("keep the newest answers while there is room", () => {
+    const ran = new RanCalls()
+    const large = { body: new Uint8Array(REPLICATED.answerBytesMax / 4) }
+    for (let index = 1; index <= 5; index++) ran.add(name(index), large)
+    expect(ran.answer(name(2))?.detail).toMatch("its answer is no longer kept")
+    expect(ran.answer(name(3))).toBe(large)
+  })
+
+  it("are the same at a node that took them from another, or in the next epoch, also later", () => {
+    const ran = new RanCalls()
+    const add = (to: RanCalls, from: number, end: number): void => {
+      for (let at = from; at < end; at++)
+        to.add(name(1 + Math.floor(at / 50), 1 + (at % 50)), { body: new Uint8Array(at % 300) })
+    }
+    let at = 0
+    for (const count of [77, 3_000, 9_000, 9_000]) {
+      const others = [new RanCalls(decodePlain(encodePlain(ran.kept))), ran.copy()]
+      const before = encodePlain(ran.kept)
+      const last = name(1 + Math.floor((at + count - 1) / 50), 1 + ((at + count - 1) % 50))
+      for (const other of others) {
+        add(other, at, at + count)
+        expect(other.answer(last)?.body).toHaveLength((at + count - 1) % 300)
+      }
+      expect(bytesEqual(encodePlain(ran.kept), before)).toBe(true)
+      add(ran, at, at + count)
+      at += count
+      for (const { kept } of others)
+        expect(bytesEqual(encodePlain(kept), encodePlain(ran.kept))).toBe(true)
+    }
+  })
+
+  it("cost a snapshot only the newest answers", () => {
+    const ran = new RanCalls()
+    for (let index = 1; index <= 9_000; index++) ran.add(name(index), answer("a"))
+    const before = new Set(encodePieces(ran.kept))
+    ran.add(name(9_001), answer("b"))
+    const fresh = encodePieces(ran.kept).filter((piece) => !before.has(piece))
+    expect(before.size).toBeGreaterThan(40)
+    expect(fresh.reduce((sum, { length }) => sum + length, 0)).toBeLessThan(20_000)
+  })
+})
+
+describe("an application", () => {
+  /** Decides `values`, as the results of the call `answers`, or of one call each. */
+  const decide = ({ message, apply }: any) =>
+    apply(
+      message.values.map((value: string, at: number) => ({
+        command: { value },
+        call: {
+          session: laneBytes(session(9, message.sessions?.[at])),
+          index: message.answers[at] ?? message.answers,
+          method: "put"
+        }
+      })),
+      { tentative: message.tentative }
+    )
+  const spec = ledgerOf(decide, readable)
+  const allOf = (nodes: Nodes): string => {
+    const [application] = nodes.engines.get(1)!.state.applications.values()
+    return textOf((application as any).state)
+  }
+
+  it("runs a call once that two indexes hold, and gives the same answer", () => {
+    const nodes = new Nodes(spec, 1, "crash")
+    nodes.call(1, put(1, { slot: 1, answers: 1, values: ["a"] }))
+    nodes.call(1, put(2, { slot: 2, answers: 1, values: ["b"] }))
+    expect(allOf(nodes)).toBe("a")
+    // The client asks only now.
+    nodes.call(1, { ...put(1, {}), session: session(9) })
+    expect(nodes.answers().filter((text) => text.includes("before"))).toEqual(['1: {"before":""}'])
+  })
+
+  it("runs a call once of which one copy ran before its decision", () => {
+    const nodes = new Nodes(spec, 1, "crash")
+    nodes.call(1, put(1, { slot: 1, answers: 1, values: ["a"], tentative: true }))
+    nodes.call(1, put(2, { slot: 2, answers: 1, values: ["b"], tentative: true }))
+    expect(allOf(nodes)).toBe("a")
+    nodes.call(1, put(3, { slot: 1, round: 1, answers: 2, values: ["c"] }))
+    nodes.call(1, put(4, { slot: 2, round: 1, answers: 1, values: ["b"] }))
+    expect(allOf(nodes)).toBe("cb")
+  })
+
+  it("runs the same calls ahead of the decision as after it", () => {
+    const most = REPLICATED.sessionsMax
+    const full = {
+      values: new Array(most).fill(""),
+      answers: new Array(most).fill(1),
+      sessions: Array.from({ length: most }, (_, at) => 1 + at)
+    }
+    const none = { values: [], answers: [] }
+    const cases = [
+      // A call moves the window past the second one.
+      [none, { values: ["a", "b"], answers: [2 * REPLICATED.callsMax, 1] }],
+      // A new session evicts that of the second call.
+      [full, { values: ["a", "b"], answers: [1, 2], sessions: [most + 1, 1] }]
+    ]
+    for (const [first, batch] of cases) {
+      const [ahead, after] = [new Nodes(spec, 1, "crash"), new Nodes(spec, 1, "crash")]
+      for (const nodes of [ahead, after]) nodes.call(1, put(1, { slot: 1, ...first }))
+      ahead.call(1, put(2, { slot: 2, ...batch, tentative: true }))
+      for (const nodes of [ahead, after]) nodes.call(1, put(3, { slot: 2, round: 1, ...batch }))
+      expect([allOf(ahead), allOf(after)]).toEqual(["a", "a"])
+    }
+  })
+
+  it("knows after a restart, and from another node's state, which calls have run", () => {
+    const nodes = new Nodes(spec, 1, "crash")
+    nodes.call(1, put(1, { slot: 1, answers: 1, values: ["a"] }))
+    nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()])
+    nodes.boot(1)
+    nodes.call(1, put(2, { slot: 2, answers: 1, values: ["b"] }))
+    expect(allOf(nodes)).toBe("a")
+  })
+})

@@ -1,0 +1,48 @@
+/** What today's engine writes and tells when it evicts a session: P7. */
+import { beforeEach, describe, expect, it } from "vitest"
+import { alone, rb } from "../../test/support/engineHelpers.ts"
+import { bracha, Nodes, protocolOf, session } from "../../test/support/engines.ts"
+
+const TIGHT = { sessionsMax: 2 }
+const opened = (n: number): string => session(n, n * 1_000)
+
+it("an evicted session ends its Effects, and their directives are ignored", () => {
+  const asks = protocolOf("e", { ask: ["rpc", () => ({ effect: true })] })
+  const { step, call } = alone(asks, TIGHT)
+  const ask = (n: number) =>
+    step({ atMs: 20_000, ...call("ask", 1, { session: opened(n) }) }).map(({ kind }) => kind)
+  expect([ask(1), ask(2)]).toEqual([["run"], ["run"]])
+  expect(ask(3)).toEqual(["store", "expiryWatermark", "interrupt", "reply", "run"])
+  expect(step({ kind: "ran", token: 1, result: [] })).toEqual([])
+})
+
+describe("the expiry watermark", () => {
+  let nodes: Nodes
+  beforeEach(() => {
+    nodes = new Nodes(bracha, 4, "byzantine", TIGHT)
+    nodes.atMs = 20_000
+    for (const n of [1, 2, 3]) {
+      for (const id of nodes.ids) nodes.call(id, rb(1, { session: opened(n) }))
+      nodes.settle()
+    }
+  })
+
+  it("is the first entry of its record", () => {
+    const record = nodes.logs.get(1)!.find(({ entries }) => entries[0]!.kind === "expiryWatermark")!
+    expect(record.entries.map(({ kind }) => kind)).toEqual(["expiryWatermark", "phase"])
+  })
+
+  it("never falls, also with a lower one at boot", () => {
+    nodes.boot(1, 2_000)
+    nodes.replies.length = 0
+    for (const n of [2, 3]) nodes.call(1, rb(1, { session: opened(n) }))
+    const codes = nodes.replies.map(({ reply }) => reply.code ?? "answer")
+    expect(codes).toEqual(["session_expired", "answer"])
+  })
+
+  it("is an output when it has changed, after its record", () => {
+    const kinds = nodes.outputs.filter(({ from }) => from === 1).map(({ output }) => output.kind)
+    const at = kinds.lastIndexOf("expiryWatermark")
+    expect(kinds.slice(at - 1, at + 1)).toEqual(["store", "expiryWatermark"])
+  })
+})

@@ -1,0 +1,206 @@
+/** One client fills only its own share of a node. */
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../../src/base/limits.ts"
+import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { Engine } from "../../src/server/engine.ts"
+import type { Output } from "../../src/server/types/output.ts"
+import type { Request } from "../../src/wire/messages/message.ts"
+import { echo, rb, receive } from "../../test/support/engineHelpers.ts"
+import { bracha, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+
+const NOW = 100_000
+/** Answers with `bytes` bytes, or not at all. */
+const big = protocolOf("b", {
+  ask: [
+    "multiparty",
+    ({ message, reply, wait }) =>
+      message.bytes === undefined ? wait : reply({ text: "x".repeat(message.bytes) })
+  ]
+})
+const node = (limits: Partial<typeof LIMITS> = {}) => {
+  const engine = new Engine({
+    self: 1,
+    system: makeSystem([1, 2, 3], "crash"),
+    protocols: [big],
+    limits: { ...LIMITS, ...limits },
+    isEffect: () => false
+  })
+  engine.step({ kind: "booted", atMs: NOW, expiryWatermarkMs: 0 })
+  const ask = (client: string, n: number, more: Partial<Request> & { bytes?: number } = {}) => {
+    const { bytes, ...rest } = more
+    const call = request("b", "ask", { bytes }, { session: session(n, NOW + n), ...rest })
+    return engine
+      .step({ kind: "request", atMs: NOW, route: 1, request: call, client })
+      .flatMap((output: Output) => (output.kind === "reply" ? [output.reply] : []))
+  }
+  const codes = (...of: Parameters<typeof ask>) => ask(...of).map(({ code }) => code ?? "answer")
+  return { engine, ask, codes }
+}
+
+describe("sessions of one client", () => {
+  const limits = { sessionsPerClientMax: 3 }
+
+  it("are bounded for a time; other clients and its open sessions are not affected", () => {
+    const { ask, codes } = node(limits)
+    for (const n of [1, 2, 3]) expect(codes("a", n, { bytes: 1 })).toEqual(["answer"])
+    expect(ask("a", 4, { bytes: 1 })).toMatchObject([
+      {
+        code: "overloaded",
+        detail: "this client opens too many sessions: at most 3 in 10000 ms"
+      }
+    ])
+    expect(codes("b", 5, { bytes: 1 })).toEqual(["answer"])
+    expect(codes("a", 3, { bytes: 1, index: 2 })).toEqual(["answer"])
+  })
+
+  it("count only while they are new, so a client may live long", () => {
+    const { engine, codes } = node(limits)
+    for (const n of [1, 2, 3]) codes("a", n, { bytes: 1 })
+    const call = request("b", "ask", { bytes: 1 }, { session: session(9, NOW) })
+    const atMs = NOW + LIMITS.sessionEvictAgeMs
+    const [output] = engine.step({ kind: "request", atMs, route: 1, request: call, client: "a" })
+    expect(output?.kind).toBe("store")
+  })
+})
+
+describe("open calls of one client", () => {
+  const limits = { callsPerClientMax: 2, callsMax: 4 }
+
+  it("are bounded: one more is overloaded until one of them is answered", () => {
+    const { ask, codes } = node(limits)
+    expect(codes("a", 1)).toEqual([])
+    expect(codes("a", 2)).toEqual([])
+    expect(ask("a", 3)[0]).toMatchObject({
+      code: "overloaded",
+      detail: "2 calls of this client are open"
+    })
+    expect(codes("b", 4, { bytes: 1 })).toEqual(["answer"])
+  })
+
+  it("end when a call needs their room and their client has long stopped waiting", () => {
+    const { codes, engine } = node(limits)
+    codes("a", 1, { deadlineMs: 500 })
+    codes("a", 2)
+    expect(codes("a", 3)).toEqual(["overloaded"])
+    const tick = (afterMs: number) => engine.step({ kind: "tick", atMs: NOW + afterMs })
+    tick(1_000)
+    expect(codes("a", 3)).toEqual(["overloaded"])
+    tick(500 + LIMITS.sessionEvictAgeMs)
+    expect(codes("a", 3)).toEqual([])
+    expect(codes("a", 1)).toEqual(["outcome_unknown"])
+    expect(codes("a", 4)).toEqual(["overloaded"])
+  })
+
+  it("hinder neither further attempts of open calls nor answers", () => {
+    const { codes } = node(limits)
+    for (const index of [1, 2]) for (const n of [1, 2]) codes(`${n}`, n, { index })
+    expect(codes("c", 3)).toEqual(["overloaded"])
+    expect(codes("1", 1, { index: 2 })).toEqual([])
+  })
+
+  it("count no longer once their session is evicted", () => {
+    const { codes, engine } = node({ ...limits, sessionsMax: 1, sessionEvictAgeMs: -1_000 })
+    for (const index of [1, 2]) codes("a", 1, { index })
+    expect(codes("a", 1, { index: 3 })).toEqual(["overloaded"])
+    // Clients that wait in the evicted session are told.
+    expect(codes("a", 2)).toEqual(["session_expired", "session_expired"])
+    expect(codes("a", 2, { index: 2 })).toEqual([])
+    expect(engine.size()["instances"]).toBe(2)
+  })
+})
+
+describe("open calls of all clients", () => {
+  it("defer calls that members name until there is room", () => {
+    const limits = { windowCalls: 1, callsPerClientMax: 2, callsMax: 2 }
+    const nodes = new Nodes(bracha, 4, "byzantine", limits)
+    const opened = () => nodes.engines.get(1)!.size()["instances"]
+    const stuck = [8, 9].map((n) => rb(1, { session: session(n) }))
+    for (const request of stuck) nodes.input(1, { kind: "request", route: 7, request, client: "a" })
+    expect(opened()).toBe(2)
+    for (const from of [2, 3]) receive(nodes, 1, from, echo(1))
+    nodes.input(1, { kind: "tick" })
+    expect(opened()).toBe(2)
+    // The bodies of its votes are kept in the shares of their senders, and nowhere else.
+    const { deferred } = nodes.engines.get(1)!.state
+    expect([...deferred.values()]).toEqual([{ lane: session(1), index: 1 }])
+    // The client acknowledges so far that a call is lost, and its next call is above the window.
+    const request = rb(20, { session: session(8), ackedBelow: 9 })
+    nodes.input(1, { kind: "request", route: 1, request, client: "a" })
+    nodes.input(1, { kind: "tick" })
+    expect(nodes.engines.get(1)!.size()).toMatchObject({ deferred: 0, earlyVotes: 0 })
+  })
+})
+
+describe("bytes of one client", () => {
+  const limits = { bodyBytesMax: 1_000, clientBytesMax: 2_000, clientsBytesMax: 6_000 }
+  const body = (bytes: number) => json.encode({ text: "x".repeat(bytes) })
+
+  it("of open calls are bounded: one more is overloaded, but no call of another client", () => {
+    const { ask, codes } = node(limits)
+    expect(ask("a", 1, { body: body(900) })).toEqual([])
+    expect(ask("a", 2, { body: body(900) })).toEqual([])
+    expect(ask("a", 3, { body: body(900) })[0]).toMatchObject({
+      code: "overloaded",
+      detail: "1822 bytes of this client are kept: calls and their answers"
+    })
+    expect(codes("b", 4, { body: body(900) })).toEqual([])
+  })
+
+  it("include sessions that members or the log have named, once the client calls", () => {
+    const { ask, codes } = node(limits)
+    for (const n of [1, 2]) ask("", n, { body: body(900) })
+    for (const n of [1, 2]) ask("a", n, { body: body(900) })
+    expect(codes("a", 3, { body: body(900) })).toEqual(["overloaded"])
+  })
+
+  it("include answers: one too many is sent but not kept, and its call never runs again", () => {
+    const { ask, codes, engine } = node(limits)
+    for (const index of [1, 2, 3]) codes("a", 1, { index, bytes: 900 })
+    expect(engine.size()["clientBytes"]).toBe(2 * 911)
+    for (const index of [1, 2]) expect(codes("a", 1, { index, bytes: 900 })).toEqual(["answer"])
+    expect(codes("a", 1, { index: 3, bytes: 900 })).toEqual(["outcome_unknown"])
+    expect(ask("a", 1, { index: 4, ackedBelow: 3, bytes: 9 })).toMatchObject([{ index: 4 }])
+  })
+
+  it("of answers in an earlier session give way", () => {
+    const { codes, engine } = node(limits)
+    for (const index of [1, 2]) codes("a", 1, { index, bytes: 900 })
+    expect(codes("a", 2, { body: body(900) })).toEqual([])
+    expect(codes("a", 2, { index: 2, bytes: 900 })).toEqual(["answer"])
+    expect(engine.size()["clientBytes"]).toBeLessThanOrEqual(2_000)
+    expect(codes("a", 2, { index: 2, bytes: 900 })).toEqual(["answer"])
+    expect(codes("a", 1, { bytes: 900 })).toEqual(["outcome_unknown"])
+  })
+
+  it("are free again once it acknowledges, its call ends, or its session is evicted", () => {
+    const { codes, engine } = node({ ...limits, sessionsMax: 1, sessionEvictAgeMs: -1_000 })
+    codes("a", 1, { bytes: 900 })
+    codes("a", 1, { index: 2, body: body(900) })
+    expect(engine.size()["clientBytes"]).toBe(911 + 911)
+    codes("a", 1, { index: 3, ackedBelow: 3, bytes: 9 })
+    expect(engine.size()["clientBytes"]).toBe(911 + 20)
+    codes("b", 2, { bytes: 9 })
+    expect(engine.size()["clientBytes"]).toBe(20)
+  })
+
+  it("of all clients: the oldest answers are deleted, and their calls never run again", () => {
+    const { ask, codes, engine } = node(limits)
+    for (let n = 1; n <= 8; n++) expect(codes(`c${n}`, n, { bytes: 900 })).toEqual(["answer"])
+    expect(engine.size()["clientBytes"]).toBeLessThanOrEqual(6_000)
+    expect(ask("c1", 1, { bytes: 900 })).toMatchObject([
+      {
+        code: "outcome_unknown",
+        detail: "the call took effect here, but there was no room to keep its answer"
+      }
+    ])
+    expect(codes("c8", 8, { bytes: 900 })).toEqual(["answer"])
+  })
+
+  it("of all clients: open calls stay, and one more is overloaded", () => {
+    const { ask } = node(limits)
+    for (let n = 1; n <= 6; n++) ask(`c${n}`, n, { body: body(900) })
+    expect(ask("c7", 7, { body: body(900) })).toMatchObject([
+      { code: "overloaded", detail: "5466 bytes of all clients' calls are kept" }
+    ])
+  })
+})

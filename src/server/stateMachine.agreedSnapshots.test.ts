@@ -1,0 +1,61 @@
+/** Snapshots that nodes take at the same indexes, so that they can agree on a digest. */
+import { expect, it } from "vitest"
+import { Nodes } from "../../test/support/engines.ts"
+import { ledgerOf, put } from "../../test/support/ledger.ts"
+
+it("a node takes a snapshot where the decision says so, when that index has run", () => {
+  const taken: Array<{ index: number; digest: Uint8Array }> = []
+  const spec = ledgerOf(
+    ({ message, apply }) => apply({ value: message.value }, { snapshot: message.snapshot }),
+    {},
+    {
+      snapshotTaken: ({ index, digest, length, wait }) => {
+        expect(length).toBeGreaterThan(0)
+        taken.push({ index, digest })
+        return wait
+      }
+    }
+  )
+  const nodes = new Nodes(spec, 2, "crash")
+  nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
+  nodes.call(1, put(2, { slot: 3, value: "c" }))
+  nodes.settle()
+  expect(taken).toEqual([])
+  nodes.call(1, put(3, { slot: 1, value: "a" }))
+  nodes.settle()
+  expect(taken.map(({ index }) => index)).toEqual([2, 2])
+  expect(taken[0]!.digest).toEqual(taken[1]!.digest)
+  const offers = nodes.outputs.filter(({ output }) => output.kind === "offer")
+  expect(offers.map(({ from }) => from)).toEqual([1, 2])
+})
+
+it("a node that restarts before that index has run takes the snapshot all the same", () => {
+  const taken: Array<number> = []
+  const spec = ledgerOf(
+    ({ message, apply }) => apply({ value: message.value }, { snapshot: message.snapshot }),
+    {},
+    {
+      snapshotTaken: ({ index, wait }) => {
+        taken.push(index)
+        return wait
+      }
+    }
+  )
+  // The second restart begins with a checkpoint of the log.
+  for (const restarts of [1, 2]) {
+    taken.length = 0
+    const nodes = new Nodes(spec, 1, "crash")
+    nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
+    nodes.call(1, put(2, { slot: 3, value: "c" }))
+    for (let i = 0; i < restarts; i++) {
+      nodes.boot(1)
+      nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()])
+    }
+    // The disk has the decision of slot 1. The process died before slot 2 ran.
+    nodes.call(1, put(3, { slot: 1, value: "a" }))
+    expect(taken, `${restarts} restarts`).toEqual([2])
+    nodes.boot(1)
+    expect(taken).toEqual([2])
+    expect(nodes.engines.get(1)!.applied).toEqual({ slots: 3 })
+  }
+})

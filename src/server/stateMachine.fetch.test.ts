@@ -1,0 +1,264 @@
+/** States that fit no message: offered, fetched and installed. */
+import { describe, expect, it } from "vitest"
+import type { Output } from "../../src/server/types/output.ts"
+import type { Snapshot } from "../../src/server/types/snapshot.ts"
+import { chunkEnds } from "../../src/state/blob.ts"
+import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
+import { Table } from "../../src/state/Table.ts"
+import { lastSession } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
+import { bytesOf, Nodes } from "../../test/support/engines.ts"
+import { ask, ledgerOf, put, readable } from "../../test/support/ledger.ts"
+
+const heard: Array<unknown> = []
+let fetching = 0
+/** Each value is decided for its slot. Node 3 fetches the state that another node offers. */
+const script = (context: any) => {
+  const { message, apply, offer, fetch, install, read, snapshot, forward, wait, self } = context
+  if (self === 3) fetching = context.lanes.slots.fetching
+  if (message.prefix !== undefined) return read(message)
+  if (message.bytes !== undefined) return install({ index: 3, bytes: message.bytes })
+  if (message.digest !== undefined) {
+    return self === 3 ? fetch({ ...message, from: context.author, ...message.instead }) : wait
+  }
+  if (message.offers === self) {
+    const state: Snapshot = snapshot()
+    const { index, digest, length } = state
+    const { slot, instead } = message
+    const round = message.round + 1
+    return [offer(state), forward.slot({ slot, index, digest, length, round, instead })]
+  }
+  return message.value === undefined ? wait : apply({ value: message.value })
+}
+const spec = ledgerOf(script, readable, {
+  installed: ({ lane, index, wait }: any) => {
+    heard.push(["installed", lane, index])
+    return wait
+  },
+  lagging: ({ lane, firstUnfinished, wait }: any) => {
+    heard.push(["lagging", lane, firstUnfinished])
+    return wait
+  }
+})
+
+/** Nodes 1 and 2 have decided three slots, node 3 none. */
+const group = (limits = {}): Nodes => {
+  heard.length = 0
+  const nodes = new Nodes(spec, 3, "crash", limits)
+  for (const id of [1, 2]) nodes.cut(id, 3)
+  for (let slot = 1; slot <= 3; slot++) {
+    nodes.call(1, put(slot, { slot, value: String.fromCharCode(96 + slot) }))
+    nodes.settle()
+  }
+  nodes.outputs.length = 0
+  return nodes
+}
+/** Node `by` offers its state, and node 3 hears of it. */
+const offers = (nodes: Nodes, by: number, message: object = {}): void => {
+  const index = 10 + (nodes.atMs++ % 1000)
+  nodes.call(by, put(index, { slot: 4, offers: by, round: 0, ...message }))
+  const entries = nodes.logs.get(by)!.flatMap(({ entries }) => entries)
+  const envelope = entries.findLast((entry) => entry.kind === "phase")!
+  nodes.input(3, { kind: "peerUp", peer: by, storeId: `s${by}` })
+  nodes.input(3, { kind: "message", from: by, message: { ...envelope, sequence: 1 } as any })
+}
+type Of<K> = Extract<Output, { kind: K }>
+const outputs = <K extends Output["kind"]>(nodes: Nodes, id: number, kind: K) =>
+  nodes.outputs.flatMap(({ from, output }) =>
+    from === id && output.kind === kind ? [output as Of<K>] : []
+  )
+const state = (nodes: Nodes): string | undefined => {
+  nodes.replies.length = 0
+  nodes.call(3, ask(nodes.atMs++ % 1000, { prefix: "" }))
+  return nodes.answers().at(-1)
+}
+const counters = (nodes: Nodes) => nodes.engines.get(3)!.counters
+
+describe("a state that is fetched", () => {
+  it("is offered by one node, asked for by another, and installed durably", () => {
+    const nodes = group({ fetchChunkBytes: 4 })
+    offers(nodes, 1)
+    const [offered] = outputs(nodes, 1, "offer")
+    const [fetch] = outputs(nodes, 3, "fetch")
+    const { bytes, digest, list } = offered!.blob
+    expect(chunkEnds(list, bytes.length, 4)).toBeDefined()
+    expect(fetch).toMatchObject({ digest, length: bytes.length, from: [1] })
+    expect(state(nodes)).toBe('3: {"all":""}')
+    expect(fetching).toBe(3)
+    expect(nodes.engines.get(3)!.isLagging).toBe(true)
+    nodes.input(3, { kind: "fetched", protocol: fetch!.protocol, digest, result: bytes })
+    expect(heard).toEqual([["installed", "slots", 3]])
+    expect(nodes.engines.get(3)!.isLagging).toBe(false)
+    expect(state(nodes)).toBe('3: {"all":"abc"}')
+    nodes.boot(3)
+    expect(state(nodes)).toBe('3: {"all":"abc"}')
+  })
+
+  it("is fetched from every member that offers it, and from no other", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    offers(nodes, 2)
+    const [first, second] = outputs(nodes, 3, "fetch")
+    expect(second).toEqual({ ...first, from: [2] })
+    offers(nodes, 1, { slot: 5, instead: { digest: new Uint8Array(32) } })
+    expect(outputs(nodes, 3, "fetch")).toHaveLength(2)
+    expect(outputs(nodes, 3, "fetchWaiting")).toHaveLength(1)
+    expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
+  })
+
+  it("that nobody has runs the hook `lagging`, which may ask other members", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
+    nodes.input(3, { kind: "fetched", protocol, digest, result: "no peer is left to ask" })
+    expect(heard).toEqual([["lagging", "slots", 4]])
+    expect(outputs(nodes, 3, "report")).toEqual([
+      { kind: "report", what: "fetch_failed", detail: "slots/3: no peer is left to ask" }
+    ])
+    offers(nodes, 2)
+    expect(outputs(nodes, 3, "fetch")).toHaveLength(2)
+  })
+
+  it("that the application cannot read also runs the hook", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
+    nodes.input(3, { kind: "fetched", protocol, digest, result: new Uint8Array(9) })
+    expect(heard).toEqual([["lagging", "slots", 4]])
+    expect(state(nodes)).toBe('3: {"all":""}')
+  })
+
+  it("that is large is decoded in steps, and the node does its other work between them", () => {
+    const nodes = group({ logPartBytes: 1_000 })
+    offers(nodes, 1)
+    const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
+    const parts = decodePlain(outputs(nodes, 1, "offer")[0]!.blob.bytes) as Array<unknown>
+    const large = new Table<string>()
+    for (let at = 0; at < 10_000; at++) large.set(String(at).padStart(6, "0"), "x")
+    const result = encodePlain(parts.with(2, large))
+    nodes.input(3, { kind: "fetched", protocol, digest, result })
+    offers(nodes, 2)
+    expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
+    let ticks = 0
+    for (; heard.length === 0; ticks++) {
+      expect(state(nodes)).toBe('3: {"all":""}')
+      nodes.input(3, { kind: "tick" })
+    }
+    expect(heard).toEqual([["installed", "slots", 3]])
+    expect(ticks).toBeGreaterThan(5)
+    expect(state(nodes)).toBe(`3: {"all":"${"x".repeat(10_000)}"}`)
+    nodes.boot(3)
+    expect(state(nodes)).toHaveLength(10_013)
+  })
+
+  it("is not installed where the node has caught up meanwhile", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
+    const blob = outputs(nodes, 1, "offer")[0]!.blob
+    nodes.call(3, put(7, { slot: 6, bytes: blob.bytes }))
+    heard.length = 0
+    expect(state(nodes)).toBe('3: {"all":"abc"}')
+    nodes.input(3, { kind: "fetched", protocol, digest, result: blob.bytes })
+    nodes.input(3, { kind: "fetched", protocol, digest, result: blob.bytes })
+    expect(heard).toEqual([])
+    offers(nodes, 1, { slot: 5 })
+    expect(counters(nodes)).toMatchObject({ install_old: 2 })
+  })
+
+  it("is offered again after a restart, also if the application has moved on", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    const digest = outputs(nodes, 1, "offer")[0]!.blob.digest
+    for (const again of [() => nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()]), () => {}]) {
+      nodes.outputs.length = 0
+      nodes.boot(1)
+      expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
+      again()
+    }
+    nodes.outputs.length = 0
+    nodes.boot(2)
+    nodes.call(1, put(20, { slot: 4, value: "d", round: 2 }))
+    nodes.boot(1)
+    // Members that lag were told of this state, and there may be no newer one for long.
+    expect(outputs(nodes, 1, "offer").map(({ blob }) => blob.digest)).toContainEqual(digest)
+    expect(outputs(nodes, 2, "offer")).toEqual([])
+    nodes.call(1, ask(900, { prefix: "" }))
+    expect(nodes.answers().at(-1)).toMatch(/^1: .*d/)
+  })
+
+  it("lets a node that restarts end its epoch, which may have no quorum any more", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    const next = bytesOf("the next epoch")
+    const call = { session: lastSession(next), index: 1, method: "put" }
+    const items = [{ command: bytesOf("{}"), call }]
+    const at = { protocol: methodId("ledger"), lane: "slots", index: 4 }
+    nodes.logs.get(1)!.push({ entries: [{ kind: "decided", ...at, items }] })
+    nodes.logs.get(1)!.push({ entries: [{ kind: "epoch", state: "over", next }] })
+    expect(nodes.replay(1).ended).toHaveLength(1)
+  })
+
+  it("makes the clients of open calls ask again, because it may cover them", () => {
+    const nodes = group()
+    nodes.call(3, put(30, { slot: 7 }))
+    expect(nodes.answers()).not.toContain("3: not_ready")
+    offers(nodes, 1)
+    const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
+    const result = outputs(nodes, 1, "offer")[0]!.blob.bytes
+    nodes.input(3, { kind: "fetched", protocol, digest, result })
+    expect(nodes.answers()).toContain("3: not_ready")
+  })
+
+  it("is forgotten by a restart, and dropped when it comes after that", () => {
+    const nodes = group()
+    offers(nodes, 1)
+    const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
+    nodes.boot(3)
+    const { bytes } = outputs(nodes, 1, "offer")[0]!.blob
+    nodes.input(3, { kind: "fetched", protocol, digest, result: bytes })
+    expect(heard).toEqual([])
+  })
+})
+
+describe("a state that a peer invents", () => {
+  it.each([
+    ["a digest of another size", { digest: new Uint8Array(31) }],
+    ["no digest", { digest: 7 }],
+    ["a length beyond what is fetched", { length: 300 }],
+    ["a length that is none", { length: 0.5 }],
+    ["nobody who has it", { from: [3] }]
+  ])("%s: nothing is fetched, and it is counted", (_, instead) => {
+    const nodes = group({ fetchBytesMax: 200 })
+    offers(nodes, 1, { instead })
+    expect(outputs(nodes, 3, "fetch")).toEqual([])
+    expect(counters(nodes)).toMatchObject({ ignored: 1 })
+  })
+})
+
+it("a state that is too large to be fetched is not offered, and the operator is told", () => {
+  const nodes = group({ fetchBytesMax: 10 })
+  nodes.call(1, put(9, { slot: 4, offers: 1, round: 0 }))
+  expect(outputs(nodes, 1, "offer")).toEqual([])
+  const [{ what, detail } = {} as Of<"report">] = outputs(nodes, 1, "report")
+  expect(`${what}: ${detail}`).toMatch(
+    /^fetch_failed: a state of \d+ bytes is not offered: at most 10 are fetched$/
+  )
+})
+
+describe("an author's mistake", () => {
+  const poisoned = (nodes: Nodes, id: number): string | undefined =>
+    outputs(nodes, id, "report").find(({ what }) => what === "poisoned")?.detail
+
+  it("is to fetch from a node that is no member", () => {
+    const nodes = group()
+    offers(nodes, 1, { instead: { from: [9] } })
+    expect(poisoned(nodes, 3)).toMatch("fetches from node 9, no member")
+  })
+  it("is to offer a value that is no snapshot", () => {
+    const wrong = ledgerOf(({ offer }) => offer({ index: 1, bytes: new Uint8Array(1) }), readable)
+    const nodes = new Nodes(wrong, 1, "crash")
+    nodes.call(1, put(1, { slot: 1 }))
+    expect(poisoned(nodes, 1)).toMatch("offers what is no snapshot")
+  })
+})

@@ -1,0 +1,25 @@
+/** A node tells its operator when the application's state has little room left. */
+import { expect, it } from "vitest"
+import { counterOf } from "../../test/support/counter.ts"
+import { Nodes, request } from "../../test/support/engines.ts"
+
+it("a state that fills up is reported once, and again after it was smaller", () => {
+  const counter = counterOf(4)
+  const size = ({ total }: { readonly total: number }): number => total
+  const application = { ...counter.stateful!.application!, size }
+  const spec = { ...counter, stateful: { ...counter.stateful!, application } }
+  const nodes = new Nodes(spec, 3, "crash", { stateBytesMax: 100 })
+  const engine = nodes.engines.get(1)!
+  let index = 0
+  const reportsAfter = (by: number): number => {
+    nodes.call(1, request("ctr", "add", { by }, { index: ++index }))
+    nodes.settle()
+    for (let i = 0; i < 3; i++) engine.step({ kind: "tick", atMs: 0 })
+    return engine.counters["state_filled"] ?? 0
+  }
+  expect([79, 1, 10, -15, 10, -20, 20].map(reportsAfter)).toEqual([0, 1, 1, 1, 1, 1, 2])
+  expect(engine.gauges).toEqual({
+    quorate_node_store_bytes: 85,
+    quorate_node_store_limit_bytes: 100
+  })
+})

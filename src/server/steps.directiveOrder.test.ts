@@ -1,0 +1,133 @@
+/**
+ * The order of the directives in a list decides nothing, except where it is their meaning. So no
+ * order loses a message, an answer or a record without a word.
+ */
+import { describe, expect, it } from "vitest"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
+import { json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+
+const call = { session: laneBytes(session(1)), index: 1, method: "ask" }
+const other = { ...call, index: 2 }
+const signed = {
+  lane: laneBytes("slots"),
+  index: 5,
+  method: methodId("all/vote"),
+  round: 0,
+  author: 2,
+  body: json.encode({ slot: 5 }),
+  signature: new Uint8Array(64)
+}
+const echoed = { slot: 1, text: "echo" }
+
+type Make = (say: any) => object
+/** Of a method that has an instance: in a session, in the application's lane, or in another one. */
+const COMMON: { readonly [name: string]: Make } = {
+  forward: ({ forward }) => forward.echo(echoed, { to: "others" }),
+  "forward to itself": ({ forward }) => forward.vote({ slot: 2 }),
+  reply: ({ reply }) => reply({ ok: 1 }, { call }),
+  "reply to another call": ({ reply }) => reply({ ok: 2 }, { call: other }),
+  tentative: ({ reply }) => reply.tentative({ ok: 0 }, { call }),
+  store: ({ store }) => store({ stored: 1 }),
+  set: ({ set }) => set.noted(1),
+  count: ({ count }) => count(signed),
+  read: ({ read }) => read("r", { call: other, index: 1 }),
+  arm: ({ arm }) => arm("retry", 50),
+  mark: ({ finishBelow }) => finishBelow("marked", 3),
+  "forward below the mark": ({ forward }) => forward.mark({ slot: 2 }, { to: "others" })
+}
+const IN: { readonly [method: string]: { readonly [name: string]: Make } } = {
+  inSession: {
+    reply: ({ reply }) => reply({ ok: 1 }),
+    deliver: ({ deliver }) => deliver({ text: "d" }),
+    "forward in the session": ({ forward }) => forward.next({ text: "n" }, { to: "others" }),
+    fail: ({ fail }) => fail("invalid", "no")
+  },
+  inSlot: {
+    apply: ({ apply }) => apply({ add: 1 }),
+    "apply for a call": ({ apply }) => apply({ add: 1 }, { call })
+  },
+  inNote: {
+    deliver: ({ deliver }) => deliver({ text: "d" }),
+    "forward in the lane": ({ forward }) => forward.noted({ slot: 1, text: "n" }, { to: "others" })
+  }
+}
+
+/** Of two answers to a call that both name it, the first counts. */
+const MEANT = ["reply, apply for a call"]
+
+/** Carries out the directives, and returns all that came of it, in no order. */
+const effectsOf = (method: string, makes: ReadonlyArray<Make>) => {
+  const at = (lane: string) => ({ lane, index: (m: any) => m.slot })
+  const run = (say: any) => makes.map((make) => make(say))
+  const spec = protocolOf(
+    "all",
+    {
+      ask: [
+        "multiparty",
+        ({ message, forward, wait }) => (message.first ? forward[method]({ slot: 1 }) : wait)
+      ],
+      inSession: ["phase", run],
+      next: ["phase", ({ wait }) => wait],
+      inSlot: ["phase", { ...at("slots"), each: run }],
+      vote: ["phase", { ...at("slots"), each: ({ message, set }) => set.voted(message.slot) }],
+      echo: ["phase", { ...at("slots"), each: ({ wait }) => wait }],
+      inNote: ["phase", { ...at("notes"), each: run }],
+      noted: ["phase", { ...at("notes"), each: ({ wait }) => wait }],
+      mark: ["phase", { ...at("marked"), each: ({ wait }) => wait }]
+    },
+    {
+      state: () => ({ stored: 0 }),
+      volatile: () => ({ noted: 0, voted: 0 }),
+      record: json,
+      evolve: (state, record) => void Object.assign(state, record),
+      lanes: {
+        slots: { window: 4 },
+        notes: { window: 4 },
+        marked: { window: 4, finishBelow: true }
+      },
+      timers: { retry: ({ wait }) => wait },
+      application: {
+        command: json,
+        initial: () => ({ sum: 0 }),
+        apply: (state, { add }) => ({ sum: (state.sum += add) }),
+        read: ({ sum }) => ({ sum })
+      },
+      deliver: { message: json, to: () => {} }
+    }
+  )
+  const methods = spec.methods.map((one) => ({ ...one, signed: one.name === "vote" }))
+  const nodes = new Nodes({ ...spec, methods }, 2, "crash")
+  nodes.call(1, request("all", "ask", {}, { index: 2 }))
+  nodes.outputs.length = 0
+  nodes.call(1, request("all", "ask", { first: true }))
+  const { state } = nodes.engines.get(1)!
+  const told = nodes.outputs.some(({ output: { kind } }) => kind === "report" || kind === "halt")
+  const effects = nodes.outputs.flatMap(
+    ({ output }): ReadonlyArray<object> =>
+      output.kind === "store"
+        ? output.record.entries.map((entry) => ({ ...entry, sequence: 0 }))
+        : [output]
+  )
+  const size = { ...state.size(), sentBytes: 0 }
+  const [protocol] = state.handlers.protocols.values()
+  const all = [...effects, ...Object.entries(protocol!.state as object), size, state.timers.dueMs]
+  return { told, effects: all.map((one) => JSON.stringify(one)).sort() }
+}
+
+describe("two directives do the same in both orders, or the author is told", () => {
+  for (const [method, own] of Object.entries(IN)) {
+    const makes = Object.entries({ ...COMMON, ...own })
+    const pairs = makes.flatMap(([a, first], i) =>
+      makes.slice(i + 1).map(([b, second]) => [a, b, first, second] as const)
+    )
+    it(method, () => {
+      const differ = pairs.filter(([, , first, second]) => {
+        const [one, two] = [effectsOf(method, [first, second]), effectsOf(method, [second, first])]
+        return !(one.told && two.told) && String(one.effects) !== String(two.effects)
+      })
+      const names = differ.map(([a, b]) => `${a}, ${b}`)
+      expect(names.filter((name) => !MEANT.includes(name))).toEqual([])
+    })
+  }
+})

@@ -1,0 +1,116 @@
+/** Phases ask who was heard, for votes for other values, for coins, and for the next free index. */
+import { expect, it } from "vitest"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+const noted = (nodes: Nodes, id: number): any =>
+  [...nodes.engines.get(id)!.state.handlers.protocols.values()][0]!.state
+const notes = {
+  state: () => ({}),
+  record: json,
+  evolve: (state: object, record: object) => void Object.assign(state, record)
+}
+
+it("votes for all values are heard, and each value has its own", () => {
+  const poll = protocolOf(
+    "p",
+    {
+      ask: ["multiparty", ({ self, forward }) => forward.vote({ text: self === 4 ? "b" : "a" })],
+      vote: [
+        "phase",
+        {
+          agreeOn: (m) => m.text,
+          each: ({ votes, system, store }) => {
+            const { for: votesFor } = votes
+            const [a, b, c] = ["a", "b", "c"].map((it): any => votesFor(it))
+            const agreed = [a, b, c].map((it) => it.agreed(system.quorum))
+            const mayAgree = [a, b, c].map((it) => it.mayAgree(system.quorum))
+            return store({
+              counts: [a.count, b.count, c.count],
+              agreed,
+              mayAgree
+            })
+          }
+        }
+      ]
+    },
+    notes
+  )
+  const nodes = new Nodes(poll, 4, "byzantine")
+  for (const id of [1, 2]) nodes.call(id, request("p", "ask", {}))
+  nodes.settle()
+  expect(noted(nodes, 1)).toEqual({
+    counts: [2, 0, 0],
+    agreed: [false, false, false],
+    mayAgree: [true, false, false]
+  })
+  nodes.call(4, request("p", "ask", {}))
+  nodes.settle()
+  expect(noted(nodes, 1)).toEqual({
+    counts: [2, 1, 0],
+    agreed: [false, false, false],
+    mayAgree: [true, false, false]
+  })
+  nodes.call(3, request("p", "ask", {}))
+  nodes.settle()
+  expect(noted(nodes, 1)).toEqual({
+    counts: [3, 1, 0],
+    agreed: [true, false, false],
+    mayAgree: [true, false, false]
+  })
+})
+
+it("a random number is the same for a label in a call, and by chance another one elsewhere", () => {
+  const toss = protocolOf(
+    "t",
+    {
+      toss: ["multiparty", ({ forward }) => forward.land({})],
+      land: [
+        "phase",
+        ({ random, call, store }) => {
+          const tossed = Array.from({ length: 64 }, (_, label) => random(label) < 0.5)
+          const again = Array.from({ length: 64 }, (_, label) => random(label) < 0.5)
+          return store({
+            [call.index]: tossed.map(Number).join(""),
+            same: again.join() === tossed.join()
+          })
+        }
+      ]
+    },
+    notes
+  )
+  const nodes = new Nodes(toss, 1, "crash")
+  for (const index of [1, 2]) nodes.call(1, request("t", "toss", {}, { index }))
+  const { 1: first, 2: second, same } = noted(nodes, 1)
+  expect(same).toBe(true)
+  expect(first).not.toBe(second)
+  for (const coins of [first, second]) expect(coins).toMatch(/(?=.*0{2})(?=.*1{2})/)
+})
+
+it("the next free index is above all that the node has sent, also after a restart", () => {
+  const slots = protocolOf(
+    "s",
+    {
+      add: ["multiparty", ({ lanes, forward }) => forward.vote({ slot: lanes.slots.next })],
+      vote: [
+        "phase",
+        {
+          lane: "slots",
+          index: (m) => m.slot,
+          agreed: ({ votes, deliver }) => deliver({ slot: votes.value.slot })
+        }
+      ]
+    },
+    { lanes: { slots: { window: 4 } }, deliver: { message: json, to: () => {} } }
+  )
+  const nodes = new Nodes(slots, 3, "crash")
+  const next = () => nodes.engines.get(1)!.state.lanes.get("slots")!.used + 1
+  const add = (index: number) => nodes.call(1, request("s", "add", {}, { index }))
+  for (const index of [1, 2]) add(index)
+  expect(next()).toBe(3)
+  nodes.boot(1)
+  expect(next()).toBe(3)
+  for (const index of [3, 4]) add(index)
+  // A full lane refuses calls until a slot is finished.
+  add(5)
+  expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 5, code: "overloaded" })
+})

@@ -1,0 +1,64 @@
+/** All directives of a step are checked before any of them is carried out. */
+import { describe, expect, it } from "vitest"
+import type { Step } from "../../src/server/types/directive.ts"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+/** A node whose handler returns this step. */
+const nodeWith = (step: Step): Nodes => {
+  const register = protocolOf(
+    "reg",
+    {
+      put: ["multiparty", () => step],
+      accept: ["phase", { lane: "slots", index: (m) => m.slot, each: ({ wait }) => wait }]
+    },
+    {
+      record: json,
+      evolve: () => {},
+      state: () => ({}),
+      lanes: { slots: { window: 4 } },
+      timers: { retry: ({ wait }) => wait }
+    }
+  )
+  const nodes = new Nodes(register, 3, "crash")
+  nodes.call(1, request("reg", "put", {}))
+  return nodes
+}
+const entriesOf = (nodes: Nodes) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
+
+describe("a step", () => {
+  it("sends its messages before anything else happens", () => {
+    const message = { slot: 2, value: "a" }
+    const nodes = nodeWith([
+      { kind: "store", record: { value: "a" } },
+      { kind: "forward", method: "accept", message, to: [2, 3] },
+      { kind: "wait" },
+      { kind: "arm", timer: "retry", ms: 50 },
+      { kind: "reply", message: { ok: true } }
+    ])
+    expect(entriesOf(nodes)).toMatchObject([
+      { kind: "phase", lane: "slots", index: 2, round: 0, to: [2, 3] },
+      { kind: "stored", body: json.encode({ value: "a" }) },
+      { kind: "final", index: 1, body: json.encode({ ok: true }) }
+    ])
+    expect(nodes.engines.get(1)!.dueMs).toBe(nodes.atMs + 50)
+  })
+
+  it("with a mistake does nothing, whatever stands before it", () => {
+    const nodes = nodeWith([
+      { kind: "forward", method: "accept", message: { slot: 1 }, to: "all" },
+      { kind: "store", record: { value: "a" } },
+      { kind: "arm", timer: "other", ms: 1 }
+    ])
+    expect(nodes.logged(1)).toEqual(["final"])
+    expect(nodes.replies[0]!.reply).toMatchObject({
+      code: "poisoned",
+      detail: 'reg/put arms "other", which is no timer of its protocol'
+    })
+  })
+  it("that refuses its call has no other effect", () => {
+    const refuse = { kind: "refuse", code: "overloaded" } as const
+    const nodes = nodeWith([{ kind: "store", record: { value: "a" } }, refuse])
+    expect(nodes.logged(1)).toEqual(["final"])
+    expect(nodes.replies[0]!.reply.detail).toMatch("refuses, and returns other directives as well")
+  })
+})

@@ -1,0 +1,180 @@
+/** A relayed message is its author's vote where the author signed it. */
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../../src/base/limits.ts"
+import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
+import { certificateOf } from "../../src/wire/messages/signedMessage.ts"
+import { echo, receive } from "../../test/support/engineHelpers.ts"
+import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+
+const votes: Array<ReadonlyArray<number>> = []
+const listening = (signed: boolean) => {
+  const spec = protocolOf(
+    "rb",
+    {
+      broadcast: ["multiparty", ({ wait }) => wait],
+      echo: [
+        "phase",
+        {
+          lane: "slots",
+          index: (m) => m.slot ?? 1,
+          each: (it) => {
+            votes.push(it.votes.all.map((vote: { from: number }) => vote.from))
+            return it.wait
+          }
+        }
+      ]
+    },
+    { lanes: { slots: { window: 4, rounds: 2 } } }
+  )
+  const methods = spec.methods.map((m) => ({ ...m, signed: m.name === "echo" && signed }))
+  return { ...spec, methods }
+}
+const signature = new Uint8Array(64).fill(1)
+const inSlot = (sequence: number, more = {}) => echo(sequence, { lane: "slots", ...more })
+const tried = (signed: boolean) => {
+  votes.length = 0
+  const nodes = new Nodes(listening(signed), 4, "byzantine", LIMITS)
+  const counted = () => nodes.engines.get(1)!.counters
+  return { nodes, counted }
+}
+
+describe("a message that another member relays", () => {
+  it("is its author's vote where it is signed", () => {
+    const { nodes } = tried(true)
+    receive(nodes, 1, 2, inSlot(1, { author: 3, signature }))
+    receive(nodes, 1, 2, inSlot(2, { signature }))
+    expect(votes).toEqual([[3], [2, 3]])
+  })
+
+  it("is no vote in a phase without signatures", () => {
+    const { nodes, counted } = tried(false)
+    receive(nodes, 1, 2, inSlot(1, { author: 3 }))
+    expect([votes, counted()["unsigned_author"]]).toEqual([[], 1])
+  })
+
+  it("P1: is the same vote as the one that came from its author", () => {
+    const { nodes, counted } = tried(true)
+    receive(nodes, 1, 3, inSlot(1, { signature }))
+    receive(nodes, 1, 2, inSlot(1, { author: 3, signature }))
+    receive(nodes, 1, 4, inSlot(1, { author: 3, signature }))
+    expect([votes, counted()["duplicate"]]).toEqual([[[3]], 2])
+  })
+
+  it("P1: a second value of its author is evidence, with both signatures", () => {
+    const { nodes } = tried(true)
+    receive(nodes, 1, 3, inSlot(1, { signature }))
+    const other = new Uint8Array(64).fill(2)
+    const body = new TextEncoder().encode('{"text":"b"}')
+    receive(nodes, 1, 2, inSlot(1, { author: 3, signature: other, body }))
+    expect(votes).toEqual([[3]])
+    expect(nodes.engines.get(1)!.state.equivocations.all).toMatchObject([
+      { author: 3, signatures: [signature, other] }
+    ])
+  })
+
+  it("is no vote where its author is this node, or no member", () => {
+    const { nodes, counted } = tried(true)
+    for (const author of [1, 9]) receive(nodes, 1, 2, inSlot(1, { author, signature }))
+    expect([votes, counted()["no_author"]]).toEqual([[], 2])
+  })
+
+  it("has a sequence number of its sender, also where it is no vote", () => {
+    const { nodes, counted } = tried(true)
+    nodes.input(1, { kind: "message", from: 2, message: { kind: "rewind", sequence: 1 } })
+    receive(nodes, 1, 2, inSlot(1, { forged: true }))
+    nodes.input(1, { kind: "tick" })
+    const told = nodes.queues.get("1>2")!.filter(({ kind }) => kind === "progress")
+    expect(told).toContainEqual({ kind: "progress", received: 1, finished: 0 })
+    expect([votes, counted()["bad_signature"]]).toEqual([[], 1])
+  })
+})
+
+describe("proofs in handlers", () => {
+  const seen: Array<unknown> = []
+  const signedEcho = (handler: object) => {
+    const spec = protocolOf("rb", {
+      broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
+      echo: ["phase", handler as never],
+      show: [
+        "phase",
+        (it) => {
+          seen.push(it.proof.author)
+          return it.count(it.message.proof)
+        }
+      ]
+    })
+    const methods = spec.methods.map((m) => ({ ...m, signed: m.name !== "broadcast" }))
+    return { ...spec, methods }
+  }
+
+  it.each<[string, (votes: any) => unknown]>([
+    ["the value", (votes) => votes.certificate],
+    ["any value", (votes) => votes.for("a").certificate]
+  ])("a certificate holds all votes for %s, with their signatures", (_, certificate) => {
+    const agreed = ({ votes, forward }: any) => forward.show({ proof: certificate(votes) })
+    const nodes = new Nodes(signedEcho({ agreeOn: (m: any) => m.text, agreed }), 4, "byzantine")
+    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    for (const from of [2, 3]) receive(nodes, 1, from, echo(1, { signature }))
+    const show = nodes.logs
+      .get(1)!
+      .flatMap(({ entries }) => entries)
+      .at(-1) as PhaseMessage
+    expect(json.decode(show.body)).toMatchObject({
+      proof: {
+        index: 1,
+        round: 0,
+        votes: [{ author: 1, signature }, { author: 2, signature }, { author: 3 }]
+      }
+    })
+  })
+
+  it("the votes in a certificate count where the messages themselves never came", () => {
+    seen.length = 0
+    const counted: Array<number> = []
+    const watch = (it: any) => {
+      counted.push(it.votes.author)
+      return it.wait
+    }
+    const nodes = new Nodes(signedEcho({ each: watch }), 4, "byzantine")
+    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const envelope = { ...echo(1), author: 3, signature }
+    const proof = certificateOf([envelope, { ...envelope, author: 4 }, { ...envelope, author: 1 }])
+    const body = json.encode({ proof })
+    const show = { ...echo(1), method: methodId("rb/show"), body, signature }
+    receive(nodes, 1, 2, show)
+    expect([counted, seen]).toEqual([[1, 3, 4], [2]])
+    receive(nodes, 1, 3, echo(1, { signature }))
+    expect(counted).toEqual([1, 3, 4])
+    expect(nodes.engines.get(1)!.counters["duplicate"]).toBe(1)
+  })
+
+  it("a proof of another call, or of an unsigned message, is no vote", () => {
+    const nodes = new Nodes(signedEcho({ each: ({ wait }: any) => wait }), 4, "byzantine")
+    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const phaseMessage = { ...echo(1), author: 3, signature }
+    const shown = [
+      { ...phaseMessage, index: 2 },
+      { ...phaseMessage, method: methodId("rb/broadcast") },
+      { ...phaseMessage, index: 2 ** 53 }
+    ].map((other) => certificateOf([other]))
+    for (const [i, proof] of shown.entries()) {
+      const more = { method: methodId("rb/show"), body: json.encode({ proof }), signature }
+      receive(nodes, 1, 2 + i, { ...echo(1), ...more })
+    }
+    const { counters } = nodes.engines.get(1)!
+    expect([counters["proof_dropped"], counters["no_proof"]]).toEqual([1, 1])
+  })
+
+  it("a proof of an unsigned message poisons the instance, with the reason", () => {
+    const spec = protocolOf("rb", {
+      broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
+      echo: ["phase", (it) => it.forward.echo({ proof: it.proof })]
+    })
+    const nodes = new Nodes(spec, 4, "byzantine")
+    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    expect(nodes.outputs.find(({ output }) => output.kind === "report")?.output).toMatchObject({
+      what: "poisoned",
+      detail: expect.stringContaining("rb/echo is not signed")
+    })
+  })
+})

@@ -1,0 +1,48 @@
+/** Phases with several rounds in one call. */
+import { expect, it } from "@effect/vitest"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Simulation } from "../../src/testing/index.ts"
+import { bracha, Nodes } from "../../test/support/engines.ts"
+
+const LAST = 3
+const roundOf = ({ text }: { readonly text: string }): number => Number(text.split(" ", 1)[0])
+
+/** Each round begins once a quorum has sent its messages of the one before. */
+const InRounds = ReliableBroadcast.protocol({
+  broadcast: ({ message, forward }) => forward.echo(message),
+  echo: {
+    agreeOn: (m) => m.text,
+    agreed: ({ votes, forward }) => forward.ready({ text: `0 ${votes.value}` })
+  },
+  ready: {
+    round: roundOf,
+    rounds: LAST + 1,
+    agreeOn: (m) => m.text,
+    agreed: ({ votes, round, forward, reply }) =>
+      round === LAST
+        ? reply({ text: votes.value })
+        : forward.ready({ text: votes.value.replace(/^\d+/, String(round + 1)) })
+  }
+})
+
+it.effect("a node sends one message in each round of a call, also after restarts", () =>
+  Simulation.check(
+    InRounds,
+    { nodes: 4, byzantine: 1, runs: 4, calls: { broadcast: [{ text: "a" }, { text: "b" }] } },
+    (run) => [run.agreement("broadcast", (d) => d.text), run.answered("broadcast", 3)]
+  )
+)
+
+it.each([
+  [{ rounds: 129 }, "rb/ready needs rounds from 1 to 128"],
+  [
+    { rounds: 2, lane: "slots", index: () => 1 },
+    'keeps rounds of its own; declare them in lane "slots"'
+  ]
+])("a phase that declares %j is refused at the start", (more, message) => {
+  const methods = bracha.methods.map((method) =>
+    method.name === "ready" ? { ...method, handler: { each: () => [], ...more } } : method
+  )
+  const stateful = { lanes: { slots: { window: 4 } } }
+  expect(() => new Nodes({ ...bracha, methods, stateful }, 3, "crash")).toThrow(message)
+})

@@ -1,0 +1,203 @@
+/** A rule that waits runs again once something that it has read has changed. */
+import { describe, expect, it } from "vitest"
+import type { KeyedHandler, StatefulSpec } from "../../src/server/types/protocol.ts"
+import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+
+let runs = 0
+let calls = 0
+/** Slots in views: what the nodes say about a later view waits until they have reached it. */
+const views = (vote: KeyedHandler, stateful: StatefulSpec = {}) =>
+  protocolOf(
+    "views",
+    {
+      change: ["multiparty", ({ message, store, reply }) => [store(message), reply({})]],
+      propose: ["multiparty", ({ message, forward }) => forward.vote(message)],
+      tell: ["multiparty", ({ message, forward }) => forward.other(message)],
+      open: ["multiparty", ({ wait }) => wait],
+      refuse: ["multiparty", ({ fail }) => fail("invalid", "no")],
+      vote: ["phase", { lane: "slots", index: (m) => m.slot, ...vote }],
+      other: ["phase", { lane: "slots", index: (m) => m.slot, each: () => [] }]
+    },
+    {
+      state: () => ({ view: 0, other: 0 }),
+      record: json,
+      evolve: (state, record) => void Object.assign(state, record),
+      lanes: { slots: { window: 64 } },
+      deliver: { message: json, to: () => {} },
+      ...stateful
+    }
+  )
+const inView: KeyedHandler["each"] = ({ votes, state, deliver, wait }) => {
+  runs++
+  return votes.value.view > state.view ? wait : deliver(votes.value)
+}
+const fresh = (vote: KeyedHandler, members = 3, stateful?: StatefulSpec) => {
+  runs = calls = 0
+  return new Nodes(views(vote, stateful), members, "crash")
+}
+const call = (method: string, message: object) =>
+  request("views", method, message, { index: ++calls })
+const propose = (slot: number, view: number) => call("propose", { slot, view })
+const delivered = (nodes: Nodes, id = 1) =>
+  nodes.outputs.flatMap(({ from, output }) =>
+    from === id && output.kind === "deliver" ? [output.delivered.index] : []
+  )
+const waiting = (nodes: Nodes, id = 1) => nodes.engines.get(id)!.size()["waits"]
+const change = (nodes: Nodes, record: object) => {
+  nodes.call(1, call("change", record))
+  nodes.settle()
+}
+
+describe("a rule that waits", () => {
+  it("runs again if what it has read changes, in the order of the slots, and acts once", () => {
+    const nodes = fresh({ agreed: { oneCorrect: inView } })
+    for (const slot of [3, 1]) nodes.call(2, propose(slot, 1))
+    nodes.settle()
+    expect([delivered(nodes), waiting(nodes)]).toEqual([[], 2])
+    runs = 0
+    change(nodes, { other: 1 })
+    change(nodes, { view: 0 })
+    expect([runs, delivered(nodes)]).toEqual([0, []])
+    change(nodes, { view: 1 })
+    expect([runs, delivered(nodes), waiting(nodes)]).toEqual([2, [1, 3], 0])
+  })
+
+  it("waits for a field that the state did not have", () => {
+    const nodes = fresh({
+      each: ({ message, state, deliver, wait }) => (state.late ? deliver(message) : wait)
+    })
+    nodes.call(2, propose(1, 0))
+    nodes.settle()
+    change(nodes, { late: true })
+    expect(delivered(nodes)).toEqual([1])
+  })
+
+  it("waits for a state without fields", () => {
+    const each: KeyedHandler["each"] = ({ message, state, deliver, wait }) =>
+      state.has("late") ? deliver(message) : wait
+    const nodes = fresh({ each }, 3, {
+      state: () => new Map(),
+      evolve: (state, { name }) => state.set(name, 1)
+    })
+    nodes.call(2, propose(1, 0))
+    nodes.settle()
+    change(nodes, { name: "late" })
+    expect(delivered(nodes)).toEqual([1])
+  })
+
+  it.each<[string, (it: any) => boolean, ReturnType<typeof call>]>([
+    ["a lane", ({ lanes }) => lanes.slots.next > 9, call("propose", { slot: 9, view: 1 })],
+    ["a call", ({ calls }) => calls.count > 0, call("open", {})],
+    [
+      "a call that fails at once",
+      ({ calls }) => calls.knows({ session: laneBytes(session(1)), index: 7 }),
+      request("views", "refuse", {}, { index: 7 })
+    ],
+    ["another phase", ({ seen }) => seen("other").message, call("tell", { slot: 1 })]
+  ])("waits for %s", (_, isReady, news) => {
+    const nodes = fresh({
+      each: (it) => (it.message.view === 0 && isReady(it) ? it.deliver(it.message) : it.wait)
+    })
+    nodes.call(2, propose(1, 0))
+    nodes.settle()
+    expect(delivered(nodes)).toEqual([])
+    nodes.call(1, news)
+    nodes.settle()
+    expect(delivered(nodes)).toEqual([1])
+  })
+
+  it.each<[string, (context: any) => boolean]>([
+    ["votes.agreed", ({ votes, system }) => votes.agreed(system.all)],
+    ["votes.count", ({ votes }) => votes.count === 3],
+    ["votes.all", ({ votes }) => votes.all.length === 3],
+    ["votes.matching", ({ votes }) => votes.matching.length === 3],
+    ["votes.for", ({ votes, message }) => votes.for(message).count === 3]
+  ])("runs again under each, once per message, when %s changes", (_, isComplete) => {
+    const authors: Array<number> = []
+    const nodes = fresh({
+      each: (it) => {
+        if (!isComplete(it)) return it.wait
+        if (it.self === 1) authors.push(it.author)
+        return []
+      }
+    })
+    for (const id of [1, 2, 3]) {
+      nodes.call(id, propose(1, 0))
+      nodes.settle()
+    }
+    expect([authors.sort(), waiting(nodes)]).toEqual([[1, 2, 3], 0])
+  })
+
+  it("is forgotten with its slot", () => {
+    const nodes = fresh({ each: [inView, ({ message, deliver }) => deliver(message)] }, 2)
+    nodes.call(2, propose(1, 5))
+    nodes.settle()
+    expect(delivered(nodes)).toEqual([1])
+    runs = 0
+    change(nodes, { view: 5 })
+    expect([runs, waiting(nodes)]).toEqual([0, 0])
+  })
+
+  it("waits again after a restart, also with the node's own message", () => {
+    const nodes = fresh({ each: inView }, 3)
+    nodes.call(1, propose(1, 1))
+    nodes.call(2, propose(2, 1))
+    nodes.settle()
+    nodes.boot(1)
+    expect(waiting(nodes)).toBe(1)
+    for (const id of [2, 3]) nodes.link(1, id)
+    nodes.settle()
+    expect(waiting(nodes)).toBe(2)
+    change(nodes, { view: 1 })
+    expect(delivered(nodes)).toEqual([1, 2])
+  })
+})
+
+it("a rule upon a quorum runs again for a vote that came after one that made it throw", () => {
+  const agreed: KeyedHandler["agreed"] = ({ votes, deliver }) => {
+    if (votes.message.bad) throw new Error("bad")
+    return deliver({ slot: votes.message.slot })
+  }
+  const spec = views({ agreeOn: (m) => m.view, agreed: { oneCorrect: agreed } })
+  calls = 0
+  const nodes = new Nodes(spec, 4, "byzantine")
+  // Two votes are enough. The second one comes from a node that lies.
+  nodes.call(2, call("propose", { slot: 1, view: 0 }))
+  nodes.settle()
+  nodes.call(3, call("propose", { slot: 1, view: 0, bad: true }))
+  nodes.settle()
+  expect(delivered(nodes)).toEqual([])
+  nodes.call(4, call("propose", { slot: 1, view: 0 }))
+  nodes.settle()
+  expect(delivered(nodes)).toEqual([1])
+})
+
+it("P15: a handler that sends to itself without end poisons its instance alone", () => {
+  const spec = protocolOf(
+    "climb",
+    {
+      ask: ["multiparty", ({ message, forward, reply }) => [forward.vote(message), reply({})]],
+      vote: [
+        "phase",
+        {
+          lane: "views",
+          index: () => 1,
+          round: (m: { round: number }) => m.round,
+          each: ({ message, forward }) => forward.vote({ round: message.round + 1 })
+        }
+      ]
+    },
+    { lanes: { views: { rounds: "latest" } } }
+  )
+  const nodes = new Nodes(spec, 1, "crash")
+  nodes.call(1, request("climb", "ask", { round: 1 }))
+  expect(nodes.engines.get(1)!.counters["poisoned"]).toBe(1)
+  expect(nodes.answers()).toEqual(["1: {}"])
+})
+
+it("a quorum with a name that nobody declares stops the start", () => {
+  expect(() => fresh({ agreed: { oneCorect: inView } })).toThrow(
+    /acts upon a quorum "oneCorect"; known are quorum, oneCorrect, blocking, all/
+  )
+})

@@ -1,0 +1,283 @@
+import { isDeepStrictEqual } from "node:util"
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { bytesEqual } from "../base/bytes.ts"
+import { decodePlain, decodeSteps, encodePlain, letRest, NotPlain } from "./stateCodec.ts"
+import { isMadeOfTables, RESTS_FROM, recordChanges, Table } from "./Table.ts"
+
+/** UTF-16 and UTF-8 sort some of these differently. Two of them are half a character each. */
+const DIGITS = ["0", "A", "\x7f", "é", "€", "\ud800", "😀", "\udc00", "\ufeff", "\uffff"]
+/** Returns another key for each number: the empty one, and some that begin with others. */
+const nameOf = (n: number): string =>
+  n === 0 ? "" : [...`${n}`].map((digit) => DIGITS[Number(digit)]).join("")
+
+const write = fc.record({
+  key: fc.integer({ min: 0, max: 400 }).map(nameOf),
+  value: fc.option(fc.string({ maxLength: 3 }))
+})
+const apply = (
+  to: { set: (key: string, value: string) => unknown; delete: (key: string) => unknown },
+  { key, value }: { key: string; value: string | null }
+) => (value === null ? to.delete(key) : to.set(key, value))
+const sorted = (map: Map<string, string>) =>
+  [...map].sort(([a], [b]) => (a < b ? -1 : Number(a > b)))
+
+describe("a table", () => {
+  it("is a sorted map", () => {
+    fc.assert(
+      fc.property(fc.array(write, { maxLength: 1_000, size: "max" }), fc.nat(), (all, number) => {
+        const from = nameOf(number)
+        const [table, map] = [new Table<string>(), new Map<string, string>()]
+        for (const one of all) expect(apply(table, one) === false).toBe(apply(map, one) === false)
+        expect([...table.entries()]).toEqual(sorted(map))
+        expect([...table.entries(from)]).toEqual(sorted(map).filter(([key]) => key >= from))
+        expect(table.size).toBe(map.size)
+        for (const { key } of all)
+          expect([table.get(key), table.has(key)]).toEqual([map.get(key), map.has(key)])
+      }),
+      { numRuns: 50 }
+    )
+  })
+
+  it("gives the entries of a range in both directions, also while it changes", () => {
+    const end = fc.option(fc.integer({ min: 0, max: 400 }).map(nameOf), { nil: undefined })
+    const range = fc.record({
+      from: end,
+      to: end,
+      reverse: fc.boolean(),
+      limit: fc.option(fc.nat(200), { nil: undefined })
+    })
+    const writes = fc.array(write, { maxLength: 300, size: "max" })
+    fc.assert(
+      fc.property(writes, range, writes, (before, { from, to, reverse, limit }, during) => {
+        const [table, map] = [new Table<string>(), new Map<string, string>()]
+        for (const one of before) for (const to of [table, map]) apply(to, one)
+        const left = [...during]
+        let last: string | undefined
+        let count = 0
+        for (const [key, value] of table.entries({ from, to, reverse, limit })) {
+          const isNext = ([it]: readonly [string, string]) =>
+            (from === undefined || it >= from) &&
+            (to === undefined || it <= to) &&
+            (last === undefined || (reverse ? it < last : it > last))
+          const next = sorted(map)
+            .filter(isNext)
+            .at(reverse ? -1 : 0)
+          expect([key, value]).toEqual(next)
+          last = key
+          count++
+          for (const one of left.splice(0, 3)) for (const to of [table, map]) apply(to, one)
+        }
+        expect(count).toBeLessThanOrEqual(limit ?? count)
+        const all = [...table.entries({ from, to, reverse })]
+        const wanted = sorted(map).filter(
+          ([key]) => key >= (from ?? "") && (to === undefined || key <= to)
+        )
+        expect(all).toEqual(reverse ? wanted.reverse() : wanted)
+      }),
+      { numRuns: 20 }
+    )
+  })
+
+  it("takes back its last changes, and then has the same bytes", () => {
+    const changes = fc.array(write, { maxLength: 300, size: "max" })
+    fc.assert(
+      fc.property(changes, changes, (before, after) => {
+        const table = new Table<string>()
+        for (const one of before) apply(table, one)
+        const bytes = encodePlain(table)
+        const [, undo] = recordChanges(() => after.forEach((one) => apply(table, one)))
+        undo()
+        expect(encodePlain(table)).toEqual(bytes)
+      }),
+      { numRuns: 50 }
+    )
+  })
+
+  it("names a page that has changed once, however often the table was copied meanwhile", () => {
+    const table = new Table<number>()
+    for (let i = 0; i < RESTS_FROM; i++) table.set(`k${i}`, i)
+    table.takeWritten()
+    for (let i = 0; i < 5; i++) {
+      table.copy()
+      table.set("k0", i)
+    }
+    expect(table.takeWritten()).toHaveLength(1)
+  })
+
+  it("has copies that change apart from it, and encode only what they have changed", () => {
+    const changes = fc.array(write, { maxLength: 300, size: "max" })
+    fc.assert(
+      fc.property(changes, changes, changes, (before, here, there) => {
+        const [table, map] = [new Table<string>(), new Map<string, string>()]
+        for (const one of before) [table, map].forEach((to) => apply(to, one))
+        const [copy, mapCopy] = [table.copy(), new Map(map)]
+        for (const one of here) [table, map].forEach((to) => apply(to, one))
+        for (const one of there) [copy, mapCopy].forEach((to) => apply(to, one))
+        expect([...table.entries()]).toEqual(sorted(map))
+        expect([...copy.entries()]).toEqual(sorted(mapCopy))
+        expect(copy.size).toBe(mapCopy.size)
+      }),
+      { numRuns: 50 }
+    )
+  })
+
+  it("finds what another one has, and stays a sorted map when it is large", () => {
+    // Enough for branches above branches.
+    const SIZE = 16_000
+    const keyOf = (n: number) => `${(n * 7_919) % SIZE}`.padStart(5, "0")
+    const textOf = (entries: Iterable<unknown>) => [...entries].join()
+    const full = new Table<string>()
+    for (let n = 0; n < SIZE; n++) full.set(keyOf(n), "a")
+    full.freeze()
+    const range = fc.record({
+      from: fc.nat(SIZE),
+      count: fc.constantFrom(0, 1, 300, SIZE / 2),
+      value: fc.option(fc.constantFrom("b", "c"))
+    })
+    const changed = (
+      ranges: ReadonlyArray<{ from: number; count: number; value: string | null }>
+    ) => {
+      const [table, map] = [full.copy(), new Map(full.entries())]
+      for (const { from, count, value } of ranges)
+        for (let n = from; n < from + count; n++)
+          for (const to of [table, map]) apply(to, { key: `${n}`.padStart(5, "0"), value })
+      return { table, map }
+    }
+    const ranges = fc.array(range, { maxLength: 4 })
+    fc.assert(
+      fc.property(ranges, ranges, (here, there) => {
+        const [one, other] = [changed(here), changed(there)]
+        for (const { table, map } of [one, other]) {
+          expect(textOf(table.entries())).toBe(textOf(sorted(map)))
+          expect(textOf(table.entries({ reverse: true }))).toBe(textOf(sorted(map).reverse()))
+        }
+        const found = new Map(one.map)
+        for (const [own, old] of one.table.comparedWith(other.table)) {
+          if (old === undefined) found.delete(own!.key)
+          else found.set(old.key, old.value)
+        }
+        expect(textOf(sorted(found))).toBe(textOf(sorted(other.map)))
+      }),
+      { numRuns: 5 }
+    )
+  })
+
+  it("has bytes that depend on its entries alone, and comes back from them", () => {
+    const keys = Array.from({ length: 1_000 }, (_, i) => `k${i}`)
+    const filled = (order: ReadonlyArray<string>) =>
+      order.reduce((table, key) => table.set(key, { key }), new Table<object>())
+    const bytes = encodePlain(filled(keys))
+    expect(encodePlain(filled(keys.toReversed()))).toEqual(bytes)
+    expect(encodePlain(decodePlain(bytes))).toEqual(bytes)
+  })
+
+  it("encodes only the pages again that have changed", () => {
+    let encoded = 0
+    const value = (text: string) => ({
+      get text() {
+        encoded++
+        return text
+      }
+    })
+    const table = new Table<object>()
+    for (let i = 0; i < 10_000; i++) table.set(`k${i}`, value("a"))
+    encodePlain(table)
+    expect(encoded).toBe(10_000)
+    table.set("k7", value("b"))
+    encodePlain(table)
+    expect(encoded).toBeLessThan(10_000 + 130)
+  })
+})
+
+/** Its values are bytes most of the time. */
+describe("a large table", () => {
+  const SIZE = 10_000
+  const [numbers, texts] = [fc.nat(9), fc.string({ maxLength: 40 })]
+  const table = fc.string().map((text) => new Table<string>().set("in", text))
+  const values = fc.oneof(
+    numbers,
+    texts,
+    fc.record({ text: texts, n: numbers }, { noNullPrototype: true }),
+    table
+  )
+  const writes = fc.array(fc.record({ key: fc.nat(SIZE + 99), value: fc.option(values) }), {
+    maxLength: 60,
+    size: "max"
+  })
+  const full = new Table<unknown>()
+  for (let n = 0; n < SIZE; n++) full.set(nameOf(n), { text: `value ${n} of many`, n })
+  const same = (a: Table<unknown>, b: Table<unknown>) =>
+    bytesEqual(encodePlain(a), encodePlain(b)) &&
+    isDeepStrictEqual([...a.entries()].map(plain), [...b.entries()].map(plain))
+  const plain = ([key, value]: readonly [string, unknown]) => [
+    key,
+    value instanceof Table ? [...value.entries()] : value
+  ]
+  /** Changes the table as somebody else does who knows nothing of bytes. */
+  const steps = {
+    rest: (it: Table<unknown>) => letRest([it]),
+    encode: (it: Table<unknown>) => void encodePlain(it),
+    copy: (it: Table<unknown>) => it.copy(),
+    install: (it: Table<unknown>) => decodePlain(encodePlain(it)) as Table<unknown>
+  }
+  const step = fc.constantFrom(...Object.values(steps))
+
+  it("has the same entries and bytes whether its values rest or not", () => {
+    const all = fc.array(fc.tuple(writes, writes, step), { minLength: 5, maxLength: 12 })
+    fc.assert(
+      fc.property(all, (rounds) => {
+        let table = full.copy()
+        const awake = new Table<unknown>()
+        for (const [key, value] of full.entries()) awake.set(key, value)
+        const write = (to: Table<unknown>, { key, value }: (typeof rounds)[0][0][0]) =>
+          value === null ? to.delete(nameOf(key)) : to.set(nameOf(key), value)
+        for (const [kept, undone, take] of rounds) {
+          for (const one of kept)
+            expect(write(table, one) === false).toBe(write(awake, one) === false)
+          const [, undo] = recordChanges(() => undone.forEach((one) => write(table, one)))
+          undo()
+          table = take(table) ?? table
+        }
+        expect(same(table, awake)).toBe(true)
+      }),
+      { numRuns: 20 }
+    )
+  })
+
+  it("has few objects, however it was filled", () => {
+    const awakeIn = ({ pages }: Table<unknown>) =>
+      pages.filter(({ rest }) => rest === undefined).length
+    const table = new Table<unknown>()
+    for (let n = 0; n < 4 * SIZE; n++) {
+      table.set(nameOf((n * 7_919) % (4 * SIZE)), { text: `value ${n} of many`, n })
+      letRest([table])
+    }
+    expect(awakeIn(table)).toBeLessThan(table.pages.length / 4)
+    expect(awakeIn(decodePlain(encodePlain(table)) as Table<unknown>)).toBe(0)
+  })
+
+  it("is decoded page by page, and refused if it is none", () => {
+    const bytes = encodePlain([full])
+    const pages = [...decodeSteps([bytes])]
+    expect(pages.length).toBeGreaterThan(SIZE / 128)
+    expect(Math.max(...pages)).toBeLessThan(10_000)
+    for (const [at, byte] of [
+      [bytes.length - 1, 255],
+      [bytes.length / 2, 255],
+      // The key "A" is then above the next one, "A0".
+      [bytes.indexOf("A".charCodeAt(0)), "B".charCodeAt(0)]
+    ] as const) {
+      const wrong = bytes.slice()
+      wrong[Math.floor(at)] = byte
+      expect(() => decodePlain(wrong)).toThrow(NotPlain)
+    }
+    expect(() => decodePlain(bytes.subarray(0, -1))).toThrow(NotPlain)
+  })
+})
+
+it("a state is made of tables, or it is not", () => {
+  const table = new Table()
+  expect([table, { a: table, b: table }, {}].every(isMadeOfTables)).toBe(true)
+  expect([{ a: table, n: 1 }, [table], null, 1, new Map()].some(isMadeOfTables)).toBe(false)
+})

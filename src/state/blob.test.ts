@@ -1,0 +1,119 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { hexOf, joinPieces } from "../base/bytes.ts"
+import { Prng } from "../base/prng.ts"
+import { sha256 } from "../base/sha256.ts"
+import { BlobLists, blobOf, chunkDigest, chunkEnds, listBytesMax } from "./blob.ts"
+
+const bytes = Uint8Array.from({ length: 10 }, (_, i) => i)
+const random = (length: number, seed = 1): Uint8Array => {
+  const draw = new Prng(seed)
+  return Uint8Array.from({ length }, () => draw.below(256))
+}
+const endsOf = (of: Uint8Array, chunkBytes: number): ReadonlyArray<number> =>
+  chunkEnds(blobOf(of, chunkBytes).list, of.length, chunkBytes)!
+
+describe("a blob's digest", () => {
+  it("is the SHA-256 of a list of its chunks' lengths and digests", () => {
+    const { list, digest } = blobOf(bytes, 8)
+    expect(digest).toEqual(sha256(list))
+    expect(list).toHaveLength(24 + 2 * 36)
+    expect(String.fromCharCode(...list.subarray(0, 16))).toBe("quorate.blob.v1\0")
+    expect(hexOf(list.subarray(16, 28))).toBe("000000000000000a00000002")
+    expect(chunkDigest(list, 0)).toEqual(sha256(bytes.subarray(0, 2)))
+    expect(chunkDigest(list, 1)).toEqual(sha256(bytes.subarray(2)))
+  })
+
+  it("depends on the bytes, their number and the size of a chunk", () => {
+    const digests = [
+      blobOf(bytes, 8),
+      blobOf(bytes, 4),
+      blobOf(bytes.subarray(0, 9), 8),
+      blobOf(bytes.with(9, 0), 8),
+      blobOf(new Uint8Array(0), 8)
+    ].map(({ digest }) => hexOf(digest))
+    expect(new Set(digests).size).toBe(digests.length)
+  })
+
+  it("can use another implementation of SHA-256", () => {
+    expect(blobOf(bytes, 4, () => new Uint8Array(32).fill(7)).digest).toEqual(
+      new Uint8Array(32).fill(7)
+    )
+  })
+})
+
+describe("the chunks of a blob", () => {
+  /** The rule of docs/PROTOCOL.md, word by word. */
+  const slowEnds = (of: Uint8Array, chunkBytes: number): ReadonlyArray<number> => {
+    const ends: Array<number> = []
+    let [hash, length] = [0n, 0]
+    for (const [at, byte] of of.entries()) {
+      hash = (hash * 2_654_435_762n + BigInt(byte)) % 2n ** 32n
+      length++
+      const isLow = hash < 2n ** 20n && length >= Math.floor(chunkBytes / 4)
+      if (!isLow && length < chunkBytes && at < of.length - 1) continue
+      ends.push(at + 1)
+      hash = 0n
+      length = 0
+    }
+    return ends
+  }
+
+  it("end where the bytes say", () => {
+    for (const chunkBytes of [1, 2, 3, 63, 64, 100, 1_000, 9_001])
+      expect(endsOf(random(20_000), chunkBytes)).toEqual(slowEnds(random(20_000), chunkBytes))
+    expect(endsOf(new Uint8Array(1_000), 100)).toEqual(slowEnds(new Uint8Array(1_000), 100))
+  })
+
+  it("stay the same behind a change, also where it moves them", () => {
+    const before = random(1_000_000)
+    const after = joinPieces([before.subarray(0, 5_000), random(7, 2), before.subarray(5_000)])
+    const digestsOf = (of: Uint8Array): ReadonlyArray<string> => {
+      const { list } = blobOf(of, 16_384)
+      return endsOf(of, 16_384).map((_, chunk) => hexOf(chunkDigest(list, chunk)))
+    }
+    const had = new Set(digestsOf(before))
+    expect(had.size).toBeGreaterThan(80)
+    expect(digestsOf(after).filter((digest) => !had.has(digest)).length).toBeLessThan(10)
+  })
+
+  it("are the same for all pieces that the blob may come in, whatever blobs came before", () => {
+    const piece = fc.record({ seed: fc.nat(50), length: fc.integer({ min: 0, max: 90 }) })
+    const all = Array.from({ length: 51 }, (_, seed) =>
+      Array.from({ length: 91 }, (_, length) => random(length, seed))
+    )
+    fc.assert(
+      fc.property(
+        fc.array(fc.array(piece, { maxLength: 40 }), { maxLength: 6 }),
+        fc.integer({ min: 1, max: 200 }),
+        (blobs, chunkBytes) => {
+          const lists = new BlobLists(chunkBytes, sha256)
+          for (const blob of blobs) {
+            const pieces = blob.map(({ seed, length }) => all[seed]![length]!)
+            const { list } = blobOf(joinPieces(pieces), chunkBytes)
+            expect(hexOf(lists.listOf(pieces))).toBe(hexOf(list))
+          }
+        }
+      )
+    )
+  })
+})
+
+describe("the list of a blob", () => {
+  const { list } = blobOf(bytes, 8)
+  it("tells where chunks end", () => {
+    expect(chunkEnds(list, 10, 8)).toEqual([2, 10])
+    expect(chunkEnds(blobOf(new Uint8Array(0), 8).list, 0, 8)).toEqual([])
+    expect(listBytesMax(268_435_456, 32_768)).toBe(1_179_672)
+    expect(blobOf(random(999), 10).list.length).toBeLessThanOrEqual(listBytesMax(999, 10))
+  })
+  it("is refused with another length or tag, with bad chunks, or if it is cut short", () => {
+    expect(chunkEnds(list, 9, 8)).toBeUndefined()
+    expect(chunkEnds(list, 10, 7)).toBeUndefined()
+    expect(chunkEnds(list.with(0, 0), 10, 8)).toBeUndefined()
+    expect(chunkEnds(list.with(27, 0), 10, 8)).toBeUndefined()
+    expect(chunkEnds(list.with(27, 1), 10, 8)).toBeUndefined()
+    for (const end of [0, 23, 24, 28, 60, list.length - 1])
+      expect(chunkEnds(list.subarray(0, end), 10, 8)).toBeUndefined()
+  })
+})

@@ -1,0 +1,41 @@
+import { expect, it } from "vitest"
+import { copyPlain } from "./clone.ts"
+import { decodePlain, encodePages, encodePlain } from "./stateCodec.ts"
+import { Table } from "./Table.ts"
+
+const make = () => ({
+  count: 1,
+  big: 2n,
+  text: "a",
+  nothing: undefined,
+  none: null,
+  bytes: Uint8Array.of(1, 2),
+  list: [{ a: 1 }],
+  map: new Map([["k", new Set([1])]]),
+  table: new Table<object>().set("k", { value: 1 }).set("l", { value: 2 })
+})
+
+it("a copy is equal, and does not change with the other one", () => {
+  const state = make()
+  const copy = copyPlain(state) as ReturnType<typeof make>
+  expect(encodePlain(copy)).toEqual(encodePlain(state))
+  state.bytes[0] = 9
+  state.list[0]!.a = 9
+  state.map.get("k")!.add(9)
+  state.table.set("k", { value: 9 }).delete("l")
+  expect(encodePlain(copy)).toEqual(encodePlain(make()))
+  copy.table.set("m", { value: 3 })
+  expect((decodePlain(encodePlain(state)) as ReturnType<typeof make>).table.size).toBe(1)
+})
+
+it("pages can be encoded ahead, a few at a time, and the bytes stay the same", () => {
+  const [table, other] = [new Table<number>(), new Table<number>()]
+  for (let i = 0; i < 2_000; i++) table.set(`k${i}`, i)
+  for (let i = 0; i < 2_000; i++) other.set(`k${i}`, i)
+  let rounds = 0
+  for (let next: number | undefined = 0; next !== undefined; rounds++)
+    next = encodePages([table], next, 3)
+  expect(rounds).toBe(Math.ceil(table.pages.length / 3))
+  expect(table.pages.every(({ bytes }) => bytes !== undefined)).toBe(true)
+  expect(encodePlain(table)).toEqual(encodePlain(other))
+})

@@ -1,0 +1,223 @@
+import fc from "fast-check"
+import { describe, expect, it } from "vitest"
+import { Prng } from "../base/prng.ts"
+import { lastOf } from "../base/runToEnd.ts"
+import {
+  cutPlain,
+  decodePlain,
+  decodeSteps,
+  EntryDecoder,
+  encodePlain,
+  encodeSteps,
+  NotPlain
+} from "./stateCodec.ts"
+import { RESTS_FROM, Table } from "./Table.ts"
+
+const units = fc
+  .array(fc.oneof(fc.integer({ min: 0, max: 0xffff }), fc.integer({ min: 0xd7f0, max: 0xe010 })))
+  .map((codes) => String.fromCharCode(...codes))
+const scalar = fc.oneof(
+  fc.constantFrom(undefined, null, true, false, 0, -0, Number.NaN, Infinity, -Infinity),
+  fc.constantFrom(2 ** 53 - 1, 2 ** 53, -(2 ** 53) + 1, -(2 ** 53), 2 ** 52, 1e300),
+  fc.integer(),
+  fc.double(),
+  fc.bigInt(),
+  units,
+  fc.constantFrom("__proto__", "constructor", "", "7"),
+  fc.uint8Array()
+)
+const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
+  plain: fc.oneof(
+    { maxDepth: 4 },
+    scalar,
+    fc.array(tie("plain")),
+    fc.array(fc.tuple(scalar, tie("plain"))).map((entries) => new Map(entries)),
+    fc.array(scalar).map((items) => new Set(items)),
+    fc.array(fc.tuple(units, tie("plain"))).map((entries) => Object.fromEntries(entries))
+  )
+}))
+
+const refusal = (value: unknown): string => {
+  try {
+    encodePlain(value)
+  } catch (thrown) {
+    expect(thrown).toBeInstanceOf(NotPlain)
+    return (thrown as Error).message
+  }
+  return "progress"
+}
+
+describe("plain data", () => {
+  it("is decoded as it was encoded, with its order, and has one encoding", () => {
+    fc.assert(
+      fc.property(plain, (value) => {
+        const bytes = encodePlain(value)
+        const back = decodePlain(bytes)
+        expect(back).toStrictEqual(value)
+        expect(encodePlain(back)).toEqual(bytes)
+        expect(Buffer.concat([...encodeSteps(value)])).toEqual(Buffer.from(bytes))
+      }),
+      { numRuns: 500 }
+    )
+  })
+
+  it("is encoded in small steps, however large or deep its collections are", () => {
+    const [object, table] = [{} as Record<string, string>, new Table<string>()]
+    for (let i = 0; i < 20_000; i++) {
+      object[`key ${i}`] = `value ${i}`
+      table.set(`key ${i}`, `value ${i}`)
+    }
+    const array = Object.values(object)
+    for (const value of [object, { table, object }, array, [{ a: { table, object, array } }]]) {
+      const pieces = [...encodeSteps(value)]
+      expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
+      expect(Buffer.concat(pieces)).toEqual(Buffer.from(encodePlain(value)))
+    }
+  })
+
+  it("is truncated to its first entries in small steps", () => {
+    const tableOf = (size: number) => {
+      const table = new Table<number[]>()
+      for (let i = 0; i < size; i++) table.set(`${1e9 + i}`, [i, i])
+      return table
+    }
+    const pieces = [...encodeSteps(tableOf(10_000), 9_999)]
+    expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
+    expect(Buffer.concat(pieces).equals(encodePlain(tableOf(9_999)))).toBe(true)
+    const first = (value: unknown) => decodePlain(Buffer.concat([...encodeSteps(value, 1)]))
+    expect([first([[1, 2], 3]), first({ a: [1, 2], b: 3 })]).toEqual([[[1, 2]], { a: [1, 2] }])
+  })
+
+  it("is decoded entry by entry from arbitrary pieces, and only if it is complete", () => {
+    const decode = (bytes: Uint8Array, length: number) => {
+      const decoder = new EntryDecoder()
+      const entries = []
+      for (let at = 0; at < bytes.length; at += length)
+        entries.push(...decoder.push(bytes.subarray(at, at + length)))
+      return [...entries, ...decoder.end()]
+    }
+    const pairs = fc.array(fc.tuple(units, plain), { maxLength: 4 })
+    fc.assert(
+      fc.property(pairs, fc.integer({ min: 1, max: 9 }), (entries, length) => {
+        const [object, table] = [Object.fromEntries(entries), new Table<unknown>()]
+        for (const [key, value] of entries) table.set(key, value)
+        for (const value of [object, table, entries]) {
+          const expected =
+            value instanceof Table || Array.isArray(value)
+              ? [...value.entries()]
+              : Object.entries(value)
+          const bytes = encodePlain(value)
+          expect(encodePlain(decode(bytes, length))).toEqual(encodePlain(expected))
+          expect(() => decode(bytes.subarray(0, -1), length)).toThrow(NotPlain)
+        }
+      }),
+      { numRuns: 50 }
+    )
+    expect(() => decode(encodePlain("text"), 9)).toThrow(NotPlain)
+    expect(new EntryDecoder().push(encodePlain(["a", "b"]).subarray(0, -1))).toEqual([[0, "a"]])
+  })
+
+  it("arrives in any pieces, and is cut where decoding can go on", () => {
+    const again = (value: unknown, length: number): void => {
+      const bytes = encodePlain(value)
+      const pieces = function* () {
+        for (let at = 0; at < bytes.length; at += length) yield bytes.subarray(at, at + length)
+      }
+      expect(encodePlain(lastOf(decodeSteps([...cutPlain(pieces())])))).toEqual(bytes)
+      expect(() => [...cutPlain([bytes.subarray(0, -1)])]).toThrow(NotPlain)
+    }
+    fc.assert(fc.property(plain, fc.integer({ min: 1, max: 9 }), again), { numRuns: 300 })
+    const table = new Table<unknown>()
+    for (let i = 0; i < RESTS_FROM; i++) table.set(`${i}`, { i, list: [i, "x"] })
+    again([0, { table, last: 1 }], 1_000)
+  })
+  it("keeps the insertion order, which toEqual ignores", () => {
+    const value = {
+      map: new Map([[2, "b"] as const, [1, "a"] as const]),
+      set: new Set([3, 1, 2]),
+      b: 1,
+      a: 2
+    }
+    const back = decodePlain(encodePlain(value)) as typeof value
+    expect([...back.map.keys(), ...back.set, ...Object.keys(back)]).toEqual(
+      [2, 1, 3, 1, 2, "map", "set", "b", "a"] // biome-ignore format: one line
+    )
+  })
+
+  it("has one encoding for every NaN", () => {
+    const other = new Float64Array(new Uint8Array([1, 0, 0, 0, 0, 0, 0xf8, 0xff]).buffer)
+    expect(encodePlain(other[0])).toEqual(encodePlain(Number.NaN))
+    expect(decodePlain(encodePlain(other[0]))).toBe(Number.NaN)
+  })
+
+  it("has the own enumerable keys, also `__proto__`", () => {
+    const value = JSON.parse('{"__proto__": {"a": 1}}') as object
+    const back = decodePlain(encodePlain(value)) as object
+    expect(Object.keys(back)).toEqual(["__proto__"])
+    expect(Object.getPrototypeOf(back)).toBe(Object.prototype)
+    expect(decodePlain(encodePlain(Object.assign(Object.create(null), { a: 1 })))).toEqual({ a: 1 })
+  })
+
+  it("is copied, also from a Buffer", () => {
+    const back = decodePlain(encodePlain(Buffer.from("abc"))) as Uint8Array
+    expect(back.constructor).toBe(Uint8Array)
+    expect([...back]).toEqual([97, 98, 99])
+  })
+
+  it("does not include functions, classes and cycles, which are refused with their path", () => {
+    class Slot {}
+    const cycle: Record<string, unknown> = {}
+    cycle["self"] = cycle
+    expect(refusal({ slots: [0, 1, { run: () => 0 }] })).toBe("$.slots[2].run is a function")
+    expect(refusal({ a: new Map([["x", new Slot()]]) })).toBe("$.a.get(x) is of class Slot")
+    expect(refusal(new Map([[new Date(0), 1]]))).toBe("$.keys()[0] is of class Date")
+    expect(refusal(new Set([Symbol("s")]))).toBe("$.values()[0] is a symbol")
+    expect(refusal([new Float64Array(1)])).toBe("$[0] is of class Float64Array")
+    // biome-ignore lint/suspicious/noSparseArray: a hole is what is refused
+    expect(refusal({ a: [1, , 2] })).toBe("$.a[1] is a hole in an array")
+    expect(refusal(cycle)).toMatch(/^\$(\.self){128} is more than 128 levels deep$/)
+    expect(refusal(Object.create({ inherited: 1 }))).toBe("$ is of class Object")
+    expect(refusal(Object.create(Object.create(null)))).toBe("$ is of class undefined")
+  })
+})
+
+describe("random bytes", () => {
+  const decoded = (bytes: Uint8Array): unknown => {
+    try {
+      return decodePlain(bytes)
+    } catch (thrown) {
+      expect(thrown).toBeInstanceOf(NotPlain)
+      return NotPlain
+    }
+  }
+
+  it("are decoded or refused", () => {
+    const prng = new Prng(20)
+    const sample = encodePlain({ a: [1, -2, 3.5, 4n], m: new Map([["k", new Set(["v"])]]) })
+    for (let i = 0; i < 20_000; i++) {
+      const bytes = prng.chance(500) ? prng.bytes(prng.below(40)) : sample.slice()
+      for (let j = prng.below(3); j > 0; j--) {
+        if (bytes.length > 0) bytes[prng.below(bytes.length)] = prng.below(256)
+      }
+      decoded(bytes.subarray(0, prng.below(bytes.length + 1)))
+    }
+  })
+
+  it("are refused when cut anywhere or followed by more", () => {
+    const bytes = encodePlain([{ a: 300, b: "text" }, new Uint8Array(5), -7n, 0.5])
+    for (let end = 0; end < bytes.length; end++) {
+      expect(decoded(bytes.subarray(0, end))).toBe(NotPlain)
+    }
+    expect(decoded(Uint8Array.of(...bytes, 0))).toBe(NotPlain)
+  })
+
+  it("cost no more than their length, whatever counts and nesting they claim", () => {
+    const many = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f]
+    for (let tag = 0; tag < 20; tag++) {
+      expect(decoded(Uint8Array.of(tag, ...many, 0, 0, 0)), `tag ${tag}`).toBe(NotPlain)
+    }
+    expect(decoded(new Uint8Array(1_000_000).fill(12))).toBe(NotPlain)
+    const deep = new Uint8Array(400).map((_, i) => (i % 2 === 0 ? 12 : 1))
+    expect(decoded(deep)).toBe(NotPlain)
+  })
+})

@@ -1,0 +1,32 @@
+import { describe, expect, it } from "vitest"
+import { jsonOf } from "./json.ts"
+
+describe("a value as JSON", () => {
+  it("has text for what JSON lacks", () => {
+    const value = {
+      $typeName: "a.B",
+      big: 12n,
+      bytes: Uint8Array.of(1, 255),
+      map: new Map([["a", new Set([1])]]),
+      nothing: undefined,
+      number: Number.NaN
+    }
+    expect(jsonOf(value)).toEqual({
+      big: "12",
+      bytes: "0x01ff",
+      map: { a: [1] },
+      number: "NaN"
+    })
+  })
+
+  it("is short, whatever the value is", () => {
+    const cycle: { self?: object } = {}
+    cycle.self = cycle
+    const wide = Array.from({ length: 500 }, () => "x".repeat(500))
+    const long = new Uint8Array(10_000)
+    for (const value of [cycle, wide, long, new Map(wide.map((text, i) => [i, text]))]) {
+      expect(JSON.stringify(jsonOf(value)).length).toBeLessThan(50_000)
+      expect(JSON.stringify(jsonOf(value))).toContain("…")
+    }
+  })
+})

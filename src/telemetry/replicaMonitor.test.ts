@@ -1,0 +1,138 @@
+import { describe, expect, it } from "vitest"
+import { checkpointWarning, NodeWatch } from "./replicaMonitor.ts"
+
+/** A node whose parts a test sets, and a clock that ticks as a host does. */
+const watched = () => {
+  const calls = { count: 0, newest: 0, oldest: undefined as { number: number } | undefined }
+  const engine = { isLagging: false, leader: 1 as number | undefined, openCalls: [calls] }
+  const connected = new Set<number>()
+  const channelTo = (member: number) => (connected.has(member) ? {} : undefined)
+  const node = { takesPart: true, channelTo, core: { engine } }
+  const disk = { writingMs: 0 }
+  const lines: Array<string> = []
+  const report = (line: string): void => void lines.push(line)
+  const leaders: Array<number> = []
+  const replaced: Array<number> = []
+  const led = (by: number, previous?: number): void => {
+    leaders.push(by)
+    if (previous !== undefined) replaced.push(previous)
+  }
+  const others = () => [2, 3]
+  const watch = new NodeWatch({ node, writingMs: () => disk.writingMs, others, report, led })
+  let atMs = 0
+  const tick = (ms: number, step = 50): void => {
+    for (const endMs = atMs + ms; atMs < endMs; ) watch.tick((atMs += step))
+  }
+  /** Call number `oldest` and all later ones are open. */
+  const open = (newest: number, oldest?: number): void => {
+    calls.newest = newest
+    calls.oldest = oldest === undefined ? undefined : { number: oldest }
+    calls.count = oldest === undefined ? 0 : newest - oldest + 1
+  }
+  return { node, engine, connected, disk, lines, leaders, replaced, watch, tick, open }
+}
+
+it("checkpointWarning warns from 80% of the transfer limit", () => {
+  expect(checkpointWarning(79, 100)).toBeUndefined()
+  expect(checkpointWarning(80, 100)).toMatch(/too large for state transfer: 80 bytes/)
+})
+
+describe("the watch of a node", () => {
+  it("counts how often another member begins to lead, and no moments of silence", () => {
+    const { engine, leaders, replaced, watch, tick } = watched()
+    for (const leader of [1, 1, 0, 0, 1, 0, 3]) {
+      engine.leader = leader
+      tick(500)
+    }
+    expect([watch.leader, replaced]).toEqual([3, [1]])
+    expect(leaders).toEqual([1, 3])
+    engine.leader = 0
+    tick(3_000)
+    expect([watch.leader, replaced]).toEqual([0, [1]])
+    expect(leaders).toEqual([1, 3, 0])
+  })
+
+  it("tells that a member is away, and when it is back, but of no short break", () => {
+    const { connected, lines, tick } = watched()
+    tick(10_000)
+    connected.add(2).add(3)
+    tick(100)
+    connected.delete(3)
+    tick(2_000)
+    connected.add(3)
+    tick(100)
+    expect(lines).toEqual([])
+    connected.delete(3)
+    tick(20_000)
+    expect(lines).toEqual(["node 3 is away: not connected for 3 s"])
+    connected.add(3)
+    tick(100)
+    expect(lines.slice(1)).toEqual(["node 3 is back after 20 s"])
+  })
+
+  it("tells for what calls wait, and names the cause that hides the others", () => {
+    const { node, engine, disk, watch, tick, open } = watched()
+    open(5, 3)
+    const reasons = (): unknown => {
+      tick(50)
+      return Object.entries(watch.waiting).filter(([, count]) => count > 0)
+    }
+    expect(reasons()).toEqual([["members", 3]])
+    engine.leader = 0
+    expect(reasons()).toEqual([["leader", 3]])
+    disk.writingMs = 200
+    expect(reasons()).toEqual([["disk", 3]])
+    node.takesPart = false
+    expect(reasons()).toEqual([["quorum", 3]])
+    engine.isLagging = true
+    expect(reasons()).toEqual([["behind", 3]])
+  })
+
+  it("is silent while each call is answered within a second, however many there are", () => {
+    const { lines, tick, open } = watched()
+    for (let newest = 10; newest < 500; newest += 10) {
+      open(newest, newest - 9)
+      tick(100)
+    }
+    expect(lines).toEqual([])
+  })
+
+  it("tells where the time of slow calls went: when they wait, and when they are answered", () => {
+    const { engine, disk, lines, tick, open } = watched()
+    tick(2_000)
+    open(1, 1)
+    engine.leader = 0
+    tick(900)
+    engine.leader = 2
+    disk.writingMs = 60
+    tick(1_100)
+    const why = "no leader made progress for 850 ms, the disk wrote for 150 ms"
+    expect(lines).toEqual([`calls wait for more than 1000 ms: ${why}`])
+    open(1)
+    tick(50)
+    expect(lines[1]).toMatch(
+      /^calls are fast again.*: the disk wrote for 1\d+ ms, no leader made progress for 8/
+    )
+    tick(5_000)
+    expect(lines.length).toBe(2)
+  })
+
+  it("finds calls that are slow one after the other, as under too much work", () => {
+    const { lines, tick, open } = watched()
+    for (let newest = 200; newest < 500; newest += 5) {
+      open(newest, newest - 150)
+      tick(50)
+    }
+    expect(lines.length).toBe(1)
+    expect(lines[0]).toMatch(/: the group had not answered yet for/)
+  })
+
+  it("blames the process when it did not run", () => {
+    const { lines, tick, open } = watched()
+    tick(100)
+    open(1, 1)
+    tick(100)
+    tick(4_000, 4_000)
+    expect(lines[0]).toMatch(/: this process stood still for 4000 ms/)
+  })
+})

@@ -1,0 +1,228 @@
+/** Traced calls at a node: which messages carry their context, and the limits. */
+import { describe, expect, it } from "vitest"
+import { protocolOf } from "../../test/support/engines.ts"
+import { LIMITS, type Limits } from "../base/limits.ts"
+import type { LogEntry } from "../server/types/logRecord.ts"
+import type { Output } from "../server/types/output.ts"
+import { sessionKey } from "../wire/messages/laneKey.ts"
+import { methodId, type PhaseMessage, type Request } from "../wire/messages/message.ts"
+import { NodeTraces, type Traced } from "./replicaTraces.ts"
+
+const wait = () => ({ kind: "wait" })
+const protocol = protocolOf("p", { call: ["multiparty", wait], accept: ["phase", wait] })
+const SESSION = sessionKey(1_000, new Uint8Array(16).fill(0x0a))
+const contextOf = (span: number): Uint8Array =>
+  Uint8Array.from([...new Array(16).fill(9), ...new Array(8).fill(span), 1])
+const FROM_CLIENT = contextOf(200)
+
+const request = (index: number, trace: Uint8Array = FROM_CLIENT): Request => ({
+  kind: "request",
+  session: SESSION,
+  index,
+  ackedBelow: 1,
+  method: methodId("p/call"),
+  deadlineMs: 0,
+  body: new Uint8Array(0),
+  trace
+})
+const envelope = (
+  lane: string,
+  index: number,
+  body: Uint8Array,
+  trace?: Uint8Array
+): PhaseMessage => ({
+  kind: "phase",
+  sequence: 1,
+  lane,
+  index,
+  method: methodId("p/accept"),
+  round: 0,
+  ackedBelow: 0,
+  body,
+  ...(trace && { trace })
+})
+const stored = (...entries: ReadonlyArray<LogEntry>): ReadonlyArray<Output> => [
+  { kind: "store", record: { entries } }
+]
+const NOTHING = new Uint8Array(0)
+
+const traces = (limits: Partial<Limits> = {}) => {
+  const ended: Array<Traced> = []
+  const parents: Array<Uint8Array> = []
+  const clock = { nowMs: 1_000 }
+  const it = new NodeTraces({
+    limits: { ...LIMITS, ...limits },
+    protocols: [protocol],
+    port: {
+      nowMs: () => clock.nowMs,
+      begin: (parent) => {
+        parents.push(parent)
+        const context = contextOf(parents.length)
+        return {
+          context: () => context,
+          end: (traced) => ended.push(traced),
+          within: (effect) => [effect]
+        }
+      }
+    }
+  })
+  const step = (
+    input: Parameters<NodeTraces["before"]>[0],
+    outputs: ReadonlyArray<Output> = []
+  ) => {
+    it.before(input)
+    it.after(outputs)
+  }
+  const asked = (it: Request, outputs: ReadonlyArray<Output> = []) =>
+    step({ kind: "request", atMs: 0, route: 1, request: it }, outputs)
+  const turnEnd = (outputs: ReadonlyArray<Output>) => step({ kind: "turnEnd", atMs: 0 }, outputs)
+  const tickAt = (nowMs: number) => {
+    clock.nowMs = nowMs
+    step({ kind: "tick", atMs: 0 })
+  }
+  const replied = (index: number) =>
+    it.replied({ kind: "reply", session: SESSION, index, body: NOTHING })
+  const traceOf = (message: PhaseMessage) => (it.sent(message) as PhaseMessage).trace
+  /** Ends the calls that are open, and counts them. */
+  const close = () => {
+    const before = ended.length
+    it.close()
+    return ended.length - before
+  }
+  return { it, ended, parents, clock, step, asked, turnEnd, tickAt, replied, traceOf, close }
+}
+
+describe("a traced call at a node", () => {
+  it("puts its context on its own phase messages, and on no others", () => {
+    const { asked, traceOf, parents } = traces()
+    const own = envelope(SESSION, 1, NOTHING)
+    asked(request(1), stored(own))
+    expect(traceOf(own)).toEqual(contextOf(1))
+    expect(parents).toEqual([FROM_CLIENT])
+    expect(traceOf(envelope(SESSION, 2, NOTHING))).toBeUndefined()
+    expect(traceOf(envelope("log", 1, NOTHING))).toBeUndefined()
+    expect(own.trace).toBeUndefined()
+  })
+
+  it("includes the messages of other lanes that the step of its request sends", () => {
+    const { asked, traceOf, turnEnd, close } = traces()
+    asked(request(1), stored(envelope("log", 7, NOTHING)))
+    expect(traceOf(envelope("log", 7, NOTHING))).toEqual(contextOf(1))
+    turnEnd(stored(envelope("log", 8, NOTHING)))
+    expect(traceOf(envelope("log", 8, NOTHING))).toBeUndefined()
+    expect(close()).toBe(1)
+  })
+
+  it("that another member traces has that member's span as its parent", () => {
+    const { step, parents, ended, tickAt } = traces()
+    const message = envelope("log", 5, NOTHING, contextOf(77))
+    step({ kind: "message", atMs: 0, from: 2, message })
+    step(
+      { kind: "turnEnd", atMs: 0 },
+      stored({ kind: "decided", protocol: 0, lane: "log", index: 5, items: [] })
+    )
+    tickAt(1_200)
+    expect(ended).toEqual([])
+    tickAt(1_300)
+    expect(parents).toEqual([contextOf(77)])
+    expect(ended[0]).toMatchObject({ lane: "log", index: 5, method: "p/accept", endMs: 1_000 })
+    expect(ended[0]!.events.map(({ kind }) => kind)).toEqual(["received", "decided"])
+  })
+
+  it("is the caller's, where the request comes after the first phase message", () => {
+    const { step, asked, parents, traceOf } = traces()
+    step({
+      kind: "message",
+      atMs: 0,
+      from: 2,
+      message: envelope(SESSION, 1, NOTHING, contextOf(77))
+    })
+    asked(request(1))
+    expect(traceOf(envelope(SESSION, 1, NOTHING))).toEqual(contextOf(1))
+    expect(parents).toEqual([FROM_CLIENT])
+  })
+
+  it("ends with its reply, waits a little for late messages, and is forgotten", () => {
+    const { asked, step, replied, ended, tickAt, clock, close } = traces()
+    asked(request(1), stored(envelope(SESSION, 1, NOTHING)))
+    clock.nowMs = 1_010
+    replied(1)
+    clock.nowMs = 1_020
+    step({
+      kind: "message",
+      atMs: 0,
+      from: 2,
+      message: envelope(SESSION, 1, NOTHING, contextOf(77))
+    })
+    tickAt(1_400)
+    expect([ended.length, close()]).toEqual([1, 0])
+    expect(ended[0]).toMatchObject({ startMs: 1_000, endMs: 1_010, missed: 0, code: undefined })
+    const kinds = ended[0]!.events.map(({ kind }) => kind)
+    expect(kinds).toEqual(["request", "logged", "replied", "received"])
+  })
+
+  it("that nothing more is heard of ends too", () => {
+    const { asked, ended, tickAt } = traces()
+    asked(request(1))
+    tickAt(5_900)
+    expect(ended).toEqual([])
+    tickAt(6_100)
+    expect(ended[0]).toMatchObject({ endMs: 1_000 })
+  })
+
+  it("has its handler's Effect below its span, and the messages that it sends in its trace", () => {
+    const { it: all, asked, step, traceOf } = traces()
+    asked(request(1), [{ kind: "run", token: 4, effect: "effect" }])
+    expect(all.effect(4, "effect")).toEqual(["effect"])
+    expect(all.effect(5, "effect")).toBe("effect")
+    step(
+      { kind: "ran", atMs: 0, token: 4, result: { kind: "wait" } },
+      stored(envelope("log", 9, NOTHING))
+    )
+    expect(traceOf(envelope("log", 9, NOTHING))).toEqual(contextOf(1))
+  })
+})
+
+describe("traced calls are bounded:", () => {
+  it("so many at once", () => {
+    const { asked, close } = traces({ tracesMax: 3 })
+    for (let index = 1; index <= 10; index++) asked(request(index))
+    expect([close(), close()]).toEqual([3, 0])
+  })
+
+  it("so many a second", () => {
+    const { asked, clock, close } = traces({ tracesPerSecondMax: 2 })
+    for (let index = 1; index <= 10; index++) asked(request(index))
+    expect(close()).toBe(2)
+    clock.nowMs += 1_000
+    for (let index = 11; index <= 20; index++) asked(request(index))
+    expect(close()).toBe(2)
+  })
+
+  it("so many events of each", () => {
+    const { asked, step, ended, it: all } = traces({ traceEventsMax: 4 })
+    asked(request(1))
+    const message = envelope(SESSION, 1, NOTHING, contextOf(77))
+    for (let i = 0; i < 10; i++) step({ kind: "message", atMs: 0, from: 2, message })
+    all.close()
+    expect([ended[0]!.events.length, ended[0]!.missed]).toEqual([4, 7])
+  })
+
+  it("so many instances of other lanes", () => {
+    const { asked, traceOf } = traces()
+    const messages = Array.from({ length: 40 }, (_, i) => envelope("log", i + 1, NOTHING))
+    asked(request(1), stored(...messages))
+    expect(messages.filter((one) => traceOf(one) !== undefined)).toHaveLength(16)
+  })
+
+  it("methods that are not here and contexts that are none begin nothing", () => {
+    const { asked, step, close } = traces()
+    asked({ ...request(1), method: 5 })
+    asked(request(2, new Uint8Array(25)))
+    const { trace: _, ...untraced } = request(3)
+    asked(untraced)
+    const message = { ...envelope(SESSION, 1, NOTHING, contextOf(77)), method: 5 }
+    step({ kind: "message", atMs: 0, from: 2, message })
+    expect(close()).toBe(0)
+  })
+})

@@ -1,0 +1,141 @@
+/** What the checker tells people. */
+import { describe, expect, it } from "vitest"
+import { contradictionText } from "./formatViolation.ts"
+import { checkLinearizability, type SearchLimits } from "./linearizability.ts"
+import * as Models from "./Models.ts"
+import type { Model } from "./model.ts"
+import type { Operation } from "./operation.ts"
+
+type Row = readonly [
+  beganMs: number,
+  endedMs: number,
+  name: string,
+  input: unknown,
+  output?: unknown
+]
+const LOST = { kind: "unknown", error: "timeout" } as const
+
+/** Operations of clients 1, 2, 3 … */
+const historyOf = (...rows: ReadonlyArray<Row>): ReadonlyArray<Operation> =>
+  rows.map(([beganMs, endedMs, name, input, output], at) => {
+    const outcome = { kind: "answered", output } as const
+    return { client: at + 1, name, input, beganMs, endedMs, outcome }
+  })
+
+const explain = (history: ReadonlyArray<Operation>, model: Model): string => {
+  const result = checkLinearizability(history, model)
+  return result.kind === "not-linearizable" ? contradictionText(result.contradiction) : result.kind
+}
+
+const write = (beganMs: number, endedMs: number, value: unknown): Row => [
+  beganMs,
+  endedMs,
+  "write",
+  value
+]
+const read = (beganMs: number, endedMs: number, output: unknown): Row => [
+  beganMs,
+  endedMs,
+  "read",
+  null,
+  output
+]
+
+describe("a history that is not linearizable", () => {
+  it("is explained by the first answer that fits no order", () => {
+    const rows = [write(0, 10, 1), write(11, 20, 2), read(15, 30, 1), read(31, 40, 2)]
+    const history = historyOf(...rows, read(41, 50, 1), read(51, 60, 7))
+    expect(explain(history, Models.register())).toBe(`client 5, 41 to 50 ms: read → 1
+No order of the operations explains this answer.
+An order that explains all earlier answers ends with
+  client 1, 0 to 10 ms: write 1 → done
+  client 3, 15 to 30 ms: read → 1
+  client 2, 11 to 20 ms: write 2 → done
+  client 4, 31 to 40 ms: read → 2
+Before it the state is 2, so the answer must be 2.`)
+  })
+
+  it("is explained in a few short lines", () => {
+    const text = "x".repeat(1_000)
+    const cut = `"${"x".repeat(29)}…${"x".repeat(29)}"`
+    const rows = Array.from({ length: 20 }, (_, at) => write(2 * at, 2 * at + 1, at))
+    const lost = { ...historyOf(write(40, 50, text))[0]!, outcome: LOST }
+    const history = [...historyOf(...rows, read(60, 70, text), read(80, 90, 3)), lost]
+    expect(explain(history, Models.register())).toBe(`client 22, 80 to 90 ms: read → 3
+No order of the operations explains this answer.
+An order that explains all earlier answers ends with
+  … 17 more
+  client 18, 34 to 35 ms: write 17 → done
+  client 19, 36 to 37 ms: write 18 → done
+  client 20, 38 to 39 ms: write 19 → done
+  client 1, from 40 ms: write ${cut} → unknown (timeout)
+  client 21, 60 to 70 ms: read → ${cut}
+Before it the state is ${cut}, so the answer must be ${cut}.`)
+  })
+
+  it("is not one whose operations overlap in a single moment", () => {
+    const rows = [write(0, 10, 1), read(10, 20, null)]
+    expect(explain(historyOf(...rows), Models.register())).toBe("linearizable")
+    expect(explain(historyOf(...rows, read(11, 21, null)), Models.register())).toContain(
+      "client 3,"
+    )
+  })
+
+  it("may contradict the first state", () => {
+    expect(
+      explain(historyOf(read(0, 1, 5)), Models.register(4))
+    ).toBe(`client 1, 0 to 1 ms: read → 5
+No order of the operations explains this answer.
+Before it the state is 4, so the answer must be 4.`)
+  })
+})
+
+describe("a mistake in a history or a model", () => {
+  const add = (state: Array<number>) => ({ state, output: state.push(1) })
+  it.each<[string, Row, Model]>([
+    [
+      "the model has no operation incr; it has read, write, compareAndSet",
+      [0, 1, "incr", {}],
+      Models.register()
+    ],
+    ["the input of get has no key", [0, 1, "get", {}], Models.map()],
+    ["read ends at 1 ms, before it begins at 3 ms", [3, 1, "read", {}], Models.register()],
+    [
+      "a history holds plain data, not an object of class WeakMap",
+      [0, 1, "read", {}, new WeakMap()],
+      Models.register()
+    ],
+    [
+      "the model's add has changed its state; it must return a new one",
+      [0, 1, "add", {}],
+      { initial: [], operations: { add } }
+    ]
+  ])("is told: %s", (what, row, model) => {
+    expect(() => checkLinearizability(historyOf(row), model)).toThrow(new TypeError(what))
+  })
+})
+
+describe("a search", () => {
+  /** Any of 10 values can come first, and none explains the last answer. */
+  const puts = Array.from(
+    { length: 10 },
+    (_, value): Row => [value, 99, "put", { key: "a", value }]
+  )
+  const history = historyOf(...puts, [50, 100, "get", { key: "a" }, "?"])
+  const kindOf = (limits: SearchLimits): string =>
+    checkLinearizability(history, Models.map(), limits).kind
+
+  it("has no result if it reaches a limit", () => {
+    expect(kindOf({ stepsMax: 5_000 })).toBe("unknown")
+    let asked = 0
+    expect(kindOf({ isOver: () => ++asked === 5 })).toBe("unknown")
+    expect(asked).toBe(5)
+    expect(kindOf({})).toBe("not-linearizable")
+  })
+
+  it("finds a contradiction at one key even if it reaches a limit at another", () => {
+    const other = historyOf([0, 1, "get", { key: "b" }, "?"])
+    const { kind } = checkLinearizability([...history, ...other], Models.map(), { stepsMax: 5_000 })
+    expect(kind).toBe("not-linearizable")
+  })
+})

@@ -1,0 +1,27 @@
+/**
+ * Histories of other systems, whose results are known:
+ * src/testing/linearizability/testdata/README.md.
+ */
+import { readFileSync } from "node:fs"
+import { describe, expect, it } from "vitest"
+import { FORMATS, readHistory } from "../../../tools/linearizability/recordedHistories.ts"
+import { checkLinearizability } from "./linearizability.ts"
+
+const FOLDER = new URL("./testdata/", import.meta.url)
+const read = (path: string): string => readFileSync(new URL(path, FOLDER), "utf8")
+const known = read("verdicts.tsv")
+  .trimEnd()
+  .split("\n")
+  .map((line) => line.split("\t") as [string, string])
+
+describe("recorded histories", () => {
+  it("are 56", () => {
+    expect(known.length).toBe(56)
+  })
+
+  it.each(known)("%s: linearizable is %s", (path, linearizable) => {
+    const format = FORMATS[path.split("/")[0]!]!
+    const { kind } = checkLinearizability(readHistory(read(path), format), format.model)
+    expect(kind).toBe(linearizable === "true" ? "linearizable" : "not-linearizable")
+  })
+})

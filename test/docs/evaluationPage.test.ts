@@ -1,0 +1,50 @@
+/** The tables and pictures of docs/evaluation.md are those of its runs. */
+import { readdirSync, readFileSync } from "node:fs"
+import { join } from "node:path"
+import { expect, it } from "vitest"
+import { rowsIn } from "../../bench/figures/csv.ts"
+import { figureText, pictureOf, predictionText, runsAt } from "../../bench/figures/figure.ts"
+import { FIGURES, networksOf, VIRTUAL, valuesOf } from "../../bench/figures/list.ts"
+import { peersText } from "../../bench/figures/peers.ts"
+import { ROOT } from "../repository/sources.ts"
+
+const read = (file: string): string => readFileSync(join(ROOT, "docs", file), "utf8")
+const runsOf = (name: string) => rowsIn(join(ROOT, "docs/figures", `${name}.csv`))
+const onPage = (name: string): string | undefined =>
+  read("evaluation.md").split(`<!-- ${name} -->\n`)[1]?.split("\n<!-- / -->")[0]
+/** ECharts numbers its names through all pictures of a process. */
+const unnumbered = (svg: string): string => svg.replace(/zr\d+-(cls-|c)\d+/g, "")
+
+it.each(FIGURES)("$name has the table and the picture of its runs", (figure) => {
+  const runs = runsOf(figure.name)
+  expect(onPage(figure.name)).toBe(figureText(figure, runs))
+  expect(unnumbered(read(`figures/${figure.name}.svg`))).toBe(unnumbered(pictureOf(figure, runs)))
+})
+
+it.each(FIGURES)("$name has five runs of each point, and no others", (figure) => {
+  const runs = runsOf(figure.name)
+  const counts = networksOf(figure).flatMap((network) => {
+    const isVirtual = network === VIRTUAL || figure.args?.includes("--virtual")
+    return Object.keys(figure.curves).flatMap((curve) =>
+      valuesOf(figure, network, curve).map((x) => {
+        const { length } = runsAt(runs, network, curve, x)
+        expect(length, `${[network, curve, x]}`).toBe(isVirtual ? 1 : 5)
+        return length
+      })
+    )
+  })
+  expect(runs).toHaveLength(counts.reduce((sum, count) => sum + count))
+})
+
+it("the folder has no figure that the page lacks", () => {
+  const files = FIGURES.flatMap(({ name }) => [`${name}.csv`, `${name}.svg`])
+  expect(readdirSync(join(ROOT, "docs/figures")).sort()).toEqual([...files, "peers.csv"].sort())
+})
+
+it("the errors of virtual time are those of the runs", () => {
+  expect(onPage("prediction")).toBe(predictionText(FIGURES.map((it) => [it, runsOf(it.name)])))
+})
+
+it("so is the table of all peers", () => {
+  expect(onPage("peers")).toBe(peersText(runsOf("peers")))
+})

@@ -1,0 +1,229 @@
+/** The programs of the guides that stand nowhere else. */
+import { assert, describe, it } from "@effect/vitest"
+import { Console, Context, Deferred, Effect, Layer, Stream } from "effect"
+import { Configuration, Failed, Quorum } from "quorate"
+import { Exhaustive, Simulation } from "quorate/testing"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { readSource } from "../repository/sources.ts"
+import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
+import { blocksOf } from "./pages.ts"
+
+class Cells extends Context.Service<Cells, Map<string, Uint8Array>>()("Cells") {}
+
+const [PUT, GET] = [1, 2]
+const KvNode = Kv.protocol({
+  // MULTIPARTY: the phases below answer.
+  put: ({ message, forward, fail }) =>
+    message.key === ""
+      ? fail("invalid", "no key")
+      : forward.accept({ command: Uint8Array.of(PUT, ...message.value) }),
+  // The handler of a call may return an Effect, which fails with `Failed` only.
+  get: ({ message, forward }) =>
+    Effect.gen(function* () {
+      const value = (yield* Cells).get(message.key)
+      if (value !== undefined) return forward.accept({ command: Uint8Array.of(GET, ...value) })
+      return yield* new Failed({ code: "not_found", detail: `no key "${message.key}"` })
+    }),
+  // QUORUM and RPC: each node answers on its own.
+  read: ({ message, reply }) =>
+    Effect.map(Cells, (cells) => reply({ value: cells.get(message.key) ?? new Uint8Array() })),
+  info: ({ self, reply }) => reply({ labels: { node: String(self) } }),
+  plain: ({ refuse }) => refuse.overloaded(),
+  // MULTICAST and UNICAST: there is no answer.
+  hint: ({ wait }) => wait,
+  tell: ({ ignore }) => ignore("this node takes no hints"),
+  // PHASE, message by message. It forwards to one node only.
+  accept: ({ message, system, forward }) => forward.learn(message, { to: system.member(0) }),
+  // PHASE, by votes. Two calls share it, so a reply names its call. The message tells which call:
+  // this node may know the call from other members only.
+  learn: {
+    agreeOn: (m) => m.command,
+    agreed: ({ votes, reply }) => {
+      const value = votes.value.subarray(1)
+      return votes.value[0] === PUT ? reply.put({ ok: true }) : reply.get({ value })
+    }
+  }
+})
+
+describe("the handlers of the guide", () => {
+  const cells = new Map([["a", Uint8Array.of(1)]])
+  it.effect("run", () =>
+    Simulation.check(
+      KvNode,
+      { nodes: 3, runs: 10, calls: { put: [{ key: "a" }], get: [{ key: "a" }] } },
+      (run) => [run.answered("put", 1), run.answered("get", 1)]
+    ).pipe(Effect.provideService(Cells, cells))
+  )
+})
+
+const policies = Effect.gen(function* () {
+  const kv = yield* Kv
+  // Without a policy: the replies of a quorum, in member order, each with its sender.
+  const replies = yield* kv.read({ key: "a" })
+  const fastest = yield* kv.read({ key: "a" }, Quorum.first())
+  const everyone = yield* kv.read({ key: "a" }, Quorum.all(), { timeoutMs: 1_000 })
+  // One reply. Enough nodes agree on its key.
+  const believed = yield* kv.read(
+    { key: "a" },
+    Quorum.matching((r) => r.value)
+  )
+  // Your own answer, computed reply by reply.
+  const longest = yield* kv.read(
+    { key: "a" },
+    Quorum.fold(
+      0,
+      (bytes: number, reply) => Math.max(bytes, reply.value.length),
+      (_, count) => count === 3
+    )
+  )
+  return { replies, fastest, everyone, believed, longest }
+})
+
+const calls = Effect.gen(function* () {
+  const kv = yield* Kv
+  // Some nodes. Reuse the array: Quorate caches what it knows of it.
+  const some = yield* kv.read({ key: "a" }, Quorum.all(), { to: [1, 2] })
+  // A different request for each node, and none for node 3.
+  const own = yield* kv.read.perNode(
+    (node) => (node === 3 ? undefined : { key: `a${node}` }),
+    Quorum.all()
+  )
+  // A stream of replies. It ends when every node has replied or failed.
+  const two = yield* kv.read.replies({ key: "a" }).pipe(Stream.take(2), Stream.runCollect)
+  // One node, and one-way.
+  const info = yield* kv.info(2, {})
+  yield* kv.hint({ key: "a" }, { to: [2, 3] })
+  // A failure has `code`, `needed`, `got`, and the outcome at every node.
+  const { code } = yield* Effect.flip(kv.plain(1, { key: "a" }))
+  return { some, own, two, info, code }
+})
+
+const chosen = Effect.gen(function* () {
+  const kv = yield* Kv
+  // Waits until a client that has just started has links to three nodes.
+  yield* Kv.nodeChanges.pipe(
+    Stream.filter((nodes) => nodes.filter(({ isUp }) => isUp).length >= 3),
+    Stream.runHead
+  )
+  // Those with a link first, and of these the nearest. `latencyMs` and `detail` say more.
+  const nodes = (yield* Kv.nodes).map(({ node }) => node)
+  const near = yield* kv.read({ key: "a" }, Quorum.all(), { to: nodes.slice(0, 2) })
+  const others = Configuration.except(nodes, [1])
+  // Once more without the nodes that have failed.
+  const read = (to: ReadonlyArray<number>) => kv.read({ key: "a" }, Quorum.all(), { to })
+  const all = yield* Effect.catch(read(others), (failed) =>
+    read(Configuration.withoutFailed(others, failed))
+  )
+  return { near, all }
+})
+
+const fewer = Effect.gen(function* () {
+  const kv = yield* Kv
+  // The nearest node, and after 20 ms without an answer all others.
+  const fast = yield* kv.read({ key: "a" }, Quorum.first(), { hedgeMs: 20 })
+  // The nearest quorum, and the others if one of its nodes fails or is late.
+  const replies = yield* kv.read({ key: "a" }, Quorum.quorum(), { hedgeMs: 20 })
+  return { fast, replies }
+})
+
+const nodes = Kv.mock({
+  read: ({ key }, node) => ({ value: new TextEncoder().encode(key), labels: { by: `${node}` } }),
+  info: (_, node) => ({ labels: { node: `${node}` } }),
+  plain: () => new Failed({ code: "conflict", detail: "taken" })
+})
+
+const East = Kv.named("east")
+const both = Effect.gen(function* () {
+  const [here, there] = [yield* Kv, yield* East]
+  return [yield* here.info(1, {}), yield* there.info(1, {})]
+})
+
+describe("the calls of the guide", () => {
+  it.effect("policies", () =>
+    Effect.gen(function* () {
+      const { replies, everyone, longest } = yield* policies
+      assert.deepEqual([replies.length, everyone.length, longest], [3, 4, 1])
+    }).pipe(Effect.provide(nodes))
+  )
+  it.effect("options and kinds", () =>
+    Effect.gen(function* () {
+      const { some, own, two, info, code } = yield* calls
+      assert.deepEqual([some.length, own.length, two.length], [2, 3, 2])
+      assert.deepEqual([info.labels["node"], code], ["2", "conflict"])
+    }).pipe(Effect.provide(nodes))
+  )
+  it.effect("to chosen nodes", () =>
+    Effect.gen(function* () {
+      const { near, all } = yield* chosen
+      assert.deepEqual([near.length, all.length], [2, 3])
+    }).pipe(Effect.provide(nodes))
+  )
+  it.effect("to fewer nodes", () =>
+    Effect.gen(function* () {
+      const { fast, replies } = yield* fewer
+      assert.deepEqual([fast.labels["by"], replies.length], ["1", 3])
+    }).pipe(Effect.provide(nodes))
+  )
+  it.effect("two groups", () =>
+    Effect.gen(function* () {
+      const [here, there] = yield* both
+      assert.deepEqual([here!.labels["node"], there!.labels["node"]], ["1", "east"])
+    }).pipe(
+      Effect.provide(Layer.merge(nodes, East.mock({ info: () => ({ labels: { node: "east" } }) })))
+    )
+  )
+})
+
+const Bracha = ReliableBroadcast.protocol({
+  broadcast: ({ message, forward }) => forward.echo(message),
+  echo: {
+    agreeOn: (m) => m.text,
+    agreed: ({ votes, forward }) => forward.ready({ text: votes.value })
+  },
+  // The mistake: one message is enough, also that of the node that lies.
+  ready: ({ message, reply }) => reply({ text: message.text })
+})
+
+const stepThrough = () =>
+  Effect.gen(function* () {
+    const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
+    const options = { nodes: 4, byzantine: 1, calls, seed: 1 }
+    const url = yield* Exhaustive.replay(Bracha, options, (run) => [
+      run.agreement("broadcast", (d) => d.text),
+      run.answered("broadcast", 3)
+    ])
+    yield* Console.log(`Open ${url}`)
+    yield* Effect.never
+  })
+
+describe("the first protocol, broken,", () => {
+  it.effect("fails its test as the page says", () =>
+    Effect.gen(function* () {
+      const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
+      const check = Simulation.check(Bracha, { nodes: 4, byzantine: 1, runs: 30, calls }, (run) => [
+        run.agreement("broadcast", (d) => d.text),
+        run.answered("broadcast", 3)
+      ])
+      const { message } = yield* Effect.flip(check)
+      const blocks = blocksOf(readSource("docs/learn/first-protocol.md").text)
+      const shown = blocks.find(({ language }) => language === "text")!.code
+      for (const part of shown.split(/\n?…\n?/)) assert.include(message, part)
+    })
+  )
+
+  it.effect("has a page with the steps that matter", () =>
+    Effect.gen(function* () {
+      const told = yield* Deferred.make<string>()
+      const log = (line: string) => Deferred.doneUnsafe(told, Effect.succeed(line))
+      yield* Effect.forkChild(
+        Effect.provideService(stepThrough(), Console.Console, { ...console, log })
+      )
+      const url = (yield* Deferred.await(told)).replace("Open ", "")
+      assert.match(url, /~\d$/)
+      assert.include(
+        yield* Effect.promise(async () => (await fetch(url)).text()),
+        "agreement: node"
+      )
+    })
+  )
+})

@@ -1,0 +1,95 @@
+/** The programs of the guide about Effects of handlers, over memory. */
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Effect, Layer } from "effect"
+import { Failed, Order, Quorum } from "quorate"
+import { Member, Replica } from "quorate/server"
+import { Simulation } from "quorate/testing"
+import { PATIENT } from "../support/eventually.ts"
+import { Kv, others } from "../support/services.ts"
+import { makeTestGroup } from "../support/testGroup.ts"
+
+class Journal extends Context.Service<
+  Journal,
+  { readonly append: (line: string) => Effect.Effect<void>; readonly sync: Effect.Effect<void> }
+>()("Journal") {}
+
+const Writer = Kv.protocol({
+  ...others,
+  plain: ({ message, reply }) =>
+    Order.perClient(
+      Effect.gen(function* () {
+        const journal = yield* Journal
+        yield* journal.append(message.key)
+        // The client's next Effect may begin, while this one goes on.
+        yield* Order.release
+        yield* journal.sync
+        return reply({})
+      })
+    )
+})
+
+const Reader = Kv.protocol({
+  ...others,
+  read: ({ self, reply }) => reply({ labels: { node: `${self}` } }),
+  plain: ({ message, reply }) =>
+    Effect.gen(function* () {
+      const kv = yield* Kv
+      // Asks all nodes, this one included.
+      const replies = yield* kv.read({ key: message.key }, Quorum.all())
+      return reply({ labels: { nodes: replies.map((it) => it.message.labels["node"]).join() } })
+    }).pipe(
+      Effect.catchTag("CallFailed", ({ message }) =>
+        Effect.fail(new Failed({ code: "unavailable", detail: message }))
+      )
+    )
+})
+
+describe("Effects of handlers", () => {
+  it.effect("call mocks in the simulator", () =>
+    Simulation.check(
+      Reader,
+      { nodes: 3, runs: 3, calls: { plain: [{ key: "a" }] } },
+      ({ calls }) =>
+        calls.some(({ outcome }) => outcome.kind === "answered")
+          ? { holds: true }
+          : { holds: false, why: "no answer" }
+    ).pipe(Effect.provide(Kv.mock({ read: (_, node) => ({ labels: { node: `${node}` } }) })))
+  )
+  it.live("call their own group", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup("memory", { size: 3 })
+      for (const id of [1, 2, 3]) {
+        const member = Layer.succeed(Member, { id, disk: undefined, init: false })
+        const node = Replica.layer(Reader).pipe(Layer.provide([member, testGroup.layer]))
+        yield* Layer.build(Layer.fresh(node))
+      }
+      const { labels } = yield* Kv.use((kv) => kv.plain(2, { key: "a" }, PATIENT)).pipe(
+        Effect.provide(Layer.provide(Kv.layer, testGroup.client))
+      )
+      assert.strictEqual(labels["nodes"], "1,2,3")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("in order", () =>
+    Effect.gen(function* () {
+      const lines: Array<string> = []
+      const journal = Layer.succeed(Journal, {
+        append: (line) =>
+          Effect.andThen(
+            Effect.yieldNow,
+            Effect.sync(() => void lines.push(line))
+          ),
+        sync: Effect.yieldNow
+      })
+      const testGroup = yield* makeTestGroup("memory", { size: 1, f: 0 })
+      const member = Layer.succeed(Member, { id: 1, disk: undefined, init: false })
+      const node = Replica.layer(Writer).pipe(Layer.provide([journal, member, testGroup.layer]))
+      yield* Layer.build(node)
+      const keys = ["a", "b", "c", "d"]
+      yield* Kv.use((kv) =>
+        Effect.forEach(keys, (key) => kv.plain(1, { key }, PATIENT), { concurrency: "unbounded" })
+      ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
+      assert.deepStrictEqual(lines, keys)
+    }).pipe(Effect.scoped)
+  )
+})

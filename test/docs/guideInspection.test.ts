@@ -1,0 +1,53 @@
+/** The commands in docs/do/look-inside.md that look into a service, as they stand there. */
+import { existsSync } from "node:fs"
+import { join } from "node:path"
+import { CommandLine } from "quorate/platform-node"
+import { assert, it, onTestFinished, vi } from "vitest"
+import { backup, restore } from "../../apps/cli/replicated/backup.ts"
+import { state } from "../../apps/cli/replicated/state.ts"
+import { queue } from "../../examples/queue/queue.ts"
+import { readSource } from "../repository/sources.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { blocksOf } from "./pages.ts"
+
+const COMMANDS = { state, backup, restore }
+
+it("the commands of the guide look into a queue, and back it up", async () => {
+  const page = readSource("docs/do/look-inside.md").text
+  const folder = temporaryFolder()
+  const [port] = await freePorts(1)
+  const address = `127.0.0.1:${port}`
+  const node = await queue.start({ nodes: address, data: join(folder, "data") })
+  onTestFinished(() => node.stop())
+  for (const id of ["mail-7", "mail-8", "mail-9"]) await node.add({ id, payload: { to: "ann" } })
+  await node.take({ worker: "bob" })
+
+  const run = async (line: string): Promise<string> => {
+    const here = line
+      .replace("10.0.0.1:7100", address)
+      .replace(/\S+\.backup|data-1/g, `${folder}/$&`)
+    const [npx, program, name, ...args] = CommandLine.split(here)!
+    assert.deepEqual([npx, program], ["npx", "quorate"])
+    const { code, stdout = "", stderr } = await COMMANDS[name as keyof typeof COMMANDS](args)
+    assert.strictEqual(code, 0, stderr)
+    return stdout.replaceAll(address, "10.0.0.1:7100")
+  }
+  const blocks = blocksOf(page)
+  const lines = blocks.flatMap(({ language, code }) => (language === "sh" ? code.split("\n") : []))
+  const shown = blocks.find(({ language }) => language === "text")!.code
+  const outputs: Array<string> = []
+  let streamed = ""
+  const write = vi.spyOn(process.stdout, "write").mockImplementation((text, done: any) => {
+    streamed += text
+    done()
+    return true
+  })
+  onTestFinished(() => write.mockRestore())
+  for (const line of lines) outputs.push(await run(line))
+  assert.match(streamed, /^\{"key":"mail-7","value":\{.*"worker":"bob".*\}\}\n.+\n.+\n$/)
+  // Columns are as wide as the addresses.
+  const [seen, wanted] = [outputs[0]!, `${shown}\n`].map((text) => text.replaceAll(/ +/g, " "))
+  assert.strictEqual(seen, wanted)
+  assert.match(outputs[1]!, /"worker": "bob"/)
+  assert.isTrue(existsSync(join(folder, "data-1", "place.json")))
+})

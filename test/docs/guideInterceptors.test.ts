@@ -1,0 +1,78 @@
+/** The programs of the guide about metadata and interceptors, over HTTP/2. */
+import { createClient } from "@connectrpc/connect"
+import { createConnectTransport } from "@connectrpc/connect-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { Failed, Interceptor } from "quorate"
+import { PATIENT } from "../support/eventually.ts"
+import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
+import { Kv, others } from "../support/services.ts"
+import { makeTestGroup } from "../support/testGroup.ts"
+
+const Echo = Kv.protocol({
+  ...others,
+  plain: ({ message, metadata, reply }) =>
+    reply({ labels: { ...metadata, key: message.key } }, { metadata: { cached: "no" } })
+})
+
+const Guarded = Interceptor.protocol(Echo, (call, next) =>
+  call.metadata["tenant"] === undefined
+    ? Effect.fail(new Failed({ code: "invalid", detail: "name a tenant" }))
+    : next(call)
+)
+
+const failures: Array<string> = []
+const tenant: Interceptor.ClientInterceptor = (call, next) =>
+  next({ ...call, metadata: { ...call.metadata, tenant: "north" } })
+const careful: Interceptor.ClientInterceptor = (call, next) =>
+  next({
+    ...call,
+    // The outcome at each node, as it comes.
+    observe: (outcome) => {
+      if ("code" in outcome) failures.push(`${call.method} ${outcome.node} ${outcome.code}`)
+    }
+  }).pipe(Effect.retry({ times: 2 }))
+const trimmed = Interceptor.on(Kv, "plain", (call, next) =>
+  next(Interceptor.mapRequest(call, (request) => ({ ...request, key: request.key.trim() })))
+)
+
+const program = Effect.gen(function* () {
+  const kv = yield* Kv
+  const here = yield* kv.plain(1, { key: " a " }, PATIENT)
+  // Around one call.
+  const there = yield* kv.plain(1, { key: " b " }, PATIENT).pipe(Interceptor.around(trimmed))
+  return [here, there].map(({ labels }) => labels)
+}).pipe(Effect.provide(Interceptor.layer(tenant, careful)))
+
+describe("interceptors", () => {
+  it.live("of a program, of one call, and of a node; and those of Connect", () =>
+    Effect.gen(function* () {
+      const { node, client, config } = yield* makeTestGroup("http2", { size: 1, f: 0 })
+      yield* Layer.build(node(1, Guarded))
+      const kv = Layer.provide(Kv.layer, client)
+      assert.deepEqual(yield* Effect.provide(program, kv), [
+        { tenant: "north", key: " a " },
+        { tenant: "north", key: "b" }
+      ])
+      const refused = Kv.use((it) => Effect.flip(it.plain(1, { key: "a" }, PATIENT)))
+      assert.match((yield* Effect.provide(refused, kv)).message, /name a tenant/)
+      assert.deepEqual(failures, [])
+
+      const transport = createConnectTransport({
+        baseUrl: `http://${config.nodes[0]!.address}`,
+        httpVersion: "2",
+        interceptors: [
+          (next) => (request) => {
+            request.header.set("tenant", "south")
+            request.header.set("authorization", "for one node only")
+            return next(request)
+          }
+        ]
+      })
+      const plain = yield* Effect.promise(() =>
+        createClient(KvDescriptor, transport).plain({ key: "c" })
+      )
+      assert.deepEqual(plain.labels, { tenant: "south", key: "c" })
+    }).pipe(Effect.scoped)
+  )
+})

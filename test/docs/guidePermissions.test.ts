@@ -1,0 +1,40 @@
+/** A service whose users may not all do the same, as the guide shows it. */
+import { assert, it } from "vitest"
+import { Refused, replicated } from "../../apps/replicated/index.ts"
+import { checkReplicated } from "../../apps/replicated/testing.ts"
+
+interface Notes {
+  /** Each writer, and who has allowed it. */
+  readonly writers: Record<string, string>
+  readonly notes: Array<string>
+}
+const definition = {
+  name: "notes",
+  state: (): Notes => ({ writers: { ann: "ann" }, notes: [] }),
+  commands: {
+    allow: ({ writers }: Notes, { user, by }: { user: string; by: string }) => {
+      if (!(by in writers)) throw new Refused(`${by} is no writer: ask one`, 403)
+      writers[user] ??= by
+    },
+    write: ({ writers, notes }: Notes, { by }: { by: string }) => {
+      if (!(by in writers)) throw new Refused(`${by} is no writer: ask one`, 403)
+      notes.push(by)
+    }
+  }
+}
+
+type Draw = <const T>(...of: ReadonlyArray<T>) => T
+const inputs = {
+  allow: (draw: Draw) => ({ user: draw("ann", "bob", "cat"), by: draw("ann", "bob", "cat") }),
+  write: (draw: Draw) => ({ by: draw("ann", "bob", "cat") })
+}
+const invariant = ({ writers, notes }: Notes): boolean =>
+  [...notes, ...Object.values(writers)].every((user) => user in writers)
+
+it("only those write whom a writer has allowed, whatever fails", async () => {
+  await checkReplicated(replicated(definition), inputs, { invariant, runs: 2 })
+  const write = ({ notes }: Notes, { by }: { by: string }) => void notes.push(by)
+  const careless = replicated({ ...definition, commands: { ...definition.commands, write } })
+  const found = await checkReplicated(careless, inputs, { invariant }).then(() => "nothing", String)
+  assert.match(found, /the invariant is false for/)
+})

@@ -1,0 +1,46 @@
+/** The programs of docs/do/test.md. */
+import { readFileSync } from "node:fs"
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import {
+  checkLinearizability,
+  contradictionText,
+  History,
+  type Model,
+  operation
+} from "quorate/testing"
+import { ROOT } from "../repository/sources.ts"
+
+const tickets: Model<number> = {
+  initial: 1,
+  operations: {
+    buy: (left, count) =>
+      count <= left ? { state: left - count, output: true } : { state: left, output: false },
+    refund: (left, count) => ({ state: left + count })
+  }
+}
+
+let left = 1
+const buy = (count: number) =>
+  Effect.gen(function* () {
+    if (count > left) return false
+    // The mistake: meanwhile another client buys the same ticket.
+    yield* Effect.yieldNow
+    left -= count
+    return true
+  })
+
+const buyTwice = Effect.gen(function* () {
+  const history = yield* History.make
+  const client = (name: string) => history.record(name, operation("buy", 1, buy(1)))
+  yield* Effect.all([client("Ada"), client("Bob")], { concurrency: "unbounded" })
+  const result = checkLinearizability(history.operations, tickets)
+  return result.kind === "not-linearizable" ? contradictionText(result.contradiction) : result.kind
+})
+
+it.live("two clients buy the same ticket", () =>
+  Effect.gen(function* () {
+    const text = (yield* buyTwice).replaceAll(/[\d.]+ to [\d.]+ ms/g, "0 to 1 ms")
+    assert.include(readFileSync(`${ROOT}docs/do/test.md`, "utf8"), `\n${text}\n`)
+  })
+)

@@ -1,0 +1,35 @@
+/** The playground generates without buf. It must get the same code. */
+import { describe, expect, it } from "vitest"
+import { generate } from "../../docs/site/playground/generator/generate.ts"
+import { PATHS, readSource } from "../repository/sources.ts"
+
+/** The playground leaves out the comments of the .proto file. */
+const code = (text: string): string => text.replace(/^ *(\/\/|\/?\*).*\n/gm, "")
+
+const PROTO = /^(examples\/[^/]+|test\/support\/golden)\/proto\/(?!kv\/v1\/kv)/
+
+it.each(PATHS.filter((path) => PROTO.test(path)))("%s gives the code that buf does", (path) => {
+  const [project, own] = path.split(/\/(?=proto\/)/) as [string, string]
+  const files = Object.entries(generate(own, readSource(path).text))
+  expect(files.length).toBeGreaterThan(0)
+  for (const [name, text] of files) {
+    const kept = `${project}/${name}`.replace("golden/gen", "golden/ts")
+    expect(code(text), kept).toBe(code(readSource(kept).text))
+  }
+})
+
+describe("a wrong file", () => {
+  const { text } = readSource("examples/reliable-broadcast/proto/rb/v1/broadcast.proto")
+  it.each([
+    ["string text = 1;", "string text 1;", /line 28/],
+    ["returns (Delivery)", "returns (Parcel)", /no message is called Parcel.*line 11/],
+    ["= MULTIPARTY", "= MANY", /cannot be MANY.*line 12/],
+    ["v1.call)", "v1.cal)", /no option \(quorate.v1.cal\).*line 12/],
+    ['= "Echo"', '= "Ecko"', /proto:11: .*forwards to Ecko/],
+    ["protobuf/empty", "protobuf/any", /import one of .*line 5/]
+  ])("names its line: %s as %s", (right, wrong, message) => {
+    expect(() => generate("proto/rb/v1/broadcast.proto", text.replace(right, wrong))).toThrow(
+      message
+    )
+  })
+})

@@ -1,0 +1,126 @@
+/** docs/PROTOCOL.md says what the code does: its examples, limits and codes. */
+import { describe, expect, it } from "vitest"
+import { Envelope_KindSchema } from "../../gen/quorate/v1/link_pb.ts"
+import { ERROR_CODES } from "../../src/base/errorCode.ts"
+import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import { LINK_HEADER } from "../../src/link/unary/unaryHeaders.ts"
+import { HEADER } from "../../src/platform-node/http2/connectCode.ts"
+import { GroupInvalid } from "../../src/runtime/group/errors.ts"
+import { parseGroup } from "../../src/runtime/group/Group.ts"
+import { planOf } from "../../src/runtime/group/groupDescription.ts"
+import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
+import { readSource } from "../repository/sources.ts"
+import { RED_AND_BLUE } from "../support/learners.ts"
+import { linkHello } from "../support/link.ts"
+
+const { text } = readSource("docs/PROTOCOL.md")
+/** The rows of the table in section `title`, cells trimmed. */
+const rowsOf = (title: string): ReadonlyArray<ReadonlyArray<string>> =>
+  text
+    .split(/^## /m)
+    .find((section) => section.startsWith(title))!
+    .split("\n")
+    .filter((line) => line.startsWith("| ") && !line.startsWith("|---"))
+    .slice(1)
+    .map((line) => line.split("|").map((cell) => cell.trim()))
+
+describe("the protocol page", () => {
+  const examples = [...text.matchAll(/```hex\n([^`]*)```/g)].map(([, hex]) =>
+    Uint8Array.from(hex!.trim().split(/\s+/), (byte) => Number.parseInt(byte, 16))
+  )
+  const session = sessionKey(1_764_000_000_000, new Uint8Array(16).fill(0xab))
+  const method = methodId("kv.v1.Store/Get")
+
+  it("shows frames as they are", () => {
+    const [hello, open, request, reply, idle, ...rest] = examples.map((it) => decodeFrame(it)!)
+    expect(rest).toEqual([])
+    expect(hello).toEqual({ sequence: 1, credit: 0, content: linkHello() })
+    expect(open).toMatchObject({
+      sequence: 2,
+      content: { kind: "open", channel: 1, hello: { version: 1, group: "demo", node: 2 } }
+    })
+    expect(request).toMatchObject({
+      sequence: 3,
+      content: {
+        channel: 1,
+        messages: [{ kind: "request", session, index: 1, ackedBelow: 1, method, deadlineMs: 5000 }]
+      }
+    })
+    expect(reply).toMatchObject({
+      sequence: 3,
+      content: { channel: 1, messages: [{ kind: "reply", session, index: 1 }] }
+    })
+    expect(idle).toEqual({
+      sequence: 4,
+      credit: 0,
+      content: { kind: "messages", channel: 0, messages: [] }
+    })
+    expect(examples.map((bytes) => encodeFrame(decodeFrame(bytes)!))).toEqual(examples)
+    expect(text).toContain(method.toString(16))
+  })
+
+  it("tells the limits in force", () => {
+    const rows = rowsOf("11.")
+    for (const [, name, value] of rows) {
+      const number = Number.parseInt(value!.replaceAll(",", ""), 10)
+      expect(number, name).toBe(LIMITS[name as keyof Limits])
+    }
+    expect(rows.length).toBeGreaterThan(10)
+  })
+
+  it("tells the headers of calls without a link", () => {
+    expect(rowsOf("10.").map(([, header]) => header)).toEqual(Object.values(HEADER))
+  })
+
+  it("tells the headers of links by unary calls", () => {
+    const headers = rowsOf("18.").flatMap(([, header]) =>
+      header!.startsWith("quorate-") ? [header] : []
+    )
+    expect(headers).toEqual(Object.values(LINK_HEADER))
+  })
+
+  it("tells the fields that describe an epoch, in their order", () => {
+    const told = /in this order: ([^.]*)\./.exec(text)![1]!.split(/,\s/)
+    const key = (digit: number) => `${digit}`.repeat(64)
+    const nodes = [1, 2, 3, 4, 5].map((id) => ({ id, address: `10.0.0.${id}:1`, key: key(id) }))
+    const links = { links: "encrypted", voteFanOut: 2, stateBytesMax: 9e6 }
+    const file = { group: "all", faults: "crash", durable: true, nodes, ...links }
+    const rule = { needed: 4, of: [1, 2, 3, 4, 5] }
+    const groups = [
+      { ...file, clients: [key(6)], operators: [key(6)], quorums: { fast: rule } },
+      {
+        ...RED_AND_BLUE,
+        ...file,
+        faults: "byzantine",
+        clients: "any",
+        plainClients: true,
+        allowStalls: true
+      }
+    ]
+    const fields = groups.map((config) => {
+      const group = parseGroup(config, "group.json")
+      if (group instanceof GroupInvalid) throw group
+      return Object.keys(JSON.parse(new TextDecoder().decode(planOf(group).description)))
+    })
+    for (const named of fields) expect(told.filter((field) => named.includes(field))).toEqual(named)
+    expect(new Set(fields.flat())).toEqual(new Set(told))
+  })
+
+  it("tells every kind of message, with its number", () => {
+    const told = rowsOf("7.").map(([, kind]) => kind)
+    const kinds = Envelope_KindSchema.values.filter(({ number }) => number > 0)
+    expect(told).toEqual(kinds.map(({ name, number }) => `${number} ${name}`))
+  })
+
+  it("tells every error code, with its number and whether to try again", () => {
+    const told = rowsOf("12.").map(([, code, number, , again]) => [code, Number(number), again])
+    const real = Object.entries(ERROR_CODES).map(([code, { number, retry }]) => [
+      code,
+      number,
+      retry ? "again" : "no"
+    ])
+    expect(told).toEqual(real)
+  })
+})

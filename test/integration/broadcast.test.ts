@@ -1,0 +1,198 @@
+/** Multiparty calls over each carrier. */
+import { assert, describe, it } from "@effect/vitest"
+import {
+  Context,
+  Deferred,
+  Effect,
+  Exit,
+  Fiber,
+  Layer,
+  Option,
+  Schedule,
+  Scope,
+  Stream
+} from "effect"
+import type { NodeState } from "../../src/client/callTypes.ts"
+import { type QuorumCallSpec, quorumCall } from "../../src/client/effect/quorumCall.ts"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import { ClientLinks } from "../../src/runtime/client/clientLinks.ts"
+import { Group, type GroupValue, parseGroup } from "../../src/runtime/group/Group.ts"
+import { methodId } from "../../src/wire/messages/message.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { Bracha, ReliableBroadcast } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "tcp", "unary", "unary alone"]
+const NODES = [1, 2, 3, 4]
+const byText = Quorum.matching((d: { readonly text: string }) => d.text)
+
+const broadcast = (text: string, timeoutMs = PATIENT.timeoutMs) =>
+  ReliableBroadcast.use((rb) => rb.broadcast({ text }, byText, { timeoutMs }))
+
+/** Needs the reply of every node. */
+const broadcastToAll = (text: string) =>
+  ReliableBroadcast.use((rb) => rb.broadcast({ text }, Quorum.all(), PATIENT))
+
+/** A broadcast without the typed client, so that the call table can be looked at. */
+const rawCall: QuorumCallSpec<Uint8Array, Uint8Array> = {
+  name: "rb.v1.ReliableBroadcast/Broadcast",
+  method: methodId("rb.v1.ReliableBroadcast/Broadcast"),
+  call: "multiparty",
+  targets: NODES,
+  body: () => new Uint8Array([0x0a, 1, 0x61]),
+  decode: (body) => body,
+  policy: Quorum.matching((body) => body),
+  deadlineMs: 300_000
+}
+
+describe.each(KINDS)("over %s", (kind) => {
+  const testGroup = makeTestGroup(kind, { size: 4, faults: "byzantine" })
+
+  it.live("four nodes deliver a client's broadcasts, one by one and many at once", () =>
+    Effect.gen(function* () {
+      const { node, client } = yield* testGroup
+      for (const id of NODES) yield* Layer.build(node(id, Bracha))
+      yield* Effect.gen(function* () {
+        for (let i = 0; i < 3; i++)
+          assert.strictEqual((yield* broadcast(`hello ${i}`)).text, `hello ${i}`)
+        const texts = Array.from({ length: 200 }, (_, i) => `many ${i}`)
+        const all = yield* Effect.forEach(texts, (text) => broadcast(text), {
+          concurrency: "unbounded"
+        })
+        assert.deepStrictEqual(
+          all.map(({ text }) => text),
+          texts
+        )
+      }).pipe(Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client))))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("a client started before its servers waits for them", () =>
+    Effect.gen(function* () {
+      const { node, client } = yield* testGroup
+      const call = yield* broadcast("early").pipe(
+        Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client))),
+        Effect.forkScoped({ startImmediately: true })
+      )
+      for (const id of NODES) yield* Layer.build(node(id, Bracha))
+      assert.strictEqual((yield* Fiber.join(call)).text, "early")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("a client starts although a node is down, and says which one and why", () =>
+    Effect.gen(function* () {
+      const { node, client } = yield* testGroup
+      for (const id of [1, 2, 4]) yield* Layer.build(node(id, Bracha))
+      const isKnown = ({ isUp, detail }: NodeState) => isUp || detail !== "not connected yet"
+      const nodes = yield* ReliableBroadcast.nodeChanges.pipe(
+        Stream.filter((all) => all.every(isKnown) && all.filter(({ isUp }) => isUp).length === 3),
+        Stream.runHead,
+        Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client)))
+      )
+      const last = Option.getOrThrow(nodes).at(-1)!
+      assert.deepInclude(last, { node: 3, isUp: false })
+      assert.match(last.detail!, /refused/)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("a node is stopped and started again while a client calls", () =>
+    Effect.gen(function* () {
+      const { node, client } = yield* testGroup
+      const scopes = new Map<number, Scope.Closeable>()
+      const start = Effect.fnUntraced(function* (id: number) {
+        const scope = yield* Scope.make()
+        yield* Effect.addFinalizer(() => Scope.close(scope, Exit.void))
+        scopes.set(id, scope)
+        yield* Layer.buildWithScope(node(id, Bracha), scope)
+      })
+      for (const id of NODES) yield* start(id)
+      yield* Effect.gen(function* () {
+        // A busy node that started late may refuse the first session, which must not happen later.
+        yield* Effect.retry(broadcastToAll("with four"), Schedule.spaced(20))
+        for (const id of [1, 4]) {
+          yield* Scope.close(scopes.get(id)!, Exit.void)
+          assert.strictEqual((yield* broadcast(`without ${id}`)).text, `without ${id}`)
+          yield* start(id)
+          // It keeps out of the sessions of its former life: the client opens a new one.
+          const replies = yield* Effect.retry(broadcastToAll(`after ${id}`), Schedule.spaced(20))
+          assert.strictEqual(replies.length, 4)
+        }
+      }).pipe(Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client))))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live(
+    "interrupting a call leaves nothing in the client, whether its servers are there or not",
+    () =>
+      Effect.gen(function* () {
+        const { client, node } = yield* testGroup
+        const context = yield* Layer.build(Layer.provide(ClientLinks.layer, client))
+        const links = Context.get(context, ClientLinks)
+        const interrupted = Effect.gen(function* () {
+          const call = yield* Effect.forkChild(quorumCall(links, rawCall), {
+            startImmediately: true
+          })
+          assert.strictEqual(links.size()["calls"], 1)
+          yield* Fiber.interrupt(call)
+          assert.strictEqual(links.size()["calls"], 0)
+        })
+        yield* interrupted
+        for (const id of NODES) yield* Layer.build(node(id, Bracha))
+        yield* quorumCall(links, rawCall)
+        yield* interrupted
+        const { sessions, ...rest } = links.size()
+        assert.deepStrictEqual(new Set(Object.values(rest)), new Set([0]))
+        assert.strictEqual(sessions, 1)
+      }).pipe(Effect.scoped)
+  )
+})
+
+it.live("a client finds out that another node answers at an address", () =>
+  Effect.gen(function* () {
+    const { node, client, config } = yield* makeTestGroup("memory", {
+      size: 4,
+      faults: "byzantine"
+    })
+    for (const id of NODES) yield* Layer.build(node(id, Bracha))
+    const [one, two, ...others] = config.nodes
+    const swapped = [
+      { ...one!, address: two!.address },
+      { ...two!, address: one!.address }
+    ]
+    const group = Group.layer({ ...config, nodes: [...swapped, ...others] })
+    const wrong = Layer.merge(client, group)
+    const failed = yield* broadcastToAll("x").pipe(
+      Effect.flip,
+      Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(wrong)))
+    )
+    assert.match(failed.message, /is node [12], not [12]: check the group file's addresses/)
+  }).pipe(Effect.scoped)
+)
+
+it.live("a call that waits for nodes goes to their new addresses", () =>
+  Effect.gen(function* () {
+    const { node, client, config } = yield* makeTestGroup("memory", {
+      size: 4,
+      faults: "byzantine"
+    })
+    for (const id of NODES) yield* Layer.build(node(id, Bracha))
+    const nodes = config.nodes.map(({ id }) => ({ id, address: `127.0.0.1:${id}` }))
+    const right = parseGroup(config, "right") as GroupValue
+    const old = parseGroup({ ...config, nodes }, "old") as GroupValue
+    const isKnown = yield* Deferred.make<void>()
+    const watch = (changed: (group: GroupValue) => void) =>
+      Effect.andThen(
+        Effect.andThen(
+          Deferred.await(isKnown),
+          Effect.sync(() => changed(right))
+        ),
+        Effect.never
+      )
+    const group = Layer.succeed(Group, { ...old, watch })
+    yield* Effect.gen(function* () {
+      const call = yield* Effect.forkChild(broadcast("moved"), { startImmediately: true })
+      yield* Deferred.succeed(isKnown, undefined)
+      assert.strictEqual((yield* Fiber.join(call)).text, "moved")
+    }).pipe(Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(Layer.merge(client, group)))))
+  }).pipe(Effect.scoped)
+)

@@ -1,0 +1,69 @@
+import { once } from "node:events"
+import type { AddressInfo, Socket } from "node:net"
+import { createServer } from "node:tls"
+import { Code, createClient } from "@connectrpc/connect"
+import { describe, expect, it, onTestFinished } from "vitest"
+import { Members } from "../../gen/paxos/v1/members_pb.ts"
+import { transportTo } from "../../src/platform-node/http2/controlTransport.ts"
+import { serverOptions } from "../../src/platform-node/http2/tls.ts"
+import { keysOf } from "../../src/platform-node/keys/sharedSecret.ts"
+import { PATHS, readSource } from "../repository/sources.ts"
+
+const shared = keysOf("0123456789abcdef0123456789abcdef")
+const HTTP1_RESPONSE = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"
+
+/** Calls a TLS server that negotiates HTTP/2 and then leaves the socket to the test. */
+const callMisbehavingServer = async () => {
+  const server = createServer({ ...serverOptions({ shared }, 60_000), allowHalfOpen: true })
+  await once(server.listen(0, "127.0.0.1"), "listening")
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const abort = new AbortController()
+  const client = createClient(Members, transportTo(address, { shared: shared[0] }))
+  const failure = client.change({}, { signal: abort.signal }).catch((error) => error)
+  const [socket] = (await once(server, "secureConnection")) as [Socket]
+  socket.on("error", () => {}).resume()
+  onTestFinished(() => {
+    socket.destroy()
+    server.close()
+  })
+  return { socket, abort, failure }
+}
+
+// An unhandled error event fails the test run.
+describe("transportTo", () => {
+  it("rejects the call if the server responds with HTTP/1", async () => {
+    const { socket, failure } = await callMisbehavingServer()
+    socket.end(HTTP1_RESPONSE)
+    expect(await failure).toMatchObject({ code: Code.Unavailable })
+  })
+
+  it("closes the connection of an aborted call and survives a later protocol error", async () => {
+    const { socket, abort, failure } = await callMisbehavingServer()
+    const closed = new Promise((resolve) => socket.once("end", resolve).once("close", resolve))
+    abort.abort()
+    expect(await failure).toMatchObject({ code: Code.Canceled })
+    socket.write(HTTP1_RESPONSE)
+    await closed
+  })
+})
+
+describe("src and apps", () => {
+  const matching = (pattern: RegExp) =>
+    PATHS.filter(
+      (path) => /^(src|apps)\/.*(?<!\.test)\.ts$/.test(path) && pattern.test(readSource(path).text)
+    )
+  const HTTP2 = "src/platform-node/http2"
+
+  it("open sockets only in dialer.ts, and HTTP/2 sessions only in clientSessions.ts", () => {
+    const dials = /import \{[^}]*\b(connect|createConnection|request|get)\b[^}]*\} from "node:/
+    expect(matching(dials)).toEqual([`${HTTP2}/clientSessions.ts`, `${HTTP2}/dialer.ts`])
+  })
+
+  it("create Connect transports only with dialOptionsFor", () => {
+    const transports = matching(/\bcreate(Connect|Grpc|GrpcWeb)Transport\(/)
+    expect(transports.filter((path) => !/\bdialOptionsFor\(/.test(readSource(path).text))).toEqual(
+      []
+    )
+    expect(transports).toContain(`${HTTP2}/connectTransport.ts`)
+  })
+})

@@ -1,0 +1,59 @@
+/** The event log of real nodes and clients, also as a stream. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Stream } from "effect"
+import { readRun } from "../../packages/viewer/run.ts"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import * as Observe from "../../src/runtime/telemetry/Telemetry.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { Bracha, ReliableBroadcast } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+type Sent = Extract<Observe.LoggedEvent, { readonly kind: "sent" }>
+
+const NODES = [1, 2, 3, 4]
+
+describe.each<Kind>(["memory", "http2", "unary"])("an event log, over %s", (kind) => {
+  it.live("has both ends of every message, under the same names", () =>
+    Effect.gen(function* () {
+      const eventLog = new Observe.EventLog()
+      const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
+      const observed = Observe.layerEventLog(eventLog)
+      for (const id of NODES) yield* Effect.provide(Layer.build(node(id, Bracha)), observed)
+      const replied = yield* Observe.events(eventLog).pipe(
+        Stream.filter((event) => event.kind === "received" && event.message === "reply"),
+        Stream.take(4),
+        Stream.runCollect,
+        Effect.forkScoped({ startImmediately: true })
+      )
+      yield* Effect.gen(function* () {
+        const all = ReliableBroadcast.use((it) =>
+          it.broadcast({ text: "a" }, Quorum.all(), PATIENT)
+        )
+        yield* Effect.retry(all, { times: 20 })
+        yield* all
+        assert.lengthOf(yield* Fiber.join(replied), 4)
+      }).pipe(
+        Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client), Layer.provide(observed)))
+      )
+      const events = eventLog.events()
+      const sent = events.filter((it) => it.kind === "sent" && it.message === "request")
+      assert.isAtLeast(sent.length, 8)
+      const [first] = sent
+      assert.match(String(first!.at), /^client [0-9a-f]{8}$/)
+      const run = readRun({ events })
+      const arrived = run.messages.filter((message) => message.arrived !== undefined)
+      const requests = arrived.filter((message) => sent.includes(run.events[message.sent] as Sent))
+      assert.isAtLeast(requests.length, 8)
+      const last = events.filter((it) => it.kind === "received" && it.message === "reply").at(-1)
+      const here = events.filter(
+        (it) => "lane" in it && last !== undefined && "lane" in last && it.lane === last.lane
+      )
+      for (const id of NODES) {
+        const kinds = new Set(here.filter(({ at }) => at === id).map(({ kind: it }) => it))
+        for (const kind of ["received", "handled", "logged", "sent", "final"] as const) {
+          assert.isTrue(kinds.has(kind), `node ${id}: ${kind}`)
+        }
+      }
+    }).pipe(Effect.scoped)
+  )
+})

@@ -1,0 +1,146 @@
+/** Keys in files, and addresses that other machines reach. */
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { Effect, Layer } from "effect"
+import { afterAll, describe, expect, it } from "vitest"
+import { keygen } from "../../apps/cli/keygen.ts"
+import { hexOf } from "../../src/base/bytes.ts"
+import { isShared } from "../../src/platform-node/files/readText.ts"
+import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
+import { Group } from "../../src/runtime/group/Group.ts"
+import { Member } from "../../src/runtime/server/Member.ts"
+import { Carrier } from "../../src/runtime/transport/Transport.ts"
+import { RED_AND_BLUE } from "../support/learners.ts"
+
+const folder = mkdtempSync(join(tmpdir(), "quorate-keys-"))
+afterAll(() => rmSync(folder, { recursive: true, force: true }))
+const args = ["--group", "demo", "--nodes", "1", "--f", "0", "--clients", "1", "--out", folder]
+const made = JSON.parse(keygen([...args, "--json"]).stdout!)
+const [node, client] = made.keys as ReadonlyArray<{ file: string; publicKey: string }>
+
+const plaintext = join(folder, "plaintext.json")
+const nodes = [{ id: 1, address: "127.0.0.1:7001" }]
+writeFileSync(
+  plaintext,
+  JSON.stringify({ group: "demo", faults: "crash", f: 0, durable: false, nodes })
+)
+
+const clientKey = (options?: NodeGroup.FileOptions, file = made.group): Promise<string> =>
+  Effect.runPromise(
+    Carrier.use((carrier) => Effect.succeed(hexOf(carrier.makeKey!().publicKey))).pipe(
+      Effect.provide(NodeGroup.layerFile(file, options))
+    )
+  )
+const refused = (layer: Layer.Layer<never, Error> | Layer.Layer<any, Error>): Promise<string> =>
+  Effect.runPromise(Effect.flip(Effect.scoped(Layer.build(layer)))).then(({ message }) => message)
+
+describe("a client's key", () => {
+  it("is the one in its file, or a new one each time", async () => {
+    expect(await clientKey({ key: client!.file })).toBe(client!.publicKey)
+    expect(await clientKey({ key: client!.file, transport: "unary" })).toBe(client!.publicKey)
+    expect(await clientKey()).not.toBe(await clientKey())
+  })
+
+  it("is asked for where the file has none", async () => {
+    const missing = join(folder, "missing.pem")
+    const line = await refused(NodeGroup.layerFile(made.group, { key: missing }))
+    expect(line).toMatch(/missing\.pem: it cannot be read: .*ENOENT.*; name the file of a private/)
+    const wrong = await refused(NodeGroup.layerFile(made.group, { key: made.group }))
+    expect(wrong).toMatch(/holds no ed25519 private key in PEM; make one with npx quorate keygen$/)
+  })
+
+  it("is refused while other users can read its file", async () => {
+    chmodSync(client!.file, 0o644)
+    const line = await refused(NodeGroup.layerFile(made.group, { key: client!.file }))
+    expect(line).toMatch(
+      /client-1\.pem: other users .* can read this private key \(mode 644\); run chmod 6[04]0 /
+    )
+    chmodSync(client!.file, 0o600)
+    expect(await clientKey({ key: client!.file })).toBe(client!.publicKey)
+  })
+
+  it("may be read by a group if root owns it, as in a Secret of Kubernetes", () => {
+    const shared = (uid: number) =>
+      [0o400, 0o600, 0o440, 0o640, 0o660, 0o604, 0o601].filter((mode) => isShared({ mode, uid }))
+    expect(shared(1000)).toEqual([0o440, 0o640, 0o660, 0o604, 0o601])
+    expect(shared(0)).toEqual([0o660, 0o604, 0o601])
+  })
+})
+
+it("files may begin with a byte order mark, and a group file is UTF-8", async () => {
+  const marked = (file: string): string => {
+    writeFileSync(`${file}.marked`, `\uFEFF${readFileSync(file, "utf8")}`, { mode: 0o600 })
+    return `${file}.marked`
+  }
+  const options = { key: marked(client!.file) }
+  expect(await clientKey(options, marked(made.group))).toBe(client!.publicKey)
+  const wide = join(folder, "wide.json")
+  writeFileSync(wide, `\uFEFF${readFileSync(made.group, "utf8")}`, "utf16le")
+  const line = await refused(NodeGroup.layerFile(wide))
+  expect(line).toBe(`${wide}: it is no UTF-8; save it as UTF-8`)
+})
+
+describe("a node", () => {
+  it("has the key in its file, and no other's", async () => {
+    const key = await Effect.runPromise(
+      Member.use((member) => Effect.succeed(hexOf(member.signer!.publicKey))).pipe(
+        Effect.provide(NodeGroup.layerMember(made.group, 1, { key: node!.file })),
+        Effect.scoped
+      )
+    )
+    expect(key).toBe(node!.publicKey)
+    const line = await refused(NodeGroup.layerMember(made.group, 1, { key: client!.file }))
+    expect(line).toContain(
+      `the group file has key ${node!.publicKey} for node 1; name node 1's own`
+    )
+  })
+
+  it("does not listen for other machines where links are plaintext by default only", async () => {
+    const listen = "0.0.0.0:7001"
+    const line = await refused(NodeGroup.layerMember(plaintext, 1, { listen }))
+    const told = /0\.0\.0\.0:7001 is reached from other machines, .*; write "links": /
+    expect(line).toMatch(told)
+    const host = NodeGroup.layerHost({ listen })
+    const shared = NodeGroup.layerMember(plaintext, 1).pipe(Layer.provide(host))
+    expect(await refused(shared)).toMatch(told)
+  })
+})
+
+describe("a group with learners", () => {
+  const viewIn = (layer: Layer.Layer<Group | Carrier, Error>) =>
+    Effect.runPromise(
+      Group.use(({ system }) => Effect.succeed(system.learner)).pipe(
+        Effect.provide(layer),
+        Effect.scoped
+      )
+    )
+
+  it("gives clients and nodes the view that they ask for", async () => {
+    expect(await viewIn(NodeGroup.layer(RED_AND_BLUE))).toBe("red")
+    expect(await viewIn(NodeGroup.layer(RED_AND_BLUE, { learner: "blue" }))).toBe("blue")
+    expect(await viewIn(NodeGroup.layerMember(RED_AND_BLUE, 5))).toBe("blue")
+    expect(await viewIn(NodeGroup.layerMember(RED_AND_BLUE, 5, { learner: "red" }))).toBe("red")
+  })
+
+  it("refuses an unknown learner with one line", async () => {
+    const learner = "green"
+    const line = 'group: group "payments" has no learner "green"; name one of red, blue'
+    expect(await refused(NodeGroup.layer(RED_AND_BLUE, { learner }))).toBe(line)
+    expect(await refused(NodeGroup.layerMember(RED_AND_BLUE, 1, { learner }))).toBe(line)
+    expect(await refused(NodeGroup.layerFile(plaintext, { learner }))).toBe(
+      `${plaintext}: group "demo" has no learner "green"; leave "learner" out`
+    )
+  })
+})
+
+it("a node has the limits that its operator sets, unless they contradict each other", async () => {
+  const limits = { logBytesMax: 4_294_967_296, clientLinksMax: 100 }
+  const member = NodeGroup.layerMember(plaintext, 1, { limits })
+  const set = await Effect.runPromise(Effect.provide(Member.use(Effect.succeed), member))
+  expect(set.limits).toEqual(limits)
+  const wrong = NodeGroup.layerMember(plaintext, 1, { limits: { clientBytesMax: 1_000 } })
+  expect(await refused(wrong)).toMatch(
+    /with these limits it would no longer hold that a client has room for .*; change all limits/
+  )
+})

@@ -1,0 +1,34 @@
+/** A connection without a key cannot keep a node busy with handshakes. */
+import { join } from "node:path"
+import { Effect, Exit, Layer, Scope } from "effect"
+import { expect, it, onTestFinished } from "vitest"
+import { keygen } from "../../apps/cli/keygen.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { NodeGroup } from "../../src/platform-node/index.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { floodHandshakes } from "../system/attacks/handshakeFlood.ts"
+
+/** Starts node 1 of a group with encrypted links. Returns its port. */
+const startOne = async (): Promise<number> => {
+  const folder = join(temporaryFolder(), "keys")
+  const ports = await freePorts(4)
+  const at = ports.flatMap((port) => ["--address", `127.0.0.1:${port}`])
+  const args = ["--group", "proven", "--nodes", "4", "--clients", "any", "--out", folder, ...at]
+  expect(keygen(args)).toMatchObject({ code: 0 })
+  const key = join(folder, "node-1.pem")
+  const member = NodeGroup.layerMember(join(folder, "group.json"), 1, { key })
+  const scope = Scope.makeUnsafe()
+  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+  const node = Replica.layer(Bracha).pipe(Layer.provide(member))
+  await Effect.runPromise(Layer.buildWithScope(node, scope))
+  return ports[0]!
+}
+
+it("ends a connection that begins handshake after handshake, before it costs much", async () => {
+  const { begun, signed, refused } = await floodHandshakes(await startOne(), 1_000)
+  expect(signed).toBeGreaterThan(0)
+  expect(signed).toBeLessThan(500)
+  expect(new Set(refused)).toEqual(new Set([429]))
+  expect(begun).toBeLessThan(1_000)
+})

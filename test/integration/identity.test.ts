@@ -1,0 +1,221 @@
+/** Encrypted links on real sockets: with keys, without, and with eavesdroppers. */
+import { readFileSync, writeFileSync } from "node:fs"
+import { connect, createServer, type Server } from "node:net"
+import { join } from "node:path"
+import { Cause, Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
+import { describe, expect, it, onTestFinished } from "vitest"
+import { keygen } from "../../apps/cli/keygen.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
+import { Quorum } from "../../src/index.ts"
+import { NodeGroup } from "../../src/platform-node/index.ts"
+import type { Protocol } from "../../src/runtime/Service.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
+import { FaultProxy } from "../../tools/lib/faultProxy.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
+import { Nested } from "../support/nestedCalls.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+
+const NODES = [1, 2, 3, 4]
+const TEXT = "a text that nobody expects by chance"
+
+/** A byzantine group of four with keys, as `quorate keygen` makes it. */
+const keys = async (...more: ReadonlyArray<string>) => {
+  const folder = join(temporaryFolder(), "keys")
+  const addresses = (await freePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
+  const at = addresses.flatMap((address) => ["--address", address])
+  const args = ["--group", "proven", "--nodes", "4", "--out", folder, ...at, ...more]
+  expect(keygen(args)).toMatchObject({ code: 0 })
+  const file = join(folder, "group.json")
+  return { folder, file, addresses, config: JSON.parse(readFileSync(file, "utf8")) }
+}
+type Keys = Awaited<ReturnType<typeof keys>>
+
+/** Writes the group file with changes. */
+const otherFile = (config: object, change: object): string => {
+  const file = join(temporaryFolder(), "other.json")
+  writeFileSync(file, JSON.stringify({ ...config, ...change }))
+  return file
+}
+
+const start = async (
+  made: Keys,
+  id: number,
+  file = made.file,
+  protocol: Protocol<any, any> = Bracha
+): Promise<void> => {
+  const key = join(made.folder, `node-${id}.pem`)
+  const member = NodeGroup.layerMember(file, id, { key })
+  const scope = Scope.makeUnsafe()
+  onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+  const layer = Replica.layer(protocol).pipe(Layer.provide(member))
+  await Effect.runPromise(Layer.buildWithScope(layer, scope))
+}
+const startAll = async (made: Keys): Promise<void> => {
+  for (const id of NODES) await start(made, id)
+}
+
+/** Returns a function that broadcasts a text. It resolves with the answer, or with the failure. */
+const caller = (file: string, options?: NodeGroup.FileOptions) => {
+  const layer = ReliableBroadcast.layer.pipe(Layer.provide(NodeGroup.layerFile(file, options)))
+  const runtime = ManagedRuntime.make(layer)
+  onTestFinished(() => runtime.dispose())
+  return async (text: string, timeoutMs = 300_000): Promise<string> => {
+    const exit = await runtime.runPromiseExit(
+      ReliableBroadcast.use((rb) =>
+        rb.broadcast(
+          { text },
+          Quorum.matching((delivery) => delivery.text),
+          { timeoutMs }
+        )
+      )
+    )
+    return Exit.isSuccess(exit) ? exit.value.text : String(Cause.squash(exit.cause))
+  }
+}
+
+describe("a group with encrypted links", () => {
+  it("serves a client with any key if its file opens it", async () => {
+    const made = await keys("--clients", "any")
+    await startAll(made)
+    const call = caller(made.file)
+    for (let i = 0; i < 20; i++) expect(await call(`${i}`)).toBe(`${i}`)
+    const large = "x".repeat(300_000)
+    expect(await call(large)).toBe(large)
+  })
+
+  it("answers those it lists, and no others", async () => {
+    const made = await keys("--clients", "1")
+    await startAll(made)
+    expect(await caller(made.file, { key: join(made.folder, "client-1.pem") })(TEXT)).toBe(TEXT)
+    const told = await caller(made.file)(TEXT)
+    expect(told).toMatch(/unauthenticated/)
+    expect(told).toMatch(/is not listed: use a listed key/)
+  })
+
+  it("lets members call, also where it lists clients", async () => {
+    const made = await keys("--clients", "1")
+    for (const id of NODES) await start(made, id, made.file, Nested)
+    const key = join(made.folder, "client-1.pem")
+    const client = Kv.layer.pipe(Layer.provide(NodeGroup.layerFile(made.file, { key })))
+    const asked = Kv.use((kv) => kv.plain(1, { key: "" }, PATIENT)).pipe(Effect.provide(client))
+    expect((await Effect.runPromise(asked)).labels).toMatchObject({ seen: "1,2,3,4" })
+  })
+
+  it("refuses who asks for another strength, from either side", async () => {
+    const made = await keys()
+    await startAll(made)
+    const told = await caller(otherFile(made.config, { links: "plaintext", clients: "any" }))(TEXT)
+    expect(told).toContain("the other side wants its link plaintext, this one encrypted")
+  })
+
+  it("takes no calls of clients outside its links", async () => {
+    const made = await keys()
+    await startAll(made)
+    const told = await caller(made.file, { transport: "unary" })(TEXT)
+    expect(told).toMatch(/this call came outside any: call over links/)
+  })
+})
+
+/** A proxy that keeps all bytes that pass, in both directions. */
+const listenBetween = async (target: string): Promise<{ address: string; seen: () => string }> => {
+  const chunks: Array<Buffer> = []
+  const [host, port] = target.split(":") as [string, string]
+  const server: Server = createServer((near) => {
+    const far = connect(Number(port), host)
+    near.on("data", (chunk) => chunks.push(chunk) && far.write(chunk))
+    far.on("data", (chunk) => chunks.push(chunk) && near.write(chunk))
+    for (const [one, other] of [
+      [near, far],
+      [far, near]
+    ] as const) {
+      one.on("error", () => other.destroy())
+      one.on("close", () => other.destroy())
+    }
+  })
+  await new Promise<void>((done) => server.listen(0, "127.0.0.1", done))
+  onTestFinished(() => void server.close())
+  const bound = server.address() as { readonly port: number }
+  return {
+    address: `127.0.0.1:${bound.port}`,
+    seen: () => Buffer.concat(chunks).toString("latin1")
+  }
+}
+
+const moved = (made: Keys, addresses: ReadonlyArray<string>): string =>
+  otherFile(made.config, {
+    nodes: made.config.nodes.map((node: object, i: number) => ({ ...node, address: addresses[i] }))
+  })
+
+describe("an eavesdropper", () => {
+  it("reads nothing on encrypted links", async () => {
+    const made = await keys("--clients", "any")
+    await startAll(made)
+    const listeners = await Promise.all(made.addresses.map(listenBetween))
+    const file = moved(
+      made,
+      listeners.map(({ address }) => address)
+    )
+    const call = caller(file)
+    expect(await call(TEXT)).toBe(TEXT)
+    expect(listeners.filter(({ seen }) => seen().includes(TEXT))).toEqual([])
+    expect(listeners.some(({ seen }) => seen().length > 1_000)).toBe(true)
+  })
+})
+
+describe("a man in the middle that changes bytes", () => {
+  it("ends links, and changes no answer", async () => {
+    const made = await keys("--clients", "any")
+    await startAll(made)
+    // Behind the settings of HTTP/2 and the handshake, a bit of each connection.
+    const proxies = await Promise.all(
+      made.addresses.map((target, seed) =>
+        FaultProxy.open({
+          target,
+          seed,
+          draw: (random, connection) =>
+            connection > 3 ? {} : { up: { flipAt: 900 + random.below(3000) } }
+        })
+      )
+    )
+    onTestFinished(async () => {
+      for (const proxy of proxies) await proxy.close()
+    })
+    const call = caller(
+      moved(
+        made,
+        proxies.map(({ address }) => address)
+      )
+    )
+    for (let i = 0; i < 40; i++) {
+      const text = `${i} `.padEnd(400, ".")
+      expect(await call(text)).toBe(text)
+    }
+    expect(Math.max(...proxies.map(({ accepted }) => accepted))).toBeGreaterThan(1)
+  })
+})
+
+describe("a host that claims to be a member", () => {
+  it("with another key is refused", async () => {
+    const [made, other] = [await keys(), await keys()]
+    // It has the addresses and the name, and a group file in which its own key stands.
+    const forged = made.config.nodes.map((node: { readonly id: number }) =>
+      node.id === 4 ? { ...node, key: other.config.nodes[3].key } : node
+    )
+    await start(other, 4, otherFile(made.config, { nodes: forged }))
+    for (const id of [1, 2]) await start(made, id)
+    const call = caller(made.file)
+    // With node 4 they would be enough.
+    expect(await call(TEXT, 1000)).toMatch(/has key .*, not .*: check its address/)
+    await start(made, 3)
+    expect(await call(TEXT)).toBe(TEXT)
+  })
+
+  it("at the address of another one is refused", async () => {
+    const made = await keys("--clients", "any")
+    await startAll(made)
+    const call = caller(moved(made, made.addresses.toReversed()))
+    expect(await call(TEXT)).toMatch(/\[unauthenticated\].*the host at this address has key/)
+  })
+})

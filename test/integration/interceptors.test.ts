@@ -1,0 +1,123 @@
+/** Interceptors and metadata, at clients and nodes. */
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Effect, Layer } from "effect"
+import { Failed, Interceptor, Order, Quorum } from "../../src/index.ts"
+import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/protocol.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
+import { Kv, others } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+const told: Array<string> = []
+let tries = 0
+/** `read` answers with what came, and fails at node 3 if the key is "fail". */
+const Echo = Kv.protocol({
+  ...others,
+  read: ({ message, metadata, self, reply, fail }) =>
+    message.key === "fail" && self === 3
+      ? fail("conflict", "as asked")
+      : reply({ labels: { ...metadata, key: message.key } }, { metadata: { node: `${self}` } }),
+  tell: ({ metadata, wait }) => {
+    told.push(metadata["user"] ?? "nobody")
+    return wait
+  },
+  plain: ({ message, reply, fail }) =>
+    message.key === "third" && ++tries % 3 !== 0
+      ? fail("unavailable", "once more")
+      : reply({ labels: { key: message.key } })
+})
+
+const Node = Interceptor.protocol(
+  Echo,
+  (call, next) =>
+    call.metadata["user"] === "eve"
+      ? Effect.fail(new Failed({ code: "conflict", detail: "not eve" }))
+      : next({ ...call, metadata: { ...call.metadata, outer: "1", both: "outer" } }),
+  (call, next) =>
+    Effect.map(next({ ...call, metadata: { ...call.metadata, both: "inner" } }), (step) =>
+      Interceptor.mapReply(step, (reply) => ({
+        ...reply,
+        metadata: { ...reply.metadata, signed: "yes" }
+      }))
+    )
+)
+
+describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
+  it.live("interceptors change, reject, repeat, answer and observe calls; metadata travels", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup(kind, { size: 3 })
+      for (const id of [1, 2, 3]) yield* Layer.build(testGroup.node(id, Node))
+      const client = yield* Layer.build(Layer.provide(Kv.layer, testGroup.client))
+      const kv = Context.get(client, Kv)
+      const read = (key: string, metadata = {}) =>
+        kv.read({ key }, Quorum.all(), { ...PATIENT, metadata })
+
+      const labels = { key: "a", user: "bob", outer: "1", both: "inner" }
+      const plain = yield* read("a", { user: "bob" })
+      assert.deepEqual(
+        plain.map((it) => it.message.labels),
+        [labels, labels, labels]
+      )
+      const { outcomes } = yield* Effect.flip(read("a", { user: "eve" }))
+      assert.isTrue(outcomes.some(({ detail }) => detail === "not eve"))
+
+      // The first one is outermost. It sees the outcome at every node.
+      const seen: Array<string> = []
+      const watched = Interceptor.around(
+        (call, next) =>
+          next({
+            ...call,
+            metadata: { user: "ann" },
+            observe: (it) =>
+              void seen.push(
+                "reply" in it
+                  ? `${it.metadata["node"]} ${it.metadata["signed"]}`
+                  : `${it.node} ${it.code}`
+              )
+          }),
+        Interceptor.on(Kv, "read", (call, next) =>
+          next(Interceptor.mapRequest(call, (request) => ({ ...request, key: `${request.key}l` })))
+        )
+      )
+      assert.strictEqual((yield* Effect.flip(watched(read("fai")))).outcomes.length, 3)
+      assert.include(seen, "3 conflict")
+      seen.length = 0
+      const [first] = yield* watched(read("a"))
+      assert.strictEqual(first!.message.labels["user"], "ann")
+      assert.strictEqual(first!.message.labels["key"], "al")
+      assert.deepEqual(seen.sort(), ["1 yes", "2 yes", "3 yes"])
+
+      // Each run of `next` is a new call.
+      const again = Interceptor.around((call, next) => Effect.retry(next(call), { times: 2 }))
+      const third = yield* again(kv.plain(1, { key: "third" }, PATIENT))
+      assert.strictEqual(third.labels["key"], "third")
+      const cached = Interceptor.around(() => Effect.succeed("from the cache" as never))
+      assert.strictEqual((yield* cached(read("a"))) as unknown, "from the cache")
+      const closed = Interceptor.around(() =>
+        Effect.fail(new Failed({ code: "unavailable", detail: "closed on Sundays" }))
+      )
+      assert.match(
+        (yield* Effect.flip(closed(read("a")))).message,
+        /unavailable.*closed on Sundays/
+      )
+
+      told.length = 0
+      yield* Interceptor.around((call, next) => next({ ...call, metadata: { user: "one way" } }))(
+        kv.tell(2, { key: "" })
+      )
+      yield* Effect.promise(() => eventually(() => assert.deepEqual(told, ["one way"])))
+      const much = yield* Effect.flip(read("a", { much: "x".repeat(5_000) }))
+      assert.match(much.message, /invalid.*5\d\d\d bytes of metadata: at most 4096 fit/)
+    }).pipe(Effect.scoped)
+  )
+})
+
+it("the first interceptor of a node may let calls wait for each other", () => {
+  const inOrder = Interceptor.protocol(
+    Echo,
+    (call, next) => Order.perClient(next(call)),
+    (call, next) => next(call)
+  )
+  const { handler } = inOrder.spec.methods.find(({ name }) => name === "plain")!
+  const context = { message: {}, metadata: {}, call: { client: "" } }
+  assert.isTrue(PER_CLIENT in ((handler as HandlerFunction)(context) as object))
+})

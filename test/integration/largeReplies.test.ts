@@ -1,0 +1,30 @@
+/** A client that reads gets all of its answers, however many of them are ready at once. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { Kv, others } from "../support/services.ts"
+import { makeTestGroup } from "../support/testGroup.ts"
+
+const [COUNT, BYTES] = [30, 900_000]
+
+it.live("many large answers of one turn reach their client", () =>
+  Effect.gen(function* () {
+    const { node, client } = yield* makeTestGroup("memory", { size: 3 })
+    yield* Layer.build(
+      node(
+        1,
+        Kv.protocol({ ...others, read: ({ reply }) => reply({ value: new Uint8Array(BYTES) }) })
+      )
+    )
+    const read = Kv.use((kv) => kv.read({ key: "large" }, Quorum.first(), PATIENT))
+    const answers = yield* Effect.all(
+      Array.from({ length: COUNT }, () => read),
+      { concurrency: "unbounded" }
+    ).pipe(Effect.provide(Kv.layer.pipe(Layer.provide(client))))
+    assert.deepStrictEqual(
+      answers.map(({ value }) => value.length),
+      Array(COUNT).fill(BYTES)
+    )
+  }).pipe(Effect.scoped)
+)

@@ -1,0 +1,79 @@
+/** Clients and nodes of a group whose learners trust different members. */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Layer } from "effect"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import type { GroupConfig } from "../../src/runtime/group/Group.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { RED_AND_BLUE } from "../support/learners.ts"
+import { Kv, others } from "../support/services.ts"
+import { makeTestGroup } from "../support/testGroup.ts"
+
+const { learners, agree } = RED_AND_BLUE
+const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))
+const textOf = (reply: { readonly value: Uint8Array }) => Buffer.from(reply.value).toString()
+
+/** Nodes 1 and 5 lie together, and the others answer only once `told` is done. */
+const read = (shape: Partial<GroupConfig>, told: Deferred.Deferred<void>) =>
+  Effect.gen(function* () {
+    const { node, client } = yield* makeTestGroup("memory", {
+      size: 5,
+      faults: "byzantine",
+      ...shape
+    })
+    const asked = yield* Effect.forEach([1, 5], () => Deferred.make<void>())
+    for (const id of [1, 2, 3, 4, 5]) {
+      const liar = asked[[1, 5].indexOf(id)]
+      const protocol = Kv.protocol({
+        ...others,
+        read: ({ reply }) =>
+          liar === undefined
+            ? Effect.as(Deferred.await(told), reply({ value: bytes("truth") }))
+            : Effect.as(Deferred.succeed(liar, undefined), reply({ value: bytes("lie") })),
+        info: ({ system, reply }) => reply({ value: bytes(system.learner ?? "none") })
+      })
+      yield* Layer.build(node(id, protocol))
+    }
+    const call = yield* Kv.use((kv) =>
+      kv.read({ key: "k" }, Quorum.matching(textOf), PATIENT)
+    ).pipe(Effect.provide(Kv.layer), Effect.provide(client), Effect.forkChild)
+    for (const one of asked) yield* Deferred.await(one)
+    return { client, answer: Effect.map(Fiber.join(call), textOf) }
+  })
+
+describe("two of five nodes lie", () => {
+  it.live("a client that counts to f + 1 believes them", () =>
+    Effect.gen(function* () {
+      const { answer } = yield* read({ f: 1 }, yield* Deferred.make<void>())
+      assert.strictEqual(yield* answer, "lie")
+    })
+  )
+
+  it.live("a client with a learner that trusts only one of them does not", () =>
+    Effect.gen(function* () {
+      const told = yield* Deferred.make<void>()
+      const { answer, client } = yield* read({ learners, agree }, told)
+      yield* Deferred.succeed(told, undefined)
+      assert.strictEqual(yield* answer, "truth")
+      const views = Effect.forEach([4, 5], (id) => Kv.use((kv) => kv.info(id, {}, PATIENT)))
+      const seen = yield* views.pipe(Effect.provide(Kv.layer), Effect.provide(client))
+      assert.deepStrictEqual(seen.map(textOf), ["red", "blue"])
+    })
+  )
+})
+
+it.live("a node does not start if two quorums of a learner could decide differently", () =>
+  Effect.gen(function* () {
+    const of = [1, 2, 3, 4, 5]
+    const { node } = yield* makeTestGroup("memory", {
+      size: 5,
+      faults: "byzantine",
+      learners: { red: { quorum: { needed: 3, of } } },
+      agree: [{ learners: ["red"], while: { needed: 4, of } }]
+    })
+    const { message } = yield* Effect.flip(Layer.build(node(1, Kv.protocol(others))))
+    const missed =
+      /^node 1 .*: the "red" quorum \{.*\} and the "red" quorum \{.*\} have no node in /
+    assert.match(message, missed)
+    assert.match(message, / in common that must be correct; raise "needed" of one of them in the /)
+  })
+)

@@ -1,0 +1,279 @@
+/** The metrics of nodes and clients, read over HTTP. */
+import { once } from "node:events"
+import { get } from "node:http"
+import { connect } from "node:net"
+import { hostname } from "node:os"
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Deferred, Effect, Layer } from "effect"
+import * as Metrics from "../../src/platform-node/Metrics.ts"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import { MetricsFailed } from "../../src/runtime/group/errors.ts"
+import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
+import { readExposition } from "../support/exposition.ts"
+import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+const NODES = [1, 2, 3, 4]
+const METHOD = "rb.v1.ReliableBroadcast/Broadcast"
+const ECHO = "rb.v1.ReliableBroadcast/Echo"
+
+const metricsOn = Effect.fnUntraced(function* (
+  listen: number | string,
+  options?: Pick<Metrics.PrometheusOptions, "ready">
+) {
+  const url = yield* Deferred.make<string>()
+  const listening = (it: string): void => void Deferred.doneUnsafe(url, Effect.succeed(it))
+  const context = yield* Layer.build(Metrics.layerPrometheus({ listen, listening, ...options }))
+  return { context, url: yield* Deferred.await(url) }
+})
+const scrapeNow = async (url: string) => {
+  const response = await fetch(url)
+  assert.strictEqual(response.status, 200)
+  assert.match(response.headers.get("content-type")!, /^text\/plain; version=0\.0\.4/)
+  return readExposition(await response.text())
+}
+const scrape = (url: string) => Effect.promise(() => scrapeNow(url))
+
+describe.each<Kind>(["http2", "unary"])("metrics, over %s", (kind) => {
+  it.live("count every call, phase message and reply, by method, phase and code", () =>
+    Effect.gen(function* () {
+      const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
+      const { context, url } = yield* metricsOn(0)
+      yield* Effect.gen(function* () {
+        for (const id of NODES) yield* Layer.build(node(id, Bracha))
+        yield* Effect.gen(function* () {
+          // A node that comes late has forgotten the first session, and takes the next.
+          const all = (text: string) =>
+            ReliableBroadcast.use((it) => it.broadcast({ text }, Quorum.all(), PATIENT))
+          yield* Effect.retry(all("first"), { times: 20 })
+          for (let i = 0; i < 20; i++) yield* all(`${i}`)
+          check(yield* scrape(url))
+        }).pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, client)))
+      }).pipe(Effect.provideContext(context))
+    }).pipe(Effect.scoped)
+  )
+})
+
+const check = (families: ReturnType<typeof readExposition>): void => {
+  const of = (name: string, labels: string): number | undefined => {
+    const family = name.replace(/_(bucket|sum|count)$/, "")
+    const { series } = families.get(families.has(name) ? name : family)!
+    return series.get(`${name}{${labels}}`)
+  }
+  const ok = of("quorate_client_calls_total", `group="demo",method="${METHOD}",code="ok"`)
+  assert.strictEqual(ok, 21)
+  const calls = `group="demo",method="${METHOD}"`
+  assert.isAtLeast(of("quorate_client_call_duration_seconds_count", calls)!, 21)
+  assert.isAbove(of("quorate_client_call_duration_seconds_sum", calls)!, 0)
+  for (const id of NODES) {
+    const here = `group="demo",node="${id}"`
+    assert.isAtLeast(of("quorate_node_requests_total", `${here},method="${METHOD}"`)!, 21)
+    assert.isAtLeast(of("quorate_node_replies_total", `${here},code="ok"`)!, 21)
+    const timed = of("quorate_node_call_duration_seconds_count", `${here},method="${METHOD}"`)
+    assert.isAtLeast(timed!, 21)
+    // The others may have decided the first call before this node had begun.
+    assert.isAtLeast(of("quorate_node_messages_logged_total", `${here},phase="${ECHO}"`)!, 20)
+    assert.isAtLeast(of("quorate_node_messages_sent_total", `${here},phase="${ECHO}"`)!, 40)
+    assert.isAtLeast(of("quorate_node_messages_received_total", `${here},phase="${ECHO}"`)!, 40)
+    assert.strictEqual(of("quorate_node_messages_logged_total", `${here},phase="other"`), 0)
+    assert.isDefined(of("quorate_node_table_entries", `${here},table="sessions"`))
+    assert.isDefined(of("quorate_node_table_bytes", `${here},table="sentBytes"`))
+    assert.isDefined(of("quorate_node_queue_entries", `${here},queue="inbox"`))
+    const peer = `${here},peer="${id === 1 ? 2 : 1}"`
+    assert.strictEqual(of("quorate_node_link_up", peer), 1)
+    assert.isAbove(of("quorate_node_link_sent_bytes_total", peer)!, 1_000)
+    assert.isAbove(of("quorate_node_link_received_bytes_total", peer)!, 1_000)
+    assert.isDefined(of("quorate_node_link_queued_bytes", peer))
+  }
+  assert.isAbove(families.get("process_resident_memory_bytes")!.series.size, 0)
+}
+
+/** Asks as a browser does whose user has opened a page of `host`. */
+const askAs = (host: string, url: string): Promise<readonly [number | undefined, string]> =>
+  new Promise((resolve, reject) => {
+    get(url, { headers: { host } }, async (response) => {
+      const chunks = await response.toArray()
+      resolve([response.statusCode, Buffer.concat(chunks).toString()])
+    }).on("error", reject)
+  })
+
+describe("the endpoint for Prometheus", () => {
+  it.live("answers no web page whose name leads here, and all who know the node", () =>
+    Effect.gen(function* () {
+      const { context, url } = yield* metricsOn(0)
+      const nodes = { 1: "https://db1.example.org:7001", 2: "db2:7001" }
+      const node = { name: "node 1", isReady: () => true, config: { nodes } }
+      Context.get(context, CurrentMetrics)!.add(() => [], node)
+      const ask = (host: string, path = "/metrics") =>
+        Effect.promise(() => askAs(host, new URL(path, url).href))
+      for (const path of ["/metrics", "/debug", "/readyz", "/healthz"]) {
+        const [status, text] = yield* ask("evil.example", path)
+        assert.strictEqual(status, 421)
+        assert.match(text, /^this name is not known here: ask for the IP address, or for a name in/)
+      }
+      // As Prometheus, Kubernetes and Docker Compose do.
+      const own = ["10.0.0.1:9464", "[::1]", "localhost:9464", "db1.example.org:9464", "db2:9464"]
+      for (const host of [...own, hostname()]) assert.strictEqual((yield* ask(host))[0], 200, host)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("answers a probe while others keep silent connections", () =>
+    Effect.gen(function* () {
+      const { url } = yield* metricsOn(0)
+      const sockets = Array.from({ length: 16 }, () => connect(Number(new URL(url).port)))
+      yield* Effect.addFinalizer(() => Effect.sync(() => sockets.forEach((it) => it.destroy())))
+      yield* Effect.promise(() => Promise.all(sockets.map((it) => once(it, "connect"))))
+      const answer = yield* Effect.promise(() => fetch(new URL("/healthz", url)))
+      assert.strictEqual(answer.status, 200)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("serves one path to GET and HEAD, on loopback, and nothing else", () =>
+    Effect.gen(function* () {
+      const { url } = yield* metricsOn(0)
+      assert.match(url, /^http:\/\/127\.0\.0\.1:\d+\/metrics$/)
+      const ask = (path: string, method: string) =>
+        Effect.promise(() => fetch(new URL(path, url), { method }))
+      assert.strictEqual((yield* ask("/", "GET")).status, 404)
+      assert.strictEqual((yield* ask("/metrics", "POST")).status, 405)
+      const head = yield* ask("/metrics?x=1", "HEAD")
+      assert.strictEqual(head.status, 200)
+      assert.strictEqual(yield* Effect.promise(() => head.text()), "")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("listens at any address, and names a wrong one", () =>
+    Effect.gen(function* () {
+      const [all, loopback] = [yield* metricsOn("0.0.0.0:0"), yield* metricsOn("[::1]:0")]
+      assert.match(all.url, /^http:\/\/0\.0\.0\.0:\d+\/metrics$/)
+      assert.match(loopback.url, /^http:\/\/\[::1\]:\d+\/metrics$/)
+      yield* scrape(loopback.url)
+      for (const wrong of ["9100 ", "localhost", "localhost:70000", -1]) {
+        const { message } = yield* Effect.flip(metricsOn(wrong))
+        assert.match(message, /^metrics at .*: this is no address; give a port, or "host:port"/)
+      }
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("tells that the process runs, and whether its nodes reach a quorum", () =>
+    Effect.gen(function* () {
+      const { node } = yield* makeTestGroup("http2", { size: 3 })
+      const { context, url } = yield* metricsOn(0)
+      const ask = (path: string) =>
+        Effect.promise(async () => {
+          const response = await fetch(new URL(path, url))
+          return [response.status, await response.text()] as const
+        })
+      assert.deepStrictEqual(yield* ask("/healthz"), [200, "this process runs\n"])
+      assert.deepStrictEqual(yield* ask("/readyz"), [
+        503,
+        "not ready: this process has no node yet\n"
+      ])
+      yield* Effect.gen(function* () {
+        yield* Layer.build(node(1, Bracha))
+        const [status, why] = yield* ask("/readyz")
+        assert.strictEqual(status, 503)
+        assert.match(why, /^not ready: node 1 of group demo reaches no quorum, or has to catch up/)
+        yield* Layer.build(node(2, Bracha)).pipe(
+          Effect.andThen(
+            Effect.promise(() =>
+              eventually(async () => {
+                const ready = (await scrapeNow(url)).get("quorate_node_ready")!.series
+                assert.deepStrictEqual([...ready.values()], [1, 1])
+              })
+            )
+          ),
+          Effect.andThen(ask("/readyz")),
+          Effect.map((answer) => assert.deepStrictEqual(answer, [200, "ready\n"])),
+          Effect.scoped
+        )
+        yield* Effect.promise(() =>
+          eventually(async () => (await fetch(new URL("/readyz", url))).status === 503)
+        )
+      }).pipe(Effect.provideContext(context))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("asks the program itself whether it is ready, once at a time, and not for long", () =>
+    Effect.gen(function* () {
+      let asked = 0
+      const answers = [Effect.void, Effect.fail(new Error("no database")), Effect.never]
+      const ready = Effect.suspend((): Effect.Effect<void, Error> => answers[asked++]!)
+      const { url } = yield* metricsOn(0, { ready })
+      const ask = Effect.promise(() => fetch(new URL("/readyz", url)).then((it) => it.text()))
+      assert.strictEqual(yield* ask, "ready\n")
+      assert.strictEqual(yield* ask, "not ready: no database\n")
+      const both = yield* Effect.all([ask, ask], { concurrency: 2 })
+      assert.deepStrictEqual([...new Set(both)], ["not ready: no answer within 1000 ms\n"])
+      assert.strictEqual(asked, 3)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("reads the metrics once for requests that are pipelined in one packet", () =>
+    Effect.gen(function* () {
+      const { context, url } = yield* metricsOn(0)
+      let reads = 0
+      Context.get(context, CurrentMetrics)!.add(() => {
+        reads++
+        return []
+      })
+      const request = "GET /metrics HTTP/1.1\r\nhost: localhost\r\n"
+      const socket = connect(Number(new URL(url).port), "127.0.0.1")
+      socket.write(`${`${request}\r\n`.repeat(19)}${request}connection: close\r\n\r\n`)
+      const responses = yield* Effect.promise(() => socket.setEncoding("utf8").toArray())
+      assert.lengthOf(responses.join("").match(/200 OK/g)!, 20)
+      assert.strictEqual(reads, 1)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("goes on when a metric of the program cannot be read", () =>
+    Effect.gen(function* () {
+      const { context, url } = yield* metricsOn(0)
+      const metrics = Context.get(context, CurrentMetrics)!
+      const remove = metrics.add(() => {
+        throw new Error("no such counter")
+      })
+      const failed = yield* Effect.promise(() => fetch(url))
+      assert.strictEqual(failed.status, 500)
+      const text = yield* Effect.promise(() => failed.text())
+      assert.strictEqual(text, "the metrics cannot be read: no such counter\n")
+      remove()
+      yield* scrape(url)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("says where a port is taken, and what to do", () =>
+    Effect.gen(function* () {
+      const { url } = yield* metricsOn(0)
+      const failed = yield* Effect.flip(metricsOn(Number(new URL(url).port)))
+      assert.instanceOf(failed, MetricsFailed)
+      assert.match(
+        failed.message,
+        /^metrics at 127\.0\.0\.1:\d+: the address is in use; .* give another port/
+      )
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("counts a quorum call's failures too, and one that was given up", () =>
+    Effect.gen(function* () {
+      const { client } = yield* makeTestGroup("memory", { size: 3 })
+      const { context, url } = yield* metricsOn(0)
+      yield* Effect.gen(function* () {
+        const read = Kv.use((it) => it.read({ key: "a" }, undefined, { timeoutMs: 20 }))
+        yield* Effect.flip(read)
+        yield* Effect.timeoutOption(
+          Kv.use((it) => it.read({ key: "a" })),
+          10
+        )
+        const { series } = (yield* scrape(url)).get("quorate_client_calls_total")!
+        const of = (code: string) =>
+          series.get(
+            `quorate_client_calls_total{group="demo",method="kv.v1.Kv/Read",code="${code}"}`
+          )
+        assert.strictEqual(of("deadline_exceeded"), 1, [...series.keys()].join())
+        assert.strictEqual(of("interrupted"), 1)
+      }).pipe(Effect.provide(Layer.provide(Kv.layer, client)), Effect.provideContext(context))
+    }).pipe(Effect.scoped)
+  )
+})

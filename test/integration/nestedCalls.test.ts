@@ -1,0 +1,78 @@
+/** Handlers that call the group of their node, itself included. */
+import { createClient } from "@connectrpc/connect"
+import { createConnectTransport } from "@connectrpc/connect-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { Member } from "../../src/runtime/server/Member.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
+import { Carrier } from "../../src/runtime/transport/Transport.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
+import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
+import { Nested } from "../support/nestedCalls.ts"
+import { others } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+describe.each<Kind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind) => {
+  it.live("a handler makes quorum calls to its group, whose handlers call on", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup(kind, { size: 3 })
+      const links = new Set<string>()
+      const counting = (id: number) =>
+        Layer.effect(
+          Carrier,
+          Effect.map(Carrier, (carrier): Carrier["Service"] => ({
+            ...carrier,
+            dial: (address, events) => {
+              links.add(`${id} ${address}`)
+              return carrier.dial(address, events)
+            }
+          }))
+        ).pipe(Layer.provideMerge(testGroup.layer))
+      for (const id of [1, 2, 3]) {
+        const member = Layer.succeed(Member, { id, disk: undefined, init: false })
+        const node = Replica.layer(Nested).pipe(Layer.provide([member, counting(id)]))
+        yield* Layer.build(Layer.fresh(node))
+      }
+      const { seen, last } = yield* Kv.use((kv) =>
+        Effect.forEach(
+          Array.from({ length: 30 }, (_, i) => 1 + (i % 3)),
+          (id) => kv.plain(id, { key: "" }, PATIENT),
+          { concurrency: "unbounded" }
+        ).pipe(
+          Effect.bindTo("seen"),
+          Effect.bind("last", () => kv.plain(1, { key: "" }, PATIENT))
+        )
+      ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
+      for (const { labels } of seen) assert.strictEqual(labels["seen"], "1,2,3")
+      assert.strictEqual(last.labels["measured"], "3", "the node itself included")
+      // Of unary links a carrier has others to dial.
+      assert.strictEqual(links.size, kind === "unary alone" ? 0 : 3, "one link for each pair")
+    }).pipe(Effect.scoped)
+  )
+})
+
+it.live("a handler can tell calls of its own node from those of plain clients", () =>
+  Effect.gen(function* () {
+    const Who = Kv.protocol({
+      ...others,
+      plain: ({ call, reply }) => reply({ labels: { client: call.client } }),
+      read: ({ self, reply }) =>
+        Kv.use((kv) => kv.plain(self, {}, PATIENT)).pipe(
+          Effect.map(({ labels }) => reply({ labels })),
+          Effect.orDie
+        )
+    })
+    const { node, config } = yield* makeTestGroup("http2", { size: 1, f: 0 })
+    yield* Layer.build(node(1, Who))
+    const baseUrl = `http://${config.nodes[0]!.address}`
+    const kv = createClient(KvDescriptor, createConnectTransport({ baseUrl, httpVersion: "2" }))
+    const [own, plain] = yield* Effect.promise(() =>
+      Promise.all([kv.read({}, PATIENT), kv.plain({}, PATIENT)])
+    )
+    assert.deepEqual(
+      [own.labels, plain.labels],
+      [{ client: "itself" }, { client: "plain clients" }]
+    )
+  }).pipe(Effect.scoped)
+)

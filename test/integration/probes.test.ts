@@ -1,0 +1,264 @@
+/** What probes and tools get from a node: gRPC's services for health and reflection. */
+import { once } from "node:events"
+import { writeFileSync } from "node:fs"
+import { type ClientHttp2Session, connect, constants, createServer } from "node:http2"
+import type { AddressInfo } from "node:net"
+import { join } from "node:path"
+import { fromBinary } from "@bufbuild/protobuf"
+import { FileDescriptorProtoSchema } from "@bufbuild/protobuf/wkt"
+import { Code, ConnectError, createClient } from "@connectrpc/connect"
+import { createGrpcTransport } from "@connectrpc/connect-node"
+import { Effect, Exit, Layer, Scope } from "effect"
+import { describe, expect, it, onTestFinished } from "vitest"
+import {
+  Health,
+  type HealthCheckResponse_ServingStatus,
+  HealthCheckResponse_ServingStatusSchema as StatusSchema
+} from "../../gen/grpc/health/v1/health_pb.ts"
+import {
+  ServerReflection,
+  type ServerReflectionRequest
+} from "../../gen/grpc/reflection/v1/reflection_pb.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { PlainClients } from "../../src/platform-node/http2/anonymousRoutes.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
+import type { HostServices } from "../../src/runtime/transport/Transport.ts"
+import { address, hostServices } from "../support/connections.ts"
+import { eventually } from "../support/eventually.ts"
+import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { Kv, kv } from "../support/services.ts"
+import { makeTestGroup } from "../support/testGroup.ts"
+
+const transport = (at: string) => createGrpcTransport({ baseUrl: `http://${at}` })
+const nameOf = (status: HealthCheckResponse_ServingStatus): string =>
+  StatusSchema.value[status]!.name
+const check = async (at: string, service: string): Promise<string> => {
+  try {
+    return nameOf((await createClient(Health, transport(at)).check({ service })).status)
+  } catch (error) {
+    return Code[ConnectError.from(error).code]
+  }
+}
+
+/** Watches a service. Returns what came, and how it ended. */
+const watch = (at: string, service: string) => {
+  const stopper = new AbortController()
+  const seen: Array<string> = []
+  const { signal } = stopper
+  const stream = createClient(Health, transport(at)).watch({ service }, { signal })
+  const ended = (async () => {
+    for await (const { status } of stream) seen.push(nameOf(status))
+  })().then(
+    () => seen.push("end"),
+    (error: unknown) => seen.push(Code[ConnectError.from(error).code])
+  )
+  onTestFinished(() => stopper.abort())
+  return { seen, ended, stop: () => stopper.abort() }
+}
+
+/** What a new stream brings first. */
+const first = async (at: string): Promise<string> => {
+  const watched = watch(at, "")
+  await eventually(() => watched.seen.length > 0)
+  watched.stop()
+  return watched.seen[0]!
+}
+
+/** A group of three. Nodes start and stop one by one. */
+const group = async () => {
+  const made = await Effect.runPromise(makeTestGroup("http2", { size: 3 }))
+  const start = async (id: number) => {
+    const scope = Scope.makeUnsafe()
+    const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
+    onTestFinished(stop)
+    await Effect.runPromise(Layer.buildWithScope(made.node(id, kv()), scope))
+    return stop
+  }
+  return { start, at: made.config.nodes[0]!.address }
+}
+
+describe("the health of a node", () => {
+  it("is SERVING while it reaches a quorum, by every name of a service here", async () => {
+    const { start, at } = await group()
+    await start(1)
+    const watched = watch(at, "kv.v1.Kv")
+    await eventually(() => expect(watched.seen).toEqual(["NOT_SERVING"]))
+    expect(await check(at, "")).toBe("NOT_SERVING")
+    expect(await check(at, "grpc.health.v1.Health")).toBe("SERVING")
+    const stop = await start(2)
+    await eventually(() => expect(watched.seen).toEqual(["NOT_SERVING", "SERVING"]))
+    expect(await check(at, "")).toBe("SERVING")
+    expect(await check(at, "kv.v1.Kv")).toBe("SERVING")
+    await stop()
+    await eventually(() => expect(watched.seen).toEqual(["NOT_SERVING", "SERVING", "NOT_SERVING"]))
+  })
+
+  it("is unknown for a service that does not run here", async () => {
+    const { start, at } = await group()
+    await start(1)
+    expect(await check(at, "kv.v1.Other")).toBe("NotFound")
+    const watched = watch(at, "kv.v1.Other")
+    await eventually(() => expect(watched.seen).toEqual(["SERVICE_UNKNOWN"]))
+  })
+
+  it("ends with the node, which does not wait for those who watch", async () => {
+    const { start, at } = await group()
+    const stop = await start(1)
+    const watched = watch(at, "")
+    await eventually(() => expect(watched.seen).toEqual(["NOT_SERVING"]))
+    await stop()
+    await watched.ended
+    expect(watched.seen).toEqual(["NOT_SERVING", "Unavailable"])
+  })
+})
+
+/** A host without a node. */
+const host = (more: Partial<HostServices>): HostServices => {
+  const ignore = () => {}
+  const events = { packet: ignore, drained: ignore, leaving: ignore, closed: ignore }
+  return { ...hostServices(() => events), ...more }
+}
+const serve = async (more: Partial<HostServices>, limits = LIMITS) => {
+  const at = await address()
+  const listener = await Effect.runPromise(makeConnectCarrier(limits).listen(at, host(more)))
+  onTestFinished(() => Effect.runPromise(listener.close))
+  return at
+}
+
+describe("streams of probes", () => {
+  it("are limited, and make room when they end", async () => {
+    const at = await serve({ isReady: () => true }, { ...LIMITS, clientLinksMax: 2 })
+    const open = [watch(at, ""), watch(at, "")]
+    await eventually(() => expect(open.map(({ seen }) => seen)).toEqual([["SERVING"], ["SERVING"]]))
+    expect(await first(at)).toBe("Unavailable")
+    open[0]!.stop()
+    await eventually(async () => expect(await first(at)).toBe("SERVING"))
+  })
+
+  /** Begins to watch without a client library. */
+  const raw = (session: ClientHttp2Session, query = "") => {
+    const headers = { ":method": "POST", ":path": `/grpc.health.v1.Health/Watch${query}` }
+    const stream = session.request({ ...headers, "content-type": "application/grpc" })
+    stream.on("error", () => {})
+    // An empty request: no compression, 0 bytes.
+    stream.end(Buffer.alloc(5))
+    return stream
+  }
+  it("count whatever their address has behind it", async () => {
+    const at = await serve({}, { ...LIMITS, clientLinksMax: 2 })
+    const session = connect(`http://${at}`)
+    onTestFinished(() => session.destroy())
+    const statuses: Array<unknown> = []
+    for (const query of ["?a", "?b", "?c"]) {
+      const [headers] = await once(raw(session, query), "response")
+      statuses.push(headers[":status"])
+    }
+    expect(statuses).toEqual([200, 200, 429])
+  })
+
+  it("that end before the node can serve them do not count", async () => {
+    const clients = new PlainClients(host({}), { ...LIMITS, clientLinksMax: 1 })
+    // The first request makes a node load the library. Its client may be gone by then.
+    let late = true
+    const server = createServer((request, response) => {
+      if (late) response.stream.once("close", () => clients.serve(request, response))
+      else clients.serve(request, response)
+    })
+    onTestFinished(() => void server.close())
+    await once(server.listen(0, "127.0.0.1"), "listening")
+    const session = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+    onTestFinished(() => session.destroy())
+    const asked = once(server, "request")
+    const gone = raw(session)
+    await asked
+    gone.close(constants.NGHTTP2_CANCEL)
+    await once(gone, "close")
+    late = false
+    const [headers] = await once(raw(session), "response")
+    expect(headers[":status"]).toBe(200)
+  })
+
+  it("repeat the status, so that no proxy takes them for dead", async () => {
+    const at = await serve({ isReady: () => true }, { ...LIMITS, healthMs: 10, keepAliveMs: 50 })
+    const { seen } = watch(at, "")
+    await eventually(() => expect(seen).toEqual(["SERVING", "SERVING", "SERVING"]))
+  })
+})
+
+type Asked = ServerReflectionRequest["messageRequest"]
+
+/** Asks by reflection, in one stream. Returns names, numbers or codes. */
+const ask = async (at: string, ...asked: ReadonlyArray<Asked>) => {
+  const questions = (async function* () {
+    for (const messageRequest of asked) yield { messageRequest }
+  })()
+  const answers: Array<ReadonlyArray<string | number>> = []
+  const client = createClient(ServerReflection, transport(at))
+  for await (const { messageResponse: it } of client.serverReflectionInfo(questions)) {
+    if (it.case === "listServicesResponse") answers.push(it.value.service.map(({ name }) => name))
+    else if (it.case === "errorResponse") answers.push([Code[it.value.errorCode]!])
+    else if (it.case === "allExtensionNumbersResponse") answers.push(it.value.extensionNumber)
+    else if (it.case === "fileDescriptorResponse") {
+      const files = it.value.fileDescriptorProto
+      answers.push(files.map((file) => fromBinary(FileDescriptorProtoSchema, file).name))
+    }
+  }
+  return answers
+}
+const symbol = (value: string): Asked => ({ case: "fileContainingSymbol", value })
+const OPTIONS = "google.protobuf.MethodOptions"
+const GRPC = ["grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection"]
+const KV_FILES = ["kv/v1/kv.proto", "google/protobuf/empty.proto", "quorate/v1/options.proto"]
+
+describe("reflection", () => {
+  it("describes services with all that they import", async () => {
+    const { descriptor } = Kv
+    const at = await serve({ services: [descriptor], described: [descriptor] })
+    const [services, file, method, none, nothing, extension, numbers, missing] = await ask(
+      at,
+      { case: "listServices", value: "" },
+      symbol("kv.v1.Kv"),
+      symbol("kv.v1.Kv.Get"),
+      symbol("kv.v1.None"),
+      { case: undefined },
+      {
+        case: "fileContainingExtension",
+        value: { $typeName: EXTENSION, containingType: OPTIONS, extensionNumber: 50_751 }
+      },
+      { case: "allExtensionNumbersOfType", value: OPTIONS },
+      { case: "fileByFilename", value: "quorate/v1/none.proto" }
+    )
+    expect(services).toEqual(["kv.v1.Kv", ...GRPC])
+    expect(file).toEqual(expect.arrayContaining(KV_FILES))
+    expect(method).toEqual(file)
+    expect([none, nothing, missing]).toEqual([["NotFound"], ["InvalidArgument"], ["NotFound"]])
+    expect(extension).toEqual(["quorate/v1/options.proto", "google/protobuf/descriptor.proto"])
+    expect(numbers).toEqual([50_751, 50_752, 50_753, 50_754])
+  })
+
+  it.each([
+    ["describes services that plain clients may call", true, ["kv.v1.Kv", ...GRPC]],
+    ["keeps quiet about others", undefined, GRPC]
+  ])("%s", async (_, plainClients, services) => {
+    const keys = [1, 2, 3].map(() => NodeGroup.generateKey())
+    const [address, ...others] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const nodes = [address!, ...others].map((address, i) => {
+      return { id: i + 1, address, key: keys[i]!.publicKey }
+    })
+    const folder = temporaryFolder()
+    const [file, key] = [join(folder, "group.json"), join(folder, "key.pem")]
+    const group = { group: "demo", faults: "crash", durable: false, clients: "any" }
+    writeFileSync(file, JSON.stringify({ ...group, nodes, plainClients }))
+    writeFileSync(key, keys[0]!.privateKey, { mode: 0o600 })
+    const node = Replica.layer(kv()).pipe(Layer.provide(NodeGroup.layerMember(file, 1, { key })))
+    const scope = Scope.makeUnsafe()
+    onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
+    await Effect.runPromise(Layer.buildWithScope(node, scope))
+    expect(await ask(address!, { case: "listServices", value: "" })).toEqual([services])
+    // A probe has no key.
+    expect(await check(address!, "kv.v1.Kv")).toBe("NOT_SERVING")
+  })
+})
+const EXTENSION = "grpc.reflection.v1.ExtensionRequest"

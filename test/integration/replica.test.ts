@@ -1,0 +1,315 @@
+/** Nodes as layers: the Effects of their handlers, and their failures. */
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, Scope } from "effect"
+import { RegisterNode } from "../../examples/register/node.ts"
+import type { Disk } from "../../src/base/ports.ts"
+import type { CallFailed } from "../../src/client/effect/CallError.ts"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import { ReplicaFailed } from "../../src/runtime/group/errors.ts"
+import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
+import { Member } from "../../src/runtime/server/Member.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
+import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
+import { Metrics } from "../../src/telemetry/metrics.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
+import { MemoryDisk } from "../support/memoryDisk.ts"
+import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
+import { type Kind, makeTestGroup, type TestGroup } from "../support/testGroup.ts"
+
+/** A service that handlers of these tests need. */
+class Ledger extends Context.Service<
+  Ledger,
+  { readonly entered: Deferred.Deferred<void>; readonly left: Deferred.Deferred<void> }
+>()("test/Ledger") {}
+
+const ONE = Uint8Array.of(1)
+/** `read` of "wait" stays open, and tells the ledger when it begins and when it is interrupted. */
+const Waiting = Kv.protocol({
+  put: ({ wait }) => wait,
+  get: ({ wait }) => wait,
+  info: ({ reply }) => reply({ value: ONE }),
+  hint: ({ ignore }) => ignore("nothing"),
+  tell: ({ ignore }) => ignore("nothing"),
+  plain: ({ reply }) => reply({ value: ONE }),
+  accept: ({ wait }) => wait,
+  learn: ({ wait }) => wait,
+  read: ({ message, reply }) =>
+    Effect.gen(function* () {
+      const { entered, left } = yield* Ledger
+      if (message.key === "fail") {
+        return yield* new Failed({ code: "conflict", detail: "as it was told" })
+      }
+      if (message.key === "throw") throw new Error("a bug in a handler")
+      if (message.key !== "wait") return reply({ value: ONE })
+      yield* Deferred.succeed(entered, undefined)
+      return yield* Effect.onInterrupt(Effect.never, () => Deferred.succeed(left, undefined))
+    })
+})
+
+const makeLedger = Effect.gen(function* () {
+  const entered = yield* Deferred.make<void>()
+  const left = yield* Deferred.make<void>()
+  return Ledger.of({ entered, left })
+})
+
+/** Node 1 of the group, with a ledger; the others are away. */
+const waitingNode = ({ layer }: TestGroup, ledger: Ledger["Service"]) =>
+  Replica.layer(Waiting).pipe(
+    Layer.provide(Layer.succeed(Ledger, ledger)),
+    Layer.provide(
+      Layer.succeed(Member, { id: 1, disk: undefined, init: false, limits: { startWaitMs: 50 } })
+    ),
+    Layer.provide(layer)
+  )
+const read = (key: string) =>
+  Kv.use((it) => it.read({ key }, Quorum.first(), { to: TO_NODE_1, timeoutMs: 300_000 }))
+const TO_NODE_1 = [1]
+const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "unary"]
+
+describe.each(KINDS)("an entry handler's Effect, over %s", (kind) => {
+  const testGroup = makeTestGroup(kind, { size: 3 })
+
+  it.live("has the services of its layer, and its failure travels", () =>
+    Effect.gen(function* () {
+      const it = yield* testGroup
+      yield* Layer.build(waitingNode(it, yield* makeLedger))
+      const outcomeOf = (key: string) =>
+        Effect.map(Effect.flip(read(key)), (failed) => (failed as CallFailed).outcomes[0])
+      yield* Effect.gen(function* () {
+        assert.deepStrictEqual((yield* read("a")).value, ONE)
+        const failed = yield* outcomeOf("fail")
+        assert.strictEqual(failed?.code, "conflict")
+        assert.strictEqual(failed?.detail, "as it was told")
+        assert.strictEqual((yield* outcomeOf("throw"))?.code, "poisoned")
+        assert.deepStrictEqual((yield* read("a")).value, ONE)
+      }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("is interrupted when its client no longer waits", () =>
+    Effect.gen(function* () {
+      const it = yield* testGroup
+      const ledger = yield* makeLedger
+      yield* Layer.build(waitingNode(it, ledger))
+      yield* Effect.gen(function* () {
+        const call = yield* Effect.forkChild(read("wait"), { startImmediately: true })
+        yield* Deferred.await(ledger.entered)
+        yield* Fiber.interrupt(call)
+        yield* Deferred.await(ledger.left)
+      }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("is interrupted when its node stops, and the client is told to try again", () =>
+    Effect.gen(function* () {
+      const it = yield* testGroup
+      const ledger = yield* makeLedger
+      const scope = yield* Scope.make()
+      yield* Layer.buildWithScope(waitingNode(it, ledger), scope)
+      yield* Effect.gen(function* () {
+        const call = yield* Effect.forkChild(read("wait"), { startImmediately: true })
+        yield* Deferred.await(ledger.entered)
+        yield* Scope.close(scope, Exit.void)
+        yield* Deferred.await(ledger.left)
+        assert.isUndefined(call.pollUnsafe())
+        yield* Layer.build(waitingNode(it, yield* makeLedger))
+        const failed = (yield* Effect.flip(Fiber.join(call))) as CallFailed
+        assert.strictEqual(failed.outcomes[0]?.code, "session_expired")
+      }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
+    }).pipe(Effect.scoped)
+  )
+})
+
+describe("a node that cannot run", () => {
+  const failureOf = (layer: Layer.Layer<never, ReplicaFailed>) =>
+    Effect.map(Effect.flip(Effect.scoped(Layer.build(layer))), (failed) => {
+      assert.instanceOf(failed, ReplicaFailed)
+      return failed.message
+    })
+
+  it.effect("is no member", () =>
+    Effect.gen(function* () {
+      const { node } = yield* makeTestGroup("memory", { size: 3 })
+      assert.strictEqual(
+        yield* failureOf(node(4, Bracha)),
+        'node 4 of group "demo": the group has no such node; start one of its nodes: 1, 2, 3'
+      )
+    })
+  )
+
+  it.effect("has nowhere to write", () =>
+    Effect.gen(function* () {
+      const { node } = yield* makeTestGroup("memory", { size: 3, durable: true })
+      assert.match(
+        yield* failureOf(node(1, Bracha)),
+        /is durable, and this node has no data folder/
+      )
+    })
+  )
+
+  it.effect("is given a protocol twice", () =>
+    Effect.gen(function* () {
+      const { node } = yield* makeTestGroup("memory", { size: 3 })
+      assert.match(yield* failureOf(node(1, Bracha, Bracha)), /ReliableBroadcast is given twice/)
+    })
+  )
+
+  it.effect("stands at an address that is taken", () =>
+    Effect.gen(function* () {
+      const { node } = yield* makeTestGroup("memory", { size: 3 })
+      yield* Layer.build(node(1, Bracha))
+      assert.match(yield* failureOf(node(1, Bracha)), /address \S+: the address is in use; /)
+    }).pipe(Effect.scoped)
+  )
+})
+
+it.effect("a node that stores, in a group that is not durable, says what a restart loses", () =>
+  Effect.gen(function* () {
+    const lines: Array<unknown> = []
+    const logger = Logger.make(({ message, logLevel }) => lines.push(`${logLevel} ${message}`))
+    const { node } = yield* makeTestGroup("memory", { size: 3 })
+    const run = (layer: ReturnType<typeof node>) =>
+      Effect.provideService(Layer.build(layer), Logger.CurrentLoggers, new Set([logger]))
+    yield* run(node(1, Bracha))
+    assert.notMatch(lines.join("\n"), /restart/)
+    yield* run(node(2, RegisterNode))
+    assert.strictEqual(
+      lines.at(-1),
+      "Warn node 2: a restart loses what register.v1.Register stores: the group is not durable; " +
+        'write "durable": true in the group file'
+    )
+  }).pipe(Effect.scoped)
+)
+
+describe("a durable node", () => {
+  const member = (
+    testGroup: TestGroup,
+    disk: Disk,
+    halted: (failure: ReplicaFailed) => void = () => {}
+  ) =>
+    Replica.layer(Bracha).pipe(
+      Layer.provide(Layer.succeed(Member, { id: 1, disk, init: true, halted })),
+      Layer.provide(testGroup.layer)
+    )
+  const alone = { size: 1, f: 0, durable: true }
+  const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, undefined, PATIENT))
+
+  it.live("answers from its memory after a stop", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup("memory", alone)
+      const disk = new MemoryDisk({ later: setImmediate })
+      yield* Effect.gen(function* () {
+        for (let life = 0; life < 3; life++) {
+          const reply = yield* call.pipe(Effect.provide(Layer.fresh(member(testGroup, disk))))
+          assert.strictEqual(reply.text, "a")
+        }
+      }).pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client)))
+    })
+  )
+
+  it.live("leaves time for probes while it reads its log, and says how far it is", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup("memory", alone)
+      class SlowDisk extends MemoryDisk {
+        override read(name: string): Uint8Array {
+          for (const untilMs = performance.now() + 100; performance.now() < untilMs; );
+          return super.read(name)
+        }
+      }
+      const disk = new SlowDisk({ later: setImmediate })
+      yield* call.pipe(
+        Effect.provide(Layer.fresh(member(testGroup, disk))),
+        Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client))
+      )
+      const metrics = new Metrics()
+      const told = eventually(() =>
+        assert.match(metrics.unready()!, /^node 1 of group demo reads its log: \d+ %$/)
+      )
+      yield* Layer.build(member(testGroup, disk)).pipe(
+        Effect.provideService(CurrentMetrics, metrics)
+      )
+      yield* Effect.promise(() => told)
+      assert.isUndefined(metrics.unready())
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("repairs corruption that the scrubber finds, and restarts from the repaired log", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup("memory", alone)
+      const client = Layer.provide(ReliableBroadcast.layer, testGroup.client)
+      const disk = new MemoryDisk({ later: setImmediate })
+      const warnings: Array<string> = []
+      const warn = (line: string) => void warnings.push(line)
+      const scrubbed = Member.of({ id: 1, disk, init: true, warn, limits: { scrubPauseMs: 0 } })
+      const node = Replica.layer(Bracha).pipe(
+        Layer.provide(Layer.succeed(Member, scrubbed)),
+        Layer.provide(testGroup.layer)
+      )
+      yield* Effect.gen(function* () {
+        yield* call
+        const name = "log-0000000001"
+        disk.create(name, disk.read(name).with(0, 0))
+        yield* Effect.promise(() => eventually(() => assert.notInclude(disk.list(), name)))
+      }).pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
+      assert.match(warnings.join(), /^log corruption detected: memory\/log-0000000001: /)
+      const reply = yield* call.pipe(Effect.provide(Layer.fresh(node)), Effect.provide(client))
+      assert.strictEqual(reply.text, "a")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("halts when its disk fails, and calls `halted`", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup("memory", alone)
+      const halted = yield* Deferred.make<ReplicaFailed>()
+      class FullDisk extends MemoryDisk {
+        override append(...[, , done]: Parameters<Disk["append"]>): void {
+          setImmediate(done, "no space left on device")
+        }
+      }
+      const disk = new FullDisk({ later: setImmediate })
+      const node = member(testGroup, disk, (failure) =>
+        Deferred.doneUnsafe(halted, Exit.succeed(failure))
+      )
+      yield* Layer.build(node)
+      yield* Effect.forkScoped(
+        call.pipe(Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client)))
+      )
+      const failure = yield* Deferred.await(halted)
+      assert.match(failure.message, /^node 1 of group "demo": halted: .*no space left on device; /)
+    }).pipe(Effect.scoped)
+  )
+})
+
+describe("a node in development", () => {
+  const Odd = (draw: () => number) =>
+    ReliableBroadcast.protocol({
+      broadcast: ({ message, forward }) => forward.echo(message),
+      echo: ({ message, forward }) => forward.ready({ text: `${message.text}${draw()}` }),
+      ready: ({ message, reply }) => reply({ text: message.text })
+    })
+  const answer = (development: boolean) =>
+    Effect.gen(function* () {
+      let drawn = 0
+      const testGroup = yield* makeTestGroup("memory", { size: 1, f: 0 })
+      const member = { id: 1, disk: undefined, init: false, development }
+      const node = Replica.layer(Odd(() => ++drawn)).pipe(
+        Layer.provide(Layer.succeed(Member, member)),
+        Layer.provide(testGroup.layer)
+      )
+      yield* Layer.build(node)
+      return yield* ReliableBroadcast.use((rb) =>
+        rb.broadcast({ text: "a" }, undefined, PATIENT)
+      ).pipe(
+        Effect.map(({ text }) => text),
+        Effect.catch((failed: CallFailed) => Effect.succeed(failed.message)),
+        Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client))
+      )
+    }).pipe(Effect.scoped)
+
+  it.live("runs handlers of phases twice", () =>
+    Effect.gen(function* () {
+      assert.strictEqual(yield* answer(false), "a1")
+      assert.match(yield* answer(true), /returned two different directives/)
+    })
+  )
+})

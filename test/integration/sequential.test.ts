@@ -1,0 +1,54 @@
+/** Effects of one client that run one after the other (src/runtime/protocol/Sequential.ts). */
+import { assert, describe, it } from "@effect/vitest"
+import { Deferred, Effect, Layer } from "effect"
+import * as Order from "../../src/runtime/protocol/Sequential.ts"
+import { PATIENT } from "../support/eventually.ts"
+import { Kv, others } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+const CALLS = 20
+const count = (text: string) => Number(text.slice(1))
+
+describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
+  it.live("calls of one client run in the order in which they were made, until `release`", () =>
+    Effect.gen(function* () {
+      const begun: Array<number> = []
+      let inside = 0
+      let mostInside = 0
+      const last = yield* Deferred.make<void>()
+      const Ordered = Kv.protocol({
+        ...others,
+        read: ({ message, reply }) =>
+          Order.perClient(
+            Effect.gen(function* () {
+              begun.push(count(message.key))
+              mostInside = Math.max(mostInside, ++inside)
+              yield* Effect.yieldNow
+              inside--
+              if (begun.length === CALLS) yield* Deferred.succeed(last, undefined)
+              yield* Order.release
+              // No handler would get here if the others still waited for this one.
+              yield* Deferred.await(last)
+              return reply({})
+            })
+          )
+      })
+      const testGroup = yield* makeTestGroup(kind, { size: 1, f: 0 })
+      yield* Layer.build(testGroup.node(1, Ordered))
+      yield* Kv.use((it) =>
+        Effect.forEach(
+          Array.from({ length: CALLS }, (_, i) => i),
+          (i) => it.read({ key: `k${i}` }, undefined, PATIENT),
+          { concurrency: "unbounded" }
+        )
+      ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
+      assert.strictEqual(mostInside, 1)
+      // Unary calls come in any order.
+      const order = kind === "unary" ? begun.toSorted((a, b) => a - b) : begun
+      assert.deepStrictEqual(
+        order,
+        Array.from({ length: CALLS }, (_, i) => i)
+      )
+    }).pipe(Effect.scoped)
+  )
+})

@@ -1,0 +1,250 @@
+/** Methods that return streams, over every transport. */
+
+import { createClient } from "@connectrpc/connect"
+import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Layer, Schedule, Scope, Stream } from "effect"
+import * as Quorum from "../../src/quorum/Policy.ts"
+import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
+import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
+import { eventually, PATIENT } from "../support/eventually.ts"
+import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
+import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
+import { ReliableBroadcast } from "../support/services.ts"
+import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+
+const NODES = [1, 2, 3]
+const until = (check: () => boolean) => Effect.promise(() => eventually(check))
+
+/** A few hundred items with it are enough for a slow reader. */
+const LONG = "a".repeat(1_000)
+
+/** What the streams of one node did. */
+interface Seen {
+  made: number
+  open: number
+}
+
+/** Emits `from` events, or events for ever. The topic "faulty" fails after them. */
+const feed = (seen: Seen) => {
+  const events = (name: string, from: number, self: number) => {
+    const numbers = from === 0 ? Stream.iterate(1, (n) => n + 1) : Stream.range(1, from)
+    const made = Stream.map(numbers, (number) => {
+      seen.made++
+      return { number, text: `${name} ${self}` }
+    })
+    const all =
+      name === "faulty"
+        ? Stream.concat(made, Stream.fail(new Failed({ code: "conflict", detail: "as planned" })))
+        : made
+    return Stream.ensuring(
+      all,
+      Effect.sync(() => {
+        seen.open--
+      })
+    )
+  }
+  return Feed.protocol({
+    watch: ({ message, self }) => {
+      seen.open++
+      return events(message.name, message.from, self)
+    },
+    follow: ({ message, self }) =>
+      Effect.sync(() => {
+        seen.open++
+        return events(message.name, message.from, self)
+      }),
+    total: ({ wait }) => wait
+  })
+}
+
+const start = Effect.fnUntraced(function* (kind: Kind, memory = makeMemoryNetwork()) {
+  const group = yield* makeTestGroup(kind, { size: NODES.length }, memory)
+  const seen = NODES.map((): Seen => ({ made: 0, open: 0 }))
+  for (const id of NODES) yield* Layer.build(group.node(id, feed(seen[id - 1]!)))
+  return { seen, group, client: Feed.layer.pipe(Layer.provide(group.client)) }
+})
+
+const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "tcp", "unary", "unary alone"]
+
+describe.each(KINDS)("over %s", (kind) => {
+  it.live("a stream brings each node's items in order, its end and its error", () =>
+    Effect.gen(function* () {
+      const { seen, client } = yield* start(kind)
+      yield* Effect.gen(function* () {
+        const { watch, follow } = yield* Feed
+        const all = yield* Stream.runCollect(watch({ name: "a", from: 500 }))
+        for (const node of NODES) {
+          const numbers = all.filter(({ from }) => from === node).map((vote) => vote.message.number)
+          assert.deepStrictEqual(
+            numbers,
+            Array.from({ length: 500 }, (_, i) => i + 1)
+          )
+        }
+        const one = yield* Stream.runCollect(follow(2, { name: "b", from: 3 }))
+        assert.deepStrictEqual(
+          one.map(({ text }) => text),
+          ["b 2", "b 2", "b 2"]
+        )
+        const before: Array<number> = []
+        const error = yield* follow(1, { name: "faulty", from: 3 }).pipe(
+          Stream.runForEach(({ number }) => Effect.sync(() => before.push(number))),
+          Effect.flip
+        )
+        assert.deepStrictEqual([before, error.code], [[1, 2, 3], "conflict"])
+        assert.strictEqual(error.outcomes[0]!.detail, "as planned")
+        // A reader that stops slows the nodes down, and then ends their streams.
+        const made = seen.map((it) => it.made)
+        const reading = yield* Effect.forkChild(
+          Stream.runForEach(watch({ name: LONG }), () => Effect.never)
+        )
+        yield* until(() => seen.every(({ open }) => open === 1))
+        yield* Fiber.interrupt(reading)
+        yield* until(() => seen.every(({ open }) => open === 0))
+        for (const [i, it] of seen.entries()) assert.isBelow(it.made - made[i]!, 5_000)
+      }).pipe(Effect.provide(client))
+    }).pipe(Effect.scoped)
+  )
+})
+
+it.live("no item is lost or comes twice where links break", () =>
+  Effect.gen(function* () {
+    const memory = makeMemoryNetwork()
+    const { group, client } = yield* start("memory", memory)
+    const last = [0, 0, 0]
+    const taken = Feed.use(({ watch }) =>
+      Stream.runForEach(watch({ name: LONG, from: 1_500 }, PATIENT), ({ from, message }) =>
+        Effect.sync(() => {
+          assert.strictEqual(message.number, ++last[from - 1]!)
+          if (message.number % 500 === 250) memory.cut(group.config.nodes[from - 1]!.address)
+        })
+      )
+    )
+    yield* Effect.provide(taken, client)
+    assert.deepStrictEqual(last, [1_500, 1_500, 1_500])
+  }).pipe(Effect.scoped)
+)
+
+it.live("a stream fails if its node restarts, and says why", () =>
+  Effect.gen(function* () {
+    const group = yield* makeTestGroup("memory", { size: 1, f: 0 })
+    const run = Effect.gen(function* () {
+      const scope = yield* Scope.make()
+      yield* Effect.addFinalizer(() => Scope.close(scope, Exit.void))
+      yield* Layer.buildWithScope(group.node(1, feed({ made: 0, open: 0 })), scope)
+      return Scope.close(scope, Exit.void)
+    })
+    const stop = yield* run
+    const texts: Array<string> = []
+    const reading = yield* Feed.use(({ follow }) =>
+      Stream.runForEach(follow(1, { name: "a" }, PATIENT), ({ text }) =>
+        Effect.sync(() => texts.push(text))
+      )
+    ).pipe(
+      Effect.provide(Feed.layer.pipe(Layer.provide(group.client))),
+      Effect.flip,
+      Effect.forkChild
+    )
+    yield* until(() => texts.length > 0)
+    yield* stop
+    yield* run
+    const { code, message } = yield* Fiber.join(reading)
+    assert.strictEqual(code, "unavailable")
+    assert.match(message, /no longer has the stream/)
+  }).pipe(Effect.scoped)
+)
+
+it.live("streams that end early leave nothing at the nodes", () =>
+  Effect.gen(function* () {
+    const { seen, client } = yield* start("memory")
+    yield* Effect.gen(function* () {
+      const { watch } = yield* Feed
+      // Some end before the first item, and others after many batches.
+      const some = Array.from({ length: 12 }, (_, i) =>
+        Effect.gen(function* () {
+          const reading = yield* Effect.forkChild(
+            Stream.runDrain(Stream.take(watch({ name: LONG }), 50 * i))
+          )
+          for (let turn = 0; turn < i; turn++) yield* Effect.yieldNow
+          yield* i % 2 === 0 ? Fiber.interrupt(reading) : Fiber.join(reading)
+        })
+      )
+      yield* Effect.all(some, { concurrency: "unbounded" })
+      yield* until(() => seen.every(({ open }) => open === 0))
+    }).pipe(Effect.provide(client))
+  }).pipe(Effect.scoped)
+)
+
+it.live("plain clients read streams too, each from the node that it calls", () =>
+  Effect.gen(function* () {
+    const { seen, group } = yield* start("http2")
+    const baseUrl = `http://${group.config.nodes[1]!.address}`
+    const transports = [
+      createGrpcTransport({ baseUrl }),
+      createConnectTransport({ baseUrl, httpVersion: "2" })
+    ]
+    for (const transport of transports) {
+      const { watch } = createClient(FeedDescriptor, transport)
+      const leaves = new AbortController()
+      const events = (name: string, from = 0) =>
+        Stream.fromAsyncIterable(watch({ name, from }, leaves), String)
+      const three = yield* Stream.runCollect(events("a", 3))
+      assert.deepStrictEqual(
+        three.map(({ text }) => text),
+        ["a 2", "a 2", "a 2"]
+      )
+      const error = yield* Effect.flip(Stream.runDrain(events("faulty", 1)))
+      assert.match(error, /aborted.*as planned/)
+      yield* Stream.runDrain(Stream.take(events("b"), 10))
+      leaves.abort()
+      yield* until(() => seen[1]!.open === 0)
+    }
+  }).pipe(Effect.scoped)
+)
+
+it.effect("a mock's streams are read like those of nodes", () =>
+  Effect.gen(function* () {
+    const { watch, follow } = yield* Feed
+    const all = yield* Stream.runCollect(watch({ name: "a" }))
+    assert.deepStrictEqual(
+      all.map(({ from, message }) => [from, message.text]).sort(),
+      [1, 2, 3, 4].map((node) => [node, `a ${node}`])
+    )
+    const { code } = yield* Effect.flip(Stream.runDrain(follow(1, {})))
+    assert.strictEqual(code, "unavailable")
+  }).pipe(
+    Effect.provide(
+      Feed.mock({ watch: ({ name }, node) => Stream.make({ text: `${name} ${node}` }) })
+    )
+  )
+)
+
+/** Nodes never get beyond tentative replies. */
+const Early = ReliableBroadcast.protocol({
+  broadcast: ({ message, forward }) => forward.echo(message),
+  echo: {
+    agreeOn: (m) => m.text,
+    agreed: ({ votes, reply }) => reply.tentative({ text: votes.value })
+  },
+  ready: ({ wait }) => wait
+})
+
+it.live("a correctable call improves with tentative replies", () =>
+  Effect.gen(function* () {
+    const group = yield* makeTestGroup("memory", { size: NODES.length })
+    for (const id of NODES) yield* Layer.build(group.node(id, Early))
+    const answers = yield* ReliableBroadcast.use(({ broadcast }) =>
+      broadcast
+        .correctable({ text: "a" }, Quorum.all(), PATIENT)
+        .pipe(Stream.take(NODES.length), Stream.runCollect)
+    ).pipe(
+      // A node that has just started refuses sessions that are too old for it.
+      Effect.retry(Schedule.spaced(20)),
+      Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(group.client)))
+    )
+    assert.deepStrictEqual(
+      answers.map(({ answer, level, isFinal }) => [answer.length, level, isFinal]),
+      NODES.map((level) => [level, level, false])
+    )
+  }).pipe(Effect.scoped)
+)

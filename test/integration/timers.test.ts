@@ -1,0 +1,62 @@
+/** Timers on the real clock. */
+import { assert, it } from "@effect/vitest"
+import { Deferred, Effect, Layer } from "effect"
+import { ReliableBroadcast } from "../support/services.ts"
+import { makeTestGroup } from "../support/testGroup.ts"
+import { idle } from "../types/assertions.ts"
+
+it.live("a timer that arms itself again beats faster than the host ticks", () =>
+  Effect.gen(function* () {
+    const done = yield* Deferred.make<void>()
+    let beats = 0
+    const Beating = ReliableBroadcast.protocol(
+      {
+        booted: ({ arm }) => arm("beat", 1),
+        timers: {
+          beat: ({ arm, wait }) => {
+            if (++beats < 200) return arm("beat", 1)
+            Effect.runSync(Deferred.succeed(done, undefined))
+            return wait
+          }
+        }
+      },
+      { broadcast: idle, echo: idle, ready: idle }
+    )
+    const testGroup = yield* makeTestGroup("memory", { size: 3 })
+    yield* Layer.build(testGroup.node(1, Beating))
+    yield* Deferred.await(done)
+    assert.equal(beats, 200)
+  })
+)
+
+it.live(
+  "a timer that is due while its node is at work fires, and Node has nothing to warn of",
+  () =>
+    Effect.gen(function* () {
+      const done = yield* Deferred.make<void>()
+      let beats = 0
+      const Slow = ReliableBroadcast.protocol(
+        {
+          booted: ({ arm }) => arm("beat", 1),
+          timers: {
+            beat: ({ arm, wait }) => {
+              const until = performance.now() + 5
+              while (performance.now() < until);
+              if (++beats < 5) return arm("beat", 1)
+              Effect.runSync(Deferred.succeed(done, undefined))
+              return wait
+            }
+          }
+        },
+        { broadcast: idle, echo: idle, ready: idle }
+      )
+      const warnings: Array<string> = []
+      const warned = ({ name }: Error): void => void warnings.push(name)
+      process.on("warning", warned)
+      const testGroup = yield* makeTestGroup("memory", { size: 3 })
+      yield* Layer.build(testGroup.node(1, Slow))
+      yield* Deferred.await(done)
+      process.off("warning", warned)
+      assert.deepEqual(warnings, [])
+    })
+)

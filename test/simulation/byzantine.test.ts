@@ -1,0 +1,148 @@
+/** All attacks of Byzantine nodes, twins, and rogue clients. */
+import { describe, expect, it } from "vitest"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { Prng } from "../../src/base/prng.ts"
+import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
+import { Adversary, ATTACKS } from "../../src/testing/simulator/replica/byzantine.ts"
+import { garbled } from "../../src/testing/simulator/replica/forgedMessages.ts"
+import { Twins } from "../../src/testing/simulator/replica/twins.ts"
+import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
+import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { methodId, type PeerMessage, type PhaseMessage } from "../../src/wire/messages/message.ts"
+import { seedsOf } from "../support/seeds.ts"
+import { noting, numbered } from "./mutations.ts"
+
+const TIMING = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
+
+const broadcast = [{ text: "a" }, { text: "b" }, { text: "c" }]
+const RB: Omit<SimulateOptions, "seed"> = {
+  spec: Bracha.spec,
+  nodes: 4,
+  byzantine: 1,
+  model: "byzantine",
+  choices: choicesOf(Bracha.spec, { broadcast }),
+  faults: "all",
+  crash: true,
+  promises: { totality: true, quorums: true }
+}
+const SESSION = sessionKey(1000, new Uint8Array(16))
+const envelope = (sequence: number, index = 1): PhaseMessage => ({
+  kind: "phase",
+  sequence,
+  lane: SESSION,
+  index,
+  method: methodId("test.Sum/Echo"),
+  round: 0,
+  ackedBelow: 1,
+  body: Uint8Array.of(sequence)
+})
+
+/** The messages that leave for node 1 in place of these. */
+const changed = (
+  adversary: Adversary,
+  messages: ReadonlyArray<PeerMessage>
+): ReadonlyArray<PeerMessage> => messages.flatMap((message) => adversary.toPeer(1, message))
+const envelopes = Array.from({ length: 200 }, (_, i) => envelope(i + 1, 1 + (i % 7)))
+
+describe("a Byzantine node", () => {
+  it("replays old messages unchanged, with new sequence numbers, and in other instances", () => {
+    const adversary = new Adversary(new Prng(1), "replay")
+    const all = changed(adversary, envelopes) as ReadonlyArray<PhaseMessage>
+    expect(all.length).toBeGreaterThan(250)
+    const again = all.filter((one) => one.body[0] !== one.sequence)
+    expect(again.length).toBeGreaterThan(20)
+    const same = all.filter((one) => one.body[0] === one.sequence)
+    expect(same.length).toBeGreaterThan(new Set(same.map((one) => one.sequence)).size)
+  })
+
+  it("invents messages about sessions and calls that no client made", () => {
+    const adversary = new Adversary(new Prng(1), "invent")
+    const all = changed(adversary, envelopes) as ReadonlyArray<PhaseMessage>
+    expect(all.some((one) => one.lane !== SESSION)).toBe(true)
+    expect(all.some((one) => one.lane === SESSION && one.index > 7)).toBe(true)
+  })
+
+  it("floods with all kinds of messages between members", () => {
+    const all = changed(new Adversary(new Prng(1), "flood"), envelopes)
+    expect(new Set(all.map(({ kind }) => kind))).toEqual(
+      new Set(["phase", "retransmit", "rewind", "retransmitLane", "truncated", "lagging"])
+    )
+    expect(all.length).toBeLessThan(envelopes.length * 3)
+  })
+
+  it("garbles bodies and whole messages", () => {
+    const adversary = new Adversary(new Prng(1), "garble")
+    const bodies = (changed(adversary, envelopes) as ReadonlyArray<PhaseMessage>).map(
+      ({ body }) => body.length
+    )
+    expect(new Set(bodies).size).toBeGreaterThan(3)
+    const bytes = new Uint8Array(50)
+    const all = Array.from({ length: 1000 }, () => adversary.bytes(bytes))
+    expect(all.filter((it) => it !== bytes).length).toBeGreaterThan(5)
+    expect(garbled(new Prng(2), bytes)).not.toEqual(garbled(new Prng(3), bytes))
+  })
+
+  it("makes one to three kinds of attacks", () => {
+    const attacks = Array.from({ length: 200 }, (_, i) => new Adversary(new Prng(i)).attacks)
+    expect(new Set(attacks.flat())).toEqual(new Set(ATTACKS))
+    expect(new Set(attacks.map((some) => some.length))).toEqual(new Set([1, 2, 3]))
+  })
+})
+
+describe("twins", () => {
+  it("share one id, and each peer is connected to one of them at a time", () => {
+    const events = [[] as string[], [] as string[]] as const
+    const time = new VirtualTime()
+    const network = new SimNetwork(time, new Prng(1), TIMING)
+    const twins = new Twins(network, 4, new Prng(1))
+    const copies = ([0, 1] as const).map((copy) => {
+      const side = twins.copy(copy)
+      side.attach(4, noting(4, events[copy]))
+      return side
+    })
+    const peers = Array.from({ length: 20 }, (_, i) => 10 + i)
+    for (const peer of peers) {
+      network.join(peer, 4)
+      network.attach(peer, noting(peer, []))
+    }
+    time.after(100, () => {
+      for (const peer of peers) network.send(peer, 4, numbered(peer))
+    })
+    while (time.next());
+    const at = (copy: 0 | 1) => peers.filter((peer) => events[copy].includes(`open ${peer}`))
+    expect([...at(0), ...at(1)].sort()).toEqual(peers)
+    for (const copy of [0, 1] as const) {
+      expect(at(copy).length).toBeGreaterThan(3)
+      expect(events[copy].filter((what) => !what.startsWith("open")).sort()).toEqual(
+        at(copy).map(String)
+      )
+    }
+    copies[0]!.detach(4)
+    while (time.next());
+    expect(at(1)).toEqual(peers)
+    copies[1]!.detach(4)
+    while (time.next());
+    expect(peers.some((peer) => network.isUp(peer, 4))).toBe(false)
+  })
+
+  it("are in some of the runs", () => {
+    let twice = 0
+    for (let seed = 8; seed < 8 + seedsOf(12); seed++) {
+      const run = simulate({ ...RB, seed })
+      expect(run.failure, `seed ${seed}`).toBeUndefined()
+      if (run.nodes.length > 4) twice++
+    }
+    expect(twice).toBeGreaterThan(0)
+  })
+})
+
+it("P15: rogue clients and Byzantine nodes break no promise, with 4 and with 7 nodes", () => {
+  for (const nodes of [4, 7]) {
+    const byzantine = Math.floor((nodes - 1) / 3)
+    for (let seed = 500; seed < 500 + seedsOf(nodes === 4 ? 10 : 3); seed++) {
+      const run = simulate({ ...RB, nodes, byzantine, seed })
+      expect(run.failure, `${nodes} nodes, seed ${seed}`).toBeUndefined()
+    }
+  }
+})

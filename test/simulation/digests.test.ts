@@ -1,0 +1,105 @@
+/** Digests of answers, between PBFT's nodes and its client. */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { describe, expect, it } from "vitest"
+import { clientOf } from "../../apps/pbft/client.ts"
+import { pbft } from "../../apps/pbft/protocol.ts"
+import { store } from "../../apps/pbft/store.ts"
+import { recordMarks } from "../../src/base/coverageMark.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { stepping } from "./mutations.ts"
+
+const BYTES = 4096
+const CALLS = 20
+const protocol = pbft(store)
+const map = clientOf(store)
+const put = map.submit({
+  operation: { case: "put", value: { key: "k", value: "v".repeat(BYTES) } }
+})
+const get = { operation: { case: "get", value: "k" } } as const
+
+/** Returns the bytes of replies that each call brings to the client. */
+const replyBytes = (call: Effect.Effect<unknown, unknown, any>, more: Partial<SimulateOptions>) => {
+  const sum = (calls: number): number => {
+    const effect = Effect.gen(function* () {
+      yield* put
+      for (let i = 0; i < calls; i++) yield* call
+    }) as Effect.Effect<unknown, unknown>
+    const { failure, errors, traffic } = simulate({
+      spec: protocol.spec,
+      model: "byzantine",
+      nodes: 4,
+      byzantine: 0,
+      seed: 3,
+      faults: "none",
+      crash: false,
+      choices: [],
+      programs: [
+        (port) => ({
+          effect,
+          context: protocol["~quorate/Protocol"].client(port) as Context.Context<never>
+        })
+      ],
+      promises: { totality: false, quorums: false },
+      limits: { bodyBytesMax: LIMITS.bodyBytesMax, digestedBytesMin: LIMITS.digestedBytesMin },
+      ...more
+    })
+    expect([failure, errors]).toEqual([undefined, []])
+    return traffic.reduce((bytes, row) => bytes + (row.kind === "reply" ? row.bytes : 0), 0)
+  }
+  return (sum(CALLS) - sum(0)) / CALLS
+}
+
+describe("a client of PBFT gets a large answer", () => {
+  it("whole from one node, when it reads", () => {
+    expect(replyBytes(map.read(get), {})).toBeLessThan(1.1 * BYTES)
+  })
+
+  it("whole from one node, tentatively and finally, when the operation is ordered", () => {
+    expect(replyBytes(map.submit(get), {})).toBeLessThan(2.3 * BYTES)
+  })
+
+  it("from the others if the designated node lies or is silent", () => {
+    const lie = (body: Uint8Array) => body.map((byte) => byte ^ 1)
+    for (const toClient of [lie, () => undefined]) {
+      const marks = recordMarks(() => {
+        const bytes = replyBytes(map.read(get), { byzantine: [2], attack: { toClient } })
+        // It is designated once, and then spared.
+        expect(bytes).toBeLessThan(1.5 * BYTES)
+      })
+      expect(marks.get("all nodes are asked for whole answers")).toBeGreaterThan(0)
+    }
+  })
+})
+
+/** A node that sends digests even to a client that asks for the whole answer. */
+const neverWhole = stepping((step) => (input) => {
+  if (input.kind !== "request") return step(input)
+  return step({ ...input, request: { ...input.request, designated: 1 } })
+})
+
+it("the simulator finds nodes that send no whole answers when asked", () => {
+  const { spec, model, nodes, promises, calls } = PROTOCOLS["reliable-broadcast"]!
+  const choices = choicesOf(spec, calls)
+  const run = (seed: number, engine?: typeof neverWhole) =>
+    simulate({
+      spec,
+      model,
+      nodes,
+      promises,
+      choices,
+      seed,
+      decorate: engine === undefined ? {} : { engine },
+      faults: "all",
+      crash: true,
+      byzantine: [1],
+      limits: { digestedBytesMin: 0 }
+    }).failure
+  const seeds = Array.from({ length: 20 }, (_, i) => i + 1)
+  const found = seeds.find((seed) => run(seed, neverWhole)?.includes("no answer"))
+  expect(found).toBeDefined()
+  // Without the bug the same seed passes.
+  expect(run(found!)).toBeUndefined()
+})

@@ -1,0 +1,43 @@
+/** Runs the commands of examples/storage. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Stream } from "effect"
+import { run } from "../../../examples/storage/commands.ts"
+import { Storage } from "../../../examples/storage/gen/storage/v1/storage_quorate.ts"
+import { StorageNode } from "../../../examples/storage/node.ts"
+import { makeTestGroup } from "../../support/testGroup.ts"
+
+const TIME = /, of 20[^,]+/g
+
+it.live("each command of the storage does what it says", () =>
+  Effect.gen(function* () {
+    const group = yield* makeTestGroup("memory", { size: 3 })
+    for (const id of [1, 2, 3]) yield* Layer.build(group.node(id, StorageNode))
+    yield* Effect.gen(function* () {
+      const says = Effect.fnUntraced(function* (line: string, ...answer: ReadonlyArray<string>) {
+        const lines = yield* Stream.runCollect(run(line))
+        assert.deepEqual(
+          lines.map((text) => text.replaceAll(TIME, "")),
+          [...answer],
+          line
+        )
+      })
+      yield* says("read a", "a has no value")
+      yield* says("write a 1", "ok")
+      yield* says("read a", "a = 1")
+      const better = yield* Stream.runCollect(run("correctable a"))
+      assert.match(better.at(-1)!, /^a = 1, of .*, by 2 of the nodes$/)
+      yield* says("on 3 write b 2", "ok")
+      yield* says("get 1 b", "b has no value")
+      yield* says("get 3 b", "b = 2")
+      yield* says("tell 2 c 3", "ok")
+      yield* says("on 2 read c", "c = 3")
+      yield* says("tellall d 4", "ok")
+      yield* says("get 3 d", "d = 4")
+      yield* says("readfor 3 a", "a = 1")
+      const [help] = yield* Stream.runCollect(run("toString"))
+      assert.match(help!, /^nodes /)
+      const nodes = yield* Stream.runCollect(run("nodes"))
+      assert.match(nodes.join(), /^node \d: [\d.]+ ms,node \d: [\d.]+ ms,node \d: [\d.]+ ms$/)
+    }).pipe(Effect.provide(Layer.provide(Storage.layer, group.client)))
+  }).pipe(Effect.scoped)
+)

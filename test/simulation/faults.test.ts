@@ -1,0 +1,298 @@
+/** The faults of a run: how they are planned, and what they do to networks and disks. */
+import { describe, expect, it } from "vitest"
+import { put } from "../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { LIMITS } from "../../src/base/limits.ts"
+import { Prng } from "../../src/base/prng.ts"
+import { choicesOf, type SimulateOptions, shrink, simulate } from "../../src/testing/index.ts"
+import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
+import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
+import { trafficByKind, trafficSince } from "../../src/testing/simulator/network/traffic.ts"
+import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
+import { planFaults } from "../../src/testing/simulator/run/faults.ts"
+import { drawFaulty } from "../../src/testing/simulator/run/randomGroup.ts"
+import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
+import { ignoresRetransmits, noting, numbered } from "./mutations.ts"
+
+const broadcast = [{ text: "a" }, { text: "b" }, { text: "c" }]
+const RB: Omit<SimulateOptions, "seed"> = {
+  spec: Bracha.spec,
+  nodes: 4,
+  byzantine: 0,
+  model: "byzantine",
+  choices: choicesOf(Bracha.spec, { broadcast }),
+  faults: "all",
+  crash: true,
+  promises: { totality: true, quorums: true }
+}
+const [key, value] = ["k", "v"]
+const submit = [requestOf(put(key, value))]
+const PAXOS: Omit<SimulateOptions, "seed"> = {
+  ...RB,
+  spec: ReplicatedStore.spec,
+  nodes: 3,
+  model: "crash",
+
+  choices: choicesOf(ReplicatedStore.spec, { submit })
+}
+
+const runAll = (time: VirtualTime): void => {
+  while (time.next());
+}
+
+/** Returns the trace of some seeds. No run may fail. */
+const happened = (options: Omit<SimulateOptions, "seed">, seeds: number): string => {
+  const lines: Array<string> = []
+  for (let seed = 1; seed <= seeds; seed++) {
+    const run = simulate({ ...options, seed, trace: (line) => void lines.push(line) })
+    expect(run.failure, `seed ${seed}`).toBeUndefined()
+  }
+  return lines.join("\n")
+}
+
+describe("planned faults", () => {
+  const OPTIONS = {
+    nodes: [1, 2, 3, 4, 5],
+    clients: [100_000, 100_001],
+    crashing: [1, 2, 3, 4, 5],
+    forgetting: [2],
+    amnesia: true,
+    restored: [],
+    durable: true,
+    fromMs: 300,
+    untilMs: 3500,
+    gapMsMax: 300,
+    downMsMax: 1000
+  }
+  const planned = Array.from({ length: 200 }, (_, i) => planFaults(new Prng(i), OPTIONS))
+  const faults = planned.flat()
+
+  it("are of every kind, within their time, and the same for one seed", () => {
+    expect(new Set(faults.map(({ kind }) => kind)).size).toBe(10)
+    for (const { atMs } of planned.flat()) {
+      expect(atMs).toBeGreaterThanOrEqual(300)
+      expect(atMs).toBeLessThan(3500)
+    }
+    expect(planFaults(new Prng(7), OPTIONS)).toEqual(planned[7])
+    const memoryLost = faults.filter(({ kind }) => kind === "diskLost" || kind === "diskOlder")
+    expect(memoryLost).toHaveLength(200)
+  })
+
+  it("include link delays in some runs, or in all on request, and end them in time", () => {
+    const delayed = planned.filter((plan) => plan.some(({ kind }) => kind === "delay"))
+    expect(delayed.length).toBeGreaterThan(40)
+    expect(delayed.length).toBeLessThan(100)
+    for (const [seed, plan] of planned.entries()) {
+      const forced = planFaults(new Prng(seed), { ...OPTIONS, delays: true })
+      const ends = forced.flatMap((it) => (it.kind === "delay" ? [it.atMs + it.drawn.forMs] : []))
+      expect(ends).not.toEqual([])
+      expect(Math.max(...ends)).toBeLessThanOrEqual(OPTIONS.untilMs)
+      expect(forced.slice(0, plan.length)).toEqual(plan)
+    }
+  })
+
+  it("partition the group into two and three parts, around a bridge, and into a ring", () => {
+    const shapes = new Set<string>()
+    for (const fault of faults) {
+      if (fault.kind !== "cut") continue
+      const members = fault.drawn.pairs.filter(([, b]) => b <= 5)
+      const cutOff = [1, 2, 3, 4, 5].map(
+        (node) => members.filter((pair) => pair.includes(node)).length
+      )
+      shapes.add(cutOff.sort().join(""))
+    }
+    // For each of five nodes, the number of others that it cannot reach.
+    expect(shapes).toContain("22233")
+    expect(shapes).toContain("33334")
+    expect(shapes).toContain("02222")
+    expect(shapes).toContain("22222")
+  })
+
+  it("do not touch disks in a group without them, and crash only nodes that may crash", () => {
+    const options = { ...OPTIONS, durable: false, crashing: [], forgetting: [] }
+    const kinds = Array.from({ length: 100 }, (_, i) => planFaults(new Prng(i), options))
+      .flat()
+      .map(({ kind }) => kind)
+    expect(new Set(kinds)).toEqual(new Set(["cut", "mute", "delay", "clockJumps", "clientDies"]))
+  })
+
+  it("can be left out one by one, and the others stay the same", () => {
+    const all = simulate({ ...RB, seed: 3 })
+    const none = simulate({ ...RB, seed: 3, drop: new Set(all.faults.map((_, i) => i + 1)) })
+    expect([none.crashes, none.failure]).toEqual([0, undefined])
+    expect(none.faults).toEqual(all.faults)
+    const again = simulate({ ...RB, seed: 3, drop: new Set([2]) })
+    expect(again.hash).not.toBe(all.hash)
+    expect(again.hash).toBe(simulate({ ...RB, seed: 3, drop: new Set([2]) }).hash)
+  })
+
+  it("mark no node as faulty if the run excludes disk loss", () => {
+    const faulty = (faults: SimulateOptions["faults"]) =>
+      Array.from({ length: 50 }, (_, seed) =>
+        drawFaulty(new Prng(seed), { ...RB, faults, seed }, [[1, 2, 3, 4]])
+      ).flatMap(({ forgetting }) => forgetting)
+    expect(faulty("all")).not.toEqual([])
+    expect(faulty({ diskLost: false, diskOlder: false })).toEqual([])
+  })
+
+  it("of a failing run are shrunk to those that it needs to fail", () => {
+    const options = { ...RB, decorate: ignoresRetransmits }
+    let seed = 1
+    while (simulate({ ...options, seed }).failure === undefined) seed++
+    const { run, drop } = shrink({ ...options, seed })!
+    expect(run.failure).toBeDefined()
+    expect(run.faults.length).toBeGreaterThan(5)
+    expect(run.faults.length - drop.size).toBeLessThan(4)
+    expect(simulate({ ...options, seed, drop }).failure).toBe(run.failure)
+    expect(shrink({ ...RB, seed: 1 })).toBeUndefined()
+  })
+})
+
+describe("a link that is muted in one direction", () => {
+  const TIMING = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
+
+  it("loses all messages after the first loss, until an end notices that it is dead", () => {
+    const time = new VirtualTime()
+    const network = new SimNetwork(time, new Prng(1), TIMING)
+    const events: { [end: number]: Array<string> } = { 1: [], 2: [] }
+    network.join(1, 2)
+    for (const end of [1, 2]) network.attach(end, noting(end, events[end]!))
+    const send = (atMs: number, from: number, value: number): void =>
+      time.after(atMs, () => void network.send(from, 3 - from, numbered(value)))
+    time.after(100, () => network.mute(1, 2, 50))
+    for (const [at, value] of [
+      [90, 1],
+      [110, 2],
+      [160, 3]
+    ] as const)
+      send(at, 1, value)
+    send(120, 2, 4)
+    send(3000, 1, 5)
+    runAll(time)
+    expect(events[2]).toEqual(["open 1", "1", "close 1", "open 1", "5"])
+    expect(events[1]).toEqual(["open 2", "4", "close 2", "open 2"])
+    expect(network.traffic()).toEqual([
+      { from: 1, to: 2, kind: "bytes", messages: 4, bytes: 16 },
+      { from: 2, to: 1, kind: "bytes", messages: 1, bytes: 4 }
+    ])
+    const before = network.traffic()
+    network.send(1, 2, numbered(6), "phase")
+    const since = trafficSince(before, network.traffic())
+    expect(since).toEqual([{ from: 1, to: 2, kind: "phase", messages: 1, bytes: 4 }])
+    expect(trafficByKind(before, since)).toEqual({
+      bytes: { messages: 5, bytes: 20 },
+      phase: { messages: 1, bytes: 4 }
+    })
+  })
+})
+
+describe.each(["envelopes", "links"] as const)("a link delay on the %s network", (kind) => {
+  it("holds one direction until it ends, without losing or reordering messages", () => {
+    const time = new VirtualTime()
+    const random = new Prng(1)
+    const timing = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
+    const plan = { strength: "plaintext", bytesPerMs: 100_000, noise: false } as const
+    const links = { time, random, timing, plan, limits: LIMITS, faultsUntilMs: 0 }
+    const network =
+      kind === "links"
+        ? new SimLinks({ ...links, fail: (what) => expect.fail(what) })
+        : new SimNetwork(time, random, timing)
+    const events: { [end: number]: Array<string> } = { 1: [], 2: [] }
+    network.join(1, 2)
+    for (const end of [1, 2]) network.attach(end, noting(end, events[end]!))
+    const runUntil = (atMs: number): void => {
+      time.after(atMs - time.nowMs, () => {})
+      while (time.nowMs < atMs) time.next()
+    }
+    runUntil(200)
+    network.delay(1, 2, { delayMs: 600, untilMs: 1200 })
+    network.send(1, 2, numbered(1))
+    network.send(2, 1, numbered(2))
+    runUntil(790)
+    expect(events).toEqual({ 1: ["open 2", "2"], 2: ["open 1"] })
+    network.send(1, 2, numbered(3))
+    runUntil(1190)
+    expect(events[2]).toEqual(["open 1", "1"])
+    network.send(1, 2, numbered(4))
+    runUntil(1220)
+    expect(events[2]).toEqual(["open 1", "1", "3", "4"])
+  })
+})
+
+describe("a disk that fails", () => {
+  const DISK = { syncMsMax: 10, slowPerMille: 0, slowMsMax: 10 }
+
+  it("refuses a write, keeps a random part of it, and works again after a crash", () => {
+    const kept = new Set<number>()
+    for (let seed = 1; seed <= 50; seed++) {
+      const time = new VirtualTime()
+      const disk = new SimDisk(time, new Prng(seed), DISK)
+      const answers: Array<string | undefined> = []
+      disk.fail()
+      disk.mount().append("log", [Uint8Array.of(1, 2, 3)], (failure) => answers.push(failure))
+      runAll(time)
+      expect(answers).toEqual(["no space left on device"])
+      expect(disk.refused).toBe(true)
+      disk.crash()
+      const after = disk.mount()
+      if (after.list().length > 0) kept.add(after.read("log").length)
+      after.append("log", [Uint8Array.of(4)], (failure) => answers.push(failure))
+      runAll(time)
+      expect(answers[1]).toBeUndefined()
+    }
+    expect([...kept].sort()).toEqual([0, 1, 2, 3])
+  })
+
+  it("ends no sync while it is stalled", () => {
+    const time = new VirtualTime()
+    const disk = new SimDisk(time, new Prng(1), DISK)
+    disk.stall(2000)
+    let doneMs = 0
+    disk.mount().append("log", [Uint8Array.of(1)], () => (doneMs = time.nowMs))
+    runAll(time)
+    expect(doneMs).toBeGreaterThan(2000)
+    expect(doneMs).toBeLessThan(2100)
+  })
+})
+
+describe("a group", () => {
+  it("without durability goes on while no more nodes restart than may fail", () => {
+    expect(happened({ ...RB, durable: false }, 10)).toContain("crash 0")
+  })
+
+  it.each([
+    ["with disks", RB],
+    ["without disks", { ...RB, durable: false }],
+    ["with a leader", PAXOS]
+  ])("%s goes on while clocks are wrong by minutes and years", (_, options) => {
+    const trace = happened(options, 10)
+    const wrong = [...trace.matchAll(/clock is ahead (-?\d+)/g)].map(([, ms]) => Number(ms))
+    expect(wrong.some((ms) => ms < -300_000)).toBe(true)
+    expect(Math.max(...wrong)).toBeGreaterThan(365 * 86_400_000)
+  })
+
+  it("without disks answers clients that call while it starts", () => {
+    const options = { ...RB, nodes: 3, model: "crash", durable: false, faults: "none" } as const
+    for (let seed = 1; seed <= 5; seed++) {
+      const { calls } = simulate({ ...options, seed, clients: 5, callsPerClient: 1 })
+      expect(calls).toHaveLength(5)
+      expect(calls.filter(({ outcome }) => outcome.kind !== "answered")).toEqual([])
+    }
+  })
+
+  it("without durability has no lanes: a restarted node could send other values there", () => {
+    expect(() => simulate({ ...PAXOS, durable: false, seed: 1 })).toThrow(/paxos.* has lanes/)
+  })
+
+  it.each([
+    ["broadcast", RB],
+    ["paxos", PAXOS]
+  ])("goes on without the nodes that lost their disks: %s", (_, options) => {
+    const lines = happened(options, 20)
+    expect(lines).toContain("lost its disk")
+    expect(lines).toContain("refused its empty disk")
+    expect(lines).toContain("halted")
+    expect(lines).toContain("refused: wrong_store")
+  })
+})

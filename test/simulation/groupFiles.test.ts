@@ -1,0 +1,79 @@
+/** Checks that every group file in the repository is simulated, and that no field is ignored. */
+import { describe, expect, it } from "@effect/vitest"
+import { Context, Effect } from "effect"
+import type { GroupConfig } from "quorate"
+import { Simulation, simulate } from "quorate/testing"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
+import { runSeeds } from "../../tools/sim/seeds.ts"
+import { PATHS, readSource } from "../repository/sources.ts"
+import { seedsOf } from "../support/seeds.ts"
+
+describe("the shipped group files", () => {
+  it("all have an entry in tools/sim/groupFiles.ts", () => {
+    const isGroupFile = (path: string): boolean =>
+      ["group", "nodes"].every((key) => readSource(path).text.includes(`"${key}":`))
+    const files = PATHS.filter(
+      (path) => /^(?!test\/|.*\/testdata\/).*\.json$/.test(path) && isGroupFile(path)
+    )
+    const entries = Object.keys(GROUP_FILES).filter((name) => !GROUP_FILES[name]!.generated)
+    expect(entries.toSorted()).toEqual(files)
+  })
+
+  it.each(Object.keys(GROUP_FILES))("%s passes simulated runs with all faults", async (group) => {
+    const { failures, answered } = await runSeeds({
+      ...{ group, protocol: undefined, nodes: undefined, first: 2, count: seedsOf(2) },
+      ...{ faults: "all", network: "envelopes", drop: new Set() },
+      ...{ shrink: false, trace: false, record: false }
+    })
+    expect(failures).toEqual([])
+    expect(answered).toBeGreaterThan(0)
+  })
+})
+
+describe("the `group` option of Simulation", () => {
+  const ids = [7, 20, 900, 1000, 65_535]
+  const group: GroupConfig = {
+    group: "deployed",
+    faults: "byzantine",
+    durable: false,
+    voteFanOut: 2,
+    stateBytesMax: 2_000_000,
+    quorums: { pair: { needed: 2, of: [7, 20] } },
+    nodes: ids.map((id) => ({ id, address: `node-${id}.example.com:7001` }))
+  }
+  const calls = { broadcast: [{ text: "a" }] }
+  const optionsOf = (options: Simulation.Options<any>) =>
+    Simulation.simulateOptionsOf(Bracha, { ...options, calls }, Context.empty())
+
+  it("runs the members, quorums and limits of a file that has remote addresses and no keys", () => {
+    const options = optionsOf({ group, faults: "none" })
+    expect(options).toMatchObject({ model: "byzantine", byzantine: 1, durable: false })
+    expect(options.links).toEqual({ strength: "encrypted" })
+    const run = simulate({ ...options, seed: 2 })
+    expect(run.failure).toBeUndefined()
+    expect(run.correct).toEqual(ids)
+    expect(run.epochs[0]!.plan.system.rules).toEqual(group.quorums)
+    expect(run.limits).toMatchObject({ voteFanOut: 2, stateBytesMax: 2_000_000 })
+  })
+
+  it.effect("reads a file by its path", () =>
+    Effect.gen(function* () {
+      const group = "examples/reliable-broadcast/group.json"
+      const { decided } = yield* Simulation.check(Bracha, { group, calls, runs: 2 })
+      expect(decided).toBeGreaterThan(0)
+    })
+  )
+
+  it("rejects a file that a node would reject, with the same error", () => {
+    expect(() => optionsOf({ group: { ...group, f: 2 } })).toThrow(/5 nodes are too few/)
+  })
+
+  it("rejects options that contradict the file", () => {
+    expect(() => optionsOf({ group, durable: true })).toThrow(/file determines `durable`/)
+    const crash = { ...group, faults: "crash" } as const
+    expect(() => optionsOf({ group: crash, byzantine: 1 })).toThrow(/`byzantine` needs/)
+    expect(() => simulate({ ...optionsOf({ group, epochs: 2 }), seed: 1 })).toThrow(/^epochs: /)
+    expect(() => optionsOf({})).toThrow(/set `nodes` or `group`/)
+  })
+})

@@ -1,0 +1,104 @@
+/**
+ * P1: A phase handler gets at most one message per lane, index, phase, round and author, also if
+ * others relay it. Duplicates are dropped and counted. A second value is kept as evidence.
+ */
+import { describe, expect, it } from "vitest"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
+import { bracha, protocolOf } from "../../support/engines.ts"
+import { allSigned } from "../../support/proofs.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { proving } from "../../support/signedProtocol.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+
+describe("P1", () => {
+  it("a duplicate is dropped and counted", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    group.call(1, "broadcast", { text: "a" })
+    for (let times = 0; times < 3; times++) group.send(2, 1, "echo", { text: "a" })
+    expect(group.counts(1)["duplicate"]).toBe(2)
+    expect(group.evidence(1)).toEqual([])
+  })
+
+  it("a second value does not count, and is kept as evidence with the first", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    group.call(1, "broadcast", { text: "b" })
+    for (const text of ["a", "b"]) group.send(2, 1, "echo", { text })
+    group.send(3, 1, "echo", { text: "b" })
+    expect(group.evidence(1)).toEqual([[2, { text: "a" }, { text: "b" }]])
+    expect(group.counts(1)["equivocation"]).toBe(1)
+    // With the second value of node 2 it would be a quorum.
+    expect(group.sent(1).map(({ phase }) => phase)).toEqual(["echo"])
+  })
+
+  it("a handler gets each message once, also if others relay it", () => {
+    const seen: Array<number> = []
+    const spec = protocolOf("rb", {
+      broadcast: ["multiparty", ({ wait }) => wait],
+      echo: [
+        "phase",
+        (it) => {
+          seen.push(it.author)
+          return it.wait
+        }
+      ]
+    })
+    const group = new SteppedGroup(allSigned(spec, "broadcast"), 4, "byzantine")
+    group.call(1, "broadcast", { text: "a" })
+    const signature = new Uint8Array(64)
+    const echo = (from: number, author?: number) =>
+      group.send(from, 1, "echo", { text: "a" }, { signature, ...(author && { author }) })
+    echo(2)
+    echo(3, 2)
+    echo(4)
+    echo(4)
+    expect(seen).toEqual([2, 4])
+  })
+
+  it("no handler gets a duplicate where Byzantine nodes replay and relay messages", () => {
+    let votes = 0
+    const { spec } = proving()
+    const choices = choicesOf(spec, { submit: [{ text: "a" }, { text: "b" }] })
+    const group = { nodes: 4, byzantine: 1, model: "byzantine", faults: "all" } as const
+    const promises = { totality: false, quorums: false }
+    for (let seed = 1; seed <= seedsOf(4); seed++) {
+      const twice: Array<string> = []
+      // Each start has a new map, because a restarted node receives all messages again.
+      const decorate: Decorate = {
+        spec: (it) =>
+          watching(
+            it,
+            new Map(),
+            (name) => twice.push(name),
+            () => votes++
+          )
+      }
+      const run = simulate({ spec, choices, ...group, crash: true, promises, seed, decorate })
+      expect(run.failure, `seed ${seed}`).toBeUndefined()
+      expect(twice, `seed ${seed}`).toEqual([])
+    }
+    expect(votes).toBeGreaterThan(500)
+  })
+})
+
+/** Calls `again` for a message that the handlers of this node got before. */
+const watching = (
+  spec: ProtocolSpec,
+  seen: Map<string, number>,
+  again: (name: string) => void,
+  one: () => void
+): ProtocolSpec =>
+  wrapHandlers(spec, (run, of) => {
+    if (of.kind !== "method" || of.method.call !== "phase") return run
+    const { name: phase } = of.method
+    return (it) => {
+      const name = `${it.call.key} ${phase} ${of.rule} ${it.round} ${it.votes.author}`
+      // The simulator runs each handler twice, to check that it is a pure function.
+      const times = (seen.get(name) ?? 0) + 1
+      seen.set(name, times)
+      if (times === 1) one()
+      if (times > 2) again(name)
+      return run(it)
+    }
+  })

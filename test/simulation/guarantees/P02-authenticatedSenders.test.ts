@@ -1,0 +1,128 @@
+/**
+ * P2: The link authenticates `from`. A signature authenticates `author`, if it is not `from`. So a
+ * message that a Byzantine node sends in the name of another one does not count.
+ */
+
+import { describe, expect, it } from "vitest"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import type { Engine } from "../../../src/server/engine.ts"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { choicesOf, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
+import { laneBytes } from "../../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
+import { echo, logged, receive } from "../../support/engineHelpers.ts"
+import { bracha, Nodes, request } from "../../support/engines.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { proving } from "../../support/signedProtocol.ts"
+import { stepping } from "../mutations.ts"
+
+const SEEDS = seedsOf(5)
+
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
+
+/** Records the messages that nodes sent, and the votes that correct nodes counted. */
+class Watch {
+  /** Messages that nodes logged, also those that were lost later. */
+  readonly sent = new Set<string>()
+  readonly counted: Array<{
+    readonly key: string
+    readonly author: number
+    readonly body: string
+  }> = []
+
+  engine(engine: Engine, node: number) {
+    const note = (entry: LogEntry): void => {
+      if (entry.kind !== "phase") return
+      const { lane, index, method, round } = entry
+      const key = `${hex(laneBytes(lane))}/${index} ${method} ${round}`
+      this.sent.add(`${node} ${key} ${hex(entry.body)}`)
+    }
+    return stepping((step) => (input) => {
+      const outputs = step(input)
+      for (const it of outputs) if (it.kind === "store") it.record.entries.forEach(note)
+      return outputs
+    })(engine, node)
+  }
+
+  /** Records every vote that a handler gets. */
+  over(spec: ProtocolSpec): ProtocolSpec {
+    return wrapHandlers(spec, (run, of) => {
+      if (of.kind !== "method" || of.method.call !== "phase") return run
+      const { fullName, input } = of.method
+      return (it) => {
+        const { session, index } = it.call
+        const key = `${hex(session)}/${index} ${methodId(fullName)} ${it.round}`
+        const votes = it.votes?.all ?? [{ from: it.author, message: it.message }]
+        for (const { from, message } of votes)
+          this.counted.push({ key, author: from, body: hex(input.encode(message)) })
+        return run(it)
+      }
+    })
+  }
+
+  /** Returns votes of correct authors which these have not sent. */
+  inventedFor(correct: ReadonlyArray<number>): ReadonlyArray<string> {
+    return this.counted
+      .filter(({ author }) => correct.includes(author))
+      .filter(({ key, author, body }) => !this.sent.has(`${author} ${key} ${body}`))
+      .map(({ key, author }) => `${author} ${key}`)
+  }
+}
+
+const tried = (options: Omit<SimulateOptions, "seed">) => {
+  let [votes, forged, relayed] = [0, 0, 0]
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const watch = new Watch()
+    const engines: Array<Engine> = []
+    const run = simulate({
+      ...options,
+      seed,
+      decorate: {
+        spec: (spec, node) => (node === 0 ? spec : watch.over(spec)),
+        engine: (engine, node) => {
+          engines.push(engine)
+          return watch.engine(engine, node)
+        }
+      }
+    })
+    expect(run.failure, `seed ${seed}`).toBeUndefined()
+    expect(watch.inventedFor(run.correct), `seed ${seed}`).toEqual([])
+    votes += watch.counted.length
+    for (const { counters } of engines) {
+      forged += (counters["bad_signature"] ?? 0) + (counters["unsigned_author"] ?? 0)
+      relayed += counters["relayed_dropped"] ?? 0
+    }
+  }
+  return { votes, forged, relayed }
+}
+
+const base = { nodes: 4, byzantine: 1, model: "byzantine", faults: "all", crash: true } as const
+const promises = { totality: false, quorums: false }
+
+describe("P2", () => {
+  it("a signed phase counts only messages that their author sent", () => {
+    const { spec } = proving()
+    const choices = choicesOf(spec, { submit: [{ text: "a" }, { text: "b" }] })
+    const { votes, forged } = tried({ ...base, spec, choices, promises })
+    expect(votes).toBeGreaterThan(1000)
+    expect(forged).toBeGreaterThan(50)
+  })
+
+  it("a message in another's name is dropped where no phase is signed", () => {
+    const nodes = new Nodes(bracha, 4, "byzantine")
+    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    // Three echoes of "a" would make node 1 ready. It has its own, and these do not count.
+    for (const author of [2, 3, 4]) receive(nodes, 1, 2, echo(author, { author, round: 0 }))
+    const { counters } = nodes.engines.get(1)!
+    expect(counters["unsigned_author"]).toBe(2)
+    expect(logged(nodes, 1, "phase").map(({ method }) => method)).toEqual([methodId("rb/echo")])
+  })
+
+  it("without signatures the sender is the author", () => {
+    const { spec } = Bracha
+    const choices = choicesOf(spec, { broadcast: [{ text: "a" }, { text: "b" }] })
+    expect(tried({ ...base, spec, choices, promises }).votes).toBeGreaterThan(1000)
+  })
+})

@@ -1,0 +1,166 @@
+/** P7: A call takes effect at most once, despite duplicates, retries, restarts and evictions. */
+import { describe, expect, it } from "vitest"
+import { counterOf } from "../../support/counter.ts"
+import { bracha, protocolOf } from "../../support/engines.ts"
+import { SteppedGroup, type Which } from "../../support/steppedGroup.ts"
+
+const text = { text: "a" }
+/** The first call of client `n`, which has opened its session at `n` seconds. */
+const of = (n: number): Which => ({ client: n, openedMs: 1_000 * n })
+
+/** Tables have room for two sessions. It is 20 seconds. */
+const TIGHT = { sessionsMax: 2 }
+const tight = (limits = {}, protocol = bracha): SteppedGroup => {
+  const group = new SteppedGroup(protocol, 4, "byzantine", { ...TIGHT, ...limits })
+  group.atMs = 20_000
+  return group
+}
+const everywhere = (group: SteppedGroup, ...clients: ReadonlyArray<number>): void => {
+  for (const n of clients) {
+    group.callAll("broadcast", text, of(n))
+    group.pass()
+  }
+}
+/** What node 1 tells when these clients make their first calls again. */
+const again = (group: SteppedGroup, ...clients: ReadonlyArray<number>): ReadonlyArray<string> => {
+  group.forgetAnswers()
+  for (const n of clients) group.call(1, "broadcast", text, of(n))
+  return group.told.map(({ code }) => code ?? "answer")
+}
+
+describe("P7: an evicted session", () => {
+  it("is the oldest one, and its calls never run again", () => {
+    const group = tight()
+    everywhere(group, 2, 1, 3)
+    expect(again(group, 1)).toEqual(["session_expired"])
+    expect(group.told[0]).toMatchObject({ expiryWatermarkMs: 1_000 })
+    group.call(1, "broadcast", text, { ...of(1), index: 2 })
+    expect(group.told.at(-1)).toMatchObject({ code: "session_expired" })
+    expect(again(group, 2)).toEqual(["answer"])
+    expect(group.sizes(1)["sessions"]).toBe(2)
+  })
+
+  it("is evicted together with all that were opened at the same time", () => {
+    const group = tight({ sessionsMax: 3 })
+    for (const [client, openedMs] of [
+      [1, 1_000],
+      [2, 1_000],
+      [3, 1_001],
+      [4, 4_000]
+    ] as const)
+      group.call(1, "broadcast", text, { client, openedMs })
+    expect(group.counts(1)).toMatchObject({ session_evicted: 2 })
+    expect(group.sizes(1)["sessions"]).toBe(2)
+  })
+
+  it("is the new one, if that was opened before all others", () => {
+    const group = tight()
+    everywhere(group, 2, 3)
+    expect(again(group, 1, 2, 3)).toEqual(["session_expired", "answer", "answer"])
+  })
+
+  it("is at least sessionEvictAgeMs old, else the new session is refused as overloaded", () => {
+    const group = tight()
+    everywhere(group, 11, 12)
+    expect(again(group, 13)).toEqual(["overloaded"])
+    expect(group.told[0]!.detail).toBe("2 sessions are open, all of them new")
+    group.atMs = 21_000
+    expect(again(group, 13, 11)).toEqual(["session_expired"])
+  })
+
+  it("fails its open calls before the new session begins", () => {
+    const group = tight()
+    for (const n of [1, 2, 3]) group.call(1, "broadcast", text, of(n))
+    const failed = { from: 1, index: 1, code: "session_expired", expiryWatermarkMs: 1_000 }
+    expect(group.told).toEqual([failed])
+    expect(group.counts(1)).toMatchObject({ instance_evicted: 1 })
+  })
+
+  it("leaves no call of one node to a new session, because the call may have run", () => {
+    const asks = protocolOf("e", { ask: ["rpc", () => ({ effect: () => [] })] })
+    const group = tight({}, asks)
+    for (const n of [1, 2, 3]) group.call(1, "ask", {}, of(n))
+    // The client would make the call again after `session_expired`.
+    expect(group.told).toMatchObject([{ code: "outcome_unknown" }])
+    expect(group.sizes(1)).toMatchObject({ effects: 2 })
+    group.call(1, "ask", {}, of(1))
+    expect(group.told.at(-1)).toMatchObject({ code: "session_expired" })
+  })
+
+  it("counts as finished, so that authors delete their messages", () => {
+    const group = tight()
+    for (const id of [1, 2]) group.call(id, "broadcast", text, of(1))
+    group.pass()
+    expect(group.sizes(2)["sent"]).toBe(1)
+    for (const n of [2, 3]) group.callAll("broadcast", text, of(n))
+    group.pass()
+    group.pass()
+    for (const id of group.ids) expect(group.sizes(id)["sent"]).toBe(0)
+  })
+
+  it("frees the early votes of peers for it", () => {
+    const group = tight()
+    group.send(2, 1, "echo", text, { ...of(1), index: 5 })
+    for (const n of [1, 2, 3]) group.call(1, "broadcast", text, of(n))
+    expect(group.sizes(1)["earlyVotes"]).toBe(0)
+  })
+
+  it("stays so after a restart", () => {
+    const group = tight()
+    everywhere(group, 1, 2, 3)
+    group.restart(1)
+    expect(again(group, 1, 2, 3)).toEqual(["session_expired", "answer", "answer"])
+  })
+})
+
+describe("P7: duplicates, retries and restarts", () => {
+  it("every attempt of a call gets the same answer, at any node, also after restarts", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    everywhere(group, 1)
+    for (const id of group.ids) group.restart(id)
+    for (const id of group.ids) group.back(id)
+    everywhere(group, 1, 1)
+    expect(new Set(group.answers().map((answer) => answer.slice(3)))).toEqual(
+      new Set(['{"text":"a"}'])
+    )
+    for (const id of group.ids) expect(group.ended(id)).toEqual([1])
+  })
+
+  it("a command that is decided twice for one call answers it once", () => {
+    const group = new SteppedGroup(counterOf(4), 3, "crash")
+    const add = (): ReadonlyArray<string> => {
+      group.forgetAnswers()
+      group.callAll("add", { by: 5 })
+      group.pass()
+      return group.answers()
+    }
+    const first = add()
+    expect(add().every((answer) => first.includes(answer))).toBe(true)
+  })
+
+  it("a late call can still finish after a restart", () => {
+    const some = protocolOf("rb", {
+      broadcast: [
+        "multiparty",
+        ({ message, forward, reply }) =>
+          message.at === "once" ? reply({ text: "r" }) : forward.echo(message)
+      ],
+      echo: [
+        "phase",
+        {
+          agreed: ({ reply }) => reply({ text: "late" })
+        }
+      ]
+    })
+    const group = new SteppedGroup(some, 3, "crash", { windowCalls: 8 })
+    const call = (index: number, at?: string) =>
+      group.call(1, "broadcast", { ...text, ...(at && { at }) }, { index, ackedBelow: index })
+    call(1)
+    for (let index = 2; index <= 8; index++) call(index, "once")
+    // Calls 9 and 10 never come. With call 1 they are the unfinished ones.
+    call(11)
+    group.restart(1)
+    group.send(2, 1, "echo", text)
+    expect(group.ended(1)).toEqual([1, 2, 3, 4, 5, 6, 7, 8])
+  })
+})

@@ -1,0 +1,102 @@
+/** P8: Every queue and table of a node has a documented limit, whatever others send. */
+import { describe, expect, it } from "vitest"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import type { Engine } from "../../../src/server/engine.ts"
+import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
+import { type WorstRow, worstCase } from "../../../src/testing/invariants/worstCase.ts"
+import { readSource } from "../../repository/sources.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { stepping } from "../mutations.ts"
+
+const GROUP = { members: 4, rows: 2, laneInstances: 0, applications: 0 }
+
+/** The rows as a Markdown table. */
+const worstCaseTable = (rows: ReadonlyArray<WorstRow>): string =>
+  [
+    "| what | at most | each | together |",
+    "|---|---|---|---|",
+    ...rows
+      .filter(({ count }) => count > 0)
+      .map(
+        ({ what, count, bytesEach, bytes }) =>
+          `| ${what} | ${grouped(count)} | ${sized(bytesEach)} | ${sized(bytes)} |`
+      )
+  ].join("\n")
+
+const grouped = (count: number): string => String(count).replace(/\B(?=(\d{3})+$)/g, ",")
+
+const UNITS = ["bytes", "KiB", "MiB", "GiB", "TiB"] as const
+const sized = (bytes: number): string => {
+  let [size, unit] = [bytes, 0]
+  for (; size >= 1024 && unit < UNITS.length - 1; unit++) size /= 1024
+  return `${size < 10 ? Math.ceil(size * 10) / 10 : Math.ceil(size)} ${UNITS[unit]}`
+}
+
+describe("P8", () => {
+  it("the guide has the table of the worst case with default limits", () => {
+    const table = worstCaseTable(worstCase(LIMITS, GROUP))
+    console.log(`the worst case of one node of four, with two phases:\n${table}`)
+    expect(readSource("docs/reference/limits.md").text).toContain(table)
+  })
+
+  it("every table of the engine has a row in it", () => {
+    const rows = worstCase(LIMITS, GROUP).flatMap(({ table }) => table ?? [])
+    const sizes: Array<string> = []
+    const engine: Decorate["engine"] = (it) => {
+      sizes.push(...Object.keys(it.size()))
+      return it
+    }
+    simulate({ ...RUN, seed: 1, decorate: { engine } })
+    // `sentLogBytesMax` stops new calls; open ones still add messages to the sent log.
+    expect([...new Set(sizes)].filter((name) => !rows.includes(name))).toEqual([
+      "sent",
+      "sentBytes"
+    ])
+  })
+
+  it.each([
+    ["crowded", { sessionsMax: 3, sessionEvictAgeMs: 200 }],
+    ["with small windows", { windowCalls: 4, earlyVotesMax: 4 }],
+    ["with few calls", { windowCalls: 4, callsPerClientMax: 8, callsMax: 24 }],
+    ["with room for few bytes", { bodyBytesMax: 64, clientBytesMax: 128, clientsBytesMax: 256 }]
+  ])(
+    "Byzantine nodes, rogue clients and crashes fill no table beyond its limit: %s",
+    (_, tight) => {
+      const limits: Limits = { ...LIMITS, ...tight }
+      const rows = worstCase(limits, GROUP)
+      let looked = 0
+      const most: Record<string, number> = {}
+      const engine = (it: Engine) =>
+        stepping((step) => (input) => {
+          const outputs = step(input)
+          const size = it.size()
+          for (const { table, count } of rows) {
+            if (table === undefined) continue
+            most[table] = Math.max(most[table] ?? 0, size[table]!)
+            if (size[table]! > count) throw new Error(`${size[table]} ${table}, at most ${count}`)
+          }
+          looked++
+          return outputs
+        })(it, 1)
+      for (let seed = 1; seed <= seedsOf(8); seed++) {
+        const run = simulate({ ...RUN, seed, limits: tight, decorate: { engine } })
+        expect(run.failure, `seed ${seed}`).toBeUndefined()
+      }
+      expect(looked).toBeGreaterThan(5_000)
+      expect(most["sessions"]).toBeGreaterThan(2)
+    }
+  )
+})
+
+const RUN = {
+  spec: Bracha.spec,
+  nodes: 4,
+  byzantine: 1,
+  model: "byzantine",
+  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
+  faults: "all",
+  crash: true,
+  clients: 6,
+  promises: { totality: false, quorums: true }
+} as const

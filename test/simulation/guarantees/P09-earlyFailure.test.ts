@@ -1,0 +1,91 @@
+/**
+ * P9: A call that can no longer succeed fails at once, with what was needed, what was got, and what
+ * became of it at every node.
+ */
+import { assert, describe as describeRim, it as itRim } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { describe, expect, it } from "vitest"
+import type { CallFailed } from "../../../src/client/effect/CallError.ts"
+import * as Quorum from "../../../src/quorum/Policy.ts"
+import { Group } from "../../../src/runtime/group/Group.ts"
+import { Bracha, Kv } from "../../support/services.ts"
+import { EMPTY, TestClient, textOf } from "../../support/testClient.ts"
+import { type Kind, makeTestGroup } from "../../support/testGroup.ts"
+
+describe("P9: in the call table", () => {
+  it("every order of answers and failures: open while an answer is possible, no longer", () => {
+    for (let nodes = 1; nodes <= 5; nodes++) {
+      for (let needed = 1; needed <= nodes; needed++) {
+        for (let order = 0; order < 2 ** nodes; order++) {
+          const client = new TestClient({ nodes }).up(
+            ...Array.from({ length: nodes }, (_, i) => i + 1)
+          )
+          const call = client.call({ policy: Quorum.threshold<number>(needed) })
+          let [got, failed] = [0, 0]
+          for (const attempt of client.asked()) {
+            const over = got >= needed || failed > nodes - needed
+            assert.strictEqual(call.result !== undefined, over, `${nodes} ${needed} ${order}`)
+            if (over) break
+            const well = ((order >> (attempt.to - 1)) & 1) === 1
+            if (well) client.reply(attempt, 1)
+            else client.fail(attempt, "not_found", { detail: `at ${attempt.to}` })
+            if (well) got++
+            else failed++
+          }
+          const { result } = call
+          if (result === undefined || result.ok) continue
+          expect([result.code, result.needed, result.got]).toEqual(["not_found", needed, got])
+          expect(result.outcomes).toHaveLength(nodes)
+        }
+      }
+    }
+  })
+
+  const refuse = (client: TestClient, ...nodes: ReadonlyArray<number>): void => {
+    for (const node of nodes) client.core.linkRefused(node, "wrong_group", "another digest")
+  }
+
+  it("nodes that refuse this client for good are not waited for", () => {
+    const client = new TestClient()
+    const [call, group] = [client.call(), client.call({ call: "multiparty" })]
+    refuse(client, 1)
+    expect([call.result, group.result]).toEqual([undefined, undefined])
+    refuse(client, 3)
+    const told =
+      "wrong_group 0/2; 1 failed (wrong_group: another digest); " +
+      "2 pending (no link: not connected yet); 3 failed (wrong_group: another digest)"
+    expect([textOf(call.result), textOf(group.result)]).toEqual([told, told])
+    const later = client.call()
+    expect(textOf(later.result)).toBe(told)
+    expect(client.core.size()).toEqual(EMPTY)
+  })
+
+  it("they are waited for again once they take this client, or are merely away", () => {
+    const client = new TestClient()
+    refuse(client, 1, 2, 3)
+    client.up(1)
+    client.down(2)
+    const call = client.call()
+    expect(call.result).toBeUndefined()
+    client.up(2)
+    for (const attempt of client.asked()) client.reply(attempt, 1)
+    expect(call.result?.ok).toBe(true)
+  })
+})
+
+const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "unary", "slow lines"]
+describeRim.each(KINDS)("P9: over %s", (kind) => {
+  itRim.live("a client of another group fails at once, though it would wait long", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup(kind, { size: 3 })
+      for (const id of [1, 2, 3]) yield* Layer.build(testGroup.node(id, Bracha))
+      const other = Layer.orDie(Group.layer({ ...testGroup.config, durable: true }))
+      const client = Layer.provide(Kv.layer, Layer.merge(testGroup.client, other))
+      const read = Kv.use((it) => it.read({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000 }))
+      const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallFailed
+      assert.strictEqual(failed.code, "wrong_group")
+      assert.deepStrictEqual([failed.needed, failed.got], [2, 0])
+      assert.isAtLeast(failed.outcomes.filter(({ code }) => code === "wrong_group").length, 2)
+    }).pipe(Effect.scoped)
+  )
+})

@@ -1,0 +1,142 @@
+/** P10: Interrupting a call, or its deadline, leaves nothing behind, at the client and at nodes. */
+import { assert, describe as describeRim, it as itRim } from "@effect/vitest"
+import { Deferred, Effect, Exit, Fiber, Layer, Scope } from "effect"
+import { describe, expect, it } from "vitest"
+import { Prng } from "../../../src/base/prng.ts"
+import * as Quorum from "../../../src/quorum/Policy.ts"
+import { bracha, protocolOf } from "../../support/engines.ts"
+import { eventually } from "../../support/eventually.ts"
+import { Kv, others } from "../../support/services.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+import { EMPTY, TestClient } from "../../support/testClient.ts"
+import { type Kind, makeTestGroup } from "../../support/testGroup.ts"
+
+describe("P10: at the nodes", () => {
+  /** Each handler's Effect ends when a test lets it. */
+  const asks = protocolOf("e", { ask: ["rpc", () => ({ effect: () => [] })] })
+  const indexes = [1, 2, 3]
+  const called = (deadlineMs: number): SteppedGroup => {
+    const group = new SteppedGroup(asks, 3, "crash")
+    for (const index of indexes) group.call(1, "ask", {}, { index, deadlineMs })
+    expect(group.sizes(1)).toMatchObject({ effects: 3, running: 3 })
+    return group
+  }
+
+  it("a cancel ends the Effect and its call; an attempt on its way does not run it again", () => {
+    const group = called(0)
+    for (const index of indexes) {
+      group.cancel(1, { index })
+      group.cancel(1, { index })
+      group.call(1, "ask", {}, { index })
+    }
+    expect(group.sizes(1)).toMatchObject({ effects: 0, running: 0 })
+    expect(group.told.map(({ code }) => code)).toEqual(["cancelled", "cancelled", "cancelled"])
+  })
+
+  it("so does its deadline", () => {
+    const group = called(500)
+    group.atMs += 499
+    group.pass()
+    expect(group.sizes(1)).toMatchObject({ effects: 3, running: 3 })
+    group.atMs++
+    group.pass()
+    expect(group.sizes(1)).toMatchObject({ effects: 0, running: 0 })
+  })
+
+  it("the group's agreement goes on, and tells nobody of it", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    group.callAll("broadcast", { text: "a" })
+    for (const id of group.ids) group.cancel(id)
+    group.pass()
+    expect(group.told).toEqual([])
+    for (const id of group.ids) {
+      expect(group.ended(id)).toEqual([1])
+      expect(group.sizes(id)).toMatchObject({ instances: 0, answers: 1, sent: 0 })
+    }
+  })
+})
+
+describe("P10: in the call table", () => {
+  it("calls that end in any way, in any order, leave the table empty", () => {
+    for (let seed = 1; seed <= 15; seed++) {
+      const random = new Prng(seed)
+      const client = new TestClient().up(1, 2)
+      const calls = Array.from({ length: 40 }, () =>
+        client.call({
+          call: random.pick(["multiparty", "quorum", "rpc", "multicast"] as const),
+          deadlineMs: 1 + random.below(3_000)
+        })
+      )
+      for (const { id } of calls) {
+        if (random.chance(500)) client.core.cancel(id)
+        if (random.chance(100)) client.pass(random.below(100))
+        if (random.chance(50)) client.up(3)
+      }
+      client.pass(3_000)
+      const { sessions, ...rest } = client.core.size()
+      const { sessions: _, ...nothing } = EMPTY
+      expect([seed, rest]).toEqual([seed, nothing])
+      // One of the group, and one of each node that was there.
+      expect(sessions).toBeLessThanOrEqual(4)
+    }
+  })
+
+  it("the nodes that work on an interrupted call are told, and no others", () => {
+    const client = new TestClient().up(1, 2, 3)
+    const call = client.call({ policy: Quorum.all<number>() as never })
+    const [one] = client.asked()
+    client.reply(one!, 1)
+    client.down(3)
+    client.core.cancel(call.id)
+    expect(client.cancels().map(({ to }) => to)).toEqual([2])
+  })
+})
+
+const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "tcp", "unary", "slow lines"]
+describeRim.each(KINDS)("P10: over %s", (kind) => {
+  const held = Deferred.makeUnsafe<void>()
+  let inside = 0
+  let mostInside = 0
+  /** Counts those of its handler's Effects that run. */
+  const Counting = Kv.protocol({
+    ...others,
+    read: ({ reply }) =>
+      Effect.sync(() => {
+        mostInside = Math.max(mostInside, ++inside)
+      }).pipe(
+        Effect.andThen(Deferred.await(held)),
+        Effect.as(reply({ value: Uint8Array.of(1) })),
+        Effect.ensuring(Effect.sync(() => inside--))
+      )
+  })
+  const read = (timeoutMs: number) =>
+    Kv.use((it) => it.read({ key: "a" }, Quorum.first(), { to: [1], timeoutMs }))
+  const until = (what: () => boolean) =>
+    Effect.promise(() => eventually(() => assert.isTrue(what())))
+
+  itRim.live("interrupted calls and those past their deadline end at the node too", () =>
+    Effect.gen(function* () {
+      const testGroup = yield* makeTestGroup(kind, { size: 1, f: 0 })
+      yield* Layer.build(testGroup.node(1, Counting))
+      const scope = yield* Scope.make()
+      const client = yield* Layer.buildWithScope(Layer.provide(Kv.layer, testGroup.client), scope)
+      yield* Effect.gen(function* () {
+        const calls = yield* Effect.forEach(Array.from({ length: 20 }), () =>
+          Effect.forkChild(read(60_000), { startImmediately: true })
+        )
+        yield* until(() => inside === 20)
+        yield* Effect.forEach(calls, Fiber.interrupt)
+        yield* until(() => inside === 0)
+        const late = yield* Effect.flip(read(60))
+        assert.strictEqual((late as { code?: string }).code, "deadline_exceeded")
+        yield* until(() => inside === 0)
+        assert.strictEqual(mostInside, 20)
+        yield* Effect.forkChild(Effect.exit(read(60_000)), { startImmediately: true })
+        yield* until(() => inside === 1)
+      }).pipe(Effect.provide(client))
+      // The client ends in the middle of a call.
+      yield* Scope.close(scope, Exit.void)
+      yield* until(() => inside === 0)
+    }).pipe(Effect.scoped)
+  )
+})

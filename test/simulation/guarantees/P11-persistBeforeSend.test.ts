@@ -1,0 +1,128 @@
+/** P11: Nothing leaves a node before the records that it depends on are durable. */
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { Prng } from "../../../src/base/prng.ts"
+import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { NodeCore } from "../../../src/replica/replicaCore.ts"
+import { Repeats } from "../../../src/replica/wal/dedup.ts"
+import { decodeRecord } from "../../../src/replica/wal/recordCodec.ts"
+import { LogCore } from "../../../src/replica/wal/wal.ts"
+import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import { methodId, type PeerMessage, type Reply } from "../../../src/wire/messages/message.ts"
+import { echo, rb } from "../../support/engineHelpers.ts"
+import { bracha, json } from "../../support/engines.ts"
+import { MemoryDisk } from "../../support/memoryDisk.ts"
+
+/** A node on a disk whose writes end when the test calls them. */
+class Watched {
+  readonly core: NodeCore
+  readonly left: Array<PeerMessage | Reply> = []
+  readonly writes: Array<() => void> = []
+  private readonly disk = new MemoryDisk({ later: (run) => this.writes.push(run) })
+  private readonly log: LogCore
+
+  constructor(protocol = bracha) {
+    const open = { disk: this.disk, limits: LIMITS, init: true, owner: "node 1" }
+    const log = LogCore.open({ ...open, storeId: new Uint8Array(16) })
+    if (!(log instanceof LogCore)) throw new Error(log.what)
+    this.log = log
+    this.core = new NodeCore({
+      self: 1,
+      system: makeSystem([1, 2, 3, 4], "byzantine"),
+      protocols: [protocol],
+      limits: LIMITS,
+      log,
+      isEffect: () => false,
+      ports: {
+        clock: { nowMs: () => 2_000 },
+        sendToPeer: (_, message) => this.left.push(message),
+        sendToClient: (_, reply) => this.left.push(reply),
+        run: () => {},
+        interrupt: () => {},
+        report: () => {},
+        halt: (reason) => expect.unreachable(reason),
+        wake: () => {},
+        wakeAt: () => {}
+      }
+    })
+    this.core.boot()
+  }
+
+  /** The log entries that would survive a crash now. */
+  durable(): ReadonlyArray<LogEntry> {
+    const entries: Array<LogEntry> = []
+    const open = { disk: this.disk, limits: LIMITS, init: false, owner: "node 1" }
+    const log = LogCore.open({ ...open, storeId: this.log.storeId })
+    if (!(log instanceof LogCore)) throw new Error(log.what)
+    let count = 0
+    const repeats = new Repeats()
+    log.replay((record) => {
+      if (++count <= this.log.durable) entries.push(...decodeRecord(record, repeats)!.entries)
+    })
+    return entries
+  }
+}
+
+describe("P11", () => {
+  it("every message and reply that leaves is durable by then, at any speed of the disk", () => {
+    let [messages, answers] = [0, 0]
+    for (let seed = 1; seed <= 15; seed++) {
+      const random = new Prng(seed)
+      const node = new Watched()
+      for (const peer of [2, 3, 4]) {
+        node.core.peerUp(peer, `store ${peer}`)
+        node.core.receive(peer, { kind: "retransmit", sequence: 0 })
+      }
+      for (let i = 1; i <= 12; i++) {
+        node.core.fromClient(7, rb(i))
+        for (const peer of [2, 3, 4]) {
+          const body = json.encode({ text: `m${i}` })
+          const vote = { index: i, body, method: methodId("rb/ready") }
+          if (random.chance(900)) node.core.receive(peer, echo(i, vote))
+        }
+        node.core.drain()
+        while (random.chance(400)) node.writes.shift()?.()
+        const durable = node.durable()
+        for (const message of node.left.splice(0)) {
+          if (message.kind === "phase") {
+            messages++
+            expect(durable).toContainEqual(expect.objectContaining({ sequence: message.sequence }))
+          } else if (message.kind === "reply") {
+            answers++
+            const { index, body } = message
+            expect(durable).toContainEqual(expect.objectContaining({ kind: "final", index, body }))
+          }
+        }
+      }
+    }
+    expect(messages).toBeGreaterThan(100)
+    expect(answers).toBeGreaterThan(100)
+  })
+
+  it("a message that may be forgotten waits for no disk, but keeps its place", () => {
+    const methods = bracha.methods.map((method) => {
+      const handler = method.handler as object
+      return method.name === "echo"
+        ? { ...method, handler: { ...handler, mayForget: true } }
+        : method
+    })
+    const node = new Watched({ ...bracha, methods })
+    const leaves = (): ReadonlyArray<string> => {
+      node.core.drain()
+      const left = node.left.splice(0).filter((message) => message.kind === "phase")
+      return left.map(({ index, method }) => {
+        return `${method === methodId("rb/echo") ? "echo" : "ready"} ${index}`
+      })
+    }
+    node.core.peerUp(2, "store 2")
+    node.core.receive(2, { kind: "retransmit", sequence: 0 })
+    node.core.fromClient(7, rb(1))
+    expect(leaves()).toEqual(["echo 1"])
+    // A quorum has echoed the call, so the node has its vote to log.
+    for (const peer of [2, 3, 4]) node.core.receive(peer, echo(1))
+    node.core.fromClient(7, rb(2))
+    expect(leaves()).toEqual([])
+    while (node.writes.length > 0) node.writes.shift()!()
+    expect(leaves()).toEqual(["ready 1", "echo 2"])
+  })
+})

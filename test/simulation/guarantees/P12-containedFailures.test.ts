@@ -1,0 +1,177 @@
+/**
+ * P12: A handler that throws poisons its instance on its node, with a typed error, and hurts
+ * nothing else. A faulty member cannot cause that, and a lane that never finishes goes on.
+ */
+import { describe, expect, it } from "vitest"
+import { bracha, json, protocolOf } from "../../support/engines.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+
+/** A message that no codec can encode. */
+const circular: { self?: object } = {}
+circular.self = circular
+
+const good = { text: "good" }
+const bad = { text: "bad" }
+
+/** Reliable broadcast with a handler that throws for a bad text. */
+const throwing = (
+  where: "entry" | "each" | "quorum" | "agreeOn" | "forward",
+  thrown: unknown = new Error(`boom in ${where}`)
+) => {
+  const boom = (message: { text: string }): void => {
+    if (message.text === "bad") throw thrown
+  }
+  return protocolOf("rb", {
+    broadcast: [
+      "multiparty",
+      ({ message, forward }) => {
+        if (where === "entry") boom(message)
+        if (where === "forward" && message.text === "bad") return forward.echo(circular)
+        return forward.echo(message)
+      }
+    ],
+    echo: [
+      "phase",
+      {
+        agreeOn: (m) => {
+          if (where === "agreeOn") boom(m)
+          return m.text
+        },
+        each: ({ votes, system, forward, wait }) => {
+          if (where === "quorum") boom(votes.message)
+          return votes.agreed(system.quorum) ? forward.ready({ text: votes.value }) : wait
+        }
+      }
+    ],
+    ready: [
+      "phase",
+      ({ message, reply }) => {
+        if (where === "each") boom(message)
+        return reply(message)
+      }
+    ]
+  })
+}
+
+describe("P12", () => {
+  it.each(["entry", "each", "quorum", "forward"] as const)(
+    "a throw in %s fails this call as poisoned, and the next one works",
+    (where) => {
+      const group = new SteppedGroup(throwing(where), 3, "crash")
+      group.callAll("broadcast", bad)
+      group.callAll("broadcast", good, { index: 2 })
+      group.pass()
+      const codes = group.told.map(({ index, code = "answer" }) => `${index} ${code}`)
+      expect([...new Set(codes)].sort()).toEqual(["1 poisoned", "2 answer"])
+      const { detail } = group.told.find(({ code }) => code === "poisoned")!
+      expect(detail).toMatch(/^rb\/(broadcast|echo|ready) /)
+      expect(group.hasHalted).toBe(false)
+    }
+  )
+
+  it("a thrown value without a text poisons the call like an Error", () => {
+    const group = new SteppedGroup(throwing("quorum", Object.create(null)), 3, "crash")
+    group.callAll("broadcast", bad)
+    group.pass()
+    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["poisoned"]))
+  })
+
+  it("if agreeOn throws, only that vote does not count", () => {
+    const group = new SteppedGroup(throwing("agreeOn"), 3, "crash")
+    group.callAll("broadcast", bad)
+    group.callAll("broadcast", good, { index: 2 })
+    group.pass()
+    expect(group.ended(1)).toEqual([2])
+    expect(group.counts(1)).toMatchObject({ agree_on_threw: 3 })
+  })
+
+  it("the instance stays poisoned after a restart, and sends nothing more", () => {
+    const group = new SteppedGroup(throwing("quorum"), 3, "crash")
+    group.callAll("broadcast", bad)
+    group.pass()
+    const [sent, written] = [group.sent(1), group.disk(1).length]
+    group.restart(1)
+    group.back(1)
+    group.forgetAnswers()
+    group.call(1, "broadcast", bad)
+    group.pass()
+    expect(group.answers()).toEqual(["1: poisoned"])
+    expect(group.sent(1)).toEqual(sent)
+    expect(group.disk(1)).toHaveLength(written)
+  })
+
+  it("the other nodes answer the call", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine")
+    // No codec reads this.
+    group.call(1, "broadcast", new Uint8Array([123]))
+    for (const id of [2, 3, 4]) group.call(id, "broadcast", good)
+    group.pass()
+    const answered = [2, 3, 4].map((id) => `${id}: {"text":"good"}`)
+    expect(group.answers()).toEqual(["1: malformed", ...answered])
+  })
+
+  it("a message of a faulty member that makes a handler throw costs only that message", () => {
+    const group = new SteppedGroup(throwing("each"), 4, "byzantine")
+    for (const id of [1, 2, 3]) group.call(id, "broadcast", good)
+    group.send(4, 1, "ready", bad)
+    group.pass()
+    expect(group.answers()).toEqual([1, 2, 3].map((id) => `${id}: {"text":"good"}`))
+    expect(group.counts(1)).toMatchObject({ poisoned: 1 })
+  })
+
+  it("poisons a call in a Byzantine group once a correct member's message made it throw", () => {
+    const group = new SteppedGroup(throwing("each"), 4, "byzantine")
+    group.callAll("broadcast", bad)
+    group.pass()
+    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["poisoned"]))
+  })
+
+  it.each(["crash", "byzantine"] as const)(
+    "a lane that never finishes takes the next message after a throw: %s group",
+    (model) => {
+      const views = protocolOf(
+        "views",
+        {
+          go: ["multiparty", ({ message, forward }) => forward.view(message)],
+          view: [
+            "phase",
+            {
+              lane: "views",
+              index: () => 1,
+              round: (m) => m.round,
+              each: ({ message, store }) => {
+                if (message.round < 3) throw new Error("no view")
+                return store(message)
+              }
+            }
+          ]
+        },
+        {
+          state: () => ({ rounds: [] as Array<number> }),
+          record: json,
+          evolve: ({ rounds }, { round }) => void rounds.push(round),
+          lanes: { views: { rounds: "latest" } }
+        }
+      )
+      const group = new SteppedGroup(views, 4, model)
+      for (const round of [1, 2, 3]) {
+        group.call(1, "go", { round }, { index: round })
+        group.pass()
+      }
+      for (const id of group.ids) {
+        expect(group.state(id)).toEqual({ rounds: [3] })
+        expect(group.counts(id)).toMatchObject({ poisoned: 2 })
+      }
+    }
+  )
+
+  it("an Effect that ends with no directive poisons its call", () => {
+    for (const result of [undefined, null, 7, "x"]) {
+      const asks = protocolOf("w", { ask: ["rpc", () => ({ effect: () => result })] })
+      const group = new SteppedGroup(asks, 3, "crash")
+      group.call(1, "ask", {})
+      expect(group.endEffect(1)).toBe(true)
+      expect(group.answers()).toEqual(["1: poisoned"])
+    }
+  })
+})

@@ -1,0 +1,75 @@
+/** P13: The same seed gives the same run, to the byte. */
+import { Clock, Effect, Random } from "effect"
+import { describe, expect, it } from "vitest"
+import { put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import { choicesOf, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
+import { protocolOf } from "../../support/engines.ts"
+
+/** Each node answers with its clock and a random number. */
+const dice = protocolOf("dice", {
+  roll: [
+    "quorum",
+    ({ reply }) =>
+      Effect.map(Effect.all([Clock.currentTimeMillis, Random.next]), (rolled) => reply({ rolled }))
+  ]
+})
+
+const common = { faults: "all", crash: true, promises: { totality: true, quorums: true } } as const
+const GROUPS: ReadonlyArray<readonly [string, Omit<SimulateOptions, "seed">]> = [
+  [
+    "reliable broadcast",
+    {
+      ...common,
+      spec: Bracha.spec,
+      nodes: 4,
+      byzantine: 1,
+      model: "byzantine",
+      choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }] })
+    }
+  ],
+  [
+    "paxos",
+    {
+      ...common,
+      spec: ReplicatedStore.spec,
+      nodes: 3,
+      byzantine: 0,
+      model: "crash",
+      choices: choicesOf(ReplicatedStore.spec, {
+        submit: [requestOf(put("k", "v"))]
+      })
+    }
+  ],
+  [
+    "Effects of handlers",
+    {
+      ...common,
+      spec: dice,
+      nodes: 3,
+      byzantine: 0,
+      model: "crash",
+      choices: choicesOf(dice, { roll: [{}] })
+    }
+  ]
+]
+
+describe("P13", () => {
+  it.each(GROUPS)("%s: one seed gives one run, two seeds give two", (_, options) => {
+    const hashes = new Set<string>()
+    for (let seed = 1; seed <= 4; seed++) {
+      const [first, second] = [simulate({ ...options, seed }), simulate({ ...options, seed })]
+      expect(second.hash).toBe(first.hash)
+      expect([second.steps, second.virtualMs]).toEqual([first.steps, first.virtualMs])
+      hashes.add(first.hash)
+    }
+    expect(hashes.size).toBe(4)
+  })
+
+  it.each(GROUPS)("%s: no run changes another", (_, options) => {
+    const alone = simulate({ ...options, seed: 5 }).hash
+    for (const seed of [7, 3, 11]) simulate({ ...options, seed })
+    expect(simulate({ ...options, seed: 5 }).hash).toBe(alone)
+  })
+})

@@ -1,0 +1,64 @@
+/** P14: A slow or stuck peer, group or disk delays nobody but itself. */
+import { describe, expect, it } from "vitest"
+import { counterOf } from "../../support/counter.ts"
+import { bracha, protocolOf } from "../../support/engines.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+
+/** Returns the number of messages until nodes 1 to 3 have answered all calls. */
+const messages = (group: SteppedGroup, calls: number, stuck: number | undefined): number => {
+  let passed = 0
+  for (let index = 1; index <= calls; index++) {
+    for (const id of [1, 2, 3])
+      group.call(id, "broadcast", { text: "a" }, { index, ackedBelow: index })
+    group.pass(({ to }) => {
+      passed++
+      return to !== stuck
+    })
+  }
+  for (const id of [1, 2, 3]) expect(group.ended(id)).toHaveLength(calls)
+  return passed
+}
+
+const tight = { peerInFlightBytesMax: 4_096, windowCalls: 64, earlyVotesMax: 64 }
+
+describe("P14", () => {
+  it("a peer that receives nothing costs the others no more messages, and bounded memory", () => {
+    const free = messages(new SteppedGroup(bracha, 4, "byzantine", tight), 300, undefined)
+    const group = new SteppedGroup(bracha, 4, "byzantine", tight)
+    expect(messages(group, 300, 4)).toBeLessThanOrEqual(2 * free)
+    for (const id of [1, 2, 3]) expect(group.bytesOnWay(id, 4)).toBeLessThanOrEqual(4_096)
+  })
+
+  it("a peer that comes back gets all messages, a bounded part at a time", () => {
+    const group = new SteppedGroup(bracha, 4, "byzantine", tight)
+    messages(group, 60, 4)
+    for (let times = 0; times < 20; times++) group.pass()
+    expect(group.sizes(1)["sent"]).toBe(0)
+    for (const id of [1, 2, 3])
+      group.call(id, "broadcast", { text: "a" }, { index: 61, ackedBelow: 61 })
+    group.pass()
+    expect(group.ended(4)).toContain(61)
+  })
+
+  it("a member that lags in a lane of the protocol stops no other", () => {
+    const group = new SteppedGroup(counterOf(2), 3, "crash")
+    for (let index = 1; index <= 50; index++) {
+      group.call(1, "add", { by: 1 }, { index, ackedBelow: index })
+      group.pass(({ to }) => to !== 3)
+    }
+    expect(group.told.filter(({ from }) => from === 1)).toHaveLength(50)
+    for (let times = 0; times < 60; times++) group.pass()
+    expect(group.sizes(3)["sent"]).toBe(0)
+  })
+
+  it("a handler's Effect that never ends holds up no other call", () => {
+    const works = protocolOf("w", {
+      slow: ["rpc", () => ({ effect: () => [] })],
+      fast: ["rpc", ({ reply }) => reply({})]
+    })
+    const group = new SteppedGroup(works, 3, "crash")
+    group.call(1, "slow", {})
+    for (let index = 2; index <= 50; index++) group.call(1, "fast", {}, { index })
+    expect(group.told.filter(({ code }) => code === undefined)).toHaveLength(49)
+  })
+})

@@ -1,0 +1,228 @@
+/**
+ * The promises that are tested over every transport. A scenario is a group with its calls and
+ * faults. A row has a promise, its scenario, and the counts that show that the run has tested it.
+ * The checkers of the simulator check each run.
+ */
+import { CounterNode } from "../../../examples/counter/counter.ts"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import type { Prng } from "../../../src/base/prng.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { choicesOf } from "../../../src/testing/index.ts"
+import type { Drawn, Faults } from "../../../tools/lib/faultProxy.ts"
+import type { RealTransport } from "../../support/realGroup.ts"
+import { type RealRun, type RealRunOptions, realRun, type Seen } from "../../support/realRun.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { simulatedRun } from "./simulatedRun.ts"
+
+export type ScenarioName = "cuts" | "lanes" | "stuck" | "throws" | "bits"
+export type Run = RealRun
+export interface Transport {
+  readonly name: string
+  /** How many seeds run: at least, and at most if the first ones do not test a promise. */
+  readonly seeds: { readonly least: number; readonly most: number }
+  readonly run: (scenario: Scenario, seed: number) => Promise<Run>
+}
+export type Scenario = Omit<RealRunOptions, "transport" | "seed">
+
+const CALLS = 120
+const texts = Array.from({ length: CALLS }, (_, i) => ({ text: `text ${i}` }))
+const amounts = Array.from({ length: CALLS }, (_, i) => ({ amount: i + 1 }))
+
+/** A bad connection. */
+const bad = (random: Prng): Faults => ({
+  ...(random.chance(300) && { delayMs: random.below(5) }),
+  ...(random.chance(200) && { bytesPerMs: 20 + random.below(500) }),
+  ...(random.chance(300) && { resetAfter: random.below(20_000) }),
+  ...(random.chance(60) && { swallowAfter: random.below(20_000) })
+})
+/** Flips a bit early in each direction: in a hello, a handshake or a call. */
+const flipped = (random: Prng): Drawn => ({
+  up: { flipAt: random.below(1_500) },
+  down: { flipAt: random.below(1_500) }
+})
+const both = (random: Prng): Drawn => ({ up: bad(random), down: bad(random) })
+
+/** Reliable broadcast in which one node's handler throws for every tenth text. */
+const throwing = (spec: ProtocolSpec): ProtocolSpec => ({
+  ...spec,
+  methods: spec.methods.map((method) => {
+    const { handler } = method
+    if (method.name !== "broadcast" || typeof handler !== "function") return method
+    return {
+      ...method,
+      handler: (it: any) => {
+        if (it.message.text.endsWith("7")) throw new Error("as planned")
+        return handler(it)
+      }
+    }
+  })
+})
+
+const RB = {
+  spec: Bracha.spec,
+  descriptor: Bracha.descriptor,
+  nodes: 4,
+  model: "byzantine",
+  promises: { totality: true, quorums: true }
+} as const
+const broadcasts = choicesOf(Bracha.spec, { broadcast: texts })
+
+export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
+  cuts: {
+    ...RB,
+    choices: broadcasts,
+    faults: {
+      // Node 1 gets each request after the votes of the others.
+      draw: (random, { from, to }) =>
+        from === "client" && to === "1" ? { up: { delayMs: 30 } } : both(random),
+      disturbMs: 40,
+      killMs: 400
+    }
+  },
+  lanes: {
+    spec: CounterNode.spec,
+    descriptor: CounterNode.descriptor,
+    nodes: 3,
+    model: "crash",
+    promises: { totality: false, quorums: false },
+    choices: choicesOf(CounterNode.spec, { add: amounts }),
+    faults: { draw: both, disturbMs: 100, killMs: 1_500 }
+  },
+  stuck: { ...RB, choices: broadcasts, faults: { stuck: 4 } },
+  throws: {
+    ...RB,
+    choices: broadcasts,
+    faults: { cancels: 150, throws: { node: 3, over: throwing } }
+  },
+  bits: {
+    ...RB,
+    choices: broadcasts,
+    garbled: [4],
+    faults: {
+      draw: (random, { from, to }) =>
+        from === "4" || (to === "4" && from !== "client") ? flipped(random) : {}
+    }
+  }
+}
+
+export interface Row {
+  readonly promise: string
+  readonly scenario: ScenarioName
+  /** Numbers that are above 0 if the run has tested the promise. */
+  readonly tried: (seen: Seen) => ReadonlyArray<number>
+}
+
+export const BATTERY: ReadonlyArray<Row> = [
+  {
+    promise: "P1: a handler gets a message once, although links repeat it",
+    scenario: "cuts",
+    tried: ({ rewinds, reconnects }) => [rewinds, reconnects]
+  },
+  {
+    promise: "P2: garbled messages count only as those of their sender",
+    scenario: "bits",
+    tried: ({ answered, refused }) => [answered, refused]
+  },
+  {
+    promise: "P3: votes that arrive before their call count",
+    scenario: "cuts",
+    tried: ({ early }) => [early]
+  },
+  {
+    promise: "P4: a node sends one value, also after restarts",
+    scenario: "cuts",
+    tried: ({ boots, records }) => [boots - 4, records]
+  },
+  {
+    promise: "P5: messages reach every node after links come back",
+    scenario: "cuts",
+    tried: ({ reconnects, answered }) => [reconnects - 10, answered]
+  },
+  {
+    promise: "P6: messages arrive in the order in which they were sent, also over new links",
+    scenario: "cuts",
+    tried: ({ rewinds }) => [rewinds - 12]
+  },
+  {
+    promise: "P6: also in the lanes of a protocol",
+    scenario: "lanes",
+    tried: ({ rewinds }) => [rewinds - 6]
+  },
+  {
+    promise: "P7: a call takes effect once, although clients repeat it and nodes crash",
+    scenario: "lanes",
+    tried: ({ answered, boots }) => [answered, boots - 3]
+  },
+  {
+    promise: "P8: no table is larger than its limit",
+    scenario: "cuts",
+    tried: ({ sizeChecks }) => [sizeChecks]
+  },
+  {
+    promise: "P10: interrupted calls leave no data at the client",
+    scenario: "throws",
+    tried: ({ cancelled }) => [cancelled]
+  },
+  {
+    promise: "P11: no message leaves before it is durable",
+    scenario: "lanes",
+    tried: ({ records, answered }) => [records, answered]
+  },
+  {
+    promise: "P12: a handler that throws fails only its call at its node",
+    scenario: "throws",
+    tried: ({ dropped, answered }) => [dropped["poisoned"] ?? 0, answered]
+  },
+  {
+    promise: "P14: a silent member delays nobody",
+    scenario: "stuck",
+    tried: ({ answered }) => [answered]
+  },
+  {
+    promise: "P15: flipped bits break only their link",
+    scenario: "bits",
+    tried: ({ refused, answered }) => [refused, answered]
+  }
+]
+
+const simulated: Transport = {
+  name: "the simulator",
+  seeds: { least: seedsOf(2), most: seedsOf(2) },
+  run: (scenario, seed) => Promise.resolve(simulatedRun(scenario, seed))
+}
+
+/**
+ * Flips bits after the handshake. A client accepts a refusal within the handshake without a proof,
+ * so that it reports a wrong group file at once. Some connections last long enough for a frame that
+ * repeats all that a node has missed: else no run would end.
+ */
+const flippedLater: typeof flipped = (random) => ({
+  up: { flipAt: 1_500 + random.below(30_000) },
+  down: { flipAt: 1_500 + random.below(30_000) }
+})
+
+/**
+ * On encrypted links a flipped bit cannot look like a message of a member, so all links flip.
+ */
+const proven = (scenario: Scenario): Scenario =>
+  scenario.garbled === undefined
+    ? { ...scenario, links: "encrypted" }
+    : { ...scenario, links: "encrypted", garbled: [], faults: { draw: flippedLater } }
+
+const real = (
+  name: string,
+  transport: RealTransport,
+  change = (scenario: Scenario): Scenario => scenario
+): Transport => ({
+  name,
+  seeds: { least: 1, most: 8 },
+  run: (scenario, seed) => realRun({ ...change(scenario), transport, seed })
+})
+
+export const TRANSPORTS: ReadonlyArray<Transport> = [
+  simulated,
+  real("links on real sockets", "link"),
+  real("links without HTTP/2 on real sockets", "tcp"),
+  real("encrypted links on real sockets", "link", proven),
+  real("unary calls alone on real sockets", "unary alone")
+]

@@ -1,0 +1,80 @@
+/** Runs a scenario of the battery in the simulator, with the simulator's faults too. */
+
+import type { Engine } from "../../../src/server/engine.ts"
+import { type Decorate, type SimulationParts, simulate } from "../../../src/testing/index.ts"
+import { callKey } from "../../../src/testing/invariants/checkResults.ts"
+import { isSession } from "../../../src/wire/messages/laneKey.ts"
+import type { RealRun, Seen } from "../../support/realRun.ts"
+import { stepping } from "../mutations.ts"
+import type { Scenario } from "./conformance.ts"
+
+/** The time for which the stuck node is cut off. It is longer than all other faults. */
+const STUCK_MS = 4_000
+
+export const simulatedRun = (scenario: Scenario, seed: number): RealRun => {
+  const { spec, nodes, model, promises, choices, garbled = [], faults } = scenario
+  const { stuck, cancels, throws } = faults
+  const tally = { rewinds: 0, early: 0, sizeChecks: 0 }
+  const dropped: { [reason: string]: number } = {}
+  const engines: Array<Engine> = []
+  const engine: Decorate["engine"] = (it, node) => {
+    engines.push(it)
+    return counting(tally)(it, node)
+  }
+  const over: Decorate["spec"] = (spec, node) => (node === throws?.node ? throws.over(spec) : spec)
+  const script = ({ world, nodes }: SimulationParts): void => {
+    for (const { node } of nodes) {
+      if (stuck === undefined || node === stuck) continue
+      world.network.cut(stuck, node, STUCK_MS)
+    }
+  }
+  const run = simulate({
+    spec,
+    nodes,
+    model,
+    promises,
+    choices,
+    seed,
+    script,
+    scriptMs: STUCK_MS,
+    byzantine: garbled.length,
+    faults: "all",
+    decorate: { engine, spec: over },
+    ...(cancels !== undefined && { habits: { cancels } }),
+    // A node whose handlers throw counts as faulty, so no other node may lose its disk.
+    crash: throws === undefined,
+    mayPoison: throws !== undefined
+  })
+  for (const { counters } of engines) {
+    for (const [reason, count] of Object.entries(counters)) {
+      dropped[reason] = (dropped[reason] ?? 0) + count
+    }
+  }
+  const { checkers, breaks } = run
+  const seen: Seen = {
+    ...tally,
+    dropped,
+    answered: checkers.answered,
+    records: checkers.records,
+    reconnects: breaks,
+    boots: run.nodes.reduce((sum, { boots }) => sum + boots, 0),
+    refused: breaks,
+    cancelled: checkers.calls.filter(({ result }) => result === undefined).length
+  }
+  return { failure: run.failure, seen }
+}
+
+const counting = (tally: { rewinds: number; early: number; sizeChecks: number }) => {
+  const known = new Set<string>()
+  return stepping((step) => (input) => {
+    tally.sizeChecks++
+    if (input.kind === "request") known.add(callKey(input.request.session, input.request.index))
+    if (input.kind === "message") {
+      const { message } = input
+      if (message.kind === "rewind") tally.rewinds++
+      const session = message.kind === "phase" && isSession(message.lane)
+      if (session && !known.has(callKey(message.lane, message.index))) tally.early++
+    }
+    return step(input)
+  })
+}

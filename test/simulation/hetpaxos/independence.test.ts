@@ -1,0 +1,174 @@
+/** A learner makes progress while the nodes that only another learner needs are down. */
+import { readFileSync } from "node:fs"
+import { Effect } from "effect"
+import type { GroupConfig, QuorumRule } from "quorate"
+import { describe, expect, it } from "vitest"
+import { clientOf } from "../../../apps/hetpaxos/client.ts"
+import { log as application } from "../../../apps/hetpaxos/log.ts"
+import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import { programsOf, simulate } from "../../../src/testing/index.ts"
+import type {
+  LearnerOptions,
+  SimulationParts
+} from "../../../src/testing/simulator/run/simulateOptions.ts"
+import { RUNS, withSlots } from "../../../tools/sim/protocols.ts"
+import { agree, some } from "../../support/hetpaxos/graphs.ts"
+
+const learnersIn = (path: string) => {
+  const { learners, agree, allowStalls }: GroupConfig = JSON.parse(readFileSync(path, "utf8"))
+  return { nodes: 5, learners, agree, allowStalls }
+}
+const PAYMENTS = learnersIn("apps/hetpaxos/payments.json")
+const STALLING = learnersIn("test/support/stallingPayments.json")
+
+const both = (one: QuorumRule, other: QuorumRule) => ({ needed: 2, of: [one, other] })
+/** The quorums of the paper's example: two organizations and three third-party acceptors. */
+const ORGANIZATIONS = {
+  nodes: 9,
+  learners: {
+    blue: { quorum: both(some(2, "123"), some(2, "456")) },
+    red: { quorum: both(some(2, "789"), some(2, "456")) }
+  },
+  agree: [agree("blue", some(6, "123456")), agree("red", some(6, "456789"))]
+}
+
+const OUTAGE_MS = 10_000
+/** A checkpoint is due after half of the window. */
+const WINDOW = 4
+
+const client = clientOf(application, { timeoutMs: 2 * OUTAGE_MS })
+const appendAndRead = (appends: number) =>
+  client.submit({ operation: { case: "append", value: "entry" } }).pipe(
+    Effect.repeat({ times: appends - 1 }),
+    Effect.flatMap(({ place }) => client.read({ operation: { case: "place", value: place } })),
+    Effect.filterOrFail(({ text }) => text === "entry")
+  )
+
+/**
+ * Runs a client of each learner. The nodes in `down` crash after the first answer and restart
+ * later. Observes the node `observer` during the outage.
+ */
+const outage = (
+  group: LearnerOptions & { readonly nodes: number },
+  down: ReadonlyArray<number>,
+  { observer = 3, appends = 10 } = {}
+) => {
+  const run = RUNS["hetpaxos"]!
+  const answers: Array<{ readonly atMs: number; readonly client: number }> = []
+  const reports: Array<string> = []
+  const peak = { slots: 0, sentBytes: 0, logBytes: 0 }
+  let log: { readonly bytes: number } | undefined
+  let indexes: { readonly [learner: string]: number } = {}
+  let fetches = 0
+  let downAtMs = 0
+
+  const script = ({ world: { time }, nodes }: SimulationParts): void => {
+    const observe = () => {
+      const { engine } = nodes[observer - 1]!.core!
+      peak.sentBytes = Math.max(peak.sentBytes, engine.size()["sentBytes"]!)
+      peak.logBytes = Math.max(peak.logBytes, log!.bytes)
+      indexes = engine.learnerIndexes
+    }
+    const crashAfterFirstAnswer = (): void => {
+      if (answers.length === 0) return void time.after(10, crashAfterFirstAnswer)
+      downAtMs = time.nowMs
+      for (let ms = 0; ms < OUTAGE_MS; ms += 100) time.after(ms, observe)
+      for (const node of down) {
+        nodes[node - 1]!.crash()
+        time.after(OUTAGE_MS, () => nodes[node - 1]!.boot())
+      }
+    }
+    crashAfterFirstAnswer()
+  }
+  const observed = wrapHandlers(withSlots(run.spec, WINDOW), (handler) => (context: any) => {
+    const step = handler(context)
+    if (context.self !== observer) return step
+    peak.slots = Math.max(peak.slots, context.state.open.size + context.state.decided.size)
+    for (const it of [step].flat() as Array<any>)
+      if (it?.event === "slot blocked") reports.push(it.detail)
+    return step
+  })
+
+  const { failure, errors, answered, trust, limits } = simulate({
+    ...run,
+    ...group,
+    spec: observed,
+    choices: [],
+    programs: programsOf(hetpaxos(application), [appendAndRead(appends), appendAndRead(appends)]),
+    seed: 1,
+    faults: "none",
+    crash: false,
+    byzantine: 0,
+    clients: 0,
+    habits: { gapMsMax: 1 },
+    // With small limits, a short outage is enough for nodes to discard messages and log segments.
+    limits: { bodyBytesMax: 4_096, sentLogBytesMax: 8_192 },
+    decorate: {
+      fetch: (answer) => {
+        fetches++
+        return answer
+      },
+      log: (opened, node) => {
+        if (node === observer) log = opened
+        return opened
+      }
+    },
+    trace: (line) => {
+      const [, atMs, client] = line.match(/^(\d+) (\d+): answered/) ?? []
+      if (atMs !== undefined) answers.push({ atMs: Number(atMs), client: Number(client) })
+    },
+    scriptMs: OUTAGE_MS,
+    script
+  })
+  expect([failure, errors, answered]).toEqual([undefined, [], 2 * (appends + 1)])
+  /** Returns how long after the restart the learner's client received each of its late answers. */
+  const lateAnswers = (learner: string) =>
+    answers
+      .filter(({ client }) => trust.learnerOf(client) === learner)
+      .map(({ atMs }) => atMs - downAtMs - OUTAGE_MS)
+      .filter((ms) => ms > 0)
+  return { lateAnswers, reports, peak, limits, indexes, fetches }
+}
+
+describe("a learner with a live quorum", () => {
+  it.each([
+    { live: "bank", stopped: "customer", group: PAYMENTS, down: [4, 5], observer: 3 },
+    { live: "customer", stopped: "bank", group: PAYMENTS, down: [1, 2], observer: 3 },
+    { live: "red", stopped: "blue", group: ORGANIZATIONS, down: [1, 2, 3], observer: 4 }
+  ])("$live proceeds while $down are down, and $stopped then catches up", (scenario) => {
+    const { live, stopped, group, down, observer } = scenario
+    const { lateAnswers, indexes, reports } = outage(group, down, { observer })
+    expect(lateAnswers(live)).toEqual([])
+    expect(indexes[live]! - indexes[stopped]!).toBeGreaterThan(WINDOW)
+    expect(reports.at(-1)).toMatch(
+      `learner "${stopped}" at slot ${indexes[stopped]! + 1}: no live quorum, only {`
+    )
+    expect(reports.join()).not.toContain(`"${live}"`)
+    expect(lateAnswers(stopped)[0]).toBeLessThan(3_000)
+  })
+
+  it("does not wait for the other learner in a graph that sets allowStalls", () => {
+    const { lateAnswers } = outage(STALLING, [4, 5], { appends: 6 })
+    expect(lateAnswers("bank")).toEqual([])
+    expect(lateAnswers("customer")).not.toEqual([])
+  })
+
+  it("keeps memory and disk bounded while the other learner's nodes are down", () => {
+    const { peak, limits, indexes, fetches } = outage(PAYMENTS, [4, 5], { appends: 36 })
+    // The messages that the customer's nodes missed are gone, so they catch up from a checkpoint.
+    expect(fetches).toBeGreaterThan(0)
+    expect(indexes["bank"]).toBeGreaterThan(8 * WINDOW)
+    expect(peak.slots).toBeLessThanOrEqual(WINDOW)
+    expect(peak.sentBytes).toBeLessThanOrEqual(limits.sentLogBytesMax)
+    expect(peak.logBytes).toBeLessThanOrEqual(2 * limits.logSegmentBytes)
+  })
+})
+
+describe("a slot that no learner can decide", () => {
+  it("is reported for each learner as lacking a live quorum", () => {
+    const { reports } = outage(PAYMENTS, [2, 4], { appends: 4 })
+    const cause = String.raw`at slot \d+: no live quorum has joined the request for ballot \d`
+    expect(reports[0]).toMatch(new RegExp(`^learner "bank" ${cause}; learner "customer" ${cause}$`))
+  })
+})

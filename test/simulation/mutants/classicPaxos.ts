@@ -1,0 +1,86 @@
+/** Paxos for one text, and forms of it that let a group choose two. */
+import { Ballot, type NodeId } from "quorate"
+import { Paxos } from "../../../examples/mistakes/gen/mistakes/v1/mistakes_quorate.ts"
+import { decision, newest, stateful, VOTER } from "../../../examples/mistakes/singleValue.ts"
+
+export interface Forms {
+  /** A node that accepts in a round takes part in no lower one. Default: true */
+  readonly promises?: boolean
+  /** A node replaces the proposal that it has accepted by these later ones. Default: all */
+  readonly renews?: "all" | "other texts" | "none"
+  /** These nodes reach all nodes when they want to lead. Default: only the voter does */
+  readonly askAll?: ReadonlyArray<NodeId>
+  /** A leader proposes to the first two that promise. Default: to all */
+  readonly isThrifty?: boolean
+}
+
+export const classicPaxos = ({
+  promises = true,
+  renews = "all",
+  askAll = [VOTER],
+  isThrifty = false
+}: Forms = {}) =>
+  Paxos.protocol(
+    {
+      ...stateful,
+      booted: ({ self, system, arm }) => arm("propose", 100 + 100 * system.rank(self)),
+      timers: {
+        propose: ({ state, self, system, calls, forward, arm, wait }) => {
+          const last = Math.max(state.round, state.proposal?.round ?? 0)
+          const round = Ballot.after(last, self, system)
+          const to = askAll.includes(self) ? system.members : [self, VOTER]
+          return [
+            calls.count === 0 ? wait : forward.prepare({ round }, { to }),
+            arm("propose", 200 + 100 * system.rank(self) + 20 * last)
+          ]
+        }
+      }
+    },
+    {
+      // Whoever leads proposes it.
+      propose: ({ wait }) => wait,
+      prepare: {
+        ...decision,
+        each: ({ message: { round }, author, state, store, forward, ignore }) =>
+          round <= state.round
+            ? ignore("an old round")
+            : [
+                store.round(round),
+                forward.promise({ round, proposal: state.proposal }, { to: author })
+              ]
+      },
+      promise: {
+        ...decision,
+        agreeOn: () => true,
+        agreed: ({ votes, round, calls, forward, wait }) => {
+          const accepted = votes.matching.flatMap(({ message }) => message.proposal ?? [])
+          const text = newest(accepted)?.text ?? calls.oldest?.message.text
+          const to = votes.matching.map(({ from }) => from)
+          return text === undefined
+            ? wait
+            : forward.accept({ round, text }, isThrifty ? { to } : {})
+        }
+      },
+      accept: {
+        ...decision,
+        each: ({ message, author, state, store, forward, ignore, wait }) => {
+          const { round, proposal } = state
+          const isNew = renews === "other texts" && proposal?.text !== message.text
+          return message.round < round
+            ? ignore("an old round")
+            : [
+                promises ? store.round(message.round) : wait,
+                renews === "all" || proposal === undefined || isNew
+                  ? store.proposal(message)
+                  : wait,
+                forward.accepted(message, { to: author })
+              ]
+        }
+      },
+      accepted: {
+        ...decision,
+        agreed: ({ votes, calls, reply }) =>
+          [...calls.after(0)].map(({ call }) => reply({ text: votes.value.text }, { call }))
+      }
+    }
+  )

@@ -1,0 +1,50 @@
+/** The easiest mistake in HotStuff: the rule "safeNode" without its lock. */
+import { expect, it } from "@effect/vitest"
+import { choicesOf, simulate } from "quorate/testing"
+import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
+import { changing } from "../../support/mutateHandlers.ts"
+
+const { spec } = HotStuffNode
+/** Lets the handlers of this name see another state. */
+const seeing = (name: string, change: (state: any) => object): typeof spec =>
+  changing(spec, [name], (context, run) =>
+    run({ ...context, state: { ...context.state, ...change(context.state) } })
+  )
+const withoutLocks = seeing("propose", () => ({ locked: { height: 0, view: 0 } }))
+/** As the leader of a view, node 2 begins with the first height again. */
+const forgetful = seeing("turnEnd", ({ view, high }) =>
+  high.chain.blocks[0]?.view === view ? {} : { high: { chain: { blocks: [] } } }
+)
+
+/** Node 1 leads. At some moment nobody hears it any more, so only node 1 knows what it decides. */
+const failureOf = (protocol: typeof spec, seed: number) =>
+  simulate({
+    spec: protocol,
+    seed,
+    model: "byzantine",
+    nodes: 4,
+    byzantine: [2],
+    byzantineSpec: forgetful,
+    faults: "none",
+    crash: false,
+    choices: choicesOf(spec, { submit: [{ amount: 1 }, { amount: 10 }] }),
+    clients: 4,
+    callsPerClient: 12,
+    habits: { gapMsMax: 10 },
+    promises: { totality: false, quorums: false },
+    scriptMs: 5300,
+    script: ({ world: { time, network } }) =>
+      time.after(1300, () => {
+        for (const node of [2, 3, 4]) network.mute(1, node, 4000)
+      })
+  }).failure
+
+it("nodes that forget their locks decide a height twice", () => {
+  for (let seed = 1; seed <= 20; seed++) {
+    expect(failureOf(spec, seed)).toBeUndefined()
+    const failure = failureOf(withoutLocks, seed)
+    if (failure === undefined) continue
+    return expect(failure).toMatch(/agreement: node \d decided blocks\/\d+ as/)
+  }
+  expect.fail("no run has found it")
+})

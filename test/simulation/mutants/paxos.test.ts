@@ -1,0 +1,60 @@
+/** Mistakes in Paxos that random runs do not find. */
+import { it } from "@effect/vitest"
+import { Simulation } from "quorate/testing"
+import { Paxos } from "../../../examples/mistakes/gen/mistakes/v1/mistakes_quorate.ts"
+import { calls, oneText, VOTER } from "../../../examples/mistakes/singleValue.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { classicPaxos } from "./classicPaxos.ts"
+import { searchBoth } from "./compareVariants.ts"
+
+const rare = {
+  "promises nothing when it accepts": classicPaxos({ promises: false }),
+  "shows the first proposal that it has accepted, not the last": classicPaxos({ renews: "none" })
+}
+
+it.effect.each(Object.entries(rare))("Paxos chooses two texts if a node %s", ([, wrong]) =>
+  searchBoth({
+    nodes: 3,
+    calls,
+    wrong,
+    right: classicPaxos(),
+    reaches: (call) => [2 * call + 1],
+    timers: [2, 0, 1],
+    seconds: 60,
+    steps: 15,
+    property: oneText
+  })
+)
+
+// A node that does not write a text again shows an old round with it, so a leader prefers another.
+it.effect("Paxos chooses two texts if a node does not write a text in each round", () => {
+  const form = { isThrifty: true, askAll: [VOTER, 3] }
+  return searchBoth({
+    nodes: 3,
+    calls,
+    wrong: classicPaxos({ ...form, renews: "other texts" }),
+    right: classicPaxos(form),
+    reaches: (call) => [2 * call + 1],
+    timers: [2, 0, 2],
+    seconds: 60,
+    steps: 18,
+    property: oneText
+  })
+})
+
+/** SEEDS_TIMES=1000 makes 10,000 runs. */
+const draw = { nodes: 3, leader: VOTER, runs: seedsOf(10) }
+const { propose } = calls
+
+const drawn = {
+  ...rare,
+  "does not write a text in each round": classicPaxos({
+    isThrifty: true,
+    askAll: [1, 2, 3],
+    renews: "other texts"
+  })
+}
+it.effect.each(Object.entries(drawn))("random runs do not notice a node that %s", ([, wrong]) => {
+  const clients = propose.map((text) => Paxos.use((nodes) => nodes.propose(text)))
+  return Simulation.check(wrong, { ...draw, clients }, oneText)
+})

@@ -1,0 +1,61 @@
+/** The members of the key-value store change while clients write and read. */
+import { it } from "@effect/vitest"
+import { Effect, Schedule } from "effect"
+import { linearizable, Simulation } from "quorate/testing"
+import { expect } from "vitest"
+import { read } from "../../../apps/paxos/kv/client.ts"
+import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import { asked, submit } from "../../../tools/sim/storeClients.ts"
+import { storeModel } from "../../../tools/sim/storeModel.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { stepping } from "../mutations.ts"
+
+/** Longer than all changes of members. */
+const client = (name: string) => {
+  let count = 0
+  const round = Effect.gen(function* () {
+    const value = `${name}${++count}`
+    yield* submit(put("x", value))
+    yield* submit(compareAndSet("x", `a${count}`, `${value} again`))
+    yield* asked(get("x"), read)
+  })
+  return Effect.repeat(round, { schedule: Schedule.spaced(200), times: 36 })
+}
+
+it.effect("clients cannot tell the store from a single one while its members change", () =>
+  Simulation.check(
+    ReplicatedStore,
+    { nodes: 3, epochs: 5, runs: seedsOf(2), clients: [client("a"), client("b")] },
+    (run) => linearizable(run.operations, storeModel)
+  )
+)
+
+const { spec, model, nodes, promises, calls } = PROTOCOLS["paxos"]!
+const choices = choicesOf(spec, calls)
+const OPTIONS = { spec, model, nodes, promises, choices, epochs: 3, byzantine: 0, crash: true }
+
+/** The next epoch begins with the state that the node has, and the last call is not awaited. */
+const hasty: Decorate = {
+  engine: (engine, node) => {
+    const begins = stepping((step) => (input) => {
+      if (input.kind !== "epoch" || input.status.state !== "closing") return step(input)
+      return [...step(input), ...step({ ...input, status: { ...input.status, state: "over" } })]
+    })(engine, node)
+    const all = () => [...engine.state.applications.values()]
+    return Object.create(begins, { ended: { get: all } })
+  }
+}
+it("finds a member that does not wait for the last call", () => {
+  const options = { ...OPTIONS, faults: "all" } as const
+  const unsafe = /state|agreement|two commands were decided|sequential|hole|quorum/
+  // The bug can also stall a member, which would end a search for just any failure too early.
+  const seed = Array.from({ length: 50 }, (_, at) => at + 1).find((seed) => {
+    const { failure } = simulate({ ...options, decorate: hasty, seed })
+    if (failure !== undefined) expect(simulate({ ...options, seed }).failure).toBeUndefined()
+    return unsafe.test(failure ?? "")
+  })
+  expect(seed).toBeDefined()
+})

@@ -1,0 +1,247 @@
+/** Attacks of one Byzantine node of four. docs/protocols/pbft-attacks.md has them. */
+
+import { create, toBinary } from "@bufbuild/protobuf"
+import { assert, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { Quorum } from "quorate"
+import { allAnswered, Simulation } from "quorate/testing"
+import { WINDOW, windowOf } from "../../../apps/pbft/checkpoints.ts"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
+import { batched } from "../../../apps/pbft/ordering.ts"
+import { pbft } from "../../../apps/pbft/protocol.ts"
+import { checkGroup, MEMBERS_MAX } from "../../../apps/pbft/state.ts"
+import { store } from "../../../apps/pbft/store.ts"
+import type { StoreOperation } from "../../../gen/pbft/v1/applications_pb.ts"
+import {
+  ChangeSchema,
+  ChangesSchema,
+  ChoiceSchema,
+  ProposalSchema
+} from "../../../gen/pbft/v1/pbft_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { TOGETHER_MAX } from "../../../src/replica/signing/batchSigner.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
+import { SIGNATURE_BYTES_MAX, signatureTree } from "../../../src/wire/merkleBatch.ts"
+import {
+  Accomplice,
+  afterMs,
+  evil,
+  expectView,
+  get,
+  inShort,
+  map,
+  oneAtATime,
+  proposingFirst,
+  put,
+  survives,
+  tryOut,
+  writer
+} from "./byzantine.ts"
+
+const { bodyBytesMax } = LIMITS
+
+/** Makes a message as long as it may be, with a field that nobody knows. */
+const padded = (body: Uint8Array): Uint8Array => {
+  const long = new Uint8Array(bodyBytesMax)
+  const length = bodyBytesMax - body.length - 4
+  const header = [15 * 8 + 2, (length & 127) | 128, ((length >> 7) & 127) | 128, length >> 14]
+  long.set([...body, ...header])
+  return long
+}
+
+it.effect("clients never read the past, also if the Byzantine node holds back commits", () =>
+  survives({ attack: ATTACKS["forge"]!, clients: [writer("a", 4), writer("b", 4)] })
+)
+
+it.effect.each(Object.keys(ATTACKS))(
+  "a node that attacks with %s survives every method",
+  (name) => {
+    const options = { timeoutMs: 500 }
+    const client = Effect.gen(function* () {
+      const pbft = yield* Pbft
+      // A long value is returned in full by one replica, and as a digest by the others.
+      for (let slot = 1; slot <= 4; slot++) yield* put("x", `${slot}`.repeat(1_000))
+      yield* get("x")
+      const { slot } = yield* pbft.offered({}, Quorum.first(), { to: [2] })
+      yield* Effect.ignore(pbft.offered({}, Quorum.first(), { ...options, to: [1] }))
+      yield* Effect.ignore(Effect.timeout(Stream.runDrain(pbft.download(1, { slot })), 500))
+      const status = yield* Effect.option(pbft.status(1, {}, options))
+      assert.strictEqual(Option.isSome(status), name !== "silent")
+    })
+    return survives({ attack: ATTACKS[name]!, clients: [client] })
+  }
+)
+
+it.effect("a silent node, and one that it left behind, do not keep a read waiting", () => {
+  const lost = ["prePrepare", "prepare", "commit"]
+  const attack = {
+    toMember: ({ phase, to, body }: { phase: string; to: number; body: Uint8Array }) =>
+      to === 4 && lost.includes(phase) ? undefined : body,
+    toClient: () => undefined
+  }
+  const read = Effect.timeout(get("x"), 2_000)
+  return survives({ attack, clients: [Effect.andThen(put("x", "a"), afterMs(500, read))] })
+})
+
+it.effect("nodes whose clocks are wrong by years accept each other's batches", () => {
+  const clients = [writer("a"), writer("b"), afterMs(500, writer("c"))]
+  return survives({ attack: ATTACKS["forge"]!, clients })
+})
+
+it.effect("an operation that no batch can hold blocks no other", () => {
+  const value = "v".repeat(bodyBytesMax - 397)
+  const tooLong = Effect.ignore(
+    map.submit({ operation: { case: "put", value: { key: "x", value } } })
+  )
+  return survives({ node: 4, clients: [Effect.andThen(tooLong, put("x", "a"))] })
+})
+
+it.effect("a batch that fits view 0, and no later view, is not accepted", () => {
+  const client = new Accomplice()
+  const session = client.session(1)
+  const sized = (length: number) => {
+    const batch = { requests: [client.put(session, 1, "y", "v".repeat(length))] }
+    return create(ProposalSchema, { view: 0, slot: 1, batch })
+  }
+  const rest = toBinary(ProposalSchema, sized(bodyBytesMax - 1000)).length + 1000 - bodyBytesMax
+  const proposal = sized(bodyBytesMax - rest)
+  const turnEnd = ({ state, forward, wait }: any) =>
+    state.next === 1 ? forward.prePrepare(proposal) : wait
+  return survives({ runs: evil({ turnEnd, look: ({ wait }) => wait }) })
+})
+
+it.effect("a view begins, although the view change of one node fills a message", () => {
+  const lengthened = ({ phase, body }: { phase: string; body: Uint8Array }) => {
+    if (phase === "prePrepare") return undefined
+    return phase === "viewChange" ? padded(body) : body
+  }
+  return survives({ attack: { toMember: lengthened } })
+})
+
+const toMember = ({ phase, to, body }: { phase: string; to: number; body: Uint8Array }) =>
+  phase === "commit" || (phase === "prePrepare" && to === 2) ? undefined : body
+
+it.effect("a correct primary proposes what another node had to give it", () => {
+  const client = Effect.all([put("x", "a"), get("x"), expectView(1)])
+  return survives({ attack: { toMember }, clients: [client] })
+})
+
+it.effect("one node fills the tables of the others with sessions, and clients find room", () => {
+  const client = new Accomplice()
+  const look = ({ state, store, forward, arm }: any) => {
+    const number = state.relayed + 1
+    const requests = Array.from({ length: 32 }, (_, at) =>
+      client.put(client.session(32 * number + at, 50_000), 1, "y", "")
+    )
+    const relayed = store.relayed(number)
+    return [relayed, forward.relay({ number, requests }), arm("look", number < 8 ? 50 : 5_000)]
+  }
+  const late = afterMs(1_000, put("x", "a"))
+  const limits = { sessionsMax: 128 }
+  return survives({ node: 4, runs: evil({ look }), clients: [late], limits })
+})
+
+it("a primary cannot order what the application refuses, although all nodes know the call", () => {
+  const isWrong = ({ operation }: StoreOperation): boolean =>
+    operation.case === "put" && operation.value.key === "wrong"
+  // It relies on its own check, as the key-value store for Paxos does.
+  const strict: typeof store = {
+    ...store,
+    wrong: (operation) => (isWrong(operation) ? "there is no such key" : undefined),
+    apply: (state, operation, about) => {
+      assert.isFalse(isWrong(operation))
+      return store.apply(state, operation, about)
+    }
+  }
+  const client = new Accomplice()
+  // The valid request may be executed, so it must not write the key that the clients check.
+  const requests = ["wrong", "y"].map((key, at) => client.put(client.session(at), 1, key, "a"))
+  const protocol = inShort(pbft(strict))
+  assert.isUndefined(tryOut({ protocol, runs: proposingFirst(...requests) }).why)
+})
+
+it.effect("a primary that serves one call after the other is replaced", () => survives(oneAtATime))
+
+it("a batch fits a message, however long its signatures are", () => {
+  const client = new Accomplice()
+  const signed = client.put(client.session(1), 2 ** 32 - 1, "x", "a".repeat(2_000))
+  const proof = { ...signed, signature: new Uint8Array(SIGNATURE_BYTES_MAX) }
+  const calls = Array.from({ length: 1_000 }, (_, at) => ({ number: at + 1, proof }))
+  const { requests } = batched(calls, 100_000)
+  const [view, slot, timeMs] = [2 ** 52 - 1, 2 ** 52, START_MS]
+  const proposal = create(ProposalSchema, { view, slot, batch: { requests, timeMs } })
+  assert.isAtMost(toBinary(ProposalSchema, proposal).length, 100_000)
+  assert.isAtLeast(requests.length, 40)
+})
+
+it("a batch of large calls has few, so that the primary can serve it in time", () => {
+  const client = new Accomplice()
+  const batchOf = (bytes: number) => {
+    const proof = client.put(client.session(1), 1, "x", "a".repeat(bytes))
+    const calls = Array.from({ length: 64 }, (_, at) => ({ number: at + 1, proof }))
+    return batched(calls, bodyBytesMax).requests.length
+  }
+  assert.deepStrictEqual([16_384, 500_000].map(batchOf), [15, 1])
+})
+
+it.effect("eleven nodes replace a primary that proposes for more slots than they have", () => {
+  const turnEnd = ({ state, forward, wait }: any) =>
+    state.next > 1
+      ? wait
+      : [2, 49, WINDOW].map((slot) => forward.prePrepare({ view: 0, slot, batch: {} }))
+  const protocol = pbft(store)
+  const byzantine = { nodes: [1], runs: evil({ turnEnd }, protocol) }
+  const clients = [Effect.andThen(put("x", "a"), expectView(1))]
+  const options = { nodes: 11, runs: 1, faults: "none", mayLag: true, byzantine, clients } as const
+  return Simulation.check(protocol, options, (run) => allAnswered(run.operations, run.faultsEndMs))
+})
+
+const group = (size: number) =>
+  makeSystem(
+    Array.from({ length: size }, (_, at) => at + 1),
+    "byzantine"
+  )
+
+it("a group that is too large refuses to start", () => {
+  assert.isUndefined(checkGroup(group(MEMBERS_MAX)))
+  assert.match(checkGroup(group(MEMBERS_MAX + 1))!.what, /at most 31/)
+})
+
+const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)
+
+it.each(SIZES)("a new view of %i nodes fits a message, with all slots prepared", (size) => {
+  const system = group(size)
+  const window = windowOf(system)
+  const { needed } = system.quorum
+  const [lane, digest] = [new Uint8Array(22), new Uint8Array(32)]
+  // The longest that a node makes: all prepared in one turn.
+  const tree = signatureTree(Array.from({ length: window }, () => digest).slice(0, TOGETHER_MAX))
+  const signature = tree.signatures(new Uint8Array(64))[0]!
+  const [method, view, slot] = [2 ** 32 - 1, 2 ** 52 - 1, 2 ** 52]
+  const signed = (body: Uint8Array) =>
+    create(CertificateSchema, {
+      lane,
+      index: slot,
+      method,
+      round: view,
+      body,
+      votes: Array.from({ length: needed }, (_, at) => ({ author: at + 1, signature }))
+    })
+  const choice = signed(toBinary(ChoiceSchema, create(ChoiceSchema, { view, slot, digest })))
+  const change = create(ChangeSchema, {
+    view,
+    stable: choice,
+    prepared: new Array(window).fill(choice)
+  })
+  const body = toBinary(ChangeSchema, change)
+  const changes = signed(new Uint8Array())
+  for (const vote of changes.votes) vote.body = body
+  const bytes = toBinary(ChangesSchema, create(ChangesSchema, { view, changes })).length
+  assert.isAtMost(bytes, bodyBytesMax)
+  assert.isAtMost(needed * (1 + needed * (1 + window)), LIMITS.signaturesPerMessageMax)
+})

@@ -1,0 +1,275 @@
+/** Makes Byzantine replicas, and runs clients against a group that has one. */
+import { create, toBinary } from "@bufbuild/protobuf"
+import { assert } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import { Application } from "quorate"
+import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
+import {
+  type Attack,
+  allAnswered,
+  type Decorate,
+  linearizable,
+  Models,
+  operation,
+  type SimulateOptions,
+  Simulation
+} from "quorate/testing"
+import { clientOf } from "../../../apps/pbft/client.ts"
+import { pbft } from "../../../apps/pbft/protocol.ts"
+import { store } from "../../../apps/pbft/store.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import { sha256 } from "../../../src/base/sha256.ts"
+import { ClientKey } from "../../../src/client/clientKey.ts"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { Program } from "../../../src/testing/simulator/client/clientProgram.ts"
+import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
+import { START_MS } from "../../../src/testing/simulator/network/world.ts"
+import { type CheckedRun, checkRun } from "../../../src/testing/simulator/run/checkRun.ts"
+import type { Run } from "../../../src/testing/simulator/run/run.ts"
+import { type LaneKey, laneBytes } from "../../../src/wire/messages/laneKey.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
+import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
+import { withSlots } from "../../../tools/sim/protocols.ts"
+import { acting } from "../../support/withQuorum.ts"
+
+/** Slots from one checkpoint to the next. */
+export const CHECKPOINT_EVERY = 4
+
+/** PBFT with so few open slots that a short run has checkpoints. */
+export const inShort = (protocol: ReturnType<typeof pbft>) => ({
+  ...protocol,
+  spec: withSlots(protocol.spec, 2 * CHECKPOINT_EVERY)
+})
+export const replicated = inShort(pbft(store))
+
+export const map = clientOf(store)
+export const put = (key: string, value: string) =>
+  operation(
+    "put",
+    { key, value },
+    map.submit({ operation: { case: "put", value: { key, value } } })
+  )
+export const get = (key: string) =>
+  operation(
+    "get",
+    { key },
+    Effect.map(map.read({ operation: { case: "get", value: key } }), ({ value = null }) => value)
+  )
+
+/** Fails the run if node 3 is in another view. */
+export const expectView = (expected: number) =>
+  Effect.gen(function* () {
+    const { view } = yield* (yield* Pbft).status(3, {})
+    assert.strictEqual(view, expected)
+  })
+
+/** Runs a client after others had so much time, which is virtual. */
+export const afterMs = <A, E, R>(ms: number, client: Effect.Effect<A, E, R>) =>
+  Effect.delay(client, ms)
+
+/** Writes and reads in turns. */
+export const writer = (name: string, times = 2) =>
+  Effect.gen(function* () {
+    for (let i = 1; i <= times; i++) {
+      yield* put("x", `${name}${i}`)
+      yield* get("x")
+    }
+  })
+
+/**
+ * Takes the context of a handler, what a correct node does, and the correct handler, which may see
+ * another context. Returns a step.
+ */
+export interface Handler {
+  (context: any, correct: () => any, handler: (context: any) => any): unknown
+  /** Rules upon a quorum act upon this one. */
+  readonly quorum?: "oneCorrect"
+}
+/** By the names of methods, hooks and timers. */
+export interface Handlers {
+  readonly [name: string]: Handler
+}
+
+/** The protocol with other handlers. */
+export const evil = (handlers: Handlers, protocol = replicated) => {
+  const spec = wrapHandlers(protocol.spec, (run, of) => {
+    const other = handlers[of.kind === "method" ? of.method.name : of.name]
+    return other === undefined ? run : (context) => other(context, () => run(context), run)
+  })
+  const small = Object.keys(handlers).filter((name) => handlers[name]!.quorum !== undefined)
+  return { ...protocol, spec: acting(spec, small, "oneCorrect") }
+}
+
+/** Changes the batches that the node proposes as primary. */
+export const proposing = (change: (batch: any, state: any) => object, protocol = replicated) =>
+  evil(
+    {
+      turnEnd: ({ state, forward }, correct) =>
+        [correct()].flat().map((step) => {
+          if (step.method !== "prePrepare") return step
+          return forward.prePrepare({ ...step.message, batch: change(step.message.batch, state) })
+        })
+    },
+    protocol
+  )
+
+/** Proposes these requests first. */
+export const proposingFirst = (...requests: ReadonlyArray<object>) =>
+  evil({
+    turnEnd: ({ state, clock, forward }, correct) => {
+      const batch = { requests, timeMs: clock.nowMs }
+      return state.next > 1 ? correct() : forward.prePrepare({ view: 0, slot: 1, batch })
+    }
+  })
+
+/** Requests of a client that works for the Byzantine node 1, and uses its key. */
+export class Accomplice {
+  private readonly key: ClientKey
+  private nonce = 0
+
+  constructor() {
+    const signer = new SimKeys().signer("node 1")
+    const scope = { digest: sha256(Uint8Array.of(1)), epoch: 0 }
+    const random = (length: number): Uint8Array => {
+      const bytes = new Uint8Array(length)
+      new DataView(bytes.buffer).setUint32(0, this.nonce)
+      return bytes
+    }
+    this.key = new ClientKey({ scope, publicKey: signer.publicKey, signer, random, members: 4 })
+  }
+
+  /**
+   * @param number another one for each session
+   * @param aheadMs how far in the future it claims to begin
+   */
+  session(number: number, aheadMs = 0): LaneKey {
+    this.nonce = number
+    return this.key.session(START_MS + aheadMs)
+  }
+
+  put(session: LaneKey, index: number, key: string, value: string): SignedRequest {
+    const operation = { case: "put", value: { key, value } } as const
+    return this.submit(session, index, Application.operationOf(store, { operation }).content)
+  }
+
+  /** @param content any bytes */
+  submit(session: LaneKey, index: number, content: Uint8Array): SignedRequest {
+    const body = toBinary(OperationSchema, create(OperationSchema, { content }))
+    const method = methodId("pbft.v1.Pbft/Submit")
+    const at = { session, index, ackedBelow: 1, method, deadlineMs: 0, body }
+    const { proof } = this.key.prove({ kind: "request", ...at })
+    return { session: laneBytes(session), index, method, body, ...proof! }
+  }
+}
+
+/** The primary serves one call after the other, and 16 of them wait. */
+export const oneAtATime = {
+  runs: evil({
+    look: ({ state, lanes, calls, clock, forward, arm }) => {
+      const again = arm("look", 100)
+      const { next: slot, view } = state
+      if (view > 0 || calls.oldest === undefined || slot > lanes.slots.applied + 1) return again
+      const batch = { requests: [calls.oldest.proof], timeMs: clock.nowMs }
+      return [again, forward.prePrepare({ view, slot, batch })]
+    },
+    turnEnd: ({ wait }) => wait,
+    relay: ({ wait }) => wait
+  }),
+  clients: [
+    Effect.andThen(
+      Effect.all(
+        Array.from({ length: 16 }, (_, at) => put(`${at}`, "a")),
+        { concurrency: "unbounded" }
+      ),
+      expectView(1)
+    )
+  ],
+  limits: { windowCalls: 16, earlyVotesMax: 16 }
+}
+
+export interface Tried {
+  /** The Byzantine node. Default: 1, the first primary. */
+  readonly node?: number
+  readonly runs?: ReturnType<typeof evil>
+  readonly attack?: Attack.Attack
+  readonly clients?: ReadonlyArray<Effect.Effect<unknown, unknown, any>>
+  readonly seed?: number
+  readonly limits?: Partial<Limits>
+  readonly faults?: "all" | "none"
+}
+
+const BOTH = [writer("a"), writer("b")]
+/** Clients see a single map, and all their operations are answered once faults have ended. */
+const served = ({ operations, faultsEndMs }: Run<any>) => [
+  linearizable(operations, Models.map()),
+  allAnswered(operations, faultsEndMs)
+]
+
+/** Fails if clients see no single map, or one of their operations gets no answer. */
+export const survives = ({
+  node = 1,
+  seed = 1,
+  clients = BOTH,
+  limits = {},
+  faults = "none",
+  ...evil
+}: Tried) =>
+  Simulation.check(
+    replicated,
+    {
+      nodes: 4,
+      runs: 1,
+      seed,
+      faults,
+      limits,
+      clients,
+      mayLag: true,
+      byzantine: { nodes: [node], ...evil }
+    },
+    served
+  )
+
+export interface Scripted extends Tried {
+  /** Default: one that replicates a key-value store. */
+  readonly protocol?: ReturnType<typeof pbft>
+  /** Changes the network. */
+  readonly script?: SimulateOptions["script"]
+  readonly scriptMs?: number
+}
+
+/** Runs the same once, with bugs that are planted into the handlers of all nodes or around them. */
+export const tryOut = (
+  { node = 1, runs, attack, seed = 1, clients = BOTH, limits, ...tried }: Scripted,
+  handlers: Handlers = {},
+  decorate: Decorate = {}
+): CheckedRun => {
+  const { faults = "none", script, scriptMs = 0 } = tried
+  const protocol = evil(handlers, tried.protocol)
+  const programs = clients.map(
+    (effect): Program =>
+      (port) => ({
+        effect: effect as Effect.Effect<unknown, unknown>,
+        context: protocol["~quorate/Protocol"].client(port)
+      })
+  )
+  const options: SimulateOptions = {
+    spec: protocol.spec,
+    nodes: 4,
+    model: "byzantine",
+    seed,
+    faults,
+    crash: true,
+    byzantine: [node],
+    byzantineSpec: (runs ?? protocol).spec,
+    attack,
+    choices: [],
+    programs,
+    promises: { totality: false, quorums: false },
+    decorate,
+    limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
+    scriptMs,
+    ...(script && { script })
+  }
+  return checkRun(options, served)
+}

@@ -1,0 +1,244 @@
+/**
+ * The simulator finds bugs that were planted into PBFT. docs/protocols/pbft-attacks.md lists them,
+ * with those of view changes, by the part of the protocol that they break.
+ */
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { expect, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import { Application, Quorum } from "quorate"
+import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
+import { type Decorate, operation } from "quorate/testing"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
+import { clientOf } from "../../../apps/pbft/client.ts"
+import { ledger } from "../../../apps/pbft/ledger.ts"
+import { pbft } from "../../../apps/pbft/protocol.ts"
+import { store } from "../../../apps/pbft/store.ts"
+import { ProposalSchema, RelayedSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { callsRunAgain, ignoresRetransmits, replyBeforeDurable, stepping } from "../mutations.ts"
+import {
+  afterMs,
+  CHECKPOINT_EVERY,
+  evil,
+  expectView,
+  get,
+  type Handler,
+  inShort,
+  proposing,
+  proposingFirst,
+  put,
+  tryOut,
+  writer
+} from "./byzantine.ts"
+import {
+  client,
+  DIFFERENT,
+  findsAll,
+  losing,
+  oneCall,
+  SEEDS,
+  STOPPED,
+  seeing,
+  twoOfFour
+} from "./mutate.ts"
+
+const WRONG = /^not linearizable/
+
+const reversed = seeing(({ self, apply }) => ({
+  apply: (commands: ReadonlyArray<unknown>, how: object) =>
+    apply(self % 2 === 0 ? commands.toReversed() : commands, how)
+}))
+
+/** Proposes nothing up to the first checkpoint. */
+const fillingSlots: Handler = ({ state: { view, next }, forward }, correct) =>
+  next > 1
+    ? correct()
+    : Array.from({ length: CHECKPOINT_EVERY }, (_, at) =>
+        forward.prePrepare({ view, slot: at + 1, batch: {} })
+      )
+
+/** Only node 3 learns that a quorum has prepared the first batches. */
+const toldNode3 = losing(
+  (phase, to) =>
+    phase === "commit" || (phase === "prePrepare" && to === 4) || (phase === "prepare" && to !== 3)
+)
+
+/** More clients than a node believes others that there are, if it has room for 128. */
+const invented = Array.from({ length: 70 }, (_, at) =>
+  client.put(client.session(at + 1, 50_000), 1, at < 69 ? "y" : "z", "invented")
+)
+const readsZ = Effect.andThen(afterMs(200, put("x", "a")), get("z"))
+
+const nothingTakenBack: Decorate["engine"] = (engine) => {
+  for (const application of engine.state.applications.values()) {
+    const { rollback } = application
+    Object.assign(application, {
+      rollback(this: any, index: number) {
+        for (const { undos } of this.ahead) undos.length = 0
+        rollback.call(this, index)
+      }
+    })
+  }
+  return engine
+}
+
+findsAll({
+  "batches that two of four nodes prepare": {
+    sign: DIFFERENT,
+    handlers: { prepare: twoOfFour, commit: twoOfFour },
+    attack: ATTACKS["equivocate"]!,
+    small: { nodes: 3, reaches: (call) => [call + 1], timers: [0, 1, 0], steps: 4 }
+  },
+  "a prepared batch that is taken for a decided one": {
+    sign: DIFFERENT,
+    handlers: {
+      prepare: seeing(({ apply }) => ({ apply: (commands: unknown) => apply(commands) }))
+    },
+    attack: toldNode3
+  },
+  "calls that run as often as they are ordered": {
+    sign: /state: node \d holds at/,
+    planted: { engine: callsRunAgain },
+    runs: proposing((batch, { batches }) => {
+      const old = [...batches.values()].flatMap((one) => one.batch.requests)
+      return { ...batch, requests: [...(batch.requests ?? []), ...old] }
+    })
+  },
+  "nodes that do not tell the primary what clients told them": {
+    sign: /AssertionError/,
+    handlers: {
+      look: seeing(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
+    },
+    node: 4,
+    runs: evil({ look: ({ forward }) => forward.relay(oneCall) }),
+    attack: losing((phase, to) => phase === "relay" && to === 1),
+    clients: [Effect.andThen(afterMs(2_000, put("x", "a")), expectView(0))]
+  },
+  "nodes that never send a large result whole": {
+    sign: STOPPED,
+    planted: {
+      engine: stepping((step) => (input) => {
+        if (input.kind !== "request") return step(input)
+        return step({ ...input, request: { ...input.request, designated: 1 } })
+      })
+    },
+    attack: ATTACKS["silent"]!,
+    limits: { digestedBytesMin: 0 }
+  },
+  "water marks that rise one slot too far": {
+    sign: /sets the low-water mark of "slots" at \d+, above what is applied/,
+    handlers: {
+      checkpoint: seeing(({ finishBelow }) => ({
+        finishBelow: (lane: string, slot: number) => finishBelow(lane, slot + 1)
+      }))
+    },
+    runs: evil({ turnEnd: fillingSlots }),
+    small: { nodes: 1, slots: 2, steps: 1 }
+  },
+  "nodes that run the calls of a batch in another order": {
+    sign: DIFFERENT,
+    handlers: { prepare: reversed, commit: reversed },
+    clients: ["a", "b", "c", "d"].map((name) => writer(name)),
+    // The second primary proposes both calls at once.
+    small: { nodes: 2, reaches: () => [2], timers: [0, 1], steps: 12 }
+  },
+  "nodes that do not take back what they ran tentatively": {
+    sign: DIFFERENT,
+    planted: { engine: nothingTakenBack },
+    attack: toldNode3,
+    protocol: inShort(pbft(ledger)),
+    clients: ["ann", "bob"].map((value) =>
+      clientOf(ledger).submit({ operation: { case: "open", value } })
+    )
+  },
+  "reads that do not wait for what was answered tentatively": {
+    sign: WRONG,
+    handlers: {
+      read: ({ message, lanes, read }) => read(message, { index: lanes.slots.applied })
+    },
+    attack: ATTACKS["forge"]!
+  },
+  "checkpoints that two of four nodes have": {
+    sign: /forwards to viewChange what its "valid" refuses/,
+    handlers: { checkpoint: twoOfFour },
+    runs: evil({ turnEnd: fillingSlots }),
+    attack: {
+      toMember: ({ phase, body }) => {
+        const { slot = 0 } = phase === "prePrepare" ? fromBinary(ProposalSchema, body) : {}
+        return slot > CHECKPOINT_EVERY ? undefined : body
+      }
+    },
+    small: { nodes: 2, slots: 2, reaches: () => [1], timers: [1, 0], steps: 7 }
+  },
+  "nodes that fetch a state that only one node has": {
+    sign: STOPPED,
+    handlers: {
+      checkpoint: seeing(({ system }) => ({
+        system: { ...system, oneCorrect: { ...system.oneCorrect, has: () => true } }
+      }))
+    },
+    runs: evil({
+      look: ({ forward }) =>
+        forward.checkpoint({ slot: 1_000, digest: new Uint8Array(32), length: 1 })
+    }),
+    attack: losing((phase) => phase !== "checkpoint")
+  },
+  "messages that are not repeated after a break": {
+    sign: /P5|no answer/,
+    planted: ignoresRetransmits,
+    faults: "all"
+  },
+  "nodes that do not follow others that prepare a call": {
+    sign: STOPPED,
+    handlers: {
+      prepare: seeing(({ forward, wait }) => ({ forward: { ...forward, prepare: () => wait } }))
+    },
+    node: 4,
+    runs: evil({ look: ({ forward }) => forward.relay(oneCall) }),
+    // Node 3 has no room for the call that the others get.
+    attack: {
+      toMember: ({ phase, to }) => {
+        if (phase !== "relay") return undefined
+        const relayed = to === 3 ? { number: 1, requests: invented } : oneCall
+        return toBinary(RelayedSchema, create(RelayedSchema, relayed))
+      }
+    },
+    clients: [afterMs(1_000, put("x", "a"))],
+    limits: { sessionsMax: 128 }
+  },
+  "requests whose signatures nobody checks": {
+    sign: WRONG,
+    planted: {
+      spec: (spec) => ({ ...spec, methods: spec.methods.map(({ proofs: _, ...rest }) => rest) })
+    },
+    runs: proposingFirst({
+      ...client.put(client.session(1), 1, "z", "a"),
+      signature: new Uint8Array(64)
+    }),
+    clients: [readsZ]
+  },
+  "nodes that prepare calls of clients that the primary invented": {
+    sign: WRONG,
+    handlers: { prePrepare: seeing(() => ({ calls: { knows: () => true } })) },
+    runs: proposingFirst(...invented),
+    clients: [readsZ],
+    limits: { sessionsMax: 128 }
+  },
+  "messages that leave before they are in the log": {
+    sign: /P11/,
+    planted: replyBeforeDurable
+  }
+})
+
+it("finds clients that do not order a read on which nodes disagree", () => {
+  const request = Application.operationOf(store, { operation: { case: "get", value: "x" } })
+  const same = Quorum.matching(({ content }: Result) => content, { quorum: (it) => it.quorum })
+  const reader = operation(
+    "get",
+    { key: "x" },
+    Pbft.use((pbft) => pbft.read(request, same))
+  )
+  const clients = [writer("a"), writer("b"), afterMs(200, reader)]
+  const tried = { attack: ATTACKS["forge"]!, clients }
+  expect(SEEDS.some((seed) => STOPPED.test(tryOut({ ...tried, seed }).why ?? ""))).toBe(true)
+})

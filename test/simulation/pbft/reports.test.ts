@@ -1,0 +1,34 @@
+/** The shipped attacks are reported, and only the attacker is named. */
+import { describe, expect, it } from "vitest"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
+import { recordEvents } from "../../support/recordEvents.ts"
+import { tryOut, writer } from "./byzantine.ts"
+
+const underAttack = (name: string, node: number) => {
+  const { events, decorate } = recordEvents()
+  const clients = [writer("a", 6), writer("b", 6)]
+  const { why, run } = tryOut({ node, attack: ATTACKS[name]!, clients }, {}, decorate)
+  expect(why).toBeUndefined()
+  return {
+    run,
+    events: [...new Set(events.filter(({ by }) => by !== node).map(({ text }) => text))]
+  }
+}
+
+describe("PBFT under attack", () => {
+  it("reports a primary that sends different proposals to different backups", () => {
+    const { events } = underAttack("equivocate", 1)
+    expect(events.sort()).toEqual(["equivocation 1", "view change 1"])
+  })
+
+  it("does not accuse the primary when a backup forges its votes", () => {
+    expect(underAttack("forge", 4).events).toEqual([])
+  })
+
+  it("names and throttles a backup that floods duplicates, at every correct replica", () => {
+    const { events, run } = underAttack("flood", 4)
+    expect(events).toEqual(["peer throttled 4", "peer disconnected 4"])
+    const throttled = run.nodes.map(({ penalties }) => [...penalties.slowedMs.keys()])
+    expect(throttled).toEqual([[4], [4], [4], []])
+  })
+})

@@ -1,0 +1,159 @@
+/** Attacks that never harmed a group of four. docs/protocols/pbft-attacks.md says why. */
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
+import { it } from "@effect/vitest"
+import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
+import {
+  ChangeSchema,
+  ChangesSchema,
+  ChoiceSchema,
+  ProposalSchema
+} from "../../../gen/pbft/v1/pbft_pb.ts"
+import { laneBytes, lastSession } from "../../../src/wire/messages/laneKey.ts"
+import {
+  Accomplice,
+  afterMs,
+  evil,
+  proposing,
+  proposingFirst,
+  survives,
+  type Tried,
+  writer
+} from "./byzantine.ts"
+
+interface Message {
+  readonly phase: string
+  readonly to: number
+  readonly body: Uint8Array
+}
+const sends = (toMember: (message: Message) => Uint8Array | undefined) => ({ attack: { toMember } })
+
+const SCHEMAS: { readonly [phase: string]: any } = {
+  prePrepare: ProposalSchema,
+  prepare: ChoiceSchema,
+  commit: ChoiceSchema,
+  viewChange: ChangeSchema,
+  newView: ChangesSchema
+}
+/** Sends messages of these phases with other fields. */
+const changes = (phases: ReadonlyArray<string>, change: (message: any, to: number) => object) =>
+  sends(({ phase, to, body }) => {
+    if (!phases.includes(phase)) return body
+    const schema = SCHEMAS[phase]
+    const message = fromBinary(schema, body) as object
+    return toBinary(schema, create(schema, { ...message, ...change(message, to) }) as any)
+  })
+
+/** Sends the same again and again. */
+const repeats = (step: (context: any) => object) => ({
+  node: 4,
+  runs: evil({ look: (it) => [it.arm("look", 50), step(it)] })
+})
+
+const client = new Accomplice()
+const request = client.put(client.session(1), 1, "y", "a")
+const undecodable = client.submit(client.session(2), 1, new Uint8Array(50).fill(255))
+const digest = new Uint8Array(32)
+/** The highest round that a node accepts. */
+const LAST = 2 ** 52 - 1
+
+const YEAR_MS = 31_536_000_000
+
+/** Orders a call of each of 4,608 clients that it invented. Their sessions begin in a year. */
+const crowding = () => {
+  const batches = Array.from({ length: 9 }, (_, slot) =>
+    Array.from({ length: 512 }, (_, i) =>
+      client.put(client.session(100 + 512 * slot + i, YEAR_MS), 1, "z", "crowd")
+    )
+  )
+  return evil({
+    turnEnd: ({ state: { view, next: slot }, lanes, clock, forward, wait }, correct) => {
+      if (view > 0 || slot > batches.length) return correct()
+      if (slot > lanes.slots.last) return wait
+      const batch = { requests: batches[slot - 1]!, timeMs: clock.nowMs }
+      return forward.prePrepare({ view, slot, batch })
+    }
+  })
+}
+
+const TRIES: { readonly [name: string]: Tried } = {
+  "proposes to all but one node": sends(({ phase, to, body }) =>
+    phase === "prePrepare" && to === 4 ? undefined : body
+  ),
+  "serves one node only": sends(({ to, body }) => (to === 4 ? body : undefined)),
+  "tells each node another digest": changes(["prepare", "commit"], (_, to) => ({
+    digest: new Uint8Array(32).fill(to)
+  })),
+  "orders each call twice": {
+    runs: proposing((batch) => ({ ...batch, requests: [...batch.requests, ...batch.requests] }))
+  },
+  "orders more at once than a node can apply": {
+    limits: { applyItemsMax: 512 },
+    runs: proposingFirst(...Array.from({ length: 513 }, () => request))
+  },
+  "says that a year has passed": {
+    runs: proposing((batch) => ({ ...batch, timeMs: 31_536_000_000 }))
+  },
+  "tells each node another time": changes(["prePrepare"], ({ batch }, to) => ({
+    batch: batch && { ...batch, timeMs: batch.timeMs + to }
+  })),
+  "orders what does not decode": {
+    runs: proposingFirst(undecodable, { ...request, method: 7 })
+  },
+  "orders what no client signed": {
+    runs: proposingFirst({ ...request, signature: new Uint8Array(64) })
+  },
+  "ends the epoch, although no operator wants that": {
+    runs: proposingFirst({
+      session: laneBytes(lastSession(digest)),
+      index: 1,
+      method: request.method
+    })
+  },
+  "orders something in views that have not begun": {
+    runs: evil({
+      turnEnd: ({ state, forward, wait }) =>
+        state.next > 1
+          ? wait
+          : [0, 4, 400, LAST - 3].map((view, at) =>
+              forward.prePrepare({ view, slot: 1 + at, batch: {} })
+            )
+    })
+  },
+  "orders calls of thousands of clients that it invented": {
+    clients: [afterMs(2_000, writer("a"))],
+    runs: crowding()
+  },
+  "hides what it has prepared, and falls silent": sends(({ phase, body }) => {
+    const { slot = 0 } = phase === "prePrepare" ? fromBinary(ProposalSchema, body) : {}
+    if (slot > 2 || phase === "commit") return undefined
+    if (phase !== "viewChange") return body
+    const { view } = fromBinary(ChangeSchema, body)
+    return toBinary(ChangeSchema, create(ChangeSchema, { view }))
+  }),
+  "shows a new view to one node": {
+    node: 2,
+    faults: "all",
+    seed: 2,
+    ...sends(({ phase, to, body }) => (phase === "newView" && to !== 3 ? undefined : body))
+  },
+  "begins a view without a quorum": {
+    node: 2,
+    faults: "all",
+    seed: 2,
+    ...changes(["newView"], ({ changes: all }, to) => ({
+      changes: { ...all, votes: all.votes.slice(to % 2) }
+    }))
+  },
+  "leaves for the last view": repeats(({ forward }) => forward.viewChange({ view: LAST })),
+  "suspects every primary": repeats(({ forward }) => forward.suspect({ view: LAST })),
+  "leaves each view at once": repeats(({ state, forward }) =>
+    forward.viewChange({ view: state.view + 1 })
+  ),
+  "has a checkpoint of 4 GiB far ahead": repeats(({ forward }) =>
+    forward.checkpoint({ slot: LAST, digest, length: 2 ** 32 - 1 })
+  ),
+  "sends each message a hundred times": { node: 4, attack: ATTACKS["flood"]! }
+}
+
+for (const [name, tried] of Object.entries(TRIES))
+  it.effect(`the Byzantine node ${name}`, () => survives(tried))

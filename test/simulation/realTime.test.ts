@@ -1,0 +1,149 @@
+/** The checker of real time, on small histories, and on a node that answers too early. */
+import { describe, expect, it } from "vitest"
+import type { Route } from "../../src/server/types/input.ts"
+import type { Output } from "../../src/server/types/output.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { choicesOf, type SimulateOptions } from "../../src/testing/index.ts"
+import {
+  findLateCall,
+  type Place,
+  type TimedCall
+} from "../../src/testing/invariants/checkRealTime.ts"
+import { callKey } from "../../src/testing/invariants/checkResults.ts"
+import { json, Sum } from "../../tools/sim/sumProtocol.ts"
+import { firstFailure, stepping } from "./mutations.ts"
+
+describe("the checker of real time", () => {
+  const call = (number: number, calledMs: number, answeredMs?: number): TimedCall => ({
+    number,
+    key: String(number),
+    calledMs,
+    answeredMs
+  })
+  /** @param indexes the indexes of calls 1, 2, 3 …; 0: not decided */
+  const find = (calls: ReadonlyArray<TimedCall>, indexes: ReadonlyArray<number>, lanes = "sss") =>
+    findLateCall(calls, (key): Place | undefined => {
+      const index = Math.floor(indexes[Number(key) - 1]!)
+      const at = (indexes[Number(key) - 1]! - index) * 10
+      return index === 0 ? undefined : { lane: lanes[Number(key) - 1]!, index, at }
+    })
+
+  it("requires that a call comes after all calls that were answered before it began", () => {
+    const calls = [call(1, 10, 20), call(2, 30, 40), call(3, 50, 60)]
+    expect(find(calls, [1, 2, 3])).toBeUndefined()
+    expect(find(calls, [1, 3, 2])).toBe(
+      "real time: call 3 began at 50 ms and is at index 2, place 0; " +
+        "call 2 was answered at 40 ms, but is at index 3, place 0"
+    )
+    // The latest of all answered calls counts, not only the last one.
+    expect(find(calls, [5, 6, 3])).toContain("call 2 was answered")
+    expect(find(calls, [5, 3, 6])).toContain("call 2 began")
+  })
+
+  it("accepts any order of calls that were open at once, or are in different lanes", () => {
+    expect(find([call(1, 10, 30), call(2, 20, 40)], [2, 1])).toBeUndefined()
+    expect(find([call(1, 10, 30), call(2, 30, 40)], [2, 1])).toBeUndefined()
+    expect(find([call(1, 10, 20), call(2, 30, 40)], [2, 1], "st")).toBeUndefined()
+  })
+
+  it("compares places in a batch", () => {
+    const calls = [call(1, 10, 20), call(2, 30, 40)]
+    expect(find(calls, [1, 1.1])).toBeUndefined()
+    expect(find(calls, [1.1, 1])).toContain("index 1, place 0")
+  })
+
+  it("checks calls without an answer by their begin only", () => {
+    expect(find([call(1, 10), call(2, 30, 40)], [2, 1])).toBeUndefined()
+    expect(find([call(1, 10, 20), call(2, 30)], [2, 1])).toContain("call 2 began")
+    expect(find([call(1, 10, 20), call(2, 30)], [2, 0])).toBeUndefined()
+  })
+})
+
+/** Swaps neighbouring slots: 2, 1, 4, 3, … */
+const swapped = (n: number): number => (n % 2 === 0 ? n - 1 : n + 1)
+const FILL_MS = 50
+
+/**
+ * A sum whose leader assigns slots out of order, and fills a hole after a while. That is allowed,
+ * because a call is answered after all lower slots have run. All answers are equal, so the
+ * sequential run finds no difference.
+ */
+const Scattered: ProtocolSpec = {
+  ...Sum,
+  methods: Sum.methods.map((method) => {
+    if (method.name !== "add") return method
+    const handler = (context: any): unknown => {
+      const { forward, arm, lanes, refuse } = context
+      const accept = (message: { readonly slot: number }): unknown => {
+        const slot = swapped(message.slot)
+        if (slot > lanes.slots.last) return refuse.overloaded()
+        return [forward.accept({ ...message, slot }), arm("fill", FILL_MS)]
+      }
+      const changed = { forward: { value: { accept } } }
+      return (method.handler as (context: object) => unknown)(Object.create(context, changed))
+    }
+    return { ...method, handler: handler as typeof method.handler }
+  }),
+  stateful: {
+    ...Sum.stateful,
+    evolve: (state, accept: { readonly slot: number }) =>
+      Sum.stateful!.evolve!(state, { ...accept, slot: swapped(accept.slot) }),
+    timers: {
+      fill: ({ state, self, forward, wait }) => {
+        const hole = swapped(state.next)
+        if (self !== 1 || hole > state.next) return wait
+        return forward.accept({ slot: hole, by: 0, session: "", index: 0 })
+      }
+    },
+    booted: ({ arm }) => arm("fill", FILL_MS),
+    application: {
+      ...Sum.stateful!.application!,
+      initial: () => ({ total: 0 }),
+      apply: () => ({ done: true })
+    }
+  }
+}
+const options: Omit<SimulateOptions, "seed"> = {
+  spec: Scattered,
+  nodes: 3,
+  byzantine: 0,
+  model: "crash",
+  windows: { slots: 4 },
+  choices: choicesOf(Scattered, { add: [{ by: 1 }] }),
+  faults: "all",
+  crash: true,
+  promises: { totality: true, quorums: true }
+}
+
+/** Answers a call when it is decided, before all lower slots have run. */
+const beforeItsTurn = stepping((step) => {
+  const routes = new Map<string, Route>()
+  return (input) => {
+    if (input.kind === "request") {
+      routes.set(callKey(input.request.session, input.request.index), input.route)
+    }
+    return step(input).flatMap((output): ReadonlyArray<Output> => {
+      if (output.kind !== "store") return [output]
+      const calls = output.record.entries.flatMap((entry) =>
+        entry.kind === "decided" ? entry.items.flatMap(({ call }) => call ?? []) : []
+      )
+      const replies = calls.flatMap(({ session, index }): ReadonlyArray<Output> => {
+        const name = { session, index }
+        const route = routes.get(callKey(session, index))
+        if (route === undefined) return []
+        const body = json.encode({ done: true })
+        return [{ kind: "reply", route, reply: { kind: "reply", ...name, body } }]
+      })
+      return [output, ...replies]
+    })
+  }
+})
+
+it("finds a node that answers a call before all lower slots are decided", () => {
+  const planted = { ...options, decorate: { engine: beforeItsTurn } }
+  const found = firstFailure(planted, 100)
+  expect(found?.failure).toMatch(/real time: call \d+ began at/)
+  // Slots out of order are no failure by themselves.
+  expect(firstFailure(options, 10)?.failure).toBeUndefined()
+  console.info(`answers before its turn: ${found!.seed} seeds: ${found!.failure}`)
+})

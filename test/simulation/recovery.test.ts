@@ -1,0 +1,148 @@
+/** The bounded-recovery property, and the protocols that must have it. */
+import { describe, expect, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { choicesOf, type SimulateOptions, Simulation, simulate } from "quorate/testing"
+import { RaftNode } from "../../examples/raft/raft.ts"
+import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
+import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
+import { RUNS } from "../../tools/sim/protocols.ts"
+import { RECOVERY_BOUNDS } from "../../tools/sim/recoveryBounds.ts"
+import { changing } from "../support/mutateHandlers.ts"
+import { SteppedGroup } from "../support/steppedGroup.ts"
+
+/** Returns the options of a run in which one client makes one call, and nothing fails. */
+const quiet = (protocol: string): SimulateOptions => {
+  const { spec, model, nodes, promises, calls, limits = {}, recoveryBound } = RUNS[protocol]!
+  return {
+    ...{ spec, model, nodes, promises, limits, recovery: recoveryBound },
+    ...{ choices: choicesOf(spec, calls), clients: 1, callsPerClient: 1 },
+    ...{ seed: 2, faults: "none", crash: false, byzantine: 0 }
+  }
+}
+
+/** Delays every message between nodes, so that the protocol's backoff grows. */
+const slowLinks = (delayMs: number, untilMs: number): Partial<SimulateOptions> => ({
+  scriptMs: untilMs,
+  script: ({ world, nodes }) => {
+    for (const { node: from } of nodes) {
+      for (const { node: to } of nodes)
+        if (from !== to) world.network.delay(from, to, { delayMs, untilMs })
+    }
+  }
+})
+
+describe("bounded recovery", () => {
+  it.each(Object.entries(RECOVERY_BOUNDS))(
+    "holds for %s after a long period of slow links",
+    (protocol, { timeoutMs }) => {
+      const history = slowLinks(12 * timeoutMs, 75 * timeoutMs)
+      const { failure, recovery } = simulate({ ...quiet(protocol), ...history })
+      expect(failure).toBeUndefined()
+      expect(recovery?.wasLeader).toBe(true)
+    }
+  )
+
+  it("finds a PBFT replica that restores its backoff at a restart", () => {
+    /** Like a replica that logs each increase of its backoff, but no decrease. */
+    const restoringBackoff = (spec: ProtocolSpec): ProtocolSpec => {
+      let restored: number | undefined
+      return changing(spec, ["look"], (context, run) => {
+        const { view, timer } = context.state
+        restored ??= Math.min(view, 6)
+        const backoff = Math.max(timer.backoff, restored)
+        return run({ ...context, state: { ...context.state, timer: { ...timer, backoff } } })
+      })
+    }
+    const options = { ...quiet("pbft"), faults: { diskLost: false }, crash: true }
+    let failure: string | undefined
+    // These seeds leave room in the fault budget for a crash of the primary.
+    for (let seed = 3; seed <= 90 && failure === undefined; seed += 3)
+      failure = simulate({ ...options, seed, decorate: { spec: restoringBackoff } }).failure
+    expect(failure).toMatch(
+      /a call took \d+ ms when the leader, node \d, became unresponsive; the bound is 1000 ms/
+    )
+  })
+
+  it("crashes the Byzantine node if that node uses up the fault budget", () => {
+    const options = { ...quiet("pbft"), byzantine: [3] }
+    const { failure, recovery } = simulate({ ...options, byzantineSpec: options.spec })
+    expect(failure).toBeUndefined()
+    expect(recovery).toMatchObject({ node: 3, wasLeader: false })
+  })
+
+  it("does not change the events that precede the check", () => {
+    const traceOf = (recovery: SimulateOptions["recovery"]): ReadonlyArray<string> => {
+      const lines: Array<string> = []
+      simulate({ ...quiet("raft"), faults: "all", recovery, trace: (line) => lines.push(line) })
+      return lines
+    }
+    const [plain, checked] = [traceOf(undefined), traceOf(RECOVERY_BOUNDS.raft)]
+    expect(checked.length).toBeGreaterThan(plain.length)
+    expect(checked.slice(0, plain.length)).toEqual(plain)
+  })
+
+  it("rejects a base timeout that is not a positive integer", () => {
+    const recovery = { timeoutMs: 0.5, multiple: 2 }
+    expect(() => simulate({ ...quiet("raft"), recovery })).toThrow("invalid recovery.timeoutMs 0.5")
+  })
+})
+
+describe("Simulation.check with a recovery bound", () => {
+  const options = { runs: 1, seed: 2, faults: "none", calls: { add: [{ amount: 1 }] } } as const
+  const recovery = { timeoutMs: 100, multiple: 2 }
+
+  it.effect("reports the bound and the measured time if failover is too slow", () =>
+    Effect.gen(function* () {
+      const check = Simulation.check(RaftNode, { ...options, nodes: 3, recovery })
+      const { why } = yield* Effect.flip(check)
+      expect(why).toMatch(/a call took \d+ ms .*; the bound is 200 ms \(2 × 100 ms\)/)
+    })
+  )
+
+  it.effect("fails if no run could crash the leader", () =>
+    Effect.gen(function* () {
+      const check = Simulation.check(RaftNode, { ...options, nodes: 2, recovery })
+      const { why } = yield* Effect.flip(check)
+      expect(why).toContain("the fault budget never allowed the leader to crash")
+    })
+  )
+})
+
+describe("Raft failover", () => {
+  it("commits a pending call without a retry by the client", () => {
+    const group = new SteppedGroup(RaftNode.spec, 3, "crash")
+    group.later(600)
+    group.away(1)
+    group.callAll("add", { amount: 1 })
+    group.later(2000)
+    const commands = group.decided(2).flatMap((entry) => entry.commands)
+    expect(commands).toMatchObject([{ amount: 1 }])
+  })
+})
+
+describe("Tendermint failover", () => {
+  it("decides in the next round if a Byzantine proposer locks a single node", () => {
+    // Node 2 proposes an empty value to nodes 3 and 4, and sends its prevote to node 4 only.
+    const phases = ["turnEnd", "propose", "prevote", "precommit", "share", "decided"]
+    const byzantineSpec = changing(TendermintNode.spec, phases, (context, run) => {
+      const { forward, state, wait } = context
+      if (state.height > 1 || state.round > 0 || state.step > 0) return wait
+      const selective = {
+        propose: (it: object) => forward.propose({ ...it, value: {} }, { to: [2, 3, 4] }),
+        prevote: (it: object) => forward.prevote(it, { to: 4 })
+      }
+      return run({ ...context, forward: selective })
+    })
+    const [locked, rounds] = [new Set<number>(), new Set<number>()]
+    const spec = changing(TendermintNode.spec, ["turnEnd"], (context, run) => {
+      const { height, round, locked: lock } = context.state
+      if (height === 1 && lock?.round === 0) locked.add(context.self)
+      if (height === 1) rounds.add(round)
+      return run(context)
+    })
+    const options = { ...quiet("tendermint"), recovery: undefined, byzantine: [2] }
+    expect(simulate({ ...options, spec, byzantineSpec }).failure).toBeUndefined()
+    expect([...locked]).toEqual([4])
+    expect([...rounds]).toEqual([0, 1])
+  })
+})

@@ -1,0 +1,53 @@
+/** The leader's disk is put back from an older copy while all nodes are down. */
+import { expect, it } from "vitest"
+import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import { forgetting } from "../mutations.ts"
+
+const { spec, model, nodes, calls, promises } = PROTOCOLS["paxos"]!
+
+const run = (decorate: Decorate = {}): { failure: string | undefined; trace: string } => {
+  const lines: Array<string> = []
+  const { failure } = simulate({
+    spec,
+    model,
+    nodes,
+    promises,
+    decorate,
+    choices: choicesOf(spec, calls),
+    seed: 1,
+    faults: "none",
+    crash: false,
+    byzantine: 0,
+    clients: 2,
+    callsPerClient: 12,
+    trace: (line) => void lines.push(line),
+    scriptMs: 9_000,
+    script: ({ world: { time }, nodes: all }) => {
+      let older: (forGood: boolean) => void
+      time.after(1_000, () => {
+        older = all[0]!.copyDisk()
+      })
+      time.after(3_000, () => {
+        for (const node of all) node.crash()
+        older(false)
+        for (const node of all) node.boot()
+      })
+      time.after(6_000, () => {
+        all[0]!.restoreDisk()
+        all[0]!.boot()
+      })
+    }
+  })
+  return { failure, trace: lines.join("\n") }
+}
+
+it("it goes on only with its newest disk, as the others know how far they have heard it", () => {
+  const { failure, trace } = run()
+  expect(failure).toBeUndefined()
+  expect(trace).toMatch(/1: halted/)
+})
+
+it("it would go on if the others forgot how far they had heard it", () => {
+  expect(run(forgetting("heard")).trace).not.toMatch(/1: halted/)
+})

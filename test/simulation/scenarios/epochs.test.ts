@@ -1,0 +1,169 @@
+/** A group that changes from 4 to 7 and back to 4 members under load, and bugs planted in it. */
+import { describe, expect, it } from "vitest"
+import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
+import type { Limits } from "../../../src/base/limits.ts"
+import type { NodePorts } from "../../../src/replica/ports.ts"
+import type { Output } from "../../../src/server/types/output.ts"
+import {
+  choicesOf,
+  type Decorate,
+  type SimulateOptions,
+  type SimulationRun,
+  simulate
+} from "../../../src/testing/index.ts"
+import { seedsOf } from "../../support/seeds.ts"
+import { stepping } from "../mutations.ts"
+
+const SEVEN = [1, 2, 3, 4, 5, 6, 7]
+/** Longer than any fault lasts: every call is answered. */
+const PATIENT = { epochLingerMs: 12_000 }
+/** Epochs end before clients hear of it: a call may come to nothing. */
+const HASTY = { epochLingerMs: 500, retryMsMin: 20, retryMsMax: 200 }
+
+const optionsOf = (seed: number, limits: Partial<Limits>): SimulateOptions => ({
+  spec: Bracha.spec,
+  model: "byzantine",
+  nodes: 4,
+  byzantine: 1,
+  epochs: 3,
+  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
+  seed,
+  limits,
+  faults: "all",
+  crash: true,
+  clients: 4,
+  callsPerClient: 15,
+  promises: { totality: true, quorums: true }
+})
+
+const sum = (runs: ReadonlyArray<SimulationRun>, of: (run: SimulationRun) => number): number =>
+  runs.reduce((total, run) => total + of(run), 0)
+const answered = (run: SimulationRun, epoch: number): number =>
+  run.epochs[epoch - 1]!.checkers.answered
+const callsOf = (run: SimulationRun) => run.epochs.flatMap(({ checkers }) => checkers.calls)
+/** Calls whose outcome their client does not know. */
+const unknown = (run: SimulationRun): number =>
+  callsOf(run).filter(({ result }) => result?.ok === false && result.code === "outcome_unknown")
+    .length
+/** Calls that were made again in a later epoch, because the first one refused them for good. */
+const moved = (run: SimulationRun): number => {
+  const calls = callsOf(run)
+  return calls.length - new Set(calls.map(({ number }) => number)).size
+}
+
+const SEEDS = seedsOf(2)
+const SEEDS_MAX = 60
+
+/** Runs some seeds, and more until they had `enough` of the events that the test needs. */
+const runSeeds = (
+  limits: Partial<Limits>,
+  enough: (runs: ReadonlyArray<SimulationRun>) => boolean,
+  more: Partial<SimulateOptions> = {}
+): ReadonlyArray<SimulationRun> => {
+  const runs: Array<SimulationRun> = []
+  for (let seed = 1; runs.length < SEEDS || !enough(runs); seed++) {
+    expect(runs.length, "it is too rare").toBeLessThan(Math.max(SEEDS, SEEDS_MAX))
+    const run = simulate({ ...optionsOf(seed, limits), ...more })
+    expect(run.failure, `seed ${seed}`).toBeUndefined()
+    runs.push(run)
+  }
+  return runs
+}
+
+describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
+  it("answers every call once, in one epoch, and ends the epochs before", () => {
+    const runs = runSeeds(
+      PATIENT,
+      (some) =>
+        [1, 2, 3].every((number) => sum(some, (run) => answered(run, number)) > 20) &&
+        sum(some, (run) => run.crashes) > 10 &&
+        sum(some, (run) => run.breaks) > 60
+    )
+    const demanded = (run: SimulationRun) => callsOf(run).filter((call) => call.demanded)
+    for (const run of runs) for (const { result } of demanded(run)) expect(result?.ok).toBe(true)
+  })
+
+  it("runs no call twice where epochs end faster than clients hear of it", () => {
+    // Calls did come to nothing, and calls were made again in the next epoch.
+    runSeeds(HASTY, (some) => sum(some, unknown) > 2 && sum(some, moved) > 0)
+  })
+
+  it("ends old epochs that lose their quorum when removed members are shut down", () => {
+    const lostQuorum = ({ epochs }: SimulationRun): boolean =>
+      epochs.some(({ plan, checkers }) => checkers.live.length < plan.system.quorum.needed)
+    const more = { decommissions: true, callsPerClient: 3 }
+    runSeeds(HASTY, (runs) => runs.filter(lostQuorum).length >= 5, more)
+  })
+
+  it("is one run for one seed, to the byte", () => {
+    const run = simulate(optionsOf(7, PATIENT))
+    expect(simulate(optionsOf(7, PATIENT)).hash).toBe(run.hash)
+    expect(simulate(optionsOf(8, PATIENT)).hash).not.toBe(run.hash)
+  })
+})
+
+/** Refuses calls because the epoch is over, but still runs them. */
+const takesWhatItRefuses: Decorate = {
+  engine: (engine, node) => {
+    let over = false
+    const refusing = stepping((step) => (input): ReadonlyArray<Output> => {
+      if (input.kind === "epoch" && input.status.state === "over") {
+        over = true
+        const { status } = input
+        const others = SEVEN.filter((to) => to !== node)
+        return [
+          { kind: "store", record: { entries: [status] } },
+          { kind: "epoch", of: node, status },
+          ...others.map((to) => ({ kind: "send", to, message: status }) as const)
+        ]
+      }
+      if (!over || input.kind !== "request") return step(input)
+      const { session, index } = input.request
+      const body = new Uint8Array(0)
+      const reply = { kind: "reply", session, index, code: "epoch_ended", body } as const
+      return [...step(input), { kind: "reply", route: input.route, reply }]
+    })
+    return refusing(engine, node)
+  }
+}
+
+/** One link for all epochs, and messages that do not name theirs. */
+const oneLinkForAll = (): ((number: number) => Decorate) => {
+  const last = new Map<number, NodePorts>()
+  return (number) => ({
+    ports: (ports, node) => {
+      if (number === 2) last.set(node, ports)
+      return {
+        ...ports,
+        sendToPeer: (peer, message) => {
+          ports.sendToPeer(peer, message)
+          if (number === 1 && message.kind === "phase") last.get(node)?.sendToPeer(peer, message)
+        }
+      }
+    }
+  })
+}
+
+/** The first failure of this kind. */
+const found = (
+  limits: Partial<Limits>,
+  decorate: () => SimulateOptions["decorate"],
+  what: RegExp
+): string | undefined => {
+  for (let seed = 1; seed <= 15; seed++) {
+    const { failure } = simulate({ ...optionsOf(seed, limits), decorate: decorate()! })
+    if (failure !== undefined && what.test(failure)) return failure
+  }
+  return undefined
+}
+
+describe("a planted bug in epochs is found", () => {
+  it("a node that refuses calls for good and takes them", () => {
+    const what = /P7: node \d works on call \d+ .*which it refused for good/
+    expect(found(HASTY, () => takesWhatItRefuses, what)).toBeDefined()
+  })
+
+  it("a phase message that counts in two epochs", () => {
+    expect(found(PATIENT, oneLinkForAll, /two epochs|P11|P4/)).toBeDefined()
+  })
+})

@@ -1,0 +1,50 @@
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../../../src/base/limits.ts"
+import { bracha } from "../../support/engines.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+
+const NOW = 1_000_000
+const text = { text: "a" }
+const groupOf = (sessionsMax: number): SteppedGroup => {
+  const group = new SteppedGroup(bracha, 4, "byzantine", { sessionsMax })
+  group.atMs = NOW
+  return group
+}
+
+describe("a client that opens sessions to evict those of others", () => {
+  it("sessions opened in the future evict no new session, and expire none", () => {
+    const group = groupOf(4)
+    const others = [1, 2].map((client) => ({ client, openedMs: NOW - 5_000 }))
+    for (const other of others) group.call(1, "broadcast", text, other)
+    for (let client = 3; client < 40; client++)
+      for (const aheadMs of [60_000, 60_001])
+        group.call(1, "broadcast", text, { client, openedMs: NOW + aheadMs })
+    const codes = group.told.map(({ code }) => code)
+    expect(new Set(codes)).toEqual(new Set(["overloaded", "too_early"]))
+    group.forgetAnswers()
+    for (const other of others) group.call(1, "broadcast", text, other)
+    expect(group.told).toEqual([])
+    expect(group.counts(1)["session_evicted"]).toBeUndefined()
+  })
+
+  it("sessions in the future leave room for others, also those of a client without a link", () => {
+    const group = groupOf(128)
+    for (let client = 1; client <= 200; client++) {
+      const openedMs = NOW + 55_000
+      group.call(1, "broadcast", text, { client, openedMs, name: "at 10.0.0.1" })
+    }
+    expect(group.sizes(1)["sessions"]).toBe(LIMITS.sessionsPerClientMax)
+    group.forgetAnswers()
+    for (let client = 201; client <= 240; client++)
+      group.call(1, "broadcast", text, { client, openedMs: NOW, name: `client ${client}` })
+    expect(group.told).toEqual([])
+  })
+
+  it("old sessions expire only those that are as old as sessionEvictAgeMs", () => {
+    const group = groupOf(4)
+    for (let client = 1; client < 200; client++)
+      group.call(1, "broadcast", text, { client, openedMs: NOW - 10_100 + client })
+    const told = group.told.map(({ expiryWatermarkMs = 0 }) => expiryWatermarkMs)
+    expect(Math.max(...told)).toBe(NOW - 10_000)
+  })
+})

@@ -1,0 +1,44 @@
+/** Two leaders count on the promise of one node, which restarted in between. */
+import { expect, it } from "vitest"
+import { CounterNode } from "../../../examples/counter/counter.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { forgetful } from "../../support/amnesia.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+
+const { spec } = CounterNode
+
+/** How many commands slot 2 has, on each node that has decided it. */
+const secondSlot = (spec: ProtocolSpec): ReadonlyArray<string> => {
+  const group = new SteppedGroup(spec, 3, "crash")
+  group.later(500)
+  // Node 1 leads, and has left slot 1 empty. Cut off, it proposes a call for slot 2.
+  group.away(1)
+  group.call(1, "add", { amount: 1 })
+  group.pass()
+  // Node 3 promises node 2 to follow nobody below, and restarts. Node 2 leaves slot 2 empty.
+  group.later(800, ({ to, phase }) => to !== 3 || phase !== "accept")
+  group.restart(3)
+  // Node 1 still takes itself for the leader.
+  group.link(1, 3)
+  group.pass(({ to, phase }) => to !== 3 || phase !== "chosen")
+  group.cut(1, 3)
+  group.link(2, 3)
+  group.pass()
+  return group.ids.flatMap((id) =>
+    group
+      .decided(id)
+      .flatMap(({ index, commands }) => (index === 2 ? [`${id}: ${commands.length}`] : []))
+  )
+}
+
+it("a promise that is on disk lets nothing else be chosen", () => {
+  expect(secondSlot(spec)).toEqual(["2: 0", "3: 0"])
+})
+
+it("a promise that is forgotten lets two proposals be chosen", () => {
+  // The node falls back to the ballot of the last proposal that it accepted.
+  const broken = forgetful(spec, (state) => {
+    state.promised = Math.max(0, ...Array.from(state.accepted.values(), (it: any) => it.ballot))
+  })
+  expect(secondSlot(broken)).toEqual(["1: 1", "2: 0", "3: 0"])
+})

@@ -1,0 +1,55 @@
+/**
+ * A new leader of Raft has brought an entry of an old term to most nodes, and another one
+ * overwrites it.
+ * @source Ongaro and Ousterhout, In search of an understandable consensus algorithm, 2014, figure 8
+ */
+import { expect, it } from "vitest"
+import { RaftNode } from "../../../examples/raft/raft.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { type Passing, SteppedGroup } from "../../support/steppedGroup.ts"
+
+const { spec } = RaftNode
+
+const isEntry = ({ phase }: Passing): boolean => phase === "appendEntries"
+
+/** How many commands the second entry has, on each node that has committed it. */
+const secondEntry = (spec: ProtocolSpec): ReadonlyArray<string> => {
+  const group = new SteppedGroup(spec, 3, "crash")
+  // Node 1 leads in term 1, and nobody else gets its call. Then node 2 leads in term 2.
+  group.later(500, (one) => !isEntry(one))
+  group.call(1, "add", { amount: 1 })
+  group.later(700, (one) => !isEntry(one))
+  // Node 1 leads in term 3, and brings its old entries to node 3.
+  group.later(400, (one) => {
+    if (!isEntry(one)) return true
+    const { term, entry } = one.message as any
+    return one.from === 1 && (term < 3 || (one.to === 3 && entry.index < 3))
+  })
+  // Node 2 leads in term 4. Node 3 votes for it, because its last entry is of a later term.
+  group.away(1)
+  group.later(500)
+  return group.ids.flatMap((id) =>
+    group
+      .decided(id)
+      .flatMap(({ index, commands }) => (index === 2 ? [`${id}: ${commands.length}`] : []))
+  )
+}
+
+it("a leader commits no entry of an earlier term because a majority has it", () => {
+  expect(secondEntry(spec)).toEqual(["2: 0", "3: 0"])
+})
+
+it("a leader that did would commit an entry which is overwritten", () => {
+  const agreed = ({ index, state, lanes, forward }: any) => {
+    const committed = []
+    for (let at = lanes.log.applied + 1; at <= index; at++)
+      committed.push(forward.committed(state.log.get(at)))
+    return committed
+  }
+  const methods = spec.methods.map((method) =>
+    method.name === "appended"
+      ? { ...method, handler: { ...(method.handler as object), agreed } }
+      : method
+  )
+  expect(secondEntry({ ...spec, methods })).toEqual(["1: 1", "2: 0", "3: 0"])
+})

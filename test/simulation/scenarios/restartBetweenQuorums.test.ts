@@ -1,0 +1,132 @@
+/**
+ * One of four nodes is faulty, and so is the client: they send "a" to nodes 1 and 2, "b" to node 3.
+ * Node 1 sends echo and ready for "a", and "a" is delivered. Then node 1 restarts, and is asked to
+ * vote for "b".
+ */
+import { describe, expect, it } from "vitest"
+import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
+import { bracha, json, request, session } from "../../support/engines.ts"
+import { NodeCores } from "../../support/replicaCores.ts"
+import { SteppedDisk } from "../../support/wal.ts"
+
+const FAULTY = 4
+const OPENED_MS = 99_000
+const broadcast = (text: string) =>
+  request("rb", "broadcast", { text }, { session: session(1, OPENED_MS) })
+
+class Attack extends NodeCores {
+  private sentCount = 0
+
+  constructor(durable: boolean) {
+    super(bracha, 4, { faulty: [FAULTY], durable })
+    for (const id of [1, 2, 3]) this.cut(id, FAULTY)
+    this.atMs = OPENED_MS + 1_000
+  }
+
+  /** The faulty node sends a message to each of these. */
+  vote(phase: "echo" | "ready", text: string, ...to: ReadonlyArray<number>): void {
+    for (const id of to) {
+      this.link(id, FAULTY)
+      this.sendAs(FAULTY, id, {
+        kind: "phase",
+        sequence: ++this.sentCount,
+        lane: session(1, OPENED_MS),
+        index: 1,
+        method: methodId(`rb/${phase}`),
+        round: 0,
+        ackedBelow: 1,
+        body: json.encode({ text })
+      })
+    }
+  }
+
+  /** Nodes 1 and 2 make a quorum of "a" with the faulty node. Node 3 receives nothing of it. */
+  first(): void {
+    this.call(1, broadcast("a"))
+    this.call(2, broadcast("a"))
+    this.call(3, broadcast("b"))
+    for (const phase of ["echo", "ready"] as const) this.vote(phase, "a", 1, 2)
+    const ready = (m: PeerMessage) => m.kind === "phase" && m.method === methodId("rb/ready")
+    // Node 1 crashes before it receives the ready of node 2.
+    this.settle((from, to, m) => from !== 3 && to !== 3 && !(to === 1 && ready(m)))
+    expect(this.answers()).toEqual(['2: {"text":"a"}'])
+    expect(this.sent(1)).toEqual(["echo a", "ready a"])
+  }
+
+  /** The messages in the log of a node. */
+  sent(id: number): ReadonlyArray<string> {
+    const { entries } = this.core(id).engine.checkpoint()
+    return entries.flatMap((e) => {
+      if (e.kind !== "phase") return []
+      const phase = ["echo", "ready"].find((name) => e.method === methodId(`rb/${name}`))
+      return `${phase} ${(json.decode(e.body) as { text: string }).text}`
+    })
+  }
+
+  /** Node 3, the client and the faulty node try to make a quorum of "b". */
+  second(): void {
+    if (this.alive(1)) {
+      this.link(1, 3)
+      this.call(1, broadcast("b"))
+    }
+    for (const phase of ["echo", "ready"] as const) {
+      this.vote(phase, "b", ...[1, 3].filter((id) => this.alive(id)))
+      this.settle((from, to) => from !== 2 && to !== 2)
+    }
+    // Then every message reaches every node.
+    this.cut(2, 3)
+    this.link(2, 3)
+    if (this.alive(1)) this.link(1, 2)
+    this.settle()
+  }
+
+  get delivered(): ReadonlyArray<string> {
+    return this.answers().filter((answer) => answer.endsWith("}"))
+  }
+}
+
+describe("restart between two quorums: nobody delivers a second value", () => {
+  it("with its disk the node sends its old messages again, and all deliver the first value", () => {
+    const group = new Attack(true)
+    group.first()
+    group.crash(1)
+    expect(group.boot(1)).toBeUndefined()
+    group.second()
+    expect(group.delivered).toEqual([2, 3, 1].map((id) => `${id}: {"text":"a"}`))
+    expect(group.sent(1)).toEqual(["echo a", "ready a"])
+  })
+
+  it("without its disk the node does not start", () => {
+    const group = new Attack(true)
+    group.first()
+    group.crash(1)
+    group.disks.set(1, new SteppedDisk())
+    expect(group.boot(1)?.what).toBe("the folder is empty or missing")
+    group.second()
+    expect(group.delivered).toEqual(['2: {"text":"a"}'])
+  })
+
+  it("with an empty disk, initialised by mistake, its peers refuse the node", () => {
+    const group = new Attack(true)
+    group.first()
+    group.crash(1)
+    group.disks.set(1, new SteppedDisk())
+    expect(group.boot(1, true)).toBeUndefined()
+    group.second()
+    expect(group.delivered).toEqual(['2: {"text":"a"}'])
+    expect(new Set(group.refused)).toEqual(
+      new Set(["3 refuses 1: wrong_store", "2 refuses 1: wrong_store"])
+    )
+  })
+
+  it("without durability the node takes no part in sessions from before its restart", () => {
+    const group = new Attack(false)
+    group.first()
+    group.crash(1)
+    group.boot(1)
+    group.second()
+    expect(group.delivered).toEqual(['2: {"text":"a"}'])
+    expect(group.sent(1)).toEqual([])
+    expect(group.answers()).toContain("1: session_expired")
+  })
+})

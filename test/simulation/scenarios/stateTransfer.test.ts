@@ -1,0 +1,148 @@
+/** Accepted and executed values outlive a state transfer and a restart. */
+
+import { describe, expect, it } from "vitest"
+import { runLaneHook } from "../../../src/server/steps.ts"
+import { decodePlain } from "../../../src/state/stateCodec.ts"
+import {
+  methodId,
+  type PeerMessage,
+  type PhaseMessage
+} from "../../../src/wire/messages/message.ts"
+import { type Accepted, ballots } from "../../support/ballots.ts"
+import { Nodes, request } from "../../support/engines.ts"
+
+const is = (message: PeerMessage, phase: string): message is PhaseMessage =>
+  message.kind === "phase" && message.method === methodId(`bal/${phase}`)
+
+class Group extends Nodes {
+  /** Messages that never arrive. */
+  lost = (_to: number, _message: PeerMessage): boolean => false
+  private calls = 0
+
+  constructor() {
+    super(ballots, 3, "crash")
+  }
+  override input(id: number, input: Parameters<Nodes["input"]>[1]): void {
+    if (input.kind === "message" && this.lost(id, input.message)) return
+    super.input(id, input)
+  }
+  lead(id: number, ballot: number): void {
+    this.call(id, request("bal", "lead", { ballot }, { index: ++this.calls }))
+  }
+  put(id: number, ballot: number, slot: number, value: string): void {
+    this.call(id, request("bal", "put", { ballot, slot, value }, { index: ++this.calls }))
+  }
+  told(id: number): void {
+    runLaneHook(this.engines.get(id)!.state, "lagging", "slots", { own: 1 })
+    this.input(id, { kind: "turnEnd" })
+  }
+  /** Takes a node off the network, or brings it back. */
+  part(id: number): void {
+    for (const other of this.ids) if (other !== id) this.cut(id, other)
+  }
+  join(id: number): void {
+    for (const other of this.ids) if (other !== id) this.link(id, other)
+  }
+  /** The protocol's state in a checkpoint of the node. */
+  kept(id: number): { readonly log: ReadonlyArray<string>; readonly slots: ReadonlyArray<number> } {
+    const { entries } = this.engines.get(id)!.checkpoint()
+    const body = (kind: "installed" | "state") =>
+      entries.flatMap((e) => (e.kind === kind ? [decodePlain(e.body) as any] : []))[0]
+    const accepted: Map<number, Accepted> = body("state").accepted
+    return { log: body("installed")[2], slots: [...accepted.keys()] }
+  }
+  /** A crash loses everything that is not durable, and all messages in flight. */
+  crash(id: number, recordsLost = 0): void {
+    this.part(id)
+    const log = this.logs.get(id)!
+    this.logs.set(id, log.slice(0, log.length - recordsLost))
+    this.boot(id)
+  }
+}
+
+/**
+ * Only nodes 1 and 3 accepted "a" in slot 1 and "b" in slot 2. Then node 3, which learned of no
+ * decision, was away while slots 3 and 4 were decided.
+ */
+const laggard = (): Group => {
+  const group = new Group()
+  group.lead(1, 1)
+  group.settle()
+  group.lost = (to, message) =>
+    (to === 3 && is(message, "learn")) || (to === 2 && is(message, "accept") && message.index <= 2)
+  group.put(1, 1, 1, "a")
+  group.put(1, 1, 2, "b")
+  group.settle()
+  group.part(3)
+  group.put(1, 1, 3, "c")
+  group.put(1, 1, 4, "d")
+  group.settle()
+  return group
+}
+
+describe("a lagging node with accepted values", () => {
+  it("keeps them until the state it fetches is durable", () => {
+    const group = laggard()
+    group.told(3)
+    expect(group.kept(3).slots).toEqual([1, 2])
+    // Before any state comes node 1 leaves, and node 2, which accepted neither value, leads.
+    group.part(1)
+    group.crash(2)
+    expect(group.kept(2)).toEqual({ log: ["a", "b", "c", "d"], slots: [3, 4] })
+    group.lost = (to, message) => to === 3 && is(message, "state")
+    group.link(2, 3)
+    group.lead(2, 5)
+    group.settle()
+    expect(group.kept(3)).toEqual({ log: ["a", "b", "c", "d"], slots: [1, 2, 3, 4] })
+    expect(group.outputs.some(({ output }) => output.kind === "halt")).toBe(false)
+  })
+
+  it("has its old state after a crash before the new one is durable", () => {
+    const group = laggard()
+    group.join(3)
+    group.told(3)
+    const before = group.logs.get(3)!.length
+    group.settle()
+    const installing = group.logs
+      .get(3)!
+      .findIndex(({ entries }) => entries.some(({ kind }) => kind === "installed"))
+    expect(installing).toBeGreaterThanOrEqual(before)
+    // One record holds the state and the low-water mark: both are kept, or neither.
+    const kinds = group.logs.get(3)![installing]!.entries.map(({ kind }) => kind)
+    expect(kinds).toEqual(expect.arrayContaining(["installed", "stored", "lowWaterMark"]))
+    expect(group.kept(3)).toMatchObject({ log: ["a", "b", "c", "d"], slots: [] })
+
+    group.crash(3, group.logs.get(3)!.length - installing)
+    expect(group.kept(3)).toEqual({ log: [], slots: [1, 2, 3, 4] })
+    group.join(3)
+    group.settle()
+    expect(group.kept(3)).toMatchObject({ log: ["a", "b", "c", "d"], slots: [] })
+  })
+})
+
+describe("an executed operation", () => {
+  it("survives a view change after the nodes that executed it restarted", () => {
+    const group = new Group()
+    group.part(3)
+    group.lead(1, 1)
+    group.settle()
+    group.put(1, 1, 1, "a")
+    group.settle()
+    for (const id of [1, 2]) expect(group.kept(id).log).toEqual(["a"])
+    for (const id of [1, 2]) group.crash(id)
+    for (const id of [1, 2]) expect(group.kept(id).log).toEqual(["a"])
+
+    // Node 1 stays away. Node 3 knows nothing, and leads with a proposal of its own.
+    group.part(1)
+    group.link(2, 3)
+    group.lead(3, 7)
+    group.settle()
+    for (const id of [2, 3]) expect(group.kept(id).log).toEqual(["a"])
+    group.put(3, 7, 2, "b")
+    group.settle()
+    for (const id of [2, 3]) expect(group.kept(id).log).toEqual(["a", "b"])
+    group.join(1)
+    group.settle()
+    expect(group.kept(1).log).toEqual(["a", "b"])
+  })
+})

@@ -1,0 +1,135 @@
+/**
+ * A node alone in a partition takes one ballot after another, and nobody receives them. They are
+ * rounds of one instance that keeps the latest, so they fill no table. After the partition the
+ * other nodes can follow its last ballot, or take a higher one.
+ */
+import { describe, expect, it } from "vitest"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { ballots } from "../../support/ballots.ts"
+import { SteppedGroup } from "../../support/steppedGroup.ts"
+
+const CLIMBS = 20_000
+const HEARD = 3_000
+const LONE = 3
+
+/** Paxos whose nodes, on request, take a new ballot every 10 ms. */
+const climbing: ProtocolSpec = {
+  ...ballots,
+  methods: ballots.methods.map((method) =>
+    method.name === "lead"
+      ? {
+          ...method,
+          handler: ({ message, forward, arm }: any) =>
+            message.climb === true ? arm("climb", 10) : forward.prepare(message)
+        }
+      : method
+  ),
+  stateful: {
+    ...ballots.stateful!,
+    timers: {
+      climb: ({ state, forward, arm }) => [
+        forward.prepare({ ballot: state.promised + 1 }),
+        arm("climb", 10)
+      ]
+    }
+  }
+}
+
+class Group extends SteppedGroup {
+  private calls = 0
+
+  constructor() {
+    // The sent log is full long before the climb ends: a turn must not cost more for it.
+    super(climbing, 3, "crash", { sentLogBytesMax: 65_536 })
+  }
+  ask(id: number, method: "lead" | "put", message: object): void {
+    this.call(id, method, message, { index: ++this.calls })
+  }
+  turns(id: number, count: number): void {
+    for (let n = 0; n < count; n++) this.wait(id, 10)
+  }
+  promised(id: number): number {
+    return this.state<{ promised: number }>(id).promised
+  }
+  prepares(id: number): ReadonlyArray<number> {
+    return this.sent(id).flatMap(({ phase, round }) => (phase === "prepare" ? [round] : []))
+  }
+}
+
+/** Node 3 is alone and climbs. Nodes 1 and 2 go on, led by node 1. */
+const parted = (climbs: number): Group => {
+  const group = new Group()
+  group.ask(1, "lead", { ballot: 1 })
+  group.pass()
+  group.away(LONE)
+  group.ask(LONE, "lead", { climb: true })
+  group.turns(LONE, climbs)
+  for (const [i, value] of ["a", "b"].entries())
+    group.ask(1, "put", { ballot: 1, slot: i + 1, value })
+  group.pass()
+  return group
+}
+
+describe("ballots without end", () => {
+  it("a lone node that climbs fills no table, and harms nobody", () => {
+    const group = parted(CLIMBS)
+    expect(group.promised(LONE)).toBe(CLIMBS + 1)
+    expect(group.prepares(LONE)).toHaveLength(CLIMBS)
+    expect(group.counts(LONE)["poisoned"]).toBeUndefined()
+    // Nobody needs the ballots before the last one.
+    expect(group.sizes(LONE)["sent"]).toBeLessThan(10)
+    for (const id of [1, 2]) {
+      expect(group.promised(id)).toBe(1)
+      expect(group.application(id)).toEqual(["a", "b"])
+    }
+  })
+
+  it("is followed by all after the partition, and keeps the values chosen without it", () => {
+    const group = parted(HEARD)
+    group.back(LONE)
+    group.pass()
+    for (const id of group.ids) expect(group.promised(id)).toBe(HEARD + 1)
+    for (const id of group.ids) expect(group.application(id)).toEqual(["a", "b"])
+    group.ask(LONE, "put", { ballot: HEARD + 1, slot: 3, value: "c" })
+    group.pass()
+    for (const id of group.ids) expect(group.application(id)).toEqual(["a", "b", "c"])
+  })
+
+  it("is followed also after it has lost its memory of the climb", () => {
+    const group = parted(200)
+    group.restart(LONE)
+    group.ask(LONE, "lead", { climb: true })
+    group.turns(LONE, 3)
+    const climbed = group.prepares(LONE)
+    expect(climbed).toEqual([...climbed].sort((a, b) => a - b))
+    expect(new Set(climbed).size).toBe(203)
+    group.back(LONE)
+    group.pass()
+    for (const id of group.ids) expect(group.promised(id)).toBe(204)
+  })
+
+  it("announces no truncation of messages that nobody needs", () => {
+    const group = new Group()
+    group.restart(LONE)
+    group.ask(LONE, "lead", { climb: true })
+    group.turns(LONE, 50)
+    group.compact(LONE)
+    group.restart(LONE)
+    group.back(LONE)
+    group.pass()
+    for (const id of [1, 2]) expect(group.reports(id)).toEqual([])
+    for (const id of group.ids) expect(group.promised(id)).toBe(50)
+  })
+
+  it("another can go above it and lead", () => {
+    const group = parted(200)
+    group.back(LONE)
+    group.pass()
+    group.ask(2, "lead", { ballot: 500 })
+    group.pass()
+    group.ask(2, "put", { ballot: 500, slot: 3, value: "c" })
+    group.pass()
+    for (const id of group.ids) expect(group.promised(id)).toBe(500)
+    for (const id of group.ids) expect(group.application(id)).toEqual(["a", "b", "c"])
+  })
+})

@@ -1,0 +1,43 @@
+/**
+ * Many clients and room for few sessions: nodes evict sessions, and never run their calls again.
+ */
+import { expect, it } from "vitest"
+import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
+import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { seedsOf } from "../support/seeds.ts"
+import { firstFailure, forgetting } from "./mutations.ts"
+
+const CROWDED: Omit<SimulateOptions, "seed"> = {
+  spec: Bracha.spec,
+  nodes: 4,
+  byzantine: 1,
+  model: "byzantine",
+  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
+  faults: "all",
+  crash: true,
+  // Totality is not promised for evicted sessions.
+  promises: { totality: false, quorums: true },
+  clients: 6,
+  // No node evicts a session from ahead of its own time. Clocks are set by up to a minute, and
+  // three such sessions keep all others out for as long.
+  limits: { sessionsMax: 3, sessionEvictAgeMs: 200, sessionAheadMsMax: 5_000 }
+}
+
+it("P7: a node never works on an evicted session again", () => {
+  const totals = { answered: 0, evictions: 0 }
+  for (let seed = 1; seed <= seedsOf(12); seed++) {
+    const run = simulate({ ...CROWDED, seed })
+    expect(run.failure, `seed ${seed}`).toBeUndefined()
+    totals.answered += run.checkers.answered
+    totals.evictions += run.checkers.sessions.evictions
+  }
+  expect(totals.answered).toBeGreaterThan(seedsOf(62))
+  expect(totals.evictions).toBeGreaterThan(seedsOf(31))
+})
+
+it("finds a planted bug: the expiry watermark is not durable", () => {
+  const run = firstFailure({ ...CROWDED, decorate: forgetting("expiryWatermark") }, 500)
+  expect(run?.failure).toMatch(
+    /P7: .* whose session it evicted|P7: .* expiry watermark|P8: .* sessions/
+  )
+})

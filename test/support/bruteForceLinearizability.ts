@@ -1,0 +1,42 @@
+import type { Model } from "../../src/testing/linearizability/model.ts"
+import type { Operation } from "../../src/testing/linearizability/operation.ts"
+
+/**
+ * The slow twin of checkLinearizability: tries all orders of the answered operations, with and
+ * without those whose outcome is unknown.
+ */
+export const byTryingAll = (history: ReadonlyArray<Operation>, model: Model): boolean => {
+  const answered = history.filter(({ outcome }) => outcome.kind === "answered")
+  const unknown = history.filter(({ outcome }) => outcome.kind === "unknown")
+  return subsetsOf(unknown).some((some) =>
+    ordersOf([...answered, ...some]).some((order) => isInTime(order) && explains(order, model))
+  )
+}
+
+const subsetsOf = <T>([first, ...rest]: ReadonlyArray<T>): ReadonlyArray<ReadonlyArray<T>> =>
+  first === undefined ? [[]] : subsetsOf(rest).flatMap((subset) => [subset, [first, ...subset]])
+
+const ordersOf = <T>(items: ReadonlyArray<T>): ReadonlyArray<ReadonlyArray<T>> =>
+  items.length === 0
+    ? [[]]
+    : items.flatMap((first, at) => ordersOf(items.toSpliced(at, 1)).map((rest) => [first, ...rest]))
+
+/** No operation had ended before another one began that stands before it. */
+const isInTime = (order: ReadonlyArray<Operation>): boolean =>
+  order.every(
+    ({ outcome, endedMs }, at) =>
+      outcome.kind === "unknown" || order.slice(0, at).every(({ beganMs }) => beganMs <= endedMs)
+  )
+
+const explains = (order: ReadonlyArray<Operation>, model: Model): boolean => {
+  const states = new Map<unknown, unknown>()
+  return order.every((operation) => {
+    const { name, input, outcome } = operation
+    const key = model.keyOf?.(operation)
+    const before = states.has(key) ? states.get(key) : model.initial
+    const applied = model.operations[name]!(before, input, operation)
+    states.set(key, applied.state)
+    if (outcome.kind !== "answered" || !("output" in applied)) return true
+    return JSON.stringify(applied.output ?? null) === JSON.stringify(outcome.output ?? null)
+  })
+}

@@ -1,0 +1,72 @@
+/** Starts one node at a real port, and gives tests access to its host. */
+import { Effect } from "effect"
+import { LIMITS, type Limits } from "../../src/base/limits.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { STOPPING } from "../../src/replica/endpoint.ts"
+import { type Group, parseGroup } from "../../src/runtime/group/Group.ts"
+import { Host } from "../../src/runtime/server/host.ts"
+import { HostedNode } from "../../src/runtime/server/hostBinding.ts"
+import type { Listener } from "../../src/runtime/transport/Transport.ts"
+import { freePorts } from "./processes.ts"
+import { Kv, kv } from "./services.ts"
+
+export interface TestNode {
+  readonly hosted: HostedNode
+  readonly group: Group["Service"]
+  readonly port: number
+  readonly printed: ReadonlyArray<string>
+  readonly stop: () => Promise<void>
+}
+
+/** Starts node 2 of 3. The others do not run. */
+export const startNode = async (
+  change: Partial<Limits> = {},
+  { durable = false } = {}
+): Promise<TestNode> => {
+  const limits: Limits = { ...LIMITS, ...change }
+  const ports = await freePorts(3)
+  const nodes = ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
+  const group = parseGroup({ group: "demo", faults: "crash", durable, nodes }, "test")
+  if (!("system" in group)) throw group
+  const carrier = makeConnectCarrier({ ...LIMITS, shutdownMs: 200 })
+  const printed: Array<string> = []
+  const print = (_level: string, line: string) => void printed.push(line)
+  const process = new Host({ limits, carrier, name: "node 2", print })
+  const hosted = new HostedNode({
+    host: process,
+    group,
+    self: 2,
+    protocols: [kv().spec],
+    limits,
+    carrier,
+    log: undefined,
+    ports: { run: () => {}, interrupt: () => {}, halt: () => {} }
+  })
+  hosted.node.boot()
+  // Nobody drives this node, so it would wait for the others for good.
+  if (!durable) hosted.node.core.begin()
+  const listener: Listener = await Effect.runPromise(
+    carrier.listen(nodes[1]!.address, {
+      accept: (connection) => process.accept(connection),
+      services: [Kv.descriptor],
+      unary: (_, done) => {
+        done({ body: new Uint8Array(0), code: "not_ready" })
+        return () => {}
+      },
+      greet: () => hosted.node.hello(),
+      garbage: (remote, what) => process.garbage(remote, what)
+    })
+  )
+  hosted.start()
+  return {
+    hosted,
+    group,
+    port: ports[1]!,
+    printed,
+    stop: () => {
+      hosted.stop()
+      process.close(STOPPING)
+      return Effect.runPromise(listener.close)
+    }
+  }
+}

@@ -1,0 +1,40 @@
+/** Runs the example and the key-value store as processes, in groups on free ports. */
+import { writeFileSync } from "node:fs"
+import { join, relative } from "node:path"
+import { fileURLToPath } from "node:url"
+import type { GroupConfig } from "../../src/runtime/group/Group.ts"
+import { ROOT } from "../repository/sources.ts"
+import { freePorts, type Program, runSource, temporaryFolder } from "./processes.ts"
+
+export const SERVER = "examples/reliable-broadcast/server.ts"
+export const CLIENT = "examples/reliable-broadcast/client.ts"
+/** `quorate-kv` */
+export const KV = "apps/paxos/kv/cli/main.ts"
+export const COMES_AND_GOES = relative(
+  ROOT,
+  fileURLToPath(new URL("./startAndStop.ts", import.meta.url))
+)
+
+/** Makes a folder with the file `group.json`, for a group on free ports. */
+export const groupFolder = async (change: Partial<GroupConfig> & { size?: number } = {}) => {
+  const { size = 4, ...rest } = change
+  const folder = temporaryFolder()
+  const ports = await freePorts(size)
+  const config: GroupConfig = {
+    group: "demo",
+    faults: "byzantine",
+    durable: false,
+    nodes: ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` })),
+    ...rest
+  }
+  writeFileSync(join(folder, "group.json"), JSON.stringify(config))
+  return { folder, config, ports }
+}
+
+/** Starts a program. It is killed at the end of the test. */
+export const start = (program: string, args: ReadonlyArray<string>, cwd: string): Program =>
+  runSource(program, args, { cwd })
+
+/** Waits until servers listen. A call that waits for slow starts could reach its deadline. */
+export const ready = (servers: ReadonlyArray<Program>): Promise<unknown> =>
+  Promise.all(servers.map((server) => server.prints(/node \d+: group /m)))

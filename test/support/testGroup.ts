@@ -1,0 +1,104 @@
+/**
+ * Makes groups for tests: over memory, or over HTTP/2 on free ports, also with slow connections
+ * between the nodes.
+ */
+import { Effect, Layer } from "effect"
+import { onTestFinished } from "vitest"
+import { LIMITS } from "../../src/base/limits.ts"
+import type { Prng } from "../../src/base/prng.ts"
+import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
+import { Group, type GroupConfig } from "../../src/runtime/group/Group.ts"
+import type { Protocol } from "../../src/runtime/Service.ts"
+import { Member } from "../../src/runtime/server/Member.ts"
+import * as Replica from "../../src/runtime/server/Replica.ts"
+import {
+  type MemoryNetwork,
+  makeMemoryNetwork
+} from "../../src/runtime/transport/memoryTransport.ts"
+import { Carrier } from "../../src/runtime/transport/Transport.ts"
+import { type Drawn, FaultProxy } from "../../tools/lib/faultProxy.ts"
+import { freePorts } from "./processes.ts"
+
+/**
+ * `tcp`: links without HTTP/2.
+ * `unary`: clients make unary calls. `unary alone`: members do so too.
+ */
+export type Kind = "memory" | "http2" | "tcp" | "unary" | "unary alone" | "slow lines"
+
+/** The group of a test, with layers for its nodes and clients. */
+export interface TestGroup {
+  readonly config: GroupConfig
+  /** For nodes. */
+  readonly layer: Layer.Layer<Group | Carrier>
+  /** For clients. */
+  readonly client: Layer.Layer<Group | Carrier>
+  /** Runs node `id` until the scope ends. `protocols` need no services but their own. */
+  readonly node: (
+    id: number,
+    ...protocols: ReadonlyArray<Protocol<any, any>>
+  ) => Layer.Layer<never, Replica.ReplicaFailed>
+}
+
+/** Each connection has a delay and a rate of its own. */
+const slow = (random: Prng): Drawn => ({
+  up: { delayMs: random.below(6), bytesPerMs: 20 + random.below(200) },
+  down: { delayMs: random.below(6), bytesPerMs: 20 + random.below(200) }
+})
+
+const carrierOf = async (
+  kind: Kind,
+  { nodes }: GroupConfig,
+  memory: MemoryNetwork
+): Promise<Carrier["Service"]> => {
+  if (kind === "memory") return memory.carrier
+  // A test often ends before its clients do, and a node would wait for them.
+  const real = makeConnectCarrier({ ...LIMITS, shutdownMs: 200 })
+  if (kind !== "slow lines") return real
+  const lines = new Map<string, FaultProxy>()
+  onTestFinished(async () => {
+    await Promise.all([...lines.values()].map((line) => line.close()))
+  })
+  for (const { address } of nodes) {
+    lines.set(address, await FaultProxy.open({ target: address, draw: slow }))
+  }
+  return { ...real, dial: (to, events) => real.dial(lines.get(to)?.address ?? to, events) }
+}
+
+export const makeTestGroup = (
+  kind: Kind,
+  shape: Partial<GroupConfig> & { readonly size: number },
+  memory = makeMemoryNetwork()
+): Effect.Effect<TestGroup> =>
+  Effect.promise(async () => {
+    const { size, ...rest } = shape
+    const ports = await freePorts(size)
+    const config: GroupConfig = {
+      group: "demo",
+      faults: "crash",
+      durable: false,
+      nodes: ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` })),
+      ...(kind === "unary alone" && { transport: "unary" }),
+      ...(kind === "tcp" && { transport: "tcp" }),
+      ...rest
+    }
+    const carrier = await carrierOf(kind, config, memory)
+    const group = Layer.orDie(Group.layer(config))
+    const layer = Layer.merge(group, Layer.succeed(Carrier, carrier))
+    const client =
+      kind === "unary" || kind === "unary alone"
+        ? Layer.merge(group, Layer.succeed(Carrier, { ...carrier, unary: openUnaryChannel }))
+        : layer
+    return {
+      config,
+      layer,
+      client,
+      node: (id, ...protocols) =>
+        Layer.fresh(
+          Replica.layer(...(protocols as ReadonlyArray<Protocol<any, never>>)).pipe(
+            Layer.provide(Layer.succeed(Member, { id, disk: undefined, init: false })),
+            Layer.provide(layer)
+          )
+        )
+    }
+  })

@@ -1,0 +1,14 @@
+/**
+ * Finding 7: one connection asks for handshakes without end. Each costs the node a key exchange and
+ * a signature.
+ */
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { AttackedGroup, show } from "./attackedGroup.ts"
+import { floodHandshakes } from "./handshakeFlood.ts"
+
+const TRIES = 1_000
+const group = await AttackedGroup.make(ReplicatedStore, "crash")
+await group.startAll()
+const [, port] = group.config.nodes[0]!.address.split(":")
+const { signed, refused } = await floodHandshakes(Number(port), TRIES)
+show({ served: signed > 0.9 * TRIES ? "all" : "some", refused: [...new Set(refused)] })

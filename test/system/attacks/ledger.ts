@@ -1,0 +1,63 @@
+/**
+ * Finding 3: strangers spend each other's tokens. Finding 6: somebody repeats what a client has
+ * signed, before it arrives, and takes the answer.
+ */
+import { Application } from "quorate"
+import { clientOf } from "../../../apps/pbft/client.ts"
+import { ledger } from "../../../apps/pbft/ledger.ts"
+import { pbft } from "../../../apps/pbft/protocol.ts"
+import { type LedgerResult, LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
+import { Pbft as PbftService } from "../../../gen/pbft/v1/pbft_pb.ts"
+import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
+import { AttackedGroup, PATIENT, show } from "./attackedGroup.ts"
+import { delaying, hold, thief, victim } from "./eavesdropper.ts"
+
+const bank = clientOf(ledger, PATIENT)
+type Operation = NonNullable<Parameters<typeof bank.submit>[0]["operation"]>
+const open = (value: string): Operation => ({ case: "open", value })
+const transfer = (from: string, to: string, tokens: number): Operation => {
+  return { case: "transfer", value: { from, to, tokens } }
+}
+const balance = (value: string): Operation => ({ case: "balance", value })
+
+const textOf = (result: LedgerResult | string): string => {
+  if (typeof result === "string") return result
+  return result.outcome === LedgerResult_Outcome.OK ? `${result.tokens} tokens` : "refused"
+}
+
+const group = await AttackedGroup.make(pbft(ledger), "byzantine")
+await group.startAll()
+
+/** An operation of a client without a key, such as curl. */
+const asked = (operation: Operation): Promise<string> =>
+  group
+    .stranger(PbftService, 2)
+    .submit(Application.operationOf(ledger, { operation }), PATIENT)
+    .then((result) => textOf(Application.resultOf(ledger, result)))
+    .catch(({ message }: Error) => message)
+const strangers = {
+  ann: await asked(open("ann")),
+  bob: await asked(open("bob")),
+  "ann pays bob": await asked(transfer("ann", "bob", 90))
+}
+
+const pays = (): Operation => transfer("victim", "shop", 30)
+const opens = group.client(Pbft.layer, victim)
+await Promise.all(["victim", "shop"].map((name) => opens(bank.submit({ operation: open(name) }))))
+
+const addresses = group.config.nodes.map(({ address }) => address)
+const calls = group.client(Pbft.layer, victim, delaying(addresses))
+// The victim has links, and no session with the group.
+await calls(Pbft.use((pbft) => pbft.status(1, {}, PATIENT)))
+const { called, release } = hold()
+const first = calls(bank.submit({ operation: pays() }))
+await called
+const steals = group.client(Pbft.layer, thief)
+const repeated = { thief: textOf(await steals(bank.submit({ operation: pays() }))) }
+release()
+Object.assign(repeated, {
+  victim: textOf(await first),
+  balance: textOf(await opens(bank.submit({ operation: balance("victim") })))
+})
+
+show({ strangers, repeated })

@@ -1,0 +1,49 @@
+/**
+ * Finding 2: a write is lost, and its client hears "done", because somebody else has called in its
+ * session first. Finding 4: encrypted links do not keep strangers out.
+ */
+import { Quorum } from "quorate"
+import { makeLeader } from "../../../apps/paxos/kv/cli/transferLeadership.ts"
+import { submit } from "../../../apps/paxos/kv/client.ts"
+import { get, put } from "../../../apps/paxos/kv/commands.ts"
+import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
+import { AttackedGroup, PATIENT, show } from "./attackedGroup.ts"
+import { delaying, hold, thief, victim } from "./eavesdropper.ts"
+import { asked, textOf } from "./storeResults.ts"
+
+const group = await AttackedGroup.make(ReplicatedStore, "crash")
+await group.startAll()
+// She is on the way to two of three nodes, and one of them leads.
+const near = group.config.nodes.slice(0, 2)
+const addresses = near.map(({ address }) => address)
+const calls = group.client(Paxos.layer, victim, delaying(addresses))
+const anybody = group.client(Paxos.layer)
+const leads = () => anybody(makeLeader(1, PATIENT.timeoutMs))
+const writes = async (value: string, by = calls): Promise<string> =>
+  textOf(await by(submit(put("owner", value), PATIENT)))
+const owner = async (): Promise<string> => textOf(await anybody(submit(get("owner"), PATIENT)))
+
+// The victim has links to all nodes, and no session with the group.
+await calls(Paxos.use((paxos) => paxos.status({}, Quorum.all(), PATIENT)))
+await leads()
+const { called, release } = hold()
+const first = writes("victim")
+await called
+const delayed = { thief: await writes("thief", group.client(Paxos.layer, thief)) }
+release()
+Object.assign(delayed, { victim: await first, owner: await owner() })
+
+// Nobody delays anything now. Two nodes have forgotten whose the session is.
+await Promise.all(near.map(({ id }) => group.restart(id)))
+await leads()
+const steals = group.client(Paxos.layer, thief)
+// She also counts from 1. So she gets the answer of the first call once more.
+await writes("thief, again", steals)
+const restarted = {
+  thief: await writes("thief, again", steals),
+  victim: await writes("victim, again"),
+  owner: await owner()
+}
+
+show({ delayed, restarted, stranger: await asked(group, 1, put("owner", "stranger")) })

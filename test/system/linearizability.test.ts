@@ -1,0 +1,78 @@
+/** The output and the exit codes of `npm run lin`. */
+import { spawnSync } from "node:child_process"
+import { readFileSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { describe, expect, it } from "vitest"
+import { ROOT } from "../repository/sources.ts"
+import { programOf } from "../support/processes.ts"
+
+const FOLDER = join(ROOT, "src/testing/linearizability/testdata")
+
+const lin = (args: ReadonlyArray<string>, { from = ROOT, cwd = ROOT } = {}) => {
+  const command = [...programOf("tools/linearizability/main.ts"), ...args]
+  const env = { ...process.env, INIT_CWD: from }
+  const { stdout, stderr, status } = spawnSync(process.execPath, command, {
+    cwd,
+    env,
+    encoding: "utf8"
+  })
+  return { stdout, stderr, status }
+}
+
+describe("npm run lin", () => {
+  it.each(["etcd", "kv"])("prints one line for each history of %s", (model) => {
+    const known = readFileSync(join(FOLDER, "verdicts.tsv"), "utf8")
+      .split("\n")
+      .filter((line) => line.startsWith(model))
+      .map((line) => line.split("\t") as [string, string])
+    const files = known.map(([file]) => join(FOLDER, file))
+    const lines = known.map(
+      ([, linearizable], at) =>
+        `${files[at]} ${linearizable === "true" ? "" : "not-"}linearizable\n`
+    )
+    const printed = { stdout: lines.join(""), stderr: "", status: 0 }
+    expect(lin(["--model", model, ...files])).toEqual(printed)
+  })
+
+  it("finds files from the folder in which npm was called", () => {
+    const args = ["--model", "kv", "kv/c01-ok.txt"]
+    const printed = { stdout: "kv/c01-ok.txt linearizable\n", stderr: "", status: 0 }
+    expect(lin(args, { from: FOLDER })).toEqual(printed)
+    expect(lin(args, { from: tmpdir(), cwd: FOLDER })).toEqual(printed)
+  })
+
+  it("tells what is wrong, and goes on with the next file", () => {
+    const files = ["none", "package.json", "kv/c01-bad.txt"]
+    const { stdout, stderr, status } = lin(["--model", "kv", "--explain", ...files], {
+      from: FOLDER
+    })
+    expect(stdout).toBe(`kv/c01-bad.txt not-linearizable
+  client 0, 58 to 59 ms: get {key: "7"} → "x 0 0 y"
+  No order of the operations explains this answer.
+  An order that explains all earlier answers ends with
+    client 0, 2 to 3 ms: get {key: "7"} → ""
+    client 0, 36 to 37 ms: append {key: "7", value: "x 0 0 y"} → "x 0 0 y"
+    client 0, 54 to 55 ms: append {key: "7", value: "x 0 3 y"} → "x 0 3 y"
+  Before it the state is "x 0 0 yx 0 3 y", so the answer must be "x 0 0 yx 0 3 y".
+`)
+    expect(stderr).toBe(`lin: none: ENOENT: no such file or directory, open 'none'
+lin: package.json: no line has an operation in this format
+`)
+    expect(status).toBe(2)
+  })
+
+  it("refuses wrong options", () => {
+    const refusal = (...args: ReadonlyArray<string>) => {
+      const { stdout, stderr, status } = lin(args)
+      expect([stdout, status]).toEqual(["", 2])
+      return stderr
+    }
+    expect(refusal()).toBe("lin: --model is missing, one of etcd, kv; --help lists the options\n")
+    expect(refusal("--model", "x", "a")).toContain("--model x is none of etcd, kv;")
+    expect(refusal("--model", "etcd", join(FOLDER, "kv/c01-ok.txt"))).toContain(
+      "line 1 is no event of this format"
+    )
+    expect(refusal("--model", "kv")).toContain("no FILE is given;")
+  })
+})

@@ -1,0 +1,80 @@
+/** What an operator turns on, and sees, without a change of a program. */
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { collector } from "../../support/collector.ts"
+import { PaxosCluster } from "../../support/paxosCluster.ts"
+import { freePorts, runSource } from "../../support/processes.ts"
+import { CLIENT, groupFolder, KV, ready, SERVER } from "../../support/spawn.ts"
+
+const QUORATE = "apps/cli/main.ts"
+
+it.live("variables turn on logs in JSON, and traces", () =>
+  Effect.gen(function* () {
+    const { spans, url } = yield* collector
+    yield* Effect.promise(async () => {
+      const { folder } = await groupFolder()
+      const env = {
+        QUORATE_LOG: "json",
+        OTEL_EXPORTER_OTLP_ENDPOINT: url,
+        OTEL_TRACES_SAMPLER: "always_on"
+      }
+      const start = (program: string, ...args: ReadonlyArray<string>) =>
+        runSource(program, args, { cwd: folder, env })
+      const servers = ["1", "2", "3", "4"].map((id) => start(SERVER, id))
+      await ready(servers)
+      const { code, stdout } = await start(CLIENT).ended
+      assert.strictEqual(code, 0)
+      assert.deepInclude(JSON.parse(stdout), { message: "hello", level: "INFO" })
+      const [first] = await Promise.all(servers.map((server) => server.stop("SIGTERM")))
+      const { message, annotations } = JSON.parse(first!.stdout.split("\n")[0]!)
+      assert.match(message, /^node 1: group demo, /)
+      assert.deepEqual(annotations, { group: "demo", node: 1, reason: "listening" })
+      const refused = JSON.parse((await start(SERVER, "9").ended).stderr)
+      assert.match(refused.message, /^group\.json: group "demo" has no node 9; /)
+    })
+    const names = new Set(spans.map(({ name }) => name.split("/")[1]))
+    assert.deepStrictEqual(names, new Set(["Broadcast", "Echo", "Ready"]))
+    assert.strictEqual(new Set(spans.map(({ traceId }) => traceId)).size, 1)
+  }).pipe(Effect.scoped)
+)
+
+it("a node tells where the time of slow calls goes, while they wait and after that", async () => {
+  const cluster = await PaxosCluster.make()
+  await cluster.startAll("--init")
+  const client = cluster.client()
+  await client.everywhere("put a 1")
+  const others = [2, 3].map((id) => cluster.program(id).child)
+  for (const other of others) other.kill("SIGSTOP")
+  const slow = client.execute("put a 2")
+  const node = cluster.program(1)
+  await node.prints(/WARN node 1: calls wait for more than 1000 ms: .*\bfor \d+ ms$/m)
+  for (const other of others) other.kill("SIGCONT")
+  assert.strictEqual(await slow, "ok")
+  await node.prints(
+    /WARN node 1: calls are fast again, and were slow: .*no leader made progress for \d+ ms/m
+  )
+})
+
+it("a replica tells all that a report of a bug needs, and none of the data", async () => {
+  const cluster = await PaxosCluster.make()
+  const [port] = await freePorts(1)
+  await Promise.all([
+    cluster.start(1, "--init", "--metrics", `0.0.0.0:${port}`),
+    cluster.start(2, "--init"),
+    cluster.start(3, "--init")
+  ])
+  await cluster.client().everywhere("put secret-key secret-value")
+  const { code, stdout, stderr } = await runSource(KV, ["debug", `${port}`]).ended
+  assert.deepEqual([code, stderr], [0, ""])
+  assert.match(stdout, /^## versions\nquorate \d.*\nNode\.js v\d+/)
+  assert.match(stdout, /^node 1 of group paxos-kv: \{"group":"paxos-kv",.*"1":"127\.0\.0\.1:\d+"/m)
+  assert.match(stdout, /^20\S+Z INFO node 1: group paxos-kv, address /m)
+  assert.match(stdout, /^20\S+Z INFO node 1: node \d leads$/m)
+  assert.match(stdout, /^quorate_kv_keys\{.*\} 1$/m)
+  assert.notInclude(stdout, "secret")
+  const same = await runSource(QUORATE, ["debug", `127.0.0.1:${port}`]).ended
+  assert.match(same.stdout, /^## versions/)
+  const silent = await runSource(KV, ["debug", "1"]).ended
+  assert.deepEqual([silent.code, silent.stdout], [1, ""])
+  assert.match(silent.stderr, /^nobody answers at 127\.0\.0\.1:1; give the address/)
+})

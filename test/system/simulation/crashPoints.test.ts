@@ -1,0 +1,115 @@
+/** Crashes a node at one crash point in 151. `npm run sim:crashes` tries all. */
+import { describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
+import type { NodeId } from "../../../src/base/NodeId.ts"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import { crashAt, crashPoints, type SimulationRun, simulate } from "../../../src/testing/index.ts"
+import { methodId } from "../../../src/wire/messages/message.ts"
+import { calmOf } from "../../../tools/sim/protocols.ts"
+import { SCENARIOS } from "../../../tools/sim/scenarios.ts"
+import { forgetting } from "../../simulation/mutations.ts"
+
+describe.each(Object.entries(SCENARIOS))("in %s", (_, scenario) => {
+  it("a crash at any point breaks no promise", () => {
+    // With this seed a second crash comes soon after the first.
+    const seed = 2
+    const options = scenario(seed)
+    const { nodes, durable = true, promises } = options
+    const points = crashPoints(options)
+    for (const what of ["step", "disk"] as const) {
+      const dying = new Set(points.filter((p) => p.what === what).map(({ node }) => node))
+      expect(dying.size).toBe(what === "disk" && !durable ? 0 : nodes)
+    }
+    const tried = points.filter((_, i) => i % 151 === seed)
+    expect(tried.length).toBeGreaterThan(2)
+    for (const point of tried) {
+      const run = crashAt(options, point, seed - 1)
+      expect(run.failure, JSON.stringify(point)).toBeUndefined()
+      const calls = options.clients! * options.callsPerClient!
+      if (promises.totality) expect(run.checkers.answered).toBe(calls)
+      // If it crashed at the very end, the run was over before its restart.
+      const died = run.nodes.filter((node) => node.boots > 1 || !node.alive)
+      expect(
+        died.map(({ node }) => node),
+        JSON.stringify(point)
+      ).toContain(point.node)
+    }
+  })
+})
+
+it("a group goes on after a node has forgotten what it proposed or answered", () => {
+  const options = calmOf("paxos", 1)
+  const points = crashPoints(options).filter(({ what }) => what === "message")
+  let forgot = 0
+  for (const point of points) {
+    const marks = recordMarks(() => {
+      expect(crashAt(options, point).failure, JSON.stringify(point)).toBeUndefined()
+    })
+    forgot += marks.get("peers: asked again for messages that the peer may have forgotten") ?? 0
+  }
+  expect(forgot).toBeGreaterThan(0)
+})
+
+describe("a scenario shows what it is for", () => {
+  const marksOf = (name: string, seed = 1) => {
+    let run: SimulationRun | undefined
+    const marks = recordMarks(() => void (run = simulate(SCENARIOS[name]!(seed))))
+    return { run: run!, marks }
+  }
+  it("nodes write checkpoints, and restart from them", () => {
+    for (const name of ["checkpoints of reliable-broadcast", "checkpoints of paxos"]) {
+      const options = SCENARIOS[name]!(1)
+      const { marks: all } = marksOf(name)
+      expect(all.get("node: checkpoint"), name).toBeGreaterThan(2)
+      expect(all.get("log: a checkpoint in many parts"), name).toBeGreaterThan(2)
+      const last = crashPoints(options)
+        .filter(({ what }) => what === "step")
+        .at(-30)!
+      const marks = recordMarks(() => void crashAt(options, last))
+      expect(marks.get("engine: began with a checkpoint"), name).toBe(1)
+    }
+  })
+
+  it("sessions are evicted, the leader changes, states are fetched, messages wait", () => {
+    expect(marksOf("evictions").run.checkers.sessions.evictions).toBeGreaterThan(3)
+    const senders = (name: string, method: string, seed = 1): ReadonlyArray<NodeId> => {
+      const { nodes, checkers } = marksOf(name, seed).run
+      const sent = (node: NodeId) =>
+        checkers.messages.sentBy(node)?.some((message) => message.method === methodId(method))
+      return nodes.map(({ node }) => node).filter(sent)
+    }
+    const prepared = senders("leader change", "counter.v1.Counter/Prepare")
+    expect(prepared.filter((node) => node !== 1)).not.toEqual([])
+    const { nodes } = marksOf("large state", 7).run
+    expect(nodes[2]!.core!.fetches.counters.chunks).toBeGreaterThan(2)
+    for (const i of [0, 1]) expect(nodes[i]!.core!.fetches.counters.given).toBeGreaterThan(3)
+    let waits = 0
+    simulate({ ...SCENARIOS["waiting"]!(6), decorate: { spec: counting(() => waits++) } })
+    expect(waits).toBeGreaterThan(2)
+  })
+})
+
+const counting =
+  (waits: () => void) =>
+  (spec: ProtocolSpec): ProtocolSpec =>
+    wrapHandlers(spec, (run) => (context) => {
+      const step = run(context)
+      if (step === context.wait) waits()
+      return step
+    })
+
+it("finds a node that forgets its messages, which random schedules find rarely", () => {
+  const options = { ...calmOf("reliable-broadcast", 1), decorate: forgetting("phase") }
+  const points = crashPoints(options).filter((_, i) => i % 4 === 0)
+  const found = points.filter((point) => crashAt(options, point).failure)
+  expect(found.length).toBeGreaterThan(2)
+})
+
+it("a crash point is the same in each run", () => {
+  const options = calmOf("counter", 1)
+  const points = crashPoints(options)
+  expect(crashPoints(options)).toEqual(points)
+  const point = points.at(-1)!
+  expect(crashAt(options, point).hash).toBe(crashAt(options, point).hash)
+})

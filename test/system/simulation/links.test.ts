@@ -1,0 +1,257 @@
+/**
+ * The simulator runs the links of production with all faults. It must find each bug that is planted
+ * in them. `npm run sim -- --network links` has longer runs.
+ */
+import { afterEach, describe, expect, it } from "vitest"
+import { recordMarks } from "../../../src/base/coverageMark.ts"
+import { LIMITS } from "../../../src/base/limits.ts"
+import type { Cipher } from "../../../src/base/ports.ts"
+import {
+  Channel,
+  KeepAlive,
+  LinkCore,
+  LinkDriver,
+  Reassembly,
+  SendQueue
+} from "../../../src/link/link.ts"
+import {
+  choicesOf,
+  type SimulateOptions,
+  type SimulationParts,
+  shrink,
+  simulate
+} from "../../../src/testing/index.ts"
+import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
+import type { SimLinks } from "../../../src/testing/simulator/network/simLinks.ts"
+import { decodeFrame } from "../../../src/wire/frame.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import { firstFailure } from "../../simulation/mutations.ts"
+import { seedsOf } from "../../support/seeds.ts"
+
+const runsOf = (name: string): Omit<SimulateOptions, "seed"> => {
+  const { spec, model, nodes, calls, promises } = PROTOCOLS[name]!
+  const byzantine = model === "byzantine" ? Math.floor((nodes - 1) / 3) : 0
+  const faults = { byzantine, faults: "all", crash: true, network: "links" } as const
+  return { spec, model, nodes, choices: choicesOf(spec, calls), promises, ...faults }
+}
+const RB = runsOf("reliable-broadcast")
+const CALM = { ...RB, byzantine: 0, faults: "none", crash: false } as const
+
+describe("over links", () => {
+  it.each(["reliable-broadcast", "counter", "paxos"])("%s keeps its promises", (name) => {
+    const failed = firstFailure(runsOf(name), seedsOf(2))
+    expect(failed?.failure, `seed ${failed?.seed}`).toBeUndefined()
+  })
+
+  it("a run is a function of its seed (P13)", () => {
+    const [one, two] = [1, 2].map(() => simulate({ ...RB, seed: 1 }))
+    expect([two!.hash, two!.steps]).toEqual([one!.hash, one!.steps])
+    expect(simulate({ ...RB, seed: 1, network: "envelopes" }).hash).not.toBe(one!.hash)
+  })
+
+  it("links break, are tampered with, die silently, and are replaced", () => {
+    const missing = new Set(["link: forged", "link: gap", "link: silent", "links: handed over"])
+    for (let seed = 1; seed <= 60 && missing.size > 0; seed++) {
+      for (const name of recordMarks(() => simulate({ ...RB, seed })).keys()) missing.delete(name)
+    }
+    expect([...missing]).toEqual([])
+  })
+
+  it("links that are replaced all the time keep members connected", () => {
+    let breaks = 0
+    for (let seed = 1; seed <= 3; seed++) {
+      const run = simulate({ ...CALM, seed, limits: { linkRenewMs: 300 } })
+      expect(run.failure).toBeUndefined()
+      breaks += run.breaks
+    }
+    expect(breaks).toBeGreaterThan(0)
+    const { linkRenewMs, linkAgeMsMax, linkSentBytesMax } = LIMITS
+    const limits = { linkRenewMs, linkAgeMsMax, linkSentBytesMax }
+    const run = simulate({ ...CALM, seed: 3, limits })
+    expect(run.breaks, "no link is replaced").toBe(0)
+  })
+})
+
+/** The time of calls, in virtual milliseconds. */
+const waits = (options: Partial<SimulateOptions>): { mean: number; max: number } => {
+  const { linkRenewMs, linkAgeMsMax, linkSentBytesMax } = LIMITS
+  const limits = { linkRenewMs, linkAgeMsMax, linkSentBytesMax }
+  const all = [1, 2, 3].flatMap((seed) => {
+    const run = simulate({ ...CALM, limits, seed, ...options })
+    expect(run.failure).toBeUndefined()
+    return run.checkers.calls.map(({ calledMs, endedMs }) => endedMs - calledMs)
+  })
+  return { mean: all.reduce((sum, ms) => sum + ms, 0) / all.length, max: Math.max(...all) }
+}
+
+describe("without faults", () => {
+  it("calls take as long as on the network without links", () => {
+    const [links, envelopes] = [waits({}), waits({ network: "envelopes", limits: {} })]
+    expect(links.mean).toBeLessThan(1.5 * envelopes.mean)
+    expect(links.max).toBeLessThan(3 * envelopes.max)
+  })
+
+  it("a group that floods the shared links and processes nothing delays no other (P14)", () => {
+    const release = Channel.prototype.release
+    Channel.prototype.release = function () {
+      if (this.port.hello().group !== "noise") release.call(this)
+    }
+    try {
+      const quiet = { strength: "plaintext", bytesPerMs: 100_000, noise: false } as const
+      const [alone, beside] = [quiet, { ...quiet, noise: true }].map((links) => waits({ links }))
+      expect(beside!.mean).toBeLessThan(1.5 * alone!.mean)
+    } finally {
+      Channel.prototype.release = release
+    }
+  })
+})
+
+describe("bugs planted in links", () => {
+  let undo: Array<() => void> = []
+  afterEach(() => {
+    for (const restore of undo.splice(0)) restore()
+  })
+
+  /** Replaces a method until the test ends. */
+  const plant = <T extends object>(of: T, name: string, make: (old: any) => unknown): void => {
+    const whole = of as any
+    const old = whole[name]
+    whole[name] = make(old)
+    undo = [...undo, () => void (whole[name] = old)]
+  }
+  /** @param first the first seed, near one that finds the bug, to save time */
+  const found = (seeds: number, options: Partial<SimulateOptions> = {}, first = 1): string =>
+    firstFailure({ ...RB, ...options }, seeds, first)?.failure ?? "nothing was found"
+
+  it("a sender that ignores credit", () => {
+    plant(SendQueue.prototype, "fits", () => () => true)
+    const links = { strength: "plaintext", noise: true } as const
+    expect(found(60, { links })).toMatch(/credit: \d+ bytes on channel/)
+  })
+
+  it("a receiver that grants more than its window", () => {
+    plant(
+      Channel.prototype,
+      "takeCredit",
+      (old) =>
+        function (this: any) {
+          const credit = old.call(this)
+          return credit === 0 ? 0 : (this.granted = 2 * credit)
+        }
+    )
+    const links = { strength: "plaintext", noise: true } as const
+    expect(found(60, { links })).toMatch(/credit: \d+ bytes are granted/)
+  })
+
+  it("a receiver that never grants more credit", () => {
+    plant(Channel.prototype, "release", () => () => {})
+    const sizes = { bodyBytesMax: 100, fragmentBytes: 64, batchBytesTarget: 200 }
+    const limits = { ...sizes, creditBytes: 1600 }
+    expect(found(60, { limits })).toMatch(/no answer|FIFO|have no|P5/)
+  })
+
+  it("a link that accepts gaps and repeated frames", () => {
+    plant(
+      LinkCore.prototype,
+      "receive",
+      (old) =>
+        function (this: any, packet: any) {
+          const frame = decodeFrame(packet.frame)
+          if (frame !== undefined && this.session?.strength === "plaintext")
+            this.received = frame.sequence - 1
+          return old.call(this, packet)
+        }
+    )
+    expect(found(100, { links: { strength: "plaintext", noise: true } }, 5)).toMatch(/FIFO/)
+  })
+
+  it("a dropped fragment", () => {
+    plant(
+      Reassembly.prototype,
+      "take",
+      (old) =>
+        function (this: any, part: Uint8Array, left: number, bytesMax: number) {
+          return left % 7 === 3 ? undefined : old.call(this, part, left, bytesMax)
+        }
+    )
+    expect(found(100, { limits: { fragmentBytes: 24 } })).toMatch(
+      /a fragment that leaves|of a malformed envelope|FIFO/
+    )
+  })
+
+  it("a dead link that nobody notices", () => {
+    plant(KeepAlive.prototype, "tick", () => () => "alive")
+    expect(found(100)).toMatch(/no link for|no answer|has had no channel/)
+  })
+
+  it("a suspended process that looks only at its clock", () => {
+    plant(
+      KeepAlive.prototype,
+      "tick",
+      (old) =>
+        function (this: any, nowMs: number) {
+          this.overdue = true
+          return old.call(this, nowMs)
+        }
+    )
+    expect(found(100, {}, 19)).toMatch(/takes it for dead while received packets wait/)
+  })
+
+  it("tags that are not checked", () => {
+    const unchecked = (cipher: Cipher): Cipher => ({
+      encrypt: (nonce, bytes) => cipher.encrypt(nonce, bytes),
+      // The simulated cipher masks with XOR, so encrypting again restores the frame.
+      decrypt: (nonce, { frame }) => cipher.encrypt(nonce, frame).frame
+    })
+    plant(
+      SimCrypto.prototype,
+      "cipher",
+      (old) =>
+        function (this: any, key: Uint8Array) {
+          return unchecked(old.call(this, key))
+        }
+    )
+    const links = { strength: "encrypted", noise: true } as const
+    const script = ({ world }: SimulationParts): void => {
+      const network = world.network as SimLinks
+      for (const to of [2, 3, 4]) {
+        network.injectFault({ kind: "tamper", between: [1, to], forMs: 3000 })
+      }
+    }
+    // What is changed may also be a hello, which then names a wrong group.
+    expect(found(50, { links, script }, 6)).toMatch(/FIFO|sent what no|wrong_group/)
+  })
+
+  it("old links that stay open beside the new one", () => {
+    plant(
+      Channel.prototype,
+      "close",
+      (old) =>
+        function (this: any, goodbye: any) {
+          if (goodbye.code !== "replaced") old.call(this, goodbye)
+        }
+    )
+    expect(found(100, { limits: { linkRenewMs: 500 } })).toMatch(/old links of|P6/)
+  })
+
+  it("unused links that stay open", () => {
+    plant(LinkDriver.prototype, "close", () => () => {})
+    expect(found(100, { limits: { linkRenewMs: 500 } })).toMatch(/has had no channel/)
+  })
+
+  it("a sender that never learns of new credit", () => {
+    plant(Channel.prototype, "onCredit", () => () => undefined)
+    const sizes = { bodyBytesMax: 100, fragmentBytes: 64, batchBytesTarget: 200 }
+    expect(found(60, { limits: { ...sizes, creditBytes: 1600 } })).toMatch(
+      /no answer|FIFO|have no|P5/
+    )
+  })
+
+  it("is shrunk to the faults that it takes", () => {
+    plant(KeepAlive.prototype, "tick", () => () => "alive")
+    const seed = firstFailure(RB, 100)!.seed
+    const { run, drop } = shrink({ ...RB, seed })!
+    expect(run.failure).toBeDefined()
+    expect(run.faults.length - drop.size).toBeLessThan(6)
+  })
+})

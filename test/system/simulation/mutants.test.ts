@@ -1,0 +1,392 @@
+/**
+ * Bugs that are wrapped around an engine from outside. The simulator must find every one, because a
+ * checker that never fails proves nothing.
+ */
+import { describe, expect, it } from "vitest"
+import type { NodeId } from "../../../src/base/NodeId.ts"
+import type { Quorum } from "../../../src/quorum/QuorumSystem.ts"
+import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { Input } from "../../../src/server/types/input.ts"
+import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { Output } from "../../../src/server/types/output.ts"
+import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
+import {
+  choicesOf,
+  type Decorate,
+  type SimulateOptions,
+  simulate
+} from "../../../src/testing/index.ts"
+import type { PeerMessage } from "../../../src/wire/messages/message.ts"
+import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
+import {
+  callsRunAgain,
+  forgetting,
+  overEngine,
+  replyBeforeDurable,
+  stepping
+} from "../../simulation/mutations.ts"
+
+const SEEDS = 300
+
+type Options = Omit<SimulateOptions, "seed">
+const runsOf = (name: string): Options => {
+  const { spec, model, nodes, calls } = PROTOCOLS[name]!
+  const { totality } = PROTOCOLS[name]!.promises
+  const byzantine = model === "byzantine" ? 1 : 0
+  const choices = choicesOf(spec, calls)
+  const faults = { byzantine, faults: "all", crash: true } as const
+  // Bugs must be found by their effects, not by counting senders.
+  const promises = { totality, quorums: false }
+  return { spec, model, nodes, choices, promises, ...faults }
+}
+const RB = runsOf("reliable-broadcast")
+const CROWDED: Options = {
+  ...RB,
+  promises: { totality: false, quorums: false },
+  clients: 6,
+  limits: { sessionsMax: 3, sessionEvictAgeMs: 200 }
+}
+/** Without faults every call reaches all nodes, so all must answer it. */
+const CALM_MEET: Options = {
+  ...runsOf("waiting"),
+  faults: "none",
+  promises: { totality: true, quorums: true }
+}
+/** Calls with large texts, so that nodes write checkpoints. */
+const LONG: Options = {
+  ...RB,
+  choices: choicesOf(RB.spec, { broadcast: [{ text: "a".repeat(300) }] }),
+  callsPerClient: 16
+}
+
+const receiving = (change: (message: PeerMessage, from: NodeId) => PeerMessage | undefined) =>
+  stepping((step) => (input) => {
+    if (input.kind !== "message") return step(input)
+    const message = change(input.message, input.from)
+    return message === undefined ? [] : step({ ...input, message })
+  })
+const sending = (change: (message: PeerMessage) => PeerMessage | undefined) =>
+  stepping(
+    (step) => (input) =>
+      step(input).flatMap((output): ReadonlyArray<Output> => {
+        if (output.kind !== "send") return [output]
+        const message = change(output.message)
+        return message === undefined ? [] : [{ ...output, message }]
+      })
+  )
+const logging = (change: (entries: ReadonlyArray<LogEntry>) => ReadonlyArray<LogEntry>) =>
+  stepping(
+    (step) => (input) =>
+      step(input).flatMap((output): ReadonlyArray<Output> => {
+        if (output.kind !== "store") return [output]
+        const entries = change(output.record.entries)
+        return entries.length === 0 ? [] : [{ ...output, record: { entries } }]
+      })
+  )
+
+const oneFewer = (quorum: Quorum): Quorum => ({
+  name: quorum.name,
+  needed: quorum.needed - 1,
+  has: (set) => set.count >= quorum.needed - 1
+})
+
+/** Drops phase messages of sessions from which no request has come yet. */
+const earlyVotesLost: NonNullable<Decorate["engine"]> = (engine, node) => {
+  const named = new Set<string>()
+  const drop = stepping((step) => (input: Input) => {
+    if (input.kind === "request") named.add(input.request.session)
+    const lost = input.kind === "message" && input.message.kind === "phase"
+    return lost && !named.has(input.message.lane) ? [] : step(input)
+  })
+  return drop(engine, node)
+}
+const acknowledgesOneTooMany = stepping((step) => (input) => {
+  if (input.kind !== "request") return step(input)
+  const { request } = input
+  const ackedBelow = Math.min(request.index, request.ackedBelow + 1)
+  return step({ ...input, request: { ...request, ackedBelow } })
+})
+/** Counts the messages of node 2 as those of node 3. */
+const authorsMixedUp = stepping((step) => (input) => {
+  const wrong = input.kind === "message" && input.message.kind === "phase" && input.from === 2
+  return step(wrong ? { ...input, from: 3 } : input)
+})
+const lastMessageForgotten = stepping((step) => (input) => {
+  if (input.kind !== "replay") return step(input)
+  const { entries } = input.record
+  const last = entries.findLastIndex(({ kind }) => kind === "phase")
+  return step({ ...input, record: { entries: entries.filter((_, i) => i !== last) } })
+})
+const repliesSwapped: NonNullable<Decorate["engine"]> = (engine, node) => {
+  let before: Uint8Array | undefined
+  const swap = stepping(
+    (step) => (input) =>
+      step(input).map((output) => {
+        if (output.kind !== "reply" || output.reply.code !== undefined) return output
+        const body = before ?? output.reply.body
+        before = output.reply.body
+        return { ...output, reply: { ...output.reply, body } }
+      })
+  )
+  return swap(engine, node)
+}
+
+/** Counts a repeated message as that of the next member. */
+const votesCountedTwice: NonNullable<Decorate["engine"]> = (engine, node) => {
+  const received = new Set<string>()
+  const count = stepping((step) => (input) => {
+    if (input.kind !== "message" || input.message.kind !== "phase") return step(input)
+    const { from, message } = input
+    const again = received.has(`${from}/${message.sequence}`)
+    received.add(`${from}/${message.sequence}`)
+    return step(again ? { ...input, from: (from % 4) + 1 } : input)
+  })
+  return count(engine, node)
+}
+/** Does not repeat messages that a member received before it restarted. */
+const ackKeptPastRestart: NonNullable<Decorate["engine"]> = (engine, node) => {
+  const confirmed = new Map<NodeId, number>()
+  const keep = receiving((m, from) => {
+    if (m.kind === "progress") confirmed.set(from, Math.max(m.received, confirmed.get(from) ?? 0))
+    if (m.kind !== "retransmit" || m.sequence === 0) return m
+    return { ...m, sequence: Math.max(m.sequence, (confirmed.get(from) ?? 0) + 1) }
+  })
+  return keep(engine, node)
+}
+/** Does not repeat messages that a member has finished, although their instances never finish. */
+const standingSentOnce: NonNullable<Decorate["engine"]> = (engine, node) => {
+  const finished = new Map<NodeId, number>()
+  const once = stepping((step) => (input) => {
+    if (input.kind === "message" && input.message.kind === "progress")
+      finished.set(input.from, Math.max(input.message.finished, finished.get(input.from) ?? 0))
+    return step(input).filter((output) => {
+      if (output.kind !== "send" || output.message.kind !== "phase") return true
+      return output.message.sequence > (finished.get(output.to) ?? 0)
+    })
+  })
+  return once(engine, node)
+}
+/** After an eviction, repeats no earlier message, also not those of other sessions. */
+const evictionForgetsMessages: NonNullable<Decorate["engine"]> = (engine, node) => {
+  let [last, gone] = [0, 0]
+  const forget = stepping((step) => (input) => {
+    const wants = input.kind === "message" && input.message.kind === "retransmit"
+    if (wants && input.message.sequence > 0 && input.message.sequence <= gone) {
+      return step({ ...input, message: { ...input.message, sequence: gone + 1 } })
+    }
+    const outputs = step(input)
+    for (const output of outputs) {
+      if (output.kind !== "store") continue
+      for (const entry of output.record.entries) {
+        if (entry.kind === "expiryWatermark") gone = last
+        if (entry.kind === "phase") last = entry.sequence
+      }
+    }
+    return outputs
+  })
+  return forget(engine, node)
+}
+const checkpoints = (change: (entry: LogEntry) => ReadonlyArray<LogEntry>): Decorate => ({
+  engine: (engine) =>
+    overEngine(engine, {
+      checkpoint: () => ({ entries: engine.checkpoint().entries.flatMap(change) })
+    })
+})
+/** Runs the first command after a start twice. */
+const appliedTwice = (spec: ProtocolSpec): ProtocolSpec => {
+  const application = spec.stateful!.application!
+  let first = true
+  const apply: typeof application.apply = (...args) => {
+    if (first) application.apply(...args)
+    first = false
+    return application.apply(...args)
+  }
+  return { ...spec, stateful: { ...spec.stateful, application: { ...application, apply } } }
+}
+const waitsForNothing = (spec: ProtocolSpec): ProtocolSpec =>
+  wrapHandlers(spec, (run) => (context) => {
+    const step = run(context)
+    return step === context.wait ? [] : step
+  })
+const oneStore = stepping(
+  (step) => (input) => step(input.kind === "peerUp" ? { ...input, storeId: "any" } : input)
+)
+
+/** Members do not remember how far they have heard a node. */
+const nothingHeard: NonNullable<Decorate["engine"]> = (engine) =>
+  overEngine(engine, { heard: () => ({ from: 0, by: 0 }) })
+
+interface Bug {
+  readonly bug: string
+  readonly options?: Options
+  readonly planted: Decorate
+  /** The failure that the checkers report. */
+  readonly breaks: RegExp
+  /** The first seed; near one that finds the bug, which saves time. Default: 1. */
+  readonly first?: number
+}
+const BUGS: ReadonlyArray<Bug> = [
+  {
+    bug: "one call too many is acknowledged",
+    planted: { engine: acknowledgesOneTooMany },
+    breaks: /no answer|failed/
+  },
+  {
+    bug: "a checkpoint with a lane's first unfinished index one too high",
+    options: { ...runsOf("sum"), callsPerClient: 30 },
+    planted: checkpoints((e) => [
+      e.kind === "lane" ? { ...e, firstUnfinished: e.firstUnfinished + 1 } : e
+    ]),
+    first: 93,
+    breaks: /totality|hole|no answer|at most once|P5/
+  },
+  {
+    bug: "the last phase message of a record is not replayed",
+    planted: { engine: lastMessageForgotten },
+    breaks: /its message|P4|P5/
+  },
+  {
+    bug: "an early vote is lost",
+    planted: { engine: earlyVotesLost },
+    breaks: /totality|no answer/
+  },
+  {
+    bug: "an expiry watermark is not durable",
+    options: CROWDED,
+    planted: forgetting("expiryWatermark"),
+    breaks: /P7|P8/
+  },
+  {
+    bug: "an eviction forgets messages of other sessions",
+    options: CROWDED,
+    planted: { engine: evictionForgetsMessages },
+    breaks: /P5|P6|no answer/
+  },
+  {
+    bug: "a final answer is not logged",
+    planted: { engine: logging((entries) => entries.filter(({ kind }) => kind !== "final")) },
+    breaks: /P11/
+  },
+  { bug: "a message is sent before it is durable", planted: replyBeforeDurable, breaks: /P11/ },
+  {
+    bug: "messages are reported as finished too early",
+    planted: {
+      engine: sending((m) => (m.kind === "progress" ? { ...m, finished: m.received } : m))
+    },
+    breaks: /totality|P5|no answer/
+  },
+  {
+    bug: "a member's progress is kept past its restart",
+    planted: { engine: ackKeptPastRestart },
+    first: 19,
+    breaks: /totality|P5|P6|no answer/
+  },
+  {
+    bug: "a restarted member gets no ballots",
+    options: runsOf("counter"),
+    planted: { engine: standingSentOnce },
+    first: 3,
+    breaks: /P5/
+  },
+  {
+    bug: "a checkpoint without messages that peers still need",
+    options: LONG,
+    planted: checkpoints((e) => {
+      if (e.kind === "checkpoint") return [{ ...e, firstSent: e.lastSent + 1 }]
+      return e.kind === "phase" ? [] : [e]
+    }),
+    first: 19,
+    breaks: /totality|P5|P6|no answer/
+  },
+  {
+    bug: "oneCorrect is one member short",
+    planted: { system: (system) => ({ ...system, oneCorrect: oneFewer(system.oneCorrect) }) },
+    breaks: /agreement|totality|no correct node|no answer|failed/
+  },
+  {
+    bug: "messages that were dropped above a window are not requested again",
+    options: { ...RB, crash: false, callsPerClient: 16, limits: { windowCalls: 2 } },
+    planted: { engine: sending((m) => (m.kind === "retransmitLane" ? undefined : m)) },
+    first: 141,
+    breaks: /totality|P5|no answer/
+  },
+  {
+    bug: "a rewind is one too high, so the first message is missing",
+    planted: {
+      engine: receiving((m) =>
+        m.kind === "retransmit" && m.sequence > 0 ? { ...m, sequence: m.sequence + 1 } : m
+      )
+    },
+    breaks: /P5|P6|no answer/
+  },
+  {
+    bug: "a message counts as another member's",
+    planted: { engine: authorsMixedUp },
+    breaks: /P1|P5|totality|no answer/
+  },
+  {
+    bug: "a vote counts twice",
+    planted: { engine: votesCountedTwice },
+    first: 16,
+    breaks: /P1|P5|agreement|totality|no correct node|no answer/
+  },
+  {
+    bug: "a call gets the reply of another one",
+    planted: { engine: repliesSwapped },
+    breaks: /P7|agreement|no correct node/
+  },
+  {
+    bug: "a decision is forgotten",
+    options: runsOf("sum"),
+    planted: forgetting("decided"),
+    breaks: /at most once/
+  },
+  {
+    bug: "a decision is applied twice",
+    options: runsOf("sum"),
+    planted: { spec: appliedTwice },
+    breaks: /agreement|sequential/
+  },
+  {
+    bug: "a call that is decided twice runs twice",
+    options: runsOf("counter"),
+    planted: { engine: callsRunAgain },
+    breaks: /sequential|state: node/
+  },
+  {
+    bug: "an older copy of a disk goes unnoticed",
+    options: runsOf("counter"),
+    planted: { engine: nothingHeard },
+    first: 15,
+    breaks: /P4|P11/
+  },
+  {
+    bug: "messages that wait are lost",
+    options: CALM_MEET,
+    planted: { spec: waitsForNothing },
+    first: 11,
+    breaks: /totality/
+  },
+  {
+    bug: "a member that has lost its memory is not recognised as new",
+    options: { ...RB, byzantine: 0, durable: false },
+    planted: { engine: oneStore },
+    first: 35,
+    breaks: /./
+  }
+]
+
+describe("the simulator finds", () => {
+  it.each(BUGS)(
+    `within ${SEEDS} seeds: $bug`,
+    ({ bug, options = RB, planted, breaks, first = 1 }) => {
+      const seeds = Array.from({ length: SEEDS }, (_, i) => first + i)
+      const found = seeds.find((seed) => {
+        const { failure = "" } = simulate({ ...options, decorate: planted, seed })
+        // Without the bug the same seed passes.
+        return breaks.test(failure) && simulate({ ...options, seed }).failure === undefined
+      })
+      expect(found, bug).toBeDefined()
+    }
+  )
+})

@@ -1,0 +1,83 @@
+/** Two halves of a group with as large a backlog for each other as fits. */
+import { describe, expect, it } from "vitest"
+import { LIMITS, type Limits } from "../../../src/base/limits.ts"
+import {
+  type Traffic,
+  trafficByKind,
+  trafficSince
+} from "../../../src/testing/simulator/network/traffic.ts"
+import { BRACHA, type Group, watched } from "../../simulation/instrumentedRun.ts"
+
+const [PARTED_MS, HEALED_MS] = [1_500, 5_000]
+const LOAD = {
+  clients: 16,
+  callsPerClient: 60,
+  habits: { ...BRACHA.habits, gapMsMax: 60, openMax: 60 },
+  scriptMs: HEALED_MS
+} as const
+const NODES_BELOW = 1_000
+
+/** @param clientsToo each client reaches one half, so that votes come before their calls */
+const parted = (group: Group, limits: Partial<Limits>, clientsToo: boolean) => {
+  let [before, backlog]: [ReadonlyArray<Traffic>, number] = [[], 0]
+  let [sentBefore, sentAfter] = [0, 0]
+  const result = watched(
+    { ...group, ...LOAD, seed: 2, limits: { ...LIMITS, ...limits } },
+    ({ world, nodes, clients }) => {
+      const { time, network } = world
+      const ends = [...nodes.map(({ node }) => node), ...clients.map(({ endpoint }) => endpoint)]
+      time.after(PARTED_MS, () => {
+        for (const a of ends) {
+          for (const b of ends) {
+            const apart = a < b && (a - b) % 2 !== 0 && (clientsToo || b < NODES_BELOW)
+            if (apart) network.cut(a, b, HEALED_MS - PARTED_MS)
+          }
+        }
+      })
+      time.after(HEALED_MS - 1, () => {
+        before = network.traffic()
+        sentBefore = sent()
+        backlog = nodes.reduce((sum, { core }) => sum + core!.engine.size().sent!, 0)
+      })
+      const sent = (): number =>
+        nodes.reduce((sum, { core }) => {
+          const first = core!.engine.checkpoint().entries[0]
+          return sum + (first?.kind === "checkpoint" ? first.lastSent : 0)
+        }, 0)
+      const look = (): void => {
+        sentAfter = sent() - sentBefore
+        time.after(100, look)
+      }
+      time.after(HEALED_MS, look)
+    }
+  )
+  const after = trafficSince(before, result.run.traffic).filter(
+    ({ from, to }) => from < NODES_BELOW && to < NODES_BELOW
+  )
+  return { ...result, backlog, sentAfter, after: trafficByKind(after) }
+}
+
+describe.each<[string, Group, Partial<Limits>, boolean]>([
+  ["reliable broadcast", BRACHA, {}, false],
+  ["reliable broadcast and its clients", BRACHA, { earlyVotesMax: 64, windowCalls: 64 }, true]
+])("mutual backlog: a partition of %s with a full backlog", (name, group, limits, clientsToo) => {
+  it("heals without deadlock or storm", () => {
+    const { run, after, backlog, sentAfter } = parted(group, limits, clientsToo)
+    expect(run.failure).toBeUndefined()
+    const { calls } = run.checkers
+    expect(calls.every((call) => call.result?.ok)).toBe(true)
+    expect(calls.length).toBe(LOAD.clients * LOAD.callsPerClient)
+    expect(backlog).toBeGreaterThan(1_000)
+    const { phase, ...others } = after
+    const control = Object.values(others).reduce((sum, { messages }) => sum + messages, 0)
+    console.log(
+      `${name}: a backlog of ${backlog} messages, ${sentAfter} sent after; ` +
+        `${phase!.messages} phase messages went over links, beside ${control} other messages`
+    )
+    // No message is sent twice: the backlog goes to the other half, later messages to all.
+    const owed = 2 * backlog + 3 * sentAfter
+    expect(phase!.messages).toBeLessThan(owed * (clientsToo ? 2 : 1))
+    expect(control).toBeLessThan(phase!.messages / 10)
+    expect(run.virtualMs).toBeLessThan(HEALED_MS + 20_000)
+  })
+})

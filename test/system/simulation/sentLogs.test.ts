@@ -1,0 +1,65 @@
+/** Sent logs of a few dozen messages, and members that are away for longer. */
+import { describe, expect, it } from "vitest"
+import type { Engine } from "../../../src/server/engine.ts"
+import type { SimulationParts } from "../../../src/testing/index.ts"
+import {
+  apart,
+  BRACHA,
+  type Group,
+  PAXOS,
+  TINY,
+  truncateEarly,
+  truncateSilently,
+  watched
+} from "../../simulation/instrumentedRun.ts"
+import { seedsOf } from "../../support/seeds.ts"
+
+const WILD = { faults: "all", crash: true, callsPerClient: 80, limits: TINY } as const
+
+/** @param away a member that is kept from all others for most of the run */
+const wild = (group: Group, seed: number, away: number, plant?: (engine: Engine) => void) => {
+  const { habits: _, ...drawn } = group
+  const script = (parts: SimulationParts): void => {
+    parts.world.time.after(500, () => apart(parts, away, 2_500))
+  }
+  return watched({ ...drawn, ...WILD, seed }, script, plant)
+}
+
+const sum = (group: Group, seeds: number, away: (seed: number) => number) => {
+  const total = { truncated: 0, installed: 0, lost: 0 }
+  for (let seed = 1; seed <= seeds; seed++) {
+    const { run, saw } = wild(group, seed, away(seed))
+    expect(run.failure, `seed ${seed}`).toBeUndefined()
+    for (const { truncated, installed, lost } of saw.values()) {
+      total.truncated += truncated
+      total.installed += installed
+      total.lost += lost
+    }
+  }
+  return total
+}
+
+const SEEDS = seedsOf(2)
+
+describe("tiny sent logs and long partitions, with all other faults", () => {
+  it("reliable broadcast keeps its promises where no message was truncated", () => {
+    const { truncated } = sum({ ...BRACHA, byzantine: 1 }, SEEDS, (seed) => 1 + (seed % 4))
+    expect(truncated).toBeGreaterThan(0)
+  })
+
+  it("Paxos keeps them everywhere: a node that missed slots fetches the state", () => {
+    const { truncated, installed } = sum(PAXOS, 2 * SEEDS, (seed) => 2 + (seed % 2))
+    expect(truncated).toBeGreaterThan(0)
+    expect(installed).toBeGreaterThan(0)
+  })
+
+  it.each([
+    ["truncates messages too early", truncateEarly, BRACHA, 12],
+    ["truncates without a message to its peers", truncateSilently, PAXOS, 4]
+  ])("finds a node that %s", (_, plant, group, first) => {
+    // The first seed is near one that finds it, which saves time.
+    const seeds = Array.from({ length: 160 }, (_, i) => first + i)
+    const found = seeds.some((seed) => wild(group, seed, 2 + (seed % 2), plant).run.failure)
+    expect(found).toBe(true)
+  })
+})

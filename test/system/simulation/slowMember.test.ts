@@ -1,0 +1,57 @@
+/** A member with more latency than the others. */
+import { describe, expect, it } from "vitest"
+import { LIMITS } from "../../../src/base/limits.ts"
+import type { SimulationParts } from "../../../src/testing/index.ts"
+import {
+  BRACHA,
+  type Group,
+  latencyMs,
+  PAXOS,
+  type Watched,
+  watched
+} from "../../simulation/instrumentedRun.ts"
+
+const WINDOW = 8
+const LOAD = {
+  clients: 3,
+  callsPerClient: 200,
+  habits: { ...BRACHA.habits, gapMsMax: 12, openMax: 4 },
+  limits: { ...LIMITS, windowCalls: WINDOW, clientSessionsMax: 1 }
+} as const
+
+/** Messages to and from the last node take so much longer. */
+const slowBy = (ms: number, group: Group, seed: number): Watched =>
+  watched({ ...group, ...LOAD, seed }, ({ world, nodes }: SimulationParts) => {
+    const { network, time } = world
+    const send = network.send.bind(network)
+    const slow = nodes.at(-1)!.node
+    network.send = (from, to, bytes, kind) => {
+      if (ms === 0 || (from !== slow && to !== slow)) return send(from, to, bytes, kind)
+      time.after(ms, () => send(from, to, bytes, kind))
+      return network.isUp(from, to)
+    }
+  })
+
+const END_MS = 60_000
+/** A network without delays that let a client run a window ahead of a correct node. */
+const SEED = 2
+
+describe.each([
+  ["reliable broadcast", BRACHA],
+  ["paxos", PAXOS]
+])("slow by 60 ms: a member of %s that lags by a window", (_, group) => {
+  it("misses no message, and does not set the speed of the group", () => {
+    const even = slowBy(0, group, SEED)
+    const slow = slowBy(60, group, SEED)
+    for (const { run } of [even, slow]) {
+      expect(run.failure).toBeUndefined()
+      expect(run.checkers.calls.every((call) => call.result?.ok)).toBe(true)
+    }
+    for (const seen of slow.saw.values()) {
+      expect(seen).toMatchObject({ truncated: 0, installed: 0, lost: 0 })
+    }
+    const [alone, together] = [latencyMs(even.run, 0, END_MS), latencyMs(slow.run, 0, END_MS)]
+    // Without the slow member a quorum needs all others.
+    expect(together).toBeLessThan(1.6 * alone)
+  })
+})
