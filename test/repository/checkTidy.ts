@@ -92,7 +92,7 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
     })
   )
 
-const FOLDERS = "src|test|docs|proto|plugin|gen|apps|diagram|examples|bench|tools|site|create"
+const FOLDERS = "src|test|docs|proto|packages|gen|apps|examples|bench|tools"
 const MENTION = new RegExp(
   `(?<![\\w./@-])((?:${FOLDERS})/[\\w./-]+\\.(?:ts|md|proto|json|js|yaml)|[A-Z]{4,}\\.md)\\b`,
   "g"

@@ -19,7 +19,7 @@ describe("imports", () => {
   it("never lead from a folder of src back to it, not even for a type", () => {
     const src = treeOf(
       codePaths()
-        .filter((path) => path.startsWith("src/"))
+        .filter((path) => path.startsWith("src/") && !path.endsWith(".test.ts"))
         .map(readSource)
     )
     expect(findFolderCycles(src).map((cycle) => cycle.join(" -> "))).toEqual([])
@@ -43,9 +43,9 @@ describe("the folder table of the architecture page", () => {
   const folders = [...rows].map(([, folder, pure]) => ({ path: `${folder}/x.ts`, pure: !!pure }))
 
   it("holds every folder, and says which are pure", () => {
-    const held = new Set(codePaths().map((path) => /^src\/\w+(?=\/)/.exec(path)?.[0]))
+    const held = new Set(codePaths().map((path) => /^src\/[\w-]+(?=\/)/.exec(path)?.[0]))
     held.delete(undefined)
-    expect(new Set(folders.map(({ path }) => /^src\/\w+/.exec(path)![0]))).toEqual(held)
+    expect(new Set(folders.map(({ path }) => /^src\/[\w-]+/.exec(path)![0]))).toEqual(held)
     for (const { path, pure } of folders) expect(PURE.test(path), path).toBe(pure)
   })
 
@@ -61,17 +61,17 @@ describe("the folder table of the architecture page", () => {
 
 describe("the check of imports", () => {
   it.each([
-    ["src/base/prng.ts", 'import { x } from "../quorum/Tally.ts"', ["src/quorum/tally.ts"]],
+    ["src/base/prng.ts", 'import { x } from "../quorum/tally.ts"', ["src/quorum/tally.ts"]],
     ["src/quorum/tally.ts", 'import { Effect } from "effect"', []],
     [
       "src/quorum/tally.ts",
-      'export { x } from "./client/QuorumCall.ts"',
+      'export { x } from "../client/effect/quorumCall.ts"',
       ["src/client/effect/quorumCall.ts"]
     ],
-    ["src/client/effect/quorumCall.ts", 'import "../../link/linkCore.ts"', ["src/link/link.ts"]],
+    ["src/client/effect/quorumCall.ts", 'import "../../link/link.ts"', ["src/link/link.ts"]],
     [
       "src/server/engine.ts",
-      'import type { LogCore } from "../log/logCore.ts"',
+      'import type { LogCore } from "../replica/wal/wal.ts"',
       ["src/replica/wal/wal.ts"]
     ],
     ["src/server/engine.ts", 'import { create } from "@bufbuild/protobuf"', []],
@@ -85,8 +85,8 @@ describe("the check of imports", () => {
     ["src/runtime/server/hostBinding.ts", 'import { createServer } from "node:http2"', []],
     [
       "src/runtime/server/hostBinding.ts",
-      'export * from "../platform-node/x.ts"',
-      ["src/runtime/platform-node/x.ts"]
+      'export * from "../../platform-node/x.ts"',
+      ["src/platform-node/x.ts"]
     ],
     ["src/runtime/server/hostBinding.ts", 'import { x } from "quorate"', []],
     [
@@ -97,11 +97,15 @@ describe("the check of imports", () => {
     ["src/testing/Simulation.ts", 'import { it } from "vitest"', []],
     [
       "src/testing/Simulation.ts",
-      'import "../runtime/node/hostedNode.ts"',
+      'import "../runtime/server/hostBinding.ts"',
       ["src/runtime/server/hostBinding.ts"]
     ],
     ["src/index.ts", 'export { Effect } from "effect"', []],
-    ["packages/protoc-gen-quorate/src/plugin.ts", 'import "../../src/index.ts"', ["src/index.ts"]],
+    [
+      "packages/protoc-gen-quorate/src/plugin.ts",
+      'import "../../../src/index.ts"',
+      ["src/index.ts"]
+    ],
     ["apps/paxos/protocol.ts", 'import "../../src/index.ts"', ["src/index.ts"]],
     ["apps/paxos/protocol.ts", 'import "../pbft/protocol.ts"', ["apps/pbft/protocol.ts"]],
     ["apps/paxos/protocol.ts", 'import { Simulation } from "quorate/testing"', []],
@@ -109,6 +113,9 @@ describe("the check of imports", () => {
     ["gen/quorate/v1/link_pb.ts", 'import "quorate"', []],
     ["gen/paxos/v1/x_quorate.ts", 'import "../../pbft/x_pb.ts"', ["gen/pbft/x_pb.ts"]],
     ["bench/load.ts", 'import "../../src/server/engine.ts"', ["src/server/engine.ts"]],
+    ["src/testing/index.ts", 'import "../../apps/index.ts"', ["apps/index.ts"]],
+    ["tools/lib/options.ts", 'import "../../bench/main.ts"', ["bench/main.ts"]],
+    ["tools/sim/main.ts", 'import "../../test/support/seeds.ts"', ["test/support/seeds.ts"]],
     ["lib/new.ts", "export {}", []],
     ["src/base/prng.ts", 'import { x } from "./gone.ts"', []]
   ])("refuses, in %s, %s", (from, text, others) => {

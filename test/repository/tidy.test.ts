@@ -39,7 +39,8 @@ const NAMES_THE_BANNED = /^test\/repository\/(tidy\.test|tidyRules)\.ts$/
  * Nothing imports an entry: a command line, a test or its setup, a configuration, what is only
  * compiled.
  */
-const FOLDERS = /^(apps|examples|bench|tools|create|test\/types|plugin\/bin|site\/\.vitepress)\//
+const FOLDERS =
+  /^(apps|examples|bench|tools|test\/types|packages\/create-quorate)\/|\/(bin|\.vitepress)\//
 const ENTRY = /\.(test|setup|d)\.ts$|^[^/]+$|\/main\.ts$/
 
 describe("every file", () => {

@@ -6,11 +6,11 @@ export interface Ban {
   readonly instead: string
 }
 
-const PURE_FOLDERS =
-  "base|messages|server|signatures|wire|observe|log|link|transfer|node|testing/history"
-/** The folders whose code is synchronous and pure. */
-export const PURE = new RegExp(`^src/((${PURE_FOLDERS})/|quorum/(calls/|[^/]+$))`)
-const SIMULATED = /^src\/testing\//
+const PURE_FOLDERS = "base|state|quorum|wire|link|server|telemetry|replica|testing/linearizability"
+const NO_TEST = "(?!.*\\.test\\.ts$)"
+/** The folders whose code is synchronous and pure, without their tests. */
+export const PURE = new RegExp(`^${NO_TEST}src/((${PURE_FOLDERS})/|client/[^/]+$)`)
+const SIMULATED = new RegExp(`^${NO_TEST}src/testing/`)
 const PURE_OR_SIMULATED = new RegExp(`${PURE.source}|${SIMULATED.source}`)
 const TEST = /^test\/|\.test\.ts$/
 
@@ -21,7 +21,9 @@ export const BANS: ReadonlyArray<Ban> = [
     instead: "time is `atMs` of an input, or the Clock port of src/base/ports.ts"
   },
   {
-    where: new RegExp(`${PURE_OR_SIMULATED.source}|^(test|apps(?!/replicated)|examples)/`),
+    where: new RegExp(
+      `${PURE_OR_SIMULATED.source}|${TEST.source}|^(apps(?!/replicated|/cli)|examples)/`
+    ),
     names: /^Math\.random$/,
     instead: "a seeded Prng (src/base/prng.ts), or the Crypto port of src/base/ports.ts"
   },
@@ -56,16 +58,16 @@ export const BANS: ReadonlyArray<Ban> = [
     instead: "a test runs, or it goes: what is known to fail is listed in a file"
   },
   {
-    where: /^test\/(?!support\/eventually\.ts)/,
+    where: /^test\/(?!support\/eventually\.ts)|\.test\.ts$/,
     names: /^(vi\.wait(For|Until)|expect\.poll)$/,
     instead: "eventually, of test/support/eventually.ts: it gives up on no slow machine"
   },
   {
-    // The first two delay and disturb in time. The others sleep in virtual time.
+    // The first injects faults in real time. The others sleep in virtual time.
     where: new RegExp(
-      "^(?!test/(support/(faultProxy|realRun)|" +
-        "simulator/(clientPrograms|durability|replicated).test|" +
-        "programs/(paxos/lock.test|pbft/evil)).ts)" +
+      "^(?!test/(support/realRun|" +
+        "simulation/(clientPrograms|durability|replicated).test|" +
+        "simulation/(paxos/lock.test|pbft/byzantine)).ts)" +
         "(test/|.*\\.test\\.ts$)"
     ),
     names: /^(setTimeout|setInterval|sleep|\.sleep|Effect\.delay|Atomics\.wait)$/,
@@ -77,7 +79,7 @@ export const BANS: ReadonlyArray<Ban> = [
 /** Imports that a ban speaks of rather than the import table. */
 export const IMPORT_BANS: ReadonlyArray<Ban> = [
   {
-    where: /^(src|apps)\//,
+    where: new RegExp(`^${NO_TEST}(src|apps)/`),
     names: /^effect$/,
     instead: "the module itself, e.g. effect/Effect: a program starts sooner"
   },
@@ -116,7 +118,7 @@ export const TEXT_BANS: ReadonlyArray<TextBan> = [
   { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "fix the type" },
   {
     names: /@ts-expect-error\b/,
-    except: /^test\/(types|plugin)\//,
+    except: /^test\/(types\/|integration\/generatedCode\.test\.ts$)/,
     instead: "what must not compile is tested in test/types"
   }
 ]
