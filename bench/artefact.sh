@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 
 # Each go.mod names a version, and go.sum its digests.
 peer() {
-  (cd "bench/$1" && go build -o /dev/null . && go list -m "$2")
+  (cd "bench/peers/$1" && go build -o /dev/null . && go list -m "$2")
 }
 peer etcd/server go.etcd.io/etcd/server/v3
 peer etcd go.etcd.io/etcd/client/v3
