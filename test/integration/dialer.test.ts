@@ -64,6 +64,6 @@ describe("src and apps", () => {
     expect(transports.filter((path) => !/\bdialOptionsFor\(/.test(readSource(path).text))).toEqual(
       []
     )
-    expect(transports).toContain(`${HTTP2}/connectTransport.ts`)
+    expect(transports).toContain(`${HTTP2}/controlTransport.ts`)
   })
 })
