@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs"
 import { defineConfig } from "rolldown"
-import { PROGRAM } from "./tools/lib/bundle.ts"
+import { BUNDLE_OPTIONS } from "./tools/lib/bundle.ts"
 
 const MDNS_PACKAGES = ["multicast-dns", "dns-packet", "thunky", "@leichtgewicht/ip-codec"]
 const licenseOf = (name: string): string =>
@@ -26,7 +26,7 @@ if (major < 22 || (major === 22 && minor < 19)) {
 } }`
 
 export default defineConfig({
-  ...PROGRAM,
+  ...BUNDLE_OPTIONS,
   input: { "quorate-kv": "apps/paxos/kv/cli/main.ts" },
   // Effect asks whether a browser's bundler has set variables.
   checks: { emptyImportMeta: false },

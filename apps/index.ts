@@ -2,10 +2,10 @@
  * The entry point `quorate/consensus`: three protocols that replicate any application, each with
  * its typed client. They differ in whom the nodes must trust.
  */
-export { clientOf as hetpaxosClient } from "./hetpaxos/client.ts"
+export { makeClient as makeHetPaxosClient } from "./hetpaxos/client.ts"
 export { HetPaxos, hetpaxos } from "./hetpaxos/protocol.ts"
-export { clientOf as paxosClient } from "./paxos/client.ts"
+export { makeClient as makePaxosClient } from "./paxos/client.ts"
 export { Paxos, paxos } from "./paxos/protocol.ts"
 export { backup as pbftBackup } from "./pbft/backup.ts"
-export { clientOf as pbftClient } from "./pbft/client.ts"
+export { makeClient as makePbftClient } from "./pbft/client.ts"
 export { Pbft, pbft } from "./pbft/protocol.ts"

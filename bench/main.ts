@@ -1,26 +1,26 @@
 /** `npm run bench -- NAME`: runs a benchmark and prints its result. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync } from "node:fs"
 import { runCluster } from "./harness/cluster.ts"
-import { type Command, helpText, readCommands, Usage } from "./harness/options.ts"
+import { type Command, formatHelp, readCommands, UsageError } from "./harness/options.ts"
 import {
-  intervalsText,
-  machineOf,
-  medianOf,
+  computeMedians,
+  computeRatio,
+  formatComparisonRow,
+  formatIntervalNote,
+  formatRatio,
+  formatResults,
+  getMachineInfo,
   type Result,
   ROW_TITLES,
-  ratioOf,
-  ratioText,
-  resultOf,
-  rowOf,
-  tableOf
+  toResult
 } from "./harness/report.ts"
-import type { Measured, Points } from "./harness/types.ts"
+import type { Measurement, Points } from "./harness/types.ts"
 
 /** Ctrl-C ends the processes and deletes the folder of the run. */
 const interrupt = new AbortController()
 process.once("SIGINT", () => interrupt.abort(new Error("interrupted")))
 
-const where = machineOf()
+const machineInfo = getMachineInfo()
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
@@ -31,7 +31,7 @@ const measure = async (
   { profileFolder }: Command
 ): Promise<ReadonlyArray<Result>> => {
   interrupt.signal.throwIfAborted()
-  const measured: Array<Measured> = []
+  const measured: Array<Measurement> = []
   // Some benchmarks measure all points in one start, and others one.
   while (measured.length < points.length) {
     const left: Points = [points[measured.length]!, ...points.slice(measured.length + 1)]
@@ -43,7 +43,7 @@ const measure = async (
           : runCluster(bench, left, { profileFolder, signal: interrupt.signal })
     measured.push(...[await found].flat())
   }
-  return measured.map((one, i) => resultOf(points[i]!, one))
+  return measured.map((one, i) => toResult(points[i]!, one))
 }
 
 /** Measures, unless the file has the results of such a run already. */
@@ -54,7 +54,7 @@ const measureOnce = async (
 ): Promise<ReadonlyArray<Result>> => {
   const { keptFile } = command
   if (keptFile === undefined) return measure(run, command)
-  const key = JSON.stringify([where, run.points, round])
+  const key = JSON.stringify([machineInfo, run.points, round])
   const lines = existsSync(keptFile) ? readFileSync(keptFile, "utf8").trimEnd().split("\n") : []
   const kept = lines.map((line) => JSON.parse(line)).find((line) => line.key === key)
   if (kept !== undefined) return kept.results
@@ -63,7 +63,7 @@ const measureOnce = async (
   return results
 }
 
-const FLOOR_ROUNDS = 3
+const BASELINE_ROUNDS = 3
 
 /** Returns the results of each benchmark. */
 const measureAll = async (
@@ -77,7 +77,7 @@ const measureAll = async (
     // Whatever the first one does to the machine, the others have to bear it only half of the time.
     for (const [i, run] of round % 2 === 1 ? order : order.toReversed()) {
       // A row shows no ratio to its floor, so a few runs of that are enough.
-      if (isRow && i > 1 && round > FLOOR_ROUNDS) continue
+      if (isRow && i > 1 && round > BASELINE_ROUNDS) continue
       const { points, bench } = run
       const turn = rounds > 1 ? `${round}/${rounds} ` : ""
       if (!json) process.stderr.write(`${turn}${points[0].bench}: ${bench.about}\n`)
@@ -95,12 +95,14 @@ const run = async (command: Command, isRow: boolean): Promise<number> => {
   if (profileFolder !== undefined) mkdirSync(profileFolder, { recursive: true })
   const results = await measureAll(command, isRow)
   const [first, ...others] = results
-  const ratios = compare ? others.map((other) => ratioOf(first!.slice(0, other.length), other)) : []
+  const ratios = compare
+    ? others.map((other) => computeRatio(first!.slice(0, other.length), other))
+    : []
   if (json) for (const ratio of ratios) print(JSON.stringify(ratio))
-  else if (isRow) print(rowOf(results.map(medianOf), ratios[0]!))
+  else if (isRow) print(formatComparisonRow(results.map(computeMedians), ratios[0]!))
   else {
-    print(tableOf(compare ? results.map(medianOf) : results.flat()))
-    for (const ratio of ratios) print(ratioText(ratio))
+    print(formatResults(compare ? results.map(computeMedians) : results.flat()))
+    for (const ratio of ratios) print(formatRatio(ratio))
   }
   return results.flat().reduce((sum, result) => sum + result.errors, 0)
 }
@@ -109,23 +111,23 @@ const main = async (): Promise<number> => {
   try {
     const commands = await readCommands(process.argv.slice(2))
     if (commands.length === 0) {
-      process.stdout.write(await helpText())
+      process.stdout.write(await formatHelp())
       return 0
     }
     const isTable = commands.length > 1
     if (!commands[0]!.json) {
-      process.stderr.write(`${where.machine}, commit ${where.commit}\n`)
+      process.stderr.write(`${machineInfo.machine}, commit ${machineInfo.commit}\n`)
       if (isTable) print(ROW_TITLES)
     }
     let errors = 0
     for (const command of commands) errors += await run(command, isTable)
     const [{ rounds, json }] = commands as [Command]
-    if (rounds > 1 && !json) print(intervalsText(rounds))
+    if (rounds > 1 && !json) print(formatIntervalNote(rounds))
     if (errors > 0) process.stderr.write(`bench: ${errors} operations failed\n`)
     return errors > 0 ? 1 : 0
   } catch (error) {
     const text = error instanceof Error ? error.message : String(error)
-    const wrong = error instanceof Usage
+    const wrong = error instanceof UsageError
     const remedy = wrong ? "; npm run bench -- --help lists names and options" : ""
     process.stderr.write(`bench: ${text}${remedy}\n`)
     return wrong ? 2 : 1

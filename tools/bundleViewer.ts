@@ -6,11 +6,11 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs"
 import { fileURLToPath } from "node:url"
 import { build } from "rolldown"
 
-const pathOf = (path: string): string => fileURLToPath(new URL(`../${path}`, import.meta.url))
-const read = (path: string): string => readFileSync(pathOf(path), "utf8")
+const resolvePath = (path: string): string => fileURLToPath(new URL(`../${path}`, import.meta.url))
+const read = (path: string): string => readFileSync(resolvePath(path), "utf8")
 
 const { output } = await build({
-  input: pathOf("packages/viewer/main.ts"),
+  input: resolvePath("packages/viewer/main.ts"),
   write: false,
   output: { format: "iife", minify: true }
 })
@@ -19,9 +19,9 @@ const page = read("packages/viewer/page.html")
   .replace("<style>", (tag) => `${tag}\n${style}`)
   .replace("<script>", (tag) => tag + output[0].code.trim())
 
-mkdirSync(pathOf("src/telemetry/gen"), { recursive: true })
+mkdirSync(resolvePath("src/telemetry/gen"), { recursive: true })
 writeFileSync(
-  pathOf("src/telemetry/gen/page.ts"),
+  resolvePath("src/telemetry/gen/page.ts"),
   `// Made of packages/viewer by tools/bundleViewer.ts.
 export const PAGE = ${JSON.stringify(page)}
 export const EXPLORER_STYLE = ${JSON.stringify(style + read("packages/viewer/explorer.css"))}

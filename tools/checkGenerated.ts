@@ -8,13 +8,13 @@ import { globSync, readFileSync } from "node:fs"
 const FILES =
   "{gen,src/telemetry/gen,packages/*/src/gen,{examples,apps}/*/gen,bench/gen,test/**/gen}/**/*.ts"
 
-const read = (): ReadonlyMap<string, string> =>
+const readGenerated = (): ReadonlyMap<string, string> =>
   new Map(globSync(FILES).map((path) => [path, readFileSync(path, "utf8")]))
 
-const before = read()
+const before = readGenerated()
 const { status } = spawnSync("npm", ["run", "--silent", "generate"], { stdio: "inherit" })
 if (status !== 0) process.exit(status ?? 1)
-const after = read()
+const after = readGenerated()
 
 const changed = [...new Set([...before.keys(), ...after.keys()])]
   .filter((path) => before.get(path) !== after.get(path))

@@ -12,8 +12,8 @@ import { createInterface } from "node:readline"
 import { setTimeout } from "node:timers/promises"
 import { parseArgs } from "node:util"
 import { makeConfigs } from "../apps/hetpaxos/reference/keygen.ts"
-import { freePorts } from "./lib/freePorts.ts"
-import { naturalOf, parsed, usageOf } from "./lib/options.ts"
+import { findFreePorts } from "./lib/freePorts.ts"
+import { makeIntegerParser, makeUsage, parseOrExit } from "./lib/options.ts"
 
 const HELP = `Runs four acceptors of Heterogeneous Paxos: none of them in TypeScript, then one, then
 two, up to all four. The others are those of the Rust reference, whose proposer and learner take
@@ -28,22 +28,22 @@ part. Checks that both learners decide, and that all acceptors have the same mes
 Exit code: 0; 1 when something did not hold; 2 for wrong options.
 `
 const ACCEPTORS = 4
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 const POLL_MS = 200
 const MAIN = join(import.meta.dirname, "../apps/hetpaxos/main.ts")
 
 /** Waits until `done` returns something. */
-const until = async <T>(what: string, done: () => T | undefined | Promise<T | undefined>) => {
-  const endMs = Date.now() + PATIENCE_MS
+const waitFor = async <T>(what: string, done: () => T | undefined | Promise<T | undefined>) => {
+  const endMs = Date.now() + TIMEOUT_MS
   while (Date.now() < endMs) {
     const result = await done()
     if (result !== undefined) return result
     await setTimeout(POLL_MS)
   }
-  throw new Error(`waited ${PATIENCE_MS / 1_000} s until ${what}`)
+  throw new Error(`waited ${TIMEOUT_MS / 1_000} s until ${what}`)
 }
 
-const answers = async (port: number): Promise<true | undefined> => {
+const probePort = async (port: number): Promise<true | undefined> => {
   const socket = connect(port, "::1")
   const isUp = await once(socket, "connect").then(
     () => true as const,
@@ -89,7 +89,7 @@ class Cluster {
 }
 
 /** Returns the hashes of the messages that an acceptor printed, in either form. */
-const hashesOf = (lines: ReadonlyArray<string>): ReadonlySet<string> =>
+const parseHashes = (lines: ReadonlyArray<string>): ReadonlySet<string> =>
   new Set(
     lines.flatMap(
       (line) => /^(?:forwarding message Hash256\{)?([0-9a-f]{64})/.exec(line)?.[1] ?? []
@@ -97,7 +97,7 @@ const hashesOf = (lines: ReadonlyArray<string>): ReadonlySet<string> =>
   )
 
 /** Returns the hash of the value that a learner decided on, whichever program it is. */
-const decidedIn = (lines: ReadonlyArray<string>): string | undefined => {
+const parseDecision = (lines: ReadonlyArray<string>): string | undefined => {
   const line = lines.find((one) => /^(Learner )?Eve decided/.test(one))
   const numbers = line?.matchAll(/bytes\d+_through\d+: (\d+)/g) ?? []
   const hex = Array.from(numbers, ([, number]) => BigInt(number!).toString(16).padStart(16, "0"))
@@ -106,7 +106,7 @@ const decidedIn = (lines: ReadonlyArray<string>): string | undefined => {
 
 /** Runs a cluster until both learners have decided and all is quiet. Returns what happened. */
 const run = async (cluster: Cluster, folder: string, typescript: number): Promise<string> => {
-  const ports = await freePorts(ACCEPTORS, "::1")
+  const ports = await findFreePorts(ACCEPTORS, "::1")
   const files = makeConfigs(ports).map((text, i) => {
     const file = join(folder, `${i}.json`)
     writeFileSync(file, text)
@@ -116,21 +116,21 @@ const run = async (cluster: Cluster, folder: string, typescript: number): Promis
   for (const [i, file] of files.entries()) {
     printed.push(cluster.start(i < typescript ? "typescript" : "rust", "acceptor", file))
     // The reference dials each acceptor once, so the next one waits.
-    await until(`acceptor ${i + 1} serves`, () => answers(ports[i]!))
+    await waitFor(`acceptor ${i + 1} serves`, () => probePort(ports[i]!))
   }
   const learners = (["rust", "typescript"] as const).map((kind) =>
     cluster.start(kind, "learner", files[0]!)
   )
   cluster.start("rust", "proposer", files[0]!)
-  const [theirs, ours] = await until("both learners decide", () => {
-    const decisions = learners.map(decidedIn)
+  const [theirs, ours] = await waitFor("both learners decide", () => {
+    const decisions = learners.map(parseDecision)
     return decisions.includes(undefined) ? undefined : decisions
   })
   cluster.stopLast()
   if (theirs !== ours) throw new Error(`the reference's learner decided ${theirs}, ours ${ours}`)
   let before = ""
-  const count = await until("all acceptors have the same messages", () => {
-    const [first, ...others] = printed.map(hashesOf) as [ReadonlySet<string>]
+  const count = await waitFor("all acceptors have the same messages", () => {
+    const [first, ...others] = printed.map(parseHashes) as [ReadonlySet<string>]
     const all = [...first].toSorted().join()
     const isQuiet = all === before
     before = all
@@ -140,19 +140,21 @@ const run = async (cluster: Cluster, folder: string, typescript: number): Promis
   return `both learners decided ${ours!.slice(0, 8)}; all acceptors have the same ${count} messages`
 }
 
-const usage = usageOf("mixedCluster")
+const usage = makeUsage("mixedCluster")
 const options = {
   binaries: { type: "string" },
   typescript: { type: "string" },
   help: { type: "boolean", default: false }
 } as const
-const { binaries, typescript, help } = parsed(usage, () => parseArgs({ options }))
+const { binaries, typescript, help } = parseOrExit(usage, () => parseArgs({ options }))
 if (help) process.stdout.write(HELP)
 else if (binaries === undefined) usage("give --binaries FOLDER")
 else {
   const every = Array.from({ length: ACCEPTORS + 1 }, (_, count) => count)
   const counts =
-    typescript === undefined ? every : [naturalOf(usage)("typescript", typescript, 0, ACCEPTORS)]
+    typescript === undefined
+      ? every
+      : [makeIntegerParser(usage)("typescript", typescript, 0, ACCEPTORS)]
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => process.exit(1))
   for (const count of counts) {
     const cluster = new Cluster(binaries)

@@ -15,16 +15,16 @@ const fail = (text) => {
   process.exit(1)
 }
 
-const jsonIn = (...path) => JSON.parse(readFileSync(join(...path)))
+const readJson = (...path) => JSON.parse(readFileSync(join(...path)))
 
 /** After `git pull` the lock file may ask for other versions than those that are here. */
 const isInstalled = (folder) =>
   // npm writes this file last.
   existsSync(join(folder, "node_modules/.package-lock.json")) &&
-  Object.entries(jsonIn(folder, "package-lock.json").packages).every(([path, wanted]) => {
+  Object.entries(readJson(folder, "package-lock.json").packages).every(([path, wanted]) => {
     if (!path.includes("node_modules") || wanted.optional) return true
     if (!existsSync(join(folder, path, "package.json"))) return false
-    return wanted.link || jsonIn(folder, path, "package.json").version === wanted.version
+    return wanted.link || readJson(folder, path, "package.json").version === wanted.version
   })
 
 for (const folder of [".", ...process.argv.slice(2)]) {
@@ -38,7 +38,7 @@ for (const folder of [".", ...process.argv.slice(2)]) {
     fail(`npm could not install the packages of ${whose}. Mend what it says above, and try again.`)
 }
 
-const pinned = jsonIn(ROOT, "package.json").devDependencies.node
+const pinned = readJson(ROOT, "package.json").devDependencies.node
 const found = spawnSync("node", ["--version"], { encoding: "utf8", shell }).stdout.trim().slice(1)
 if (Number.parseInt(found, 10) < Number.parseInt(pinned, 10))
   fail(

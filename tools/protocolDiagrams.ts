@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Protocol } from "quorate"
-import { hetpaxosClient, paxosClient } from "quorate/consensus"
+import { makeHetPaxosClient, makePaxosClient } from "quorate/consensus"
 import { type LoggedEvent, recordRun, Simulation } from "quorate/testing"
 import { log } from "../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../apps/hetpaxos/protocol.ts"
@@ -46,16 +46,16 @@ const RUNS: { readonly [page: string]: Run } = {
   "ben-or": [BenOrNode, BenOr.use((it) => it.agree({ yes: [1, 2, 3] })), CRASH],
   paxos: [DecreeNode, Decree.use((it) => it.propose({ text })), CRASH],
   "fast-paxos": [FastPaxosNode, FastPaxos.use((it) => it.propose({ text })), { nodes: 4, quorums }],
-  "multi-paxos": [paxos(log), paxosClient(log).submit(append), CRASH],
+  "multi-paxos": [paxos(log), makePaxosClient(log).submit(append), CRASH],
   raft: [RaftNode, Raft.use((it) => it.add({ amount })), CRASH],
   pbft: [NormalCase, Normal.use((it) => it.add({ amount })), BYZANTINE],
   tendermint: [tendermint.protocol, tendermint.call, BYZANTINE],
   hotstuff: [hotstuff.protocol, hotstuff.call, BYZANTINE],
-  hetpaxos: [hetpaxos(log), hetpaxosClient(log).submit(append), BYZANTINE]
+  hetpaxos: [hetpaxos(log), makeHetPaxosClient(log).submit(append), BYZANTINE]
 }
 
 /** By then the nodes have a leader, and no heartbeat is under way. */
-const BEGIN_MS = 2_075
+const START_MS = 2_075
 /** Slow nodes send their messages after the client has its answer. */
 const AFTER_MS = 20
 
@@ -66,15 +66,15 @@ interface Column {
   readonly arrows: Array<readonly [number, number]>
 }
 
-const eventsOf = ([protocol, call, options]: Run, seed: number): ReadonlyArray<LoggedEvent> => {
+const recordEvents = ([protocol, call, options]: Run, seed: number): ReadonlyArray<LoggedEvent> => {
   const sites = { names: ["here"], roundTripMs: [[0]] }
-  const clients = [Effect.delay(call, BEGIN_MS)]
+  const clients = [Effect.delay(call, START_MS)]
   const calm = { ...options, faults: "none", sites, clients } as const
-  const given = Simulation.simulateOptionsOf(protocol, calm, Context.empty())
+  const given = Simulation.toSimulateOptions(protocol, calm, Context.empty())
   return recordRun({ ...given, seed, crash: false }, { title: "" }).events
 }
 
-const columnsOf = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Column> => {
+const toColumns = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Column> => {
   const first = events.findIndex(({ kind }) => kind === "called")
   const endMs = events.findLast(({ kind }) => kind === "ended")!.atMs + AFTER_MS
   const lineOf = (who: number | string): number => (typeof who === "number" ? who : 0)
@@ -101,7 +101,7 @@ const columnsOf = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Column> =>
 
 const [WIDTH, LEFT, ROW] = [720, 70, 44]
 
-const svgOf = (columns: ReadonlyArray<Column>, nodes: number): string => {
+const renderSvg = (columns: ReadonlyArray<Column>, nodes: number): string => {
   const x = (column: number) => Math.round(LEFT + (column / columns.length) * (WIDTH - LEFT - 12))
   const y = (line: number) => 42 + line * ROW
   const lines = Array.from(
@@ -130,8 +130,8 @@ ${[...lines, ...steps].join("\n")}
 for (const [page, run] of Object.entries(RUNS)) {
   const file = new URL(`../docs/protocols/${page}.svg`, import.meta.url)
   // Disks take different times. In the best run none is so slow that a node is left out.
-  const runs = Array.from({ length: 20 }, (_, i) => columnsOf(eventsOf(run, i + 1)))
+  const runs = Array.from({ length: 20 }, (_, i) => toColumns(recordEvents(run, i + 1)))
   const count = (columns: ReadonlyArray<Column>) => columns.flatMap(({ arrows }) => arrows).length
   const [best] = runs.sort((a, b) => a.length - b.length || count(b) - count(a))
-  writeFileSync(file, svgOf(best!, run[2].nodes))
+  writeFileSync(file, renderSvg(best!, run[2].nodes))
 }

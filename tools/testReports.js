@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs"
 import { relative } from "node:path"
 
-const filesIn = (report) => JSON.parse(readFileSync(report, "utf8")).testResults
+const readTestFiles = (report) => JSON.parse(readFileSync(report, "utf8")).testResults
 const hasFailed = ({ status }) => status === "failed"
 const write = (line) => process.stdout.write(`${line}\n`)
 
@@ -15,9 +15,9 @@ const writeFailures = ({ message, assertionResults }) => {
     write(`${fullName}\n${failureMessages.join("\n")}\n`)
 }
 
-const summary = (reports) => {
+const summarize = (reports) => {
   const files = new Map()
-  for (const file of reports.flatMap(filesIn)) {
+  for (const file of reports.flatMap(readTestFiles)) {
     const before = files.get(file.name)
     files.set(file.name, file)
     if (before === undefined || hasFailed(file)) continue
@@ -37,5 +37,6 @@ const summary = (reports) => {
 }
 
 const [first, second] = process.argv.slice(2)
-if (first === "--failed") for (const { name } of filesIn(second).filter(hasFailed)) write(name)
-else summary(process.argv.slice(2))
+if (first === "--failed")
+  for (const { name } of readTestFiles(second).filter(hasFailed)) write(name)
+else summarize(process.argv.slice(2))

@@ -1,32 +1,32 @@
 /** What the commands of `quorate` have in common. */
-import { errorText } from "../../src/base/errorMessage.ts"
+import { getErrorMessage } from "../../src/base/errorMessage.ts"
 
 /** The output and exit code of a command. */
-export interface Ended {
+export interface CommandResult {
   readonly code: 0 | 1 | 2
   readonly stdout?: string
   readonly stderr?: string
 }
 
 /** Ends a command that did nothing: 1 it could not, 2 its options are wrong. */
-export class Stop {
+export class CliError {
   readonly code: 1 | 2
-  readonly line: string
+  readonly message: string
   constructor(code: 1 | 2, line: string) {
     this.code = code
-    this.line = line
+    this.message = line
   }
 }
 
-/** Runs a command, and turns a thrown {@link Stop} into its output. */
-export const runCommand = <A extends Ended | Promise<Ended>>(
+/** Runs a command, and turns a thrown {@link CliError} into its output. */
+export const runCommand = <A extends CommandResult | Promise<CommandResult>>(
   name: string,
   run: () => A
-): A | Ended => {
-  const stopped = (stop: unknown): Ended => {
-    if (!(stop instanceof Stop)) throw stop
+): A | CommandResult => {
+  const stopped = (stop: unknown): CommandResult => {
+    if (!(stop instanceof CliError)) throw stop
     const help = stop.code === 2 ? `; see quorate ${name} --help` : ""
-    return { code: stop.code, stderr: `quorate ${name}: ${stop.line}${help}\n` }
+    return { code: stop.code, stderr: `quorate ${name}: ${stop.message}${help}\n` }
   }
   try {
     const ended = run()
@@ -41,7 +41,7 @@ export const readOptions = <T>(parse: () => T): T => {
   try {
     return parse()
   } catch (error) {
-    const [first] = errorText(error).split("\n")
-    throw new Stop(2, first!.replace(/\.$/, ""))
+    const [first] = getErrorMessage(error).split("\n")
+    throw new CliError(2, first!.replace(/\.$/, ""))
   }
 }

@@ -1,7 +1,7 @@
 /** The command `quorate debug`. */
 
 import { readDebug } from "../../src/platform-node/readDebug.ts"
-import type { Ended } from "./command.ts"
+import type { CommandResult } from "./command.ts"
 
 const HELP = `quorate debug: prints what a node can tell about itself, for a report of a bug
 
@@ -14,13 +14,13 @@ metrics. Keys, passwords and the data of the application are not among them.
 Exit codes: 0 done, 1 the node does not answer, 2 not understood.
 `
 
-export const debug = async (args: ReadonlyArray<string>): Promise<Ended> => {
+export const runDebug = async (args: ReadonlyArray<string>): Promise<CommandResult> => {
   const [address, another] = args
   if (address === "--help") return { code: 0, stdout: HELP }
   if (address === undefined || another !== undefined)
     return { code: 2, stderr: "quorate debug: give one HOST:PORT; see quorate debug --help\n" }
   return readDebug(address).then(
-    (stdout): Ended => ({ code: 0, stdout }),
+    (stdout): CommandResult => ({ code: 0, stdout }),
     ({ message }) => ({ code: 1, stderr: `quorate debug: ${message}\n` })
   )
 }

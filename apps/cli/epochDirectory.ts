@@ -1,27 +1,27 @@
 /** Makes the data folder with which a member begins an epoch that goes on from a saved state. */
 import { appendFileSync, existsSync, readdirSync, renameSync, rmdirSync, rmSync } from "node:fs"
 import { join } from "node:path"
-import { joinPieces, NO_BYTES } from "../../src/base/bytes.ts"
+import { concatAll, NO_BYTES } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Disk } from "../../src/base/ports.ts"
 import {
+  createDirectory,
   FileDisk,
-  makeFolder,
   openFileDisk,
-  syncFolder
+  syncDirectory
 } from "../../src/platform-node/files/fileDisk.ts"
-import type { Applied } from "../../src/replica/recovery.ts"
+import type { AppliedIndex } from "../../src/replica/recovery.ts"
 import { encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import { LogCore, type StoreInvalid as Problem } from "../../src/replica/wal/wal.ts"
-import { StoreInvalid } from "../../src/runtime/group/errors.ts"
+import { type StorageProblem as Problem, Wal } from "../../src/replica/wal/wal.ts"
+import { StorageError } from "../../src/runtime/group/errors.ts"
 import type { GroupPlan } from "../../src/runtime/group/groupDescription.ts"
-import { ownerOf } from "../../src/runtime/server/epochRuntime.ts"
+import { formatOwner } from "../../src/runtime/server/epochRuntime.ts"
 import { EpochStore } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
-import type { LogRecord } from "../../src/server/types/logRecord.ts"
+import type { WalRecord } from "../../src/server/types/logRecord.ts"
 import { STORE_ID_BYTES } from "../../src/wire/channelHello.ts"
-import { Stop } from "./command.ts"
+import { CliError } from "./command.ts"
 
 /** Holds the files of {@link createDataDirectory} until they are complete. */
 const STAGING = ".quorate-staging"
@@ -37,11 +37,14 @@ export const createDataDirectory = <A>(path: string, fill: (staging: string) => 
   const names = existed ? readdirSync(path) : []
   const other = names.find((name) => name !== STAGING && name !== "lost+found")
   if (other !== undefined)
-    throw new Stop(1, `${path} is not empty (it contains ${other}): use a new or empty directory`)
+    throw new CliError(
+      1,
+      `${path} is not empty (it contains ${other}): use a new or empty directory`
+    )
   const staging = join(path, STAGING)
   // An interrupted attempt may have left its files behind.
   rmSync(staging, { recursive: true, force: true })
-  makeFolder(staging)
+  createDirectory(staging)
   let result: A
   try {
     result = fill(staging)
@@ -54,18 +57,18 @@ export const createDataDirectory = <A>(path: string, fill: (staging: string) => 
   const entries = readdirSync(staging, { withFileTypes: true })
   for (const { name } of entries.sort((a, b) => Number(a.isFile()) - Number(b.isFile()))) {
     renameSync(join(staging, name), join(path, name))
-    syncFolder(path)
+    syncDirectory(path)
   }
   rmdirSync(staging)
   return result
 }
 
-interface Epoch {
+interface RecoveredEpoch {
   readonly id: NodeId
   readonly plan: GroupPlan
   /** The epochs that it takes the place of. Their members and clients are told so. */
-  readonly before: ReadonlyArray<GroupPlan>
-  /** See `Recovered`. It is the same at all members. */
+  readonly previous: ReadonlyArray<GroupPlan>
+  /** See `RecoveredEntry`. It is the same at all members. */
   readonly name: string
 }
 
@@ -74,21 +77,21 @@ interface Epoch {
  * @param copy hands over the records of the log, and returns how far the member was
  * @returns what `copy` returns
  */
-export const makeEpoch = <A extends ReadonlyArray<Applied> | undefined>(
+export const writeEpoch = <A extends ReadonlyArray<AppliedIndex> | undefined>(
   folder: string,
-  { id, plan, before, name }: Epoch,
-  copy: (append: (record: LogRecord) => void) => A
+  { id, plan, previous, name }: RecoveredEpoch,
+  copy: (append: (record: WalRecord) => void) => A
 ): A => {
-  const disk = openedDisk(folder, true)
+  const disk = openDiskOrThrow(folder, true)
   try {
-    const store = valid(EpochStore.open(disk, plan.group.name))
-    for (const ended of before) store.end(ended, () => {})
+    const store = unwrapStorage(EpochStore.open(disk, plan.group.name))
+    for (const ended of previous) store.end(ended, () => {})
     // Instances that join give themselves ids that no old member has: see
     // apps/replicated/crash/identity.ts.
-    for (const ended of before) store.cancel(ended)
-    const log = openLog(writtenAtOnce(store.diskOf(plan.number)), id, plan.group.name, true)
+    for (const ended of previous) store.cancel(ended)
+    const log = openWal(withSyncWrites(store.getDisk(plan.number)), id, plan.group.name, true)
     let bytes = 0
-    const append = (record: LogRecord): void => {
+    const append = (record: WalRecord): void => {
       const encoded = encodeRecord(record)
       log.queue(encoded)
       bytes += encoded.length
@@ -97,7 +100,7 @@ export const makeEpoch = <A extends ReadonlyArray<Applied> | undefined>(
       log.flush()
     }
     const copied = copy(append)
-    store.goesOnAfter(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
+    store.recordRecovery(Math.max(0, ...(copied ?? []).map(({ index }) => index)))
     append({
       entries: [
         { kind: "recovered", name },
@@ -114,29 +117,31 @@ export const makeEpoch = <A extends ReadonlyArray<Applied> | undefined>(
 /** So many bytes share a write. */
 const WRITE_BYTES = 1_048_576
 
-/** Locks the folder until the disk is closed. @throws StoreInvalid */
-export const openedDisk = (folder: string, init = false): FileDisk => {
-  const disk = openFileDisk({ folder, init })
+/** Locks the folder until the disk is closed. @throws StorageError */
+export const openDiskOrThrow = (directory: string, init = false): FileDisk => {
+  const disk = openFileDisk({ directory, init })
   if (disk instanceof FileDisk) return disk
-  throw new StoreInvalid(disk)
+  throw new StorageError(disk)
 }
 
-/** @throws StoreInvalid */
-export const openLog = (disk: Disk, id: NodeId, group: string, init = false): LogCore => {
+/** @throws StorageError */
+export const openWal = (disk: Disk, id: NodeId, group: string, init = false): Wal => {
   const storeId = randomBytes(STORE_ID_BYTES)
-  return valid(LogCore.open({ disk, init, limits: LIMITS, storeId, owner: ownerOf(id, group) }))
+  return unwrapStorage(
+    Wal.open({ disk, init, limits: LIMITS, storeId, owner: formatOwner(id, group) })
+  )
 }
 
-export const valid = <A extends object>(made: A | Problem): A => {
-  if ("what" in made) throw new StoreInvalid(made)
+export const unwrapStorage = <A extends object>(made: A | Problem): A => {
+  if ("what" in made) throw new StorageError(made)
   return made
 }
 
 /** Nothing else waits for this disk. */
-const writtenAtOnce = (disk: Disk): Disk =>
+const withSyncWrites = (disk: Disk): Disk =>
   Object.assign(Object.create(disk), {
     append: (name: string, chunks: ReadonlyArray<Uint8Array>, done: () => void): void => {
-      appendFileSync(join(disk.where, name), joinPieces(chunks), { flush: true, mode: 0o600 })
+      appendFileSync(join(disk.path, name), concatAll(chunks), { flush: true, mode: 0o600 })
       done()
     }
   })

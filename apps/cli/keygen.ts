@@ -5,15 +5,15 @@ import { parseArgs } from "node:util"
 import { LIMITS } from "../../src/base/limits.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
 import {
-  systemErrorCode,
-  systemErrorRemedy,
-  systemErrorText
+  formatSystemError,
+  getSystemErrorCode,
+  getSystemErrorHint
 } from "../../src/platform-node/files/systemError.ts"
 import { CLIENT_KEY_FILE, generateKey } from "../../src/platform-node/keys/nodeKeys.ts"
-import { GroupInvalid } from "../../src/runtime/group/errors.ts"
+import { GroupConfigError } from "../../src/runtime/group/errors.ts"
 import { isObject } from "../../src/runtime/group/fields.ts"
 import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
-import { type Ended, readOptions, runCommand, Stop } from "./command.ts"
+import { CliError, type CommandResult, readOptions, runCommand } from "./command.ts"
 
 export const KEYGEN_HELP = `quorate keygen: makes keys of nodes with their group file, or one key
 
@@ -45,14 +45,14 @@ options of all
 Nothing is overwritten. Exit codes: 0 made, 1 not made, 2 not understood.
 `
 
-export const keygen = (args: ReadonlyArray<string>): Ended =>
+export const runKeygen = (args: ReadonlyArray<string>): CommandResult =>
   runCommand("keygen", () => {
-    const options = optionsIn(args)
+    const options = parseOptions(args)
     if (options.help === true) return { code: 0, stdout: KEYGEN_HELP }
-    return options.key === undefined ? groupOf(options) : keyOf(options, options.key)
+    return options.key === undefined ? createGroup(options) : createKey(options, options.key)
   })
 
-const optionsIn = (args: ReadonlyArray<string>) =>
+const parseOptions = (args: ReadonlyArray<string>) =>
   readOptions(() =>
     parseArgs({
       args: [...args],
@@ -74,37 +74,38 @@ const optionsIn = (args: ReadonlyArray<string>) =>
       }
     })
   ).values
-type Options = ReturnType<typeof optionsIn>
+type Options = ReturnType<typeof parseOptions>
 
 /** Stops if other options were given than these. */
-const only = (options: Options, what: string, ...allowed: ReadonlyArray<string>): void => {
+const allowOnly = (options: Options, what: string, ...allowed: ReadonlyArray<string>): void => {
   const other = Object.keys(options).find((name) => !allowed.includes(name))
-  if (other !== undefined) throw new Stop(2, `${what}, without --${other}`)
+  if (other !== undefined) throw new CliError(2, `${what}, without --${other}`)
 }
 
-const keyOf = (options: Options, file: string): Ended => {
-  only(options, "--key makes one key", "key", "json")
+const createKey = (options: Options, file: string): CommandResult => {
+  allowOnly(options, "--key makes one key", "key", "json")
   const { privateKey, publicKey } = generateKey()
-  write([{ file, text: privateKey, mode: SECRET }])
-  return { code: 0, stdout: options.json ? json({ file, publicKey }) : `${publicKey}\n` }
+  writeFiles([{ file, text: privateKey, mode: PRIVATE_MODE }])
+  return { code: 0, stdout: options.json ? formatJson({ file, publicKey }) : `${publicKey}\n` }
 }
 
-interface Owned {
+interface KeyFile {
   readonly owner: string
   readonly file: string
   readonly publicKey: string
 }
 
-const groupOf = (options: Options): Ended => {
+const createGroup = (options: Options): CommandResult => {
   const { out, from } = options
-  if (out === undefined) throw new Stop(2, USAGE)
+  if (out === undefined) throw new CliError(2, USAGE)
   const file = join(out, "group.json")
-  if (options.replace !== undefined) return nextGroup(options, file)
-  const { nodes, ...rest } = from === undefined ? newGroup(options) : keylessGroup(options, from)
-  const clients = clientsOf(options, rest)
+  if (options.replace !== undefined) return replaceMember(options, file)
+  const { nodes, ...rest } =
+    from === undefined ? makeKeylessGroup(options) : readKeylessGroup(options, from)
+  const clients = listClients(options, rest)
   const owners = [...nodes.map(({ id }) => `node ${id}`), ...(clients ?? [])]
   const pairs = owners.map(generateKey)
-  const keys = pairs.map(({ publicKey }, i): Owned => {
+  const keys = pairs.map(({ publicKey }, i): KeyFile => {
     const owner = owners[i]!
     const name = owner === DEFAULT_CLIENT ? CLIENT_KEY_FILE : `${owner.replace(" ", "-")}.pem`
     return { owner, file: join(out, name), publicKey }
@@ -118,13 +119,13 @@ const groupOf = (options: Options): Ended => {
     nodes: nodes.map((node, i) => ({ ...node, key: keys[i]!.publicKey }))
   }
   const group = parseGroup(config, from ?? file)
-  if (group instanceof GroupInvalid) throw new Stop(1, group.message)
-  make(out)
-  write([
-    { file, text: json(config), mode: PUBLIC },
-    ...keys.map((key, i) => ({ file: key.file, text: pairs[i]!.privateKey, mode: SECRET }))
+  if (group instanceof GroupConfigError) throw new CliError(1, group.message)
+  createOutputDir(out)
+  writeFiles([
+    { file, text: formatJson(config), mode: PUBLIC_MODE },
+    ...keys.map((key, i) => ({ file: key.file, text: pairs[i]!.privateKey, mode: PRIVATE_MODE }))
   ])
-  if (options.json) return { code: 0, stdout: json({ group: file, keys }) }
+  if (options.json) return { code: 0, stdout: formatJson({ group: file, keys }) }
   const lines = keys.map(({ owner, file: own }) => `${own}: private key of ${owner}\n`)
   const { faults, learners } = group.system
   const trust = learners
@@ -138,28 +139,31 @@ const groupOf = (options: Options): Ended => {
 const DEFAULT_CLIENT = "the default client"
 
 /** Names the clients that get a key, or returns `undefined` if keygen does not write the list. */
-const clientsOf = (
+const listClients = (
   { clients }: Options,
-  group: Omit<Keyless, "nodes">
+  group: Omit<KeylessGroup, "nodes">
 ): ReadonlyArray<string> | undefined => {
   if (clients === "any") return undefined
   if (clients !== undefined)
-    return Array.from({ length: whole("clients", clients, 0) }, (_, i) => `client ${i + 1}`)
+    return Array.from(
+      { length: parseIntegerFlag("clients", clients, 0) },
+      (_, i) => `client ${i + 1}`
+    )
   return group.links === "plaintext" || group.clients !== undefined ? undefined : [DEFAULT_CLIENT]
 }
 
 const USAGE = "give --group, --nodes and --out, or --from and --out, or --key"
 
 /** The group of the next epoch. A new node has the address of the one that it replaces. */
-const nextGroup = (options: Options, file: string): Ended => {
+const replaceMember = (options: Options, file: string): CommandResult => {
   const { from, out, replace = "" } = options
-  only(options, "--replace changes the group of a file", "replace", "from", "out", "json")
-  if (from === undefined) throw new Stop(2, "--replace needs --from")
-  const group = parseGroup(fileOf(from), from)
-  if (group instanceof GroupInvalid) throw new Stop(1, group.message)
-  const { nodes, ...rest } = fileOf(from) as GroupConfig
-  const lost = nodes.find(({ id }) => id === whole("replace", replace, 1))
-  if (lost === undefined) throw new Stop(1, `${from}: there is no node ${replace}`)
+  allowOnly(options, "--replace changes the group of a file", "replace", "from", "out", "json")
+  if (from === undefined) throw new CliError(2, "--replace needs --from")
+  const group = parseGroup(readGroupFile(from), from)
+  if (group instanceof GroupConfigError) throw new CliError(1, group.message)
+  const { nodes, ...rest } = readGroupFile(from) as GroupConfig
+  const lost = nodes.find(({ id }) => id === parseIntegerFlag("replace", replace, 1))
+  if (lost === undefined) throw new CliError(1, `${from}: there is no node ${replace}`)
   const id = Math.max(...nodes.map((node) => node.id)) + 1
   const { privateKey, publicKey } = generateKey()
   // Quorums and learners name nodes in lists of this name.
@@ -173,96 +177,110 @@ const nextGroup = (options: Options, file: string): Ended => {
     nodes: [...staying, { ...lost, id, key: publicKey }]
   }
   const key = join(out!, `node-${id}.pem`)
-  make(out!)
-  write([
-    { file, text: json(config), mode: PUBLIC },
-    { file: key, text: privateKey, mode: SECRET }
+  createOutputDir(out!)
+  writeFiles([
+    { file, text: formatJson(config), mode: PUBLIC_MODE },
+    { file: key, text: privateKey, mode: PRIVATE_MODE }
   ])
-  if (options.json) return { code: 0, stdout: json({ group: file, keys: [{ id, file: key }] }) }
+  if (options.json)
+    return { code: 0, stdout: formatJson({ group: file, keys: [{ id, file: key }] }) }
   const what = `node ${id} takes the place of node ${lost.id}`
   return { code: 0, stdout: `${file}: ${what}\n${key}: private key of node ${id}\n` }
 }
 
 /** A group file whose nodes have no keys. */
-interface Keyless {
+interface KeylessGroup {
   readonly links?: unknown
   readonly clients?: unknown
   readonly nodes: ReadonlyArray<{ readonly id?: unknown }>
 }
 
-const newGroup = (options: Options): Keyless => {
+const makeKeylessGroup = (options: Options): KeylessGroup => {
   const { group, faults = "byzantine", f, durable = false, links = "encrypted" } = options
-  if (group === undefined || options.nodes === undefined) throw new Stop(2, USAGE)
-  const count = whole("nodes", options.nodes, 1)
-  const addresses = options.address ?? Array.from({ length: count }, (_, i) => near(i + 1))
+  if (group === undefined || options.nodes === undefined) throw new CliError(2, USAGE)
+  const count = parseIntegerFlag("nodes", options.nodes, 1)
+  const addresses =
+    options.address ?? Array.from({ length: count }, (_, i) => getDefaultAddress(i + 1))
   if (addresses.length !== count) {
-    throw new Stop(2, `${addresses.length} addresses for ${count} nodes: give one each, or none`)
+    throw new CliError(
+      2,
+      `${addresses.length} addresses for ${count} nodes: give one each, or none`
+    )
   }
   const nodes = addresses.map((address, i) => ({ id: i + 1, address }))
-  const given = { group, faults, ...(f !== undefined && { f: whole("f", f, 0) }), durable, links }
+  const given = {
+    group,
+    faults,
+    ...(f !== undefined && { f: parseIntegerFlag("f", f, 0) }),
+    durable,
+    links
+  }
   return { ...given, nodes }
 }
 
-const keylessGroup = (options: Options, file: string): Keyless => {
-  only(options, "--from keeps what stands in the file", "from", "out", "json")
-  const config = fileOf(file)
+const readKeylessGroup = (options: Options, file: string): KeylessGroup => {
+  allowOnly(options, "--from keeps what stands in the file", "from", "out", "json")
+  const config = readGroupFile(file)
   const nodes = isObject(config) ? config["nodes"] : undefined
   if (!Array.isArray(nodes) || !nodes.every(isObject)) {
     // Every group is an object with such a list.
-    throw new Stop(1, (parseGroup(config, file) as GroupInvalid).message)
+    throw new CliError(1, (parseGroup(config, file) as GroupConfigError).message)
   }
   if (nodes.some((node) => node["key"] !== undefined)) {
-    throw new Stop(1, `${file}: its nodes have keys; remove each "key" to get new ones`)
+    throw new CliError(1, `${file}: its nodes have keys; remove each "key" to get new ones`)
   }
   return { ...(config as object), nodes }
 }
 
-const fileOf = (path: string): unknown => {
+const readGroupFile = (path: string): unknown => {
   try {
     return readJson(path)
   } catch (error) {
-    throw error instanceof GroupInvalid ? new Stop(1, error.message) : error
+    throw error instanceof GroupConfigError ? new CliError(1, error.message) : error
   }
 }
 
-const whole = (name: string, text: string, min: number): number => {
+const parseIntegerFlag = (name: string, text: string, min: number): number => {
   const value = Number(text)
   if (/^[0-9]{1,6}$/.test(text) && value >= min && value <= LIMITS.membersMax) return value
-  throw new Stop(2, `--${name} is a whole number from ${min} to ${LIMITS.membersMax}, not ${text}`)
+  throw new CliError(
+    2,
+    `--${name} is a whole number from ${min} to ${LIMITS.membersMax}, not ${text}`
+  )
 }
 
-const near = (id: number): string => `127.0.0.1:${7000 + id}`
-const json = (value: unknown): string => `${JSON.stringify(value, undefined, 2)}\n`
+const getDefaultAddress = (id: number): string => `127.0.0.1:${7000 + id}`
+const formatJson = (value: unknown): string => `${JSON.stringify(value, undefined, 2)}\n`
 
-const SECRET = 0o600
-const PUBLIC = 0o644
+const PRIVATE_MODE = 0o600
+const PUBLIC_MODE = 0o644
 
-interface Made {
+interface OutputFile {
   readonly file: string
   readonly text: string
   readonly mode: number
 }
 
-const make = (folder: string): void => {
+const createOutputDir = (folder: string): void => {
   try {
     mkdirSync(folder, { recursive: true, mode: 0o700 })
   } catch (error) {
-    const why = `${systemErrorText(error)}; ${systemErrorRemedy(error)}`
-    throw new Stop(1, `${folder}: it cannot be made: ${why}`)
+    const why = `${formatSystemError(error)}; ${getSystemErrorHint(error)}`
+    throw new CliError(1, `${folder}: it cannot be made: ${why}`)
   }
 }
 
 /** Writes all files or none: a key without its group file is useless. */
-const write = (files: ReadonlyArray<Made>): void => {
+const writeFiles = (files: ReadonlyArray<OutputFile>): void => {
   for (const [i, { file, text, mode }] of files.entries()) {
     try {
       writeFileSync(file, text, { mode, flag: "wx" })
     } catch (error) {
       for (const made of files.slice(0, i)) rmSync(made.file, { force: true })
-      const exists = systemErrorCode(error) === "EEXIST"
-      const why = exists ? "it exists, and nothing is overwritten" : systemErrorText(error)
-      const remedy = exists ? "" : `; ${systemErrorRemedy(error)}`
-      throw new Stop(1, `${file}: ${why}; nothing was made${remedy}`)
+      const exists = getSystemErrorCode(error) === "EEXIST"
+      const why = exists ? "it exists, and nothing is overwritten" : formatSystemError(error)
+      const remedy = exists ? "" : `; ${getSystemErrorHint(error)}`
+      throw new CliError(1, `${file}: ${why}; nothing was made${remedy}`)
     }
   }
 }

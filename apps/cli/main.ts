@@ -1,13 +1,13 @@
 #!/usr/bin/env node
 /** The command `quorate`. */
 import { VERSION } from "../../src/base/version.ts"
-import { isAltered } from "../../src/platform-node/files/readText.ts"
-import { outliveReaders } from "../../src/runtime/telemetry/stdio.ts"
-import type { Ended } from "./command.ts"
-import { debug } from "./debug.ts"
-import { diagram } from "./diagram.ts"
-import { keygen } from "./keygen.ts"
-import { recover } from "./recover.ts"
+import { hasInvalidUtf8 } from "../../src/platform-node/files/readText.ts"
+import { ignoreStdioErrors } from "../../src/runtime/telemetry/stdio.ts"
+import type { CommandResult } from "./command.ts"
+import { runDebug } from "./debug.ts"
+import { runDiagram } from "./diagram.ts"
+import { runKeygen } from "./keygen.ts"
+import { runRecover } from "./recover.ts"
 
 const HELP = `quorate keygen     makes keys of nodes with their group file, or one key
 quorate diagram    makes a page that shows a recorded run
@@ -24,15 +24,15 @@ quorate --help     prints this
 Each command has a --help of its own.
 `
 
-const run = ([command, ...args]: ReadonlyArray<string>): Ended | Promise<Ended> => {
-  const altered = process.argv.find(isAltered)
+const run = ([command, ...args]: ReadonlyArray<string>): CommandResult | Promise<CommandResult> => {
+  const altered = process.argv.find(hasInvalidUtf8)
   if (altered !== undefined) return { code: 2, stderr: `quorate: ${altered} is no UTF-8\n` }
-  if (command === "keygen") return keygen(args)
-  if (command === "diagram") return diagram(args)
+  if (command === "keygen") return runKeygen(args)
+  if (command === "diagram") return runDiagram(args)
   if (command === "begin")
     return import("./replicated/bootstrap.ts").then(({ begin }) => begin(args))
-  if (command === "recover") return recover(args)
-  if (command === "debug") return debug(args)
+  if (command === "recover") return runRecover(args)
+  if (command === "debug") return runDebug(args)
   if (command === "remove")
     return import("./replicated/remove.ts").then(({ remove }) => remove(args))
   if (command === "state") return import("./replicated/state.ts").then(({ state }) => state(args))
@@ -44,7 +44,7 @@ const run = ([command, ...args]: ReadonlyArray<string>): Ended | Promise<Ended> 
   return { code: 2, stderr: `quorate: ${what}; see quorate --help\n` }
 }
 
-outliveReaders()
+ignoreStdioErrors()
 const { code, stdout = "", stderr = "" } = await run(process.argv.slice(2))
 process.stdout.write(stdout)
 process.stderr.write(stderr)

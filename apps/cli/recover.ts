@@ -6,24 +6,33 @@
 import * as fs from "node:fs"
 import { basename, dirname, join, resolve } from "node:path"
 import { parseArgs } from "node:util"
-import { hexOf, joinBytes } from "../../src/base/bytes.ts"
+import { concatBytes, toHex } from "../../src/base/bytes.ts"
 import type { Disk } from "../../src/base/ports.ts"
-import { digestOf, read } from "../../src/platform-node/Backup.ts"
+import { computeStateDigest, read } from "../../src/platform-node/Backup.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import { readJson } from "../../src/platform-node/files/readText.ts"
-import { systemErrorRemedy, systemErrorText } from "../../src/platform-node/files/systemError.ts"
+import { formatSystemError, getSystemErrorHint } from "../../src/platform-node/files/systemError.ts"
 import { nodeSha256 } from "../../src/platform-node/keys/nodeCrypto.ts"
-import { restoredLog, survivingLog } from "../../src/replica/recovery.ts"
+import { buildRecoveryWal, buildRestoreWal } from "../../src/replica/recovery.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../src/replica/wal/metadataFile.ts"
-import { causeOf, GroupInvalid, StoreInvalid } from "../../src/runtime/group/errors.ts"
+import { formatCause, GroupConfigError, StorageError } from "../../src/runtime/group/errors.ts"
 import { type GroupConfig, parseGroup } from "../../src/runtime/group/Group.ts"
-import { configOf, type GroupPlan, planOf } from "../../src/runtime/group/groupDescription.ts"
-import { EpochStore, SET_ASIDE } from "../../src/runtime/server/epochStore.ts"
+import {
+  type GroupPlan,
+  toEpochPlan,
+  toGroupConfig
+} from "../../src/runtime/group/groupDescription.ts"
+import { EpochStore, QUARANTINE_DIR } from "../../src/runtime/server/epochStore.ts"
 import { randomBytes } from "../../src/runtime/transport/clocks.ts"
-import { endedEpochs } from "../../src/server/stateMachine.ts"
-import { type Ended, readOptions, runCommand, Stop } from "./command.ts"
-import { createDataDirectory, makeEpoch, openedDisk, valid } from "./epochDirectory.ts"
-import { SurvivorLogs } from "./survivorLogs.ts"
+import { parseLastEndedEpoch } from "../../src/server/stateMachine.ts"
+import { CliError, type CommandResult, readOptions, runCommand } from "./command.ts"
+import {
+  createDataDirectory,
+  openDiskOrThrow,
+  unwrapStorage,
+  writeEpoch
+} from "./epochDirectory.ts"
+import { SurvivorWals } from "./survivorLogs.ts"
 
 export const RECOVER_HELP = `quorate recover: lets a group go on after most members are lost
 
@@ -49,7 +58,7 @@ A member that was left behind, and comes back, sets its data aside. To read them
 Exit codes: 0 made, 1 not made, 2 not understood.
 `
 
-export const recover = (args: ReadonlyArray<string>): Ended =>
+export const runRecover = (args: ReadonlyArray<string>): CommandResult =>
   runCommand("recover", () => {
     const text = { type: "string" } as const
     const options = { data: text, backup: text, out: text, group: text, id: text, address: text }
@@ -62,19 +71,19 @@ export const recover = (args: ReadonlyArray<string>): Ended =>
     // The new group file is named after the directory, so a trailing slash must go.
     const out = values.out?.replace(/(?<=.)\/+$/, "")
     if (out === undefined || (data === undefined) === (backup === undefined))
-      throw new Stop(2, "give --out, and --data or --backup")
+      throw new CliError(2, "give --out, and --data or --backup")
     try {
       const stdout = createDataDirectory(out, (staging) =>
         data === undefined
-          ? restore(backup!, memberIn(group, id), staging, out)
-          : goOn({ ...survivorIn(data, group, id), address }, staging, out)
+          ? restoreBackup(backup!, readMember(group, id), staging, out)
+          : recoverSurvivor({ ...readSurvivor(data, group, id), address }, staging, out)
       )
       return { code: 0, stdout }
     } catch (error) {
-      if (error instanceof Stop) throw error
-      if (error instanceof GroupInvalid || error instanceof StoreInvalid)
-        throw new Stop(1, error.message)
-      throw new Stop(1, `${systemErrorText(error)}; ${systemErrorRemedy(error)}`)
+      if (error instanceof CliError) throw error
+      if (error instanceof GroupConfigError || error instanceof StorageError)
+        throw new CliError(1, error.message)
+      throw new CliError(1, `${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
     }
   })
 
@@ -97,67 +106,73 @@ interface Survivor extends Member {
 /**
  * An instance keeps its place in the group beside its log: see apps/replicated/crash/identity.ts.
  */
-const PLACE = "place.json"
+const IDENTITY_FILE = "place.json"
 
-const survivorIn = (folder: string, file?: string, id?: string): Survivor => {
+const readSurvivor = (folder: string, file?: string, id?: string): Survivor => {
   // What an instance has set aside lies in its log's folder, whose name is its id.
   const member = dirname(resolve(folder))
-  const isAside = basename(folder) === SET_ASIDE && fs.existsSync(join(member, "..", PLACE))
-  const place = isAside ? join(member, "..", PLACE) : join(folder, PLACE)
-  if (!fs.existsSync(place)) return { ...memberIn(file, id), folder, isInstance: false }
+  const isAside =
+    basename(folder) === QUARANTINE_DIR && fs.existsSync(join(member, "..", IDENTITY_FILE))
+  const place = isAside ? join(member, "..", IDENTITY_FILE) : join(folder, IDENTITY_FILE)
+  if (!fs.existsSync(place)) return { ...readMember(file, id), folder, isInstance: false }
   const read = readMetadataFile<Member & Pick<Survivor, "dataLoss">>(
-    unchanged(openDirectory(dirname(place))),
-    PLACE
+    withoutRepairs(openDirectory(dirname(place))),
+    IDENTITY_FILE
   )
   if ("what" in read) {
     const remedy = read.dataLoss === true ? "use another member's data directory" : read.remedy
-    throw new Stop(1, `${causeOf(read)}; ${remedy}`)
+    throw new CliError(1, `${formatCause(read)}; ${remedy}`)
   }
   const kept = read.value!
   if (isAside) return { id: Number(basename(member)), group: kept.group, folder, isInstance: true }
   return { ...kept, folder: join(folder, `${kept.id}`), isInstance: true }
 }
 
-const memberIn = (file?: string, id?: string): Member => {
-  if (file === undefined || id === undefined) throw new Stop(2, "give --group and --id")
+const readMember = (file?: string, id?: string): Member => {
+  if (file === undefined || id === undefined) throw new CliError(2, "give --group and --id")
   return { id: Number(id), group: readJson(file) as GroupConfig }
 }
 
 /** Makes the files of the next epoch in `making`. Returns what the operator must know. */
-const goOn = (survivor: Survivor, making: string, out: string): string => {
+const recoverSurvivor = (survivor: Survivor, making: string, out: string): string => {
   const { id, group, folder, isInstance, address } = survivor
-  const disk = openedDisk(folder)
+  const disk = openDiskOrThrow(folder)
   try {
-    const given = planOf(parsed(group))
+    const given = toEpochPlan(parseGroupOrThrow(group))
     const { name } = given.group
-    const store = valid(EpochStore.open(unchanged(disk), name))
-    if (store.live.length === 0 && disk.list().includes(SET_ASIDE))
-      throw new Stop(1, `${folder} has set its data aside; give --data ${join(folder, SET_ASIDE)}`)
+    const store = unwrapStorage(EpochStore.open(withoutRepairs(disk), name))
+    if (store.live.length === 0 && disk.list().includes(QUARANTINE_DIR))
+      throw new CliError(
+        1,
+        `${folder} has set its data aside; give --data ${join(folder, QUARANTINE_DIR)}`
+      )
     const plans = store.live.length > 0 ? store.live : [given]
-    const before = [...plans, ...store.cancelled]
-    const plan = aloneIn(before, id, address)
-    const disks = new Map(plans.map(({ number }) => [number, unchanged(store.diskOf(number))]))
-    const source = new SurvivorLogs(disks, id, name)
-    const epoch = { id, plan, before, name: hexOf(randomBytes(NAME_BYTES)) }
+    const previous = [...plans, ...store.cancelled]
+    const plan = planSoloEpoch(previous, id, address)
+    const disks = new Map(
+      plans.map(({ number }) => [number, withoutRepairs(store.getDisk(number))])
+    )
+    const source = new SurvivorWals(disks, id, name)
+    const epoch = { id, plan, previous, name: toHex(randomBytes(NAME_BYTES)) }
     const made = isInstance ? join(making, `${id}`) : making
-    const applied = makeEpoch(made, epoch, (append) => survivingLog(source.logs, append))
+    const applied = writeEpoch(made, epoch, (append) => buildRecoveryWal(source.logs, append))
     const [corruption] = source.corruptions
     if (corruption !== undefined && (applied ?? []).length === 0) {
       const remedy = "use another member's data directory, or restore a backup"
-      throw new Stop(1, `${corruption}; no complete state precedes the corruption: ${remedy}`)
+      throw new CliError(1, `${corruption}; no complete state precedes the corruption: ${remedy}`)
     }
     if (applied === undefined)
-      throw new Stop(1, `${folder} has no state yet; take the folder of another member`)
-    const place = { id, group: configOf(plan), isTaken: true }
-    if (isInstance) openDirectory(making).create(PLACE, encodeMetadataFile(place))
-    else writeJson(`${out}.json`, configOf(plan))
+      throw new CliError(1, `${folder} has no state yet; take the folder of another member`)
+    const place = { id, group: toGroupConfig(plan), isTaken: true }
+    if (isInstance) openDirectory(making).create(IDENTITY_FILE, encodeMetadataFile(place))
+    else writeJson(`${out}.json`, toGroupConfig(plan))
     const ran = applied.map(({ lane, index }) => `${lane} 1 to ${index}`).join(", ")
-    const highest = Math.max(...before.flatMap(({ system }) => system.members))
+    const highest = Math.max(...previous.flatMap(({ system }) => system.members))
     const losses = [...source.describeLosses(applied)]
     if (survivor.dataLoss !== undefined)
       losses.unshift(`Warning: this replica was quarantined: ${survivor.dataLoss}.`)
     return `Group "${name}" goes on with node ${id} alone, which last wrote at
-${lastWriteIn([...disks.values()])}, and had run ${ran || "nothing"}.
+${getLastWriteTime([...disks.values()])}, and had run ${ran || "nothing"}.
 ${losses.length > 0 ? `\n${losses.join("\n")}\n` : ""}
 Lost: what never reached this node, even if clients were told that it took effect.
 Uncertain: commands that had reached it, and were not decided as far as it knew. They take effect
@@ -170,7 +185,7 @@ beside it.
 ${
   isInstance
     ? `Start the instance with the folder ${out}, and the others with empty ones.`
-    : `${startOf(id, out)}
+    : `${formatStartHint(id, out)}
 Clients need this group file, too. Then add new members, with ids above ${highest}.`
 }
 `
@@ -180,35 +195,46 @@ Clients need this group file, too. Then add new members, with ids above ${highes
 }
 
 /** Makes the data folder of one member of a group that begins with the state of a backup. */
-const restore = (file: string, { id, group }: Member, making: string, out: string): string => {
+const restoreBackup = (
+  file: string,
+  { id, group }: Member,
+  making: string,
+  out: string
+): string => {
   const backup = read(file)
   if (backup.service === undefined)
-    throw new Stop(1, `${file} is of quorate/replicated: see quorate restore --help`)
-  const before = planOf(parsed(group))
+    throw new CliError(1, `${file} is of quorate/replicated: see quorate restore --help`)
+  const before = toEpochPlan(parseGroupOrThrow(group))
   const { name, digest } = before.group
   if (before.system.rank(id) < 0)
-    throw new Stop(1, `group "${name}" has no node ${id}; its nodes are ${before.system.members}`)
+    throw new CliError(
+      1,
+      `group "${name}" has no node ${id}; its nodes are ${before.system.members}`
+    )
   // The new epoch needs a higher number than those that had ended.
-  const epoch = Math.max(before.number, endedEpochs([backup.state])) + 1
-  const plan = planOf(parsed({ ...group, epoch }))
+  const epoch = Math.max(before.number, parseLastEndedEpoch([backup.state])) + 1
+  const plan = toEpochPlan(parseGroupOrThrow({ ...group, epoch }))
   // All members have the same name for it.
-  const named = nodeSha256(joinBytes(digestOf(backup.state), digest)).subarray(0, NAME_BYTES)
-  makeEpoch(making, { id, plan, before: [before], name: hexOf(named) }, (append) => {
-    for (const record of restoredLog(backup, [backup.state])) append(record)
+  const named = nodeSha256(concatBytes(computeStateDigest(backup.state), digest)).subarray(
+    0,
+    NAME_BYTES
+  )
+  writeEpoch(making, { id, plan, previous: [before], name: toHex(named) }, (append) => {
+    for (const record of buildRestoreWal(backup, [backup.state])) append(record)
     return [backup]
   })
-  writeJson(`${out}.json`, configOf(plan))
+  writeJson(`${out}.json`, toGroupConfig(plan))
   return `Node ${id} of group "${name}" begins with the state after ${backup.lane} 1 to
 ${backup.index}.
 Make the folders of all members from this backup and this group file. Never start the old members
 again: clients could not tell the two groups apart.
 
-${startOf(id, out)}
+${formatStartHint(id, out)}
 Clients need this group file, too.
 `
 }
 
-const startOf = (id: number, out: string): string =>
+const formatStartHint = (id: number, out: string): string =>
   `Start node ${id} with --data ${out} --group ${out}.json`
 
 const NAME_BYTES = 6
@@ -217,45 +243,49 @@ const writeJson = (file: string, value: unknown): void =>
   fs.writeFileSync(file, `${JSON.stringify(value, undefined, 2)}\n`, { flush: true, flag: "wx" })
 
 /** The next epoch, with this member alone. */
-const aloneIn = (plans: ReadonlyArray<GroupPlan>, id: number, address?: string): GroupPlan => {
-  const { quorums: _, ...config } = configOf(plans[0]!)
+const planSoloEpoch = (
+  plans: ReadonlyArray<GroupPlan>,
+  id: number,
+  address?: string
+): GroupPlan => {
+  const { quorums: _, ...config } = toGroupConfig(plans[0]!)
   const { name, faults, system, transport, durable } = plans[0]!.group
   const fail = (why: string): never => {
-    throw new Stop(1, `group "${name}" ${why}`)
+    throw new CliError(1, `group "${name}" ${why}`)
   }
   if (faults === "byzantine" || system.learners !== undefined)
     return fail("trusts no single member: begin a new group with a backup")
   if (!durable) return fail("keeps nothing on disk")
   if (transport === "unary") return fail('has "transport": "unary", so its members cannot change')
-  const node = plans.flatMap((plan) => configOf(plan).nodes).findLast((it) => it.id === id)
+  const node = plans.flatMap((plan) => toGroupConfig(plan).nodes).findLast((it) => it.id === id)
   if (node === undefined)
     return fail(`has no node ${id}; its nodes are ${system.members.join(", ")}`)
   const epoch = Math.max(...plans.map(({ number }) => number)) + 1
-  return planOf(
-    parsed({ ...config, epoch, f: 0, nodes: [{ ...node, ...(address && { address }) }] })
+  return toEpochPlan(
+    parseGroupOrThrow({ ...config, epoch, f: 0, nodes: [{ ...node, ...(address && { address }) }] })
   )
 }
 
-const parsed = (config: GroupConfig): GroupPlan["group"] => {
+const parseGroupOrThrow = (config: GroupConfig): GroupPlan["group"] => {
   const group = parseGroup(config, "the group")
-  if (group instanceof GroupInvalid) throw group
+  if (group instanceof GroupConfigError) throw group
   return group
 }
 
 /** Opening a log repairs it, and deletes what is left over. This disk stays as it is. */
-const unchanged = (disk: Disk): Disk =>
+const withoutRepairs = (disk: Disk): Disk =>
   Object.assign(Object.create(disk), {
     sync: () => {},
     truncate: () => {},
     remove: () => {},
-    removeFolder: () => {},
+    removeDirectory: () => {},
     moveInto: () => {}
   })
 
 /** When the logs were written last. */
-const lastWriteIn = (disks: ReadonlyArray<Disk>): string => {
+const getLastWriteTime = (disks: ReadonlyArray<Disk>): string => {
   const logs = disks.flatMap((disk) =>
-    disk.list().flatMap((name) => (name.startsWith("log-") ? join(disk.where, name) : []))
+    disk.list().flatMap((name) => (name.startsWith("log-") ? join(disk.path, name) : []))
   )
   return new Date(Math.max(...logs.map((path) => fs.statSync(path).mtimeMs))).toISOString()
 }

@@ -1,45 +1,45 @@
 /**
  * Opens a surviving member's logs for `quorate recover`, salvaging the ones that are corrupt.
  *
- * Invariant: whatever is discarded from a log appears in {@link SurvivorLogs.describeLosses}.
+ * Invariant: whatever is discarded from a log appears in {@link SurvivorWals.describeLosses}.
  */
 
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Disk } from "../../src/base/ports.ts"
-import { lastOf } from "../../src/base/runToEnd.ts"
-import type { Applied, EpochLog } from "../../src/replica/recovery.ts"
-import { replayLog } from "../../src/replica/replicaCore.ts"
-import { decisionsIn } from "../../src/replica/wal/recordCodec.ts"
-import { type Salvaged, salvageLog } from "../../src/replica/wal/salvage.ts"
-import { causeOf, StoreInvalid } from "../../src/runtime/group/errors.ts"
-import { ownerOf } from "../../src/runtime/server/epochRuntime.ts"
+import { runToEnd } from "../../src/base/runToEnd.ts"
+import type { AppliedIndex, EpochWal } from "../../src/replica/recovery.ts"
+import { replayWal } from "../../src/replica/replicaCore.ts"
+import { decodeDecisions } from "../../src/replica/wal/recordCodec.ts"
+import { type SalvageResult, salvageWal } from "../../src/replica/wal/salvage.ts"
+import { formatCause, StorageError } from "../../src/runtime/group/errors.ts"
+import { formatOwner } from "../../src/runtime/server/epochRuntime.ts"
 import type { LaneKey } from "../../src/wire/messages/laneKey.ts"
-import { openLog } from "./epochDirectory.ts"
+import { openWal } from "./epochDirectory.ts"
 
-export class SurvivorLogs {
-  readonly logs: ReadonlyArray<EpochLog>
-  private readonly salvaged: Array<Salvaged> = []
+export class SurvivorWals {
+  readonly logs: ReadonlyArray<EpochWal>
+  private readonly salvaged: Array<SalvageResult> = []
   private readonly truncations = new Set<string>()
   /** The highest index in each lane that any record shows to be decided. */
   private readonly lastDecided = new Map<LaneKey, number>()
 
   /** @param disks the disk of each epoch by its number, oldest first; writes must be disabled */
   constructor(disks: ReadonlyMap<number, Disk>, id: NodeId, group: string) {
-    this.logs = Array.from(disks, ([number, whole]): EpochLog => {
-      const salvaged = salvageLog(whole, ownerOf(id, group))
+    this.logs = Array.from(disks, ([number, whole]): EpochWal => {
+      const salvaged = salvageWal(whole, formatOwner(id, group))
       if (salvaged !== undefined) this.salvaged.push(salvaged)
-      salvaged?.readDiscarded((record) => this.noteDecisions(decisionsIn(record)))
+      salvaged?.readDiscarded((record) => this.recordDecisions(decodeDecisions(record)))
       const disk = salvaged === undefined ? whole : salvaged.prefix
-      const replay: EpochLog["replay"] = (each) => {
+      const replay: EpochWal["replay"] = (each) => {
         if (disk === undefined) return
-        const log = openLog(disk, id, group)
-        const replaying = replayLog(log, (record) => {
-          this.noteDecisions(record.entries.filter((entry) => entry.kind === "decided"))
+        const log = openWal(disk, id, group)
+        const replaying = replayWal(log, (record) => {
+          this.recordDecisions(record.entries.filter((entry) => entry.kind === "decided"))
           each(record)
         })
-        const invalid = lastOf(replaying)
-        if (invalid !== undefined) throw new StoreInvalid(invalid)
-        if (log.repaired !== undefined) this.truncations.add(log.repaired)
+        const invalid = runToEnd(replaying)
+        if (invalid !== undefined) throw new StorageError(invalid)
+        if (log.repairWarning !== undefined) this.truncations.add(log.repairWarning)
       }
       return { number, replay, isSalvaged: salvaged !== undefined }
     })
@@ -47,11 +47,11 @@ export class SurvivorLogs {
 
   /** Describes each corruption on one line. */
   get corruptions(): ReadonlyArray<string> {
-    return this.salvaged.map(({ corruption }) => causeOf(corruption))
+    return this.salvaged.map(({ corruption }) => formatCause(corruption))
   }
 
   /** Returns lines that state what was discarded, given how far the recovered state reaches. */
-  describeLosses(recovered: ReadonlyArray<Applied>): ReadonlyArray<string> {
+  describeLosses(recovered: ReadonlyArray<AppliedIndex>): ReadonlyArray<string> {
     const lines = [...this.truncations].map((line) => `Warning: ${line}.`)
     if (this.salvaged.length === 0) return lines
     const missing = Array.from(this.lastDecided).flatMap(([lane, last]) => {
@@ -67,7 +67,7 @@ export class SurvivorLogs {
     ]
   }
 
-  private noteDecisions(decisions: ReadonlyArray<Applied>): void {
+  private recordDecisions(decisions: ReadonlyArray<AppliedIndex>): void {
     for (const { lane, index } of decisions)
       this.lastDecided.set(lane, Math.max(index, this.lastDecided.get(lane) ?? 0))
   }

@@ -9,17 +9,17 @@
  * timeouts grow exponentially, Byzantine nodes, wrong suspicions and restarts cannot use up the
  * ballots quickly.
  */
-import { Ballot, type NodeId, type System } from "quorate"
-import { type Bits, bitsOf } from "./learnerGraph.ts"
+import { Ballot, type NodeId, type QuorumSystem } from "quorate"
+import { type Bits, toBits } from "./learnerGraph.ts"
 import { isLagging } from "./progress.ts"
-import { type Context, isDecided, type On, pendingSlot, type When } from "./state.ts"
+import { type Context, getPendingSlot, isDecided, type On, type When } from "./state.ts"
 
 /** The maximum number of ballots in a slot. Their timeouts add up to about ten days. */
-export const BALLOTS = 63
+export const BALLOTS_MAX = 63
 /** The timeout of the first ballots of every slot. */
-const BALLOT_MS = 150
+const BALLOT_TIMEOUT_MS = 150
 /** The timeout doubles after this number of failed ballots. */
-const DOUBLES_AFTER = 3
+const FAILURES_PER_DOUBLING = 3
 
 export const byBallot = {
   lane: "slots",
@@ -27,34 +27,34 @@ export const byBallot = {
   round: (message: { ballot: number }) => message.ballot
 } as const
 
-export const leaderOf = (slot: number, ballot: number, system: System): NodeId =>
-  Ballot.leaderOf(slot + ballot, system)
+export const getLeader = (slot: number, ballot: number, system: QuorumSystem): NodeId =>
+  Ballot.getLeader(slot + ballot, system)
 
 /** Returns the ballot timeout in milliseconds after `failures` ballots of the slot have failed. */
-export const timeOf = (failures: number): number =>
-  BALLOT_MS * 2 ** Math.floor(failures / DOUBLES_AFTER)
+export const getTimeoutMs = (failures: number): number =>
+  BALLOT_TIMEOUT_MS * 2 ** Math.floor(failures / FAILURES_PER_DOUBLING)
 
 const isSkipped = ({ state, system }: Context, slot: number, ballot: number): boolean =>
-  ballot < system.size && isLagging(state, system.rank(leaderOf(slot, ballot, system)))
+  ballot < system.size && isLagging(state, system.rank(getLeader(slot, ballot, system)))
 
 /** Returns the ballots below `ballot` that were not skipped. */
-const failedBefore = (context: Context, slot: number, ballot: number): ReadonlyArray<number> =>
+const getFailedBallots = (context: Context, slot: number, ballot: number): ReadonlyArray<number> =>
   Array.from({ length: ballot }, (_, it) => it).filter((it) => !isSkipped(context, slot, it))
 
 /** Returns the nodes that had a chance to lead the slot before `ballot`. */
-export const failedLeaders = (context: Context, slot: number, ballot: number): Bits => {
+export const getFailedLeaders = (context: Context, slot: number, ballot: number): Bits => {
   const { system } = context
-  const failed = failedBefore(context, slot, ballot)
-  return bitsOf(failed.map((it) => system.rank(leaderOf(slot, it, system))))
+  const failed = getFailedBallots(context, slot, ballot)
+  return toBits(failed.map((it) => system.rank(getLeader(slot, it, system))))
 }
 
 /**
  * Requests every ballot after `current`, up to the first one whose leader is not skipped. Nodes
  * that disagree about which leaders lag therefore still agree on the lowest request.
  */
-const requestAfter = (context: Context, slot: number, current: number) => {
+const requestNextBallot = (context: Context, slot: number, current: number) => {
   const requests = []
-  for (let ballot = current + 1; ballot < BALLOTS; ballot++) {
+  for (let ballot = current + 1; ballot < BALLOTS_MAX; ballot++) {
     requests.push(context.forward.turn({ slot, ballot }))
     if (!isSkipped(context, slot, ballot)) break
   }
@@ -65,49 +65,50 @@ const requestAfter = (context: Context, slot: number, current: number) => {
  * Requests the next ballot because this node refuses a call in the current proposal. A correct
  * leader can hold such a call indefinitely, for example if only its clock accepts the session.
  */
-export const refuseBallot = (context: Context, slot: number, ballot: number) => {
-  const isCurrent = slot === pendingSlot(context) && ballot === context.state.open.get(slot)?.turn
-  return isCurrent && ballot < context.system.size ? requestAfter(context, slot, ballot) : []
+export const rejectBallot = (context: Context, slot: number, ballot: number) => {
+  const isCurrent =
+    slot === getPendingSlot(context) && ballot === context.state.open.get(slot)?.turn
+  return isCurrent && ballot < context.system.size ? requestNextBallot(context, slot, ballot) : []
 }
 
 /** Starts the ballot timer when the node begins to wait for another slot or ballot. */
-export const pace = (context: Context) => {
-  const { state, lanes, clock, set, arm } = context
+export const updateBallotTimer = (context: Context) => {
+  const { state, lanes, clock, update, setTimer } = context
   const { waiting } = state
-  const slot = pendingSlot(context)
+  const slot = getPendingSlot(context)
   if (slot === undefined || slot > lanes.slots.last)
-    return waiting === undefined ? [] : [set.waiting(undefined)]
+    return waiting === undefined ? [] : [update.waiting(undefined)]
   const ballot = state.open.get(slot)?.turn ?? 0
   if (waiting?.slot === slot && waiting.ballot === ballot) return []
   // A restarted node has no reason to expect the current ballot to succeed, so it waits briefly.
   // The later ballots are exempt, because a node in a crash loop would use up one per restart.
-  const isBrief = waiting === undefined && ballot < BALLOTS / 2
-  const failures = isBrief ? 0 : failedBefore(context, slot, ballot).length
-  const timeoutMs = timeOf(failures)
+  const isBrief = waiting === undefined && ballot < BALLOTS_MAX / 2
+  const failures = isBrief ? 0 : getFailedBallots(context, slot, ballot).length
+  const timeoutMs = getTimeoutMs(failures)
   return [
-    set.waiting({ slot, ballot, untilMs: clock.uptimeMs + timeoutMs }),
-    arm("turn", timeoutMs),
-    ...(isSkipped(context, slot, ballot) ? requestAfter(context, slot, ballot) : [])
+    update.waiting({ slot, ballot, untilMs: clock.uptimeMs + timeoutMs }),
+    setTimer("turn", timeoutMs),
+    ...(isSkipped(context, slot, ballot) ? requestNextBallot(context, slot, ballot) : [])
   ]
 }
 
-export const timedOut: When = (context) => {
+export const onBallotTimeout: When = (context) => {
   const { waiting } = context.state
-  if (waiting === undefined || waiting.slot !== pendingSlot(context)) return []
-  return requestAfter(context, waiting.slot, waiting.ballot)
+  if (waiting === undefined || waiting.slot !== getPendingSlot(context)) return []
+  return requestNextBallot(context, waiting.slot, waiting.ballot)
 }
 
 /** Joins a request of a correct node, so that a quorum enters each ballot together. */
 export const turn: On<"turn"> = {
   ...byBallot,
-  valid: ({ message }) => message.ballot < BALLOTS,
-  each: ({ votes, index, round, state, system, store, forward, report }) => {
+  isValid: ({ message }) => message.ballot < BALLOTS_MAX,
+  each: ({ votes, index, round, state, system, persist, forward, report }) => {
     if (!votes.agreed(system.oneCorrect)) return []
     if (isDecided(state, index) || round <= (state.open.get(index)?.turn ?? 0)) return []
     const join = forward.turn(votes.message)
     if (!votes.agreed(system.quorum)) return join
-    const peer = leaderOf(index, round - 1, system)
+    const peer = getLeader(index, round - 1, system)
     const detail = `slot ${index} is leaving ballot ${round - 1} (leader: node ${peer})`
-    return [join, store.turned(votes.message), report("ballot change", detail, { peer })]
+    return [join, persist.turned(votes.message), report("ballot change", detail, { peer })]
   }
 }

@@ -1,26 +1,26 @@
 import { expect, it } from "vitest"
 import { NodeSet } from "../../src/base/nodeSet.ts"
-import { makeSystem, type System } from "../../src/quorum/QuorumSystem.ts"
-import { rulesOf } from "../../src/server/handlers/rules.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
 import type { AnyHandler } from "../../src/server/types/protocol.ts"
 import { GRAPHS } from "../../test/support/hetpaxos/graphs.ts"
 import { checkpoint } from "./checkpoints.ts"
 
-const system = makeSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.sharedCore).merged()!
+const system = makeQuorumSystem([1, 2, 3, 4, 5], "byzantine", 1, {}, GRAPHS.sharedCore).merged()!
 
 /** What a node does that has run 16 slots, once these members vouch for the log up to there. */
 const after = (...from: ReadonlyArray<number>): unknown => {
   const set = NodeSet.of(system.size, from.map(system.rank))
   const context = {
-    votes: { all: [], author: 1, agreed: (needed: System["quorum"]) => needed.has(set) },
+    votes: { all: [], author: 1, agreed: (needed: QuorumSystem["quorum"]) => needed.has(set) },
     round: 16,
     state: { progress: [16] },
     system,
-    lanes: { slots: { firstUnfinished: 1, last: 32, applied: 16 } },
+    lanes: { slots: { lowWatermark: 1, last: 32, applied: 16 } },
     store: { stable: () => "stable" },
-    finishBelow: (_: string, slot: number) => slot
+    setLowWatermark: (_: string, slot: number) => slot
   }
-  const [rule] = rulesOf(checkpoint as AnyHandler)
+  const [rule] = getRules(checkpoint as AnyHandler)
   return rule!.run(context)
 }
 

@@ -1,6 +1,6 @@
 /** Checkpoints: nodes that lag get the log of others, and old messages are deleted. */
 import { Batches, type Service } from "quorate"
-import { noteProgress } from "./progress.ts"
+import { recordProgress } from "./progress.ts"
 import type { Context, On, Volatile, When } from "./state.ts"
 
 /** Slots above the last stable checkpoint that are open at once. */
@@ -9,11 +9,15 @@ export const WINDOW = 32
 /** How often a node that is behind a checkpoint considers a state transfer. */
 const CATCH_UP_MS = 150
 
-export const snapshotTaken: When<Service.FetchedState> = ({ index, digest, length, forward }) =>
-  forward.checkpoint({ slot: index, digest, length })
+export const onSnapshotTaken: When<Service.SnapshotMetadata> = ({
+  index,
+  digest,
+  length,
+  forward
+}) => forward.checkpoint({ slot: index, digest, length })
 
 /** The node has the state of others. It vouches for it as for its own, and gives it to others. */
-export const installed: When = Batches.vouch
+export const onSnapshotInstalled: When = Batches.announceCheckpoint
 
 /** Once a quorum has the log up to a slot, nobody needs the messages of the slots before it. */
 export const checkpoint: On<"checkpoint"> = {
@@ -21,40 +25,43 @@ export const checkpoint: On<"checkpoint"> = {
   index: () => 1,
   round: (m) => m.slot,
   each: (context) => {
-    const { votes, round: slot, self, system, lanes, halt, store, finishBelow } = context
-    const diverged = Batches.divergence(self, system, votes.all)
+    const { votes, round: slot, self, system, lanes, halt, persist, setLowWatermark } = context
+    const diverged = Batches.checkDivergence(self, system, votes.all)
     if (diverged !== undefined) return halt(diverged)
-    const progress = noteProgress(context, votes.author, slot)
-    if (!votes.agreed(system.oneCorrect) || slot < lanes.slots.firstUnfinished) return progress
+    const progress = recordProgress(context, votes.author, slot)
+    if (!votes.agreed(system.oneCorrect) || slot < lanes.slots.lowWatermark) return progress
     if (slot > lanes.slots.applied) {
       const { digest, length } = votes.message
       const from = votes.matching.map((vote) => vote.from)
-      return [...progress, ...noteOffer(context, { index: slot, digest, length, from })]
+      return [...progress, ...recordOffer(context, { index: slot, digest, length, from })]
     }
     if (!votes.agreed(system.quorum)) return progress
-    return [...progress, store.stable(slot), finishBelow("slots", slot + 1)]
+    return [...progress, persist.stable(slot), setLowWatermark("slots", slot + 1)]
   }
 }
 
-const noteOffer = (
-  { state, lanes, set, arm }: Pick<Context, "state" | "lanes" | "set" | "arm">,
+const recordOffer = (
+  { state, lanes, update, setTimer }: Pick<Context, "state" | "lanes" | "update" | "setTimer">,
   offer: NonNullable<Volatile["offered"]>
 ) => {
   // Only the first offer arms the timer, because rearming it for each offer could starve it.
   if (state.offered === undefined)
-    return [set.offered(offer), arm("catchUp", CATCH_UP_MS, lanes.slots.applied)]
-  return offer.index < state.offered.index ? [] : [set.offered(offer)]
+    return [update.offered(offer), setTimer("catchUp", CATCH_UP_MS, lanes.slots.applied)]
+  return offer.index < state.offered.index ? [] : [update.offered(offer)]
 }
 
 /**
  * Fetches the offered checkpoint, unless the node is about to reach it from the messages that it is
  * still receiving. This timer is independent of the ballot timeout.
  */
-export const catchUp = ({ state, lanes, set, fetch, arm }: Context, appliedBefore: number) => {
+export const catchUp = (
+  { state, lanes, update, fetch, setTimer }: Context,
+  appliedBefore: number
+) => {
   const { offered } = state
   const { applied } = lanes.slots
-  if (offered === undefined || offered.index <= applied) return set.offered(undefined)
-  const again = arm("catchUp", CATCH_UP_MS, applied)
+  if (offered === undefined || offered.index <= applied) return update.offered(undefined)
+  const again = setTimer("catchUp", CATCH_UP_MS, applied)
   const isClosingIn = applied > appliedBefore && offered.index <= applied + WINDOW
   return isClosingIn ? again : [fetch(offered), again]
 }

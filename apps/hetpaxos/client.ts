@@ -1,23 +1,27 @@
 /** Typed calls of the application that a group replicates. */
 import type { DescMessage, MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { Application, Quorum } from "quorate"
+import { Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 
 /** A client believes what a quorum of its learner tells. */
-const MINE = Quorum.matching(({ content }: Result) => content, {
+const LEARNER_QUORUM = Quorum.matching(({ content }: Result) => content, {
   quorum: (system) => system.quorum
 })
 
-export const clientOf = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>,
+export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
+  application: StateMachine.StateMachine<State, Op, Res>,
   options?: { readonly timeoutMs: number }
 ) => {
   const call = (method: "submit" | "read") => (operation: MessageInitShape<Op>) =>
     HetPaxos.use((hetpaxos) =>
-      hetpaxos[method](Application.operationOf(application, operation), MINE, options)
-    ).pipe(Effect.map((result) => Application.resultOf(application, result)))
+      hetpaxos[method](
+        StateMachine.encodeOperation(application, operation),
+        LEARNER_QUORUM,
+        options
+      )
+    ).pipe(Effect.map((result) => StateMachine.decodeResult(application, result)))
   return {
     /** Runs an operation once, in its place of the one order. */
     submit: call("submit"),

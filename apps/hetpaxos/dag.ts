@@ -7,7 +7,7 @@
  * a message costs the same, however long the history is.
  * @source Sheff et al., Heterogeneous Paxos, OPODIS 2020. Names in quotes are the paper's.
  */
-import { type Bits, has, isAmong, type LearnerGraph, meetsAll } from "./learnerGraph.ts"
+import { type Bits, containsSet, hasBit, intersectsAll, type LearnerGraph } from "./learnerGraph.ts"
 
 /** Ballots are ordered by number, then by value. So a ballot has one value. */
 export interface Ballot {
@@ -16,7 +16,7 @@ export interface Ballot {
 }
 export const isAbove = (a: Ballot, b: Ballot): boolean =>
   a.number === b.number ? a.value > b.value : a.number > b.number
-export const isSame = (a: Ballot, b: Ballot): boolean =>
+export const isSameBallot = (a: Ballot, b: Ballot): boolean =>
   a.number === b.number && a.value === b.value
 
 export interface Message {
@@ -36,13 +36,13 @@ interface Vote {
   readonly depth: number
 }
 /** The highest of some votes, and the highest one with another value. */
-export interface Highest {
+export interface HighestVotes {
   readonly first?: Vote
   readonly second?: Vote | undefined
 }
 
 /** A message with all that follows from it. "Known" means: in its past, or the message itself. */
-export interface Node {
+export interface Vertex {
   readonly name: string
   readonly author: number
   /** How many messages of its author are known. */
@@ -63,16 +63,16 @@ export interface Node {
   /** Learners for whom the author has voted in this ballot. */
   readonly served: Bits
   /** By learner: the votes that are known. */
-  readonly highest: ReadonlyArray<Highest>
+  readonly highest: ReadonlyArray<HighestVotes>
   /** By learner: the author's own votes. */
-  readonly own: ReadonlyArray<Highest>
+  readonly own: ReadonlyArray<HighestVotes>
 }
 
 /** By name. */
-export type Nodes = ReadonlyMap<string, Node>
+export type Dag = ReadonlyMap<string, Vertex>
 
 /** Adds a vote to those that are remembered. */
-export const raise = (highest: Highest, vote: Vote | undefined): Highest => {
+export const addVote = (highest: HighestVotes, vote: Vote | undefined): HighestVotes => {
   const { first, second } = highest
   if (vote === undefined) return highest
   if (first === undefined) return { first: vote }
@@ -82,33 +82,33 @@ export const raise = (highest: Highest, vote: Vote | undefined): Highest => {
   return differs && isSecond ? { first, second: vote } : highest
 }
 
-const setOf = (size: number, isIn: (rank: number) => boolean): Bits => {
+const selectBits = (size: number, isIn: (rank: number) => boolean): Bits => {
   let set = 0
   for (let rank = 0; rank < size; rank++) if (isIn(rank)) set |= 1 << rank
   return set
 }
 
 /** Returns the last message of an acceptor that `node` knows. */
-const lastOf = (nodes: Nodes, node: Node, author: number): Node | undefined =>
+const getLatest = (nodes: Dag, node: Vertex, author: number): Vertex | undefined =>
   node.author === author ? node : nodes.get(node.heads[author] ?? "")
 
 /** True if `node` knows `earlier`, a message of the same author. It may be the same message. */
-const follows = (nodes: Nodes, node: Node, earlier: Node): boolean => {
-  let at: Node | undefined = node
+const descendsFrom = (nodes: Dag, node: Vertex, earlier: Vertex): boolean => {
+  let at: Vertex | undefined = node
   while (at !== undefined && at.depth > earlier.depth) at = nodes.get(at.heads[at.author] ?? "")
   return at?.name === earlier.name
 }
 
 /** The knowledge of an author when it sent a message. */
-interface Past extends Pick<Node, "ballot" | "caught" | "highest"> {
+interface Past extends Pick<Vertex, "ballot" | "caught" | "highest"> {
   /** By acceptor, as in a node. */
-  readonly last: ReadonlyArray<Node | undefined>
+  readonly last: ReadonlyArray<Vertex | undefined>
 }
 
-const pastOf = (
+const computePast = (
   { acceptors, learners }: LearnerGraph,
-  nodes: Nodes,
-  refs: ReadonlyArray<Node>
+  nodes: Dag,
+  refs: ReadonlyArray<Vertex>
 ): Past => {
   let ballot: Ballot = { number: -1, value: "" }
   let caught = 0
@@ -117,19 +117,19 @@ const pastOf = (
     caught |= ref.caught
   }
   const last = acceptors.map((_, author) => {
-    let last: Node | undefined
+    let last: Vertex | undefined
     for (const ref of refs) {
-      const known = lastOf(nodes, ref, author)
+      const known = getLatest(nodes, ref, author)
       if (known === undefined) continue
-      if (last === undefined || follows(nodes, known, last)) last = known
-      else if (!follows(nodes, last, known)) caught |= 1 << author
+      if (last === undefined || descendsFrom(nodes, known, last)) last = known
+      else if (!descendsFrom(nodes, last, known)) caught |= 1 << author
     }
-    return has(caught, author) ? undefined : last
+    return hasBit(caught, author) ? undefined : last
   })
   const highest = learners.map((_, l) =>
-    refs.reduce<Highest>((all, ref) => {
+    refs.reduce<HighestVotes>((all, ref) => {
       const { first, second } = ref.highest[l]!
-      return raise(raise(all, first), second)
+      return addVote(addVote(all, first), second)
     }, {})
   )
   return { ballot, caught, last, highest }
@@ -146,14 +146,14 @@ const pastOf = (
  */
 export const derive = (
   graph: LearnerGraph,
-  nodes: Nodes,
+  nodes: Dag,
   { name, author, refs, answers }: Message
-): Node | string => {
+): Vertex | string => {
   const named = refs.flatMap((ref) => nodes.get(ref) ?? [])
   if (named.length < refs.length) return "it names a message that no correct acceptor sends"
-  const past = pastOf(graph, nodes, named)
+  const past = computePast(graph, nodes, named)
   const { caught, highest } = past
-  if (has(caught, author)) return "the messages that it names prove its author faulty"
+  if (hasBit(caught, author)) return "the messages that it names prove its author faulty"
   const before = past.last[author]
   const depth = (before?.depth ?? 0) + 1
   const own = before?.own ?? graph.learners.map(() => ({}))
@@ -161,16 +161,16 @@ export const derive = (
   const node = { name, author, depth, heads, caught, highest, own }
   if (answers !== undefined) {
     if (!isAbove(answers, past.ballot)) return "its author knew a ballot as high as this one"
-    const fresh = freshFor(graph, nodes, past, { author, own, value: answers.value })
+    const fresh = getFreshLearners(graph, nodes, past, { author, own, value: answers.value })
     return { ...node, ballot: answers, fresh, votes: 0, served: 0 }
   }
   const { ballot } = past
-  if (before === undefined || !isSame(before.ballot, ballot))
+  if (before === undefined || !isSameBallot(before.ballot, ballot))
     return "its author has promised nothing in this ballot"
-  const votes = promisedFor(graph, past, before) & ~before.served
+  const votes = getPromisedLearners(graph, past, before) & ~before.served
   if (votes === 0) return "no quorum has promised, or its author has voted already"
-  const add = (all: Highest, l: number): Highest =>
-    has(votes, l) ? raise(all, { ballot, depth }) : all
+  const add = (all: HighestVotes, l: number): HighestVotes =>
+    hasBit(votes, l) ? addVote(all, { ballot, depth }) : all
   return {
     ...node,
     ballot,
@@ -183,18 +183,22 @@ export const derive = (
 }
 
 /** Returns the learners with a quorum of promises that count for them, the author's among them. */
-const promisedFor = ({ learners, quorums }: LearnerGraph, past: Past, before: Node): Bits =>
-  setOf(learners.length, (l) => {
-    const promised = setOf(past.last.length, (rank) => {
+const getPromisedLearners = (
+  { learners, quorums }: LearnerGraph,
+  past: Past,
+  before: Vertex
+): Bits =>
+  selectBits(learners.length, (l) => {
+    const promised = selectBits(past.last.length, (rank) => {
       const last = past.last[rank]
-      return last !== undefined && isSame(last.ballot, past.ballot) && has(last.fresh, l)
+      return last !== undefined && isSameBallot(last.ballot, past.ballot) && hasBit(last.fresh, l)
     })
-    return has(before.fresh, l) && isAmong(quorums[l]!, promised)
+    return hasBit(before.fresh, l) && containsSet(quorums[l]!, promised)
   })
 
-interface Promised {
+interface PromiseInfo {
   readonly author: number
-  readonly own: ReadonlyArray<Highest>
+  readonly own: ReadonlyArray<HighestVotes>
   readonly value: string
 }
 
@@ -202,24 +206,27 @@ interface Promised {
  * Returns the learners for whom a promise counts. An acceptor that has voted for another value does
  * not help a learner, nor any learner that is connected with that one, until the vote is buried.
  */
-const freshFor = (
+const getFreshLearners = (
   graph: LearnerGraph,
-  nodes: Nodes,
+  nodes: Dag,
   past: Past,
-  { author, own, value }: Promised
+  { author, own, value }: PromiseInfo
 ): Bits => {
   const { learners, trust } = graph
-  const bound = setOf(learners.length, (l) => {
+  const bound = selectBits(learners.length, (l) => {
     const { first, second } = own[l]!
     // Whatever buries the last vote for another value buries those before it.
     const vote = first?.ballot.value === value ? second : first
     return vote !== undefined && !isBuried(graph, nodes, past, { author, vote, l })
   })
-  const connected = (a: number, b: number): boolean => !meetsAll(trust[a]![b]!, past.caught)
-  return setOf(learners.length, (a) => !learners.some((_, b) => has(bound, b) && connected(a, b)))
+  const connected = (a: number, b: number): boolean => !intersectsAll(trust[a]![b]!, past.caught)
+  return selectBits(
+    learners.length,
+    (a) => !learners.some((_, b) => hasBit(bound, b) && connected(a, b))
+  )
 }
 
-interface VoteFor {
+interface LearnerVote {
   readonly author: number
   readonly vote: Vote
   readonly l: number
@@ -231,21 +238,21 @@ interface VoteFor {
  */
 const isBuried = (
   graph: LearnerGraph,
-  nodes: Nodes,
+  nodes: Dag,
   past: Past,
-  { author, vote, l }: VoteFor
+  { author, vote, l }: LearnerVote
 ): boolean => {
   const isHigher = (other: Vote | undefined): boolean =>
     other !== undefined &&
     other.ballot.value !== vote.ballot.value &&
     isAbove(other.ballot, vote.ballot)
-  const knowsHigher = ({ highest }: Pick<Node, "highest">): boolean =>
+  const knowsHigher = ({ highest }: Pick<Vertex, "highest">): boolean =>
     isHigher(highest[l]!.first) || isHigher(highest[l]!.second)
-  const witnesses = setOf(graph.acceptors.length, (rank) => {
+  const witnesses = selectBits(graph.acceptors.length, (rank) => {
     if (rank === author) return knowsHigher(past)
     const last = past.last[rank]
     const known = nodes.get(last?.heads[author] ?? "")
     return last !== undefined && (known?.depth ?? 0) >= vote.depth && knowsHigher(last)
   })
-  return isAmong(graph.quorums[l]!, witnesses)
+  return containsSet(graph.quorums[l]!, witnesses)
 }

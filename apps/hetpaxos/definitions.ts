@@ -1,7 +1,8 @@
 /**
  * The definitions of the paper, over the whole past of a message. Begin here: an acceptor answers
- * a proposal (1a) with a promise (1b), and sends a vote (2a), each as soon as `define` returns it.
- * A learner decides once a quorum has voted for it in one ballot. That is the whole protocol.
+ * a proposal (1a) with a promise (1b), and sends a vote (2a), each as soon as `defineMessage`
+ * returns it. A learner decides once a quorum has voted for it in one ballot. That is the whole
+ * protocol.
  *
  * It differs from the paper in three points. An author that is caught counts for nothing. A vote
  * counts for all learners for which it can, and an author votes once in a ballot for each of them.
@@ -10,15 +11,15 @@
  * tests compare both.
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020
  */
-import { type Ballot, isAbove, isSame } from "./dag.ts"
-import { type Bits, has, isAmong, type LearnerGraph, meetsAll } from "./learnerGraph.ts"
+import { type Ballot, isAbove, isSameBallot } from "./dag.ts"
+import { type Bits, containsSet, hasBit, intersectsAll, type LearnerGraph } from "./learnerGraph.ts"
 
-export interface Defined {
+export interface SpecMessage {
   readonly author: number
   /** The proposal that a promise answers. Absent: a vote. */
   readonly answers: Ballot | undefined
   /** Tran(x): the message, and all that it names, directly or not. */
-  readonly tran: ReadonlySet<Defined>
+  readonly tran: ReadonlySet<SpecMessage>
   readonly ballot: Ballot
   readonly caught: Bits
   /** A promise is fresh for these learners. */
@@ -31,52 +32,52 @@ export interface Defined {
 interface Past {
   readonly graph: LearnerGraph
   readonly author: number
-  readonly all: ReadonlyArray<Defined>
+  readonly all: ReadonlyArray<SpecMessage>
   readonly caught: Bits
 }
 
-const setOf = (ranks: Iterable<number>): Bits => {
+const toBits = (ranks: Iterable<number>): Bits => {
   let set = 0
   for (const rank of ranks) set |= 1 << rank
   return set
 }
-const authorsOf = (messages: ReadonlyArray<Defined>): Bits =>
-  setOf(messages.map(({ author }) => author))
+const getAuthors = (messages: ReadonlyArray<SpecMessage>): Bits =>
+  toBits(messages.map(({ author }) => author))
 
 /** Caught: authors of two messages, neither of which is in the other's past. They are faulty. */
-const caughtIn = (all: ReadonlyArray<Defined>): Bits => {
-  const unaware = (m: Defined, n: Defined): boolean => !m.tran.has(n) && !n.tran.has(m)
-  return authorsOf(all.filter((m) => all.some((n) => n.author === m.author && unaware(m, n))))
+const findCaught = (all: ReadonlyArray<SpecMessage>): Bits => {
+  const unaware = (m: SpecMessage, n: SpecMessage): boolean => !m.tran.has(n) && !n.tran.has(m)
+  return getAuthors(all.filter((m) => all.some((n) => n.author === m.author && unaware(m, n))))
 }
 
 /**
  * Connected: the learners may still have to agree. One of the sets that both trust has no fault.
  */
-const connected = ({ graph, caught }: Past, a: number, b: number): boolean =>
-  !meetsAll(graph.trust[a]![b]!, caught)
+const isConnected = ({ graph, caught }: Past, a: number, b: number): boolean =>
+  !intersectsAll(graph.trust[a]![b]!, caught)
 
 /** Buried: a quorum of learner `l` knows the vote, and a higher vote for `l` with another value. */
-const buried = ({ graph, author, all, caught }: Past, vote: Defined, l: number): boolean => {
-  const knows = (messages: ReadonlyArray<Defined>): boolean =>
+const isBuried = ({ graph, author, all, caught }: Past, vote: SpecMessage, l: number): boolean => {
+  const knows = (messages: ReadonlyArray<SpecMessage>): boolean =>
     messages.includes(vote) &&
     messages.some(
       ({ votes, ballot }) =>
-        has(votes, l) && ballot.value !== vote.ballot.value && isAbove(ballot, vote.ballot)
+        hasBit(votes, l) && ballot.value !== vote.ballot.value && isAbove(ballot, vote.ballot)
     )
-  const witnesses = all.filter((m) => !has(caught, m.author) && knows([...m.tran]))
+  const witnesses = all.filter((m) => !hasBit(caught, m.author) && knows([...m.tran]))
   const itself = knows(all) ? 1 << author : 0
-  return isAmong(graph.quorums[l]!, authorsOf(witnesses) | itself)
+  return containsSet(graph.quorums[l]!, getAuthors(witnesses) | itself)
 }
 
 /**
  * Fresh: the promise counts for learner `a`. An earlier vote of its author for another value
  * prevents this if it counts for a learner connected with `a`, until it is buried.
  */
-const fresh = (past: Past, a: number, { value }: Ballot): boolean => {
+const isFresh = (past: Past, a: number, { value }: Ballot): boolean => {
   const own = past.all.filter((m) => m.author === past.author && m.ballot.value !== value)
   return own.every((vote) =>
     past.graph.learners.every(
-      (_, l) => !has(vote.votes, l) || !connected(past, a, l) || buried(past, vote, l)
+      (_, l) => !hasBit(vote.votes, l) || !isConnected(past, a, l) || isBuried(past, vote, l)
     )
   )
 }
@@ -85,26 +86,26 @@ const fresh = (past: Past, a: number, { value }: Ballot): boolean => {
  * A vote counts for a learner if one of its quorums has made fresh promises in this ballot: q(x) in
  * the paper. The voter must be among them.
  */
-const counts = ({ graph, author, all, caught }: Past, l: number, ballot: Ballot): boolean => {
-  const inBallot = all.filter((m) => isSame(m.ballot, ballot))
-  const promises = inBallot.filter((m) => has(m.fresh, l) && !has(caught, m.author))
-  const promised = authorsOf(promises)
-  const isRepeated = inBallot.some((m) => m.author === author && has(m.votes, l))
-  return !isRepeated && has(promised, author) && isAmong(graph.quorums[l]!, promised)
+const isValidVote = ({ graph, author, all, caught }: Past, l: number, ballot: Ballot): boolean => {
+  const inBallot = all.filter((m) => isSameBallot(m.ballot, ballot))
+  const promises = inBallot.filter((m) => hasBit(m.fresh, l) && !hasBit(caught, m.author))
+  const promised = getAuthors(promises)
+  const isRepeated = inBallot.some((m) => m.author === author && hasBit(m.votes, l))
+  return !isRepeated && hasBit(promised, author) && containsSet(graph.quorums[l]!, promised)
 }
 
 /**
- * WellFormed: returns the message that names `refs`, or nothing if no correct acceptor sends it.
+ * WellFormed: returns the message that names `parents`, or nothing if no correct acceptor sends it.
  */
-export const define = (
+export const defineMessage = (
   graph: LearnerGraph,
-  { author, answers }: Pick<Defined, "author" | "answers">,
-  refs: ReadonlyArray<Defined>
-): Defined | undefined => {
+  { author, answers }: Pick<SpecMessage, "author" | "answers">,
+  refs: ReadonlyArray<SpecMessage>
+): SpecMessage | undefined => {
   const tran = new Set(refs.flatMap((ref) => [...ref.tran]))
   const all = [...tran]
-  const caught = caughtIn(all)
-  if (has(caught, author)) return undefined
+  const caught = findCaught(all)
+  if (hasBit(caught, author)) return undefined
   const past = { graph, author, all, caught }
   const none = { number: -1, value: "" }
   const highest = all.reduce((top, m) => (isAbove(m.ballot, top) ? m.ballot : top), none)
@@ -112,10 +113,10 @@ export const define = (
   const ballot = answers ?? highest
   const learners = graph.learners.map((_, l) => l)
   const isPromise = answers !== undefined
-  const served = learners.filter((l) => (isPromise ? fresh : counts)(past, l, ballot))
+  const served = learners.filter((l) => (isPromise ? isFresh : isValidVote)(past, l, ballot))
   if (!isPromise && served.length === 0) return undefined
-  const set = setOf(served)
-  const defined: Defined = {
+  const set = toBits(served)
+  const defined: SpecMessage = {
     author,
     answers,
     tran,

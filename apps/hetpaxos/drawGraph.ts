@@ -1,17 +1,17 @@
 /** Draws a learner graph as SVG: a circle for each learner, and a line where two of them agree. */
-import { nameSets } from "./describe.ts"
+import { formatRule } from "./describe.ts"
 import { areConnected, type LearnerGraph } from "./learnerGraph.ts"
 
 const WIDTH = 900
 /** A longer text would run into its neighbours. */
-const TEXT_MAX = 36
+const LABEL_LENGTH_MAX = 36
 
-const escaped = (text: string): string =>
+const escapeXml = (text: string): string =>
   text.replace(/[&<>]/g, (letter) => `&#${letter.charCodeAt(0)};`)
-const textAt = (x: number, y: number, text: string, bold = false): string => {
-  const shown = text.length > TEXT_MAX ? `${text.slice(0, TEXT_MAX - 1)}…` : text
+const drawText = (x: number, y: number, text: string, bold = false): string => {
+  const shown = text.length > LABEL_LENGTH_MAX ? `${text.slice(0, LABEL_LENGTH_MAX - 1)}…` : text
   const weight = bold ? ' font-weight="bold"' : ""
-  return `<text x="${x}" y="${y}"${weight}>${escaped(shown)}</text>`
+  return `<text x="${x}" y="${y}"${weight}>${escapeXml(shown)}</text>`
 }
 
 export const drawGraph = (graph: LearnerGraph): string => {
@@ -32,14 +32,14 @@ export const drawGraph = (graph: LearnerGraph): string => {
       // Not in the middle, where many lines cross.
       const along = learners.length > 3 ? 0.36 : 0.5
       const [x, y] = [from.x + (to.x - from.x) * along, from.y + (to.y - from.y) * along]
-      labels.push(textAt(Math.round(x), Math.round(y) - 8, nameSets(graph, sets)))
+      labels.push(drawText(Math.round(x), Math.round(y) - 8, formatRule(graph, sets)))
     }
   }
   const circles = places.map(({ x, y }) => `<circle cx="${x}" cy="${y}" r="52"/>`)
   const names = places.flatMap(({ x, y }, l) => [
-    textAt(x, y + 5, learners[l]!, true),
-    textAt(x, y + 72, `needs ${nameSets(graph, quorums[l]!)}`),
-    textAt(x, y + 90, `trusts ${nameSets(graph, trust[l]![l]!)}`)
+    drawText(x, y + 5, learners[l]!, true),
+    drawText(x, y + 72, `needs ${formatRule(graph, quorums[l]!)}`),
+    drawText(x, y + 90, `trusts ${formatRule(graph, trust[l]![l]!)}`)
   ])
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}">`,

@@ -3,12 +3,12 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { describe, expect, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
-import { Application, type GroupConfig } from "quorate"
+import { type GroupConfig, StateMachine } from "quorate"
 import { hetpaxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { type Operator, Replica } from "quorate/server"
-import { Exhaustive, Simulation } from "quorate/testing"
-import { freePorts, runSource, temporaryFolder } from "../../test/support/processes.ts"
+import { type Reconfigurator, Replica } from "quorate/server"
+import { ModelChecker, Simulation } from "quorate/testing"
+import { findFreePorts, makeTempDir, runSource } from "../../test/support/processes.ts"
 import { log } from "./log.ts"
 import { parseConfig } from "./reference/config.ts"
 import { makeConfigs } from "./reference/keygen.ts"
@@ -22,8 +22,8 @@ const REJECTION =
 
 /** Returns a group of six nodes with keys, and a function that starts one of them. */
 const makeGroup = Effect.gen(function* () {
-  const folder = temporaryFolder()
-  const ports = yield* Effect.promise(() => freePorts(6))
+  const folder = makeTempDir()
+  const ports = yield* Effect.promise(() => findFreePorts(6))
   const nodes = ports.map((port, i) => {
     const { privateKey, publicKey } = NodeGroup.generateKey()
     writeFileSync(join(folder, `${i + 1}.pem`), privateKey, { mode: 0o600 })
@@ -31,8 +31,8 @@ const makeGroup = Effect.gen(function* () {
   })
   const six: GroupConfig = { group: "payments", faults: "byzantine", durable: true, nodes }
   const start = (config: GroupConfig, id: number) => {
-    const { promise, resolve: operator } = Promise.withResolvers<Operator>()
-    const files = { dataFolder: join(folder, `${id}`), key: join(folder, `${id}.pem`) }
+    const { promise, resolve: operator } = Promise.withResolvers<Reconfigurator>()
+    const files = { dataDir: join(folder, `${id}`), key: join(folder, `${id}.pem`) }
     const member = NodeGroup.layerMember(config, id, { ...files, init: true, operator })
     const node = Replica.layer(hetpaxos(log)).pipe(Layer.provide(member))
     return Effect.andThen(
@@ -71,11 +71,13 @@ describe("a learner graph that can stall", () => {
 
   it.effect("is rejected by the simulator and by the model checker", () =>
     Effect.gen(function* () {
-      const submit = [Application.operationOf(log, { operation: { case: "append", value: "a" } })]
+      const submit = [
+        StateMachine.encodeOperation(log, { operation: { case: "append", value: "a" } })
+      ]
       const options = { ...STALLING, nodes: 5, calls: { submit } }
       const simulated = yield* Effect.exit(Simulation.check(hetpaxos(log), options))
       const searched = yield* Effect.exit(
-        Exhaustive.check(hetpaxos(log), options, () => ({ holds: true }))
+        ModelChecker.check(hetpaxos(log), options, () => ({ holds: true }))
       )
       expect(String(simulated)).toMatch(REJECTION)
       expect(String(searched)).toMatch(REJECTION)
@@ -83,7 +85,7 @@ describe("a learner graph that can stall", () => {
   )
 
   it("makes hetpaxos check exit with 1 unless the group opts in", async () => {
-    const file = join(temporaryFolder(), "group.json")
+    const file = join(makeTempDir(), "group.json")
     const check = (allowStalls: boolean) => {
       writeFileSync(file, JSON.stringify({ ...FILE, allowStalls }))
       return runSource("apps/hetpaxos/main.ts", ["check", file]).ended

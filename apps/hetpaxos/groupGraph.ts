@@ -1,20 +1,20 @@
 /** Reads the learner graph of a group from its file, and decides whether a node may run it. */
-import type { GroupProblem, QuorumRule, System } from "quorate"
-import { problemOf } from "./describe.ts"
+import type { GroupProblem, QuorumRule, QuorumSystem } from "quorate"
+import { findProblem } from "./describe.ts"
 import {
   ACCEPTORS_MAX,
   condense,
-  GraphInvalid,
   LEARNERS_MAX,
   type LearnerGraph,
-  type Sets
+  LearnerGraphError,
+  type SetFamily
 } from "./learnerGraph.ts"
 
 /**
  * In a group without learners everybody trusts the same: any `f` members may be Byzantine.
- * @throws GraphInvalid if there are too many nodes or learners, or the rules are too complex
+ * @throws LearnerGraphError if there are too many nodes or learners, or the rules are too complex
  */
-export const graphOf = (system: System): LearnerGraph => {
+export const buildGraph = (system: QuorumSystem): LearnerGraph => {
   const { members, rank, size, faults, quorum } = system
   const everybody = "everybody"
   const {
@@ -24,14 +24,17 @@ export const graphOf = (system: System): LearnerGraph => {
   } = system.learners ?? {}
   const learners = Object.keys(named)
   if (size > ACCEPTORS_MAX)
-    throw new GraphInvalid(`too many acceptors: ${size}`, `use at most ${ACCEPTORS_MAX} nodes`)
+    throw new LearnerGraphError(`too many acceptors: ${size}`, `use at most ${ACCEPTORS_MAX} nodes`)
   if (learners.length > LEARNERS_MAX)
-    throw new GraphInvalid(`too many learners: ${learners.length}`, `name at most ${LEARNERS_MAX}`)
-  const setsOf = ({ needed, of }: QuorumRule): Sets => ({
+    throw new LearnerGraphError(
+      `too many learners: ${learners.length}`,
+      `name at most ${LEARNERS_MAX}`
+    )
+  const setsOf = ({ needed, of }: QuorumRule): SetFamily => ({
     needed,
     of: of.map((part) => (typeof part === "number" ? rank(part) : setsOf(part)))
   })
-  const edges = learners.map(() => learners.map((): Array<Sets> => []))
+  const edges = learners.map(() => learners.map((): Array<SetFamily> => []))
   for (const one of agree) {
     const ranks = one.learners.map((name) => learners.indexOf(name))
     const sets = setsOf(one.while)
@@ -51,11 +54,11 @@ export const graphOf = (system: System): LearnerGraph => {
  * Returns why Heterogeneous Paxos rejects the group, if it does. Quorate calls this function before
  * it starts a node or a simulation, and before it accepts a membership change.
  */
-export const checkGroup = (system: System): GroupProblem | undefined => {
+export const checkGroup = (system: QuorumSystem): GroupProblem | undefined => {
   try {
-    return problemOf(graphOf(system))
+    return findProblem(buildGraph(system))
   } catch (error) {
-    if (error instanceof GraphInvalid) return error
+    if (error instanceof LearnerGraphError) return error
     throw error
   }
 }

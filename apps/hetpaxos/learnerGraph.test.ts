@@ -2,12 +2,25 @@ import { readFileSync } from "node:fs"
 import type { Learners, QuorumRule } from "quorate"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import { agree, GRAPHS, graph, graphOf, some } from "../../test/support/hetpaxos/graphs.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import {
+  agree,
+  GRAPHS,
+  graph,
+  threshold,
+  toLearnerGraph
+} from "../../test/support/hetpaxos/graphs.ts"
 import { describeGraph } from "./describe.ts"
 import { drawGraph } from "./drawGraph.ts"
-import { checkGroup, graphOf as graphOfGroup } from "./groupGraph.ts"
-import { clashIn, has, isAmong, merge, type Sets, stallsIn } from "./learnerGraph.ts"
+import { checkGroup, buildGraph as graphOfGroup } from "./groupGraph.ts"
+import {
+  containsSet,
+  findClash,
+  findStalls,
+  hasBit,
+  merge,
+  type SetFamily
+} from "./learnerGraph.ts"
 import { readGraph } from "./run.ts"
 
 const read = (name: string): string => readFileSync(`apps/hetpaxos/${name}`, "utf8")
@@ -28,32 +41,32 @@ describe("the example of the README", () => {
 
 describe("describeGraph", () => {
   it("includes the agreement that follows by transitivity", () => {
-    const { text } = describeGraph(graphOf(GRAPHS.chain))
+    const { text } = describeGraph(toLearnerGraph(GRAPHS.chain))
     expect(text).toContain("red and green agree while these are correct: 2 3")
   })
 
   it("rejects an invalid graph and names the quorums that may not intersect", () => {
-    const chain = describeGraph(graphOf({ ...GRAPHS.chain, allowStalls: true }))
+    const chain = describeGraph(toLearnerGraph({ ...GRAPHS.chain, allowStalls: true }))
     expect(chain.accepted).toBe(false)
     expect(chain.text).toContain(
       '"red" and "green" must agree while {2 3} are correct, but the quorums {1 2} of "red" and ' +
         '{3 4} of "green" share none of these nodes'
     )
-    const alone = describeGraph(graphOf(GRAPHS.smallQuorums))
+    const alone = describeGraph(toLearnerGraph(GRAPHS.smallQuorums))
     expect(alone.accepted).toBe(false)
     expect(alone.text).toContain('"red" must not decide twice while {2 3} are correct')
   })
 
   it("accepts a graph whose quorums all intersect under every agreement", () => {
     for (const graph of [GRAPHS.one, GRAPHS.equal, GRAPHS.twoCompanies, GRAPHS.sharedCore]) {
-      const { text, accepted } = describeGraph(graphOf(graph))
+      const { text, accepted } = describeGraph(toLearnerGraph(graph))
       expect(accepted).toBe(true)
       expect(text).toContain("Each learner decides once one of its quorums is up.")
     }
   })
 
   it("rejects learners with disjoint quorums, and reports that they need not agree", () => {
-    const { text, accepted } = describeGraph(graphOf(GRAPHS.apart))
+    const { text, accepted } = describeGraph(toLearnerGraph(GRAPHS.apart))
     expect(accepted).toBe(false)
     expect(text).toContain("red and blue may decide differently")
     expect(text).toContain("Error: the learners cannot share one log: ")
@@ -61,15 +74,15 @@ describe("describeGraph", () => {
 
   it("rejects a graph that can stall, and only warns if the group opts in", () => {
     const stall = 'learner "red" can stall permanently without any failure: if {1 2} vote for one'
-    const rejected = describeGraph(graphOf(GRAPHS.redAndBlue))
+    const rejected = describeGraph(toLearnerGraph(GRAPHS.redAndBlue))
     expect(rejected).toEqual({ accepted: false, text: expect.stringContaining(`Error: ${stall}`) })
     expect(rejected.text).toContain('"allowStalls": true')
-    const allowed = describeGraph(graphOf({ ...GRAPHS.redAndBlue, allowStalls: true }))
+    const allowed = describeGraph(toLearnerGraph({ ...GRAPHS.redAndBlue, allowStalls: true }))
     expect(allowed).toEqual({ accepted: true, text: expect.stringContaining(`Warning: ${stall}`) })
   })
 
   it("shows nested rules as they are written", () => {
-    const graph = graphOf(GRAPHS.twoCompanies)
+    const graph = toLearnerGraph(GRAPHS.twoCompanies)
     const { text } = describeGraph(graph)
     expect(text).toContain("red needs (2 of 1 2 3) and (2 of 4 5 6)")
     expect(text).toContain("red and blue agree while these are correct: (1 2 3) or (4 5 6)")
@@ -79,7 +92,7 @@ describe("describeGraph", () => {
 
 const range = (size: number, first = 1) => Array.from({ length: size }, (_, i) => first + i)
 const problemIn = (size: number, learners?: Learners) =>
-  checkGroup(makeSystem(range(size), "byzantine", undefined, {}, learners))
+  checkGroup(makeQuorumSystem(range(size), "byzantine", undefined, {}, learners))
 
 describe("checkGroup", () => {
   it.each([
@@ -109,8 +122,8 @@ describe("checkGroup", () => {
 
   it("rejects too many acceptors or learners", () => {
     expect(problemIn(32)?.what).toBe("too many acceptors: 32")
-    const learners = Object.fromEntries(range(11).map((name) => [`l${name}`, some(1, "1")]))
-    expect(problemIn(1, graph(learners, agree("l1", some(1, "1"))))?.what).toBe(
+    const learners = Object.fromEntries(range(11).map((name) => [`l${name}`, threshold(1, "1")]))
+    expect(problemIn(1, graph(learners, agree("l1", threshold(1, "1"))))?.what).toBe(
       "too many learners: 11"
     )
   })
@@ -137,7 +150,8 @@ describe("the analysis of a random graph", () => {
     return { needed: of.length - prng.below(Math.ceil(of.length / 2)), of }
   }
   const holds = ({ needed, of }: QuorumRule, set: number): boolean =>
-    of.filter((it) => (typeof it === "number" ? has(set, it - 1) : holds(it, set))).length >= needed
+    of.filter((it) => (typeof it === "number" ? hasBit(set, it - 1) : holds(it, set))).length >=
+    needed
 
   /** Lists every quorum and every safe set, as the paper defines them. */
   const enumerate = ({ named, agree }: Learners) => {
@@ -158,17 +172,17 @@ describe("the analysis of a random graph", () => {
     const seen = { valid: 0, invalid: 0, live: 0, stalls: 0, merged: 0 }
     for (let seed = 1; seed <= 200; seed++) {
       const prng = new Prng(seed)
-      const rules = [drawRule(prng), some(4, "12345"), drawRule(prng)].slice(prng.below(3))
+      const rules = [drawRule(prng), threshold(4, "12345"), drawRule(prng)].slice(prng.below(3))
       const learners = graph(
         Object.fromEntries(NAMES.map((name) => [name, prng.pick(rules)])),
         ...range(1 + prng.below(5)).map(() =>
           agree(prng.shuffled(NAMES).slice(0, 2).join(" "), drawRule(prng))
         ),
-        ...NAMES.map((name) => agree(name, some(5, "12345")))
+        ...NAMES.map((name) => agree(name, threshold(5, "12345")))
       )
-      const actual = graphOfGroup(makeSystem(NODES, "byzantine", 0, {}, learners))
+      const actual = graphOfGroup(makeQuorumSystem(NODES, "byzantine", 0, {}, learners))
       const { quorums, safe } = enumerate(learners)
-      const listed = (sets: Sets) => ALL_SETS.filter((set) => isAmong(sets, set))
+      const listed = (sets: SetFamily) => ALL_SETS.filter((set) => containsSet(sets, set))
       const where = `seed ${seed}`
       expect(actual.quorums.map(listed), where).toEqual(quorums)
       expect(
@@ -181,7 +195,7 @@ describe("the analysis of a random graph", () => {
           sets.every((set) => quorums[a]!.every((p) => quorums[b]!.every((q) => p & q & set)))
         )
       )
-      const clash = clashIn(actual)
+      const clash = findClash(actual)
       expect(clash === undefined, where).toBe(isValid)
       if (clash !== undefined) {
         const {
@@ -200,13 +214,13 @@ describe("the analysis of a random graph", () => {
         row[a]!.every((set) => any.every((p) => any.every((q) => p & q & set)))
       )
       expect(actual.isMerged, where).toBe(isMerged)
-      expect(clashIn(merge(actual)) === undefined, where).toBe(isMerged)
+      expect(findClash(merge(actual)) === undefined, where).toBe(isMerged)
       if (isMerged) seen.merged++
 
       const blocking = (a: number, b: number) =>
         safe[a]![b]!.length === 0 ? [] : quorums[b]!.filter((set) => !quorums[a]!.includes(set))
       const stalled = range(4, 0).filter((a) => NAMES.some((_, b) => blocking(a, b).length > 0))
-      const stalls = stallsIn(actual)
+      const stalls = findStalls(actual)
       expect(
         stalls.map(({ learner }) => learner),
         where

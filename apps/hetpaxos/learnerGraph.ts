@@ -3,8 +3,17 @@
  * to decide. Two learners agree as long as the acceptors that both trust are correct.
  * @source Sheff, Wang, van Renesse, Myers, Heterogeneous Paxos, OPODIS 2020: the learner graph
  */
-import { type GroupProblem, meeting, quorumsApart, searchBudget } from "quorate"
-import { allOf, anyOf, type Bits, bitsOf, membersOf, ranksOf, type Sets, shrink } from "./sets.ts"
+import { findDisjointQuorums, type GroupProblem, makeSearchBudget, toBlockingRule } from "quorate"
+import {
+  allOf,
+  anyOf,
+  type Bits,
+  getMembers,
+  minimize,
+  type SetFamily,
+  toBits,
+  toRanks
+} from "./sets.ts"
 
 export * from "./sets.ts"
 
@@ -12,18 +21,18 @@ export interface LearnerGraph {
   readonly acceptors: ReadonlyArray<string>
   readonly learners: ReadonlyArray<string>
   /** By learner. */
-  readonly quorums: ReadonlyArray<Sets>
+  readonly quorums: ReadonlyArray<SetFamily>
   /** By two learners: they agree while all acceptors of one of these sets are correct. */
-  readonly trust: ReadonlyArray<ReadonlyArray<Sets>>
+  readonly trust: ReadonlyArray<ReadonlyArray<SetFamily>>
   /** Nodes run the protocol for a single learner that serves all: see {@link merge}. */
   readonly isMerged: boolean
-  /** The group file accepts that learners can stall: see {@link stallsIn}. */
+  /** The group file accepts that learners can stall: see {@link findStalls}. */
   readonly allowStalls: boolean
 }
 
 /** The graph cannot be used. The message tells where the mistake is, and the remedy. */
-export class GraphInvalid extends Error implements GroupProblem {
-  override readonly name = "GraphInvalid"
+export class LearnerGraphError extends Error implements GroupProblem {
+  override readonly name = "LearnerGraphError"
   readonly what: string
   readonly remedy: string
 
@@ -45,8 +54,8 @@ export const areConnected = (
   b: number
 ): boolean => trust[a]![b]!.of.length > 0
 
-export const tooComplex = (): GraphInvalid =>
-  new GraphInvalid(
+export const makeTooComplexError = (): LearnerGraphError =>
+  new LearnerGraphError(
     "the learner graph is too complex to analyze",
     "use fewer distinct rules, and group the nodes in the same way in all of them"
   )
@@ -54,18 +63,21 @@ export const tooComplex = (): GraphInvalid =>
 /**
  * Returns a function that finds a set of each family such that their intersection is not in
  * `common`. All calls of the function share one budget, which bounds the time of an analysis.
- * The function throws GraphInvalid when the budget runs out.
+ * The function throws LearnerGraphError when the budget runs out.
  */
-const searcher = () => {
-  const budget = searchBudget()
+const makeSearch = () => {
+  const budget = makeSearchBudget()
   const results = new Map<string, ReadonlyArray<Bits> | undefined>()
-  return (families: ReadonlyArray<Sets>, common: Sets): ReadonlyArray<Bits> | undefined => {
+  return (
+    families: ReadonlyArray<SetFamily>,
+    common: SetFamily
+  ): ReadonlyArray<Bits> | undefined => {
     const key = JSON.stringify([families, common])
     if (results.has(key)) return results.get(key)
-    const members = ranksOf(membersOf(anyOf([...families, common])))
-    const found = quorumsApart(members, families, common, budget)
-    if (found === "unknown") throw tooComplex()
-    results.set(key, found?.map(bitsOf))
+    const members = toRanks(getMembers(anyOf([...families, common])))
+    const found = findDisjointQuorums(members, families, common, budget)
+    if (found === "unknown") throw makeTooComplexError()
+    results.set(key, found?.map(toBits))
     return results.get(key)
   }
 }
@@ -74,19 +86,19 @@ const searcher = () => {
  * Adds the agreement that follows by transitivity: if a agrees with b, and b with c, then a agrees
  * with c while both conditions hold. This is the Floyd-Warshall algorithm over families of sets.
  * @param edges by two learners: the conditions under which the group file says that they agree
- * @throws GraphInvalid if the graph is too complex to analyze
+ * @throws LearnerGraphError if the graph is too complex to analyze
  * @source The paper calls the result the condensed learner graph.
  */
 export const condense = (
-  edges: ReadonlyArray<ReadonlyArray<ReadonlyArray<Sets>>>
+  edges: ReadonlyArray<ReadonlyArray<ReadonlyArray<SetFamily>>>
 ): LearnerGraph["trust"] => {
-  const search = searcher()
-  const includes = (sets: Sets, part: Sets): boolean =>
+  const search = makeSearch()
+  const includes = (sets: SetFamily, part: SetFamily): boolean =>
     sets === part || search([part], sets) === undefined
-  const add = (known: ReadonlyArray<Sets>, sets: Sets): ReadonlyArray<Sets> => {
+  const add = (known: ReadonlyArray<SetFamily>, sets: SetFamily): ReadonlyArray<SetFamily> => {
     if (known.length > 0 && includes(anyOf(known), sets)) return known
     const all = [...known.filter((it) => !includes(sets, it)), sets]
-    if (JSON.stringify(all).length > RULE_CHARACTERS_MAX) throw tooComplex()
+    if (JSON.stringify(all).length > RULE_CHARACTERS_MAX) throw makeTooComplexError()
     return all
   }
   const paths = edges.map((row) => row.map((conditions) => conditions.reduce(add, [])))
@@ -125,19 +137,19 @@ export interface Clash {
 
 /**
  * Returns the first clash.
- * @throws GraphInvalid if the graph is too complex to analyze
+ * @throws LearnerGraphError if the graph is too complex to analyze
  * @source The paper calls a graph without a clash valid.
  */
-export const clashIn = (graph: LearnerGraph): Clash | undefined => {
+export const findClash = (graph: LearnerGraph): Clash | undefined => {
   const { quorums, trust } = graph
-  const search = searcher()
+  const search = makeSearch()
   for (const [a, row] of trust.entries()) {
     for (const [b, safe] of row.entries()) {
       if (b < a || !areConnected(graph, a, b)) continue
-      const found = search([quorums[a]!, quorums[b]!], meeting(safe))
+      const found = search([quorums[a]!, quorums[b]!], toBlockingRule(safe))
       if (found === undefined) continue
-      const [one, other] = [shrink(quorums[a]!, found[0]!), shrink(quorums[b]!, found[1]!)]
-      const correct = shrink(safe, membersOf(safe) & ~(one & other))
+      const [one, other] = [minimize(quorums[a]!, found[0]!), minimize(quorums[b]!, found[1]!)]
+      const correct = minimize(safe, getMembers(safe) & ~(one & other))
       return { learners: [a, b], quorums: [one, other], correct }
     }
   }
@@ -145,9 +157,9 @@ export const clashIn = (graph: LearnerGraph): Clash | undefined => {
 }
 
 /**
- * A schedule after which `learner` never decides, although no acceptor fails. First `rest` vote for
- * one value. Then `quorum` vote for another value, which decides it for `other` only. Neither side
- * can change its vote, and every quorum of `learner` contains acceptors of both sides.
+ * A schedule after which `learner` never decides, although no acceptor fails. First `remaining`
+ * vote for one value. Then `quorum` vote for another value, which decides it for `other` only.
+ * Neither side can change its vote, and every quorum of `learner` contains acceptors of both sides.
  */
 export interface Stall {
   readonly learner: number
@@ -156,23 +168,25 @@ export interface Stall {
   /** A quorum of `other` that is not a quorum of `learner`. */
   readonly quorum: Bits
   /** The remaining acceptors of `learner`. */
-  readonly rest: Bits
+  readonly remaining: Bits
 }
 
 /**
  * Returns a stall for each learner that has one if acceptors keep separate votes for each learner.
  * A valid graph has none exactly if connected learners have the same quorums.
- * @throws GraphInvalid if the graph is too complex to analyze
+ * @throws LearnerGraphError if the graph is too complex to analyze
  */
-export const stallsIn = (graph: Pick<LearnerGraph, "quorums" | "trust">): ReadonlyArray<Stall> => {
-  const search = searcher()
+export const findStalls = (
+  graph: Pick<LearnerGraph, "quorums" | "trust">
+): ReadonlyArray<Stall> => {
+  const search = makeSearch()
   return graph.quorums.flatMap((own, learner) => {
     for (const [other, theirs] of graph.quorums.entries()) {
       if (other === learner || !areConnected(graph, learner, other)) continue
       const found = search([theirs], own)
       if (found === undefined) continue
-      const quorum = shrink(theirs, found[0]!)
-      return [{ learner, other, quorum, rest: membersOf(own) & ~quorum }]
+      const quorum = minimize(theirs, found[0]!)
+      return [{ learner, other, quorum, remaining: getMembers(own) & ~quorum }]
     }
     return []
   })

@@ -1,5 +1,5 @@
 /** A log of texts: the application of the command `hetpaxos`. */
-import type { Application, ReadOnly } from "quorate"
+import type { ReadOnly, StateMachine } from "quorate"
 import {
   type LogOperation,
   LogOperationSchema,
@@ -7,9 +7,9 @@ import {
 } from "../../gen/hetpaxos/v1/log_pb.ts"
 
 /** Letters in a text. */
-export const TEXT_MAX = 4_096
+export const ENTRY_LENGTH_MAX = 4_096
 /** Nodes remember so many of the newest texts, 48 MiB at most. */
-const TEXTS_MAX = 4_096
+const ENTRIES_MAX = 4_096
 
 interface Log {
   length: number
@@ -24,24 +24,27 @@ const read = ({ length, texts }: ReadOnly<Log>, { operation }: LogOperation) => 
   return text === undefined ? { place } : { place, text }
 }
 
-export const log: Application.Application<Log, typeof LogOperationSchema, typeof LogResultSchema> =
-  {
-    operation: LogOperationSchema,
-    result: LogResultSchema,
-    initial: () => ({ length: 0, texts: new Map() }),
-    wrong: ({ operation }, reads) => {
-      if (operation.case !== (reads ? "place" : "append"))
-        return "a place is read, and a text is appended"
-      const isLong = operation.case === "append" && operation.value.length > TEXT_MAX
-      return isLong ? `a text has at most ${TEXT_MAX} letters` : undefined
-    },
-    apply: (state, { operation }) => {
-      if (operation.case !== "append") return {}
-      const place = ++state.length
-      // A faulty client and a faulty leader together can propose a longer one.
-      state.texts.set(place, operation.value.slice(0, TEXT_MAX))
-      state.texts.delete(place - TEXTS_MAX)
-      return { place }
-    },
-    read
-  }
+export const log: StateMachine.StateMachine<
+  Log,
+  typeof LogOperationSchema,
+  typeof LogResultSchema
+> = {
+  operation: LogOperationSchema,
+  result: LogResultSchema,
+  initial: () => ({ length: 0, texts: new Map() }),
+  validate: ({ operation }, reads) => {
+    if (operation.case !== (reads ? "place" : "append"))
+      return "a place is read, and a text is appended"
+    const isLong = operation.case === "append" && operation.value.length > ENTRY_LENGTH_MAX
+    return isLong ? `a text has at most ${ENTRY_LENGTH_MAX} letters` : undefined
+  },
+  apply: (state, { operation }) => {
+    if (operation.case !== "append") return {}
+    const place = ++state.length
+    // A faulty client and a faulty leader together can propose a longer one.
+    state.texts.set(place, operation.value.slice(0, ENTRY_LENGTH_MAX))
+    state.texts.delete(place - ENTRIES_MAX)
+    return { place }
+  },
+  read
+}

@@ -38,7 +38,7 @@ const main = async (): Promise<void> => {
   const [command, group, what, ...more] = positionals
   if (help) return console.log(USAGE)
   const { CommandLine } = await import("quorate/platform-node")
-  const altered = process.argv.find(CommandLine.isAltered)
+  const altered = process.argv.find(CommandLine.hasInvalidUtf8)
   if (altered !== undefined) throw new Error(`${altered} is no UTF-8`)
   if (command === "reference")
     return (await import("./reference/main.ts")).runReference(group, what)

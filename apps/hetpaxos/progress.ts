@@ -5,12 +5,12 @@
  * these figures guide only timing and monitoring, never a decision.
  */
 import type { NodeId, ReadOnly } from "quorate"
-import { namesIn } from "./describe.ts"
-import { type Bits, bitsOf, isAmong, type Sets } from "./learnerGraph.ts"
-import { votedValues } from "./slot.ts"
-import { type Context, pendingSlot, type State, type Volatile } from "./state.ts"
+import { formatAcceptors } from "./describe.ts"
+import { type Bits, containsSet, type SetFamily, toBits } from "./learnerGraph.ts"
+import { getVotedValues } from "./slot.ts"
+import { type Context, getPendingSlot, type State, type Volatile } from "./state.ts"
 
-type Known = ReadOnly<State & Volatile>
+type StateView = ReadOnly<State & Volatile>
 
 /** A node lags if a quorum is more than this number of slots ahead of it. */
 const LAG_SLOTS = 2
@@ -18,39 +18,41 @@ const LAG_SLOTS = 2
 export const AUDIT_MS = 2_000
 
 /** Records that a node has decided a slot. */
-export const noteProgress = (
-  { state, system, set }: Pick<Context, "state" | "system" | "set">,
+export const recordProgress = (
+  { state, system, update }: Pick<Context, "state" | "system" | "update">,
   node: NodeId,
   slot: number
 ) => {
   const rank = system.rank(node)
-  return slot > state.progress[rank]! ? [set.progress(state.progress.with(rank, slot))] : []
+  return slot > state.progress[rank]! ? [update.progress(state.progress.with(rank, slot))] : []
 }
 
-const nodesAt = ({ progress }: Known, slot: number): Bits =>
-  bitsOf(progress.flatMap((decided, rank) => (decided >= slot ? rank : [])))
+const getNodesAt = ({ progress }: StateView, slot: number): Bits =>
+  toBits(progress.flatMap((decided, rank) => (decided >= slot ? rank : [])))
 
-export const isLagging = (state: Known, rank: number): boolean =>
-  isAmong(
+export const isLagging = (state: StateView, rank: number): boolean =>
+  containsSet(
     state.graph.quorums[state.learner]!,
-    nodesAt(state, state.progress[rank]! + LAG_SLOTS + 1)
+    getNodesAt(state, state.progress[rank]! + LAG_SLOTS + 1)
   )
 
-const indexOf = (state: Known, quorum: Sets): number =>
-  Math.max(...state.progress.filter((slot) => isAmong(quorum, nodesAt(state, slot))))
+const getQuorumIndex = (state: StateView, quorum: SetFamily): number =>
+  Math.max(...state.progress.filter((slot) => containsSet(quorum, getNodesAt(state, slot))))
 
 /** Returns the applied index of each learner, by name. */
-export const learnerIndexes = ({ state }: { readonly state: Known }) =>
-  Object.fromEntries([...state.quorums].map(([name, quorum]) => [name, indexOf(state, quorum)]))
+export const learnerIndexes = ({ state }: { readonly state: StateView }) =>
+  Object.fromEntries(
+    [...state.quorums].map(([name, quorum]) => [name, getQuorumIndex(state, quorum)])
+  )
 
 /** Returns why this node has not decided the slot that it is waiting for. */
-const causeOf = ({ state, clock }: Context, slot: number): string => {
+const describeBlockage = ({ state, clock }: Context, slot: number): string => {
   const { waiting } = state
   if (waiting === undefined) return "no live quorum has confirmed the last checkpoint"
   if (clock.uptimeMs > waiting.untilMs + AUDIT_MS / 2)
     return `no live quorum has joined the request for ballot ${waiting.ballot + 1}`
   const open = state.open.get(slot)
-  const values = open === undefined ? 0 : votedValues(open.slot).length
+  const values = open === undefined ? 0 : getVotedValues(open.slot).length
   return values > 1
     ? `conflicting votes for ${values} values after ${waiting.ballot} ballots`
     : `${waiting.ballot} ballots have timed out`
@@ -61,16 +63,17 @@ const causeOf = ({ state, clock }: Context, slot: number): string => {
  * @param due the slot that this node was waiting for at that time, or else its applied index
  */
 export const audit = (context: Context, due = 0) => {
-  const { state, lanes, report, arm } = context
-  const pending = pendingSlot(context)
+  const { state, lanes, report, setTimer } = context
+  const pending = getPendingSlot(context)
   const blocked = Object.entries(learnerIndexes(context)).flatMap(([learner, index]) => {
     if (index >= due) return []
-    if (due === pending) return `learner "${learner}" at slot ${due}: ${causeOf(context, due)}`
+    if (due === pending)
+      return `learner "${learner}" at slot ${due}: ${describeBlockage(context, due)}`
     if (index >= lanes.slots.applied) return []
-    const nodes = namesIn(state.graph, nodesAt(state, index + 1))
+    const nodes = formatAcceptors(state.graph, getNodesAt(state, index + 1))
     const cause = `no live quorum, only {${nodes}} have applied it`
     return `learner "${learner}" at slot ${index + 1}: ${cause}`
   })
-  const again = arm("audit", AUDIT_MS, pending ?? lanes.slots.applied)
+  const again = setTimer("audit", AUDIT_MS, pending ?? lanes.slots.applied)
   return blocked.length === 0 ? again : [report("slot blocked", blocked.join("; ")), again]
 }

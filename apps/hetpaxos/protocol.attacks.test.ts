@@ -1,22 +1,22 @@
 /** What faulty nodes may not achieve. Signatures are not checked here. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { OperationSchema, ResultSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it } from "vitest"
 import { BatchSchema, MessageSchema, ProposalSchema } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
-import { joinBytes } from "../../src/base/bytes.ts"
+import { concatBytes } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { NodeSet } from "../../src/base/nodeSet.ts"
-import { makeSystem, type Quorum } from "../../src/quorum/QuorumSystem.ts"
-import { rulesOf } from "../../src/server/handlers/rules.ts"
-import { laneBytes, laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { makeQuorumSystem, type Quorum } from "../../src/quorum/QuorumSystem.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
+import { decodeLane, encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PeerMessage } from "../../src/wire/messages/message.ts"
-import { nameOf } from "../../src/wire/messages/signedMessage.ts"
+import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 import { receive } from "../../test/support/engineHelpers.ts"
-import { Nodes, request, session } from "../../test/support/engines.ts"
-import { agree, graph, some } from "../../test/support/hetpaxos/graphs.ts"
-import { BALLOTS, timeOf } from "./ballots.ts"
-import { log, TEXT_MAX } from "./log.ts"
+import { EngineGroup, makeRequest, makeSession } from "../../test/support/engines.ts"
+import { agree, graph, threshold } from "../../test/support/hetpaxos/graphs.ts"
+import { BALLOTS_MAX, getTimeoutMs } from "./ballots.ts"
+import { ENTRY_LENGTH_MAX, log } from "./log.ts"
 import { hetpaxos } from "./protocol.ts"
 
 /** It leads the first ballot of slot 1. */
@@ -27,13 +27,13 @@ const signature = new Uint8Array(64)
 const proof = { clientKey: new Uint8Array(32), nonce: new Uint8Array(16), signature }
 
 const textOf = (value: string) => {
-  const { content } = Application.operationOf(log, { operation: { case: "append", value } })
+  const { content } = StateMachine.encodeOperation(log, { operation: { case: "append", value } })
   return toBinary(OperationSchema, create(OperationSchema, { content }))
 }
 
 /** Texts that nobody has signed, and that no two proposals share. */
 const signed = (number: number) => ({
-  session: laneBytes(session(9)),
+  session: encodeLane(makeSession(9)),
   index: number,
   method: methodId(`${PROTOCOL}/Submit`),
   body: textOf(`${number}`),
@@ -44,7 +44,7 @@ const proposalOf = (requests: ReadonlyArray<ReturnType<typeof signed>>) => {
   return toBinary(ProposalSchema, create(ProposalSchema, { slot: 1, value }))
 }
 
-class Group extends Nodes {
+class Group extends EngineGroup {
   /** Which messages arrive. Default: those of correct nodes. */
   passes: (from: number, message: PeerMessage, to: number) => boolean = (from) => from !== FAULTY
   private sent = 0
@@ -77,7 +77,7 @@ class Group extends Nodes {
   append(index: number, ms = 2_000): Array<number> {
     this.replies.length = 0
     const body = textOf(`${index}`)
-    const call = request(PROTOCOL, "Submit", {}, { index, ackedBelow: index, body, proof })
+    const call = makeRequest(PROTOCOL, "Submit", {}, { index, ackedBelow: index, body, proof })
     for (const id of this.ids) this.call(id, call)
     this.pass(ms)
     return this.replies
@@ -97,13 +97,13 @@ const messageOf = (phase: string, round: number, body: Uint8Array) => ({
 const padded = (message: Uint8Array): Uint8Array => {
   const padding = new Uint8Array(4 + 131_072)
   padding.set([0x7a, 0x80, 0x80, 0x08])
-  return joinBytes(message, padding)
+  return concatBytes(message, padding)
 }
 
 it("a client whose text fits no proposal does not stop the log", () => {
   const group = new Group()
-  const call = { session: session(2), body: padded(textOf("a")), proof }
-  for (const id of group.ids) group.call(id, request(PROTOCOL, "Submit", {}, call), 2)
+  const call = { session: makeSession(2), body: padded(textOf("a")), proof }
+  for (const id of group.ids) group.call(id, makeRequest(PROTOCOL, "Submit", {}, call), 2)
   expect(group.append(1)).toEqual([1, 3, 4])
 })
 
@@ -115,14 +115,14 @@ it("a leader that proposes more than a node can apply does not stop the log", ()
 
 it.each([
   ["above the window", signed(LIMITS.windowCalls + 1)],
-  ["too long", { ...signed(1), body: textOf("a".repeat(TEXT_MAX + 1)) }]
+  ["too long", { ...signed(1), body: textOf("a".repeat(ENTRY_LENGTH_MAX + 1)) }]
 ])("a leader cannot append texts that nodes refuse to take from their clients: %s", (_, text) => {
   const group = new Group()
   group.send("Propose", 0, proposalOf([text]))
   expect(group.append(1)).toEqual([1, 3, 4])
   const places = group.replies.map(({ reply }) => {
     const result = fromBinary(ResultSchema, reply.body)
-    return Application.resultOf(log, result).place
+    return StateMachine.decodeResult(log, result).place
   })
   expect(places).toEqual([1, 1, 1])
 })
@@ -131,8 +131,11 @@ it("a leader that has many proposals for one ballot does not use up the places o
   const group = new Group()
   const bodies = Array.from({ length: 64 }, (_, i) => proposalOf([signed(1 + i)]))
   const proposals = bodies
-    .map((body) => ({ body, name: nameOf({ ...messageOf("Propose", 0, body), author: FAULTY }) }))
-    .sort((a, b) => (laneOfBytes(a.name) < laneOfBytes(b.name) ? -1 : 1))
+    .map((body) => ({
+      body,
+      name: digestMessage({ ...messageOf("Propose", 0, body), author: FAULTY })
+    }))
+    .sort((a, b) => (decodeLane(a.name) < decodeLane(b.name) ? -1 : 1))
   for (const [place, { body, name }] of proposals.entries()) {
     // Nodes take a second proposal where another message names it.
     const message = create(MessageSchema, { slot: 1, place, answers: name })
@@ -185,10 +188,10 @@ it("answers a retried call from a checkpoint that it has fetched", () => {
 })
 
 it("keeps ballots and message positions for a slot that is undecided for a week", () => {
-  const timeouts = Array.from({ length: BALLOTS }, (_, ballot) => timeOf(ballot))
+  const timeouts = Array.from({ length: BALLOTS_MAX }, (_, ballot) => getTimeoutMs(ballot))
   expect(timeouts.reduce((sum, ms) => sum + ms, 0)).toBeGreaterThan(7 * 86_400_000)
   // Each ballot takes a promise and a vote, and positions start at 1.
-  expect(SPEC.stateful!.lanes!["slots"]!.rounds).toBeGreaterThan(2 * BALLOTS)
+  expect(SPEC.stateful!.lanes!["slots"]!.rounds).toBeGreaterThan(2 * BALLOTS_MAX)
 })
 
 it("keeps half of a slot's ballots while nodes restart repeatedly", () => {
@@ -211,15 +214,15 @@ it("keeps half of a slot's ballots while nodes restart repeatedly", () => {
     }
     group.pass(200)
   }
-  expect(requested).toBe(Math.ceil(BALLOTS / 2))
+  expect(requested).toBe(Math.ceil(BALLOTS_MAX / 2))
 })
 
 it("nodes that only another learner trusts cannot end ballots", () => {
-  const [red, blue] = [some(2, "12"), some(2, "34")]
+  const [red, blue] = [threshold(2, "12"), threshold(2, "34")]
   const learners = graph({ red, blue }, agree("red", red), agree("blue", blue))
-  const system = makeSystem([1, 2, 3, 4], "byzantine", 0, {}, learners)
+  const system = makeQuorumSystem([1, 2, 3, 4], "byzantine", 0, {}, learners)
   const { methods, stateful } = SPEC
-  const [turn] = rulesOf(methods.find(({ name }) => name === "turn")!.handler)
+  const [turn] = getRules(methods.find(({ name }) => name === "turn")!.handler)
   const agreed = (one: Quorum) => one.has(NodeSet.of(4, [2, 3]))
   const context = { system, state: stateful!.state!({ self: 1, system }) }
   expect(turn!.run({ ...context, votes: { agreed }, index: 1, round: 62 })).toEqual([])

@@ -6,10 +6,10 @@ import * as Layer from "effect/Layer"
 import { Group } from "quorate"
 import { CommandLine, Metrics, NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { clientOf } from "./client.ts"
+import { makeClient } from "./client.ts"
 import { describeGraph, describeStalls } from "./describe.ts"
 import { drawGraph } from "./drawGraph.ts"
-import { graphOf } from "./groupGraph.ts"
+import { buildGraph } from "./groupGraph.ts"
 import type { LearnerGraph } from "./learnerGraph.ts"
 import { log } from "./log.ts"
 import { HetPaxos, hetpaxos } from "./protocol.ts"
@@ -28,12 +28,12 @@ export const check = async (group: string, svg: string | undefined): Promise<voi
 
 /** Reads the learner graph of a group file. */
 export const readGraph = (group: string, key?: string): Promise<LearnerGraph> =>
-  Group.use(({ system }) => Effect.sync(() => graphOf(system))).pipe(
+  Group.use(({ system }) => Effect.sync(() => buildGraph(system))).pipe(
     Effect.provide(NodeGroup.layerFile(group, { key })),
     Effect.runPromise
   )
 
-interface Member {
+interface ServeOptions {
   readonly group: string
   readonly id: string
   readonly data: string
@@ -44,13 +44,20 @@ interface Member {
 }
 
 /** Runs one node until it is shut down. Logs a warning for each learner that can stall. */
-export const serve = async ({ group, id, data, key, init, metrics }: Member): Promise<void> => {
+export const serve = async ({
+  group,
+  id,
+  data,
+  key,
+  init,
+  metrics
+}: ServeOptions): Promise<void> => {
   const graph = await readGraph(group, key)
   if (graph.allowStalls)
     for (const stall of describeStalls(graph)) console.error(`Warning: ${stall}`)
   Replica.layer(hetpaxos(log)).pipe(
     Layer.provide(
-      NodeGroup.layerMember(group, Number(id), { dataFolder: data, init, key, watch: true })
+      NodeGroup.layerMember(group, Number(id), { dataDir: data, init, key, watch: true })
     ),
     Layer.provide(
       metrics === undefined ? Layer.empty : Metrics.layerPrometheus({ listen: metrics })
@@ -60,37 +67,42 @@ export const serve = async ({ group, id, data, key, init, metrics }: Member): Pr
   )
 }
 
-const texts = clientOf(log)
+const logClient = makeClient(log)
 
-interface Client {
+interface ClientOptions {
   readonly group: string
   readonly learner: string | undefined
   readonly key: string | undefined
 }
-const run = <E>({ group, ...options }: Client, program: Effect.Effect<void, E, HetPaxos>): void => {
+const runClient = <E>(
+  { group, ...options }: ClientOptions,
+  program: Effect.Effect<void, E, HetPaxos>
+): void => {
   const links = NodeGroup.layerFile(group, options)
   program.pipe(Effect.provide(HetPaxos.layer.pipe(Layer.provide(links))), runMain)
 }
 
 /** Appends a text, and prints its place. */
-export const append = (text: string, client: Client): void =>
-  run(
+export const append = (text: string, client: ClientOptions): void =>
+  runClient(
     client,
-    Effect.map(texts.submit({ operation: { case: "append", value: text } }), ({ place }) =>
+    Effect.map(logClient.submit({ operation: { case: "append", value: text } }), ({ place }) =>
       console.log(place)
     )
   )
 
 /** Prints the text at a place, once the log is that long, and then all that follow. */
-export const follow = (from: number, client: Client): void => {
+export const follow = (from: number, client: ClientOptions): void => {
   const printAt = (place: number): Effect.Effect<void, unknown, HetPaxos> =>
-    texts.read({ operation: { case: "place", value: place } }).pipe(
+    logClient.read({ operation: { case: "place", value: place } }).pipe(
       // The log is not that long yet.
       Effect.retry({ while: ({ code }) => code === "deadline_exceeded" }),
       Effect.map(({ text }) =>
-        console.log(`${place} ${text === undefined ? "(forgotten)" : CommandLine.shown(text)}`)
+        console.log(
+          `${place} ${text === undefined ? "(forgotten)" : CommandLine.formatValue(text)}`
+        )
       ),
       Effect.andThen(() => printAt(place + 1))
     )
-  run(client, printAt(from))
+  runClient(client, printAt(from))
 }

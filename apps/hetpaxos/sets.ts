@@ -10,49 +10,53 @@ import type { QuorumRule } from "quorate"
 /** A set of acceptors or learners: bit r stands for the one of rank r. Never negative. */
 export type Bits = number
 /** A family of sets of acceptors, as a rule over their ranks. */
-export type Sets = QuorumRule
+export type SetFamily = QuorumRule
 
 /** The bits of a non-negative 32-bit integer. 31 acceptors tolerate 10 Byzantine faults. */
 export const ACCEPTORS_MAX = 31
 
-export const has = (set: Bits, rank: number): boolean => ((set >>> rank) & 1) === 1
+export const hasBit = (set: Bits, rank: number): boolean => ((set >>> rank) & 1) === 1
 
-export const ranksOf = (set: Bits): ReadonlyArray<number> =>
-  Array.from({ length: ACCEPTORS_MAX }, (_, rank) => rank).filter((rank) => has(set, rank))
+export const toRanks = (set: Bits): ReadonlyArray<number> =>
+  Array.from({ length: ACCEPTORS_MAX }, (_, rank) => rank).filter((rank) => hasBit(set, rank))
 
-export const bitsOf = (ranks: ReadonlyArray<number>): Bits =>
+export const toBits = (ranks: ReadonlyArray<number>): Bits =>
   ranks.reduce((set, rank) => set | (1 << rank), 0)
 
 /** Returns true if the family contains the set. */
-export const isAmong = ({ needed, of }: Sets, set: Bits): boolean => {
+export const containsSet = ({ needed, of }: SetFamily, set: Bits): boolean => {
   let count = 0
   for (const part of of) {
-    if (typeof part === "number" ? has(set, part) : isAmong(part, set)) count++
+    if (typeof part === "number" ? hasBit(set, part) : containsSet(part, set)) count++
   }
   return count >= needed
 }
 
-/** Returns true if `set` intersects every set of the family. */
-export const meetsAll = (sets: Sets, set: Bits): boolean => !isAmong(sets, ~set)
+/** Returns true if `update` intersects every set of the family. */
+export const intersectsAll = (sets: SetFamily, set: Bits): boolean => !containsSet(sets, ~set)
 
 /** Returns the acceptors that appear in the rule. */
-export const membersOf = ({ of }: Sets): Bits =>
-  of.reduce<Bits>((set, part) => set | (typeof part === "number" ? 1 << part : membersOf(part)), 0)
+export const getMembers = ({ of }: SetFamily): Bits =>
+  of.reduce<Bits>((set, part) => set | (typeof part === "number" ? 1 << part : getMembers(part)), 0)
 
-/** Returns a minimal subset of `set` that the family contains. The family must contain `set`. */
-export const shrink = (sets: Sets, set: Bits): Bits =>
-  ranksOf(set).reduceRight((rest, rank) => {
+/**
+ * Returns a minimal subset of `update` that the family contains. The family must contain `update`.
+ */
+export const minimize = (sets: SetFamily, set: Bits): Bits =>
+  toRanks(set).reduceRight((rest, rank) => {
     const smaller = rest & ~(1 << rank)
-    return isAmong(sets, smaller) ? smaller : rest
+    return containsSet(sets, smaller) ? smaller : rest
   }, set)
 
 /** Returns the union of the families. */
-export const anyOf = (families: ReadonlyArray<Sets>): Sets =>
+export const anyOf = (families: ReadonlyArray<SetFamily>): SetFamily =>
   families.length === 1 ? families[0]! : { needed: 1, of: families }
 
 /** Returns the intersection of the families. */
-export const allOf = (families: ReadonlyArray<Sets>): Sets => {
-  const parts = families.flatMap<number | Sets>((it) => (it.needed === it.of.length ? it.of : it))
+export const allOf = (families: ReadonlyArray<SetFamily>): SetFamily => {
+  const parts = families.flatMap<number | SetFamily>((it) =>
+    it.needed === it.of.length ? it.of : it
+  )
   const of = [...new Map(parts.map((part) => [JSON.stringify(part), part])).values()]
   return of.length === 1 && typeof of[0] === "object" ? of[0] : { needed: of.length, of }
 }

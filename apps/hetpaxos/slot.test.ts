@@ -1,14 +1,19 @@
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import { Acceptor, decisionsOf } from "../../test/support/hetpaxos/acceptor.ts"
-import { agree, GRAPHS, graphOf, graph as learnersOf } from "../../test/support/hetpaxos/graphs.ts"
-import { type Ballot, derive, type Highest, type Node, raise } from "./dag.ts"
-import { type Defined, define } from "./definitions.ts"
-import { type LearnerGraph, meetsAll, ranksOf, stallsIn } from "./learnerGraph.ts"
-import { add, valueToRepeat } from "./slot.ts"
+import { Acceptor, collectDecisions } from "../../test/support/hetpaxos/acceptor.ts"
+import {
+  agree,
+  GRAPHS,
+  graph as learnersOf,
+  toLearnerGraph
+} from "../../test/support/hetpaxos/graphs.ts"
+import { addVote, type Ballot, derive, type HighestVotes, type Vertex } from "./dag.ts"
+import { defineMessage, type SpecMessage } from "./definitions.ts"
+import { findStalls, intersectsAll, type LearnerGraph, toRanks } from "./learnerGraph.ts"
+import { addMessage, getValueToRepeat } from "./slot.ts"
 
 const { one, equal, apart, ring, redAndBlue, twoCompanies } = GRAPHS
-const SERVED = [redAndBlue, one, equal, apart, ring, twoCompanies].map(graphOf)
+const SERVED = [redAndBlue, one, equal, apart, ring, twoCompanies].map(toLearnerGraph)
 const VALUES = ["v", "w", "x"]
 
 describe("the highest votes", () => {
@@ -22,7 +27,7 @@ describe("the highest votes", () => {
       const sorted = [...votes].sort((a, b) => b.ballot.number - a.ballot.number)
       const first = sorted[0]!.ballot
       const second = sorted.find(({ ballot }) => ballot.value !== first.value)?.ballot
-      const highest = votes.reduce<Highest>(raise, {})
+      const highest = votes.reduce<HighestVotes>(addVote, {})
       expect([highest.first?.ballot, highest.second?.ballot], `run ${run}`).toEqual([first, second])
     }
   })
@@ -31,8 +36,8 @@ describe("the highest votes", () => {
 /** Compares random messages, also such as no run would bring, and counts what they were. */
 const compare = (graph: LearnerGraph, seed: number, seen: { [what: string]: number }): void => {
   const prng = new Prng(seed)
-  const known: Array<readonly [Node, Defined]> = []
-  const nodes = new Map<string, Node>()
+  const known: Array<readonly [Vertex, SpecMessage]> = []
+  const nodes = new Map<string, Vertex>()
   const forks = prng.chance(300) ? 60 : 0
   let number = 0
   for (let i = 0; i < 90 && known.length < 30; i++) {
@@ -46,7 +51,7 @@ const compare = (graph: LearnerGraph, seed: number, seen: { [what: string]: numb
     const answers = prng.chance(500) ? { number, value: VALUES[(number * 7) % 3]! } : undefined
     const message = { name: `${i}`, author, refs: refs.map(([{ name }]) => name), answers }
     const node = derive(graph, nodes, message)
-    const defined = define(
+    const defined = defineMessage(
       graph,
       message,
       refs.map(([, other]) => other)
@@ -81,7 +86,7 @@ describe("what follows from a message", () => {
 
 describe("an acceptor that has voted for another value", () => {
   it("does not help until a quorum knows its vote, and a higher one", () => {
-    const graph = graphOf(equal)
+    const graph = toLearnerGraph(equal)
     const [a, b, c] = [0, 1, 2].map((rank) => new Acceptor(graph, rank)) as [
       Acceptor,
       Acceptor,
@@ -115,20 +120,20 @@ describe("an acceptor that has voted for another value", () => {
 })
 
 it("a Byzantine acceptor that promises many times keeps no other one from voting", () => {
-  const graph = graphOf(one)
+  const graph = toLearnerGraph(one)
   const acceptors = [0, 1, 2].map((rank) => new Acceptor(graph, rank))
   const ballot = { number: 0, value: "v" }
   for (const acceptor of acceptors) acceptor.promise(ballot)
   const [first] = acceptors
   for (let i = 0; i < 64; i++)
-    add(graph, first!.slot, { name: `fork ${i}`, author: 3, refs: [], answers: ballot })
+    addMessage(graph, first!.slot, { name: `fork ${i}`, author: 3, refs: [], answers: ballot })
   for (const acceptor of acceptors) first!.hear(acceptor)
   first!.vote()
   expect(first!.messages).toHaveLength(4)
 })
 
 it("a Byzantine acceptor cannot stall a slot by hiding its vote behind later messages", () => {
-  const graph = graphOf(one)
+  const graph = toLearnerGraph(one)
   const correct = [0, 1, 2].map((rank) => new Acceptor(graph, rank))
   const [first, second, third] = correct
   const byzantine = new Acceptor(graph, 3)
@@ -144,13 +149,13 @@ it("a Byzantine acceptor cannot stall a slot by hiding its vote behind later mes
   for (const acceptor of correct) {
     acceptor.hear(byzantine)
     for (let i = 0; i < 124; i++)
-      add(graph, acceptor.slot, { name: `fork ${i}`, author: 3, refs: [], answers })
+      addMessage(graph, acceptor.slot, { name: `fork ${i}`, author: 3, refs: [], answers })
   }
   const exchange = () => {
     for (const to of correct) for (const from of correct) to.hear(from)
   }
   for (const number of [2, 3, 4]) {
-    const value = valueToRepeat(second!.slot, number)!
+    const value = getValueToRepeat(second!.slot, number)!
     for (const acceptor of correct) acceptor.promise({ number, value })
     exchange()
     for (const acceptor of correct) acceptor.vote()
@@ -186,12 +191,12 @@ describe("learners", () => {
     for (const graph of SERVED) {
       for (let seed = 1; seed <= 25; seed++) {
         const { acceptors, faulty } = play(graph, seed)
-        const decisions = decisionsOf(graph, acceptors)
+        const decisions = collectDecisions(graph, acceptors)
         for (const [a, some] of decisions.entries()) {
           decided += some.size
           for (const [b, others] of decisions.entries()) {
             if (new Set([...some, ...others]).size < 2) continue
-            const mustAgree = !meetsAll(graph.trust[a]![b]!, faulty)
+            const mustAgree = !intersectsAll(graph.trust[a]![b]!, faulty)
             expect(mustAgree, `${graph.learners}, seed ${seed}: ${a} and ${b}`).toBe(false)
             differ++
           }
@@ -216,14 +221,14 @@ describe("learners", () => {
   }
 
   it("with equal quorums all decide once their acceptors hear each other", () => {
-    for (const graph of [one, equal, twoCompanies].map(graphOf)) {
+    for (const graph of [one, equal, twoCompanies].map(toLearnerGraph)) {
       for (let seed = 1; seed <= 12; seed++) {
         const { acceptors, faulty } = play(graph, seed)
         if (faulty !== 0) continue
         for (const number of [8, 9, 10]) {
-          goOn(acceptors, [{ number, value: valueToRepeat(acceptors[0]!.slot, number) ?? "v" }])
+          goOn(acceptors, [{ number, value: getValueToRepeat(acceptors[0]!.slot, number) ?? "v" }])
         }
-        const decisions = decisionsOf(graph, acceptors).map(({ size }) => size)
+        const decisions = collectDecisions(graph, acceptors).map(({ size }) => size)
         expect(decisions, `seed ${seed}`).toEqual(graph.learners.map(() => 1))
       }
     }
@@ -231,17 +236,17 @@ describe("learners", () => {
 
   it("decide with 21 of 31 acceptors, including the highest rank, but not with 20", () => {
     const rule = { needed: 21, of: Array.from({ length: 31 }, (_, i) => i + 1) }
-    const graph = graphOf(learnersOf({ red: rule }, agree("red", rule)))
+    const graph = toLearnerGraph(learnersOf({ red: rule }, agree("red", rule)))
     const decisionsWith = (count: number) => {
       const acceptors = Array.from({ length: count }, (_, i) => new Acceptor(graph, 30 - i))
       goOn(acceptors, [{ number: 0, value: "v" }])
-      return [...decisionsOf(graph, acceptors)[0]!]
+      return [...collectDecisions(graph, acceptors)[0]!]
     }
     expect([decisionsWith(21), decisionsWith(20)]).toEqual([["v"], []])
   })
 
   it("decide although a vote for another value is higher, which nobody else can follow", () => {
-    const graph = graphOf(redAndBlue)
+    const graph = toLearnerGraph(redAndBlue)
     const acceptors = graph.acceptors.map((_, rank) => new Acceptor(graph, rank))
     const [first, second, third, fourth] = acceptors
     const others = [second!, third!]
@@ -256,29 +261,29 @@ describe("learners", () => {
     // The first and the last one fall silent.
     const left = [...others, fourth!]
     for (const number of [2, 3, 4, 5])
-      goOn(left, [{ number, value: valueToRepeat(second!.slot, number)! }])
-    expect(decisionsOf(graph, left).map((values) => [...values])).toEqual([["v"], ["v"]])
+      goOn(left, [{ number, value: getValueToRepeat(second!.slot, number)! }])
+    expect(collectDecisions(graph, left).map((values) => [...values])).toEqual([["v"], ["v"]])
   })
 
   it("can wait for ever in the way that the checker of graphs warns of", () => {
     const cases = [redAndBlue, ring]
-      .map(graphOf)
-      .flatMap((graph) => stallsIn(graph).map((wait) => ({ graph, wait })))
+      .map(toLearnerGraph)
+      .flatMap((graph) => findStalls(graph).map((wait) => ({ graph, wait })))
     expect(cases.length).toBeGreaterThan(3)
     for (const { graph, wait } of cases) {
-      const { learner, other, quorum, rest } = wait
+      const { learner, other, quorum, remaining } = wait
       const acceptors = graph.acceptors.map((_, rank) => new Acceptor(graph, rank))
-      const some = (set: number) => ranksOf(set).map((rank) => acceptors[rank]!)
+      const some = (set: number) => toRanks(set).map((rank) => acceptors[rank]!)
       // All promise the first value, but only the rest get to vote for it.
       for (const acceptor of acceptors) acceptor.promise({ number: 0, value: "v" })
       const promises = acceptors.map((from) => ({ from, count: from.messages.length }))
-      for (const to of some(rest)) for (const { from, count } of promises) to.hear(from, count)
-      for (const acceptor of some(rest)) acceptor.vote()
+      for (const to of some(remaining)) for (const { from, count } of promises) to.hear(from, count)
+      for (const acceptor of some(remaining)) acceptor.vote()
       goOn(some(quorum), [{ number: 1, value: "w" }])
-      expect([...decisionsOf(graph, acceptors)[other]!]).toEqual(["w"])
+      expect([...collectDecisions(graph, acceptors)[other]!]).toEqual(["w"])
       const later = Array.from({ length: 12 }, (_, i) => ({ number: 2 + i, value: VALUES[i % 3]! }))
       goOn(acceptors, later)
-      expect([...decisionsOf(graph, acceptors)[learner]!]).toEqual([])
+      expect([...collectDecisions(graph, acceptors)[learner]!]).toEqual([])
     }
   })
 })

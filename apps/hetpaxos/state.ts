@@ -1,11 +1,11 @@
 /** The memory of a node: the messages of each slot, and what follows from them. */
 import {
-  type Application,
   type NodeId,
   Proof,
+  type QuorumSystem,
   type ReadOnly,
   type Service,
-  type System
+  type StateMachine
 } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
@@ -15,17 +15,17 @@ import {
   type Time
 } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import type { Ballot } from "./dag.ts"
-import { graphOf } from "./groupGraph.ts"
-import { type LearnerGraph, merge, type Sets } from "./learnerGraph.ts"
-import { add, emptySlot, type Slot } from "./slot.ts"
+import { buildGraph } from "./groupGraph.ts"
+import { type LearnerGraph, merge, type SetFamily } from "./learnerGraph.ts"
+import { addMessage, makeSlot, type Slot } from "./slot.ts"
 
 /** By name: messages as their authors signed them. */
-type Signed = Map<string, Proof.SignedMessage>
+type SignedMessages = Map<string, Proof.SignedMessage>
 
 /** A slot that this node has not applied, or that some learner has not decided. */
-export interface Open {
+export interface OpenSlot {
   readonly slot: Slot
-  readonly signed: Signed
+  readonly signed: SignedMessages
   /** By name: the ballot of a proposal. Its value is the name of the proposal that had it first. */
   readonly proposals: Map<string, Ballot>
   /** The number of the ballot whose leader may propose now. */
@@ -40,15 +40,15 @@ export interface State {
   /** The learner of `graph` whose decisions this node applies. */
   readonly learner: number
   /** The quorums of the group file's learners, by name. */
-  readonly quorums: Map<string, Sets>
+  readonly quorums: Map<string, SetFamily>
   readonly members: ReadonlyArray<NodeId>
   readonly self: number
-  readonly open: Map<number, Open>
+  readonly open: Map<number, OpenSlot>
   /** The messages of the slots decided since the last checkpoint. Other nodes may lack them. */
-  readonly decided: Map<number, Signed>
+  readonly decided: Map<number, SignedMessages>
   /**
-   * The group's time at the last decision that changed it: see `Batches.timeAt`. The clocks of
-   * machines may be wrong by years. `undefined`: nothing was decided yet.
+   * The group's time at the last decision that changed it: see `Batches.estimateTime`. The clocks
+   * of machines may be wrong by years. `undefined`: nothing was decided yet.
    */
   time: Pick<Time, "timeMs" | "atMs"> | undefined
 }
@@ -61,34 +61,42 @@ export interface Volatile {
     | { readonly slot: number; readonly ballot: number; readonly untilMs: number }
     | undefined
   /** The newest trusted checkpoint that is ahead of this node, and the nodes that serve it. */
-  readonly offered: (Service.FetchedState & { readonly from: ReadonlyArray<NodeId> }) | undefined
+  readonly offered:
+    | (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> })
+    | undefined
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
-interface Declared {
+interface Declarations {
   readonly state: State
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "checkpoints"
   readonly timers: "turn" | "catchUp" | "audit"
   readonly command: typeof CommandSchema
-  readonly query: Application.Query
+  readonly query: StateMachine.Query
 }
 /** The handler of a method. */
 export type On<Method extends keyof Service.MethodsOf<HetPaxos>> = Service.HandlerOf<
   HetPaxos,
-  Declared,
+  Declarations,
   Method
 >
 /** A hook or a timer. */
-export type When<Event = unknown> = Service.HookOf<HetPaxos, Declared, Event>
+export type When<Event = unknown> = Service.HookOf<HetPaxos, Declarations, Event>
 export type Context = Parameters<When>[0]
 
-export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-export const bytesOf = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
+export const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
+export const fromHex = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
 
-export const initial = ({ self, system }: { readonly self: NodeId; readonly system: System }) => {
-  const declared = graphOf(system)
+export const initialState = ({
+  self,
+  system
+}: {
+  readonly self: NodeId
+  readonly system: QuorumSystem
+}) => {
+  const declared = buildGraph(system)
   const graph = declared.isMerged ? merge(declared) : declared
   const learner = Math.max(0, graph.learners.indexOf(system.learner ?? ""))
   const { members } = system
@@ -105,7 +113,7 @@ export const initial = ({ self, system }: { readonly self: NodeId; readonly syst
   return state
 }
 
-export const volatile = ({ system }: { readonly system: System }): Volatile => ({
+export const initialVolatile = ({ system }: { readonly system: QuorumSystem }): Volatile => ({
   progress: system.members.map(() => 0),
   waiting: undefined,
   offered: undefined
@@ -114,7 +122,7 @@ export const volatile = ({ system }: { readonly system: System }): Volatile => (
 /** Each function applies one kind of record. Any other record replaces the field of its name. */
 export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   received: (state, signed) => receive(state, signed),
-  turned: (state, { slot, ballot }) => void (openAt(state, slot).turn = ballot),
+  turned: (state, { slot, ballot }) => void (getOrOpenSlot(state, slot).turn = ballot),
   decided: (state, slot) => {
     state.open.get(slot)!.isApplied = true
     closeIfDone(state, slot)
@@ -125,9 +133,9 @@ export const evolve: Service.EvolveOf<State, typeof RecordSchema> = {
   }
 }
 
-const openAt = ({ graph, self, open }: State, index: number): Open => {
-  const fresh = (): Open => ({
-    slot: emptySlot(graph, self),
+const getOrOpenSlot = ({ graph, self, open }: State, index: number): OpenSlot => {
+  const fresh = (): OpenSlot => ({
+    slot: makeSlot(graph, self),
     signed: new Map(),
     proposals: new Map(),
     turn: 0,
@@ -151,46 +159,46 @@ export const isDecided = ({ open, decided }: ReadOnly<State>, slot: number): boo
   decided.has(slot) || open.get(slot)?.isApplied === true
 
 /** Returns the slot that this node has to decide next, unless the node has nothing to decide. */
-export const pendingSlot = ({ state, lanes, calls }: Context): number | undefined => {
+export const getPendingSlot = ({ state, lanes, calls }: Context): number | undefined => {
   const slot = lanes.slots.applied + 1
   const hasWork = state.open.has(slot) || calls.count > 0
   return hasWork && !isDecided(state, slot) ? slot : undefined
 }
 
 /** Returns the messages of a slot, as far as this node still has them. */
-export const signedOf = ({ open, decided }: ReadOnly<State>, slot: number) =>
+export const getSignedMessages = ({ open, decided }: ReadOnly<State>, slot: number) =>
   open.get(slot)?.signed ?? decided.get(slot)
 
 /** All messages that this one names have come before. */
 const receive = (state: State, signed: Proof.SignedMessage): void => {
-  const name = hexOf(Proof.nameOf(signed))
+  const name = toHex(Proof.digestOf(signed))
   const decided = state.decided.get(signed.index)
   // Others may lack it.
   if (decided !== undefined) return void decided.set(name, signed)
-  const { slot, signed: known, proposals } = openAt(state, signed.index)
+  const { slot, signed: known, proposals } = getOrOpenSlot(state, signed.index)
   // After a restart, others send their messages again.
   if (known.has(name)) return
   known.set(name, signed)
   const proposal = Proof.read(HetPaxos, "propose", signed)?.message
   if (proposal !== undefined) {
     const { ballot: number, value } = proposal
-    const first = value.case === "repeats" ? proposals.get(hexOf(value.value))?.value : name
+    const first = value.case === "repeats" ? proposals.get(toHex(value.value))?.value : name
     if (first !== undefined) proposals.set(name, { number, value: first })
     return
   }
   const told = Proof.read(HetPaxos, "tell", signed)?.message
   if (told === undefined) return
-  const answers = told.answers.length === 0 ? undefined : proposals.get(hexOf(told.answers))
+  const answers = told.answers.length === 0 ? undefined : proposals.get(toHex(told.answers))
   // A promise that answers no proposal.
   if (told.answers.length > 0 && answers === undefined) return
   const author = state.members.indexOf(signed.author)
-  add(state.graph, slot, { name, author, refs: told.refs.map(hexOf), answers })
+  addMessage(state.graph, slot, { name, author, refs: told.refs.map(toHex), answers })
   closeIfDone(state, signed.index)
 }
 
 /** Returns the texts of a proposal. */
-export const batchOf = (
-  { signed }: ReadOnly<Pick<Open, "signed">>,
+export const getBatch = (
+  { signed }: ReadOnly<Pick<OpenSlot, "signed">>,
   value: string
 ): Batch | undefined => {
   const proposal = Proof.read(HetPaxos, "propose", signed.get(value)!)?.message

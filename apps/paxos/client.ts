@@ -1,7 +1,7 @@
 /** Typed calls of the application that a group replicates with Paxos. */
 import { type DescMessage, equals, type MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { Application, type NodeId, Quorum } from "quorate"
+import { type NodeId, Quorum, StateMachine } from "quorate"
 import { Paxos, type Query } from "../../gen/paxos/v1/paxos_quorate.ts"
 
 export interface CallOptions {
@@ -15,19 +15,21 @@ export interface CallOptions {
   readonly to?: ReadonlyArray<NodeId>
 }
 
-export const clientOf = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>
+export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
+  application: StateMachine.StateMachine<State, Op, Res>
 ) => {
   /** Runs an operation once, in its place of the one order. */
   const submit = (operation: MessageInitShape<Op>, options?: CallOptions) =>
     Paxos.use((paxos) =>
-      paxos.submit(Application.operationOf(application, operation), undefined, options)
-    ).pipe(Effect.map((result) => Application.resultOf(application, result)))
+      paxos.submit(StateMachine.encodeOperation(application, operation), undefined, options)
+    ).pipe(Effect.map((result) => StateMachine.decodeResult(application, result)))
   /** Asks an "elect" quorum. One of these nodes has everything that anybody was told before. */
   const readEach = (operation: MessageInitShape<Op>, options?: CallOptions) => {
-    const query = { ...Application.operationOf(application, operation), latest: true }
+    const query = { ...StateMachine.encodeOperation(application, operation), latest: true }
     return Paxos.use((paxos) => paxos.read(query, Quorum.named("elect"), options)).pipe(
-      Effect.map((votes) => votes.map(({ message }) => Application.resultOf(application, message)))
+      Effect.map((votes) =>
+        votes.map(({ message }) => StateMachine.decodeResult(application, message))
+      )
     )
   }
   /**
@@ -46,9 +48,9 @@ export const clientOf = <State, Op extends DescMessage, Res extends DescMessage>
     options?: CallOptions,
     how?: Partial<Pick<Query, "latest" | "leased">>
   ) => {
-    const query = { ...Application.operationOf(application, operation), ...how }
+    const query = { ...StateMachine.encodeOperation(application, operation), ...how }
     return Paxos.use((paxos) => paxos.read(query, Quorum.first(), options)).pipe(
-      Effect.map((result) => Application.resultOf(application, result))
+      Effect.map((result) => StateMachine.decodeResult(application, result))
     )
   }
   return { submit, read, readEach, readFirst }

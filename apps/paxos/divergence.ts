@@ -11,14 +11,14 @@
  * - If digests differ and no quorum agrees in time, every replica that saw the mismatch halts,
  *   because any of them could be wrong.
  */
-import { Application, type NodeId, type Service } from "quorate"
+import { type NodeId, type Service, StateMachine } from "quorate"
 import type { On, When } from "./state.ts"
 
 /** How long a mismatch may wait for the digests of slow or restarting replicas. */
-export const DISPUTE_MS = 10_000
+export const DISPUTE_TIMEOUT_MS = 10_000
 
-export const digested: When<Service.StateDigest> = ({ index: slot, digest, set, forward }) => [
-  set.digested(slot),
+export const onDigest: When<Service.StateDigest> = ({ index: slot, digest, update, forward }) => [
+  update.digestSlot(slot),
   forward.checkpoint({ slot, digest })
 ]
 
@@ -26,19 +26,21 @@ export const checkpoint: On<"checkpoint"> = {
   lane: "replicas",
   index: () => 1,
   round: (m) => m.slot,
-  each: ({ votes, round: slot, state, self, system, set, arm, halt }) => {
+  each: ({ votes, round: slot, state, self, system, update, setTimer, halt }) => {
     const own = votes.all.find(({ from }) => from === self)?.message
     // A digest from before a restart says nothing about the state that the replica has rebuilt.
-    if (own === undefined || slot !== state.digested) return []
-    if (votes.for(own).agreed(system.quorum)) return state.disputed ? set.disputed(false) : []
+    if (own === undefined || slot !== state.digestSlot) return []
+    if (votes.for(own).agreed(system.quorum)) return state.disputed ? update.disputed(false) : []
     const others = votes.all.filter(
       ({ message }) => Buffer.compare(message.digest, own.digest) !== 0
     )
     if (others.length === 0) return []
     const nodes = others.map(({ from }) => from)
     if (others.some(({ message }) => votes.for(message).agreed(system.quorum)))
-      return halt(Application.diverged(slot, nodes))
-    return state.disputed ? [] : [set.disputed(true), arm("dispute", DISPUTE_MS, { slot, nodes })]
+      return halt(StateMachine.formatDivergence(slot, nodes))
+    return state.disputed
+      ? []
+      : [update.disputed(true), setTimer("dispute", DISPUTE_TIMEOUT_MS, { slot, nodes })]
   }
 }
 
@@ -46,4 +48,4 @@ export const checkpoint: On<"checkpoint"> = {
 export const dispute = (
   { state, halt }: Parameters<When>[0],
   { slot, nodes }: { readonly slot: number; readonly nodes: ReadonlyArray<NodeId> }
-) => (state.disputed ? halt(Application.diverged(slot, nodes)) : [])
+) => (state.disputed ? halt(StateMachine.formatDivergence(slot, nodes)) : [])

@@ -4,136 +4,142 @@
  * @source the question is the pre-vote of Ongaro, Consensus: bridging theory and practice, 2014,
  * section 9.6
  */
-import { Application, Ballot, type NodeId, type ReadOnly, type System } from "quorate"
+import { Ballot, type NodeId, type QuorumSystem, type ReadOnly, StateMachine } from "quorate"
 import type { Proposal } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { untilLook } from "./idle.ts"
-import { hold, isFollowing, LEASE_MS } from "./lease.ts"
+import { nextTickDelayMs } from "./idle.ts"
+import { isFollowing, LEASE_MS, renewLease } from "./lease.ts"
 import { slots } from "./paxos.ts"
-import { leads, type On, type State, type When, WINDOW } from "./state.ts"
+import { isLeader, type On, type State, type When, WINDOW } from "./state.ts"
 
 /** How often a node looks for progress. */
-const LOOK_MS = 100
+const TICK_MS = 100
 /** A node with this many idle looks supports others who ask, unless an election has failed. */
-const SILENT = 5
+const LEADER_TIMEOUT_TICKS = 5
 /**
  * After this many a node asks the others, and again after as many. It is more than SILENT, so that
  * the others see no progress either. Clients of a leader that has died wait less than a second.
  */
-const PATIENCE = 6
+const ELECTION_TICKS = 6
 /** After so many failed elections the time grows no more. */
-const FAILED_MAX = 20
+const BACKOFF_STEPS_MAX = 20
 /** A leader does not step down for a node that lacks this many slots. */
-const NEAR = WINDOW / 2
+const TRANSFER_LAG_LIMIT = WINDOW / 2
 /** Two nodes that ask at once would outbid each other, so they wait for different times. */
-const APART = 2
+const STAGGER_TICKS = 2
 
-const patience = (self: NodeId, system: System): number => PATIENCE + APART * system.rank(self)
+const getElectionTicks = (self: NodeId, system: QuorumSystem): number =>
+  ELECTION_TICKS + STAGGER_TICKS * system.rank(self)
 
 /**
  * The node sees no progress. It waits longer after each ballot that it has promised and whose
  * leader has proposed nothing. So a leader has enough time in the end, however far away it is.
  */
-export const isSilent = (
-  { looked, promised, followed }: ReadOnly<State>,
-  system: System
+export const hasLeaderTimedOut = (
+  { progress, promised, followed }: ReadOnly<State>,
+  system: QuorumSystem
 ): boolean => {
   const failed = Math.ceil((promised - followed) / system.size)
-  return looked.idle >= SILENT * (1 + Math.min(failed, FAILED_MAX))
+  return progress.stalledTicks >= LEADER_TIMEOUT_TICKS * (1 + Math.min(failed, BACKOFF_STEPS_MAX))
 }
 
-export const booted: When = ({ state, lanes: { slots }, set, arm }) => [
+export const onStart: When = ({ state, lanes: { slots }, update, setTimer }) => [
   // The first node asks at once, and gets no support if the group has a leader.
-  set.looked({ applied: slots.applied, idle: PATIENCE - 1 }),
-  arm("look", state.promised === 0 ? 0 : LEASE_MS + LOOK_MS)
+  update.progress({ applied: slots.applied, stalledTicks: ELECTION_TICKS - 1 }),
+  setTimer("look", state.promised === 0 ? 0 : LEASE_MS + TICK_MS)
 ]
 
 /** The others have deleted messages that this node lacks. */
-export const lagging: When<{ readonly lane: string }> = (context) => {
-  const { lane, state, self, system, lanes, set, arm, wait } = context
-  const least = patience(self, system)
-  if (lane !== "slots" || state.looked.idle >= least) return wait
-  const value = { applied: lanes.slots.applied, idle: least - 1 }
-  return [set.looked(value), arm("look", 0)]
+export const onLagging: When<{ readonly lane: string }> = (context) => {
+  const { lane, state, self, system, lanes, update, setTimer, wait } = context
+  const least = getElectionTicks(self, system)
+  if (lane !== "slots" || state.progress.stalledTicks >= least) return wait
+  const value = { applied: lanes.slots.applied, stalledTicks: least - 1 }
+  return [update.progress(value), setTimer("look", 0)]
 }
 
 export const look: When = (context) => {
-  const { state, self, system, set, forward, arm, clock, wait } = context
+  const { state, self, system, update, forward, setTimer, clock, wait } = context
   const { slots } = context.lanes
   // A fetch can outlast its purpose by seconds, if the missing slots arrive in another way.
-  const moved = slots.applied > state.looked.applied || slots.fetching > slots.applied
-  const idle = moved ? 0 : state.looked.idle + 1
-  const nextMs = untilLook(context, LOOK_MS)
-  const looked = [set.looked({ applied: slots.applied, idle }), arm("look", nextMs)]
+  const moved = slots.applied > state.progress.applied || slots.fetching > slots.applied
+  const stalledTicks = moved ? 0 : state.progress.stalledTicks + 1
+  const nextMs = nextTickDelayMs(context, TICK_MS)
+  const looked = [
+    update.progress({ applied: slots.applied, stalledTicks }),
+    setTimer("look", nextMs)
+  ]
   // An empty slot shows the others that the leader is alive, and has a quorum. Without one they
   // would replace a new leader that has no commands yet.
-  if (idle > 0 && leads(state) && state.next === slots.applied + 1)
+  if (stalledTicks > 0 && isLeader(state) && state.next === slots.applied + 1)
     return [
       ...looked,
-      hold(state.next, { state, clock, set, wait }),
+      renewLease(state.next, { state, clock, update, wait }),
       forward.accept({ ballot: state.promised, slot: state.next }),
-      set.next(state.next + 1)
+      update.next(state.next + 1)
     ]
-  const period = patience(self, system)
+  const period = getElectionTicks(self, system)
   // Another node may have noticed the last slot a few checks later, so a refusal is retried at
   // once. Retries end after one period, because each one discards the answers still in flight.
-  const isRetry = state.looked.refused === true && period < idle && idle < 2 * period
-  const isDue = idle > 0 && idle % period === 0
-  return isDue || isRetry ? [...looked, ...question(context)] : looked
+  const isRetry =
+    state.progress.isPreVoteRejected === true && period < stalledTicks && stalledTicks < 2 * period
+  const isDue = stalledTicks > 0 && stalledTicks % period === 0
+  return isDue || isRetry ? [...looked, ...startPreVote(context)] : looked
 }
 
-type Hook = Parameters<When>[0]
+type HookContext = Parameters<When>[0]
 
-const question = ({ state, lanes, store, set, forward }: Hook, ordered = false) => {
+const startPreVote = ({ state, lanes, persist, update, forward }: HookContext, ordered = false) => {
   const number = state.asked + 1
   const slot = lanes.slots.applied + 1
   return [
-    store.asked(number),
-    set.asking(number),
+    persist.asked(number),
+    update.pendingPreVote(number),
     forward.ask({ number, slot, promised: state.promised, ordered })
   ]
 }
 
 /** An operator, or a leader that stops, wants this node to lead. So it asks for room. */
-export const lead: On<"lead"> = ({ call, arm, reply, fail }) =>
-  call.operator === false
+export const lead: On<"lead"> = ({ call, setTimer, reply, fail }) =>
+  call.isOperator === false
     ? fail("invalid", 'only "operators" in the group file may choose the leader')
-    : [arm("order", 0), reply({})]
+    : [setTimer("order", 0), reply({})]
 
-export const order: When = (context) => question(context, true)
+export const order: When = (context) => startPreVote(context, true)
 
 /**
  * The leader has made room for this node, and proposes nothing more. Its proposals came before its
  * answer. The node prepares once it has run them, so it lacks no slot that others have deleted.
  */
-export const takeOver: When = (context) => {
+export const completeTransfer: When = (context) => {
   const { state, lanes, wait } = context
-  const { over, promised } = state
-  if (over === 0 || state.lastAccepted > lanes.slots.applied) return wait
-  return prepareAfter(Math.max(promised, over), context, over)
+  const { transferBallot, promised } = state
+  if (transferBallot === 0 || state.lastAccepted > lanes.slots.applied) return wait
+  return prepareAbove(Math.max(promised, transferBallot), context, transferBallot)
 }
 
 /** This node has led, and has promised a ballot above its own: see {@link ask}. */
 export const raise: When = (context) => {
   const { promised } = context.state
   // The node has promised that number before others hear it: see lease.ts.
-  return prepareAfter(promised, context, promised)
+  return prepareAbove(promised, context, promised)
 }
 
-interface Preparing extends Pick<Hook, "state" | "self" | "system" | "lanes" | "set"> {
-  readonly forward: Pick<Hook["forward"], "prepare">
+interface PrepareContext
+  extends Pick<HookContext, "state" | "self" | "system" | "lanes" | "update"> {
+  readonly forward: Pick<HookContext["forward"], "prepare">
 }
 /**
  * Asks for promises in a ballot above this one. It is new, because nodes that refused the last one
  * do not look at it again.
  */
-export const prepareAfter = (promised: number, context: Preparing, over = 0) => {
-  const { state, self, system, lanes, set, forward } = context
-  const ballot = Ballot.after(Math.max(promised, state.preparing), self, system)
+export const prepareAbove = (promised: number, context: PrepareContext, over = 0) => {
+  const { state, self, system, lanes, update, forward } = context
+  const ballot = Ballot.next(Math.max(promised, state.preparing), self, system)
   return [
-    set.asking(0),
-    set.over(0),
-    set.preparing(ballot),
-    set.reported(new Map()),
+    update.pendingPreVote(0),
+    update.transferBallot(0),
+    update.preparing(ballot),
+    update.reported(new Map()),
     forward.prepare({ ballot, slot: lanes.slots.applied + 1, over })
   ]
 }
@@ -154,34 +160,34 @@ export const ask: On<"ask"> = {
   round: (m) => m.number,
   each: (context) => {
     const { message, author, state, self, system, clock, recentSnapshot } = context
-    const { offer, store, forward, arm, ignore } = context
+    const { offer, persist, forward, setTimer, ignore } = context
     const { slots } = context.lanes
     const { number } = message
     const to = { to: author }
     const answer = { place: system.rank(author) + 1, number, promised: state.promised }
-    const kept = chosenFrom(message.slot, state, slots)
+    const kept = getChosenProposals(message.slot, state, slots)
     // A node that was told to lead asks for no slots: those that it lacks may be on their way.
     const lacks = message.ordered ? [] : kept
     // A node that lacks slots which nobody has any more cannot lead.
-    const isNear = kept !== undefined && slots.applied - message.slot < NEAR
-    if (message.ordered && isNear && leads(state) && author !== self) {
+    const isNear = kept !== undefined && slots.applied - message.slot < TRANSFER_LAG_LIMIT
+    if (message.ordered && isNear && isLeader(state) && author !== self) {
       const promised = state.promised + 1
       return [
         ...(lacks ?? []).map((proposal) => forward.chosen(proposal, to)),
-        store.promised(promised),
+        persist.promised(promised),
         forward.preVote({ ...answer, promised, yields: true }, to)
       ]
     }
     // The other node gets what it lacks when it asks again.
-    if (message.promised > state.promised && leads(state))
-      return [store.promised(message.promised), arm("raise", 0)]
+    if (message.promised > state.promised && isLeader(state))
+      return [persist.promised(message.promised), setTimer("raise", 0)]
     if (lacks === undefined) {
       const made = recentSnapshot(message.slot)
       if (made === undefined) return ignore("the state is not encoded yet")
       const { index: slot, digest, length } = made
       return [offer(made), forward.preVote({ ...answer, state: { slot, digest, length } }, to)]
     }
-    const silent = isSilent(state, system) && !isFollowing(state, clock.uptimeMs)
+    const silent = hasLeaderTimedOut(state, system) && !isFollowing(state, clock.uptimeMs)
     return [
       ...lacks.map((proposal) => forward.chosen(proposal, to)),
       forward.preVote({ ...answer, silent }, to)
@@ -193,12 +199,12 @@ export const ask: On<"ask"> = {
  * Returns what was chosen from a slot on. Returns `undefined` if this node lacks a part of it: the
  * node has deleted it, or has fetched a state in its place.
  */
-const chosenFrom = (
+const getChosenProposals = (
   slot: number,
   { accepted }: ReadOnly<State>,
-  { applied, firstUnfinished }: { readonly applied: number; readonly firstUnfinished: number }
+  { applied, lowWatermark }: { readonly applied: number; readonly lowWatermark: number }
 ): ReadonlyArray<ReadOnly<Proposal>> | undefined => {
-  if (slot < firstUnfinished) return undefined
+  if (slot < lowWatermark) return undefined
   const all = []
   for (let at = slot; at <= applied; at++) {
     const proposal = accepted.get(at)
@@ -215,18 +221,18 @@ export const preVote: On<"preVote"> = {
   agreeOn: (m) => m.silent,
   each: (context) => {
     const { message, author, votes, round: number, state, system, lanes } = context
-    const { fetch, set } = context
+    const { fetch, update } = context
     if (message.state !== undefined) {
       const { slot: index, digest, length } = message.state
       return index > lanes.slots.applied ? fetch({ index, digest, length, from: author }) : []
     }
-    if (message.yields) return set.over(message.promised)
-    if (number !== state.asking) return []
-    if (!message.silent) return set.looked({ ...state.looked, refused: true })
+    if (message.yields) return update.transferBallot(message.promised)
+    if (number !== state.pendingPreVote) return []
+    if (!message.silent) return update.progress({ ...state.progress, isPreVoteRejected: true })
     if (!votes.agreed(system.named("elect"))) return []
     // Meanwhile the node may have promised to follow another one.
-    if (!isSilent(state, system)) return []
-    return prepareAfter(Math.max(...votes.matching.map(({ message: m }) => m.promised)), context)
+    if (!hasLeaderTimedOut(state, system)) return []
+    return prepareAbove(Math.max(...votes.matching.map(({ message: m }) => m.promised)), context)
   }
 }
 
@@ -236,9 +242,9 @@ export const preVote: On<"preVote"> = {
  */
 export const chosen: On<"chosen"> = {
   ...slots,
-  each: ({ message, state: { looked }, store, set, apply }) => [
-    store.accepted(message),
-    set.looked({ ...looked, applied: Math.max(looked.applied, message.slot) }),
-    apply(Application.entriesOf(message.batch))
+  each: ({ message, state: { progress }, persist, update, apply }) => [
+    persist.accepted(message),
+    update.progress({ ...progress, applied: Math.max(progress.applied, message.slot) }),
+    apply(StateMachine.decodeBatch(message.batch))
   ]
 }

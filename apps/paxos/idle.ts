@@ -4,35 +4,35 @@
  * each node that it reaches, and from then on a leader that has died is replaced as soon as ever.
  */
 import type { ReadOnly } from "quorate"
-import { leads, type State, type When } from "./state.ts"
+import { isLeader, type State, type When } from "./state.ts"
 
 /** Nodes rest after so long without a call. The leader rests last, so that nobody misses it. */
-const REST_MS = 5_000
+const IDLE_AFTER_MS = 5_000
 /** They look for progress so many times less often. */
-const RARELY = 5
+const IDLE_TICK_FACTOR = 5
 /** Calls are noted at most so often. */
-const NOTE_MS = 1_000
+const ACTIVITY_INTERVAL_MS = 1_000
 
-const isResting = (state: ReadOnly<State>, uptimeMs: number): boolean =>
-  uptimeMs > state.busyMs + (leads(state) ? 2 : 1) * REST_MS
+const isIdle = (state: ReadOnly<State>, uptimeMs: number): boolean =>
+  uptimeMs > state.lastActivityMs + (isLeader(state) ? 2 : 1) * IDLE_AFTER_MS
 
 type Context = Parameters<When>[0]
 
 /** How long to wait until the next look. */
-export const untilLook = (
+export const nextTickDelayMs = (
   { state, clock }: Pick<Context, "state" | "clock">,
   lookMs: number
-): number => (isResting(state, clock.uptimeMs) ? RARELY * lookMs : lookMs)
+): number => (isIdle(state, clock.uptimeMs) ? IDLE_TICK_FACTOR * lookMs : lookMs)
 
 /** A call has come. */
-export const stayAwake = ({
+export const recordActivity = ({
   state,
   clock: { uptimeMs },
-  set,
-  arm,
+  update,
+  setTimer,
   wait
-}: Pick<Context, "state" | "clock" | "set" | "arm" | "wait">) => {
-  if (uptimeMs < state.busyMs + NOTE_MS) return wait
-  const noted = set.busyMs(uptimeMs)
-  return isResting(state, uptimeMs) ? [noted, arm("look", 0)] : noted
+}: Pick<Context, "state" | "clock" | "update" | "setTimer" | "wait">) => {
+  if (uptimeMs < state.lastActivityMs + ACTIVITY_INTERVAL_MS) return wait
+  const noted = update.lastActivityMs(uptimeMs)
+  return isIdle(state, uptimeMs) ? [noted, setTimer("look", 0)] : noted
 }

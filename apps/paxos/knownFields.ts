@@ -16,12 +16,15 @@ import type { On, When } from "./state.ts"
 type Context = Parameters<When>[0]
 
 /** Records this replica's fields at startup. A restart may have changed them. */
-export const announceFields = ({ state, set, store, forward }: Context, fields: Array<number>) => {
-  const own = set.own({ fields })
+export const announceFields = (
+  { state, update, persist, forward }: Context,
+  fields: Array<number>
+) => {
+  const own = update.own({ fields })
   // A replica that has promised nothing yet will report its fields in its first promise.
   if (state.promised === 0) return [own]
   const restarts = state.restarts + 1
-  return [own, store.restarts(restarts), forward.announce({ restarts, fields }, { to: "others" })]
+  return [own, persist.restarts(restarts), forward.announce({ restarts, fields }, { to: "others" })]
 }
 
 /** Records which of this replica's fields the author of a message does not know. */
@@ -29,17 +32,17 @@ export const compareFields = ({
   message,
   author,
   state,
-  set
-}: Pick<Context, "state" | "set"> & {
+  update
+}: Pick<Context, "state" | "update"> & {
   readonly message: { readonly fields: ReadonlyArray<number> }
   readonly author: NodeId
 }) => {
   const known = new Set(message.fields)
   const unknown = new Set(state.own.fields.filter((id) => !known.has(id)))
-  const lacking = new Map(state.lacking)
+  const lacking = new Map(state.unknownFields)
   if (unknown.size > 0) lacking.set(author, unknown)
   else lacking.delete(author)
-  return set.lacking(lacking)
+  return update.unknownFields(lacking)
 }
 
 export const announce: On<"announce"> = {

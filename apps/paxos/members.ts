@@ -1,45 +1,45 @@
 /** Lets clients change the members of the running store, one call a step: see kv/cli/members.ts. */
 import * as Effect from "effect/Effect"
 import type { GroupConfig } from "quorate"
-import type { Operator } from "quorate/server"
+import type { Reconfigurator } from "quorate/server"
 import type { Epoch, Here } from "../../gen/paxos/v1/members_pb.ts"
 import { Members, type Step } from "../../gen/paxos/v1/members_quorate.ts"
-import { nameOf, noOperator } from "./kv/roles.ts"
+import { formatClient, formatNotOperator } from "./kv/roles.ts"
 
 /** Makes the protocol for one node, and the function that gives it the node's operator. */
-export const changingMembers = () => {
-  let running: Operator | undefined
+export const makeMembership = () => {
+  let running: Reconfigurator | undefined
   const changes = Members.protocol({
     change: ({ message, call, reply, refuse }) => {
       const node = running
       if (node === undefined) return refuse.overloaded()
       const answer = (problem = "") => {
         const epochs = node.epochs().map(({ epoch: number, state, group, ...members }) => {
-          const [linked, seen] = [[...members.linked], [...members.seen]]
+          const [linked, seen] = [[...members.connected], [...members.seen]]
           const starting = [...members.starting]
           return { number, state, linked, seen, starting, group: JSON.stringify(group) }
         })
         return reply({ epochs, problem })
       }
       // Whoever may change the members could replace all of them by its own.
-      if (message.step.case !== undefined && call.operator !== true)
-        return answer(noOperator(call.clientKey))
+      if (message.step.case !== undefined && call.isOperator !== true)
+        return answer(formatNotOperator(call.clientKey))
       const known = node.epochs().length
       const tellWho = Effect.suspend(() =>
         node.epochs().length > known && call.clientKey.length > 0
-          ? Effect.log(`${nameOf(call.clientKey)} has announced the epoch`)
+          ? Effect.log(`${formatClient(call.clientKey)} has announced the epoch`)
           : Effect.void
       )
-      return take(node, message).pipe(
+      return applyStep(node, message).pipe(
         Effect.andThen(tellWho),
         Effect.match({ onFailure: ({ message }) => answer(message), onSuccess: () => answer() })
       )
     }
   })
-  return { changes, operator: (operator: Operator) => void (running = operator) }
+  return { changes, operator: (operator: Reconfigurator) => void (running = operator) }
 }
 
-const take = (node: Operator, { step }: Step): Effect.Effect<void, Error> => {
+const applyStep = (node: Reconfigurator, { step }: Step): Effect.Effect<void, Error> => {
   switch (step.case) {
     case "announce":
       return Effect.try({
@@ -63,42 +63,42 @@ export const withNodes = (group: GroupConfig, nodes: GroupConfig["nodes"]): Grou
 }
 
 /** An epoch of the group, as its members know it together. */
-export interface Known extends Omit<Epoch, "group" | "starting" | "$typeName"> {
+export interface EpochView extends Omit<Epoch, "group" | "starting" | "$typeName"> {
   readonly group: GroupConfig
   /** Members that are connected, and have begun with the epoch: they have the state. */
-  readonly begun: ReadonlyArray<number>
+  readonly caughtUp: ReadonlyArray<number>
 }
 
 /**
  * Joins what the members know, in the order of the epochs.
  * @param needed so many members must agree on something: one of them is correct
  */
-export const epochsOf = (answers: Iterable<Here>, needed = 1): ReadonlyArray<Known> => {
+export const mergeEpochs = (answers: Iterable<Here>, needed = 1): ReadonlyArray<EpochView> => {
   // A faulty member may name an epoch more than once.
   const named = Array.from(answers, ({ epochs }) => new Map(epochs.map((it) => [it.number, it])))
   const numbers = new Set(named.flatMap((epochs) => [...epochs.keys()]))
   return [...numbers]
     .sort((a, b) => a - b)
-    .flatMap((number): ReadonlyArray<Known> => {
+    .flatMap((number): ReadonlyArray<EpochView> => {
       const epochs = named.flatMap((it) => it.get(number) ?? [])
       const agreed = <A>(valuesOf: (epoch: Epoch) => ReadonlyArray<A>): Array<A> => {
         const values = epochs.flatMap((epoch) => [...new Set(valuesOf(epoch))])
-        return [...new Set(values)].filter((value) => count(values, value) >= needed)
+        return [...new Set(values)].filter((value) => countEqual(values, value) >= needed)
       }
       const group = agreed((epoch) => [epoch.group]).at(-1)
       // An epoch in one state has been in all states before it.
-      const [state] = agreed((epoch) => FURTHEST.slice(FURTHEST.indexOf(epoch.state))).sort(
-        (a, b) => FURTHEST.indexOf(a) - FURTHEST.indexOf(b)
-      )
+      const [state] = agreed((epoch) =>
+        STATES_LATEST_FIRST.slice(STATES_LATEST_FIRST.indexOf(epoch.state))
+      ).sort((a, b) => STATES_LATEST_FIRST.indexOf(a) - STATES_LATEST_FIRST.indexOf(b))
       if (group === undefined || state === undefined) return []
       const linked = agreed((epoch) => epoch.linked)
       const seen = agreed((epoch) => epoch.seen)
-      const begun = agreed((epoch) => epoch.linked.filter((id) => !epoch.starting.includes(id)))
-      return [{ number, state, linked, seen, begun, group: JSON.parse(group) }]
+      const caughtUp = agreed((epoch) => epoch.linked.filter((id) => !epoch.starting.includes(id)))
+      return [{ number, state, linked, seen, caughtUp, group: JSON.parse(group) }]
     })
 }
-const count = <A>(values: ReadonlyArray<A>, value: A): number =>
+const countEqual = <A>(values: ReadonlyArray<A>, value: A): number =>
   values.filter((it) => it === value).length
 
 /** Members reach the states of an epoch one after the other. */
-const FURTHEST = ["over", "closing", "active", "cancelled", "announced"]
+const STATES_LATEST_FIRST = ["over", "closing", "active", "cancelled", "announced"]

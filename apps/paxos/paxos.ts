@@ -10,11 +10,11 @@
  * others.
  * @source Howard, Malkhi and Spiegelman, Flexible Paxos, OPODIS 2016
  */
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import type { Accepted } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { compareFields } from "./knownFields.ts"
-import { follow, isFollowing } from "./lease.ts"
-import { leads, NO_PROPOSAL, type On } from "./state.ts"
+import { grantLease, isFollowing } from "./lease.ts"
+import { isLeader, NO_PROPOSAL, type On } from "./state.ts"
 
 const ballots = {
   lane: "ballots",
@@ -27,24 +27,24 @@ export const slots = {
   round: (m: { ballot: number }) => m.ballot
 } as const
 
-const NO_COMMANDS = new Uint8Array(0)
+const NO_OP = new Uint8Array(0)
 
 /** 1a arrives. The node promises, and shows what it has accepted: one report for each slot (1b). */
 export const prepare: On<"prepare"> = {
   ...ballots,
-  each: ({ message, author, state, clock, lanes, store, set, forward, ignore }) => {
+  each: ({ message, author, state, clock, lanes, persist, update, forward, ignore }) => {
     const { ballot, slot, over } = message
     if (ballot <= state.promised) return ignore("an old ballot")
     if (state.followed >= over && isFollowing(state, clock.uptimeMs))
       return ignore("another leader has a lease")
-    if (slot < lanes.slots.firstUnfinished) return ignore("it lacks slots that are deleted here")
+    if (slot < lanes.slots.lowWatermark) return ignore("it lacks slots that are deleted here")
     const to = { to: author }
     const proposals = [...state.accepted.values()].filter((proposal) => proposal.slot >= slot)
     const accepted = proposals.map((it) => ({ ballot: it.ballot, slot: it.slot }))
     return [
-      store.promised(ballot),
+      persist.promised(ballot),
       // The new leader needs time, so nobody else asks for a while.
-      set.looked({ applied: lanes.slots.applied, idle: 0 }),
+      update.progress({ applied: lanes.slots.applied, stalledTicks: 0 }),
       ...proposals.map((proposal) => forward.report({ ballot, proposal }, to)),
       forward.promise({ ballot, accepted, fields: [...state.own.fields] }, to)
     ]
@@ -55,12 +55,12 @@ export const report: On<"report"> = {
   lane: "slots",
   index: (m) => m.proposal?.slot ?? 0,
   round: (m) => m.ballot,
-  each: ({ message: { ballot, proposal }, state, set, ignore }) => {
+  each: ({ message: { ballot, proposal }, state, update, ignore }) => {
     if (ballot !== state.preparing || proposal === undefined) return ignore("not asked for")
     // Only the value with the highest ballot of a slot can have been chosen.
     const highest = state.reported.get(proposal.slot)?.ballot ?? -1
     if (proposal.ballot <= highest) return []
-    return set.reported(new Map(state.reported).set(proposal.slot, proposal))
+    return update.reported(new Map(state.reported).set(proposal.slot, proposal))
   }
 }
 
@@ -75,10 +75,10 @@ export const promise: On<"promise"> = {
   agreeOn: () => true,
   each: compareFields,
   agreed: {
-    elect: ({ votes, round: ballot, state, lanes: { slots }, set, forward, wait }) => {
+    elect: ({ votes, round: ballot, state, lanes: { slots }, update, forward, wait }) => {
       // After a restart old promises arrive again. The node must not lead in their ballot again: it
       // may have proposed other values in it.
-      if (ballot !== state.preparing || ballot !== state.promised || leads(state)) return []
+      if (ballot !== state.preparing || ballot !== state.promised || isLeader(state)) return []
       const accepted = votes.matching
         .flatMap(({ message }) => message.accepted)
         .filter(({ slot }) => slot > slots.applied)
@@ -89,14 +89,14 @@ export const promise: On<"promise"> = {
       const last = Math.max(slots.applied, ...accepted.map(({ slot }) => slot))
       const proposals = []
       for (let slot = slots.applied + 1; slot <= last; slot++) {
-        const batch = state.reported.get(slot)?.batch ?? NO_COMMANDS
+        const batch = state.reported.get(slot)?.batch ?? NO_OP
         proposals.push(forward.accept({ ballot, slot, batch }))
       }
       return [
-        set.leading(ballot),
-        set.next(last + 1),
-        set.proposed(NO_PROPOSAL),
-        set.reported(new Map()),
+        update.leading(ballot),
+        update.next(last + 1),
+        update.proposed(NO_PROPOSAL),
+        update.reported(new Map()),
         ...proposals
       ]
     }
@@ -107,13 +107,13 @@ export const promise: On<"promise"> = {
 export const accept: On<"accept"> = {
   ...slots,
   // A leader that restarts proposes in another ballot, or not at all.
-  mayForget: true,
-  each: ({ message, state, clock, set, store, forward, ignore, wait }) =>
+  sendBeforeSync: true,
+  each: ({ message, state, clock, update, persist, forward, ignore, wait }) =>
     message.ballot < state.promised
       ? ignore("an old ballot")
       : [
-          store.accepted(message),
-          follow({ state, clock, set, wait }),
+          persist.accepted(message),
+          grantLease({ state, clock, update, wait }),
           forward.learn({ ballot: message.ballot, slot: message.slot })
         ]
 }
@@ -126,7 +126,7 @@ export const learn: On<"learn"> = {
       if (slot <= lanes.slots.applied) return []
       const proposal = state.accepted.get(slot)
       // Without the proposal the node waits for it, or asks for the slot: see election.ts.
-      return proposal?.ballot === ballot ? apply(Application.entriesOf(proposal.batch)) : wait
+      return proposal?.ballot === ballot ? apply(StateMachine.decodeBatch(proposal.batch)) : wait
     }
   }
 }

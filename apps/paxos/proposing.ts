@@ -1,91 +1,93 @@
 /** The leader gives slots to the operations that wait. */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Application } from "quorate"
-import { takeOver } from "./election.ts"
-import { stayAwake } from "./idle.ts"
-import { hold } from "./lease.ts"
-import { leads, type On, type When } from "./state.ts"
+import { StateMachine } from "quorate"
+import { completeTransfer } from "./election.ts"
+import { recordActivity } from "./idle.ts"
+import { renewLease } from "./lease.ts"
+import { isLeader, type On, type When } from "./state.ts"
 
 const BATCH_MAX = 512
 /** More than a proposal has beside its batch. */
-const PROPOSAL_BYTES = 64
+const PROPOSAL_OVERHEAD_BYTES = 64
 
 /** All nodes keep the call open, so whoever leads next proposes it. */
 export const submit =
-  <Op extends DescMessage>(application: Application.Checked<Op>): On<"submit"> =>
+  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"submit"> =>
   ({ message, bodyBytesMax, fail, wait }) => {
-    if (!Application.fits(message, bodyBytesMax - PROPOSAL_BYTES)) {
+    if (!StateMachine.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
       const { length } = message.content
       return fail("invalid", `the operation has ${length} bytes; it must fit a message`)
     }
-    const wrong = Application.wrongWith(application, message)
+    const wrong = StateMachine.validateOperation(application, message)
     return wrong === undefined ? wait : fail("invalid", wrong)
   }
 
-export const turnEnd =
-  <Op extends DescMessage>(application: Application.Checked<Op>): When =>
+export const onTurnEnd =
+  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): When =>
   (context) => {
     const steps = [
-      forget(context),
-      takeOver(context),
+      compactSlots(context),
+      completeTransfer(context),
       propose(application, context),
-      notice(context)
+      wakeIfPending(context)
     ]
     // Most turns need nothing.
     return steps.every((step) => step === context.wait) ? context.wait : steps.flat()
   }
 
-const notice: When = (context) => (context.calls.count > 0 ? stayAwake(context) : context.wait)
+const wakeIfPending: When = (context) =>
+  context.calls.count > 0 ? recordActivity(context) : context.wait
 
 const propose = <Op extends DescMessage>(
-  application: Application.Checked<Op>,
+  application: StateMachine.OperationValidator<Op>,
   context: Parameters<When>[0]
 ) => {
-  const { state, lanes, calls, clock, bodyBytesMax, set, forward, wait } = context
+  const { state, lanes, calls, clock, bodyBytesMax, update, forward, wait } = context
   const { slots } = lanes
   const { next: slot, proposed } = state
-  if (!leads(state) || slot > slots.last) return wait
+  if (!isLeader(state) || slot > slots.last) return wait
   const atMs = clock.nowMs
-  if (!Application.isDue(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
-  const room = { bytes: bodyBytesMax - PROPOSAL_BYTES, most: BATCH_MAX }
+  if (!StateMachine.shouldPropose(slot - 1 - slots.applied, proposed.atMs, atMs)) return wait
+  const room = { bytes: bodyBytesMax - PROPOSAL_OVERHEAD_BYTES, most: BATCH_MAX }
   const waiting = calls.after(proposed.lastCall)
-  const { batch, last: lastCall } = Application.fill(waiting, room, atMs, (operation) =>
-    Application.unknownTo(application, operation, state.lacking)
+  const { batch, last: lastCall } = StateMachine.takeBatch(waiting, room, atMs, (operation) =>
+    StateMachine.checkPeerSupport(application, operation, state.unknownFields)
   )
   if (lastCall === 0) return wait
   return [
-    hold(slot, context),
+    renewLease(slot, context),
     forward.accept({ ballot: state.promised, slot, batch }),
-    set.next(slot + 1),
-    set.proposed({ lastCall, atMs })
+    update.next(slot + 1),
+    update.proposed({ lastCall, atMs })
   ]
 }
 
 /** Keeps the last slots, for members that lack them: at most half a window, and one message. */
-export const forget: When = ({
+export const compactSlots: When = ({
   state,
   lanes: { slots },
   bodyBytesMax,
-  store,
-  finishBelow,
+  persist,
+  setLowWatermark,
   wait
 }) => {
-  const { applied, firstUnfinished, last } = slots
-  const window = last + 1 - firstUnfinished
-  let { bytes } = state
-  if (bytes <= bodyBytesMax && applied - firstUnfinished < window / 2) return wait
-  let from = firstUnfinished
+  const { applied, lowWatermark, last } = slots
+  const window = last + 1 - lowWatermark
+  let { acceptedBytes } = state
+  if (acceptedBytes <= bodyBytesMax && applied - lowWatermark < window / 2) return wait
+  let from = lowWatermark
   // More than needed, so that it happens rarely.
   for (; from <= applied; from++) {
-    if (bytes <= bodyBytesMax / 2 && applied - from < window / 4) break
-    bytes -= state.accepted.get(from)?.batch.length ?? 0
+    if (acceptedBytes <= bodyBytesMax / 2 && applied - from < window / 4) break
+    acceptedBytes -= state.accepted.get(from)?.batch.length ?? 0
   }
-  if (from === firstUnfinished) return wait
-  return [store.keptFrom(from), finishBelow("slots", from)]
+  if (from === lowWatermark) return wait
+  return [persist.keptFrom(from), setLowWatermark("slots", from)]
 }
 
 /** A state has taken the place of slots. What the node had accepted in them may not be chosen. */
-export const installed: When<{ readonly index: number }> = ({ index, store, finishBelow }) => [
-  store.keptFrom(index + 1),
-  finishBelow("slots", index + 1)
-]
+export const onSnapshotInstalled: When<{ readonly index: number }> = ({
+  index,
+  persist,
+  setLowWatermark
+}) => [persist.keptFrom(index + 1), setLowWatermark("slots", index + 1)]

@@ -1,6 +1,6 @@
 /** A node that lacks slots gets them, or a state, from the others. */
 import { describe, expect, it } from "vitest"
-import { KEPT, PATIENCE_MS, PaxosGroup } from "../../test/support/paxosGroup.ts"
+import { ELECTION_TIMEOUT_MS, PaxosGroup, RETAINED_SLOTS } from "../../test/support/paxosGroup.ts"
 
 describe("a node that lacks slots", () => {
   it("gets them from the others, without a fetch", () => {
@@ -8,7 +8,7 @@ describe("a node that lacks slots", () => {
     group.lost.set(3, 20)
     group.put(20)
     expect(group.applied(3)).toBe(0)
-    group.later(PATIENCE_MS)
+    group.later(ELECTION_TIMEOUT_MS)
     expect(group.applied(3)).toBeGreaterThanOrEqual(20)
     expect(group.fetches).toEqual([])
   })
@@ -25,7 +25,7 @@ describe("a node that lacks slots", () => {
     group.lost.set(3, 20)
     group.put(20)
     group.away(1)
-    group.later(3 * PATIENCE_MS)
+    group.later(3 * ELECTION_TIMEOUT_MS)
     const before = group.applied(2)
     group.put(1)
     for (const id of [2, 3]) expect(group.applied(id)).toBeGreaterThan(before)
@@ -34,9 +34,9 @@ describe("a node that lacks slots", () => {
   describe("that the others have deleted", () => {
     const behind = (): PaxosGroup => {
       const group = new PaxosGroup(3)
-      group.lost.set(3, 2 * KEPT)
-      group.put(2 * KEPT)
-      group.later(PATIENCE_MS)
+      group.lost.set(3, 2 * RETAINED_SLOTS)
+      group.put(2 * RETAINED_SLOTS)
+      group.later(ELECTION_TIMEOUT_MS)
       expect(group.fetches[0]).toMatchObject({ id: 3 })
       return group
     }
@@ -44,9 +44,9 @@ describe("a node that lacks slots", () => {
     it("fetches a state, durably, and takes part again", () => {
       const group = behind()
       group.fetched()
-      expect(group.applied(3)).toBeGreaterThanOrEqual(2 * KEPT)
+      expect(group.applied(3)).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
       group.boot(3)
-      expect(group.applied(3)).toBeGreaterThanOrEqual(2 * KEPT)
+      expect(group.applied(3)).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
       group.back(3)
       group.away(2)
       group.put(3)
@@ -57,12 +57,12 @@ describe("a node that lacks slots", () => {
       const group = new PaxosGroup(3)
       group.put(5)
       expect(group.accepted(3)).toContain(5)
-      group.lost.set(3, 3 * KEPT)
-      group.put(2 * KEPT)
-      group.later(PATIENCE_MS)
+      group.lost.set(3, 3 * RETAINED_SLOTS)
+      group.put(2 * RETAINED_SLOTS)
+      group.later(ELECTION_TIMEOUT_MS)
       group.fetched()
       const applied = group.applied(3)
-      expect(applied).toBeGreaterThanOrEqual(2 * KEPT)
+      expect(applied).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
       expect(group.accepted(3).filter((slot) => slot < applied)).toEqual([])
     })
 
@@ -70,31 +70,31 @@ describe("a node that lacks slots", () => {
       const group = behind()
       const first = group.fetches.length
       group.fetched("no peer is left to ask")
-      group.later(PATIENCE_MS)
+      group.later(ELECTION_TIMEOUT_MS)
       const second = group.fetches.length
       expect(second).toBeGreaterThan(first)
       group.boot(3)
       group.back(3)
-      group.later(PATIENCE_MS)
+      group.later(ELECTION_TIMEOUT_MS)
       expect(group.fetches.length).toBeGreaterThan(second)
       group.fetched()
-      expect(group.applied(3)).toBeGreaterThanOrEqual(2 * KEPT)
+      expect(group.applied(3)).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
     })
   })
 })
 
 it("a node that has fetched a state offers it to others that lack slots of it", () => {
   const group = new PaxosGroup(5)
-  group.lost.set(4, 2 * KEPT)
-  group.put(2 * KEPT - 10)
+  group.lost.set(4, 2 * RETAINED_SLOTS)
+  group.put(2 * RETAINED_SLOTS - 10)
   group.away(5)
   group.put(10)
-  group.later(PATIENCE_MS)
+  group.later(ELECTION_TIMEOUT_MS)
   group.fetched()
-  expect(group.applied(4)).toBeGreaterThanOrEqual(2 * KEPT)
-  expect(group.applied(5)).toBeLessThan(2 * KEPT)
+  expect(group.applied(4)).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
+  expect(group.applied(5)).toBeLessThan(2 * RETAINED_SLOTS)
   group.link(4, 5)
-  group.later(PATIENCE_MS)
+  group.later(ELECTION_TIMEOUT_MS)
   group.fetched()
-  expect(group.applied(5)).toBeGreaterThanOrEqual(2 * KEPT)
+  expect(group.applied(5)).toBeGreaterThanOrEqual(2 * RETAINED_SLOTS)
 })

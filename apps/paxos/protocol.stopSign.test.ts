@@ -1,6 +1,6 @@
 /** The engines of a closing epoch end it with its last call. */
 import { expect, it } from "vitest"
-import { Application } from "../../src/server/stateMachine.ts"
+import { StateMachineRunner } from "../../src/server/stateMachine.ts"
 import { PaxosGroup } from "../../test/support/paxosGroup.ts"
 
 const NEXT = Uint8Array.of(2)
@@ -30,8 +30,8 @@ it("all members end at one index, run nothing after it, and leave the same state
   close(group, 3)
   group.settle()
   expect(lastAnswer(group, 3)).toMatchObject({ code: "epoch_ended", body: NEXT })
-  for (const id of group.ids) expect(group.engines.get(id)!.openCalls[0]!.count).toBe(0)
-  const left = group.ids.map((id) => group.engines.get(id)!.ended[0]!.snapshot())
+  for (const id of group.ids) expect(group.engines.get(id)!.pendingCalls[0]!.count).toBe(0)
+  const left = group.ids.map((id) => group.engines.get(id)!.stoppedMachines[0]!.snapshot())
   expect(left.map(({ index }) => index)).toEqual([applied, applied, applied])
   for (const { digest } of left) expect(digest).toEqual(left[0]!.digest)
 })
@@ -55,10 +55,10 @@ it("a member that fetched the last state does not refuse a call that has run", (
   group.put(3)
   for (const id of group.ids) close(group, id)
   group.settle()
-  const last = group.engines.get(1)!.ended[0]!.snapshot()
+  const last = group.engines.get(1)!.stoppedMachines[0]!.snapshot()
   expect(isOver(group, 3)).toBe(false)
-  const application = [...group.engines.get(3)!.state.applications.values()][0]!
-  expect(application).toBeInstanceOf(Application)
+  const application = [...group.engines.get(3)!.state.machines.values()][0]!
+  expect(application).toBeInstanceOf(StateMachineRunner)
   application.install(last.index, application.decode(last.bytes))
   group.settle()
   expect(isOver(group, 3)).toBe(true)

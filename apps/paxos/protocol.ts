@@ -3,17 +3,17 @@
  * @source Lamport, Paxos made simple, 2001
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Application, VERSION } from "quorate"
+import { StateMachine, VERSION } from "quorate"
 import { Paxos, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { checkpoint, digested, dispute } from "./divergence.ts"
+import { checkpoint, dispute, onDigest } from "./divergence.ts"
 import {
   ask,
-  booted,
   chosen,
-  isSilent,
-  lagging,
+  hasLeaderTimedOut,
   lead,
   look,
+  onLagging,
+  onStart,
   order,
   preVote,
   raise
@@ -21,14 +21,14 @@ import {
 import { announce, announceFields } from "./knownFields.ts"
 import { read } from "./lease.ts"
 import { accept, learn, prepare, promise, report } from "./paxos.ts"
-import { installed, submit, turnEnd } from "./proposing.ts"
+import { onSnapshotInstalled, onTurnEnd, submit } from "./proposing.ts"
 import {
-  acceptedTo,
   evolve,
-  initial,
+  getLastAccepted,
+  getLeader,
+  initialState,
   initialVolatile,
-  type Known,
-  leaderOf,
+  type LeaderContext,
   type On,
   type When,
   WINDOW
@@ -38,23 +38,23 @@ export { Paxos }
 
 const status: On<"status"> = ({ state, self, system, lanes: { slots }, reply }) =>
   reply({
-    leader: leaderOf({ state, self, system }),
-    accepted: acceptedTo(state, slots),
+    leader: getLeader({ state, self, system }),
+    accepted: getLastAccepted(state, slots),
     applied: slots.applied,
     version: VERSION
   })
 
 /** The parts of the protocol, also for variants: see bench/workloads/variants.ts. */
-export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>
+export const makePaxosParts = <State, Op extends DescMessage, Res extends DescMessage>(
+  application: StateMachine.StateMachine<State, Op, Res>
 ) => ({
   declarations: {
-    state: initial,
+    state: initialState,
     volatile: initialVolatile,
     record: RecordSchema,
     evolve,
     lanes: {
-      slots: { window: WINDOW, rounds: "latest", finishBelow: true },
+      slots: { window: WINDOW, rounds: "latest", manualWatermark: true },
       ballots: { rounds: "latest" },
       questions: { rounds: "latest" },
       // Each node that asks has an index of its own.
@@ -62,17 +62,18 @@ export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
       replicas: { rounds: "latest" }
     },
     // A slot is chosen once a quorum has accepted it, durably.
-    application: { ...Application.hosted(application), mayForget: true },
+    stateMachine: { ...StateMachine.toSpec(application), sendBeforeSync: true },
     timers: { look, order, raise, dispute },
     intersecting: [["elect", "accept"]],
     // A leader without a quorum goes on for a while, and gets nothing decided.
-    leader: (node: Known) => (isSilent(node.state, node.system) ? 0 : leaderOf(node)),
-    booted: (context: Parameters<When>[0]) =>
-      [announceFields(context, Application.fieldsOf(application)), booted(context)].flat(),
-    lagging,
-    installed,
-    digested,
-    turnEnd: turnEnd(application)
+    leader: (node: LeaderContext) =>
+      hasLeaderTimedOut(node.state, node.system) ? 0 : getLeader(node),
+    onStart: (context: Parameters<When>[0]) =>
+      [announceFields(context, StateMachine.getFieldIds(application)), onStart(context)].flat(),
+    onLagging,
+    onSnapshotInstalled,
+    onStateDigest: onDigest,
+    onTurnEnd: onTurnEnd(application)
   } as const,
   handlers: {
     submit: submit(application),
@@ -94,8 +95,8 @@ export const partsOf = <State, Op extends DescMessage, Res extends DescMessage>(
 
 /** @param application what the group replicates */
 export const paxos = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>
+  application: StateMachine.StateMachine<State, Op, Res>
 ) => {
-  const { declarations, handlers } = partsOf(application)
+  const { declarations, handlers } = makePaxosParts(application)
   return Paxos.protocol(declarations, handlers)
 }

@@ -1,5 +1,5 @@
 /** The state of a node, beside its votes. */
-import { type Application, Ballot, type NodeId, type ReadOnly, type Service } from "quorate"
+import { Ballot, type NodeId, type ReadOnly, type Service, type StateMachine } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Paxos, Proposal, RecordSchema } from "../../gen/paxos/v1/paxos_quorate.ts"
 
@@ -17,7 +17,7 @@ export interface Durable {
   /** The last accepted proposal of each slot that is open. */
   readonly accepted: Map<number, Proposal>
   /** The size of these proposals. */
-  bytes: number
+  acceptedBytes: number
   /** The highest slot in which the node has accepted a proposal. */
   lastAccepted: number
   /** The number of the node's last question. */
@@ -29,7 +29,7 @@ export interface Durable {
 /** The state that a restart resets. */
 export interface Volatile {
   /** The number of the question whose answers the node awaits. */
-  asking: number
+  pendingPreVote: number
   /** The ballot in which the node has asked for promises since it started. */
   preparing: number
   /** By slot: the proposal with the highest ballot that came before these promises. */
@@ -44,54 +44,61 @@ export interface Volatile {
   followedMs: number
   sent: Array<{ readonly slot: number; readonly uptimeMs: number }>
   /** The ballot that the last leader has promised to make room for this node; 0: it has not. */
-  over: number
+  transferBallot: number
   /** See idle.ts. */
-  busyMs: number
-  /** See election.ts. `refused`: since that check, a node has refused this node's pre-vote. */
-  looked: { readonly applied: number; readonly idle: number; readonly refused?: boolean }
+  lastActivityMs: number
+  /**
+   * See election.ts. `isPreVoteRejected`: since that check, a node has refused this node's
+   * pre-vote.
+   */
+  progress: {
+    readonly applied: number
+    readonly stalledTicks: number
+    readonly isPreVoteRejected?: boolean
+  }
   /** The fields of operations that this node knows. */
   own: { readonly fields: ReadonlyArray<number> }
   /** The fields that other nodes lack. It has an entry only for nodes that lack some. */
-  lacking: Map<NodeId, ReadonlySet<number>>
+  unknownFields: Map<NodeId, ReadonlySet<number>>
   /** The slot of the last digest that the node has computed since it started. See divergence.ts. */
-  digested: number
+  digestSlot: number
   /** Whether another node's digest has differed, and no quorum has confirmed this node's since. */
   disputed: boolean
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
-interface Declared {
+interface Declarations {
   readonly state: Durable
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "ballots" | "questions" | "answers" | "replicas"
   readonly timers: "look" | "order" | "raise" | "dispute"
   readonly command: typeof CommandSchema
-  readonly query: Application.Query
+  readonly query: StateMachine.Query
 }
 /** The handler of a method. */
 export type On<Method extends keyof Service.MethodsOf<Paxos>> = Service.HandlerOf<
   Paxos,
-  Declared,
+  Declarations,
   Method
 >
 /** A hook or a timer. */
-export type When<Event = unknown> = Service.HookOf<Paxos, Declared, Event>
+export type When<Event = unknown> = Service.HookOf<Paxos, Declarations, Event>
 
 export const NO_PROPOSAL = { lastCall: 0, atMs: 0 }
 
-export const initial = (): Durable => ({
+export const initialState = (): Durable => ({
   promised: 0,
   followed: 0,
   accepted: new Map(),
-  bytes: 0,
+  acceptedBytes: 0,
   lastAccepted: 0,
   asked: 0,
   restarts: 0
 })
 
 export const initialVolatile = (): Volatile => ({
-  asking: 0,
+  pendingPreVote: 0,
   preparing: 0,
   reported: new Map(),
   leading: 0,
@@ -99,12 +106,12 @@ export const initialVolatile = (): Volatile => ({
   proposed: NO_PROPOSAL,
   followedMs: 0,
   sent: [],
-  over: 0,
-  busyMs: 0,
-  looked: { applied: 0, idle: 0 },
+  transferBallot: 0,
+  lastActivityMs: 0,
+  progress: { applied: 0, stalledTicks: 0 },
   own: { fields: [] },
-  lacking: new Map(),
-  digested: 0,
+  unknownFields: new Map(),
+  digestSlot: 0,
   disputed: false
 })
 
@@ -114,7 +121,7 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
     const { ballot, slot, batch } = proposal
     state.promised = Math.max(state.promised, ballot)
     state.followed = Math.max(state.followed, ballot)
-    state.bytes += batch.length - (state.accepted.get(slot)?.batch.length ?? 0)
+    state.acceptedBytes += batch.length - (state.accepted.get(slot)?.batch.length ?? 0)
     state.accepted.set(slot, proposal)
     state.lastAccepted = Math.max(state.lastAccepted, slot)
   },
@@ -122,23 +129,25 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
     for (const [slot, { batch }] of state.accepted) {
       if (slot >= from) continue
       state.accepted.delete(slot)
-      state.bytes -= batch.length
+      state.acceptedBytes -= batch.length
     }
   }
 }
 
 /** Returns the leader that this node knows; 0: none. */
-export const leaderOf = ({ state, self, system }: Known): NodeId => {
-  if (leads(state)) return self
-  const followed = state.followed === 0 ? 0 : Ballot.leaderOf(state.followed, system)
+export const getLeader = ({ state, self, system }: LeaderContext): NodeId => {
+  if (isLeader(state)) return self
+  const followed = state.followed === 0 ? 0 : Ballot.getLeader(state.followed, system)
   return followed === self ? 0 : followed
 }
-export type Known = Pick<Parameters<When>[0], "state" | "self" | "system">
+export type LeaderContext = Pick<Parameters<When>[0], "state" | "self" | "system">
 
 /** A node leads as long as it has promised nothing above its own ballot. */
-export const leads = ({ leading, promised }: ReadOnly<State>): boolean =>
+export const isLeader = ({ leading, promised }: ReadOnly<State>): boolean =>
   leading > 0 && leading === promised
 
 /** The last slot that this node has accepted. */
-export const acceptedTo = (state: ReadOnly<State>, slots: { readonly applied: number }): number =>
-  Math.max(slots.applied, state.lastAccepted)
+export const getLastAccepted = (
+  state: ReadOnly<State>,
+  slots: { readonly applied: number }
+): number => Math.max(slots.applied, state.lastAccepted)

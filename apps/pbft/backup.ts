@@ -6,20 +6,22 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { Group, type NodeId, Quorum, type System } from "quorate"
+import { Group, type NodeId, Quorum, type QuorumSystem } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Backup } from "quorate/platform-node"
 import { Pbft, type State } from "../../gen/pbft/v1/pbft_quorate.ts"
 
-class WrongBytes extends Data.TaggedError("WrongBytes")<{ readonly message: string }> {}
+class DigestMismatchError extends Data.TaggedError("DigestMismatchError")<{
+  readonly message: string
+}> {}
 
 /** Two quorums share a correct node. So the second one offers what the first one has run. */
-const quorum = (system: System) => system.quorum
-const RAN = Quorum.matching(({ content }: Result) => content, { quorum })
+const quorum = (system: QuorumSystem) => system.quorum
+const EXECUTED = Quorum.matching(({ content }: Result) => content, { quorum })
 const OFFERED = Quorum.matching(({ slot, digest }: State) => [slot, digest], { quorum })
 
 /** In a busy group the nodes go on to other states, and not all at once. */
-const AGAIN = {
+const RETRY_POLICY = {
   times: 100,
   schedule: Schedule.spaced("100 millis"),
   // This client never gets it.
@@ -30,18 +32,18 @@ const AGAIN = {
 export const backup = Effect.gen(function* () {
   const { members } = (yield* Group).system
   const pbft = yield* Pbft
-  yield* pbft.submit({ backsUp: true }, RAN)
+  yield* pbft.submit({ backsUp: true }, EXECUTED)
   return yield* pbft.offered({}, OFFERED).pipe(
     Effect.flatMap((wanted) =>
       // All at once: while one that has stopped is waited for, the others go on to other states.
       Effect.raceAll(members.map((node) => download(node, wanted)))
     ),
-    Effect.retry(AGAIN)
+    Effect.retry(RETRY_POLICY)
   )
 })
 
 /** A faulty node could else keep a client waiting for ever. */
-const SECONDS_MIN = 30
+const TIMEOUT_SECONDS_MIN = 30
 const BYTES_PER_SECOND_MIN = 100_000
 
 const download = Effect.fnUntraced(function* (node: NodeId, wanted: State) {
@@ -52,10 +54,10 @@ const download = Effect.fnUntraced(function* (node: NodeId, wanted: State) {
     Stream.map(({ content }) => content),
     Stream.takeUntil((part) => (bytes += part.length) >= length),
     Stream.runCollect,
-    Effect.timeout(`${SECONDS_MIN + Math.ceil(length / BYTES_PER_SECOND_MIN)} seconds`)
+    Effect.timeout(`${TIMEOUT_SECONDS_MIN + Math.ceil(length / BYTES_PER_SECOND_MIN)} seconds`)
   )
   const state = new Uint8Array(Buffer.concat(parts))
-  if (Buffer.compare(Backup.digestOf(state), digest) !== 0)
-    return yield* new WrongBytes({ message: `node ${node} gave bytes of another state` })
+  if (Buffer.compare(Backup.computeStateDigest(state), digest) !== 0)
+    return yield* new DigestMismatchError({ message: `node ${node} gave bytes of another state` })
   return { service: Pbft.descriptor.typeName, lane: "slots", index, state }
 })

@@ -4,7 +4,7 @@ import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { StoreResultSchema } from "../../gen/pbft/v1/applications_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { clientOf } from "./client.ts"
+import { makeClient } from "./client.ts"
 import { store } from "./store.ts"
 
 const get = { operation: { case: "get", value: "x" } } as const
@@ -26,7 +26,7 @@ it.effect("5.1: f nodes that lie and f that lag never decide what a client reads
           },
           { nodes }
         )
-        const { value } = yield* Effect.provide(clientOf(store).read(get), group)
+        const { value } = yield* Effect.provide(makeClient(store).read(get), group)
         const read = isBelieved(old) ? "old" : isBelieved(nodes - old) ? "new" : "ordered"
         assert.strictEqual(value, read, `${old} of ${nodes} nodes are old`)
       }

@@ -1,37 +1,39 @@
 /** Typed calls of the application that a group replicates. */
 import type { DescMessage, MessageInitShape } from "@bufbuild/protobuf"
 import * as Effect from "effect/Effect"
-import { Application, Quorum } from "quorate"
+import { Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 
-const contentOf = ({ content }: Result): Uint8Array => content
+const getContent = ({ content }: Result): Uint8Array => content
 /** The results of a quorum are never taken back, even if they are tentative (5.1). */
-const ORDERED = Quorum.matching(contentOf, { tentative: true })
-const SAME = Quorum.matching(contentOf, { quorum: (system) => system.quorum })
+const ORDERED = Quorum.matching(getContent, { tentative: true })
+const MATCHING_QUORUM = Quorum.matching(getContent, { quorum: (system) => system.quorum })
 
 /** With one silent node, one that lags could else keep a read waiting. */
-const READ = { timeoutMs: 1_000 }
+const READ_OPTIONS = { timeoutMs: 1_000 }
 
 /** @param options of operations that get a place in the order */
-export const clientOf = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>,
+export const makeClient = <State, Op extends DescMessage, Res extends DescMessage>(
+  application: StateMachine.StateMachine<State, Op, Res>,
   options?: { readonly timeoutMs: number }
 ) => {
-  const decoded = Effect.map((result: Result) => Application.resultOf(application, result))
+  const decoded = Effect.map((result: Result) => StateMachine.decodeResult(application, result))
   /** Runs an operation once, in its place of the one order. */
   const submit = (operation: MessageInitShape<Op>) =>
     Pbft.use((pbft) =>
-      pbft.submit(Application.operationOf(application, operation), ORDERED, options)
+      pbft.submit(StateMachine.encodeOperation(application, operation), ORDERED, options)
     ).pipe(decoded)
   /**
    * Reads. That takes one round trip, if a quorum gives the same result (5.1). If none does within
    * a second, or because somebody writes just then, the operation gets a place in the order.
    */
   const read = (operation: MessageInitShape<Op>) =>
-    Pbft.use((pbft) => pbft.read(Application.operationOf(application, operation), SAME, READ)).pipe(
+    Pbft.use((pbft) =>
+      pbft.read(StateMachine.encodeOperation(application, operation), MATCHING_QUORUM, READ_OPTIONS)
+    ).pipe(
       decoded,
-      Effect.catchTag("CallFailed", () => submit(operation))
+      Effect.catchTag("CallError", () => submit(operation))
     )
   return { submit, read }
 }

@@ -2,11 +2,11 @@ import { it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { Simulation } from "quorate/testing"
 import { LedgerResult_Outcome } from "../../gen/pbft/v1/applications_pb.ts"
-import { clientOf } from "./client.ts"
+import { makeClient } from "./client.ts"
 import { ledger, OPENING_TOKENS, TOKENS } from "./ledger.ts"
 import { pbft } from "./protocol.ts"
 
-const bank = clientOf(ledger)
+const bank = makeClient(ledger)
 const { OK, NOT_OWNER, OVERDRAFT } = LedgerResult_Outcome
 const expected = (is: unknown, wanted: unknown): Effect.Effect<void> =>
   is === wanted ? Effect.void : Effect.die(new Error(`expected ${wanted}, got ${is}`))
@@ -37,6 +37,6 @@ it.effect("no token is made, lost or stolen", () =>
       clients: [owner("ann", "bob"), owner("bob", "ann")],
       mayLag: true
     },
-    (run) => run.answered("submit", 1)
+    (run) => run.replied("submit", 1)
   )
 )

@@ -2,7 +2,7 @@
  * A ledger of tokens. It shows why one wants a group that survives Byzantine nodes: none of them
  * can make a token, or move those of others.
  */
-import { type Application, type ReadOnly, Table } from "quorate"
+import { type ReadOnly, type StateMachine, Table } from "quorate"
 import {
   type LedgerOperation,
   LedgerOperationSchema,
@@ -41,7 +41,7 @@ const read = (state: ReadOnly<Table<Account>>, { operation }: LedgerOperation) =
     : { outcome: OK, tokens: account.tokens, changedMs: account.changedMs }
 }
 
-export const ledger: Application.Application<
+export const ledger: StateMachine.StateMachine<
   Table<Account>,
   typeof LedgerOperationSchema,
   typeof LedgerResultSchema
@@ -50,7 +50,7 @@ export const ledger: Application.Application<
   result: LedgerResultSchema,
   tentative: true,
   initial: () => new Table<Account>().set(TREASURY, { owner: "", tokens: TOKENS, changedMs: 0 }),
-  wrong: ({ operation }) =>
+  validate: ({ operation }) =>
     operation.case === "open" && operation.value.length > NAME_LENGTH_MAX
       ? `account name is too long: ${operation.value.length} characters (limit: ${NAME_LENGTH_MAX})`
       : undefined,

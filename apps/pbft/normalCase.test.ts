@@ -12,6 +12,6 @@ it.effect("all correct nodes give the same sums, as long as the primary is corre
       runs: 10,
       calls: { add: [{ amount: 1 }, { amount: 7 }] }
     },
-    (run) => [run.agreement("add", ({ sum }) => sum), run.answered("add", 3)]
+    (run) => [run.agreement("add", ({ sum }) => sum), run.replied("add", 3)]
   )
 )

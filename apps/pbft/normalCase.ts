@@ -6,7 +6,7 @@ const slots = { lane: "slots", index: (m: { slot: number }) => m.slot } as const
 export const NormalCase = Normal.protocol(
   {
     lanes: { slots: { window: 1024 } },
-    application: {
+    stateMachine: {
       command: OrderedSchema,
       initial: () => ({ sum: 0 }),
       apply: (state, { amount }) => ({ sum: (state.sum += amount) })
@@ -19,7 +19,7 @@ export const NormalCase = Normal.protocol(
         : wait,
     prePrepare: {
       ...slots,
-      valid: ({ author, system }) => author === system.member(0),
+      isValid: ({ author, system }) => author === system.member(0),
       each: ({ message, forward }) => forward.prepare(message)
     },
     prepare: { ...slots, agreed: ({ votes, forward }) => forward.commit(votes.value) },

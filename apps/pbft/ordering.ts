@@ -3,18 +3,18 @@
  * @source Castro and Liskov, OSDI 1999, sections 4.1, 4.2, 4.6 and 5
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Application, Batches, Proof, type ReadOnly, type System } from "quorate"
+import { Batches, Proof, type QuorumSystem, type ReadOnly, StateMachine } from "quorate"
 import { type Batch, Pbft, type Proposal as PrePrepare } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { lastProvable, marksOf } from "./checkpoints.ts"
+import { getLastProvableSlot, getWatermarks } from "./checkpoints.ts"
 import {
-  batchOf,
-  digested,
-  isEarly,
-  keyOf,
-  NO_BATCH,
+  digestBatch,
+  getBatch,
+  getBatchKey,
+  getPrimary,
+  isFutureView,
   NO_PROPOSAL,
+  NULL_BATCH,
   type On,
-  primaryOf,
   type State,
   type When
 } from "./state.ts"
@@ -33,26 +33,26 @@ const slots = {
 } as const
 
 /** The first of the calls, as many as fit a batch. */
-export const batched = (
-  calls: Parameters<typeof Batches.fill>[0],
+export const takeBatch = (
+  calls: Parameters<typeof Batches.takeBatch>[0],
   bodyBytesMax: number
-): ReturnType<typeof Batches.fill> => {
-  const bytes = Math.min(bodyBytesMax, BATCH_BYTES_MAX) - Batches.SIGNED_BYTES
-  return Batches.fill(calls, { bytes, most: BATCH_MAX })
+): ReturnType<typeof Batches.takeBatch> => {
+  const bytes = Math.min(bodyBytesMax, BATCH_BYTES_MAX) - Batches.REQUEST_OVERHEAD_BYTES
+  return Batches.takeBatch(calls, { bytes, most: BATCH_MAX })
 }
 
 /** A batch is applied twice, tentatively and for good, but decoded once. */
-const known = new WeakMap<Batch, ReturnType<typeof decode>>()
-const decoded = (batch: Batch) => {
-  const content = known.get(batch) ?? decode(batch)
-  known.set(batch, content)
+const decodeCache = new WeakMap<Batch, ReturnType<typeof decode>>()
+const decodeCached = (batch: Batch) => {
+  const content = decodeCache.get(batch) ?? decode(batch)
+  decodeCache.set(batch, content)
   return content
 }
 
 const decode = (batch: Batch) => {
   let backsUp = false
-  const commands = Batches.commandsIn(batch, (signed) => {
-    const request = Proof.request(Pbft, "submit", signed)
+  const commands = Batches.toCommands(batch, (signed) => {
+    const request = Proof.readRequest(Pbft, "submit", signed)
     backsUp ||= request?.message.backsUp === true
     return request
   })
@@ -60,45 +60,46 @@ const decode = (batch: Batch) => {
 }
 
 /** Clients sign their calls. Nobody signs the last one of an epoch. */
-const isLastCall = ({ signature }: Proof.SignedRequest): boolean => signature.length === 0
+const isStopSign = ({ signature }: Proof.SignedRequest): boolean => signature.length === 0
 
 export const submit =
-  <Op extends DescMessage>(application: Application.Checked<Op>): On<"submit"> =>
+  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"submit"> =>
   ({ message, proof, bodyBytesMax, fail, wait }) => {
-    const room = bodyBytesMax - Batches.SIGNED_BYTES
-    const wrong = Batches.wrongWith(application, { message, proof }, room)
+    const room = bodyBytesMax - Batches.REQUEST_OVERHEAD_BYTES
+    const wrong = Batches.validateRequest(application, { message, proof }, room)
     return wrong === undefined ? wait : fail("invalid", wrong)
   }
 
 /** Reads after all that the node may have answered tentatively, so no client reads the past. */
 export const read =
-  <Op extends DescMessage>(application: Application.Checked<Op>): On<"read"> =>
+  <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"read"> =>
   ({ message, call, state, lanes: { slots }, read, fail }) => {
-    const wrong = Application.wrongWith(application, message, true)
+    const wrong = StateMachine.validateOperation(application, message, true)
     if (wrong !== undefined) return fail("invalid", wrong)
     let index = slots.applied
     while (state.prepared.has(index + 1)) index++
-    return read(Application.queryOf(message, call), { index })
+    return read(StateMachine.toQuery(message, call), { index })
   }
 
 /** The primary gives slots to what its view begins with, then to what clients wait for. */
 export const propose =
-  (application: Application.Versioned): When =>
+  (application: StateMachine.VersionSchedule): When =>
   (context) => {
-    const { state, system, self, lanes, calls, clock, bodyBytesMax, set, forward, wait } = context
+    const { state, system, self, lanes, calls, clock, bodyBytesMax, update, forward, wait } =
+      context
     const { view, active } = state
-    if (!active || primaryOf(view, system) !== self) return wait
-    const { firstUnfinished, last } = marksOf(context)
+    if (!active || getPrimary(view, system) !== self) return wait
+    const { lowWatermark, last } = getWatermarks(context)
     const { applied } = lanes.slots
     const steps = []
-    let slot = Math.max(state.next, firstUnfinished)
+    let slot = Math.max(state.next, lowWatermark)
     for (; slot <= last; slot++) {
-      const digest = firstIn(state, slot)
+      const digest = getNewViewDigest(state, slot)
       if (digest === undefined) break
-      const batch = batchOf(state, { slot, digest })
+      const batch = getBatch(state, { slot, digest })
       if (batch === undefined) {
         const wanted = { view, slot, digest }
-        const noted = set.wanted(keyOf(wanted))
+        const noted = update.requestedBatch(getBatchKey(wanted))
         return [...steps, noted, forward.want(wanted, { to: "others" })]
       }
       steps.push(forward.prePrepare({ view, slot, batch }))
@@ -106,15 +107,16 @@ export const propose =
     // A new view proposes all open calls again.
     const { lastCall: before, atMs: beforeMs } =
       state.proposed.view === view ? state.proposed : NO_PROPOSAL
-    if (slot > last || !Application.isDue(slot - 1 - applied, beforeMs, clock.nowMs)) return steps
-    const { requests, last: lastCall } = batched(calls.after(before), bodyBytesMax)
+    if (slot > last || !StateMachine.shouldPropose(slot - 1 - applied, beforeMs, clock.nowMs))
+      return steps
+    const { requests, last: lastCall } = takeBatch(calls.after(before), bodyBytesMax)
     if (requests.length === 0) return steps
     const proposed = { view, lastCall, atMs: clock.nowMs }
-    const timeMs = Batches.timeAt(state.time, clock.nowMs)
-    const version = Application.versionAt(application, timeMs)
+    const timeMs = Batches.estimateTime(state.time, clock.nowMs)
+    const version = StateMachine.getVersionAt(application, timeMs)
     return [
       ...steps,
-      set.proposed(proposed),
+      update.proposed(proposed),
       forward.prePrepare({ view, slot, batch: { requests, timeMs, version } })
     ]
   }
@@ -125,69 +127,71 @@ export const relay: On<"relay"> = {
   index: () => 1,
   round: (m) => m.number,
   each: ({ message, calls, admit }) =>
-    message.requests.filter((request) => !calls.knows(request)).map(admit)
+    message.requests.filter((request) => !calls.hasSeen(request)).map(admit)
 }
 
 /**
  * Why a backup refuses a pre-prepare (4.2). Quorate has checked the rest: who sent it, the
  * signatures of the clients, and that the primary has sent no other batch for this view and slot.
  */
-const refusalOf = (
+const validatePrePrepare = (
   { view, slot, batch }: PrePrepare,
   state: ReadOnly<State>,
   bodyBytesMax: number
 ): string | undefined => {
   if (view < state.view) return "the view is over"
   // A quorum has run these slots. A node that has not fetches the state.
-  if (slot <= state.begins.above) return "a slot below those of the view"
-  const { digest, length } = digested(batch)
+  if (slot <= state.viewStart.above) return "a slot below those of the view"
+  const { digest, length } = digestBatch(batch)
   // A later primary proposes it again, with longer numbers.
-  if (length + Batches.SIGNED_BYTES > bodyBytesMax) return "a batch that is too large"
-  const first = firstIn(state, slot)
-  return first === undefined || keyOf({ slot, digest: first }) === keyOf({ slot, digest })
+  if (length + Batches.REQUEST_OVERHEAD_BYTES > bodyBytesMax) return "a batch that is too large"
+  const first = getNewViewDigest(state, slot)
+  return first === undefined ||
+    getBatchKey({ slot, digest: first }) === getBatchKey({ slot, digest })
     ? undefined
     : "not what the view begins with"
 }
 
 /** The batch with which the view begins in this slot. */
-const firstIn = ({ begins }: ReadOnly<State>, slot: number): Uint8Array | undefined =>
-  begins.digests[slot - begins.above - 1]
+const getNewViewDigest = ({ viewStart }: ReadOnly<State>, slot: number): Uint8Array | undefined =>
+  viewStart.digests[slot - viewStart.above - 1]
 
 export const prePrepare = <Op extends DescMessage>(
-  application: Application.Checked<Op> & Application.Versioned
+  application: StateMachine.OperationValidator<Op> & StateMachine.VersionSchedule
 ): On<"prePrepare"> => ({
   ...slots,
   // A node cannot apply a batch of any length.
-  valid: ({ message: { view, batch = NO_BATCH }, author, system }) =>
-    author === primaryOf(view, system) && batch.requests.length <= BATCH_MAX,
+  isValid: ({ message: { view, batch = NULL_BATCH }, author, system }) =>
+    author === getPrimary(view, system) && batch.requests.length <= BATCH_MAX,
   each: [
     (context) => {
-      const { message, state, bodyBytesMax, store, admit, wait, ignore } = context
-      const { view, slot, batch = NO_BATCH } = message
-      if (isEarly(state, view) || slot > marksOf(context).last) return wait
-      const refusal = refusalOf(message, state, bodyBytesMax)
+      const { message, state, bodyBytesMax, persist, admit, wait, ignore } = context
+      const { view, slot, batch = NULL_BATCH } = message
+      if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
+      const refusal = validatePrePrepare(message, state, bodyBytesMax)
       if (refusal !== undefined) return ignore(refusal)
-      const { digest } = digested(batch)
+      const { digest } = digestBatch(batch)
       // After a restart the message comes again.
-      const isStored = slot < state.next && batchOf(state, { slot, digest }) !== undefined
-      const accepted = isStored ? wait : store.accepted({ proposal: message, digest })
+      const isStored = slot < state.next && getBatch(state, { slot, digest }) !== undefined
+      const accepted = isStored ? wait : persist.accepted({ proposal: message, digest })
       // A faulty primary may have invented clients. This node takes their calls as if they came
       // from them, and does not prepare what it would refuse them.
-      const isTaken = firstIn(state, slot) === undefined && isTimely(application, batch, context)
-      return [accepted, ...(isTaken ? unknownIn(batch, context).map(admit) : [])]
+      const isTaken =
+        getNewViewDigest(state, slot) === undefined && isCurrentBatch(application, batch, context)
+      return [accepted, ...(isTaken ? getUnknownRequests(batch, context).map(admit) : [])]
     },
     (context) => {
       const { message, state, bodyBytesMax, forward, wait } = context
-      const { view, slot, batch = NO_BATCH } = message
-      if (isEarly(state, view) || slot > marksOf(context).last) return wait
-      if (refusalOf(message, state, bodyBytesMax) !== undefined) return []
-      const choice = { view, slot, digest: digested(batch).digest }
+      const { view, slot, batch = NULL_BATCH } = message
+      if (isFutureView(state, view) || slot > getWatermarks(context).last) return wait
+      if (validatePrePrepare(message, state, bodyBytesMax) !== undefined) return []
+      const choice = { view, slot, digest: digestBatch(batch).digest }
       const prepares = forward.prepare(choice)
-      if (firstIn(state, slot) !== undefined) return prepares
-      if (!isTimely(application, batch, context)) return []
-      if (unknownIn(batch, context).length > 0) return wait
-      const positions = decoded(batch).commands.flatMap((command, position) =>
-        Batches.isRight(application, [command]) ? [] : [position]
+      if (getNewViewDigest(state, slot) !== undefined) return prepares
+      if (!isCurrentBatch(application, batch, context)) return []
+      if (getUnknownRequests(batch, context).length > 0) return wait
+      const positions = decodeCached(batch).commands.flatMap((command, position) =>
+        Batches.isValid(application, [command]) ? [] : [position]
       )
       return positions.length === 0 ? prepares : forward.decline({ ...choice, positions })
     }
@@ -203,44 +207,47 @@ export const decline: On<"decline"> = {
   ...slots,
   agreed: {
     oneCorrect: ({ votes: { value }, state, reject, wait }) => {
-      const batch = batchOf(state, value)
+      const batch = getBatch(state, value)
       if (batch === undefined) return wait
-      const { commands } = decoded(batch)
+      const { commands } = decodeCached(batch)
       return value.positions.map((position) => reject(commands[position]!.call, DECLINED))
     }
   }
 }
 const DECLINED = "other replicas rejected the operation; upgrade every replica before using it"
 
-type Judging = Pick<Parameters<When>[0], "state" | "system" | "clock" | "calls">
-const isTimely = (
-  application: Application.Versioned,
+type ValidationContext = Pick<Parameters<When>[0], "state" | "system" | "clock" | "calls">
+const isCurrentBatch = (
+  application: StateMachine.VersionSchedule,
   batch: Batch,
-  { state, system, clock }: Judging
-): boolean => isOnTime(state, system, batch, clock.nowMs) && Batches.isCurrent(application, batch)
+  { state, system, clock }: ValidationContext
+): boolean =>
+  hasValidTimestamp(state, system, batch, clock.nowMs) &&
+  Batches.hasCurrentVersion(application, batch)
 
-const unknownIn = ({ requests }: Batch, { calls }: Judging) =>
-  requests.filter((request) => !calls.knows(request))
+const getUnknownRequests = ({ requests }: Batch, { calls }: ValidationContext) =>
+  requests.filter((request) => !calls.hasSeen(request))
 
 /**
  * If the application enables tentative execution, a replica executes the batch as soon as it is
  * prepared. The client accepts a tentative result only from a quorum (section 5.1).
  */
 export const prepare = <Op extends DescMessage>(
-  application: Application.Checked<Op> & Application.Versioned & { readonly tentative?: boolean }
+  application: StateMachine.OperationValidator<Op> &
+    StateMachine.VersionSchedule & { readonly tentative?: boolean }
 ): On<"prepare"> => ({
   ...slots,
   agreed: {
     oneCorrect: [
       // The node has the primary's proposal. A correct node knows all of its clients.
       ({ votes, round: view, index: slot, state, forward, wait }) => {
-        if (view < state.view || votes.mine) return []
-        const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
+        if (view < state.view || votes.includesSelf) return []
+        const batch = isFutureView(state, view) ? undefined : getBatch(state, votes.value)
         if (batch === undefined || slot >= state.next) return wait
         // That node may run a newer version, whose operations would halt this one.
         const isKnown =
-          Batches.isCurrent(application, batch) &&
-          Batches.isRight(application, decoded(batch).commands)
+          Batches.hasCurrentVersion(application, batch) &&
+          Batches.isValid(application, decodeCached(batch).commands)
         return isKnown ? forward.prepare(votes.value) : []
       },
       // A correct replica prepares only what the primary has proposed to some replica. A different
@@ -248,22 +255,22 @@ export const prepare = <Op extends DescMessage>(
       ({ votes, round: view, index: slot, system, seen, report, wait }) => {
         const proposal = seen("prePrepare").message
         if (proposal === undefined) return wait
-        const { digest } = digested(proposal.batch ?? NO_BATCH)
-        if (keyOf({ slot, digest }) === keyOf(votes.value)) return []
-        const peer = primaryOf(view, system)
+        const { digest } = digestBatch(proposal.batch ?? NULL_BATCH)
+        if (getBatchKey({ slot, digest }) === getBatchKey(votes.value)) return []
+        const peer = getPrimary(view, system)
         const detail = `node ${peer} proposed different batches for slot ${slot} in view ${view}`
         return report("equivocation", detail, { peer })
       }
     ],
     quorum: (context) => {
-      const { votes, round: view, index: slot, state, store, forward, apply, wait } = context
+      const { votes, round: view, index: slot, state, persist, forward, apply, wait } = context
       if (view < state.view) return []
-      const batch = isEarly(state, view) ? undefined : batchOf(state, votes.value)
-      if (batch === undefined || slot > lastProvable(context)) return wait
+      const batch = isFutureView(state, view) ? undefined : getBatch(state, votes.value)
+      if (batch === undefined || slot > getLastProvableSlot(context)) return wait
       return [
-        store.prepared(votes.certificate),
+        persist.prepared(votes.certificate),
         forward.commit(votes.value),
-        application.tentative ? apply(decoded(batch).commands, { tentative: true }) : wait
+        application.tentative ? apply(decodeCached(batch).commands, { tentative: true }) : wait
       ]
     }
   }
@@ -272,16 +279,16 @@ export const prepare = <Op extends DescMessage>(
 export const commit: On<"commit"> = {
   ...slots,
   agreed: (context) => {
-    const { votes, round: view, index: slot, state, lanes, clock, apply, store, wait } = context
-    const batch = batchOf(state, votes.value)
+    const { votes, round: view, index: slot, state, lanes, clock, apply, persist, wait } = context
+    const batch = getBatch(state, votes.value)
     if (batch === undefined) return wait
     if (slot <= lanes.slots.applied) return []
-    const time = timeAfter(state, view, batch, clock.nowMs)
-    const timed = time && store.time(time)
-    const { commands, backsUp } = decoded(batch)
+    const time = getNextClusterTime(state, view, batch, clock.nowMs)
+    const timed = time && persist.time(time)
+    const { commands, backsUp } = decodeCached(batch)
     // After the last call no checkpoint would come, and nodes that lack a batch need the state.
-    const isLast = batch.requests.some(isLastCall)
-    const snapshot = backsUp || isLast || Batches.isCheckpoint(slot, marksOf(context))
+    const isLast = batch.requests.some(isStopSign)
+    const snapshot = backsUp || isLast || Batches.isCheckpoint(slot, getWatermarks(context))
     return [apply(commands, { snapshot }), timed ?? wait]
   }
 }
@@ -290,9 +297,9 @@ export const want: On<"want"> = {
   ...slots,
   each: ({ message, author, state, forward, wait, ignore }) => {
     const { view, slot } = message
-    if (isEarly(state, view)) return wait
+    if (isFutureView(state, view)) return wait
     if (view < state.view) return ignore("the view is over")
-    const batch = batchOf(state, message)
+    const batch = getBatch(state, message)
     return batch === undefined
       ? ignore("the node lacks the batch, too")
       : forward.give({ view, slot, batch }, { to: author })
@@ -301,12 +308,12 @@ export const want: On<"want"> = {
 
 export const give: On<"give"> = {
   ...slots,
-  each: ({ message: proposal, state, store, ignore }) => {
+  each: ({ message: proposal, state, persist, ignore }) => {
     const { slot, batch } = proposal
-    const { digest } = digested(batch)
-    const key = keyOf({ slot, digest })
-    if (state.wanted !== key || state.batches.has(key)) return ignore("not wanted")
-    return store.given({ proposal, digest })
+    const { digest } = digestBatch(batch)
+    const key = getBatchKey({ slot, digest })
+    if (state.requestedBatch !== key || state.batches.has(key)) return ignore("not wanted")
+    return persist.given({ proposal, digest })
   }
 }
 
@@ -317,30 +324,36 @@ export const give: On<"give"> = {
 // has passed since the view began.
 
 /** False if the primary's time is wrong. */
-const isOnTime = (state: ReadOnly<State>, system: System, batch: Batch, nowMs: number): boolean =>
+const hasValidTimestamp = (
+  state: ReadOnly<State>,
+  system: QuorumSystem,
+  batch: Batch,
+  nowMs: number
+): boolean =>
   batch.requests.length === 0 ||
-  hasNoTime(state, system) ||
-  Batches.isOnTime(state.time, batch, nowMs)
+  acceptsAnyTime(state, system) ||
+  Batches.isWithinClockSkew(state.time, batch, nowMs)
 
 /**
  * True if the nodes may have no time in common. The first one can come from a clock that is wrong.
  * Later the clocks of machines that start again may have jumped. Then no primary finds a quorum. So
  * nodes take any time once a correct primary must have failed since the last batch.
  */
-const hasNoTime = ({ time, view }: ReadOnly<State>, { faults }: System): boolean =>
+const acceptsAnyTime = ({ time, view }: ReadOnly<State>, { faults }: QuorumSystem): boolean =>
   time === undefined ? view > 0 : view > time.view + 1 + faults
 
 /**
  * The time to go by after a batch was decided. It changes with the first batch of a view. It also
  * changes if this node is the one that was wrong, for example because its machine slept.
  */
-const timeAfter = (
+const getNextClusterTime = (
   state: ReadOnly<State>,
   view: number,
   batch: Batch,
   nowMs: number
 ): State["time"] => {
   if (batch.requests.length === 0) return undefined
-  if (state.time?.view === view && Batches.isOnTime(state.time, batch, nowMs)) return undefined
+  if (state.time?.view === view && Batches.isWithinClockSkew(state.time, batch, nowMs))
+    return undefined
   return { view, timeMs: batch.timeMs, atMs: nowMs }
 }

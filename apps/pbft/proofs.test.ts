@@ -12,13 +12,13 @@ import {
 } from "../../gen/pbft/v1/pbft_pb.ts"
 import { CertificateSchema } from "../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import { rulesOf } from "../../src/server/handlers/rules.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
 import type { AnyHandler } from "../../src/server/types/protocol.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
 import { WINDOW } from "./checkpoints.ts"
-import { viewFrom } from "./proofs.ts"
-import { initial, NO_DIGEST } from "./state.ts"
+import { computeNewView } from "./proofs.ts"
+import { initialState, NULL_DIGEST } from "./state.ts"
 import { newView } from "./viewChange.ts"
 
 /** Who signed the same message, and in which phase. */
@@ -76,7 +76,7 @@ const viewOfPaper = (begins: Begins) => {
   for (let slot = low + 1; prepared.some((one) => one.slot >= slot); slot++) {
     const here = prepared.filter((one) => one.slot === slot)
     const last = here.find((one) => here.every((other) => other.view <= one.view))
-    digests.push(last === undefined ? NO_DIGEST : digestOf(last))
+    digests.push(last === undefined ? NULL_DIGEST : digestOf(last))
   }
   return { view, above: low, digests }
 }
@@ -130,7 +130,7 @@ const VIEW = 4
 const drawn = (random: Prng): Begins => {
   const members = random.pick([4, 5, 6, 7])
   const all = Array.from({ length: members }, (_, at) => at + 1)
-  const { needed } = makeSystem(all, "byzantine").quorum
+  const { needed } = makeQuorumSystem(all, "byzantine").quorum
   const isOdd = () => random.chance(15)
   const signed = <Phase extends Signed["phase"]>(phase: Phase) => {
     const least = isOdd() ? needed - 1 : needed
@@ -169,7 +169,7 @@ it("4.4: a view begins with what the paper says, or not at all", () => {
     const begins = drawn(random)
     const members = Array.from({ length: begins.members }, (_, at) => at + 1)
     const wanted = viewOfPaper(begins)
-    const begun = viewFrom(makeSystem(members, "byzantine"), changesOf(begins))
+    const begun = computeNewView(makeQuorumSystem(members, "byzantine"), changesOf(begins))
     expect(begun?.view, `${i}`).toEqual(wanted)
     if (wanted !== undefined) proven++
   }
@@ -186,19 +186,19 @@ it("4.4: a node that was away gets the state with which the view begins", () => 
   const message = changesOf({ ...begins, signedView: 1 })
   const say = (kind: string) => (value: unknown) => [kind, value]
   const after = (applied: number, offered = 0) => {
-    const [rule] = rulesOf(newView as AnyHandler)
+    const [rule] = getRules(newView as AnyHandler)
     const steps = rule!.run({
       message,
-      state: { ...initial(), offered: { index: offered } },
-      system: makeSystem(all, "byzantine"),
+      state: { ...initialState(), offered: { index: offered } },
+      system: makeQuorumSystem(all, "byzantine"),
       lanes: { slots: { applied } },
-      store: { begun: say("begun"), stable: say("stable") },
-      set: { offered: say("offered") },
-      finishBelow: say("finishBelow")
+      persist: { begun: say("begun"), stable: say("stable") },
+      update: { offered: say("offered") },
+      setLowWatermark: say("setLowWatermark")
     }) as ReadonlyArray<Array<unknown>>
     return steps.map(([kind]) => kind)
   }
   expect(after(0)).toEqual(["offered", "begun"])
   expect(after(0, 8)).toEqual(["begun"])
-  expect(after(4)).toEqual(["stable", "finishBelow", "begun"])
+  expect(after(4)).toEqual(["stable", "setLowWatermark", "begun"])
 })

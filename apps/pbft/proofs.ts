@@ -3,56 +3,66 @@
  * @source Castro and Liskov, OSDI 1999, section 4.4
  */
 import { fromBinary } from "@bufbuild/protobuf"
-import { Proof, type System } from "quorate"
+import { Proof, type QuorumSystem } from "quorate"
 import { type Change, type Changes, ChoiceSchema, Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { windowOf } from "./checkpoints.ts"
-import { NO_DIGEST } from "./state.ts"
+import { getWindow } from "./checkpoints.ts"
+import { NULL_DIGEST } from "./state.ts"
 
 /**
  * True if a quorum has signed what the node shows: its stable checkpoint, and at most one prepared
  * batch for each of the next slots. More of them would not fit a new view.
  */
-export const isProven = (system: System, { view, stable, prepared }: Change): boolean => {
-  if (stable !== undefined && agreed(system, "checkpoint", stable) === undefined) return false
+export const isValidViewChange = (
+  system: QuorumSystem,
+  { view, stable, prepared }: Change
+): boolean => {
+  if (stable !== undefined && verifyCertificate(system, "checkpoint", stable) === undefined)
+    return false
   const above = stable?.round ?? 0
-  const last = above + windowOf(system)
+  const last = above + getWindow(system)
   const slots = prepared.map(({ index }) => index)
   return (
     slots.every((slot, i) => slot > (slots[i - 1] ?? above) && slot <= last) &&
-    prepared.every((one) => (agreed(system, "prepare", one)?.round ?? view) < view)
+    prepared.every((one) => (verifyCertificate(system, "prepare", one)?.round ?? view) < view)
   )
 }
 
-const agreed = (system: System, phase: "checkpoint" | "prepare", certificate: Proof.Certificate) =>
-  Proof.agreed(Pbft, phase, certificate, system, system.quorum)
+const verifyCertificate = (
+  system: QuorumSystem,
+  phase: "checkpoint" | "prepare",
+  certificate: Proof.Certificate
+) => Proof.agreed(Pbft, phase, certificate, system, system.quorum)
 
 /**
  * The shortest votes of a certificate that are a quorum, and how many bytes they take. A vote of a
  * faulty node may have any length.
  */
-export const shortest = (certificate: Proof.Certificate, { quorum }: System) => {
+export const trimCertificate = (certificate: Proof.Certificate, { quorum }: QuorumSystem) => {
   const votes = certificate.votes
     .map((vote) => ({ ...vote, body: vote.body ?? certificate.body }))
     .sort((a, b) => a.body.length - b.body.length)
     .slice(0, quorum.needed)
-  const bytes = votes.reduce((sum, { body }) => sum + body.length + VOTE_BYTES, VOTE_BYTES)
+  const bytes = votes.reduce(
+    (sum, { body }) => sum + body.length + VOTE_OVERHEAD_BYTES,
+    VOTE_OVERHEAD_BYTES
+  )
   return { certificate: { ...certificate, body: NO_BYTES, votes }, bytes }
 }
 const NO_BYTES = new Uint8Array()
 /** More than a vote has beside its body. */
-const VOTE_BYTES = 256
+const VOTE_OVERHEAD_BYTES = 256
 
 /**
  * Returns how a view begins, the same at every node. Each slot above the highest stable checkpoint
  * gets the batch that was prepared for it in the highest view, or none. `undefined`: the changes do
  * not prove that a quorum has left the earlier views.
  */
-export const viewFrom = (system: System, { view, changes }: Changes) => {
+export const computeNewView = (system: QuorumSystem, { view, changes }: Changes) => {
   if (changes === undefined) return undefined
   const left = Proof.agreed(Pbft, "viewChange", changes, system, system.quorum, () => true)
   if (left?.round !== view) return undefined
   const shown = left.votes.map(({ message }) => message)
-  if (!shown.every((one) => one.view === view && isProven(system, one))) return undefined
+  if (!shown.every((one) => one.view === view && isValidViewChange(system, one))) return undefined
   const stable = shown.reduce<Proof.Certificate | undefined>(
     (highest, one) => ((one.stable?.round ?? 0) > (highest?.round ?? 0) ? one.stable : highest),
     undefined
@@ -66,7 +76,7 @@ export const viewFrom = (system: System, { view, changes }: Changes) => {
   const last = Math.max(above, ...highest.keys())
   const digests = Array.from({ length: last - above }, (_, i) => {
     const one = highest.get(above + 1 + i)
-    return one === undefined ? NO_DIGEST : fromBinary(ChoiceSchema, one.body).digest
+    return one === undefined ? NULL_DIGEST : fromBinary(ChoiceSchema, one.body).digest
   })
   return { view: { view, above, digests }, stable }
 }

@@ -5,9 +5,16 @@
  * sections
  */
 import type { DescMessage } from "@bufbuild/protobuf"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { Pbft, RecordSchema } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { checkpoint, download, installed, offered, snapshotTaken, WINDOW } from "./checkpoints.ts"
+import {
+  checkpoint,
+  download,
+  offered,
+  onSnapshotInstalled,
+  onSnapshotTaken,
+  WINDOW
+} from "./checkpoints.ts"
 import {
   commit,
   decline,
@@ -20,8 +27,8 @@ import {
   submit,
   want
 } from "./ordering.ts"
-import { checkGroup, evolve, initial, initialVolatile, primaryOf } from "./state.ts"
-import { booted, look, newView, suspect, viewChange } from "./viewChange.ts"
+import { checkGroup, evolve, getPrimary, initialState, initialVolatile } from "./state.ts"
+import { look, newView, onStart, suspect, viewChange } from "./viewChange.ts"
 
 export { Pbft }
 
@@ -33,35 +40,35 @@ export interface PbftOptions {
    *
    * @defaultValue 250
    */
-  readonly lookMs?: number
+  readonly tickMs?: number
 }
 
 /** @param application what the group replicates */
 export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application.Application<State, Op, Res>,
-  { lookMs = 250 }: PbftOptions = {}
+  application: StateMachine.StateMachine<State, Op, Res>,
+  { tickMs = 250 }: PbftOptions = {}
 ) =>
   Pbft.protocol(
     {
-      state: initial,
+      state: initialState,
       volatile: initialVolatile,
       record: RecordSchema,
       evolve,
       checkGroup,
       lanes: {
-        slots: { window: WINDOW, rounds: "latest", finishBelow: true },
+        slots: { window: WINDOW, rounds: "latest", manualWatermark: true },
         checkpoints: { rounds: "latest" },
         suspicions: { rounds: "latest" },
         views: { rounds: "latest" },
         relays: { rounds: "latest" }
       },
-      application: Application.hosted(application),
-      timers: { look: look(lookMs) },
-      leader: ({ state, system }) => (state.active ? primaryOf(state.view, system) : 0),
-      booted: booted(lookMs),
-      turnEnd: propose(application),
-      snapshotTaken,
-      installed
+      stateMachine: StateMachine.toSpec(application),
+      timers: { look: look(tickMs) },
+      leader: ({ state, system }) => (state.active ? getPrimary(state.view, system) : 0),
+      onStart: onStart(tickMs),
+      onTurnEnd: propose(application),
+      onSnapshotTaken,
+      onSnapshotInstalled
     },
     {
       submit: submit(application),
@@ -69,7 +76,7 @@ export const pbft = <State, Op extends DescMessage, Res extends DescMessage>(
       status: ({ state, system, lanes, reply }) =>
         reply({
           view: state.view,
-          primary: primaryOf(state.view, system),
+          primary: getPrimary(state.view, system),
           active: state.active,
           applied: lanes.slots.applied,
           stable: state.stable?.round ?? 0

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto"
 import { create, toBinary } from "@bufbuild/protobuf"
 import { base64Encode } from "@bufbuild/protobuf/wire"
-import type { Application, NodeId, ReadOnly, Service, System } from "quorate"
+import type { NodeId, QuorumSystem, ReadOnly, Service, StateMachine } from "quorate"
 import type { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import type { Certificate } from "quorate/gen/quorate/v1/proof_pb.js"
 import {
@@ -15,7 +15,7 @@ import {
   type Time,
   type View
 } from "../../gen/pbft/v1/pbft_quorate.ts"
-import { initialPace, type Pace } from "./throughputMonitor.ts"
+import { INITIAL_THROUGHPUT, type Throughput } from "./throughputMonitor.ts"
 import { startTimer, type ViewTimer } from "./viewTimer.ts"
 
 export interface State extends Durable, Volatile {}
@@ -28,8 +28,8 @@ export interface Durable {
   active: boolean
   /** The highest view that this replica has asked for in a `Suspect` message. */
   suspected: number
-  /** The batches with which the view begins, for the slots after `begins.above`. */
-  begins: Pick<View, "above" | "digests">
+  /** The batches with which the view begins, for the slots after `viewStart.above`. */
+  viewStart: Pick<View, "above" | "digests">
   /** The slot that the primary proposes next. */
   next: number
   /** By slot and digest. */
@@ -48,38 +48,38 @@ export interface Volatile {
   /** The primary's last proposal: its view, its last call, and when it was sent. */
   proposed: { readonly view: number; readonly lastCall: number; readonly atMs: number }
   /** The key of the batch that the primary last requested from other replicas. */
-  wanted: string
+  requestedBatch: string
   /** The last checkpoint that a correct node has, and this one lacks. */
-  offered: (Service.FetchedState & { readonly from: ReadonlyArray<NodeId> }) | undefined
+  offered: (Service.SnapshotMetadata & { readonly from: ReadonlyArray<NodeId> }) | undefined
   /** The last slot that had been applied at the last look. */
   lastApplied: number
   timer: ViewTimer
-  pace: Pace
+  throughput: Throughput
 }
 
 /** The declarations of the protocol, for the types of its handlers. */
-interface Declared {
+interface Declarations {
   readonly state: Durable
   readonly volatile: Volatile
   readonly record: typeof RecordSchema
   readonly lanes: "slots" | "checkpoints" | "suspicions" | "views" | "relays"
   readonly timers: "look"
   readonly command: typeof CommandSchema
-  readonly query: Application.Query
+  readonly query: StateMachine.Query
 }
 /** The handler of a method. */
 export type On<Method extends keyof Service.MethodsOf<Pbft>> = Service.HandlerOf<
   Pbft,
-  Declared,
+  Declarations,
   Method
 >
 /** A hook or a timer. */
-export type When<Event = unknown> = Service.HookOf<Pbft, Declared, Event>
+export type When<Event = unknown> = Service.HookOf<Pbft, Declarations, Event>
 
-/** A larger group would have very few slots between its water marks: see `windowOf`. */
+/** A larger group would have very few slots between its water marks: see `getWindow`. */
 export const MEMBERS_MAX = 31
 
-export const checkGroup = ({ size }: System) =>
+export const checkGroup = ({ size }: QuorumSystem) =>
   size <= MEMBERS_MAX
     ? undefined
     : {
@@ -87,11 +87,11 @@ export const checkGroup = ({ size }: System) =>
         remedy: "remove members from the group file"
       }
 
-export const initial = (): Durable => ({
+export const initialState = (): Durable => ({
   view: 0,
   active: true,
   suspected: 0,
-  begins: { above: 0, digests: [] },
+  viewStart: { above: 0, digests: [] },
   next: 1,
   batches: new Map(),
   prepared: new Map(),
@@ -104,26 +104,26 @@ export const NO_PROPOSAL = { view: 0, lastCall: 0, atMs: 0 }
 
 export const initialVolatile = (): Volatile => ({
   proposed: NO_PROPOSAL,
-  wanted: "",
+  requestedBatch: "",
   offered: undefined,
   lastApplied: 0,
   timer: startTimer(0, true),
-  pace: initialPace
+  throughput: INITIAL_THROUGHPUT
 })
 
 /** Each function applies one record. The others replace the field of their name. */
 export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   accepted: (state, { proposal, digest }) => {
     const { view, slot } = proposal!
-    keep(state, proposal!, digest)
+    storeBatch(state, proposal!, digest)
     if (view === state.view) state.next = slot + 1
   },
   // A primary still has to propose what another node gave it.
-  given: (state, { proposal, digest }) => keep(state, proposal!, digest),
+  given: (state, { proposal, digest }) => storeBatch(state, proposal!, digest),
   prepared: ({ prepared }, certificate) => void prepared.set(certificate.index, certificate),
   stable: (state, certificate) => {
     state.stable = certificate
-    forget(state, certificate.round)
+    discardThrough(state, certificate.round)
   },
   leftFor: (state, view) => {
     state.view = view
@@ -132,52 +132,53 @@ export const evolve: Service.EvolveOf<Durable, typeof RecordSchema> = {
   begun: (state, { view, above, digests }) => {
     state.view = view
     state.active = true
-    state.begins = { above, digests }
+    state.viewStart = { above, digests }
     state.next = above + 1
   }
 }
 
-const keep = (state: Durable, { slot, batch }: Proposal, digest: Uint8Array): void => {
-  state.batches.set(keyOf({ slot, digest }), { slot, batch: batch ?? NO_BATCH })
+const storeBatch = (state: Durable, { slot, batch }: Proposal, digest: Uint8Array): void => {
+  state.batches.set(getBatchKey({ slot, digest }), { slot, batch: batch ?? NULL_BATCH })
 }
 
 /** A stable checkpoint replaces all that came before it (4.3). */
-const forget = ({ batches, prepared }: Durable, stable: number): void => {
+const discardThrough = ({ batches, prepared }: Durable, stable: number): void => {
   for (const [key, { slot }] of batches) if (slot <= stable) batches.delete(key)
   for (const slot of prepared.keys()) if (slot <= stable) prepared.delete(slot)
 }
 
-type Place = Pick<Choice, "slot" | "digest">
-export const keyOf = ({ slot, digest }: Place): string => `${slot}/${base64Encode(digest)}`
+type BatchId = Pick<Choice, "slot" | "digest">
+export const getBatchKey = ({ slot, digest }: BatchId): string => `${slot}/${base64Encode(digest)}`
 
 /** The "null request": it fills a slot for which nothing was prepared (4.4). */
-export const NO_BATCH = create(BatchSchema)
+export const NULL_BATCH = create(BatchSchema)
 
-const digests = new WeakMap<
+const digestCache = new WeakMap<
   Batch,
   { readonly digest: Uint8Array<ArrayBuffer>; readonly length: number }
 >()
 /** Returns the digest that stands for a batch in later messages, and the bytes of the batch. */
-export const digested = (batch = NO_BATCH) => {
-  const known = digests.get(batch)
+export const digestBatch = (batch = NULL_BATCH) => {
+  const known = digestCache.get(batch)
   if (known !== undefined) return known
   const bytes = toBinary(BatchSchema, batch)
   const digest = new Uint8Array(createHash("sha256").update(bytes).digest())
   const made = { digest, length: bytes.length }
-  digests.set(batch, made)
+  digestCache.set(batch, made)
   return made
 }
-export const NO_DIGEST = digested().digest
+export const NULL_DIGEST = digestBatch().digest
 
 /** Returns `undefined` if the node lacks the batch. */
-export const batchOf = (state: ReadOnly<State>, place: Place): Batch | undefined => {
-  const key = keyOf(place)
-  const isEmpty = (): boolean => key === keyOf({ ...place, digest: NO_DIGEST })
-  return state.batches.get(key)?.batch ?? (isEmpty() ? NO_BATCH : undefined)
+export const getBatch = (state: ReadOnly<State>, place: BatchId): Batch | undefined => {
+  const key = getBatchKey(place)
+  const isEmpty = (): boolean => key === getBatchKey({ ...place, digest: NULL_DIGEST })
+  return state.batches.get(key)?.batch ?? (isEmpty() ? NULL_BATCH : undefined)
 }
 
-export const primaryOf = (view: number, system: System): NodeId => system.member(view % system.size)
+export const getPrimary = (view: number, system: QuorumSystem): NodeId =>
+  system.member(view % system.size)
 
 /** The view begins later: its messages wait until then. */
-export const isEarly = (state: ReadOnly<State>, view: number): boolean =>
+export const isFutureView = (state: ReadOnly<State>, view: number): boolean =>
   view > state.view || (view === state.view && !state.active)

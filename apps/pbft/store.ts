@@ -1,5 +1,5 @@
 /** A key-value store. */
-import { type Application, type ReadOnly, Table } from "quorate"
+import { type ReadOnly, type StateMachine, Table } from "quorate"
 import {
   type StoreOperation,
   StoreOperationSchema,
@@ -14,19 +14,19 @@ interface State {
 
 /** The bytes that an item occupies in addition to its key and value. */
 const ITEM_BYTES = 16
-const sizeOf = (key: string, value: string | undefined): number =>
+const getItemBytes = (key: string, value: string | undefined): number =>
   value === undefined ? 0 : ITEM_BYTES + Buffer.byteLength(key) + Buffer.byteLength(value)
 
 const size = ({ totals }: ReadOnly<State>): number => totals.get("bytes")!
 
 const growth = ({ items }: ReadOnly<State>, { operation }: StoreOperation): number => {
-  if (operation.case === "delete") return -sizeOf(operation.value, items.get(operation.value))
+  if (operation.case === "delete") return -getItemBytes(operation.value, items.get(operation.value))
   if (operation.case !== "put") return 0
   const { key, value } = operation.value
-  return sizeOf(key, value) - sizeOf(key, items.get(key))
+  return getItemBytes(key, value) - getItemBytes(key, items.get(key))
 }
 
-export const store: Application.Application<
+export const store: StateMachine.StateMachine<
   State,
   typeof StoreOperationSchema,
   typeof StoreResultSchema
@@ -40,14 +40,14 @@ export const store: Application.Application<
   apply: (state, message) => {
     const { items, totals } = state
     const { operation } = message
-    if (operation.case === "get") return found(items.get(operation.value))
+    if (operation.case === "get") return toResult(items.get(operation.value))
     totals.set("bytes", size(state) + growth(state, message))
     if (operation.case === "put") items.set(operation.value.key, operation.value.value)
     if (operation.case === "delete") items.delete(operation.value)
     return {}
   },
   read: ({ items }, { operation }) =>
-    operation.case === "get" ? found(items.get(operation.value)) : {}
+    operation.case === "get" ? toResult(items.get(operation.value)) : {}
 }
 
-const found = (value: string | undefined) => (value === undefined ? {} : { value })
+const toResult = (value: string | undefined) => (value === undefined ? {} : { value })

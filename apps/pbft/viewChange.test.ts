@@ -3,15 +3,20 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { RecordSchema } from "../../gen/pbft/v1/pbft_pb.ts"
-import { afterMs, expectView, put, survives } from "../../test/simulation/pbft/byzantine.ts"
+import {
+  expectTolerated,
+  expectView,
+  put,
+  startAfter
+} from "../../test/simulation/pbft/byzantine.ts"
 import { ATTACKS } from "./cli/attacks.ts"
-import { type Durable, evolve, initial } from "./state.ts"
-import { booted } from "./viewChange.ts"
+import { type Durable, evolve, initialState } from "./state.ts"
+import { onStart } from "./viewChange.ts"
 
 const client = Effect.andThen(put("x", "a"), expectView(1))
 
 it.effect.each([90, 100, 105, 230])("4.4: a new primary has time to serve: %d ms", (ms) =>
-  survives({ attack: ATTACKS["silent"]!, clients: [afterMs(ms, client)], seed: ms + 1 })
+  expectTolerated({ attack: ATTACKS["silent"]!, clients: [startAfter(ms, client)], seed: ms + 1 })
 )
 
 const add = (state: Durable, init: MessageInitShape<typeof RecordSchema>): void => {
@@ -22,7 +27,7 @@ const add = (state: Durable, init: MessageInitShape<typeof RecordSchema>): void 
 }
 
 it("4.3: a stable checkpoint replaces what came before it, and a view begins above", () => {
-  const state = initial()
+  const state = initialState()
   for (let slot = 1; slot <= 6; slot++) {
     add(state, { record: { case: "accepted", value: { proposal: { slot } } } })
     add(state, { record: { case: "prepared", value: { index: slot } } })
@@ -39,19 +44,19 @@ it("4.3: a stable checkpoint replaces what came before it, and a view begins abo
 
 it("a node that starts vouches for the last state of the epoch before, but no later one", () => {
   const boot = (state: Durable) =>
-    booted(250)({
+    onStart(250)({
       state,
       lanes: { slots: { applied: 17 } },
-      set: { timer: () => "starts" },
-      arm: () => "looks",
+      update: { timer: () => "starts" },
+      setTimer: () => "looks",
       wait: "waits",
       snapshot: () => ({ index: 17 }),
       offer: () => "offers",
       forward: { checkpoint: () => "vouches" }
-    } as unknown as Parameters<ReturnType<typeof booted>>[0])
-  assert.deepStrictEqual(boot(initial()), ["starts", "looks", "offers", "vouches"] as never)
+    } as unknown as Parameters<ReturnType<typeof onStart>>[0])
+  assert.deepStrictEqual(boot(initialState()), ["starts", "looks", "offers", "vouches"] as never)
   // It has run slots of this epoch. A view that began later proposes from the first one on.
-  const state = initial()
+  const state = initialState()
   add(state, { record: { case: "accepted", value: { proposal: { slot: 17 } } } })
   add(state, { record: { case: "begun", value: { view: 1 } } })
   assert.deepStrictEqual(boot(state), ["starts", "looks", "waits"] as never)

@@ -16,29 +16,33 @@
  * DISC 2022 (view synchronization)
  */
 import type { ReadOnly } from "quorate"
-import { installed, settle, stateIn, windowOf } from "./checkpoints.ts"
-import { batched } from "./ordering.ts"
-import { isProven, shortest, viewFrom } from "./proofs.ts"
-import { isEarly, type On, primaryOf, type State, type When } from "./state.ts"
-import { paceAfter, paceExpected } from "./throughputMonitor.ts"
+import { getWindow, markStable, onSnapshotInstalled, toSnapshotOffer } from "./checkpoints.ts"
+import { takeBatch } from "./ordering.ts"
+import { computeNewView, isValidViewChange, trimCertificate } from "./proofs.ts"
+import { getPrimary, isFutureView, type On, type State, type When } from "./state.ts"
+import { lowerExpectation, sampleThroughput } from "./throughputMonitor.ts"
 import { advanceTimer, hasExpired, startTimer } from "./viewTimer.ts"
 
 /**
  * After a change of members a node begins with the last state of the epoch before. It vouches for
  * that state, which new members need, and with which view changes begin.
  */
-export const booted =
+export const onStart =
   (lookMs: number): When =>
   (context) => {
-    const { state, lanes, set, arm, wait } = context
+    const { state, lanes, update, setTimer, wait } = context
     const hasBegun = state.batches.size > 0 || state.stable !== undefined
     const isInherited = lanes.slots.applied > 0 && !hasBegun
-    const timer = set.timer(startTimer(state.view, state.active))
-    return [timer, arm("look", lookMs), isInherited ? installed(context) : wait].flat()
+    const timer = update.timer(startTimer(state.view, state.active))
+    return [
+      timer,
+      setTimer("look", lookMs),
+      isInherited ? onSnapshotInstalled(context) : wait
+    ].flat()
   }
 
 /** Returns the proofs that the node shows when it leaves for another view. */
-const shownFor = (view: number, { prepared, stable }: ReadOnly<State>) => ({
+const makeViewChange = (view: number, { prepared, stable }: ReadOnly<State>) => ({
   view,
   prepared: [...prepared].sort(([a], [b]) => a - b).map(([, certificate]) => certificate),
   ...(stable && { stable })
@@ -54,33 +58,38 @@ export const look =
     const { view, active, offered } = state
     const { applied } = slots
     // The primary owes all calls that fit a batch. To serve one after the other would be too slow.
-    const { requests, last } = batched(calls.after(0), say.bodyBytesMax)
+    const { requests, last } = takeBatch(calls.after(0), say.bodyBytesMax)
     const isBehind = offered !== undefined && offered.index > applied
     // A primary is not to blame while this replica is behind.
     const seen = { view, active, oldestCall: calls.oldest?.number, lastCall: isBehind ? 0 : last }
     const timer = advanceTimer(state.timer, seen)
-    const expected = view > state.timer.view ? paceExpected(state.pace) : state.pace
+    const expected = view > state.timer.view ? lowerExpectation(state.throughput) : state.throughput
     // Throughput is compared only at the base timeout, because a backoff indicates a slow network.
-    const pace = paceAfter(expected, calls.ended, isBehind || timer.backoff > 0 ? 0 : calls.count)
+    const pace = sampleThroughput(
+      expected,
+      calls.endedCount,
+      isBehind || timer.backoff > 0 ? 0 : calls.count
+    )
     const steps = [
-      say.set.timer(timer),
-      say.set.pace(pace),
-      say.set.lastApplied(applied),
-      say.arm("look", lookMs)
+      say.update.timer(timer),
+      say.update.throughput(pace),
+      say.update.lastApplied(applied),
+      say.setTimer("look", lookMs)
     ]
     if (isBehind) {
       // A replica that is about to reach the checkpoint from messages in flight needs no transfer.
-      const isClosingIn = applied > state.lastApplied && offered.index <= applied + windowOf(system)
+      const isClosingIn =
+        applied > state.lastApplied && offered.index <= applied + getWindow(system)
       return isClosingIn ? steps : [...steps, say.fetch(offered)]
     }
-    const primary = primaryOf(view, system)
+    const primary = getPrimary(view, system)
     const suspects = hasExpired(timer, say.isConnected(primary)) || (active && pace.slow)
     if (suspects && state.suspected <= view)
-      return [...steps, say.store.suspected(view + 1), say.forward.suspect({ view: view + 1 })]
+      return [...steps, say.persist.suspected(view + 1), say.forward.suspect({ view: view + 1 })]
     // Relays back off exponentially: they follow the first, second and fourth late look, and so on.
     if (!Number.isInteger(Math.log2(timer.waited)) || !active || primary === self) return steps
     const number = state.relayed + 1
-    const relayed = say.store.relayed(number)
+    const relayed = say.persist.relayed(number)
     return [...steps, relayed, say.forward.relay({ number, requests }, { to: primary })]
   }
 
@@ -89,26 +98,26 @@ export const suspect: On<"suspect"> = {
   index: () => 1,
   round: (m) => m.view,
   each: [
-    ({ votes, state, system, store, forward }) => {
-      const view = votes.reached(system.oneCorrect)
-      return view > state.suspected ? [store.suspected(view), forward.suspect({ view })] : []
+    ({ votes, state, system, persist, forward }) => {
+      const view = votes.highestRound(system.oneCorrect)
+      return view > state.suspected ? [persist.suspected(view), forward.suspect({ view })] : []
     },
-    ({ votes, state, system, store, forward, report }) => {
-      const view = votes.reached(system.quorum)
+    ({ votes, state, system, persist, forward, report }) => {
+      const view = votes.highestRound(system.quorum)
       if (view <= state.view) return []
-      const peer = primaryOf(state.view, system)
+      const peer = getPrimary(state.view, system)
       const leaving = `leaving view ${state.view} (primary: node ${peer}) for view ${view}`
       return [
-        store.leftFor(view),
+        persist.leftFor(view),
         report("view change", `${leaving}; ${describeSuspicion(state)}`, { peer }),
-        forward.viewChange(shownFor(view, state))
+        forward.viewChange(makeViewChange(view, state))
       ]
     }
   ]
 }
 
-const describeSuspicion = ({ pace, timer }: ReadOnly<State>): string => {
-  if (pace.slow) return "its throughput is too low"
+const describeSuspicion = ({ throughput, timer }: ReadOnly<State>): string => {
+  if (throughput.slow) return "its throughput is too low"
   return timer.waited > 0 ? "requests timed out" : "other replicas suspect it"
 }
 
@@ -116,12 +125,12 @@ const views = { lane: "views", index: () => 1, round: (m: { view: number }) => m
 
 export const viewChange: On<"viewChange"> = {
   ...views,
-  valid: ({ message, system }) => isProven(system, message),
+  isValid: ({ message, system }) => isValidViewChange(system, message),
   agreeOn: () => true,
   each: ({ votes, round, state: { view, active }, system, self, bodyBytesMax, forward }) => {
-    if (active || round !== view || primaryOf(view, system) !== self) return []
+    if (active || round !== view || getPrimary(view, system) !== self) return []
     if (!votes.agreed(system.quorum)) return []
-    const { certificate: changes, bytes } = shortest(votes.certificate, system)
+    const { certificate: changes, bytes } = trimCertificate(votes.certificate, system)
     // A faulty node's change may fill a message. All correct nodes send one that is shorter.
     return bytes > bodyBytesMax ? [] : forward.newView({ view, changes })
   }
@@ -129,20 +138,20 @@ export const viewChange: On<"viewChange"> = {
 
 export const newView: On<"newView"> = {
   ...views,
-  valid: ({ message, author, system }) => author === primaryOf(message.view, system),
+  isValid: ({ message, author, system }) => author === getPrimary(message.view, system),
   each: ({ message, state, system, lanes: { slots }, ...say }) => {
     const { view } = message
-    if (!isEarly(state, view)) return say.ignore("the view has begun, or is over")
-    const begins = viewFrom(system, message)
+    if (!isFutureView(state, view)) return say.ignore("the view has begun, or is over")
+    const begins = computeNewView(system, message)
     if (begins === undefined) return say.ignore("changes that prove no view")
     const { stable } = begins
-    const steps = [say.store.begun(begins.view)]
+    const steps = [say.persist.begun(begins.view)]
     // A node that was away may have missed the votes for it. It needs the state, and room for the
     // next slots: without its votes the others may have no quorum.
     if (stable === undefined || stable.round <= (state.stable?.round ?? 0)) return steps
-    if (stable.round <= slots.applied) return [...settle(stable, say), ...steps]
+    if (stable.round <= slots.applied) return [...markStable(stable, say), ...steps]
     // The others may have deleted the state of this one since a newer one was offered.
     const isNewer = stable.round > (state.offered?.index ?? 0)
-    return isNewer ? [say.set.offered(stateIn(stable)), ...steps] : steps
+    return isNewer ? [say.update.offered(toSnapshotOffer(stable)), ...steps] : steps
   }
 }

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { advanceTimer, hasExpired, STABLE_LOOKS, startTimer, type ViewTimer } from "./viewTimer.ts"
+import { advanceTimer, hasExpired, STABLE_TICKS, startTimer, type ViewTimer } from "./viewTimer.ts"
 
 /** Returns the timer after some looks in its view, at which `call` is the only open call. */
 const advanced = (timer: ViewTimer, looks: number, call?: number): ViewTimer => {
@@ -31,14 +31,14 @@ describe("the view-change timer", () => {
   })
 
   it("returns to the base timeout after one stable period, even without calls", () => {
-    expect(advanced(SLOWEST, STABLE_LOOKS - 1).backoff).toBe(6)
-    expect(advanced(SLOWEST, STABLE_LOOKS).backoff).toBe(0)
+    expect(advanced(SLOWEST, STABLE_TICKS - 1).backoff).toBe(6)
+    expect(advanced(SLOWEST, STABLE_TICKS).backoff).toBe(0)
   })
 
   it("keeps the timeout that recent calls needed", () => {
-    const served = advanced(advanced(SLOWEST, 4, 1), STABLE_LOOKS - 4)
+    const served = advanced(advanced(SLOWEST, 4, 1), STABLE_TICKS - 4)
     expect(served.backoff).toBe(2)
-    expect(advanced(served, STABLE_LOOKS).backoff).toBe(0)
+    expect(advanced(served, STABLE_TICKS).backoff).toBe(0)
   })
 
   it("keeps its backoff until the view has begun", () => {

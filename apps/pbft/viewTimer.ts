@@ -8,7 +8,7 @@
  * Invariants:
  * - The timeout doubles once per view change, however many views the replica skips.
  * - The backoff never shrinks while the replica is waiting for a call or for a new view.
- * - After {@link STABLE_LOOKS} looks in one view, the timeout depends only on how long calls waited
+ * - After {@link STABLE_TICKS} looks in one view, the timeout depends only on how long calls waited
  *   during those looks. If none was late, or there were no calls, it returns to the base timeout.
  * - The timer is volatile, so a replica restarts with the base timeout.
  *
@@ -26,7 +26,7 @@ export interface ViewTimer {
   /** The number of looks for which those calls have been waiting. */
   readonly waited: number
   /** The looks since the backoff was last reviewed, and the longest wait among them. */
-  readonly stableLooks: number
+  readonly stableTicks: number
   readonly longestWait: number
 }
 
@@ -41,14 +41,14 @@ export interface Observation {
 }
 
 /** The base timeout, in looks. */
-const BASE_LOOKS = 2
+const BASE_TICKS = 2
 /** The timeout is at most 64 times the base timeout. */
 const BACKOFF_MAX = 6
 /**
  * The number of looks between two reviews of the backoff. After a shorter period, the replicas on
  * a busy machine replaced one correct primary after another.
  */
-export const STABLE_LOOKS = 8
+export const STABLE_TICKS = 8
 
 export const startTimer = (view: number, active: boolean, backoff = 0): ViewTimer => ({
   view,
@@ -56,13 +56,13 @@ export const startTimer = (view: number, active: boolean, backoff = 0): ViewTime
   backoff,
   lastCall: 0,
   waited: 0,
-  stableLooks: 0,
+  stableTicks: 0,
   longestWait: 0
 })
 
 /** Returns the timer after one more look. */
 export const advanceTimer = (before: ViewTimer, seen: Observation): ViewTimer => {
-  const timer = inView(before, seen)
+  const timer = syncView(before, seen)
   const { oldestCall = Number.POSITIVE_INFINITY, lastCall } = seen
   const isLate = lastCall > 0 && oldestCall <= timer.lastCall
   return reviewBackoff(
@@ -75,10 +75,10 @@ export const advanceTimer = (before: ViewTimer, seen: Observation): ViewTimer =>
  * This does not affect liveness, because correct replicas eventually stay connected.
  */
 export const hasExpired = ({ waited, backoff }: ViewTimer, isPrimaryConnected: boolean): boolean =>
-  waited >= BASE_LOOKS * 2 ** (isPrimaryConnected ? backoff : 0)
+  waited >= BASE_TICKS * 2 ** (isPrimaryConnected ? backoff : 0)
 
 /** A primary has one full timeout to begin its view, and another to serve the first calls. */
-const inView = (timer: ViewTimer, { view, active }: Observation): ViewTimer => {
+const syncView = (timer: ViewTimer, { view, active }: Observation): ViewTimer => {
   if (view > timer.view) return startTimer(view, active, Math.min(timer.backoff + 1, BACKOFF_MAX))
   return active === timer.active ? timer : startTimer(view, active, timer.backoff)
 }
@@ -86,9 +86,9 @@ const inView = (timer: ViewTimer, { view, active }: Observation): ViewTimer => {
 /** Lowers the timeout to the smallest one that is more than twice the longest recent wait. */
 const reviewBackoff = (timer: ViewTimer): ViewTimer => {
   if (timer.backoff === 0 || !timer.active) return timer
-  const stableLooks = timer.stableLooks + 1
+  const stableTicks = timer.stableTicks + 1
   const longestWait = Math.max(timer.longestWait, timer.waited)
-  if (stableLooks < STABLE_LOOKS || timer.waited > 0) return { ...timer, stableLooks, longestWait }
+  if (stableTicks < STABLE_TICKS || timer.waited > 0) return { ...timer, stableTicks, longestWait }
   const needed = Math.ceil(Math.log2(longestWait + 1))
-  return { ...timer, backoff: Math.min(timer.backoff, needed), stableLooks: 0, longestWait: 0 }
+  return { ...timer, backoff: Math.min(timer.backoff, needed), stableTicks: 0, longestWait: 0 }
 }

@@ -1,25 +1,31 @@
 /** `quorate/replicated` for programs with Effect. */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import { OutcomeUnknown, Refused } from "./errors.ts"
+import { OutcomeUnknownError, RejectedError } from "./errors.ts"
 import type { CallOptions } from "./replica.ts"
-import type { Commands, Node, Replicated, StartOptions } from "./replicated.ts"
+import type { Commands, Replica, ReplicatedService, StartOptions } from "./replicated.ts"
 
-type Run<Call> = Call extends (input: infer Input, options?: CallOptions) => Promise<infer Answer>
-  ? (input: Input, options?: CallOptions) => Effect.Effect<Answer, Refused | OutcomeUnknown>
+type EffectCommand<Call> = Call extends (
+  input: infer Input,
+  options?: CallOptions
+) => Promise<infer Answer>
+  ? (
+      input: Input,
+      options?: CallOptions
+    ) => Effect.Effect<Answer, RejectedError | OutcomeUnknownError>
   : never
 
-/** Its commands fail with `Refused` or `OutcomeUnknown`. Any other error is a defect. */
-export interface Acquired<State, C> {
-  readonly run: { readonly [Name in keyof C]: Run<Node<State, C>[Name]> }
-  readonly node: Node<State, C>
+/** Its commands fail with `RejectedError` or `OutcomeUnknownError`. Any other error is a defect. */
+export interface EffectReplica<State, C> {
+  readonly run: { readonly [Name in keyof C]: EffectCommand<Replica<State, C>[Name]> }
+  readonly node: Replica<State, C>
 }
 
 /** Starts an instance, which stops when the scope ends. Fails with the reason if it cannot. */
 export const acquire = <State, C extends Commands<State>>(
-  service: Replicated<State, C>,
+  service: ReplicatedService<State, C>,
   options: StartOptions
-): Effect.Effect<Acquired<State, C>, Error, Scope.Scope> =>
+): Effect.Effect<EffectReplica<State, C>, Error, Scope.Scope> =>
   Effect.acquireRelease(
     Effect.tryPromise({
       try: async (signal) => {
@@ -33,11 +39,11 @@ export const acquire = <State, C extends Commands<State>>(
     (node) => Effect.promise(() => node.stop()),
     // The others may come days later.
     { interruptible: true }
-  ).pipe(Effect.map((node) => ({ node, run: effectsOf(service, node) })))
+  ).pipe(Effect.map((node) => ({ node, run: toEffectCommands(service, node) })))
 
-const effectsOf = <State, C extends Commands<State>>(
-  { program }: Replicated<State, C>,
-  node: Node<State, C>
+const toEffectCommands = <State, C extends Commands<State>>(
+  { program }: ReplicatedService<State, C>,
+  node: Replica<State, C>
 ) => {
   const calls = node as Record<string, (input: unknown, options?: CallOptions) => Promise<unknown>>
   const effects = Object.keys(program.commands).map((name) => [
@@ -48,11 +54,11 @@ const effectsOf = <State, C extends Commands<State>>(
         catch: (error) => error
       }).pipe(
         Effect.catch((error) =>
-          error instanceof Refused || error instanceof OutcomeUnknown
+          error instanceof RejectedError || error instanceof OutcomeUnknownError
             ? Effect.fail(error)
             : Effect.die(error)
         )
       )
   ])
-  return Object.fromEntries(effects) as Acquired<State, C>["run"]
+  return Object.fromEntries(effects) as EffectReplica<State, C>["run"]
 }

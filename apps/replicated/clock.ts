@@ -6,7 +6,7 @@ const PAUSE_MS = 20
 export const pause = (): Promise<void> => sleep(PAUSE_MS)
 
 /** Calls `late` after so many milliseconds, unless the function that it returns is called. */
-export const after = (ms: number, late: () => void): (() => void) => {
+export const startTimer = (ms: number, late: () => void): (() => void) => {
   const timer = setTimeout(late, ms)
   return () => clearTimeout(timer)
 }

@@ -1,6 +1,6 @@
-import { encodePlain, NotPlain } from "../../src/state/stateCodec.ts"
-import { Refused } from "./errors.ts"
-import { readAll, track } from "./inputFields.ts"
+import { encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
+import { RejectedError } from "./errors.ts"
+import { readAll, trackReads } from "./inputFields.ts"
 
 /**
  * A schema of any library that follows Standard Schema, such as zod, valibot or Effect.
@@ -8,11 +8,13 @@ import { readAll, track } from "./inputFields.ts"
  */
 export interface Schema<Input, Output> {
   readonly "~standard": {
-    readonly validate: (value: unknown) => Checked<Output> | Promise<Checked<Output>>
+    readonly validate: (
+      value: unknown
+    ) => ValidationResult<Output> | Promise<ValidationResult<Output>>
     readonly types?: { readonly input: Input; readonly output: Output } | undefined
   }
 }
-type Checked<Output> =
+type ValidationResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: ReadonlyArray<Issue> }
 interface Issue {
@@ -28,8 +30,8 @@ export type CheckedCommand<State, Input, Output, Answer> = {
 
 /**
  * Adds a schema to a command. The caller's replica and the replica that executes the command both
- * validate the input, which must be plain data. A call fails with `Refused` if the input is invalid
- * or has a field that the schema would drop.
+ * validate the input, which must be plain data. A call fails with `RejectedError` if the input is
+ * invalid or has a field that the schema would drop.
  */
 export const command = <State, Input, Output, Answer>(
   schema: Schema<Input, Output>,
@@ -44,28 +46,28 @@ export const hasSchema = (command: object): command is WithSchema => "schema" in
 /**
  * Returns the schema's output, or a promise of it if the schema is asynchronous.
  *
- * @throws InvalidInput if the schema reports issues
+ * @throws InvalidInputError if the schema reports issues
  * @throws Refused if the schema ignores a field of the input
  */
 export const validate = ({ schema }: WithSchema, given: unknown): unknown => {
-  const { input, unread } = track(given)
-  const outputOf = (checked: Checked<unknown>): unknown => {
+  const { input, unread } = trackReads(given)
+  const outputOf = (checked: ValidationResult<unknown>): unknown => {
     if (checked.issues !== undefined)
-      throw new InvalidInput(checked.issues.map(textOf).join("; "), 400)
+      throw new InvalidInputError(checked.issues.map(formatIssue).join("; "), 400)
     readAll(checked.value)
     const field = unread()
     if (field === undefined) return checked.value
-    throw new Refused(`unknown field "${field}": remove it, or add it to the schema`, 400)
+    throw new RejectedError(`unknown field "${field}": remove it, or add it to the schema`, 400)
   }
   const checked = schema["~standard"].validate(input)
   return checked instanceof Promise ? checked.then(outputOf) : outputOf(checked)
 }
 
 /** Its message comes from the schema library, and can differ between the library's versions. */
-export class InvalidInput extends Refused {}
+export class InvalidInputError extends RejectedError {}
 
 /** Like {@link validate}, for Byzantine groups, whose replicas validate while they order. */
-export const validateNow = (command: WithSchema, input: unknown): unknown => {
+export const validateSync = (command: WithSchema, input: unknown): unknown => {
   const output = validate(command, input)
   if (!(output instanceof Promise)) return output
   output.catch(() => {})
@@ -81,33 +83,35 @@ const INPUT_BYTES_MAX = 1_000_000
  * Validates a caller's input, and returns it encoded but otherwise unchanged.
  *
  * @throws Refused if the input is invalid or too large
- * @throws NotPlain if the input is not plain data
+ * @throws NotSerializableError if the input is not plain data
  */
 export const checkInput = async (
   command: object,
   input: unknown,
   isByzantine: boolean
 ): Promise<Uint8Array> => {
-  const bytes = encoded(input)
+  const bytes = encodeInput(input)
   if (bytes.length > INPUT_BYTES_MAX) {
     const what = `the input has ${bytes.length} bytes, and may have ${INPUT_BYTES_MAX}`
-    throw new Refused(`${what}: make several commands of it`, 413)
+    throw new RejectedError(`${what}: make several commands of it`, 413)
   }
-  const validating = isByzantine ? validateNow : validate
+  const validating = isByzantine ? validateSync : validate
   await (hasSchema(command) ? validating(command, input) : undefined)
   return bytes
 }
 
-const encoded = (input: unknown): Uint8Array => {
+const encodeInput = (input: unknown): Uint8Array => {
   try {
-    return encodePlain(input)
+    return encodeState(input)
   } catch (error) {
     // The encoder calls it `$`.
-    throw error instanceof NotPlain ? new NotPlain(error.message.replace("$", "the input")) : error
+    throw error instanceof NotSerializableError
+      ? new NotSerializableError(error.message.replace("$", "the input"))
+      : error
   }
 }
 
-const textOf = ({ message, path = [] }: Issue): string => {
+const formatIssue = ({ message, path = [] }: Issue): string => {
   const place = path.map((part) => String(typeof part === "object" ? part.key : part)).join(".")
   return place === "" ? message : `${place}: ${message}`
 }

@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process"
 import { expect, it } from "vitest"
-import { limited, TooLong } from "./cpuLimit.ts"
+import { CpuLimitError, runWithCpuLimit } from "./cpuLimit.ts"
 
 /** Uses the processor for so long. */
 const work = (ms: number) => {
@@ -20,14 +20,14 @@ const stand = () => {
 }
 
 it.each([false, true])("limits the work of a command, and not its time (%s)", (mayBeEndless) => {
-  expect(limited("add", () => work(50), mayBeEndless)).toBe("done")
-  expect(limited("add", () => stand(), mayBeEndless)).toBe("done")
-  expect(() => limited("add", () => work(400), mayBeEndless)).toThrow(TooLong)
+  expect(runWithCpuLimit("add", () => work(50), mayBeEndless)).toBe("done")
+  expect(runWithCpuLimit("add", () => stand(), mayBeEndless)).toBe("done")
+  expect(() => runWithCpuLimit("add", () => work(400), mayBeEndless)).toThrow(CpuLimitError)
 })
 
 it("gives an instance more time that is alone, because nobody takes its place", () => {
   expect(
-    limited(
+    runWithCpuLimit(
       "add",
       () => work(400),
       true,
@@ -40,5 +40,7 @@ it("ends a command that never ends", () => {
   const endless = () => {
     while (true);
   }
-  expect(() => limited("loop", endless, true)).toThrow("loop takes longer than 300 ms of CPU time")
+  expect(() => runWithCpuLimit("loop", endless, true)).toThrow(
+    "loop takes longer than 300 ms of CPU time"
+  )
 })

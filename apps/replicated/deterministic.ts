@@ -5,14 +5,14 @@ import { encoder } from "../../src/base/utf8.ts"
 const RealDate = Date
 let atMs = 0
 /** The time zone of this machine, while a command has that of the group. */
-let own: { readonly zone: string | undefined } | undefined
+let savedZone: { readonly zone: string | undefined } | undefined
 /** All instances run the command, and must find the same hour. */
-let isEverywhere = false
-class AgreedDate extends RealDate {
+let isDeterministic = false
+class ClusterDate extends RealDate {
   constructor(...args: ReadonlyArray<never>) {
     // A change of the zone costs 0.1 ms, and few commands ask for the hour.
-    if (isEverywhere && own === undefined) {
-      own = { zone: process.env["TZ"] }
+    if (isDeterministic && savedZone === undefined) {
+      savedZone = { zone: process.env["TZ"] }
       process.env["TZ"] = "UTC"
     }
     super(...((args.length === 0 ? [atMs] : args) as [number]))
@@ -22,13 +22,13 @@ class AgreedDate extends RealDate {
   }
 }
 // Errors name the class.
-Object.defineProperty(AgreedDate, "name", { value: "Date" })
+Object.defineProperty(ClusterDate, "name", { value: "Date" })
 
 /** Runs a command at a time of the group. `Date` tells that time until the command returns. */
-export const atTime = <A>(timeMs: number, run: () => A): A => {
+export const runAtTime = <A>(timeMs: number, run: () => A): A => {
   const { Date: before } = globalThis
   atMs = timeMs
-  globalThis.Date = AgreedDate as DateConstructor
+  globalThis.Date = ClusterDate as DateConstructor
   try {
     return run()
   } finally {
@@ -41,32 +41,32 @@ export const atTime = <A>(timeMs: number, run: () => A): A => {
  * They are those of the process again when the command returns.
  * @param name gives the random numbers
  */
-export const agreed = <A>(timeMs: number, name: string, run: () => A): A => {
+export const runDeterministic = <A>(timeMs: number, name: string, run: () => A): A => {
   const { random: realRandom } = Math
   let numbers: Prng | undefined
   Math.random = () => {
-    numbers ??= new Prng(seedOf(name))
-    return numbers.below(RANGE) / RANGE
+    numbers ??= new Prng(deriveSeed(name))
+    return numbers.below(RANDOM_RANGE) / RANDOM_RANGE
   }
-  isEverywhere = true
+  isDeterministic = true
   try {
-    return atTime(timeMs, run)
+    return runAtTime(timeMs, run)
   } finally {
     Math.random = realRandom
-    isEverywhere = false
-    if (own !== undefined) leaveZone(own.zone)
-    own = undefined
+    isDeterministic = false
+    if (savedZone !== undefined) restoreZone(savedZone.zone)
+    savedZone = undefined
   }
 }
-const RANGE = 2 ** 32
+const RANDOM_RANGE = 2 ** 32
 
-const leaveZone = (zone: string | undefined): void => {
+const restoreZone = (zone: string | undefined): void => {
   if (zone === undefined) Reflect.deleteProperty(process.env, "TZ")
   else process.env["TZ"] = zone
 }
 
 /** Derives a 53-bit seed. With 32 bits, two of any 100,000 commands would probably share one. */
-const seedOf = (name: string): number => {
+const deriveSeed = (name: string): number => {
   const { buffer, byteOffset } = sha256(encoder.encode(name))
   return Number(new DataView(buffer, byteOffset).getBigUint64(0) >> 11n)
 }

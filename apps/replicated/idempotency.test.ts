@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
-import { MemoryGroup, MODES, statusOf } from "../../test/support/memoryGroup.ts"
-import { Refused, replicated } from "./index.ts"
+import { awaitStatus, MemoryGroup, MODES } from "../../test/support/memoryGroup.ts"
+import { RejectedError, replicated } from "./index.ts"
 
 const TTL_MS = 60_000
 const serviceWith = (idempotencyKeyTtlMs: number) =>
@@ -10,7 +10,7 @@ const serviceWith = (idempotencyKeyTtlMs: number) =>
     state: () => ({ paid: 0 }),
     commands: {
       pay: (state, amount: number) => {
-        if (amount < 0) throw new Refused("negative amount")
+        if (amount < 0) throw new RejectedError("negative amount")
         return (state.paid += amount)
       },
       report: (_, bytes: number) => "x".repeat(bytes)
@@ -24,8 +24,8 @@ const overflowHistory = async (group: Group): Promise<void> => {
   for (let i = 0; i < 35; i++) await group.call(1, "report", 990_000)
 }
 /** Three of these results exceed the store's capacity, which is half of 1 MiB. */
-const reportWithKey = (group: Group, once: string) =>
-  statusOf(group.call(2, "report", 200_000, { once }))
+const reportWithKey = (group: Group, idempotencyKey: string) =>
+  awaitStatus(group.call(2, "report", 200_000, { idempotencyKey }))
 
 it.each([0, 1.5, 604_800_001])("replicated() rejects an idempotencyKeyTtlMs of %s", (ttlMs) => {
   expect(() => serviceWith(ttlMs)).toThrow(/invalid idempotencyKeyTtlMs/)
@@ -34,17 +34,17 @@ it.each([0, 1.5, 604_800_001])("replicated() rejects an idempotencyKeyTtlMs of %
 describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   it("rejects an empty, null, oversized or malformed key", async () => {
     const group = new MemoryGroup(mode, bank)
-    for (const once of ["", null as never, "k".repeat(256), "\ud800"])
-      expect(await statusOf(group.call(1, "pay", 1, { once }))).toBe(400)
-    expect(await group.call(1, "pay", 1, { once: "k".repeat(255) })).toBe(1)
+    for (const idempotencyKey of ["", null as never, "k".repeat(256), "\ud800"])
+      expect(await awaitStatus(group.call(1, "pay", 1, { idempotencyKey }))).toBe(400)
+    expect(await group.call(1, "pay", 1, { idempotencyKey: "k".repeat(255) })).toBe(1)
   })
 
   it("rejects a key that is reused with a different input, at every replica", async () => {
     const group = new MemoryGroup(mode, bank)
-    await group.call(2, "pay", 1, { once: "a" })
+    await group.call(2, "pay", 1, { idempotencyKey: "a" })
     for (const id of [1, 2, 3]) {
-      expect(await statusOf(group.call(id, "pay", 2, { once: "a" }))).toBe(422)
-      expect(await group.call(id, "pay", 1, { once: "a" })).toBe(1)
+      expect(await awaitStatus(group.call(id, "pay", 2, { idempotencyKey: "a" }))).toBe(422)
+      expect(await group.call(id, "pay", 1, { idempotencyKey: "a" })).toBe(1)
     }
     expect(group.replica(3).instance.state).toEqual({ paid: 1 })
   })
@@ -52,20 +52,22 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   it("executes only one of several concurrent calls with the same key", async () => {
     const group = new MemoryGroup(mode, bank)
     await group.call(1, "pay", 0)
-    const calls = [5, 7, 5].map((amount) => statusOf(group.call(2, "pay", amount, { once: "a" })))
+    const calls = [5, 7, 5].map((amount) =>
+      awaitStatus(group.call(2, "pay", amount, { idempotencyKey: "a" }))
+    )
     expect(await Promise.all(calls)).toEqual(["ok", 422, "ok"])
     expect(group.replica(1).instance.state).toEqual({ paid: 5 })
   })
 
   it("keeps a key after history overflow, failover, restart and recovery", async () => {
     const group = new MemoryGroup(mode, bank)
-    await group.call(2, "pay", 1, { once: "a" })
+    await group.call(2, "pay", 1, { idempotencyKey: "a" })
     await overflowHistory(group)
     const recover = () => group.recover(group.snapshot(), "0a")
     for (const fault of [() => (group.leader = 3), () => group.restart(2), recover]) {
       fault()
-      expect(await group.call(2, "pay", 1, { once: "a" })).toBe(1)
-      expect(await statusOf(group.call(2, "pay", 2, { once: "a" }))).toBe(422)
+      expect(await group.call(2, "pay", 1, { idempotencyKey: "a" })).toBe(1)
+      expect(await awaitStatus(group.call(2, "pay", 2, { idempotencyKey: "a" }))).toBe(422)
     }
     expect(group.replica(1).instance.state).toEqual({ paid: 1 })
   })
@@ -73,12 +75,12 @@ describe.each(MODES)("idempotency keys in %s mode", (mode) => {
   it("expires a key at the same time at replicas that are configured differently", async () => {
     const group = new MemoryGroup(mode, bank)
     group.restart(1, serviceWith(1))
-    await group.call(2, "pay", 1, { once: "a" })
+    await group.call(2, "pay", 1, { idempotencyKey: "a" })
     group.timeMs += TTL_MS - 1
     await group.call(1, "pay", 0)
-    expect(await statusOf(group.call(1, "pay", 2, { once: "a" }))).toBe(422)
+    expect(await awaitStatus(group.call(1, "pay", 2, { idempotencyKey: "a" }))).toBe(422)
     group.timeMs += 1
-    expect(await group.call(1, "pay", 2, { once: "a" })).toBe(3)
+    expect(await group.call(1, "pay", 2, { idempotencyKey: "a" })).toBe(3)
     const [first, second] = [1, 2].map((id) => [...group.replica(id).machine.keys.entries()])
     expect(first).toEqual(second)
   })

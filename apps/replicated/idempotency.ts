@@ -10,18 +10,18 @@
  * - Until a key expires, it admits no other input for the same command.
  * - Expiry times are in cluster time and come from the log, never from a replica's configuration.
  */
-import { hexOf, joinBytes, joinPieces } from "../../src/base/bytes.ts"
+import { concatAll, concatBytes, toHex } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import {
-  capture,
-  decodePlain,
-  encodePlain,
-  NotPlain,
-  piecesOf
+  captureState,
+  decodeState,
+  encodeCaptured,
+  encodeState,
+  NotSerializableError
 } from "../../src/state/stateCodec.ts"
 import type { Table } from "../../src/state/Table.ts"
-import { type Failure, Refused } from "./errors.ts"
-import { sizeOf } from "./state/stateSize.ts"
+import { type Failure, RejectedError } from "./errors.ts"
+import { measure } from "./state/stateSize.ts"
 
 export const KEY_TTL_MS_DEFAULT = 600_000
 /** Seven days. The limit keeps a faulty client from occupying the store indefinitely. */
@@ -36,21 +36,21 @@ const SWEEP_BYTES = 16_384
 /** The part of the replicated state that holds the keys. Only {@link retain} modifies it. */
 export interface KeyStore {
   readonly keys: Table<KeyRecord>
-  /** The size of each record, ordered by expiry time. See {@link expiryKeyOf}. */
+  /** The size of each record, ordered by expiry time. See {@link toExpiryKey}. */
   readonly keyExpiries: Table<number>
   /** The total size of the records, including expired records that have not been swept. */
   keyBytes: number
 }
 
 /** The outcome of a command that was executed. */
-export interface Executed {
+export interface ExecutionRecord {
   readonly index: number
   /** The encoded result. */
   readonly answer: Uint8Array
   readonly failure?: Failure | undefined
 }
 
-interface KeyRecord extends Executed {
+interface KeyRecord extends ExecutionRecord {
   readonly digest: string
   readonly expiresMs: number
 }
@@ -59,21 +59,21 @@ interface KeyRecord extends Executed {
  * Returns the suffix of a call name, which binds the name to one command and one input. Inputs that
  * differ only in the order of object keys are equal.
  */
-export const digestOf = (name: string, input: Uint8Array): string =>
-  ` ${hexOf(sha256(joinBytes(encodePlain(name), withSortedKeys(input))))}`
+export const digestCall = (name: string, input: Uint8Array): string =>
+  ` ${toHex(sha256(concatBytes(encodeState(name), withSortedKeys(input))))}`
 
 /** Returns malformed bytes, which only a faulty client sends, unchanged. */
 const withSortedKeys = (input: Uint8Array): Uint8Array => {
   try {
-    return joinPieces([...piecesOf(capture(decodePlain(input), { sortKeys: true }))])
+    return concatAll([...encodeCaptured(captureState(decodeState(input), { sortKeys: true }))])
   } catch (error) {
-    if (error instanceof NotPlain) return input
+    if (error instanceof NotSerializableError) return input
     throw error
   }
 }
 
 const DIGEST_LENGTH = 65
-const KEYED = "key:"
+const KEYED_PREFIX = "key:"
 
 /**
  * Returns the name that a call with an idempotency key has in the log. Retries have the same name,
@@ -81,20 +81,20 @@ const KEYED = "key:"
  *
  * @throws Refused with status 400 if the key is invalid
  */
-export const keyedCall = (name: string, key: unknown, input: Uint8Array): string => {
+export const makeKeyedCallId = (name: string, key: unknown, input: Uint8Array): string => {
   if (typeof key === "string" && key !== "" && key.length <= KEY_LENGTH_MAX && key.isWellFormed())
-    return `${KEYED}${name} ${key}${digestOf(name, input)}`
+    return `${KEYED_PREFIX}${name} ${key}${digestCall(name, input)}`
   const shown = typeof key === "string" ? JSON.stringify(key.slice(0, KEY_LENGTH_MAX)) : String(key)
   const expected = `a string of 1 to ${KEY_LENGTH_MAX} characters, or undefined for no key`
-  throw new Refused(`invalid idempotency key ${shown}: expected ${expected}`, 400)
+  throw new RejectedError(`invalid idempotency key ${shown}: expected ${expected}`, 400)
 }
 
-export const isKeyed = (call: string): boolean => call.startsWith(KEYED)
-const keyOf = (call: string): string => call.slice(KEYED.length, -DIGEST_LENGTH)
+export const isKeyed = (call: string): boolean => call.startsWith(KEYED_PREFIX)
+const parseKey = (call: string): string => call.slice(KEYED_PREFIX.length, -DIGEST_LENGTH)
 
 /** Returns the outcome of a keyed call, if the store still has it. */
-export const retained = ({ keys }: KeyStore, call: string): Executed | undefined => {
-  const record = isKeyed(call) ? keys.get(keyOf(call)) : undefined
+export const findRetained = ({ keys }: KeyStore, call: string): ExecutionRecord | undefined => {
+  const record = isKeyed(call) ? keys.get(parseKey(call)) : undefined
   return record !== undefined && call.endsWith(record.digest) ? record : undefined
 }
 
@@ -116,34 +116,40 @@ export const checkKey = (
   { timeMs, stateBytesMax }: { readonly timeMs: number; readonly stateBytesMax: number },
   pending: ReadonlyArray<PendingKey> = []
 ): void => {
-  const key = keyOf(call)
+  const key = parseKey(call)
   const isLive = (store.keys.get(key)?.expiresMs ?? 0) > timeMs
-  if (isLive || pending.some((other) => keyOf(other.call) === key)) {
+  if (isLive || pending.some((other) => parseKey(other.call) === key)) {
     const shown = JSON.stringify(key.slice(0, 2 * KEY_LENGTH_MAX))
-    throw new Refused(`idempotency key reused with a different input: ${shown}; use a new key`, 422)
+    throw new RejectedError(
+      `idempotency key reused with a different input: ${shown}; use a new key`,
+      422
+    )
   }
   const capacity = Math.floor(CAPACITY_SHARE * stateBytesMax)
   let used = pending.reduce((sum, { bytes }) => sum + bytes, store.keyBytes)
   // Expired records do not count, because only an admitted command would sweep them.
-  for (const [, bytes] of expired(store, timeMs)) {
+  for (const [, bytes] of listExpired(store, timeMs)) {
     if (used < capacity) break
     used -= bytes
   }
   if (used < capacity) return
   const remedy = "retry when older keys have expired, or lower idempotencyKeyTtlMs"
-  throw new Refused(`idempotency key store is full (limit: ${capacity} bytes): ${remedy}`, 503)
+  throw new RejectedError(
+    `idempotency key store is full (limit: ${capacity} bytes): ${remedy}`,
+    503
+  )
 }
 
 /** Returns when a key expires that is stored at `timeMs`. A client chooses `ttlMs`. */
-export const expiryOf = (timeMs: number, ttlMs: number): number =>
+export const computeExpiry = (timeMs: number, ttlMs: number): number =>
   Math.ceil(timeMs) + Math.min(ttlMs, KEY_TTL_MS_MAX)
 
 /** The size of a record's field names and numbers, and of its place in both tables. */
 const RECORD_BYTES = 96
 
 /** Returns the bytes that a keyed call occupies in the store. */
-export const keyBytesOf = (call: string, answer: Uint8Array, failure?: Failure): number =>
-  RECORD_BYTES + sizeOf(call) + sizeOf(keyOf(call)) + answer.length + sizeOf(failure)
+export const getKeyBytes = (call: string, answer: Uint8Array, failure?: Failure): number =>
+  RECORD_BYTES + measure(call) + measure(parseKey(call)) + answer.length + measure(failure)
 
 /**
  * Stores the key of an applied entry, if the entry has one, and sweeps expired keys. The sweep
@@ -152,19 +158,19 @@ export const keyBytesOf = (call: string, answer: Uint8Array, failure?: Failure):
 export const retain = (
   store: KeyStore,
   entry: { readonly call: string; readonly timeMs: number; readonly keyExpiresMs?: number },
-  executed: Executed
+  executed: ExecutionRecord
 ): void => {
   const { call, timeMs, keyExpiresMs: expiresMs } = entry
   const targetBytes = store.keyBytes - SWEEP_BYTES
   if (expiresMs !== undefined) {
-    const key = keyOf(call)
-    const bytes = keyBytesOf(call, executed.answer, executed.failure)
+    const key = parseKey(call)
+    const bytes = getKeyBytes(call, executed.answer, executed.failure)
     remove(store, key)
     store.keys.set(key, { ...executed, digest: call.slice(-DIGEST_LENGTH), expiresMs })
-    store.keyExpiries.set(expiryKeyOf(expiresMs, key), bytes)
+    store.keyExpiries.set(toExpiryKey(expiresMs, key), bytes)
     store.keyBytes += bytes
   }
-  for (const [expiryKey] of expired(store, timeMs)) {
+  for (const [expiryKey] of listExpired(store, timeMs)) {
     if (store.keyBytes <= targetBytes) break
     remove(store, expiryKey.slice(TIME_DIGITS))
   }
@@ -173,7 +179,7 @@ export const retain = (
 const remove = (store: KeyStore, key: string): void => {
   const record = store.keys.get(key)
   if (record === undefined) return
-  const expiryKey = expiryKeyOf(record.expiresMs, key)
+  const expiryKey = toExpiryKey(record.expiresMs, key)
   store.keyBytes -= store.keyExpiries.get(expiryKey)!
   store.keyExpiries.delete(expiryKey)
   store.keys.delete(key)
@@ -181,9 +187,9 @@ const remove = (store: KeyStore, key: string): void => {
 
 const TIME_DIGITS = 16
 /** Times are padded to one length, so that the table sorts them numerically. */
-const expiryKeyOf = (expiresMs: number, key: string): string =>
+const toExpiryKey = (expiresMs: number, key: string): string =>
   String(expiresMs).padStart(TIME_DIGITS, "0") + key
 
 /** Iterates over the expiry entries of the keys that have expired by `timeMs`, oldest first. */
-const expired = ({ keyExpiries }: KeyStore, timeMs: number) =>
-  keyExpiries.entries({ to: expiryKeyOf(Math.floor(timeMs) + 1, "") })
+const listExpired = ({ keyExpiries }: KeyStore, timeMs: number) =>
+  keyExpiries.entries({ to: toExpiryKey(Math.floor(timeMs) + 1, "") })

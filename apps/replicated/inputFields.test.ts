@@ -4,16 +4,16 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { EntriesSchema, OrderSchema } from "../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
-import { CallFailed } from "../../src/client/effect/CallError.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
-import { MemoryGroup, MODES, statusOf } from "../../test/support/memoryGroup.ts"
-import { describeCaller, preflight } from "./byzantine/admission.ts"
-import { everywhere } from "./byzantine/execute.ts"
+import { CallError } from "../../src/client/effect/CallError.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import { awaitStatus, MemoryGroup, MODES } from "../../test/support/memoryGroup.ts"
+import { describeCaller, makePreflight } from "./byzantine/admission.ts"
+import { executeByzantine } from "./byzantine/execute.ts"
 import { checkInput } from "./command.ts"
-import { logOf } from "./crash/protocol.ts"
-import { digestOf } from "./idempotency.ts"
+import { makeLogMachine } from "./crash/protocol.ts"
+import { digestCall } from "./idempotency.ts"
 import { command, replicated } from "./index.ts"
-import { stateOf } from "./stateMachine.ts"
+import { getState } from "./stateMachine.ts"
 import type { Program } from "./versions.ts"
 
 interface Outbox {
@@ -36,8 +36,8 @@ const ABOUT = {
 }
 
 const orderOf = ({ program }: { readonly program: Program<Outbox> }, given: unknown) => {
-  const input = encodePlain(given)
-  const call = digestOf("send", input)
+  const input = encodeState(given)
+  const call = digestCall("send", input)
   return create(OrderSchema, {
     call,
     name: "send",
@@ -46,7 +46,7 @@ const orderOf = ({ program }: { readonly program: Program<Outbox> }, given: unkn
   })
 }
 const replicaOf = ({ program }: { readonly program: Program<Outbox> }) =>
-  everywhere(
+  executeByzantine(
     program,
     () => {},
     () => {}
@@ -93,14 +93,14 @@ describe.each<{ added: string; old: Send; next: Send; input: object; reason: Reg
     })
     expect(group.replica(2).instance.state).toEqual({ sent: [] })
     group.restart(1, next)
-    expect(await statusOf(group.call(2, "send", input))).toBe("ok")
+    expect(await awaitStatus(group.call(2, "send", input))).toBe("ok")
   })
 
   it("is rejected by an old Byzantine replica, which halts if it commits anyway", () => {
     const order = orderOf(next, input)
-    expect(replicaOf(next).wrong!(order, false)).toBeUndefined()
-    const { wrong, initial, apply } = replicaOf(old)
-    expect(wrong!(order, false)).toMatch(reason)
+    expect(replicaOf(next).validate!(order, false)).toBeUndefined()
+    const { validate, initial, apply } = replicaOf(old)
+    expect(validate!(order, false)).toMatch(reason)
     expect(() => apply(initial(), order, ABOUT)).toThrow("cannot interpret a committed log entry")
   })
 })
@@ -110,13 +110,17 @@ describe.each(MODES)("a %s group whose replicas run the same code", (mode) => {
     const service = serviceOf(({ sent }, input) => input.isDraft || sent.push(input.to))
     const input = { isDraft: true, to: "ann" }
     expect(await new MemoryGroup(mode, service).call(2, "send", input)).toBe(true)
-    expect(replicaOf(service).wrong!(orderOf(service, input), false)).toBeUndefined()
+    expect(replicaOf(service).validate!(orderOf(service, input), false)).toBeUndefined()
   })
 
   it("treats inputs that differ only in key order as equal under one idempotency key", async () => {
     const group = new MemoryGroup(mode, serviceOf(store))
-    expect(await group.call(1, "send", { a: 1, b: { c: 2, d: 3 } }, { once: "key" })).toBe(1)
-    expect(await group.call(2, "send", { b: { d: 3, c: 2 }, a: 1 }, { once: "key" })).toBe(1)
+    expect(
+      await group.call(1, "send", { a: 1, b: { c: 2, d: 3 } }, { idempotencyKey: "key" })
+    ).toBe(1)
+    expect(
+      await group.call(2, "send", { b: { d: 3, c: 2 }, a: 1 }, { idempotencyKey: "key" })
+    ).toBe(1)
   })
 
   it("applies a schema's transformation exactly once", async () => {
@@ -138,7 +142,7 @@ describe("checkInput", () => {
 
   it("accepts undefined fields, and fields that the schema passes through", async () => {
     const input = { to: "ann", data: { any: [{ thing: 1 }] }, cc: undefined }
-    expect(await checkInput(send, input, false)).toEqual(encodePlain(input))
+    expect(await checkInput(send, input, false)).toEqual(encodeState(input))
   })
 })
 
@@ -150,17 +154,17 @@ describe("a Byzantine replica", () => {
       name: "mail",
       version: 2,
       migrate: { 2: () => {} },
-      before: old,
-      since: new Date(1),
+      previous: old,
+      activeFrom: new Date(1),
       state,
       commands: { send }
     })
     const order = orderOf(next, { to: "ann", dryRun: true })
-    for (const { wrong, initial, apply } of [old, next].map(replicaOf)) {
+    for (const { validate, initial, apply } of [old, next].map(replicaOf)) {
       const machine = initial()
-      expect(wrong!(order, false)).toBeUndefined()
+      expect(validate!(order, false)).toBeUndefined()
       expect(apply(machine, order, ABOUT).rejection).toMatchObject({ statusCode: 503 })
-      expect(stateOf(machine)).toEqual({ sent: [] })
+      expect(getState(machine)).toEqual({ sent: [] })
     }
   })
 
@@ -168,8 +172,8 @@ describe("a Byzantine replica", () => {
     const isFuture = Schema.makeFilter((atMs: number) => atMs > Date.now())
     const service = serviceOf(storing({ atMs: Schema.Number.check(isFuture) }))
     const order = { ...orderOf(service, { atMs: 5 }), timeMs: 0 }
-    const { wrong, initial, apply } = replicaOf(service)
-    expect(wrong!(order, false)).toBeUndefined()
+    const { validate, initial, apply } = replicaOf(service)
+    expect(validate!(order, false)).toBeUndefined()
     expect(apply(initial(), order, { ...ABOUT, timeMs: 9 }).failure?.statusCode).toBe(400)
   })
 })
@@ -177,13 +181,13 @@ describe("a Byzantine replica", () => {
 describe("preflight", () => {
   it("reports every rejection, and asks only once about accepted fields", async () => {
     const asked: Array<boolean> = []
-    const objection = preflight(async ({ fields }) => {
+    const objection = makePreflight(async ({ fields }) => {
       asked.push(fields.includes("cc"))
       if (!fields.includes("cc")) return
       const outcomes = [
         { node: 2, outcome: "failed", ran: "yes", code: "invalid", detail: "no cc" }
       ] as const
-      throw new CallFailed({ code: "invalid", method: "Read", needed: 3, got: 1, outcomes })
+      throw new CallError({ code: "invalid", method: "Read", needed: 3, got: 1, outcomes })
     })
     const service = serviceOf(({ sent }, { to, cc }) => sent.push(to, cc))
     const reasons = []
@@ -195,17 +199,17 @@ describe("preflight", () => {
 })
 
 describe("the log of a crash-tolerant group", () => {
-  const { wrong, initial, apply, comparable } = logOf<unknown>(() => {})
+  const { validate, initial, apply, comparable } = makeLogMachine<unknown>(() => {})
   const entry = { id: "a", after: "", timeMs: 0, call: "a", answer: 0 }
   const operationOf = (more: object) =>
-    create(EntriesSchema, { entries: [encodePlain({ ...entry, ...more })] })
+    create(EntriesSchema, { entries: [encodeState({ ...entry, ...more })] })
 
   it.each([
     ["field", { changes: [], priority: 1 }],
     ["kind of change", { changes: [{ move: ["state"], to: ["other"] }] }]
   ])("rejects an entry with an unknown %s, and halts if it commits anyway", (_, more) => {
     const operation = operationOf(more)
-    expect(wrong!(operation, false)).toMatch(/^invalid log entry/)
+    expect(validate!(operation, false)).toMatch(/^invalid log entry/)
     expect(() => apply(initial(), operation, ABOUT)).toThrow("cannot interpret a committed")
   })
 
@@ -213,8 +217,8 @@ describe("the log of a crash-tolerant group", () => {
     const [read, unread] = [initial(), initial()]
     const operation = operationOf({ changes: [{ at: ["state"], value: { a: 1 } }] })
     for (const machine of [read, unread]) apply(machine, operation, ABOUT)
-    stateOf(read)
-    expect(encodePlain(read)).not.toEqual(encodePlain(unread))
-    expect(encodePlain(comparable!(read))).toEqual(encodePlain(comparable!(unread)))
+    getState(read)
+    expect(encodeState(read)).not.toEqual(encodeState(unread))
+    expect(encodeState(comparable!(read))).toEqual(encodeState(comparable!(unread)))
   })
 })

@@ -8,7 +8,7 @@
  * Invariant: a replica that runs the same code as the caller never reports a mismatch.
  */
 import { crc32c } from "../../src/base/crc32c.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
 
 const isPlainObject = (value: unknown): value is Record<string, unknown> =>
   typeof value === "object" &&
@@ -29,23 +29,23 @@ type Fields = Map<string, { isUnread: boolean; readonly nested: Fields }>
 const PATH_LENGTH_MAX = 200
 
 /** Tracks reads of plain data. A field of list items counts as read if it is read in any item. */
-export const track = (input: unknown): TrackedInput => {
+export const trackReads = (input: unknown): TrackedInput => {
   const fields: Fields = new Map()
   return {
-    input: trackedCopy(input, fields),
-    unread: () => firstUnread(fields)?.slice(0, PATH_LENGTH_MAX)
+    input: copyTracked(input, fields),
+    unread: () => findUnread(fields)?.slice(0, PATH_LENGTH_MAX)
   }
 }
 
-const trackedCopy = (value: unknown, fields: Fields): unknown => {
-  if (Array.isArray(value)) return value.map((item) => trackedCopy(item, fields))
+const copyTracked = (value: unknown, fields: Fields): unknown => {
+  if (Array.isArray(value)) return value.map((item) => copyTracked(item, fields))
   if (!isPlainObject(value)) return value
   const copy = {}
   for (const [name, item] of Object.entries(value)) {
     const field = fields.get(name) ?? { isUnread: false, nested: new Map() }
     fields.set(name, field)
     field.isUnread ||= item !== undefined
-    let current = trackedCopy(item, field.nested)
+    let current = copyTracked(item, field.nested)
     const get = () => {
       field.isUnread = false
       return current
@@ -56,21 +56,21 @@ const trackedCopy = (value: unknown, fields: Fields): unknown => {
   return copy
 }
 
-const firstUnread = (fields: Fields): string | undefined => {
+const findUnread = (fields: Fields): string | undefined => {
   for (const [name, { isUnread, nested }] of fields) {
     if (isUnread) return name
-    const path = firstUnread(nested)
+    const path = findUnread(nested)
     if (path !== undefined) return `${name}.${path}`
   }
   return undefined
 }
 
 /** Returns the names of the fields of plain data, at any depth. */
-export const fieldNames = (value: unknown, names = new Set<string>()): Set<string> => {
-  if (Array.isArray(value)) for (const item of value) fieldNames(item, names)
+export const getFieldNames = (value: unknown, names = new Set<string>()): Set<string> => {
+  if (Array.isArray(value)) for (const item of value) getFieldNames(item, names)
   if (!isPlainObject(value)) return names
   for (const [name, item] of Object.entries(value))
-    if (item !== undefined) fieldNames(item, names.add(name))
+    if (item !== undefined) getFieldNames(item, names.add(name))
   return names
 }
 
@@ -85,8 +85,8 @@ export const readAll = (value: unknown): void => {
 }
 
 /** A function that wraps a command exposes the command as `wrapped`. */
-const sourceOf = (command: object): string =>
-  "wrapped" in command ? sourceOf(command.wrapped as object) : String(command)
+const getSourceText = (command: object): string =>
+  "wrapped" in command ? getSourceText(command.wrapped as object) : String(command)
 
 interface Source {
   readonly digest: number
@@ -95,11 +95,11 @@ interface Source {
 const WORD = /[\p{ID_Continue}$]+/gu
 const sources = new WeakMap<object, Source>()
 
-const parsed = (command: object): Source => {
+const parseSource = (command: object): Source => {
   let source = sources.get(command)
   if (source === undefined) {
-    const text = sourceOf(command)
-    const bytes = encodePlain(text)
+    const text = getSourceText(command)
+    const bytes = encodeState(text)
     source = { digest: crc32c(bytes, 0, bytes.length) >>> 0, words: new Set(text.match(WORD)) }
     sources.set(command, source)
   }
@@ -107,9 +107,9 @@ const parsed = (command: object): Source => {
 }
 
 /** Returns a checksum of the command's source text, or 0 if there is no such command. */
-export const sourceDigest = (command: object | undefined): number =>
-  command === undefined ? 0 : parsed(command).digest
+export const digestSource = (command: object | undefined): number =>
+  command === undefined ? 0 : parseSource(command).digest
 
 /** Whether the command's source text contains a field name. Minifiers preserve such names. */
-export const mentions = (command: object, field: string): boolean =>
-  parsed(command).words.has(field)
+export const mentionsField = (command: object, field: string): boolean =>
+  parseSource(command).words.has(field)

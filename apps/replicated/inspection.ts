@@ -15,19 +15,19 @@ import {
   type RanSchema,
   Role
 } from "../../gen/replicated/v1/inspection_quorate.ts"
-import { bytesEqual, joinPieces } from "../../src/base/bytes.ts"
-import { thrownText } from "../../src/base/errorMessage.ts"
+import { bytesEqual, concatAll } from "../../src/base/bytes.ts"
+import { formatThrown } from "../../src/base/errorMessage.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
-import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
+import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
-import { encodePlain, encodeSteps } from "../../src/state/stateCodec.ts"
+import { encodeState, encodeSteps } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
 import { type Export, Exports, makeThrottle } from "./inspectionLimits.ts"
-import { type Instance, STALE_MS_MAX } from "./replica.ts"
+import { type ServiceReplica, STALENESS_MS_MAX } from "./replica.ts"
 import { isRecord } from "./state/patches.ts"
 
 /** What an instance tells about its group. */
-export interface Surroundings {
+export interface InspectionOptions {
   readonly name: string
   readonly version: number
   readonly address: string
@@ -40,53 +40,53 @@ export interface Surroundings {
 /** The size of a message, and thus of the output of one step. */
 const PIECE_BYTES = 262_144
 /** The maximum number of clients that follow the commands; each one encodes every result. */
-export const FOLLOWERS_MAX = 16
+export const SUBSCRIBERS_MAX = 16
 /** A state with more parts than this is a collection itself. */
 const PARTS_MAX = 100
 
-export const inspectionOf = <State>(
-  instance: Instance<State>,
-  about: Surroundings
+export const makeInspection = <State>(
+  instance: ServiceReplica<State>,
+  about: InspectionOptions
 ): Protocol<Inspection, never> => {
   const { ownerKey } = about
   const answer = <A>(
-    { operator, clientKey }: { readonly operator: boolean | undefined; clientKey: Uint8Array },
-    items: Stream.Stream<A, Failed>
-  ): Stream.Stream<A, Failed> =>
-    ownerKey === undefined || operator === true || bytesEqual(clientKey, ownerKey)
+    { isOperator, clientKey }: { readonly isOperator: boolean | undefined; clientKey: Uint8Array },
+    items: Stream.Stream<A, HandlerError>
+  ): Stream.Stream<A, HandlerError> =>
+    ownerKey === undefined || isOperator === true || bytesEqual(clientKey, ownerKey)
       ? items
-      : Stream.fail(new Failed({ code: "invalid", detail: NOT_OWNER }))
+      : Stream.fail(new HandlerError({ code: "invalid", detail: NOT_OWNER }))
   const [show, follow] = [makeShow(instance, about), makeFollow(instance)]
   const protocol = Inspection.protocol({
     show: ({ call, message }) => answer(call, show(message)),
-    follow: ({ call }) => answer(call, Stream.fromAsyncIterable(follow(), failed))
+    follow: ({ call }) => answer(call, Stream.fromAsyncIterable(follow(), toHandlerError))
   })
   return { ...protocol, spec: { ...protocol.spec, isForClients: true } }
 }
 
 export const NOT_OWNER = "only the owner of this instance may look, with its key, and operators"
-const failed = (error: unknown): Failed =>
-  new Failed({ code: "unavailable", detail: thrownText(error) })
+const toHandlerError = (error: unknown): HandlerError =>
+  new HandlerError({ code: "unavailable", detail: formatThrown(error) })
 
-const attempt = <A>(run: () => A): Effect.Effect<A, Failed> =>
-  Effect.try({ try: run, catch: failed })
+const attempt = <A>(run: () => A): Effect.Effect<A, HandlerError> =>
+  Effect.try({ try: run, catch: toHandlerError })
 
 type Piece = MessageInitShape<typeof PieceSchema>
 
-const makeShow = <State>(instance: Instance<State>, surroundings: Surroundings) => {
+const makeShow = <State>(instance: ServiceReplica<State>, surroundings: InspectionOptions) => {
   const throttle = makeThrottle()
   const exports = new Exports()
-  const piecesOf = (data: Export): Stream.Stream<Piece, Failed> =>
+  const piecesOf = (data: Export): Stream.Stream<Piece, HandlerError> =>
     Stream.unfold(data, () =>
       Effect.map(throttle(attempt(() => exports.read(data, performance.now()))), (bytes) =>
         bytes === undefined ? undefined : ([{ bytes }, data] as const)
       )
     )
-  return (question: Question): Stream.Stream<Piece, Failed> =>
+  return (question: Question): Stream.Stream<Piece, HandlerError> =>
     Effect.gen(function* () {
-      const isNewest = yield* Effect.promise(() => instance.isNewestWithin(STALE_MS_MAX))
+      const isNewest = yield* Effect.promise(() => instance.catchUpWithin(STALENESS_MS_MAX))
       const { about, data } = yield* throttle(
-        attempt(() => snapshotOf(instance, surroundings, question, isNewest))
+        attempt(() => takeSnapshot(instance, surroundings, question, isNewest))
       )
       const header = Stream.succeed<Piece>({ about })
       if (question.entriesMax === 0) return header
@@ -99,58 +99,58 @@ const makeShow = <State>(instance: Instance<State>, surroundings: Surroundings) 
 }
 
 /** Describes the requested part of the current state. Its `data` is encoded lazily. */
-const snapshotOf = <State>(
-  instance: Instance<State>,
-  { name, version, address, group }: Surroundings,
+const takeSnapshot = <State>(
+  instance: ServiceReplica<State>,
+  { name, version, address, group }: InspectionOptions,
   { path, entriesMax }: Question,
   isNewest: boolean
 ) => {
   const { state, index } = instance
-  const part = partAt(state, path)
+  const part = resolvePath(state, path)
   const { nodes, stateBytesMax = 0 } = group()
   const about: MessageInitShape<typeof AboutSchema> = {
     name,
     version,
     index: BigInt(index),
     // One that is cut off cannot know what has happened since its last command.
-    timeMs: isNewest ? instance.now : instance.lastMs,
+    timeMs: isNewest ? instance.now : instance.lastEntryMs,
     address,
     addresses: nodes.map((node) => node.address),
-    role: roleOf(instance, isNewest),
+    role: getRole(instance, isNewest),
     stateBytesMax: BigInt(stateBytesMax),
     isThere: part !== undefined,
     parts:
       path.length === 0 && isRecord(part)
-        ? firstOf(part, PARTS_MAX).map(([key, value]) => partOf(key, value))
+        ? takeEntries(part, PARTS_MAX).map(([key, value]) => summarizeField(key, value))
         : [],
-    ...sizeOf(part)
+    ...countEntries(part)
   }
-  return { about, data: messagesOf(encodeSteps(part, entriesMax)) }
+  return { about, data: rechunk(encodeSteps(part, entriesMax)) }
 }
 
 /** Joins small pieces, and cuts large ones: a single entry may be larger than a message. */
-function* messagesOf(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
+function* rechunk(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
   let waiting: Array<Uint8Array> = []
   let length = 0
   for (const piece of pieces) {
     waiting.push(piece)
     length += piece.length
     if (length < PIECE_BYTES) continue
-    const joined = joinPieces(waiting)
+    const joined = concatAll(waiting)
     for (let at = 0; at < length; at += PIECE_BYTES) yield joined.subarray(at, at + PIECE_BYTES)
     waiting = []
     length = 0
   }
-  yield joinPieces(waiting)
+  yield concatAll(waiting)
 }
 
-const roleOf = (instance: Instance<any>, isNewest: boolean): Role => {
+const getRole = (instance: ServiceReplica<any>, isNewest: boolean): Role => {
   if (!isNewest) return Role.CUT_OFF
-  if (instance.isEverywhere) return Role.RUNS_ALL
-  return instance.runsCommands ? Role.LEADS : Role.FOLLOWS
+  if (instance.isByzantine) return Role.RUNS_ALL
+  return instance.isExecutor ? Role.LEADS : Role.FOLLOWS
 }
 
-const partAt = (state: unknown, path: ReadonlyArray<string>): unknown => {
+const resolvePath = (state: unknown, path: ReadonlyArray<string>): unknown => {
   let part = state
   for (const key of path) {
     if (part instanceof Table) part = part.get(key)
@@ -162,32 +162,32 @@ const partAt = (state: unknown, path: ReadonlyArray<string>): unknown => {
 }
 
 /** Absent for a single value. */
-const sizeOf = (part: unknown): { readonly size?: bigint } => {
+const countEntries = (part: unknown): { readonly size?: bigint } => {
   if (part instanceof Table) return { size: BigInt(part.size) }
   if (Array.isArray(part)) return { size: BigInt(part.length) }
   return isRecord(part) ? { size: BigInt(Object.keys(part).length) } : {}
 }
 
-const partOf = (name: string, part: unknown): MessageInitShape<typeof PartSchema> => {
-  const { size } = sizeOf(part)
+const summarizeField = (name: string, part: unknown): MessageInitShape<typeof PartSchema> => {
+  const { size } = countEntries(part)
   if (size !== undefined) return { name, size }
   const isSequence = typeof part === "string" || part instanceof Uint8Array
-  if (isSequence && part.length > SHORT_BYTES) return { name }
-  const value = encodePlain(part)
-  return { name, ...(value.length <= SHORT_BYTES && { value }) }
+  if (isSequence && part.length > INLINE_VALUE_BYTES_MAX) return { name }
+  const value = encodeState(part)
+  return { name, ...(value.length <= INLINE_VALUE_BYTES_MAX && { value }) }
 }
-const SHORT_BYTES = 1_000
+const INLINE_VALUE_BYTES_MAX = 1_000
 
-const firstOf = (part: Record<string, unknown>, count: number) =>
+const takeEntries = (part: Record<string, unknown>, count: number) =>
   Object.keys(part)
     .slice(0, count)
     .map((key) => [key, part[key]] as const)
 
-const makeFollow = <State>(instance: Instance<State>) => {
+const makeFollow = <State>(instance: ServiceReplica<State>) => {
   let followers = 0
   return async function* (): AsyncGenerator<MessageInitShape<typeof RanSchema>, void> {
-    if (followers === FOLLOWERS_MAX)
-      throw new Error(`too many clients are following (limit: ${FOLLOWERS_MAX}): retry later`)
+    if (followers === SUBSCRIBERS_MAX)
+      throw new Error(`too many clients are following (limit: ${SUBSCRIBERS_MAX}): retry later`)
     followers++
     try {
       for await (const change of instance.changes(instance.position))
@@ -196,7 +196,7 @@ const makeFollow = <State>(instance: Instance<State>) => {
           : {
               index: BigInt(change.index),
               command: change.command,
-              answer: encodePlain(change.answer)
+              answer: encodeState(change.answer)
             }
     } finally {
       // A canceled request gets here only after the next command, and holds memory until then.

@@ -10,7 +10,7 @@ import type { Disk } from "../../src/base/ports.ts"
 import { openDirectory } from "../../src/platform-node/files/fileDisk.ts"
 import type { LiveTls } from "../../src/platform-node/files/watchTls.ts"
 import { type HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
-import { type ControlPlane, httpControlPlane } from "./crash/controlPlane.ts"
+import { type ControlPlane, makeHttpControlPlane } from "./crash/controlPlane.ts"
 import type { CommandGuard } from "./versions.ts"
 
 export interface Platform extends HostPorts {
@@ -22,9 +22,9 @@ export interface Platform extends HostPorts {
   readonly guard?: CommandGuard
 }
 
-export const nodePlatform = (): Platform => ({
+export const makeNodePlatform = (): Platform => ({
   ...nodeHostPorts,
   openDirectory,
-  controlPlane: httpControlPlane,
+  controlPlane: makeHttpControlPlane,
   environment: process.env
 })

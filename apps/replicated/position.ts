@@ -7,9 +7,9 @@
  *
  * Invariant: two positions are equal only if the same commands led up to them.
  */
-import { hexOf } from "../../src/base/bytes.ts"
+import { toHex } from "../../src/base/bytes.ts"
 import { sha256 } from "../../src/base/sha256.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
 
 /** Identifies a group's history since its bootstrap or its latest recovery. */
 export interface Lineage {
@@ -32,21 +32,21 @@ export const FIRST_POSITION = "0@"
 const ID_BYTES = 6
 
 /** Returns the lineage after an entry has been applied. Only the first entry changes it. */
-export const lineageAfter = (
+export const advanceLineage = (
   lineage: Lineage,
   entry: { readonly id: string; readonly timeMs: number }
 ): Lineage => {
   if (lineage.id !== "") return lineage
   // In Byzantine mode a client chooses the entry's ID, and may send it to a later group again.
-  const digest = sha256(encodePlain([entry.id, entry.timeMs]))
-  return { ...lineage, id: hexOf(digest.subarray(0, ID_BYTES)) }
+  const digest = sha256(encodeState([entry.id, entry.timeMs]))
+  return { ...lineage, id: toHex(digest.subarray(0, ID_BYTES)) }
 }
 
-export const positionAt = ({ startIndex, startId, id }: Lineage, index: number): string =>
+export const formatPosition = ({ startIndex, startId, id }: Lineage, index: number): string =>
   `${index}@${index > startIndex ? id : startId}`
 
 /** Returns the index that a position refers to, or `undefined` if it is not of this lineage. */
-export const indexAt = (lineage: Lineage, position: string): number | undefined => {
+export const parsePosition = (lineage: Lineage, position: string): number | undefined => {
   const index = Number.parseInt(position, 10)
-  return index >= 0 && positionAt(lineage, index) === position ? index : undefined
+  return index >= 0 && formatPosition(lineage, index) === position ? index : undefined
 }

@@ -1,30 +1,30 @@
 import { expect, it } from "vitest"
-import { encodePlain } from "../../src/state/stateCodec.ts"
-import { OutcomeUnknown } from "./errors.ts"
-import { type GroupPort, Instance } from "./replica.ts"
-import { makeMachine, take } from "./stateMachine.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import { OutcomeUnknownError } from "./errors.ts"
+import { type GroupPort, ServiceReplica } from "./replica.ts"
+import { applyEntry, makeMachine } from "./stateMachine.ts"
 
 const program = { version: 1, initial: () => ({ bookings: 0 }), migrate: {}, commands: {} }
 
 /** An instance of a group of which a test needs only some functions. */
 const instanceOf = (port: Partial<GroupPort>) => {
   const never = (): never => expect.unreachable()
-  return new Instance(program, {
+  return new ServiceReplica(program, {
     self: 1,
     leader: never,
     submit: never,
-    newest: never,
-    ask: never,
-    versions: never,
-    makeLeader: never,
-    setClock: async () => {},
+    readIndex: never,
+    forward: never,
+    fetchVersions: never,
+    transferLeadership: never,
+    syncClock: async () => {},
     now: never,
     stateBytesMax: 2 ** 20,
-    makeName: never,
-    limited: never,
-    nameOf: (id) => id,
+    makeId: never,
+    runWithCpuLimit: never,
+    makeCallId: (id) => id,
     pause: never,
-    after: () => () => {},
+    startTimer: () => () => {},
     ...port
   })
 }
@@ -38,35 +38,37 @@ it("tells a state once, also before the first command", async () => {
 
 it("tells whether it has the newest state, also while nobody answers", async () => {
   const cutOff = instanceOf({
-    newest: () => new Promise(() => {}),
-    after: (_, late) => {
+    readIndex: () => new Promise(() => {}),
+    startTimer: (_, late) => {
       late()
       return () => {}
     }
   })
-  expect(await cutOff.isNewestWithin(1_000)).toBe(false)
-  expect(await instanceOf({ newest: async () => 0 }).isNewestWithin(1_000)).toBe(true)
+  expect(await cutOff.catchUpWithin(1_000)).toBe(false)
+  expect(await instanceOf({ readIndex: async () => 0 }).catchUpWithin(1_000)).toBe(true)
 })
 
 it("fails a read with the cause of a halt, and not with a timeout", async () => {
-  const halted = instanceOf({ newest: () => Promise.reject(new Error("no links")) })
+  const halted = instanceOf({ readIndex: () => Promise.reject(new Error("no links")) })
   halted.close(new Error("the disk is full"))
   const error = await halted.confirmRead().catch((it) => it)
-  expect(error).toBeInstanceOf(OutcomeUnknown)
+  expect(error).toBeInstanceOf(OutcomeUnknownError)
   expect(error.message).toBe("read failed: the disk is full")
 })
 
 it("answers a caller once it has the entry, also before the leader has told", async () => {
-  const instance = instanceOf({ leader: () => 2, ask: () => new Promise(() => {}) })
-  const call = instance.call("book", encodePlain(null), {}, "1")
+  const instance = instanceOf({ leader: () => 2, forward: () => new Promise(() => {}) })
+  const call = instance.call("book", encodeState(null), {}, "1")
   const machine = makeMachine<{ bookings: number }>()
   const entry = { id: "a", after: "", timeMs: 1, call: "1", name: "book", answer: "A1", begins: 1 }
-  take(machine, { ...entry, changes: [] })
-  instance.follow(machine)
+  applyEntry(machine, { ...entry, changes: [] })
+  instance.onApplied(machine)
   expect(await call).toBe("A1")
 })
 
-it("fails a call with OutcomeUnknown if its result has left the history", async () => {
-  const instance = instanceOf({ leader: () => 2, ask: async () => ({ kind: "ran", index: 0 }) })
-  await expect(instance.call("book", encodePlain(null), {}, "1")).rejects.toThrow(OutcomeUnknown)
+it("fails a call with OutcomeUnknownError if its result has left the history", async () => {
+  const instance = instanceOf({ leader: () => 2, forward: async () => ({ kind: "ran", index: 0 }) })
+  await expect(instance.call("book", encodeState(null), {}, "1")).rejects.toThrow(
+    OutcomeUnknownError
+  )
 })

@@ -7,36 +7,38 @@ import * as Logger from "effect/Logger"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import { LIMITS } from "../../src/base/limits.ts"
 import { HostPorts } from "../../src/platform-node/hostPorts.ts"
-import { hostAndPort } from "../../src/platform-node/http2/http2Sessions.ts"
-import { environmentSecret } from "../../src/platform-node/keys/sharedSecret.ts"
+import { splitHostPort } from "../../src/platform-node/http2/http2Sessions.ts"
+import { readSecretFromEnv } from "../../src/platform-node/keys/sharedSecret.ts"
 import { layerPrometheus } from "../../src/platform-node/Metrics.ts"
-import { causeOf, isNodeDataLoss } from "../../src/runtime/group/errors.ts"
+import { formatCause, isDataLossError } from "../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { isLoopback } from "../../src/runtime/group/linkPolicy.ts"
 import type { ReadOnly } from "../../src/runtime/protocol/stateful.ts"
 import { layerEnvironment } from "../../src/runtime/telemetry/environment.ts"
-import { decodePlain } from "../../src/state/stateCodec.ts"
-import { type Calls, callsTo, joinByzantineGroup } from "./byzantine/join.ts"
+import { decodeState } from "../../src/state/stateCodec.ts"
+import { type ConsensusClient, joinByzantineGroup, makeConsensusClient } from "./byzantine/join.ts"
 import { checkInput, type Schema } from "./command.ts"
-import { mayRejoinAfter, Removed } from "./crash/departure.ts"
-import { findPlace, onlyService } from "./crash/identity.ts"
+import { canRejoinAfter, RemovedError } from "./crash/departure.ts"
+import { resolveIdentity, restrictToService } from "./crash/identity.ts"
 import { joinCrashGroup } from "./crash/join.ts"
-import { errorOf, OutcomeUnknown } from "./errors.ts"
-import { digestOf, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, keyedCall } from "./idempotency.ts"
-import { nodePlatform, type Platform } from "./platform.ts"
+import { OutcomeUnknownError, toError } from "./errors.ts"
+import { digestCall, KEY_TTL_MS_DEFAULT, KEY_TTL_MS_MAX, makeKeyedCallId } from "./idempotency.ts"
+import { makeNodePlatform, type Platform } from "./platform.ts"
 import { FIRST_POSITION } from "./position.ts"
 import type { CallOptions } from "./replica.ts"
-import type { RunningNode } from "./runReplica.ts"
-import { callWhenDue, type Due, guarded, type Timed } from "./scheduled.ts"
+import type { RunningReplica } from "./runReplica.ts"
+import { type DueTime, guardScheduled, runScheduler, type Schedules } from "./scheduled.ts"
 import { CurrentStartup, Startup } from "./startup.ts"
-import { InstanceTls, type InstanceTlsFiles, layerSecret, layerTls } from "./tls.ts"
-import type { ProgramWith } from "./versions.ts"
-import { guardReport, processWarnings } from "./warnings.ts"
+import { layerSecret, layerTls, ReplicaTls, type ReplicaTlsFiles } from "./tls.ts"
+import type { TypedProgram } from "./versions.ts"
+import { guardReport, makeWarningEmitter } from "./warnings.ts"
 
 /** Each command has an input type of its own. */
-export type Commands<State> = { readonly [name: string]: (state: State, input: any) => Answered }
+export type Commands<State> = {
+  readonly [name: string]: (state: State, input: any) => CommandResult
+}
 /** No promise: the draft of the state ends with the command. */
-type Answered =
+type CommandResult =
   | void
   | undefined
   | null
@@ -74,26 +76,27 @@ export interface Definition<State, C extends Commands<State>> {
    * The first one counts. The times follow from the state, and are looked up after each change.
    * Before them such a command does nothing, whoever calls it.
    */
-  readonly timed?: { readonly [Name in keyof C]?: (state: State) => Due }
+  readonly scheduled?: { readonly [Name in keyof C]?: (state: State) => DueTime }
   /**
    * Numbers for an operator, by the names of their metrics: `shop_open_orders`. It runs when
    * somebody reads the metrics.
    */
   readonly gauges?: (state: State) => { readonly [metric: string]: number }
   /**
-   * The minimum time for which the group keeps an idempotency key (see {@link CallOptions.once}),
-   * in milliseconds of cluster time, up to seven days. Each key is kept for the time configured in
-   * the process that first sent it, so a rolling upgrade can change this value.
+   * The minimum time for which the group keeps an idempotency key (see
+   * {@link CallOptions.idempotencyKey}), in milliseconds of cluster time, up to seven days. Each
+   * key is kept for the time configured in the process that first sent it, so a rolling upgrade can
+   * change this value.
    *
    * @defaultValue 600,000 (10 minutes)
    */
   readonly idempotencyKeyTtlMs?: number
   /**
-   * Only where instances may lie: the version before this one, whose commands run until `since`.
-   * Update all instances before that time.
+   * Only where instances may lie: the version before this one, whose commands run until
+   * `activeFrom`. Update all instances before that time.
    */
-  readonly before?: { readonly program: ProgramWith<any, any> }
-  readonly since?: Date
+  readonly previous?: { readonly program: TypedProgram<any, any> }
+  readonly activeFrom?: Date
 }
 
 export interface StartOptions {
@@ -103,7 +106,7 @@ export interface StartOptions {
    */
   readonly nodes?: string | ReadonlyArray<string> | undefined
   /** The place of this instance in `nodes`, from 1 on. Default: 1. */
-  readonly self?: string | number | undefined
+  readonly id?: string | number | undefined
   /**
    * `host:port` at which this instance listens, if others reach it at another address, as behind a
    * proxy or in a container. An instance that is alone may take port 0, which is any free one.
@@ -111,14 +114,14 @@ export interface StartOptions {
    */
   readonly listen?: string | undefined
   /** The folder in which this instance keeps its state. */
-  readonly data: string
+  readonly dataDir: string
   /**
    * True: a new group begins once all instances run, and none has a state. False: they also wait
    * for a person, who runs `npx quorate begin` once; with a group file they end. After a power cut
    * they may be an old group that has lost its disks. Default: true where all addresses are on this
    * machine.
    */
-  readonly begin?: boolean | undefined
+  readonly bootstrap?: boolean | undefined
   /**
    * The group file that `npx quorate keygen` made, in place of `nodes`. Its instances may lie, as
    * long as there are fewer than a third of them. `key` is the private key of this one.
@@ -137,13 +140,13 @@ export interface StartOptions {
    * Lets instances on several machines start without `secret` and `tls`. Whoever reaches them can
    * then read and change the state.
    */
-  readonly links?: "plaintext" | undefined
+  readonly security?: "plaintext" | undefined
   /**
    * The paths of three PEM files: the instances then use TLS 1.3, and refuse whoever shows no
    * certificate of `ca`. Files that are renewed count without a restart. Give it to all instances,
    * or to none. With a group file, write `"links": "encrypted"` there instead.
    */
-  readonly tls?: InstanceTlsFiles | undefined
+  readonly tls?: ReplicaTlsFiles | undefined
   /**
    * A port of this machine, or `host:port` such as `0.0.0.0:9100`, with `/metrics` for Prometheus
    * and the probes `/healthz` and `/readyz`. Default: none.
@@ -164,7 +167,7 @@ export interface StartOptions {
    * or is rejected. It also receives leader and view changes, evidence of equivocation, and
    * throttled peers. Default: `process.emitWarning`.
    */
-  readonly report?: ((line: string) => void) | undefined
+  readonly onWarning?: ((line: string) => void) | undefined
   /**
    * Cancels the start. `start` then releases the address and the data directory, and rejects with
    * the signal's reason. The signal has no effect once `start` has resolved.
@@ -185,7 +188,7 @@ type Call<Command, Options = CallOptions> = Command extends {
     ? (input: Input, options?: Options) => Promise<Awaited<Answer>>
     : never
 
-type Change<State, C> =
+type CommandEvent<State, C> =
   | { readonly index: number; readonly position: string; readonly reset: State }
   | {
       readonly [Name in keyof C]: {
@@ -198,7 +201,7 @@ type Change<State, C> =
     }[keyof C]
 
 /** An instance. Each command is a method. It resolves once this instance has what it changed. */
-export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
+export type Replica<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
   /**
    * The state that this instance has now. It never changes: the next one takes its place. Do not
    * write into bytes that stand in it, which nobody can prevent.
@@ -212,7 +215,7 @@ export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
    * The age of {@link state} in milliseconds: this instance then had all that the group had
    * decided. It rises while the instance is cut off. `undefined` where instances may lie.
    */
-  readonly staleMs: number | undefined
+  readonly stalenessMs: number | undefined
   /** Reads what everybody was told before the call, at any instance. */
   readonly read: <A>(of: (state: State) => A) => Promise<A>
   /** Emits the state now, and after each change. Who is slow misses some, but never the last. */
@@ -228,7 +231,7 @@ export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
    * @param after the `position` of the last event that you processed, or 0 to start with the first
    * command. By default the feed starts after the current {@link position}.
    */
-  readonly changes: (after?: string | 0) => AsyncGenerator<Change<State, C>, void>
+  readonly changes: (after?: string | 0) => AsyncGenerator<CommandEvent<State, C>, void>
   /**
    * Runs a job at one instance at a time. `job` starts whenever that is this one, and must end when
    * the signal aborts. That happens also when this instance has heard less than half of the others
@@ -245,11 +248,11 @@ export type Node<State, C> = { readonly [Name in keyof C]: Call<C[Name]> } & {
   /** Rejects with the reason if this instance has to end. Resolves after {@link stop}. */
   readonly stopped: Promise<void>
 }
-const OWN: ReadonlyArray<string> = [
+const RESERVED_NAMES: ReadonlyArray<string> = [
   "state",
   "index",
   "position",
-  "staleMs",
+  "stalenessMs",
   "states",
   "changes",
   "read",
@@ -259,8 +262,8 @@ const OWN: ReadonlyArray<string> = [
 ]
 
 /** A program that is no instance. It believes an answer that enough of them give. */
-export interface Connected<C> {
-  readonly run: { readonly [Name in keyof C]: Call<C[Name], Pick<CallOptions, "once">> }
+export interface ServiceClient<C> {
+  readonly run: { readonly [Name in keyof C]: Call<C[Name], Pick<CallOptions, "idempotencyKey">> }
   readonly close: () => Promise<void>
 }
 
@@ -277,33 +280,41 @@ export interface ConnectOptions {
 }
 
 /** A service that can start instances. */
-export interface Replicated<State, C extends Commands<State>> {
+export interface ReplicatedService<State, C extends Commands<State>> {
   /** The definition that was passed to {@link replicated}. */
   readonly definition: Definition<State, C>
-  /** The commands and migrations, which a later version needs as its `before`. */
-  readonly program: ProgramWith<State, C>
+  /** The commands and migrations, which a later version needs as its `previous`. */
+  readonly program: TypedProgram<State, C>
   /** Starts this instance. Resolves once it takes part in the group. */
-  readonly start: (options: StartOptions) => Promise<Node<State, C>>
+  readonly start: (options: StartOptions) => Promise<Replica<State, C>>
   /** Connects a program to instances that may lie, and of which it trusts none alone. */
-  readonly connect: (options: ConnectOptions) => Connected<C>
+  readonly connect: (options: ConnectOptions) => ServiceClient<C>
 }
 
 /** Defines a service whose state several instances share. */
 export const replicated = <State, C extends Commands<State>>(
   definition: Definition<State, C>
-): Replicated<State, C> => {
-  const { name, commands, state: initial, version = 1, migrate = {}, before, since } = definition
+): ReplicatedService<State, C> => {
+  const {
+    name,
+    commands,
+    state: initial,
+    version = 1,
+    migrate = {},
+    previous,
+    activeFrom
+  } = definition
   const { gauges, idempotencyKeyTtlMs: keyTtlMs = KEY_TTL_MS_DEFAULT } = definition
-  const timed = (definition.timed ?? {}) as Timed<State>
-  const taken = OWN.find((own) => Object.hasOwn(commands, own))
+  const scheduled = (definition.scheduled ?? {}) as Schedules<State>
+  const taken = RESERVED_NAMES.find((own) => Object.hasOwn(commands, own))
   if (taken !== undefined)
     throw new TypeError(`a command cannot have the name "${taken}", which instances use`)
   if (!Number.isInteger(version) || version < 1)
     throw new TypeError(`version is ${version}, and must be 1, 2, 3 …`)
   for (let next = 2; next <= version; next++)
     if (migrate[next] === undefined) throw new TypeError(`version ${next} needs "migrate.${next}"`)
-  if (before !== undefined && since === undefined)
-    throw new TypeError('"before" needs "since", the time at which this version takes over')
+  if (previous !== undefined && activeFrom === undefined)
+    throw new TypeError('"previous" needs "activeFrom", the time at which this version takes over')
   if (!Number.isInteger(keyTtlMs) || keyTtlMs < 1 || keyTtlMs > KEY_TTL_MS_MAX)
     throw new TypeError(
       `invalid idempotencyKeyTtlMs ${keyTtlMs}: expected an integer from 1 to ${KEY_TTL_MS_MAX}`
@@ -312,39 +323,40 @@ export const replicated = <State, C extends Commands<State>>(
     version,
     initial,
     migrate,
-    timed,
+    scheduled,
     gauges,
     keyTtlMs,
-    commands: guarded(commands, timed) as C,
-    ...(before && { before: before.program, sinceMs: since!.getTime() })
+    commands: guardScheduled(commands, scheduled) as C,
+    ...(previous && { previous: previous.program, activeFromMs: activeFrom!.getTime() })
   }
-  const warn = processWarnings(name)
+  const warn = makeWarningEmitter(name)
   const join = async (
-    options: StartOptions & { readonly report: (line: string) => void },
+    options: StartOptions & { readonly onWarning: (line: string) => void },
     platform: Platform,
     context: Context.Context<never>
-  ): Promise<RunningNode<State>> => {
-    const { report } = options
+  ): Promise<RunningReplica<State>> => {
+    const { onWarning } = options
     const hosted = { ...program, guard: platform.guard }
     if (options.group !== undefined) {
-      const given = { ...byzantine(name, options), context, platform, report }
+      const given = { ...toByzantineOptions(name, options), context, platform, report: onWarning }
       return joinByzantineGroup(hosted, given)
     }
-    const { group, self } = groupOf(name, options)
+    const { group, self } = makeCrashGroup(name, options)
     const isLocal = group.nodes.every(({ address }) => isLoopback(address))
-    const { listen, begin: mayBegin = isLocal, signal, links } = options
-    const tls = Context.get(context, InstanceTls)
+    const { listen, bootstrap: canBootstrap = isLocal, signal, security } = options
+    const tls = Context.get(context, ReplicaTls)
     const isOpen = !isLocal || (listen !== undefined && !isLoopback(listen))
-    if (isOpen && tls === undefined && links !== "plaintext") throw new TypeError(OPEN)
-    const data = platform.openDirectory(options.data)
-    const control = onlyService(platform.controlPlane(tls), name, report)
-    const here = { data, control, listen, mayBegin, report }
+    if (isOpen && tls === undefined && security !== "plaintext")
+      throw new TypeError(INSECURE_MESSAGE)
+    const data = platform.openDirectory(options.dataDir)
+    const control = restrictToService(platform.controlPlane(tls), name, onWarning)
+    const here = { data, control, listen, canBootstrap, report: onWarning }
     let dataLoss: string | undefined
     let isRemoved = false
     for (;;) {
-      const place = await findPlace({
+      const place = await resolveIdentity({
         ...here,
-        first: group,
+        initialGroup: group,
         self,
         tls,
         signal,
@@ -355,9 +367,9 @@ export const replicated = <State, C extends Commands<State>>(
       try {
         return await joinCrashGroup(hosted, place, { ...here, context })
       } catch (error) {
-        if (!mayRejoinAfter(error)) throw error
-        const removal = error instanceof Removed ? error : undefined
-        dataLoss = isNodeDataLoss(error) ? causeOf(error) : removal?.dataLoss
+        if (!canRejoinAfter(error)) throw error
+        const removal = error instanceof RemovedError ? error : undefined
+        dataLoss = isDataLossError(error) ? formatCause(error) : removal?.dataLoss
         isRemoved = removal !== undefined
       }
     }
@@ -365,28 +377,30 @@ export const replicated = <State, C extends Commands<State>>(
   return {
     definition,
     program,
-    start: async ({ platform = nodePlatform(), ...given }: InternalStartOptions) => {
-      const report = guardReport(given.report ?? warn, warn)
-      const options = { ...given, report, listen: await withPort(given.listen) }
-      if (typeof options.data !== "string")
-        throw new TypeError('"data" is missing: the folder in which this instance keeps its state')
+    start: async ({ platform = makeNodePlatform(), ...given }: InternalStartOptions) => {
+      const onWarning = guardReport(given.onWarning ?? warn, warn)
+      const options = { ...given, onWarning, listen: await resolveListenPort(given.listen) }
+      if (typeof options.dataDir !== "string")
+        throw new TypeError(
+          '"dataDir" is missing: the folder in which this instance keeps its state'
+        )
       checkTls(options)
-      const secret = secretOf(options, platform)
+      const secret = resolveSecret(options, platform)
       // An instance that waits for others answers probes, too.
-      const { metrics, tls, self = 1, signal } = options
+      const { metrics, tls, id = 1, signal } = options
       signal?.throwIfAborted()
       const observers = Layer.mergeAll(
         Layer.succeed(HostPorts, platform),
-        Layer.succeed(CurrentStartup, new Startup(report, signal)),
+        Layer.succeed(CurrentStartup, new Startup(onWarning, signal)),
         layerEnvironment(platform.environment),
         metrics === undefined ? Layer.empty : layerPrometheus({ listen: metrics })
       )
-      const who = `instance ${self}`
+      const who = `instance ${id}`
       const proven = secret === undefined ? Layer.empty : layerSecret(secret, who)
       const secured = tls === undefined ? proven : layerTls(tls, who)
       const observed = ManagedRuntime.make(
         Layer.provideMerge(secured, observers).pipe(
-          Layer.provide(Logger.layer([warningsTo(report)]))
+          Layer.provide(Logger.layer([makeWarningLogger(onWarning)]))
         )
       )
       const running = await observed
@@ -398,19 +412,20 @@ export const replicated = <State, C extends Commands<State>>(
           throw error
         })
       running.stopped.catch(() => {}).then(() => observed.dispose())
-      const { instance, stopping } = running
-      if (definition.timed !== undefined) void callWhenDue(instance, timed, stopping, report)
-      return nodeOf(commands, running, options.group !== undefined)
+      const { replica, stopping } = running
+      if (definition.scheduled !== undefined)
+        void runScheduler(replica, scheduled, stopping, onWarning)
+      return makeReplica(commands, running, options.group !== undefined)
     },
     connect: ({ group, ...client }) =>
-      connectedTo(commands, keyTtlMs, callsTo(program, group, client))
+      makeServiceClient(commands, keyTtlMs, makeConsensusClient(program, group, client))
   }
 }
 
 /** Finds a free port for port 0. Systems give free ports in turns, so nobody else gets it soon. */
-const withPort = async (listen: string | undefined): Promise<string | undefined> => {
+const resolveListenPort = async (listen: string | undefined): Promise<string | undefined> => {
   if (listen === undefined || !listen.endsWith(":0")) return listen
-  const { host } = hostAndPort(listen)
+  const { host } = splitHostPort(listen)
   const server = createServer().listen({ host, port: 0 })
   await once(server, "listening")
   const { port } = server.address() as AddressInfo
@@ -419,11 +434,11 @@ const withPort = async (listen: string | undefined): Promise<string | undefined>
 }
 
 /** The limit belongs to the group, so an option that differs from it has no effect. */
-const checkStateLimit = ({ stateBytesMax, report }: StartOptions, group: GroupConfig): void => {
+const checkStateLimit = ({ stateBytesMax, onWarning }: StartOptions, group: GroupConfig): void => {
   const actual = group.stateBytesMax ?? LIMITS.stateBytesMax
   if (stateBytesMax === undefined || stateBytesMax === actual) return
   const remedy = "to change it, take a backup and run quorate restore --state-bytes-max"
-  report?.(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${remedy}`)
+  onWarning?.(`ignoring stateBytesMax ${stateBytesMax}: the group's limit is ${actual}; ${remedy}`)
 }
 
 const checkTls = ({ tls, group }: StartOptions): void => {
@@ -435,29 +450,29 @@ const checkTls = ({ tls, group }: StartOptions): void => {
   if (missing !== undefined) throw new TypeError(`"tls" lacks "${missing}", the path of a file`)
 }
 
-const OPEN =
+const INSECURE_MESSAGE =
   'no "secret" is set, so whoever reaches these addresses could change the state: give all ' +
-  'instances the same one, which openssl rand -hex 32 makes, or "tls", or links: "plaintext" ' +
-  "to trust everybody"
+  'instances the same one, which openssl rand -hex 32 makes, or "tls", or security: ' +
+  '"plaintext" to trust everybody'
 
 /** The text of a variable that nobody has set may be empty. That is no secret. */
-const secretOf = (
-  { secret, tls, group, links }: StartOptions,
+const resolveSecret = (
+  { secret, tls, group, security }: StartOptions,
   { environment }: Platform
 ): string | undefined => {
-  const given = secret || (tls || group ? undefined : environmentSecret(environment))
+  const given = secret || (tls || group ? undefined : readSecretFromEnv(environment))
   const ways = [
     given && (secret ? '"secret"' : "QUORATE_SECRET"),
     tls && '"tls"',
     group && '"group"',
-    links && '"links"'
+    security && '"security"'
   ].filter(Boolean)
   if (ways.length < 2) return given
   throw new TypeError(`${ways.join(" and ")} exclude each other: leave one out`)
 }
 
 /** A program without a log still hears that a certificate expires or is refused. */
-const warningsTo = (report: (line: string) => void) =>
+const makeWarningLogger = (report: (line: string) => void) =>
   Logger.make(({ logLevel, message }) => {
     if (logLevel === "Warn") report(String(message))
   })
@@ -465,46 +480,48 @@ const warningsTo = (report: (line: string) => void) =>
 /** A client submits each call once, so the call is safe to execute however short the history is. */
 const NEVER_RETRIED = BigInt(Number.MAX_SAFE_INTEGER)
 
-const connectedTo = <C extends Commands<any>>(
+const makeServiceClient = <C extends Commands<any>>(
   commands: C,
   keyTtlMs: number,
-  { run, close }: Calls
-): Connected<C> => {
+  { run, close }: ConsensusClient
+): ServiceClient<C> => {
   const calls = Object.entries(commands).map(([name, command]) => [
     name,
-    async (given: unknown, { once }: Pick<CallOptions, "once"> = {}) => {
+    async (given: unknown, { idempotencyKey }: Pick<CallOptions, "idempotencyKey"> = {}) => {
       const input = await checkInput(command, given, true)
       const call =
-        once === undefined ? randomUUID() + digestOf(name, input) : keyedCall(name, once, input)
+        idempotencyKey === undefined
+          ? randomUUID() + digestCall(name, input)
+          : makeKeyedCallId(name, idempotencyKey, input)
       const order = { call, name, input, keyTtlMs, since: NEVER_RETRIED }
       const { answer, failure, rejection } = await run(order).catch((error: Error) => {
-        throw new OutcomeUnknown(`${name}: ${error.message}`)
+        throw new OutcomeUnknownError(`${name}: ${error.message}`)
       })
       const failed = rejection ?? failure
-      if (failed !== undefined) throw errorOf(failed)
-      return decodePlain(answer)
+      if (failed !== undefined) throw toError(failed)
+      return decodeState(answer)
     }
   ])
   return { run: Object.fromEntries(calls), close }
 }
 
-const byzantine = (name: string, options: StartOptions) => {
-  const { group, self = 1, data, listen, key, begin } = options
+const toByzantineOptions = (name: string, options: StartOptions) => {
+  const { group, id = 1, dataDir, listen, key, bootstrap } = options
   const remedy = `npx quorate keygen --group ${name} --nodes 4 --durable --out keys`
   if (key === undefined) throw new TypeError(`"key" is missing; to make keys, run: ${remedy}`)
-  return { group: group!, self: Number(self), data, listen, key, begin }
+  return { group: group!, id: Number(id), dataDir, listen, key, bootstrap }
 }
 
-const groupOf = (
+const makeCrashGroup = (
   name: string,
-  { nodes = "127.0.0.1:7100", self = 1, stateBytesMax }: StartOptions
+  { nodes = "127.0.0.1:7100", id = 1, stateBytesMax }: StartOptions
 ): { readonly group: GroupConfig; readonly self: number } => {
   const addresses = (typeof nodes === "string" ? nodes.split(",") : nodes).map((it) => it.trim())
   const wrong = addresses.find((address) => !/^[^\s/]+:\d+$/.test(address))
   if (wrong !== undefined) throw new TypeError(`"${wrong}" in "nodes" must be host:port`)
-  const place = Number(self)
+  const place = Number(id)
   if (!Number.isInteger(place) || place < 1 || place > addresses.length)
-    throw new TypeError(`self is ${self}, and must be a number from 1 to ${addresses.length}`)
+    throw new TypeError(`id is ${id}, and must be a number from 1 to ${addresses.length}`)
   return {
     self: place,
     group: {
@@ -520,34 +537,34 @@ const groupOf = (
   }
 }
 
-const nodeOf = <State, C extends Commands<State>>(
+const makeReplica = <State, C extends Commands<State>>(
   commands: C,
-  { instance, pulse, stopping, stop, stopped }: RunningNode<State>,
+  { replica, staleness, stopping, stop, stopped }: RunningReplica<State>,
   isCheckedAgain = false
-): Node<State, C> => {
+): Replica<State, C> => {
   const calls = Object.entries(commands).map(([name, command]) => [
     name,
     async (input: unknown, options?: CallOptions) =>
-      instance.call(name, await checkInput(command, input, isCheckedAgain), options)
+      replica.call(name, await checkInput(command, input, isCheckedAgain), options)
   ])
   const node = {
     ...Object.fromEntries(calls),
     stop,
     stopped,
-    states: () => instance.states(),
-    changes: (after: string | 0 = instance.position) =>
-      instance.changes(after === 0 ? FIRST_POSITION : String(after)),
+    states: () => replica.states(),
+    changes: (after: string | 0 = replica.position) =>
+      replica.changes(after === 0 ? FIRST_POSITION : String(after)),
     whileLeader: (job: (signal: AbortSignal, fence: number) => Promise<unknown>) =>
-      instance.whileLeader(job, stopping, () => pulse?.isStale() === true),
+      replica.whileLeader(job, stopping, () => staleness?.isStale() === true),
     read: async <A>(of: (state: State) => A) => {
-      await instance.confirmRead()
-      return of(instance.state)
+      await replica.confirmRead()
+      return of(replica.state)
     }
   }
   return Object.defineProperties(node, {
-    state: { get: () => instance.state },
-    index: { get: () => instance.index },
-    position: { get: () => instance.position },
-    staleMs: { get: () => pulse?.staleMs }
-  }) as Node<State, C>
+    state: { get: () => replica.state },
+    index: { get: () => replica.index },
+    position: { get: () => replica.position },
+    stalenessMs: { get: () => staleness?.stalenessMs }
+  }) as Replica<State, C>
 }

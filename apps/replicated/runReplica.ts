@@ -12,25 +12,25 @@ import type { Protocol } from "../../src/runtime/Service.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
-import { Carrier } from "../../src/runtime/transport/Transport.ts"
-import { Pulse } from "./crash/staleness.ts"
-import { OutcomeUnknown } from "./errors.ts"
-import type { Instance } from "./replica.ts"
+import { Transport } from "../../src/runtime/transport/Transport.ts"
+import { StalenessTracker } from "./crash/staleness.ts"
+import { OutcomeUnknownError } from "./errors.ts"
+import type { ServiceReplica } from "./replica.ts"
 import { CurrentStartup } from "./startup.ts"
-import { InstanceTls, secureCarrier } from "./tls.ts"
+import { makeSecureTransport, ReplicaTls } from "./tls.ts"
 
-export interface RunningNode<State> {
-  readonly instance: Instance<State>
+export interface RunningReplica<State> {
+  readonly replica: ServiceReplica<State>
   /** Absent where instances may lie. */
-  readonly pulse: Pulse | undefined
+  readonly staleness: StalenessTracker | undefined
   /** Aborts when the instance begins to stop. */
   readonly stopping: AbortSignal
   readonly stop: () => Promise<void>
   readonly stopped: Promise<void>
 }
 
-interface NodeParts<State> {
-  readonly instance: Instance<State>
+interface RunOptions<State> {
+  readonly replica: ServiceReplica<State>
   /** The observers, TLS files and host ports of the node. */
   readonly context: Context.Context<never>
   readonly stopping: AbortController
@@ -39,43 +39,43 @@ interface NodeParts<State> {
   /** Receives warnings about the replica's stored data. */
   readonly report: (line: string) => void
   /** Runs when the node listens. */
-  readonly enter?: () => Promise<void>
+  readonly onListening?: () => Promise<void>
   /** Runs when the instance has all that the group had decided. */
-  readonly entered?: () => void | Promise<void>
+  readonly onCaughtUp?: () => void | Promise<void>
   /** Fails the start by rejecting. Runs while the replica catches up, until `signal` aborts. */
   readonly watch?: ((signal: AbortSignal) => Promise<never>) | undefined
   /** Runs when the start has failed, before the node is stopped. Must not reject. */
-  readonly failed?: (error: unknown) => Promise<void>
+  readonly onStartFailed?: (error: unknown) => Promise<void>
   /** Runs when the node halts, before the application learns of the failure. */
-  readonly halting?: (failure: Error) => void
+  readonly onHalt?: (failure: Error) => void
   /** Runs before the node stops, if it is not dead already. */
-  readonly leave?: () => Promise<void>
+  readonly onStopping?: () => Promise<void>
   /** Runs when the node has ended, however it did. */
-  readonly ended?: () => Promise<void>
+  readonly onClosed?: () => Promise<void>
 }
 
 /** Forwards the warning that the state is nearly full from the node's log. */
-const fullStateWarningsTo = (report: (line: string) => void) =>
+const makeStateFullLogger = (report: (line: string) => void) =>
   Logger.make(({ message, fiber }) => {
     const { reason } = fiber.getRef(References.CurrentLogAnnotations)
     if (reason === "state_filled") report(String(message))
   })
 
-export const runNode = async <State>({
-  instance,
+export const runReplica = async <State>({
+  replica,
   context,
   stopping,
   protocols,
   member: options,
   report,
-  enter,
-  entered,
+  onListening,
+  onCaughtUp,
   watch,
-  failed,
-  halting,
-  leave,
-  ended
-}: NodeParts<State>): Promise<RunningNode<State>> => {
+  onStartFailed,
+  onHalt,
+  onStopping,
+  onClosed
+}: RunOptions<State>): Promise<RunningReplica<State>> => {
   const scope = Effect.runSync(Scope.make())
   const { promise: stopped, resolve, reject } = Promise.withResolvers<void>()
   stopped.catch(() => {})
@@ -85,17 +85,17 @@ export const runNode = async <State>({
   const close = (why: Error): Promise<void> => {
     leaving.abort()
     stopping.abort()
-    instance.close(why)
-    closed ??= Effect.runPromise(Scope.close(scope, Exit.void)).then(() => ended?.())
+    replica.close(why)
+    closed ??= Effect.runPromise(Scope.close(scope, Exit.void)).then(() => onClosed?.())
     return closed
   }
   const halted = (failure: Error): void => {
-    halting?.(failure)
+    onHalt?.(failure)
     reject(failure)
     void close(failure)
   }
   const member = NodeGroup.layerMember(...options)
-  const tls = Context.get(context, InstanceTls)
+  const tls = Context.get(context, ReplicaTls)
   const own = Layer.merge(
     Layer.effect(
       Member,
@@ -107,9 +107,9 @@ export const runNode = async <State>({
       }))
     ),
     Layer.effect(
-      Carrier,
-      Effect.map(Carrier, (it) =>
-        tls === undefined ? it : secureCarrier(tls, Context.get(context, HostPorts))
+      Transport,
+      Effect.map(Transport, (it) =>
+        tls === undefined ? it : makeSecureTransport(tls, Context.get(context, HostPorts))
       )
     )
   ).pipe(Layer.provide(member))
@@ -125,38 +125,39 @@ export const runNode = async <State>({
     startup.waitFor(what, Promise.race([promise, stopped]))
   const building = Layer.buildWithScope(node, scope).pipe(
     Effect.provideContext(context),
-    Effect.provide(Logger.layer([startup.logger, fullStateWarningsTo(report)])),
+    Effect.provide(Logger.layer([startup.logger, makeStateFullLogger(report)])),
     (effect) => Effect.runPromise(effect, { signal: startup.signal })
   )
   const catchUp = async (): Promise<void> => {
     const done = new AbortController()
     const watching = watch?.(AbortSignal.any([done.signal, stopping.signal])) ?? stopped
-    await Promise.race([instance.ready(), watching]).finally(() => done.abort())
+    await Promise.race([replica.ready(), watching]).finally(() => done.abort())
   }
   try {
     await startup.waitFor("the write-ahead log to be replayed", building)
-    if (enter !== undefined) await waitFor("the group to add this replica as a member", enter())
+    if (onListening !== undefined)
+      await waitFor("the group to add this replica as a member", onListening())
     await waitFor("a quorum of replicas to respond, and for the latest state", catchUp())
-    await entered?.()
+    await onCaughtUp?.()
   } catch (error) {
     // The caller may retry with the same data directory, so every lock must be released first.
     await building.catch(() => {})
-    await failed?.(error)
+    await onStartFailed?.(error)
     await close(error as Error)
     throw error
   }
   // Where all run the commands, each question would be one more command.
-  const pulse = instance.isEverywhere ? undefined : new Pulse(instance, stopping.signal)
-  isReady = () => pulse?.isStale() !== true
+  const staleness = replica.isByzantine ? undefined : new StalenessTracker(replica, stopping.signal)
+  isReady = () => staleness?.isStale() !== true
   const stop = async (): Promise<void> => {
     leaving.abort()
-    const finished = instance.finish()
+    const finished = replica.drain()
     // Another instance takes over, and answers the calls that this one has taken.
-    await leave?.()
+    await onStopping?.()
     await finished
-    await close(new OutcomeUnknown("the instance has stopped; the command may have run"))
+    await close(new OutcomeUnknownError("the instance has stopped; the command may have run"))
     resolve()
   }
   let ending: Promise<void> | undefined
-  return { instance, pulse, stopping: leaving.signal, stopped, stop: () => (ending ??= stop()) }
+  return { replica, staleness, stopping: leaving.signal, stopped, stop: () => (ending ??= stop()) }
 }

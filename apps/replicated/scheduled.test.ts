@@ -1,7 +1,7 @@
 /** Commands that run when their time has come. */
 import { assert, it } from "vitest"
 import { replicated } from "./index.ts"
-import { callWhenDue } from "./scheduled.ts"
+import { runScheduler } from "./scheduled.ts"
 import { checkReplicated } from "./testing.ts"
 
 const MINUTE_MS = 60_000
@@ -21,7 +21,7 @@ const theatreWith = (isFreed: (untilMs: number) => boolean) =>
         }
       }
     },
-    timed: { release: ({ holds }) => Object.values(holds) }
+    scheduled: { release: ({ holds }) => Object.values(holds) }
   })
 const inputs = { hold: (draw: <const T>(...of: ReadonlyArray<T>) => T) => draw("1A", "1B") }
 
@@ -52,7 +52,7 @@ const theatre = replicated({
         if (untilMs <= Date.now()) delete holds[seat]
     }
   },
-  timed: { release: ({ holds }) => Object.values(holds) }
+  scheduled: { release: ({ holds }) => Object.values(holds) }
 })
 
 it("end the holds of the guide", async () => {
@@ -68,12 +68,12 @@ it("end the holds of the guide", async () => {
 it("warn where nobody can tell when they are due, and go on", async () => {
   const over = new AbortController()
   const warnings: Array<unknown> = []
-  const movedWithin = async (): Promise<void> => {
+  const waitForApplyWithin = async (): Promise<void> => {
     if (warnings.length === 2) over.abort()
   }
-  const instance = { runsCommands: true, state: {}, now: 0, movedWithin }
+  const instance = { isExecutor: true, state: {}, now: 0, waitForApplyWithin }
   const timed = { release: () => assert.fail("no holds") }
-  await callWhenDue(instance as never, timed, over.signal, (line) => warnings.push(line))
+  await runScheduler(instance as never, timed, over.signal, (line) => warnings.push(line))
   assert.match(String(warnings), /no holds.*no holds/)
 })
 
@@ -86,9 +86,9 @@ it("wait for no other one that fails", async () => {
     if (name === "free") over.abort()
     else throw new Error("the price list lacks this item")
   }
-  const instance = { runsCommands: true, state: {}, now: 5, movedWithin: async () => {}, call }
+  const instance = { isExecutor: true, state: {}, now: 5, waitForApplyWithin: async () => {}, call }
   const timed = { bill: () => 1, free: () => 2 }
-  await callWhenDue(instance as never, timed, over.signal, (line) => warnings.push(line))
+  await runScheduler(instance as never, timed, over.signal, (line) => warnings.push(line))
   assert.deepEqual(called, ["bill", "free"])
   assert.match(String(warnings), /^"bill" was due, and failed: .*lacks this item/)
 })

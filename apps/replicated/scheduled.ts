@@ -2,32 +2,32 @@
  * Commands that run when their time has come. The state tells when. So a time survives restarts,
  * and changes with the state.
  */
-import { thrownText } from "../../src/base/errorMessage.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
-import type { Instance } from "./replica.ts"
+import { formatThrown } from "../../src/base/errorMessage.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import type { ServiceReplica } from "./replica.ts"
 import type { Program } from "./versions.ts"
 
 /** Milliseconds since 1970. Of several times the first one counts. */
-export type Due = number | ReadonlyArray<number>
+export type DueTime = number | ReadonlyArray<number>
 /** By the name of a command: when it is due. */
-export type Timed<State> = { readonly [name: string]: (state: State) => Due }
+export type Schedules<State> = { readonly [name: string]: (state: State) => DueTime }
 
-const firstOf = (due: Due): number =>
+const getEarliest = (due: DueTime): number =>
   typeof due === "number"
     ? due
     : due.reduce((first, atMs) => Math.min(first, atMs), Number.POSITIVE_INFINITY)
 
 /** Makes the commands do nothing before their time. Several instances may call one at once. */
-export const guarded = <State>(
+export const guardScheduled = <State>(
   commands: Program<State>["commands"],
-  timed: Timed<State>
+  timed: Schedules<State>
 ): Program<State>["commands"] => ({
   ...commands,
   ...Object.fromEntries(
     Object.entries(timed).map(([name, dueMs]) => {
       const command = commands[name]!
       const run = (state: State, input: unknown) =>
-        firstOf(dueMs(state)) <= Date.now() ? command(state, input) : undefined
+        getEarliest(dueMs(state)) <= Date.now() ? command(state, input) : undefined
       return [name, Object.assign(run, command, { wrapped: command })]
     })
   )
@@ -39,24 +39,27 @@ interface DueCommand {
 }
 
 /** Returns the commands that are due at some time, the first one first. */
-export const duesOf = <State>(timed: Timed<State>, state: State): ReadonlyArray<DueCommand> =>
+export const getDueCommands = <State>(
+  timed: Schedules<State>,
+  state: State
+): ReadonlyArray<DueCommand> =>
   Object.entries(timed)
-    .map(([name, dueMs]) => ({ name, atMs: firstOf(dueMs(state)) }))
+    .map(([name, dueMs]) => ({ name, atMs: getEarliest(dueMs(state)) }))
     .filter(({ atMs }) => atMs < Number.POSITIVE_INFINITY)
     .sort((a, b) => a.atMs - b.atMs)
 
-const NO_INPUT = encodePlain(undefined)
+const NO_INPUT = encodeState(undefined)
 
 /** A command that is still due after it ran is called again so often. */
-const AGAIN_MS = 1_000
+const RETRY_MS = 1_000
 
 /**
  * Calls the commands of an instance, as long as it runs those of the group. One that fails keeps no
  * other one waiting.
  */
-export const callWhenDue = async <State>(
-  instance: Instance<State>,
-  timed: Timed<State>,
+export const runScheduler = async <State>(
+  instance: ServiceReplica<State>,
+  timed: Schedules<State>,
   over: AbortSignal,
   warn: (line: string) => void
 ): Promise<void> => {
@@ -65,25 +68,25 @@ export const callWhenDue = async <State>(
   while (!over.aborted) {
     let dues: ReadonlyArray<DueCommand> = []
     try {
-      if (instance.runsCommands) dues = duesOf(timed, instance.state)
+      if (instance.isExecutor) dues = getDueCommands(timed, instance.state)
     } catch (error) {
-      warn(`"timed" ${thrownText(error)}`)
+      warn(`"scheduled" ${formatThrown(error)}`)
     }
     const nowMs = instance.now
     const due = dues
       // All instances of a Byzantine group call it, and by this name it runs once.
       .map(({ name, atMs }) => {
-        return { name, atMs, id: `due ${name} ${atMs} ${Math.floor((nowMs - atMs) / AGAIN_MS)}` }
+        return { name, atMs, id: `due ${name} ${atMs} ${Math.floor((nowMs - atMs) / RETRY_MS)}` }
       })
       .find(({ name, atMs, id }) => atMs <= nowMs && last.get(name) !== id)
     if (due === undefined) {
       const waits = dues.map(({ atMs }) => Math.abs(atMs - nowMs))
-      await instance.movedWithin(Math.min(AGAIN_MS, ...waits))
+      await instance.waitForApplyWithin(Math.min(RETRY_MS, ...waits))
       continue
     }
     last.set(due.name, due.id)
     await instance.call(due.name, NO_INPUT, {}, due.id).catch((error) => {
-      if (!over.aborted) warn(`"${due.name}" was due, and failed: ${thrownText(error)}`)
+      if (!over.aborted) warn(`"${due.name}" was due, and failed: ${formatThrown(error)}`)
     })
   }
 }

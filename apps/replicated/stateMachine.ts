@@ -7,17 +7,17 @@
  * @source Junqueira, Reed and Serafini, Zab: high-performance broadcast for primary-backup systems,
  * DSN 2011, section 2: the primary order
  */
-import { joinPieces } from "../../src/base/bytes.ts"
-import { decodePlain, encodePlain, letRest } from "../../src/state/stateCodec.ts"
+import { concatAll } from "../../src/base/bytes.ts"
+import { decodeState, encodeState, packPages } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
-import { decodeChanges } from "./crash/entries.ts"
+import { decodePatches } from "./crash/entries.ts"
 import type { Failure } from "./errors.ts"
-import { type Executed, type KeyStore, retain, retained } from "./idempotency.ts"
-import { BOOTSTRAPPED, type Lineage, lineageAfter } from "./position.ts"
-import { type Box, boxed } from "./state/draft.ts"
-import { partOf } from "./state/largeObject.ts"
-import { type Change, isRecord, withChanges } from "./state/patches.ts"
-import { sizeOf } from "./state/stateSize.ts"
+import { type ExecutionRecord, findRetained, type KeyStore, retain } from "./idempotency.ts"
+import { advanceLineage, BOOTSTRAPPED, type Lineage } from "./position.ts"
+import { type Box, makeBox } from "./state/draft.ts"
+import { getProperty } from "./state/largeObject.ts"
+import { applyPatches, isRecord, type Patch } from "./state/patches.ts"
+import { measure } from "./state/stateSize.ts"
 
 /** An entry of the log. There is one for each command that has changed or answered something. */
 export interface Entry {
@@ -32,7 +32,7 @@ export interface Entry {
   /** The cluster time until which the call's idempotency key is kept, if the call has a key. */
   readonly keyExpiresMs?: number
   /** Absent: no message has room for them, and the entries before this one have their parts. */
-  readonly changes?: ReadonlyArray<Change>
+  readonly changes?: ReadonlyArray<Patch>
   /** The size of the state after these changes. If it is absent, the size is unchanged. */
   readonly stateBytes?: number
   readonly part?: { readonly place: number; readonly bytes: Uint8Array }
@@ -45,13 +45,16 @@ export interface Entry {
   readonly begins?: number
 }
 
-/** Only {@link take} and {@link boxOf} write it. */
+/** Only {@link applyEntry} and {@link flushPatches} write it. */
 export interface Machine<State> extends KeyStore {
-  /** The state before the changes in `later`. It holds `undefined` if the group has none yet. */
+  /**
+   * The state before the changes in `pendingPatches`. It holds `undefined` if the group has none
+   * yet.
+   */
   base: Box<State>
   /** The changes of entries that nobody has looked at yet. */
-  later: ReadonlyArray<ReadonlyArray<Change>>
-  /** The size of the state, including the changes in `later`. */
+  pendingPatches: ReadonlyArray<ReadonlyArray<Patch>>
+  /** The size of the state, including the changes in `pendingPatches`. */
   stateBytes: number
   /** 1, 2, 3 …; 0: there is no state yet. */
   version: number
@@ -59,22 +62,22 @@ export interface Machine<State> extends KeyStore {
   parts: ReadonlyArray<Uint8Array>
   /** The number of entries that counted, and the last of them. */
   index: number
-  last: string
+  lastId: string
   /** Distinguishes these indexes from the same indexes in another group. */
   lineage: Lineage
   /** The index at which the node began that runs commands now. */
   term: number
   /** The time of the last entry. It never goes back. */
   timeMs: number
-  /** The remains of the last entries, by {@link placeOf} their index. */
-  readonly history: Table<Kept>
-  /** What these entries take: see {@link historyBytesOf}. */
-  bytes: number
+  /** The remains of the last entries, by {@link toHistoryKey} their index. */
+  readonly history: Table<HistoryRecord>
+  /** What these entries take: see {@link getHistoryBytes}. */
+  historyBytes: number
   /** Their indexes, by the names of their commands. */
   readonly calls: Table<number>
 }
 
-interface Kept extends Pick<Entry, "call" | "name" | "failure"> {
+interface HistoryRecord extends Pick<Entry, "call" | "name" | "failure"> {
   /** Encoded, so that each caller gets an answer of its own. */
   readonly answer: Uint8Array
 }
@@ -89,17 +92,17 @@ const HISTORY_BYTES_MAX = 33_554_432
 
 export const makeMachine = <State>(): Machine<State> => ({
   base: { state: undefined as State },
-  later: [],
-  stateBytes: sizeOf(undefined),
+  pendingPatches: [],
+  stateBytes: measure(undefined),
   version: 0,
   parts: [],
   index: 0,
-  last: "",
+  lastId: "",
   lineage: BOOTSTRAPPED,
   term: 0,
   timeMs: 0,
   history: new Table(),
-  bytes: 0,
+  historyBytes: 0,
   calls: new Table(),
   keys: new Table(),
   keyExpiries: new Table(),
@@ -107,87 +110,91 @@ export const makeMachine = <State>(): Machine<State> => ({
 })
 
 /** Numbers of one length sort like texts. */
-export const placeOf = (index: number): string => String(1e15 + index)
+export const toHistoryKey = (index: number): string => String(1e15 + index)
 
 /** The number of the oldest entry that the group remembers. */
-const oldestOf = ({ history, index }: Machine<unknown>): number => index + 1 - history.size
+const getOldestIndex = ({ history, index }: Machine<unknown>): number => index + 1 - history.size
 
 /** Returns the index at which a call was executed, if the group still remembers the call. */
-export const indexOf = (machine: Machine<unknown>, call: string): number | undefined =>
-  machine.calls.get(call) ?? retained(machine, call)?.index
+export const findCallIndex = (machine: Machine<unknown>, call: string): number | undefined =>
+  machine.calls.get(call) ?? findRetained(machine, call)?.index
 
 /** Returns the outcome of a call, from the history or from the store of idempotency keys. */
-export const executed = (machine: Machine<unknown>, call: string): Executed | undefined => {
+export const findExecution = (
+  machine: Machine<unknown>,
+  call: string
+): ExecutionRecord | undefined => {
   const index = machine.calls.get(call)
-  if (index === undefined) return retained(machine, call)
-  return { index, ...machine.history.get(placeOf(index))! }
+  if (index === undefined) return findRetained(machine, call)
+  return { index, ...machine.history.get(toHistoryKey(index))! }
 }
 
 /** Returns the answer to a command, if the group remembers it. */
-export const answerOf = (
+export const findResult = (
   machine: Machine<unknown>,
   call: string
 ): { readonly answer: unknown; readonly failure: Failure | undefined } | undefined => {
-  const outcome = executed(machine, call)
-  return outcome && { answer: decodePlain(outcome.answer), failure: outcome.failure }
+  const outcome = findExecution(machine, call)
+  return outcome && { answer: decodeState(outcome.answer), failure: outcome.failure }
 }
 
 /**
  * Returns true if the history contains every entry after `index`. Only then does a call's absence
  * from the history prove that the call has not been executed since that index.
  */
-export const remembersAfter = (machine: Machine<unknown>, index: number): boolean =>
-  oldestOf(machine) <= index + 1
+export const hasHistoryAfter = (machine: Machine<unknown>, index: number): boolean =>
+  getOldestIndex(machine) <= index + 1
 
 /** A checkpoint holds the changes, too, and one entry can have a megabyte of them. */
-const LATER_MAX = 32
+const PENDING_PATCHES_MAX = 32
 
 /** Returns the state. It is frozen: each change puts another value in its place. */
-export const stateOf = <State>(machine: Machine<State>): State => boxOf(machine).state
+export const getState = <State>(machine: Machine<State>): State => flushPatches(machine).state
 
 /**
  * Applies the pending changes in one batch, which speeds up a restart, and returns the state.
  *
  * @throws Error if the changes were computed from a different state
  */
-export const boxOf = <State>(machine: Machine<State>): Box<State> => {
-  const { later } = machine
+export const flushPatches = <State>(machine: Machine<State>): Box<State> => {
+  const { pendingPatches } = machine
   // A state that was fetched, or comes from the disk, is not frozen yet.
-  const base = Object.isFrozen(machine.base) ? machine.base : boxed(machine.base.state)
+  const base = Object.isFrozen(machine.base) ? machine.base : makeBox(machine.base.state)
   try {
-    machine.base = later.length === 0 ? base : withChanges(base, later.flat())
+    machine.base = pendingPatches.length === 0 ? base : applyPatches(base, pendingPatches.flat())
   } catch (cause) {
     // The changes stay pending, so every reader fails, and the replica halts at its next digest.
     const what = `committed changes up to index ${machine.index} do not fit this replica's state`
     throw new Error(`replica state diverged: ${what}; replace this replica`, { cause })
   }
-  machine.later = []
+  machine.pendingPatches = []
   return machine.base
 }
 
 /** The tables in a state, without a look at its large objects: that would make them anew. */
-const tablesIn = (box: Box<unknown>): ReadonlyArray<Table<unknown>> => {
-  const state = partOf(box, "state")
-  const parts = isRecord(state) ? Object.keys(state).map((key) => partOf(state, key)) : [state]
+const findTables = (box: Box<unknown>): ReadonlyArray<Table<unknown>> => {
+  const state = getProperty(box, "state")
+  const parts = isRecord(state) ? Object.keys(state).map((key) => getProperty(state, key)) : [state]
   return parts.filter((part) => part instanceof Table)
 }
 
 /** Takes the next entry of the log, if it counts. */
-export const take = <State>(machine: Machine<State>, entry: Entry): void => {
-  if (entry.after !== machine.last || machine.calls.has(entry.call)) return
+export const applyEntry = <State>(machine: Machine<State>, entry: Entry): void => {
+  if (entry.after !== machine.lastId || machine.calls.has(entry.call)) return
   const { part, begins } = entry
   if (part === undefined) {
-    const changes = entry.changes ?? decodeChanges(joinPieces(machine.parts))
-    machine.later = [...machine.later, changes]
+    const changes = entry.changes ?? decodePatches(concatAll(machine.parts))
+    machine.pendingPatches = [...machine.pendingPatches, changes]
     // Nobody reads the state while a node starts, so its new entries may rest at once.
-    if (machine.later.length === LATER_MAX) letRest(tablesIn(boxOf(machine)))
+    if (machine.pendingPatches.length === PENDING_PATCHES_MAX)
+      packPages(findTables(flushPatches(machine)))
   }
   // An earlier try may have left some.
   const parts = part === undefined || part.place === 0 ? [] : machine.parts
   machine.parts = part === undefined ? [] : [...parts, part.bytes]
   machine.stateBytes = entry.stateBytes ?? machine.stateBytes
-  machine.last = entry.id
-  machine.lineage = lineageAfter(machine.lineage, entry)
+  machine.lastId = entry.id
+  machine.lineage = advanceLineage(machine.lineage, entry)
   machine.index++
   machine.timeMs = entry.timeMs
   if (begins !== undefined) {
@@ -195,26 +202,26 @@ export const take = <State>(machine: Machine<State>, entry: Entry): void => {
     machine.version = begins
   }
   const { call, name, failure } = entry
-  const answer = encodePlain(entry.answer)
+  const answer = encodeState(entry.answer)
   const kept = { call, answer, ...(name && { name }), ...(failure && { failure }) }
-  machine.history.set(placeOf(machine.index), kept)
+  machine.history.set(toHistoryKey(machine.index), kept)
   machine.calls.set(call, machine.index)
-  machine.bytes += historyBytesOf(kept)
+  machine.historyBytes += getHistoryBytes(kept)
   retain(machine, entry, { index: machine.index, answer, ...(failure && { failure }) })
-  while (isFull(machine)) {
+  while (isHistoryFull(machine)) {
     const [first] = machine.history.entries()
     const [place, oldest] = first!
     machine.history.delete(place)
     machine.calls.delete(oldest.call)
-    machine.bytes -= historyBytesOf(oldest)
+    machine.historyBytes -= getHistoryBytes(oldest)
   }
 }
 
 /** Counts the call name twice, because it is also a key in `calls`. */
-const historyBytesOf = (kept: Kept): number => sizeOf(kept) + sizeOf(kept.call)
+const getHistoryBytes = (kept: HistoryRecord): number => measure(kept) + measure(kept.call)
 
 /** More entries than a group can have lost. */
-const LOST_MAX = 1e9
+const LOST_ENTRIES_MAX = 1e9
 
 /**
  * Prepares a state that was recovered or restored, and may be missing the last entries. The indexes
@@ -224,16 +231,16 @@ const LOST_MAX = 1e9
  */
 export const recover = (machine: Machine<unknown>, name: string): void => {
   for (const [place, kept] of [...machine.history.entries()]) {
-    const index = machine.calls.get(kept.call)! + LOST_MAX
+    const index = machine.calls.get(kept.call)! + LOST_ENTRIES_MAX
     machine.history.delete(place)
-    machine.history.set(placeOf(index), kept)
+    machine.history.set(toHistoryKey(index), kept)
     machine.calls.set(kept.call, index)
   }
-  machine.index += LOST_MAX
+  machine.index += LOST_ENTRIES_MAX
   machine.lineage = { startIndex: machine.index, startId: name, id: "" }
   // A backup contains the state, but not its size.
-  machine.stateBytes = sizeOf(stateOf(machine))
+  machine.stateBytes = measure(getState(machine))
 }
 
-const isFull = ({ history, bytes }: Machine<unknown>): boolean =>
-  history.size > HISTORY_MAX || (bytes > HISTORY_BYTES_MAX && history.size > 1)
+const isHistoryFull = ({ history, historyBytes }: Machine<unknown>): boolean =>
+  history.size > HISTORY_MAX || (historyBytes > HISTORY_BYTES_MAX && history.size > 1)

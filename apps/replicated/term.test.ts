@@ -1,6 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { answerOf, type Entry, makeMachine, stateOf, take } from "./stateMachine.ts"
+import { applyEntry, type Entry, findResult, getState, makeMachine } from "./stateMachine.ts"
 import { Term } from "./term.ts"
 import type { Program } from "./versions.ts"
 
@@ -56,11 +56,11 @@ class Group {
       partBytes: 60,
       now: () => 0,
       stateBytesMax: 2 ** 20,
-      makeName: () => `name ${++this.names}`,
+      makeId: () => `name ${++this.names}`,
       propose: (entry) => void this.proposed.push({ entry, term: () => next }),
       catchUp: (number) => void catchingUp.push({ number, length: this.log.length }),
-      failed: (call, thrown) => this.refuse(call, thrown as Error),
-      ended: (calls) => void this.homeless.push(...calls)
+      onFailed: (call, thrown) => this.refuse(call, thrown as Error),
+      onEnded: (calls) => void this.homeless.push(...calls)
     })
     this.nodes[node]!.term = next
   }
@@ -87,12 +87,12 @@ class Group {
   decide(which: number): void {
     for (const one of this.proposed.splice(which % Math.max(1, this.proposed.length), 1)) {
       this.log.push(one)
-      take(this.machine, one.entry)
-      this.states.push(JSON.stringify(stateOf(this.machine)) ?? "")
+      applyEntry(this.machine, one.entry)
+      this.states.push(JSON.stringify(getState(this.machine)) ?? "")
     }
   }
   lose(which: number): void {
-    for (const { term, entry } of this.proposed.splice(which, 1)) term().lost(entry)
+    for (const { term, entry } of this.proposed.splice(which, 1)) term().onLost(entry)
   }
   follow(node: number, count = 1): void {
     for (let i = 0; i < count; i++) this.followOne(node)
@@ -102,10 +102,10 @@ class Group {
     const next = this.log[one.taken]
     if (next !== undefined) {
       one.taken++
-      take(one.machine, next.entry)
-      one.term?.moved()
+      applyEntry(one.machine, next.entry)
+      one.term?.onApplied()
       if (next.term() === one.term && !one.machine.calls.has(next.entry.call))
-        one.term.lost(next.entry)
+        one.term.onLost(next.entry)
     }
     const ready = one.catchingUp.filter(({ length }) => length <= one.taken)
     one.catchingUp.splice(0, ready.length)
@@ -163,22 +163,22 @@ describe("a term whose migration fails on a newer state", () => {
         partBytes: 1_000,
         now: () => 0,
         stateBytesMax: 300,
-        makeName: () => `name ${++names}`,
+        makeId: () => `name ${++names}`,
         propose: (entry) => void proposed.push(entry),
         catchUp: () => {},
-        failed: () => {},
-        ended: (calls) => void returned.push(...calls)
+        onFailed: () => {},
+        onEnded: (calls) => void returned.push(...calls)
       })
     const old = lead(1)
-    take(machine, proposed[0]!)
-    old.moved()
+    applyEntry(machine, proposed[0]!)
+    old.onApplied()
     // The old leader's last command fits, but leaves no room for the migration.
     old.run({ call: "old", name: "book", run: ({ owners }) => (owners["a"] = "x".repeat(200)) })
     const next = lead(2)
     next.run({ call: "new", name: "book", run: () => {} })
-    take(machine, proposed[1]!)
-    if (event === "moved") next.moved()
-    else next.lost(proposed[2]!)
+    applyEntry(machine, proposed[1]!)
+    if (event === "moved") next.onApplied()
+    else next.onLost(proposed[2]!)
     expect([next.isOver, returned]).toEqual([true, ["new"]])
     expect(() => lead(2)).toThrow("state is full")
   })
@@ -197,12 +197,12 @@ describe("commands", () => {
     group.book(0, "eve", "1B")
     decideAll()
     const { machine } = group.nodes[0]!
-    for (const { entry } of group.log) take(machine, entry)
-    group.nodes[0]!.term!.moved()
+    for (const { entry } of group.log) applyEntry(machine, entry)
+    group.nodes[0]!.term!.onApplied()
     group.book(0, "dan", "1B")
     decideAll()
-    for (const { entry } of group.log) take(machine, entry)
-    expect(stateOf(machine)).toMatchObject({ owners: { "1A": "ann", "1B": "eve" }, bookings: 2 })
+    for (const { entry } of group.log) applyEntry(machine, entry)
+    expect(getState(machine)).toMatchObject({ owners: { "1A": "ann", "1B": "eve" }, bookings: 2 })
   })
 
   it("are not refused by a node that has missed what others changed before", () => {
@@ -233,8 +233,8 @@ describe("commands", () => {
     group.decide(0)
     group.decide(0)
     const takeAll = () => {
-      for (const { entry } of group.log) take(machine, entry)
-      term!.moved()
+      for (const { entry } of group.log) applyEntry(machine, entry)
+      term!.onApplied()
     }
     while (group.proposed.length > 0) group.decide(0)
     takeAll()
@@ -247,23 +247,23 @@ describe("commands", () => {
     const [earlier] = group.proposed.splice(0)
     // Its message ran out of time, and is still on its way.
     isOpen = false
-    term!.lost(earlier!.entry)
+    term!.onLost(earlier!.entry)
     term!.confirm(1)
     expect(group.refused.size).toBe(0)
     while (group.proposed.length > 0) group.decide(0)
     takeAll()
     term!.confirm(1)
     expect([...group.refused.keys()]).toEqual(["late"])
-    take(machine, earlier!.entry)
-    expect(stateOf(machine).bookings).toBe(0)
+    applyEntry(machine, earlier!.entry)
+    expect(getState(machine).bookings).toBe(0)
   })
 
   it("fail every read of the state if their changes do not fit it", () => {
     const machine = makeMachine()
     const changes = [{ at: ["state", "b", "c"], value: 1 }]
-    take(machine, { id: "a", after: "", timeMs: 0, call: "a", changes, answer: 0 })
-    expect(() => stateOf(machine)).toThrow("replica state diverged")
-    expect(() => stateOf(machine)).toThrow("replica state diverged")
+    applyEntry(machine, { id: "a", after: "", timeMs: 0, call: "a", changes, answer: 0 })
+    expect(() => getState(machine)).toThrow("replica state diverged")
+    expect(() => getState(machine)).toThrow("replica state diverged")
   })
 
   it("run as if one node had run them all, each once, whoever leads", () => {
@@ -279,18 +279,18 @@ describe("commands", () => {
         }
         group.settle()
         const [first, ...others] = group.nodes.map(({ machine }) => machine)
-        for (const other of others) expect(stateOf(other)).toEqual(stateOf(first!))
-        const { owners, bookings, plan } = stateOf(first!)
+        for (const other of others) expect(getState(other)).toEqual(getState(first!))
+        const { owners, bookings, plan } = getState(first!)
         expect([first!.version, plan === PLAN]).toEqual([2, true])
         expect(bookings).toBe(Object.keys(owners).length)
         for (const [call, name] of group.seatsOf) {
           const isBooked = owners[name] === call
-          expect(isBooked).toBe(answerOf(first!, call) !== undefined)
+          expect(isBooked).toBe(findResult(first!, call) !== undefined)
           // A caller that was refused must not find later that it happened.
           expect(group.refused.has(call)).toBe(!isBooked)
         }
         const answers = [...group.seatsOf.keys()].flatMap(
-          (one) => answerOf(first!, one)?.answer ?? []
+          (one) => findResult(first!, one)?.answer ?? []
         )
         expect(new Set(answers).size).toBe(answers.length)
       }),

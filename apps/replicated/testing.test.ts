@@ -1,6 +1,6 @@
 import { assert, describe, it } from "vitest"
 import { seats } from "../../examples/booking/seats.ts"
-import { Refused, replicated } from "./index.ts"
+import { RejectedError, replicated } from "./index.ts"
 import { checkReplicated } from "./testing.ts"
 
 const message = (checked: Promise<unknown>): Promise<string> =>
@@ -96,14 +96,14 @@ describe("the check of a replicated service", () => {
         state: () => ({ sold: 0, left: 3 }),
         commands: {
           book: (state, _: { seat: string; user: string }) => {
-            if (state.left === 0) throw new Refused("all are sold")
+            if (state.left === 0) throw new RejectedError("all are sold")
             state.left--
             return ++state.sold
           }
         }
       })
     const options = {
-      before: seats,
+      previous: seats,
       runs: 2,
       invariant: (state: { sold: number; left: number }) => state.sold + state.left === 3
     }

@@ -6,16 +6,16 @@
  */
 import { bytesEqual } from "../../src/base/bytes.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
 import type { Operation } from "../../src/testing/linearizability/operation.ts"
-import { limited, TooLong } from "./cpuLimit.ts"
-import { agreed } from "./deterministic.ts"
+import { CpuLimitError, runWithCpuLimit } from "./cpuLimit.ts"
+import { runDeterministic } from "./deterministic.ts"
 import type { Definition } from "./replicated.ts"
 import { type Draw, type Inputs as Draws, PROBE, READ } from "./simulation/clients.ts"
-import { textOf } from "./simulation/observer.ts"
+import { formatValue } from "./simulation/observer.ts"
 import { type ServiceRun, simulateService } from "./simulation/simulateService.ts"
-import { freeze, run } from "./state/draft.ts"
-import { type CommandGuard, commandOf, type Program, type ProgramWith } from "./versions.ts"
+import { freeze, runOnDraft } from "./state/draft.ts"
+import { bindCommand, type CommandGuard, type Program, type TypedProgram } from "./versions.ts"
 
 export interface CheckOptions<State> {
   /**
@@ -24,7 +24,7 @@ export interface CheckOptions<State> {
    */
   readonly invariant?: (state: State) => unknown
   /** The version that is deployed now. Each run starts with it and performs a rolling upgrade. */
-  readonly before?: { readonly definition: Definition<any, any> }
+  readonly previous?: { readonly definition: Definition<any, any> }
   /**
    * The fault model. `byzantine` runs four replicas with PBFT, and also checks that every command
    * is deterministic.
@@ -57,7 +57,7 @@ type Inputs<Commands> = {
  * So many commands may never end, and are found. To guard one takes a thread, and on a busy machine
  * a millisecond: a check runs thousands.
  */
-const GUARDED_MAX = 500
+const GUARDED_RUNS_MAX = 500
 interface Budget {
   guarded: number
 }
@@ -71,8 +71,8 @@ const CALLS_SHOWN = 30
  *
  * @param inputs a function for each command that draws its input
  * @throws Error for the first run in which the invariant fails, a command takes too long or throws
- * an error other than `Refused`, or the cluster loses a command, diverges or stalls. The message
- * lists the faults, the last calls and the seed.
+ * an error other than `RejectedError`, or the cluster loses a command, diverges or stalls. The
+ * message lists the faults, the last calls and the seed.
  *
  * @example
  * await checkReplicated(
@@ -83,42 +83,42 @@ const CALLS_SHOWN = 30
  */
 export const checkReplicated = async <State, Commands>(
   service: {
-    readonly program: ProgramWith<State, Commands>
+    readonly program: TypedProgram<State, Commands>
     readonly definition: Definition<any, any>
   },
   inputs: Inputs<Commands>,
   options: CheckOptions<State> = {}
 ): Promise<void> => {
-  const { runs = 5, seed: first = 1, faults: mode = "crash", invariant, before } = options
-  const budget = { guarded: GUARDED_MAX }
+  const { runs = 5, seed: first = 1, faults: mode = "crash", invariant, previous } = options
+  const budget = { guarded: GUARDED_RUNS_MAX }
   const draws = inputs as Draws
-  if (mode === "byzantine") checkAlike(service.program as Program<any>, draws, first, budget)
+  if (mode === "byzantine") checkDeterminism(service.program as Program<any>, draws, first, budget)
   for (let seed = first; seed < first + runs; seed++) {
     const result = await simulateService({
       seed,
       mode,
       definition: service.definition,
-      before: before?.definition,
+      previous: previous?.definition,
       inputs: draws,
       invariant,
       faults: "all",
-      guard: (fail) => guardOf(budget, fail)
+      guard: (fail) => makeGuard(budget, fail)
     })
-    if (result.failure !== undefined) throw new Error(describe(result, seed))
+    if (result.failure !== undefined) throw new Error(formatFailure(result, seed))
   }
 }
 
-const guardOf = (budget: Budget, fail: (violation: string) => void): CommandGuard => {
-  let tooLong: TooLong | undefined
+const makeGuard = (budget: Budget, fail: (violation: string) => void): CommandGuard => {
+  let tooLong: CpuLimitError | undefined
   return (name, command) => {
     // Every further command could take as long again, and the run has already failed.
     if (tooLong !== undefined) throw tooLong
     // A command that is terminated cannot restore the globals that it has replaced.
     const [clock, random] = [Date, Math.random]
     try {
-      return limited(name, command, budget.guarded-- > 0)
+      return runWithCpuLimit(name, command, budget.guarded-- > 0)
     } catch (error) {
-      if (error instanceof TooLong) {
+      if (error instanceof CpuLimitError) {
         tooLong = error
         fail(error.message)
       }
@@ -130,7 +130,7 @@ const guardOf = (budget: Budget, fail: (violation: string) => void): CommandGuar
   }
 }
 
-const describe = ({ failure, schedule, history }: ServiceRun, seed: number): string => {
+const formatFailure = ({ failure, schedule, history }: ServiceRun, seed: number): string => {
   const calls = history.filter(({ name }) => name !== PROBE && name !== READ)
   const shown = calls.slice(-CALLS_SHOWN)
   return [
@@ -138,43 +138,49 @@ const describe = ({ failure, schedule, history }: ServiceRun, seed: number): str
     `Faults: ${schedule.length}`,
     ...schedule.map((line) => `  ${line}`),
     `Last ${shown.length} of ${calls.length} calls, in the order of their invocation:`,
-    ...shown.map((call) => `  ${callText(call)}`),
+    ...shown.map((call) => `  ${formatCall(call)}`),
     `Repeat it with { seed: ${seed}, runs: 1 }`
   ].join("\n  ")
 }
 
-const callText = ({ name, input, outcome }: Operation): string =>
+const formatCall = ({ name, input, outcome }: Operation): string =>
   outcome.kind === "answered"
-    ? `${name}(${textOf(input)}) → ${textOf(outcome.output)}`
-    : `${name}(${textOf(input)}): ${outcome.error}`
+    ? `${name}(${formatValue(input)}) → ${formatValue(outcome.output)}`
+    : `${name}(${formatValue(input)}): ${outcome.error}`
 
 /** Runs each command twice, as two machines would. */
-const checkAlike = (program: Program<any>, inputs: Draws, seed: number, budget: Budget): void => {
+const checkDeterminism = (
+  program: Program<any>,
+  inputs: Draws,
+  seed: number,
+  budget: Budget
+): void => {
   const random = new Prng(seed)
   const draws = Object.entries(inputs)
-  const states = [0, 1].map(() => freeze(agreed(0, "", program.initial)))
-  if (!bytesEqual(encodePlain(states[0]), encodePlain(states[1])))
+  const states = [0, 1].map(() => freeze(runDeterministic(0, "", program.initial)))
+  if (!bytesEqual(encodeState(states[0]), encodeState(states[1])))
     throw new Error("the first state differs: in a Byzantine group all machines need the same")
   let state: unknown = states[0]
-  for (let i = 0; i < ALIKE_RUNS; i++) {
+  for (let i = 0; i < DETERMINISM_RUNS; i++) {
     const [name, draw] = random.pick(draws)
     const input = draw((...items) => random.pick(items))
     const [one, other] = [0, 1].map(() => {
       try {
-        const command = () => run(state, commandOf(program, { name, input }))
+        const command = () => runOnDraft(state, bindCommand(program, { name, input }))
         // Each try gets the same clock. One that is ended from outside does not give back its own.
-        const again = () => agreed(i, `${i}`, command)
-        return agreed(i, "", () => limited(name, again, budget.guarded-- > 0))
+        const again = () => runDeterministic(i, `${i}`, command)
+        return runDeterministic(i, "", () => runWithCpuLimit(name, again, budget.guarded-- > 0))
       } catch (error) {
-        if (error instanceof TooLong) throw error
+        if (error instanceof CpuLimitError) throw error
         return { state, answer: String(error) }
       }
     })
-    if (!bytesEqual(encodePlain(one), encodePlain(other))) {
-      const what = `${name}(${textOf(input)}) gives ${textOf(one)} and ${textOf(other)}`
+    if (!bytesEqual(encodeState(one), encodeState(other))) {
+      const what =
+        `${name}(${formatValue(input)}) ` + `gives ${formatValue(one)} and ${formatValue(other)}`
       throw new Error(`${what}: in a Byzantine group it must do the same on every machine`)
     }
     state = one!.state
   }
 }
-const ALIKE_RUNS = 100
+const DETERMINISM_RUNS = 100

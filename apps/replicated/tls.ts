@@ -7,15 +7,15 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
 import type { DialTlsFiles } from "../../src/platform-node/files/tlsFiles.ts"
-import { type LiveTls, openTls, reporting } from "../../src/platform-node/files/watchTls.ts"
+import { type LiveTls, makeTlsReporter, openTls } from "../../src/platform-node/files/watchTls.ts"
 import type { HostPorts } from "../../src/platform-node/hostPorts.ts"
-import { keysOf, lookingKeyOf } from "../../src/platform-node/keys/sharedSecret.ts"
-import type { GroupInvalid } from "../../src/runtime/group/errors.ts"
-import { makePrint } from "../../src/runtime/telemetry/operatorLog.ts"
-import type { Carrier } from "../../src/runtime/transport/Transport.ts"
+import { deriveKeys, deriveReadOnlyKey } from "../../src/platform-node/keys/sharedSecret.ts"
+import type { GroupConfigError } from "../../src/runtime/group/errors.ts"
+import { makeLogPrinter } from "../../src/runtime/telemetry/operatorLog.ts"
+import type { Transport } from "../../src/runtime/transport/Transport.ts"
 
 /** The paths of an instance's files, in PEM. */
-export interface InstanceTlsFiles extends DialTlsFiles {
+export interface ReplicaTlsFiles extends DialTlsFiles {
   /** The authority that has issued the certificates of all instances. */
   readonly ca: string
   /** The certificate of this instance, for the host of its address, and the private key of it. */
@@ -24,7 +24,7 @@ export interface InstanceTlsFiles extends DialTlsFiles {
 }
 
 /** New connections use these files. `undefined`: the instance has no TLS. */
-export const InstanceTls = Context.Reference<Required<LiveTls> | undefined>("quorate/InstanceTls", {
+export const ReplicaTls = Context.Reference<Required<LiveTls> | undefined>("quorate/ReplicaTls", {
   defaultValue: () => undefined
 })
 
@@ -33,11 +33,14 @@ export const InstanceTls = Context.Reference<Required<LiveTls> | undefined>("quo
  * proves that an instance belongs to the group.
  * @param name stands before each line of the log
  */
-export const layerTls = (files: InstanceTlsFiles, name: string): Layer.Layer<never, GroupInvalid> =>
+export const layerTls = (
+  files: ReplicaTlsFiles,
+  name: string
+): Layer.Layer<never, GroupConfigError> =>
   Layer.effect(
-    InstanceTls,
+    ReplicaTls,
     Effect.gen(function* () {
-      const print = makePrint(yield* Effect.context<never>(), {})
+      const print = makeLogPrinter(yield* Effect.context<never>(), {})
       const { ca: clientCa, cert, key } = files
       const both = { dial: files, listen: { cert, key, clientCa } }
       const { dial, listen } = yield* openTls(both, { name, print, isNode: true })
@@ -48,22 +51,25 @@ export const layerTls = (files: InstanceTlsFiles, name: string): Layer.Layer<nev
 /** The same with a secret that all instances have, in place of certificates. */
 export const layerSecret = (secret: string, name: string): Layer.Layer<never> =>
   Layer.effect(
-    InstanceTls,
+    ReplicaTls,
     Effect.gen(function* () {
-      const print = makePrint(yield* Effect.context<never>(), {})
-      const shared = keysOf(secret)
+      const print = makeLogPrinter(yield* Effect.context<never>(), {})
+      const shared = deriveKeys(secret)
       const path = `/${Inspection.typeName}/`
-      const looking = shared.map((key) => ({ ...lookingKeyOf(key), path }))
+      const looking = shared.map((key) => ({ ...deriveReadOnlyKey(key), path }))
       return {
-        dial: { shared: shared[0], ...reporting({ name, print }) },
+        dial: { shared: shared[0], ...makeTlsReporter({ name, print }) },
         listen: { shared: [...shared, ...looking] }
       }
     })
   )
 
 /** Uses TLS for all connections, whatever their addresses say. */
-export const secureCarrier = (tls: Required<LiveTls>, ports: HostPorts): Carrier["Service"] => {
-  const carrier = ports.makeCarrier(tls)
+export const makeSecureTransport = (
+  tls: Required<LiveTls>,
+  ports: HostPorts
+): Transport["Service"] => {
+  const carrier = ports.makeTransport(tls)
   return {
     ...carrier,
     isSecure: true,

@@ -2,13 +2,13 @@
  * The state of a group has a version, and so has the state that a program expects. While a service
  * is updated, old and new programs run side by side.
  */
-import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
+import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { hasSchema, validate } from "./command.ts"
-import { Refused } from "./errors.ts"
-import { sourceDigest, track } from "./inputFields.ts"
-import type { Timed } from "./scheduled.ts"
-import { type Box, boxed, runIn } from "./state/draft.ts"
-import { boxOf, type Machine } from "./stateMachine.ts"
+import { RejectedError } from "./errors.ts"
+import { digestSource, trackReads } from "./inputFields.ts"
+import type { Schedules } from "./scheduled.ts"
+import { type Box, makeBox, runInBox } from "./state/draft.ts"
+import { flushPatches, type Machine } from "./stateMachine.ts"
 
 /** A program's view of the state, and its commands. */
 export interface Program<State> {
@@ -19,14 +19,14 @@ export interface Program<State> {
   /** Each takes a state of the version before, and changes it or returns another one. */
   readonly migrate: { readonly [version: number]: (old: any) => unknown }
   readonly commands: { readonly [name: string]: (state: State, input: any) => unknown }
-  readonly timed?: Timed<State>
+  readonly scheduled?: Schedules<State>
   /** The retention time that this program requests for its callers' idempotency keys. */
   readonly keyTtlMs?: number
   /** Numbers for an operator, by the names of their metrics. */
   readonly gauges?: ((state: State) => Gauges) | undefined
-  /** The version before, where instances may lie. Its commands run until `sinceMs`. */
-  readonly before?: Program<any>
-  readonly sinceMs?: number
+  /** The version before, where instances may lie. Its commands run until `activeFromMs`. */
+  readonly previous?: Program<any>
+  readonly activeFromMs?: number
   /** Replaces the CPU limit on commands. Only the simulator sets it. */
   readonly guard?: CommandGuard | undefined
 }
@@ -37,19 +37,22 @@ export type CommandGuard = <A>(name: string, run: () => A) => A
 export type Gauges = { readonly [metric: string]: number }
 
 /** The error of a call that the version which executes commands does not understand. */
-const unsupported = (problem: string): Refused =>
-  new Refused(`the version that executes commands ${problem}: upgrade every replica first`, 503)
+const unsupportedError = (problem: string): RejectedError =>
+  new RejectedError(
+    `the version that executes commands ${problem}: upgrade every replica first`,
+    503
+  )
 
-export const commandIn = <State>({ commands }: Program<State>, name: string) =>
+export const findCommand = <State>({ commands }: Program<State>, name: string) =>
   Object.hasOwn(commands, name) ? commands[name] : undefined
 
 /** @throws Refused if this version has no such command, and the caller's has */
-export const commandOf = <State>(
+export const bindCommand = <State>(
   program: Program<State>,
   { name, input }: { readonly name: string; readonly input: unknown }
 ): ((draft: State) => unknown) => {
-  const command = commandIn(program, name)
-  if (command === undefined) throw unsupported(`has no "${name}"`)
+  const command = findCommand(program, name)
+  if (command === undefined) throw unsupportedError(`has no "${name}"`)
   return (draft) => command(draft, input)
 }
 
@@ -60,25 +63,25 @@ type InputReader = () => unknown
  * Validates an input with this replica's own schema, which can differ from the caller's. The result
  * is a promise only if the schema is asynchronous, so that other calls keep their order.
  */
-export const inputFor = <State>(
+export const makeInputReader = <State>(
   program: Program<State>,
   { name, input }: { readonly name: string; readonly input: Uint8Array }
 ): InputReader | Promise<InputReader> => {
-  const command = commandIn(program, name)
-  if (command === undefined || !hasSchema(command)) return () => decodePlain(input)
+  const command = findCommand(program, name)
+  if (command === undefined || !hasSchema(command)) return () => decodeState(input)
   const valid = (output: unknown): InputReader => {
-    const bytes = encodePlain(output)
-    return () => decodePlain(bytes)
+    const bytes = encodeState(output)
+    return () => decodeState(bytes)
   }
   const invalid =
     (error: unknown): InputReader =>
     () => {
-      throw error instanceof Refused
-        ? unsupported(`rejects the input of "${name}" (${error.message})`)
+      throw error instanceof RejectedError
+        ? unsupportedError(`rejects the input of "${name}" (${error.message})`)
         : error
     }
   try {
-    const output = validate(command, decodePlain(input))
+    const output = validate(command, decodeState(input))
     return output instanceof Promise ? output.then(valid).catch(invalid) : valid(output)
   } catch (error) {
     return invalid(error)
@@ -86,32 +89,32 @@ export const inputFor = <State>(
 }
 
 /** Whether the caller's command may use input fields that this replica's command does not know. */
-export const mayKnowMore = <State>(
+export const mayHaveNewFields = <State>(
   caller: { readonly name: string; readonly version: number; readonly sourceDigest: number },
   program: Program<State>
 ): boolean =>
   caller.version === program.version
-    ? caller.sourceDigest !== sourceDigest(commandIn(program, caller.name))
+    ? caller.sourceDigest !== digestSource(findCommand(program, caller.name))
     : caller.version > program.version
 
 /**
  * Watches whether a command reads all of its input. Call `check` once the command's changes have
  * been copied into the state, because storing a field counts as reading it.
  */
-export const watched = (given: unknown, name: string) => {
-  const { input, unread } = track(given)
+export const watchInput = (given: unknown, name: string) => {
+  const { input, unread } = trackReads(given)
   return {
     input,
     /** @throws Refused if the command has ignored a field */
     check: () => {
       const field = unread()
-      if (field !== undefined) throw unsupported(`has no "${field}" in the input of "${name}"`)
+      if (field !== undefined) throw unsupportedError(`has no "${field}" in the input of "${name}"`)
     }
   }
 }
 
 /** A program of which the compiler knows the commands. */
-export interface ProgramWith<State, Commands> extends Omit<Program<State>, "commands"> {
+export interface TypedProgram<State, Commands> extends Omit<Program<State>, "commands"> {
   readonly commands: Commands
 }
 
@@ -122,28 +125,35 @@ export const checkVersion = (
 ): void => {
   if (machine.version <= version) return
   const what = `the state has version ${machine.version}, and this program knows ${version}`
-  throw new Refused(`${what}: start the newer program`, 503)
+  throw new RejectedError(`${what}: start the newer program`, 503)
 }
 
 /**
  * Returns the state of the group as the program expects it. Nobody can write into it.
  * @throws Refused if the program is too old for it
  */
-export const stateFor = <State>(program: Program<State>, machine: Machine<unknown>): State =>
-  boxFor(program, machine).state
+export const getMigratedState = <State>(
+  program: Program<State>,
+  machine: Machine<unknown>
+): State => migrateBox(program, machine).state
 
 /** Numbers for an operator. A program that is too old for the state tells none. */
-export const gaugesOf = <State>(program: Program<State>, machine: Machine<unknown>): Gauges =>
-  machine.version <= program.version ? (program.gauges?.(stateFor(program, machine)) ?? {}) : {}
+export const readGauges = <State>(program: Program<State>, machine: Machine<unknown>): Gauges =>
+  machine.version <= program.version
+    ? (program.gauges?.(getMigratedState(program, machine)) ?? {})
+    : {}
 
-/** Returns it in a box, for {@link runIn}. */
-export const boxFor = <State>(program: Program<State>, machine: Machine<unknown>): Box<State> => {
+/** Returns it in a box, for {@link runInBox}. */
+export const migrateBox = <State>(
+  program: Program<State>,
+  machine: Machine<unknown>
+): Box<State> => {
   checkVersion(program, machine)
   const { version, initial, migrate } = program
-  if (machine.version === 0) return boxed(initial())
-  let box = boxOf(machine)
+  if (machine.version === 0) return makeBox(initial())
+  let box = flushPatches(machine)
   for (let next = machine.version + 1; next <= version; next++) {
-    box = runIn(box, (state, draft) => {
+    box = runInBox(box, (state, draft) => {
       const made = migrate[next]!(state)
       if (made !== undefined) draft.state = made
     }).box

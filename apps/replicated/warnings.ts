@@ -1,7 +1,7 @@
 /** Delivers a replica's warnings without endangering the process that hosts it. */
-import { errorText } from "../../src/base/errorMessage.ts"
+import { getErrorMessage } from "../../src/base/errorMessage.ts"
 
-type Report = (line: string) => void
+type WarningHandler = (line: string) => void
 
 /** The number of recent lines that are remembered in order to suppress repeats. */
 const REMEMBERED_MAX = 256
@@ -10,7 +10,7 @@ const REMEMBERED_MAX = 256
 const SUPPRESS_MS = 60_000
 
 /** Returns a function that emits process warnings, and suppresses recent repeats. */
-export const processWarnings = (service: string): Report => {
+export const makeWarningEmitter = (service: string): WarningHandler => {
   const emittedAtMs = new Map<string, number>()
   return (line) => {
     const nowMs = performance.now()
@@ -27,11 +27,11 @@ export const processWarnings = (service: string): Report => {
  * would terminate the process, so a line that it fails to take goes to `fallback`.
  */
 export const guardReport =
-  (report: Report, fallback: Report): Report =>
+  (report: WarningHandler, fallback: WarningHandler): WarningHandler =>
   (line) => {
     try {
       report(line)
     } catch (error) {
-      fallback(`"report" threw (${errorText(error)}) while reporting: ${line}`)
+      fallback(`"onWarning" threw (${getErrorMessage(error)}) while reporting: ${line}`)
     }
   }

@@ -10,48 +10,49 @@ import { connect, createServer, type Socket } from "node:net"
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 
-const HEAD_BYTES = 9
+const HEADER_BYTES = 9
 /** The leader has at most so many batches under way, as in apps/paxos. */
-const UNDER_WAY = 8
+const INFLIGHT_MAX = 8
 const KEYS = 1000
 /** A replica then begins its file anew, as others delete old parts of their logs. */
 const FILE_BYTES_MAX = 2 ** 26
 
-const ASK = 0
-const ANSWER = 1
+const REQUEST = 0
+const REPLY = 1
 const PROPOSAL = 2
 /** And the kinds after it: a vote in the second phase. */
 const VOTE = 3
 
 // A floor uses nothing of the library, so its quorums stand here.
-const majorityOf = (nodes: number): number => Math.floor(nodes / 2) + 1
+const majoritySize = (nodes: number): number => Math.floor(nodes / 2) + 1
 /** Two quorums of a Byzantine group share a correct node. */
-const quorumOf = (nodes: number): number => Math.floor((nodes + liarsOf(nodes)) / 2) + 1
-const liarsOf = (nodes: number): number => Math.floor((nodes - 1) / 3)
+const byzantineQuorumSize = (nodes: number): number =>
+  Math.floor((nodes + maxByzantine(nodes)) / 2) + 1
+const maxByzantine = (nodes: number): number => Math.floor((nodes - 1) / 3)
 
-type Take = (kind: number, number: number, body: Buffer) => void
+type FrameHandler = (kind: number, number: number, body: Buffer) => void
 
-const frame = (kind: number, number: number, body: Uint8Array): Buffer => {
-  const bytes = Buffer.allocUnsafe(HEAD_BYTES + body.length)
+const encodeFrame = (kind: number, number: number, body: Uint8Array): Buffer => {
+  const bytes = Buffer.allocUnsafe(HEADER_BYTES + body.length)
   bytes.writeUInt32LE(bytes.length, 0)
   bytes[4] = kind
   bytes.writeUInt32LE(number, 5)
-  bytes.set(body, HEAD_BYTES)
+  bytes.set(body, HEADER_BYTES)
   return bytes
 }
 const EMPTY = new Uint8Array(0)
 
 /** Hands over each frame, then calls `after` once for all that came together. */
-const read = (socket: Socket, take: Take, after: () => void): Socket => {
+const readFrames = (socket: Socket, take: FrameHandler, after: () => void): Socket => {
   let rest: Buffer = Buffer.alloc(0)
   socket.on("error", () => {})
   socket.on("data", (chunk: Buffer) => {
     const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
     let at = 0
-    while (bytes.length - at >= HEAD_BYTES) {
+    while (bytes.length - at >= HEADER_BYTES) {
       const end = at + bytes.readUInt32LE(at)
       if (end > bytes.length) break
-      take(bytes[at + 4]!, bytes.readUInt32LE(at + 5), bytes.subarray(at + HEAD_BYTES, end))
+      take(bytes[at + 4]!, bytes.readUInt32LE(at + 5), bytes.subarray(at + HEADER_BYTES, end))
       at = end
     }
     rest = bytes.subarray(at)
@@ -60,14 +61,14 @@ const read = (socket: Socket, take: Take, after: () => void): Socket => {
   return socket
 }
 
-const placeOf = (address: string) => {
+const parseAddress = (address: string) => {
   const { hostname, port } = new URL(`tcp://${address}`)
   return { host: hostname, port: Number(port) }
 }
 
 const listen = (address: string, accept: (socket: Socket) => void): Promise<void> =>
   new Promise((resolve) => {
-    createServer({ noDelay: true }, accept).listen(placeOf(address), resolve)
+    createServer({ noDelay: true }, accept).listen(parseAddress(address), resolve)
   })
 
 /**
@@ -76,7 +77,7 @@ const listen = (address: string, accept: (socket: Socket) => void): Promise<void
  */
 const dial = async (address: string): Promise<Socket> => {
   for (;;) {
-    const socket = connect({ ...placeOf(address), noDelay: true })
+    const socket = connect({ ...parseAddress(address), noDelay: true })
     const isOpen = await new Promise<boolean>((resolve) => {
       socket.once("connect", () => resolve(true))
       socket.once("error", () => resolve(false))
@@ -91,7 +92,7 @@ class Outbox {
   private frames: Array<Buffer> = []
 
   add(kind: number, number: number, body: Uint8Array = EMPTY): void {
-    this.frames.push(frame(kind, number, body))
+    this.frames.push(encodeFrame(kind, number, body))
   }
   flush(sockets: Iterable<Socket>): void {
     if (this.frames.length === 0) return
@@ -102,7 +103,7 @@ class Outbox {
 }
 
 /** Asks all nodes. An operation ends with the answers of `needed` of them. */
-const load = async (
+const connectClient = async (
   { addresses, payloadBytes }: ClusterSettings,
   needed: number
 ): Promise<Client> => {
@@ -112,16 +113,16 @@ const load = async (
   let last = 0
   const sockets = await Promise.all(addresses.map(dial))
   const flush = (): void => outbox.flush(sockets)
-  const answered: Take = (_, number) => {
+  const answered: FrameHandler = (_, number) => {
     const one = waiting.get(number)
     if (one === undefined || ++one.answers < needed) return
     waiting.delete(number)
     one.done(false)
   }
-  for (const socket of sockets) read(socket, answered, flush)
+  for (const socket of sockets) readFrames(socket, answered, flush)
   const operation: Client["operation"] = (done) => {
     waiting.set(++last, { done, answers: 0 })
-    outbox.add(ASK, last, body)
+    outbox.add(REQUEST, last, body)
     process.nextTick(flush)
   }
   await new Promise<void>((resolve) => operation(() => resolve()))
@@ -133,18 +134,18 @@ const load = async (
   }
 }
 
-const echo = async ({ addresses }: ClusterSettings, id: number): Promise<void> =>
+const serveEcho = async ({ addresses }: ClusterSettings, id: number): Promise<void> =>
   listen(addresses[id - 1]!, (socket) => {
     const outbox = new Outbox()
-    read(
+    readFrames(
       socket,
-      (_, number, body) => outbox.add(ANSWER, number, body),
+      (_, number, body) => outbox.add(REPLY, number, body),
       () => outbox.flush([socket])
     )
   })
 
 /** The nodes of a group connect to each other, and one client to all. */
-const join = async (
+const joinGroup = async (
   { addresses }: ClusterSettings,
   id: number,
   peers: Array<Socket>,
@@ -156,7 +157,7 @@ const join = async (
 }
 
 /** All tell all what the client sent, in two phases. */
-const broadcast = async (settings: ClusterSettings, id: number): Promise<void> => {
+const serveBroadcast = async (settings: ClusterSettings, id: number): Promise<void> => {
   const { nodes } = settings
   const calls = new Map<number, { body: Buffer; votes: [number, number] }>()
   const peers: Array<Socket> = []
@@ -167,9 +168,9 @@ const broadcast = async (settings: ClusterSettings, id: number): Promise<void> =
     let call = calls.get(number)
     if (call === undefined) calls.set(number, (call = { body, votes: [0, 0] }))
     const count = ++call.votes[phase]!
-    if (count === quorumOf(nodes)) {
+    if (count === byzantineQuorumSize(nodes)) {
       if (phase === 0) say(1, number, body)
-      else answers.add(ANSWER, number, body)
+      else answers.add(REPLY, number, body)
     }
     if (phase === 1 && count === nodes) calls.delete(number)
   }
@@ -177,13 +178,13 @@ const broadcast = async (settings: ClusterSettings, id: number): Promise<void> =
     outbox.add(VOTE + phase, number, body)
     vote(phase, number, body)
   }
-  await join(settings, id, peers, (socket) => {
-    const take: Take = (kind, number, body) => {
-      if (kind !== ASK) return vote(kind - VOTE, number, body)
+  await joinGroup(settings, id, peers, (socket) => {
+    const take: FrameHandler = (kind, number, body) => {
+      if (kind !== REQUEST) return vote(kind - VOTE, number, body)
       client = socket
       say(0, number, body)
     }
-    read(socket, take, () => {
+    readFrames(socket, take, () => {
       outbox.flush(peers)
       if (client !== undefined) answers.flush([client])
     })
@@ -227,14 +228,14 @@ class Replica {
   }
 
   accept(socket: Socket): void {
-    const take: Take = (kind, number, body) => {
-      if (kind === ASK) {
+    const take: FrameHandler = (kind, number, body) => {
+      if (kind === REQUEST) {
         this.client = socket
-        if (this.leads) this.asked.push(frame(ASK, number, body))
+        if (this.leads) this.asked.push(encodeFrame(REQUEST, number, body))
       } else if (kind === PROPOSAL) this.keep(number, body)
       else this.votes[kind - VOTE]![body[0]! - 1] = number
     }
-    read(socket, take, () => this.turn())
+    readFrames(socket, take, () => this.turn())
   }
 
   private keep(number: number, batch: Buffer): void {
@@ -250,7 +251,7 @@ class Replica {
       return agreed
     }, 0)
     this.apply(decided)
-    if (this.leads && this.asked.length > 0 && this.proposed - this.applied < UNDER_WAY) {
+    if (this.leads && this.asked.length > 0 && this.proposed - this.applied < INFLIGHT_MAX) {
       const batch = Buffer.concat(this.asked)
       this.asked = []
       this.outbox.add(PROPOSAL, ++this.proposed, batch)
@@ -291,8 +292,8 @@ class Replica {
       for (let at = 0; at < batch.length; at += batch.readUInt32LE(at)) {
         const number = batch.readUInt32LE(at + 5)
         const end = at + batch.readUInt32LE(at)
-        this.map.set(number % KEYS, batch.toString("latin1", at + HEAD_BYTES, end))
-        this.answers.add(ANSWER, number)
+        this.map.set(number % KEYS, batch.toString("latin1", at + HEADER_BYTES, end))
+        this.answers.add(REPLY, number)
       }
     }
     if (this.client !== undefined) this.answers.flush([this.client])
@@ -303,7 +304,7 @@ const replicate =
   (phases: number, quorum: (nodes: number) => number) =>
   async (settings: ClusterSettings, id: number): Promise<void> => {
     const replica = new Replica(settings, id, phases, quorum(settings.nodes))
-    await join(settings, id, replica.peers, (socket) => replica.accept(socket))
+    await joinGroup(settings, id, replica.peers, (socket) => replica.accept(socket))
   }
 
 const common = {
@@ -315,33 +316,33 @@ const common = {
   // A floor has few functions to compile.
   warmupSeconds: 2
 } as const
-const lowest = "by hand on bare sockets: as little as it can cost"
+const suffix = "by hand on bare sockets: as little as it can cost"
 
-export const floors = {
+export const baselines = {
   "floor-call": {
     ...common,
-    about: `the messages of quorum-call ${lowest}`,
-    node: echo,
-    client: (settings) => load(settings, majorityOf(settings.nodes))
+    about: `the messages of quorum-call ${suffix}`,
+    node: serveEcho,
+    client: (settings) => connectClient(settings, majoritySize(settings.nodes))
   },
   "floor-broadcast": {
     ...common,
-    about: `the messages of all-to-all ${lowest}`,
+    about: `the messages of all-to-all ${suffix}`,
     nodes: 4,
-    node: broadcast,
-    client: (settings) => load(settings, liarsOf(settings.nodes) + 1)
+    node: serveBroadcast,
+    client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)
   },
   "floor-paxos": {
     ...common,
-    about: `the messages of paxos, durable, ${lowest}`,
-    node: replicate(1, majorityOf),
-    client: (settings) => load(settings, 1)
+    about: `the messages of paxos, durable, ${suffix}`,
+    node: replicate(1, majoritySize),
+    client: (settings) => connectClient(settings, 1)
   },
   "floor-pbft": {
     ...common,
-    about: `the messages of pbft, durable but not signed, ${lowest}`,
+    about: `the messages of pbft, durable but not signed, ${suffix}`,
     nodes: 4,
-    node: replicate(2, quorumOf),
-    client: (settings) => load(settings, liarsOf(settings.nodes) + 1)
+    node: replicate(2, byzantineQuorumSize),
+    client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)
   }
 } satisfies { readonly [name: string]: ClusterBench }

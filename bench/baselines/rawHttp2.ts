@@ -22,7 +22,7 @@ export const raw: ClusterBench = {
 }
 
 /** Splits chunks into frames. An incomplete frame waits for the next chunk. */
-class Frames {
+class FrameSplitter {
   private rest: Buffer = Buffer.alloc(0)
   private readonly each: (frame: Buffer, start: number, end: number) => void
 
@@ -84,7 +84,7 @@ const serve = async (address: string): Promise<void> => {
   server.on("stream", (stream) => {
     stream.respond({ ":status": 200 })
     const out = new TurnWriter((bytes) => stream.write(bytes))
-    const frames = new Frames((from, start, end) => {
+    const frames = new FrameSplitter((from, start, end) => {
       const { buffer, at } = out.reserve(end - start)
       from.copy(buffer, at, start, end)
     })
@@ -141,7 +141,7 @@ const open = async (
       opened.once("error", reject).once("response", () => resolve(opened))
     })
   })
-  const frames = new Frames((frame, start) => echoed(frame, start))
+  const frames = new FrameSplitter((frame, start) => echoed(frame, start))
   stream.on("data", (chunk: Buffer) => frames.take(chunk))
   return new TurnWriter((bytes) => stream.write(bytes))
 }

@@ -5,7 +5,7 @@ import { existsSync, readFileSync } from "node:fs"
 export type Row = Readonly<Record<string, string>>
 
 /** Returns none if there is no such file. */
-export const rowsIn = (file: string): ReadonlyArray<Row> => {
+export const readRows = (file: string): ReadonlyArray<Row> => {
   if (!existsSync(file)) return []
   const lines = readFileSync(file, "utf8").trimEnd().split("\n")
   const [columns, ...runs] = lines.map((line) => line.split(","))
@@ -13,7 +13,7 @@ export const rowsIn = (file: string): ReadonlyArray<Row> => {
 }
 
 /** Says where the runs are, and how to repeat them. */
-export const sourceText = (name: string, rows: ReadonlyArray<Row>): string => {
+export const formatSource = (name: string, rows: ReadonlyArray<Row>): string => {
   const all = (field: string): string => [...new Set(rows.map((row) => row[field]))].join("; ")
   return `[${rows.length} runs](figures/${name}.csv) on ${all("machine")}, commit
 ${all("commit")}. Repeat them with \`npm run figures -- --only ${name} --again\`.`

@@ -1,26 +1,28 @@
 /** The picture and the tables of a figure. */
 
-import { markdown } from "../harness/report.ts"
-import { type Axis, axisOf } from "./chart/curves.ts"
+import { formatMarkdownTable } from "../harness/report.ts"
+import { type Axis, resolveAxis } from "./chart/curves.ts"
 import { drawChart } from "./chart/drawChart.ts"
-import { type Interval, intervalOf } from "./chart/statistics.ts"
-import { type Row, sourceText } from "./csv.ts"
-import { DELAYED, type Figure, networksOf, VIRTUAL, valuesOf, type X } from "./list.ts"
+import { computeInterval, type Interval } from "./chart/statistics.ts"
+import { formatSource, type Row } from "./csv.ts"
+import { DELAYED, type Figure, listNetworks, listXValues, VIRTUAL, type XValue } from "./list.ts"
 
 type Runs = ReadonlyArray<Row>
 
-export const runsAt = (rows: Runs, network: string, curve: string, x: X): Runs =>
+export const selectRuns = (rows: Runs, network: string, curve: string, x: XValue): Runs =>
   rows.filter(
     (row) => (row["network"] ?? "") === network && row["curve"] === curve && row["x"] === `${x}`
   )
 
 /** The picture has a column for each network, or else for each measure. */
-export const pictureOf = (figure: Figure, rows: Runs): string => {
+export const drawFigure = (figure: Figure, rows: Runs): string => {
   const { x, measures, against, curves } = figure
-  const networks = networksOf(figure)
+  const networks = listNetworks(figure)
   const runsIn = (network: string) =>
     Object.keys(curves).flatMap((curve) =>
-      valuesOf(figure, network, curve).flatMap((value) => runsAt(rows, network, curve, value))
+      listXValues(figure, network, curve).flatMap((value) =>
+        selectRuns(rows, network, curve, value)
+      )
     )
   const across =
     x === undefined
@@ -38,91 +40,93 @@ export const pictureOf = (figure: Figure, rows: Runs): string => {
   return drawChart(panels, networks.length > 1 ? networks.length : panels.length)
 }
 
-const intervalOrNone = (values: ReadonlyArray<number>): Interval | undefined =>
-  values.length === 0 ? undefined : intervalOf(values)
+const tryInterval = (values: ReadonlyArray<number>): Interval | undefined =>
+  values.length === 0 ? undefined : computeInterval(values)
 
-const measured = (runs: Runs, { field, scale }: Required<Axis>) =>
-  intervalOrNone(runs.map((run) => Number(run[field]) * scale))
+const summarize = (runs: Runs, { field, scale }: Required<Axis>) =>
+  tryInterval(runs.map((run) => Number(run[field]) * scale))
 
 /** Runs with the same number came one soon after the other, so the machine was alike for both. */
-const ratioOf = (ones: Runs, others: Runs, { field }: Axis) =>
-  intervalOrNone(
+const computeRatio = (ones: Runs, others: Runs, { field }: Axis) =>
+  tryInterval(
     ones.flatMap((one) => {
       const other = others.find(({ run }) => run === one["run"])
       return other === undefined ? [] : Number(one[field]) / Number(other[field])
     })
   )
 
-const number = (value: number): string =>
+const formatNumber = (value: number): string =>
   value.toLocaleString("en-US", { maximumSignificantDigits: 3 })
 
-const rangeText = ({ low, high }: Interval): string =>
-  number(low) === number(high) ? "" : ` (${number(low)} to ${number(high)})`
+const formatRange = ({ low, high }: Interval): string =>
+  formatNumber(low) === formatNumber(high) ? "" : ` (${formatNumber(low)} to ${formatNumber(high)})`
 
-const valueText = (value: Interval | undefined): string =>
-  value === undefined ? "" : number(value.median) + rangeText(value)
+const formatValue = (value: Interval | undefined): string =>
+  value === undefined ? "" : formatNumber(value.median) + formatRange(value)
 
-const ratioText = (ratio: Interval | undefined): string => {
+const formatRatio = (ratio: Interval | undefined): string => {
   if (ratio === undefined) return ""
   const isEqual = ratio.low <= 1 && ratio.high >= 1
-  return `**${isEqual ? "equal" : number(ratio.median)}**${rangeText(ratio)}`
+  return `**${isEqual ? "equal" : formatNumber(ratio.median)}**${formatRange(ratio)}`
 }
 
 /** The runs and the measure of a column, for the curve of each row. */
-type Column = readonly [title: X, runsOf: (curve: string) => Runs, measure: Required<Axis>]
+type Column = readonly [title: XValue, runsOf: (curve: string) => Runs, measure: Required<Axis>]
 
 /** The table has a row for each curve, and says how they compare, whoever wins. */
-const tableOf = (figure: Figure, corner: string, columns: ReadonlyArray<Column>): string => {
+const formatTable = (figure: Figure, corner: string, columns: ReadonlyArray<Column>): string => {
   const [first, ...others] = Object.keys(figure.curves) as [string]
   const { ratios = others.map((other) => [first, other] as const) } = figure
-  return markdown([
+  return formatMarkdownTable([
     [corner, ...columns.map(([title]) => title)],
     ...[first, ...others].map((curve) => [
       curve,
-      ...columns.map(([, runsOf, measure]) => valueText(measured(runsOf(curve), measure)))
+      ...columns.map(([, runsOf, measure]) => formatValue(summarize(runsOf(curve), measure)))
     ]),
     ...ratios.map(([one, other]) => [
       `${one} / ${other}`,
-      ...columns.map(([, runsOf, by]) => ratioText(ratioOf(runsOf(one), runsOf(other), by)))
+      ...columns.map(([, runsOf, by]) => formatRatio(computeRatio(runsOf(one), runsOf(other), by)))
     ])
   ])
 }
 
 /** Names keep their order. */
-const rising = (values: ReadonlyArray<X>) => values.toSorted((a, b) => Number(a) - Number(b) || 0)
+const sortAscending = (values: ReadonlyArray<XValue>) =>
+  values.toSorted((a, b) => Number(a) - Number(b) || 0)
 
-const tablesOf = (figure: Figure, rows: Runs): ReadonlyArray<string> => {
+const formatTables = (figure: Figure, rows: Runs): ReadonlyArray<string> => {
   const { x } = figure
-  const measures = figure.measures.map(axisOf)
-  const column = (title: X, network: string, value: X, measure: Required<Axis>): Column => [
-    title,
-    (curve) => runsAt(rows, network, curve, value),
-    measure
-  ]
+  const measures = figure.measures.map(resolveAxis)
+  const column = (
+    title: XValue,
+    network: string,
+    value: XValue,
+    measure: Required<Axis>
+  ): Column => [title, (curve) => selectRuns(rows, network, curve, value), measure]
   if (x === undefined) {
     const columns = measures.map((measure) => column(measure.label, "", "", measure))
-    return [tableOf(figure, "", columns)]
+    return [formatTable(figure, "", columns)]
   }
-  return networksOf(figure).flatMap((network) => {
-    const has = (value: X) =>
-      Object.keys(figure.curves).some((curve) => runsAt(rows, network, curve, value).length > 0)
+  return listNetworks(figure).flatMap((network) => {
+    const has = (value: XValue) =>
+      Object.keys(figure.curves).some((curve) => selectRuns(rows, network, curve, value).length > 0)
     return measures.map((measure) => {
       const corner = `${network === "" ? "" : `${network}: `}${measure.label}, by ${x.label}`
-      const columns = rising(x.values.filter(has)).map((value) =>
+      const columns = sortAscending(x.values.filter(has)).map((value) =>
         column(value, network, value, measure)
       )
-      return tableOf(figure, corner, columns)
+      return formatTable(figure, corner, columns)
     })
   })
 }
 
 /** Returns Markdown: the picture, its tables, and how to repeat it. */
-export const figureText = (figure: Figure, rows: Runs): string =>
+export const formatFigure = (figure: Figure, rows: Runs): string =>
   [
     `![${figure.title}](figures/${figure.name}.svg)`,
     "<details><summary>Tables and runs</summary>",
-    ...tablesOf(figure, rows),
-    sourceText(figure.name, rows),
+    ...formatTables(figure, rows),
+    formatSource(figure.name, rows),
     "</details>"
   ].join("\n\n")
 
@@ -130,23 +134,23 @@ export const figureText = (figure: Figure, rows: Runs): string =>
  * Returns a table of how far the mean latency in virtual time is off: the median over the points of
  * each figure, and the point where it is worst.
  */
-export const predictionText = (figures: ReadonlyArray<readonly [Figure, Runs]>): string => {
+export const formatPredictionErrors = (figures: ReadonlyArray<readonly [Figure, Runs]>): string => {
   const predicted = figures.filter(([{ networks = {} }]) => VIRTUAL in networks)
   const percent = (share: number): string => `${Math.round(100 * Math.abs(share))} %`
   const cellOf = (figure: Figure, rows: Runs, curve: string): string => {
-    const errors = valuesOf(figure, DELAYED, curve).flatMap((x) => {
+    const errors = listXValues(figure, DELAYED, curve).flatMap((x) => {
       const [virtual, real] = [VIRTUAL, DELAYED].map((network) =>
-        measured(runsAt(rows, network, curve, x), axisOf("opsPerSec"))
+        summarize(selectRuns(rows, network, curve, x), resolveAxis("opsPerSec"))
       )
       // In a closed loop the mean latency is the number under way, divided by the throughput.
       return virtual && real ? real.median / virtual.median - 1 : []
     })
     if (errors.length === 0) return ""
     const worst = errors.reduce((a, b) => (Math.abs(a) >= Math.abs(b) ? a : b))
-    const { median } = intervalOf(errors.map(Math.abs))
+    const { median } = computeInterval(errors.map(Math.abs))
     return `${percent(median)} (${worst > 0 ? "+" : "−"}${percent(worst)})`
   }
-  return markdown([
+  return formatMarkdownTable([
     ["", ...predicted.map(([{ x }]) => `by ${x!.label}`)],
     ...Object.keys(predicted[0]![0].curves).map((curve) => [
       curve,

@@ -2,7 +2,7 @@
 import type { Axis } from "./chart/curves.ts"
 
 type Args = ReadonlyArray<string>
-export type X = number | string
+export type XValue = number | string
 
 export interface Figure {
   /** Names its files. */
@@ -12,7 +12,7 @@ export interface Figure {
   readonly x?: {
     readonly label: string
     readonly option: string
-    readonly values: ReadonlyArray<X>
+    readonly values: ReadonlyArray<XValue>
   }
   /** Fields of the results. The picture has a panel for each. */
   readonly measures: ReadonlyArray<string | Axis>
@@ -25,7 +25,7 @@ export interface Figure {
   /** Each curve is measured in each of them, with these arguments. Default: one without a name. */
   readonly networks?: { readonly [name: string]: Args }
   /** False: there is no such point. */
-  readonly has?: (point: { network: string; curve: string; x: X }) => boolean
+  readonly has?: (point: { network: string; curve: string; x: XValue }) => boolean
   /** Pairs of curves that the table divides. Default: the first curve by each other one. */
   readonly ratios?: ReadonlyArray<readonly [string, string]>
 }
@@ -34,7 +34,7 @@ const NODES_CPU = { field: "cpuUsPerOpNodes", label: "CPU of nodes per op (µs)"
 const WORLD = "--sites=bench/world.json"
 const SITES = ["Ireland", "Frankfurt", "Virginia", "Oregon", "Tokyo"]
 const REGION = { label: "region of the client", option: "site", values: SITES }
-const under = (...values: ReadonlyArray<number>) =>
+const inflightAxis = (...values: ReadonlyArray<number>) =>
   ({ label: "operations under way", option: "inflight", values }) as const
 
 export const VIRTUAL = "virtual time"
@@ -42,8 +42,8 @@ export const DELAYED = "processes behind delays"
 const HOSTS = "hosts"
 const ON_HOSTS = "--hosts=namespaces"
 /** A short warm-up is enough: beside messages that travel for 100 ms, cold code matters little. */
-const WAITING = [WORLD, "--warmup=1"]
-const FAR = { [VIRTUAL]: [WORLD, "--virtual", "--warmup=3"], [DELAYED]: WAITING }
+const WAN_ARGS = [WORLD, "--warmup=1"]
+const WAN_NETWORKS = { [VIRTUAL]: [WORLD, "--virtual", "--warmup=3"], [DELAYED]: WAN_ARGS }
 
 export const PROTOCOLS = {
   Paxos: ["paxos"],
@@ -53,7 +53,7 @@ export const PROTOCOLS = {
   Tendermint: ["examples/tendermint/bench.ts"],
   "Heterogeneous Paxos": ["hetpaxos"]
 }
-const FIVE = {
+const FIVE_PROTOCOLS = {
   curves: PROTOCOLS,
   ratios: [["Paxos", "Paxos through the leader"]]
 } as const
@@ -61,7 +61,7 @@ const FOUR_NODES = ["--nodes=4", "--transport=tcp"]
 
 const STORE = ["paxos", "--transport=tcp"]
 const NO_DISK = "… nor a disk"
-const LADDER = {
+const ABLATIONS = {
   "Paxos with all parts": ["paxos", "--logs=disk", "--links=encrypted"],
   "… without encryption": ["paxos", "--logs=disk"],
   "… nor HTTP/2": [...STORE, "--logs=disk"],
@@ -85,50 +85,54 @@ const TYPED = {
 }
 const UNBATCHED = "Paxos without a disk and batches"
 /** The table divides each step by the one before. */
-const stepsOf = (ladder: object) =>
+const pairAdjacent = (ladder: object) =>
   Object.keys(ladder).flatMap((name, i, all) => (i === 0 ? [] : [[name, all[i - 1]!] as const]))
 
 export const FIGURES: ReadonlyArray<Figure> = [
   {
-    ...FIVE,
+    ...FIVE_PROTOCOLS,
     name: "protocols",
     title: "One program, three networks, five protocols",
     // The first point warms up.
-    x: under(512, 64, 4),
+    x: inflightAxis(512, 64, 4),
     measures: ["p50Us", "opsPerSec"],
     against: "opsPerSec",
     args: [...FOUR_NODES, "--seconds=2"],
-    networks: { ...FAR, [DELAYED]: [WORLD, "--warmup=4"], [HOSTS]: [ON_HOSTS, "--warmup=5"] }
+    networks: {
+      ...WAN_NETWORKS,
+      [DELAYED]: [WORLD, "--warmup=4"],
+      [HOSTS]: [ON_HOSTS, "--warmup=5"]
+    }
   },
   {
-    ...FIVE,
+    ...FIVE_PROTOCOLS,
     name: "protocols-regions",
     title: "Five protocols, by the region of the client",
     x: REGION,
     // The median jumps between the sites of the leaders, if each slot has another one.
     measures: ["meanUs"],
     args: [...FOUR_NODES, "--inflight=1", "--seconds=3"],
-    networks: FAR
+    networks: WAN_NETWORKS
   },
   {
-    ...FIVE,
+    ...FIVE_PROTOCOLS,
     name: "protocols-nodes",
     title: "Five protocols in larger groups",
     x: { label: "nodes", option: "nodes", values: [4, 7, 10, 16, 22, 31] },
     measures: ["meanUs"],
     args: ["--transport=tcp", "--inflight=1", "--seconds=4"],
-    networks: FAR,
+    networks: WAN_NETWORKS,
     has: ({ network, curve, x }) =>
       network === VIRTUAL ? Number(x) <= 10 || curve !== "Heterogeneous Paxos" : x === 4 || x === 10
   },
   {
-    ...FIVE,
+    ...FIVE_PROTOCOLS,
     name: "protocols-faults",
     title: "Five protocols while node 1 fails",
     x: { label: "fault of node 1", option: "fault", values: ["dies", "lies"] },
     measures: ["maxUs", "opsPerSec"],
     args: [...FOUR_NODES, "--inflight=16", "--seconds=6"],
-    networks: FAR,
+    networks: WAN_NETWORKS,
     has: ({ curve, x }) => x === "dies" || !curve.startsWith("Paxos")
   },
   {
@@ -136,7 +140,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     title: "A put from far away, beside the protocols of the authors of SwiftPaxos",
     x: REGION,
     measures: ["p50Us"],
-    args: ["--nodes=5", "--inflight=1", ...WAITING, "--seconds=3"],
+    args: ["--nodes=5", "--inflight=1", ...WAN_ARGS, "--seconds=3"],
     curves: {
       "ours all to all": ["paxos"],
       "ours through the leader": ["paxos-leader"],
@@ -151,16 +155,16 @@ export const FIGURES: ReadonlyArray<Figure> = [
     measures: ["cpuUsPerOp", "opsPerSec"],
     args: ["--seconds=2"],
     curves: {
-      ...LADDER,
+      ...ABLATIONS,
       [UNBATCHED]: ["paxos-call", "--transport=tcp"],
       ...SESSIONS,
       ...SIGNED,
       ...TYPED
     },
     ratios: [
-      ...stepsOf(LADDER),
+      ...pairAdjacent(ABLATIONS),
       [UNBATCHED, NO_DISK],
-      ...[SESSIONS, SIGNED, TYPED].flatMap(stepsOf)
+      ...[SESSIONS, SIGNED, TYPED].flatMap(pairAdjacent)
     ]
   },
 
@@ -168,7 +172,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
   {
     name: "hotstuff",
     title: "HotStuff beside relab/hotstuff",
-    x: under(512, 64),
+    x: inflightAxis(512, 64),
     measures: ["opsPerSec"],
     args: [ON_HOSTS, "--seconds=2"],
     curves: {
@@ -218,7 +222,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
   {
     name: "forms",
     title: "A phase of Paxos all to all, and as a quorum call",
-    x: under(1, 64, 256),
+    x: inflightAxis(1, 64, 256),
     measures: ["opsPerSec", "p50Us", NODES_CPU],
     curves: {
       "all to all in Quorate": ["simple-paxos", "--transport=tcp"],
@@ -228,14 +232,14 @@ export const FIGURES: ReadonlyArray<Figure> = [
   {
     name: "bus",
     title: "An event bus beside NATS JetStream",
-    x: under(1, 64, 256),
+    x: inflightAxis(1, 64, 256),
     measures: ["opsPerSec", "p50Us", NODES_CPU],
     curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
   },
   {
     name: "bus-disk",
     title: "The same with logs on a disk",
-    x: under(64, 1),
+    x: inflightAxis(64, 1),
     measures: ["opsPerSec", "p50Us"],
     args: ["--logs=disk"],
     curves: { Quorate: ["bus", "--transport=tcp"], NATS: ["nats"] }
@@ -256,9 +260,12 @@ export const FIGURES: ReadonlyArray<Figure> = [
 ]
 
 /** The names of the networks of a figure. */
-export const networksOf = ({ networks = { "": [] } }: Figure): ReadonlyArray<string> =>
+export const listNetworks = ({ networks = { "": [] } }: Figure): ReadonlyArray<string> =>
   Object.keys(networks)
 
 /** The values of x at which a curve has points. */
-export const valuesOf = ({ x, has }: Figure, network: string, curve: string): ReadonlyArray<X> =>
-  (x?.values ?? [""]).filter((x) => has?.({ network, curve, x }) ?? true)
+export const listXValues = (
+  { x, has }: Figure,
+  network: string,
+  curve: string
+): ReadonlyArray<XValue> => (x?.values ?? [""]).filter((x) => has?.({ network, curve, x }) ?? true)

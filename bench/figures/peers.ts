@@ -1,16 +1,29 @@
 /** The table of `npm run bench -- peers`, for the page: ours, a peer and the floor in each row. */
-import { medianOf, type Result, ROW_TITLES, ratioOf, rowOf } from "../harness/report.ts"
-import { type Row, sourceText } from "./csv.ts"
+import {
+  computeMedians,
+  computeRatio,
+  formatComparisonRow,
+  type Result,
+  ROW_TITLES
+} from "../harness/report.ts"
+import { formatSource, type Row } from "./csv.ts"
 
-export const PEERS_ARGS = ["peers", "--pairs=10", "--seconds=2"]
+export const BASELINE_ARGS = ["peers", "--pairs=10", "--seconds=2"]
 
-const TEXTS = ["machine", "commit", "bench", "links", "logs"]
-const POINT = ["row", "round", "inflight", "clients", "payloadBytes"]
-const TIMES = ["opsPerSec", "p50Us", "p99Us", "cpuUsPerOp", "cpuUsPerOpNodes", "corePercent"]
-const COLUMNS = [...POINT, ...TEXTS, ...TIMES, "rssMiB", "notWarm", "errors"]
+const TEXT_COLUMNS = ["machine", "commit", "bench", "links", "logs"]
+const KEY_COLUMNS = ["row", "round", "inflight", "clients", "payloadBytes"]
+const METRIC_COLUMNS = [
+  "opsPerSec",
+  "p50Us",
+  "p99Us",
+  "cpuUsPerOp",
+  "cpuUsPerOpNodes",
+  "corePercent"
+]
+const COLUMNS = [...KEY_COLUMNS, ...TEXT_COLUMNS, ...METRIC_COLUMNS, "rssMiB", "notWarm", "errors"]
 
 /** @param kept what the option `--keep` has written */
-export const peersCsv = (kept: string): string => {
+export const toBaselinesCsv = (kept: string): string => {
   let [row, before] = [0, Number.POSITIVE_INFINITY]
   const lines = kept
     .trimEnd()
@@ -26,15 +39,24 @@ export const peersCsv = (kept: string): string => {
   return `${[COLUMNS, ...lines].join("\n")}\n`
 }
 
-const resultOf = (run: Row): Result => {
-  const cells = COLUMNS.map((name) => [name, TEXTS.includes(name) ? run[name] : Number(run[name])])
+const parseResult = (run: Row): Result => {
+  const cells = COLUMNS.map((name) => [
+    name,
+    TEXT_COLUMNS.includes(name) ? run[name] : Number(run[name])
+  ])
   return Object.fromEntries(cells)
 }
 
-export const peersText = (runs: ReadonlyArray<Row>): string => {
-  const rows = Array.from(Map.groupBy(runs.map(resultOf), ({ row }) => row).values(), (results) => {
-    const benches = [...Map.groupBy(results, ({ bench }) => bench).values()]
-    return rowOf(benches.map(medianOf), ratioOf(benches[0]!, benches[1]!))
-  })
-  return [ROW_TITLES, ...rows, "", sourceText("peers", runs)].join("\n")
+export const formatBaselines = (runs: ReadonlyArray<Row>): string => {
+  const rows = Array.from(
+    Map.groupBy(runs.map(parseResult), ({ row }) => row).values(),
+    (results) => {
+      const benches = [...Map.groupBy(results, ({ bench }) => bench).values()]
+      return formatComparisonRow(
+        benches.map(computeMedians),
+        computeRatio(benches[0]!, benches[1]!)
+      )
+    }
+  )
+  return [ROW_TITLES, ...rows, "", formatSource("peers", runs)].join("\n")
 }

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { markdown } from "../harness/report.ts"
+import { formatMarkdownTable } from "../harness/report.ts"
 
 interface Program {
   readonly protocol: string
@@ -165,7 +165,7 @@ interface Size {
   readonly tokens: number
 }
 
-const sizeOf = (text: string): Size => {
+const measureText = (text: string): Size => {
   const code = text.replace(COMMENTS, (_, string: string | undefined) => string ?? "")
   return {
     lines: code.split("\n").filter((line) => line.trim() !== "").length,
@@ -173,25 +173,30 @@ const sizeOf = (text: string): Size => {
   }
 }
 
-const sizeIn = (cwd: string, { files }: Pick<Program, "files">): Size => {
+const measureFiles = (cwd: string, { files }: Pick<Program, "files">): Size => {
   const listed = execFileSync("git", ["ls-files", ...files], { cwd, encoding: "utf8" }).split("\n")
   const counted = listed.filter((file) => CODE.test(file) && !NOT_COUNTED.test(file))
   const texts = counted.map((file) => readFileSync(join(cwd, file), "utf8"))
-  return sizeOf(texts.join("\n"))
+  return measureText(texts.join("\n"))
 }
 
-export const linesOf = (files: ReadonlyArray<string>): number => sizeIn(".", { files }).lines
+export const countLines = (files: ReadonlyArray<string>): number =>
+  measureFiles(".", { files }).lines
 
-const number = (value: number): string => value.toLocaleString("en-US")
+const formatNumber = (value: number): string => value.toLocaleString("en-US")
 
-export const libraryTable = (): string =>
-  markdown([
+export const formatLibraryTable = (): string =>
+  formatMarkdownTable([
     ["part", "lines", "without the library it is written by"],
-    ...LIBRARY.map(([part, who, ...files]) => [part, number(sizeIn(".", { files }).lines), who])
+    ...LIBRARY.map(([part, who, ...files]) => [
+      part,
+      formatNumber(measureFiles(".", { files }).lines),
+      who
+    ])
   ])
 
 /** Returns a table. @throws if a repository cannot be cloned */
-export const sizeTable = (): string => {
+export const formatSizeTable = (): string => {
   const folder = mkdtempSync(join(tmpdir(), "quorate-size-"))
   const clone = (repository: string): string => {
     const into = join(folder, repository)
@@ -209,12 +214,12 @@ export const sizeTable = (): string => {
     }
     const rows = PROGRAMS.map((program) => {
       const { protocol, by, repository } = program
-      const { lines, tokens } = sizeIn(repository ? clones.get(repository)! : ".", program)
+      const { lines, tokens } = measureFiles(repository ? clones.get(repository)! : ".", program)
       const own = by.startsWith("Quorate") ? `**${by}**` : by
       const name = repository ? `[${by}](${linkOf(repository)})` : own
-      return [protocol, name, number(lines), number(tokens)]
+      return [protocol, name, formatNumber(lines), formatNumber(tokens)]
     })
-    return markdown([["protocol", "by", "lines", "tokens"], ...rows])
+    return formatMarkdownTable([["protocol", "by", "lines", "tokens"], ...rows])
   } finally {
     rmSync(folder, { recursive: true })
   }

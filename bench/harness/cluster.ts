@@ -7,12 +7,12 @@ import { createInterface } from "node:readline"
 import type { Readable } from "node:stream"
 import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
-import { freeAddresses } from "../../tools/lib/freePorts.ts"
-import { type Host, type Hosts, quoted, startOn, withHosts } from "./hosts.ts"
-import { headOf } from "./report.ts"
-import { viewOf } from "./sites.ts"
-import type { ClusterBench, Measured, Points, Settings } from "./types.ts"
-import { usedBetween } from "./usage.ts"
+import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { type Host, type Hosts, shellQuote, spawnOnHost, withHosts } from "./hosts.ts"
+import { getHeadCommit } from "./report.ts"
+import { routeAddresses } from "./sites.ts"
+import type { ClusterBench, Measurement, Points, Settings } from "./types.ts"
+import { diffUsage } from "./usage.ts"
 import type { FromWorker, ToWorker } from "./worker.ts"
 
 const START_MS_MAX = 30_000
@@ -20,15 +20,15 @@ const STOP_MS_MAX = 3_000
 const WORKER = fileURLToPath(new URL("./worker.ts", import.meta.url))
 
 /** The folders below which data folders lie. */
-export const FOLDERS = { memory: "/dev/shm", disk: "/var/tmp" } as const
+export const DATA_ROOTS = { memory: "/dev/shm", disk: "/var/tmp" } as const
 
 /** Node 1 gets them. A node that can lie begins with SIGUSR2. */
 export const SIGNALS = { dies: "SIGKILL", hangs: "SIGSTOP", lies: "SIGUSR2" } as const
 
-type Answer<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
+type WorkerReply<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
 
 /** The guide "Deploy" starts nodes with this option, too. */
-const OPTIONS = [...process.execArgv, "--max-semi-space-size=16"]
+const EXEC_ARGV = [...process.execArgv, "--max-semi-space-size=16"]
 
 /** The host of a process, with the repository there, and the folder of the run. */
 interface Remote {
@@ -41,23 +41,23 @@ interface Remote {
 const startWorker = (remote: Remote | undefined): readonly [ChildProcess, answers: Readable] => {
   if (remote === undefined) {
     const stdio = ["pipe", "ignore", "inherit", "pipe"] as const
-    const child = spawn(process.execPath, [...OPTIONS, WORKER], { stdio: [...stdio] })
+    const child = spawn(process.execPath, [...EXEC_ARGV, WORKER], { stdio: [...stdio] })
     return [child, child.stdio[3] as Readable]
   }
   const { host, repository, folder } = remote
-  const node = ["node_modules/.bin/node", ...OPTIONS, "bench/harness/worker.ts"]
-    .map(quoted)
+  const node = ["node_modules/.bin/node", ...EXEC_ARGV, "bench/harness/worker.ts"]
+    .map(shellQuote)
     .join(" ")
-  const other = `echo "the clone on $(hostname) is not at commit ${headOf()}" >&2; exit 1`
+  const other = `echo "the clone on $(hostname) is not at commit ${getHeadCommit()}" >&2; exit 1`
   const script = [
-    `cd ${quoted(repository)} || exit`,
-    `test "$(git rev-parse --short=8 HEAD)" = ${headOf()} || { ${other}; }`,
+    `cd ${shellQuote(repository)} || exit`,
+    `test "$(git rev-parse --short=8 HEAD)" = ${getHeadCommit()} || { ${other}; }`,
     `mkdir -m 700 ${folder} || exit`,
     // The shell would report a node that is killed on purpose.
     `{ ${node} 3>&1 >/dev/null 2>&4; } 4>&2 2>/dev/null`,
     `rm -r ${folder}`
   ]
-  const child = startOn(host, script.join("; "))
+  const child = spawnOnHost(host, script.join("; "))
   return [child, child.stdout]
 }
 
@@ -91,7 +91,11 @@ class Worker {
   }
 
   /** Sends `message` and waits for an answer of `kind`. */
-  ask<K extends FromWorker["kind"]>(message: ToWorker, kind: K, msMax: number): Promise<Answer<K>> {
+  ask<K extends FromWorker["kind"]>(
+    message: ToWorker,
+    kind: K,
+    msMax: number
+  ): Promise<WorkerReply<K>> {
     if (this.why !== undefined) return Promise.reject(this.why)
     return new Promise((resolve, reject) => {
       const late = () => this.fail(`did not answer "${message.kind}" within ${msMax} ms`)
@@ -114,7 +118,7 @@ class Worker {
   signal(signal: NodeJS.Signals): void {
     const { remote, pid } = this
     if (remote === undefined || pid === undefined) this.child.kill(signal)
-    else startOn(remote.host, `kill -${signal.slice("SIG".length)} ${pid}`)
+    else spawnOnHost(remote.host, `kill -${signal.slice("SIG".length)} ${pid}`)
   }
 
   /** @throws if the process still runs, for example because no signal has reached its host */
@@ -160,25 +164,25 @@ export const runCluster = (
   bench: ClusterBench,
   points: Points,
   options: RunOptions
-): Promise<ReadonlyArray<Measured>> => {
+): Promise<ReadonlyArray<Measurement>> => {
   const [{ hosts, nodes }] = points
-  const run = (found?: Hosts) => runOn(found, bench, points, options)
+  const run = (found?: Hosts) => runOnHosts(found, bench, points, options)
   return hosts === undefined ? run() : withHosts(hosts, nodes, run)
 }
 
 /** Starts the process of a node, or with 0 that of the client. Returns it with its folder. */
-type Start = (id: number) => readonly [Worker, folder: string]
+type StartWorker = (id: number) => readonly [Worker, folder: string]
 
-const runOn = async (
+const runOnHosts = async (
   hosts: Hosts | undefined,
   bench: ClusterBench,
   points: Points,
   { profileFolder, signal }: RunOptions
-): Promise<ReadonlyArray<Measured>> => {
+): Promise<ReadonlyArray<Measurement>> => {
   const [settings] = points
-  const folder = await mkdtemp(join(FOLDERS[settings.logs], "quorate-bench-"))
+  const folder = await mkdtemp(join(DATA_ROOTS[settings.logs], "quorate-bench-"))
   const workers: Array<Worker> = []
-  const start: Start = (id) => {
+  const start: StartWorker = (id) => {
     signal.throwIfAborted()
     // One host may have several processes.
     const remote = hosts && {
@@ -193,11 +197,15 @@ const runOn = async (
     signal.addEventListener("abort", () => reject(signal.reason))
   })
   try {
-    const addresses = hosts?.nodes.map((it) => it.address) ?? (await freeAddresses(settings.nodes))
+    const addresses =
+      hosts?.nodes.map((it) => it.address) ?? (await findFreeAddresses(settings.nodes))
     await bench.prepare?.({ ...settings, addresses, folder })
     const names = hosts === undefined ? [] : readdirSync(folder)
     const files = names.map((name) => [name, readFileSync(join(folder, name), "utf8")] as const)
-    return await Promise.race([ended, runWith(start, points, { addresses, files, profileFolder })])
+    return await Promise.race([
+      ended,
+      runPoints(start, points, { addresses, files, profileFolder })
+    ])
   } finally {
     // The client ends first: without nodes its last calls would fail.
     const [client, ...nodes] = workers
@@ -207,22 +215,22 @@ const runOn = async (
   }
 }
 
-interface Prepared extends Pick<RunOptions, "profileFolder"> {
+interface RunSetup extends Pick<RunOptions, "profileFolder"> {
   readonly addresses: ReadonlyArray<string>
   /** A process on a host needs these files in its folder. */
   readonly files: ReadonlyArray<readonly [name: string, text: string]>
 }
 
-const runWith = async (
-  start: Start,
+const runPoints = async (
+  start: StartWorker,
   points: Points,
-  { addresses, files, profileFolder }: Prepared
-): Promise<ReadonlyArray<Measured>> => {
+  { addresses, files, profileFolder }: RunSetup
+): Promise<ReadonlyArray<Measurement>> => {
   const [first] = points
   // The warm-up ends by itself before.
   const msMax = first.warmupSeconds * 10_000 + START_MS_MAX
-  const begin = async ([worker, folder]: ReturnType<Start>, id: number, point: Settings) => {
-    const settings = { ...point, folder, addresses: await viewOf(point, addresses, id) }
+  const begin = async ([worker, folder]: ReturnType<StartWorker>, id: number, point: Settings) => {
+    const settings = { ...point, folder, addresses: await routeAddresses(point, addresses, id) }
     await worker.ask({ kind: "begin", id, settings, files }, "ready", msMax)
     return worker
   }
@@ -230,7 +238,7 @@ const runWith = async (
   const client = start(0)
   const nodes = await Promise.all(started.map((node, i) => begin(node, i + 1, first)))
   const workers = [client[0], ...nodes]
-  const measured: Array<Measured> = []
+  const measured: Array<Measurement> = []
   for (const point of points) {
     await begin(client, 0, point)
     if (profileFolder !== undefined) await Promise.all(workers.map((one) => one.profile(undefined)))
@@ -245,7 +253,7 @@ const measure = async (
   settings: Settings,
   client: Worker,
   nodes: ReadonlyArray<Worker>
-): Promise<Measured> => {
+): Promise<Measurement> => {
   const { fault, seconds } = settings
   const counted = fault === "dies" ? nodes.slice(1) : nodes
   const usages = () =>
@@ -260,5 +268,5 @@ const measure = async (
   if (fault === "dies") await nodes[0]!.died()
   for (const node of fault === "hangs" ? [nodes[0]!, ...stopped] : stopped) node.signal("SIGCONT")
   const { kind: _, ...found } = measured
-  return { ...found, ...usedBetween(before, await usages()) }
+  return { ...found, ...diffUsage(before, await usages()) }
 }

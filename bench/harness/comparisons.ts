@@ -5,7 +5,7 @@ interface Comparison {
   readonly about: string
   readonly runs: ReadonlyArray<Partial<Settings> & { readonly bench: string }>
 }
-const LIMIT = { nodes: 1, inflight: 1024 }
+const SATURATION = { nodes: 1, inflight: 1024 }
 export const COMPARISONS: { readonly [name: string]: Comparison } = {
   compare: {
     about: "a quorum call, beside plain Connect and beside bare HTTP/2",
@@ -70,16 +70,16 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
   "compare-link": {
     about: "an envelope echoed through a link, beside bare HTTP/2 and beside encrypted links",
     runs: [
-      { bench: "link", ...LIMIT },
-      { bench: "raw", ...LIMIT },
-      { bench: "link", ...LIMIT, links: "encrypted" },
-      { bench: "link", ...LIMIT, links: "encrypted" }
+      { bench: "link", ...SATURATION },
+      { bench: "raw", ...SATURATION },
+      { bench: "link", ...SATURATION, links: "encrypted" },
+      { bench: "link", ...SATURATION, links: "encrypted" }
     ]
   }
 }
 
 /** The rows of `peers`, which stand for everything: each is a command line. */
-export const PEERS: ReadonlyArray<ReadonlyArray<string>> = [
+export const BASELINE_RUNS: ReadonlyArray<ReadonlyArray<string>> = [
   ...["memory", "disk"].flatMap((logs) =>
     [1, 64, 256].map((inflight) => ["compare-etcd", `--inflight=${inflight}`, `--logs=${logs}`])
   ),

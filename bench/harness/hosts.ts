@@ -45,7 +45,7 @@ export const withHosts = async <A>(
   const folder = mkdtempSync(join(tmpdir(), "quorate-hosts-"))
   try {
     if (!machines.canCut) throw new Error("network namespaces need Linux, root and iproute2")
-    return await use(hostsOf(machines, folder))
+    return await use(setUpSshHosts(machines, folder))
   } finally {
     machines.close()
     rmSync(folder, { recursive: true })
@@ -56,7 +56,7 @@ export const withHosts = async <A>(
  * Writes keys and settings of ssh into `folder`. Each login starts an `sshd` of its own within the
  * machine, so none listens anywhere. It has its own /dev/shm, because real hosts share no files.
  */
-const hostsOf = (machines: Machines, folder: string): Hosts => {
+const setUpSshHosts = (machines: Machines, folder: string): Hosts => {
   const [key, server, client] = ["key", "sshd_config", "ssh_config"].map((it) => join(folder, it))
   execFileSync("ssh-keygen", ["-q", "-t", "ed25519", "-N", "", "-f", key!])
   const passed = Object.entries(process.env).filter(([name]) => /^(PATH|NODE_COMP)/.test(name))
@@ -80,10 +80,10 @@ const hostsOf = (machines: Machines, folder: string): Hosts => {
 }
 
 /** Makes one argument for the shell. */
-export const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`
+export const shellQuote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`
 
 /** Runs a script of the shell on a host. Its errors go to those of this process. */
-export const startOn = ({ ssh }: Host, script: string) => {
+export const spawnOnHost = ({ ssh }: Host, script: string) => {
   // Ctrl-C must not end it, because this process then tidies up through it.
   const args = ["-o", "BatchMode=yes", ...ssh.split(" "), script]
   const child = spawn("ssh", args, { stdio: ["pipe", "pipe", "inherit"], detached: true })

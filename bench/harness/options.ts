@@ -1,12 +1,12 @@
 /** Parses the command line, and has the text of `--help`. */
 import { existsSync } from "node:fs"
 import { parseArgs } from "node:util"
-import { FOLDERS } from "./cluster.ts"
-import { COMPARISONS, PEERS } from "./comparisons.ts"
+import { DATA_ROOTS } from "./cluster.ts"
+import { BASELINE_RUNS, COMPARISONS } from "./comparisons.ts"
 import { NAMESPACES, readHosts } from "./hosts.ts"
-import { isFile, loadBench, NAMES } from "./registry.ts"
+import { BENCH_NAMES, isFile, loadBench } from "./registry.ts"
 import { readSites } from "./sites.ts"
-import type { Bench, Fault, Links, Points, Settings, Transport } from "./types.ts"
+import type { Bench, Fault, Points, SecurityLevel, Settings, TransportKind } from "./types.ts"
 
 const SECONDS = 5
 /** Node compiles a function well once it has run some thousand times. */
@@ -17,7 +17,7 @@ const PAYLOAD_BYTES_MAX = 1_000_000
 const NODES_MAX = 1024
 
 /** A mistake on the command line. The program prints it as a line, with exit code 2. */
-export class Usage extends Error {}
+export class UsageError extends Error {}
 
 export interface Command {
   /** In the order in which they run. */
@@ -64,18 +64,18 @@ const parse = (args: ReadonlyArray<string>) => {
     return parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true })
   } catch (error) {
     // Only the first sentence: the rest is about arguments that begin with a dash.
-    throw new Usage((error as Error).message.split(/\.\s/)[0]!)
+    throw new UsageError((error as Error).message.split(/\.\s/)[0]!)
   }
 }
 
-const TABLE = "peers"
+const BASELINES_COMMAND = "peers"
 
 /** Returns a command for each row of a table, or only one. None: `--help`. @throws Usage */
 export const readCommands = async (
   args: ReadonlyArray<string>
 ): Promise<ReadonlyArray<Command>> => {
-  const options = args.filter((arg) => arg !== TABLE)
-  const rows = options.length < args.length ? PEERS : [[]]
+  const options = args.filter((arg) => arg !== BASELINES_COMMAND)
+  const rows = options.length < args.length ? BASELINE_RUNS : [[]]
   const commands = await Promise.all(rows.map((row) => readCommand([...options, ...row])))
   return commands.filter((command) => command !== undefined)
 }
@@ -85,37 +85,38 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
   const { values, positionals } = parse(args)
   if (values.help) return undefined
   const [name, ...more] = positionals
-  const known = `benchmarks: ${[...NAMES, ...Object.keys(COMPARISONS), TABLE].join(", ")}`
-  if (name === undefined) throw new Usage(`which benchmark? ${known}`)
-  if (more.length > 0) throw new Usage(`one benchmark a run, not "${positionals.join(" ")}"`)
+  const commands = [...BENCH_NAMES, ...Object.keys(COMPARISONS), BASELINES_COMMAND]
+  const known = `benchmarks: ${commands.join(", ")}`
+  if (name === undefined) throw new UsageError(`which benchmark? ${known}`)
+  if (more.length > 0) throw new UsageError(`one benchmark a run, not "${positionals.join(" ")}"`)
   const comparison = COMPARISONS[name]
   const compare = comparison !== undefined
-  if (!compare && !NAMES.includes(name) && !(isFile(name) && existsSync(name)))
-    throw new Usage(`no benchmark "${name}"; ${known}`)
+  if (!compare && !BENCH_NAMES.includes(name) && !(isFile(name) && existsSync(name)))
+    throw new UsageError(`no benchmark "${name}"; ${known}`)
   if (compare && (values.transport ?? values.links) !== undefined) {
     const option = values.transport === undefined ? "--links" : "--transport"
-    throw new Usage(`${name} sets the links of each benchmark: leave ${option} out`)
+    throw new UsageError(`${name} sets the links of each benchmark: leave ${option} out`)
   }
   if (!compare && values.pairs !== undefined)
-    throw new Usage(`${name} is no comparison: leave --pairs out`)
-  const listed = listedIn(values)
+    throw new UsageError(`${name} is no comparison: leave --pairs out`)
+  const listed = expandLists(values)
   if (listed.length > 1 && (compare || (values.fault ?? values.profile) !== undefined))
-    throw new Usage("a comparison, --fault and --profile take one point, and no list")
+    throw new UsageError("a comparison, --fault and --profile take one point, and no list")
   if (values.site !== undefined && values.sites === undefined)
-    throw new Usage("--site names one of --sites FILE")
+    throw new UsageError("--site names one of --sites FILE")
   const runs = await Promise.all(
     (comparison?.runs ?? [{ bench: name }]).map(async ({ bench: each, ...own }) => {
       const bench = await loadBench(each)
       const asked = Object.keys(values).filter((key) => values[key as keyof Values] !== undefined)
       const kept = Object.fromEntries(Object.entries(own).filter(([key]) => !asked.includes(key)))
-      const [first, ...more] = listed.map((it) => ({ ...settingsOf(each, bench, it), ...kept }))
+      const [first, ...more] = listed.map((it) => ({ ...parseSettings(each, bench, it), ...kept }))
       return { bench, points: [first!, ...more] as const }
     })
   )
   return {
     runs,
     compare,
-    rounds: whole("pairs", values.pairs, 1, 1000) ?? 1,
+    rounds: parseInteger("pairs", values.pairs, 1, 1000) ?? 1,
     json: values.json,
     profileFolder: values.profile,
     keptFile: values.keep
@@ -123,7 +124,7 @@ export const readCommand = async (args: ReadonlyArray<string>): Promise<Command 
 }
 
 /** Returns the options of each point: some may be lists, such as `--inflight 1,16,64`. */
-const listedIn = (values: Values): ReadonlyArray<Values> =>
+const expandLists = (values: Values): ReadonlyArray<Values> =>
   (["inflight", "rate", "site"] as const).reduce(
     (points, option) =>
       points.flatMap((it) => it[option]?.split(",").map((one) => ({ ...it, [option]: one })) ?? it),
@@ -134,7 +135,7 @@ const listedIn = (values: Values): ReadonlyArray<Values> =>
 const checkNetwork = (name: string, bench: Bench, values: Values, nodes: number): void => {
   const { virtual, hosts, sites, fault, profile } = values
   const refuse = (why: string): never => {
-    throw new Usage(why)
+    throw new UsageError(why)
   }
   const needsHosts = bench.kind === "local" && bench.needsHosts === true
   if (virtual && (bench.kind === "local" || bench.virtual === undefined))
@@ -146,84 +147,87 @@ const checkNetwork = (name: string, bench: Bench, values: Values, nodes: number)
     refuse(`${name} runs in one place: leave --sites and --hosts out`)
   if (!needsHosts && hosts !== undefined && (sites ?? profile) !== undefined)
     refuse("--sites and --profile are for one machine: leave them or --hosts out")
-  if (hosts !== undefined && hosts !== NAMESPACES) asUsage(() => readHosts(hosts, nodes))
+  if (hosts !== undefined && hosts !== NAMESPACES) withUsageError(() => readHosts(hosts, nodes))
 }
 
-const settingsOf = (name: string, bench: Bench, values: Values): Settings => {
+const parseSettings = (name: string, bench: Bench, values: Values): Settings => {
   const { sites, site, hosts, virtual, timeout } = values
-  const nodes = whole("nodes", values.nodes, 1, NODES_MAX) ?? bench.nodes
+  const nodes = parseInteger("nodes", values.nodes, 1, NODES_MAX) ?? bench.nodes
   checkNetwork(name, bench, values, nodes)
   const warmup = virtual ? VIRTUAL_WARMUP_SECONDS : (bench.warmupSeconds ?? WARMUP_SECONDS)
   return {
     bench: name,
-    transport: transportOf(name, bench, values.transport),
-    links: linksOf(name, bench, values.links),
+    transport: parseTransport(name, bench, values.transport),
+    links: parseSecurity(name, bench, values.links),
     nodes,
-    inflight: whole("inflight", values.inflight, 1, INFLIGHT_MAX) ?? bench.inflight,
-    ratePerSec: whole("rate", values.rate, 1, 10_000_000),
-    seconds: seconds("seconds", values.seconds, SECONDS),
-    warmupSeconds: seconds("warmup", values.warmup, warmup),
-    payloadBytes: whole("payload", values.payload, 0, PAYLOAD_BYTES_MAX) ?? bench.payloadBytes,
-    logs: logsOf(values.logs),
-    stopped: whole("stopped", values.stopped, 0, NODES_MAX) ?? 0,
-    ...(values.fault !== undefined && { fault: faultOf(name, bench, values.fault) }),
-    voteFanOut: fanOutOf(values["fan-out"], nodes),
-    ...(values.hedge !== undefined && { hedgeMs: whole("hedge", values.hedge, 0, 60_000)! }),
-    clients: whole("clients", values.clients, 1, INFLIGHT_MAX) ?? 1,
-    ...(sites !== undefined && { sites: asUsage(() => readSites(sites, site)) }),
+    inflight: parseInteger("inflight", values.inflight, 1, INFLIGHT_MAX) ?? bench.inflight,
+    ratePerSec: parseInteger("rate", values.rate, 1, 10_000_000),
+    seconds: parseSeconds("seconds", values.seconds, SECONDS),
+    warmupSeconds: parseSeconds("warmup", values.warmup, warmup),
+    payloadBytes:
+      parseInteger("payload", values.payload, 0, PAYLOAD_BYTES_MAX) ?? bench.payloadBytes,
+    logs: parseLogs(values.logs),
+    stopped: parseInteger("stopped", values.stopped, 0, NODES_MAX) ?? 0,
+    ...(values.fault !== undefined && { fault: parseFault(name, bench, values.fault) }),
+    voteFanOut: parseFanOut(values["fan-out"], nodes),
+    ...(values.hedge !== undefined && { hedgeMs: parseInteger("hedge", values.hedge, 0, 60_000)! }),
+    clients: parseInteger("clients", values.clients, 1, INFLIGHT_MAX) ?? 1,
+    ...(sites !== undefined && { sites: withUsageError(() => readSites(sites, site)) }),
     ...(hosts !== undefined && { hosts }),
     ...(virtual && { isVirtual: true }),
-    ...(timeout !== undefined && { timeoutMs: whole("timeout", timeout, 1, 10_000)! })
+    ...(timeout !== undefined && { timeoutMs: parseInteger("timeout", timeout, 1, 10_000)! })
   }
 }
 
-const logsOf = (given: string | undefined): Settings["logs"] => {
-  const hasMemory = existsSync(FOLDERS.memory)
+const parseLogs = (given: string | undefined): Settings["logs"] => {
+  const hasMemory = existsSync(DATA_ROOTS.memory)
   if (given === "disk" || (given === undefined && !hasMemory)) return "disk"
   if (given !== undefined && given !== "memory")
-    throw new Usage(`--logs is memory or disk, not "${given}"`)
-  if (!hasMemory) throw new Usage(`this machine has no ${FOLDERS.memory}: set --logs disk`)
+    throw new UsageError(`--logs is memory or disk, not "${given}"`)
+  if (!hasMemory) throw new UsageError(`this machine has no ${DATA_ROOTS.memory}: set --logs disk`)
   return "memory"
 }
 
 /** A file that is wrong counts as a mistake on the command line. */
-const asUsage = <A>(read: () => A): A => {
+const withUsageError = <A>(read: () => A): A => {
   try {
     return read()
   } catch (error) {
-    throw new Usage((error as Error).message)
+    throw new UsageError((error as Error).message)
   }
 }
 
-const transportOf = (name: string, bench: Bench, given: string | undefined): Transport => {
+const parseTransport = (name: string, bench: Bench, given: string | undefined): TransportKind => {
   const transport = bench.transports.find((each) => each === (given ?? bench.transports[0]))
   if (transport !== undefined) return transport
-  throw new Usage(`${name} runs on --transport ${bench.transports.join(" or ")}, not "${given}"`)
+  throw new UsageError(
+    `${name} runs on --transport ${bench.transports.join(" or ")}, not "${given}"`
+  )
 }
 
-const faultOf = (name: string, bench: Bench, given: string): Fault => {
+const parseFault = (name: string, bench: Bench, given: string): Fault => {
   const { faults: known = bench.kind === "cluster" ? (["dies", "hangs"] as const) : [] } = bench
   const fault = known.find((each) => each === given)
   if (fault !== undefined) return fault
-  if (known.length === 0) throw new Usage(`no node of ${name} can fail: leave --fault out`)
-  throw new Usage(`in ${name} node 1 ${known.join(" or ")}, not "${given}"`)
+  if (known.length === 0) throw new UsageError(`no node of ${name} can fail: leave --fault out`)
+  throw new UsageError(`in ${name} node 1 ${known.join(" or ")}, not "${given}"`)
 }
 
-const fanOutOf = (given: string | undefined, nodes: number): number => {
+const parseFanOut = (given: string | undefined, nodes: number): number => {
   if (given === "one") return nodes
   // Two levels below the root.
   if (given === "tree") return Math.ceil(Math.sqrt(nodes))
-  return whole("fan-out", given, 0, NODES_MAX) ?? 0
+  return parseInteger("fan-out", given, 0, NODES_MAX) ?? 0
 }
 
-const linksOf = (name: string, bench: Bench, given: string | undefined): Links => {
+const parseSecurity = (name: string, bench: Bench, given: string | undefined): SecurityLevel => {
   const known = bench.links ?? ["plaintext"]
   const links = known.find((each) => each === (given ?? known[0]))
   if (links !== undefined) return links
-  throw new Usage(`${name} runs on --links ${known.join(" or ")}, not "${given}"`)
+  throw new UsageError(`${name} runs on --links ${known.join(" or ")}, not "${given}"`)
 }
 
-const whole = (
+const parseInteger = (
   option: string,
   given: string | undefined,
   min: number,
@@ -234,18 +238,18 @@ const whole = (
   if (given.trim() !== "" && Number.isSafeInteger(value) && value >= min && value <= max) {
     return value
   }
-  throw new Usage(`--${option} is a whole number from ${min} to ${max}, not "${given}"`)
+  throw new UsageError(`--${option} is a whole number from ${min} to ${max}, not "${given}"`)
 }
 
-const seconds = (option: string, given: string | undefined, otherwise: number): number => {
+const parseSeconds = (option: string, given: string | undefined, otherwise: number): number => {
   const value = given === undefined ? otherwise : Number(given)
   if (given?.trim() !== "" && value > 0 && value <= 3600) return value
-  throw new Usage(`--${option} is a number of seconds above 0, at most 3600, not "${given}"`)
+  throw new UsageError(`--${option} is a number of seconds above 0, at most 3600, not "${given}"`)
 }
 
-export const helpText = async (): Promise<string> => {
+export const formatHelp = async (): Promise<string> => {
   const names = await Promise.all(
-    NAMES.map(async (name) => {
+    BENCH_NAMES.map(async (name) => {
       const { about, nodes, transports } = await loadBench(name)
       const defaults = `${nodes} nodes; ${transports.join(" or ")}`
       return `  ${name.padEnd(17)} ${about} (${defaults})`
@@ -263,7 +267,7 @@ ${names.join("\n")}
 
 Several benchmarks in turns, with the ratios of the first one to the others:
 ${comparisons}
-  ${TABLE.padEnd(17)} a table of all: beside etcd, Gorums and BFT-SMaRt, each with its floor
+  ${BASELINES_COMMAND.padEnd(17)} compare with etcd, Gorums and BFT-SMaRt, each with its floor
 
 Options
   --nodes N         nodes of the group
@@ -280,8 +284,8 @@ Options
   --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and floors, more
                     for Java. It takes up to 6 times as long, until its last quarter has as many
                     operations as the one before, to 5 %. Else the result counts as "not warm"
-  --logs WHERE      where nodes have their data folders: memory (${FOLDERS.memory}), or
-                    disk (${FOLDERS.disk}), which is the default without ${FOLDERS.memory}
+  --logs WHERE      where nodes have their data folders: memory (${DATA_ROOTS.memory}), or
+                    disk (${DATA_ROOTS.disk}), which is the default without ${DATA_ROOTS.memory}
   --transport T     one of those that the benchmark has
   --links L         plaintext or encrypted; default: the first that the benchmark has
   --fault F         dies, hangs or lies: what happens to node 1 after a third of the time

@@ -6,7 +6,7 @@ import { Effect } from "effect"
 import type { FaultModel, Protocol } from "quorate"
 import { type Attack, Simulation } from "quorate/testing"
 import { connect, type ServiceKey, serve, writeGroup } from "./quorate.ts"
-import type { ClusterBench, Measured, Settings } from "./types.ts"
+import type { ClusterBench, Measurement, Settings } from "./types.ts"
 
 /** The same for all runs, or made of their settings. */
 type BySettings<A> = A | ((settings: Settings) => A)
@@ -28,10 +28,10 @@ export interface Program<Self> {
   readonly first?: BySettings<Effect.Effect<unknown, unknown, Self>>
 }
 
-const made = <A extends object>(given: BySettings<A>, settings: Settings): A =>
+const resolveSetting = <A extends object>(given: BySettings<A>, settings: Settings): A =>
   typeof given === "function" ? given(settings) : given
 
-export const benchOf = <Self>(about: string, program: Program<Self>): ClusterBench => {
+export const makeBench = <Self>(about: string, program: Program<Self>): ClusterBench => {
   const { service, protocol, faults, durable = true, call, attack, first = Effect.void } = program
   const isByzantine = faults !== "crash"
   return {
@@ -46,21 +46,26 @@ export const benchOf = <Self>(about: string, program: Program<Self>): ClusterBen
     prepare: (settings) => writeGroup(settings, { faults, durable }),
     node: (settings, id) => {
       const lies = settings.fault === "lies" && id === 1
-      return serve(settings, id, made(protocol, settings), lies ? { attack: later(attack!) } : {})
+      return serve(
+        settings,
+        id,
+        resolveSetting(protocol, settings),
+        lies ? { attack: attackOnSignal(attack!) } : {}
+      )
     },
     client: (settings) => {
-      const operation = made(call, settings)
-      return connect(settings, service, () => operation, { first: made(first, settings) })
+      const operation = resolveSetting(call, settings)
+      return connect(settings, service, () => operation, { first: resolveSetting(first, settings) })
     },
-    virtual: (settings) => inVirtualTime(program, settings)
+    virtual: (settings) => measureSimulated(program, settings)
   }
 }
 
 /** The node tells the truth until it gets a signal. */
-const later = (attack: Attack.Attack): Attack.Attack => {
+const attackOnSignal = (attack: Attack.Attack): Attack.Attack => {
   let lies = false
   process.once("SIGUSR2", () => (lies = true))
-  return { ...attack, hasBegun: () => lies }
+  return { ...attack, isActive: () => lies }
 }
 
 /**
@@ -69,46 +74,53 @@ const later = (attack: Attack.Attack): Attack.Attack => {
  */
 const COST_US = { turn: 60, frame: 12, message: 1.5, vote: 1, signature: 80 }
 
-const inVirtualTime = async <Self>(program: Program<Self>, given: Settings): Promise<Measured> => {
+const measureSimulated = async <Self>(
+  program: Program<Self>,
+  given: Settings
+): Promise<Measurement> => {
   const { nodes, inflight, ratePerSec, voteFanOut = 0, seconds, warmupSeconds, sites } = given
   const attack = given.fault === "lies" ? { attack: program.attack! } : {}
   const { opsPerSec, nodesUsPerOp, messagesPerOp, ...measured } = await Effect.runPromise(
-    Simulation.measure(made(program.protocol, given), made(program.call, given), {
-      nodes,
-      inflight,
-      seconds,
-      warmupSeconds,
-      costUs: COST_US,
-      model: program.faults,
-      limits: { voteFanOut },
-      ...(ratePerSec !== undefined && { ratePerSec }),
-      ...(sites && { sites, site: sites.names[sites.client]! }),
-      ...(given.fault && { fault: { node: 1, afterSeconds: seconds / 3, ...attack } })
-    })
+    Simulation.measure(
+      resolveSetting(program.protocol, given),
+      resolveSetting(program.call, given),
+      {
+        nodes,
+        inflight,
+        seconds,
+        warmupSeconds,
+        costUs: COST_US,
+        model: program.faults,
+        limits: { voteFanOut },
+        ...(ratePerSec !== undefined && { ratePerSec }),
+        ...(sites && { sites, site: sites.names[sites.client]! }),
+        ...(given.fault && { fault: { node: 1, afterSeconds: seconds / 3, ...attack } })
+      }
+    )
   )
-  const { operations, timedMessagesPerSec } = measured
+  const { operations, controlMessagesPerSec } = measured
   if (operations === 0) throw new Error("no call was answered: set --seconds higher")
   return {
     ...measured,
     elapsedUs: (1e6 * operations) / opsPerSec,
     cpuUs: { client: 0, nodes: nodesUsPerOp * operations },
     rssBytes: process.memoryUsage.rss(),
-    more: { messagesPerOp, timedMessagesPerSec }
+    more: { messagesPerOp, timedMessagesPerSec: controlMessagesPerSec }
   }
 }
 
 /** A process can have one copy of each: contexts and directives of another one are foreign. */
-const SHARED = /^(quorate|effect|@bufbuild\/protobuf)(\/|$)/
+const SHARED_PACKAGES = /^(quorate|effect|@bufbuild\/protobuf)(\/|$)/
 
 /** The file may be in another project. It gets the packages of this repository all the same. */
 export const loadProgram = async (file: string): Promise<ClusterBench> => {
   registerHooks({
     resolve: (name, context, next) =>
-      next(name, SHARED.test(name) ? { ...context, parentURL: import.meta.url } : context)
+      next(name, SHARED_PACKAGES.test(name) ? { ...context, parentURL: import.meta.url } : context)
   })
   const { default: program = {} } = await import(pathToFileURL(resolve(file)).href)
   const lacking = ["service", "protocol", "faults", "call"].filter((it) => !(it in program))
-  if (lacking.length === 0) return benchOf(file, program)
+  if (lacking.length === 0) return makeBench(file, program)
   throw new Error(
     `the default export of ${file} lacks ${lacking.join(", ")}: see bench/harness/program.ts`
   )

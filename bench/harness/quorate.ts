@@ -9,12 +9,13 @@ import { Replica } from "quorate/server"
 import { Attack } from "quorate/testing"
 import type { Client, ClusterSettings } from "./types.ts"
 
-const keyFile = ({ folder }: ClusterSettings, id: number): string => join(folder, `node-${id}.pem`)
-const GROUP = "group.json"
+const getKeyPath = ({ folder }: ClusterSettings, id: number): string =>
+  join(folder, `node-${id}.pem`)
+const GROUP_FILE = "group.json"
 
 /** Writes a group file for one process, which may reach the nodes at other addresses. */
-const groupFile = ({ folder, addresses }: ClusterSettings, id: number): string => {
-  const group = JSON.parse(readFileSync(join(folder, GROUP), "utf8"))
+const writeGroupFile = ({ folder, addresses }: ClusterSettings, id: number): string => {
+  const group = JSON.parse(readFileSync(join(folder, GROUP_FILE), "utf8"))
   for (const [i, address] of addresses.entries()) group.nodes[i].address = address
   const file = join(folder, `group-${id}.json`)
   writeFileSync(file, JSON.stringify(group))
@@ -29,7 +30,7 @@ export const writeGroup = async (
   const proven = links !== "plaintext"
   const keys = settings.addresses.map((_, i) => {
     const { privateKey, publicKey } = NodeGroup.generateKey()
-    if (proven) writeFileSync(keyFile(settings, i + 1), privateKey, { mode: 0o600 })
+    if (proven) writeFileSync(getKeyPath(settings, i + 1), privateKey, { mode: 0o600 })
     return proven ? { key: publicKey } : {}
   })
   // Benchmarks may use groups that are too small to survive a fault.
@@ -40,7 +41,7 @@ export const writeGroup = async (
   const own = { group: "bench", faults, durable, links, clients: "any", transport, voteFanOut }
   const shape = { ...own, ...(few && { f: 0 }) }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
-  await writeFile(join(settings.folder, GROUP), JSON.stringify({ ...shape, nodes }))
+  await writeFile(join(settings.folder, GROUP_FILE), JSON.stringify({ ...shape, nodes }))
 }
 
 interface ServeOptions {
@@ -56,10 +57,10 @@ export const serve = async <Self>(
   protocol: Protocol<Self, never>,
   { observed = Layer.empty, attack }: ServeOptions = {}
 ): Promise<void> => {
-  const dataFolder = join(settings.folder, `node-${id}`)
-  const key = settings.links === "plaintext" ? {} : { key: keyFile(settings, id) }
-  const options = { dataFolder, init: true, ...key }
-  const member = NodeGroup.layerMember(groupFile(settings, id), id, options)
+  const dataDir = join(settings.folder, `node-${id}`)
+  const key = settings.links === "plaintext" ? {} : { key: getKeyPath(settings, id) }
+  const options = { dataDir, init: true, ...key }
+  const member = NodeGroup.layerMember(writeGroupFile(settings, id), id, options)
   const itself = attack === undefined ? member : Layer.provideMerge(Attack.layer(attack), member)
   const replica = Replica.layer(protocol).pipe(Layer.provide(itself), Layer.provide(observed))
   await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))
@@ -88,7 +89,7 @@ export const connect = async <Self, C>(
   const { transport } = settings
   // Without this option, clients use the transport of the group file if they can.
   const options = transport === "link" || transport === "unary" ? { transport } : {}
-  const group = NodeGroup.layerFile(groupFile(settings, 0), options)
+  const group = NodeGroup.layerFile(writeGroupFile(settings, 0), options)
   const layer = service.layer.pipe(Layer.provide(group), Layer.provideMerge(observed))
   const make = async () => {
     const context = await Effect.runPromise(Layer.buildWithScope(Layer.fresh(layer), scope))

@@ -22,17 +22,17 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   "nats-delivery": async () => (await import("../peers/nats.ts")).natsDelivery,
   bftsmart: async () => (await import("../peers/bftsmart.ts")).bftsmart,
   "classic-paxos": async () =>
-    (await import("../peers/externalPrograms.ts")).swiftPaxosPeers["classic-paxos"],
-  n2paxos: async () => (await import("../peers/externalPrograms.ts")).swiftPaxosPeers.n2paxos,
-  epaxos: async () => (await import("../peers/externalPrograms.ts")).swiftPaxosPeers.epaxos,
+    (await import("../peers/externalPrograms.ts")).swiftPaxosBenches["classic-paxos"],
+  n2paxos: async () => (await import("../peers/externalPrograms.ts")).swiftPaxosBenches.n2paxos,
+  epaxos: async () => (await import("../peers/externalPrograms.ts")).swiftPaxosBenches.epaxos,
   "relab-hotstuff": async () => (await import("../peers/externalPrograms.ts")).relabHotstuff,
   gorums: async () => (await import("../peers/gorums.ts")).gorums,
   "gorums-paxos": async () => (await import("../peers/gorumsPaxos.ts")).gorumsPaxos,
-  "floor-call": async () => (await import("../baselines/bareSockets.ts")).floors["floor-call"],
+  "floor-call": async () => (await import("../baselines/bareSockets.ts")).baselines["floor-call"],
   "floor-broadcast": async () =>
-    (await import("../baselines/bareSockets.ts")).floors["floor-broadcast"],
-  "floor-paxos": async () => (await import("../baselines/bareSockets.ts")).floors["floor-paxos"],
-  "floor-pbft": async () => (await import("../baselines/bareSockets.ts")).floors["floor-pbft"],
+    (await import("../baselines/bareSockets.ts")).baselines["floor-broadcast"],
+  "floor-paxos": async () => (await import("../baselines/bareSockets.ts")).baselines["floor-paxos"],
+  "floor-pbft": async () => (await import("../baselines/bareSockets.ts")).baselines["floor-pbft"],
   pbft: async () => (await import("../workloads/pbft.ts")).pbft,
   "pbft-unsigned": async () => (await import("../workloads/ablations.ts")).unsigned,
   hetpaxos: async () => (await import("../workloads/hetpaxos.ts")).hetpaxos,
@@ -41,10 +41,10 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   raw: async () => (await import("../baselines/rawHttp2.ts")).raw,
   engine: async () => (await import("../micro/engine.ts")).engine,
   proofs: async () => (await import("../micro/proofs.ts")).proofs,
-  observe: async () => (await import("../micro/telemetry.ts")).observe
+  observe: async () => (await import("../micro/telemetry.ts")).telemetry
 }
 
-export const NAMES: ReadonlyArray<string> = Object.keys(loaders)
+export const BENCH_NAMES: ReadonlyArray<string> = Object.keys(loaders)
 
 /** In place of a name: the file of a program. */
 export const isFile = (name: string): boolean => /\.[jt]s$/.test(name)

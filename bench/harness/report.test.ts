@@ -1,8 +1,14 @@
 /** How sure a comparison of benchmarks is. */
 
 import { expect, it } from "vitest"
-import { intervalOf } from "../figures/chart/statistics.ts"
-import { medianOf, type Result, ratioOf, ratioText, rowOf } from "./report.ts"
+import { computeInterval } from "../figures/chart/statistics.ts"
+import {
+  computeMedians,
+  computeRatio,
+  formatComparisonRow,
+  formatRatio,
+  type Result
+} from "./report.ts"
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => count - i)
 
@@ -11,13 +17,13 @@ it.each([
   [6, 3.5, 1, 6, 0.969],
   [20, 10.5, 6, 15, 0.959]
 ])("an interval of %i values has the true median with 95 %% or more", (count, ...expected) => {
-  const { median, low, high, sure } = intervalOf(upTo(count))
+  const { median, low, high, sure } = computeInterval(upTo(count))
   expect([median, low, high, Math.round(sure * 1000) / 1000]).toEqual(expected)
 })
 
 it("fewer than six values have only a range", () => {
-  expect(intervalOf(upTo(5))).toEqual({ median: 3, low: 1, high: 5, sure: 0.9375 })
-  expect(intervalOf([7])).toEqual({ median: 7, low: 7, high: 7, sure: 0 })
+  expect(computeInterval(upTo(5))).toEqual({ median: 3, low: 1, high: 5, sure: 0.9375 })
+  expect(computeInterval([7])).toEqual({ median: 7, low: 7, high: 7, sure: 0 })
 })
 
 const resultsOf = (bench: string, rates: ReadonlyArray<number>) =>
@@ -28,12 +34,14 @@ const resultsOf = (bench: string, rates: ReadonlyArray<number>) =>
 
 it("a ratio is that of each round, and an interval that has 1 shows no difference", () => {
   const [one, other] = [resultsOf("one", [10, 30, 20]), resultsOf("other", [20, 20, 20])]
-  expect(ratioText(ratioOf(one, other))).toBe(
+  expect(formatRatio(computeRatio(one, other))).toBe(
     "one/other: 1 (0.5 to 1.5: equal) times the operations per second, " +
       "1 times the CPU of one, " +
       "1 (0.5 to 1.5: equal) times the latency of the slowest percent"
   )
-  expect(ratioText(ratioOf(other, resultsOf("slow", [10, 5, 8])))).toMatch(/: 2.5 \(2 to 4\) times/)
+  expect(formatRatio(computeRatio(other, resultsOf("slow", [10, 5, 8])))).toMatch(
+    /: 2.5 \(2 to 4\) times/
+  )
 })
 
 it("a row of the table has what all share once", () => {
@@ -49,12 +57,12 @@ it("a row of the table has what all share once", () => {
   const [one, other] = ["one", "other"].map((bench, i) =>
     resultsOf(bench, [3000 - i * 1000]).map((result) => ({ ...result, ...point }))
   ) as [Array<Result>, Array<Result>]
-  expect(rowOf([one[0]!, other[0]!], ratioOf(one, other))).toBe(
+  expect(formatComparisonRow([one[0]!, other[0]!], computeRatio(one, other))).toBe(
     "| one / other | 64 | 1 | 16 | disk | 3,000 / 2,000 | 2 | 0.5 | 70 | 0 | 1.5 |"
   )
 })
 
 it("some rounds have medians, but errors add up, and so do cold starts", () => {
   const expected = { bench: "one", opsPerSec: 20, errors: 3, notWarm: 1 }
-  expect(medianOf(resultsOf("one", [10, 30, 20]))).toMatchObject(expected)
+  expect(computeMedians(resultsOf("one", [10, 30, 20]))).toMatchObject(expected)
 })

@@ -2,8 +2,8 @@
 import { execFileSync } from "node:child_process"
 import { cpus } from "node:os"
 // The entry point would load ECharts, which each start of a benchmark would wait for.
-import { type Interval, intervalOf, SURE } from "../figures/chart/statistics.ts"
-import type { Measured, Settings } from "./types.ts"
+import { CONFIDENCE, computeInterval, type Interval } from "../figures/chart/statistics.ts"
+import type { Measurement, Settings } from "./types.ts"
 
 /** A line of `--json`. */
 export interface Result {
@@ -42,7 +42,7 @@ const round = (value: number, digits: number): number => {
   return Math.round(value * factor) / factor
 }
 
-export const resultOf = (settings: Settings, measured: Measured): Result => {
+export const toResult = (settings: Settings, measured: Measurement): Result => {
   const { operations, errors, elapsedUs, cpuUs, rssBytes } = measured
   const perOp = (us: number) => round(us / Math.max(1, operations), 3)
   return {
@@ -76,12 +76,12 @@ export const resultOf = (settings: Settings, measured: Measured): Result => {
 }
 
 /** Returns the medians of some rounds. Errors add up, and so do rounds that were not warm. */
-export const medianOf = (rounds: ReadonlyArray<Result>): Result => {
+export const computeMedians = (rounds: ReadonlyArray<Result>): Result => {
   const fields = Object.entries(rounds[0]!).map(([field, first]) => {
     const values = rounds.map((result) => Number(result[field]))
     const sums = field === "errors" || field === "notWarm"
     const sum = values.reduce((all, value) => all + value, 0)
-    return [field, typeof first === "string" ? first : sums ? sum : intervalOf(values).median]
+    return [field, typeof first === "string" ? first : sums ? sum : computeInterval(values).median]
   })
   return Object.fromEntries(fields)
 }
@@ -97,14 +97,14 @@ export interface Ratio {
   readonly p99Us: Interval
 }
 
-const nameOf = ({ bench, links }: Result): string =>
+const formatName = ({ bench, links }: Result): string =>
   links === "plaintext" ? bench : `${bench} ${links}`
 
-export const ratioOf = (one: ReadonlyArray<Result>, other: ReadonlyArray<Result>): Ratio => {
+export const computeRatio = (one: ReadonlyArray<Result>, other: ReadonlyArray<Result>): Ratio => {
   const of = (field: "opsPerSec" | "cpuUsPerOp" | "p99Us"): Interval =>
-    intervalOf(one.map((result, i) => result[field] / other[i]![field]))
+    computeInterval(one.map((result, i) => result[field] / other[i]![field]))
   return {
-    ratio: `${nameOf(one[0]!)}/${nameOf(other[0]!)}`,
+    ratio: `${formatName(one[0]!)}/${formatName(other[0]!)}`,
     rounds: one.length,
     opsPerSec: of("opsPerSec"),
     cpuUsPerOp: of("cpuUsPerOp"),
@@ -113,21 +113,21 @@ export const ratioOf = (one: ReadonlyArray<Result>, other: ReadonlyArray<Result>
 }
 
 /** A median with its interval. An interval that has 1 shows no difference. */
-const intervalText = ({ median, low, high }: Interval): string => {
+const formatInterval = ({ median, low, high }: Interval): string => {
   const [middle, from, to] = [median, low, high].map((value) => Number(value.toPrecision(3)))
   const equal = low <= 1 && high >= 1 ? ": equal" : ""
   return low === high ? `${middle}` : `${middle} (${from} to ${to}${equal})`
 }
 
-export const ratioText = ({ ratio, opsPerSec, cpuUsPerOp, p99Us }: Ratio): string =>
-  `${ratio}: ${intervalText(opsPerSec)} times the operations per second, ` +
-  `${intervalText(cpuUsPerOp)} times the CPU of one, ` +
-  `${intervalText(p99Us)} times the latency of the slowest percent`
+export const formatRatio = ({ ratio, opsPerSec, cpuUsPerOp, p99Us }: Ratio): string =>
+  `${ratio}: ${formatInterval(opsPerSec)} times the operations per second, ` +
+  `${formatInterval(cpuUsPerOp)} times the CPU of one, ` +
+  `${formatInterval(p99Us)} times the latency of the slowest percent`
 
 /** Says what the parentheses around ratios mean. */
-export const intervalsText = (rounds: number): string => {
-  const { sure } = intervalOf(Array.from({ length: rounds }, () => 1))
-  return sure >= SURE
+export const formatIntervalNote = (rounds: number): string => {
+  const { sure } = computeInterval(Array.from({ length: rounds }, () => 1))
+  return sure >= CONFIDENCE
     ? `In parentheses: the true median is between these ratios with ${round(100 * sure, 1)} %`
     : `In parentheses: the range of ${rounds} rounds. It takes 6 to be sure with 95 %`
 }
@@ -155,7 +155,7 @@ const COLUMNS: ReadonlyArray<
 const HIDDEN = ["seconds", "clients", "logs", "meanUs", "p999Us", "maxUs", "operations"]
 const SHOWN = new Set([...HIDDEN, ...COLUMNS.map(([, field]) => field)])
 
-const cell = (value: string | number, digits: number): string =>
+const formatCell = (value: string | number, digits: number): string =>
   typeof value === "string"
     ? value
     : value.toLocaleString("en-US", {
@@ -163,10 +163,12 @@ const cell = (value: string | number, digits: number): string =>
         maximumFractionDigits: digits
       })
 
-export const tableOf = (results: ReadonlyArray<Result>): string => {
+export const formatResults = (results: ReadonlyArray<Result>): string => {
   const rows = [
     COLUMNS.map(([title]) => title),
-    ...results.map((result) => COLUMNS.map(([, field, digits]) => cell(result[field]!, digits)))
+    ...results.map((result) =>
+      COLUMNS.map(([, field, digits]) => formatCell(result[field]!, digits))
+    )
   ]
   const widths = COLUMNS.map((_, i) => Math.max(...rows.map((row) => row[i]!.length)))
   const lines = rows.map((row) =>
@@ -175,13 +177,13 @@ export const tableOf = (results: ReadonlyArray<Result>): string => {
   const more = results.flatMap((result) => {
     const extra = Object.entries(result).filter(([field]) => !SHOWN.has(field))
     if (extra.length === 0) return []
-    const texts = extra.map(([field, value]) => `${field} ${cell(value, 1)}`)
+    const texts = extra.map(([field, value]) => `${field} ${formatCell(value, 1)}`)
     return [`${result.bench}: ${texts.join(", ")}`]
   })
   return [...lines, ...more].join("\n")
 }
 
-const ROW: ReadonlyArray<readonly [title: string, field: keyof Result & string]> = [
+const ROW_COLUMNS: ReadonlyArray<readonly [title: string, field: keyof Result & string]> = [
   ["benchmarks", "bench"],
   ["under way", "inflight"],
   ["clients", "clients"],
@@ -194,32 +196,35 @@ const ROW: ReadonlyArray<readonly [title: string, field: keyof Result & string]>
   ["starts that were not warm", "notWarm"]
 ]
 type Cells = ReadonlyArray<string | number>
-const markdownRow = (cells: Cells): string => `| ${cells.join(" | ")} |`
+const formatMarkdownRow = (cells: Cells): string => `| ${cells.join(" | ")} |`
 /** Returns a table in Markdown. Its first row has the titles. */
-export const markdown = ([titles = [], ...rows]: ReadonlyArray<Cells>): string =>
-  [titles, titles.map(() => "---"), ...rows].map(markdownRow).join("\n")
+export const formatMarkdownTable = ([titles = [], ...rows]: ReadonlyArray<Cells>): string =>
+  [titles, titles.map(() => "---"), ...rows].map(formatMarkdownRow).join("\n")
 
-export const ROW_TITLES = markdown([
-  [...ROW.map(([title]) => title), "throughput, first to second"]
+export const ROW_TITLES = formatMarkdownTable([
+  [...ROW_COLUMNS.map(([title]) => title), "throughput, first to second"]
 ])
 
 /** Returns a row of a table in Markdown: the medians of a comparison. */
-export const rowOf = (results: ReadonlyArray<Result>, { opsPerSec }: Ratio): string => {
-  const cells = ROW.map(([, field]) => {
+export const formatComparisonRow = (
+  results: ReadonlyArray<Result>,
+  { opsPerSec }: Ratio
+): string => {
+  const cells = ROW_COLUMNS.map(([, field]) => {
     const digits = field === "corePercent" ? 1 : 0
-    const texts = results.map((result) => cell(result[field]!, digits))
+    const texts = results.map((result) => formatCell(result[field]!, digits))
     return new Set(texts).size === 1 ? texts[0]! : texts.join(" / ")
   })
-  return markdownRow([...cells, intervalText(opsPerSec)])
+  return formatMarkdownRow([...cells, formatInterval(opsPerSec)])
 }
 
 /** The machine and the commit, without which figures mean nothing. */
-export const machineOf = (): { readonly machine: string; readonly commit: string } => {
+export const getMachineInfo = (): { readonly machine: string; readonly commit: string } => {
   const [cpu] = cpus()
   const model = cpu?.model.trim() ?? "unknown CPU"
   return {
     machine: `${cpus().length} x ${model} with Node ${process.versions.node}`,
-    commit: commit()
+    commit: describeCommit()
   }
 }
 
@@ -228,12 +233,12 @@ const git = (...args: ReadonlyArray<string>): string =>
 
 let head: string | undefined
 /** @throws outside a clone */
-export const headOf = (): string => (head ??= git("rev-parse", "--short=8", "HEAD"))
+export const getHeadCommit = (): string => (head ??= git("rev-parse", "--short=8", "HEAD"))
 
-const commit = (): string => {
+const describeCommit = (): string => {
   try {
     const changed = git("status", "--porcelain", "--untracked-files=no", "--", ":!docs") !== ""
-    return `${headOf()}${changed ? " with changes" : ""}`
+    return `${getHeadCommit()}${changed ? " with changes" : ""}`
   } catch {
     return "unknown"
   }

@@ -2,7 +2,7 @@
 import { once } from "node:events"
 import { readFileSync } from "node:fs"
 import { type AddressInfo, connect, createServer, type Socket } from "node:net"
-import { checkSites, Path, placeOf, type Sites, siteOf } from "quorate/testing"
+import { checkSites, findSiteIndex, getNodeSite, type Sites, WanPath } from "quorate/testing"
 import type { Settings } from "./types.ts"
 
 /** @throws if the file is wrong, or has no such site for the client */
@@ -10,36 +10,36 @@ export const readSites = (file: string, client?: string) => {
   const sites = JSON.parse(readFileSync(file, "utf8")) as Sites
   try {
     checkSites(sites)
-    return { ...sites, client: placeOf(sites, client) }
+    return { ...sites, client: findSiteIndex(sites, client) }
   } catch (error) {
     throw new Error(`${file}: ${(error as Error).message}`)
   }
 }
 
 /** Returns the addresses at which a process reaches the nodes; 0 is the client. */
-export const viewOf = async (
+export const routeAddresses = async (
   { sites }: Pick<Settings, "sites">,
   addresses: ReadonlyArray<string>,
   from: number
 ): Promise<ReadonlyArray<string>> => {
   if (sites === undefined) return addresses
-  const near = from === 0 ? sites.client : siteOf(sites, from)
+  const near = from === 0 ? sites.client : getNodeSite(sites, from)
   return Promise.all(
     addresses.map((address, i) => {
-      const far = siteOf(sites, i + 1)
+      const far = getNodeSite(sites, i + 1)
       const isDirect = from === i + 1 || sites.roundTripMs[near]![far] === 0
-      return isDirect ? address : distant(address, sites, near, far)
+      return isDirect ? address : openDelayProxy(address, sites, near, far)
     })
   )
 }
 
 /** Opens an address at one site that leads to one at another. It ends with the process. */
-const distant = async (address: string, sites: Sites, near: number, far: number) => {
+const openDelayProxy = async (address: string, sites: Sites, near: number, far: number) => {
   const [host, port] = address.split(":")
   const server = createServer((from) => {
     const to = connect({ host: host!, port: Number(port), noDelay: true })
-    pass(from, to, new Path(sites, near, far))
-    pass(to, from, new Path(sites, far, near))
+    pipeWithDelay(from, to, new WanPath(sites, near, far))
+    pipeWithDelay(to, from, new WanPath(sites, far, near))
   })
   server.listen(0, "127.0.0.1").unref()
   await once(server, "listening")
@@ -48,7 +48,7 @@ const distant = async (address: string, sites: Sites, near: number, far: number)
 
 const random = (below: number): number => Math.floor(Math.random() * below)
 
-const pass = (from: Socket, to: Socket, path: Path): void => {
+const pipeWithDelay = (from: Socket, to: Socket, path: WanPath): void => {
   const waiting: Array<() => void> = []
   // Timers of different lengths may fire in another order, so each runs what has waited longest.
   const later = (bytes: number, run: () => void) => {

@@ -1,20 +1,20 @@
 /** The types of benchmarks. Each benchmark has a file of its own; registry.ts lists them. */
-import type { Load } from "quorate/platform-node"
+import type { Benchmark } from "quorate/platform-node"
 import type { Sites } from "quorate/testing"
 
 /**
  * `tcp`: links without HTTP/2.
  * `unary`: clients make unary calls. `unary-alone`: members do so too.
  */
-export type Transport = "link" | "tcp" | "unary" | "unary-alone"
+export type TransportKind = "link" | "tcp" | "unary" | "unary-alone"
 /** The protection of links, as in a group file. */
-export type Links = "plaintext" | "encrypted"
+export type SecurityLevel = "plaintext" | "encrypted"
 
 /** The settings of a run: plain data, because every process gets them. */
 export interface Settings {
   readonly bench: string
-  readonly transport: Transport
-  readonly links: Links
+  readonly transport: TransportKind
+  readonly links: SecurityLevel
   readonly nodes: number
   /** Operations that run at once. An open loop (`ratePerSec`) ignores it. */
   readonly inflight: number
@@ -64,16 +64,16 @@ export interface ClusterSettings extends Settings {
 }
 
 export interface Client {
-  readonly operation: Load.Operation
+  readonly operation: Benchmark.Operation
   readonly close: () => Promise<void>
 }
 
-interface Common {
+interface BenchBase {
   /** A line for `--help`. */
   readonly about: string
-  readonly transports: ReadonlyArray<Transport>
+  readonly transports: ReadonlyArray<TransportKind>
   /** Default: plaintext only. */
-  readonly links?: ReadonlyArray<Links>
+  readonly links?: ReadonlyArray<SecurityLevel>
   readonly nodes: number
   readonly inflight: number
   readonly payloadBytes: number
@@ -84,7 +84,7 @@ interface Common {
 }
 
 /** A benchmark with nodes and a client, each in a process of its own. */
-export interface ClusterBench extends Common {
+export interface ClusterBench extends BenchBase {
   readonly kind: "cluster"
   /** Runs before the nodes start, in the process that starts them. */
   readonly prepare?: (settings: ClusterSettings) => Promise<void>
@@ -96,22 +96,22 @@ export interface ClusterBench extends Common {
   /** Makes the client. Resolves once its first operation has been answered. */
   readonly client: (settings: ClusterSettings) => Promise<Client>
   /** Measures the same in virtual time. */
-  readonly virtual?: (settings: Settings) => Promise<Measured>
+  readonly virtual?: (settings: Settings) => Promise<Measurement>
 }
 
 /** A benchmark in the process that starts it. */
-export interface LocalBench extends Common {
+export interface LocalBench extends BenchBase {
   readonly kind: "local"
   /** The benchmark starts its processes on hosts, and may take sites. */
   readonly needsHosts?: boolean
   /** Returns the result of the first point, or those of all. */
-  readonly run: (...points: Points) => Promise<Measured | ReadonlyArray<Measured>>
+  readonly run: (...points: Points) => Promise<Measurement | ReadonlyArray<Measurement>>
 }
 
 export type Bench = ClusterBench | LocalBench
 
 /** The result of a run. */
-export interface Measured extends Load.Measured {
+export interface Measurement extends Benchmark.Measurement {
   /** CPU time during the measurement: of the client, and of all nodes. */
   readonly cpuUs: { readonly client: number; readonly nodes: number }
   /** Memory of a node at the end, or of the process that has all of them. */

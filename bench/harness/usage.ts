@@ -1,30 +1,30 @@
 import { readFileSync } from "node:fs"
-import type { Measured } from "./types.ts"
+import type { Measurement } from "./types.ts"
 
 /** CPU and memory of one process. */
-export interface Usage {
+export interface ResourceUsage {
   /** User and system time since the process started. */
   readonly cpuUs: number
   readonly rssBytes: number
 }
 
-export const usageNow = (): Usage => {
+export const readOwnUsage = (): ResourceUsage => {
   const { user, system } = process.cpuUsage()
   return { cpuUs: user + system, rssBytes: process.memoryUsage.rss() }
 }
 
 /** Returns the usage of another process. It works on Linux only. */
-export const usageOf = (pid: number): Usage => {
+export const readProcessUsage = (pid: number): ResourceUsage => {
   // The name of the program comes first, in parentheses. Linux counts hundredths of a second.
   const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]!.split(" ").map(Number)
   return { cpuUs: (fields[11]! + fields[12]!) * 10_000, rssBytes: fields[21]! * 4_096 }
 }
 
 /** Returns what a client and its nodes used meanwhile. The client comes first. */
-export const usedBetween = (
-  before: ReadonlyArray<Usage>,
-  after: ReadonlyArray<Usage>
-): Pick<Measured, "cpuUs" | "rssBytes"> => {
+export const diffUsage = (
+  before: ReadonlyArray<ResourceUsage>,
+  after: ReadonlyArray<ResourceUsage>
+): Pick<Measurement, "cpuUs" | "rssBytes"> => {
   const sum = (values: ReadonlyArray<number>) => values.reduce((all, value) => all + value, 0)
   const [client, ...nodes] = after.map(({ cpuUs }, i) => cpuUs - before[i]!.cpuUs)
   const memory = after.slice(1).map(({ rssBytes }) => rssBytes)

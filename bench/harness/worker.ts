@@ -8,10 +8,10 @@ import { Session } from "node:inspector/promises"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
-import { Load } from "quorate/platform-node"
+import { Benchmark } from "quorate/platform-node"
 import { loadBench } from "./registry.ts"
-import type { Client, ClusterBench, ClusterSettings, Measured } from "./types.ts"
-import { type Usage, usageNow, usageOf } from "./usage.ts"
+import type { Client, ClusterBench, ClusterSettings, Measurement } from "./types.ts"
+import { type ResourceUsage, readOwnUsage, readProcessUsage } from "./usage.ts"
 
 export type ToWorker =
   /** Starts the node `id`. With 0 it starts the client, or gives it its next point. */
@@ -31,59 +31,62 @@ export type FromWorker =
   | { readonly kind: "started"; readonly pid: number }
   /** The node takes calls, or the client's warm-up is over. */
   | { readonly kind: "ready" }
-  | ({ readonly kind: "usage" } & Usage)
+  | ({ readonly kind: "usage" } & ResourceUsage)
   | { readonly kind: "profiled" }
-  | ({ readonly kind: "measured" } & Load.Measured & Pick<Measured, "warm">)
+  | ({ readonly kind: "measured" } & Benchmark.Measurement & Pick<Measurement, "warm">)
   | { readonly kind: "failed"; readonly why: string }
 
 const STOP_MS_MAX = 1_000
 /** The file to which it writes its answers. */
-const ANSWERS = 3
-const tell = (message: FromWorker): void => {
+const REPLY_FD = 3
+const sendToParent = (message: FromWorker): void => {
   try {
-    writeSync(ANSWERS, `${JSON.stringify(message)}\n`)
+    writeSync(REPLY_FD, `${JSON.stringify(message)}\n`)
   } catch {
     // Nobody listens any more.
     process.exit(1)
   }
 }
 const fail = (thrown: unknown): void => {
-  tell({ kind: "failed", why: thrown instanceof Error ? `${thrown.stack}` : String(thrown) })
+  sendToParent({
+    kind: "failed",
+    why: thrown instanceof Error ? `${thrown.stack}` : String(thrown)
+  })
 }
 
-let load: Load.Loop | undefined
+let load: Benchmark.LoadGenerator | undefined
 let warm = false
 let settings: ClusterSettings | undefined
 /** The node, if it runs in a process of its own. */
 let nodePid: number | undefined
 let client: Client | undefined
 
-const begin = async ({ id, settings: given, files }: ToWorker & { kind: "begin" }) => {
+const start = async ({ id, settings: given, files }: ToWorker & { kind: "begin" }) => {
   for (const [name, text] of files) writeFileSync(join(given.folder, name), text, { mode: 0o600 })
   const bench = (await loadBench(given.bench)) as ClusterBench
   if (id > 0) nodePid = (await bench.node(given, id)) ?? undefined
-  else await beginLoad(bench, given)
+  else await startLoad(bench, given)
   settings = given
-  tell({ kind: "ready" })
+  sendToParent({ kind: "ready" })
 }
 
 /** The first point warms the processes up for all. */
-const beginLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<void> => {
+const startLoad = async (bench: ClusterBench, given: ClusterSettings): Promise<void> => {
   await load?.stop()
   if (client === undefined || given.sites?.client !== settings?.sites?.client) {
     await client?.close()
     client = await bench.client(given)
   }
-  load = new Load.Loop(given, client.operation)
+  load = new Benchmark.LoadGenerator(given, client.operation)
   if (settings === undefined) warm = await load.warmUp()
   await load.settle()
 }
 
 const measure = async (): Promise<void> => {
-  load!.measure()
+  load!.startMeasuring()
   await sleep(settings!.seconds * 1000)
-  await load!.some()
-  tell({ kind: "measured", ...(await load!.measured()), warm })
+  await load!.waitForSample()
+  sendToParent({ kind: "measured", ...(await load!.finishMeasuring()), warm })
 }
 
 const inspector = new Session()
@@ -97,7 +100,7 @@ const profile = async (file: string | undefined): Promise<void> => {
     const { profile } = await inspector.post("Profiler.stop")
     await writeFile(file, JSON.stringify(profile))
   }
-  tell({ kind: "profiled" })
+  sendToParent({ kind: "profiled" })
 }
 
 const stop = async (): Promise<void> => {
@@ -111,10 +114,10 @@ input.on("line", (line) => {
   const message: ToWorker = JSON.parse(line)
   switch (message.kind) {
     case "begin":
-      begin(message).catch(fail)
+      start(message).catch(fail)
       return
     case "usage":
-      tell({ kind: "usage", ...(nodePid ? usageOf(nodePid) : usageNow()) })
+      sendToParent({ kind: "usage", ...(nodePid ? readProcessUsage(nodePid) : readOwnUsage()) })
       return
     case "profile":
       profile(message.file).catch(fail)
@@ -124,7 +127,7 @@ input.on("line", (line) => {
   }
 })
 input.on("close", () => stop().catch(fail))
-tell({ kind: "started", pid: process.pid })
+sendToParent({ kind: "started", pid: process.pid })
 process.on("uncaughtException", fail)
 process.on("unhandledRejection", fail)
 // Ctrl-C reaches all processes of the terminal. The parent ends this one.

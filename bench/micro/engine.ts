@@ -5,9 +5,9 @@
  */
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
-import { Load } from "quorate/platform-node"
+import { Benchmark } from "quorate/platform-node"
 import { LIMITS } from "../../src/base/limits.ts"
-import { makeSystem, type System } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
 import type {
@@ -16,15 +16,15 @@ import type {
   MethodSpec,
   ProtocolSpec
 } from "../../src/server/types/protocol.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
   methodId,
   type PeerMessage,
   type PhaseMessage,
   type Request
 } from "../../src/wire/messages/message.ts"
-import type { LocalBench, Measured, Settings } from "../harness/types.ts"
-import { usageNow } from "../harness/usage.ts"
+import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
+import { readOwnUsage } from "../harness/usage.ts"
 
 const NODES_MIN = 4
 const SELF = 1
@@ -51,7 +51,7 @@ const codec: Codec = {
   decode: (body) => ({ body }),
   encode: (message) => (message as { readonly body: Uint8Array }).body
 }
-const method = (
+const makeMethod = (
   name: string,
   handler: AnyHandler,
   forwards: ReadonlyArray<string>
@@ -69,9 +69,9 @@ const method = (
 export const untypedBracha: ProtocolSpec = {
   name: SERVICE,
   methods: [
-    method("broadcast", ({ message, forward }) => forward.echo(message), ["echo"]),
-    method("echo", { agreed: ({ votes, forward }) => forward.ready(votes.value) }, ["ready"]),
-    method(
+    makeMethod("broadcast", ({ message, forward }) => forward.echo(message), ["echo"]),
+    makeMethod("echo", { agreed: ({ votes, forward }) => forward.ready(votes.value) }, ["ready"]),
+    makeMethod(
       "ready",
       {
         agreed: {
@@ -92,7 +92,7 @@ const [BROADCAST, ECHO, READY] = untypedBracha.methods.map((m) => methodId(m.ful
 /** A node, and the messages that the other members send to it. */
 class Group {
   readonly engine: Engine
-  readonly system: System
+  readonly system: QuorumSystem
   private readonly body: Uint8Array
   private readonly peers: ReadonlyArray<number>
   private readonly sequences: Array<number>
@@ -102,7 +102,7 @@ class Group {
 
   constructor({ nodes, payloadBytes }: Settings) {
     const members = Array.from({ length: Math.max(nodes, NODES_MIN) }, (_, i) => i + 1)
-    this.system = makeSystem(members, "byzantine")
+    this.system = makeQuorumSystem(members, "byzantine")
     this.peers = members.slice(1)
     this.sequences = members.map(() => 0)
     this.body = new Uint8Array(payloadBytes).fill(1)
@@ -122,7 +122,7 @@ class Group {
   }
 
   openSession(): void {
-    this.session = sessionKey(AT_MS, new Uint8Array(16).fill(++this.sessions))
+    this.session = makeSessionKey(AT_MS, new Uint8Array(16).fill(++this.sessions))
     this.index = 0
   }
 
@@ -172,7 +172,7 @@ class Group {
   }
 }
 
-const run = (settings: Settings): Measured => {
+const run = (settings: Settings): Measurement => {
   if (settings.nodes < NODES_MIN) {
     throw new Error(`engine needs --nodes ${NODES_MIN} or more: one of them may be faulty`)
   }
@@ -180,18 +180,18 @@ const run = (settings: Settings): Measured => {
   if (inflight > LIMITS.windowCalls) {
     throw new Error(`engine takes --inflight up to ${LIMITS.windowCalls}, the window of a session`)
   }
-  const steps = new Steps(new Group(settings), inflight)
+  const steps = new StepLoop(new Group(settings), inflight)
   steps.runFor(settings.warmupSeconds)
   steps.forget()
   steps.runFor(settings.seconds)
   const measured = steps.measured()
-  return { ...measured, more: { ...measured.more, ...memory(settings) } }
+  return { ...measured, more: { ...measured.more, ...measureMemory(settings) } }
 }
 
-class Steps {
+class StepLoop {
   private readonly group: Group
   private readonly inflight: number
-  private durations = new Load.Durations()
+  private durations = new Benchmark.LatencyHistogram()
   private messages = 0
   private instances = 0
   private sent = 0
@@ -211,11 +211,11 @@ class Steps {
   }
 
   forget(): void {
-    this.durations = new Load.Durations()
+    this.durations = new Benchmark.LatencyHistogram()
     this.messages = this.instances = this.elapsedNs = this.cpuUs = 0
   }
 
-  measured(): Measured {
+  measured(): Measurement {
     const { messages, instances, durations, elapsedNs, cpuUs, missing } = this
     return {
       operations: messages,
@@ -223,7 +223,7 @@ class Steps {
       elapsedUs: elapsedNs / 1000,
       ...durations.latencies(),
       cpuUs: { client: 0, nodes: cpuUs },
-      rssBytes: usageNow().rssBytes,
+      rssBytes: readOwnUsage().rssBytes,
       more: { nsPerMessage: Math.round(elapsedNs / messages), instances }
     }
   }
@@ -237,12 +237,12 @@ class Steps {
       [READY, others]
     ])
     const finished = group.finished((this.sent += 2 * inflight))
-    const cpu = usageNow().cpuUs
+    const cpu = readOwnUsage().cpuUs
     const startMs = performance.now()
     const replies = stepAll(group.engine, inputs)
     stepAll(group.engine, finished)
     const ns = (performance.now() - startMs) * 1e6
-    this.cpuUs += usageNow().cpuUs - cpu
+    this.cpuUs += readOwnUsage().cpuUs - cpu
     this.elapsedNs += ns
     this.messages += inputs.length
     this.instances += inflight
@@ -264,22 +264,22 @@ const stepAll = (stepped: Engine, inputs: ReadonlyArray<Input>): number => {
 }
 
 /** Measures the heap of an open instance, whose echoes are one short of a quorum. */
-const memory = (settings: Settings): { readonly [name: string]: number } => {
+const measureMemory = (settings: Settings): { readonly [name: string]: number } => {
   const group = new Group(settings)
   const authors = group.system.quorum.needed - 2
-  const before = heapBytes()
+  const before = measureHeapBytes()
   let instances = 0
   while (instances < INSTANCES) {
     stepAll(group.engine, group.broadcasts(LIMITS.windowCalls, [[ECHO, authors]]))
     instances += LIMITS.windowCalls
     group.openSession()
   }
-  const bytes = heapBytes() - before
+  const bytes = measureHeapBytes() - before
   if (group.engine.size()["instances"] !== instances) throw new Error("instances are not open")
   return { bytesPerInstance: Math.round(bytes / instances), votesPerInstance: authors + 1 }
 }
 
-const heapBytes = (): number => {
+const measureHeapBytes = (): number => {
   setFlagsFromString("--expose-gc")
   const collect = runInNewContext("gc") as () => void
   collect()

@@ -6,14 +6,14 @@ import { Effect } from "effect"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Channel, ChannelPort } from "../../src/link/link.ts"
 import { LinkPool, type LinkPoolOptions } from "../../src/link/linkPool.ts"
-import { acceptorHandshake, dialerHandshake } from "../../src/link/security/handshake.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeAcceptorHandshake, makeDialerHandshake } from "../../src/link/security/handshake.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { nodeCrypto } from "../../src/platform-node/keys/nodeCrypto.ts"
 import { makeSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import { makeClock } from "../../src/runtime/transport/clocks.ts"
-import { Turn } from "../../src/runtime/transport/turn.ts"
+import { TurnScheduler } from "../../src/runtime/transport/turn.ts"
 import { type Hello, LINK_VERSION } from "../../src/wire/channelHello.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { Message } from "../../src/wire/messages/message.ts"
 import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 
@@ -29,27 +29,27 @@ export const link: ClusterBench = {
   client: (settings) => connect(settings)
 }
 
-const SESSION = sessionKey(1, new Uint8Array(16))
-const bytes = (length: number): Uint8Array => new Uint8Array(length).fill(1)
-const helloOf = (node: number): Hello => ({
+const SESSION = makeSessionKey(1, new Uint8Array(16))
+const makeBytes = (length: number): Uint8Array => new Uint8Array(length).fill(1)
+const makeHello = (node: number): Hello => ({
   version: LINK_VERSION,
   group: "bench",
-  groupDigest: bytes(32),
+  groupDigest: makeBytes(32),
   node,
-  clientKey: bytes(node === 0 ? 32 : 0),
-  storeId: bytes(node === 0 ? 0 : 16),
-  incarnation: bytes(16),
+  clientKey: makeBytes(node === 0 ? 32 : 0),
+  storeId: makeBytes(node === 0 ? 0 : 16),
+  incarnation: makeBytes(16),
   expiryWatermarkMs: 0,
   heard: 0,
   clockMs: 0
 })
 
-const keyed = { suite: nodeCrypto, signer: makeSigner() }
+const credentials = { suite: nodeCrypto, signer: makeSigner() }
 
 /** Makes the links of this process, which work in turns like those of a node. */
-const linksOf = (more: Partial<LinkPoolOptions>): LinkPool => {
-  const carrier = makeConnectCarrier()
-  const turn = new Turn(() => {
+const makeLinkPool = (more: Partial<LinkPoolOptions>): LinkPool => {
+  const carrier = makeConnectTransport()
+  const turn = new TurnScheduler(() => {
     for (const channel of channels) channel.release()
     links.flush()
   })
@@ -58,8 +58,8 @@ const linksOf = (more: Partial<LinkPoolOptions>): LinkPool => {
     clock: makeClock(),
     random: (below) => Math.floor(Math.random() * below),
     dial: (address, events) => carrier.dial(address, events),
-    wake: () => turn.wake(),
-    broke: () => {},
+    scheduleFlush: () => turn.wake(),
+    onLinkEnd: () => {},
     ...more
   })
   setInterval(() => links.tick(), LIMITS.tickMs).unref()
@@ -67,39 +67,39 @@ const linksOf = (more: Partial<LinkPoolOptions>): LinkPool => {
 }
 const channels = new Set<Channel>()
 
-const portOf = (
+const makePort = (
   node: number,
   receive: (channel: Channel, message: Message) => void,
   opened: (channel: Channel) => void = () => {}
 ): ChannelPort => ({
-  hello: () => helloOf(node),
+  hello: () => makeHello(node),
   check: () => undefined,
-  opened: (channel) => {
+  onOpen: (channel) => {
     channels.add(channel)
     opened(channel)
   },
   receive,
-  closed: (channel) => void channels.delete(channel)
+  onClose: (channel) => void channels.delete(channel)
 })
 
 const serve = async ({ addresses, links: strength }: ClusterSettings, id: number) => {
-  const accepting = () =>
-    acceptorHandshake({ ...keyed, strengths: [strength], allow: () => undefined })
-  const links = linksOf({ accepting })
-  const echo = portOf(id, (channel, message) => {
+  const makeAcceptHandshake = () =>
+    makeAcceptorHandshake({ ...credentials, securityLevels: [strength], allow: () => undefined })
+  const links = makeLinkPool({ makeAcceptHandshake })
+  const echo = makePort(id, (channel, message) => {
     if (message.kind !== "request") return
     const { session, index, body } = message
     channel.send({ kind: "reply", session, index, body })
   })
-  links.offer({ name: "bench", digest: helloOf(id).groupDigest }, echo)
+  links.offer({ name: "bench", digest: makeHello(id).groupDigest }, echo)
   const services = {
     accept: (connection: Parameters<LinkPool["accept"]>[0]) => links.accept(connection),
     services: [],
     unary: () => () => {},
-    greet: () => ({ code: "not_ready" as const, detail: "" }),
-    garbage: () => {}
+    exchangeHello: () => ({ code: "not_ready" as const, detail: "" }),
+    onProtocolError: () => {}
   }
-  await Effect.runPromise(makeConnectCarrier().listen(addresses[id - 1]!, services))
+  await Effect.runPromise(makeConnectTransport().listen(addresses[id - 1]!, services))
 }
 
 interface Call {
@@ -108,9 +108,9 @@ interface Call {
 }
 
 const connect = async (settings: ClusterSettings): Promise<Client> => {
-  const { addresses, payloadBytes, links: strength } = settings
+  const { addresses, payloadBytes, links: security } = settings
   const needed = Math.floor(addresses.length / 2) + 1
-  const body = bytes(payloadBytes)
+  const body = makeBytes(payloadBytes)
   const calls = new Map<number, Call>()
   let last = 0
   const echoed = (_: Channel, message: Message): void => {
@@ -120,13 +120,13 @@ const connect = async (settings: ClusterSettings): Promise<Client> => {
     calls.delete(message.index)
     call.done(false)
   }
-  const links = linksOf({})
-  const handshake = () => dialerHandshake({ ...keyed, strength })
+  const links = makeLinkPool({})
+  const handshake = () => makeDialerHandshake({ ...credentials, security })
   const open = (address: string) =>
     new Promise<Channel>((resolve, reject) => {
-      const failed = (end: { readonly text: string }) => reject(new Error(end.text))
-      const port = { ...portOf(0, echoed, resolve), failed }
-      links.keepChannel({ name: address, address, handshake }, port)
+      const onDialFailed = (end: { readonly text: string }) => reject(new Error(end.text))
+      const port = { ...makePort(0, echoed, resolve), onDialFailed }
+      links.openPersistentChannel({ name: address, address, handshake }, port)
     })
   const opened = await Promise.all(addresses.map(open))
   return {

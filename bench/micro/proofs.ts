@@ -4,13 +4,13 @@
  * machine. An operation is one message, signed and verified by one receiver. Then it measures
  * reliable broadcasts among four processes, with signatures and without.
  */
-import { Load } from "quorate/platform-node"
+import { Benchmark } from "quorate/platform-node"
 import { makeSigner, nodeVerifier, verify } from "../../src/platform-node/keys/nodeKeys.ts"
 import { isSameJob } from "../../src/replica/signing/verifiedCache.ts"
-import { rootOf, signatureTree } from "../../src/wire/merkleBatch.ts"
-import { phasePreimage, type Scope } from "../../src/wire/signedBytes.ts"
-import type { LocalBench, Measured, Settings } from "../harness/types.ts"
-import { usageNow } from "../harness/usage.ts"
+import { buildMerkleBatch, toRootJob } from "../../src/wire/merkleBatch.ts"
+import { phasePreimage, type SigningScope } from "../../src/wire/signedBytes.ts"
+import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
+import { readOwnUsage } from "../harness/usage.ts"
 import { SignedBroadcast } from "./signedBroadcast.ts"
 
 export const proofs: LocalBench = {
@@ -25,11 +25,11 @@ export const proofs: LocalBench = {
   run: (settings) => run(settings)
 }
 
-const scope: Scope = { digest: new Uint8Array(32).fill(1), epoch: 0 }
+const scope: SigningScope = { digest: new Uint8Array(32).fill(1), epoch: 0 }
 const signer = makeSigner()
 
 /** Wall time, and CPU time of this thread and of all, in µs. */
-class Clock {
+class Stopwatch {
   wallUs = 0
   threadUs = 0
   cpuUs = 0
@@ -41,40 +41,40 @@ class Clock {
   async begin(): Promise<void> {
     await new Promise((resolve) => setTimeout(resolve, 1))
     this.start = process.threadCpuUsage()
-    this.startCpuUs = usageNow().cpuUs
+    this.startCpuUs = readOwnUsage().cpuUs
     this.startMs = performance.now()
   }
   end(): void {
     this.wallUs += (performance.now() - this.startMs) * 1000
     const { user, system } = process.threadCpuUsage(this.start)
     this.threadUs += user + system
-    this.cpuUs += usageNow().cpuUs - this.startCpuUs
+    this.cpuUs += readOwnUsage().cpuUs - this.startCpuUs
   }
   clear(): void {
     this.wallUs = this.threadUs = this.cpuUs = 0
   }
 }
 
-const run = async (settings: Settings): Promise<Measured> => {
-  await new Signatures(settings).runFor(settings.warmupSeconds)
-  const signatures = new Signatures(settings)
-  const cpu = usageNow().cpuUs
+const run = async (settings: Settings): Promise<Measurement> => {
+  await new SignatureBench(settings).runFor(settings.warmupSeconds)
+  const signatures = new SignatureBench(settings)
+  const cpu = readOwnUsage().cpuUs
   await signatures.runFor(settings.seconds)
-  const measured = signatures.measured(usageNow().cpuUs - cpu)
-  const broadcasts = new Broadcasts(settings)
+  const measured = signatures.measured(readOwnUsage().cpuUs - cpu)
+  const broadcasts = new BroadcastBench(settings)
   await broadcasts.runFor(settings.seconds)
   const errors = measured.errors + broadcasts.errors
   return { ...measured, errors, more: { ...measured.more, ...broadcasts.costs() } }
 }
 
 /** Unsigned broadcasts for each signed one, so that both are measured as long. */
-const PLAIN_MORE = 8
+const UNSIGNED_PER_SIGNED = 8
 
-class Broadcasts {
+class BroadcastBench {
   private readonly plain: SignedBroadcast
   private readonly signed: SignedBroadcast
   private readonly inflight: number
-  private readonly spent = { plain: new Clock(), signed: new Clock() }
+  private readonly spent = { plain: new Stopwatch(), signed: new Stopwatch() }
   private blocks = 0
 
   constructor({ inflight, payloadBytes }: Settings) {
@@ -98,13 +98,13 @@ class Broadcasts {
     this.signed.close()
   }
 
-  costs(): NonNullable<Measured["more"]> {
+  costs(): NonNullable<Measurement["more"]> {
     const { plain, signed } = this.spent
     const count = this.blocks * this.inflight
     const each = (us: number): number => Math.round((us / count) * 10) / 10
     return {
-      broadcastCpuUs: each(plain.cpuUs / PLAIN_MORE),
-      broadcastMainUs: each(plain.threadUs / PLAIN_MORE),
+      broadcastCpuUs: each(plain.cpuUs / UNSIGNED_PER_SIGNED),
+      broadcastMainUs: each(plain.threadUs / UNSIGNED_PER_SIGNED),
       signedBroadcastCpuUs: each(signed.cpuUs),
       signedBroadcastMainUs: each(signed.threadUs)
     }
@@ -113,7 +113,7 @@ class Broadcasts {
   private async block(): Promise<void> {
     const { plain, signed, spent, inflight } = this
     await spent.plain.begin()
-    await plain.run(inflight * PLAIN_MORE, inflight)
+    await plain.run(inflight * UNSIGNED_PER_SIGNED, inflight)
     spent.plain.end()
     await spent.signed.begin()
     await signed.run(inflight, inflight)
@@ -122,14 +122,14 @@ class Broadcasts {
   }
 }
 
-class Signatures {
+class SignatureBench {
   private readonly count: number
   private readonly bodies: ReadonlyArray<Uint8Array>
-  private readonly sign = new Clock()
-  private readonly check = new Clock()
-  private readonly signHere = new Clock()
-  private readonly checkHere = new Clock()
-  private readonly durations = new Load.Durations()
+  private readonly sign = new Stopwatch()
+  private readonly check = new Stopwatch()
+  private readonly signHere = new Stopwatch()
+  private readonly checkHere = new Stopwatch()
+  private readonly durations = new Benchmark.LatencyHistogram()
   private index = 0
   private messages = 0
   private beforeUs = 0
@@ -146,7 +146,7 @@ class Signatures {
     while (performance.now() < endMs)
   }
 
-  measured(cpuUs: number): Measured {
+  measured(cpuUs: number): Measurement {
     const { messages, errors, sign, check, signHere, checkHere } = this
     const each = (us: number): number => Math.round((us / messages) * 10) / 10
     return {
@@ -156,7 +156,7 @@ class Signatures {
       ...this.durations.latencies(),
       // Signed on threads and one by one.
       cpuUs: { client: 0, nodes: cpuUs / 2 },
-      rssBytes: usageNow().rssBytes,
+      rssBytes: readOwnUsage().rssBytes,
       more: {
         signUs: each(sign.wallUs),
         signMainUs: each(sign.threadUs),
@@ -172,13 +172,13 @@ class Signatures {
     const { count, sign, check, signHere, checkHere } = this
     await sign.begin()
     const messages = this.preimages()
-    const tree = signatureTree(messages)
+    const tree = buildMerkleBatch(messages)
     const signatures = tree.signatures(signer.sign(tree.root))
     sign.end()
     const key = signer.publicKey
     await check.begin()
     const [root, ...others] = messages.map((message, i) =>
-      rootOf({ key, message, signature: signatures[i]! })
+      toRootJob({ key, message, signature: signatures[i]! })
     )
     const valid = await new Promise<ReadonlyArray<boolean>>((resolve) =>
       nodeVerifier.verify([root!], resolve)

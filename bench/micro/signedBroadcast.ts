@@ -5,9 +5,9 @@
 import { LIMITS } from "../../src/base/limits.ts"
 import { ClientKey } from "../../src/client/clientKey.ts"
 import { makeSigner, nodeVerifier } from "../../src/platform-node/keys/nodeKeys.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import type { NodePorts } from "../../src/replica/ports.ts"
-import { NodeCore } from "../../src/replica/replicaCore.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import type { ReplicaPorts } from "../../src/replica/ports.ts"
+import { ReplicaCore } from "../../src/replica/replicaCore.ts"
 import type {
   AnyHandler,
   Codec,
@@ -30,7 +30,7 @@ const codec: Codec = {
 }
 
 /** @source Bracha, Asynchronous Byzantine agreement protocols, 1987 */
-const bracha = (signed: boolean): ProtocolSpec => {
+const makeBracha = (signed: boolean): ProtocolSpec => {
   const method = (name: string, handler: AnyHandler, forwards: string): MethodSpec => ({
     name,
     fullName: `rb/${name}`,
@@ -64,7 +64,7 @@ const bracha = (signed: boolean): ProtocolSpec => {
 const signers = new Map(MEMBERS.map((node) => [node, makeSigner()]))
 const keys = new Map(MEMBERS.map((node) => [node, signers.get(node)!.publicKey]))
 const scope = { digest: new Uint8Array(32).fill(1), epoch: 0 }
-const keyringOf = (node: number): Keyring => ({
+const makeKeyring = (node: number): Keyring => ({
   scope,
   keys,
   signer: signers.get(node)!,
@@ -76,7 +76,7 @@ export class SignedBroadcast {
   finished = 0
   /** Failed answers, and reports of nodes. */
   errors = 0
-  private readonly cores = new Map<number, NodeCore>()
+  private readonly cores = new Map<number, ReplicaCore>()
   private readonly client: ClientKey
   private readonly session: LaneKey
   private readonly payload: number
@@ -93,7 +93,7 @@ export class SignedBroadcast {
     const signer = makeSigner()
     const random = (length: number): Uint8Array => crypto.getRandomValues(new Uint8Array(length))
     this.client = new ClientKey({ scope, publicKey: signer.publicKey, signer, random, members: 4 })
-    this.session = this.client.session(Date.now())
+    this.session = this.client.createSession(Date.now())
     for (const node of MEMBERS) this.cores.set(node, this.core(node))
     this.agoMs = 0
     for (const [node, core] of this.cores) {
@@ -132,9 +132,9 @@ export class SignedBroadcast {
       ackedBelow: this.finished > 64 ? this.finished - 64 : 1,
       deadlineMs: 0
     }
-    const wire = encodeMessage(this.signed ? this.client.prove(plain) : plain)
+    const wire = encodeMessage(this.signed ? this.client.attachProof(plain) : plain)
     for (const core of this.cores.values()) {
-      core.fromClient(ROUTE, decodeMessage(wire, 0, wire.length) as Request)
+      core.handleClientMessage(ROUTE, decodeMessage(wire, 0, wire.length) as Request)
     }
   }
 
@@ -148,7 +148,7 @@ export class SignedBroadcast {
     this.next()
   }
 
-  private core(self: number): NodeCore {
+  private core(self: number): ReplicaCore {
     let woken = false
     const nowMs = (): number => Date.now() - this.agoMs
     const soon = (): void => {
@@ -159,7 +159,7 @@ export class SignedBroadcast {
         core.drain()
       })
     }
-    const ports: NodePorts = {
+    const ports: ReplicaPorts = {
       clock: { nowMs },
       sendToPeer: (to, message) => {
         const wire = encodeMessage(message)
@@ -176,18 +176,18 @@ export class SignedBroadcast {
         const delayMs = Math.max(0, atMs - nowMs())
         this.timers.set(
           self,
-          setTimeout(() => core.timeUp(), delayMs)
+          setTimeout(() => core.handleTimer(), delayMs)
         )
       }
     }
-    const core: NodeCore = new NodeCore({
+    const core: ReplicaCore = new ReplicaCore({
       self,
-      system: makeSystem(MEMBERS, "byzantine"),
-      protocols: [bracha(this.signed)],
+      system: makeQuorumSystem(MEMBERS, "byzantine"),
+      protocols: [makeBracha(this.signed)],
       limits: LIMITS,
-      log: undefined,
+      wal: undefined,
       isEffect: () => false,
-      ...(this.signed && { keyring: keyringOf(self) }),
+      ...(this.signed && { keyring: makeKeyring(self) }),
       ports
     })
     core.boot()

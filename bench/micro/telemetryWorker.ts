@@ -1,15 +1,15 @@
 /** The process of the benchmark `observe`: six groups with their clients, which take turns. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { Effect, Layer, Tracer } from "effect"
-import { Observe, Quorum } from "quorate"
-import { Load } from "quorate/platform-node"
+import { Quorum, Telemetry } from "quorate"
+import { Benchmark } from "quorate/platform-node"
 import { Bench as Service } from "../../gen/bench/v1/bench_quorate.ts"
 import { connect, serve, writeGroup } from "../harness/quorate.ts"
-import type { Client, ClusterSettings, Measured } from "../harness/types.ts"
-import { usageNow } from "../harness/usage.ts"
+import type { Client, ClusterSettings, Measurement } from "../harness/types.ts"
+import { readOwnUsage } from "../harness/usage.ts"
 
 export type Variant = "nothing" | "metrics" | "traces"
-export type ToObserved =
+export type ToWorker =
   | {
       readonly kind: "begin"
       readonly place: number
@@ -19,12 +19,12 @@ export type ToObserved =
   | { readonly kind: "round"; readonly place: number; readonly ms: number }
 
 /** The result of a round. */
-export interface Round extends Omit<Measured, "cpuUs" | "more"> {
+export interface Round extends Omit<Measurement, "cpuUs" | "more"> {
   readonly kind: "round"
   readonly cpuUs: number
   readonly spans: number
 }
-export type FromObserved = Round | { readonly kind: "failed"; readonly why: string }
+export type FromWorker = Round | { readonly kind: "failed"; readonly why: string }
 
 let spans = 0
 /** An exporter that drops its spans: the cost of exporting is not measured. */
@@ -34,13 +34,13 @@ const tracer = Tracer.make({
     return new Tracer.NativeSpan(options)
   }
 })
-const metrics = new Observe.Metrics()
+const metrics = new Telemetry.Metrics()
 const layers: { readonly [K in Variant]: Layer.Layer<never> } = {
   nothing: Layer.empty,
-  metrics: Observe.layerMetrics(metrics),
+  metrics: Telemetry.layerMetrics(metrics),
   traces: Layer.mergeAll(
-    Observe.layerMetrics(metrics),
-    Observe.layerSampleRate(0.01),
+    Telemetry.layerMetrics(metrics),
+    Telemetry.layerSampleRate(0.01),
     Layer.succeed(Tracer.Tracer, tracer)
   )
 }
@@ -53,7 +53,7 @@ interface Group {
 }
 const groups: Array<Group> = []
 
-const begin = async (
+const startGroup = async (
   place: number,
   variant: Variant,
   settings: ClusterSettings
@@ -66,41 +66,41 @@ const begin = async (
   if (variant === "traces") {
     // Only one call in a hundred is traced. Without this V8 would compile that code too late.
     const traced = (bench: Service["Service"]) =>
-      Effect.provideService(call(bench), Observe.SampleRate, 1)
+      Effect.provideService(call(bench), Telemetry.SampleRate, 1)
     groups[place] = {
       settings,
       client: await connect(settings, Service, traced, { observed: layer })
     }
-    await round(place, Math.max(1, 500 * settings.warmupSeconds))
+    await runRound(place, Math.max(1, 500 * settings.warmupSeconds))
     await groups[place]!.client.close()
   }
   groups[place] = { settings, client: await connect(settings, Service, call, { observed: layer }) }
-  return round(place, 1)
+  return runRound(place, 1)
 }
 
-const round = async (place: number, ms: number): Promise<Round> => {
+const runRound = async (place: number, ms: number): Promise<Round> => {
   const { client, settings } = groups[place]!
-  const load = new Load.Loop({ ...settings, warmupSeconds: 0 }, client.operation)
-  const before = usageNow()
+  const load = new Benchmark.LoadGenerator({ ...settings, warmupSeconds: 0 }, client.operation)
+  const before = readOwnUsage()
   const spansBefore = spans
   void load.warmUp()
-  load.measure()
+  load.startMeasuring()
   await sleep(ms)
-  await load.some()
-  const measured = await load.measured()
-  const { cpuUs, rssBytes } = usageNow()
+  await load.waitForSample()
+  const measured = await load.finishMeasuring()
+  const { cpuUs, rssBytes } = readOwnUsage()
   await load.stop()
   const used = { cpuUs: cpuUs - before.cpuUs, rssBytes, spans: spans - spansBefore }
   return { kind: "round", ...measured, ...used }
 }
 
-const run = (message: ToObserved): Promise<Round> =>
+const handleMessage = (message: ToWorker): Promise<Round> =>
   message.kind === "begin"
-    ? begin(message.place, message.variant, message.settings)
-    : round(message.place, message.ms)
+    ? startGroup(message.place, message.variant, message.settings)
+    : runRound(message.place, message.ms)
 
-process.on("message", (message: ToObserved) => {
-  run(message).then(
+process.on("message", (message: ToWorker) => {
+  handleMessage(message).then(
     (found) => process.send?.(found),
     (thrown) => process.send?.({ kind: "failed", why: String(thrown?.stack ?? thrown) })
   )

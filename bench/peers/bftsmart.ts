@@ -8,25 +8,25 @@ import { type ChildProcess, execFileSync } from "node:child_process"
 import { appendFileSync, cpSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
-import { freeAddresses } from "../../tools/lib/freePorts.ts"
-import { folderOf, peerBench } from "./peerBench.ts"
+import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { makeBaselineBench, resolveDir } from "./peerBench.ts"
 
 const { BFT_SMART = "" } = process.env
-const MISSING = "set BFT_SMART to a folder with lib and config of bft-smart/library at 681cec8"
+const MISSING_HINT = "set BFT_SMART to a folder with lib and config of bft-smart/library at 681cec8"
 
 /** BFT-SMaRt itself prints something before. */
-const ready = async ({ stdout }: ChildProcess): Promise<void> => {
+const waitUntilReady = async ({ stdout }: ChildProcess): Promise<void> => {
   for await (const line of createInterface(stdout!)) if (line === "ready") return
 }
 
-export const bftsmart = peerBench({
+export const bftsmart = makeBaselineBench({
   about: "BFT-SMaRt: puts into a replicated store, with logs in memory; needs BFT_SMART",
   name: "bftsmart",
   nodes: 4,
   warmupSeconds: 40,
   closedLoop: true,
   build: (name, folder) => {
-    if (BFT_SMART === "") throw new Error(MISSING)
+    if (BFT_SMART === "") throw new Error(MISSING_HINT)
     cpSync(join(BFT_SMART, "config"), join(folder, "config"), { recursive: true })
     writeFileSync(join(folder, "silent.xml"), '<configuration><root level="OFF"/></configuration>')
     const options = [
@@ -36,13 +36,13 @@ export const bftsmart = peerBench({
       "-Dlogback.configurationFile=silent.xml"
     ]
     const libraries = join(BFT_SMART, "lib", "*")
-    const program = join(folderOf(name), "Store.java")
+    const program = join(resolveDir(name), "Store.java")
     execFileSync("javac", ["-cp", libraries, "-d", folder, program], { stdio: "inherit" })
     return ["java", ...options, "-cp", `${folder}:${libraries}`, "Store"]
   },
   serve: async ({ addresses, start, program, folder, settings: { timeoutMs } }) => {
     // A replica has a port for clients, and one for other replicas.
-    const others = await freeAddresses(addresses.length)
+    const others = await findFreeAddresses(addresses.length)
     const hosts = addresses.map((address, id) => {
       const [host, port] = address.split(":")
       return `${id} ${host} ${port} ${others[id]!.split(":")[1]}\n`
@@ -57,7 +57,7 @@ export const bftsmart = peerBench({
     ]
     appendFileSync(join(folder, "config", "system.config"), `\n${group.join("\n")}\n`)
     const replicas = hosts.map((_, id) => start(...program, `${id}`))
-    await Promise.all(replicas.map(ready))
+    await Promise.all(replicas.map(waitUntilReady))
     return replicas
   }
 })

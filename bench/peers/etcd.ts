@@ -4,15 +4,15 @@
  */
 import { once } from "node:events"
 import { join } from "node:path"
-import { goProgram, peerBench } from "./peerBench.ts"
+import { buildGoProgram, makeBaselineBench } from "./peerBench.ts"
 
-const etcdBench = (about: string, more: ReadonlyArray<string>) =>
-  peerBench({
+const makeEtcdBench = (about: string, more: ReadonlyArray<string>) =>
+  makeBaselineBench({
     about,
     more,
     name: "etcd",
     serve: async ({ addresses, start, folder }) => {
-      const server = goProgram("etcd/server")
+      const server = buildGoProgram("etcd/server")
       const peers = addresses.map(
         (address) => `http://${address.replace("127.0.0.1", "127.0.0.2")}`
       )
@@ -41,5 +41,5 @@ const etcdBench = (about: string, more: ReadonlyArray<string>) =>
     }
   })
 
-export const etcd = etcdBench("etcd: puts into its replicated store, durable", [])
-export const etcdIdle = etcdBench("the same as idle, for etcd", ["idle"])
+export const etcd = makeEtcdBench("etcd: puts into its replicated store, durable", [])
+export const etcdIdle = makeEtcdBench("the same as idle, for etcd", ["idle"])

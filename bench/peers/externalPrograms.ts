@@ -5,9 +5,9 @@
 import { once } from "node:events"
 import { createInterface } from "node:readline"
 import { text } from "node:stream/consumers"
-import { Load } from "quorate/platform-node"
-import { type Host, type Hosts, quoted, startOn, withHosts } from "../harness/hosts.ts"
-import type { LocalBench, Measured, Settings } from "../harness/types.ts"
+import { Benchmark } from "quorate/platform-node"
+import { type Host, type Hosts, shellQuote, spawnOnHost, withHosts } from "../harness/hosts.ts"
+import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
 
 /** The programs, at the commits of the evaluation. */
 const COMMITS = {
@@ -15,11 +15,11 @@ const COMMITS = {
   hotstuff: ["relab/hotstuff", "3179c6e62929294961acbfd9bf8445769716a121"]
 } as const
 
-const outsidePeer = (
+const makeExternalBench = (
   program: keyof typeof COMMITS,
   about: string,
   defaults: Pick<LocalBench, "nodes" | "inflight" | "warmupSeconds">,
-  run: (hosts: Hosts, points: ReadonlyArray<Settings>) => Promise<ReadonlyArray<Measured>>
+  run: (hosts: Hosts, points: ReadonlyArray<Settings>) => Promise<ReadonlyArray<Measurement>>
 ): LocalBench => ({
   kind: "local",
   about: `${about}, in Go; needs ${program} and --hosts`,
@@ -32,21 +32,27 @@ const outsidePeer = (
       const [repository, commit] = COMMITS[program]
       // Go writes the commit into a program, unless `-buildvcs` is off.
       const check = `grep -qs vcs.revision=${commit} "$(command -v ${program})"`
-      const [code] = await once(startOn(hosts.client, check), "exit")
+      const [code] = await once(spawnOnHost(hosts.client, check), "exit")
       if (code === 0) return run(hosts, [settings, ...more])
       throw new Error(`the hosts need ${program} on their PATH: ${repository} at commit ${commit}`)
     })
 })
 
 /** These clients tell neither CPU nor memory. */
-const UNKNOWN = { errors: 0, cpuUs: { client: 0, nodes: 0 }, rssBytes: 0 }
+const NO_USAGE = { errors: 0, cpuUs: { client: 0, nodes: 0 }, rssBytes: 0 }
 
 /** Runs a command in a new folder with these files. The command ends with its standard input. */
-const startWith = (host: Host, files: { readonly [name: string]: string }, command: string) => {
-  const writes = Object.entries(files).map(([name, text]) => `printf %s ${quoted(text)} > ${name}`)
+const spawnWithFiles = (
+  host: Host,
+  files: { readonly [name: string]: string },
+  command: string
+) => {
+  const writes = Object.entries(files).map(
+    ([name, text]) => `printf %s ${shellQuote(text)} > ${name}`
+  )
   const ends = "exec 3<&0; { cat <&3; kill $p; } >/dev/null 2>&1 & wait $p; rm -r $d"
   const script = ["d=$(mktemp -d)", "cd $d", ...writes, `${command} 2>&1 & p=$!`, ends]
-  return startOn(host, script.join("; "))
+  return spawnOnHost(host, script.join("; "))
 }
 
 // ---------------------------------------------------------------- the repository of SwiftPaxos
@@ -60,8 +66,8 @@ const PUTS_MS_MAX = 120_000
  * and each with a key of its own. The program itself delays what it receives.
  * @source Ryabinin, Gotsman and Sutra, SwiftPaxos, NSDI 2024
  */
-const swiftPaxosWith = (protocol: string, about: string): LocalBench =>
-  outsidePeer("swiftpaxos", about, { nodes: 5, inflight: 1 }, async ({ nodes }, points) => {
+const makeSwiftPaxosBench = (protocol: string, about: string): LocalBench =>
+  makeExternalBench("swiftpaxos", about, { nodes: 5, inflight: 1 }, async ({ nodes }, points) => {
     const [{ sites, payloadBytes }] = points as [Settings]
     if (sites?.names.length !== nodes.length || points.some(({ inflight }) => inflight > 1))
       throw new Error(`${protocol} needs --sites with a site for each node, and --inflight 1`)
@@ -80,10 +86,10 @@ const swiftPaxosWith = (protocol: string, about: string): LocalBench =>
       quorum: "l node0"
     }
     const options = "-config config -latency latency -quorum quorum"
-    const started: Array<ReturnType<typeof startOn>> = []
+    const started: Array<ReturnType<typeof spawnOnHost>> = []
     const start = (at: number, role: string, alias: string) => {
       const command = `swiftpaxos -run ${role} -alias ${alias} ${options}`
-      started.push(startWith(nodes[at]!, files, command))
+      started.push(spawnWithFiles(nodes[at]!, files, command))
       return started.at(-1)!.stdout
     }
     const stop = () => {
@@ -91,12 +97,14 @@ const swiftPaxosWith = (protocol: string, about: string): LocalBench =>
     }
     const late = setTimeout(stop, PUTS_MS_MAX)
     try {
-      await lineOf(start(0, "master", "master"), /waiting for/)
-      await Promise.all(ips.map((_, i) => lineOf(start(i, "server", `node${i}`), /client conn/)))
+      await waitForLine(start(0, "master", "master"), /waiting for/)
+      await Promise.all(
+        ips.map((_, i) => waitForLine(start(i, "server", `node${i}`), /client conn/))
+      )
       const clients = points.map(({ sites }) => sites!.client)
       const logs = await Promise.all(clients.map((at) => text(start(at, "client", `client${at}`))))
       if (protocol === "paxos") checkLeader(logs[0]!, ips[0]!)
-      return logs.map(putsIn)
+      return logs.map(parseSwiftPaxosLog)
     } finally {
       clearTimeout(late)
       stop()
@@ -105,7 +113,7 @@ const swiftPaxosWith = (protocol: string, about: string): LocalBench =>
   })
 
 /** Waits for a line, and drops all others. */
-const lineOf = (output: NodeJS.ReadableStream, wanted: RegExp): Promise<void> =>
+const waitForLine = (output: NodeJS.ReadableStream, wanted: RegExp): Promise<void> =>
   new Promise((resolve, reject) => {
     let last = ""
     createInterface(output)
@@ -120,19 +128,19 @@ const checkLeader = (log: string, wanted: string): void => {
   if (leader?.startsWith(`${wanted}:`) === false) throw new Error(`${leader} leads: measure again`)
 }
 
-const putsIn = (log: string): Measured => {
-  const durations = new Load.Durations()
+const parseSwiftPaxosLog = (log: string): Measurement => {
+  const durations = new Benchmark.LatencyHistogram()
   for (const [, ms] of log.matchAll(/ latency ([\d.]+)/g)) durations.add(Number(ms) * 1e6)
   if (durations.count < PUTS)
     throw new Error(`a client of swiftpaxos has ended: ${log.slice(-300)}`)
   const [operations, latencies] = [durations.count, durations.latencies()]
-  return { ...UNKNOWN, operations, elapsedUs: operations * latencies.meanUs, ...latencies }
+  return { ...NO_USAGE, operations, elapsedUs: operations * latencies.meanUs, ...latencies }
 }
 
-export const swiftPaxosPeers = {
-  "classic-paxos": swiftPaxosWith("paxos", "the Paxos of the authors of SwiftPaxos"),
-  n2paxos: swiftPaxosWith("n2paxos", "their N²Paxos, with votes from all to all"),
-  epaxos: swiftPaxosWith("epaxos", "their EPaxos, without conflicts")
+export const swiftPaxosBenches = {
+  "classic-paxos": makeSwiftPaxosBench("paxos", "the Paxos of the authors of SwiftPaxos"),
+  n2paxos: makeSwiftPaxosBench("n2paxos", "their N²Paxos, with votes from all to all"),
+  epaxos: makeSwiftPaxosBench("epaxos", "their EPaxos, without conflicts")
 }
 
 // ---------------------------------------------------------------- relab/hotstuff
@@ -143,12 +151,12 @@ export const swiftPaxosPeers = {
  * @source Gogada, Meling, Jehl and Olsen, An extensible framework for implementing and validating
  * Byzantine fault-tolerant protocols, ApPLIED 2023
  */
-export const relabHotstuff = outsidePeer(
+export const relabHotstuff = makeExternalBench(
   "hotstuff",
   "chained HotStuff of relab/hotstuff, with a fixed leader",
   { nodes: 4, inflight: 64, warmupSeconds: 2 },
   async ({ client }, points) => {
-    const results: Array<Measured> = []
+    const results: Array<Measurement> = []
     for (const { nodes, inflight, payloadBytes, warmupSeconds, seconds } of points) {
       const options = [
         `--replicas ${nodes} --leader-rotation fixed --fixed-timeout 5s --ssh-config /dev/null`,
@@ -157,10 +165,10 @@ export const relabHotstuff = outsidePeer(
         `--duration ${warmupSeconds + seconds}s --measurement-interval ${INTERVAL_SECONDS}s`
       ]
       const run = `hotstuff run ${options.join(" ")} --output out >&2; cat out/local/measure*`
-      const child = startWith(client, {}, `sh -c ${quoted(run)}`)
+      const child = spawnWithFiles(client, {}, `sh -c ${shellQuote(run)}`)
       const output = await text(child.stdout)
       child.stdin.end()
-      results.push(commandsIn(output, warmupSeconds))
+      results.push(parseHotstuffOutput(output, warmupSeconds))
     }
     return results
   }
@@ -175,7 +183,7 @@ interface Interval {
   readonly Count?: string
 }
 
-const commandsIn = (output: string, warmupSeconds: number): Measured => {
+const parseHotstuffOutput = (output: string, warmupSeconds: number): Measurement => {
   const begins = output.search(/^\[$/m)
   if (begins < 0) throw new Error(`hotstuff has ended: ${output.slice(-300)}`)
   const all = (JSON.parse(output.slice(begins)) as ReadonlyArray<Interval>)
@@ -185,5 +193,5 @@ const commandsIn = (output: string, warmupSeconds: number): Measured => {
   const operations = measured.reduce((sum, { count }) => sum + count, 0)
   if (operations === 0) throw new Error("hotstuff has answered no call: set --seconds higher")
   const elapsedUs = 1000 * (measured.at(-1)!.endMs - warmup!.endMs)
-  return { ...UNKNOWN, ...new Load.Durations().latencies(), operations, elapsedUs }
+  return { ...NO_USAGE, ...new Benchmark.LatencyHistogram().latencies(), operations, elapsedUs }
 }

@@ -1,8 +1,8 @@
 /** Measures a quorum call of Gorums as quorumCall.ts measures ours. */
 import { once } from "node:events"
-import { peerBench } from "./peerBench.ts"
+import { makeBaselineBench } from "./peerBench.ts"
 
-export const gorums = peerBench({
+export const gorums = makeBaselineBench({
   about: "a quorum call to every node through Gorums, in Go, waiting for a majority",
   name: "gorums",
   serve: async ({ addresses, start, program }) => {

@@ -3,13 +3,13 @@
  * Gorums, and counts the answers. `simple-paxos` does the same all to all.
  */
 import { once } from "node:events"
-import { goProgram, peerBench } from "./peerBench.ts"
+import { buildGoProgram, makeBaselineBench } from "./peerBench.ts"
 
-export const gorumsPaxos = peerBench({
+export const gorumsPaxos = makeBaselineBench({
   about: "one phase of Paxos for each call, as a quorum call through Gorums, in Go, durable",
   name: "gorums-paxos",
   payloadBytes: 0,
-  build: () => goProgram("gorums/paxos"),
+  build: () => buildGoProgram("gorums/paxos"),
   serve: async ({ addresses, start, program }) => {
     const replicas = addresses.map((_, place) => start(...program, `${place}`, addresses.join()))
     await Promise.all(replicas.map((replica) => once(replica.stdout!, "data")))

@@ -1,10 +1,10 @@
 /** Measures NATS JetStream as bus.ts measures ours. */
 import { once } from "node:events"
 import { join } from "node:path"
-import { peerBench } from "./peerBench.ts"
+import { makeBaselineBench } from "./peerBench.ts"
 
-const natsBench = (about: string, more: ReadonlyArray<string>) =>
-  peerBench({
+const makeNatsBench = (about: string, more: ReadonlyArray<string>) =>
+  makeBaselineBench({
     about,
     name: "nats",
     more,
@@ -19,5 +19,10 @@ const natsBench = (about: string, more: ReadonlyArray<string>) =>
     }
   })
 
-export const nats = natsBench("NATS JetStream, in Go: publishes events into a stream, durable", [])
-export const natsDelivery = natsBench("the same, until a subscriber has the event", ["delivery"])
+export const nats = makeNatsBench(
+  "NATS JetStream, in Go: publishes events into a stream, durable",
+  []
+)
+export const natsDelivery = makeNatsBench("the same, until a subscriber has the event", [
+  "delivery"
+])

@@ -10,16 +10,16 @@ import { mkdtemp } from "node:fs/promises"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { fileURLToPath } from "node:url"
-import { Load } from "quorate/platform-node"
-import { freeAddresses } from "../../tools/lib/freePorts.ts"
-import { FOLDERS, SIGNALS } from "../harness/cluster.ts"
-import type { LocalBench, Measured, Settings } from "../harness/types.ts"
-import { type Usage, usageOf, usedBetween } from "../harness/usage.ts"
+import { Benchmark } from "quorate/platform-node"
+import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { DATA_ROOTS, SIGNALS } from "../harness/cluster.ts"
+import type { LocalBench, Measurement, Settings } from "../harness/types.ts"
+import { diffUsage, type ResourceUsage, readProcessUsage } from "../harness/usage.ts"
 
 /** A program and its first arguments. */
 export type Command = readonly [program: string, ...args: ReadonlyArray<string>]
 
-interface Parts {
+interface BenchContext {
   readonly addresses: ReadonlyArray<string>
   /** Starts a process that ends with the run. */
   readonly start: (...command: Command) => ChildProcess
@@ -30,7 +30,7 @@ interface Parts {
   readonly settings: Settings
 }
 
-interface PeerBench extends Pick<LocalBench, "about" | "warmupSeconds"> {
+interface BaselineOptions extends Pick<LocalBench, "about" | "warmupSeconds"> {
   readonly name: string
   readonly nodes?: number
   readonly payloadBytes?: number
@@ -38,10 +38,10 @@ interface PeerBench extends Pick<LocalBench, "about" | "warmupSeconds"> {
   readonly closedLoop?: boolean
   /** Arguments of the client after those of bench/peers/load. */
   readonly more?: ReadonlyArray<string>
-  /** Builds the program. Default: `goProgram` */
+  /** Builds the program. Default: `buildGoProgram` */
   readonly build?: (name: string, folder: string) => Command
   /** Starts the nodes. */
-  readonly serve: (parts: Parts) => Promise<ReadonlyArray<ChildProcess>>
+  readonly serve: (parts: BenchContext) => Promise<ReadonlyArray<ChildProcess>>
 }
 
 /** The packages of Debian that have the programs of peers. */
@@ -51,24 +51,24 @@ const PACKAGES: { readonly [program: string]: string } = {
   javac: "default-jdk"
 }
 
-const explain = (error: unknown): unknown => {
+const addInstallHint = (error: unknown): unknown => {
   const { code, path = "" } = error as { code?: string; path?: string }
   if (code !== "ENOENT" || PACKAGES[path] === undefined) return error
   return new Error(`${path} is not on the PATH; on Debian: apt install ${PACKAGES[path]}`)
 }
 
 /** The first build downloads what the program needs. */
-export const goProgram = (name: string): Command => {
+export const buildGoProgram = (name: string): Command => {
   // Go leaves a program alone that is up to date.
-  const program = folderOf(`../../node_modules/.cache/peers/${name.replace("/", "-")}`)
+  const program = resolveDir(`../../node_modules/.cache/peers/${name.replace("/", "-")}`)
   const build = ["build", "-buildvcs=false", "-o", program, "."]
-  execFileSync("go", build, { cwd: folderOf(name), stdio: "inherit" })
+  execFileSync("go", build, { cwd: resolveDir(name), stdio: "inherit" })
   return [program]
 }
 
-export const folderOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
+export const resolveDir = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 
-export const peerBench = ({
+export const makeBaselineBench = ({
   about,
   name,
   nodes = 3,
@@ -77,9 +77,9 @@ export const peerBench = ({
   warmupSeconds = 2,
   closedLoop = false,
   more = [],
-  build = goProgram,
+  build = buildGoProgram,
   serve
-}: PeerBench): LocalBench => ({
+}: BaselineOptions): LocalBench => ({
   kind: "local",
   about,
   transports: ["link"],
@@ -91,13 +91,13 @@ export const peerBench = ({
   run: async (settings) => {
     if (closedLoop && settings.ratePerSec !== undefined)
       throw new Error(`a client of ${name} has one call under way: leave --rate out`)
-    const folder = await mkdtemp(join(FOLDERS[settings.logs], `quorate-${name}-`))
+    const folder = await mkdtemp(join(DATA_ROOTS[settings.logs], `quorate-${name}-`))
     const children: Array<ChildProcess> = []
     const end = (): void => {
       for (const child of children) child.kill("SIGKILL")
       rmSync(folder, { recursive: true, force: true })
     }
-    const start: Parts["start"] = (program, ...args) => {
+    const start: BenchContext["start"] = (program, ...args) => {
       const child = spawn(program, args, { cwd: folder, stdio: ["pipe", "pipe", "inherit"] })
       children.push(child)
       return child
@@ -105,13 +105,13 @@ export const peerBench = ({
     process.once("exit", end)
     try {
       const program = build(name, folder)
-      const addresses = await freeAddresses(settings.nodes)
+      const addresses = await findFreeAddresses(settings.nodes)
       const members = await serve({ addresses, start, program, folder, settings })
       return await measure(settings, members, (...args) =>
         start(...program, addresses.join(), ...args, ...more)
       )
     } catch (error) {
-      throw explain(error)
+      throw addInstallHint(error)
     } finally {
       process.off("exit", end)
       end()
@@ -123,24 +123,25 @@ const measure = async (
   settings: Settings,
   nodes: ReadonlyArray<ChildProcess>,
   load: (...args: ReadonlyArray<string>) => ChildProcess
-): Promise<Measured> => {
+): Promise<Measurement> => {
   const { payloadBytes, seconds, ratePerSec = 0, clients, fault } = settings
   const client = load(...[payloadBytes, seconds, ratePerSec, clients].map(String))
   const exited = once(client, "exit")
   const counted = [client, ...(fault === "dies" ? nodes.slice(1) : nodes)]
-  const usages = (): ReadonlyArray<Usage> => counted.map(({ pid }) => usageOf(pid!))
+  const usages = (): ReadonlyArray<ResourceUsage> =>
+    counted.map(({ pid }) => readProcessUsage(pid!))
   const lines = createInterface(client.stdout!)[Symbol.asyncIterator]()
   // A client that has ended says why on its standard error.
   client.stdin!.on("error", () => {})
-  const warm = await Load.warmUp(settings, async (inflight) => {
+  const warm = await Benchmark.warmUp(settings, async (inflight) => {
     client.stdin!.write(`${inflight}\n`)
     const { value, done } = await lines.next()
     if (done) throw new Error("the client ended before it measured")
     return Number(value)
   })
-  const durations = new Load.Durations()
+  const durations = new Benchmark.LatencyHistogram()
   const before = usages()
-  let after: ReadonlyArray<Usage> | undefined
+  let after: ReadonlyArray<ResourceUsage> | undefined
   client.stdin!.write("measure\n")
   if (fault) setTimeout(() => nodes[0]!.kill(SIGNALS[fault]), (seconds * 1000) / 3)
   for await (const ns of lines) {
@@ -158,6 +159,6 @@ const measure = async (
     elapsedUs: seconds * 1e6,
     ...durations.latencies(),
     warm,
-    ...usedBetween(before, after)
+    ...diffUsage(before, after)
   }
 }

@@ -9,8 +9,8 @@ import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/b
 import { LIMITS } from "../../src/base/limits.ts"
 import type { CallPort } from "../../src/client/callTypes.ts"
 import { matching } from "../../src/quorum/Policy.ts"
-import { portOf } from "../../src/runtime/client/callFunctions.ts"
-import { RanCalls } from "../../src/server/replyCache.ts"
+import { getCallPort } from "../../src/runtime/client/callFunctions.ts"
+import { ReplyCache } from "../../src/server/replyCache.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
 import { connect, serve } from "../harness/quorate.ts"
 import type { ClusterBench } from "../harness/types.ts"
@@ -19,7 +19,7 @@ import { allToAll } from "./allToAll.ts"
 import { paxos } from "./paxos.ts"
 import { pbft } from "./pbft.ts"
 
-const changed = (
+const ablate = (
   { virtual: _, ...bench }: ClusterBench,
   about: string,
   change: () => void
@@ -36,17 +36,17 @@ const changed = (
   }
 })
 
-export const noSessions = changed(
+export const noSessions = ablate(
   paxos,
   "paxos, but nodes keep neither calls that have run nor answers: a repeated call runs twice",
   () => {
-    RanCalls.prototype.add = () => {}
-    RanCalls.prototype.mayRun = () => true
-    RanCalls.prototype.isSettled = () => true
+    ReplyCache.prototype.add = () => {}
+    ReplyCache.prototype.canExecute = () => true
+    ReplyCache.prototype.isIndependent = () => true
   }
 )
 
-export const unsigned = changed(
+export const unsigned = ablate(
   pbft,
   "pbft, but it takes no time to sign or to verify: everybody can pose as everybody",
   () => {
@@ -68,7 +68,7 @@ export const untyped: ClusterBench = {
   client: async (settings) => {
     let port: CallPort | undefined
     const { close } = await connect(settings, ReliableBroadcast, (client) => {
-      port = portOf(client)
+      port = getCallPort(client)
       return client.broadcast({})
     })
     const bytes = new Uint8Array(2 + settings.payloadBytes)

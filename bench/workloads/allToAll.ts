@@ -2,11 +2,11 @@
 import type { FaultModel } from "quorate"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { benchOf } from "../harness/program.ts"
+import { makeBench } from "../harness/program.ts"
 import type { ClusterBench } from "../harness/types.ts"
 
-const broadcastOf = (faults: FaultModel, about: string): ClusterBench => ({
-  ...benchOf(about, {
+const makeBroadcastBench = (faults: FaultModel, about: string): ClusterBench => ({
+  ...makeBench(about, {
     service: ReliableBroadcast,
     protocol: Bracha,
     faults,
@@ -21,10 +21,13 @@ const broadcastOf = (faults: FaultModel, about: string): ClusterBench => ({
   nodes: 4
 })
 
-export const allToAll = broadcastOf(
+export const allToAll = makeBroadcastBench(
   "byzantine",
   "reliable broadcast (two phases, all to all) in a Byzantine group that keeps nothing"
 )
 
 /** Here votes may go through others, with `--fan-out`. */
-export const crashBroadcast = broadcastOf("crash", "the same in a group whose nodes may only crash")
+export const crashBroadcast = makeBroadcastBench(
+  "crash",
+  "the same in a group whose nodes may only crash"
+)

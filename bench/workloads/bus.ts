@@ -8,7 +8,7 @@ import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 
 const TOPIC = "news"
 
-const busBench = (
+const makeBusBench = (
   about: string,
   client: (settings: ClusterSettings) => Promise<Client>
 ): ClusterBench => ({
@@ -23,30 +23,33 @@ const busBench = (
   client
 })
 
-export const bus = busBench("examples/bus: publishes events, durable", (settings) => {
+export const bus = makeBusBench("examples/bus: publishes events, durable", (settings) => {
   const event = publish(TOPIC, new Uint8Array(settings.payloadBytes))
   return connect(settings, Paxos, (paxos) => Effect.provideService(event, Paxos, paxos))
 })
 
-export const busDelivery = busBench("the same, until a subscriber has the event", (settings) => {
-  const waiting = new Map<number, Deferred.Deferred<void>>()
-  let last = 0
-  const delivered = Effect.gen(function* () {
-    const number = ++last
-    const payload = Buffer.alloc(Math.max(settings.payloadBytes, 8))
-    payload.writeUInt32BE(number)
-    const arrived = yield* Deferred.make<void>()
-    waiting.set(number, arrived)
-    yield* publish(TOPIC, payload)
-    yield* Deferred.await(arrived)
-  })
-  const subscriber = Stream.runForEach(subscribe(TOPIC), ({ payload }) => {
-    const number = Buffer.from(payload).readUInt32BE()
-    const arrived = waiting.get(number)!
-    waiting.delete(number)
-    return Deferred.succeed(arrived, undefined)
-  })
-  return connect(settings, Paxos, (paxos) => Effect.provideService(delivered, Paxos, paxos), {
-    first: Effect.forkDetach(subscriber)
-  })
-})
+export const busDelivery = makeBusBench(
+  "the same, until a subscriber has the event",
+  (settings) => {
+    const waiting = new Map<number, Deferred.Deferred<void>>()
+    let last = 0
+    const delivered = Effect.gen(function* () {
+      const number = ++last
+      const payload = Buffer.alloc(Math.max(settings.payloadBytes, 8))
+      payload.writeUInt32BE(number)
+      const arrived = yield* Deferred.make<void>()
+      waiting.set(number, arrived)
+      yield* publish(TOPIC, payload)
+      yield* Deferred.await(arrived)
+    })
+    const subscriber = Stream.runForEach(subscribe(TOPIC), ({ payload }) => {
+      const number = Buffer.from(payload).readUInt32BE()
+      const arrived = waiting.get(number)!
+      waiting.delete(number)
+      return Deferred.succeed(arrived, undefined)
+    })
+    return connect(settings, Paxos, (paxos) => Effect.provideService(delivered, Paxos, paxos), {
+      first: Effect.forkDetach(subscriber)
+    })
+  }
+)

@@ -1,21 +1,27 @@
 /** Measures Heterogeneous Paxos: the log of four nodes, and its rules alone. */
-import { Load } from "quorate/platform-node"
+import { Benchmark } from "quorate/platform-node"
 import { Attack } from "quorate/testing"
-import { clientOf } from "../../apps/hetpaxos/client.ts"
+import { makeClient } from "../../apps/hetpaxos/client.ts"
 import type { LearnerGraph } from "../../apps/hetpaxos/learnerGraph.ts"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { HetPaxos, hetpaxos as protocol } from "../../apps/hetpaxos/protocol.ts"
-import { add, type Draft, emptySlot, promise, vote } from "../../apps/hetpaxos/slot.ts"
-import { benchOf } from "../harness/program.ts"
-import type { LocalBench, Measured } from "../harness/types.ts"
-import { usageNow } from "../harness/usage.ts"
+import {
+  addMessage,
+  type Draft,
+  draftPromise,
+  draftVote,
+  makeSlot
+} from "../../apps/hetpaxos/slot.ts"
+import { makeBench } from "../harness/program.ts"
+import type { LocalBench, Measurement } from "../harness/types.ts"
+import { readOwnUsage } from "../harness/usage.ts"
 
-export const hetpaxos = benchOf("apps/hetpaxos: appends to the log, durable", {
+export const hetpaxos = makeBench("apps/hetpaxos: appends to the log, durable", {
   service: HetPaxos,
   protocol: protocol(log),
   faults: "byzantine",
   call: ({ payloadBytes }) =>
-    clientOf(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
+    makeClient(log).submit({ operation: { case: "append", value: "a".repeat(payloadBytes) } }),
   // As a leader it shows half of the nodes a batch without its first call.
   attack: Attack.equivocate(HetPaxos, {
     propose: ({ value }) => {
@@ -53,29 +59,29 @@ const GRAPH: LearnerGraph = {
 }
 
 /** Four acceptors promise and vote in one ballot after the other. The first one is measured. */
-const runRules = (): Measured => {
-  const slots = Array.from({ length: NODES }, (_, self) => emptySlot(GRAPH, self))
-  const durations = new Load.Durations()
+const runRules = (): Measurement => {
+  const slots = Array.from({ length: NODES }, (_, self) => makeSlot(GRAPH, self))
+  const durations = new Benchmark.LatencyHistogram()
   const partsNs: Array<number> = []
   let messages = 0
   const send = (draft: Draft | undefined): void => {
     if (draft === undefined) return
     const message = { ...draft, name: `${++messages}` }
     const start = performance.now()
-    add(GRAPH, slots[0]!, message)
+    addMessage(GRAPH, slots[0]!, message)
     const ns = (performance.now() - start) * 1e6
     durations.add(ns)
     const part = Math.floor(messages / PART)
     partsNs[part] = (partsNs[part] ?? 0) + ns
-    for (const slot of slots.slice(1)) add(GRAPH, slot, message)
+    for (const slot of slots.slice(1)) addMessage(GRAPH, slot, message)
   }
-  const { cpuUs } = usageNow()
+  const { cpuUs } = readOwnUsage()
   for (let number = 0; messages < MESSAGES; number++) {
     const ballot = { number, value: `value ${number % 3}` }
-    for (const slot of slots) send(promise(slot, ballot))
-    for (const slot of slots) send(vote(GRAPH, slot))
+    for (const slot of slots) send(draftPromise(slot, ballot))
+    for (const slot of slots) send(draftVote(GRAPH, slot))
   }
-  const end = usageNow()
+  const end = readOwnUsage()
   const elapsedUs = partsNs.reduce((sum, ns) => sum + ns, 0) / 1000
   return {
     operations: messages,

@@ -17,7 +17,7 @@ import { put } from "../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
-import { freePorts } from "../../tools/lib/freePorts.ts"
+import { findFreePorts } from "../../tools/lib/freePorts.ts"
 
 /** A node reports these figures. After each report it counts from 0. */
 interface NodeUsage {
@@ -29,15 +29,15 @@ interface NodeUsage {
   readonly rssBytes: number
 }
 
-const ONE_NODE = "--node"
+const NODE_FLAG = "--node"
 
 const cpuMs = (): number => {
   const { user, system } = process.threadCpuUsage()
   return (user + system) / 1_000
 }
 
-const runNode = async (group: GroupConfig, id: number, dataFolder: string): Promise<void> => {
-  const member = NodeGroup.layerMember(group, id, { dataFolder, init: true })
+const runNode = async (group: GroupConfig, id: number, dataDir: string): Promise<void> => {
+  const member = NodeGroup.layerMember(group, id, { dataDir, init: true })
   const replica = Replica.layer(ReplicatedStore).pipe(Layer.provide(member))
   await Effect.runPromise(Layer.buildWithScope(replica, Scope.makeUnsafe()))
   // Before this nobody could reach the node.
@@ -61,7 +61,7 @@ class NodeProcess {
   private readonly args: ReadonlyArray<string>
 
   constructor(group: GroupConfig, id: number, folder: string) {
-    this.args = [ONE_NODE, JSON.stringify(group), String(id), join(folder, `node-${id}`)]
+    this.args = [NODE_FLAG, JSON.stringify(group), String(id), join(folder, `node-${id}`)]
   }
   async start(): Promise<void> {
     const execArgv = ["--conditions=quorate-source", ...process.execArgv.slice(1)]
@@ -82,12 +82,12 @@ class NodeProcess {
 
 /** Bytes of the values in one command. */
 const COMMAND_BYTES = 400_000
-const AT_ONCE = 4
+const CONCURRENCY = 4
 
 const main = async (): Promise<void> => {
   const [keys = 100_000, valueBytes = 1_000, size = 3] = process.argv.slice(2).map(Number)
   const folder = mkdtempSync(join(tmpdir(), "quorate-large-"))
-  const ports = await freePorts(size)
+  const ports = await findFreePorts(size)
   const group: GroupConfig = {
     group: "large",
     faults: "crash",
@@ -134,7 +134,7 @@ const main = async (): Promise<void> => {
       }
     }
     const startMs = performance.now()
-    await Promise.all(Array.from({ length: AT_ONCE }, one))
+    await Promise.all(Array.from({ length: CONCURRENCY }, one))
     const seconds = ((performance.now() - startMs) / 1_000).toFixed(1)
     times.sort((a, b) => a - b)
     const [median, slow, most] = [0.5, 0.99, 1].map((share) =>
@@ -179,7 +179,7 @@ const main = async (): Promise<void> => {
   rmSync(folder, { recursive: true })
 }
 
-if (process.argv[2] === ONE_NODE) {
+if (process.argv[2] === NODE_FLAG) {
   const [, , , group, id, folder] = process.argv
   await runNode(JSON.parse(group!), Number(id), folder!)
 } else await main()

@@ -3,45 +3,48 @@
  */
 import { Effect } from "effect"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
-import { benchOf } from "../harness/program.ts"
+import { makeBench } from "../harness/program.ts"
 import type { ClusterBench } from "../harness/types.ts"
-import { WAYS } from "./variants.ts"
+import { PAXOS_VARIANTS } from "./variants.ts"
 
 const KEYS = 1000
 
 /** Only a client loads the command line: in a node it would count as the memory of the store. */
-const leadFirst = Effect.flatMap(
+const electFirstNode = Effect.flatMap(
   Effect.promise(() => import("../../apps/paxos/kv/cli/transferLeadership.ts")),
-  ({ makeLeader, LEAD_MS_MAX }) => makeLeader(1, LEAD_MS_MAX)
+  ({ transferLeadershipTo, TRANSFER_TIMEOUT_MS }) => transferLeadershipTo(1, TRANSFER_TIMEOUT_MS)
 )
 
-const paxosBy = (way: keyof typeof WAYS, about: string): ClusterBench => ({
-  ...benchOf(about, {
+const makePaxosBench = (way: keyof typeof PAXOS_VARIANTS, about: string): ClusterBench => ({
+  ...makeBench(about, {
     service: Paxos,
-    protocol: WAYS[way],
+    protocol: PAXOS_VARIANTS[way],
     faults: "crash",
     call: ({ payloadBytes, hedgeMs }) => {
       const value = "a".repeat(payloadBytes)
       const options = hedgeMs === undefined ? {} : { hedgeMs }
       let last = 0
       return Paxos.use((paxos) =>
-        paxos.submit(requestOf(put(`key-${++last % KEYS}`, value)), undefined, options)
+        paxos.submit(encodeCommand(put(`key-${++last % KEYS}`, value)), undefined, options)
       )
     },
     // The leader matters if nodes are far from each other, or if node 1 is to fail.
-    first: ({ sites, fault }) => (sites || fault ? leadFirst : Effect.void)
+    first: ({ sites, fault }) => (sites || fault ? electFirstNode : Effect.void)
   }),
   transports: ["link", "tcp", "unary"]
 })
 
-export const paxos = paxosBy("all-to-all", "apps/paxos: puts into the replicated store, durable")
-export const paxosLeader = paxosBy(
+export const paxos = makePaxosBench(
+  "all-to-all",
+  "apps/paxos: puts into the replicated store, durable"
+)
+export const paxosLeader = makePaxosBench(
   "leader",
   "the same store, but nodes vote to the leader alone, which tells them the result"
 )
-export const paxosCall = paxosBy(
+export const paxosCall = makePaxosBench(
   "call",
   "the same store, but each call starts an all-to-all phase of its own"
 )

@@ -1,21 +1,21 @@
 /** Measures PBFT: each operation is ordered and run by nodes of which one may be Byzantine. */
 import { Effect } from "effect"
 import { ATTACKS } from "../../apps/pbft/cli/attacks.ts"
-import { clientOf } from "../../apps/pbft/client.ts"
+import { makeClient } from "../../apps/pbft/client.ts"
 import { Pbft, pbft as protocol } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
-import { benchOf } from "../harness/program.ts"
+import { makeBench } from "../harness/program.ts"
 
 const KEYS = 1000
 
-export const pbft = benchOf("apps/pbft: puts into the replicated store, durable", {
+export const pbft = makeBench("apps/pbft: puts into the replicated store, durable", {
   service: Pbft,
-  protocol: ({ timeoutMs }) => protocol(store, timeoutMs ? { lookMs: timeoutMs } : {}),
+  protocol: ({ timeoutMs }) => protocol(store, timeoutMs ? { tickMs: timeoutMs } : {}),
   faults: "byzantine",
   attack: ATTACKS["equivocate"]!,
   call: ({ payloadBytes }) => {
     const value = "a".repeat(payloadBytes)
-    const { submit } = clientOf(store, PATIENT)
+    const { submit } = makeClient(store, LONG_TIMEOUT)
     let last = 0
     return Effect.suspend(() =>
       submit({ operation: { case: "put", value: { key: `key-${++last % KEYS}`, value } } })
@@ -24,4 +24,4 @@ export const pbft = benchOf("apps/pbft: puts into the replicated store, durable"
 })
 
 /** With `--timeout 2000` a call waits for six seconds while the primary is replaced. */
-const PATIENT = { timeoutMs: 30_000 }
+const LONG_TIMEOUT = { timeoutMs: 30_000 }

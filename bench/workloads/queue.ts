@@ -27,9 +27,9 @@ import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
-import { freePorts } from "../../tools/lib/freePorts.ts"
-import { linesOf } from "../figures/size.ts"
-import { machineOf, markdown } from "../harness/report.ts"
+import { findFreePorts } from "../../tools/lib/freePorts.ts"
+import { countLines } from "../figures/size.ts"
+import { formatMarkdownTable, getMachineInfo } from "../harness/report.ts"
 
 const WORKERS = 20
 /** Each job adds the next one, so there are always so many. */
@@ -50,14 +50,14 @@ interface Queue {
   readonly work: (count: number, leaseMs: number, work: Work) => () => Promise<unknown>
 }
 /** A queue whose workers ask for jobs. */
-interface Pulled extends Pick<Queue, "add"> {
+interface PullQueue extends Pick<Queue, "add"> {
   readonly take: (
     worker: string,
     leaseMs: number
   ) => Promise<{ id: string; lease: any } | undefined>
   readonly finish: (id: string, lease: any) => Promise<unknown>
 }
-interface System {
+interface QueueSystem {
   readonly name: string
   /** What somebody writes to have this queue. */
   readonly code: ReadonlyArray<string>
@@ -66,7 +66,7 @@ interface System {
   readonly kill: () => Promise<void>
 }
 
-const pulling = ({ add, take, finish }: Pulled): Queue => ({
+const fromPullQueue = ({ add, take, finish }: PullQueue): Queue => ({
   add,
   work: (count, leaseMs, work) => {
     let isOver = false
@@ -99,7 +99,7 @@ const start = (program: string, args: ReadonlyArray<string>, options: SpawnOptio
   children.push(child)
   return child
 }
-const prints = async (child: ChildProcess, text: string): Promise<void> => {
+const waitForOutput = async (child: ChildProcess, text: string): Promise<void> => {
   let printed = ""
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const hear = (more: Buffer): void => {
@@ -118,30 +118,32 @@ const kill = async (child: ChildProcess): Promise<void> => {
 
 const SOURCE = ["--conditions=quorate-source"]
 const execute = promisify(execFile)
-const fileOf = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
+const resolvePath = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 /** Their packages are installed at the first run, and are no part of this one. */
-const load = async (name: string) => {
-  const cwd = fileOf("queue")
+const loadAdapter = async (name: string) => {
+  const cwd = resolvePath("queue")
   if (!existsSync(join(cwd, "node_modules")))
     execFileSync("npm", ["install", "--no-package-lock"], { cwd, stdio: "ignore" })
   return import(join(cwd, `${name}.ts`))
 }
 
-const startQuorate = async (): Promise<System> => {
-  const [ports, own] = [await freePorts(3), await freePorts(3)]
+const startQuorate = async (): Promise<QueueSystem> => {
+  const [ports, own] = [await findFreePorts(3), await findFreePorts(3)]
   const nodes = own.map((port) => `127.0.0.1:${port}`)
   const instances = ports.map((port, i) => {
     const env = { ...process.env, PORT: `${port}`, SELF: `${i + 1}`, NODES: nodes.join() }
-    return start(process.execPath, [...SOURCE, fileOf("../../examples/queue/server.ts")], { env })
+    return start(process.execPath, [...SOURCE, resolvePath("../../examples/queue/server.ts")], {
+      env
+    })
   })
-  await Promise.all(instances.map((instance) => prints(instance, "http://")))
-  const { HttpQueue } = await load("http")
+  await Promise.all(instances.map((instance) => waitForOutput(instance, "http://")))
+  const { HttpQueue } = await loadAdapter("http")
   return {
     name: "**examples/queue**, three instances",
     code: ["examples/queue/queue.ts", "examples/queue/server.ts", "bench/workloads/queue/http.ts"],
-    queue: pulling(new HttpQueue(ports.map((port) => `http://127.0.0.1:${port}`))),
+    queue: fromPullQueue(new HttpQueue(ports.map((port) => `http://127.0.0.1:${port}`))),
     kill: async () => {
-      const main = fileOf("../../apps/cli/main.ts")
+      const main = resolvePath("../../apps/cli/main.ts")
       const args = [...SOURCE, main, "state", nodes[0]!]
       const { stdout } = await execute(process.execPath, args)
       const [, leader] = /^(\S+) +leads/m.exec(stdout)!
@@ -151,28 +153,28 @@ const startQuorate = async (): Promise<System> => {
 }
 
 /** PostgreSQL refuses to run as root. */
-const userOf = (name: string): { readonly uid?: number; readonly gid?: number } => {
+const lookUpUser = (name: string): { readonly uid?: number; readonly gid?: number } => {
   if (process.getuid!() !== 0) return {}
   const [uid, gid] = ["-u", "-g"].map((flag) => Number(execFileSync("id", [flag, name])))
   return { uid: uid!, gid: gid! }
 }
 
-const startPostgres = async (): Promise<System> => {
+const startPostgres = async (): Promise<QueueSystem> => {
   const debian = "/usr/lib/postgresql"
   const version = existsSync(debian) ? readdirSync(debian).sort().at(-1)! : undefined
   const program = (name: string) => (version ? join(debian, version, "bin", name) : name)
-  const user = userOf("postgres")
+  const user = lookUpUser("postgres")
   const home = join(folder, "postgres")
   mkdirSync(home)
   if (user.uid !== undefined) chownSync(home, user.uid, user.gid!)
   const run = (name: string, ...args: ReadonlyArray<string>) =>
     execute(program(name), args, { cwd: home, ...user })
-  const [primary, standby] = (await freePorts(2)) as [number, number]
+  const [primary, standby] = (await findFreePorts(2)) as [number, number]
   const serve = async (data: string, port: number) => {
     const settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", `port=${port}`]
     const options = settings.flatMap((setting) => ["-c", setting])
     const server = start(program("postgres"), ["-D", data, ...options], { cwd: home, ...user })
-    await prints(server, "ready to accept")
+    await waitForOutput(server, "ready to accept")
     return server
   }
   const at = (port: number): string => `postgres://queue@127.0.0.1:${port}/postgres`
@@ -183,13 +185,13 @@ const startPostgres = async (): Promise<System> => {
   // The standby has no such setting, so it takes writes alone when it is promoted.
   const wait = "ALTER SYSTEM SET synchronous_standby_names = '*'"
   await run("psql", at(primary), "-c", wait, "-c", "SELECT pg_reload_conf()")
-  const { PostgresQueue } = await load("postgres")
+  const { PostgresQueue } = await loadAdapter("postgres")
   const queue = new PostgresQueue([at(primary), at(standby)], WORKERS)
   await queue.init()
   return {
     name: "PostgreSQL, with a synchronous standby",
     code: ["bench/workloads/queue/postgres.ts"],
-    queue: pulling(queue),
+    queue: fromPullQueue(queue),
     kill: async () => {
       await kill(first)
       await sleep(DETECT_MS)
@@ -198,15 +200,15 @@ const startPostgres = async (): Promise<System> => {
   }
 }
 
-const startRedis = async (): Promise<System> => {
-  const [primary, replica, sentinel] = (await freePorts(3)) as [number, number, number]
+const startRedis = async (): Promise<QueueSystem> => {
+  const [primary, replica, sentinel] = (await findFreePorts(3)) as [number, number, number]
   const serve = async (port: number, ready: string, ...more: ReadonlyArray<string>) => {
     const dir = join(folder, `redis-${port}`)
     mkdirSync(dir)
     const own = ["--port", `${port}`, "--bind", "127.0.0.1", "--dir", dir, "--save", ""]
     const synced = ["--appendonly", "yes", "--appendfsync", "always"]
     const server = start("redis-server", [...own, ...synced, ...more])
-    await prints(server, ready)
+    await waitForOutput(server, ready)
     return server
   }
   const first = await serve(primary, "Ready to accept", "--min-replicas-to-write", "1")
@@ -220,8 +222,8 @@ const startRedis = async (): Promise<System> => {
   ]
   const lines = [`port ${sentinel}`, "bind 127.0.0.1", ...watch.map((it) => `sentinel ${it}`)]
   writeFileSync(file, `${lines.join("\n")}\n`)
-  await prints(start("redis-server", [file, "--sentinel"]), "+slave")
-  const { BullQueue } = await load("bullmq")
+  await waitForOutput(start("redis-server", [file, "--sentinel"]), "+slave")
+  const { BullQueue } = await loadAdapter("bullmq")
   return {
     name: "BullMQ on Redis, with a standby and Sentinel",
     code: ["bench/workloads/queue/bullmq.ts"],
@@ -231,7 +233,7 @@ const startRedis = async (): Promise<System> => {
 }
 
 /** What happened to the jobs of one system. */
-class Jobs {
+class JobTracker {
   readonly added = new Set<string>()
   readonly worked = new Map<string, number>()
   count = 0
@@ -269,7 +271,7 @@ class Jobs {
 }
 
 /** Returns jobs a second. */
-const measure = async (jobs: Jobs, seconds: number): Promise<number> => {
+const measure = async (jobs: JobTracker, seconds: number): Promise<number> => {
   const stop = jobs.work()
   await sleep(500)
   const [before, beganMs] = [jobs.count, performance.now()]
@@ -280,7 +282,7 @@ const measure = async (jobs: Jobs, seconds: number): Promise<number> => {
 }
 
 /** Kills the server that leads, and waits until no job is left. */
-const fail = async (system: System, jobs: Jobs) => {
+const measureFailover = async (system: QueueSystem, jobs: JobTracker) => {
   const stop = jobs.work()
   await sleep(3_000)
   const known = jobs.added.size
@@ -296,12 +298,12 @@ const fail = async (system: System, jobs: Jobs) => {
   return { known, pauseMs, lost: missing(), twice }
 }
 
-const number = (value: number): string => Number(value.toPrecision(3)).toLocaleString("en-US")
+const formatNumber = (value: number): string => Number(value.toPrecision(3)).toLocaleString("en-US")
 
 const systems = [await startQuorate(), await startPostgres(), await startRedis()]
 const all = systems.map((system) => ({
   system,
-  jobs: new Jobs(system.queue),
+  jobs: new JobTracker(system.queue),
   rates: [] as Array<number>
 }))
 for (const { jobs } of all) {
@@ -311,25 +313,29 @@ for (const { jobs } of all) {
 for (let window = 1; window <= WINDOWS; window++)
   for (const { system, jobs, rates } of all) {
     rates.push(await measure(jobs, SECONDS))
-    process.stderr.write(`${window}/${WINDOWS} ${system.name}: ${number(rates.at(-1)!)} jobs/s\n`)
+    process.stderr.write(
+      `${window}/${WINDOWS} ${system.name}: ${formatNumber(rates.at(-1)!)} jobs/s\n`
+    )
   }
 const rows: Array<ReadonlyArray<string>> = []
 for (const { system, jobs, rates } of all) {
-  const { known, pauseMs, lost, twice } = await fail(system, jobs)
+  const { known, pauseMs, lost, twice } = await measureFailover(system, jobs)
   const sorted = rates.toSorted((one, other) => one - other)
-  const range = `${number(sorted[0]!)} to ${number(sorted.at(-1)!)}`
+  const range = `${formatNumber(sorted[0]!)} to ${formatNumber(sorted.at(-1)!)}`
   rows.push([
     system.name,
-    `${linesOf(system.code)}`,
-    `${number(sorted[sorted.length >> 1]!)} (${range})`,
+    `${countLines(system.code)}`,
+    `${formatNumber(sorted[sorted.length >> 1]!)} (${range})`,
     `${lost} of ${known.toLocaleString("en-US")}`,
     `${twice}`,
     (pauseMs / 1_000).toFixed(1)
   ])
 }
 const titles = ["", "lines", "jobs a second", "lost", "done twice", "pause, s"]
-const { machine, commit } = machineOf()
+const { machine, commit } = getMachineInfo()
 const busy = loadavg()[1]!.toFixed(1)
 const when = new Date().toISOString().slice(0, 10)
-console.log(`${markdown([titles, ...rows])}\n\n${when}, ${machine}, commit ${commit}, load ${busy}`)
+console.log(
+  `${formatMarkdownTable([titles, ...rows])}\n\n${when}, ${machine}, commit ${commit}, load ${busy}`
+)
 process.exit()

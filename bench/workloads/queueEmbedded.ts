@@ -9,21 +9,21 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { queue } from "../../examples/queue/queue.ts"
-import { freeAddresses } from "../../tools/lib/freePorts.ts"
-import { FOLDERS } from "../harness/cluster.ts"
+import { findFreeAddresses } from "../../tools/lib/freePorts.ts"
+import { DATA_ROOTS } from "../harness/cluster.ts"
 
 const [INSTANCES = 3, WORKERS = 96] = process.argv.slice(2).map(Number)
 const WARMUP_MS = 20_000
 const MEASURED_MS = 10_000
 
 /** Starts when its parent says so, and tells it when it has answered, and how fast it is. */
-const runInstance = async (): Promise<void> => {
+const runReplica = async (): Promise<void> => {
   process.on("disconnect", () => process.exit())
   process.send!("loaded")
   const [options] = await once(process, "message")
   const node = await queue.start(options)
   let added = 0
-  const add = () => node.add({ id: `${options.self}-${added++}`, payload: { to: "ann" } })
+  const add = () => node.add({ id: `${options.id}-${added++}`, payload: { to: "ann" } })
   await add()
   process.send!("answered")
   const work = async (worker: string): Promise<void> => {
@@ -41,14 +41,14 @@ const runInstance = async (): Promise<void> => {
 }
 
 const main = async (): Promise<void> => {
-  const folder = mkdtempSync(join(FOLDERS.disk, "quorate-queue-"))
-  const nodes = await freeAddresses(INSTANCES)
+  const folder = mkdtempSync(join(DATA_ROOTS.disk, "quorate-queue-"))
+  const nodes = await findFreeAddresses(INSTANCES)
   const instances = nodes.map(() => fork(import.meta.filename, process.argv.slice(2)))
   const next = (one: ChildProcess) => once(one, "message")
   await Promise.all(instances.map(next))
   const startMs = performance.now()
   for (const [i, one] of instances.entries())
-    one.send({ nodes: nodes.join(), self: `${i + 1}`, data: join(folder, `${i + 1}`) })
+    one.send({ nodes: nodes.join(), id: `${i + 1}`, dataDir: join(folder, `${i + 1}`) })
   await Promise.all(instances.map(next))
   console.log(`all have answered ${Math.round(performance.now() - startMs)} ms after their start`)
   const [[jobs]] = (await Promise.all(instances.map(next))) as [[number]]
@@ -58,4 +58,4 @@ const main = async (): Promise<void> => {
   rmSync(folder, { recursive: true })
 }
 
-await (process.send === undefined ? main() : runInstance())
+await (process.send === undefined ? main() : runReplica())

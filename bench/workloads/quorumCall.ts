@@ -11,7 +11,7 @@ const EchoProtocol = Service.protocol({
 })
 
 /** Makes the client of one of the benchmarks below. */
-const client =
+const makeClient =
   (options?: { readonly hedgeMs: number }): ClusterBench["client"] =>
   (settings) => {
     const body = new Uint8Array(settings.payloadBytes).fill(1)
@@ -28,11 +28,11 @@ export const quorumCall: ClusterBench = {
   payloadBytes: 16,
   prepare: (settings) => writeGroup(settings, { faults: "crash", durable: false }),
   node: (settings, id) => serve(settings, id, EchoProtocol),
-  client: client()
+  client: makeClient()
 }
 
 export const hedgedCall: ClusterBench = {
   ...quorumCall,
   about: "the same to the nearest majority, and to the other nodes after 20 ms",
-  client: client({ hedgeMs: 20 })
+  client: makeClient({ hedgeMs: 20 })
 }

@@ -4,13 +4,13 @@
  */
 import { SimpleCounter } from "../../examples/counter/gen/counter/v1/simple_quorate.ts"
 import { SimpleNode } from "../../examples/counter/simple.ts"
-import { benchOf } from "../harness/program.ts"
+import { makeBench } from "../harness/program.ts"
 import type { ClusterBench } from "../harness/types.ts"
 
 const ABOUT = "examples/counter/simple.ts: one phase of Paxos for each call, all to all, durable"
 
 export const simplePaxos: ClusterBench = {
-  ...benchOf(ABOUT, {
+  ...makeBench(ABOUT, {
     service: SimpleCounter,
     protocol: SimpleNode,
     faults: "crash",

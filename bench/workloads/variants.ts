@@ -2,26 +2,26 @@
  * The key-value store with three ways to agree. All else is the same, so a benchmark compares the
  * ways alone.
  */
-import { Application, Ballot } from "quorate"
+import { Ballot, StateMachine } from "quorate"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { slots } from "../../apps/paxos/paxos.ts"
-import { forget } from "../../apps/paxos/proposing.ts"
-import { Paxos, partsOf } from "../../apps/paxos/protocol.ts"
-import { leads, type On, type When } from "../../apps/paxos/state.ts"
+import { compactSlots } from "../../apps/paxos/proposing.ts"
+import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
+import { isLeader, type On, type When } from "../../apps/paxos/state.ts"
 
-const { declarations, handlers } = partsOf(store)
+const { declarations, handlers } = makePaxosParts(store)
 
 /** Nodes vote to the leader alone. */
 const accept: On<"accept"> = {
   ...slots,
-  mayForget: true,
-  each: ({ message: { ballot, slot }, message, state, system, store, forward, ignore }) =>
+  sendBeforeSync: true,
+  each: ({ message: { ballot, slot }, message, state, system, persist, forward, ignore }) =>
     ballot < state.promised
       ? ignore("an old ballot")
       : [
-          store.accepted(message),
-          forward.learn({ ballot, slot }, { to: Ballot.leaderOf(ballot, system) })
+          persist.accepted(message),
+          forward.learn({ ballot, slot }, { to: Ballot.getLeader(ballot, system) })
         ]
 }
 
@@ -33,7 +33,7 @@ const learn: On<"learn"> = {
       const proposal = state.accepted.get(slot)
       if (proposal?.ballot !== ballot) return wait
       return [
-        apply(Application.entriesOf(proposal.batch)),
+        apply(StateMachine.decodeBatch(proposal.batch)),
         forward.chosen(proposal, { to: "others" })
       ]
     }
@@ -41,30 +41,30 @@ const learn: On<"learn"> = {
 }
 
 /** Each call gets a slot of its own, at the end of the turn in which it came. */
-const turnEnd: When = (context) => {
-  const { state, lanes, calls, clock, bodyBytesMax, set, forward } = context
-  const steps = [forget(context)].flat()
-  if (!leads(state)) return steps
+const onTurnEnd: When = (context) => {
+  const { state, lanes, calls, clock, bodyBytesMax, update, forward } = context
+  const steps = [compactSlots(context)].flat()
+  if (!isLeader(state)) return steps
   let slot = state.next
   for (const call of calls.after(state.proposed.lastCall)) {
     if (slot > lanes.slots.last) break
     const room = { bytes: bodyBytesMax, most: 1 }
     const atMs = clock.nowMs
-    const { batch, last: lastCall } = Application.fill([call], room, atMs)
+    const { batch, last: lastCall } = StateMachine.takeBatch([call], room, atMs)
     steps.push(
       forward.accept({ ballot: state.promised, slot: slot++, batch }),
-      set.next(slot),
-      set.proposed({ lastCall, atMs })
+      update.next(slot),
+      update.proposed({ lastCall, atMs })
     )
   }
   return steps
 }
 
-export const WAYS = {
+export const PAXOS_VARIANTS = {
   /** All nodes hear all votes, and many calls share a phase: apps/paxos as it is. */
   "all-to-all": ReplicatedStore,
   /** The leader calls the others and tells them the result, as programs with Gorums do. */
   leader: Paxos.protocol(declarations, { ...handlers, accept, learn }),
   /** Each client's call starts an all-to-all phase. */
-  call: Paxos.protocol({ ...declarations, turnEnd }, handlers)
+  call: Paxos.protocol({ ...declarations, onTurnEnd }, handlers)
 } as const

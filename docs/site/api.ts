@@ -7,7 +7,7 @@ import manifest from "../../package.json" with { type: "json" }
 import { PACKAGE, PAGES } from "./folders.ts"
 
 /** Lets the page of an entry point have the name by which programs import it. */
-const named = (entry: string, types: string): string => {
+const addModuleName = (entry: string, types: string): string => {
   const path = join(PACKAGE, types)
   const name = `quorate${entry.slice(1)}`.replace(/\.js$/, "")
   writeFileSync(path, `/** @module ${name} */\n${readFileSync(path, "utf8")}`)
@@ -16,7 +16,7 @@ const named = (entry: string, types: string): string => {
 
 export const writeApi = async (): Promise<void> => {
   const entryPoints = Object.entries(manifest.exports).flatMap(([entry, target]) =>
-    typeof target === "string" ? [] : [named(entry, target.types)]
+    typeof target === "string" ? [] : [addModuleName(entry, target.types)]
   )
   const tsconfig = join(PACKAGE, "tsconfig.json")
   const compilerOptions = { module: "nodenext", strict: true, skipLibCheck: true, types: ["node"] }

@@ -15,43 +15,43 @@ const ENTRY_POINTS = [
   "@bufbuild/protobuf/wkt"
 ]
 /** The playground has small modules of its own for these packages. */
-const OWN = { effect: "effect.ts", "@effect/vitest": "vitest.ts" }
+const SHIMS = { effect: "effect.ts", "@effect/vitest": "vitest.ts" }
 
 const RESOLUTION = {
   module: ts.ModuleKind.ESNext,
   moduleResolution: ts.ModuleResolutionKind.Bundler
 }
-const addressOf = (path: string): string => `file:///types/${relative(ROOT, path)}`
+const toEditorUri = (path: string): string => `file:///types/${relative(ROOT, path)}`
 
-export const declarations = (): Declarations => {
+export const collectDeclarations = (): Declarations => {
   const files: Record<string, string> = {}
   const paths: Record<string, Array<string>> = {}
 
   const add = (path: string): void => {
-    if (addressOf(path) in files) return
+    if (toEditorUri(path) in files) return
     const text = readFileSync(path, "utf8")
     // The comments of Effect are nine tenths of its bytes.
-    files[addressOf(path)] = path.includes("node_modules") ? withoutComments(text) : text
-    for (const { fileName } of ts.preProcessFile(files[addressOf(path)]!).importedFiles)
+    files[toEditorUri(path)] = path.includes("node_modules") ? stripComments(text) : text
+    for (const { fileName } of ts.preProcessFile(files[toEditorUri(path)]!).importedFiles)
       follow(fileName, path)
   }
   const follow = (name: string, importer: string): void => {
     const { resolvedModule } = ts.resolveModuleName(name, importer, RESOLUTION, ts.sys)
     if (resolvedModule === undefined) throw new Error(`${importer}: ${name} has no types`)
-    if (!name.startsWith(".")) paths[name] = [addressOf(resolvedModule.resolvedFileName)]
+    if (!name.startsWith(".")) paths[name] = [toEditorUri(resolvedModule.resolvedFileName)]
     add(resolvedModule.resolvedFileName)
   }
 
   for (const name of ENTRY_POINTS) follow(name, join(PACKAGE, "index.ts"))
-  for (const [name, file] of Object.entries(OWN)) {
+  for (const [name, file] of Object.entries(SHIMS)) {
     const path = join(ROOT, "docs/site/playground/worker", file)
-    paths[name] = [addressOf(path)]
+    paths[name] = [toEditorUri(path)]
     add(path)
   }
   return { files, paths }
 }
 
-const withoutComments = (text: string): string =>
+const stripComments = (text: string): string =>
   ts
     .createPrinter({ removeComments: true })
     .printFile(ts.createSourceFile("any.d.ts", text, ts.ScriptTarget.Latest))

@@ -8,4 +8,4 @@ export const PACKAGE = join(ROOT, "docs/site/tmp/package")
 export const PAGES = join(ROOT, "docs/site/tmp/pages")
 
 /** Returns the text of a file of the repository. */
-export const read = (path: string): string => readFileSync(join(ROOT, path), "utf8")
+export const readRepoFile = (path: string): string => readFileSync(join(ROOT, path), "utf8")

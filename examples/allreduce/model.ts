@@ -3,7 +3,7 @@
  * example is a noisy copy of the random pattern of its class. A batch depends only on the worker
  * and the step, so repeating a step after a crash produces the same gradient.
  */
-import { addTo, dot, partOf, sum } from "./vectors.ts"
+import { addTo, dot, getPart, sum } from "./vectors.ts"
 
 export interface Model {
   readonly features: number
@@ -37,7 +37,7 @@ export const backpropagate = (
       (_, i) => (uniform(label, i) + uniform(seed, i)) / Math.sqrt(features)
     )
     const logits = Array.from({ length: classes }, (_, row) =>
-      dot(partOf(weights, row, classes), input)
+      dot(getPart(weights, row, classes), input)
     )
     const highest = Math.max(...logits)
     const scores = logits.map((logit) => Math.exp(logit - highest))
@@ -45,7 +45,7 @@ export const backpropagate = (
     loss -= Math.log(scores[label]! / total) / BATCH_SIZE
     for (const [row, score] of scores.entries()) {
       const error = (score / total - (row === label ? 1 : 0)) / BATCH_SIZE
-      addTo(partOf(gradient, row, classes), input, error)
+      addTo(getPart(gradient, row, classes), input, error)
     }
   }
   return { loss, gradient }

@@ -1,6 +1,6 @@
 /** Runs one worker. Usage: node server.ts ID */
 import { Layer } from "effect"
-import { Observe } from "quorate"
+import { Telemetry } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { MODEL } from "./model.ts"
@@ -8,6 +8,6 @@ import { makeWorker } from "./worker.ts"
 
 const Server = Replica.layer(makeWorker(MODEL)).pipe(
   Layer.provide(NodeGroup.layerMember("group.json", Number(process.argv[2]))),
-  Layer.provide(Observe.layerMetrics(new Observe.Metrics()))
+  Layer.provide(Telemetry.layerMetrics(new Telemetry.Metrics()))
 )
 Layer.launch(Server).pipe(runMain)

@@ -1,7 +1,7 @@
 /** Helpers for vectors of 32-bit floats. */
 
 /** Returns part `index` of `count` nearly equal parts, without copying it. */
-export const partOf = (vector: Float32Array, index: number, count: number): Float32Array => {
+export const getPart = (vector: Float32Array, index: number, count: number): Float32Array => {
   const startOf = (part: number) => Math.floor((vector.length * part) / count)
   return vector.subarray(startOf(index), startOf(index + 1))
 }

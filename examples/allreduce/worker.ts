@@ -6,17 +6,18 @@
  * arrived. Every call is therefore safe to retry, and any worker can restore any other worker.
  */
 import { Effect } from "effect"
-import { Observe } from "quorate"
+import { Telemetry } from "quorate"
 import { AllReduce } from "./gen/allreduce/v1/allreduce_quorate.ts"
 import { backpropagate, descend, initialWeights, type Model } from "./model.ts"
-import { concat, partOf, sum, toBytes, toFloats } from "./vectors.ts"
+import { concat, getPart, sum, toBytes, toFloats } from "./vectors.ts"
 
 /** The most rounds that a phase can have. `scatter` uses one round per worker. */
 const WORKERS_MAX = 64
 
 /** Returns the handlers of a worker. All workers must use the same model. */
 export const makeWorker = (model: Model) => {
-  const chunkOf = (bytes: Uint8Array, chunk: number) => partOf(toFloats(bytes), chunk, model.chunks)
+  const chunkOf = (bytes: Uint8Array, chunk: number) =>
+    getPart(toFloats(bytes), chunk, model.chunks)
 
   /** Adds a chunk of the weights for `step`, and switches to them once they are complete. */
   const stage = (state: State, step: number, chunk: number, values: Uint8Array): State => {
@@ -35,19 +36,19 @@ export const makeWorker = (model: Model) => {
       getStatus: ({ state: { training }, reply }) =>
         Effect.map(sentBytes, (sentBytes) => reply({ step: training.step, sentBytes })),
 
-      compute: ({ message: { step }, state: { training }, self, set, reply, fail }) => {
-        if (step !== training.step) return fail("conflict", wrongStep(step, training))
+      compute: ({ message: { step }, state: { training }, self, update, reply, fail }) => {
+        if (step !== training.step) return fail("conflict", formatStepError(step, training))
         const { loss, gradient } = backpropagate(model, toFloats(training.weights), self, step)
-        return [set.training({ ...training, gradient: toBytes(gradient) }), reply({ loss })]
+        return [update.training({ ...training, gradient: toBytes(gradient) }), reply({ loss })]
       },
 
       reduce: ({ message: { step, chunk }, state: { training }, system, forward, fail }) => {
         if (chunk >= model.chunks) return fail("invalid", `unknown chunk ${chunk}`)
-        if (step !== training.step) return fail("conflict", wrongStep(step, training))
+        if (step !== training.step) return fail("conflict", formatStepError(step, training))
         if (training.gradient === undefined) return fail("conflict", "no gradient: call Compute")
         const gradient = chunkOf(training.gradient, chunk)
         return system.members.map((to, owner) => {
-          const values = toBytes(partOf(gradient, owner, system.size))
+          const values = toBytes(getPart(gradient, owner, system.size))
           return forward.scatter({ step, chunk, owner, values }, { to })
         })
       },
@@ -66,12 +67,12 @@ export const makeWorker = (model: Model) => {
 
       gather: {
         heard: {
-          all: ({ votes, state: { training }, set, reply, fail }) => {
+          all: ({ votes, state: { training }, update, reply, fail }) => {
             const { step, chunk } = votes.message
-            if (step !== training.step) return fail("conflict", wrongStep(step, training))
+            if (step !== training.step) return fail("conflict", formatStepError(step, training))
             const gradient = concat(votes.all.map(({ message }) => toFloats(message.values)))
             const weights = toBytes(descend(model, chunkOf(training.weights, chunk), gradient))
-            return [set.training(stage(training, step + 1, chunk, weights)), reply({})]
+            return [update.training(stage(training, step + 1, chunk, weights)), reply({})]
           }
         }
       },
@@ -79,11 +80,11 @@ export const makeWorker = (model: Model) => {
       download: ({ message: { step, chunk }, state: { training }, reply, fail }) =>
         step === training.step
           ? reply({ step, chunk, values: toBytes(chunkOf(training.weights, chunk)) })
-          : fail("conflict", wrongStep(step, training)),
+          : fail("conflict", formatStepError(step, training)),
 
-      upload: ({ message: { step, chunk, values }, state: { training }, set, reply, fail }) =>
+      upload: ({ message: { step, chunk, values }, state: { training }, update, reply, fail }) =>
         chunk < model.chunks && values.length === chunkOf(training.weights, chunk).byteLength
-          ? [set.training(stage(training, step, chunk, values)), reply({})]
+          ? [update.training(stage(training, step, chunk, values)), reply({})]
           : fail("invalid", `chunk ${chunk} with ${values.length} bytes does not fit the model`)
     }
   )
@@ -99,12 +100,12 @@ interface State {
   readonly staged?: { readonly step: number; readonly chunks: ReadonlyMap<number, Uint8Array> }
 }
 
-const wrongStep = (step: number, state: State): string =>
+const formatStepError = (step: number, state: State): string =>
   `expected step ${step}, but the worker is at step ${state.step}`
 
 /** Reads the transport's counters of the bytes that this worker has sent to the other workers. */
 const sentBytes = Effect.gen(function* () {
-  const metrics = (yield* Observe.CurrentMetrics)?.read() ?? []
+  const metrics = (yield* Telemetry.CurrentMetrics)?.read() ?? []
   const sent = metrics.find(({ name }) => name === "quorate_node_link_sent_bytes_total")
   return sent?.type === "counter" ? sent.samples.reduce((total, { value }) => total + value, 0) : 0
 })

@@ -7,12 +7,12 @@ const group = { nodes: 5, calls: { agree: [{ yes: [1, 2] }, { yes: [2, 3, 5] }, 
 it.effect("nodes with different opinions agree, although two of five stop for good", () =>
   Simulation.check(BenOrNode, { ...group, runs: 10 }, (run) => [
     run.agreement("agree", ({ yes }) => yes),
-    run.answered("agree", 1)
+    run.replied("agree", 1)
   ])
 )
 
 it.effect("a majority answers if all nodes come back", () =>
   Simulation.check(BenOrNode, { ...group, runs: 10, faults: { diskLost: false } }, (run) =>
-    run.answered("agree", 3)
+    run.replied("agree", 3)
   )
 )

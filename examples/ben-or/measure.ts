@@ -1,7 +1,7 @@
 /** Measures how long agreement takes, by the number of nodes (out of five) that vote yes. */
 import { writeFileSync } from "node:fs"
 import { Effect } from "effect"
-import { Load, NodeGroup, runMain } from "quorate/platform-node"
+import { Benchmark, NodeGroup, runMain } from "quorate/platform-node"
 import { Simulation } from "quorate/testing"
 import { BenOrNode } from "./benOr.ts"
 import { BenOr } from "./gen/benor/v1/benor_quorate.ts"
@@ -15,7 +15,7 @@ Effect.gen(function* () {
   const runs = []
   for (const voters of [[], [1], [1, 2]]) {
     const [yes, call] = [voters.length, BenOr.use((benOr) => benOr.agree({ yes: voters }))]
-    runs.push({ yes, on: "processes", ...(yield* Load.measure(call, load)) })
+    runs.push({ yes, on: "processes", ...(yield* Benchmark.run(call, load)) })
     runs.push({ yes, on: "virtual time", ...(yield* Simulation.measure(BenOrNode, call, virtual)) })
   }
   console.table(runs, ["yes", "on", "p50Us", "p99Us", "errors"])

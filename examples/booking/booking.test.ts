@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { createServer } from "node:net"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { Refused } from "quorate/replicated"
+import { RejectedError } from "quorate/replicated"
 import { checkReplicated } from "quorate/replicated/testing"
 import { assert, it, onTestFinished } from "vitest"
 import { seats } from "./seats.ts"
@@ -27,7 +27,7 @@ it("sells no seat twice, and none is lost when an instance ends", async () => {
   const folder = mkdtempSync(join(tmpdir(), "booking-"))
   const ports = [await freePort(), await freePort(), await freePort()]
   const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
-  const start = (self: number) => seats.start({ nodes, self, data: join(folder, `${self}`) })
+  const start = (id: number) => seats.start({ nodes, id, dataDir: join(folder, `${id}`) })
   const [ann, bob, eve] = await Promise.all([start(1), start(2), start(3)])
   onTestFinished(async () => {
     await Promise.all([ann, bob, eve].map((node) => node.stop()))
@@ -36,7 +36,7 @@ it("sells no seat twice, and none is lost when an instance ends", async () => {
 
   assert.deepEqual(await ann.book({ seat: "A1", user: "ann" }), { seat: "A1", number: 1 })
   const why = await bob.book({ seat: "A1", user: "bob" }).then(String, (error) => error)
-  assert.instanceOf(why, Refused)
+  assert.instanceOf(why, RejectedError)
   await ann.stop()
   await bob.book({ seat: "A2", user: "bob" })
   assert.deepEqual({ ...(await eve.read(({ owners }) => owners)) }, { A1: "ann", A2: "bob" })

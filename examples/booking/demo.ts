@@ -3,8 +3,8 @@ import { fork } from "node:child_process"
 import { setTimeout as sleep } from "node:timers/promises"
 import { fileURLToPath } from "node:url"
 
-const SELVES = [1, 2, 3]
-const NODES = SELVES.map((self) => `127.0.0.1:710${self}`).join(",")
+const IDS = [1, 2, 3]
+const NODES = IDS.map((self) => `127.0.0.1:710${self}`).join(",")
 
 const keepRunning = async (self: number): Promise<void> => {
   for (;;) {
@@ -20,4 +20,4 @@ const keepRunning = async (self: number): Promise<void> => {
   }
 }
 process.once("SIGTERM", () => process.exit())
-await Promise.all(SELVES.map(keepRunning))
+await Promise.all(IDS.map(keepRunning))

@@ -1,12 +1,12 @@
 /** The seats of a theatre. Several instances sell them, and none is sold twice. */
-import { Refused, replicated } from "quorate/replicated"
+import { RejectedError, replicated } from "quorate/replicated"
 
 export const seats = replicated({
   name: "seats",
   state: () => ({ owners: {} as Record<string, string>, bookings: 0 }),
   commands: {
     book: (state, { seat, user }: { seat: string; user: string }) => {
-      if (seat in state.owners) throw new Refused(`${seat} is taken`)
+      if (seat in state.owners) throw new RejectedError(`${seat} is taken`)
       state.owners[seat] = user
       return { seat, number: ++state.bookings }
     }

@@ -7,7 +7,7 @@ import { createServer, type ServerResponse } from "node:http"
 import { seats } from "./seats.ts"
 
 const { PORT = "8001", SELF = "1", NODES, DATA = `data-${SELF}` } = process.env
-const node = await seats.start({ nodes: NODES, self: SELF, data: DATA })
+const node = await seats.start({ nodes: NODES, id: SELF, dataDir: DATA })
 // An instance cannot go on if its disk is full, for example. Something must start it again.
 node.stopped.catch(({ message }) => {
   console.error(message)

@@ -1,11 +1,11 @@
 import { create } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { pbft, pbftClient } from "quorate/consensus"
+import { makePbftClient, pbft } from "quorate/consensus"
 import { linearizable, Simulation } from "quorate/testing"
-import { clientOf, publish, subscribe } from "./bus.ts"
+import { makeBusClient, publish, subscribe } from "./bus.ts"
 import { RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 import { BusNode, bus } from "./node.ts"
-import { clientsOf, list } from "./workload.ts"
+import { listModel, makeBusWorkload } from "./workload.ts"
 
 const group = `${import.meta.dirname}/group.json`
 const options = {
@@ -17,16 +17,22 @@ const options = {
 it.effect("subscribers lose no event, get none twice, and see the same order", () =>
   Simulation.check(
     BusNode,
-    { ...options, group, runs: 30, clients: clientsOf({ publish, subscribe }) },
-    (run) => linearizable(run.operations, list)
+    { ...options, group, runs: 30, clients: makeBusWorkload({ publish, subscribe }) },
+    (run) => linearizable(run.operations, listModel)
   )
 )
 
 it.effect("so they do if one of four nodes lies", () =>
   Simulation.check(
     pbft(bus),
-    { ...options, nodes: 4, byzantine: 1, runs: 5, clients: clientsOf(clientOf(pbftClient(bus))) },
-    (run) => linearizable(run.operations, list)
+    {
+      ...options,
+      nodes: 4,
+      byzantine: 1,
+      runs: 5,
+      clients: makeBusWorkload(makeBusClient(makePbftClient(bus)))
+    },
+    (run) => linearizable(run.operations, listModel)
   )
 )
 

@@ -1,13 +1,15 @@
 /** An event bus: all subscribers get the events in the same order, whichever node they ask. */
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { Data, Effect, Option, Schedule, Stream } from "effect"
-import type { CallFailed } from "quorate"
-import { paxosClient } from "quorate/consensus"
+import type { CallError } from "quorate"
+import { makePaxosClient } from "quorate/consensus"
 import type { Answer, RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 import { bus } from "./node.ts"
 
 /** The subscriber has fallen too far behind, or its position comes from a different bus. */
-export class EventsDeleted extends Data.TaggedError("EventsDeleted")<{ readonly after: bigint }> {
+export class EventsDeletedError extends Data.TaggedError("EventsDeletedError")<{
+  readonly after: bigint
+}> {
   override get message(): string {
     return `cannot resume after event ${this.after}: subscribe again without a position`
   }
@@ -23,18 +25,18 @@ const START: Position = { number: 0n, origin: "" }
 /** A node waits so long for an event. Then the subscriber asks again. */
 const WAIT = { timeoutMs: 60_000 }
 
-type Ask<R> = (
+type Call<R> = (
   request: MessageInitShape<typeof RequestSchema>,
   options?: typeof WAIT
-) => Effect.Effect<Answer, CallFailed, R>
+) => Effect.Effect<Answer, CallError, R>
 
-/** The calls of the bus, by Paxos, or by `pbftClient(bus)` if nodes may lie. */
-export const clientOf = <R>({
+/** The calls of the bus, by Paxos, or by `makePbftClient(bus)` if nodes may lie. */
+export const makeBusClient = <R>({
   submit,
   read
 }: {
-  readonly submit: Ask<R>
-  readonly read: Ask<R>
+  readonly submit: Call<R>
+  readonly read: Call<R>
 }) => ({
   /** Returns the number of the event. By then most nodes have it on disk. */
   publish: (topic: string, payload: Uint8Array) =>
@@ -49,7 +51,7 @@ export const clientOf = <R>({
         Effect.retry(Schedule.spaced("100 millis")),
         Effect.flatMap(({ events, last, origin, deleted }) =>
           deleted
-            ? new EventsDeleted({ after: seen.number })
+            ? new EventsDeletedError({ after: seen.number })
             : Effect.succeed([
                 events.map((event) => ({ ...event, origin })),
                 Option.some({ number: last, origin })
@@ -59,5 +61,5 @@ export const clientOf = <R>({
     )
 })
 
-const { submit, readFirst } = paxosClient(bus)
-export const { publish, subscribe } = clientOf({ submit, read: readFirst })
+const { submit, readFirst } = makePaxosClient(bus)
+export const { publish, subscribe } = makeBusClient({ submit, read: readFirst })

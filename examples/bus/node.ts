@@ -1,13 +1,13 @@
 /** A node of the bus. All nodes keep the same events in the same order, which Paxos gives them. */
-import { type Application, type ReadOnly, Table } from "quorate"
+import { type ReadOnly, type StateMachine, Table } from "quorate"
 import { paxos } from "quorate/consensus"
 import { AnswerSchema, type Request, RequestSchema } from "./gen/bus/v1/bus_pb.ts"
 
 /** The bus deletes its oldest events when all of them have more bytes. */
-const ALL_BYTES_MAX = 64 * 1_048_576
+const TOTAL_BYTES_MAX = 64 * 1_048_576
 const EVENT_BYTES_MAX = 524_288
 /** A node looks at events of so many bytes for one answer, and at one more. */
-const LOOK_BYTES = 262_144
+const SCAN_BYTES = 262_144
 
 interface Event {
   readonly number: bigint
@@ -15,7 +15,7 @@ interface Event {
   readonly payload: Uint8Array
 }
 interface State {
-  /** All events from `first` to `last`, by `keyOf` their numbers. */
+  /** All events from `first` to `last`, by `toKey` their numbers. */
   readonly events: Table<Event>
   first: bigint
   last: bigint
@@ -25,19 +25,19 @@ interface State {
 }
 
 /** Tables sort their keys as texts. */
-const keyOf = (number: bigint): string => `${number}`.padStart(20, "0")
+const toKey = (number: bigint): string => `${number}`.padStart(20, "0")
 /** An event also takes room beside its topic and its payload. */
-const bytesOf = ({ topic, payload }: Pick<Event, "topic" | "payload">): number =>
+const eventBytes = ({ topic, payload }: Pick<Event, "topic" | "payload">): number =>
   100 + topic.length + payload.length
 
 const add = (state: State, topic: string, payload: Uint8Array, call: string) => {
   state.origin ||= call
   const event = { number: ++state.last, topic, payload }
-  state.events.set(keyOf(event.number), event)
-  state.bytes += bytesOf(event)
-  while (state.bytes > ALL_BYTES_MAX) {
-    const oldest = keyOf(state.first++)
-    state.bytes -= bytesOf(state.events.get(oldest)!)
+  state.events.set(toKey(event.number), event)
+  state.bytes += eventBytes(event)
+  while (state.bytes > TOTAL_BYTES_MAX) {
+    const oldest = toKey(state.first++)
+    state.bytes -= eventBytes(state.events.get(oldest)!)
     state.events.delete(oldest)
   }
   return { last: event.number }
@@ -52,21 +52,21 @@ const find = (state: ReadOnly<State>, { topic, after, origin }: Request) => {
   const events: Array<Event> = []
   let last = after
   let bytes = 0
-  for (const [, event] of state.events.entries(keyOf(after + 1n))) {
+  for (const [, event] of state.events.entries(toKey(after + 1n))) {
     last = event.number
     if (event.topic === topic) events.push(event)
-    bytes += bytesOf(event)
-    if (bytes > LOOK_BYTES) return { events, last, origin: state.origin }
+    bytes += eventBytes(event)
+    if (bytes > SCAN_BYTES) return { events, last, origin: state.origin }
   }
   return events.length > 0 ? { events, last, origin: state.origin } : undefined
 }
 
-export const bus: Application.Application<State, typeof RequestSchema, typeof AnswerSchema> = {
+export const bus: StateMachine.StateMachine<State, typeof RequestSchema, typeof AnswerSchema> = {
   operation: RequestSchema,
   result: AnswerSchema,
   initial: () => ({ events: new Table(), first: 1n, last: 0n, bytes: 0, origin: "" }),
-  wrong: ({ topic, payload = new Uint8Array() }) =>
-    bytesOf({ topic, payload }) > EVENT_BYTES_MAX
+  validate: ({ topic, payload = new Uint8Array() }) =>
+    eventBytes({ topic, payload }) > EVENT_BYTES_MAX
       ? `an event has at most ${EVENT_BYTES_MAX} bytes`
       : undefined,
   apply: (state, request, { call }) =>
@@ -74,7 +74,7 @@ export const bus: Application.Application<State, typeof RequestSchema, typeof An
       ? (find(state, request) ?? { last: request.after, origin: request.origin })
       : add(state, request.topic, request.payload, call),
   read: find,
-  recovered: (state, name) => void (state.origin = name)
+  onRecovered: (state, name) => void (state.origin = name)
 }
 
 export const BusNode = paxos(bus)

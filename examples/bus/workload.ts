@@ -1,10 +1,10 @@
 /** Publishers and subscribers for the simulator, and the model that their history must match. */
 import { Effect, Schedule, Stream } from "effect"
 import { type Model, operation } from "quorate/testing"
-import type { clientOf, Position } from "./bus.ts"
+import type { makeBusClient, Position } from "./bus.ts"
 
 /** The bus as a single list, in which the first event has number 1. */
-export const list: Model<ReadonlyArray<{ readonly topic: string; readonly text: string }>> = {
+export const listModel: Model<ReadonlyArray<{ readonly topic: string; readonly text: string }>> = {
   initial: [],
   operations: {
     publish: (events, event) => ({ state: [...events, event], output: events.length + 1 }),
@@ -16,7 +16,7 @@ export const list: Model<ReadonlyArray<{ readonly topic: string; readonly text: 
   }
 }
 
-export const clientsOf = <R>(calls: ReturnType<typeof clientOf<R>>) => {
+export const makeBusWorkload = <R>(calls: ReturnType<typeof makeBusClient<R>>) => {
   const publisher = (name: string) =>
     Effect.forEach([1, 2, 3, 4, 5, 6], (i) => {
       const event = { topic: i % 3 === 0 ? "other" : "news", text: `${name}${i}` }

@@ -7,7 +7,7 @@ it.effect("every call is counted once, whoever leads", () =>
   Simulation.check(
     CounterNode,
     { nodes: 3, runs: 10, calls: { add: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] } },
-    (run) => [run.agreement("add", ({ total }) => total), run.answered("add", 1)]
+    (run) => [run.agreement("add", ({ total }) => total), run.replied("add", 1)]
   )
 )
 
@@ -15,6 +15,6 @@ it.effect("the simple counter counts as well, while its first node is there", ()
   Simulation.check(
     SimpleNode,
     { nodes: 3, runs: 10, calls: { add: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] } },
-    (run) => [run.agreement("add", ({ sum }) => sum), run.answered("add", 1)]
+    (run) => [run.agreement("add", ({ sum }) => sum), run.replied("add", 1)]
   )
 )

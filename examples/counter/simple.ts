@@ -6,7 +6,7 @@ const slots = { lane: "slots", index: (m: { slot: number }) => m.slot } as const
 export const SimpleNode = SimpleCounter.protocol(
   {
     lanes: { slots: { window: 1024 } },
-    application: {
+    stateMachine: {
       command: SlotSchema,
       initial: () => ({ sum: 0 }),
       apply: (state, { amount }) => ({ sum: (state.sum += amount) })

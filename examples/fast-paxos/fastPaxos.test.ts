@@ -6,7 +6,7 @@ import { Effect, Layer } from "effect"
 import { Group } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { Exhaustive, Simulation, type Verdict } from "quorate/testing"
+import { ModelChecker, Simulation, type Verdict } from "quorate/testing"
 import { FastPaxosNode } from "./fastPaxos.ts"
 
 /** The quorums of 1 to `size`: `fast` nodes choose a text in the fast round, a majority later. */
@@ -18,15 +18,15 @@ const calls = { propose: [{ text: "a" }, { text: "b" }] }
 const five = { nodes: 5, quorums: quorumsOf(5, 4), calls }
 
 /** Everybody gets one text, whatever they asked for. */
-const oneText = (group: Pick<Exhaustive.Group<any>, "replies">): Verdict => {
+const oneText = (group: Pick<ModelChecker.GroupState<any>, "replies">): Verdict => {
   const texts = new Set(group.replies("propose").map(({ message }: any) => message.text))
-  return texts.size < 2 ? { holds: true } : { holds: false, why: `chosen: ${[...texts].join()}` }
+  return texts.size < 2 ? { holds: true } : { holds: false, reason: `chosen: ${[...texts].join()}` }
 }
 
 it.effect("one text is chosen, whatever fails", () =>
   Simulation.check(FastPaxosNode, { ...five, runs: 15 }, (run) => [
     oneText(run),
-    run.answered("propose", 1)
+    run.replied("propose", 1)
   ])
 )
 
@@ -34,16 +34,18 @@ it.effect("one text is chosen, whatever fails", () =>
 const collision = {
   nodes: 3,
   calls,
-  reaches: (call: number) => (call === 0 ? [1] : [2, 3]),
+  recipients: (call: number) => (call === 0 ? [1] : [2, 3]),
   timers: 0
 }
 
 it.effect("after a collision the nodes choose one text, in every order", () =>
   Effect.gen(function* () {
     const options = { ...collision, quorums: quorumsOf(3, 3) }
-    const answered = (group: Pick<Exhaustive.Group<any>, "replies">): Verdict =>
-      group.replies("propose").length === 3 ? { holds: true } : { holds: false, why: "no answer" }
-    const result = yield* Exhaustive.check(FastPaxosNode, options, oneText, answered)
+    const answered = (group: Pick<ModelChecker.GroupState<any>, "replies">): Verdict =>
+      group.replies("propose").length === 3
+        ? { holds: true }
+        : { holds: false, reason: "no answer" }
+    const result = yield* ModelChecker.check(FastPaxosNode, options, oneText, answered)
     expect(result.isComplete).toBe(true)
   })
 )
@@ -55,7 +57,7 @@ it.live("a node does not start if a majority is a fast quorum", () =>
     const nodes = Group.nodes([1, 2, 3, 4, 5].map((id) => `127.0.0.1:700${id}`))
     const quorums = quorumsOf(5, 3)
     const group = { group: "fast", faults: "crash", durable: true, quorums, nodes } as const
-    const member = NodeGroup.layerMember(group, 1, { dataFolder: join(folder, "1"), init: true })
+    const member = NodeGroup.layerMember(group, 1, { dataDir: join(folder, "1"), init: true })
     const node = Replica.layer(FastPaxosNode).pipe(Layer.provide(member))
     const { message } = yield* Effect.flip(Layer.build(node))
     expect(message).toMatch(/the "fast" quorum .* the "fast" quorum .* the "classic" quorum /)
@@ -70,12 +72,12 @@ const Wrong: typeof FastPaxosNode = { ...FastPaxosNode, spec: { ...spec, statefu
 it.effect("two texts are chosen if a majority is a fast quorum", () =>
   Effect.gen(function* () {
     const found = yield* Effect.flip(
-      Exhaustive.check(Wrong, { ...collision, quorums: quorumsOf(3, 2) }, oneText)
+      ModelChecker.check(Wrong, { ...collision, quorums: quorumsOf(3, 2) }, oneText)
     )
     expect(found.schedule, found.message).toHaveLength(7)
     // About one run in a hundred shows it.
     const drawn = { ...five, quorums: quorumsOf(5, 3), faults: "none", seed: 264 } as const
-    const { why } = yield* Effect.flip(Simulation.check(Wrong, drawn, oneText))
-    expect(why).toContain("agreement: ")
+    const { reason } = yield* Effect.flip(Simulation.check(Wrong, drawn, oneText))
+    expect(reason).toContain("agreement: ")
   })
 )

@@ -51,31 +51,31 @@ export const FastPaxosNode = FastPaxos.protocol(
     ],
     timers: {
       // Too few nodes have voted in the fast round, or the node of a later one has stopped.
-      prepare: ({ state, self, system, calls, forward, arm, wait }) =>
+      prepare: ({ state, self, system, calls, forward, setTimer, wait }) =>
         state.chosen !== undefined || calls.count === 0
           ? wait
           : [
-              forward.prepare({ round: Ballot.after(state.promised, self, system) }),
-              arm("prepare", 200 + 100 * system.rank(self) + 20 * state.promised)
+              forward.prepare({ round: Ballot.next(state.promised, self, system) }),
+              setTimer("prepare", 200 + 100 * system.rank(self) + 20 * state.promised)
             ]
     }
   },
   {
-    propose: ({ message, state, self, system, calls, store, forward, reply, arm, wait }) => {
+    propose: ({ message, state, self, system, calls, persist, forward, reply, setTimer, wait }) => {
       if (state.chosen !== undefined) return reply({ text: state.chosen })
       const vote = { round: FAST, text: message.text }
       return [
-        calls.count > 0 ? wait : arm("prepare", 200 + 100 * system.rank(self)),
-        ...(state.promised > FAST || state.vote ? [] : [store.vote(vote), forward.accepted(vote)])
+        calls.count > 0 ? wait : setTimer("prepare", 200 + 100 * system.rank(self)),
+        ...(state.promised > FAST || state.vote ? [] : [persist.vote(vote), forward.accepted(vote)])
       ]
     },
     // Phase 1b
     prepare: {
       ...lane,
-      each: ({ message: { round }, author, state, store, forward, ignore }) =>
+      each: ({ message: { round }, author, state, persist, forward, ignore }) =>
         round <= state.promised
           ? ignore("an old round")
-          : [store.promised(round), forward.promise({ round, vote: state.vote }, { to: author })]
+          : [persist.promised(round), forward.promise({ round, vote: state.vote }, { to: author })]
     },
     // Phase 2a
     promise: {
@@ -86,7 +86,7 @@ export const FastPaxosNode = FastPaxos.protocol(
           const text =
             pick(
               votes.all.map(({ message }) => message.vote),
-              (text) => votes.for([FAST, text]).mayAgree(system.named("fast"))
+              (text) => votes.for([FAST, text]).canAgree(system.named("fast"))
             ) ?? calls.oldest?.message.text
           return text === undefined ? wait : forward.accept({ round, text })
         }
@@ -95,20 +95,20 @@ export const FastPaxosNode = FastPaxos.protocol(
     // Phase 2b
     accept: {
       ...lane,
-      each: ({ message, state, store, forward, ignore }) =>
+      each: ({ message, state, persist, forward, ignore }) =>
         message.round < state.promised
           ? ignore("an old round")
-          : [store.vote(message), forward.accepted(message)]
+          : [persist.vote(message), forward.accepted(message)]
     },
     accepted: {
       ...lane,
       agreeOn: (m) => m.text,
       agreed: {
-        classic: ({ votes, round, system, calls, store, reply, wait }) =>
+        classic: ({ votes, round, system, calls, persist, reply, wait }) =>
           round === FAST && !votes.agreed(system.named("fast"))
             ? wait
             : [
-                store.chosen(votes.value),
+                persist.chosen(votes.value),
                 ...[...calls.after(0)].map(({ call }) => reply({ text: votes.value }, { call }))
               ]
       },
@@ -117,11 +117,11 @@ export const FastPaxosNode = FastPaxos.protocol(
         // one at the earliest. So its vote is a promise for that, and one node proposes at once.
         classic: ({ votes, round, self, system, forward, wait }) => {
           const next = FAST + 1
-          if (round !== FAST || self !== Ballot.leaderOf(next, system)) return []
+          if (round !== FAST || self !== Ballot.getLeader(next, system)) return []
           if (votes.count === votes.all.length) return wait
           const text = pick(
             votes.all.map(({ message }) => message),
-            (text) => votes.for(text).mayAgree(system.named("fast"))
+            (text) => votes.for(text).canAgree(system.named("fast"))
           )
           return forward.accept({ round: next, text: text! })
         }

@@ -1,7 +1,7 @@
 import { expect, it } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Quorum } from "quorate"
-import { allAnswered, operation, Simulation } from "quorate/testing"
+import { allCompleted, operation, Simulation } from "quorate/testing"
 import { Gossip } from "./gen/gossip/v1/gossip_quorate.ts"
 import { gossip } from "./gossip.ts"
 
@@ -32,7 +32,7 @@ it.effect("all nodes get the data if it is spread until they have it, whatever f
       faults: { clientDies: false, diskLost: false, diskOlder: false },
       clients: [operation("spread", null, all)]
     },
-    (run) => allAnswered(run.operations, 0)
+    (run) => allCompleted(run.operations, 0)
   )
 })
 
@@ -45,14 +45,14 @@ const once = (fanOut: number) => {
     const [{ outcome }] = operations as any
     return outcome.output === 0
       ? { holds: true }
-      : { holds: false, why: `${outcome.output} nodes lack it` }
+      : { holds: false, reason: `${outcome.output} nodes lack it` }
   })
 }
 
 it.effect("once is enough if each node tells eight others, and not if it tells two", () =>
   Effect.gen(function* () {
     yield* once(8)
-    const { why } = yield* Effect.flip(once(2))
-    expect(why).toMatch(/^[1-9]\d* nodes lack it$/)
+    const { reason } = yield* Effect.flip(once(2))
+    expect(reason).toMatch(/^[1-9]\d* nodes lack it$/)
   })
 )

@@ -5,19 +5,19 @@
  * distributed systems, 2004
  */
 import { create } from "@bufbuild/protobuf"
-import type { NodeId, System } from "quorate"
+import type { NodeId, QuorumSystem } from "quorate"
 import { DataSchema, Gossip } from "./gen/gossip/v1/gossip_quorate.ts"
 
-interface Chance {
+interface RandomContext {
   readonly self: NodeId
-  readonly system: System
+  readonly system: QuorumSystem
   readonly random: (label: number) => number
 }
 
 /** @param fanOut each node tells so many others */
 export const gossip = (fanOut: number) => {
   // `random` draws a number for each member, anew for each call.
-  const some = ({ self, system, random }: Chance): ReadonlyArray<NodeId> =>
+  const some = ({ self, system, random }: RandomContext): ReadonlyArray<NodeId> =>
     system.members
       .filter((node) => node !== self)
       .sort((a, b) => random(a) - random(b))
@@ -29,16 +29,16 @@ export const gossip = (fanOut: number) => {
       evolve: (state, data) => void (state.latest = data)
     },
     {
-      spread: ({ message: data, store, forward, reply, ...chance }) => [
-        store(data),
+      spread: ({ message: data, persist, forward, reply, ...chance }) => [
+        persist(data),
         forward.pass(data, { to: some(chance) }),
         reply({})
       ],
       pass: {
         heard: {
           // Acts once. In a group whose nodes may lie, one of these is correct.
-          oneCorrect: ({ votes: { message: data }, store, forward, ...chance }) => [
-            store(data),
+          oneCorrect: ({ votes: { message: data }, persist, forward, ...chance }) => [
+            persist(data),
             forward.pass(data, { to: some(chance) })
           ]
         }

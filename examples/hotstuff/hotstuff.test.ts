@@ -1,6 +1,6 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Exhaustive, Simulation } from "quorate/testing"
+import { ModelChecker, Simulation } from "quorate/testing"
 import { equivocating } from "./faulty.ts"
 import { HotStuffNode } from "./hotstuff.ts"
 
@@ -14,21 +14,21 @@ it.effect("all nodes run the same commands in one order, although one node lies"
       mayLag: true,
       calls: { submit: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] }
     },
-    (run) => [run.agreement("submit", ({ sum }) => sum), run.answered("submit", 2)]
+    (run) => [run.agreement("submit", ({ sum }) => sum), run.replied("submit", 2)]
   )
 )
 
 it.effect("two nodes that lead one after the other agree, in every order", () =>
   Effect.gen(function* () {
-    const result = yield* Exhaustive.check(
+    const result = yield* ModelChecker.check(
       HotStuffNode,
       {
         nodes: 2,
         byzantine: [],
         calls: { submit: [{ amount: 1 }, { amount: 2 }] },
-        reaches: (call) => [call + 1],
+        recipients: (call) => [call + 1],
         timers: [0, 2],
-        seconds: 60
+        cpuSecondsMax: 60
       },
       (group) => group.agreement("submit", ({ sum }) => sum)
     )

@@ -5,7 +5,7 @@
  */
 import { createHash } from "node:crypto"
 import { create, toBinary } from "@bufbuild/protobuf"
-import { Batches, Proof, type Service, type System } from "quorate"
+import { Batches, Proof, type QuorumSystem, type Service } from "quorate"
 import {
   type Block,
   BlockSchema,
@@ -27,7 +27,7 @@ const BATCH = 256
 /** Heights that are open at once. Nodes take a checkpoint after each half of them. */
 const WINDOW = 128
 /** The base interval at which a node checks that the leader is serving its calls. */
-const LOOK_MS = 1000
+const VIEW_TIMEOUT_MS = 1000
 
 interface State {
   view: number
@@ -55,67 +55,73 @@ interface Declared {
   readonly command: typeof CommandSchema
   readonly query: never
 }
-type Moves<Part extends keyof Hook> = Pick<Hook, Part>
+type Context<Part extends keyof Hook> = Pick<Hook, Part>
 type Hook = Parameters<Service.HookOf<HotStuff, Declared>>[0]
 
 /** The first block stands on it. It needs no proof. */
 const GENESIS = create(NameSchema)
 
-const key = ({ id }: Pick<Name, "id">) => Buffer.from(id).toString("hex")
-const nameOf = (block: Block) => {
+const toKey = ({ id }: Pick<Name, "id">) => Buffer.from(id).toString("hex")
+const toBlockRef = (block: Block) => {
   const id = Uint8Array.from(createHash("sha256").update(toBinary(BlockSchema, block)).digest())
   return create(NameSchema, { height: block.height, view: block.view, id })
 }
-const leaderOf = (view: number, system: System) => system.member(view % system.size)
+const getLeader = (view: number, system: QuorumSystem) => system.member(view % system.size)
 
-type Place = Pick<Name, "height" | "view">
+type Position = Pick<Name, "height" | "view">
 /** All blocks of a view are above those of earlier views. So a node votes once for each place. */
-const isAbove = (one: Place, other: Place) =>
+const isAbove = (one: Position, other: Position) =>
   one.view > other.view || (one.view === other.view && one.height > other.height)
 
-const topOf = ({ blocks: [top = GENESIS] }: Chain) => top
+const getTip = ({ blocks: [top = GENESIS] }: Chain) => top
 /** What a certificate proves. `undefined`: nothing. */
-const provenBy = (certificate: Proof.Certificate | undefined, system: System) =>
+const getCertified = (certificate: Proof.Certificate | undefined, system: QuorumSystem) =>
   certificate === undefined
     ? create(ChainSchema)
     : Proof.agreed(HotStuff, "vote", certificate, system, system.quorum)?.message
 
 /** updateQCHigh */
-const raise = (
-  { state, store, arm }: Moves<"state" | "store" | "arm">,
+const updateHighQc = (
+  { state, persist, setTimer }: Context<"state" | "persist" | "setTimer">,
   chain: Chain,
   certificate: Proof.Certificate | undefined
 ) => {
-  const [top, before] = [topOf(chain), topOf(state.high.chain!)]
+  const [top, before] = [getTip(chain), getTip(state.high.chain!)]
   if (!isAbove(top, before)) return []
-  const stored = store.high({ chain, certificate })
+  const stored = persist.high({ chain, certificate })
   // The first certified block of the view ends the backoff, including that of the running timer.
   const endsBackoff = before.view < state.view && top.view >= state.view
-  return endsBackoff ? [stored, arm("look", LOOK_MS, NOTHING)] : [stored]
+  return endsBackoff ? [stored, setTimer("look", VIEW_TIMEOUT_MS, NO_PROGRESS)] : [stored]
 }
 
 /** update: b'' is proven, so the node locks b'. It decides b if all three are of one view. */
 const update = (
-  { state, self, lanes, store, forward }: Moves<"state" | "self" | "lanes" | "store" | "forward">,
+  {
+    state,
+    self,
+    lanes,
+    persist,
+    forward
+  }: Context<"state" | "self" | "lanes" | "persist" | "forward">,
   { blocks: [top, parent, block] }: Chain
 ) => [
-  ...(parent !== undefined && isAbove(parent, state.locked) ? [store.locked(parent)] : []),
+  ...(parent !== undefined && isAbove(parent, state.locked) ? [persist.locked(parent)] : []),
   ...(block !== undefined && block.view === top!.view && block.height > lanes.blocks.applied
     ? [forward.decide(block, { to: self })]
     : [])
 ]
 
 /** onNextSyncView */
-const ask = ({ state, set, forward }: Moves<"state" | "set" | "forward">, view: number) => [
-  set.asked(view),
-  forward.newView({ view, justify: state.high.certificate })
-]
+const requestView = (
+  { state, update, forward }: Context<"state" | "update" | "forward">,
+  view: number
+) => [update.asked(view), forward.newView({ view, justify: state.high.certificate })]
 
 /** A leader has twice as long as the one before, until a block of its view is proven. */
-const lookMs = (view: number, { high }: Pick<State, "high">) =>
-  LOOK_MS * 2 ** Math.max(0, Math.min(6, view - topOf(high.chain!).view))
+const viewTimeoutMs = (view: number, { high }: Pick<State, "high">) =>
+  VIEW_TIMEOUT_MS * 2 ** Math.max(0, Math.min(6, view - getTip(high.chain!).view))
 /** What a node saw when it looked last. */
-interface Seen {
+interface Progress {
   readonly applied: number
   /** The number of its oldest call, and how many calls had ended. */
   readonly call: number
@@ -123,18 +129,18 @@ interface Seen {
   /** So many may end before that call does. */
   readonly due: number
 }
-const NOTHING: Seen = { applied: 0, call: 0, ended: 0, due: 0 }
+const NO_PROGRESS: Progress = { applied: 0, call: 0, ended: 0, due: 0 }
 
-const commandsOf = ({ requests }: Block) =>
+const decodeCommands = ({ requests }: Block) =>
   requests.flatMap((signed) => {
-    const request = Proof.request(HotStuff, "submit", signed)
+    const request = Proof.readRequest(HotStuff, "submit", signed)
     return request === undefined ? [] : [{ command: request.message, call: request.call }]
   })
 
 const blocks = {
   lane: "blocks",
-  index: (m: Place) => m.height,
-  round: (m: Place) => m.view
+  index: (m: Position) => m.height,
+  round: (m: Position) => m.view
 } as const
 
 export const HotStuffNode = HotStuff.protocol(
@@ -155,56 +161,62 @@ export const HotStuffNode = HotStuff.protocol(
     evolve: {
       block: ({ blocks }, kept) => {
         const { height } = kept.name!
-        blocks.set(key(kept.name!), kept)
+        blocks.set(toKey(kept.name!), kept)
         for (const [id, { name }] of blocks) if (name!.height <= height - WINDOW) blocks.delete(id)
       }
     },
     lanes: {
-      blocks: { window: WINDOW, rounds: "latest", finishBelow: true },
+      blocks: { window: WINDOW, rounds: "latest", manualWatermark: true },
       views: { rounds: "latest" },
       checkpoints: { rounds: "latest" }
     },
-    application: {
+    stateMachine: {
       command: CommandSchema,
       initial: () => ({ sum: 0 }),
       apply: (state, { amount }) => ({ sum: (state.sum += amount) })
     },
-    leader: ({ state, system }) => leaderOf(state.view, system),
-    booted: ({ state, arm }) => arm("look", lookMs(state.view, state), NOTHING),
+    leader: ({ state, system }) => getLeader(state.view, system),
+    onStart: ({ state, setTimer }) =>
+      setTimer("look", viewTimeoutMs(state.view, state), NO_PROGRESS),
     timers: {
       // The paper leaves open when a node wants another leader. Here its oldest call waits, and the
       // leader serves nobody, or many others first. A busy leader serves those that came earlier.
-      look: ({ lanes, calls, fetch, arm, ...moves }, before: Seen) => {
+      look: ({ lanes, calls, fetch, setTimer, ...moves }, before: Progress) => {
         const { view, asked, offered } = moves.state
         const { applied } = lanes.blocks
-        const { oldest, ended, count } = calls
+        const { oldest, endedCount, count } = calls
         const call = oldest?.number ?? 0
         const waits = call > 0 && call === before.call
-        const due = waits ? before.due : ended + 2 * count
-        const again = arm("look", lookMs(view, moves.state), { applied, call, ended, due })
+        const due = waits ? before.due : endedCount + 2 * count
+        const again = setTimer("look", viewTimeoutMs(view, moves.state), {
+          applied,
+          call,
+          ended: endedCount,
+          due
+        })
         if (offered && offered.state.index > applied && applied === before.applied)
           return [again, fetch({ ...offered.state, from: offered.from })]
-        const isLeftOut = waits && (ended === before.ended || ended >= due)
-        return isLeftOut && asked <= view ? [again, ...ask(moves, view + 1)] : again
+        const isLeftOut = waits && (endedCount === before.ended || endedCount >= due)
+        return isLeftOut && asked <= view ? [again, ...requestView(moves, view + 1)] : again
       }
     },
     // onBeat: the leader proposes once its last block is proven. Empty blocks decide earlier ones.
-    turnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, set, forward, wait }) => {
+    onTurnEnd: ({ state, self, system, lanes, calls, bodyBytesMax, update, forward, wait }) => {
       const { view, high, proposed } = state
-      const height = topOf(high.chain!).height + 1
-      if (leaderOf(view, system) !== self || calls.count === 0) return wait
+      const height = getTip(high.chain!).height + 1
+      if (getLeader(view, system) !== self || calls.count === 0) return wait
       if (!isAbove({ view, height }, proposed) || height > lanes.blocks.last) return wait
       const before = view === proposed.view ? proposed.call : 0
       const room = { bytes: bodyBytesMax / 2, most: BATCH }
-      const { requests, last } = Batches.fill(calls.after(before), room)
+      const { requests, last } = Batches.takeBatch(calls.after(before), room)
       return [
-        set.proposed({ height, view, call: Math.max(before, last) }),
+        update.proposed({ height, view, call: Math.max(before, last) }),
         forward.propose({ height, view, justify: high.certificate, requests })
       ]
     },
-    snapshotTaken: ({ index, digest, length, forward }) =>
+    onSnapshotTaken: ({ index, digest, length, forward }) =>
       forward.checkpoint({ index, digest, length }),
-    installed: ({ snapshot, offer, forward }) => {
+    onSnapshotInstalled: ({ snapshot, offer, forward }) => {
       const made = snapshot()
       const { index, digest, length } = made
       return [offer(made), forward.checkpoint({ index, digest, length })]
@@ -214,27 +226,27 @@ export const HotStuffNode = HotStuff.protocol(
     submit: ({ wait }) => wait,
     propose: {
       ...blocks,
-      valid: ({ message: { view }, author, system }) => author === leaderOf(view, system),
+      isValid: ({ message: { view }, author, system }) => author === getLeader(view, system),
       // onReceiveProposal
       each: ({ message, author, system, wait, ignore, ...moves }) => {
-        const { state, store, forward } = moves
+        const { state, persist, forward } = moves
         const { height, view, justify } = message
         if (view > state.view) return wait
-        const chain = provenBy(justify, system)
-        const parent = chain && topOf(chain)
+        const chain = getCertified(justify, system)
+        const parent = chain && getTip(chain)
         if (parent?.height !== height - 1 || parent.view > view)
           return ignore("it stands on no proven block")
-        const name = nameOf(message)
+        const name = toBlockRef(message)
         const learned = [
-          store.block({ name, block: message }),
-          ...raise(moves, chain!, justify),
+          persist.block({ name, block: message }),
+          ...updateHighQc(moves, chain!, justify),
           ...update(moves, chain!)
         ]
         const isSafe = isAbove(message, state.voted) && !isAbove(state.locked, parent)
         return view === state.view && isSafe
           ? [
               ...learned,
-              store.voted(name),
+              persist.voted(name),
               forward.vote({ blocks: [name, ...chain!.blocks.slice(0, 2)] }, { to: author })
             ]
           : learned
@@ -242,10 +254,10 @@ export const HotStuffNode = HotStuff.protocol(
     },
     vote: {
       lane: "blocks",
-      index: (m) => topOf(m).height,
-      round: (m) => topOf(m).view,
+      index: (m) => getTip(m).height,
+      round: (m) => getTip(m).view,
       // onReceiveVote
-      agreed: ({ votes, ...moves }) => raise(moves, votes.value, votes.certificate)
+      agreed: ({ votes, ...moves }) => updateHighQc(moves, votes.value, votes.certificate)
     },
     newView: {
       lane: "views",
@@ -254,18 +266,18 @@ export const HotStuffNode = HotStuff.protocol(
       each: [
         // onReceiveNewView
         ({ message: { justify }, system, ...moves }) => {
-          const chain = provenBy(justify, system)
-          return chain === undefined ? [] : raise(moves, chain, justify)
+          const chain = getCertified(justify, system)
+          return chain === undefined ? [] : updateHighQc(moves, chain, justify)
         },
         // A correct node has asked, so this one does, too. So all enter a view if one does.
         ({ votes, system, ...moves }) => {
-          const asked = votes.reached(system.oneCorrect)
-          return asked > moves.state.asked ? ask(moves, asked) : []
+          const asked = votes.highestRound(system.oneCorrect)
+          return asked > moves.state.asked ? requestView(moves, asked) : []
         },
-        ({ votes, system, state, store, arm }) => {
-          const view = votes.reached(system.quorum)
+        ({ votes, system, state, persist, setTimer }) => {
+          const view = votes.highestRound(system.quorum)
           return view > state.view
-            ? [store.view(view), arm("look", lookMs(view, state), NOTHING)]
+            ? [persist.view(view), setTimer("look", viewTimeoutMs(view, state), NO_PROGRESS)]
             : []
         }
       ]
@@ -273,20 +285,20 @@ export const HotStuffNode = HotStuff.protocol(
     decide: {
       ...blocks,
       each: [
-        ({ message, author, self, index, state, lanes, store, forward }) =>
-          author !== self || index <= lanes.blocks.applied || state.blocks.has(key(message))
+        ({ message, author, self, index, state, lanes, persist, forward }) =>
+          author !== self || index <= lanes.blocks.applied || state.blocks.has(toKey(message))
             ? []
-            : [store.block({ name: message }), forward.want(message, { to: "others" })],
+            : [persist.block({ name: message }), forward.want(message, { to: "others" })],
         // onCommit
         ({ message, author, self, index, state, lanes, forward, apply, wait }) => {
           const { applied } = lanes.blocks
           if (author !== self || index <= applied) return []
-          const block = state.blocks.get(key(message))?.block
+          const block = state.blocks.get(toKey(message))?.block
           if (block === undefined) return wait
           const chain = block.justify && Proof.read(HotStuff, "vote", block.justify)?.message
           return [
-            chain && index - 1 > applied ? forward.decide(topOf(chain), { to: self }) : wait,
-            apply(commandsOf(block), { snapshot: Batches.isCheckpoint(index, lanes.blocks) })
+            chain && index - 1 > applied ? forward.decide(getTip(chain), { to: self }) : wait,
+            apply(decodeCommands(block), { snapshot: Batches.isCheckpoint(index, lanes.blocks) })
           ]
         }
       ]
@@ -294,17 +306,17 @@ export const HotStuffNode = HotStuff.protocol(
     want: {
       ...blocks,
       each: ({ message, author, state, forward, wait }) => {
-        const block = state.blocks.get(key(message))?.block
+        const block = state.blocks.get(toKey(message))?.block
         return block === undefined ? wait : forward.give(block, { to: author })
       }
     },
     give: {
       ...blocks,
-      each: ({ message, state, store, ignore }) => {
-        const name = nameOf(message)
-        const kept = state.blocks.get(key(name))
+      each: ({ message, state, persist, ignore }) => {
+        const name = toBlockRef(message)
+        const kept = state.blocks.get(toKey(name))
         return kept !== undefined && kept.block === undefined
-          ? store.block({ name, block: message })
+          ? persist.block({ name, block: message })
           : ignore("not wanted")
       }
     },
@@ -313,14 +325,14 @@ export const HotStuffNode = HotStuff.protocol(
       index: () => 1,
       round: (m) => m.index,
       agreed: {
-        oneCorrect: ({ votes, lanes, set }) =>
+        oneCorrect: ({ votes, lanes, update }) =>
           votes.value.index > lanes.blocks.applied
-            ? set.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) })
+            ? update.offered({ state: votes.value, from: votes.matching.map(({ from }) => from) })
             : [],
-        quorum: ({ votes, lanes, finishBelow, wait }) =>
+        quorum: ({ votes, lanes, setLowWatermark, wait }) =>
           votes.value.index > lanes.blocks.applied
             ? wait
-            : finishBelow("blocks", votes.value.index + 1)
+            : setLowWatermark("blocks", votes.value.index + 1)
       }
     }
   }

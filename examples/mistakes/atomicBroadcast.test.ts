@@ -1,11 +1,11 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Exhaustive } from "quorate/testing"
+import { ModelChecker } from "quorate/testing"
 import { Skeen } from "./atomicBroadcast.ts"
 
 it.effect("all nodes give a text the same place", () =>
   Effect.gen(function* () {
-    const result = yield* Exhaustive.check(
+    const result = yield* ModelChecker.check(
       Skeen,
       { nodes: 2, calls: { broadcast: [{ text: "a" }, { text: "b" }] } },
       (group) => group.agreement("broadcast", ({ place }) => place)

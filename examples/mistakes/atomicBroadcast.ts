@@ -12,17 +12,17 @@ export const Skeen = AtomicBroadcast.protocol(
     evolve: ({ queue }, stamped) => void queue.set(stamped.text, stamped)
   },
   {
-    broadcast: ({ message: { text }, state, store, forward }) => {
+    broadcast: ({ message: { text }, state, persist, forward }) => {
       const time = 1 + Math.max(0, ...Array.from(state.queue.values(), (it) => it.time))
-      return [store({ text, time }), forward.propose({ text, time })]
+      return [persist({ text, time }), forward.propose({ text, time })]
     },
     propose: {
       agreeOn: ({ text }) => text,
       agreed: {
         all: [
-          ({ votes, store }) => {
+          ({ votes, persist }) => {
             const time = Math.max(...votes.matching.map(({ message }) => message.time))
-            return store({ text: votes.value, time, final: true })
+            return persist({ text: votes.value, time, final: true })
           },
           ({ votes, state, reply, wait }) => {
             const order = [...state.queue.values()]

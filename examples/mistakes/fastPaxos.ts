@@ -12,27 +12,27 @@ const LEARNER = 3
 export const FastPaxos = Paxos.protocol(
   {
     ...stateful,
-    booted: ({ arm }) => arm("propose", 1000),
+    onStart: ({ setTimer }) => setTimer("propose", 1000),
     timers: {
-      propose: ({ state, self, system, forward, arm }) => [
-        forward.prepare({ round: Ballot.after(state.round, self, system) }, { to: [self, VOTER] }),
-        arm("propose", 1000)
+      propose: ({ state, self, system, forward, setTimer }) => [
+        forward.prepare({ round: Ballot.next(state.round, self, system) }, { to: [self, VOTER] }),
+        setTimer("propose", 1000)
       ]
     }
   },
   {
-    propose: ({ message: { text }, state, store, forward, wait }) => {
+    propose: ({ message: { text }, state, persist, forward, wait }) => {
       const proposal = { round: 0, text }
       return state.round > 0 || state.proposal !== undefined
         ? wait
-        : [store.proposal(proposal), forward.accepted(proposal, { to: LEARNER })]
+        : [persist.proposal(proposal), forward.accepted(proposal, { to: LEARNER })]
     },
     prepare: {
       ...decision,
-      each: ({ message: { round }, author, state, store, forward, ignore }) => {
+      each: ({ message: { round }, author, state, persist, forward, ignore }) => {
         if (round <= state.round) return ignore("an old round")
         const { proposal } = state
-        return [store.round(round), forward.promise({ round, proposal }, { to: author })]
+        return [persist.round(round), forward.promise({ round, proposal }, { to: author })]
       }
     },
     promise: {
@@ -46,12 +46,12 @@ export const FastPaxos = Paxos.protocol(
     },
     accept: {
       ...decision,
-      each: ({ message, author, state, store, forward, ignore }) =>
+      each: ({ message, author, state, persist, forward, ignore }) =>
         message.round < state.round
           ? ignore("an old round")
           : [
-              store.round(message.round),
-              store.proposal(message),
+              persist.round(message.round),
+              persist.proposal(message),
               forward.accepted(message, { to: author })
             ]
     },

@@ -13,20 +13,28 @@ export const Leases = Account.protocol(
     record: AccountRecordSchema,
     timers: {
       // The holder may be slow, and not know that its time is over.
-      lease: ({ set }) => set.leased(false)
+      lease: ({ update }) => update.leased(false)
     }
   },
   {
     add: ({ forward }) => forward.acquire({}, { to: BANK }),
     acquire: {
-      each: ({ state: { number, total, leased }, author, store, set, forward, arm, wait }) =>
+      each: ({
+        state: { number, total, leased },
+        author,
+        persist,
+        update,
+        forward,
+        setTimer,
+        wait
+      }) =>
         leased
           ? wait
           : [
-              store.number(number + 1),
-              set.leased(true),
+              persist.number(number + 1),
+              update.leased(true),
               forward.grant({ number: number + 1, total }, { to: author }),
-              arm("lease", 1000)
+              setTimer("lease", 1000)
             ]
     },
     grant: {
@@ -34,10 +42,10 @@ export const Leases = Account.protocol(
         forward.write({ number, total: total + 1 }, { to: BANK })
     },
     write: {
-      each: ({ message: { number, total }, state, store, reply, ignore }) =>
+      each: ({ message: { number, total }, state, persist, reply, ignore }) =>
         number < state.number
           ? ignore("the holder of an earlier lease")
-          : [store.total(total), reply({ total })]
+          : [persist.total(total), reply({ total })]
     }
   }
 )

@@ -1,17 +1,17 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Exhaustive } from "quorate/testing"
+import { ModelChecker } from "quorate/testing"
 import { Lock } from "./lock.ts"
 
 it.effect("one node at most has the lock", () =>
   Effect.gen(function* () {
-    const result = yield* Exhaustive.check(
+    const result = yield* ModelChecker.check(
       Lock,
-      { nodes: 3, calls: { enter: [{}, {}] }, reaches: (call) => [call + 1] },
+      { nodes: 3, calls: { enter: [{}, {}] }, recipients: (call) => [call + 1] },
       (group) =>
         group.replies("enter").length < 2
           ? { holds: true }
-          : { holds: false, why: "two have entered" }
+          : { holds: false, reason: "two have entered" }
     )
     expect(result.isComplete).toBe(true)
   })

@@ -10,17 +10,17 @@ export const Lock = Exclusion.protocol(
     volatile: () => ({ clock: 0, asked: 0 })
   },
   {
-    enter: ({ state, set, forward }) => {
+    enter: ({ state, update, forward }) => {
       const time = state.clock + 1
-      return [set.asked(time), forward.request({ time })]
+      return [update.asked(time), forward.request({ time })]
     },
     request: {
-      each: ({ message: { time }, author, self, state, set, forward, wait }) => {
+      each: ({ message: { time }, author, self, state, update, forward, wait }) => {
         const { clock, asked } = state
         const isFirst = asked < time || (asked === time && self < author)
         return asked > 0 && isFirst
           ? wait
-          : [set.clock(Math.max(clock, time)), forward.allow({}, { to: author })]
+          : [update.clock(Math.max(clock, time)), forward.allow({}, { to: author })]
       }
     },
     allow: {

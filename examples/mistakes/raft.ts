@@ -9,15 +9,15 @@ import { decision, stateful, VOTER } from "./singleValue.ts"
 export const RaftNode = Raft.protocol(
   {
     ...stateful,
-    booted: ({ self, system, arm }) => arm("election", 100 + 100 * system.rank(self)),
+    onStart: ({ self, system, setTimer }) => setTimer("election", 100 + 100 * system.rank(self)),
     timers: {
       // A term belongs to one node, so nobody votes twice in it.
-      election: ({ state: { round, proposal }, self, system, forward, arm }) => [
+      election: ({ state: { round, proposal }, self, system, forward, setTimer }) => [
         forward.requestVote(
-          { round: Ballot.after(round, self, system), proposal },
+          { round: Ballot.next(round, self, system), proposal },
           { to: [self, VOTER] }
         ),
-        arm("election", 200 + 100 * system.rank(self) + 20 * round)
+        setTimer("election", 200 + 100 * system.rank(self) + 20 * round)
       ]
     }
   },
@@ -26,10 +26,10 @@ export const RaftNode = Raft.protocol(
     propose: ({ wait }) => wait,
     requestVote: {
       ...decision,
-      each: ({ message: { round, proposal }, author, state, store, forward, ignore }) =>
+      each: ({ message: { round, proposal }, author, state, persist, forward, ignore }) =>
         round <= state.round || (proposal?.round ?? 0) < (state.proposal?.round ?? 0)
           ? ignore("an old term or log")
-          : [store.round(round), forward.vote({ round }, { to: author })]
+          : [persist.round(round), forward.vote({ round }, { to: author })]
     },
     vote: {
       ...decision,
@@ -43,12 +43,12 @@ export const RaftNode = Raft.protocol(
     },
     appendEntry: {
       ...decision,
-      each: ({ message, author, state, store, forward, ignore }) =>
+      each: ({ message, author, state, persist, forward, ignore }) =>
         message.round < state.round
           ? ignore("an old term")
           : [
-              store.round(message.round),
-              store.proposal(message.proposal!),
+              persist.round(message.round),
+              persist.proposal(message.proposal!),
               forward.appended(message, { to: author })
             ]
     },

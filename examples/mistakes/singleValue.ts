@@ -1,5 +1,5 @@
 /** In several protocols three nodes choose one text. They share these parts. */
-import type { Exhaustive, Verdict } from "quorate/testing"
+import type { ModelChecker, Verdict } from "quorate/testing"
 import { type Proposal, RecordSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
 
 interface State {
@@ -24,9 +24,9 @@ export const newest = (proposals: ReadonlyArray<Proposal>): Proposal | undefined
 export const calls = { propose: [{ text: "a" }, { text: "b" }] }
 
 /** The answers to all calls are one text. */
-export const oneText = (group: Pick<Exhaustive.Group<any>, "replies">): Verdict => {
+export const checkAgreement = (group: Pick<ModelChecker.GroupState<any>, "replies">): Verdict => {
   const texts = new Set(group.replies("propose").map(({ message }: any) => message.text))
-  return texts.size < 2 ? { holds: true } : { holds: false, why: `chosen: ${[...texts].join()}` }
+  return texts.size < 2 ? { holds: true } : { holds: false, reason: `chosen: ${[...texts].join()}` }
 }
 
 /** Nodes 1 and 3 lead, and reach only this node. So there are fewer orders to try. */

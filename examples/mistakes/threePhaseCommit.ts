@@ -6,13 +6,13 @@
 import { Commitment, OutcomeSchema } from "./gen/mistakes/v1/mistakes_quorate.ts"
 import { decision, transaction } from "./transaction.ts"
 
-export const ThreePhases = Commitment.protocol(
+export const ThreePhaseCommit = Commitment.protocol(
   {
     state: () => ({ committed: false }),
     record: OutcomeSchema,
     evolve: (state, { committed }) => void (state.committed = committed),
     lanes: { transaction: { window: 1, rounds: 2 } },
-    booted: ({ arm }) => arm("patience", 1000),
+    onStart: ({ setTimer }) => setTimer("patience", 1000),
     timers: {
       // The node has heard nothing for a second.
       patience: ({ wait }) => wait
@@ -22,7 +22,9 @@ export const ThreePhases = Commitment.protocol(
     transact: ({ forward }) => forward.vote({}),
     vote: {
       ...transaction,
-      agreed: { all: ({ store, forward }) => [store({ committed: true }), forward.prepared({})] }
+      agreed: {
+        all: ({ persist, forward }) => [persist({ committed: true }), forward.prepared({})]
+      }
     },
     prepared: {
       ...transaction,

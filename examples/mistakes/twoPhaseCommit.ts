@@ -8,17 +8,18 @@ import { decision, transaction } from "./transaction.ts"
 
 const COORDINATOR = 1
 
-export const TwoPhases = Commitment.protocol(
+export const TwoPhaseCommit = Commitment.protocol(
   {
     state: (): { committed: boolean | undefined } => ({ committed: undefined }),
     record: OutcomeSchema,
     evolve: (state, { committed }) => void (state.committed = committed),
     lanes: { transaction: { window: 1, rounds: 2 } },
-    booted: ({ self, arm, wait }) => (self === COORDINATOR ? arm("patience", 1000) : wait),
+    onStart: ({ self, setTimer, wait }) =>
+      self === COORDINATOR ? setTimer("patience", 1000) : wait,
     timers: {
-      patience: ({ state, store, forward, wait }) => {
+      patience: ({ state, persist, forward, wait }) => {
         const outcome = { committed: false }
-        return state.committed === undefined ? [store(outcome), forward.decide(outcome)] : wait
+        return state.committed === undefined ? [persist(outcome), forward.decide(outcome)] : wait
       }
     }
   },
@@ -26,10 +27,10 @@ export const TwoPhases = Commitment.protocol(
     transact: ({ forward }) => forward.vote({}, { to: COORDINATOR }),
     vote: {
       ...transaction,
-      each: ({ votes, state, system, store, forward }) => {
+      each: ({ votes, state, system, persist, forward }) => {
         const outcome = { committed: true }
         return votes.agreed(system.all) && state.committed === undefined
-          ? [store(outcome), forward.decide(outcome)]
+          ? [persist(outcome), forward.decide(outcome)]
           : []
       }
     },

@@ -11,36 +11,38 @@ import { decision, newest, stateful } from "./singleValue.ts"
 export const ZyzzyvaNode = Zyzzyva.protocol(
   {
     ...stateful,
-    booted: ({ arm }) => arm("silence", 1000),
+    onStart: ({ setTimer }) => setTimer("silence", 1000),
     timers: {
-      silence: ({ state, system, store, forward, arm }) => {
+      silence: ({ state, system, persist, forward, setTimer }) => {
         const round = state.round + 1
         const { proposal, certificate } = state
         return [
-          store.round(round),
+          persist.round(round),
           forward.viewChange(
             { round, proposal, certificate },
-            { to: Ballot.leaderOf(round, system) }
+            { to: Ballot.getLeader(round, system) }
           ),
-          arm("silence", 1000)
+          setTimer("silence", 1000)
         ]
       }
     }
   },
   {
     // The client is the primary of the first view, and lies.
-    propose: ({ message: { text }, state, system, store, forward, wait }) => {
+    propose: ({ message: { text }, state, system, persist, forward, wait }) => {
       const proposal = { round: 0, text }
-      const to = Ballot.leaderOf(0, system)
-      return state.round > 0 ? wait : [store.proposal(proposal), forward.accepted(proposal, { to })]
+      const to = Ballot.getLeader(0, system)
+      return state.round > 0
+        ? wait
+        : [persist.proposal(proposal), forward.accepted(proposal, { to })]
     },
     accepted: {
       ...decision,
-      each: ({ votes, system, calls, store, reply }) =>
+      each: ({ votes, system, calls, persist, reply }) =>
         votes.agreed(system.all)
           ? [...calls.after(0)].map(({ call }) => reply({ text: votes.value.text }, { call }))
           : votes.agreed(system.quorum)
-            ? store.certificate(votes.value)
+            ? persist.certificate(votes.value)
             : []
     },
     viewChange: {
@@ -56,12 +58,12 @@ export const ZyzzyvaNode = Zyzzyva.protocol(
     },
     newView: {
       ...decision,
-      each: ({ message, author, state, store, forward, ignore }) =>
+      each: ({ message, author, state, persist, forward, ignore }) =>
         message.round < state.round
           ? ignore("an old view")
           : [
-              store.round(message.round),
-              store.proposal(message),
+              persist.round(message.round),
+              persist.proposal(message),
               forward.accepted(message, { to: author })
             ]
     }

@@ -1,6 +1,6 @@
 /** A job queue with leases, delays, retries and dead letters. Several instances share it. */
 import { Table } from "quorate"
-import { Refused, replicated, sortedBy } from "quorate/replicated"
+import { indexBy, RejectedError, replicated } from "quorate/replicated"
 
 export interface Job {
   readonly payload: unknown
@@ -19,24 +19,24 @@ const makeState = () => ({ jobs: new Table<Job>(), leases: 0, added: 0, done: 0 
 type State = ReturnType<typeof makeState>
 
 /** Ready, leased and dead jobs, each by time. */
-export const byTime = sortedBy((job: Job) => [job.status, job.atMs])
+export const byTime = indexBy((job: Job) => [job.status, job.atMs])
 
 /** The first wait is a second, and each later one twice as long. */
-const waitMs = (attempts: number) => 1000 * 2 ** (attempts - 1)
+const backoffMs = (attempts: number) => 1000 * 2 ** (attempts - 1)
 
 const fail = ({ jobs }: State, id: string, error: string) => {
   const job = jobs.get(id)!
   const status = job.attempts < job.attemptsMax ? "ready" : "dead"
-  const atMs = status === "ready" ? Date.now() + waitMs(job.attempts) : Date.now()
+  const atMs = status === "ready" ? Date.now() + backoffMs(job.attempts) : Date.now()
   jobs.set(id, { ...job, status, atMs, error })
   return { status }
 }
 
 /** @throws Refused if the job has another worker by now, or is done */
-const check = ({ jobs }: State, id: string, lease: number) => {
+const checkLease = ({ jobs }: State, id: string, lease: number) => {
   const job = jobs.get(id)
   if (job?.status !== "leased" || job.lease !== lease)
-    throw new Refused(`${id} is not yours any more`)
+    throw new RejectedError(`${id} is not yours any more`)
 }
 
 export const queue = replicated({
@@ -69,18 +69,18 @@ export const queue = replicated({
       return { id, payload: job.payload, attempts, lease, untilMs: atMs }
     },
     finish: (state, { id, lease }: { id: string; lease: number }) => {
-      check(state, id, lease)
+      checkLease(state, id, lease)
       state.jobs.delete(id)
       state.done++
     },
     fail: (state, { id, lease, error }: { id: string; lease: number; error: string }) => {
-      check(state, id, lease)
+      checkLease(state, id, lease)
       return fail(state, id, error)
     },
     /** Gives a dead job all its attempts again. */
     revive: ({ jobs }, { id }: { id: string }) => {
       const job = jobs.get(id)
-      if (job?.status !== "dead") throw new Refused(`${id} is not dead`)
+      if (job?.status !== "dead") throw new RejectedError(`${id} is not dead`)
       jobs.set(id, { ...job, status: "ready", atMs: Date.now(), attempts: 0 })
     },
     /** A worker may have died. */
@@ -89,7 +89,7 @@ export const queue = replicated({
         fail(state, id, "its lease has ended")
     }
   },
-  timed: {
+  scheduled: {
     expire: ({ jobs }) =>
       Array.from(byTime(jobs, { only: ["leased"], limit: 1 }), ([, { atMs }]) => atMs)
   }

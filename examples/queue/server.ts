@@ -6,7 +6,7 @@ import Fastify from "fastify"
 import { byTime, type Job, queue } from "./queue.ts"
 
 const { PORT = "8001", SELF = "1", NODES, DATA = `data-${SELF}` } = process.env
-const node = await queue.start({ nodes: NODES, self: SELF, data: DATA })
+const node = await queue.start({ nodes: NODES, id: SELF, dataDir: DATA })
 // An instance cannot go on if its disk is full, for example. Something must start it again.
 node.stopped.catch(({ message }) => {
   console.error(message)
@@ -17,14 +17,14 @@ const text = { type: "string", minLength: 1, maxLength: 200 }
 /** An ID must survive in a URL, which drops "." and ".." and cannot encode a lone surrogate. */
 const id = { ...text, pattern: String.raw`^(?!\.\.?$)\P{Cs}+$` }
 const natural = { type: "integer", minimum: 0 }
-const taking = (required: ReadonlyArray<string>, properties: object) => ({
+const withBody = (required: ReadonlyArray<string>, properties: object) => ({
   schema: { body: { type: "object", required, properties } }
 })
 type Input<Name extends "add" | "take"> = Parameters<(typeof node)[Name]>[0]
-interface OfJob {
+interface JobRoute {
   readonly Params: { readonly id: string }
 }
-interface Leased extends OfJob {
+interface LeaseRoute extends JobRoute {
   readonly Body: { readonly lease: number; readonly error: string }
 }
 
@@ -32,28 +32,28 @@ interface Leased extends OfJob {
 const app = Fastify({ routerOptions: { maxParamLength: 12 * id.maxLength } })
 app.post<{ Body: Input<"add"> }>(
   "/jobs",
-  taking(["id", "payload"], { id, delayMs: natural, attemptsMax: natural }),
+  withBody(["id", "payload"], { id, delayMs: natural, attemptsMax: natural }),
   ({ body }) => node.add(body)
 )
 app.post<{ Body: Input<"take"> }>(
   "/take",
-  taking(["worker"], { worker: text, leaseMs: natural }),
+  withBody(["worker"], { worker: text, leaseMs: natural }),
   async ({ body }, reply) => (await node.take(body)) ?? reply.code(204).send()
 )
-app.post<Leased>(
+app.post<LeaseRoute>(
   "/jobs/:id/finish",
-  taking(["lease"], { lease: natural }),
+  withBody(["lease"], { lease: natural }),
   async ({ params, body }, reply) => {
     await node.finish({ ...params, lease: body.lease })
     return reply.code(204).send()
   }
 )
-app.post<Leased>(
+app.post<LeaseRoute>(
   "/jobs/:id/fail",
-  taking(["lease", "error"], { lease: natural, error: text }),
+  withBody(["lease", "error"], { lease: natural, error: text }),
   ({ params, body }) => node.fail({ ...body, ...params })
 )
-app.post<OfJob>("/jobs/:id/revive", async ({ params }, reply) => {
+app.post<JobRoute>("/jobs/:id/revive", async ({ params }, reply) => {
   await node.revive(params)
   return reply.code(204).send()
 })

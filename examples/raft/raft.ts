@@ -2,7 +2,7 @@
  * A log that all nodes run in one order. What stands in quotes is from figure 2 of the paper.
  * @source Ongaro and Ousterhout, In search of an understandable consensus algorithm, 2014
  */
-import type { Directive, NodeId, ReadOnly, System } from "quorate"
+import type { Directive, NodeId, QuorumSystem, ReadOnly } from "quorate"
 import { CommandSchema, type Entry, Raft, RecordSchema } from "./gen/raft/v1/raft_quorate.ts"
 
 const [FOLLOWER, CANDIDATE, LEADER] = [0, 1, 2]
@@ -26,17 +26,18 @@ interface Volatile {
 const termAt = ({ log }: ReadOnly<State>, index: number): number => log.get(index)?.term ?? 0
 
 /** Each node waits for a different time: candidates at the same time would split the votes. */
-const electionMs = (self: NodeId, system: System): number => 500 + 200 * system.rank(self)
+const electionTimeoutMs = (self: NodeId, system: QuorumSystem): number =>
+  500 + 200 * system.rank(self)
 
-interface Received {
+interface TermContext {
   readonly message: { readonly term: number }
   readonly state: ReadOnly<State>
-  readonly store: { readonly currentTerm: (term: number) => Directive }
-  readonly set: { readonly role: (role: number) => Directive }
+  readonly persist: { readonly currentTerm: (term: number) => Directive }
+  readonly update: { readonly role: (role: number) => Directive }
 }
 /** "If RPC contains term T > currentTerm: set currentTerm = T, convert to follower." */
-const follow = ({ message: { term }, state, store, set }: Received) =>
-  term > state.currentTerm ? [store.currentTerm(term), set.role(FOLLOWER)] : []
+const stepDownIfStale = ({ message: { term }, state, persist, update }: TermContext) =>
+  term > state.currentTerm ? [persist.currentTerm(term), update.role(FOLLOWER)] : []
 
 const terms = { lane: "terms", index: () => 1, round: (m: { term: number }) => m.term } as const
 
@@ -58,33 +59,33 @@ export const RaftNode = Raft.protocol(
       }
     },
     lanes: {
-      log: { window: WINDOW, rounds: "latest", finishBelow: true },
+      log: { window: WINDOW, rounds: "latest", manualWatermark: true },
       terms: { rounds: "latest" }
     },
-    application: {
+    stateMachine: {
       command: CommandSchema,
       initial: () => ({ total: 0 }),
       apply: (state, { amount }) => ({ total: (state.total += amount) })
     },
     leader: ({ state, self }) => (state.role === LEADER ? self : 0),
-    booted: ({ self, system, arm }) => arm("election", electionMs(self, system)),
+    onStart: ({ self, system, setTimer }) => setTimer("election", electionTimeoutMs(self, system)),
     timers: {
-      election: ({ state, self, system, store, set, forward, arm }) => {
-        const again = arm("election", electionMs(self, system))
+      election: ({ state, self, system, persist, update, forward, setTimer }) => {
+        const again = setTimer("election", electionTimeoutMs(self, system))
         if (state.role === LEADER) return again
         const term = state.currentTerm + 1
         const { last } = state
         return [
-          store.currentTerm(term),
-          set.role(CANDIDATE),
+          persist.currentTerm(term),
+          update.role(CANDIDATE),
           forward.requestVote({ term, lastLogIndex: last, lastLogTerm: termAt(state, last) }),
           again
         ]
       },
-      heartbeat: ({ state, lanes, forward, arm, wait }) => {
+      heartbeat: ({ state, lanes, forward, setTimer, wait }) => {
         const { currentTerm: term, last, role } = state
         if (role !== LEADER) return wait
-        const again = arm("heartbeat", HEARTBEAT_MS)
+        const again = setTimer("heartbeat", HEARTBEAT_MS)
         const prevLogTerm = termAt(state, last)
         // Section 8: the leader commits old entries with the first one of its own term.
         return last === lanes.log.applied || prevLogTerm !== term
@@ -92,9 +93,9 @@ export const RaftNode = Raft.protocol(
           : again
       }
     },
-    turnEnd: ({ state, lanes: { log }, calls, finishBelow, set, forward }) => {
+    onTurnEnd: ({ state, lanes: { log }, calls, setLowWatermark, update, forward }) => {
       // This node has sent all others what was committed up to there.
-      const done = log.applied < log.firstUnfinished ? [] : [finishBelow("log", log.applied + 1)]
+      const done = log.applied < log.lowWatermark ? [] : [setLowWatermark("log", log.applied + 1)]
       if (state.role !== LEADER) return done
       const { currentTerm: term } = state
       const entries = []
@@ -104,7 +105,7 @@ export const RaftNode = Raft.protocol(
         if (index > log.applied + WINDOW / 2) break
         const command = { call, amount: message.amount }
         const entry = { index: ++index, term, prevLogTerm, command }
-        entries.push(forward.appendEntries({ term, entry }), set.appended(number))
+        entries.push(forward.appendEntries({ term, entry }), update.appended(number))
         prevLogTerm = term
       }
       return [...done, ...entries]
@@ -116,8 +117,8 @@ export const RaftNode = Raft.protocol(
     requestVote: {
       ...terms,
       each: [
-        follow,
-        ({ message, author, state, self, system, store, forward, arm, ignore }) => {
+        stepDownIfStale,
+        ({ message, author, state, self, system, persist, forward, setTimer, ignore }) => {
           const { term, lastLogIndex, lastLogTerm } = message
           const { currentTerm, votedFor, last } = state
           if (term < currentTerm || (votedFor !== 0 && votedFor !== author))
@@ -126,21 +127,21 @@ export const RaftNode = Raft.protocol(
           if (lastLogTerm < mine || (lastLogTerm === mine && lastLogIndex < last))
             return ignore("its log is not up-to-date")
           return [
-            store.votedFor(author),
+            persist.votedFor(author),
             forward.vote({ term }, { to: author }),
-            arm("election", electionMs(self, system))
+            setTimer("election", electionTimeoutMs(self, system))
           ]
         }
       ]
     },
     vote: {
       ...terms,
-      agreed: ({ round: term, state, lanes, set, forward, arm }) => {
+      agreed: ({ round: term, state, lanes, update, forward, setTimer }) => {
         if (state.role !== CANDIDATE || term !== state.currentTerm) return []
         const entries = []
         for (let index = lanes.log.applied + 1; index <= state.last; index++)
           entries.push(forward.appendEntries({ term, entry: state.log.get(index)! }))
-        return [set.role(LEADER), set.appended(0), ...entries, arm("heartbeat", 0)]
+        return [update.role(LEADER), update.appended(0), ...entries, setTimer("heartbeat", 0)]
       }
     },
     appendEntries: {
@@ -148,16 +149,16 @@ export const RaftNode = Raft.protocol(
       index: (m) => m.entry?.index ?? 0,
       round: (m) => m.term,
       each: [
-        follow,
-        ({ message: { term }, state, self, system, arm }) =>
-          term < state.currentTerm ? [] : arm("election", electionMs(self, system)),
-        ({ message: { term, entry }, author, index, state, store, forward, ignore, wait }) => {
+        stepDownIfStale,
+        ({ message: { term }, state, self, system, setTimer }) =>
+          term < state.currentTerm ? [] : setTimer("election", electionTimeoutMs(self, system)),
+        ({ message: { term, entry }, author, index, state, persist, forward, ignore, wait }) => {
           if (term < state.currentTerm) return ignore("an old term")
           // "Reply false if log doesn't contain an entry at prevLogIndex whose term matches
           // prevLogTerm." Here the reply comes once it does.
           const matches = index <= state.last + 1 && termAt(state, index - 1) === entry!.prevLogTerm
           return matches
-            ? [store.entry(entry!), forward.appended({ term, index }, { to: author })]
+            ? [persist.entry(entry!), forward.appended({ term, index }, { to: author })]
             : wait
         }
       ]
@@ -181,10 +182,10 @@ export const RaftNode = Raft.protocol(
       round: (m) => m.term,
       agreed: {
         // The node passes the entry on before it runs it, because the leader may be gone by now.
-        oneCorrect: ({ votes: { value: entry }, index, lanes, store, forward, apply, wait }) =>
+        oneCorrect: ({ votes: { value: entry }, index, lanes, persist, forward, apply, wait }) =>
           index > lanes.log.applied + 1
             ? wait
-            : [forward.committed(entry), store.entry(entry), apply(entry.command ?? [])]
+            : [forward.committed(entry), persist.entry(entry), apply(entry.command ?? [])]
       }
     }
   }

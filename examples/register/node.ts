@@ -19,7 +19,7 @@ export const RegisterNode = Register.protocol(
   },
   {
     query: ({ state, reply }) => reply(state.newest),
-    update: ({ message, state, store, reply }) =>
-      isNewer(message, state.newest) ? [store(message), reply({})] : reply({})
+    update: ({ message, state, persist, reply }) =>
+      isNewer(message, state.newest) ? [persist(message), reply({})] : reply({})
   }
 )

@@ -7,7 +7,7 @@ import { Register, type Stamped } from "./gen/register/v1/register_quorate.ts"
 import { isNewer } from "./node.ts"
 
 /** The newest value that a quorum knows. */
-export const newest = Effect.gen(function* () {
+export const readNewest = Effect.gen(function* () {
   const register = yield* Register
   const replies = yield* register.query({})
   return replies
@@ -19,14 +19,14 @@ export const newest = Effect.gen(function* () {
 export const write = (value: string) =>
   Effect.gen(function* () {
     const register = yield* Register
-    const { number } = yield* newest
+    const { number } = yield* readNewest
     yield* register.update({ number: number + 1, tie: yield* Random.next, value })
   })
 
 /** Returns the value of the latest write, or "" before the first. */
 export const read = Effect.gen(function* () {
   const register = yield* Register
-  const found = yield* newest
+  const found = yield* readNewest
   // Perhaps only a few nodes have it yet. A later read must not miss it, so store it at a quorum.
   yield* register.update(found)
   return found.value

@@ -5,7 +5,7 @@ import { Replica } from "quorate/server"
 import { RegisterNode } from "./node.ts"
 
 const [id, init] = process.argv.slice(2)
-const data = { dataFolder: `data-${id}`, init: init === "--init" }
+const data = { dataDir: `data-${id}`, init: init === "--init" }
 const Server = Replica.layer(RegisterNode).pipe(
   Layer.provide(NodeGroup.layerMember("group.json", Number(id), data))
 )

@@ -6,6 +6,6 @@ it.effect("correct nodes deliver the same text", () =>
   Simulation.check(
     Bracha,
     { nodes: 4, byzantine: 1, runs: 30, calls: { broadcast: [{ text: "a" }, { text: "b" }] } },
-    (run) => [run.agreement("broadcast", (d) => d.text), run.answered("broadcast", 3)]
+    (run) => [run.agreement("broadcast", (d) => d.text), run.replied("broadcast", 3)]
   )
 )

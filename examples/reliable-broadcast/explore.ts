@@ -1,14 +1,14 @@
 /** Serves a page on which you choose the order of messages. Node 4 and the client lie. */
 import { Console, Effect } from "effect"
 import { runMain } from "quorate/platform-node"
-import { Exhaustive } from "quorate/testing"
+import { ModelChecker } from "quorate/testing"
 import { Bracha } from "./bracha.ts"
 
 const explore = Effect.gen(function* () {
   const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
-  const url = yield* Exhaustive.explore(
+  const url = yield* ModelChecker.explore(
     Bracha,
-    { nodes: 4, byzantine: [4], calls, lyingClient: true, seconds: 60 },
+    { nodes: 4, byzantine: [4], calls, byzantineClient: true, cpuSecondsMax: 60 },
     (group) => group.agreement("broadcast", ({ text }) => text)
   )
   yield* Console.log(`Open ${url}`)

@@ -1,15 +1,15 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Exhaustive } from "quorate/testing"
+import { ModelChecker } from "quorate/testing"
 import { Bracha } from "./bracha.ts"
 
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
 
 it.effect("all correct nodes deliver one text, or none does, in every order", () =>
   Effect.gen(function* () {
-    const result = yield* Exhaustive.check(
+    const result = yield* ModelChecker.check(
       Bracha,
-      { nodes: 4, byzantine: [4], calls, lyingClient: true, seconds: 60 },
+      { nodes: 4, byzantine: [4], calls, byzantineClient: true, cpuSecondsMax: 60 },
       (group) => group.agreement("broadcast", ({ text }) => text),
       (group) => group.totality("broadcast")
     )

@@ -8,14 +8,14 @@ import { NodeGroup, runMain } from "quorate/platform-node"
 import { type GroupConfig, Replica } from "quorate/server"
 import { Bracha } from "./bracha.ts"
 
-const [file, id, dataFolder, next] = process.argv.slice(2) as [string, string, string, string]
+const [file, id, dataDir, next] = process.argv.slice(2) as [string, string, string, string]
 const readNext = (): GroupConfig => JSON.parse(readFileSync(next, "utf8"))
 /** Logs a mistake of the operator. The node goes on. */
 const run = (step: Effect.Effect<void, Error>): unknown =>
   Effect.runFork(Effect.catch(step, (error) => Effect.logError(error.message)))
 
 const member = NodeGroup.layerMember(file, Number(id), {
-  dataFolder,
+  dataDir,
   init: true,
   operator: (it) => {
     process.on("SIGHUP", () => run(Effect.suspend(() => it.announce(readNext()))))

@@ -6,6 +6,6 @@ it.effect("all callers get the same text, whatever fails", () =>
   Simulation.check(
     DecreeNode,
     { nodes: 3, runs: 20, calls: { propose: [{ text: "a" }, { text: "b" }, { text: "c" }] } },
-    (run) => [run.agreement("propose", ({ text }) => text), run.answered("propose", 1)]
+    (run) => [run.agreement("propose", ({ text }) => text), run.replied("propose", 1)]
   )
 )

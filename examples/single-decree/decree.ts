@@ -27,29 +27,29 @@ export const DecreeNode = Decree.protocol(
     timers: {
       // Nodes that propose at once outbid each other, so each waits for a different time. It grows
       // with the ballot: on a slow network a short one would end before the promises arrive.
-      propose: ({ state, self, system, calls, forward, arm, wait }) =>
+      propose: ({ state, self, system, calls, forward, setTimer, wait }) =>
         state.chosen !== undefined || calls.count === 0
           ? wait
           : [
-              forward.prepare({ ballot: Ballot.after(state.promised, self, system) }),
-              arm("propose", 200 + 100 * system.rank(self) + 20 * state.promised)
+              forward.prepare({ ballot: Ballot.next(state.promised, self, system) }),
+              setTimer("propose", 200 + 100 * system.rank(self) + 20 * state.promised)
             ]
     }
   },
   {
-    propose: ({ state, self, system, calls, reply, arm, wait }) =>
+    propose: ({ state, self, system, calls, reply, setTimer, wait }) =>
       state.chosen
         ? reply({ text: state.chosen.text })
         : calls.count > 0
           ? wait
-          : arm("propose", 100 * system.rank(self)),
+          : setTimer("propose", 100 * system.rank(self)),
     prepare: {
       ...lane,
-      each: ({ message: { ballot }, author, state, store, forward, ignore }) =>
+      each: ({ message: { ballot }, author, state, persist, forward, ignore }) =>
         ballot <= state.promised
           ? ignore("an old ballot")
           : [
-              store.promised(ballot),
+              persist.promised(ballot),
               forward.promise({ ballot, accepted: state.accepted }, { to: author })
             ]
     },
@@ -68,15 +68,15 @@ export const DecreeNode = Decree.protocol(
     },
     accept: {
       ...lane,
-      each: ({ message, state, store, forward, ignore }) =>
+      each: ({ message, state, persist, forward, ignore }) =>
         message.ballot < state.promised
           ? ignore("an old ballot")
-          : [store.accepted(message), forward.accepted(message)]
+          : [persist.accepted(message), forward.accepted(message)]
     },
     accepted: {
       ...lane,
-      agreed: ({ votes: { value: chosen }, calls, store, reply }) => [
-        store.chosen(chosen),
+      agreed: ({ votes: { value: chosen }, calls, persist, reply }) => [
+        persist.chosen(chosen),
         ...[...calls.after(0)].map(({ call }) => reply({ text: chosen.text }, { call }))
       ]
     }

@@ -15,11 +15,11 @@ readfor NODE KEY        asks one node, which asks a quorum
 on NODE,NODE COMMAND    read, correctable, write or tellall, but with these nodes only`
 
 /** The lines of an answer. */
-type Answer = Stream.Stream<string, Error, Storage>
+type Output = Stream.Stream<string, Error, Storage>
 /** @param to the nodes, if not all */
-type Command = (args: ReadonlyArray<string>, to: { readonly to?: Array<number> }) => Answer
+type Command = (args: ReadonlyArray<string>, to: { readonly to?: Array<number> }) => Output
 
-const textOf = ({ key, value, timeMs }: Entry): string =>
+const formatEntry = ({ key, value, timeMs }: Entry): string =>
   timeMs === 0 ? `${key} has no value` : `${key} = ${value}, of ${new Date(timeMs).toISOString()}`
 
 /** Makes an entry with the time of now, and sends it. */
@@ -30,7 +30,7 @@ const send = (
     storage: Storage["Service"],
     entry: Pick<Entry, "key" | "value" | "timeMs">
   ) => Effect.Effect<unknown, Error>
-): Answer =>
+): Output =>
   Stream.fromEffect(
     Effect.gen(function* () {
       const timeMs = yield* Clock.currentTimeMillis
@@ -38,8 +38,8 @@ const send = (
       return "ok"
     })
   )
-const ask = (how: (storage: Storage["Service"]) => Effect.Effect<Entry, Error>): Answer =>
-  Stream.fromEffect(Effect.map(Storage.use(how), textOf))
+const query = (how: (storage: Storage["Service"]) => Effect.Effect<Entry, Error>): Output =>
+  Stream.fromEffect(Effect.map(Storage.use(how), formatEntry))
 
 const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
   Object.entries({
@@ -49,9 +49,9 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
           isUp ? `node ${node}: ${latencyMs.toFixed(1)} ms` : `node ${node}: ${detail}`
         )
       ),
-    get: ([node, key = ""]) => ask((it) => it.get(Number(node), { key })),
+    get: ([node, key = ""]) => query((it) => it.get(Number(node), { key })),
     read: ([key = ""], to) =>
-      ask((it) =>
+      query((it) =>
         Effect.map(it.read({ key }, Quorum.majority(), to), (all) =>
           newest(all.map((one) => one.message))
         )
@@ -61,7 +61,7 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
         Storage.useSync((it) => it.read.correctable({ key }, Quorum.majority(), to))
       ).pipe(
         Stream.map(({ answer, level, isFinal }) => {
-          const text = textOf(newest(answer.map((one) => one.message)))
+          const text = formatEntry(newest(answer.map((one) => one.message)))
           return `${text}, by ${level} of the nodes${isFinal ? "" : " so far"}`
         })
       ),
@@ -69,13 +69,13 @@ const COMMANDS: ReadonlyMap<string, Command> = new Map<string, Command>(
       send(key, value, (it, entry) => it.write(entry, Quorum.majority(), to)),
     tell: ([node, key, value]) => send(key, value, (it, entry) => it.tell(Number(node), entry)),
     tellall: ([key, value], to) => send(key, value, (it, entry) => it.tellAll(entry, to)),
-    readfor: ([node, key = ""]) => ask((it) => it.readFor(Number(node), { key })),
+    readfor: ([node, key = ""]) => query((it) => it.readFor(Number(node), { key })),
     on: ([nodes = "", name = "", ...args]) =>
       COMMANDS.get(name)?.(args, { to: nodes.split(",").map(Number) }) ?? Stream.make(HELP)
   } satisfies { readonly [name: string]: Command })
 )
 
-export const run = (line: string): Answer => {
+export const run = (line: string): Output => {
   const [name = "", ...args] = line.trim().split(/\s+/)
   return COMMANDS.get(name)?.(args, {}) ?? Stream.make(HELP)
 }

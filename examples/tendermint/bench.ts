@@ -1,5 +1,5 @@
 /** `npm run bench -- examples/tendermint/bench.ts` measures it. */
-import { twoFaced } from "./faulty.ts"
+import { equivocating } from "./faulty.ts"
 import { Tendermint } from "./gen/tendermint/v1/tendermint_quorate.ts"
 import { TendermintNode } from "./tendermint.ts"
 
@@ -8,5 +8,5 @@ export default {
   protocol: TendermintNode,
   faults: "byzantine",
   call: Tendermint.use((tendermint) => tendermint.submit({ amount: 1 })),
-  attack: twoFaced
+  attack: equivocating
 }

@@ -1,10 +1,10 @@
 /** A Byzantine node: it proposes two values, and votes for each where it is known. */
 import { Attack } from "quorate/testing"
 import { Tendermint } from "./gen/tendermint/v1/tendermint_quorate.ts"
-import { idOf } from "./tendermint.ts"
+import { hashValue } from "./tendermint.ts"
 
-export const twoFaced = Attack.equivocate(Tendermint, {
+export const equivocating = Attack.equivocate(Tendermint, {
   propose: ({ value }) => ({ value: { requests: value!.requests.slice(1) } }),
-  prevote: (_, { propose }) => propose && { id: idOf(propose.value!) },
-  precommit: (_, { propose }) => propose && { id: idOf(propose.value!) }
+  prevote: (_, { propose }) => propose && { id: hashValue(propose.value!) },
+  precommit: (_, { propose }) => propose && { id: hashValue(propose.value!) }
 })

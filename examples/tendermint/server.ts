@@ -5,7 +5,7 @@ import { Replica } from "quorate/server"
 import { TendermintNode } from "./tendermint.ts"
 
 const [id, init] = process.argv.slice(2)
-const files = { key: `node-${id}.pem`, dataFolder: `data-${id}`, init: init === "--init" }
+const files = { key: `node-${id}.pem`, dataDir: `data-${id}`, init: init === "--init" }
 const Server = Replica.layer(TendermintNode).pipe(
   Layer.provide(NodeGroup.layerMember("group.json", Number(id), files))
 )

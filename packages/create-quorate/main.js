@@ -35,7 +35,7 @@ const fail = (text, code = 1) => {
   process.exit(code)
 }
 
-const commandLine = () => {
+const parseCommandLine = () => {
   const options = {
     "no-install": { type: "boolean" },
     archives: { type: "string" },
@@ -49,7 +49,7 @@ const commandLine = () => {
 }
 
 /** Returns the kind of project and its folder. */
-const wishes = async ([kind, folder]) => {
+const promptForProject = async ([kind, folder]) => {
   const terminal = createInterface({ input: process.stdin, output: process.stdout })
   const lines = terminal[Symbol.asyncIterator]()
   const ask = async (question, usual) => {
@@ -75,7 +75,7 @@ const isEmpty = (folder) =>
 const MANAGER = /^(pnpm|yarn)\//.exec(process.env.npm_config_user_agent ?? "")?.[1] ?? "npm"
 
 /** Each manager has its own way to let packages install their programs. */
-const allowPrograms = (project, folder) => {
+const allowInstallScripts = (project, folder) => {
   const programs = ["node", "@bufbuild/buf"].filter((name) => name in project.devDependencies)
   const allowed = Object.fromEntries(programs.map((name) => [name, true]))
   if (MANAGER === "npm") project.allowScripts = allowed
@@ -89,7 +89,7 @@ const allowPrograms = (project, folder) => {
   }
 }
 
-const write = (kind, folder, archives) => {
+const writeProject = (kind, folder, archives) => {
   cpSync(fileURLToPath(new URL(`dist/${kind}`, import.meta.url)), folder, { recursive: true })
   // npm leaves a file with this name out of a package.
   renameSync(join(folder, "gitignore"), join(folder, ".gitignore"))
@@ -114,26 +114,26 @@ const write = (kind, folder, archives) => {
       cpSync(join(archives, file), join(folder, "archives", file))
       list[name] = `file:archives/${file}`
     }
-  allowPrograms(project, folder)
+  allowInstallScripts(project, folder)
   writeFileSync(manifest, `${JSON.stringify(project, undefined, 2)}\n`)
 }
 
-const run = (script, folder) => {
+const runScript = (script, folder) => {
   console.log(`\n${MANAGER} ${script}`)
   const options = { cwd: folder, stdio: "inherit", shell: process.platform === "win32" }
   if (spawnSync(MANAGER, [script], options).status !== 0)
     fail(`\n"${MANAGER} ${script}" has failed. The files are in ${folder}: run it there again.`)
 }
 
-const { values, positionals } = commandLine()
+const { values, positionals } = parseCommandLine()
 if (values.help) process.stdout.write(HELP)
 else {
   if (positionals.length > 2) fail(HELP, 2)
-  const { kind, folder } = await wishes(positionals)
+  const { kind, folder } = await promptForProject(positionals)
   if (!isEmpty(folder)) fail(`${folder} is not an empty folder. Name another one.`)
-  write(kind, folder, values.archives)
+  writeProject(kind, folder, values.archives)
   const left = values["no-install"] ? ["install", "test", "start"] : ["start"]
-  if (!values["no-install"]) for (const script of ["install", "test"]) run(script, folder)
+  if (!values["no-install"]) for (const script of ["install", "test"]) runScript(script, folder)
   const commands = left.map((script) => `  ${MANAGER} ${script}\n`).join("")
   console.log(
     `\nYour ${kind} is in ${folder}. Its README tells more. Next:\n\n  cd ${folder}\n${commands}`

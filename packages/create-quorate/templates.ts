@@ -6,14 +6,14 @@ import { cpSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import manifest from "../../package.json" with { type: "json" }
 
-const here = (...parts: ReadonlyArray<string>): string => join(import.meta.dirname, ...parts)
+const resolvePath = (...parts: ReadonlyArray<string>): string => join(import.meta.dirname, ...parts)
 
 const VERSIONS: Record<string, string> = {
   ...manifest.devDependencies,
   quorate: manifest.version,
   "protoc-gen-quorate": manifest.version
 }
-const pinned = (...names: ReadonlyArray<string>) =>
+const pinVersions = (...names: ReadonlyArray<string>) =>
   Object.fromEntries(names.toSorted().map((name) => [name, VERSIONS[name]]))
 
 const TEMPLATES = {
@@ -43,20 +43,23 @@ const TEMPLATES = {
   }
 }
 
-rmSync(here("dist"), { recursive: true, force: true })
+rmSync(resolvePath("dist"), { recursive: true, force: true })
 for (const [kind, { example, files, scripts, tools }] of Object.entries(TEMPLATES)) {
   const recursive = true
-  for (const own of ["both", kind]) cpSync(here("files", own), here("dist", kind), { recursive })
+  for (const own of ["both", kind])
+    cpSync(resolvePath("files", own), resolvePath("dist", kind), { recursive })
   for (const file of files)
-    cpSync(here("../../examples", example, file), here("dist", kind, file), { recursive })
+    cpSync(resolvePath("../../examples", example, file), resolvePath("dist", kind, file), {
+      recursive
+    })
   const project = {
     private: true,
     type: "module",
     scripts,
-    dependencies: pinned("quorate", "effect", "@bufbuild/protobuf"),
+    dependencies: pinVersions("quorate", "effect", "@bufbuild/protobuf"),
     // main.js leaves `node` out where that of the machine is new enough.
-    devDependencies: pinned("node", "typescript", "@types/node", "vite", "vitest", ...tools),
+    devDependencies: pinVersions("node", "typescript", "@types/node", "vite", "vitest", ...tools),
     engines: manifest.engines
   }
-  writeFileSync(here("dist", kind, "package.json"), JSON.stringify(project))
+  writeFileSync(resolvePath("dist", kind, "package.json"), JSON.stringify(project))
 }

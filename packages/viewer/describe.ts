@@ -2,16 +2,16 @@
 import type { LoggedEvent } from "../../src/telemetry/eventLog.ts"
 import type { Json } from "../../src/telemetry/json.ts"
 import {
-  instanceName,
-  instanceOf,
-  localName,
-  messageName,
-  msText,
-  type Of,
-  placeName
+  type EventOf,
+  formatActorName,
+  formatInstance,
+  formatMessageName,
+  formatMs,
+  getInstanceKey,
+  toLocalName
 } from "./names.ts"
-import { endOfStep } from "./nodeState.ts"
-import { type At, type Message, type Run, timeOf } from "./run.ts"
+import { findStepEnd } from "./nodeState.ts"
+import { type EventIndex, formatEventTime, type Message, type Run } from "./run.ts"
 
 export interface Description {
   readonly title: string
@@ -20,34 +20,43 @@ export interface Description {
   /** The fields of the message. */
   readonly content: Json | undefined
   /** The reply to a request, at the client. */
-  readonly answer: At | undefined
+  readonly answer: EventIndex | undefined
 }
 
-export const describe = (run: Run, at: At): Description => {
+export const describe = (run: Run, at: EventIndex): Description => {
   const message = run.messageOf.get(at)
   if (message !== undefined) return describeMessage(run, message)
   const event = run.events[at]!
   const facts = "detail" in event ? [event.detail] : []
-  const title = `${placeOf(event)}${titleOf(event)}`
-  return { title, facts: [...facts, ...effectsOf(run, at)], content: undefined, answer: undefined }
+  const title = `${formatActor(event)}${formatTitle(event)}`
+  return {
+    title,
+    facts: [...facts, ...describeEffects(run, at)],
+    content: undefined,
+    answer: undefined
+  }
 }
 
-const placeOf = ({ at, kind }: LoggedEvent): string => (kind === "fault" ? "" : `${placeName(at)} `)
+const formatActor = ({ at, kind }: LoggedEvent): string =>
+  kind === "fault" ? "" : `${formatActorName(at)} `
 
-const titleOf = (event: LoggedEvent): string => {
+const formatTitle = (event: LoggedEvent): string => {
   switch (event.kind) {
     case "called":
-      return `makes call ${event.call}, ${localName(event.method)}`
+      return `makes call ${event.call}, ${toLocalName(event.method)}`
     case "ended":
-      return `ends call ${event.call}, ${localName(event.method)}: ${event.code}`
+      return `ends call ${event.call}, ${toLocalName(event.method)}: ${event.code}`
     case "received":
-      return `receives ${messageName(event)} of ${placeName(event.from)}`
+      return `receives ${formatMessageName(event)} of ${formatActorName(event.from)}`
     case "sent":
-      return `sends ${messageName(event)} to ${placeName(event.to)}`
+      return `sends ${formatMessageName(event)} to ${formatActorName(event.to)}`
     case "decided":
-      return `decides ${instanceName(instanceOf(event)!)}`
+      return `decides ${formatInstance(getInstanceKey(event)!)}`
     case "final":
-      return `finishes ${instanceName(instanceOf(event)!)}${event.code ? `: ${event.code}` : ""}`
+      return (
+        `finishes ${formatInstance(getInstanceKey(event)!)}` +
+        `${event.code ? `: ${event.code}` : ""}`
+      )
     case "timer":
       return `runs its timer ${event.name}`
     case "booted":
@@ -57,9 +66,9 @@ const titleOf = (event: LoggedEvent): string => {
     case "report":
       return `reports: ${event.what}`
     case "up":
-      return `has a link to ${placeName(event.peer)}`
+      return `has a link to ${formatActorName(event.peer)}`
     case "down":
-      return `has no link to ${placeName(event.peer)} any more`
+      return `has no link to ${formatActorName(event.peer)} any more`
     case "fault":
       return `Fault: ${event.what}`
     default:
@@ -70,32 +79,32 @@ const titleOf = (event: LoggedEvent): string => {
 const describeMessage = (run: Run, message: Message): Description => {
   const { events } = run
   const { from, to, sent, arrived } = message
-  const event = events[sent] as Of<"sent">
-  const instance = instanceOf(event)
-  const way = [`sent at ${timeOf(run, sent)}`]
+  const event = events[sent] as EventOf<"sent">
+  const instance = getInstanceKey(event)
+  const way = [`sent at ${formatEventTime(run, sent)}`]
   if (arrived === undefined) {
     way.push(run.lost.has(message) ? "lost" : "not there yet when the run ended")
-  } else way.push(`arrived ${msText(events[arrived]!.atMs - event.atMs)} later`)
+  } else way.push(`arrived ${formatMs(events[arrived]!.atMs - event.atMs)} later`)
   const round = event.round ? `, round ${event.round}` : ""
   return {
-    title: `${messageName(event)} from ${placeName(from)} to ${placeName(to)}`,
+    title: `${formatMessageName(event)} from ${formatActorName(from)} to ${formatActorName(to)}`,
     facts: [
       way.join(", "),
-      ...(instance === undefined ? [] : [`instance ${instanceName(instance)}${round}`]),
+      ...(instance === undefined ? [] : [`instance ${formatInstance(instance)}${round}`]),
       ...(event.code === undefined ? [] : [`refused: ${event.code}`]),
-      ...(arrived === undefined ? [] : effectsOf(run, arrived))
+      ...(arrived === undefined ? [] : describeEffects(run, arrived))
     ],
-    content: contentOf(run, message),
-    answer: answerOf(run, event, sent)
+    content: findContent(run, message),
+    answer: findReply(run, event, sent)
   }
 }
 
 /** A lost message has no recorded content, but the same message may have reached another node. */
-const contentOf = ({ events }: Run, { sent, arrived }: Message): Json | undefined => {
-  const event = events[sent] as Of<"sent">
-  const own = event.content ?? (events[arrived ?? sent] as Of<"received">).content
+const findContent = ({ events }: Run, { sent, arrived }: Message): Json | undefined => {
+  const event = events[sent] as EventOf<"sent">
+  const own = event.content ?? (events[arrived ?? sent] as EventOf<"received">).content
   if (own !== undefined || event.method === undefined) return own
-  const name = instanceOf(event)
+  const name = getInstanceKey(event)
   const same = events.find(
     (other) =>
       other.kind === "received" &&
@@ -103,14 +112,18 @@ const contentOf = ({ events }: Run, { sent, arrived }: Message): Json | undefine
       other.from === event.at &&
       other.method === event.method &&
       other.round === event.round &&
-      instanceOf(other) === name
+      getInstanceKey(other) === name
   )
-  return (same as Of<"received"> | undefined)?.content
+  return (same as EventOf<"received"> | undefined)?.content
 }
 
-const answerOf = ({ events }: Run, request: Of<"sent">, sent: At): At | undefined => {
+const findReply = (
+  { events }: Run,
+  request: EventOf<"sent">,
+  sent: EventIndex
+): EventIndex | undefined => {
   if (request.message !== "request") return undefined
-  const name = instanceOf(request)
+  const name = getInstanceKey(request)
   const found = events.findIndex(
     (event, at) =>
       at > sent &&
@@ -118,33 +131,35 @@ const answerOf = ({ events }: Run, request: Of<"sent">, sent: At): At | undefine
       event.message === "reply" &&
       event.at === request.at &&
       event.from === request.to &&
-      instanceOf(event) === name
+      getInstanceKey(event) === name
   )
   return found < 0 ? undefined : found
 }
 
 /** What the step of an event did, at the same place. */
-const effectsOf = (run: Run, at: At): ReadonlyArray<string> => {
+const describeEffects = (run: Run, at: EventIndex): ReadonlyArray<string> => {
   const { events } = run
   const place = events[at]!.at
   return events
-    .slice(at + 1, endOfStep(run, at) + 1)
-    .flatMap((event) => (event.at === place ? effectOf(event) : []))
+    .slice(at + 1, findStepEnd(run, at) + 1)
+    .flatMap((event) => (event.at === place ? describeEffect(event) : []))
 }
 
-const effectOf = (event: LoggedEvent): ReadonlyArray<string> => {
+const describeEffect = (event: LoggedEvent): ReadonlyArray<string> => {
   switch (event.kind) {
     case "handled": {
       const did = event.directives.join(", ") || "wait"
-      const name = localName(event.method ?? "")
+      const name = toLocalName(event.method ?? "")
       if (event.author === undefined) return [`${name} returns ${did}`]
       return [`counts the ${name} of node ${event.author}, returns ${did}`]
     }
     case "logged":
-      return [`sends ${localName(event.method ?? "")} ${instanceName(instanceOf(event) ?? "")}`]
+      return [
+        `sends ${toLocalName(event.method ?? "")} ${formatInstance(getInstanceKey(event) ?? "")}`
+      ]
     case "decided":
     case "final":
-      return [titleOf(event)]
+      return [formatTitle(event)]
     case "dropped":
       return [`drops ${event.count}: ${event.reason}`]
     case "report":

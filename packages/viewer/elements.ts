@@ -4,7 +4,7 @@ export const byId = <E extends HTMLElement>(id: string): E => document.getElemen
 export type Child = Node | string
 
 /** Makes an element. Texts of a run never become markup. */
-export const element = <K extends keyof HTMLElementTagNameMap>(
+export const createElement = <K extends keyof HTMLElementTagNameMap>(
   tag: K,
   fields: Partial<HTMLElementTagNameMap[K]>,
   ...children: ReadonlyArray<Child>

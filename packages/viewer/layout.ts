@@ -1,13 +1,13 @@
 /** Decides which events are shown, and where. Pixels are those of zoom 1. */
-import type { LoggedEvent, Who } from "../../src/telemetry/eventLog.ts"
-import { instanceOf } from "./names.ts"
-import type { At, Call, Message, Run } from "./run.ts"
+import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
+import { getInstanceKey } from "./names.ts"
+import type { Call, EventIndex, Message, Run } from "./run.ts"
 
 /** What the reader wants to see. */
 export interface Filter {
   /** One call alone. */
   readonly call?: Call | undefined
-  /** Groups of messages that are left out: see {@link groupOf}. */
+  /** Groups of messages that are left out: see {@link getMessageGroup}. */
   readonly hidden: ReadonlySet<string>
 }
 
@@ -16,19 +16,19 @@ export interface Layout {
   readonly ys: Float64Array
   readonly height: number
   /** Nodes, and the clients that have a shown event. */
-  readonly places: ReadonlyArray<Who>
+  readonly places: ReadonlyArray<ParticipantId>
   /** Times in which a node was down. */
   readonly pauses: ReadonlyArray<Pause>
   /** In order of their sending. */
   readonly messages: ReadonlyArray<Message>
   /** Events that one can step through and point at, by height. */
-  readonly stops: ReadonlyArray<At>
+  readonly stops: ReadonlyArray<EventIndex>
   /** The times of the axis, by height. */
   readonly moments: ReadonlyArray<{ readonly atMs: number; readonly y: number }>
 }
 
 interface Pause {
-  readonly place: Who
+  readonly place: ParticipantId
   readonly from: number
   /** Absent: until the end of the run. */
   readonly until: number | undefined
@@ -45,7 +45,7 @@ const STEP = 5
 const MESSAGES: ReadonlySet<string> = new Set(["phase", "request", "oneWay", "cancel", "reply"])
 
 /** The group of a message: the full name of its phase, "request", "reply" or "control". */
-export const groupOf = (event: LoggedEvent): string | undefined => {
+export const getMessageGroup = (event: LoggedEvent): string | undefined => {
   if (event.kind === "logged") return event.method
   if (event.kind === "up" || event.kind === "down" || event.kind === "dropped") return "control"
   if (event.kind !== "sent" && event.kind !== "received") return undefined
@@ -58,10 +58,10 @@ export const layOut = (run: Run, filter: Filter): Layout => {
   const { events, messages } = run
   const ys = new Float64Array(events.length).fill(Number.NaN)
   const moments: Array<{ readonly atMs: number; readonly y: number }> = []
-  const stops: Array<At> = []
-  const taken = new Set<Who>()
+  const stops: Array<EventIndex> = []
+  const taken = new Set<ParticipantId>()
   let y = TOP
-  for (const at of choose(events, filter)) {
+  for (const at of selectEvents(events, filter)) {
     const event = events[at]!
     const last = moments.at(-1)
     if (last === undefined || event.atMs > last.atMs) {
@@ -89,11 +89,11 @@ export const layOut = (run: Run, filter: Filter): Layout => {
 
 const findPauses = (
   { events }: Run,
-  stops: ReadonlyArray<At>,
+  stops: ReadonlyArray<EventIndex>,
   ys: Float64Array
 ): ReadonlyArray<Pause> => {
   const pauses: Array<Pause> = []
-  const down = new Map<Who, number>()
+  const down = new Map<ParticipantId, number>()
   for (const at of stops) {
     const { kind, at: place } = events[at]!
     const from = down.get(place)
@@ -107,33 +107,36 @@ const findPauses = (
 }
 
 /** Chooses the events to show. What happened after a call has nothing to do with it. */
-const choose = (events: ReadonlyArray<LoggedEvent>, filter: Filter): ReadonlyArray<At> => {
+const selectEvents = (
+  events: ReadonlyArray<LoggedEvent>,
+  filter: Filter
+): ReadonlyArray<EventIndex> => {
   const shown = events.flatMap((event, at) => (isShown(event, filter) ? [at] : []))
   if (filter.call === undefined) return shown
-  return shown.slice(0, shown.findLastIndex((at) => !ALWAYS.has(events[at]!.kind)) + 1)
+  return shown.slice(0, shown.findLastIndex((at) => !ALWAYS_SHOWN.has(events[at]!.kind)) + 1)
 }
 
 /** Events that have no sign of their own: what a step did is told beside the diagram. */
-const SILENT: ReadonlySet<string> = new Set(["handled", "hook", "state", "logged", "dropped"])
+const HIDDEN_KINDS: ReadonlySet<string> = new Set(["handled", "hook", "state", "logged", "dropped"])
 
 const isShown = (event: LoggedEvent, { call, hidden }: Filter): boolean => {
-  if (SILENT.has(event.kind)) return false
-  const group = groupOf(event)
+  if (HIDDEN_KINDS.has(event.kind)) return false
+  const group = getMessageGroup(event)
   if (group !== undefined && hidden.has(group)) return false
   if (call === undefined) return true
   if (event.kind === "called" || event.kind === "ended") {
     return event.at === call.client && event.call === call.number
   }
-  const instance = instanceOf(event)
+  const instance = getInstanceKey(event)
   if (instance !== undefined) return call.instances.has(instance)
-  return ALWAYS.has(event.kind)
+  return ALWAYS_SHOWN.has(event.kind)
 }
 
 /** Faults matter for every call. */
-const ALWAYS: ReadonlySet<string> = new Set(["booted", "halted", "fault"])
+const ALWAYS_SHOWN: ReadonlySet<string> = new Set(["booted", "halted", "fault"])
 
 /** Returns the first entry whose height is at least `y`; the length if there is none. */
-export const firstFrom = <T>(
+export const lowerBound = <T>(
   entries: ReadonlyArray<T>,
   yOf: (entry: T) => number,
   y: number

@@ -1,5 +1,5 @@
-import type { LoggedEvent, Who } from "../../src/telemetry/eventLog.ts"
-import type { At, Message } from "./run.ts"
+import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
+import type { EventIndex, Message } from "./run.ts"
 
 /**
  * Finds the messages that can arrive no more. A link keeps the order of its messages. So a message
@@ -11,25 +11,25 @@ export const findLost = (
   messages: ReadonlyArray<Message>
 ): ReadonlySet<Message> => {
   /** By link or receiver: messages that were sent before this event arrived or are lost. */
-  const settled = new Map<string, At>()
-  const settle = (key: string, at: At): void => {
+  const settled = new Map<string, EventIndex>()
+  const settle = (key: string, at: EventIndex): void => {
     settled.set(key, Math.max(at, settled.get(key) ?? 0))
   }
   for (const { from, to, sent, arrived } of messages) {
-    if (arrived !== undefined) settle(linkOf(from, to), sent)
+    if (arrived !== undefined) settle(toLinkKey(from, to), sent)
   }
   for (const [at, event] of events.entries()) {
     if (event.kind === "up" || event.kind === "down") {
-      settle(linkOf(event.at, event.peer), at)
-      settle(linkOf(event.peer, event.at), at)
+      settle(toLinkKey(event.at, event.peer), at)
+      settle(toLinkKey(event.peer, event.at), at)
     } else if (event.kind === "halted" || event.kind === "booted") settle(`${event.at}`, at)
   }
   const lost = messages.filter(
     ({ from, to, sent, arrived }) =>
       arrived === undefined &&
-      sent < Math.max(settled.get(linkOf(from, to)) ?? 0, settled.get(`${to}`) ?? 0)
+      sent < Math.max(settled.get(toLinkKey(from, to)) ?? 0, settled.get(`${to}`) ?? 0)
   )
   return new Set(lost)
 }
 
-const linkOf = (from: Who, to: Who): string => `${from} to ${to}`
+const toLinkKey = (from: ParticipantId, to: ParticipantId): string => `${from} to ${to}`

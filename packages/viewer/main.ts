@@ -1,10 +1,10 @@
 /** The page of a recorded run: connects keys, mouse and buttons with the diagram. */
 import type { RecordedRun } from "../../src/telemetry/recordedRun.ts"
-import { byId, element } from "./elements.ts"
-import { localName, placeName } from "./names.ts"
+import { byId, createElement } from "./elements.ts"
+import { formatActorName, toLocalName } from "./names.ts"
 import { Page } from "./page.ts"
-import { type Call, type Run, readRun, timeOf } from "./run.ts"
-import { groupsOf } from "./theme.ts"
+import { type Call, formatEventTime, type Run, readRun } from "./run.ts"
+import { listLegendEntries } from "./theme.ts"
 
 const scroll = byId("scroll")
 const canvas = byId("canvas")
@@ -12,9 +12,9 @@ const callList = byId<HTMLSelectElement>("calls")
 
 const ZOOM_STEP = 1.4
 
-const save = (svg: string): void => {
+const downloadSvg = (svg: string): void => {
   const href = URL.createObjectURL(new Blob([svg], { type: "image/svg+xml" }))
-  element("a", { href, download: "diagram.svg" }).click()
+  createElement("a", { href, download: "diagram.svg" }).click()
   URL.revokeObjectURL(href)
 }
 
@@ -24,12 +24,12 @@ const fillControls = (page: Page): void => {
   for (const [i, { client, number, method, called, ended }] of run.calls.entries()) {
     const end = ended === undefined ? undefined : run.events[ended]
     const outcome = end?.kind === "ended" ? `, ${end.code}` : ""
-    const name = `${placeName(client)}, ${number}: ${localName(method)}${outcome}`
-    callList.append(new Option(`${name}, at ${timeOf(run, called)}`, String(i)))
+    const name = `${formatActorName(client)}, ${number}: ${toLocalName(method)}${outcome}`
+    callList.append(new Option(`${name}, at ${formatEventTime(run, called)}`, String(i)))
   }
   callList.onchange = () => page.showCall(run.calls[Number(callList.value)])
-  for (const [group, name, colour] of groupsOf(run)) {
-    const toggle = element(
+  for (const [group, name, colour] of listLegendEntries(run)) {
+    const toggle = createElement(
       "button",
       { type: "button", ariaPressed: `${group !== "control"}` },
       name
@@ -45,10 +45,10 @@ const fillControls = (page: Page): void => {
   byId("in").onclick = () => page.zoomBy(ZOOM_STEP)
   byId("out").onclick = () => page.zoomBy(1 / ZOOM_STEP)
   byId("all").onclick = () => page.zoomTo(0)
-  byId("save").onclick = () => save(page.picture())
+  byId("save").onclick = () => downloadSvg(page.picture())
 }
 
-const KEYS: { readonly [key: string]: (page: Page) => void } = {
+const KEY_BINDINGS: { readonly [key: string]: (page: Page) => void } = {
   ArrowDown: (page) => page.step(1),
   ArrowUp: (page) => page.step(-1),
   ArrowRight: (page) => page.step(1, true),
@@ -60,10 +60,10 @@ const KEYS: { readonly [key: string]: (page: Page) => void } = {
   Escape: (page) => page.select(undefined)
 }
 
-const listen = (page: Page): void => {
+const addListeners = (page: Page): void => {
   scroll.tabIndex = 0
   document.onkeydown = (event) => {
-    const act = KEYS[event.key]
+    const act = KEY_BINDINGS[event.key]
     if (act === undefined || event.ctrlKey || event.metaKey || event.target === callList) return
     event.preventDefault()
     act(page)
@@ -83,7 +83,7 @@ const listen = (page: Page): void => {
 }
 
 /** Returns the call that the first line of a failure names. The others would hide it. */
-const callIn = (failure: string, { calls }: Run): Call | undefined => {
+const findFailedCall = (failure: string, { calls }: Run): Call | undefined => {
   const [, index, session] = /^.*?call (\d+) of session (\w+)/.exec(failure) ?? []
   return calls.find(({ instances }) => instances.has(`${session}/${index}`))
 }
@@ -96,10 +96,10 @@ const start = (recorded: RecordedRun): void => {
   byId("failure").hidden = failure === undefined
   const page = new Page(readRun(recorded))
   fillControls(page)
-  listen(page)
+  addListeners(page)
   page.describe()
   page.resize()
-  page.showCall(callIn(failure ?? "", page.run))
+  page.showCall(findFailedCall(failure ?? "", page.run))
   // The end of a run that failed is the moment of its failure.
   if (failure !== undefined) scroll.scrollTop = scroll.scrollHeight
   scroll.focus()

@@ -3,7 +3,7 @@ import type { Layout } from "./layout.ts"
 import type { Message } from "./run.ts"
 
 /** Length of the line of a lost message, which ends soon after its sender. */
-export const STUB = 30
+export const STUB_LENGTH = 30
 
 /** A line, in pixels of the diagram. */
 export interface Line {
@@ -14,7 +14,7 @@ export interface Line {
 }
 
 /** Returns where a message is drawn; `undefined` if one of its ends has no line. */
-export const lineOf = (
+export const computeLine = (
   { from, to, sent, arrived }: Message,
   { layout: { ys }, columns }: { readonly layout: Layout; readonly columns: Columns },
   zoom: number
@@ -23,5 +23,5 @@ export const lineOf = (
   if (x1 === undefined || x2 === undefined) return undefined
   const y1 = ys[sent]! * zoom
   if (arrived !== undefined) return { x1, y1, x2, y2: ys[arrived]! * zoom }
-  return { x1, y1, x2: x1 + Math.sign(x2 - x1) * STUB, y2: y1 + STUB / 3 }
+  return { x1, y1, x2: x1 + Math.sign(x2 - x1) * STUB_LENGTH, y2: y1 + STUB_LENGTH / 3 }
 }

@@ -1,8 +1,8 @@
 /** What a node knew at a moment: its votes, its states, and whether it ran. */
-import type { Who } from "../../src/telemetry/eventLog.ts"
+import type { ParticipantId } from "../../src/telemetry/eventLog.ts"
 import type { Json } from "../../src/telemetry/json.ts"
-import { instanceOf, type Of } from "./names.ts"
-import type { At, Run } from "./run.ts"
+import { type EventOf, getInstanceKey } from "./names.ts"
+import type { EventIndex, Run } from "./run.ts"
 
 /** The votes of one phase and round for one value. */
 export interface Votes {
@@ -14,7 +14,7 @@ export interface Votes {
   readonly authors: Array<number>
 }
 
-export interface Situation {
+export interface NodeView {
   readonly running: boolean
   /** The instance of the votes: the latest one at this moment. */
   readonly instance: string | undefined
@@ -22,14 +22,14 @@ export interface Situation {
   /** By the name of the protocol. */
   readonly states: ReadonlyMap<string, Json>
   /** The latest fault of the run. */
-  readonly fault: Of<"fault"> | undefined
+  readonly fault: EventOf<"fault"> | undefined
 }
 
 /**
  * Returns the last event of the step of `at`: a step is one input with all its effects. They follow
  * the input in the event log, at the same place and time.
  */
-export const endOfStep = ({ events }: Run, at: At): At => {
+export const findStepEnd = ({ events }: Run, at: EventIndex): EventIndex => {
   const { at: place, atMs } = events[at]!
   let end = at
   for (let next = at + 1; next < events.length && events[next]!.atMs === atMs; next++) {
@@ -54,17 +54,17 @@ const EFFECTS: ReadonlySet<string> = new Set([
  * Describes a place after the event `until` and its step.
  * @param wanted the instances whose votes matter; default: all
  */
-export const situationOf = (
+export const computeNodeView = (
   run: Run,
-  place: Who,
-  until: At,
+  place: ParticipantId,
+  until: EventIndex,
   wanted?: ReadonlySet<string>
-): Situation => {
-  const last = endOfStep(run, until)
+): NodeView => {
+  const last = findStepEnd(run, until)
   const states = new Map<string, Json>()
   const votes = new Map<string, Map<string, Votes>>()
   let [running, instance] = [true, undefined as string | undefined]
-  let fault: Of<"fault"> | undefined
+  let fault: EventOf<"fault"> | undefined
   for (let at = 0; at <= last; at++) {
     const event = run.events[at]!
     if (event.kind === "fault") fault = event
@@ -75,19 +75,19 @@ export const situationOf = (
       votes.clear()
       states.clear()
     }
-    const own = instanceOf(event)
+    const own = getInstanceKey(event)
     if (own === undefined || (wanted !== undefined && !wanted.has(own))) continue
     instance = own
-    if (event.kind === "handled" && event.author !== undefined) count(votes, own, event)
+    if (event.kind === "handled" && event.author !== undefined) countVote(votes, own, event)
   }
   const counted = instance === undefined ? undefined : votes.get(instance)
   return { running, instance, votes: [...(counted?.values() ?? [])], states, fault }
 }
 
-const count = (
+const countVote = (
   votes: Map<string, Map<string, Votes>>,
   instance: string,
-  { author, method = "", round = 0, value }: Of<"handled">
+  { author, method = "", round = 0, value }: EventOf<"handled">
 ): void => {
   const counted = votes.get(instance) ?? new Map<string, Votes>()
   votes.set(instance, counted)

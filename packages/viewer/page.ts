@@ -1,11 +1,11 @@
 /** What the page shows: the events that are chosen, the zoom, and what is selected. */
-import { Columns, HEADER } from "./columns.ts"
+import { Columns, HEADER_HEIGHT } from "./columns.ts"
 import { byId } from "./elements.ts"
-import { type Picked, pick } from "./hitTest.ts"
+import { type Hit, hitTest } from "./hitTest.ts"
 import { type Layout, layOut } from "./layout.ts"
-import { Painter, type Scene, type Theme, type View } from "./paint.ts"
-import { eventPanel, placePanel, runPanel } from "./panel.ts"
-import type { At, Call, Run } from "./run.ts"
+import { Painter, type Scene, type Theme, type Viewport } from "./paint.ts"
+import { renderEventPanel, renderNodePanel, renderRunPanel } from "./panel.ts"
+import type { Call, EventIndex, Run } from "./run.ts"
 import { SvgPen } from "./svgPen.ts"
 import { readTheme } from "./theme.ts"
 
@@ -26,8 +26,8 @@ export class Page {
   private columns: Columns
   private theme: Theme
   private zoom = 1
-  private selected: At | undefined
-  private pointed: Picked | undefined
+  private selected: EventIndex | undefined
+  private pointed: Hit | undefined
   private isWaiting = false
 
   constructor(run: Run) {
@@ -53,7 +53,7 @@ export class Page {
     })
   }
 
-  private get view(): View {
+  private get view(): Viewport {
     const { clientWidth: width, clientHeight: height, scrollLeft: left, scrollTop: top } = scroll
     return { left, top, width, height, zoom: this.zoom }
   }
@@ -81,7 +81,7 @@ export class Page {
     canvas.style.width = `${width}px`
     canvas.style.height = `${height}px`
     paper.style.width = `${this.columns.width}px`
-    paper.style.height = `${this.layout.height * this.zoom + HEADER}px`
+    paper.style.height = `${this.layout.height * this.zoom + HEADER_HEIGHT}px`
     this.repaint()
   }
 
@@ -92,12 +92,12 @@ export class Page {
 
   /** Zooms, and keeps what is at the height `at` of the window in its place. */
   zoomTo(zoom: number, at = scroll.clientHeight / 2): void {
-    const whole = (scroll.clientHeight - HEADER) / this.layout.height
+    const whole = (scroll.clientHeight - HEADER_HEIGHT) / this.layout.height
     const most = Math.min(ZOOM_MAX, HEIGHT_MAX / this.layout.height)
-    const before = (scroll.scrollTop + at - HEADER) / this.zoom
+    const before = (scroll.scrollTop + at - HEADER_HEIGHT) / this.zoom
     this.zoom = Math.min(most, Math.max(Math.min(1, whole), zoom))
     this.resize()
-    scroll.scrollTop = before * this.zoom - at + HEADER
+    scroll.scrollTop = before * this.zoom - at + HEADER_HEIGHT
   }
   zoomBy(factor: number, at?: number): void {
     this.zoomTo(this.zoom * factor, at)
@@ -121,17 +121,17 @@ export class Page {
     if (this.selected !== undefined) this.reveal(this.selected)
   }
 
-  select(at: At | undefined): void {
+  select(at: EventIndex | undefined): void {
     this.selected = at
     this.pointed = undefined
     if (at !== undefined) this.reveal(at)
     this.describe()
   }
 
-  private reveal(at: At): void {
+  private reveal(at: EventIndex): void {
     const y = this.layout.ys[at]! * this.zoom
     const { scrollTop, clientHeight } = scroll
-    const isSeen = y > scrollTop + 20 && y < scrollTop + clientHeight - HEADER - 20
+    const isSeen = y > scrollTop + 20 && y < scrollTop + clientHeight - HEADER_HEIGHT - 20
     if (!Number.isNaN(y) && !isSeen) scroll.scrollTop = y - clientHeight / 2
   }
 
@@ -150,8 +150,8 @@ export class Page {
   }
 
   point(x: number, y: number): void {
-    const [left, top] = [x + scroll.scrollLeft, y + scroll.scrollTop - HEADER]
-    this.pointed = pick(this.scene, left, top, this.zoom)
+    const [left, top] = [x + scroll.scrollLeft, y + scroll.scrollTop - HEADER_HEIGHT]
+    this.pointed = hitTest(this.scene, left, top, this.zoom)
     canvas.style.cursor = this.pointed !== undefined && "event" in this.pointed ? "pointer" : ""
     this.describe()
   }
@@ -168,15 +168,15 @@ export class Page {
   describe(): void {
     const { run, selected, pointed, call } = this
     const actions = {
-      select: (at: At) => this.select(at),
+      select: (at: EventIndex) => this.select(at),
       showCall: (one: Call) => this.showCall(one)
     }
     if (pointed !== undefined && "place" in pointed) {
-      panel.replaceChildren(...placePanel(run, pointed.place, pointed.after, call?.instances))
+      panel.replaceChildren(...renderNodePanel(run, pointed.place, pointed.after, call?.instances))
     } else {
       const at = pointed?.event ?? selected
       panel.replaceChildren(
-        ...(at === undefined ? runPanel(run, actions) : eventPanel(run, at, actions))
+        ...(at === undefined ? renderRunPanel(run, actions) : renderEventPanel(run, at, actions))
       )
     }
     // A button that was pressed in the panel is gone.

@@ -1,10 +1,10 @@
 /** Draws the visible part of the diagram on a canvas. */
-import type { LoggedEvent, Who } from "../../src/telemetry/eventLog.ts"
-import { AXIS, type Columns, HEADER } from "./columns.ts"
-import { firstFrom, groupOf, type Layout } from "./layout.ts"
-import { type Line, lineOf, STUB } from "./messageLine.ts"
-import { messageName, msText, type Of, placeName } from "./names.ts"
-import type { At, Call, Message, Run } from "./run.ts"
+import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
+import { AXIS_WIDTH, type Columns, HEADER_HEIGHT } from "./columns.ts"
+import { getMessageGroup, type Layout, lowerBound } from "./layout.ts"
+import { computeLine, type Line, STUB_LENGTH } from "./messageLine.ts"
+import { type EventOf, formatActorName, formatMessageName, formatMs } from "./names.ts"
+import type { Call, EventIndex, Message, Run } from "./run.ts"
 import { type Pen, SvgPath, SvgPen } from "./svgPen.ts"
 
 /** Colours of the page, from its style sheet. */
@@ -21,7 +21,7 @@ export interface Theme {
 }
 
 /** The visible part, in pixels of the page. */
-export interface View {
+export interface Viewport {
   readonly left: number
   readonly top: number
   readonly width: number
@@ -35,17 +35,17 @@ export interface Scene {
   readonly columns: Columns
   readonly theme: Theme
   /** The event that is selected or pointed at. */
-  readonly focus: At | undefined
+  readonly focus: EventIndex | undefined
 }
 
 /** If more messages are visible, only what went wrong has signs: they would hide the lines. */
-const SIGNS_MAX = 1000
+const MARKERS_MAX = 1000
 /** In a dense picture a message that falls by less is drawn level. */
 const FLAT = 3
 /** Below this zoom faults have no text. */
-const TEXTS_FROM = 0.5
+const LABEL_ZOOM_MIN = 0.5
 /** Room for the text of a sign at its right. */
-const LABEL = 100
+const LABEL_WIDTH = 100
 
 export class Painter {
   /** The messages in the visible part. */
@@ -53,14 +53,14 @@ export class Painter {
   private readonly isDense: boolean
   private readonly to: Pen
   private readonly scene: Scene
-  private readonly view: View
+  private readonly view: Viewport
 
-  constructor(to: Pen, scene: Scene, view: View) {
+  constructor(to: Pen, scene: Scene, view: Viewport) {
     this.to = to
     this.scene = scene
     this.view = view
     this.seen = this.findSeen()
-    this.isDense = this.seen.length > SIGNS_MAX
+    this.isDense = this.seen.length > MARKERS_MAX
   }
 
   paint(): void {
@@ -82,20 +82,20 @@ export class Painter {
 
   /** Returns the place in the window of a height in the layout. */
   private height(y: number): number {
-    return y * this.view.zoom - this.view.top + HEADER
+    return y * this.view.zoom - this.view.top + HEADER_HEIGHT
   }
-  private y(at: At): number {
+  private y(at: EventIndex): number {
     return this.height(this.scene.layout.ys[at]!)
   }
-  private x(place: Who): number {
+  private x(place: ParticipantId): number {
     return this.scene.columns.x(place) ?? Number.NaN
   }
   /** The events that have signs of their own, in the visible part. */
-  private visible(): ReadonlyArray<At> {
+  private visible(): ReadonlyArray<EventIndex> {
     const { stops, ys } = this.scene.layout
     const { top, height, zoom } = this.view
-    const first = firstFrom(stops, (at) => ys[at]!, (top - HEADER - STUB) / zoom)
-    const last = firstFrom(stops, (at) => ys[at]!, (top + height) / zoom)
+    const first = lowerBound(stops, (at) => ys[at]!, (top - HEADER_HEIGHT - STUB_LENGTH) / zoom)
+    const last = lowerBound(stops, (at) => ys[at]!, (top + height) / zoom)
     return stops.slice(first, last)
   }
 
@@ -114,17 +114,17 @@ export class Painter {
     const { layout, theme, columns, run } = this.scene
     to.font = "12px system-ui, sans-serif"
     to.textAlign = "right"
-    let free = HEADER + 10
-    const from = firstFrom(layout.moments, ({ y }) => y, view.top / view.zoom)
+    let free = HEADER_HEIGHT + 10
+    const from = lowerBound(layout.moments, ({ y }) => y, view.top / view.zoom)
     for (const { atMs, y: height } of layout.moments.slice(from)) {
       const y = this.height(height)
       if (y > view.height) break
       if (y < free) continue
       free = y + 44
       to.fillStyle = theme.line
-      to.fillRect(AXIS - 8, Math.round(y), columns.width - AXIS, 1)
+      to.fillRect(AXIS_WIDTH - 8, Math.round(y), columns.width - AXIS_WIDTH, 1)
       to.fillStyle = theme.muted
-      to.fillText(msText(atMs - run.beganMs), AXIS - 14, y + 4)
+      to.fillText(formatMs(atMs - run.beganMs), AXIS_WIDTH - 14, y + 4)
     }
   }
 
@@ -134,12 +134,12 @@ export class Painter {
     const { layout, columns, theme } = this.scene
     const bottom = this.height(layout.height)
     to.fillStyle = theme.place
-    for (const place of columns.places) to.fillRect(this.x(place) - 0.5, HEADER, 1.5, bottom)
+    for (const place of columns.places) to.fillRect(this.x(place) - 0.5, HEADER_HEIGHT, 1.5, bottom)
     to.setLineDash([2, 5])
     for (const { place, from, until } of layout.pauses) {
       const [x, y] = [this.x(place), this.height(from)]
       const end = until === undefined ? bottom : this.height(until)
-      if (end < HEADER || y > view.height) continue
+      if (end < HEADER_HEIGHT || y > view.height) continue
       to.fillStyle = theme.surface
       to.fillRect(x - 2, y, 4, end - y)
       to.strokeStyle = theme.bad
@@ -155,7 +155,7 @@ export class Painter {
     const seen: Array<Message> = []
     for (const message of this.scene.layout.messages) {
       if (this.y(message.sent) > this.view.height) break
-      if (this.y(message.arrived ?? message.sent) > -STUB) seen.push(message)
+      if (this.y(message.arrived ?? message.sent) > -STUB_LENGTH) seen.push(message)
     }
     return seen
   }
@@ -166,7 +166,7 @@ export class Painter {
     const groups = [...theme.groups].reverse()
     const byGroup = new Map(groups.map(([group]) => [group, [] as Array<Message>]))
     for (const message of this.isDense ? this.distinct() : this.seen) {
-      byGroup.get(groupOf(run.events[message.sent]!) ?? "")?.push(message)
+      byGroup.get(getMessageGroup(run.events[message.sent]!) ?? "")?.push(message)
     }
     for (const [group, colour] of groups) this.arrows(byGroup.get(group)!, colour)
   }
@@ -197,8 +197,8 @@ export class Painter {
       }
       lines.moveTo(x1, y1)
       lines.lineTo(x2, y2)
-      if (run.lost.has(message)) cross(crosses, x2, y2)
-      else if (!isDense && message.arrived !== undefined) tip(tips, x1, y1, x2, y2)
+      if (run.lost.has(message)) drawCross(crosses, x2, y2)
+      else if (!isDense && message.arrived !== undefined) drawArrowhead(tips, x1, y1, x2, y2)
     }
     to.strokeStyle = colour
     to.stroke(lines)
@@ -214,8 +214,8 @@ export class Painter {
   }
 
   private line(message: Message): Line | undefined {
-    const line = lineOf(message, this.scene, this.view.zoom)
-    const down = HEADER - this.view.top
+    const line = computeLine(message, this.scene, this.view.zoom)
+    const down = HEADER_HEIGHT - this.view.top
     return line && { ...line, y1: line.y1 + down, y2: line.y2 + down }
   }
 
@@ -225,7 +225,7 @@ export class Painter {
     const { run, layout, theme } = this.scene
     to.font = "12px system-ui, sans-serif"
     to.textAlign = "right"
-    const free = new Map<Who, number>()
+    const free = new Map<ParticipantId, number>()
     for (const call of run.calls) {
       if (run.events[call.called]!.kind !== "called") continue
       if (Number.isNaN(layout.ys[call.called]!)) continue
@@ -233,9 +233,9 @@ export class Painter {
       const until = call.ended === undefined ? this.height(layout.height) : this.y(call.ended)
       if (until < 0 || from > view.height) continue
       const x = this.x(call.client) - 6 - 5 * ((call.number - 1) % 4)
-      to.fillStyle = colourOfCall(run, call, theme)
+      to.fillStyle = getCallColor(run, call, theme)
       to.fillRect(x - 1.5, from, 3, Math.max(3, until - from))
-      const y = Math.max(from + 5, HEADER + 14)
+      const y = Math.max(from + 5, HEADER_HEIGHT + 14)
       if (this.isDense || y < (free.get(call.client) ?? 0) || y > until + 12) continue
       free.set(call.client, y + 14)
       this.text(String(call.number), x - 6, y, theme.ink)
@@ -245,10 +245,10 @@ export class Painter {
   private marks(): void {
     const { run, theme } = this.scene
     this.to.font = "12px system-ui, sans-serif"
-    const [free, diamonds] = [new Map<Who, number>(), new Map<Who, number>()]
+    const [free, diamonds] = [new Map<ParticipantId, number>(), new Map<ParticipantId, number>()]
     for (const at of this.visible()) {
       const event = run.events[at]!
-      const sign = run.messageOf.has(at) ? undefined : signOf(event, theme)
+      const sign = run.messageOf.has(at) ? undefined : getMarker(event, theme)
       if (sign === undefined || (this.isDense && sign.colour !== theme.bad)) continue
       const [x, y] = [this.x(event.at), this.y(at)]
       if (event.kind === "fault") this.fault(event, y, free)
@@ -261,23 +261,27 @@ export class Painter {
         this.to.fillRect(x - 3, y - 3, 6, 6)
         if (y < (free.get(event.at) ?? 0)) continue
         free.set(event.at, y + 14)
-        const isLast = x > this.scene.columns.width - LABEL
+        const isLast = x > this.scene.columns.width - LABEL_WIDTH
         this.to.textAlign = isLast ? "right" : "left"
         this.text(sign.label, x + (isLast ? -8 : 8), y + 4, sign.colour)
       }
     }
   }
 
-  private fault({ at, detail }: Of<"fault">, y: number, free: Map<Who, number>): void {
+  private fault(
+    { at, detail }: EventOf<"fault">,
+    y: number,
+    free: Map<ParticipantId, number>
+  ): void {
     const { to, view, scene } = this
     const { theme, columns } = scene
     to.fillStyle = theme.bad
-    to.fillRect(AXIS - 8, y - 1, 12, 3)
-    if (view.zoom < TEXTS_FROM || y < (free.get(at) ?? 0)) return
+    to.fillRect(AXIS_WIDTH - 8, y - 1, 12, 3)
+    if (view.zoom < LABEL_ZOOM_MIN || y < (free.get(at) ?? 0)) return
     free.set(at, y + 15)
     to.textAlign = "left"
-    to.fillRect(AXIS, y, columns.width, 1)
-    this.text(detail, AXIS + 8, y - 5, theme.bad)
+    to.fillRect(AXIS_WIDTH, y, columns.width, 1)
+    this.text(detail, AXIS_WIDTH + 8, y - 5, theme.bad)
   }
 
   private diamond(x: number, y: number, colour: string): void {
@@ -309,7 +313,7 @@ export class Painter {
     }
     to.beginPath()
     // A fault stands at the left.
-    to.arc(columns.x(run.events[focus]!.at) ?? AXIS - 2, this.y(focus), 8, 0, 2 * Math.PI)
+    to.arc(columns.x(run.events[focus]!.at) ?? AXIS_WIDTH - 2, this.y(focus), 8, 0, 2 * Math.PI)
     to.stroke()
     to.lineWidth = 1
   }
@@ -318,25 +322,25 @@ export class Painter {
     const { to, view } = this
     const { columns, theme } = this.scene
     to.fillStyle = theme.surface
-    to.fillRect(0, 0, view.width, HEADER)
+    to.fillRect(0, 0, view.width, HEADER_HEIGHT)
     to.fillStyle = theme.line
-    to.fillRect(0, HEADER, view.width, 1)
+    to.fillRect(0, HEADER_HEIGHT, view.width, 1)
     to.fillStyle = theme.ink
     to.font = "600 12px system-ui, sans-serif"
     to.textAlign = "center"
     for (const place of columns.places) {
-      to.fillText(placeName(place), this.x(place) - view.left, 20)
+      to.fillText(formatActorName(place), this.x(place) - view.left, 20)
     }
   }
 }
 
-const colourOfCall = ({ events }: Run, { ended }: Call, theme: Theme): string => {
+const getCallColor = ({ events }: Run, { ended }: Call, theme: Theme): string => {
   if (ended === undefined) return theme.muted
-  return (events[ended] as Of<"ended">).code === "ok" ? theme.ink : theme.bad
+  return (events[ended] as EventOf<"ended">).code === "ok" ? theme.ink : theme.bad
 }
 
 /** The sign of an event without a message; a diamond has no label. */
-const signOf = (
+const getMarker = (
   event: LoggedEvent,
   { bad, ink, muted }: Theme
 ): { readonly colour: string; readonly label?: string } | undefined => {
@@ -355,24 +359,24 @@ const signOf = (
       return { colour: bad, label: event.what }
     case "up":
     case "down":
-      return { colour: muted, label: `${placeName(event.peer)} ${event.kind}` }
+      return { colour: muted, label: `${formatActorName(event.peer)} ${event.kind}` }
     case "fault":
       return { colour: bad }
     case "received":
-      return { colour: muted, label: messageName(event) }
+      return { colour: muted, label: formatMessageName(event) }
     default:
       return undefined
   }
 }
 
-const cross = (path: Path2D, x: number, y: number): void => {
+const drawCross = (path: Path2D, x: number, y: number): void => {
   path.moveTo(x - 4, y - 4)
   path.lineTo(x + 4, y + 4)
   path.moveTo(x + 4, y - 4)
   path.lineTo(x - 4, y + 4)
 }
 
-const tip = (path: Path2D, x1: number, y1: number, x2: number, y2: number): void => {
+const drawArrowhead = (path: Path2D, x1: number, y1: number, x2: number, y2: number): void => {
   const length = Math.max(1, Math.hypot(x2 - x1, y2 - y1))
   const [dx, dy] = [(x2 - x1) / length, (y2 - y1) / length]
   const [x, y] = [x2 - 9 * dx, y2 - 9 * dy]

@@ -1,51 +1,65 @@
 /** Fills the panel beside the diagram: the selected event, and the node at that moment. */
-import type { Who } from "../../src/telemetry/eventLog.ts"
+import type { ParticipantId } from "../../src/telemetry/eventLog.ts"
 import type { Json } from "../../src/telemetry/json.ts"
 import { describe } from "./describe.ts"
-import { type Child, element } from "./elements.ts"
-import { callName, instanceName, instanceOf, localName, msText, placeName } from "./names.ts"
-import { type Situation, situationOf, type Votes } from "./nodeState.ts"
-import { type At, type Call, type Run, timeOf } from "./run.ts"
+import { type Child, createElement } from "./elements.ts"
+import {
+  formatActorName,
+  formatCall,
+  formatInstance,
+  formatMs,
+  getInstanceKey,
+  toLocalName
+} from "./names.ts"
+import { computeNodeView, type NodeView, type Votes } from "./nodeState.ts"
+import { type Call, type EventIndex, formatEventTime, type Run } from "./run.ts"
 
 export interface PanelActions {
-  readonly select: (at: At) => void
+  readonly select: (at: EventIndex) => void
   readonly showCall: (call: Call) => void
 }
 
-const button = (text: string, onclick: () => void): HTMLElement =>
-  element("button", { type: "button", onclick }, text)
+const createButton = (text: string, onclick: () => void): HTMLElement =>
+  createElement("button", { type: "button", onclick }, text)
 
 /** Describes the whole run: what went wrong, and which faults there were. */
-export const runPanel = (run: Run, { select }: PanelActions): ReadonlyArray<Child> => {
+export const renderRunPanel = (run: Run, { select }: PanelActions): ReadonlyArray<Child> => {
   const { events, failure = "", missed, messages, lost, calls } = run
-  const jumps = (title: string, found: ReadonlyArray<readonly [At, string]>) =>
+  const jumps = (title: string, found: ReadonlyArray<readonly [EventIndex, string]>) =>
     found.length === 0
       ? []
       : [
-          element("h3", {}, title),
+          createElement("h3", {}, title),
           ...found.map(([at, text]) => {
             const onclick = (): void => select(at)
-            const time = element("small", {}, timeOf(run, at))
-            return element("button", { type: "button", className: "jump", onclick }, time, text)
+            const time = createElement("small", {}, formatEventTime(run, at))
+            return createElement(
+              "button",
+              { type: "button", className: "jump", onclick },
+              time,
+              text
+            )
           })
         ]
   const failed = calls.flatMap((call) => {
     if (events[call.called]!.kind !== "called") return []
     const end = call.ended === undefined ? undefined : events[call.ended]
     const code = end?.kind === "ended" ? end.code : "never ended"
-    return code === "ok" ? [] : [[call.ended ?? call.called, `${callName(call)}: ${code}`] as const]
+    return code === "ok"
+      ? []
+      : [[call.ended ?? call.called, `${formatCall(call)}: ${code}`] as const]
   })
   const named = calls.filter(({ instances }) => [...instances].some((it) => failure.includes(it)))
   const faults = events.flatMap((event, at) =>
     event.kind === "fault" ? [[at, event.detail] as const] : []
   )
   return [
-    element("h2", {}, "The run"),
-    ...(missed > 0 ? [element("p", {}, `${missed} earlier events were not kept.`)] : []),
-    element("p", {}, `${calls.length} calls, ${messages.length} messages, ${lost.size} lost`),
+    createElement("h2", {}, "The run"),
+    ...(missed > 0 ? [createElement("p", {}, `${missed} earlier events were not kept.`)] : []),
+    createElement("p", {}, `${calls.length} calls, ${messages.length} messages, ${lost.size} lost`),
     ...jumps(
       "Calls in the failure",
-      named.map((call) => [call.called, callName(call)])
+      named.map((call) => [call.called, formatCall(call)])
     ),
     ...jumps("Calls without an answer", failed),
     ...jumps("Faults", faults)
@@ -53,79 +67,96 @@ export const runPanel = (run: Run, { select }: PanelActions): ReadonlyArray<Chil
 }
 
 /** Describes an event and its place at that moment. */
-export const eventPanel = (run: Run, at: At, actions: PanelActions): ReadonlyArray<Child> => {
+export const renderEventPanel = (
+  run: Run,
+  at: EventIndex,
+  actions: PanelActions
+): ReadonlyArray<Child> => {
   const event = run.events[at]!
   const { title, facts, content, answer } = describe(run, at)
-  const call = callAt(run, at)
+  const call = findCall(run, at)
   const buttons = [
-    ...(answer === undefined ? [] : [button("Go to the answer", () => actions.select(answer))]),
-    ...(call === undefined ? [] : [button("Show only this call", () => actions.showCall(call))])
+    ...(answer === undefined
+      ? []
+      : [createButton("Go to the answer", () => actions.select(answer))]),
+    ...(call === undefined
+      ? []
+      : [createButton("Show only this call", () => actions.showCall(call))])
   ]
   return [
-    element("h2", {}, title),
-    ...(call === undefined || "call" in event ? [] : [element("p", {}, `For ${callName(call)}`)]),
-    ...facts.map((fact) => element("p", {}, fact)),
-    ...(content === undefined ? [] : [jsonBlock(content)]),
-    ...(buttons.length === 0 ? [] : [element("p", { className: "buttons" }, ...buttons)]),
-    ...(typeof event.at === "string" ? [] : placePanel(run, event.at, at, call?.instances))
+    createElement("h2", {}, title),
+    ...(call === undefined || "call" in event
+      ? []
+      : [createElement("p", {}, `For ${formatCall(call)}`)]),
+    ...facts.map((fact) => createElement("p", {}, fact)),
+    ...(content === undefined ? [] : [renderJson(content)]),
+    ...(buttons.length === 0 ? [] : [createElement("p", { className: "buttons" }, ...buttons)]),
+    ...(typeof event.at === "string" ? [] : renderNodePanel(run, event.at, at, call?.instances))
   ]
 }
 
-const callAt = (run: Run, at: At): Call | undefined => {
-  const instance = instanceOf(run.events[at]!) ?? ""
+const findCall = (run: Run, at: EventIndex): Call | undefined => {
+  const instance = getInstanceKey(run.events[at]!) ?? ""
   return run.calls.find(
     ({ instances, called, ended }) => instances.has(instance) || called === at || ended === at
   )
 }
 
 /** Describes a node after an event: its votes and its state. */
-export const placePanel = (
+export const renderNodePanel = (
   run: Run,
-  place: Who,
-  at: At,
+  place: ParticipantId,
+  at: EventIndex,
   instances?: ReadonlySet<string>
 ): ReadonlyArray<Child> => {
-  const heading = element("h2", {}, `${placeName(place)} at ${timeOf(run, at)}`)
-  const { running, votes, instance, states, fault } = situationOf(run, place, at, instances)
+  const heading = createElement(
+    "h2",
+    {},
+    `${formatActorName(place)} at ${formatEventTime(run, at)}`
+  )
+  const { running, votes, instance, states, fault } = computeNodeView(run, place, at, instances)
   return [
     heading,
-    ...(running ? [] : [element("p", { className: "bad" }, "It is down.")]),
-    ...votesTable(votes, instance),
+    ...(running ? [] : [createElement("p", { className: "bad" }, "It is down.")]),
+    ...renderVotes(votes, instance),
     ...[...states].flatMap(([protocol, state]) => [
-      element("h3", {}, `State of ${localName(protocol.replaceAll(".", "/"))}`),
-      jsonBlock(state)
+      createElement("h3", {}, `State of ${toLocalName(protocol.replaceAll(".", "/"))}`),
+      renderJson(state)
     ]),
-    ...faultNote(fault, run.events[at]!.atMs)
+    ...renderFaultNote(fault, run.events[at]!.atMs)
   ]
 }
 
-const faultNote = (fault: Situation["fault"], nowMs: number): ReadonlyArray<Child> => {
+const renderFaultNote = (fault: NodeView["fault"], nowMs: number): ReadonlyArray<Child> => {
   if (fault === undefined) return []
-  const ago = msText(nowMs - fault.atMs)
-  return [element("h3", {}, `Last fault, ${ago} before`), element("p", {}, fault.detail)]
+  const ago = formatMs(nowMs - fault.atMs)
+  return [
+    createElement("h3", {}, `Last fault, ${ago} before`),
+    createElement("p", {}, fault.detail)
+  ]
 }
 
-const votesTable = (
+const renderVotes = (
   votes: ReadonlyArray<Votes>,
   instance: string | undefined
 ): ReadonlyArray<Child> => {
   if (votes.length === 0 || instance === undefined) return []
   const rows = votes.map(({ phase, round, value, authors }) =>
-    element(
+    createElement(
       "tr",
       {},
-      element("td", {}, `${localName(phase)}${round > 0 ? `, round ${round}` : ""}`),
-      element("td", {}, value === undefined ? "" : JSON.stringify(value)),
-      element("td", {}, ...authors.map((author) => element("b", {}, String(author)))),
-      element("td", {}, String(authors.length))
+      createElement("td", {}, `${toLocalName(phase)}${round > 0 ? `, round ${round}` : ""}`),
+      createElement("td", {}, value === undefined ? "" : JSON.stringify(value)),
+      createElement("td", {}, ...authors.map((author) => createElement("b", {}, String(author)))),
+      createElement("td", {}, String(authors.length))
     )
   )
-  const head = ["Phase", "Value", "Nodes", "Votes"].map((name) => element("th", {}, name))
+  const head = ["Phase", "Value", "Nodes", "Votes"].map((name) => createElement("th", {}, name))
   return [
-    element("h3", {}, `Votes of ${instanceName(instance)}`),
-    element("table", {}, element("tr", {}, ...head), ...rows)
+    createElement("h3", {}, `Votes of ${formatInstance(instance)}`),
+    createElement("table", {}, createElement("tr", {}, ...head), ...rows)
   ]
 }
 
-const jsonBlock = (json: Json): HTMLElement =>
-  element("pre", {}, JSON.stringify(json, undefined, 2))
+const renderJson = (json: Json): HTMLElement =>
+  createElement("pre", {}, JSON.stringify(json, undefined, 2))

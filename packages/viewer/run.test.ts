@@ -1,18 +1,20 @@
 /** What the page of a recorded run finds in its events. */
 import { describe, expect, it } from "vitest"
 import type { LoggedEvent } from "../../src/telemetry/eventLog.ts"
-import { at, broadcast, CLIENT, ECHO } from "../../test/support/recordedRuns.ts"
+import { at, CLIENT, ECHO, makeBroadcastEvents } from "../../test/support/recordedRuns.ts"
 import { describe as describeEvent } from "./describe.ts"
 import { type Filter, layOut } from "./layout.ts"
-import { situationOf } from "./nodeState.ts"
+import { computeNodeView } from "./nodeState.ts"
 import { type Run, readRun } from "./run.ts"
 
 const LANE = "019a".padEnd(44, "b")
 const OTHER = "019a".padEnd(44, "c")
 const ALL: Filter = { hidden: new Set() }
 
-const one = readRun({ events: broadcast(LANE, 0) })
-const two = readRun({ events: [...broadcast(LANE, 0), ...broadcast(OTHER, 100, 2)] })
+const one = readRun({ events: makeBroadcastEvents(LANE, 0) })
+const two = readRun({
+  events: [...makeBroadcastEvents(LANE, 0), ...makeBroadcastEvents(OTHER, 100, 2)]
+})
 
 const find = (run: Run, wanted: (event: LoggedEvent) => boolean): number =>
   run.events.findIndex(wanted)
@@ -83,7 +85,7 @@ describe("a call", () => {
     const id = { session: `0x${LANE}`, index: 1, method: "broadcast" }
     const proposal = { message: "phase", lane: "log", index: 3, content: { items: [id] } } as const
     const events = [
-      ...broadcast(LANE, 0),
+      ...makeBroadcastEvents(LANE, 0),
       { ...at(50, 2), kind: "received", from: 1, ...proposal } as const
     ]
     expect([...readRun({ events }).calls[0]!.instances]).toEqual([`${LANE}/1`, "log/3"])
@@ -113,7 +115,7 @@ describe("the layout", () => {
   it("shows the faults before a call's end, and none after it", () => {
     const fault = { at: "simulator", kind: "fault", what: "cut", detail: "" } as const
     const run = readRun({
-      events: [{ ...fault, atMs: 0 }, ...broadcast(LANE, 10), { ...fault, atMs: 90 }]
+      events: [{ ...fault, atMs: 0 }, ...makeBroadcastEvents(LANE, 10), { ...fault, atMs: 90 }]
     })
     const { stops } = layOut(run, { call: run.calls[0], hidden: new Set() })
     expect(stops.filter((stop) => run.events[stop]!.kind === "fault")).toEqual([0])
@@ -139,7 +141,7 @@ describe("the layout", () => {
 describe("the situation of a node", () => {
   it("has the votes that it had counted at that moment", () => {
     const authorsAt = (wanted: (event: LoggedEvent) => boolean) =>
-      situationOf(one, 2, find(one, wanted)).votes.map(({ authors }) => authors)
+      computeNodeView(one, 2, find(one, wanted)).votes.map(({ authors }) => authors)
     const fromNode = (node: number) => (event: LoggedEvent) =>
       event.kind === "received" && event.at === 2 && event.from === node
     expect(authorsAt((event) => event.at === 2)).toEqual([[2]])
@@ -156,13 +158,13 @@ describe("the situation of a node", () => {
         { ...at(3, 1), kind: "halted", reason: "crash" }
       ]
     })
-    const { running, states, fault } = situationOf(run, 1, 2)
+    const { running, states, fault } = computeNodeView(run, 1, 2)
     expect([running, [...states], fault?.what]).toEqual([
       true,
       [["a.B", { leader: 1 }]],
       "diskLost"
     ])
-    expect(situationOf(run, 1, 3)).toMatchObject({ running: false, states: new Map() })
+    expect(computeNodeView(run, 1, 3)).toMatchObject({ running: false, states: new Map() })
   })
 })
 

@@ -1,30 +1,30 @@
 /** Reads a recorded run: pairs the ends of messages, and finds what belongs to each call. */
-import type { LoggedEvent, Who } from "../../src/telemetry/eventLog.ts"
+import type { LoggedEvent, ParticipantId } from "../../src/telemetry/eventLog.ts"
 import type { Json } from "../../src/telemetry/json.ts"
 import type { RecordedRun } from "../../src/telemetry/recordedRun.ts"
 import { findLost } from "./lostMessages.ts"
-import { instanceOf, msText, type Of } from "./names.ts"
+import { type EventOf, formatMs, getInstanceKey } from "./names.ts"
 
 /** Events are named by their place in `Run.events`. */
-export type At = number
+export type EventIndex = number
 
 export interface Message {
-  readonly from: Who
-  to: Who
-  readonly sent: At
+  readonly from: ParticipantId
+  to: ParticipantId
+  readonly sent: EventIndex
   /** Absent: it did not arrive. */
-  arrived?: At | undefined
+  arrived?: EventIndex | undefined
 }
 
 /** A client's call. */
 export interface Call {
-  readonly client: Who
+  readonly client: ParticipantId
   /** Its number at the client. If the client recorded nothing: the index in its session. */
   readonly number: number
   readonly method: string
   /** Its beginning at the client, or its first request at a node. */
-  readonly called: At
-  ended?: At
+  readonly called: EventIndex
+  ended?: EventIndex
   /** The call at each node, and the instances whose messages name it. */
   readonly instances: Set<string>
 }
@@ -38,11 +38,11 @@ export interface Run {
   /** By time. */
   readonly events: ReadonlyArray<LoggedEvent>
   /** Clients first, then nodes by id. */
-  readonly places: ReadonlyArray<Who>
+  readonly places: ReadonlyArray<ParticipantId>
   readonly messages: ReadonlyArray<Message>
   readonly lost: ReadonlySet<Message>
   /** The message that an event sends or receives. */
-  readonly messageOf: ReadonlyMap<At, Message>
+  readonly messageOf: ReadonlyMap<EventIndex, Message>
   readonly calls: ReadonlyArray<Call>
   /** Full names, in order of first use. */
   readonly phases: ReadonlyArray<string>
@@ -58,7 +58,7 @@ export const readRun = ({
 }: Omit<RecordedRun, "title">): Run => {
   const events = recorded.toSorted((a, b) => a.atMs - b.atMs)
   const messages = pairMessages(events)
-  const messageOf = new Map<At, Message>()
+  const messageOf = new Map<EventIndex, Message>()
   for (const message of messages) {
     messageOf.set(message.sent, message)
     if (message.arrived !== undefined) messageOf.set(message.arrived, message)
@@ -72,7 +72,7 @@ export const readRun = ({
     missed,
     beganMs: first === undefined || first.atMs < VIRTUAL_MS_MAX ? 0 : first.atMs,
     events,
-    places: placesOf(events),
+    places: listActors(events),
     messages,
     lost: findLost(events, messages),
     messageOf,
@@ -82,10 +82,10 @@ export const readRun = ({
 }
 
 /** The time of an event, as the page shows it. */
-export const timeOf = ({ events, beganMs }: Run, at: At): string =>
-  msText(events[at]!.atMs - beganMs)
+export const formatEventTime = ({ events, beganMs }: Run, at: EventIndex): string =>
+  formatMs(events[at]!.atMs - beganMs)
 
-const placesOf = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Who> => {
+const listActors = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<ParticipantId> => {
   const all = new Set(events.flatMap(({ at, kind }) => (kind === "fault" ? [] : [at])))
   const nodes = [...all].filter((place) => typeof place === "number")
   const clients = [...all].filter((place) => typeof place === "string")
@@ -99,13 +99,13 @@ const pairMessages = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Message
   for (const [at, event] of events.entries()) {
     if (event.kind === "sent") {
       const message: Message = { from: event.at, to: event.to, sent: at }
-      const key = keyOf(event, event.at, event.to)
+      const key = toMessageKey(event, event.at, event.to)
       const equal = open.get(key)
       if (equal === undefined) open.set(key, [message])
       else equal.push(message)
       messages.push(message)
     } else if (event.kind === "received") {
-      const message = open.get(keyOf(event, event.from, event.at))?.pop()
+      const message = open.get(toMessageKey(event, event.from, event.at))?.pop()
       if (message === undefined) continue
       message.arrived = at
       message.to = event.at
@@ -114,17 +114,22 @@ const pairMessages = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Message
   return messages
 }
 
-const keyOf = (event: Of<"sent"> | Of<"received">, from: Who, to: Who): string => {
+const toMessageKey = (
+  event: EventOf<"sent"> | EventOf<"received">,
+  from: ParticipantId,
+  to: ParticipantId
+): string => {
   const { message, lane = "", index = 0, method = "", round = 0, sequence = 0 } = event
   // A node may not know the name of a client. But a session belongs to one client.
-  const name = (place: Who): Who => (typeof place === "string" && lane !== "" ? "client" : place)
+  const name = (place: ParticipantId): ParticipantId =>
+    typeof place === "string" && lane !== "" ? "client" : place
   return [name(from), name(to), message, lane, index, method, round, sequence].join(" ")
 }
 
 const findCalls = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Call> => {
   const calls: Array<Call> = []
-  const open = new Set<OpenCall>()
-  const byInstance = new Map<string, OpenCall>()
+  const open = new Set<PendingCall>()
+  const byInstance = new Map<string, PendingCall>()
   for (const [at, event] of events.entries()) {
     if (event.kind === "called") {
       const { call: number, method, at: client } = event
@@ -139,9 +144,9 @@ const findCalls = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Call> => {
       ended.call.ended = at
       open.delete(ended)
     } else if (event.kind === "sent" && event.message === "request") {
-      nameCall(event, open, byInstance)
+      matchRequestToCall(event, open, byInstance)
     } else if (event.kind === "received" && event.message === "request") {
-      const instance = instanceOf(event)!
+      const instance = getInstanceKey(event)!
       if (byInstance.has(instance)) continue
       const { from: client, index: number = 0, method = "" } = event
       const call = { client, number, method, called: at, instances: new Set([instance]) }
@@ -151,29 +156,29 @@ const findCalls = (events: ReadonlyArray<LoggedEvent>): ReadonlyArray<Call> => {
   }
   for (const event of events) {
     if (event.kind !== "received" || event.message !== "phase") continue
-    for (const id of callIdsIn(event.content)) {
-      byInstance.get(id)?.call.instances.add(instanceOf(event)!)
+    for (const id of findCallIds(event.content)) {
+      byInstance.get(id)?.call.instances.add(getInstanceKey(event)!)
     }
   }
   return calls
 }
 
-interface OpenCall {
+interface PendingCall {
   readonly call: Call
   /** Nodes to which a request of the call was sent. */
-  readonly nodes: Set<Who>
+  readonly nodes: Set<ParticipantId>
 }
 
 /**
  * A request does not tell which call of its client it belongs to. Clients send their calls to a
  * node in order, so it is the first one of which this node got no request.
  */
-const nameCall = (
-  request: Of<"sent">,
-  open: ReadonlySet<OpenCall>,
-  byInstance: Map<string, OpenCall>
+const matchRequestToCall = (
+  request: EventOf<"sent">,
+  open: ReadonlySet<PendingCall>,
+  byInstance: Map<string, PendingCall>
 ): void => {
-  const instance = instanceOf(request)!
+  const instance = getInstanceKey(request)!
   const found =
     byInstance.get(instance) ??
     [...open].find(
@@ -187,10 +192,10 @@ const nameCall = (
 }
 
 /** Finds `quorate.v1.CallId` in a message: a proposal names the calls that it carries. */
-const callIdsIn = (content: Json | undefined): ReadonlyArray<string> => {
+const findCallIds = (content: Json | undefined): ReadonlyArray<string> => {
   if (typeof content !== "object" || content === null) return []
   const { session, index } = content as { readonly session?: Json; readonly index?: Json }
   const here =
     typeof session === "string" && session.startsWith("0x") ? [`${session.slice(2)}/${index}`] : []
-  return [...here, ...Object.values(content).flatMap(callIdsIn)]
+  return [...here, ...Object.values(content).flatMap(findCallIds)]
 }

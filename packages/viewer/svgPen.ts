@@ -23,7 +23,7 @@ export type Pen = Pick<
   | "fill"
 >
 
-const escaped = (text: string): string =>
+const escapeXml = (text: string): string =>
   text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll('"', "&quot;")
 const round = (value: number): number => Math.round(10 * value) / 10
 
@@ -81,7 +81,7 @@ export class SvgPen extends SvgPath implements Pen {
   private text(text: string, x: number, y: number, paint: string): void {
     const anchor = ANCHORS[this.textAlign] ?? "start"
     const at = `x="${round(x)}" y="${round(y)}" text-anchor="${anchor}"`
-    this.parts.push(`<text ${at} style="font: ${this.font}" ${paint}>${escaped(text)}</text>`)
+    this.parts.push(`<text ${at} style="font: ${this.font}" ${paint}>${escapeXml(text)}</text>`)
   }
 
   beginPath(): void {

@@ -5,7 +5,7 @@
  */
 import { assert } from "./assert.ts"
 import { NO_BYTES } from "./bytes.ts"
-import { encoder, SHORT, utf8Decode } from "./utf8.ts"
+import { encoder, SHORT_STRING_LENGTH, utf8Decode } from "./utf8.ts"
 
 export const UINT32_MAX = 0xffff_ffff
 /** 2^53 - 1 has 53 bits: 7 groups of 7 bits, and 4 bits in the last group. */
@@ -15,7 +15,7 @@ const TAG_BYTES_MAX = 5
 /** Protobuf allows this for values that are skipped. */
 const VARINT_BYTES_SKIPPED_MAX = 10
 /** A larger buffer is released after its message. There is a writer for each link. */
-const KEPT_BYTES_MAX = 65_536
+const RETAINED_BYTES_MAX = 65_536
 /**
  * The same for a writer that all messages of a process share. Its buffer stays, because the first
  * write to new memory takes ten times as long as the next ones.
@@ -30,8 +30,8 @@ const HEAP_BYTES_MAX = 64
 const SLAB_BYTES = 8192
 const SLAB_SHARE_MAX = 1024
 /** Up to 2^28 - 1 bytes of UTF-8, whose length takes four bytes. */
-const LONG = 2 ** 26
-/** Up to this size a loop copies faster than `TypedArray.set`. */
+const LONG_STRING_LENGTH = 2 ** 26
+/** Up to this size a loop copies faster than `TypedArray.update`. */
 const COPY_LOOP_BYTES = 32
 
 /**
@@ -46,7 +46,7 @@ export class Writer {
   private readonly keptMax: number
 
   /** @param keptMax the size of the largest buffer that stays for the next message */
-  constructor(bytesMin: number, keptMax = KEPT_BYTES_MAX) {
+  constructor(bytesMin: number, keptMax = RETAINED_BYTES_MAX) {
     this.bytesMin = bytesMin
     this.keptMax = keptMax
     this.bytes = new Uint8Array(bytesMin)
@@ -117,7 +117,7 @@ export class Writer {
   }
 
   /** Writes the length, then one byte for each character. */
-  latin(value: string): void {
+  latin1(value: string): void {
     const length = value.length
     this.uint(length)
     const bytes = this.bytes
@@ -131,12 +131,12 @@ export class Writer {
    * becomes U+FFFD.
    */
   text(value: string): void {
-    if (value.length < SHORT && this.ascii(value)) return
-    // `open` leaves room for the length of any shorter text.
-    if (value.length > LONG) return this.block(encoder.encode(value))
-    const start = this.open(value.length)
+    if (value.length < SHORT_STRING_LENGTH && this.ascii(value)) return
+    // `beginBlock` leaves room for the length of any shorter text.
+    if (value.length > LONG_STRING_LENGTH) return this.block(encoder.encode(value))
+    const start = this.beginBlock(value.length)
     this.at += encoder.encodeInto(value, this.bytes.subarray(start)).written
-    this.close(start, value.length)
+    this.endBlock(start, value.length)
   }
 
   /** Writes a text of ASCII, which most are. Returns false for any other. */
@@ -160,18 +160,18 @@ export class Writer {
   /**
    * Begins a block of unknown length. Reserve 4 bytes more than the block.
    * @param guess the likely length; a wrong one costs a copy
-   * @returns the `start` for `close`
+   * @returns the `start` for `endBlock`
    */
-  open(guess: number): number {
-    this.at += varintBytes(guess)
+  beginBlock(guess: number): number {
+    this.at += varintLength(guess)
     return this.at
   }
 
-  /** Ends the block that `open(guess)` began at `start`. */
-  close(start: number, guess: number): void {
+  /** Ends the block that `beginBlock(guess)` began at `start`. */
+  endBlock(start: number, guess: number): void {
     const length = this.at - start
-    const prefix = varintBytes(guess)
-    const shift = varintBytes(length) - prefix
+    const prefix = varintLength(guess)
+    const shift = varintLength(length) - prefix
     if (shift !== 0) this.bytes.copyWithin(start + shift, start, this.at)
     this.at = start - prefix
     this.uint(length)
@@ -186,7 +186,7 @@ export class Writer {
   /** Returns a copy of all bytes written, and clears the writer. */
   take(): Uint8Array {
     assert(this.at <= this.bytes.length, "reserve before writing")
-    const taken = copyOf(this.bytes, this.at)
+    const taken = copyPrefix(this.bytes, this.at)
     this.clear()
     return taken
   }
@@ -214,7 +214,7 @@ export class Writer {
 let slab = new Uint8Array(SLAB_BYTES)
 let slabAt = 0
 
-const copyOf = (bytes: Uint8Array, length: number): Uint8Array => {
+const copyPrefix = (bytes: Uint8Array, length: number): Uint8Array => {
   if (length <= HEAP_BYTES_MAX || length > SLAB_SHARE_MAX) return bytes.slice(0, length)
   if (slabAt + length > SLAB_BYTES) {
     slab = new Uint8Array(SLAB_BYTES)
@@ -226,12 +226,12 @@ const copyOf = (bytes: Uint8Array, length: number): Uint8Array => {
   return slab.subarray(start, slabAt)
 }
 
-const varintBytes = (value: number): number =>
+const varintLength = (value: number): number =>
   value < 0x80 ? 1 : value < 0x4000 ? 2 : value < 0x20_0000 ? 3 : 4
 
 /**
  * Reads `bytes` from `start` to `end`. It never throws: the first bad value clears `ok` and ends
- * the range, so that loops over `more` end. Later reads return zeros.
+ * the range, so that loops over `hasMore` end. Later reads return zeros.
  */
 export class Reader {
   bytes: Uint8Array = NO_BYTES
@@ -248,7 +248,7 @@ export class Reader {
     this.end = this.ok ? end : 0
   }
 
-  get more(): boolean {
+  get hasMore(): boolean {
     return this.at < this.end
   }
 
@@ -351,13 +351,13 @@ export class Reader {
   /** Skips the value of an unknown field. */
   skip(wireType: number): void {
     if (wireType === 0) this.skipVarint()
-    else if (wireType === 1) this.pass(8)
-    else if (wireType === 2) this.pass(this.uint())
-    else if (wireType === 5) this.pass(4)
+    else if (wireType === 1) this.advance(8)
+    else if (wireType === 2) this.advance(this.uint())
+    else if (wireType === 5) this.advance(4)
     else this.fail()
   }
 
-  pass(count: number): void {
+  advance(count: number): void {
     if (count <= this.end - this.at) this.at += count
     else this.fail()
   }

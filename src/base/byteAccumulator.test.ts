@@ -1,10 +1,10 @@
 import { expect, it } from "vitest"
-import { Gathered } from "./byteAccumulator.ts"
+import { ByteAccumulator } from "./byteAccumulator.ts"
 import { Prng } from "./prng.ts"
 
 it.each([2, 16])("joins parts of any size, with at most %i times their memory", (growth) => {
   const random = new Prng(5)
-  const gathered = new Gathered(growth)
+  const gathered = new ByteAccumulator(growth)
   for (let i = 0; i < 200; i++) {
     const whole = Uint8Array.from({ length: random.below(400) }, () => random.below(256))
     const bytesMax = whole.length + random.pick([0, 0, 1000])
@@ -13,15 +13,15 @@ it.each([2, 16])("joins parts of any size, with at most %i times their memory", 
       gathered.add(whole.subarray(at, next), bytesMax)
       at = Math.min(next, whole.length)
       expect(gathered.length).toBe(at)
-      expect(gathered.size).toBeLessThanOrEqual(Math.min(growth * at, bytesMax))
+      expect(gathered.capacity).toBeLessThanOrEqual(Math.min(growth * at, bytesMax))
     }
     expect(gathered.take()).toEqual(whole)
-    expect([gathered.length, gathered.size]).toEqual([0, 0])
+    expect([gathered.length, gathered.capacity]).toEqual([0, 0])
   }
 })
 
 it("copies the parts, which may be overwritten", () => {
-  const gathered = new Gathered()
+  const gathered = new ByteAccumulator()
   const part = Uint8Array.of(1, 2)
   gathered.add(part, 2)
   part.fill(9)

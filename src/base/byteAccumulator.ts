@@ -1,7 +1,7 @@
 import { NO_BYTES } from "./bytes.ts"
 
 /** Joins bytes that arrive in parts. A sender cannot make it take much memory with few bytes. */
-export class Gathered {
+export class ByteAccumulator {
   length = 0
   private bytes = NO_BYTES
   private readonly growth: number
@@ -12,7 +12,7 @@ export class Gathered {
   }
 
   /** Bytes of memory that it takes. */
-  get size(): number {
+  get capacity(): number {
     return this.bytes.length
   }
 

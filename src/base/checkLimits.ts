@@ -1,8 +1,8 @@
 import { assert } from "./assert.ts"
-import { LIMITS, type Limits, portConnectionsMax, REPLICATED } from "./limits.ts"
+import { LIMITS, type Limits, portConnectionsMax, REPLY_CACHE_LIMITS } from "./limits.ts"
 
 /** Relations that the limits must keep, by the promise that depends on each. */
-const relations = (l: Limits): { readonly [promise: string]: boolean } => {
+const evaluateConstraints = (l: Limits): { readonly [promise: string]: boolean } => {
   const burst = l.rateBurstMs / 1_000
   return {
     "waits grow, and never shrink":
@@ -16,10 +16,10 @@ const relations = (l: Limits): { readonly [promise: string]: boolean } => {
     "a client may abandon a whole window of calls and open another":
       l.callsPerClientMax >= 2 * l.windowCalls,
     "a client that reads a stream is never idle": l.streamIdleMsMax >= 10 * l.streamWaitMs,
-    "handlers run although all streams wait for items": l.runsMax >= 2 * l.streamsMax,
+    "handlers run although all streams wait for items": l.handlerRunsMax >= 2 * l.streamsMax,
     "several clients' largest requests are verified at once":
       l.unverifiedBytesMax >= 4 * l.bodyBytesMax,
-    "each call of a client's window may still run": l.windowCalls <= REPLICATED.callsMax,
+    "each call of a client's window may still run": l.windowCalls <= REPLY_CACHE_LIMITS.callsMax,
     "a client that repeats a call still finds its epoch": l.epochLingerMs > l.retryMsMax,
     "the largest phase message can be sent": l.peerInFlightBytesMax >= l.bodyBytesMax,
     "the sent log holds more than what is in flight":
@@ -59,12 +59,12 @@ const relations = (l: Limits): { readonly [promise: string]: boolean } => {
 }
 
 /** Returns a promise that does not hold with these limits. */
-export const brokenBy = (limits: Limits): string | undefined =>
-  Object.entries(relations(limits)).find(([, holds]) => !holds)?.[0]
+export const findViolatedConstraint = (limits: Limits): string | undefined =>
+  Object.entries(evaluateConstraints(limits)).find(([, holds]) => !holds)?.[0]
 
-/** @throws Defect if the limits break a relation */
+/** @throws InvariantError if the limits break a relation */
 export const checkLimits = (limits: Limits): void => {
-  const broken = brokenBy(limits)
+  const broken = findViolatedConstraint(limits)
   assert(broken === undefined, broken ?? "")
 }
 checkLimits(LIMITS)

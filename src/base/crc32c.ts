@@ -29,21 +29,22 @@ const READS_WORDS = new Uint8Array(Int32Array.of(1).buffer)[0] === 1
  * @param seed the checksum of the bytes before them
  */
 export const crc32c = (bytes: Uint8Array, start: number, end: number, seed = 0): number => {
-  if (!READS_WORDS || end - start < WORDS_BYTES_MIN) return ~byBytes(bytes, start, end, ~seed) >>> 0
+  if (!READS_WORDS || end - start < WORDS_BYTES_MIN)
+    return ~updateBytes(bytes, start, end, ~seed) >>> 0
   const from = start + (-(bytes.byteOffset + start) & 3)
   const to = from + ((end - from) & ~7)
   const words = new Int32Array(bytes.buffer, bytes.byteOffset + from, (to - from) >> 2)
-  const crc = byWords(words, byBytes(bytes, start, from, ~seed))
-  return ~byBytes(bytes, to, end, crc) >>> 0
+  const crc = updateWords(words, updateBytes(bytes, start, from, ~seed))
+  return ~updateBytes(bytes, to, end, crc) >>> 0
 }
 
-const byBytes = (bytes: Uint8Array, start: number, end: number, before: number): number => {
+const updateBytes = (bytes: Uint8Array, start: number, end: number, before: number): number => {
   let crc = before
   for (let at = start; at < end; at++) crc = (crc >>> 8) ^ TABLE[(crc ^ bytes[at]!) & 0xff]!
   return crc
 }
 
-const byWords = (words: Int32Array, before: number): number => {
+const updateWords = (words: Int32Array, before: number): number => {
   const t = TABLE
   let crc = before
   for (let at = 0; at < words.length; at += 2) {

@@ -1,9 +1,9 @@
 /** Rules for keys and signatures of ed25519 on which libraries differ. */
 import { createHash, createPrivateKey } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { generateKey, readSigner, verify } from "../platform-node/keys/nodeKeys.ts"
-import { laneBytes, sessionKey } from "../wire/messages/laneKey.ts"
-import { phaseJob, proofJobs, sessionDigest } from "../wire/signedBytes.ts"
+import { generateKey, parseSigner, verify } from "../platform-node/keys/nodeKeys.ts"
+import { encodeLane, makeSessionKey } from "../wire/messages/laneKey.ts"
+import { computeSessionDigest, makePhaseJob, makeProofJobs } from "../wire/signedBytes.ts"
 import { isSmallOrder } from "./ed25519.ts"
 
 const P = 2n ** 255n - 19n
@@ -41,7 +41,7 @@ const hasSmallOrder = (of: bigint): boolean => {
 const signedWithoutNonce = (seed: Uint8Array, message: Uint8Array) => {
   const pkcs8 = Buffer.concat([Buffer.from("302e020100300506032b657004220420", "hex"), seed])
   const key = createPrivateKey({ key: pkcs8, format: "der", type: "pkcs8" })
-  const signer = readSigner(key.export({ type: "pkcs8", format: "pem" }).toString())!
+  const signer = parseSigner(key.export({ type: "pkcs8", format: "pem" }).toString())!
   const secret = sha512(seed).slice(0, 32)
   secret[0]! &= 248
   secret[31] = (secret[31]! & 127) | 64
@@ -74,21 +74,23 @@ describe("points of small order", () => {
     const keys = new Map([[3, signer.publicKey]])
     const word = { lane: "slots", index: 1, method: 1, round: 0, author: 3, body: scope.digest }
     const proofs = { scope, keys }
-    const { message } = phaseJob(proofs, { ...word, signature: new Uint8Array(64).fill(9) })!
+    const { message } = makePhaseJob(proofs, { ...word, signature: new Uint8Array(64).fill(9) })!
     const { signature } = signedWithoutNonce(seed, message)
-    expect(phaseJob(proofs, { ...word, signature })).toBeUndefined()
-    const good = phaseJob(proofs, { ...word, signature: signer.sign(message) })!
+    expect(makePhaseJob(proofs, { ...word, signature })).toBeUndefined()
+    const good = makePhaseJob(proofs, { ...word, signature: signer.sign(message) })!
     expect(verify(good.key, good.message, good.signature)).toBe(true)
   })
 
   it("are no key of a client", () => {
     const clientKey = bytesOf(1n)
     const nonce = new Uint8Array(16)
-    const session = laneBytes(sessionKey(9, sessionDigest(clientKey, scope.digest, nonce, 9)))
+    const session = encodeLane(
+      makeSessionKey(9, computeSessionDigest(clientKey, scope.digest, nonce, 9))
+    )
     const request = { kind: "request", session, index: 1, method: 1, body: nonce } as const
     const signature = new Uint8Array(64).fill(9)
     const proof = { ...request, clientKey, nonce, signature }
-    expect(proofJobs({ scope, keys: new Map() }, proof)).toBeUndefined()
+    expect(makeProofJobs({ scope, keys: new Map() }, proof)).toBeUndefined()
   })
 })
 

@@ -1,7 +1,7 @@
 /** The eight points of ed25519 with a small order. Anybody can sign anything for such a key. */
-import { bytesEqual, bytesOfHex } from "./bytes.ts"
+import { bytesEqual, fromHex } from "./bytes.ts"
 
-const point = (first: number, middle: number, last: number): Uint8Array => {
+const encodePoint = (first: number, middle: number, last: number): Uint8Array => {
   const bytes = new Uint8Array(32).fill(middle)
   bytes[0] = first
   bytes[31] = last
@@ -12,14 +12,14 @@ const MINUS_ORDER_8 = "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd779
 
 /** Each y, in each of its encodings; x and -x differ in the highest bit alone. */
 const SMALL_ORDER_Y: ReadonlyArray<Uint8Array> = [
-  point(0, 0, 0),
-  point(1, 0, 0),
-  point(0xec, 0xff, 0x7f),
+  encodePoint(0, 0, 0),
+  encodePoint(1, 0, 0),
+  encodePoint(0xec, 0xff, 0x7f),
   // 0 and 1, not reduced
-  point(0xed, 0xff, 0x7f),
-  point(0xee, 0xff, 0x7f),
-  bytesOfHex(ORDER_8)!,
-  bytesOfHex(MINUS_ORDER_8)!
+  encodePoint(0xed, 0xff, 0x7f),
+  encodePoint(0xee, 0xff, 0x7f),
+  fromHex(ORDER_8)!,
+  fromHex(MINUS_ORDER_8)!
 ]
 
 /** @param bytes a key, or a signature: it begins with a point too */

@@ -75,10 +75,10 @@ const NOT_RUN: ReadonlyArray<ErrorCode> = [
  * Whether a call ran. `yes`: a handler has answered it, also with a failure. `maybe`: it may have
  * run, and may still run. `no` is certain, now and later.
  */
-export type Ran = "yes" | "maybe" | "no"
+export type ExecutionStatus = "yes" | "maybe" | "no"
 
 /** Returns whether a node ran the only attempt that it got, and answered with `code`. */
-export const ranWith = (code: ErrorCode): Ran => {
+export const getExecutionStatus = (code: ErrorCode): ExecutionStatus => {
   if (isFailCode(code)) return "yes"
   return NOT_RUN.includes(code) ? "no" : "maybe"
 }
@@ -86,7 +86,7 @@ export const ranWith = (code: ErrorCode): Ran => {
 const byNumber = new Map<number, ErrorCode>(
   Object.entries(ERROR_CODES).map(([code, { number }]) => [number, code as ErrorCode])
 )
-export const errorCodeNumber = (code: ErrorCode): number => ERROR_CODES[code].number
+export const toErrorNumber = (code: ErrorCode): number => ERROR_CODES[code].number
 /** Returns `undefined` for a number that this version does not know. */
-export const errorCodeOf = (number: number): ErrorCode | undefined => byNumber.get(number)
-export const mayRetry = (code: ErrorCode): boolean => ERROR_CODES[code].retry
+export const fromErrorNumber = (number: number): ErrorCode | undefined => byNumber.get(number)
+export const isRetryable = (code: ErrorCode): boolean => ERROR_CODES[code].retry

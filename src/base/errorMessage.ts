@@ -1,5 +1,5 @@
 /** Returns a text for any thrown value. Never throws. */
-export const thrownText = (thrown: unknown): string => {
+export const formatThrown = (thrown: unknown): string => {
   try {
     return String(thrown)
   } catch {
@@ -7,12 +7,12 @@ export const thrownText = (thrown: unknown): string => {
   }
 }
 
-/** Like {@link thrownText}, but without the name of an Error. */
-export const errorText = (thrown: unknown): string =>
-  thrownText(thrown instanceof Error ? thrown.message : thrown)
+/** Like {@link formatThrown}, but without the name of an Error. */
+export const getErrorMessage = (thrown: unknown): string =>
+  formatThrown(thrown instanceof Error ? thrown.message : thrown)
 
 /** The remedy that an error of a disk has for the operator, or `otherwise`. */
-export const remedyOf = (thrown: unknown, otherwise: string): string =>
+export const getErrorHint = (thrown: unknown, otherwise: string): string =>
   thrown instanceof Error && "remedy" in thrown ? String(thrown.remedy) : otherwise
 
 /** Whether an error of a disk means that the stored data is unreadable or missing. */

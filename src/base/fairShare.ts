@@ -6,7 +6,7 @@
  * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
  * IEEE/ACM Transactions on Networking, 1998
  */
-export const mayHold = (taken: number, most: number, own: () => number): boolean => {
+export const withinFairShare = (taken: number, most: number, own: () => number): boolean => {
   const free = most - taken
   return taken < free || own() < free
 }

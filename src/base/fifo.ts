@@ -15,7 +15,7 @@ export class Fifo<T> {
     return this.items[this.head]
   }
 
-  all(): ReadonlyArray<T> {
+  toArray(): ReadonlyArray<T> {
     return this.items.slice(this.head) as ReadonlyArray<T>
   }
 

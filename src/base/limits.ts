@@ -66,7 +66,7 @@ export const LIMITS = {
    * Effects of entry handlers that run at a node at once. One client gets at most what is free. A
    * call beyond it gets `overloaded`.
    */
-  runsMax: 2048,
+  handlerRunsMax: 2048,
   /**
    * Streams of a node's handlers that run at once, `streamBytesMax` and one item each. One client
    * gets at most what is free. A call that would start one more gets `overloaded`.
@@ -143,7 +143,7 @@ export const LIMITS = {
    * Second values of one author that wait for messages that they name, of `peerInFlightBytesMax`
    * bytes at most. The node drops the oldest, which comes again.
    */
-  namingMax: 1024,
+  unresolvedMessagesMax: 1024,
   /**
    * Signatures in one message, with those in its certificates; 8,192 take a second of one core to
    * verify. A node sends no message with more, and ignores one that it receives.
@@ -212,7 +212,7 @@ export const LIMITS = {
    */
   startWaitMs: 2_000,
   /** Longest wait after a refusal that only an operator can mend, such as a wrong group. */
-  redialRefusedMsMax: 16_000,
+  redialRejectedMsMax: 16_000,
 
   // ---------------------------------------------------------------- Connections to a node
   /** Links of clients to one node. One more is refused. */
@@ -233,9 +233,9 @@ export const LIMITS = {
    * Requests a second of one address that are refused or that it gives up, after a burst. They cost
    * a node as much as others. Beyond it a refusal waits, and who gives up more is disconnected.
    */
-  wastedPerSecond: 128,
+  resetsPerSecond: 128,
   /** The longest time for which an address has to wait because of its wasted requests. */
-  wastedMsMax: 10_000,
+  resetPenaltyMsMax: 10_000,
   /**
    * Requests outside links that have not arrived whole, one body each. One more resets the one that
    * began first.
@@ -273,7 +273,7 @@ export const LIMITS = {
   turnMs: 5,
   /**
    * Time between two ticks, at which a host sends progress and checks links and deadlines. See also
-   * {@link restTickMs}.
+   * {@link idleTickMs}.
    */
   tickMs: 50,
   /** A stopping node waits for its connections so long. Then it closes them. */
@@ -328,7 +328,7 @@ export const LIMITS = {
   /** Bytes that a node fetches, and that it sends to each member. Beyond it fetches wait. */
   fetchBytesPerSecond: 33_554_432,
   /** Ranges of one blob that one member is asked for at once. */
-  fetchAsksMax: 4,
+  fetchRequestsMax: 4,
   /**
    * A range without an answer for so long is asked for again. After three in a row the member is
    * asked no more, if there is another one.
@@ -392,17 +392,17 @@ export type Limits = Readonly<typeof LIMITS>
  * Limits of what an application keeps about the calls that it has run. Nobody can change them,
  * because this is part of the replicated state: all nodes must keep the same.
  */
-export const REPLICATED = {
+export const REPLY_CACHE_LIMITS = {
   /** Sessions. One more replaces the oldest, whose calls then get `outcome_unknown`. */
   sessionsMax: 4096,
   /** Calls of a session, up to the newest that has run. An older one never runs. */
   callsMax: 1024,
   /** Answers. Beyond it the oldest go: a call that comes again then gets `outcome_unknown`. */
-  answerBytesMax: 1_048_576
+  replyBytesMax: 1_048_576
 } as const
 
 /** Time between two ticks of a node or client that rests: a second, unless limits are changed. */
-export const restTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
+export const idleTickMs = ({ tickMs, keepAliveMs }: Limits): number =>
   Math.max(tickMs, Math.min(20 * tickMs, keepAliveMs / 15))
 
 /** Connections of a node: links of clients and members, and as many without a link. */

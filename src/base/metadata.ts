@@ -37,7 +37,7 @@ const decode = (bytes: Uint8Array): Metadata | undefined => {
   const metadata: { [name: string]: string } = Object.create(null)
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
-  while (reader.more) {
+  while (reader.hasMore) {
     const tag = reader.tag()
     if (tag !== ENTRY) {
       reader.skip(tag & 7)
@@ -47,7 +47,7 @@ const decode = (bytes: Uint8Array): Metadata | undefined => {
     const body = reader.view(reader.blockLength(LIMITS.metadataBytesMax))
     entry.set(body, 0, body.length)
     let [name, text] = ["", ""]
-    while (entry.more) {
+    while (entry.hasMore) {
       const field = entry.tag()
       if (field === NAME) name = entry.text(LIMITS.metadataBytesMax)
       else if (field === TEXT) text = entry.text(LIMITS.metadataBytesMax)

@@ -1,6 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { Defect } from "./assert.ts"
+import { InvariantError } from "./assert.ts"
 import { LIMITS } from "./limits.ts"
 import { NodeSet } from "./nodeSet.ts"
 
@@ -31,7 +31,7 @@ describe("NodeSet", () => {
         expect(set.complement().ranks()).toEqual(ranksOf(size, ~subset))
         for (let rank = 0; rank < size; rank++) {
           expect(set.has(rank)).toBe(ranks.includes(rank))
-          expect(set.before(rank)).toBe(ranks.filter((r) => r < rank).length)
+          expect(set.countBelow(rank)).toBe(ranks.filter((r) => r < rank).length)
         }
         for (let other = 0; other < 1 << size; other++) {
           const right = NodeSet.of(size, ranksOf(size, other))
@@ -78,7 +78,7 @@ describe("NodeSet", () => {
         expectSame(copy, new Set([...left, ...right]))
         expectSame(a, x)
         for (const rank of right) {
-          expect(a.before(rank)).toBe(left.filter((other) => other < rank).length)
+          expect(a.countBelow(rank)).toBe(left.filter((other) => other < rank).length)
         }
       })
     )
@@ -101,7 +101,7 @@ describe("NodeSet", () => {
       for (const none of [-1, size, size + 32, 0.5, Number.NaN, 2 ** 32, -(2 ** 32)]) {
         expect(set.has(none)).toBe(false)
         expect(set.remove(none)).toBe(false)
-        expect(() => set.add(none)).toThrow(Defect)
+        expect(() => set.add(none)).toThrow(InvariantError)
       }
       expect(set.count).toBe(size)
     }
@@ -109,9 +109,9 @@ describe("NodeSet", () => {
 
   it("refuses an impossible size, and sets of another group", () => {
     for (const size of [-1, 0.5, Number.NaN, LIMITS.membersMax + 1]) {
-      expect(() => new NodeSet(size)).toThrow(Defect)
+      expect(() => new NodeSet(size)).toThrow(InvariantError)
     }
-    expect(() => new NodeSet(3).unionWith(new NodeSet(4))).toThrow(Defect)
-    expect(() => new NodeSet(3).minus(new NodeSet(4))).toThrow(Defect)
+    expect(() => new NodeSet(3).unionWith(new NodeSet(4))).toThrow(InvariantError)
+    expect(() => new NodeSet(3).minus(new NodeSet(4))).toThrow(InvariantError)
   })
 })

@@ -1,7 +1,7 @@
 import { assert } from "./assert.ts"
 import { LIMITS } from "./limits.ts"
 
-const WORD = 32
+const WORD_BITS = 32
 
 /**
  * A mutable set of member ranks 0 … size-1. The first 32 ranks are bits of one integer. A larger
@@ -14,13 +14,13 @@ export class NodeSet {
   private low = 0
   private readonly high: Array<number> | undefined
   /** Invariant: the number of bits set in `#low` and `#high`. */
-  private counted = 0
+  private cardinality = 0
 
   constructor(size: number) {
     assert(Number.isInteger(size) && size >= 0, "a set's size is a natural number")
     assert(size <= LIMITS.membersMax, "a set is at most as large as the largest group")
     this.size = size
-    this.high = size <= WORD ? undefined : zeros(Math.ceil(size / WORD) - 1)
+    this.high = size <= WORD_BITS ? undefined : makeZeroWords(Math.ceil(size / WORD_BITS) - 1)
   }
 
   static of(size: number, ranks: Iterable<number>): NodeSet {
@@ -30,44 +30,44 @@ export class NodeSet {
   }
 
   get count(): number {
-    return this.counted
+    return this.cardinality
   }
 
   /** Returns false if `rank` was in the set already. */
   add(rank: number): boolean {
     assert(this.isRank(rank), "a rank is an integer below the set's size")
     if (this.has(rank)) return false
-    if (rank < WORD) this.low |= 1 << rank
+    if (rank < WORD_BITS) this.low |= 1 << rank
     else this.high![(rank >>> 5) - 1]! |= 1 << (rank & 31)
-    this.counted++
+    this.cardinality++
     return true
   }
 
   /** Returns false if `rank` was not in the set. */
   remove(rank: number): boolean {
     if (!this.has(rank)) return false
-    if (rank < WORD) this.low &= ~(1 << rank)
+    if (rank < WORD_BITS) this.low &= ~(1 << rank)
     else this.high![(rank >>> 5) - 1]! &= ~(1 << (rank & 31))
-    this.counted--
+    this.cardinality--
     return true
   }
 
   /** Returns false for a number that is no rank, such as -1 for "no member". */
   has(rank: number): boolean {
     if (!this.isRank(rank)) return false
-    if (rank < WORD) return (this.low & (1 << rank)) !== 0
+    if (rank < WORD_BITS) return (this.low & (1 << rank)) !== 0
     return (this.high![(rank >>> 5) - 1]! & (1 << (rank & 31))) !== 0
   }
 
   /** Returns the number of ranks below `rank`, which is its place in {@link ranks}. */
-  before(rank: number): number {
+  countBelow(rank: number): number {
     assert(this.isRank(rank), "a rank is an integer below the set's size")
     const below = (1 << (rank & 31)) - 1
-    if (rank < WORD) return bits(this.low & below)
+    if (rank < WORD_BITS) return popcount(this.low & below)
     const last = (rank >>> 5) - 1
-    let count = bits(this.low)
-    for (let i = 0; i < last; i++) count += bits(this.high![i]!)
-    return count + bits(this.high![last]! & below)
+    let count = popcount(this.low)
+    for (let i = 0; i < last; i++) count += popcount(this.high![i]!)
+    return count + popcount(this.high![last]! & below)
   }
 
   clone(): NodeSet {
@@ -77,13 +77,13 @@ export class NodeSet {
   /** Returns the ranks that are not in this set. */
   complement(): NodeSet {
     const set = new NodeSet(this.size)
-    set.low = ~this.low & mask(this.size)
+    set.low = ~this.low & lowBitMask(this.size)
     if (set.high !== undefined) {
       for (let i = 0; i < set.high.length; i++) {
-        set.high[i] = ~this.high![i]! & mask(this.size - (i + 1) * WORD)
+        set.high[i] = ~this.high![i]! & lowBitMask(this.size - (i + 1) * WORD_BITS)
       }
     }
-    set.counted = this.size - this.counted
+    set.cardinality = this.size - this.cardinality
     return set
   }
 
@@ -91,13 +91,13 @@ export class NodeSet {
   unionWith(other: NodeSet): this {
     assert(other.size === this.size, "only sets of one group can be combined")
     this.low |= other.low
-    let count = bits(this.low)
+    let count = popcount(this.low)
     if (this.high !== undefined) {
       for (let i = 0; i < this.high.length; i++) {
-        count += bits((this.high[i]! |= other.high![i]!))
+        count += popcount((this.high[i]! |= other.high![i]!))
       }
     }
-    this.counted = count
+    this.cardinality = count
     return this
   }
 
@@ -106,13 +106,13 @@ export class NodeSet {
     assert(other.size === this.size, "only sets of one group can be combined")
     const set = new NodeSet(this.size)
     set.low = this.low & ~other.low
-    let count = bits(set.low)
+    let count = popcount(set.low)
     if (set.high !== undefined) {
       for (let i = 0; i < set.high.length; i++) {
-        count += bits((set.high[i] = this.high![i]! & ~other.high![i]!))
+        count += popcount((set.high[i] = this.high![i]! & ~other.high![i]!))
       }
     }
-    set.counted = count
+    set.cardinality = count
     return set
   }
 
@@ -121,7 +121,7 @@ export class NodeSet {
     const ranks: Array<number> = []
     pushBits(ranks, this.low, 0)
     if (this.high !== undefined) {
-      for (let i = 0; i < this.high.length; i++) pushBits(ranks, this.high[i]!, (i + 1) * WORD)
+      for (let i = 0; i < this.high.length; i++) pushBits(ranks, this.high[i]!, (i + 1) * WORD_BITS)
     }
     return ranks
   }
@@ -147,17 +147,17 @@ export class NodeSet {
   }
 }
 
-const zeros = (length: number): Array<number> => {
+const makeZeroWords = (length: number): Array<number> => {
   const words: Array<number> = []
   for (let i = 0; i < length; i++) words.push(0)
   return words
 }
 
 /** The lowest `count` bits. */
-const mask = (count: number): number => (count >= WORD ? -1 : (1 << count) - 1)
+const lowBitMask = (count: number): number => (count >= WORD_BITS ? -1 : (1 << count) - 1)
 
 /** Counts the bits that are set. @source Warren, Hacker's Delight, 5-1 */
-const bits = (word: number): number => {
+const popcount = (word: number): number => {
   word -= (word >>> 1) & 0x55555555
   word = (word & 0x33333333) + ((word >>> 2) & 0x33333333)
   word = (word + (word >>> 4)) & 0x0f0f0f0f

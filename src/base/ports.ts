@@ -18,7 +18,7 @@ export type DiskFailure = string
  */
 export interface Disk {
   /** Names the folder in messages. */
-  readonly where: string
+  readonly path: string
   /** Sorted names of the files, without those that the disk keeps for itself. */
   readonly list: () => ReadonlyArray<string>
   /**
@@ -62,9 +62,12 @@ export interface Disk {
   /** Deletes the file if it exists, syncs the folder, then calls `done`. */
   readonly remove: (name: string, done: (failure: DiskFailure | undefined) => void) => void
   /** Opens a folder in this one, and creates it if it is missing. Absent: no folders here. */
-  readonly folder?: (name: string) => Disk
+  readonly openDirectory?: (name: string) => Disk
   /** Deletes a folder with its contents if it exists, then calls `done`. */
-  readonly removeFolder?: (name: string, done: (failure: DiskFailure | undefined) => void) => void
+  readonly removeDirectory?: (
+    name: string,
+    done: (failure: DiskFailure | undefined) => void
+  ) => void
   /**
    * Moves files or folders into a folder of this one, durably. It replaces nothing there: a name
    * that is taken gets `.later` behind it. Throws an Error as `read` does.
@@ -77,23 +80,23 @@ export interface Disk {
 export interface Crypto {
   readonly random: (length: number) => Uint8Array
   /** A new X25519 key pair (RFC 7748), for one handshake. */
-  readonly makeExchange: () => Exchange
+  readonly makeKeyExchange: () => KeyExchange
   /** HMAC-SHA256 (RFC 2104): 32 bytes. */
   readonly hmac: (key: Uint8Array, bytes: Uint8Array) => Uint8Array
   /** AES-256-GCM with a key of `CIPHER_KEY_BYTES`. */
   readonly cipher: (key: Uint8Array) => Cipher
   /** Ed25519 (RFC 8032); takes about 0.1 ms. Returns false for an invalid key or signature. */
-  readonly verifyNow: (key: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
+  readonly verifySync: (key: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
 }
 
-export interface Exchange {
+export interface KeyExchange {
   /** 32 bytes. */
   readonly publicKey: Uint8Array
   /**
    * Returns the shared secret of 32 bytes. Returns `undefined` for a point of small order, with
    * which anybody would know the secret.
    */
-  readonly agree: (theirs: Uint8Array) => Uint8Array | undefined
+  readonly deriveSecret: (theirs: Uint8Array) => Uint8Array | undefined
 }
 
 export const CIPHER_KEY_BYTES = 32
@@ -102,12 +105,12 @@ export const TAG_BYTES = 16
 
 /** Each nonce may be used only once with a key. */
 export interface Cipher {
-  readonly encrypt: (nonce: Uint8Array, bytes: Uint8Array) => Sealed
+  readonly encrypt: (nonce: Uint8Array, bytes: Uint8Array) => SealedFrame
   /** Returns `undefined` if the tag does not fit. */
-  readonly decrypt: (nonce: Uint8Array, sealed: Sealed) => Uint8Array | undefined
+  readonly decrypt: (nonce: Uint8Array, sealed: SealedFrame) => Uint8Array | undefined
 }
 
-export interface Sealed {
+export interface SealedFrame {
   readonly frame: Uint8Array
   readonly tag: Uint8Array
 }
@@ -142,20 +145,20 @@ export interface Packet {
 
 export interface ConnectionEvents {
   /** Takes the packets in order. The receiver may keep the bytes. */
-  readonly packet: (packet: Packet) => void
+  readonly onPacket: (packet: Packet) => void
   /** `backlogBytes` is 0 again. Never called during `send`. */
-  readonly drained: () => void
+  readonly onDrain: () => void
   /**
    * The peer or a proxy takes no new streams on this connection, for example because it stops or
    * reloads. This stream goes on. Called at most once, and only for the dialer.
    */
-  readonly leaving: (why: string) => void
+  readonly onGoAway: (why: string) => void
   /** The connection has ended. Called once, and never during `send` or `close`. */
-  readonly closed: (reason: string) => void
+  readonly onClose: (reason: string) => void
 }
 
 /** The two members of a link by unary calls, which serves only their group. */
-export interface UnaryEnds {
+export interface UnaryEndpoints {
   readonly group: string
   /** This side. */
   readonly from: NodeId
@@ -167,7 +170,7 @@ export interface Connection {
   /** The address of the peer, for messages. */
   readonly remote: string
   /** Present if the connection is made of unary calls, each of which answers one packet. */
-  readonly unary?: UnaryEnds
+  readonly unary?: UnaryEndpoints
   /** Bytes that were sent, but not yet taken by the socket. */
   readonly backlogBytes: number
   /** Queues a packet. Packets leave in order. Does nothing after `close`. */
@@ -176,7 +179,7 @@ export interface Connection {
    * Ends the time of the handshake, in which a frame of more than `handshakeFrameBytesMax` closes
    * the connection. So a host that has not proven its identity gets little memory.
    */
-  readonly trust: () => void
+  readonly markAuthenticated: () => void
   /** Sends the queued packets, then closes the connection. */
   readonly close: () => void
 }

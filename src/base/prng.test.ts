@@ -1,6 +1,6 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { Defect } from "./assert.ts"
+import { InvariantError } from "./assert.ts"
 import { Prng } from "./prng.ts"
 
 const WORD = 2n ** 32n
@@ -114,9 +114,10 @@ describe("Prng", () => {
   it("refuses invalid arguments", () => {
     const prng = new Prng(6)
     for (const n of [0, -1, 1.5, 2 ** 32 + 1, Number.NaN])
-      expect(() => prng.below(n)).toThrow(Defect)
-    for (const seed of [0.5, Number.NaN, 2 ** 53]) expect(() => new Prng(seed)).toThrow(Defect)
-    expect(() => prng.chance(1001)).toThrow(Defect)
-    expect(() => prng.pick([])).toThrow(Defect)
+      expect(() => prng.below(n)).toThrow(InvariantError)
+    for (const seed of [0.5, Number.NaN, 2 ** 53])
+      expect(() => new Prng(seed)).toThrow(InvariantError)
+    expect(() => prng.chance(1001)).toThrow(InvariantError)
+    expect(() => prng.pick([])).toThrow(InvariantError)
   })
 })

@@ -1,6 +1,6 @@
 import { assert } from "./assert.ts"
 
-const WORDS = 4_294_967_296
+const UINT32_RANGE = 4_294_967_296
 
 /**
  * Seeded random numbers. A seed gives the same numbers on every machine, because all steps are on
@@ -29,7 +29,7 @@ export class Prng {
     }
     this.a = spread(seed | 0)
     // Rounded down, so that -1 and 2^32 - 1 give different states.
-    this.b = spread(Math.floor(seed / WORDS) | 0)
+    this.b = spread(Math.floor(seed / UINT32_RANGE) | 0)
     this.c = spread(0)
     // Skip the first outputs, which are the least mixed ones.
     for (let i = 0; i < 15; i++) this.next()
@@ -37,9 +37,9 @@ export class Prng {
 
   /** Draws an integer from 0 to n - 1. @param n 1 … 2^32 */
   below(n: number): number {
-    assert(Number.isInteger(n) && n >= 1 && n <= WORDS, "a bound is an integer in 1 … 2^32")
+    assert(Number.isInteger(n) && n >= 1 && n <= UINT32_RANGE, "a bound is an integer in 1 … 2^32")
     // Numbers above the largest multiple of n would make low results likelier, so draw again.
-    const fair = WORDS - (WORDS % n)
+    const fair = UINT32_RANGE - (UINT32_RANGE % n)
     let word = this.next()
     while (word >= fair) word = this.next()
     return word % n
@@ -67,7 +67,7 @@ export class Prng {
 
   /** Returns an independent generator. */
   fork(): Prng {
-    return new Prng(this.below(2_097_152) * WORDS + this.next())
+    return new Prng(this.below(2_097_152) * UINT32_RANGE + this.next())
   }
 
   bytes(n: number): Uint8Array {

@@ -9,7 +9,7 @@ describe("a rate limiter", () => {
     const limiter = new RateLimiter(rate)
     const passed = (atMs: number): number => {
       let count = 0
-      while (limiter.allows(0, atMs)) count++
+      while (limiter.tryTake(0, atMs)) count++
       return count
     }
     // One more than the burst: what is under way is paid for afterwards.
@@ -38,17 +38,17 @@ describe("a rate limiter", () => {
   it("allows no more than the burst after a long pause", () => {
     const limiter = new RateLimiter(rate)
     let count = 0
-    while (limiter.allows(0, 1_000_000)) count++
+    while (limiter.tryTake(0, 1_000_000)) count++
     expect(count).toBe(51)
   })
 
   it("does not count refused messages", () => {
     const limiter = new RateLimiter(rate)
-    expect(limiter.allows(2_000, 0)).toBe(true)
-    for (let i = 0; i < 1_000; i++) expect(limiter.allows(2_000, 100)).toBe(false)
-    expect(limiter.allows(1, 1_500)).toBe(true)
-    expect(limiter.idle(1_500)).toBe(false)
-    expect(limiter.idle(3_000)).toBe(true)
+    expect(limiter.tryTake(2_000, 0)).toBe(true)
+    for (let i = 0; i < 1_000; i++) expect(limiter.tryTake(2_000, 100)).toBe(false)
+    expect(limiter.tryTake(1, 1_500)).toBe(true)
+    expect(limiter.isIdle(1_500)).toBe(false)
+    expect(limiter.isIdle(3_000)).toBe(true)
   })
 
   it("never allows more than the burst and the rate in any random run", () => {
@@ -61,7 +61,7 @@ describe("a rate limiter", () => {
       for (let i = 0; i < 400; i++) {
         atMs += random.below(20)
         const bytes = random.below(40)
-        if (limiter.allows(bytes, atMs)) passed.push([atMs, bytes])
+        if (limiter.tryTake(bytes, atMs)) passed.push([atMs, bytes])
       }
       for (const [i, [fromMs]] of passed.entries()) {
         let [count, bytes] = [0, 0]

@@ -38,14 +38,14 @@ export class RateLimiter {
   }
 
   /** Counts a message only if it is within the rate. */
-  allows(bytes: number, atMs: number): boolean {
+  tryTake(bytes: number, atMs: number): boolean {
     if (this.waitMs(atMs) > 0) return false
     this.take(bytes, atMs)
     return true
   }
 
   /** Returns true if the whole burst is available again. */
-  idle(atMs: number): boolean {
+  isIdle(atMs: number): boolean {
     return this.messagesPaidMs <= atMs && this.bytesPaidMs <= atMs
   }
 }

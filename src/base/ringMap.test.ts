@@ -1,9 +1,9 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { IndexTable } from "./ringMap.ts"
+import { RingMap } from "./ringMap.ts"
 
 /** A simple model: a Map that is sorted if order counts. */
-const expectSame = (table: IndexTable<string>, model: ReadonlyMap<number, string>): void => {
+const expectSame = (table: RingMap<string>, model: ReadonlyMap<number, string>): void => {
   const sorted = [...model].sort(([a], [b]) => a - b)
   expect(table.size).toBe(model.size)
   expect(table.values()).toEqual(sorted.map(([, value]) => value))
@@ -14,7 +14,7 @@ const expectSame = (table: IndexTable<string>, model: ReadonlyMap<number, string
 }
 
 const withModel = (ringMax: number) => {
-  const table = new IndexTable<string>(ringMax)
+  const table = new RingMap<string>(ringMax)
   const model = new Map<number, string>()
   return {
     table,
@@ -30,7 +30,7 @@ const withModel = (ringMax: number) => {
   }
 }
 
-describe("IndexTable", () => {
+describe("RingMap", () => {
   it("behaves like a Map for any numbers", () => {
     const key = fc.oneof(fc.nat(40), fc.nat(3000), fc.constantFrom(2 ** 32, 2 ** 52, 2 ** 52 + 16))
     const step = fc.record({ key, remove: fc.boolean() })

@@ -9,13 +9,13 @@ const RING_MIN = 16
  * alone would cost a third of the CPU of a busy node: when V8 rebuilds a Map, the old table points
  * to the new one, and keeps its dead entries alive in the young generation.
  */
-export class IndexTable<T> {
+export class RingMap<T> {
   private readonly ringMax: number
   private mask = RING_MIN - 1
   private ringKeys: Array<number> = new Array<number>(RING_MIN).fill(EMPTY)
   private ringValues: Array<T | undefined> = new Array<T | undefined>(RING_MIN).fill(undefined)
   /** Invariant: no number is both here and in the ring. */
-  private far: Map<number, T> | undefined
+  private overflow: Map<number, T> | undefined
   private count = 0
 
   /** @param ringMax numbers closer than this share no place; rounded up to a power of two */
@@ -29,30 +29,30 @@ export class IndexTable<T> {
 
   get(key: number): T | undefined {
     const at = key & this.mask
-    return this.ringKeys[at] === key ? this.ringValues[at] : this.far?.get(key)
+    return this.ringKeys[at] === key ? this.ringValues[at] : this.overflow?.get(key)
   }
 
   has(key: number): boolean {
-    return this.ringKeys[key & this.mask] === key || this.far?.has(key) === true
+    return this.ringKeys[key & this.mask] === key || this.overflow?.has(key) === true
   }
 
   /** @param key a whole number from 0 */
   set(key: number, value: T): void {
-    if (this.far?.has(key) === true) {
-      this.far.set(key, value)
+    if (this.overflow?.has(key) === true) {
+      this.overflow.set(key, value)
       return
     }
-    while (!this.fits(key) && this.mask + 1 < this.ringMax) this.grow()
+    while (!this.isSlotAvailable(key) && this.mask + 1 < this.ringMax) this.grow()
     const at = key & this.mask
     const before = this.ringKeys[at]!
     if (before !== key) this.count++
     if (before !== key && before !== EMPTY) {
-      this.far ??= new Map()
+      this.overflow ??= new Map()
       if (before > key) {
-        this.far.set(key, value)
+        this.overflow.set(key, value)
         return
       }
-      this.far.set(before, this.ringValues[at]!)
+      this.overflow.set(before, this.ringValues[at]!)
     }
     this.ringKeys[at] = key
     this.ringValues[at] = value
@@ -64,7 +64,7 @@ export class IndexTable<T> {
       this.ringKeys[at] = EMPTY
       this.ringValues[at] = undefined
       this.count--
-    } else if (this.far?.delete(key) === true) {
+    } else if (this.overflow?.delete(key) === true) {
       this.count--
     }
   }
@@ -72,7 +72,7 @@ export class IndexTable<T> {
   /** The numbers in the table, rising. */
   keys(): ReadonlyArray<number> {
     const keys = this.ringKeys.filter((key) => key !== EMPTY)
-    if (this.far !== undefined) keys.push(...this.far.keys())
+    if (this.overflow !== undefined) keys.push(...this.overflow.keys())
     return keys.sort((a, b) => a - b)
   }
 
@@ -81,7 +81,7 @@ export class IndexTable<T> {
     return this.keys().map((key) => this.get(key)!)
   }
 
-  private fits(key: number): boolean {
+  private isSlotAvailable(key: number): boolean {
     const before = this.ringKeys[key & this.mask]!
     return before === EMPTY || before === key
   }

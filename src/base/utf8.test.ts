@@ -1,9 +1,9 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { seedsOf } from "../../test/support/seeds.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { Reader, Writer } from "./binary.ts"
 import { Prng } from "./prng.ts"
-import { utf8Bytes, utf8Cut, utf8Decode } from "./utf8.ts"
+import { truncateUtf8, utf8Decode, utf8Length } from "./utf8.ts"
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 const modelDecode = (bytes: Uint8Array): string | undefined => {
@@ -29,7 +29,7 @@ describe("UTF-8", () => {
     fc.assert(
       fc.property(text, (value) => {
         const bytes = new TextEncoder().encode(value)
-        expect(utf8Bytes(value)).toBe(bytes.length)
+        expect(utf8Length(value)).toBe(bytes.length)
         const writer = new Writer(16)
         writer.reserve(3 * value.length + 4)
         writer.text(value)
@@ -38,7 +38,7 @@ describe("UTF-8", () => {
         const reader = new Reader()
         reader.set(written, 0, written.length)
         expect(reader.text(written.length)).toBe(value.toWellFormed())
-        expect([reader.ok, reader.more]).toEqual([true, false])
+        expect([reader.ok, reader.hasMore]).toEqual([true, false])
       })
     )
   })
@@ -46,14 +46,14 @@ describe("UTF-8", () => {
   it("is cut at a whole character", () => {
     fc.assert(
       fc.property(text, fc.nat(40), (value, bytesMax) => {
-        const cut = utf8Cut(value, bytesMax)
+        const cut = truncateUtf8(value, bytesMax)
         expect(value.startsWith(cut)).toBe(true)
-        expect(utf8Bytes(cut)).toBeLessThanOrEqual(bytesMax)
+        expect(utf8Length(cut)).toBeLessThanOrEqual(bytesMax)
         const longer = value.slice(
           0,
           cut.length + ((value.codePointAt(cut.length) ?? 0) > 0xffff ? 2 : 1)
         )
-        if (cut !== value) expect(utf8Bytes(longer)).toBeGreaterThan(bytesMax)
+        if (cut !== value) expect(utf8Length(longer)).toBeGreaterThan(bytesMax)
       })
     )
   })
@@ -71,7 +71,7 @@ describe("UTF-8", () => {
     }
     const prng = new Prng(5)
     const likely = [0, 0x41, 0x7f, 0x80, 0xbf, 0xc2, 0xdf, 0xe0, 0xa0, 0xed, 0xef, 0xf0, 0xf4, 0xf5]
-    for (let i = 0; i < seedsOf(20_000); i++) {
+    for (let i = 0; i < scaleSeeds(20_000); i++) {
       compare(Uint8Array.from({ length: prng.below(8) }, () => prng.pick(likely)))
     }
     expect(wrong).toEqual([])

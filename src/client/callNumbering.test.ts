@@ -2,14 +2,14 @@
 
 import { describe, expect, it } from "vitest"
 import {
-  type Asked,
   bytes,
   type Caller,
-  group,
-  indexesOf,
-  rpc,
-  TestClient,
-  textOf
+  callGroup,
+  callNode,
+  formatResult,
+  getIndexes,
+  type SentRequest,
+  TestClient
 } from "../../test/support/testClient.ts"
 import { LIMITS } from "../base/limits.ts"
 import { all, first } from "../quorum/Policy.ts"
@@ -39,18 +39,18 @@ describe("windows", () => {
 
   it("do not keep a waiting call that has ended", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
-    many(() => group(client), 8)
-    const waiting = many(() => group(client), 1_000)
+    many(() => callGroup(client), 8)
+    const waiting = many(() => callGroup(client), 1_000)
     const late = client.call({ call: "multiparty", deadlineMs: 30 })
-    const last = group(client)
+    const last = callGroup(client)
     const asked = client.asked()
     for (const { id } of waiting) client.core.cancel(id)
     client.pass(30)
-    expect(textOf(late.result)).toContain("1 pending (not sent: earlier calls come first)")
+    expect(formatResult(late.result)).toContain("1 pending (not sent: earlier calls come first)")
     expect(client.core.size()).toMatchObject({ calls: 9, waiting: 1, timers: 9 })
     expect(client.take()).toEqual([])
     for (const attempt of asked.slice(0, 3)) client.reply(attempt, 1)
-    expect(indexesOf(client.asked())).toEqual([9, 9, 9])
+    expect(getIndexes(client.asked())).toEqual([9, 9, 9])
     client.core.cancel(last.id)
   })
 
@@ -76,13 +76,13 @@ describe("windows", () => {
     }
     const stuck = [
       ...many(() => client.call({ policy: all() }), 50),
-      ...many(() => rpc(client, 3), 50)
+      ...many(() => callNode(client, 3), 50)
     ]
     answer()
     for (let i = 0; i < 50; i++) {
-      const others = [client.call(), rpc(client, 1), rpc(client, 2)]
+      const others = [client.call(), callNode(client, 1), callNode(client, 2)]
       answer()
-      for (const call of others) expect(textOf(call.result)).toBe("ok")
+      for (const call of others) expect(formatResult(call.result)).toBe("ok")
     }
     for (const call of stuck) expect(call.result).toBeUndefined()
     // Node 3 has 8 calls, and 92 wait for it. The calls that have ended do not wait.
@@ -91,11 +91,11 @@ describe("windows", () => {
 
   it("do not stop because of one call that stays open", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
-    const slow = group(client)
+    const slow = callGroup(client)
     const [first] = client.asked()
     const sessions = new Set<string>()
     for (let i = 0; i < 50; i++) {
-      const call = group(client)
+      const call = callGroup(client)
       const [attempt] = client.asked()
       sessions.add(attempt!.message.session)
       client.reply(attempt!, 1)
@@ -109,10 +109,10 @@ describe("windows", () => {
 
   it("stop if a call stays open in every session", () => {
     const client = new TestClient({ limits: small }).up(1, 2, 3)
-    const slow: Array<Asked> = []
+    const slow: Array<SentRequest> = []
     let sent = 0
     for (let i = 0; i < 200; i++) {
-      group(client)
+      callGroup(client)
       const [attempt] = client.asked()
       if (attempt === undefined) continue
       if (sent++ % 4 === 0) slow.push(attempt)
@@ -138,7 +138,8 @@ describe("windows", () => {
     sized(1)
     sized(300)
     sized(1)
-    const sizes = (asked: ReadonlyArray<Asked>) => asked.map(({ message }) => message.body.length)
+    const sizes = (asked: ReadonlyArray<SentRequest>) =>
+      asked.map(({ message }) => message.body.length)
     const early = client.asked()
     expect(sizes(early)).toEqual([50, 40])
     expect(client.core.size()).toMatchObject({ waiting: 3, bytes: 100 })
@@ -156,19 +157,19 @@ describe("windows", () => {
 
   it("are free again when a refused link makes calls fail", () => {
     const client = new TestClient({ limits: { windowCalls: 2, clientSessionsMax: 1 } }).up(1, 2, 3)
-    const failed = many(() => rpc(client, 1), 4)
+    const failed = many(() => callNode(client, 1), 4)
     client.take()
     client.core.linkRefused(1, "unauthenticated", "no such key")
-    for (const { result } of failed) expect(textOf(result)).toMatch(/^unauthenticated /)
+    for (const { result } of failed) expect(formatResult(result)).toMatch(/^unauthenticated /)
     expect(client.core.size()).toMatchObject({ calls: 0, waiting: 0, bytes: 0 })
     client.up(1)
-    rpc(client, 1)
+    callNode(client, 1)
     expect(client.asked()).toHaveLength(1)
   })
 
   it("lose no waiting call when a link breaks", () => {
     const client = new TestClient({ limits: { windowCalls: 2 } }).up(1, 2, 3)
-    const calls = many(() => rpc(client, 1), 4)
+    const calls = many(() => callNode(client, 1), 4)
     const asked = client.asked()
     client.down(1)
     for (const attempt of asked) client.reply(attempt, 1)

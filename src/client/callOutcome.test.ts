@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest"
 import { TestClient } from "../../test/support/testClient.ts"
 import { ERROR_CODES, type ErrorCode } from "../base/errorCode.ts"
-import { effectText, tookEffect } from "./callOutcome.ts"
+import { describeEffect, tookEffect } from "./callOutcome.ts"
 
 const UNCLEAR = "; it may have taken effect, or may still do so"
 const NONE = "; it had no effect"
@@ -14,7 +14,7 @@ const told = (client: TestClient, play: (client: TestClient) => void) => {
   client.pass(5_000)
   if (call.result?.ok !== false) throw new Error("the call fails")
   const { outcomes } = call.result
-  return { tookEffect: tookEffect(outcomes), text: effectText(outcomes) }
+  return { tookEffect: tookEffect(outcomes), text: describeEffect(outcomes) }
 }
 
 const refusing = (code: ErrorCode) => (client: TestClient) => client.fail(client.asked()[0]!, code)

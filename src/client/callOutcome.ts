@@ -1,14 +1,14 @@
 /** Explains a call without an answer: its error code, and the outcome at every target. */
 import type { ErrorCode } from "../base/errorCode.ts"
 import { NodeSet } from "../base/nodeSet.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { CallSpec, NodeOutcome } from "./callTypes.ts"
-import { DISAGREED, FAILED, type OpenCall, REPLIED, SKIPPED, type Targets } from "./openCall.ts"
+import { DISAGREED, FAILED, type PendingCall, REPLIED, SKIPPED, type Targets } from "./openCall.ts"
 
 /** Returns the outcome at every target. @param waitsFor tells what a pending target waits for */
-export const outcomesOf = (
-  call: OpenCall,
-  waitsFor: (call: OpenCall, slot: number) => string
+export const getOutcomes = (
+  call: PendingCall,
+  waitsFor: (call: PendingCall, slot: number) => string
 ): Array<NodeOutcome> => {
   const outcomes: Array<NodeOutcome> = []
   for (const [slot, node] of call.targets.nodes.entries()) {
@@ -18,20 +18,21 @@ export const outcomesOf = (
     if (state === REPLIED) outcomes.push({ node, outcome: "replied", ran })
     else if (state === DISAGREED) outcomes.push({ node, outcome: "disagreed", ran })
     else if (state === FAILED) {
-      const { code, detail } = call.troubles![slot]!
+      const { code, detail } = call.failures![slot]!
       const why = { code, ...(detail === undefined ? {} : { detail }) }
       outcomes.push({ node, outcome: "failed", ran, ...why })
-    } else outcomes.push({ node, outcome: "pending", ran, ...waiting(call, slot, waitsFor) })
+    } else
+      outcomes.push({ node, outcome: "pending", ran, ...describePending(call, slot, waitsFor) })
   }
   return outcomes
 }
 
-const waiting = (
-  call: OpenCall,
+const describePending = (
+  call: PendingCall,
   slot: number,
-  waitsFor: (call: OpenCall, slot: number) => string
+  waitsFor: (call: PendingCall, slot: number) => string
 ): Pick<NodeOutcome, "code" | "detail"> => {
-  const trouble = call.troubles?.[slot]
+  const trouble = call.failures?.[slot]
   const waits = waitsFor(call, slot)
   if (trouble === undefined) return { detail: waits }
   const times = trouble.tries === 1 ? "refused once" : `refused ${trouble.tries} times`
@@ -47,23 +48,23 @@ export const tookEffect = (outcomes: ReadonlyArray<NodeOutcome>): "maybe" | "no"
   outcomes.every(({ ran }) => ran === "no") ? "no" : "maybe"
 
 /** The same for people; empty if the answers of the nodes say it. */
-export const effectText = (outcomes: ReadonlyArray<NodeOutcome>): string => {
+export const describeEffect = (outcomes: ReadonlyArray<NodeOutcome>): string => {
   if (outcomes.some(({ ran }) => ran === "maybe"))
     return "; it may have taken effect, or may still do so"
   return tookEffect(outcomes) === "no" ? "; it had no effect" : ""
 }
 
 /** Returns the error code that all nodes share, or `unavailable`. */
-export const codeOf = (call: OpenCall, system: System): ErrorCode => {
-  if (hasEnded(call, system)) return "epoch_ended"
-  const over = failedWith(call, system, ["epoch_ended", ...FORGOTTEN])
+export const getErrorCode = (call: PendingCall, system: QuorumSystem): ErrorCode => {
+  if (hasEpochEnded(call, system)) return "epoch_ended"
+  const over = findFailedWith(call, system, ["epoch_ended", ...EVICTED_CODES])
   if (call.multiparty && system.oneCorrect.has(over)) return "outcome_unknown"
-  if (forgotten(call, system) !== undefined) return "outcome_unknown"
+  if (findEvicted(call, system) !== undefined) return "outcome_unknown"
   let common: ErrorCode | undefined
   let alike = true
   for (const [slot, state] of call.states.entries()) {
     if (state !== FAILED) continue
-    const { code } = call.troubles![slot]!
+    const { code } = call.failures![slot]!
     if (common !== undefined && common !== code) alike = false
     common = code
   }
@@ -71,12 +72,12 @@ export const codeOf = (call: OpenCall, system: System): ErrorCode => {
 }
 
 /** The epoch of the call has ended, and the call may be made in the next one. */
-export const hasEnded = (call: OpenCall, system: System): boolean => {
+export const hasEpochEnded = (call: PendingCall, system: QuorumSystem): boolean => {
   // Two quorums share a correct member, so a call that a quorum refuses runs nowhere. A member that
   // has deleted the epoch refuses the channel, and cannot tell whether it has had the call before.
-  if (call.multiparty) return system.quorum.has(refusedFor(call, system))
+  if (call.multiparty) return system.quorum.has(findRejecting(call, system))
   if (call.spec.readOnly !== true) return false
-  return system.oneCorrect.has(failedWith(call, system, ["epoch_ended", "epoch_gone"]))
+  return system.oneCorrect.has(findFailedWith(call, system, ["epoch_ended", "epoch_gone"]))
 }
 
 /**
@@ -84,60 +85,70 @@ export const hasEnded = (call: OpenCall, system: System): boolean => {
  * ends at one member after the other. If one of them is down, the call waits until its deadline.
  * @param hopeful members that have not answered, and may be down
  */
-export const mayHaveEnded = (call: OpenCall, system: System, hopeful: NodeSet): boolean => {
-  if (!call.multiparty || hasEnded(call, system)) return false
-  const refused = refusedFor(call, system)
+export const mayEpochHaveEnded = (
+  call: PendingCall,
+  system: QuorumSystem,
+  hopeful: NodeSet
+): boolean => {
+  if (!call.multiparty || hasEpochEnded(call, system)) return false
+  const refused = findRejecting(call, system)
   if (!system.oneCorrect.has(refused)) return false
   for (const rank of hopeful.ranks()) refused.add(rank)
   return system.quorum.has(refused)
 }
 
 /** The members at which the call has not run, and never will. */
-const refusedFor = (call: OpenCall, system: System): NodeSet => {
-  const refused = failedWith(call, system, ["epoch_ended"])
-  for (const rank of failedWith(call, system, ["epoch_gone"]).ranks())
+const findRejecting = (call: PendingCall, system: QuorumSystem): NodeSet => {
+  const refused = findFailedWith(call, system, ["epoch_ended"])
+  for (const rank of findFailedWith(call, system, ["epoch_gone"]).ranks())
     if (call.ranAt(call.targets.slot(rank)) === "no") refused.add(rank)
   return refused
 }
 
-const FORGOTTEN: ReadonlyArray<ErrorCode> = ["session_expired", "epoch_gone"]
+const EVICTED_CODES: ReadonlyArray<ErrorCode> = ["session_expired", "epoch_gone"]
 
 /**
  * Returns the nodes that evicted the call's session or epoch, and cannot tell whether the call took
  * effect. Returns `undefined` if there are none, or if all of them may be faulty in a multiparty
  * call.
  */
-export const forgotten = (call: OpenCall, system: System): NodeSet | undefined => {
-  const expired = failedWith(call, system, FORGOTTEN)
+export const findEvicted = (call: PendingCall, system: QuorumSystem): NodeSet | undefined => {
+  const expired = findFailedWith(call, system, EVICTED_CODES)
   const enough = call.multiparty ? system.oneCorrect.has(expired) : expired.count > 0
   return enough ? expired : undefined
 }
 
-const failedWith = (call: OpenCall, system: System, codes: ReadonlyArray<ErrorCode>): NodeSet => {
+const findFailedWith = (
+  call: PendingCall,
+  system: QuorumSystem,
+  codes: ReadonlyArray<ErrorCode>
+): NodeSet => {
   const nodes = new NodeSet(system.size)
   for (const [slot, state] of call.states.entries()) {
-    if (state !== FAILED || !codes.includes(call.troubles![slot]!.code)) continue
+    if (state !== FAILED || !codes.includes(call.failures![slot]!.code)) continue
     nodes.add(call.targets.ranks[slot]!)
   }
   return nodes
 }
 
-export const gotOf = (call: OpenCall): { readonly needed: number; readonly got: number } => {
-  const { count } = call
-  if (count === undefined) {
+export const getProgress = (
+  call: PendingCall
+): { readonly needed: number; readonly got: number } => {
+  const { collector } = call
+  if (collector === undefined) {
     const skipped = call.states.filter((state) => state === SKIPPED).length
     const got = call.states.filter((state) => state === REPLIED).length
     return { needed: call.states.length - skipped, got }
   }
   try {
-    return { needed: count.needed, got: count.got() }
+    return { needed: collector.needed, got: collector.received() }
   } catch {
-    return { needed: count.needed, got: call.got }
+    return { needed: collector.needed, got: call.received }
   }
 }
 
 /** Fails a call that the table does not take. */
-export const refuse = (
+export const rejectCall = (
   spec: CallSpec<unknown, unknown>,
   targets: Targets,
   code: ErrorCode,

@@ -1,12 +1,12 @@
 /** The call table under random schedules, against an oracle. */
 import { describe, expect, it } from "vitest"
-import { CallOracle, type Watched } from "../../test/support/callOracle.ts"
-import { EMPTY, TestClient } from "../../test/support/testClient.ts"
+import { CallOracle, type TrackedCall } from "../../test/support/callOracle.ts"
+import { EMPTY_SIZE, TestClient } from "../../test/support/testClient.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { Prng } from "../base/prng.ts"
 import { threshold } from "../quorum/Policy.ts"
-import { openedMs } from "../wire/messages/laneKey.ts"
+import { getOpenedMs } from "../wire/messages/laneKey.ts"
 import type { Reply, Request } from "../wire/messages/message.ts"
 
 const TRANSIENT = ["overloaded", "too_early", "redirect", "window", "not_ready"] as const
@@ -18,7 +18,7 @@ const KINDS = ["multiparty", "quorum", "quorum", "rpc", "multicast"] as const
 interface Attempt {
   readonly to: NodeId
   readonly request: Request
-  readonly call: Watched
+  readonly call: TrackedCall
 }
 
 class Run {
@@ -26,7 +26,7 @@ class Run {
   readonly client: TestClient
   readonly oracle: CallOracle
   readonly nodes: number
-  readonly ids = new Map<Watched, number>()
+  readonly ids = new Map<TrackedCall, number>()
   /** Attempts that nodes have received and may answer. */
   held: Array<Attempt> = []
   readonly past: Array<{ readonly attempt: Attempt; readonly reply: Reply }> = []
@@ -77,7 +77,7 @@ class Run {
     const targets = Array.from({ length: size }, () =>
       members.splice(random.below(members.length), 1)
     )
-    const call: Watched = {
+    const call: TrackedCall = {
       number: oracle.calls.length + 1,
       kind,
       targets: targets.flat(),
@@ -111,11 +111,11 @@ class Run {
       policy: {
         start: (system, ranks) => {
           const count = policy.start(system, ranks)
-          const on: typeof count.on = (from, reply) => {
+          const add: typeof count.add = (from, reply) => {
             call.counted.push(from)
-            return count.on(from, reply)
+            return count.add(from, reply)
           }
-          return { ...count, on }
+          return { ...count, add }
         }
       },
       deadlineMs,
@@ -156,7 +156,7 @@ class Run {
   }
 
   expire(attempt: Attempt, reply: Reply): void {
-    const expiryWatermarkMs = openedMs(attempt.request.session) + this.random.below(3) - 1
+    const expiryWatermarkMs = getOpenedMs(attempt.request.session) + this.random.below(3) - 1
     this.tell(attempt.to, expiryWatermarkMs)
     this.deliver(attempt, {
       ...reply,
@@ -261,10 +261,13 @@ describe("a call table with broken links, lost, repeated and wrong replies", () 
           for (const call of late) expect(call.result).toBeDefined()
           run.client.pass(60_000)
           run.settle()
-          expect(run.client.core.size()).toMatchObject({ ...EMPTY, sessions: expect.any(Number) })
+          expect(run.client.core.size()).toMatchObject({
+            ...EMPTY_SIZE,
+            sessions: expect.any(Number)
+          })
           for (let i = 0; i < 10; i++) run.start()
           run.client.core.close()
-          expect(run.client.core.size()).toEqual(EMPTY)
+          expect(run.client.core.size()).toEqual(EMPTY_SIZE)
         } catch (error) {
           throw new Error(`seed ${seed}: ${(error as Error).message}`, { cause: error })
         }

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
 import {
-  answerOf,
   bytes,
-  EMPTY,
-  nodesOf,
+  EMPTY_SIZE,
+  formatResult,
+  getRecipients,
   TestClient,
-  textOf
+  unwrapResult
 } from "../../test/support/testClient.ts"
 import { all, first, matching, type Policy } from "../quorum/Policy.ts"
 
@@ -15,7 +15,7 @@ describe("replies", () => {
   it("reach the policy once for each node", () => {
     const client = new TestClient().up(1, 2, 3)
     const seen: Array<number> = []
-    const call = client.call({ each: (from) => seen.push(from) })
+    const call = client.call({ onReply: (from) => seen.push(from) })
     const [one, two] = client.asked()
     client.reply(one!, 1)
     client.reply(one!, 2)
@@ -25,7 +25,7 @@ describe("replies", () => {
     expect(client.core.counters.repliesDropped).toBe(3)
     client.reply(two!, 3)
     expect(seen).toEqual([1, 2])
-    expect(answerOf(call)).toEqual([
+    expect(unwrapResult(call)).toEqual([
       { from: 1, message: 1 },
       { from: 2, message: 3 }
     ])
@@ -65,7 +65,7 @@ describe("replies", () => {
       kind: "reply",
       body: bytes(1).slice(1)
     })
-    expect(textOf(alone.result)).toBe(
+    expect(formatResult(alone.result)).toBe(
       "malformed 0/3; 1 failed (malformed: a reply has 1 byte, not 0); " +
         "2 pending (no answer yet); 3 pending (no answer yet)"
     )
@@ -80,18 +80,18 @@ describe("replies", () => {
     client.down(2)
     client.reply(two!, 1)
     expect(call.result?.ok).toBe(true)
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
   const thrown = () => {
     throw new Error("mine")
   }
-  const count = { on: () => undefined, possible: () => true, needed: 1, got: () => 0 }
+  const count = { add: () => undefined, canSucceed: () => true, needed: 1, received: () => 0 }
   it.each<[string, Policy<number, unknown>]>([
     ["starts", { start: thrown }],
-    ["counts", { start: () => ({ ...count, on: thrown }) }],
-    ["is asked what it got", { start: () => ({ ...count, got: thrown }) }],
-    ["is asked what is possible", { start: () => ({ ...count, possible: thrown }) }]
+    ["counts", { start: () => ({ ...count, add: thrown }) }],
+    ["is asked what it got", { start: () => ({ ...count, received: thrown }) }],
+    ["is asked what is possible", { start: () => ({ ...count, canSucceed: thrown }) }]
   ])("a policy that throws when it %s fails its call and no other", (_, policy) => {
     const client = new TestClient().up(1, 2, 3)
     const other = client.call()
@@ -101,17 +101,17 @@ describe("replies", () => {
       if (message.kind === "request") client.reply({ to, message }, 1)
     }
     expect(call.result).toMatchObject({ ok: false, code: "internal" })
-    expect(textOf(call.result)).toContain("mine")
+    expect(formatResult(call.result)).toContain("mine")
     for (const attempt of asked) client.reply(attempt, 1)
     expect(other.result?.ok).toBe(true)
     expect(call.ends + other.ends).toBe(2)
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
   it.each([
     ["body", { body: thrown }],
-    ["each", { each: thrown }],
-    ["failed", { failed: thrown }]
+    ["each", { onReply: thrown }],
+    ["failed", { onNodeFailure: thrown }]
   ])("a %s function that throws fails its call", (what, spec) => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call(spec)
@@ -122,7 +122,7 @@ describe("replies", () => {
     }
     expect(call.result).toMatchObject({ ok: false, code: "internal" })
     expect(call.ends).toBe(1)
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 })
 
@@ -137,11 +137,11 @@ describe("a call", () => {
     client.fail(three!, "internal")
     expect(call.result).toBeUndefined()
     client.core.onReply(4, { ...four!.message, kind: "reply", code: "invalid", body: bytes(1) })
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "unavailable 1/3; 1 replied; 2 failed (invalid: too odd); 3 failed (internal); " +
         "4 failed (invalid); 5 pending (no link: connection refused)"
     )
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
   it("fails if its policy needs agreement and the replies differ", () => {
@@ -154,20 +154,20 @@ describe("a call", () => {
     expect(call.result).toBeUndefined()
     client.up(3)
     client.reply(client.asked()[0]!, 3)
-    expect(textOf(call.result)).toBe("unavailable 1/2; 1 replied; 2 disagreed; 3 disagreed")
+    expect(formatResult(call.result)).toBe("unavailable 1/2; 1 replied; 2 disagreed; 3 disagreed")
   })
 
   it("fails with the code of its nodes if they all have the same", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call({ call: "rpc", targets: [2], policy: first() })
     client.fail(client.asked()[0]!, "not_found", { detail: "no such key" })
-    expect(textOf(call.result)).toBe("not_found 0/1; 2 failed (not_found: no such key)")
+    expect(formatResult(call.result)).toBe("not_found 0/1; 2 failed (not_found: no such key)")
   })
 
   it("fails before anything is sent if it has too few nodes", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call({ targets: [] })
-    expect(textOf(call.result)).toBe("unavailable 0/1; ")
+    expect(formatResult(call.result)).toBe("unavailable 0/1; ")
     expect(client.take()).toEqual([])
   })
 
@@ -176,7 +176,7 @@ describe("a call", () => {
     client.call({ policy: all() })
     const [one] = client.asked()
     client.fail(one!, "invalid")
-    expect(nodesOf(client.cancels())).toEqual([2, 3])
+    expect(getRecipients(client.cancels())).toEqual([2, 3])
   })
 
   it("fails at its deadline, with the state of each node", () => {
@@ -190,11 +190,11 @@ describe("a call", () => {
     client.pass(299)
     expect(call.result).toBeUndefined()
     client.pass(1)
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "deadline_exceeded 1/4; 1 replied; 2 pending (overloaded: refused once; no answer yet); " +
         "3 pending (no link: connection refused); 4 pending (no link: not connected yet)"
     )
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
   it.each([0, -1, Number.NaN, 3_600_001, Number.POSITIVE_INFINITY])(
@@ -202,8 +202,8 @@ describe("a call", () => {
     (deadlineMs) => {
       const client = new TestClient().up(1, 2, 3)
       const call = client.call({ deadlineMs })
-      expect(textOf(call.result)).toContain("invalid (a deadline is more than 0 and at most")
-      expect(client.core.size()).toEqual(EMPTY)
+      expect(formatResult(call.result)).toContain("invalid (a deadline is more than 0 and at most")
+      expect(client.core.size()).toEqual(EMPTY_SIZE)
     }
   )
 
@@ -211,7 +211,7 @@ describe("a call", () => {
     const client = new TestClient({ limits: { callsOpenMax: 2 } })
     const open = [client.call(), client.call()]
     const refused = client.call()
-    expect(textOf(refused.result)).toBe(
+    expect(formatResult(refused.result)).toBe(
       "overloaded (2 calls are open) 0/3; 1 pending (not sent); 2 pending (not sent); " +
         "3 pending (not sent)"
     )
@@ -237,17 +237,17 @@ describe("a call", () => {
     client.up(4)
     expect(client.take()).toEqual([])
     expect(call.ends).toBe(0)
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
   it("can be cancelled during its own reply", () => {
     const client = new TestClient().up(1, 2, 3)
-    const call = client.call({ each: () => client.core.cancel(call.id) })
+    const call = client.call({ onReply: () => client.core.cancel(call.id) })
     const asked = client.asked()
     client.reply(asked[0]!, 1)
-    expect(nodesOf(client.cancels())).toEqual([2, 3])
+    expect(getRecipients(client.cancels())).toEqual([2, 3])
     expect(call.ends).toBe(0)
-    expect(idle(client)).toEqual(EMPTY)
+    expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
   it("ends when the client is closed, and none starts later", () => {
@@ -260,17 +260,17 @@ describe("a call", () => {
     ]
     const asked = client.asked()
     client.core.close()
-    expect(nodesOf(client.cancels())).toEqual([1, 2])
+    expect(getRecipients(client.cancels())).toEqual([1, 2])
     for (const call of calls) {
       expect(call.ends).toBe(1)
       expect(call.result).toMatchObject({ ok: false, code: "cancelled" })
     }
-    expect(client.core.size()).toEqual(EMPTY)
+    expect(client.core.size()).toEqual(EMPTY_SIZE)
     client.up(3)
     for (const attempt of asked) client.reply(attempt, 1)
     client.pass(10_000)
-    expect(textOf(client.call().result)).toContain("cancelled (the client is closed)")
+    expect(formatResult(client.call().result)).toContain("cancelled (the client is closed)")
     expect(client.take()).toEqual([])
-    expect(client.core.size()).toEqual(EMPTY)
+    expect(client.core.size()).toEqual(EMPTY_SIZE)
   })
 })

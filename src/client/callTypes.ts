@@ -1,10 +1,10 @@
 /** Types of the client's call table (callTable.ts). */
 
-import type { ErrorCode, Ran } from "../base/errorCode.ts"
+import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Clock } from "../base/ports.ts"
 import type { Policy } from "../quorum/Policy.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Sha256 } from "../state/blob.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { CallKind, ClientMessage, MethodId } from "../wire/messages/message.ts"
@@ -24,17 +24,17 @@ export interface CallPorts {
    * before. Extra ticks do no harm.
    */
   readonly wake: (atMs: number) => void
-  readonly watch?: CallWatch | undefined
+  readonly watch?: CallObserver | undefined
 }
 
 /** Observes the begin and end of calls. */
-export interface CallWatch {
+export interface CallObserver {
   /** @returns a number that `ended` gets as `started` */
-  readonly started: (id: number, spec: Called) => number
-  readonly ended: (id: number, spec: Called, started: number, code: CallEnd) => void
+  readonly started: (id: number, spec: CallMethod) => number
+  readonly ended: (id: number, spec: CallMethod, started: number, code: CallStatus) => void
 }
-export type CallEnd = ErrorCode | "ok" | "interrupted"
-type Called = Pick<CallSpec<unknown, unknown>, "method" | "name">
+export type CallStatus = ErrorCode | "ok" | "interrupted"
+type CallMethod = Pick<CallSpec<unknown, unknown>, "method" | "name">
 
 export interface CallSpec<R, A> {
   readonly method: MethodId
@@ -72,9 +72,9 @@ export interface CallSpec<R, A> {
   /** See {@link Request.caller}. */
   readonly caller?: string | undefined
   /** Gets each reply before the policy does, at most one per node. */
-  readonly each?: ((from: NodeId, reply: R, metadata?: Uint8Array) => void) | undefined
+  readonly onReply?: ((from: NodeId, reply: R, metadata?: Uint8Array) => void) | undefined
   /** Called when the call has failed at a node for good. */
-  readonly failed?: ((node: NodeId, code: ErrorCode, detail?: string) => void) | undefined
+  readonly onNodeFailure?: ((node: NodeId, code: ErrorCode, detail?: string) => void) | undefined
   /** Called once, perhaps before `start` returns; never after `cancel`. Must not throw. */
   readonly done: (result: CallResult<A>) => void
 }
@@ -102,11 +102,11 @@ export interface NodeOutcome {
   readonly code?: ErrorCode
   readonly detail?: string
   /** Whether the node ran the call. */
-  readonly ran: Ran
+  readonly ran: ExecutionStatus
 }
 
 /** A client knows this of a node. */
-export interface NodeState {
+export interface PeerStatus {
   readonly node: NodeId
   /** True while the client has a link to the node. */
   readonly isUp: boolean
@@ -121,11 +121,11 @@ export interface NodeState {
 
 /** Starts calls in a call table. */
 export interface CallPort {
-  readonly system: System
+  readonly system: QuorumSystem
   /** Members come and go: a call to one that has left is `unavailable`. Absent: it is `invalid`. */
-  readonly changes?: true
+  readonly hasDynamicMembers?: true
   /** The members: those with a link first, and of these the nearest. */
-  readonly nodes: () => ReadonlyArray<NodeState>
+  readonly nodes: () => ReadonlyArray<PeerStatus>
   /** Starts a call. Returns a function that cancels it if it is still open. */
   readonly start: <R, A>(spec: CallSpec<R, A>) => () => void
 }

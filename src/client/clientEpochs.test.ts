@@ -6,9 +6,9 @@ import type { ErrorCode } from "../base/errorCode.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { first, matching } from "../quorum/Policy.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { EpochPlan } from "../wire/messages/epochState.ts"
-import { sessionKey } from "../wire/messages/laneKey.ts"
+import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import type { Request } from "../wire/messages/message.ts"
 import { CallTable } from "./callTable.ts"
 import type { CallResult, CallSpec } from "./callTypes.ts"
@@ -16,7 +16,7 @@ import { ClientEpochs } from "./clientEpochs.ts"
 
 const planOf = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
-  system: makeSystem(members, "byzantine"),
+  system: makeQuorumSystem(members, "byzantine"),
   description: Uint8Array.from([number, ...members])
 })
 const ONE = planOf(1, 1, 2, 3, 4)
@@ -41,7 +41,7 @@ class Client {
           limits: LIMITS,
           ports: {
             clock,
-            sessionKey: (ms) => sessionKey(ms, new Uint8Array(16).fill(++this.nonce)),
+            sessionKey: (ms) => makeSessionKey(ms, new Uint8Array(16).fill(++this.nonce)),
             send: (to, it) => {
               if (it.kind === "request") this.asked.push({ number, to, it })
               return true
@@ -162,7 +162,7 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     client.call()
     client.reply(1, [1, 2], "epoch_ended", TWO.description)
-    client.epochs.ended(1, 3)
+    client.epochs.handleEpochEnded(1, 3)
     // The last one may refuse it, too.
     expect(client.ends).toEqual([])
     client.reply(1, [4])
@@ -188,7 +188,7 @@ describe("a call whose epoch is over", () => {
     client.cores.get(1)!.linkDown(4, "not there yet")
     client.call()
     client.reply(1, [1, 2], "epoch_ended", TWO.description)
-    client.epochs.ended(1, 4, TWO.description)
+    client.epochs.handleEpochEnded(1, 4, TWO.description)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -199,7 +199,7 @@ describe("a call whose epoch is over", () => {
     const cores = client.cores
     for (const node of [1, 2, 3]) cores.get(1)!.linkDown(node, "not there yet")
     client.call()
-    for (const node of [1, 2, 3]) client.epochs.ended(1, node, TWO.description)
+    for (const node of [1, 2, 3]) client.epochs.handleEpochEnded(1, node, TWO.description)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -209,7 +209,7 @@ describe("a call whose epoch is over", () => {
     const client = new Client()
     for (const node of [1, 2, 3, 4]) client.cores.get(1)!.linkDown(node, "not there yet")
     client.call()
-    for (const node of [3, 4]) client.epochs.ended(1, node, TWO.description)
+    for (const node of [3, 4]) client.epochs.handleEpochEnded(1, node, TWO.description)
     client.up(TWO)
     client.reply(2, [3, 4])
     expect(client.ends).toEqual([7])
@@ -222,7 +222,7 @@ describe("a call whose epoch is over", () => {
     client.reply(1, [1])
     for (const node of [1, 2]) {
       expect(client.asked.filter(({ number }) => number === 2)).toEqual([])
-      client.epochs.ended(1, node, TWO.description)
+      client.epochs.handleEpochEnded(1, node, TWO.description)
     }
     client.up(TWO)
     client.reply(2, [3, 4])
@@ -234,10 +234,10 @@ describe("a call whose epoch is over", () => {
     client.cores.get(1)!.linkDown(4, "not there")
     client.call(5_000, { policy: first() })
     client.reply(1, [1], "epoch_ended", TWO.description)
-    client.epochs.ended(1, 1)
-    client.epochs.ended(1, 2, TWO.description)
+    client.epochs.handleEpochEnded(1, 1)
+    client.epochs.handleEpochEnded(1, 2, TWO.description)
     expect(client.ends).toEqual([])
-    client.epochs.ended(1, 3, TWO.description)
+    client.epochs.handleEpochEnded(1, 3, TWO.description)
     expect(client.ends).toEqual(["outcome_unknown"])
   })
 
@@ -248,14 +248,14 @@ describe("a call whose epoch is over", () => {
     client.reply(1, [1])
     client.reply(1, [2], undefined, bytes(8))
     client.epochs.moveTo(TWO)
-    for (const node of [1, 2, 3]) client.epochs.ended(1, node)
+    for (const node of [1, 2, 3]) client.epochs.handleEpochEnded(1, node)
     expect(client.ends).toEqual(["outcome_unknown"])
   })
 
   it("stays open if one node claims that alone", () => {
     const client = new Client()
     client.call()
-    client.epochs.ended(1, 1)
+    client.epochs.handleEpochEnded(1, 1)
     client.reply(1, [2], "epoch_ended", TWO.description)
     client.reply(1, [3, 4])
     expect(client.ends).toEqual([7])

@@ -8,8 +8,8 @@ import { bytesEqual } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import type { Clock } from "../base/ports.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
-import { alike, type EpochPlan } from "../wire/messages/epochState.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { type EpochPlan, findMatchingRanks } from "../wire/messages/epochState.ts"
 import type { Reply } from "../wire/messages/message.ts"
 import type { CallTable } from "./callTable.ts"
 import type { CallResult, CallSpec } from "./callTypes.ts"
@@ -24,7 +24,7 @@ export interface ClientEpochPorts {
   readonly close: (number: number) => void
 }
 
-class Live {
+class LiveEpoch {
   readonly plan: EpochPlan
   readonly core: CallTable
   /** The next epoch that each node has named, by rank. */
@@ -42,8 +42,8 @@ class Live {
 
 export class ClientEpochs {
   private readonly ports: ClientEpochPorts
-  private readonly live = new Map<number, Live>()
-  private last: Live
+  private readonly live = new Map<number, LiveEpoch>()
+  private last: LiveEpoch
 
   constructor(first: EpochPlan, ports: ClientEpochPorts) {
     this.ports = ports
@@ -69,7 +69,7 @@ export class ClientEpochs {
     assert(first !== undefined, "the newest epoch has the call")
     const dueMs = this.ports.clock.nowMs() + first.deadlineMs
     let cancel = (): void => {}
-    const startIn = ({ plan, core }: Live, spec: CallSpec<R, A>, deadlineMs: number): void => {
+    const startIn = ({ plan, core }: LiveEpoch, spec: CallSpec<R, A>, deadlineMs: number): void => {
       const done = (result: CallResult<A>): void => {
         const moves = !result.ok && result.code === "epoch_ended" && this.last.plan !== plan
         const leftMs = moves ? dueMs - this.ports.clock.nowMs() : 0
@@ -88,7 +88,7 @@ export class ClientEpochs {
     const live = this.live.get(number)
     if (live === undefined) return
     const { code, body } = reply
-    if (code === "epoch_closing" || code === "epoch_ended") this.nextNamed(live, node, body)
+    if (code === "epoch_closing" || code === "epoch_ended") this.handleNextEpoch(live, node, body)
     // A closing epoch still runs the call.
     if (code !== "epoch_closing") live.core.onReply(node, reply)
   }
@@ -97,10 +97,10 @@ export class ClientEpochs {
    * The epoch has ended at the node, which therefore refused its channel.
    * @param next describes the epoch that takes calls there
    */
-  ended(number: number, node: NodeId, next?: Uint8Array): void {
+  handleEpochEnded(number: number, node: NodeId, next?: Uint8Array): void {
     const live = this.live.get(number)
     if (live === undefined) return
-    if (next !== undefined) this.nextNamed(live, node, next)
+    if (next !== undefined) this.handleNextEpoch(live, node, next)
     live.core.linkRefused(node, "epoch_gone", `epoch ${number} has ended there`)
     const { system } = live.plan
     if (system.rank(node) >= 0) live.ended.add(system.rank(node))
@@ -123,19 +123,19 @@ export class ClientEpochs {
   }
 
   /** Opens the next epoch once a correct node has named it. */
-  private nextNamed(live: Live, node: NodeId, description: Uint8Array): void {
+  private handleNextEpoch(live: LiveEpoch, node: NodeId, description: Uint8Array): void {
     const { system } = live.plan
     const rank = system.rank(node)
     if (rank < 0) return
     if (bytesEqual(this.last.plan.description, description)) return
     live.next[rank] = description
-    if (!system.oneCorrect.has(alike(live.next, description))) return
+    if (!system.oneCorrect.has(findMatchingRanks(live.next, description))) return
     const next = this.ports.read(description)
     if (next !== undefined) this.moveTo(next)
   }
 
-  private open(plan: EpochPlan): Live {
-    const live = new Live(plan, this.ports.open(plan))
+  private open(plan: EpochPlan): LiveEpoch {
+    const live = new LiveEpoch(plan, this.ports.open(plan))
     this.live.set(plan.number, live)
     return live
   }
@@ -145,9 +145,9 @@ export class ClientEpochs {
  * Adapts a call that was made for `system` to another epoch. A call to the whole group goes to the
  * members of that epoch. A call to certain nodes is `undefined` if one of them is no member there.
  */
-export const inEpoch = <R, A>(
+export const adaptToEpoch = <R, A>(
   spec: CallSpec<R, A>,
-  system: System,
+  system: QuorumSystem,
   plan: EpochPlan
 ): CallSpec<R, A> | undefined => {
   if (plan.system === system) return spec

@@ -2,18 +2,18 @@
 
 import { describe, expect, it } from "vitest"
 import {
-  type Asked,
-  answerOf,
   bytes,
-  EMPTY,
-  group,
-  indexesOf,
-  nodesOf,
-  openedOf,
-  rpc,
+  callGroup,
+  callNode,
+  EMPTY_SIZE,
+  formatResult,
+  getIndexes,
+  getRecipients,
+  getSessionStartMs,
+  type SentRequest,
   START_MS,
   TestClient,
-  textOf
+  unwrapResult
 } from "../../test/support/testClient.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
@@ -25,7 +25,7 @@ import { type ClientSession, IDLE_MS_MAX, SessionPool } from "./clientSession.ts
 const AHEAD = LIMITS.sessionAheadMsMax
 /** So far ahead sessions open while nodes without logs start. */
 const LATE = AHEAD - LIMITS.retryMsMin
-const sessionsOf = (asked: ReadonlyArray<Asked>) =>
+const sessionsOf = (asked: ReadonlyArray<SentRequest>) =>
   new Set(asked.map(({ message }) => message.session)).size
 
 describe("indexes", () => {
@@ -38,7 +38,7 @@ describe("indexes", () => {
         return { caller, attempt: client.asked()[0]! }
       }
       const calls = [start(), start(), start()]
-      expect(indexesOf(calls.map(({ attempt }) => attempt))).toEqual([1, 2, 3])
+      expect(getIndexes(calls.map(({ attempt }) => attempt))).toEqual([1, 2, 3])
       client.reply(calls[1]!.attempt, 1)
       expect(start().attempt.message).toMatchObject({ index: 4, ackedBelow: 1 })
       client.core.cancel(calls[0]!.caller.id)
@@ -61,10 +61,10 @@ describe("indexes", () => {
     })
     const session = pool.pick()!
     session.next = session.ackedBelow = CALL_INDEX_MAX - 1
-    expect([session.take("a"), session.take("b")]).toEqual([CALL_INDEX_MAX - 1, CALL_INDEX_MAX])
-    expect(session.room).toBe(false)
+    expect([session.add("a"), session.add("b")]).toEqual([CALL_INDEX_MAX - 1, CALL_INDEX_MAX])
+    expect(session.hasCapacity).toBe(false)
     const next = pool.pick()!
-    expect([next.key, next.take("c")]).toEqual(["session 2", 1])
+    expect([next.key, next.add("c")]).toEqual(["session 2", 1])
     // Replies still reach its open calls. The session goes with the last of them.
     expect([...byKey.keys()]).toEqual(["session 1", "session 2"])
     for (const index of [CALL_INDEX_MAX, CALL_INDEX_MAX - 1]) pool.settle(session, index)
@@ -74,7 +74,7 @@ describe("indexes", () => {
 
   it("that are acknowledged meanwhile are named when an attempt is repeated", () => {
     const client = new TestClient().up(1, 2, 3)
-    const [one] = [rpc(client, 1), rpc(client, 1)]
+    const [one] = [callNode(client, 1), callNode(client, 1)]
     const [, two] = client.asked()
     client.core.cancel(one!.id)
     client.take()
@@ -85,39 +85,39 @@ describe("indexes", () => {
 
   it("are the same at all nodes for a multiparty call, and differ for other calls", () => {
     const client = new TestClient().up(1, 2, 3)
-    rpc(client, 2)
+    callNode(client, 2)
     client.take()
-    group(client)
+    callGroup(client)
     const shared = client.asked()
     expect(sessionsOf(shared)).toBe(1)
-    expect(indexesOf(shared)).toEqual([1, 1, 1])
+    expect(getIndexes(shared)).toEqual([1, 1, 1])
     expect(shared[0]!.message).toBe(shared[2]!.message)
     client.call()
     const own = client.asked()
     expect(sessionsOf([...shared, ...own])).toBe(4)
-    expect(indexesOf(own)).toEqual([1, 2, 1])
+    expect(getIndexes(own)).toEqual([1, 2, 1])
   })
 })
 
 describe("a session opens", () => {
   it("for multiparty calls after the hellos of a quorum", () => {
     const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2)
-    const call = group(client)
+    const call = callGroup(client)
     client.up(2)
     expect(client.take()).toEqual([])
-    expect(textOf(call.result)).toBe("open")
+    expect(formatResult(call.result)).toBe("open")
     client.up(4)
-    expect(nodesOf(client.asked())).toEqual([1, 2, 4])
+    expect(getRecipients(client.asked())).toEqual([1, 2, 4])
     client.up(3)
-    expect(nodesOf(client.asked())).toEqual([3])
+    expect(getRecipients(client.asked())).toEqual([3])
   })
 
   it("for other calls after the hello of the node they go to", () => {
     const client = new TestClient().up(2)
-    const call = rpc(client, 2)
+    const call = callNode(client, 2)
     client.call({ call: "quorum" })
     const asked = client.asked()
-    expect(nodesOf(asked)).toEqual([2, 2])
+    expect(getRecipients(asked)).toEqual([2, 2])
     client.reply(asked[0]!, 1)
     expect(call.result?.ok).toBe(true)
   })
@@ -126,7 +126,7 @@ describe("a session opens", () => {
     const client = new TestClient().up(1)
     const call = client.call({ call: "multiparty", deadlineMs: 10 })
     client.pass(10)
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "deadline_exceeded 0/2; " +
         "1 pending (waiting for links to a quorum: 1 more node must answer); " +
         "2 pending (no link: not connected yet); 3 pending (no link: not connected yet)"
@@ -137,8 +137,8 @@ describe("a session opens", () => {
     const opened = (watermarks: ReadonlyArray<number>) => {
       const client = new TestClient()
       watermarks.forEach((ms, i) => client.hello(i + 1, ms))
-      group(client)
-      return openedOf(client.asked()[0]!) - START_MS
+      callGroup(client)
+      return getSessionStartMs(client.asked()[0]!) - START_MS
     }
     expect(opened([0, 0, 0])).toBe(0)
     expect(opened([START_MS - 1, 0, 0])).toBe(0)
@@ -153,11 +153,11 @@ describe("a session opens", () => {
 
   it("after the hellos of another quorum, if all nodes have started again without logs", () => {
     const client = new TestClient({ nodes: 4, model: "byzantine" }).up(1, 2, 3, 4)
-    const before = group(client)
+    const before = callGroup(client)
     client.reply(client.asked()[0]!, 1)
-    expect(answerOf(before)).toBe(1)
+    expect(unwrapResult(before)).toBe(1)
     for (const node of [1, 2, 3, 4]) client.down(node)
-    const call = group(client)
+    const call = callGroup(client)
     // Each node takes only sessions that open after its own start.
     const started = (node: number) => client.hello(node, client.nowMs + AHEAD)
     for (const node of [1, 2, 3]) {
@@ -166,10 +166,10 @@ describe("a session opens", () => {
       started(node)
     }
     const asked = client.asked()
-    expect(nodesOf(asked)).toEqual([1, 2, 3])
-    expect(openedOf(asked[0]!)).toBeGreaterThan(client.nowMs + AHEAD)
+    expect(getRecipients(asked)).toEqual([1, 2, 3])
+    expect(getSessionStartMs(asked[0]!)).toBeGreaterThan(client.nowMs + AHEAD)
     client.reply(asked[2]!, 2)
-    expect(answerOf(call)).toBe(2)
+    expect(unwrapResult(call)).toBe(2)
   })
 
   it("by the clocks of the nodes, however wrong the client's own or one of theirs is", () => {
@@ -178,9 +178,9 @@ describe("a session opens", () => {
       const client = new TestClient({ nodes: 4, model: "byzantine" })
       for (const node of [1, 2, 3]) client.hello(node, 0, START_MS + wrong)
       client.hello(4, 0, START_MS + 50 * YEAR)
-      group(client)
-      rpc(client, 1)
-      expect(client.asked().map(openedOf)).toEqual(new Array(5).fill(START_MS + wrong))
+      callGroup(client)
+      callNode(client, 1)
+      expect(client.asked().map(getSessionStartMs)).toEqual(new Array(5).fill(START_MS + wrong))
     }
   })
 
@@ -188,11 +188,11 @@ describe("a session opens", () => {
     const client = new TestClient()
     client.hello(1, START_MS + 5_000)
     client.hello(2, START_MS + 70)
-    rpc(client, 2)
-    expect(openedOf(client.asked()[0]!)).toBe(START_MS + 71)
+    callNode(client, 2)
+    expect(getSessionStartMs(client.asked()[0]!)).toBe(START_MS + 71)
     client.hello(3, START_MS + AHEAD + 50)
-    rpc(client, 3)
-    expect(openedOf(client.asked()[0]!)).toBe(START_MS + AHEAD + 51)
+    callNode(client, 3)
+    expect(getSessionStartMs(client.asked()[0]!)).toBe(START_MS + AHEAD + 51)
   })
 
   it("in the order of the calls", () => {
@@ -210,7 +210,7 @@ describe("a session opens", () => {
       [2, 3, 3]
     ])
     client.up(3)
-    expect(indexesOf(client.asked())).toEqual([2, 4])
+    expect(getIndexes(client.asked())).toEqual([2, 4])
   })
 })
 
@@ -222,12 +222,12 @@ describe("a session", () => {
     client.fail(one!, "session_expired", { expiryWatermarkMs: START_MS + 40 })
     const after = client.call({ call: "multiparty" })
     const asked = client.asked()
-    expect(asked.map(openedOf)).toEqual(new Array(3).fill(START_MS + LATE))
-    expect(indexesOf(asked)).toEqual([1, 1, 1])
+    expect(asked.map(getSessionStartMs)).toEqual(new Array(3).fill(START_MS + LATE))
+    expect(getIndexes(asked)).toEqual([1, 1, 1])
     client.reply(two!, 1)
     expect(client.core.size()["sessions"]).toBe(2)
     client.reply(three!, 1)
-    expect(answerOf(before)).toHaveLength(2)
+    expect(unwrapResult(before)).toHaveLength(2)
     expect(client.core.size()["sessions"]).toBe(1)
     for (const attempt of asked) client.reply(attempt, 1)
     expect(after.result?.ok).toBe(true)
@@ -236,21 +236,21 @@ describe("a session", () => {
   it("is replaced by an acceptable session when a node without a log raises its watermark", () => {
     const client = new TestClient()
     for (const node of [1, 2, 3]) client.hello(node, START_MS + AHEAD - 500)
-    group(client)
+    callGroup(client)
     const [one] = client.asked()
-    const expiryWatermarkMs = openedOf(one!) + 20
+    const expiryWatermarkMs = getSessionStartMs(one!) + 20
     client.fail(one!, "session_expired", { expiryWatermarkMs })
-    group(client)
-    expect(client.asked().map(openedOf)).toEqual(new Array(3).fill(expiryWatermarkMs + 1))
+    callGroup(client)
+    expect(client.asked().map(getSessionStartMs)).toEqual(new Array(3).fill(expiryWatermarkMs + 1))
     expect(expiryWatermarkMs + 1).toBeLessThan(START_MS + AHEAD)
   })
 
   it("does not end because of a watermark below its opening time", () => {
     const client = new TestClient().up(1, 2, 3)
-    group(client)
+    callGroup(client)
     const [one] = client.asked()
     client.fail(one!, "session_expired", { expiryWatermarkMs: START_MS - 1 })
-    group(client)
+    callGroup(client)
     expect(client.asked()[0]!.message).toMatchObject({ session: one!.message.session, index: 2 })
   })
 
@@ -259,10 +259,11 @@ describe("a session", () => {
     const marks = recordMarks(() => {
       const sessions = new Set<string>()
       for (let ms = 0; ms < 6_000; ms++) {
-        group(client)
+        callGroup(client)
         const [, , , thief] = client.asked()
         sessions.add(thief!.message.session)
-        const expiryWatermarkMs = ms % 2 === 0 ? openedOf(thief!) : client.nowMs + AHEAD + 1 + ms
+        const expiryWatermarkMs =
+          ms % 2 === 0 ? getSessionStartMs(thief!) : client.nowMs + AHEAD + 1 + ms
         client.fail(thief!, "session_expired", { expiryWatermarkMs: expiryWatermarkMs })
         client.reply({ ...thief!, to: 1 }, 1)
         client.pass(1)
@@ -271,7 +272,7 @@ describe("a session", () => {
     })
     expect(marks.get("a watermark too far ahead")).toBeGreaterThan(0)
     expect(marks.get("a watermark too soon")).toBeGreaterThan(0)
-    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+    expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
   })
 
   it("ends at a node that has restarted without a log, whose watermark is higher", () => {
@@ -288,7 +289,7 @@ describe("a session", () => {
     client.call({ call: "multiparty" })
     client.call()
     const after = client.asked()
-    expect(after.map((attempt) => openedOf(attempt) - START_MS)).toEqual([
+    expect(after.map((attempt) => getSessionStartMs(attempt) - START_MS)).toEqual([
       AHEAD + 1,
       AHEAD + 1,
       AHEAD + 1,
@@ -306,7 +307,7 @@ describe("a session", () => {
         if (call.result === undefined)
           client.fail(attempt, "session_expired", { expiryWatermarkMs: START_MS })
       }
-      return textOf(call.result).split(" ")[0]
+      return formatResult(call.result).split(" ")[0]
     }
     expect(expired(new TestClient({ nodes: 4 }), 1)).toBe("outcome_unknown")
     expect(expired(new TestClient({ nodes: 4, model: "byzantine" }), 1)).toBe("session_expired")
@@ -315,14 +316,14 @@ describe("a session", () => {
   it("fails its multiparty calls as soon as no quorum is left that has not expired it", () => {
     const endsAfter = (model: "crash" | "byzantine") => {
       const client = new TestClient({ nodes: 4, model }).up(1, 2, 3, 4)
-      const call = group(client)
+      const call = callGroup(client)
       let after = 0
       for (const attempt of client.asked()) {
         if (call.result !== undefined) break
         client.fail(attempt, "session_expired", { expiryWatermarkMs: START_MS })
         after++
       }
-      return [after, textOf(call.result).split(" ")[0]]
+      return [after, formatResult(call.result).split(" ")[0]]
     }
     // Of 4 nodes, 3 are a quorum in both models, and 2 include a correct one.
     expect(endsAfter("crash")).toEqual([2, "outcome_unknown"])
@@ -331,21 +332,21 @@ describe("a session", () => {
 
   it("does not fail its multiparty calls if only one of 5 nodes has expired it", () => {
     const client = new TestClient({ nodes: 5 }).up(1, 2, 3, 4, 5)
-    const [answered, late] = [group(client), group(client)]
+    const [answered, late] = [callGroup(client), callGroup(client)]
     const asked = client.asked()
     client.fail(asked[0]!, "session_expired", { expiryWatermarkMs: START_MS })
     client.fail(asked[5]!, "session_expired", { expiryWatermarkMs: START_MS })
     client.reply(asked[1]!, 7)
-    expect(answerOf(answered)).toBe(7)
+    expect(unwrapResult(answered)).toBe(7)
     expect(late.result).toBeUndefined()
     client.pass(5_000)
-    expect(textOf(late.result).split(" ")[0]).toBe("outcome_unknown")
+    expect(formatResult(late.result).split(" ")[0]).toBe("outcome_unknown")
   })
 
   it("ends after a while without calls, because nodes evict the oldest sessions first", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = (): string => {
-      group(client)
+      callGroup(client)
       const [attempt] = client.asked()
       client.reply(attempt!, 1)
       return attempt!.message.session
@@ -356,7 +357,7 @@ describe("a session", () => {
     client.pass(IDLE_MS_MAX + 1)
     const second = call()
     expect(second).not.toBe(first_)
-    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+    expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
     // An open call keeps its session in use.
     client.call({ call: "multiparty", deadlineMs: LIMITS.callTimeoutMsMax })
     client.take()
@@ -366,7 +367,7 @@ describe("a session", () => {
 
   it("leaves a call to one node to the next session if its only attempt came too late", () => {
     const client = new TestClient().up(1, 2, 3)
-    const call = rpc(client, 2)
+    const call = callNode(client, 2)
     const [attempt] = client.asked()
     const expiryWatermarkMs = START_MS + 9
     const marks = recordMarks(() =>
@@ -374,29 +375,29 @@ describe("a session", () => {
     )
     expect(marks.get("renumbered")).toBe(1)
     const [renamed] = client.asked()
-    expect(openedOf(renamed!)).toBe(START_MS + 10)
+    expect(getSessionStartMs(renamed!)).toBe(START_MS + 10)
     client.reply(attempt!, 1)
     expect(call.result).toBeUndefined()
     client.reply(renamed!, 2)
-    expect(answerOf(call)).toBe(2)
-    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+    expect(unwrapResult(call)).toBe(2)
+    expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
   })
 
   it("leaves no call to the next session that may have run", () => {
     const client = new TestClient().up(1, 2, 3)
-    const calls = [rpc(client, 1), rpc(client, 2), rpc(client, 3)]
+    const calls = [callNode(client, 1), callNode(client, 2), callNode(client, 3)]
     const [one, two, three] = client.asked()
     const expiryWatermarkMs = START_MS + 9
     client.fail(one!, "overloaded")
     client.pass(100)
     client.down(2)
     client.up(2)
-    expect(nodesOf(client.asked())).toEqual([1, 2])
+    expect(getRecipients(client.asked())).toEqual([1, 2])
     for (const attempt of [one!, two!, three!])
       client.fail(attempt, "session_expired", { expiryWatermarkMs: expiryWatermarkMs })
     const [again] = client.asked()
     expect(again!.to).toBe(3)
-    client.fail(again!, "session_expired", { expiryWatermarkMs: openedOf(again!) })
+    client.fail(again!, "session_expired", { expiryWatermarkMs: getSessionStartMs(again!) })
     for (const call of calls) {
       expect(call.result).toMatchObject({ ok: false, code: "outcome_unknown" })
     }

@@ -32,23 +32,23 @@ export class ClientSession<C> {
     this.calls = new Array<C | undefined>(window).fill(undefined)
   }
 
-  get room(): boolean {
-    return this.next < this.ackedBelow + this.window && !this.spent
+  get hasCapacity(): boolean {
+    return this.next < this.ackedBelow + this.window && !this.isExhausted
   }
 
   /** True once its indexes have run out. */
-  get spent(): boolean {
+  get isExhausted(): boolean {
     return this.next > CALL_INDEX_MAX
   }
 
   /** True where a few slow calls close the window. */
-  get stuck(): boolean {
-    return !this.room && this.open <= this.window / 2
+  get isBlocked(): boolean {
+    return !this.hasCapacity && this.open <= this.window / 2
   }
 
   /** Adds a call and returns its index. */
-  take(call: C): number {
-    assert(this.room && !this.stale, "a call waits for a session that takes it")
+  add(call: C): number {
+    assert(this.hasCapacity && !this.stale, "a call waits for a session that takes it")
     const index = this.next++
     this.calls[index % this.window] = call
     this.open++
@@ -99,23 +99,23 @@ export class SessionPool<C> {
     const sessions = this.sessions
     const current = sessions[0]
     if (current === undefined) return this.open()
-    if (current.spent) {
+    if (current.isExhausted) {
       this.end(0)
       return this.pick()
     }
-    if (current.open === 0 && this.idle(current)) {
+    if (current.open === 0 && this.isIdle(current)) {
       sessions.shift()
       this.options.byKey.delete(current.key)
       return this.open()
     }
-    if (current.room) return current
-    const other = sessions.findIndex((session) => session.room)
+    if (current.hasCapacity) return current
+    const other = sessions.findIndex((session) => session.hasCapacity)
     if (other > 0) {
       sessions[0] = sessions[other]!
       sessions[other] = current
       return sessions[0]
     }
-    return sessions.length < this.options.limits.clientSessionsMax && current.stuck
+    return sessions.length < this.options.limits.clientSessionsMax && current.isBlocked
       ? this.open()
       : undefined
   }
@@ -153,7 +153,7 @@ export class SessionPool<C> {
   }
 
   /** Nodes evict the oldest sessions first: a client that was idle takes a new one. */
-  private idle({ idleMs }: ClientSession<C>): boolean {
+  private isIdle({ idleMs }: ClientSession<C>): boolean {
     return this.options.nowMs() - idleMs > IDLE_MS_MAX
   }
 

@@ -1,15 +1,15 @@
 /** Hedged calls, in virtual time. */
 import { describe, expect, it } from "vitest"
 import {
-  type Asked,
-  answerOf,
-  EMPTY,
-  nodesOf,
+  EMPTY_SIZE,
+  formatResult,
+  getRecipients,
+  type SentRequest,
   TestClient,
-  textOf
+  unwrapResult
 } from "../../test/support/testClient.ts"
 import { all, first, fold, matching } from "../quorum/Policy.ts"
-import { atLeast } from "../quorum/QuorumSystem.ts"
+import { makeThresholdQuorum } from "../quorum/QuorumSystem.ts"
 import type { Vote } from "../quorum/Vote.ts"
 import { LATENCY_STALE_MS } from "./retries.ts"
 
@@ -37,24 +37,24 @@ describe("a hedged call", () => {
     for (let i = 0; i < 10; i++) {
       const call = client.call(hedged)
       const asked = client.asked()
-      expect(nodesOf(asked)).toEqual([2, 3, 4])
+      expect(getRecipients(asked)).toEqual([2, 3, 4])
       for (const attempt of asked) client.reply(attempt, i)
-      expect(answerOf(call)).toHaveLength(3)
+      expect(unwrapResult(call)).toHaveLength(3)
     }
     client.pass(HEDGE_MS)
     expect(client.take()).toEqual([])
-    expect(client.core.size()).toEqual({ ...EMPTY, sessions: 5 })
+    expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 5 })
   })
 
   it("asks one node for a first reply, and for agreement as many as must agree", () => {
     const client = measured()
     client.call({ ...hedged, policy: first() })
-    expect(nodesOf(client.asked())).toEqual([2])
+    expect(getRecipients(client.asked())).toEqual([2])
     const options = { quorum: ({ quorum }: { quorum: TestClient["system"]["quorum"] }) => quorum }
     client.call({ ...hedged, policy: matching((n) => n, options) })
-    expect(nodesOf(client.asked())).toEqual([2, 3, 4])
+    expect(getRecipients(client.asked())).toEqual([2, 3, 4])
     client.call({ ...hedged, policy: all() })
-    expect(nodesOf(client.asked())).toEqual([1, 2, 3, 4, 5])
+    expect(getRecipients(client.asked())).toEqual([1, 2, 3, 4, 5])
   })
 
   it("waits for a silent node no longer than its delay, and asks it last from then on", () => {
@@ -66,17 +66,17 @@ describe("a hedged call", () => {
     expect(client.take()).toEqual([])
     client.pass(1)
     const others = client.asked()
-    expect(nodesOf(others)).toEqual([1, 5])
+    expect(getRecipients(others)).toEqual([1, 5])
     client.reply(others[0]!, 1)
-    expect(answerOf(call).map(({ from }) => from)).toEqual([1, 3, 4])
+    expect(unwrapResult(call).map(({ from }) => from)).toEqual([1, 3, 4])
     client.call(hedged)
-    expect(nodesOf(client.asked())).toEqual([1, 3, 4])
+    expect(getRecipients(client.asked())).toEqual([1, 3, 4])
     client.reply(silent!, 1)
     client.call(hedged)
-    expect(nodesOf(client.asked())).toEqual([2, 3, 4])
+    expect(getRecipients(client.asked())).toEqual([2, 3, 4])
   })
 
-  it.each<[string, (client: TestClient, attempt: Asked) => void]>([
+  it.each<[string, (client: TestClient, attempt: SentRequest) => void]>([
     ["fails", (client, attempt) => client.fail(attempt, "internal")],
     ["refuses the call for now", (client, attempt) => client.fail(attempt, "overloaded")],
     ["loses its link", (client, { to }) => client.down(to)]
@@ -84,7 +84,7 @@ describe("a hedged call", () => {
     const client = measured()
     client.call(hedged)
     happens(client, client.asked()[1]!)
-    expect(nodesOf(client.asked())).toEqual([1, 5])
+    expect(getRecipients(client.asked())).toEqual([1, 5])
   })
 
   it("asks the others only after a failure if its delay has no end", () => {
@@ -94,19 +94,19 @@ describe("a hedged call", () => {
     client.pass(HEDGE_MS)
     expect(client.take()).toEqual([])
     client.fail(near!, "internal")
-    expect(nodesOf(client.asked())).toEqual([1, 5])
+    expect(getRecipients(client.asked())).toEqual([1, 5])
     client.core.cancel(call.id)
   })
 
   it("asks the others at once if the first replies do not agree, or do not suffice", () => {
     const client = measured()
-    const two = { quorum: () => atLeast("two", 5, 2) }
+    const two = { quorum: () => makeThresholdQuorum("two", 5, 2) }
     client.call({ ...hedged, policy: matching((n) => n, two) })
     const asked = client.asked()
-    expect(nodesOf(asked)).toEqual([2, 4])
+    expect(getRecipients(asked)).toEqual([2, 4])
     client.reply(asked[0]!, 1)
     client.reply(asked[1]!, 2)
-    expect(nodesOf(client.asked())).toEqual([1, 3, 5])
+    expect(getRecipients(client.asked())).toEqual([1, 3, 5])
     client.call({
       ...hedged,
       policy: fold(
@@ -116,16 +116,16 @@ describe("a hedged call", () => {
       )
     })
     client.reply(client.asked()[0]!, 1)
-    expect(nodesOf(client.asked())).toEqual([1, 3, 4, 5])
+    expect(getRecipients(client.asked())).toEqual([1, 3, 4, 5])
   })
 
   it("gets whole answers, so that no digest waits for a silent node", () => {
     const client = measured()
-    const two = { quorum: () => atLeast("two", 5, 2) }
+    const two = { quorum: () => makeThresholdQuorum("two", 5, 2) }
     client.call({ ...hedged, policy: matching((n) => n, two) })
     client.pass(HEDGE_MS)
     const asked = client.asked()
-    expect(nodesOf(asked)).toEqual([2, 4, 1, 3, 5])
+    expect(getRecipients(asked)).toEqual([2, 4, 1, 3, 5])
     expect(asked.every(({ message }) => message.designated === undefined)).toBe(true)
   })
 
@@ -133,7 +133,7 @@ describe("a hedged call", () => {
     const client = measured()
     const call = client.call({ hedgeMs: 1_000, deadlineMs: 100 })
     client.pass(100)
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "deadline_exceeded 0/3; 1 pending (not asked yet: nearer nodes were asked first); " +
         "2 pending (no answer yet); 3 pending (no answer yet); 4 pending (no answer yet); " +
         "5 pending (not asked yet: nearer nodes were asked first)"
@@ -147,14 +147,14 @@ describe("a hedged call", () => {
     const call = client.call(hedged)
     client.take()
     client.core.cancel(call.id)
-    expect(nodesOf(client.cancels())).toEqual([2, 3, 4])
+    expect(getRecipients(client.cancels())).toEqual([2, 3, 4])
     client.call(hedged)
     client.take()
     client.core.close()
-    expect(nodesOf(client.cancels())).toEqual([2, 3, 4])
+    expect(getRecipients(client.cancels())).toEqual([2, 3, 4])
     client.pass(HEDGE_MS)
     expect(client.take()).toEqual([])
-    expect(client.core.size()).toEqual(EMPTY)
+    expect(client.core.size()).toEqual(EMPTY_SIZE)
   })
 
   describe("to a group whose leader answers alone", () => {
@@ -166,13 +166,13 @@ describe("a hedged call", () => {
       const answered = near.find(({ to }) => to === leader)
       if (answered !== undefined) {
         client.reply(answered, 1)
-        return [nodesOf(near)]
+        return [getRecipients(near)]
       }
       client.pass(HEDGE_MS)
       const others = client.asked()
       // All of them run the call, and answer.
       for (const attempt of [...near, ...others]) if (!call.result) client.reply(attempt, 1)
-      return [nodesOf(near), nodesOf(others)]
+      return [getRecipients(near), getRecipients(others)]
     }
 
     it("looks for that node, and stays with it", () => {
@@ -190,7 +190,7 @@ describe("a hedged call", () => {
       const [slow] = client.asked()
       expect(asks(client, 1)).toEqual([[1]])
       client.pass(HEDGE_MS)
-      expect(nodesOf(client.asked())).toEqual([2, 3])
+      expect(getRecipients(client.asked())).toEqual([2, 3])
       client.reply(slow!, 1)
       expect(asks(client, 1)).toEqual([[1]])
       client.down(1)
@@ -201,21 +201,21 @@ describe("a hedged call", () => {
   it("goes to all nodes while their latency is unknown, and renews it from time to time", () => {
     const fresh = new TestClient().up(1, 2, 3)
     fresh.call(hedged)
-    expect(nodesOf(fresh.asked())).toEqual([1, 2, 3])
+    expect(getRecipients(fresh.asked())).toEqual([1, 2, 3])
     const client = measured()
     client.pass(LATENCY_STALE_MS)
     client.call(hedged)
-    expect(nodesOf(client.asked())).toEqual([1, 2, 3, 4, 5])
+    expect(getRecipients(client.asked())).toEqual([1, 2, 3, 4, 5])
     client.call(hedged)
-    expect(nodesOf(client.asked())).toEqual([2, 3, 4])
+    expect(getRecipients(client.asked())).toEqual([2, 3, 4])
   })
 
   it("asks everybody if too few links are up to wait for some", () => {
     const client = measured()
     for (const node of [1, 2, 3]) client.down(node)
     client.call(hedged)
-    expect(nodesOf(client.asked())).toEqual([4, 5])
+    expect(getRecipients(client.asked())).toEqual([4, 5])
     client.up(1)
-    expect(nodesOf(client.asked())).toContain(1)
+    expect(getRecipients(client.asked())).toContain(1)
   })
 })

@@ -4,22 +4,28 @@
  * @source Dean and Barroso, The Tail at Scale, CACM 2013
  */
 import { NodeSet } from "../base/nodeSet.ts"
-import { HELD_BACK, type OpenCall, SENT, WAITING } from "./openCall.ts"
-import type { Attempts } from "./retries.ts"
+import { HELD_BACK, type PendingCall, SENT, WAITING } from "./openCall.ts"
+import type { RequestSender } from "./retries.ts"
 
 /**
  * Holds back the targets that a new call can do without. A node whose latency is stale gets the
  * request as well, so that the order of the nodes stays right.
  */
-export const holdBack = (call: OpenCall, attempts: Attempts, nowMs: number): void => {
+export const deferHedgedTargets = (
+  call: PendingCall,
+  attempts: RequestSender,
+  nowMs: number
+): void => {
   const { hedgeMs } = call.spec
   if (hedgeMs === undefined || call.oneWay) return
   const { targets, states } = call
-  const { latencies, front } = attempts
+  const { latencies, preferred } = attempts
   const first = new NodeSet(targets.set.size)
   const others: Array<number> = []
   let isEnough = false
-  const ranks = call.multiparty ? front.order(targets.ranks) : latencies.nearest(targets.ranks)
+  const ranks = call.multiparty
+    ? preferred.order(targets.ranks)
+    : latencies.sortByLatency(targets.ranks)
   for (const rank of ranks) {
     const slot = targets.slot(rank)
     if (states[slot] !== WAITING) continue
@@ -27,15 +33,15 @@ export const holdBack = (call: OpenCall, attempts: Attempts, nowMs: number): voi
       if (call.multiparty || !latencies.isStale(rank, nowMs)) others.push(slot)
       continue
     }
-    if (call.multiparty && first.count === 0) front.rank = rank
+    if (call.multiparty && first.count === 0) preferred.rank = rank
     first.add(rank)
-    isEnough = call.count!.possible(first)
+    isEnough = call.collector!.canSucceed(first)
   }
   if (!isEnough || others.length === 0) return
   for (const slot of others) states[slot] = HELD_BACK
   // Infinity would say that no target is held back.
-  call.othersMs = Math.min(nowMs + hedgeMs, call.dueMs)
-  call.atMs = Math.min(call.atMs, call.othersMs)
+  call.hedgeAtMs = Math.min(nowMs + hedgeMs, call.dueMs)
+  call.atMs = Math.min(call.atMs, call.hedgeAtMs)
 }
 
 /**
@@ -43,7 +49,7 @@ export const holdBack = (call: OpenCall, attempts: Attempts, nowMs: number): voi
  * may be any, and change. So a client stays with a node for as long as that one answers calls that
  * no other node has got.
  */
-export class Front {
+export class PreferredNode {
   rank = 0
   /** The last call that a node has answered alone. */
   private last = 0
@@ -53,18 +59,18 @@ export class Front {
     const at = ranks.findIndex((rank) => rank >= this.rank)
     return at <= 0 ? ranks : [...ranks.slice(at), ...ranks.slice(0, at)]
   }
-  answered(call: number): void {
+  recordReply(call: number): void {
     this.last = Math.max(this.last, call)
   }
   /** A call has waited for the node in vain, and no later one was answered. */
-  late(rank: number, call: number): void {
+  recordTimeout(rank: number, call: number): void {
     if (rank === this.rank && this.last < call) this.rank++
   }
 }
 
 /** True if targets are held back, and the others cannot give an answer alone. */
-export const needsOthers = (call: OpenCall, attempts: Attempts): boolean => {
-  if (call.othersMs === Number.POSITIVE_INFINITY) return false
+export const shouldHedge = (call: PendingCall, attempts: RequestSender): boolean => {
+  if (call.hedgeAtMs === Number.POSITIVE_INFINITY) return false
   const { ranks, set } = call.targets
   const asked = new NodeSet(set.size)
   for (const [slot, state] of call.states.entries()) {
@@ -72,7 +78,7 @@ export const needsOthers = (call: OpenCall, attempts: Attempts): boolean => {
     if ((state === SENT || state === WAITING) && attempts.isUp(rank)) asked.add(rank)
   }
   try {
-    return !call.count!.possible(asked)
+    return !call.collector!.canSucceed(asked)
   } catch {
     // The policy's next reply fails the call.
     return true
@@ -80,15 +86,19 @@ export const needsOthers = (call: OpenCall, attempts: Attempts): boolean => {
 }
 
 /** Ends the hold. The caller then sends the call to the targets that wait. */
-export const release = (call: OpenCall, { latencies, front }: Attempts, nowMs: number): void => {
-  const isDue = call.othersMs <= nowMs
-  call.othersMs = Number.POSITIVE_INFINITY
+export const releaseHedgedTargets = (
+  call: PendingCall,
+  { latencies, preferred }: RequestSender,
+  nowMs: number
+): void => {
+  const isDue = call.hedgeAtMs <= nowMs
+  call.hedgeAtMs = Number.POSITIVE_INFINITY
   for (const [slot, state] of call.states.entries()) {
     if (state === HELD_BACK) call.states[slot] = WAITING
     else if (state === SENT && isDue) {
       const rank = call.targets.ranks[slot]!
-      if (call.multiparty) front.late(rank, call.id)
-      else latencies.late(rank)
+      if (call.multiparty) preferred.recordTimeout(rank, call.id)
+      else latencies.markLate(rank)
     }
   }
 }

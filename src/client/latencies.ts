@@ -6,9 +6,9 @@
  */
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 
-const WEIGHT = 1 / 8
+const EWMA_WEIGHT = 1 / 8
 
-class Latency {
+class LatencyEstimate {
   /** Infinity: not measured yet. */
   ms = Number.POSITIVE_INFINITY
   /** A hedged call has waited for the node in vain, and no reply came since. */
@@ -20,18 +20,18 @@ class Latency {
   sentMs = Number.NEGATIVE_INFINITY
 }
 
-export class Latencies {
+export class LatencyTracker {
   private readonly staleMs: number
-  private readonly byRank: ReadonlyArray<Latency>
+  private readonly byRank: ReadonlyArray<LatencyEstimate>
 
   /** @param staleMs after so long a node is measured again, and a lost request is given up */
   constructor(size: number, staleMs: number) {
     this.staleMs = staleMs
-    this.byRank = Array.from({ length: size }, () => new Latency())
+    this.byRank = Array.from({ length: size }, () => new LatencyEstimate())
   }
 
   /** A request leaves that the node answers on its own. */
-  sent(rank: number, session: LaneKey, index: number, nowMs: number): void {
+  recordSent(rank: number, session: LaneKey, index: number, nowMs: number): void {
     const node = this.byRank[rank]!
     if (node.index !== 0 && nowMs < node.sentMs + this.staleMs) return
     node.session = session
@@ -40,7 +40,7 @@ export class Latencies {
   }
 
   /** Any reply came, also to a call that is over. A refusal tells nothing about the latency. */
-  replied(
+  recordReply(
     rank: number,
     { session, index, code }: { session: LaneKey; index: number; code?: unknown },
     nowMs: () => number
@@ -53,7 +53,7 @@ export class Latencies {
     if (code !== undefined) return
     const ms = Math.max(0, nowMs() - node.sentMs)
     if (node.ms === Number.POSITIVE_INFINITY) node.ms = ms
-    else node.ms += WEIGHT * (Math.min(ms, Math.max(1, 2 * node.ms)) - node.ms)
+    else node.ms += EWMA_WEIGHT * (Math.min(ms, Math.max(1, 2 * node.ms)) - node.ms)
   }
 
   /** The link to the node is new. The old one may have lost the timed request. */
@@ -62,12 +62,12 @@ export class Latencies {
   }
 
   /** A hedged call waits for the node no longer. */
-  late(rank: number): void {
+  markLate(rank: number): void {
     this.byRank[rank]!.isLate = true
   }
 
   /** Milliseconds, smoothed; `undefined`: not measured yet. */
-  of(rank: number): number | undefined {
+  get(rank: number): number | undefined {
     const { ms } = this.byRank[rank]!
     return ms === Number.POSITIVE_INFINITY ? undefined : ms
   }
@@ -78,7 +78,7 @@ export class Latencies {
   }
 
   /** Returns the ranks with the nearest first. Nodes that are late or not measured come last. */
-  nearest(ranks: ReadonlyArray<number>): Array<number> {
+  sortByLatency(ranks: ReadonlyArray<number>): Array<number> {
     const msOf = (rank: number): number => {
       const { ms, isLate } = this.byRank[rank]!
       return isLate ? Number.POSITIVE_INFINITY : ms

@@ -1,14 +1,14 @@
 /** One open call of the client's table. */
 import { assert } from "../base/assert.ts"
-import type { ErrorCode, Ran } from "../base/errorCode.ts"
+import type { ErrorCode, ExecutionStatus } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
-import type { Count } from "../quorum/Policy.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import type { Collector } from "../quorum/Policy.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { CallSpec } from "./callTypes.ts"
 import type { ClientSession } from "./clientSession.ts"
-import type { Digests } from "./replyDigests.ts"
-import type { Timed } from "./timerHeap.ts"
+import type { DigestMatcher } from "./replyDigests.ts"
+import type { TimerEntry } from "./timerHeap.ts"
 
 /** Characters of a node's error text that are kept. */
 const DETAIL_MAX = 256
@@ -30,33 +30,33 @@ export class Targets {
   readonly set: NodeSet
   /** First values of a call's arrays: `WAITING`, no index, no session. */
   readonly zeros: ReadonlyArray<number>
-  readonly nothing: ReadonlyArray<undefined>
+  readonly emptySessions: ReadonlyArray<undefined>
 
-  constructor(system: System, nodes: ReadonlyArray<NodeId>) {
+  constructor(system: QuorumSystem, nodes: ReadonlyArray<NodeId>) {
     for (const node of nodes) assert(system.rank(node) >= 0, "a call goes to members")
     this.set = NodeSet.of(system.size, nodes.map(system.rank))
     this.ranks = this.set.ranks()
     this.nodes = this.ranks.map(system.member)
     this.zeros = this.ranks.map(() => 0)
-    this.nothing = this.ranks.map(() => undefined)
+    this.emptySessions = this.ranks.map(() => undefined)
   }
 
   /** The place of a rank in `nodes`; -1: no target. */
   slot(rank: number): number {
-    return this.set.has(rank) ? this.set.before(rank) : -1
+    return this.set.has(rank) ? this.set.countBelow(rank) : -1
   }
 }
 
 /** Makes the targets of each array of node ids once. */
 export class TargetsCache {
-  private readonly system: System
+  private readonly system: QuorumSystem
   private readonly known = new WeakMap<ReadonlyArray<NodeId>, Targets>()
 
-  constructor(system: System) {
+  constructor(system: QuorumSystem) {
     this.system = system
   }
 
-  of(nodes: ReadonlyArray<NodeId>): Targets {
+  get(nodes: ReadonlyArray<NodeId>): Targets {
     let targets = this.known.get(nodes)
     if (targets === undefined) {
       targets = new Targets(this.system, nodes)
@@ -67,7 +67,7 @@ export class TargetsCache {
 }
 
 /** The latest refusal or failure at one node. */
-export interface Trouble {
+export interface TargetFailure {
   code: ErrorCode
   detail: string | undefined
   /** Attempts that it refused for now. */
@@ -75,13 +75,13 @@ export interface Trouble {
   /** When the next attempt is due. */
   retryMs: number
   /** A redirect ended this back-off early: only once, or two nodes could redirect in a circle. */
-  hastened: boolean
+  retriedEarly: boolean
 }
 
-export class OpenCall implements Timed {
+export class PendingCall implements TimerEntry {
   /** When the next attempt or the deadline is due. */
   atMs: number
-  place = -1
+  heapIndex = -1
   readonly id: number
   readonly spec: CallSpec<unknown, unknown>
   readonly oneWay: boolean
@@ -93,7 +93,7 @@ export class OpenCall implements Timed {
   /** By target, as the arrays below. */
   readonly states: Array<number>
   /** Invariant: while open, `sessions[slot].at(indexes[slot])` is this call. */
-  readonly sessions: Array<ClientSession<OpenCall> | undefined>
+  readonly sessions: Array<ClientSession<PendingCall> | undefined>
   readonly indexes: Array<number>
   /** The request for all targets; `bodies` where they differ. */
   body: Uint8Array | undefined
@@ -101,25 +101,25 @@ export class OpenCall implements Timed {
   /** Length of the largest body, with the metadata. */
   bytes = 0
   /** The policy's count; absent for one-way calls. */
-  count: Count<unknown, unknown> | undefined
-  /** The latest `count.got()`. */
-  got = 0
-  troubles: Array<Trouble | undefined> | undefined
+  collector: Collector<unknown, unknown> | undefined
+  /** The latest `collector.received()`. */
+  received = 0
+  failures: Array<TargetFailure | undefined> | undefined
   /** The node that is asked for the whole answer; `undefined`: all are. */
   designated: NodeId | undefined
   /** Present if a node was ever designated. */
-  digests: Digests | undefined
+  digests: DigestMatcher | undefined
   /** When all nodes are asked for whole answers. */
-  wholeMs = Number.POSITIVE_INFINITY
+  fullRepliesAtMs = Number.POSITIVE_INFINITY
   /** When the targets that are held back get the call. Infinity: none is held back. */
-  othersMs = Number.POSITIVE_INFINITY
-  over = false
-  /** Result of `CallWatch.started`. */
+  hedgeAtMs = Number.POSITIVE_INFINITY
+  isDone = false
+  /** Result of `CallObserver.started`. */
   started = 0
   /** True once a node may have got two attempts. */
-  repeated = false
+  wasRetried = false
   /** By target: what is known beside `states`. Absent for a target that has not run the call. */
-  private ran: Map<number, Ran> | undefined
+  private ran: Map<number, ExecutionStatus> | undefined
   /** Invariant: the number of `states` below `REPLIED`. */
   private pendingCount: number
   /** Ranks of these targets; made when first needed. */
@@ -137,7 +137,7 @@ export class OpenCall implements Timed {
     this.pendingCount = targets.nodes.length
     // Copying takes a fifth of the time of filling new arrays.
     this.states = targets.zeros.slice()
-    this.sessions = targets.nothing.slice()
+    this.sessions = targets.emptySessions.slice()
     this.indexes = targets.zeros.slice()
   }
 
@@ -146,7 +146,7 @@ export class OpenCall implements Timed {
   }
 
   /** Returns whether a target ran the call. */
-  ranAt(slot: number): Ran {
+  ranAt(slot: number): ExecutionStatus {
     const state = this.states[slot]!
     if (state === REPLIED || state === DISAGREED) return "yes"
     return state === SENT ? "maybe" : (this.ran?.get(slot) ?? "no")
@@ -158,13 +158,13 @@ export class OpenCall implements Timed {
   }
 
   /** Notes whether a target ran an attempt that is over. Another attempt may have run before. */
-  attemptRan(slot: number, ran: Ran): void {
+  recordAttempt(slot: number, ran: ExecutionStatus): void {
     if (ran === "no") return
     this.ran ??= new Map()
     this.ran.set(slot, ran)
   }
 
-  bodyOf(slot: number): Uint8Array {
+  getBody(slot: number): Uint8Array {
     const body = this.bodies === undefined ? this.body : this.bodies[slot]
     assert(body !== undefined, "a node that is no target gets nothing")
     return body
@@ -194,13 +194,13 @@ export class OpenCall implements Timed {
   }
 
   /** Notes why a node refused or failed the call. */
-  trouble(slot: number, code: ErrorCode, detail: string | undefined): Trouble {
-    this.troubles ??= this.states.map(() => undefined)
+  recordFailure(slot: number, code: ErrorCode, detail: string | undefined): TargetFailure {
+    this.failures ??= this.states.map(() => undefined)
     const text = detail === undefined || detail === "" ? undefined : detail.slice(0, DETAIL_MAX)
-    let trouble = this.troubles[slot]
+    let trouble = this.failures[slot]
     if (trouble === undefined) {
-      trouble = { code, detail: text, tries: 0, retryMs: 0, hastened: false }
-      this.troubles[slot] = trouble
+      trouble = { code, detail: text, tries: 0, retryMs: 0, retriedEarly: false }
+      this.failures[slot] = trouble
     }
     trouble.code = code
     trouble.detail = text
@@ -209,7 +209,11 @@ export class OpenCall implements Timed {
 }
 
 /** Makes the request bodies and starts the policy's count. Throws what these throw. */
-export const prepare = (call: OpenCall, system: System, bodyBytesMax: number): void => {
+export const prepareCall = (
+  call: PendingCall,
+  system: QuorumSystem,
+  bodyBytesMax: number
+): void => {
   const { nodes, ranks, set } = call.targets
   const metadataBytes = call.spec.metadata?.length ?? 0
   let called = set
@@ -224,8 +228,8 @@ export const prepare = (call: OpenCall, system: System, bodyBytesMax: number): v
       called.remove(ranks[slot]!)
     } else if (body.length > bodyBytesMax) {
       call.end(slot, FAILED)
-      call.trouble(slot, "too_large", `${body.length} bytes, at most ${bodyBytesMax}`)
+      call.recordFailure(slot, "too_large", `${body.length} bytes, at most ${bodyBytesMax}`)
     } else call.bytes = Math.max(call.bytes, body.length + metadataBytes)
   }
-  if (!call.oneWay) call.count = call.spec.policy.start(system, called)
+  if (!call.oneWay) call.collector = call.spec.policy.start(system, called)
 }

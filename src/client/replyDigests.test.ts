@@ -1,10 +1,10 @@
 /** Digests in place of answers: what the call table makes of them. */
 import { describe, expect, it } from "vitest"
 import {
-  type Asked,
   bytes,
-  EMPTY,
-  nodesOf,
+  EMPTY_SIZE,
+  getRecipients,
+  type SentRequest,
   TestClient,
   type TestClientOptions
 } from "../../test/support/testClient.ts"
@@ -12,7 +12,7 @@ import { sha256 } from "../base/sha256.ts"
 import { matching, quorum } from "../quorum/Policy.ts"
 import type { Reply } from "../wire/messages/message.ts"
 import type { CallSpec } from "./callTypes.ts"
-import { DESIGNATED_REST_MS } from "./retries.ts"
+import { DESIGNATION_COOLDOWN_MS } from "./retries.ts"
 
 const same = matching((value: number) => value, { quorum: (system) => system.quorum })
 
@@ -23,7 +23,7 @@ const start = (spec: Partial<CallSpec<number, number>> = {}, options?: TestClien
   const named = asked.find(({ to, message }) => message.designated === to)
   const others = asked.filter((one) => one !== named)
   /** A node sends the digest of its answer. */
-  const digest = ({ to, message }: Asked, value: number, more: Partial<Reply> = {}): void => {
+  const digest = ({ to, message }: SentRequest, value: number, more: Partial<Reply> = {}): void => {
     const { session, index } = message
     const body = sha256(bytes(value))
     client.core.onReply(to, { kind: "reply", session, index, node: 1, body, ...more })
@@ -56,7 +56,7 @@ describe("a call that needs equal answers", () => {
       expect(call).toMatchObject({ ends: 1, result: { ok: true, answer: 7 } })
       client.pass(10_000)
       expect(client.take()).toEqual([])
-      expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY)
+      expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY_SIZE)
     }
   })
 
@@ -75,7 +75,7 @@ describe("a call that needs equal answers", () => {
     expect(client.take()).toEqual([])
     client.pass(1)
     const again = client.asked()
-    expect(nodesOf(again)).toEqual([1, 2, 3, 4])
+    expect(getRecipients(again)).toEqual([1, 2, 3, 4])
     expect(again.every(({ message }) => message.designated === undefined)).toBe(true)
     // Digests in place of whole answers are as good as silence.
     for (const other of others) digest(other, 7)
@@ -88,7 +88,7 @@ describe("a call that needs equal answers", () => {
       return client.asked()[0]!.message.designated
     }
     expect([next(), next(), next(), next()]).not.toContain(named.to)
-    client.pass(DESIGNATED_REST_MS)
+    client.pass(DESIGNATION_COOLDOWN_MS)
     expect([next(), next(), next(), next()]).toContain(named.to)
   })
 
@@ -97,7 +97,7 @@ describe("a call that needs equal answers", () => {
     client.reply(named, 9)
     for (const other of others) digest(other, 7)
     const again = client.asked()
-    expect(nodesOf(again)).toEqual(nodesOf(others))
+    expect(getRecipients(again)).toEqual(getRecipients(others))
     for (const attempt of again) client.reply(attempt, 7)
     expect(call.result).toEqual({ ok: true, answer: 7 })
   })
@@ -138,7 +138,7 @@ describe("all nodes send whole answers", () => {
   it.each<[string, Partial<CallSpec<number, unknown>>, TestClientOptions?]>([
     ["one reply is enough", { policy: matching((value: number) => value) }, { model: "crash" }],
     ["the policy looks at each reply", { policy: quorum() }],
-    ["somebody else does", { each: () => {} }]
+    ["somebody else does", { onReply: () => {} }]
   ])("where %s", (_, spec, options) => {
     const { client, asked, digest } = start(spec as Partial<CallSpec<number, number>>, options)
     expect(asked.map(({ message }) => message.designated)).toEqual(asked.map(() => undefined))

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
 import {
-  answerOf,
   bytes,
-  EMPTY,
-  nodesOf,
+  EMPTY_SIZE,
+  formatResult,
+  getRecipients,
   TestClient,
-  textOf
+  unwrapResult
 } from "../../test/support/testClient.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { all, first, majority } from "../quorum/Policy.ts"
@@ -19,9 +19,9 @@ describe("attempts", () => {
     expect(client.take()).toEqual([])
     client.up(1, 2)
     const asked = client.asked()
-    expect(nodesOf(asked)).toEqual([1, 2])
+    expect(getRecipients(asked)).toEqual([1, 2])
     for (const attempt of asked) client.reply(attempt, 5)
-    expect(answerOf(call)).toEqual([
+    expect(unwrapResult(call)).toEqual([
       { from: 1, message: 5 },
       { from: 2, message: 5 }
     ])
@@ -30,9 +30,9 @@ describe("attempts", () => {
   it("go to each target when its link is up", () => {
     const client = new TestClient({ nodes: 4 }).up(1, 2, 4)
     client.call({ targets: [4, 1, 3] })
-    expect(nodesOf(client.asked())).toEqual([1, 4])
+    expect(getRecipients(client.asked())).toEqual([1, 4])
     client.up(3)
-    expect(nodesOf(client.asked())).toEqual([3])
+    expect(getRecipients(client.asked())).toEqual([3])
   })
 
   it.each<CallKind>(["rpc", "quorum", "multiparty"])(
@@ -67,10 +67,10 @@ describe("attempts", () => {
     const client = new TestClient().up(1, 2, 3)
     client.links.delete(2)
     client.call()
-    expect(nodesOf(client.asked())).toEqual([1, 3])
+    expect(getRecipients(client.asked())).toEqual([1, 3])
     client.down(2)
     client.up(2)
-    expect(nodesOf(client.asked())).toEqual([2])
+    expect(getRecipients(client.asked())).toEqual([2])
   })
 
   it("are repeated over a new link that replaces one", () => {
@@ -78,7 +78,7 @@ describe("attempts", () => {
     client.call()
     client.asked()
     client.up(2)
-    expect(nodesOf(client.asked())).toEqual([2])
+    expect(getRecipients(client.asked())).toEqual([2])
   })
 
   it("have the time until the deadline", () => {
@@ -132,7 +132,7 @@ describe("refused attempts", () => {
       const asked = client.asked()
       client.fail(asked[0]!, code)
       client.pass(100)
-      expect(nodesOf(client.asked())).toEqual([1])
+      expect(getRecipients(client.asked())).toEqual([1])
       for (const attempt of asked) client.reply(attempt, 1)
       expect(call.result?.ok).toBe(true)
     }
@@ -146,7 +146,7 @@ describe("refused attempts", () => {
         client.fail(attempt, "overloaded", { detail: "inbox full" })
       client.pass(50)
     }
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "deadline_exceeded 0/2; " +
         [1, 2, 3]
           .map(
@@ -162,7 +162,7 @@ describe("refused attempts", () => {
     const call = client.call({ deadlineMs: 10, targets: [2], policy: first() })
     for (const attempt of client.asked()) client.fail(attempt, "redirect", { node: 1 })
     client.pass(10)
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "deadline_exceeded 0/1; 2 pending (redirect: refused once, last: redirected to node 1; " +
         "to be tried again)"
     )
@@ -176,7 +176,7 @@ describe("refused attempts", () => {
     client.pass(1_000)
     expect(client.take()).toEqual([])
     client.up(1)
-    expect(nodesOf(client.asked())).toEqual([1])
+    expect(getRecipients(client.asked())).toEqual([1])
   })
 
   it("keep their back-off when a link comes up", () => {
@@ -187,7 +187,7 @@ describe("refused attempts", () => {
     client.up(1)
     expect(client.take()).toEqual([])
     client.pass(100)
-    expect(nodesOf(client.asked())).toEqual([1])
+    expect(getRecipients(client.asked())).toEqual([1])
   })
 
   it("are repeated at once at the node that a redirect names", () => {
@@ -197,9 +197,9 @@ describe("refused attempts", () => {
     client.fail(two!, "overloaded")
     const marks = recordMarks(() => client.fail(one!, "redirect", { node: 2 }))
     expect(marks.get("redirected to a node that backs off")).toBe(1)
-    expect(nodesOf(client.asked())).toEqual([2])
+    expect(getRecipients(client.asked())).toEqual([2])
     client.pass(100)
-    expect(nodesOf(client.asked())).toEqual([1])
+    expect(getRecipients(client.asked())).toEqual([1])
   })
 
   it("are not repeated at a node that has the request, has answered, or is no target", () => {
@@ -236,9 +236,9 @@ describe("bodies", () => {
       const body = (node: number) => (without.includes(node) ? undefined : bytes(1))
       const call = client.call({ body, policy: all() })
       const asked = client.asked()
-      expect(nodesOf(asked)).toEqual(called)
+      expect(getRecipients(asked)).toEqual(called)
       for (const attempt of asked) client.reply(attempt, 1)
-      expect(answerOf(call)).toEqual(called.map((from) => ({ from, message: 1 })))
+      expect(unwrapResult(call)).toEqual(called.map((from) => ({ from, message: 1 })))
       const failing = client.call({ body, policy: majority() })
       for (const attempt of client.asked()) client.fail(attempt, "invalid")
       const outcomes = failing.result?.ok === false ? failing.result.outcomes : []
@@ -249,20 +249,20 @@ describe("bodies", () => {
   it("that are all missing make the call fail", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call({ body: () => undefined, policy: first() })
-    expect(textOf(call.result)).toBe("unavailable 0/1; ")
+    expect(formatResult(call.result)).toBe("unavailable 0/1; ")
   })
 
   it("above bodyBytesMax are not sent", () => {
     const client = new TestClient({ limits: { bodyBytesMax: 4 } }).up(1, 2, 3)
     const body = (node: number) => new Uint8Array(node === 1 ? 5 : 4)
-    expect(textOf(client.call({ body, policy: all() }).result)).toBe(
+    expect(formatResult(client.call({ body, policy: all() }).result)).toBe(
       "too_large 0/3; 1 failed (too_large: 5 bytes, at most 4); " +
         "2 pending (not sent: earlier calls come first); " +
         "3 pending (not sent: earlier calls come first)"
     )
     expect(client.take()).toEqual([])
     client.call({ body })
-    expect(nodesOf(client.asked())).toEqual([2, 3])
+    expect(getRecipients(client.asked())).toEqual([2, 3])
   })
 })
 
@@ -276,15 +276,15 @@ describe("one-way calls", () => {
     ])
     expect(call.result).toBeUndefined()
     client.up(3)
-    expect(nodesOf(client.take())).toEqual([3])
+    expect(getRecipients(client.take())).toEqual([3])
     expect(call.result).toEqual({ ok: true, answer: undefined })
-    expect(client.core.size()).toEqual(EMPTY)
+    expect(client.core.size()).toEqual(EMPTY_SIZE)
   })
 
   it("are not repeated over a new link", () => {
     const client = new TestClient().up(1, 2)
     const call = client.call({ call: "multicast", targets: [1, 3] })
-    expect(nodesOf(client.take())).toEqual([1])
+    expect(getRecipients(client.take())).toEqual([1])
     client.down(1)
     client.up(1)
     expect(client.take()).toEqual([])
@@ -296,7 +296,7 @@ describe("one-way calls", () => {
     client.down(2, "connection refused")
     const call = client.call({ call: "multicast", deadlineMs: 50 })
     client.pass(50)
-    expect(textOf(call.result)).toBe(
+    expect(formatResult(call.result)).toBe(
       "deadline_exceeded 1/3; 1 replied; 2 pending (no link: connection refused); " +
         "3 pending (no link: not connected yet)"
     )
@@ -308,7 +308,7 @@ describe("one-way calls", () => {
       call: "multicast",
       body: (node) => (node === 2 ? bytes(1) : undefined)
     })
-    expect(nodesOf(client.take())).toEqual([2])
+    expect(getRecipients(client.take())).toEqual([2])
     const none = client.call({ call: "multicast", body: () => undefined })
     expect([some.result?.ok, none.result?.ok]).toEqual([true, true])
   })

@@ -5,65 +5,65 @@
  */
 
 import { mark } from "../base/coverageMark.ts"
-import { type ErrorCode, ranWith } from "../base/errorCode.ts"
+import { type ErrorCode, getExecutionStatus } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { NodeSet } from "../base/nodeSet.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Reply, Request } from "../wire/messages/message.ts"
-import type { CallPorts, NodeState } from "./callTypes.ts"
-import { Front } from "./hedging.ts"
-import { Latencies } from "./latencies.ts"
+import type { CallPorts, PeerStatus } from "./callTypes.ts"
+import { PreferredNode } from "./hedging.ts"
+import { LatencyTracker } from "./latencies.ts"
 import {
   BACKING_OFF,
   FAILED,
   HELD_BACK,
-  type OpenCall,
+  type PendingCall,
   REPLIED,
   SENT,
   WAITING
 } from "./openCall.ts"
-import { Digests } from "./replyDigests.ts"
+import { DigestMatcher } from "./replyDigests.ts"
 
 /**
  * A client asks a node for no whole answers for so long after they came late or fitted no digest.
  * If no node is left, all send whole answers.
  */
-export const DESIGNATED_REST_MS = 10_000
+export const DESIGNATION_COOLDOWN_MS = 10_000
 /**
  * A client measures a node's latency again after so long: a hedged call then goes to that node too.
  * A request without a reply is no longer timed after it.
  */
 export const LATENCY_STALE_MS = 10_000
 
-export class Attempts {
+export class RequestSender {
   private readonly members: ReadonlyArray<NodeId>
-  readonly latencies: Latencies
-  readonly front = new Front()
+  readonly latencies: LatencyTracker
+  readonly preferred = new PreferredNode()
   private readonly limits: Limits
   private readonly ports: CallPorts
   private readonly byzantine: boolean
   /** By rank. */
   private readonly up: Array<boolean>
   /** By rank: why the link is down. */
-  private readonly why: Array<string>
+  private readonly downReasons: Array<string>
   /** By rank: when the node may be designated again. */
-  private readonly restedMs: Array<number>
+  private readonly cooldownEndsMs: Array<number>
   /** By rank: why no link to the node will open. */
   private readonly refusals = new Map<
     number,
     { readonly code: ErrorCode; readonly detail: string }
   >()
 
-  constructor(system: System, limits: Limits, ports: CallPorts) {
-    this.latencies = new Latencies(system.size, LATENCY_STALE_MS)
+  constructor(system: QuorumSystem, limits: Limits, ports: CallPorts) {
+    this.latencies = new LatencyTracker(system.size, LATENCY_STALE_MS)
     this.members = system.members
     this.limits = limits
     this.ports = ports
     this.byzantine = system.model === "byzantine"
     this.up = new Array<boolean>(system.size).fill(false)
-    this.restedMs = new Array<number>(system.size).fill(0)
-    this.why = new Array<string>(system.size).fill("not connected yet")
+    this.cooldownEndsMs = new Array<number>(system.size).fill(0)
+    this.downReasons = new Array<string>(system.size).fill("not connected yet")
   }
 
   linkUp(rank: number): void {
@@ -74,7 +74,7 @@ export class Attempts {
 
   linkDown(rank: number, why: string): void {
     this.up[rank] = false
-    this.why[rank] = why
+    this.downReasons[rank] = why
     this.refusals.delete(rank)
   }
 
@@ -84,7 +84,7 @@ export class Attempts {
   }
 
   /** Ranks of the targets that may still reply. */
-  hopeful(call: OpenCall): NodeSet {
+  getViableTargets(call: PendingCall): NodeSet {
     const pending = call.pendingSet()
     if (this.refusals.size === 0) return pending
     const hopeful = pending.clone()
@@ -93,13 +93,13 @@ export class Attempts {
   }
 
   /** Fails the call at the nodes whose links are refused. */
-  giveUp(call: OpenCall): void {
+  failRejectedTargets(call: PendingCall): void {
     for (const [slot, rank] of call.targets.ranks.entries()) {
       const refusal = this.refusals.get(rank)
       if (refusal === undefined || call.states[slot]! >= REPLIED) continue
-      call.attemptRan(slot, call.ranAt(slot))
+      call.recordAttempt(slot, call.ranAt(slot))
       call.end(slot, FAILED)
-      call.trouble(slot, refusal.code, refusal.detail)
+      call.recordFailure(slot, refusal.code, refusal.detail)
     }
   }
 
@@ -107,87 +107,88 @@ export class Attempts {
     return this.up[rank]!
   }
 
-  nodes(): ReadonlyArray<NodeState> {
-    const ranks = this.latencies.nearest(this.members.map((_, rank) => rank))
+  nodes(): ReadonlyArray<PeerStatus> {
+    const ranks = this.latencies.sortByLatency(this.members.map((_, rank) => rank))
     const isUp = (rank: number) => this.up[rank]!
     return [...ranks.filter(isUp), ...ranks.filter((rank) => !isUp(rank))].map((rank) => {
-      const latencyMs = this.latencies.of(rank)
+      const latencyMs = this.latencies.get(rank)
       return {
         node: this.members[rank]!,
         isUp: isUp(rank),
-        ...(!isUp(rank) && { detail: this.why[rank]! }),
+        ...(!isUp(rank) && { detail: this.downReasons[rank]! }),
         ...(latencyMs !== undefined && { latencyMs })
       }
     })
   }
 
   /** True where the link to some target is up. */
-  reachable(call: OpenCall): boolean {
+  isReachable(call: PendingCall): boolean {
     for (const rank of call.targets.ranks) if (this.up[rank]) return true
     return false
   }
 
   /** Sends a multiparty or one-way call to the waiting targets whose links are up. */
-  sendAll(call: OpenCall, nowMs: number): void {
+  sendAll(call: PendingCall, nowMs: number): void {
     const { ranks } = call.targets
     let shared: Request | undefined
     for (let slot = 0; slot < ranks.length; slot++) {
       if (call.states[slot] !== WAITING || !this.up[ranks[slot]!]) continue
       if (call.oneWay || call.bodies !== undefined) this.send(call, slot, nowMs)
       else {
-        shared ??= this.request(call, slot, nowMs)
+        shared ??= this.makeRequest(call, slot, nowMs)
         this.sendRequest(call, slot, shared, nowMs)
       }
-      if (call.over) return
+      if (call.isDone) return
     }
   }
 
   /** Sends a call to one target, once its link is up. */
-  send(call: OpenCall, slot: number, nowMs: number): void {
+  send(call: PendingCall, slot: number, nowMs: number): void {
     if (!this.up[call.targets.ranks[slot]!]) call.states[slot] = WAITING
     else if (call.oneWay) this.sendOneWay(call, slot)
-    else this.sendRequest(call, slot, this.request(call, slot, nowMs), nowMs)
+    else this.sendRequest(call, slot, this.makeRequest(call, slot, nowMs), nowMs)
   }
 
   /** Sends a call over a new link: the last one may have lost it. */
-  sendAgain(call: OpenCall, slot: number, nowMs: number): void {
+  resend(call: PendingCall, slot: number, nowMs: number): void {
     if (call.states[slot] === SENT) {
-      call.repeated = true
-      call.attemptRan(slot, "maybe")
+      call.wasRetried = true
+      call.recordAttempt(slot, "maybe")
     }
     this.send(call, slot, nowMs)
   }
 
   /** Lets one node send the whole answer, another one in each call. */
-  designate(call: OpenCall, nowMs: number): void {
+  designate(call: PendingCall, nowMs: number): void {
     // All answers of a hedged call are whole: digests would wait for a late node.
     if (call.spec.hedgeMs !== undefined) return
     const { nodes, ranks } = call.targets
     for (let i = 0; i < nodes.length; i++) {
       const slot = (call.id + i) % nodes.length
       const rank = ranks[slot]!
-      if (!this.up[rank] || this.restedMs[rank]! > nowMs || call.states[slot] !== WAITING) continue
+      if (!this.up[rank] || this.cooldownEndsMs[rank]! > nowMs || call.states[slot] !== WAITING)
+        continue
       call.designated = nodes[slot]
-      call.digests = new Digests(this.ports.sha256)
+      call.digests = new DigestMatcher(this.ports.sha256)
       return
     }
   }
 
   /** Asks all nodes for whole answers if digests wait: the designated node was of no use. */
-  askWhole(call: OpenCall, nowMs: number): void {
-    call.wholeMs = Number.POSITIVE_INFINITY
+  requestFullReplies(call: PendingCall, nowMs: number): void {
+    call.fullRepliesAtMs = Number.POSITIVE_INFINITY
     if (call.digests!.waiting.size === 0) return
     mark("all nodes are asked for whole answers")
     const designated = call.targets.nodes.indexOf(call.designated!)
-    this.restedMs[call.targets.ranks[designated]!] = nowMs + DESIGNATED_REST_MS
+    this.cooldownEndsMs[call.targets.ranks[designated]!] = nowMs + DESIGNATION_COOLDOWN_MS
     call.designated = undefined
-    for (let slot = 0; slot < call.states.length && !call.over; slot++) {
-      if (call.states[slot] === SENT) this.sendAgain(call, slot, nowMs)
+    for (let slot = 0; slot < call.states.length && !call.isDone; slot++) {
+      if (call.states[slot] === SENT) this.resend(call, slot, nowMs)
     }
   }
 
   /** Tells the nodes that the client no longer waits. */
-  cancel(call: OpenCall): void {
+  cancel(call: PendingCall): void {
     const { nodes, ranks } = call.targets
     for (let slot = 0; slot < ranks.length; slot++) {
       if (call.states[slot] !== SENT || !this.up[ranks[slot]!]) continue
@@ -197,11 +198,11 @@ export class Attempts {
   }
 
   /** Starts the back-off after a refusal. */
-  refused(call: OpenCall, slot: number, reply: Reply, nowMs: number): void {
+  startBackoff(call: PendingCall, slot: number, reply: Reply, nowMs: number): void {
     const to = reply.code === "redirect" ? reply.node : undefined
     const detail = to === undefined ? reply.detail : `redirected to node ${to}`
-    const trouble = call.trouble(slot, reply.code!, detail)
-    this.ended(call, slot, reply.code!)
+    const trouble = call.recordFailure(slot, reply.code!, detail)
+    this.recordError(call, slot, reply.code!)
     const { retryMsMin, retryMsMax } = this.limits
     const most = Math.min(retryMsMax, retryMsMin * 2 ** ++trouble.tries)
     trouble.retryMs = nowMs + retryMsMin + this.ports.random(most - retryMsMin + 1)
@@ -209,32 +210,32 @@ export class Attempts {
   }
 
   /** A node ended an attempt with `code`. A Byzantine node may have passed the request on. */
-  ended(call: OpenCall, slot: number, code: ErrorCode): void {
-    const ran = ranWith(code)
-    call.attemptRan(slot, ran === "no" && this.byzantine ? "maybe" : ran)
+  recordError(call: PendingCall, slot: number, code: ErrorCode): void {
+    const ran = getExecutionStatus(code)
+    call.recordAttempt(slot, ran === "no" && this.byzantine ? "maybe" : ran)
   }
 
   /** Ends the back-off of a target that another node redirects to. */
-  hasten(call: OpenCall, slot: number, nowMs: number): void {
-    const trouble = call.troubles?.[slot]
-    if (call.states[slot] !== BACKING_OFF || trouble!.hastened) return
+  retryNow(call: PendingCall, slot: number, nowMs: number): void {
+    const trouble = call.failures?.[slot]
+    if (call.states[slot] !== BACKING_OFF || trouble!.retriedEarly) return
     mark("redirected to a node that backs off")
-    trouble!.hastened = true
-    call.repeated = true
+    trouble!.retriedEarly = true
+    call.wasRetried = true
     this.send(call, slot, nowMs)
   }
 
   /** Sends the attempts that are due, and returns when the next one or the deadline is. */
-  sendDue(call: OpenCall, nowMs: number): number {
-    if (call.wholeMs <= nowMs) this.askWhole(call, nowMs)
-    let atMs = Math.min(call.dueMs, call.wholeMs, call.othersMs)
-    for (let slot = 0; slot < call.states.length && !call.over; slot++) {
+  sendDue(call: PendingCall, nowMs: number): number {
+    if (call.fullRepliesAtMs <= nowMs) this.requestFullReplies(call, nowMs)
+    let atMs = Math.min(call.dueMs, call.fullRepliesAtMs, call.hedgeAtMs)
+    for (let slot = 0; slot < call.states.length && !call.isDone; slot++) {
       if (call.states[slot] !== BACKING_OFF) continue
-      const trouble = call.troubles![slot]!
+      const trouble = call.failures![slot]!
       if (trouble.retryMs > nowMs) atMs = Math.min(atMs, trouble.retryMs)
       else {
-        trouble.hastened = false
-        call.repeated = true
+        trouble.retriedEarly = false
+        call.wasRetried = true
         this.send(call, slot, nowMs)
       }
     }
@@ -242,9 +243,9 @@ export class Attempts {
   }
 
   /** Tells people what a target without a final reply waits for. `hellos`: missing to a quorum. */
-  waitsFor(call: OpenCall, slot: number, hellos: number): string {
+  describeWait(call: PendingCall, slot: number, hellos: number): string {
     const rank = call.targets.ranks[slot]!
-    if (!this.up[rank]) return `no link: ${this.why[rank]}`
+    if (!this.up[rank]) return `no link: ${this.downReasons[rank]}`
     if (call.states[slot] === SENT) return "no answer yet"
     if (call.states[slot] === HELD_BACK) return "not asked yet: nearer nodes were asked first"
     if (call.states[slot] === BACKING_OFF) return "to be tried again"
@@ -255,25 +256,25 @@ export class Attempts {
     return "not sent: earlier calls come first"
   }
 
-  private sendRequest(call: OpenCall, slot: number, request: Request, nowMs: number): void {
+  private sendRequest(call: PendingCall, slot: number, request: Request, nowMs: number): void {
     call.states[slot] = SENT
     // Nodes answer a multiparty call together, and a call that waits late on purpose.
     if (!call.multiparty && call.spec.waits !== true) {
       const { session, index } = request
-      this.latencies.sent(call.targets.ranks[slot]!, session, index, nowMs)
+      this.latencies.recordSent(call.targets.ranks[slot]!, session, index, nowMs)
     }
     if (this.ports.send(call.targets.nodes[slot]!, request)) return
     // `send` may have brought the reply, or the end of the call.
-    if (!call.over && call.states[slot] === SENT) call.states[slot] = WAITING
+    if (!call.isDone && call.states[slot] === SENT) call.states[slot] = WAITING
   }
 
-  private sendOneWay(call: OpenCall, slot: number): void {
+  private sendOneWay(call: PendingCall, slot: number): void {
     const { method, metadata } = call.spec
-    const message = { kind: "oneWay", method, body: call.bodyOf(slot), metadata } as const
+    const message = { kind: "oneWay", method, body: call.getBody(slot), metadata } as const
     if (this.ports.send(call.targets.nodes[slot]!, message)) call.end(slot, REPLIED)
   }
 
-  private request(call: OpenCall, slot: number, nowMs: number): Request {
+  private makeRequest(call: PendingCall, slot: number, nowMs: number): Request {
     const session = call.sessions[slot]!
     return {
       kind: "request",
@@ -282,7 +283,7 @@ export class Attempts {
       ackedBelow: session.ackedBelow,
       method: call.spec.method,
       deadlineMs: Math.max(1, call.dueMs - nowMs),
-      body: call.bodyOf(slot),
+      body: call.getBody(slot),
       // Always present: objects of two shapes would slow down all requests.
       designated: call.designated,
       trace: call.spec.trace,

@@ -5,34 +5,34 @@
  */
 import type { Limits } from "../base/limits.ts"
 import type { Clock } from "../base/ports.ts"
-import { GroupTime } from "../quorum/groupTime.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import { ClusterClock } from "../quorum/groupTime.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import { EXPIRY_MS_MAX } from "../wire/messages/laneKey.ts"
 
 /** The times in a node's hello. */
-export interface NodeTimes {
+export interface PeerTimes {
   readonly clockMs: number
   readonly expiryWatermarkMs: number
 }
 
-export class SessionTimes {
+export class SessionClock {
   private readonly limits: Limits
-  private readonly group: GroupTime
+  private readonly group: ClusterClock
   /** By rank: the highest one, also where it is too far ahead to be believed yet. */
   private readonly watermarksMs: Array<number>
   private readonly isUp: (rank: number) => boolean
 
   /** @param isUp true while the link to a node is up */
-  constructor(system: System, limits: Limits, clock: Clock, isUp: (rank: number) => boolean) {
+  constructor(system: QuorumSystem, limits: Limits, clock: Clock, isUp: (rank: number) => boolean) {
     this.limits = limits
     this.isUp = isUp
-    this.group = new GroupTime(system, clock)
+    this.group = new ClusterClock(system, clock)
     this.watermarksMs = new Array<number>(system.size).fill(0)
   }
 
-  hello(rank: number, { clockMs, expiryWatermarkMs }: NodeTimes): void {
-    this.expired(rank, expiryWatermarkMs)
-    this.group.tell(rank, clockMs)
+  handleHello(rank: number, { clockMs, expiryWatermarkMs }: PeerTimes): void {
+    this.recordWatermark(rank, expiryWatermarkMs)
+    this.group.record(rank, clockMs)
   }
 
   /**
@@ -40,29 +40,29 @@ export class SessionTimes {
    * without a log, the watermark is up to `sessionAheadMsMax` ahead of that time. Mistaking it for
    * the time would open a session so far ahead that every node rejects it as `too_early`.
    */
-  expired(rank: number, watermarkMs: number): void {
+  recordWatermark(rank: number, watermarkMs: number): void {
     if (watermarkMs > EXPIRY_MS_MAX || watermarkMs <= this.watermarksMs[rank]!) return
     this.watermarksMs[rank] = watermarkMs
     const leastMs = watermarkMs - this.limits.sessionAheadMsMax
-    if (leastMs > (this.group.ofNode(rank) ?? 0)) this.group.tell(rank, leastMs)
+    if (leastMs > (this.group.getNodeMs(rank) ?? 0)) this.group.record(rank, leastMs)
   }
 
   /** The time of a new session with one node; `undefined`: it has not told its time. */
-  ofNode(rank: number): number | undefined {
-    const nowMs = this.group.ofNode(rank)
+  getNodeOpenMs(rank: number): number | undefined {
+    const nowMs = this.group.getNodeMs(rank)
     if (nowMs === undefined) return undefined
     return Math.max(Math.min(nowMs, EXPIRY_MS_MAX), this.watermarksMs[rank]! + 1)
   }
 
   /** False for a watermark that only a faulty node can have. */
-  believes(watermarkMs: number): boolean {
+  isPlausible(watermarkMs: number): boolean {
     const { sessionAheadMsMax, retryMsMax } = this.limits
     return watermarkMs < this.group.nowMs() + sessionAheadMsMax + retryMsMax
   }
 
   /** The highest watermark that is believed. */
   private get highestMs(): number {
-    return Math.max(...this.watermarksMs.filter((ms) => this.believes(ms)))
+    return Math.max(...this.watermarksMs.filter((ms) => this.isPlausible(ms)))
   }
 
   /**
@@ -72,11 +72,11 @@ export class SessionTimes {
    */
   get missing(): number {
     const starting = this.highestMs >= this.group.nowMs()
-    return this.group.missing(starting ? this.isUp : undefined)
+    return this.group.countMissing(starting ? this.isUp : undefined)
   }
 
   /** The time of a new session with the group; `undefined`: none may open yet. */
-  ofGroup(): number | undefined {
+  getGroupOpenMs(): number | undefined {
     if (this.missing > 0) return undefined
     const { sessionAheadMsMax, retryMsMin } = this.limits
     const nowMs = this.group.nowMs()

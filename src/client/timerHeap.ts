@@ -1,16 +1,16 @@
 import { assert } from "../base/assert.ts"
 
-export interface Timed {
+export interface TimerEntry {
   atMs: number
-  /** Its place in the heap, or -1. Only {@link Timers} writes it. */
-  place: number
+  /** Its place in the heap, or -1. Only {@link TimerHeap} writes it. */
+  heapIndex: number
 }
 
 /**
  * A heap by `atMs`. Each element knows its place, so that it can be removed at once. Invariant: no
  * element is later than those below it.
  */
-export class Timers<T extends Timed> {
+export class TimerHeap<T extends TimerEntry> {
   private readonly heap: Array<T> = []
 
   get count(): number {
@@ -23,48 +23,48 @@ export class Timers<T extends Timed> {
   }
 
   add(timed: T): void {
-    assert(timed.place === -1, "a timer is added once")
-    timed.place = this.heap.length
+    assert(timed.heapIndex === -1, "a timer is added once")
+    timed.heapIndex = this.heap.length
     this.heap.push(timed)
-    this.up(timed)
+    this.siftUp(timed)
   }
 
   remove(timed: T): void {
-    const { place } = timed
-    if (place === -1) return
+    const { heapIndex } = timed
+    if (heapIndex === -1) return
     const last = this.heap.pop()!
-    timed.place = -1
+    timed.heapIndex = -1
     if (last === timed) return
-    last.place = place
-    this.heap[place] = last
-    this.up(last)
-    this.down(last)
+    last.heapIndex = heapIndex
+    this.heap[heapIndex] = last
+    this.siftUp(last)
+    this.siftDown(last)
   }
 
-  move(timed: T, atMs: number): void {
-    assert(timed.place !== -1, "only a timer that waits is moved")
+  reschedule(timed: T, atMs: number): void {
+    assert(timed.heapIndex !== -1, "only a timer that waits is moved")
     timed.atMs = atMs
-    this.up(timed)
-    this.down(timed)
+    this.siftUp(timed)
+    this.siftDown(timed)
   }
 
-  private up(timed: T): void {
+  private siftUp(timed: T): void {
     const heap = this.heap
-    let place = timed.place
+    let place = timed.heapIndex
     while (place > 0) {
       const above = heap[(place - 1) >> 1]!
       if (above.atMs <= timed.atMs) break
       heap[place] = above
-      above.place = place
+      above.heapIndex = place
       place = (place - 1) >> 1
     }
     heap[place] = timed
-    timed.place = place
+    timed.heapIndex = place
   }
 
-  private down(timed: T): void {
+  private siftDown(timed: T): void {
     const heap = this.heap
-    let place = timed.place
+    let place = timed.heapIndex
     for (;;) {
       let below = 2 * place + 1
       if (below >= heap.length) break
@@ -72,10 +72,10 @@ export class Timers<T extends Timed> {
       const child = heap[below]!
       if (child.atMs >= timed.atMs) break
       heap[place] = child
-      child.place = place
+      child.heapIndex = place
       place = below
     }
     heap[place] = timed
-    timed.place = place
+    timed.heapIndex = place
   }
 }

@@ -1,6 +1,6 @@
 /** The address book, against a fake network and a manual clock. */
 import { describe, expect, it } from "vitest"
-import { bigEndian, bytesEqual, hexOf, joinBytes } from "../base/bytes.ts"
+import { bytesEqual, concatBytes, toBigEndian, toHex } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Prng } from "../base/prng.ts"
 import { announcementPreimage } from "../wire/signedBytes.ts"
@@ -15,14 +15,14 @@ import {
   VERIFICATIONS_PER_SECOND
 } from "./addressBook.ts"
 
-const keyOf = (id: number): Uint8Array => bigEndian(id, 4)
+const keyOf = (id: number): Uint8Array => toBigEndian(id, 4)
 const STRANGER = 99
 
 /** A fake signature is the signer's key followed by the message. */
 const announcement = (id: number, address: string, signer = id, group = "kv"): Announcement => ({
   address,
   key: keyOf(id),
-  signature: joinBytes(keyOf(signer), announcementPreimage(group, address))
+  signature: concatBytes(keyOf(signer), announcementPreimage(group, address))
 })
 
 /** A book of members 1 and 2. `hosts` says whose key a probe of each address proves. */
@@ -36,20 +36,20 @@ const setup = (hosts: Record<string, number> = {}) => {
     random: (below) => prng.below(below),
     verify: (key, message, signature) => {
       world.verifications++
-      return bytesEqual(signature, joinBytes(key, message))
+      return bytesEqual(signature, concatBytes(key, message))
     },
     probe: (address, done) =>
       void inFlight.push(() => {
         const id = world.hosts[address]
         done(id === undefined ? undefined : keyOf(id))
       }),
-    moved: (key, address) => void world.moves.push(`${key} ${address}`)
+    onAddressChange: (key, address) => void world.moves.push(`${key} ${address}`)
   })
   for (const id of [1, 2]) book.track(keyOf(id))
   const settle = (): void => {
     while (inFlight.length > 0) inFlight.shift()!()
   }
-  return { book, world, settle, addressOf: (id: number) => book.addressOf(keyOf(id)) }
+  return { book, world, settle, addressOf: (id: number) => book.getAddress(keyOf(id)) }
 }
 
 describe.each([
@@ -64,7 +64,7 @@ describe.each([
     for (const address of ["x:1", "nobody:1", "a:1"]) report(book, 1, address)
     expect(addressOf(1)).toBeUndefined()
     settle()
-    expect(world.moves).toEqual([`${hexOf(keyOf(1))} a:1`])
+    expect(world.moves).toEqual([`${toHex(keyOf(1))} a:1`])
     expect([1, 2, STRANGER].map(addressOf)).toEqual(["a:1", undefined, undefined])
   })
 

@@ -16,7 +16,7 @@
  * The book compares no timestamps from other hosts, so a wrong clock cannot hide a member.
  * See docs/decisions/0057-discovery.md.
  */
-import { hexOf } from "../base/bytes.ts"
+import { toHex } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Clock, Crypto } from "../base/ports.ts"
 import { announcementPreimage } from "../wire/signedBytes.ts"
@@ -36,11 +36,11 @@ export interface AddressBookOptions {
   readonly clock: Clock
   /** Returns a whole number from 0 to `below` - 1. */
   readonly random: (below: number) => number
-  readonly verify: Crypto["verifyNow"]
+  readonly verify: Crypto["verifySync"]
   /** Calls `done` once, never synchronously, with the key that the host proved, if any. */
   readonly probe: (address: string, done: (key: Uint8Array | undefined) => void) => void
   /** Called when a member, given by its key in hexadecimal, gets its first or a new address. */
-  readonly moved: (key: string, address: string) => void
+  readonly onAddressChange: (key: string, address: string) => void
 }
 
 /** The wait before an address is probed again, after a failure and after a success. */
@@ -81,29 +81,29 @@ export class AddressBook {
 
   /** Starts or continues to look for a member. The key must come from the group's configuration. */
   track(memberKey: Uint8Array): void {
-    const key = hexOf(memberKey)
-    const member = this.members.get(key) ?? newMember(key)
+    const key = toHex(memberKey)
+    const member = this.members.get(key) ?? makeMember(key)
     this.members.delete(key)
     this.members.set(key, member)
     if (this.members.size > MEMBERS_MAX) this.members.delete(this.members.keys().next().value!)
   }
 
   /** Returns the member's `host:port`, or `undefined` if the member has not been found yet. */
-  addressOf(key: Uint8Array): string | undefined {
-    return this.members.get(hexOf(key))?.address
+  getAddress(key: Uint8Array): string | undefined {
+    return this.members.get(toHex(key))?.address
   }
 
   /** Handles an address from a source that the operator controls: DNS or the group file. */
   onListed(address: string): void {
-    if (this.mayProbe(this.listed, address, PROBES_PER_MEMBER_MAX * this.members.size))
+    if (this.canProbe(this.listed, address, PROBES_PER_MEMBER_MAX * this.members.size))
       this.probe(this.listed, address, undefined)
   }
 
   /** Handles an announcement, which anyone may have sent. */
   onAnnounced({ address, key, signature }: Announcement): void {
-    const member = this.members.get(hexOf(key))
+    const member = this.members.get(toHex(key))
     if (member === undefined) return
-    if (!this.mayProbe(member.announced, address, PROBES_PER_MEMBER_MAX) || !this.isSampled())
+    if (!this.canProbe(member.announced, address, PROBES_PER_MEMBER_MAX) || !this.isSampled())
       return
     const { group, verify } = this.options
     if (verify(key, announcementPreimage(group, address), signature))
@@ -121,7 +121,7 @@ export class AddressBook {
     return this.options.random(++this.announcementsThisSecond) < VERIFICATIONS_PER_SECOND
   }
 
-  private mayProbe(probes: Probes, address: string, sizeMax: number): boolean {
+  private canProbe(probes: Probes, address: string, sizeMax: number): boolean {
     const nowMs = this.options.clock.nowMs()
     const dueMs = probes.get(address)
     if (dueMs !== undefined) return dueMs <= nowMs
@@ -134,17 +134,17 @@ export class AddressBook {
   private probe(probes: Probes, address: string, announcer: Member | undefined): void {
     probes.set(address, Number.POSITIVE_INFINITY)
     this.options.probe(address, (key) => {
-      const member = key && this.members.get(hexOf(key))
+      const member = key && this.members.get(toHex(key))
       const isProven = member !== undefined && member === (announcer ?? member)
       // A Byzantine member can announce many aliases of another host. Frequent probes of them would
       // use up the handshakes that the host allows this one, so they wait as long as a success.
       const isSettled = isProven || (announcer !== undefined && key !== undefined)
       probes.set(address, this.options.clock.nowMs() + (isSettled ? RECHECK_MS : RETRY_MS))
-      if (isProven) this.onProven(member, address)
+      if (isProven) this.onAuthenticated(member, address)
     })
   }
 
-  private onProven(member: Member, address: string): void {
+  private onAuthenticated(member: Member, address: string): void {
     const current = member.address
     const hasExpired = this.options.clock.nowMs() >= member.confirmedMs + EXPIRY_MS
     if (current === undefined || current === address || hasExpired)
@@ -153,7 +153,7 @@ export class AddressBook {
     member.isChallenged = true
     this.options.probe(current, (key) => {
       member.isChallenged = false
-      const stillWorks = key !== undefined && hexOf(key) === member.key
+      const stillWorks = key !== undefined && toHex(key) === member.key
       if (!stillWorks && member.address === current) this.adopt(member, address)
     })
   }
@@ -162,11 +162,11 @@ export class AddressBook {
     member.confirmedMs = this.options.clock.nowMs()
     if (member.address === address) return
     member.address = address
-    this.options.moved(member.key, address)
+    this.options.onAddressChange(member.key, address)
   }
 }
 
-const newMember = (key: string): Member => ({
+const makeMember = (key: string): Member => ({
   key,
   announced: new Map(),
   address: undefined,

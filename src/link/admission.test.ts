@@ -1,6 +1,6 @@
 import { assert, describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
-import { Admission, addressOf } from "./admission.ts"
+import { Admission, toAddressKey } from "./admission.ts"
 
 const limits = {
   ...LIMITS,
@@ -16,7 +16,7 @@ const limits = {
 const stays = (): void => assert.fail("this connection stays")
 /** Connects from an address. Returns what the port says. */
 const connect = (port: Admission, remote: string, atMs: number, close = stays) =>
-  port.connected(remote, close, atMs)
+  port.admitConnection(remote, close, atMs)
 
 describe("connections of one address", () => {
   it("are limited: the one without a link that was used longest ago makes room", () => {
@@ -25,16 +25,16 @@ describe("connections of one address", () => {
     const come = (remote: string) => connect(port, remote, 0, () => void closed.push(remote))
     for (const at of [1, 2, 3]) expect(come(`10.0.0.1:${at}`)).toBeUndefined()
     expect(come("10.0.0.2:1")).toBeUndefined()
-    port.linked("10.0.0.1:1", 1)
-    port.used("10.0.0.1:2")
+    port.updateLinkCount("10.0.0.1:1", 1)
+    port.touch("10.0.0.1:2")
     expect(come("::ffff:10.0.0.1:4")).toBeUndefined()
     expect(come("10.0.0.1:5")).toBeUndefined()
     expect(closed).toEqual(["10.0.0.1:3", "10.0.0.1:2"])
-    for (const at of ["::ffff:10.0.0.1:4", "10.0.0.1:5"]) port.linked(at, 1)
+    for (const at of ["::ffff:10.0.0.1:4", "10.0.0.1:5"]) port.updateLinkCount(at, 1)
     expect(come("10.0.0.1:6")).toBe("all connections have links")
-    port.linked("10.0.0.1:1", -1)
+    port.updateLinkCount("10.0.0.1:1", -1)
     expect(come("10.0.0.1:6")).toBeUndefined()
-    port.disconnected("10.0.0.1:6")
+    port.releaseConnection("10.0.0.1:6")
     expect(come("10.0.0.1:7")).toBeUndefined()
     expect(closed).toEqual(["10.0.0.1:3", "10.0.0.1:2", "10.0.0.1:1"])
   })
@@ -50,7 +50,7 @@ describe("connections of one address", () => {
     const port = new Admission(limits)
     const come = (atMs: number): boolean => {
       if (connect(port, "10.0.0.1:1", atMs) !== undefined) return false
-      port.disconnected("10.0.0.1:1")
+      port.releaseConnection("10.0.0.1:1")
       return true
     }
     const at = (atMs: number): number =>
@@ -66,12 +66,12 @@ describe("streams whose handshake is not done", () => {
   it("are limited for one address and in all", () => {
     const port = new Admission(limits)
     for (const remote of ["a:1", "b:1"]) connect(port, remote, 0)
-    expect([port.begun("a:1"), port.begun("a:1")]).toEqual([undefined, undefined])
-    expect(port.begun("a:1")).toBe("2 streams of that address have not done their handshake")
-    expect(port.begun("b:1")).toBeUndefined()
-    expect(port.begun("b:1")).toBe("3 streams have not done their handshake")
-    port.settled("a:1", true, 0)
-    expect(port.begun("b:1")).toBeUndefined()
+    expect([port.admitStream("a:1"), port.admitStream("a:1")]).toEqual([undefined, undefined])
+    expect(port.admitStream("a:1")).toBe("2 streams of that address have not done their handshake")
+    expect(port.admitStream("b:1")).toBeUndefined()
+    expect(port.admitStream("b:1")).toBe("3 streams have not done their handshake")
+    port.finishHandshake("a:1", true, 0)
+    expect(port.admitStream("b:1")).toBeUndefined()
     expect(port.size().unproven).toBe(3)
   })
 })
@@ -81,9 +81,9 @@ describe("a failed handshake", () => {
     const port = new Admission(limits)
     const come = (remote: string, done: boolean): boolean => {
       if (connect(port, remote, 5_000) !== undefined) return false
-      port.begun(remote)
-      port.settled(remote, done, 5_000)
-      port.disconnected(remote)
+      port.admitStream(remote)
+      port.finishHandshake(remote, done, 5_000)
+      port.releaseConnection(remote)
       return true
     }
     const times = (remote: string, done: boolean): number =>
@@ -97,17 +97,20 @@ describe("handshakes on an open connection", () => {
   it("count like connections, and the first one has been counted", () => {
     const port = new Admission(limits)
     const shakes = (remote: string, times: number, atMs = 5_000): number =>
-      Array.from({ length: times }, () => port.shakes(remote, atMs)).filter((no) => !no).length
+      Array.from({ length: times }, () => port.recordHandshake(remote, atMs)).filter((no) => !no)
+        .length
     // Links that are replaced, and those of other groups, have a connection each.
     for (let i = 0; i < 11; i++) {
       expect(connect(port, `a:${i}`, 5_000)).toBeUndefined()
       expect(shakes(`a:${i}`, 1)).toBe(1)
-      port.linked(`a:${i}`, 1)
-      port.disconnected(`a:${i}`)
+      port.updateLinkCount(`a:${i}`, 1)
+      port.releaseConnection(`a:${i}`)
     }
     connect(port, "b:1", 5_000)
     expect(shakes("b:1", 100)).toBe(11)
-    expect(port.shakes("b:1", 5_000)).toBe("more than 10 handshakes a second of that address")
+    expect(port.recordHandshake("b:1", 5_000)).toBe(
+      "more than 10 handshakes a second of that address"
+    )
     expect(connect(port, "b:2", 5_000)).toBe("more than 10 connections a second of that address")
     expect([shakes("b:1", 9, 5_300), shakes("b:1", 99, 60_000)]).toEqual([3, 11])
   })
@@ -117,10 +120,11 @@ describe("behind a proxy", () => {
   it("only the limits for all addresses apply", () => {
     const port = new Admission(limits, true)
     for (let i = 0; i < 100; i++) expect(connect(port, `10.0.0.1:${i}`, 0)).toBeUndefined()
-    for (let i = 0; i < 3; i++) expect(port.begun("10.0.0.1:1")).toBeUndefined()
-    for (let i = 0; i < 100; i++) expect(port.shakes("10.0.0.1:1", 0)).toBeUndefined()
-    for (let i = 0; i < 100; i++) expect(port.wasted(port.nameOf("10.0.0.1:1"), 0)).toBe(0)
-    expect(port.begun("10.0.0.1:1")).toBe("3 streams have not done their handshake")
+    for (let i = 0; i < 3; i++) expect(port.admitStream("10.0.0.1:1")).toBeUndefined()
+    for (let i = 0; i < 100; i++) expect(port.recordHandshake("10.0.0.1:1", 0)).toBeUndefined()
+    for (let i = 0; i < 100; i++)
+      expect(port.recordReset(port.getAddressKey("10.0.0.1:1"), 0)).toBe(0)
+    expect(port.admitStream("10.0.0.1:1")).toBe("3 streams have not done their handshake")
     expect(port.size()).toEqual({ addresses: 0, unproven: 3 })
   })
 })
@@ -131,7 +135,7 @@ it("P8: forgets addresses without connections first, and first those within thei
   connect(port, "stays:0", 0, () => (closed = true))
   for (let i = 0; i < 1_000; i++) {
     connect(port, `10.0.0.${i}:1`, i)
-    port.disconnected(`10.0.0.${i}:1`)
+    port.releaseConnection(`10.0.0.${i}:1`)
     expect(port.size().addresses).toBeLessThanOrEqual(limits.addressesMax)
   }
   for (let i = 0; i < 2; i++) connect(port, `stays:${i + 1}`, 2_000)
@@ -140,8 +144,8 @@ it("P8: forgets addresses without connections first, and first those within thei
 })
 
 it("an address whose requests are wasted has to wait, and no other one", () => {
-  const port = new Admission({ ...limits, wastedPerSecond: 5 })
-  const waste = (remote: string, atMs: number) => port.wasted(port.nameOf(remote), atMs)
+  const port = new Admission({ ...limits, resetsPerSecond: 5 })
+  const waste = (remote: string, atMs: number) => port.recordReset(port.getAddressKey(remote), atMs)
   for (const remote of ["a:1", "b:1"]) expect(connect(port, remote, 0)).toBeUndefined()
   const waits = Array.from({ length: 9 }, () => waste("a:1", 0))
   expect(waits).toEqual([0, 0, 0, 0, 0, 200, 400, 600, 800])
@@ -163,5 +167,5 @@ it("takes half of an IPv6 address for one customer", () => {
     "fe80::1%eth0:7001": "fe80:0:0:0::/64",
     "::1:7001": "0:0:0:0::/64"
   }
-  for (const [remote, address] of Object.entries(names)) expect(addressOf(remote)).toBe(address)
+  for (const [remote, address] of Object.entries(names)) expect(toAddressKey(remote)).toBe(address)
 })

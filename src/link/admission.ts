@@ -6,26 +6,26 @@ import { assert } from "../base/assert.ts"
 import { type Limits, portConnectionsMax } from "../base/limits.ts"
 import { RateLimiter } from "../base/rateLimiter.ts"
 
-interface Address {
+interface AddressState {
   connections: number
   /** Streams whose handshake is not done. */
-  unproven: number
+  handshakes: number
   readonly limiter: RateLimiter
   /** Limits its requests that end without an answer that anybody needs. */
-  readonly wasted: RateLimiter
+  readonly resets: RateLimiter
 }
 
-interface Open {
+interface OpenConnection {
   readonly address: string
   /** Links on the connection whose handshake is done. */
   links: number
   /** A handshake has begun on it. The first one was counted with the connection. */
-  shaken: boolean
+  handshakeStarted: boolean
   readonly close: () => void
 }
 
 /** A failed handshake counts as so many more connections. */
-const FAILED_COST = 8
+const FAILED_HANDSHAKE_COST = 8
 
 export class Admission {
   /** Connections and streams that were refused, by the limit that they met; failed handshakes. */
@@ -39,45 +39,47 @@ export class Admission {
   }
   private readonly limits: Limits
   /** All connections come from one proxy, so limits per address would not make sense. */
-  private readonly shared: boolean
-  private readonly addresses = new Map<string, Address>()
+  private readonly isBehindProxy: boolean
+  private readonly addresses = new Map<string, AddressState>()
   /** All connections. The one that was used longest ago comes first. */
-  private readonly open = new Map<string, Open>()
-  private unproven = 0
+  private readonly open = new Map<string, OpenConnection>()
+  private handshakes = 0
 
   constructor(limits: Limits, shared = false) {
     this.limits = limits
-    this.shared = shared
+    this.isBehindProxy = shared
   }
 
   /**
-   * Returns why a connection is refused. Otherwise call `disconnected` when it ends. If there is no
-   * room for it, this closes the one without a link that was used longest ago.
+   * Returns why a connection is refused. Otherwise call `releaseConnection` when it ends. If there
+   * is no room for it, this closes the one without a link that was used longest ago.
    */
-  connected(remote: string, close: () => void, atMs: number): string | undefined {
+  admitConnection(remote: string, close: () => void, atMs: number): string | undefined {
     const { connectionsPerAddressMax, handshakesPerSecond } = this.limits
-    const address = this.shared ? undefined : (this.known(remote) ?? this.add(remote, atMs))
-    if (address !== undefined && address.wasted.waitMs(atMs) > 0) {
+    const address = this.isBehindProxy
+      ? undefined
+      : (this.findAddress(remote) ?? this.add(remote, atMs))
+    if (address !== undefined && address.resets.waitMs(atMs) > 0) {
       this.counters.wasted++
       return "that address gave up too many requests, or had too many refused"
     }
-    if (address?.limiter.allows(0, atMs) === false) {
+    if (address?.limiter.tryTake(0, atMs) === false) {
       this.counters.rate++
       return `more than ${handshakesPerSecond} connections a second of that address`
     }
-    const name = addressOf(remote)
+    const name = toAddressKey(remote)
     const isCrowded = address !== undefined && address.connections >= connectionsPerAddressMax
     if (isCrowded || this.open.size >= portConnectionsMax(this.limits)) {
       this.counters.connections++
-      if (!this.closeSpare(isCrowded ? name : undefined)) return "all connections have links"
+      if (!this.evictConnection(isCrowded ? name : undefined)) return "all connections have links"
     }
-    this.open.set(remote, { address: name, links: 0, shaken: false, close })
+    this.open.set(remote, { address: name, links: 0, handshakeStarted: false, close })
     if (address !== undefined) address.connections++
     return undefined
   }
 
   /** A request came on the connection. */
-  used(remote: string): void {
+  touch(remote: string): void {
     const connection = this.open.get(remote)
     if (connection === undefined) return
     this.open.delete(remote)
@@ -85,116 +87,118 @@ export class Admission {
   }
 
   /** A link on the connection has done its handshake (1), or has ended after it (-1). */
-  linked(remote: string, change: 1 | -1): void {
+  updateLinkCount(remote: string, change: 1 | -1): void {
     const connection = this.open.get(remote)
     if (connection !== undefined) connection.links += change
   }
 
   /** May be called again for a connection that was closed to make room. */
-  disconnected(remote: string): void {
+  releaseConnection(remote: string): void {
     if (!this.open.delete(remote)) return
-    const address = this.known(remote)
+    const address = this.findAddress(remote)
     if (address !== undefined) address.connections--
   }
 
   /**
    * Counts a request that its client gave up, or that was refused: it costs a node as much as one
    * that it serves. Returns for how many milliseconds the address is above its rate.
-   * @param address see {@link nameOf}
+   * @param address see {@link getAddressKey}
    */
-  wasted(address: string, atMs: number): number {
-    const wasted = this.addresses.get(address)?.wasted
+  recordReset(address: string, atMs: number): number {
+    const wasted = this.addresses.get(address)?.resets
     if (wasted === undefined) return 0
     const waitMs = wasted.waitMs(atMs)
-    return waitMs < this.limits.wastedMsMax ? wasted.take(0, atMs) : waitMs
+    return waitMs < this.limits.resetPenaltyMsMax ? wasted.take(0, atMs) : waitMs
   }
 
   /** Returns the name of an address; empty where all clients have that of a proxy. */
-  nameOf(remote: string): string {
-    return this.shared ? "" : addressOf(remote)
+  getAddressKey(remote: string): string {
+    return this.isBehindProxy ? "" : toAddressKey(remote)
   }
 
   /**
    * Counts a handshake before it begins. Returns why it is refused: its address is above its rate.
    * Then let the connection take no more streams, because a refused connection costs less.
    */
-  shakes(remote: string, atMs: number): string | undefined {
+  recordHandshake(remote: string, atMs: number): string | undefined {
     const connection = this.open.get(remote)
-    const isFirst = connection?.shaken === false
-    if (connection !== undefined) connection.shaken = true
-    if (isFirst || this.known(remote)?.limiter.allows(0, atMs) !== false) return undefined
+    const isFirst = connection?.handshakeStarted === false
+    if (connection !== undefined) connection.handshakeStarted = true
+    if (isFirst || this.findAddress(remote)?.limiter.tryTake(0, atMs) !== false) return undefined
     this.counters.rate++
     return `more than ${this.limits.handshakesPerSecond} handshakes a second of that address`
   }
 
-  /** Returns why a stream is refused. Otherwise call `settled` when its handshake has ended. */
-  begun(remote: string): string | undefined {
+  /**
+   * Returns why a stream is refused. Otherwise call `finishHandshake` when its handshake has ended.
+   */
+  admitStream(remote: string): string | undefined {
     const { handshakesOpenMax, handshakesOpenPerAddressMax } = this.limits
-    if (this.unproven >= handshakesOpenMax) {
+    if (this.handshakes >= handshakesOpenMax) {
       this.counters.streamsOfAll++
       return `${handshakesOpenMax} streams have not done their handshake`
     }
-    const address = this.known(remote)
-    if (address !== undefined && address.unproven >= handshakesOpenPerAddressMax) {
+    const address = this.findAddress(remote)
+    if (address !== undefined && address.handshakes >= handshakesOpenPerAddressMax) {
       this.counters.streams++
       return `${handshakesOpenPerAddressMax} streams of that address have not done their handshake`
     }
-    this.unproven++
-    if (address !== undefined) address.unproven++
+    this.handshakes++
+    if (address !== undefined) address.handshakes++
     return undefined
   }
 
   /** @param done false: the handshake failed, or took too long */
-  settled(remote: string, done: boolean, atMs: number): void {
-    assert(this.unproven > 0, "a handshake ends once")
-    this.unproven--
-    const address = this.known(remote)
+  finishHandshake(remote: string, done: boolean, atMs: number): void {
+    assert(this.handshakes > 0, "a handshake ends once")
+    this.handshakes--
+    const address = this.findAddress(remote)
     if (address === undefined) return
-    address.unproven--
+    address.handshakes--
     if (done) return
     this.counters.failed++
     // Count no more than the rate allows, so that a node that was suspended locks out nobody.
-    for (let left = FAILED_COST; left > 0; left--) address.limiter.allows(0, atMs)
+    for (let left = FAILED_HANDSHAKE_COST; left > 0; left--) address.limiter.tryTake(0, atMs)
   }
 
   size(): { readonly addresses: number; readonly unproven: number } {
-    return { addresses: this.addresses.size, unproven: this.unproven }
+    return { addresses: this.addresses.size, unproven: this.handshakes }
   }
 
   /** Closes the connection without a link that was used longest ago, of one address or of all. */
-  private closeSpare(address: string | undefined): boolean {
+  private evictConnection(address: string | undefined): boolean {
     for (const [remote, connection] of this.open) {
       if (connection.links > 0 || (address ?? connection.address) !== connection.address) continue
-      this.disconnected(remote)
+      this.releaseConnection(remote)
       connection.close()
       return true
     }
     return false
   }
 
-  private known(remote: string): Address | undefined {
-    return this.shared ? undefined : this.addresses.get(addressOf(remote))
+  private findAddress(remote: string): AddressState | undefined {
+    return this.isBehindProxy ? undefined : this.addresses.get(toAddressKey(remote))
   }
 
-  private add(remote: string, atMs: number): Address {
-    if (this.addresses.size >= this.limits.addressesMax) this.makeRoom(atMs)
-    const { handshakesPerSecond, handshakesBurst, wastedPerSecond, rateBurstMs } = this.limits
+  private add(remote: string, atMs: number): AddressState {
+    if (this.addresses.size >= this.limits.addressesMax) this.evictAddresses(atMs)
+    const { handshakesPerSecond, handshakesBurst, resetsPerSecond, rateBurstMs } = this.limits
     const limiterOf = (messagesPerSecond: number, burstMs: number): RateLimiter =>
       new RateLimiter({ messagesPerSecond, bytesPerSecond: 1, burstMs })
     const address = {
       connections: 0,
-      unproven: 0,
+      handshakes: 0,
       limiter: limiterOf(handshakesPerSecond, (1_000 * handshakesBurst) / handshakesPerSecond),
-      wasted: limiterOf(wastedPerSecond, rateBurstMs)
+      resets: limiterOf(resetsPerSecond, rateBurstMs)
     }
-    this.addresses.set(addressOf(remote), address)
+    this.addresses.set(toAddressKey(remote), address)
     return address
   }
 
   /** Forgets addresses without connections: those within their rate, or all if there are none. */
-  private makeRoom(atMs: number): void {
-    const empty = [...this.addresses].filter(([, it]) => it.connections + it.unproven === 0)
-    const idle = empty.filter(([, { limiter }]) => limiter.idle(atMs))
+  private evictAddresses(atMs: number): void {
+    const empty = [...this.addresses].filter(([, it]) => it.connections + it.handshakes === 0)
+    const idle = empty.filter(([, { limiter }]) => limiter.isIdle(atMs))
     for (const [name] of idle.length > 0 ? idle : empty) this.addresses.delete(name)
   }
 }
@@ -203,7 +207,7 @@ export class Admission {
  * The IPv4 address of `address:port`, or the first half of an IPv6 address: one customer has all of
  * the rest.
  */
-export const addressOf = (name: string): string => {
+export const toAddressKey = (name: string): string => {
   const remote = name.slice(0, name.lastIndexOf(":"))
   const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(remote)
   if (mapped !== null) return mapped[1]!

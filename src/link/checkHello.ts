@@ -1,11 +1,11 @@
-import { bytesEqual, hexOf } from "../base/bytes.ts"
+import { bytesEqual, toHex } from "../base/bytes.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { type Hello, LINK_VERSIONS } from "../wire/channelHello.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
 
 /** Returns why two hellos do not fit together. The `check` of every `ChannelPort` uses it. */
 export const checkHello = (ours: Hello, theirs: Hello): Goodbye | undefined => {
-  const [we, they] = [who(ours), who(theirs)]
+  const [we, they] = [describeSender(ours), describeSender(theirs)]
   if (!LINK_VERSIONS.includes(theirs.version)) {
     const spoken = LINK_VERSIONS.join(" and ")
     const what = `${they} speaks link version ${theirs.version}, ${we} speaks ${spoken}`
@@ -16,7 +16,7 @@ export const checkHello = (ours: Hello, theirs: Hello): Goodbye | undefined => {
     return { code: "wrong_group", detail: `${what}: check the address in the group file` }
   }
   if (!bytesEqual(theirs.groupDigest, ours.groupDigest)) {
-    const [here, there] = [short(ours.groupDigest), short(theirs.groupDigest)]
+    const [here, there] = [toShortHex(ours.groupDigest), toShortHex(theirs.groupDigest)]
     const what = `group "${ours.group}" has digest ${there} at ${they}, ${here} at ${we}`
     const differs = "epoch, faults, f, durable, the node ids or keys differ"
     return { code: "wrong_group", detail: `${what}: ${differs}; use one group file everywhere` }
@@ -37,10 +37,11 @@ export const checkHello = (ours: Hello, theirs: Hello): Goodbye | undefined => {
  * A member with a new store has lost its log, and might contradict its earlier messages.
  * @param first the member's first store id in hexadecimal, if one is known
  */
-export const checkStore = (first: string | undefined, theirs: Hello): Goodbye | undefined => {
-  if (first === undefined || first === hexOf(theirs.storeId)) return undefined
-  const stores = `${short(theirs.storeId)}, first ${first.slice(0, 16)}`
-  const what = `${who(theirs)} has another store than before (${stores}): it has lost its log`
+export const checkStoreId = (first: string | undefined, theirs: Hello): Goodbye | undefined => {
+  if (first === undefined || first === toHex(theirs.storeId)) return undefined
+  const stores = `${toShortHex(theirs.storeId)}, first ${first.slice(0, 16)}`
+  const what =
+    `${describeSender(theirs)} has another store than before ` + `(${stores}): it has lost its log`
   const remedy = "restore its data folder, or replace it by a member with a new id"
   return { code: "wrong_store", detail: `${what}; ${remedy}` }
 }
@@ -50,7 +51,7 @@ export const checkStore = (first: string | undefined, theirs: Hello): Goodbye | 
  * contradict the messages that are missing.
  * @param last the last of this node's messages that the member can have received
  */
-export const checkHeard = (
+export const checkRollback = (
   self: NodeId,
   { node, heard }: Hello,
   last: number
@@ -64,12 +65,13 @@ export const checkHeard = (
 }
 
 /** Returns a goodbye when a peer is not the node that the group file has at its address. */
-export const wrongNode = (node: NodeId, address: string, theirs: Hello): Goodbye | undefined => {
+export const checkNodeId = (node: NodeId, address: string, theirs: Hello): Goodbye | undefined => {
   if (theirs.node === node) return undefined
   const what = `${address} is node ${theirs.node}, not ${node}`
   return { code: "wrong_group", detail: `${what}: check the group file's addresses` }
 }
 
-const who = (hello: Hello): string => (hello.node === 0 ? "a client" : `node ${hello.node}`)
+const describeSender = (hello: Hello): string =>
+  hello.node === 0 ? "a client" : `node ${hello.node}`
 
-const short = (bytes: Uint8Array): string => hexOf(bytes.subarray(0, 8))
+const toShortHex = (bytes: Uint8Array): string => toHex(bytes.subarray(0, 8))

@@ -1,27 +1,31 @@
 /** An attacker changes packets of a proven link: only sent messages arrive, and in order. */
 import { describe, expect, it } from "vitest"
-import { accepting, dialing } from "../../test/support/handshakes.ts"
+import { makeAcceptor, makeDialer } from "../../test/support/handshakes.ts"
 import {
-  helloOf,
-  pairOf,
+  makeHello,
+  makeLinkPair,
   phaseMessage,
+  receivedSequences,
   retransmit,
-  Side,
-  sequences,
-  small
+  SMALL_LIMITS,
+  TestLink
 } from "../../test/support/link.ts"
-import { seedsOf } from "../../test/support/seeds.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import type { Packet } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
 import { encodeFrame } from "../wire/frame.ts"
-import type { LinkStrength } from "../wire/linkHello.ts"
-import { isBad } from "./link.ts"
+import type { SecurityLevel } from "../wire/linkHello.ts"
+import { isPeerViolation } from "./link.ts"
 
 /** Two members on an open link, the first of which dialled. */
-const proven = (strength: LinkStrength): [Side, Side] =>
-  pairOf(
-    { hello: helloOf(1), limits: small, handshake: dialing({ strength }) },
-    { hello: helloOf(2), limits: small, handshake: accepting({ strengths: [strength] }) }
+const proven = (security: SecurityLevel): [TestLink, TestLink] =>
+  makeLinkPair(
+    { hello: makeHello(1), limits: SMALL_LIMITS, handshake: makeDialer({ security }) },
+    {
+      hello: makeHello(2),
+      limits: SMALL_LIMITS,
+      handshake: makeAcceptor({ securityLevels: [security] })
+    }
   )
 
 const flipped = (random: Prng, bytes: Uint8Array): Uint8Array => {
@@ -77,13 +81,13 @@ const same = (a: ReadonlyArray<Packet>, b: ReadonlyArray<Packet>): boolean =>
 describe.each(["encrypted"] as const)("on %s links", (strength) => {
   it.each([
     ["altered", 100],
-    ["too_large", small.batchBytesMax + 1]
+    ["too_large", SMALL_LIMITS.batchBytesMax + 1]
   ])("an injected frame ends the link with %s, but is not the peer's fault", (code, length) => {
     const [, b] = proven(strength)
     const channel = b.channel!
     b.core.receive({ frame: new Uint8Array(length), tag: new Uint8Array(16) })
     expect(b.core.end?.goodbye?.code).toBe(code)
-    expect(isBad(channel, b.core.end!)).toBe(false)
+    expect(isPeerViolation(channel, b.core.end!)).toBe(false)
   })
 
   it("large and small messages arrive in order", () => {
@@ -94,12 +98,12 @@ describe.each(["encrypted"] as const)("on %s links", (strength) => {
       b.release()
       a.take(b.flushAll())
     }
-    expect(sequences(b)).toEqual(Array.from({ length: 20 }, (_, i) => i + 1))
+    expect(receivedSequences(b)).toEqual(Array.from({ length: 20 }, (_, i) => i + 1))
   })
 
   it("no attack adds, changes or removes a message", () => {
     let [cuts, arrived] = [0, 0]
-    for (let seed = 0; seed < seedsOf(75); seed++) {
+    for (let seed = 0; seed < scaleSeeds(75); seed++) {
       const random = new Prng(seed)
       const [a, b] = proven(strength)
       const [, other] = proven(strength)
@@ -124,7 +128,7 @@ describe.each(["encrypted"] as const)("on %s links", (strength) => {
         known.all.push(...packets, ...back)
         if (!b.core.isClosed) a.take(back)
         // What has arrived is always the beginning of what was sent.
-        const got = sequences(b)
+        const got = receivedSequences(b)
         expect(got, `seed ${seed}`).toEqual(got.map((_, i) => i + 1))
       }
       arrived += b.got.length
@@ -136,8 +140,8 @@ describe.each(["encrypted"] as const)("on %s links", (strength) => {
       cuts++
       expect(b.core.end).toMatchObject({ by: "us", goodbye: { code: "altered" } })
     }
-    expect(cuts).toBeGreaterThan(seedsOf(25))
-    expect(arrived).toBeGreaterThan(seedsOf(250))
+    expect(cuts).toBeGreaterThan(scaleSeeds(25))
+    expect(arrived).toBeGreaterThan(scaleSeeds(250))
   })
 })
 
@@ -149,8 +153,8 @@ describe("a goodbye without a tag", () => {
   }
 
   it("from a host that gave up the handshake is no attack", () => {
-    const a = new Side({ hello: helloOf(1), handshake: dialing() })
-    const b = new Side({ hello: helloOf(2), handshake: accepting() })
+    const a = new TestLink({ hello: makeHello(1), handshake: makeDialer() })
+    const b = new TestLink({ hello: makeHello(2), handshake: makeAcceptor() })
     b.take(a.flushAll())
     b.core.close({ code: "deadline_exceeded", detail: "the handshake took too long" })
     a.take(b.flushAll())

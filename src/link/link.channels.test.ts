@@ -1,40 +1,40 @@
 /** Channels of one link have their own credit, and take turns. */
 import { describe, expect, it } from "vitest"
 import {
-  helloOf,
-  members,
-  messages,
-  opened,
-  packet,
-  pairOf,
+  deliverAll,
+  linkMembers,
+  makeHello,
+  makeLinkPair,
+  makeOpenLink,
+  makePacket,
+  messagesFrame,
   phaseMessage,
-  plainDialer,
-  pump,
+  plaintextDialer,
+  receivedSequences,
   retransmit,
-  Side,
-  sequences,
-  small
+  SMALL_LIMITS,
+  TestLink
 } from "../../test/support/link.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
 
 describe("credit", () => {
   it("stops all messages but control until the receiver has processed the others", () => {
-    const [a, b] = members(small)
+    const [a, b] = linkMembers(SMALL_LIMITS)
     for (let i = 1; i < 10; i++) a.channel!.send(phaseMessage(i, 900))
-    pump(a, b)
-    const first = sequences(b).length
+    deliverAll(a, b)
+    const first = receivedSequences(b).length
     expect(first).toBeLessThan(9)
     a.channel!.send(retransmit(3))
-    pump(a, b)
+    deliverAll(a, b)
     expect(b.got.at(-1), "control passes").toEqual(retransmit(3))
     b.release()
-    pump(a, b)
-    expect(sequences(b)).toEqual(Array.from({ length: 9 }, (_, i) => i + 1))
+    deliverAll(a, b)
+    expect(receivedSequences(b)).toEqual(Array.from({ length: 9 }, (_, i) => i + 1))
   })
 
   it("is not needed by control messages, which share a frame", () => {
-    const [a, b] = members(small)
+    const [a, b] = linkMembers(SMALL_LIMITS)
     const asks = Array.from({ length: 150 }, (_, i) => {
       return {
         kind: "retransmitLane",
@@ -45,48 +45,48 @@ describe("credit", () => {
     })
     a.channel!.send(phaseMessage(1, 500))
     for (const ask of asks) a.channel!.send(ask)
-    pump(a, b)
+    deliverAll(a, b)
     expect(b.core.end).toBeUndefined()
     expect(b.got.filter(({ kind }) => kind === "retransmitLane")).toEqual(asks)
-    expect(sequences(b)).toEqual([1])
+    expect(receivedSequences(b)).toEqual([1])
   })
 
   it("belongs to one channel: a group that stands still delays no other", () => {
-    const stuck = new Side({ hello: helloOf(2, { group: "h" }) })
-    const [a, b] = pairOf(
-      { hello: helloOf(1), limits: small },
+    const stuck = new TestLink({ hello: makeHello(2, { group: "h" }) })
+    const [a, b] = makeLinkPair(
+      { hello: makeHello(1), limits: SMALL_LIMITS },
       {
-        hello: helloOf(2),
-        limits: small,
+        hello: makeHello(2),
+        limits: SMALL_LIMITS,
         receive: (channel) => channel.release(),
         offered: ({ group }) => (group === "h" ? stuck.port : undefined)
       }
     )
-    const other = new Side({ hello: helloOf(1, { group: "h" }) })
+    const other = new TestLink({ hello: makeHello(1, { group: "h" }) })
     a.core.open(other.port)
-    pump(a, b)
+    deliverAll(a, b)
     for (let i = 1; i < 11; i++) other.channel!.send(phaseMessage(i, 900))
     for (let i = 1; i < 30; i++) {
       a.channel!.send(phaseMessage(i, 900))
-      pump(a, b)
+      deliverAll(a, b)
     }
-    expect(sequences(stuck).length).toBeLessThan(10)
-    expect(sequences(b).length).toBe(29)
+    expect(receivedSequences(stuck).length).toBeLessThan(10)
+    expect(receivedSequences(b).length).toBe(29)
   })
 
   it("runs out for a client that does not read, which must ask for later answers again", () => {
     const marks = recordMarks(() => {
-      const [client, node] = pairOf(
-        { hello: helloOf(0), limits: small },
-        { hello: helloOf(1), limits: small }
+      const [client, node] = makeLinkPair(
+        { hello: makeHello(0), limits: SMALL_LIMITS },
+        { hello: makeHello(1), limits: SMALL_LIMITS }
       )
       const session = "s".repeat(22)
       for (let index = 1; index < 30; index++) {
         node.channel!.send({ kind: "reply", session, index, body: new Uint8Array(900) })
       }
-      expect(node.channel!.queuedBytes).toBeLessThan(2 * small.creditBytes + 2000)
+      expect(node.channel!.queuedBytes).toBeLessThan(2 * SMALL_LIMITS.creditBytes + 2000)
       for (let i = 0; i < 20; i++) {
-        pump(client, node)
+        deliverAll(client, node)
         client.release()
         client.core.tick(i)
       }
@@ -102,10 +102,10 @@ describe("credit", () => {
   })
 
   it("must not be exceeded", () => {
-    const side = opened(small)
+    const side = makeOpenLink(SMALL_LIMITS)
     let cut = 0
     for (let i = 3; i < 12 && !side.core.isClosed; i++) {
-      side.core.receive(packet(i, messages(phaseMessage(i, 1900))))
+      side.core.receive(makePacket(i, messagesFrame(phaseMessage(i, 1900))))
       cut = i
     }
     expect(cut).toBe(5)
@@ -115,29 +115,29 @@ describe("credit", () => {
 
 describe("channels of a link", () => {
   it("take the largest body together with the longest metadata", () => {
-    const [client, node] = pairOf({ hello: helloOf(0) }, { hello: helloOf(2) })
-    pump(client, node)
+    const [client, node] = makeLinkPair({ hello: makeHello(0) }, { hello: makeHello(2) })
+    deliverAll(client, node)
     const body = new Uint8Array(LIMITS.bodyBytesMax)
     const metadata = new Uint8Array(LIMITS.metadataBytesMax)
     client.channel!.send({ kind: "oneWay", method: 1, body, metadata })
-    pump(client, node)
+    deliverAll(client, node)
     expect(node.core.end).toBeUndefined()
     expect(node.got).toHaveLength(1)
   })
 
   it("take turns: a small message passes between the fragments of another channel", () => {
-    const second = new Side({ hello: helloOf(2, { group: "h" }) })
-    const [a, b] = pairOf(
-      { hello: helloOf(1), limits: small },
+    const second = new TestLink({ hello: makeHello(2, { group: "h" }) })
+    const [a, b] = makeLinkPair(
+      { hello: makeHello(1), limits: SMALL_LIMITS },
       {
-        hello: helloOf(2),
-        limits: small,
+        hello: makeHello(2),
+        limits: SMALL_LIMITS,
         offered: ({ group }) => (group === "h" ? second.port : undefined)
       }
     )
-    const other = new Side({ hello: helloOf(1, { group: "h" }) })
+    const other = new TestLink({ hello: makeHello(1, { group: "h" }) })
     a.core.open(other.port)
-    pump(a, b)
+    deliverAll(a, b)
     a.channel!.send(phaseMessage(1, 1900))
     other.channel!.send(phaseMessage(1, 10))
     a.channel!.send(retransmit(1))
@@ -154,14 +154,14 @@ describe("channels of a link", () => {
 
 describe("a channel that is replaced before it has answered", () => {
   it("sends only its goodbye, and the link stays open", () => {
-    const b = new Side({ hello: helloOf(2) })
-    const a = new Side({ hello: helloOf(1), handshake: plainDialer() })
-    pump(a, b)
+    const b = new TestLink({ hello: makeHello(2) })
+    const a = new TestLink({ hello: makeHello(1), handshake: plaintextDialer() })
+    deliverAll(a, b)
     a.core.open(a.port)
     b.take(a.flushAll())
     b.channel!.send(retransmit(1))
     b.channel!.close({ code: "replaced", detail: "a newer one" })
-    pump(a, b)
+    deliverAll(a, b)
     expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
     expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["replaced"])
     expect(a.got).toEqual([])

@@ -9,9 +9,9 @@ describe("a keep-alive", () => {
     const link = new KeepAlive(LIMITS)
     const sent: Array<number> = []
     for (let ms = 0; ms <= 3 * keepAliveMs; ms += tickMs) {
-      link.received()
+      link.recordReceive()
       if (link.tick(ms) !== "quiet") continue
-      link.sent()
+      link.recordSend()
       sent.push(ms)
     }
     expect(sent.length).toBe(2)
@@ -30,7 +30,7 @@ describe("a keep-alive", () => {
     link.tick(0)
     const wokenMs = 2 * silenceMsMax
     expect(link.tick(wokenMs)).toBe("quiet")
-    link.received()
+    link.recordReceive()
     expect(link.tick(wokenMs + tickMs)).not.toBe("dead")
     expect(link.tick(wokenMs + silenceMsMax)).not.toBe("dead")
   })

@@ -1,19 +1,19 @@
 /** Faults of the peer for which a link closes. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { frame, frameProtobufBytes } from "../../test/support/frames.ts"
+import { arbFrame, encodeFrameProtobuf } from "../../test/support/frames.ts"
 import {
-  helloOf,
+  deliverAll,
   linkHello,
-  messages,
-  opened,
-  opening,
-  packet,
-  pairOf,
-  plainDialer,
-  pump,
+  makeHello,
+  makeLinkPair,
+  makeOpenLink,
+  makePacket,
+  messagesFrame,
+  openingPackets,
+  plaintextDialer,
   retransmit,
-  Side
+  TestLink
 } from "../../test/support/link.ts"
 import { mutate } from "../../test/support/wire.ts"
 import { recordMarks } from "../base/coverageMark.ts"
@@ -42,50 +42,50 @@ describe("a link closes, and tells the peer, for", () => {
     left
   })
   const cases: ReadonlyArray<readonly [string, Packet, string]> = [
-    ["a gap", packet(4, messages(retransmit(1))), "frame 4 where 3 was due"],
-    ["a repeated frame", packet(2, messages(retransmit(1))), "frame 2 where 3 was due"],
+    ["a gap", makePacket(4, messagesFrame(retransmit(1))), "frame 4 where 3 was due"],
+    ["a repeated frame", makePacket(2, messagesFrame(retransmit(1))), "frame 2 where 3 was due"],
     ["garbage", { frame: Uint8Array.of(1, 2, 3) }, "a malformed frame"],
-    ["a second handshake", packet(3, linkHello()), "a second handshake"],
+    ["a second handshake", makePacket(3, linkHello()), "a second handshake"],
     ["a tag", { frame: new Uint8Array(4), tag: new Uint8Array(16) }, "an unexpected tag"],
     [
       "a channel was opened twice",
-      packet(3, { kind: "open", channel: 1, hello: helloOf(2) }),
+      makePacket(3, { kind: "open", channel: 1, hello: makeHello(2) }),
       "a channel was opened twice"
     ],
     [
       "a channel that was never opened",
-      packet(3, { ...messages(retransmit(1)), channel: 5 } as FrameContent),
+      makePacket(3, { ...messagesFrame(retransmit(1)), channel: 5 } as FrameContent),
       "channel 5 was never opened"
     ],
     [
       "credit that goes back",
-      packet(3, messages(retransmit(1)), 7),
+      makePacket(3, messagesFrame(retransmit(1)), 7),
       "credit 7, lower than 2097152 before"
     ],
     [
       "fragments of a malformed envelope",
-      packet(3, fragment(9, 0)),
+      makePacket(3, fragment(9, 0)),
       "fragments of a malformed envelope"
     ],
     [
       "fragments of an envelope that is too large",
-      packet(3, fragment(9, LIMITS.bodyBytesMax + LIMITS.metadataBytesMax + 1024)),
+      makePacket(3, fragment(9, LIMITS.bodyBytesMax + LIMITS.metadataBytesMax + 1024)),
       "an envelope of 1053705 bytes, at most 1053696 are taken"
     ],
     [
       "a client's message from a member",
-      packet(3, messages(retransmit(1), request)),
+      makePacket(3, messagesFrame(retransmit(1), request)),
       '"request" from a member'
     ],
     [
       "a reply from a member",
-      packet(3, messages({ kind: "reply", session, index: 1, body })),
+      makePacket(3, messagesFrame({ kind: "reply", session, index: 1, body })),
       '"reply" from a member'
     ]
   ]
   for (const [what, third, detail] of cases) {
     it(what, () => {
-      const side = opened()
+      const side = makeOpenLink()
       side.core.receive(third)
       const goodbye = {
         code: "malformed",
@@ -99,31 +99,31 @@ describe("a link closes, and tells the peer, for", () => {
   }
 
   it("messages before the handshake, and before the channel is open", () => {
-    const early = new Side({ hello: helloOf(1) })
-    early.core.receive(packet(1, messages(retransmit(1))))
+    const early = new TestLink({ hello: makeHello(1) })
+    early.core.receive(makePacket(1, messagesFrame(retransmit(1))))
     expect(early.core.end?.goodbye?.detail).toContain("before the link is open")
-    const dialer = new Side({ hello: helloOf(1), handshake: plainDialer() })
+    const dialer = new TestLink({ hello: makeHello(1), handshake: plaintextDialer() })
     dialer.core.open(dialer.port)
-    dialer.core.receive(opening(helloOf(2))[0])
-    dialer.core.receive(packet(2, messages(retransmit(1))))
+    dialer.core.receive(openingPackets(makeHello(2))[0])
+    dialer.core.receive(makePacket(2, messagesFrame(retransmit(1))))
     expect(dialer.core.end?.goodbye?.detail).toContain("before the channel is open")
   })
 
   it("a frame over batchBytesMax, and over 4 KiB before the handshake, unread", () => {
-    const side = opened()
+    const side = makeOpenLink()
     side.core.receive({ frame: new Uint8Array(LIMITS.batchBytesMax + 1) })
     expect(side.core.end?.goodbye).toMatchObject({ code: "too_large" })
     expect(side.core.end?.text).toContain("2097153 bytes, at most 2097152")
-    const early = new Side({ hello: helloOf(1) })
+    const early = new TestLink({ hello: makeHello(1) })
     early.core.receive({ frame: new Uint8Array(4097) })
     expect(early.core.end?.text).toContain("4097 bytes, at most 4096")
   })
 
   it("a phase message from a client, a request from a node", () => {
-    const [client, node] = pairOf({ hello: helloOf(0) }, { hello: helloOf(1) })
+    const [client, node] = makeLinkPair({ hello: makeHello(0) }, { hello: makeHello(1) })
     client.channel!.send(request)
     node.channel!.send({ kind: "reply", session, index: 1, body })
-    pump(client, node)
+    deliverAll(client, node)
     expect([client.got.length, node.got.length]).toEqual([1, 1])
     client.channel!.send(retransmit(1))
     node.channel!.send(request)
@@ -135,19 +135,19 @@ describe("a link closes, and tells the peer, for", () => {
   })
 
   it("a gap, and sets a mark", () => {
-    const marks = recordMarks(() => opened().core.receive(packet(4, messages())))
+    const marks = recordMarks(() => makeOpenLink().core.receive(makePacket(4, messagesFrame())))
     expect(marks.get("link: gap")).toBe(1)
   })
 
   it("random and mutated frames, which never throw", () => {
     const prng = new Prng(17)
-    const valid = fc.sample(frame, { seed: 17, numRuns: 200 }).filter(isShort)
+    const valid = fc.sample(arbFrame, { seed: 17, numRuns: 200 }).filter(isShort)
     let alive = 0
     for (let i = 0; i < 8_000; i++) {
       const isOpen = i % 2 === 0
-      const side = isOpen ? opened() : new Side({ hello: helloOf(1) })
+      const side = isOpen ? makeOpenLink() : new TestLink({ hello: makeHello(1) })
       const next: Frame = { ...prng.pick(valid), sequence: isOpen ? 3 : 1 }
-      side.core.receive({ frame: mutate(prng, frameProtobufBytes(next)) })
+      side.core.receive({ frame: mutate(prng, encodeFrameProtobuf(next)) })
       if (!side.core.isClosed) alive++
       else expect(side.flushAll().length).toBeLessThanOrEqual(2)
     }

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
 import { Prng } from "../base/prng.ts"
-import { Reassembly } from "./link.ts"
+import { Reassembler } from "./link.ts"
 
 describe("an envelope in fragments", () => {
   it("is joined again, whatever the sizes of the fragments", () => {
     const random = new Prng(5)
-    const envelope = new Reassembly()
+    const envelope = new Reassembler()
     for (let round = 0; round < 50; round++) {
       const bytes = random.bytes(1 + random.below(2000))
       let whole: unknown
@@ -21,7 +21,7 @@ describe("an envelope in fragments", () => {
   })
 
   it("takes memory for the bytes that arrived, not for those that are announced", () => {
-    const envelope = new Reassembly()
+    const envelope = new Reassembler()
     for (let came = 1; came <= 1000; came++) {
       envelope.take(Uint8Array.of(1), 1_000_000 - came, 1_000_000)
       expect(envelope.size).toBeLessThanOrEqual(16 * came)
@@ -30,9 +30,9 @@ describe("an envelope in fragments", () => {
 
   it("is refused when it is too large, or its lengths contradict each other", () => {
     const part = new Uint8Array(10)
-    expect(new Reassembly().take(part, 91, 100)).toMatch(/^an envelope of 101 bytes/)
+    expect(new Reassembler().take(part, 91, 100)).toMatch(/^an envelope of 101 bytes/)
     for (const left of [89, 91, 0, 80.5]) {
-      const envelope = new Reassembly()
+      const envelope = new Reassembler()
       envelope.take(part, 90, 100)
       const fault = envelope.take(part, left, 200)
       expect(fault).toMatch(/^a fragment that leaves/)

@@ -1,18 +1,18 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
-  helloOf,
+  deliverAll,
   linkHello,
-  members,
-  packet,
-  pairOf,
+  linkMembers,
+  makeHello,
+  makeLinkPair,
+  makePacket,
   phaseMessage,
-  plainDialer,
-  pump,
+  plaintextDialer,
+  receivedSequences,
   retransmit,
-  Side,
-  sequences,
-  small
+  SMALL_LIMITS,
+  TestLink
 } from "../../test/support/link.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import { LIMITS } from "../base/limits.ts"
@@ -27,8 +27,8 @@ const kinds = (packets: ReadonlyArray<Packet>): ReadonlyArray<string> =>
 
 describe("opening a link", () => {
   it("opens channels after the handshake", () => {
-    const a = new Side({ hello: helloOf(1), handshake: plainDialer() })
-    const b = new Side({ hello: helloOf(2) })
+    const a = new TestLink({ hello: makeHello(1), handshake: plaintextDialer() })
+    const b = new TestLink({ hello: makeHello(2) })
     const channel = a.core.open(a.port)
     channel.send(retransmit(1))
     expect(b.flushAll(), "who was dialled waits").toEqual([])
@@ -43,16 +43,16 @@ describe("opening a link", () => {
     const third = a.flushAll()
     expect(kinds(third), "what is queued waits until the channel is open").toEqual(["open"])
     b.take(third)
-    expect(b.opened).toEqual([helloOf(1)])
-    pump(a, b)
-    expect(a.opened).toEqual([helloOf(2)])
+    expect(b.opened).toEqual([makeHello(1)])
+    deliverAll(a, b)
+    expect(a.opened).toEqual([makeHello(2)])
     expect(b.got).toEqual([retransmit(1)])
   })
 
   it("is refused by the handshake: the other side gets only a goodbye", () => {
-    const a = new Side({ hello: helloOf(1), handshake: plainDialer() })
-    const b = new Side({ hello: helloOf(2) })
-    b.take([packet(1, linkHello(9))])
+    const a = new TestLink({ hello: makeHello(1), handshake: plaintextDialer() })
+    const b = new TestLink({ hello: makeHello(2) })
+    b.take([makePacket(1, linkHello(9))])
     expect(b.core.end?.goodbye?.code).toBe("unsupported_version")
     const sent = b.flushAll()
     expect(kinds(sent)).toEqual(["goodbye"])
@@ -65,50 +65,53 @@ describe("opening a link", () => {
 
 describe("opening a channel", () => {
   it("is refused by check: the goodbye closes the channel only", () => {
-    const [a, b] = pairOf({ hello: helloOf(1) }, { hello: helloOf(2, { group: "h" }) })
-    const goodbye = checkHello(helloOf(2, { group: "h" }), helloOf(1))
+    const [a, b] = makeLinkPair({ hello: makeHello(1) }, { hello: makeHello(2, { group: "h" }) })
+    const goodbye = checkHello(makeHello(2, { group: "h" }), makeHello(1))
     expect(b.ends).toMatchObject([{ by: "us", goodbye }])
     expect(a.ends).toMatchObject([{ by: "peer", goodbye }])
     expect(a.opened.concat(b.opened)).toEqual([])
     expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
     a.core.open(a.port)
-    pump(a, b)
+    deliverAll(a, b)
     expect(a.ends.length, "the next one has a number of its own").toBe(2)
   })
 
   it("is refused between two clients, whatever check returns", () => {
     const check = () => undefined
-    const [a] = pairOf({ hello: helloOf(0), check }, { hello: helloOf(0), check })
+    const [a] = makeLinkPair({ hello: makeHello(0), check }, { hello: makeHello(0), check })
     const goodbye = { code: "wrong_group", detail: "both sides are clients: dial a node" }
     expect(a.ends).toMatchObject([{ goodbye }])
   })
 
   it("can be opened by both sides at once", () => {
-    const called = new Side({ hello: helloOf(1) })
-    const [a, b] = pairOf({ hello: helloOf(1), offered: () => called.port }, { hello: helloOf(2) })
-    const back = new Side({ hello: helloOf(2) })
+    const called = new TestLink({ hello: makeHello(1) })
+    const [a, b] = makeLinkPair(
+      { hello: makeHello(1), offered: () => called.port },
+      { hello: makeHello(2) }
+    )
+    const back = new TestLink({ hello: makeHello(2) })
     a.core.open(a.port)
     b.core.open(back.port)
-    pump(a, b)
+    deliverAll(a, b)
     expect([a, b, called, back].map(({ opened }) => opened.length)).toEqual([2, 2, 1, 1])
     called.channel!.send(phaseMessage(1, 10))
-    pump(a, b)
+    deliverAll(a, b)
     expect([a, b, called, back].map(({ got }) => got.length)).toEqual([0, 0, 0, 1])
   })
 
   it("is refused for an unknown group, and beyond channelsMax", () => {
     const limits = { ...LIMITS, channelsMax: 2 }
     const goodbye: Goodbye = { code: "wrong_group", detail: "no such group" }
-    const [a, b] = pairOf(
-      { hello: helloOf(1) },
-      { hello: helloOf(2), limits, offered: ({ group }) => (group === "g" ? undefined : goodbye) }
+    const [a, b] = makeLinkPair(
+      { hello: makeHello(1) },
+      { hello: makeHello(2), limits, offered: ({ group }) => (group === "g" ? undefined : goodbye) }
     )
-    const other = new Side({ hello: helloOf(1, { group: "h" }) })
+    const other = new TestLink({ hello: makeHello(1, { group: "h" }) })
     a.core.open(other.port)
-    pump(a, b)
+    deliverAll(a, b)
     expect(other.ends).toMatchObject([{ by: "peer", goodbye }])
     for (let i = 0; i < 3; i++) a.core.open(a.port)
-    pump(a, b)
+    deliverAll(a, b)
     expect(a.opened.length).toBe(2)
     expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["overloaded", "overloaded"])
     expect(b.core.channelCount).toBe(2)
@@ -126,7 +129,7 @@ describe("an open link", () => {
   })
 
   it("fills batches up to the target, and sends larger messages alone or in fragments", () => {
-    const [a, b] = members(small)
+    const [a, b] = linkMembers(SMALL_LIMITS)
     const sizes = [100, 100, 100, 100, 100, 100, 650, 1900, 10, 10]
     for (const [i, size] of sizes.entries()) a.channel!.send(phaseMessage(i + 1, size))
     for (let i = 11; i < 31; i++) a.channel!.send(phaseMessage(i, 0))
@@ -139,11 +142,11 @@ describe("an open link", () => {
     expect(lists).toEqual([4, 2, 1, "fragment", "fragment", "fragment", 8, 8, 6])
     for (const { frame: bytes } of packets) expect(bytes.length).toBeLessThan(760)
     b.take(packets)
-    expect(sequences(b)).toEqual(Array.from({ length: 30 }, (_, i) => i + 1))
+    expect(receivedSequences(b)).toEqual(Array.from({ length: 30 }, (_, i) => i + 1))
   })
 
   it("keeps only the newest control message, and adds it to the next frame", () => {
-    const [a, b] = members()
+    const [a, b] = linkMembers()
     for (let i = 1; i < 9; i++) a.channel!.send({ kind: "progress", received: i, finished: 0 })
     a.channel!.send(phaseMessage(1, 10))
     a.channel!.send(retransmit(7))
@@ -155,18 +158,18 @@ describe("an open link", () => {
   })
 
   it("keeps control messages that ask for different things", () => {
-    const [a, b] = members()
+    const [a, b] = linkMembers()
     const asked = [
       { kind: "retransmitLane", lane: "slots", from: 7, to: 20 },
       { kind: "retransmitLane", lane: "slots", from: 7, to: 8 }
     ] as const
     for (const one of asked) a.channel!.send(one)
-    pump(a, b)
+    deliverAll(a, b)
     expect(b.got).toEqual(asked)
   })
 
   it("answers with credit only, on a frame with messages if there is one", () => {
-    const [a, b] = members(small)
+    const [a, b] = linkMembers(SMALL_LIMITS)
     for (const [i, answer] of [retransmit(1), undefined].entries()) {
       a.channel!.send(phaseMessage(i + 1, 1600))
       b.take(a.flushAll())
@@ -177,17 +180,17 @@ describe("an open link", () => {
       const frames = b.flushAll().map(({ frame }) => decodeFrame(frame)!)
       const messages = answer === undefined ? [] : [answer]
       expect(frames).toMatchObject([{ content: { kind: "messages", channel: 1, messages } }])
-      expect(frames[0]!.credit).toBeGreaterThan(small.creditBytes)
+      expect(frames[0]!.credit).toBeGreaterThan(SMALL_LIMITS.creditBytes)
     }
   })
 
   it("closes only the channel whose queue is too long", () => {
     const marks = recordMarks(() => {
-      const [a, b] = members(small)
+      const [a, b] = linkMembers(SMALL_LIMITS)
       for (let i = 1; i < 8; i++) a.channel!.send(phaseMessage(i, 1900))
       expect(a.ends).toMatchObject([{ by: "us", goodbye: { code: "link_overrun" } }])
       expect(a.channel!.queuedBytes).toBe(0)
-      pump(a, b)
+      deliverAll(a, b)
       expect(b.ends).toMatchObject([{ by: "peer", goodbye: { code: "link_overrun" } }])
       expect(b.got, "what was queued is dropped").toEqual([])
       expect([a.core.isOpen, b.core.isOpen]).toEqual([true, true])
@@ -196,14 +199,14 @@ describe("an open link", () => {
   })
 
   it("sends what was queued, then the goodbye, when it closes", () => {
-    const [a, b] = members()
+    const [a, b] = linkMembers()
     const goodbye: Goodbye = { code: "not_ready", detail: "node 1 stops" }
     a.channel!.send(phaseMessage(1, 10))
     a.core.close(goodbye)
     a.channel!.send(phaseMessage(2, 10))
     a.core.close({ code: "replaced", detail: "" })
-    pump(a, b)
-    expect(sequences(b)).toEqual([1])
+    deliverAll(a, b)
+    expect(receivedSequences(b)).toEqual([1])
     for (const [side, by] of [
       [a, "us"],
       [b, "peer"]
@@ -216,29 +219,29 @@ describe("an open link", () => {
   })
 
   it("sends what was queued on a channel that closes, then its goodbye", () => {
-    const [a, b] = members()
+    const [a, b] = linkMembers()
     a.channel!.send(phaseMessage(1, 10))
     a.channel!.close({ code: "replaced", detail: "" })
     a.channel!.send(phaseMessage(2, 10))
-    pump(a, b)
-    expect(sequences(b)).toEqual([1])
+    deliverAll(a, b)
+    expect(receivedSequences(b)).toEqual([1])
     expect(b.ends).toMatchObject([{ by: "peer", goodbye: { code: "replaced" } }])
     expect([a.core.channelCount, b.core.channelCount]).toEqual([0, 0])
   })
 
   it("delivers nothing more after the receiver of a message has closed the channel", () => {
     const goodbye: Goodbye = { code: "replaced", detail: "a newer link" }
-    const [a, b] = members(LIMITS, { receive: (channel) => channel.close(goodbye) })
+    const [a, b] = linkMembers(LIMITS, { receive: (channel) => channel.close(goodbye) })
     for (let i = 1; i < 4; i++) a.channel!.send(phaseMessage(i, 10))
     b.take(a.flushAll())
     expect(b.got.length).toBe(1)
-    pump(a, b)
+    deliverAll(a, b)
     expect(a.ends).toMatchObject([{ by: "peer", goodbye }])
   })
 
   it("tells its channels that the connection broke", () => {
-    const [a] = members()
-    a.core.broken("connection reset")
+    const [a] = linkMembers()
+    a.core.handleDisconnect("connection reset")
     const end = { what: "link", by: "peer", goodbye: undefined, text: "connection reset" }
     expect(a.core.end).toEqual(end)
     expect(a.ends).toEqual([end])
@@ -248,7 +251,7 @@ describe("an open link", () => {
 
 describe("a quiet link", () => {
   it("sends keep-alives, and closes when it receives nothing", () => {
-    const [a, b] = members()
+    const [a, b] = linkMembers()
     for (const side of [a, b]) side.core.tick(1)
     for (const side of [a, b]) side.core.tick(LIMITS.keepAliveMs)
     expect([a.flushAll(), b.flushAll()]).toEqual([[], []])
@@ -266,7 +269,7 @@ describe("a quiet link", () => {
 
 /** Both sides send, flush, take packets, release and tick in any order; then all is drained. */
 const runSchedule = (prng: Prng): void => {
-  const sides = members(small)
+  const sides = linkMembers(SMALL_LIMITS)
   const wires: [Array<Packet>, Array<Packet>] = [[], []]
   const next = [1, 1]
   let nowMs = 1
@@ -301,12 +304,12 @@ const runSchedule = (prng: Prng): void => {
   b.take(wires[0])
   a.take(wires[1])
   for (let i = 0; i < 40; i++) {
-    pump(a, b)
+    deliverAll(a, b)
     for (const side of sides) side.release()
     for (const side of sides) side.core.tick(nowMs++)
   }
   sides.forEach((side, me) => {
-    expect(sequences(sides[1 - me]!)).toEqual(
+    expect(receivedSequences(sides[1 - me]!)).toEqual(
       Array.from({ length: next[me]! - 1 }, (_, i) => i + 1)
     )
     expect(side.channel!.queuedBytes).toBe(0)

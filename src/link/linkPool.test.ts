@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
 import {
-  helloOf,
-  Owner,
+  ChannelRecorder,
+  makeHello,
   phaseMessage,
-  plainAcceptor,
-  plainDialer,
-  sequences
+  plaintextAcceptor,
+  plaintextDialer,
+  receivedSequences
 } from "../../test/support/link.ts"
 import { recordMarks } from "../base/coverageMark.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
@@ -13,8 +13,8 @@ import { LIMITS, type Limits } from "../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../base/ports.ts"
 import { Prng } from "../base/prng.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
-import type { LastingChannel } from "./linkPool.ts"
-import { LinkPool, type Target } from "./linkPool.ts"
+import type { PersistentChannel } from "./linkPool.ts"
+import { LinkPool, type LinkTarget } from "./linkPool.ts"
 
 /** One end of a connection. Packets wait until the test moves them. */
 class End implements Connection {
@@ -30,13 +30,13 @@ class End implements Connection {
   send(packet: Packet): void {
     if (!this.closed) this.sent.push(packet)
   }
-  trust(): void {}
+  markAuthenticated(): void {}
   close(): void {
     this.closed = true
   }
   /** Delivers what was sent up to now. */
   deliver(): void {
-    for (const packet of this.sent.splice(0)) this.other!.events!.packet(packet)
+    for (const packet of this.sent.splice(0)) this.other!.events!.onPacket(packet)
   }
 }
 
@@ -59,9 +59,10 @@ class Hosts {
       clock: { nowMs: () => this.nowMs },
       random: (below) => this.prng.below(below),
       dial: (address, events) => this.dial(name, address, events),
-      accepting: plainAcceptor,
-      wake: () => {},
-      broke: (_, end, wasOpen) => this.broke.push(`${wasOpen ? "open" : "opening"}: ${end.text}`)
+      makeAcceptHandshake: plaintextAcceptor,
+      scheduleFlush: () => {},
+      onLinkEnd: (_, end, wasOpen) =>
+        this.broke.push(`${wasOpen ? "open" : "opening"}: ${end.text}`)
     })
     this.hosts.set(name, host)
     return host
@@ -90,18 +91,18 @@ class Hosts {
   }
   private move(end: End): boolean {
     const packets = end.sent.splice(0)
-    for (const packet of packets) end.other?.events?.packet(packet)
+    for (const packet of packets) end.other?.events?.onPacket(packet)
     const over = end.closed || end.other === undefined
     if (!over || !this.ends.includes(end)) return packets.length > 0
     this.ends = this.ends.filter((it) => it !== end && it !== end.other)
-    end.events?.closed(end.closed ? "closed by this side" : "connection refused")
-    end.other?.events?.closed("closed by the other side")
+    end.events?.onClose(end.closed ? "closed by this side" : "connection refused")
+    end.other?.events?.onClose("closed by the other side")
     return true
   }
   /** Breaks every connection. */
   cut(): void {
     const ends = this.ends.splice(0)
-    for (const end of ends) end.events?.closed("connection reset")
+    for (const end of ends) end.events?.onClose("connection reset")
   }
   pass(ms: number): void {
     for (const until = this.nowMs + ms; this.nowMs < until; ) {
@@ -112,19 +113,23 @@ class Hosts {
   }
 }
 
-const target = (address: string): Target => ({ name: address, address, handshake: plainDialer })
+const target = (address: string): LinkTarget => ({
+  name: address,
+  address,
+  handshake: plaintextDialer
+})
 
-class Member extends Owner {
+class Member extends ChannelRecorder {
   readonly failures: Array<string> = []
-  keep: LastingChannel | undefined
+  keep: PersistentChannel | undefined
   readonly links: LinkPool
   constructor(links: LinkPool, node: number, group = "g", check?: () => Goodbye | undefined) {
-    super({ hello: helloOf(node, { group }), ...(check && { check }) })
+    super({ hello: makeHello(node, { group }), ...(check && { check }) })
     this.links = links
   }
   dials(address: string): this {
-    const failed = (end: { readonly text: string }) => void this.failures.push(end.text)
-    this.keep = this.links.keepChannel(target(address), { ...this.port, failed })
+    const onDialFailed = (end: { readonly text: string }) => void this.failures.push(end.text)
+    this.keep = this.links.openPersistentChannel(target(address), { ...this.port, onDialFailed })
     return this
   }
   offers(): this {
@@ -154,7 +159,7 @@ describe("the links of a host", () => {
     expect(hostA.size).toEqual({ links: 1, channels: 2, targets: 1 })
     other.channel!.send(phaseMessage(1, 10))
     hosts.settle()
-    expect([sequences(second), sequences(b)]).toEqual([[1], []])
+    expect([receivedSequences(second), receivedSequences(b)]).toEqual([[1], []])
   })
 
   it("open a channel for a group that the other host starts later", () => {
@@ -165,7 +170,7 @@ describe("the links of a host", () => {
     hosts.pass(LIMITS.helloTimeoutMs + LIMITS.redialMsMax)
     expect(early.ends.at(-1)?.goodbye?.code).toBe("wrong_group")
     new Member(hostB, 7, "h").offers()
-    hosts.pass(LIMITS.redialRefusedMsMax)
+    hosts.pass(LIMITS.redialRejectedMsMax)
     expect(early.opened.length).toBe(1)
     expect(hosts.dials.length, "over the link there is").toBe(1)
   })
@@ -175,12 +180,12 @@ describe("the links of a host", () => {
     const [hostA, hostB] = [hosts.host("a"), hosts.host("b")]
     const digest = (fill: number) => ({ groupDigest: new Uint8Array(32).fill(fill) })
     const [first, second] = [2, 3].map((fill) => {
-      const owner = new Owner({ hello: helloOf(2, digest(fill)) })
+      const owner = new ChannelRecorder({ hello: makeHello(2, digest(fill)) })
       hostB.offer({ name: "g", digest: digest(fill).groupDigest }, owner.port)
       return owner
     })
-    const late = new Owner({ hello: helloOf(1, digest(3)) })
-    hostA.keepChannel(target("b"), { ...late.port, failed: () => {} })
+    const late = new ChannelRecorder({ hello: makeHello(1, digest(3)) })
+    hostA.openPersistentChannel(target("b"), { ...late.port, onDialFailed: () => {} })
     hosts.settle()
     expect([first!.opened.length, second!.opened.length, late.opened.length]).toEqual([0, 1, 1])
   })
@@ -218,7 +223,7 @@ describe("a link that broke", () => {
   })
 
   it.each<[ErrorCode, number]>([
-    ["wrong_group", LIMITS.redialRefusedMsMax],
+    ["wrong_group", LIMITS.redialRejectedMsMax],
     ["overloaded", LIMITS.redialMsMax]
   ])("is opened with growing pauses while it is refused: %s", (code, mostMs) => {
     const { hosts, a } = two({}, () => ({ code, detail: "why" }))
@@ -248,7 +253,7 @@ describe("a link that wears out", () => {
         b.channel?.release()
       }
       expect(a.channel).not.toBe(first)
-      expect(sequences(b)).toEqual(Array.from({ length: 80 }, (_, i) => i + 1))
+      expect(receivedSequences(b)).toEqual(Array.from({ length: 80 }, (_, i) => i + 1))
       for (const end of a.ends) expect(end.goodbye?.code).toBe("replaced")
       expect(hostA.size.links).toBe(1)
     })
@@ -267,7 +272,7 @@ describe("a link that wears out", () => {
       b.channel!.release()
       expect([a.channel!.isOpen, b.channel!.isOpen]).toEqual([true, true])
     }
-    expect(sequences(b)).toEqual(Array.from({ length: 72 }, (_, i) => i + 1))
+    expect(receivedSequences(b)).toEqual(Array.from({ length: 72 }, (_, i) => i + 1))
     expect([a.opened.length, hosts.dials.length]).toEqual([4, 4])
     expect(hosts.broke.filter((text) => text.includes("too old"))).toEqual([])
   })
@@ -289,7 +294,7 @@ describe("a link that wears out", () => {
 
   it("is replaced when its connection will close soon, and stays open meanwhile", () => {
     const { hosts, a, b } = two()
-    hosts.ends[0]!.events!.leaving("the other side takes no new streams")
+    hosts.ends[0]!.events!.onGoAway("the other side takes no new streams")
     hosts.settle()
     expect([a.opened.length, b.opened.length]).toEqual([2, 2])
     expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["replaced"])
@@ -300,7 +305,7 @@ describe("a link that wears out", () => {
   it("is replaced then as soon as the peer accepts a new one", () => {
     const { hosts, hostB, a } = two()
     hosts.hosts.delete("b")
-    hosts.ends[0]!.events!.leaving("the other side takes no new streams")
+    hosts.ends[0]!.events!.onGoAway("the other side takes no new streams")
     hosts.pass(1_000)
     hosts.hosts.set("b", hostB)
     hosts.pass(2_000)
@@ -311,7 +316,7 @@ describe("a link that wears out", () => {
     const { hosts, hostA, hostB, a, b } = two()
     const [near, far] = hosts.ends
     const displaced = b.channel
-    near!.events!.leaving("the other side takes no new streams")
+    near!.events!.onGoAway("the other side takes no new streams")
     const newNear = hosts.ends[2]!
     // The links shake hands, and the channel is opened on the new one.
     for (const [end, host] of [
@@ -345,7 +350,7 @@ describe("a link that wears out", () => {
   it("is not replaced when no group needs it", () => {
     const { hosts, a } = two()
     a.keep!.close({ code: "cancelled", detail: "" })
-    hosts.ends[0]!.events!.leaving("the other side takes no new streams")
+    hosts.ends[0]!.events!.onGoAway("the other side takes no new streams")
     hosts.settle()
     expect(hosts.dials.length).toBe(1)
   })
@@ -353,7 +358,7 @@ describe("a link that wears out", () => {
   it("is replaced with pauses when each new one is sent away at once", () => {
     const { hosts, a } = two()
     for (let ms = 0; ms < 10_000; ms += 50) {
-      for (const end of hosts.ends) if (end.remote === "b") end.events!.leaving("come back later")
+      for (const end of hosts.ends) if (end.remote === "b") end.events!.onGoAway("come back later")
       hosts.pass(50)
     }
     expect(a.channel!.isOpen).toBe(true)
@@ -379,7 +384,7 @@ describe("a link without use", () => {
     const links = hosts.host("b")
     const [mute, idle] = [new End("x"), new End("y")]
     const events = [mute, idle].map((end) => links.accept(end))
-    events[1]!.packet(openingOf())
+    events[1]!.onPacket(openingOf())
     hosts.pass(LIMITS.helloTimeoutMs + 50)
     expect(hosts.broke).toEqual([
       "opening: deadline_exceeded: the handshake took too long",
@@ -408,8 +413,8 @@ const openingOf = (): Packet => {
       ends.push(new End(address))
       return ends[0]!
     },
-    wake: () => {},
-    broke: () => {}
+    scheduleFlush: () => {},
+    onLinkEnd: () => {}
   })
   new Member(links, 1).dials("b")
   return ends[0]!.sent[0]!

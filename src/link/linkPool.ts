@@ -5,36 +5,36 @@
 import { assert } from "../base/assert.ts"
 import { bytesEqual } from "../base/bytes.ts"
 import { mark } from "../base/coverageMark.ts"
-import { mayRetry } from "../base/errorCode.ts"
+import { isRetryable } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
-import type { Clock, Connection, ConnectionEvents, UnaryEnds } from "../base/ports.ts"
+import type { Clock, Connection, ConnectionEvents, UnaryEndpoints } from "../base/ports.ts"
 import type { Hello } from "../wire/channelHello.ts"
 import type { Goodbye } from "../wire/goodbye.ts"
-import { type Channel, type ChannelPort, LinkDriver, type LinkEnd, textOf } from "./link.ts"
+import { type Channel, type ChannelPort, formatGoodbye, LinkDriver, type LinkEnd } from "./link.ts"
 import type { Handshake } from "./security/handshake.ts"
-import { unaryLimits } from "./unary/unaryLink.ts"
+import { toUnaryLimits } from "./unary/unaryLink.ts"
 
 /** A host to dial. Targets of the same `name` share a link. */
-export interface Target {
+export interface LinkTarget {
   /** Stands for address, strength and expected key. */
   readonly name: string
   readonly address: string
   /** The public key that the host must prove. Absent on a plaintext link. */
   readonly key?: Uint8Array | undefined
   /** Present: the link makes unary calls between these members. Absent: the link is a stream. */
-  readonly unary?: UnaryEnds
+  readonly unary?: UnaryEndpoints
   readonly handshake: () => Handshake
 }
 
 export interface LinkPoolOptions extends BackoffOptions {
-  /** Reports failures to `closed`, never within the call. */
-  readonly dial: (address: string, events: ConnectionEvents, target: Target) => Connection
+  /** Reports failures to `onClose`, never within the call. */
+  readonly dial: (address: string, events: ConnectionEvents, target: LinkTarget) => Connection
   /** The handshake of links that others dial. Absent: nobody may dial this host. */
-  readonly accepting?: () => Handshake
+  readonly makeAcceptHandshake?: () => Handshake
   /** Call `flush` at the end of the turn. */
-  readonly wake: () => void
+  readonly scheduleFlush: () => void
   /** A link ended, or an opening was refused. */
-  readonly broke: (remote: string, end: LinkEnd, wasOpen: boolean) => void
+  readonly onLinkEnd: (remote: string, end: LinkEnd, wasOpen: boolean) => void
 }
 
 /** The name and digest of a group. Each of its epochs has a digest of its own. */
@@ -46,11 +46,11 @@ export interface GroupName {
  * Returns why a group rejects a host, if it does.
  * @param peerKey the key that the host has proven; `undefined` on a plaintext link
  */
-export type CheckHost = (peerKey: Uint8Array | undefined) => Goodbye | undefined
+export type HostCheck = (peerKey: Uint8Array | undefined) => Goodbye | undefined
 
-interface Offered extends GroupName {
+interface OfferedGroup extends GroupName {
   readonly port: ChannelPort
-  readonly checkHost: CheckHost
+  readonly checkHost: HostCheck
 }
 
 export class LinkPool {
@@ -61,13 +61,13 @@ export class LinkPool {
   private readonly links = new Map<LinkDriver, PooledLink | undefined>()
   /** Links to flush at the end of the turn. */
   private readonly dirty = new Set<LinkDriver>()
-  private readonly groups = new Set<Offered>()
-  private readonly bornMs: number
+  private readonly groups = new Set<OfferedGroup>()
+  private readonly createdMs: number
   private stopping: Goodbye | undefined
 
   constructor(options: LinkPoolOptions) {
     this.options = options
-    this.bornMs = options.clock.nowMs()
+    this.createdMs = options.clock.nowMs()
   }
 
   get size(): { readonly links: number; readonly channels: number; readonly targets: number } {
@@ -83,7 +83,7 @@ export class LinkPool {
   offer(
     { name, digest }: GroupName,
     port: ChannelPort,
-    checkHost: CheckHost = () => undefined
+    checkHost: HostCheck = () => undefined
   ): () => void {
     const group = { name, digest, port, checkHost }
     this.groups.add(group)
@@ -95,22 +95,22 @@ export class LinkPool {
     return [...this.groups].some(({ checkHost }) => checkHost(peerKey) === undefined)
   }
 
-  keepChannel(target: Target, port: LastingChannelPort): LastingChannel {
+  openPersistentChannel(target: LinkTarget, port: PersistentChannelPort): PersistentChannel {
     let link = this.pooled.get(target.name)
     if (link === undefined) {
       link = new PooledLink(this.options, (host) => this.dial(host, target))
       this.pooled.set(target.name, link)
     }
-    const channel = new LastingChannel(link, port, this.options)
+    const channel = new PersistentChannel(link, port, this.options)
     link.add(channel)
     return channel
   }
 
   /** Another host dialled this one. */
   accept(connection: Connection): ConnectionEvents {
-    const { accepting } = this.options
-    assert(accepting !== undefined, "a host that takes no links does not listen")
-    const link = this.makeLink(undefined, accepting(), connection)
+    const { makeAcceptHandshake } = this.options
+    assert(makeAcceptHandshake !== undefined, "a host that takes no links does not listen")
+    const link = this.makeLink(undefined, makeAcceptHandshake(), connection)
     if (this.stopping !== undefined) link.core.close(this.stopping)
     link.begin(connection)
     link.flush()
@@ -129,7 +129,7 @@ export class LinkPool {
   tick(): void {
     const now = this.options.clock.nowMs()
     for (const [link, host] of [...this.links]) {
-      if (host?.hasLeft(link) === true) link.close(REPLACED)
+      if (host?.isDrained(link) === true) link.close(REPLACED)
       else link.tick()
     }
     for (const [name, host] of this.pooled) {
@@ -139,7 +139,7 @@ export class LinkPool {
   }
 
   /** From now on refuses links and channels that others open. */
-  refuse(goodbye: Goodbye): void {
+  stopAccepting(goodbye: Goodbye): void {
     this.stopping = goodbye
   }
 
@@ -149,7 +149,7 @@ export class LinkPool {
     for (const link of [...this.links.keys()]) link.close(goodbye)
   }
 
-  private dial(host: PooledLink, target: Target): LinkDriver {
+  private dial(host: PooledLink, target: LinkTarget): LinkDriver {
     const { address, unary } = target
     const link = this.makeLink(host, target.handshake(), { remote: address, unary })
     link.begin(this.options.dial(address, link.events, target))
@@ -159,10 +159,10 @@ export class LinkPool {
   private makeLink(
     host: PooledLink | undefined,
     handshake: Handshake,
-    { remote, unary }: { readonly remote: string; readonly unary?: UnaryEnds | undefined }
+    { remote, unary }: { readonly remote: string; readonly unary?: UnaryEndpoints | undefined }
   ): LinkDriver {
-    const { clock, wake, broke } = this.options
-    const limits = unary === undefined ? this.options.limits : unaryLimits(this.options.limits)
+    const { clock, scheduleFlush, onLinkEnd } = this.options
+    const limits = unary === undefined ? this.options.limits : toUnaryLimits(this.options.limits)
     let wasOpen = false
     const link: LinkDriver = new LinkDriver({
       limits,
@@ -170,21 +170,22 @@ export class LinkPool {
       handshake,
       unary,
       nowMs: clock.nowMs,
-      offered: (theirs) => this.ownerOf(theirs, link.core.session?.proven?.peerKey, remote),
-      opened: () => {
+      onChannelOffer: (theirs) =>
+        this.routeChannel(theirs, link.core.session?.auth?.peerKey, remote),
+      onOpen: () => {
         wasOpen = true
-        host?.opened(link)
+        host?.onOpen(link)
       },
-      leaving: () => host?.replace(link),
-      closed: (end) => {
+      onGoAway: () => host?.replace(link),
+      onClose: (end) => {
         this.links.delete(link)
         this.dirty.delete(link)
-        host?.closed(link, end, wasOpen)
-        broke(remote, end, wasOpen)
+        host?.onClose(link, end, wasOpen)
+        onLinkEnd(remote, end, wasOpen)
       },
-      wake: () => {
+      scheduleFlush: () => {
         this.dirty.add(link)
-        wake()
+        scheduleFlush()
       }
     })
     this.links.set(link, host)
@@ -192,13 +193,13 @@ export class LinkPool {
   }
 
   /** The group that a peer opens a channel for, or why there is none. */
-  private ownerOf(
+  private routeChannel(
     theirs: Hello,
     peerKey: Uint8Array | undefined,
     remote: string
   ): ChannelPort | Goodbye {
     if (this.stopping !== undefined) return this.stopping
-    const admits = ({ checkHost }: Offered): boolean => checkHost(peerKey) === undefined
+    const admits = ({ checkHost }: OfferedGroup): boolean => checkHost(peerKey) === undefined
     const named = [...this.groups].filter(({ name }) => name === theirs.group)
     // With another digest the group's own check refuses the peer, and says what differs.
     const group =
@@ -207,20 +208,25 @@ export class LinkPool {
       named[0]
     const answer =
       group === undefined
-        ? this.noSuchGroup(theirs, [...this.groups].filter(admits))
+        ? this.rejectUnknownGroup(theirs, [...this.groups].filter(admits))
         : (group.checkHost(peerKey) ?? group.port)
     if ("code" in answer) {
-      const end = { what: "channel", by: "us", goodbye: answer, text: textOf(answer) } as const
-      this.options.broke(remote, end, false)
+      const end = {
+        what: "channel",
+        by: "us",
+        goodbye: answer,
+        text: formatGoodbye(answer)
+      } as const
+      this.options.onLinkEnd(remote, end, false)
     }
     return answer
   }
 
   /** @param visible the groups that admit the peer, which must not learn the names of the others */
-  private noSuchGroup(theirs: Hello, visible: ReadonlyArray<GroupName>): Goodbye {
+  private rejectUnknownGroup(theirs: Hello, visible: ReadonlyArray<GroupName>): Goodbye {
     const others = [...new Set(visible.map(({ name }) => `"${name}"`))].join(", ")
     const what = `this host has no group "${theirs.group}", but ${others}`
-    const isYoung = this.options.clock.nowMs() < this.bornMs + this.options.limits.helloTimeoutMs
+    const isYoung = this.options.clock.nowMs() < this.createdMs + this.options.limits.helloTimeoutMs
     return isYoung
       ? { code: "not_ready", detail: `${what}: it started just now` }
       : { code: "wrong_group", detail: `${what}: check the address in the group file` }
@@ -234,39 +240,39 @@ export class LinkPool {
 
 export const REPLACED: Goodbye = { code: "replaced", detail: "a newer link has taken its place" }
 
-export interface LastingChannelPort extends ChannelPort {
+export interface PersistentChannelPort extends ChannelPort {
   /** The host was not reached, or refused the link. It is dialled again. */
-  readonly failed: (end: LinkEnd) => void
+  readonly onDialFailed: (end: LinkEnd) => void
 }
 
 /** A channel to a host that is opened again, on the newest link, until it is closed. */
-export class LastingChannel {
+export class PersistentChannel {
   private channel: Channel | undefined
   /** The newest channel, until the peer has answered. */
   private opening: Channel | undefined
   private readonly link: PooledLink
   private readonly backoff: Backoff
-  private readonly port: LastingChannelPort
+  private readonly port: PersistentChannelPort
 
-  constructor(link: PooledLink, port: LastingChannelPort, options: BackoffOptions) {
+  constructor(link: PooledLink, port: PersistentChannelPort, options: BackoffOptions) {
     this.link = link
     this.backoff = new Backoff(options)
     this.port = {
       ...port,
-      opened: (channel, theirs) => {
+      onOpen: (channel, theirs) => {
         this.backoff.reset()
         if (this.opening === channel) this.opening = undefined
         const old = this.channel
         this.channel = channel
-        port.opened(channel, theirs)
+        port.onOpen(channel, theirs)
         if (old !== channel) old?.close(REPLACED)
       },
-      closed: (channel, end) => {
+      onClose: (channel, end) => {
         if (this.opening === channel) this.opening = undefined
         if (this.channel === channel) this.channel = undefined
         // The peer may close the old channel as soon as it accepts the new one.
         if (this.isClosed) this.backoff.next(end.goodbye)
-        port.closed(channel, end)
+        port.onClose(channel, end)
       }
     }
   }
@@ -280,8 +286,8 @@ export class LastingChannel {
     const channel = link.core.open(this.port)
     if (!channel.isClosed) this.opening = channel
   }
-  failed(end: LinkEnd): void {
-    this.port.failed(end)
+  onDialFailed(end: LinkEnd): void {
+    this.port.onDialFailed(end)
   }
   close(goodbye: Goodbye): void {
     this.link.channels.delete(this)
@@ -295,7 +301,7 @@ export class LastingChannel {
 
 /** The link to one host, dialled for as long as a group wants a channel to that host. */
 export class PooledLink {
-  readonly channels = new Set<LastingChannel>()
+  readonly channels = new Set<PersistentChannel>()
   link: LinkDriver | undefined
   /** Takes over from `link` once it is open. */
   private successor: LinkDriver | undefined
@@ -312,25 +318,25 @@ export class PooledLink {
     this.dial = dial
     this.backoff = new Backoff(options)
   }
-  add(channel: LastingChannel): void {
+  add(channel: PersistentChannel): void {
     this.channels.add(channel)
     if (this.link === undefined && this.backoff.dueMs === 0) this.link = this.dial(this)
     else if (this.link?.core.isOpen === true) channel.open(this.link)
   }
   /** Returns true if all channels of this link have moved to a newer one. */
-  hasLeft(link: LinkDriver): boolean {
+  isDrained(link: LinkDriver): boolean {
     return this.link !== link && this.successor !== link && link.core.channelCount === 0
   }
   /** Call it every `tickMs`. */
   tick(nowMs: number): void {
     const { link } = this
-    if (link?.isWorn === true) this.replace(link)
+    if (link?.needsRenewal === true) this.replace(link)
     if (link?.core.isOpen === true) this.openDue(link, nowMs)
     if (link !== undefined || this.successor !== undefined || nowMs < this.backoff.dueMs) return
     const isNeeded = [...this.channels].some((channel) => channel.dueMs <= nowMs)
     if (isNeeded) this.link = this.dial(this)
   }
-  opened(link: LinkDriver): void {
+  onOpen(link: LinkDriver): void {
     this.backoff.reset()
     const old = this.link
     this.link = link
@@ -340,7 +346,7 @@ export class PooledLink {
     this.predecessor = old
     for (const channel of this.channels) channel.open(link)
   }
-  closed(link: LinkDriver, end: LinkEnd, wasOpen: boolean): void {
+  onClose(link: LinkDriver, end: LinkEnd, wasOpen: boolean): void {
     if (this.predecessor === link) this.predecessor = undefined
     if (this.link !== link && this.successor !== link) return
     this.backoff.next(end.goodbye)
@@ -350,7 +356,7 @@ export class PooledLink {
       this.predecessor = undefined
     }
     if (wasOpen || this.link !== undefined) return
-    for (const channel of this.channels) channel.failed(end)
+    for (const channel of this.channels) channel.onDialFailed(end)
   }
   /** Dials a successor, to which all channels will move. */
   replace(link: LinkDriver): void {
@@ -377,16 +383,16 @@ export interface BackoffOptions {
   readonly random: (below: number) => number
 }
 
-const HEALTHY: ReadonlySet<string> = new Set(["not_ready", "replaced", "cancelled"])
+const GRACEFUL_CODES: ReadonlySet<string> = new Set(["not_ready", "replaced", "cancelled"])
 /** Returns true for a goodbye without a fault: a side stops, or has a newer link or channel. */
-export const isHealthy = ({ code }: Goodbye): boolean => HEALTHY.has(code)
+export const isGraceful = ({ code }: Goodbye): boolean => GRACEFUL_CODES.has(code)
 
 /** Waits twice as long after each failure, and longest when only people can undo a refusal. */
 export class Backoff {
   dueMs = 0
   private readonly options: BackoffOptions
   private waitMs: number
-  private wasRefused = false
+  private wasRejected = false
 
   constructor(options: BackoffOptions) {
     this.options = options
@@ -394,13 +400,13 @@ export class Backoff {
   }
   /** The link or channel is open. After a refusal the wait stays: another may follow. */
   reset(): void {
-    if (!this.wasRefused) this.waitMs = this.options.limits.redialMsMin
+    if (!this.wasRejected) this.waitMs = this.options.limits.redialMsMin
   }
   next(goodbye: Goodbye | undefined): void {
     const { limits, clock, random } = this.options
-    const failed = goodbye !== undefined && !isHealthy(goodbye)
-    this.wasRefused = failed && !mayRetry(goodbye.code)
-    const waitMsMax = this.wasRefused ? limits.redialRefusedMsMax : limits.redialMsMax
+    const failed = goodbye !== undefined && !isGraceful(goodbye)
+    this.wasRejected = failed && !isRetryable(goodbye.code)
+    const waitMsMax = this.wasRejected ? limits.redialRejectedMsMax : limits.redialMsMax
     const wait = failed ? Math.max(this.waitMs, limits.redialMsMax) : this.waitMs
     const waitMs = Math.min(wait, waitMsMax)
     // Half of the wait is random, so that not all hosts dial at once.

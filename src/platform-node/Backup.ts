@@ -18,12 +18,12 @@ import {
   writeSync
 } from "node:fs"
 import { dirname } from "node:path"
-import { joinBytes, joinPieces, NO_BYTES } from "../base/bytes.ts"
+import { concatAll, concatBytes, NO_BYTES } from "../base/bytes.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { SavedState } from "../replica/recovery.ts"
-import { blobOf } from "../state/blob.ts"
-import { syncFolder } from "./files/fileDisk.ts"
-import { systemErrorCode } from "./files/systemError.ts"
+import { makeBlob } from "../state/blob.ts"
+import { syncDirectory } from "./files/fileDisk.ts"
+import { getSystemErrorCode } from "./files/systemError.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
 
 export type { SavedState } from "../replica/recovery.ts"
@@ -33,8 +33,8 @@ interface WithState {
 }
 
 /** The digest by which members name such a state. */
-export const digestOf = (state: Uint8Array): Uint8Array =>
-  blobOf(state, LIMITS.fetchChunkBytes, nodeSha256).digest
+export const computeStateDigest = (state: Uint8Array): Uint8Array =>
+  makeBlob(state, LIMITS.fetchChunkBytes, nodeSha256).digest
 
 const STANDARD_OUTPUT = 1
 
@@ -43,7 +43,7 @@ const STANDARD_OUTPUT = 1
  * this user may read it. Links are followed. A pipe or a device gets the bytes, and is never
  * replaced.
  */
-export class NewFile {
+export class AtomicFileWriter {
   private readonly fd: number
   /** Absent for a pipe or a device. */
   private readonly target: string | undefined
@@ -69,13 +69,13 @@ export class NewFile {
         left = left.subarray(writeSync(this.fd, left))
       } catch (error) {
         // The reader of a pipe is slower.
-        if (systemErrorCode(error) !== "EAGAIN") throw error
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, FULL_MS)
+        if (getSystemErrorCode(error) !== "EAGAIN") throw error
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_RETRY_MS)
       }
     }
   }
 
-  /** Adds the digest of all that was written. {@link unsealed} checks it. */
+  /** Adds the digest of all that was written. {@link readSealed} checks it. */
   seal(): void {
     this.write(`${this.digest.copy().digest("hex")}\n`)
   }
@@ -84,17 +84,17 @@ export class NewFile {
    * Puts the file in its place.
    * @returns false if the bytes went into a pipe or a device, where nothing may follow them
    */
-  end(): boolean {
+  commit(): boolean {
     if (this.target !== undefined) fsyncSync(this.fd)
     this.close()
     if (this.target === undefined) return false
     renameSync(this.path, this.target)
-    syncFolder(dirname(this.target))
+    syncDirectory(dirname(this.target))
     return true
   }
 
   /** Leaves the older file as it is. */
-  drop(): void {
+  abort(): void {
     this.close()
     if (this.target !== undefined) rmSync(this.path, { force: true })
   }
@@ -104,31 +104,31 @@ export class NewFile {
     this.isOpen = false
   }
 }
-const FULL_MS = 5
+const PIPE_RETRY_MS = 5
 
 /**
  * Writes the parts of a file, and the digest of them if the file is sealed.
- * @returns what {@link NewFile.end} does
+ * @returns what {@link AtomicFileWriter.commit} does
  */
 export const writeFile = (
   file: string,
   parts: Iterable<string | Uint8Array>,
   isSealed = false
 ): boolean => {
-  const made = new NewFile(file)
+  const made = new AtomicFileWriter(file)
   try {
     for (const part of parts) made.write(part)
     if (isSealed) made.seal()
-    return made.end()
+    return made.commit()
   } catch (error) {
-    made.drop()
+    made.abort()
     throw error
   }
 }
 
 /** Writes a line of JSON, and the state after it, as {@link writeFile} does. */
 export const write = <A extends WithState>(file: string, { state, ...about }: A): boolean =>
-  writeFile(file, [lineOf(about), state], true)
+  writeFile(file, [encodeHeader(about), state], true)
 
 /** The same for a state that arrives piece by piece. */
 export const writeStream = async (
@@ -136,31 +136,32 @@ export const writeStream = async (
   about: object,
   state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 ): Promise<boolean> => {
-  const made = new NewFile(file)
+  const made = new AtomicFileWriter(file)
   try {
-    made.write(lineOf(about))
+    made.write(encodeHeader(about))
     for await (const piece of state) made.write(piece)
     made.seal()
-    return made.end()
+    return made.commit()
   } catch (error) {
-    made.drop()
+    made.abort()
     throw error
   }
 }
 /** The format version in the first line of a backup. A file with any other version is rejected. */
-const FORMAT = 1
-const lineOf = (about: object): string => `${JSON.stringify({ format: FORMAT, ...about })}\n`
+const FORMAT_VERSION = 1
+const encodeHeader = (about: object): string =>
+  `${JSON.stringify({ format: FORMAT_VERSION, ...about })}\n`
 
 const READ_BYTES = 1_048_576
 /** 64 digits, and the end of a line. */
 const SEAL_BYTES = 65
-const DAMAGED = "it is damaged, or no backup; take another one"
+const CORRUPT_MESSAGE = "it is damaged, or no backup; take another one"
 
 /**
- * Reads a file that {@link NewFile.seal} has sealed, piece by piece.
+ * Reads a file that {@link AtomicFileWriter.seal} has sealed, piece by piece.
  * @throws Error after the last piece if any of them is damaged
  */
-export function* unsealed(file: string): Generator<Uint8Array, void> {
+export function* readSealed(file: string): Generator<Uint8Array, void> {
   const fd = openSync(file, "r")
   try {
     const digest = createHash("sha256")
@@ -178,46 +179,48 @@ export function* unsealed(file: string): Generator<Uint8Array, void> {
       yield bytes.subarray(0, end)
     }
     if (Buffer.from(rest).toString("latin1") !== `${digest.digest("hex")}\n`)
-      throw new Error(DAMAGED)
+      throw new Error(CORRUPT_MESSAGE)
   } finally {
     closeSync(fd)
   }
 }
 
 /** What stands in the first line of a backup, and the state, which can be read once. */
-export interface Opened<A> {
-  readonly about: Omit<A, "state">
+export interface OpenedBackup<A> {
+  readonly header: Omit<A, "state">
   /** Throws after the last piece if the file is damaged. */
   readonly state: Iterable<Uint8Array>
 }
 
 /** @throws Error if the file is no backup */
-export const open = <A extends WithState = SavedState>(file: string): Opened<A> => {
-  const pieces = unsealed(file)
+export const open = <A extends WithState = SavedState>(file: string): OpenedBackup<A> => {
+  const pieces = readSealed(file)
   let first: Uint8Array = NO_BYTES
   let end = -1
   while (end < 0) {
     const { done, value } = pieces.next()
-    if (done === true) throw new Error(DAMAGED)
-    first = joinBytes(first, value)
+    if (done === true) throw new Error(CORRUPT_MESSAGE)
+    first = concatBytes(first, value)
     end = first.indexOf(LINE_END)
   }
-  const { format, ...about } = aboutIn(first.subarray(0, end)) ?? {}
-  if (format !== FORMAT) {
+  const { format, ...header } = parseHeader(first.subarray(0, end)) ?? {}
+  if (format !== FORMAT_VERSION) {
     pieces.return()
-    if (format === undefined) throw new Error(DAMAGED)
+    if (format === undefined) throw new Error(CORRUPT_MESSAGE)
     const remedy = "use the version of Quorate that wrote it"
-    throw new Error(`unsupported backup format version ${format} (expected ${FORMAT}); ${remedy}`)
+    throw new Error(
+      `unsupported backup format version ${format} (expected ${FORMAT_VERSION}); ${remedy}`
+    )
   }
   function* state(): Generator<Uint8Array, void> {
     yield first.subarray(end + 1)
     yield* pieces
   }
-  return { about, state: state() }
+  return { header, state: state() }
 }
 const LINE_END = 10
 
-const aboutIn = (line: Uint8Array) => {
+const parseHeader = (line: Uint8Array) => {
   try {
     return JSON.parse(Buffer.from(line).toString())
   } catch {
@@ -227,6 +230,6 @@ const aboutIn = (line: Uint8Array) => {
 
 /** Returns all of a backup at once. @throws Error if the file is damaged, or no backup */
 export const read = <A extends WithState = SavedState>(file: string): A => {
-  const { about, state } = open<A>(file)
-  return { ...about, state: joinPieces([...state]) } as A
+  const { header, state } = open<A>(file)
+  return { ...header, state: concatAll([...state]) } as A
 }

@@ -8,11 +8,11 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 
 /** Calls that an open loop has under way at most. Further ones fail. */
-const OPEN_MAX = 50_000
+const IN_FLIGHT_MAX = 50_000
 const NS_PER_MS = 1e6
 
 /** Durations in one bucket differ by a thousandth. */
-const STEPS = 1000
+const BUCKET_SCALE = 1000
 const MAX_NS = 3600e9
 
 export interface Latencies {
@@ -24,15 +24,15 @@ export interface Latencies {
 }
 
 /** Counts durations up to an hour, each to a thousandth of its length. */
-export class Durations {
-  private readonly counts = new Float64Array(Math.ceil(STEPS * Math.log(MAX_NS)) + 1)
+export class LatencyHistogram {
+  private readonly counts = new Float64Array(Math.ceil(BUCKET_SCALE * Math.log(MAX_NS)) + 1)
   private maxNs = 0
   private sumNs = 0
   count = 0
 
   add(ns: number): void {
     const given = Math.min(Math.max(1, ns), MAX_NS)
-    this.counts[Math.round(STEPS * Math.log(given))]!++
+    this.counts[Math.round(BUCKET_SCALE * Math.log(given))]!++
     this.maxNs = Math.max(this.maxNs, ns)
     this.count++
     this.sumNs += ns
@@ -47,7 +47,7 @@ export class Durations {
   private quantileNs(share: number): number {
     if (this.count === 0) return 0
     let left = share * this.count
-    return Math.exp(this.counts.findIndex((count) => (left -= count) <= 0) / STEPS)
+    return Math.exp(this.counts.findIndex((count) => (left -= count) <= 0) / BUCKET_SCALE)
   }
 }
 
@@ -64,11 +64,11 @@ interface LoopOptions {
 }
 
 /** Calls that the warm-up has under way at first, so that V8 soon compiles what runs often. */
-const WARM_INFLIGHT = 64
-const WARMUP_TIMES_MAX = 6
+const WARMUP_INFLIGHT = 64
+const WARMUP_FACTOR_MAX = 6
 /** The last part of the warm-up has no more calls under way than asked for. */
-const LAST_PART = 0.25
-const DIFFERENCE_MAX = 0.05
+const SETTLE_FRACTION = 0.25
+const STEADY_TOLERANCE = 0.05
 
 /** How many calls have ever ended, and when that was. */
 type Sample = readonly [ended: number, ms: number]
@@ -83,7 +83,7 @@ const isSteady = (samples: ReadonlyArray<Sample>): boolean => {
     const [[ended, ms], [endedBefore, msBefore]] = [samples.at(to)!, samples.at(to - quarter)!]
     return (ended - endedBefore) / (ms - msBefore)
   }
-  return quarter > 0 && Math.abs(rate(-1) - rate(-1 - quarter)) < DIFFERENCE_MAX * rate(-1)
+  return quarter > 0 && Math.abs(rate(-1) - rate(-1 - quarter)) < STEADY_TOLERANCE * rate(-1)
 }
 
 /**
@@ -96,7 +96,7 @@ export const warmUp = async (
   load: (inflight: number) => number | Promise<number>
 ): Promise<boolean> => {
   const sample = async (): Promise<Sample> => [
-    await load(Math.max(inflight, WARM_INFLIGHT)),
+    await load(Math.max(inflight, WARMUP_INFLIGHT)),
     performance.now()
   ]
   const samples = [await sample()]
@@ -105,30 +105,30 @@ export const warmUp = async (
     samples.push(await sample())
     const seconds = (samples.at(-1)![1] - samples[0]![1]) / 1000
     const steady = isSteady(samples)
-    const times = steady ? 1 : WARMUP_TIMES_MAX
-    if (seconds < (times - LAST_PART) * warmupSeconds) continue
+    const times = steady ? 1 : WARMUP_FACTOR_MAX
+    if (seconds < (times - SETTLE_FRACTION) * warmupSeconds) continue
     await load(inflight)
-    await sleep(1000 * LAST_PART * warmupSeconds)
+    await sleep(1000 * SETTLE_FRACTION * warmupSeconds)
     return steady
   }
 }
 
 /** Starts calls in a closed or an open loop. `measure` is easier to use. */
-export class Loop {
+export class LoadGenerator {
   private readonly operation: Operation
   private readonly options: LoopOptions
-  private durations = new Durations()
+  private durations = new LatencyHistogram()
   /** Calls count that are due between these times. */
   private fromMs = Number.POSITIVE_INFINITY
   private toMs = Number.POSITIVE_INFINITY
-  private counted = 0
+  private pendingMeasured = 0
   private stopped = false
-  private open = 0
+  private pending = 0
   private inflight = 0
-  private endedEver = 0
+  private completed = 0
   /** Failed calls, including those of the warm-up: after a failure the figures mean little. */
   private errors = 0
-  private waiting: Array<() => void> = []
+  private waiters: Array<() => void> = []
 
   constructor(options: LoopOptions, operation: Operation) {
     const { inflight, ratePerSec = 1 } = options
@@ -141,8 +141,8 @@ export class Loop {
   /** Starts calls that do not count yet. Returns whether their number became steady. */
   warmUp(): Promise<boolean> {
     return warmUp(this.options, (inflight) => {
-      this.keepUp(inflight)
-      return this.endedEver
+      this.setConcurrency(inflight)
+      return this.completed
     })
   }
 
@@ -152,30 +152,30 @@ export class Loop {
    */
   settle(): Promise<void> {
     const { inflight } = this.options
-    const enough = this.endedEver + this.open + inflight
-    this.keepUp(inflight)
-    return this.until(() => this.endedEver >= enough)
+    const enough = this.completed + this.pending + inflight
+    this.setConcurrency(inflight)
+    return this.waitUntil(() => this.completed >= enough)
   }
 
   /** Counts calls that are due from now on. */
-  measure(): void {
-    this.durations = new Durations()
+  startMeasuring(): void {
+    this.durations = new LatencyHistogram()
     this.fromMs = performance.now()
     this.toMs = Number.POSITIVE_INFINITY
   }
 
   /** Resolves once a call has ended that counts: without one there are no figures. */
-  some(): Promise<void> {
-    return this.until(() => this.durations.count + this.errors > 0)
+  waitForSample(): Promise<void> {
+    return this.waitUntil(() => this.durations.count + this.errors > 0)
   }
 
   /**
    * Waits for the calls that count: the slowest ones end last. Further calls go on until `stop`, so
    * that no process is idle meanwhile.
    */
-  async measured(): Promise<Measured> {
+  async finishMeasuring(): Promise<Measurement> {
     this.toMs = performance.now()
-    await this.until(() => this.counted === 0)
+    await this.waitUntil(() => this.pendingMeasured === 0)
     const { errors, durations, options } = this
     const [operations, latencies] = [durations.count, durations.latencies()]
     const isClosed = options.ratePerSec === undefined && operations > 0
@@ -188,23 +188,23 @@ export class Loop {
   /** Starts no more calls, and waits for the running ones. */
   stop(): Promise<void> {
     this.stopped = true
-    return this.until(() => this.open === 0)
+    return this.waitUntil(() => this.pending === 0)
   }
 
-  private async until(holds: () => boolean): Promise<void> {
-    while (!holds()) await new Promise<void>((resolve) => this.waiting.push(resolve))
+  private async waitUntil(holds: () => boolean): Promise<void> {
+    while (!holds()) await new Promise<void>((resolve) => this.waiters.push(resolve))
   }
 
-  private keepUp(inflight: number): void {
+  private setConcurrency(inflight: number): void {
     const { ratePerSec } = this.options
     const hasBegun = this.inflight > 0
     this.inflight = inflight
-    if (ratePerSec === undefined) for (let i = this.open; i < inflight; i++) this.next()
+    if (ratePerSec === undefined) for (let i = this.pending; i < inflight; i++) this.next()
     else if (!hasBegun) this.openLoop(ratePerSec)
   }
 
   private next(): void {
-    if (this.stopped || this.open >= this.inflight) return
+    if (this.stopped || this.pending >= this.inflight) return
     this.run(performance.now(), () => this.next())
   }
 
@@ -216,7 +216,8 @@ export class Loop {
       if (this.stopped) return
       const due = Math.floor(((performance.now() - beganMs) * ratePerSec) / 1000)
       for (; begun < due; begun++) {
-        if (this.open < OPEN_MAX) this.run(beganMs + ((begun + 1) * 1000) / ratePerSec, undefined)
+        if (this.pending < IN_FLIGHT_MAX)
+          this.run(beganMs + ((begun + 1) * 1000) / ratePerSec, undefined)
         else this.errors++
       }
       setTimeout(turn, 1)
@@ -227,15 +228,15 @@ export class Loop {
   private run(dueMs: number, then: (() => void) | undefined): void {
     const counts = dueMs >= this.fromMs && dueMs < this.toMs
     let within = true
-    this.open++
-    if (counts) this.counted++
+    this.pending++
+    if (counts) this.pendingMeasured++
     this.operation((failed) => {
-      this.open--
-      this.endedEver++
-      if (counts) this.counted--
+      this.pending--
+      this.completed++
+      if (counts) this.pendingMeasured--
       if (failed) this.errors++
       else if (counts) this.durations.add((performance.now() - dueMs) * NS_PER_MS)
-      if (this.waiting.length > 0) for (const resolve of this.waiting.splice(0)) resolve()
+      if (this.waiters.length > 0) for (const resolve of this.waiters.splice(0)) resolve()
       // A call that fails at once must neither recurse nor block the event loop.
       if (then !== undefined) within || failed ? setImmediate(then) : then()
     })
@@ -243,7 +244,7 @@ export class Loop {
   }
 }
 
-export interface Measured extends Latencies {
+export interface Measurement extends Latencies {
   /** Calls that were due in the measured time, and have ended well. */
   readonly operations: number
   /** Failed calls, including those of the warm-up. */
@@ -256,13 +257,13 @@ export interface Measured extends Latencies {
   readonly elapsedUs: number
 }
 
-export interface LoadOptions extends Partial<LoopOptions> {
+export interface BenchmarkOptions extends Partial<LoopOptions> {
   /** Measured time, after the warm-up. Default: 5. */
   readonly seconds?: number
 }
 
 /** A flat record, so that it makes a line of a CSV file. */
-export interface Result extends Measured {
+export interface Result extends Measurement {
   readonly opsPerSec: number
   /** User and system time of this process, with the nodes that run in it, for one call. */
   readonly cpuUsPerOp: number
@@ -277,23 +278,23 @@ export interface Result extends Measured {
  * `ratePerSec`, the time of a call counts from when it was due. So a node that pauses shows in all
  * calls that it delays.
  */
-export const measure = <A, E, R>(
+export const run = <A, E, R>(
   call: Effect.Effect<A, E, R>,
-  { seconds = 5, ...options }: LoadOptions = {}
+  { seconds = 5, ...options }: BenchmarkOptions = {}
 ): Effect.Effect<Result, never, R> =>
   Effect.gen(function* () {
     const run = Effect.runForkWith(yield* Effect.context<R>())
-    const loop = new Loop({ inflight: 64, warmupSeconds: 10, ...options }, (done) => {
+    const loop = new LoadGenerator({ inflight: 64, warmupSeconds: 10, ...options }, (done) => {
       run(call).addObserver((exit) => done(Exit.isFailure(exit)))
     })
     const result = Effect.promise(async () => {
       const warm = await loop.warmUp()
       await loop.settle()
       const before = process.cpuUsage()
-      loop.measure()
+      loop.startMeasuring()
       await sleep(seconds * 1000)
-      await loop.some()
-      const measured = await loop.measured()
+      await loop.waitForSample()
+      const measured = await loop.finishMeasuring()
       const { user, system } = process.cpuUsage(before)
       const { operations, elapsedUs } = measured
       return {

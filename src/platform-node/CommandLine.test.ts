@@ -1,16 +1,16 @@
 import { execFileSync } from "node:child_process"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { isAltered, shown, split } from "./CommandLine.ts"
+import { formatValue, hasInvalidUtf8, split } from "./CommandLine.ts"
 
-const texts = fc.string({ unit: "binary" }).filter((text) => !isAltered(text))
+const texts = fc.string({ unit: "binary" }).filter((text) => !hasInvalidUtf8(text))
 const bytes = fc.uint8Array({ maxLength: 20 })
 
 describe("a value in a line of output", () => {
   it("is the text itself, or a quoted part of a line that stands for it", () => {
     fc.assert(
       fc.property(texts, (text) => {
-        const line = shown(text)
+        const line = formatValue(text)
         expect(line).not.toMatch(/[\p{Cc}\p{Zl}\p{Zp}]/u)
         if (line !== text) expect(split(line)).toEqual([text])
         else expect(line).not.toMatch(/^\$'/)
@@ -22,7 +22,7 @@ describe("a value in a line of output", () => {
   it("differs for different bytes", () => {
     fc.assert(
       fc.property(bytes, bytes, (a, b) => {
-        expect(shown(a) === shown(b)).toBe(Buffer.compare(a, b) === 0)
+        expect(formatValue(a) === formatValue(b)).toBe(Buffer.compare(a, b) === 0)
       }),
       { numRuns: 2_000 }
     )
@@ -30,7 +30,7 @@ describe("a value in a line of output", () => {
 
   it("is what bash reads", () => {
     const value = Buffer.from(Array.from({ length: 255 }, (_, i) => i + 1))
-    expect(execFileSync("bash", ["-c", `printf %s ${shown(value)}`])).toEqual(value)
+    expect(execFileSync("bash", ["-c", `printf %s ${formatValue(value)}`])).toEqual(value)
   })
 
   it.each([
@@ -40,7 +40,7 @@ describe("a value in a line of output", () => {
     ["$'x'", "$'$\\'x\\''"],
     ["(nil)", "$'(nil)'"]
   ])("%j is %s", (value, line) => {
-    expect(shown(value)).toBe(line)
+    expect(formatValue(value)).toBe(line)
   })
 })
 

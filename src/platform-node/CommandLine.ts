@@ -5,8 +5,8 @@
  */
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 
-export { isAltered, readJson } from "./files/readText.ts"
-export { type LineSource, pipedLines, readLines } from "./lines.ts"
+export { hasInvalidUtf8, readJson } from "./files/readText.ts"
+export { type LineSource, makeLineSource, readLines } from "./lines.ts"
 
 const ESCAPES = new Map([
   ["\n", "\\n"],
@@ -27,13 +27,13 @@ export const split = (line: string): ReadonlyArray<string> | undefined => {
   if (/[^ \t\r]/.test(line.replaceAll(PART, ""))) return undefined
   return Array.from(line.matchAll(PART), ([part]) =>
     part.replaceAll(QUOTED, (_, escaped?: string, double?: string, single?: string) =>
-      escaped === undefined ? (double ?? single ?? "") : unescaped(escaped)
+      escaped === undefined ? (double ?? single ?? "") : decodeEscapes(escaped)
     )
   )
 }
 
 /** Works on bytes, since several of them can make one character. */
-const unescaped = (text: string): string => {
+const decodeEscapes = (text: string): string => {
   const chars = Buffer.from(text).toString("latin1")
   const bytes = chars.replaceAll(/\\(?:x(..)|.)/g, (written, hex?: string) =>
     hex === undefined
@@ -48,22 +48,25 @@ const unescaped = (text: string): string => {
  * another character that cannot be seen, if it is no UTF-8, or if it looks like this form or like
  * the remark of a program, such as `(nil)`.
  */
-export const shown = (value: string | Uint8Array): string => {
+export const formatValue = (value: string | Uint8Array): string => {
   const bytes = Buffer.from(value)
   const text = bytes.toString()
   const isText = bytes.equals(Buffer.from(text))
-  if (isText && !UNCLEAR.test(text)) return text
+  if (isText && !NEEDS_QUOTING.test(text)) return text
   const encoding = isText ? "utf8" : "latin1"
   const escaped = bytes
     .toString(encoding)
-    .replaceAll(isText ? HIDDEN : NO_ASCII, (char) => ESCAPES.get(char) ?? hexOf(char, encoding))
+    .replaceAll(
+      isText ? NEEDS_ESCAPE : NON_ASCII,
+      (char) => ESCAPES.get(char) ?? toHexEscape(char, encoding)
+    )
   return `$'${escaped}'`
 }
-const UNCLEAR = /^\$'|^\(\w+\)$|[\p{Cc}\p{Zl}\p{Zp}\uFEFF\uFFFD]/u
-const HIDDEN = /[\p{Cc}\p{Zl}\p{Zp}\uFEFF\uFFFD'\\]/gu
-const NO_ASCII = /[^ -~]|['\\]/g
+const NEEDS_QUOTING = /^\$'|^\(\w+\)$|[\p{Cc}\p{Zl}\p{Zp}\uFEFF\uFFFD]/u
+const NEEDS_ESCAPE = /[\p{Cc}\p{Zl}\p{Zp}\uFEFF\uFFFD'\\]/gu
+const NON_ASCII = /[^ -~]|['\\]/g
 
-const hexOf = (char: string, encoding: "utf8" | "latin1"): string =>
+const toHexEscape = (char: string, encoding: "utf8" | "latin1"): string =>
   Buffer.from(char, encoding).toString("hex").replaceAll(/../g, "\\x$&")
 
 /** PEM files, as the flags of a program name them. */
@@ -78,7 +81,7 @@ export interface TlsFlags {
 }
 
 /** The options of `NodeGroup` for these flags. Clients need only `tls`. */
-export const tlsOptions = ({ ca, cert, certKey, clientCa }: TlsFlags) => {
+export const toTlsOptions = ({ ca, cert, certKey, clientCa }: TlsFlags) => {
   const dials = (ca ?? cert ?? certKey) !== undefined
   const listens = (cert ?? certKey ?? clientCa) !== undefined
   const tls: DialTlsFiles | undefined = dials ? { ca, cert, key: certKey } : undefined

@@ -4,23 +4,23 @@ import type { AddressInfo, Socket } from "node:net"
 import { hostname } from "node:os"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { errorText } from "../base/errorMessage.ts"
+import { getErrorMessage } from "../base/errorMessage.ts"
 import { VERSION } from "../base/version.ts"
-import { MetricsFailed } from "../runtime/group/errors.ts"
-import { oneLine } from "../runtime/telemetry/rateLimitedLog.ts"
+import { MetricsError } from "../runtime/group/errors.ts"
+import { toSingleLine } from "../runtime/telemetry/rateLimitedLog.ts"
 import { CurrentMetrics } from "../runtime/telemetry/Telemetry.ts"
 import { type Metric, Metrics } from "../telemetry/metrics.ts"
-import { EXPOSITION_TYPE, prometheusText } from "../telemetry/prometheusText.ts"
-import { debugText, isNear, isOwnHost } from "./debugPage.ts"
-import { listenRemedy } from "./files/systemError.ts"
-import { hostAndPort, networkErrorText } from "./http2/http2Sessions.ts"
+import { formatPrometheus, PROMETHEUS_CONTENT_TYPE } from "../telemetry/prometheusText.ts"
+import { formatDebugReport, isAllowedHostHeader, isLoopback } from "./debugPage.ts"
+import { getListenHint } from "./files/systemError.ts"
+import { formatNetworkError, splitHostPort } from "./http2/http2Sessions.ts"
 
 export { readDebug } from "./readDebug.ts"
 
 export interface PrometheusOptions {
   /**
    * A port of 127.0.0.1, or any `host:port`, such as "0.0.0.0:9100" or "[::]:9100". Port 0 takes a
-   * free one, and `listening` gets its number. Nothing here is secret, and there is no password.
+   * free one, and `onListening` gets its number. Nothing here is secret, and there is no password.
    */
   readonly listen: number | string
   /**
@@ -29,7 +29,7 @@ export interface PrometheusOptions {
    */
   readonly ready?: Effect.Effect<unknown, unknown>
   /** Called once with the address, such as "http://127.0.0.1:9464/metrics". */
-  readonly listening?: (url: string) => void
+  readonly onListening?: (url: string) => void
 }
 
 /** Open connections; further ones are dropped. */
@@ -45,31 +45,31 @@ const READY_MS_MAX = 1_000
  * are `/healthz`, which the process answers as long as it runs, `/readyz`, and `/debug` for
  * programs of this machine: see `npx quorate debug --help`.
  */
-export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, MetricsFailed> =>
+export const layerPrometheus = (options: PrometheusOptions): Layer.Layer<never, MetricsError> =>
   Layer.effect(
     CurrentMetrics,
     Effect.gen(function* () {
       const metrics = new Metrics()
-      metrics.add(processMetrics)
-      const { ready = nodesReady(metrics), listening } = options
-      const scrape = oncePerTurn(() => prometheusText(metrics.read()))
-      const debug = oncePerTurn(() => debugText(metrics))
-      const pages = new Map<string, Page>([
-        ["/metrics", async () => ({ text: await scrape(), type: EXPOSITION_TYPE })],
+      metrics.add(readProcessMetrics)
+      const { ready = checkReplicasReady(metrics), onListening } = options
+      const scrape = oncePerTurn(() => formatPrometheus(metrics.read()))
+      const debug = oncePerTurn(() => formatDebugReport(metrics))
+      const pages = new Map<string, PageHandler>([
+        ["/metrics", async () => ({ text: await scrape(), type: PROMETHEUS_CONTENT_TYPE })],
         ["/healthz", async () => ({ text: "this process runs\n" })],
-        ["/readyz", readyPage(ready)],
-        ["/debug", async (isNear) => (isNear ? { text: await debug() } : FAR)]
+        ["/readyz", makeReadyHandler(ready)],
+        ["/debug", async (isNear) => (isNear ? { text: await debug() } : LOOPBACK_ONLY)]
       ])
       const names = () => [
         hostname(),
         String(options.listen).replace(/:\d+$/, ""),
-        ...[...metrics.nodes].flatMap(({ config }) => Object.values(config.nodes).map(hostOf))
+        ...[...metrics.nodes].flatMap(({ config }) => Object.values(config.nodes).map(getHost))
       ]
-      const site = { pages, isOwn: (host?: string) => isOwnHost(host, names()) }
+      const site = { pages, isAllowedHost: (host?: string) => isAllowedHostHeader(host, names()) }
       const server = yield* Effect.acquireRelease(listen(site, options), close)
       const { address, port, family } = server.address() as AddressInfo
       const host = family === "IPv6" ? `[${address}]` : address
-      listening?.(`http://${host}:${port}/metrics`)
+      onListening?.(`http://${host}:${port}/metrics`)
       return metrics
     })
   )
@@ -87,61 +87,67 @@ const oncePerTurn = (render: () => string): (() => Promise<string>) => {
     }))
 }
 
-const hostOf = (address: string): string => hostAndPort(address).host
+const getHost = (address: string): string => splitHostPort(address).host
 
-interface Site {
-  readonly pages: ReadonlyMap<string, Page>
+interface HttpRoutes {
+  readonly pages: ReadonlyMap<string, PageHandler>
   /** Returns true for a `Host` by which others may ask. */
-  readonly isOwn: (host?: string) => boolean
+  readonly isAllowedHost: (host?: string) => boolean
 }
-interface Answer {
+interface HttpResponse {
   readonly text: string
   /** Default: 200. */
   readonly status?: number
   readonly type?: string
 }
 /** @param isNear the request comes from this machine */
-type Page = (isNear: boolean) => Promise<Answer>
+type PageHandler = (isNear: boolean) => Promise<HttpResponse>
 
-const FOREIGN: Answer = {
+const UNKNOWN_HOST: HttpResponse = {
   status: 421,
   text: "this name is not known here: ask for the IP address, or for a name in the group file\n"
 }
 /** Lines of the log may name users of the application. */
-const FAR: Answer = { status: 403, text: "only programs of this machine may read this\n" }
+const LOOPBACK_ONLY: HttpResponse = {
+  status: 403,
+  text: "only programs of this machine may read this\n"
+}
 
-const nodesReady = (metrics: Metrics): Effect.Effect<void, string> =>
+const checkReplicasReady = (metrics: Metrics): Effect.Effect<void, string> =>
   Effect.suspend(() => {
-    const unready = metrics.unready()
+    const unready = metrics.getNotReadyReason()
     return unready === undefined ? Effect.void : Effect.fail(unready)
   })
 
 /** All who ask at once get one answer. */
-const readyPage = (ready: Effect.Effect<unknown, unknown>): Page => {
+const makeReadyHandler = (ready: Effect.Effect<unknown, unknown>): PageHandler => {
   const ask = ready.pipe(
     Effect.timeoutOrElse({
       duration: READY_MS_MAX,
       orElse: () => Effect.fail(`no answer within ${READY_MS_MAX} ms`)
     }),
     Effect.match({
-      onSuccess: (): Answer => ({ text: "ready\n" }),
-      onFailure: (why) => ({ status: 503, text: `not ready: ${oneLine(errorText(why))}\n` })
+      onSuccess: (): HttpResponse => ({ text: "ready\n" }),
+      onFailure: (why) => ({
+        status: 503,
+        text: `not ready: ${toSingleLine(getErrorMessage(why))}\n`
+      })
     })
   )
-  let asking: Promise<Answer> | undefined
+  let asking: Promise<HttpResponse> | undefined
   return () => (asking ??= Effect.runPromise(ask).finally(() => (asking = undefined)))
 }
 
 const listen = (
-  site: Site,
+  site: HttpRoutes,
   { listen: at }: PrometheusOptions
-): Effect.Effect<Server, MetricsFailed> =>
+): Effect.Effect<Server, MetricsError> =>
   Effect.callback((resume) => {
     const [, host = "127.0.0.1", port] = /^(?:\[?([^[\]]+)\]?:)?(\d+)$/.exec(String(at)) ?? []
     const isAddress = port !== undefined && Number(port) <= PORT_MAX
     const where = `metrics at ${isAddress ? `${host}:${port}` : at}`
     const fail = (what: string, remedy: string): void =>
-      resume(Effect.fail(new MetricsFailed({ where, what, remedy })))
+      resume(Effect.fail(new MetricsError({ where, what, remedy })))
     if (!isAddress)
       return fail("this is no address", 'give a port, or "host:port" such as 0.0.0.0:9100')
     const options = { requestTimeout: REQUEST_MS_MAX, headersTimeout: REQUEST_MS_MAX }
@@ -160,7 +166,7 @@ const listen = (
     server.on("request", ({ socket }) => use(socket))
     // Later errors concern one connection, for example for lack of file descriptors.
     server.on("error", (error) =>
-      fail(networkErrorText(error), listenRemedy(error, "give another port"))
+      fail(formatNetworkError(error), getListenHint(error, "give another port"))
     )
     server.listen(Number(port), host, () => resume(Effect.succeed(server)))
   })
@@ -174,31 +180,34 @@ const close = (server: Server): Effect.Effect<void> =>
   })
 
 const serve = async (
-  { pages, isOwn }: Site,
+  { pages, isAllowedHost }: HttpRoutes,
   { url = "", method, socket, headers }: IncomingMessage,
   response: ServerResponse
 ): Promise<void> => {
-  if (!isOwn(headers.host)) return answer(response, FOREIGN)
+  if (!isAllowedHost(headers.host)) return sendResponse(response, UNKNOWN_HOST)
   const page = pages.get(url.split("?")[0]!)
   if (page === undefined)
-    return answer(response, { status: 404, text: `here are ${[...pages.keys()].join(", ")}\n` })
+    return sendResponse(response, {
+      status: 404,
+      text: `here are ${[...pages.keys()].join(", ")}\n`
+    })
   if (method !== "GET" && method !== "HEAD") {
     response.setHeader("allow", "GET, HEAD")
-    return answer(response, { status: 405, text: "GET it\n" })
+    return sendResponse(response, { status: 405, text: "GET it\n" })
   }
-  const text = (error: unknown) => `the metrics cannot be read: ${errorText(error)}\n`
-  answer(
+  const text = (error: unknown) => `the metrics cannot be read: ${getErrorMessage(error)}\n`
+  sendResponse(
     response,
-    await page(isNear(socket.remoteAddress)).catch((error) => ({
+    await page(isLoopback(socket.remoteAddress)).catch((error) => ({
       status: 500,
       text: text(error)
     }))
   )
 }
 
-const answer = (
+const sendResponse = (
   response: ServerResponse,
-  { status = 200, text, type = "text/plain; charset=utf-8" }: Answer
+  { status = 200, text, type = "text/plain; charset=utf-8" }: HttpResponse
 ): void => {
   // Node.js leaves out the body of an answer to HEAD.
   response.writeHead(status, { "content-type": type, "content-length": Buffer.byteLength(text) })
@@ -206,7 +215,7 @@ const answer = (
 }
 
 /** Metrics of the process, under the names that others use, too. */
-const processMetrics = (): ReadonlyArray<Metric> => {
+const readProcessMetrics = (): ReadonlyArray<Metric> => {
   const { user, system } = process.cpuUsage()
   const gauge = (name: string, help: string, value: number): Metric => ({
     name,

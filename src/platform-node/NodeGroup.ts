@@ -4,42 +4,42 @@ import { dirname, join, resolve } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
-import { hexOf } from "../base/bytes.ts"
-import { brokenBy } from "../base/checkLimits.ts"
+import { toHex } from "../base/bytes.ts"
+import { findViolatedConstraint } from "../base/checkLimits.ts"
 import { LIMITS } from "../base/limits.ts"
 import { isNodeId, type NodeId } from "../base/NodeId.ts"
 import type { Signer } from "../base/ports.ts"
-import { diskRefused, isOfStore, QUARANTINE } from "../replica/wal/scan.ts"
+import { describeDiskError, isStoreFile, QUARANTINE } from "../replica/wal/scan.ts"
 import {
-  GroupInvalid,
-  groupInvalid,
-  type ReplicaFailed,
-  StoreInvalid
+  GroupConfigError,
+  makeConfigError,
+  type ReplicaError,
+  StorageError
 } from "../runtime/group/errors.ts"
 import {
   Group,
   type GroupConfig,
   isAddress,
   parseGroup,
-  type Transport
+  type TransportKind
 } from "../runtime/group/Group.ts"
-import { learnerProblem, viewedAt, viewedBy } from "../runtime/group/learnerViews.ts"
-import { listenProblem } from "../runtime/group/linkPolicy.ts"
+import { validateLearner, withLearnerView, withMemberView } from "../runtime/group/learnerViews.ts"
+import { checkListenAddress } from "../runtime/group/linkPolicy.ts"
 import { Member } from "../runtime/server/Member.ts"
-import { penaltiesProblem } from "../runtime/server/penaltyOptions.ts"
-import type { Operator } from "../runtime/server/Reconfigurator.ts"
+import { validatePenalties } from "../runtime/server/penaltyOptions.ts"
+import type { Reconfigurator } from "../runtime/server/Reconfigurator.ts"
 import { makeSharedHost, SharedHost } from "../runtime/server/SharedHost.ts"
-import { makePrint } from "../runtime/telemetry/operatorLog.ts"
-import { Carrier, type NodeChannelOptions } from "../runtime/transport/Transport.ts"
+import { makeLogPrinter } from "../runtime/telemetry/operatorLog.ts"
+import { type ClientChannelOptions, Transport } from "../runtime/transport/Transport.ts"
 import { type Discovery, withDiscovery } from "./discovery/discovery.ts"
-import { checked } from "./files/readText.ts"
+import { tryConfig } from "./files/readText.ts"
 import type { DialTlsFiles, ListenTlsFiles } from "./files/tlsFiles.ts"
 import { followGroup, watchGroup } from "./files/watchGroup.ts"
 import { openTls } from "./files/watchTls.ts"
 import { HostPorts } from "./hostPorts.ts"
-import { hostAndPort } from "./http2/http2Sessions.ts"
-import { overHttp2 } from "./http2/tcpLinks.ts"
-import { isSecure } from "./http2/tls.ts"
+import { splitHostPort } from "./http2/http2Sessions.ts"
+import { forceHttp2 } from "./http2/tcpLinks.ts"
+import { isTlsAddress } from "./http2/tls.ts"
 import { openUnaryChannel } from "./http2/unaryClient.ts"
 import { nodeSha256 } from "./keys/nodeCrypto.ts"
 import { CLIENT_KEY_FILE } from "./keys/nodeKeys.ts"
@@ -58,7 +58,7 @@ export interface FileOptions {
    * about ten times the CPU. Default: that of the group file, which may be `tcp`. On proven links
    * `unary` is no default.
    */
-  readonly transport?: Exclude<Transport, "tcp">
+  readonly transport?: Exclude<TransportKind, "tcp">
   /** TLS for nodes with `"tls": true`; default: that of Node.js. */
   readonly tls?: DialTlsFiles | undefined
   /**
@@ -85,16 +85,16 @@ export interface FileOptions {
 export const layerFile = (
   path: string,
   options?: FileOptions
-): Layer.Layer<Group | Carrier, GroupInvalid> =>
+): Layer.Layer<Group | Transport, GroupConfigError> =>
   layerClient(
     path,
     options,
-    (options?.watch === true ? watchedGroup : groupOf)(path, options?.learner)
+    (options?.watch === true ? loadWatchedGroup : loadGroup)(path, options?.learner)
   )
 
 /** An open group needs no key, and there `client.pem` may well be a TLS certificate. */
-const defaultKeyOf = (groupFile: string, { clients }: Group["Service"]): string | undefined => {
-  if (groupFile === VALUE || clients === "any") return undefined
+const findDefaultKey = (groupFile: string, { clients }: Group["Service"]): string | undefined => {
+  if (groupFile === INLINE_GROUP || clients === "any") return undefined
   const file = join(dirname(groupFile), CLIENT_KEY_FILE)
   return existsSync(file) ? file : undefined
 }
@@ -103,36 +103,36 @@ const defaultKeyOf = (groupFile: string, { clients }: Group["Service"]): string 
 export const layer = (
   config: GroupConfig,
   options?: Omit<FileOptions, "watch">
-): Layer.Layer<Group | Carrier, GroupInvalid> =>
-  layerClient(VALUE, options, groupOf(config, options?.learner))
+): Layer.Layer<Group | Transport, GroupConfigError> =>
+  layerClient(INLINE_GROUP, options, loadGroup(config, options?.learner))
 
 /** Stands for the path in errors about a group that has no file. */
-const VALUE = "group"
+const INLINE_GROUP = "group"
 
 const layerClient = (
   where: string,
   options: FileOptions | undefined,
-  group: Effect.Effect<Group["Service"], GroupInvalid>
+  group: Effect.Effect<Group["Service"], GroupConfigError>
 ) =>
   Layer.provideMerge(
-    Layer.effect(Carrier, makeClientCarrier(where, options)),
+    Layer.effect(Transport, makeClientTransport(where, options)),
     Layer.effect(Group, group)
   )
 
-const makeClientCarrier = Effect.fnUntraced(function* (
+const makeClientTransport = Effect.fnUntraced(function* (
   path: string,
   options: FileOptions | undefined
 ) {
-  const carrier = yield* makeCarrier(path, options)
-  const key = options?.key ?? defaultKeyOf(path, yield* Group)
+  const carrier = yield* makeTransport(path, options)
+  const key = options?.key ?? findDefaultKey(path, yield* Group)
   const signer = key === undefined ? undefined : yield* readKey(key)
   const keyed = signer === undefined ? carrier : { ...carrier, makeKey: () => signer }
-  return yield* discovering(keyed, { where: path, discovery: options?.discovery })
+  return yield* addDiscovery(keyed, { where: path, discovery: options?.discovery })
 })
 
 /** Adds discovery to a carrier if the options ask for it. */
-const discovering = Effect.fnUntraced(function* (
-  carrier: Carrier["Service"],
+const addDiscovery = Effect.fnUntraced(function* (
+  carrier: Transport["Service"],
   {
     discovery,
     key,
@@ -142,11 +142,11 @@ const discovering = Effect.fnUntraced(function* (
   if (discovery === undefined) return carrier
   const group = yield* Group
   const signer = key === undefined ? carrier.makeKey!() : yield* readKey(key)
-  const print = makePrint(yield* Effect.context<never>(), { group: group.name })
+  const print = makeLogPrinter(yield* Effect.context<never>(), { group: group.name })
   return yield* withDiscovery(carrier, { ...host, discovery, group, signer, print })
 })
 
-const makeCarrier = Effect.fnUntraced(function* (
+const makeTransport = Effect.fnUntraced(function* (
   path: string,
   options:
     | (Pick<FileOptions, "tls" | "transport"> & Pick<MemberOptions, "listenTls" | "sharedAddress">)
@@ -154,34 +154,34 @@ const makeCarrier = Effect.fnUntraced(function* (
   node?: NodeId
 ) {
   const group = yield* Group
-  if (options?.tls !== undefined && ![...group.addresses.values()].some(isSecure)) {
+  if (options?.tls !== undefined && ![...group.addresses.values()].some(isTlsAddress)) {
     const what = `"tls" was given, and group "${group.name}" has no node that is dialled with TLS`
     const remedy = 'write "tls": true beside the addresses of those that are'
-    return yield* groupInvalid(path, what, remedy)
+    return yield* makeConfigError(path, what, remedy)
   }
   const files = { dial: options?.tls, listen: options?.listenTls }
   const isNode = node !== undefined
   const { dial, listen } = yield* openTls(files, {
     name: isNode ? `node ${node}` : `client of group ${group.name}`,
-    print: makePrint(yield* Effect.context<never>(), {
+    print: makeLogPrinter(yield* Effect.context<never>(), {
       group: group.name,
       ...(isNode && { node })
     }),
     isNode
   })
-  const carrier = (yield* HostPorts).makeCarrier({
+  const carrier = (yield* HostPorts).makeTransport({
     dial,
     listen,
     sharedAddress: options?.sharedAddress
   })
   const usual = group.links === "plaintext" ? group.transport : "link"
   if ((options?.transport ?? usual) === "unary") {
-    return { ...carrier, unary: (channel: NodeChannelOptions) => openUnaryChannel(channel, dial) }
+    return { ...carrier, unary: (channel: ClientChannelOptions) => openUnaryChannel(channel, dial) }
   }
-  return options?.transport === undefined ? carrier : overHttp2(carrier)
+  return options?.transport === undefined ? carrier : forceHttp2(carrier)
 })
 
-const makeMemberCarrier = Effect.fnUntraced(function* (
+const makeMemberTransport = Effect.fnUntraced(function* (
   path: string,
   id: NodeId,
   options: MemberOptions | undefined
@@ -189,23 +189,23 @@ const makeMemberCarrier = Effect.fnUntraced(function* (
   const shared = yield* Effect.serviceOption(SharedHost)
   const { discovery, key } = options ?? {}
   if (Option.isNone(shared)) {
-    const carrier = yield* makeCarrier(path, options, id)
-    return yield* discovering(carrier, { where: path, self: id, discovery, key })
+    const carrier = yield* makeTransport(path, options, id)
+    return yield* addDiscovery(carrier, { where: path, self: id, discovery, key })
   }
   if (discovery !== undefined) {
     const what = "discovery is not supported on a shared host"
-    return yield* groupInvalid(path, what, 'give the node its own host, or remove "discovery"')
+    return yield* makeConfigError(path, what, 'give the node its own host, or remove "discovery"')
   }
   const given = HOST_OPTIONS.find((option) => options?.[option] !== undefined)
   if (given === undefined) return shared.value.carrier
   const what = `"${given}" is the host's, which the node shares with others`
-  return yield* groupInvalid(path, what, "give it to NodeGroup.layerHost")
+  return yield* makeConfigError(path, what, "give it to NodeGroup.layerHost")
 })
 
 export interface MemberOptions
   extends Pick<Member["Service"], "learner" | "operator" | "penalties" | "plainClients"> {
   /** Folder for the node's log; required in a durable group. No two processes may share it. */
-  readonly dataFolder?: string
+  readonly dataDir?: string
   /**
    * Makes the data folder if it is missing. Only for a member that has never run: with an empty log
    * in place of a lost one, it may contradict messages that it has sent.
@@ -240,11 +240,11 @@ export interface MemberOptions
    */
   readonly discovery?: Discovery | undefined
   /** Limits of this node, in place of the usual ones. */
-  readonly limits?: NodeLimits
+  readonly limits?: ReplicaLimits
 }
 
 /** Limits that an operator may set, for each node of its own. */
-export interface NodeLimits {
+export interface ReplicaLimits {
   /** Connected clients, at most 1,024, which is the default. One more is refused. */
   readonly clientLinksMax?: number
   /** Open calls of all clients, and of one. One more is refused with `overloaded`. */
@@ -268,21 +268,25 @@ export interface HostOptions extends Pick<MemberOptions, "listenTls" | "sharedAd
  * A host for the nodes of several groups. They share its address, its key and its links. Provide
  * this layer to the layers of all these nodes. If a node's disk fails, only that node halts.
  */
-export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupInvalid> =>
+export const layerHost = (options: HostOptions): Layer.Layer<SharedHost, GroupConfigError> =>
   Layer.effect(
     SharedHost,
     Effect.gen(function* () {
       const { listen: address, key, listenTls, tls, sharedAddress } = options
       if (!isAddress(address)) {
         const what = `a host cannot listen at "${address}"`
-        return yield* unusable("NodeGroup.layerHost", what, 'write "host:port", port 1 to 65535')
+        return yield* makeFileError(
+          "NodeGroup.layerHost",
+          what,
+          'write "host:port", port 1 to 65535'
+        )
       }
       const signer = key === undefined ? undefined : yield* readKey(key)
       const name = `host ${address}`
-      const print = makePrint(yield* Effect.context<never>(), { host: address })
+      const print = makeLogPrinter(yield* Effect.context<never>(), { host: address })
       const files = { dial: tls, listen: listenTls }
       const { dial, listen } = yield* openTls(files, { name, print, isNode: true })
-      const carrier = (yield* HostPorts).makeCarrier({ dial, listen, sharedAddress })
+      const carrier = (yield* HostPorts).makeTransport({ dial, listen, sharedAddress })
       return yield* makeSharedHost({ carrier, signer, address, name, print })
     })
   )
@@ -298,15 +302,15 @@ export const layerMember = (
   group: string | GroupConfig,
   id: NodeId,
   options?: MemberOptions
-): Layer.Layer<Group | Carrier | Member, GroupInvalid | StoreInvalid> => {
-  const where = typeof group === "string" ? group : VALUE
+): Layer.Layer<Group | Transport | Member, GroupConfigError | StorageError> => {
+  const where = typeof group === "string" ? group : INLINE_GROUP
   return Layer.effect(Member, makeMember(where, id, options)).pipe(
-    Layer.provideMerge(Layer.effect(Carrier, makeMemberCarrier(where, id, options))),
+    Layer.provideMerge(Layer.effect(Transport, makeMemberTransport(where, id, options))),
     Layer.provideMerge(
       Layer.effect(
         Group,
-        Effect.map(groupOf(group, options?.learner), (it) =>
-          viewedAt(it, { id, learner: options?.learner })
+        Effect.map(loadGroup(group, options?.learner), (it) =>
+          withMemberView(it, { id, learner: options?.learner })
         )
       )
     )
@@ -323,8 +327,8 @@ const makeMember = Effect.fnUntraced(function* (
     const members = group.system.members.join(", ")
     // A program that reads the id from its arguments gets NaN for a missing one.
     return yield* isNodeId(id)
-      ? groupInvalid(path, `group "${group.name}" has no node ${id}`, `its nodes are ${members}`)
-      : groupInvalid(
+      ? makeConfigError(path, `group "${group.name}" has no node ${id}`, `its nodes are ${members}`)
+      : makeConfigError(
           path,
           `the node id given to this process is missing or no whole number (${id})`,
           `give one of ${members}`
@@ -341,24 +345,25 @@ const makeMember = Effect.fnUntraced(function* (
   }
   const listen = shared === undefined ? yield* checkListen(group, id, path, options) : {}
   const listensAt = shared?.address ?? listen.listen
-  const reached = listenProblem(group, listensAt)
-  if (reached !== undefined) return yield* new GroupInvalid({ where: path, ...reached })
+  const reached = checkListenAddress(group, listensAt)
+  if (reached !== undefined) return yield* new GroupConfigError({ where: path, ...reached })
   const { plainClients, learner, penalties, limits } = options ?? {}
   // A port may serve several nodes. It has room for the usual number of clients.
   const { clientLinksMax } = LIMITS
-  const broken = limits && brokenBy({ ...LIMITS, ...limits, clientLinksMax })
+  const broken = limits && findViolatedConstraint({ ...LIMITS, ...limits, clientLinksMax })
   if (broken !== undefined) {
     const what = `with these limits it would no longer hold that ${broken}`
-    return yield* groupInvalid(path, what, "change all limits that this is about")
+    return yield* makeConfigError(path, what, "change all limits that this is about")
   }
-  const operator = options?.watch === true ? yield* followed(path, options) : options?.operator
-  const problem = penalties && penaltiesProblem(penalties)
-  if (problem !== undefined) return yield* new GroupInvalid({ where: path, ...problem })
+  const operator =
+    options?.watch === true ? yield* followGroupFile(path, options) : options?.operator
+  const problem = penalties && validatePenalties(penalties)
+  if (problem !== undefined) return yield* new GroupConfigError({ where: path, ...problem })
   const ports = yield* HostPorts
   const same = {
     id,
     init,
-    halted,
+    halted: exitOnHalt,
     verifier: ports.verifier,
     sha256: nodeSha256,
     ...listen,
@@ -372,22 +377,22 @@ const makeMember = Effect.fnUntraced(function* (
     ...ports.member
   }
   if (!group.durable) return Member.of({ ...same, disk: undefined })
-  if (options?.dataFolder === undefined) {
+  if (options?.dataDir === undefined) {
     const what = `group "${group.name}" is durable, and node ${id} was given no data folder`
-    return yield* groupInvalid(path, what, 'name one with "dataFolder"')
+    return yield* makeConfigError(path, what, 'name one with "dataDir"')
   }
-  const disk = yield* openDisk(options.dataFolder, init)
+  const disk = yield* openDisk(options.dataDir, init)
   return Member.of({ ...same, disk })
 })
 
 /** Lets the node follow its group file, from when it listens until the scope ends. */
-const followed = Effect.fnUntraced(function* (path: string, { operator }: MemberOptions) {
+const followGroupFile = Effect.fnUntraced(function* (path: string, { operator }: MemberOptions) {
   const { readJson } = yield* HostPorts
   const over = yield* Effect.acquireRelease(
     Effect.sync(() => new AbortController()),
     (over) => Effect.sync(() => over.abort())
   )
-  return (running: Operator) => {
+  return (running: Reconfigurator) => {
     const warn = (message: string) => void process.emitWarning(message)
     void followGroup(() => readJson(path), running, over.signal, warn)
     operator?.(running)
@@ -400,14 +405,14 @@ const checkListen = (
   id: NodeId,
   where: string,
   options: MemberOptions | undefined
-): Effect.Effect<{ readonly listen?: string }, GroupInvalid> => {
+): Effect.Effect<{ readonly listen?: string }, GroupConfigError> => {
   const { listen, listenTls } = options ?? {}
-  const fail = (what: string, remedy: string) => groupInvalid(where, what, remedy)
+  const fail = (what: string, remedy: string) => makeConfigError(where, what, remedy)
   if (listen !== undefined && !isAddress(listen)) {
     return fail(`node ${id} cannot listen at "${listen}"`, 'write "host:port", port 1 to 65535')
   }
   if (listen !== undefined) return Effect.succeed({ listen })
-  const dialled = isSecure(group.addresses.get(id)!)
+  const dialled = isTlsAddress(group.addresses.get(id)!)
   if (dialled && listenTls === undefined) {
     const what = `node ${id} is dialled with TLS, and listens there itself without`
     const remedy = "give it listenTls (--cert), or the address behind the proxy that ends TLS"
@@ -418,28 +423,28 @@ const checkListen = (
     return fail(what, `write "tls": true beside its address, or leave listenTls out`)
   }
   if (options?.discovery === undefined) return Effect.succeed({})
-  return Effect.succeed({ listen: `0.0.0.0:${hostAndPort(group.addresses.get(id)!).port}` })
+  return Effect.succeed({ listen: `0.0.0.0:${splitHostPort(group.addresses.get(id)!).port}` })
 }
 
-const unusable = (path: string, what: string, remedy: string) =>
-  groupInvalid(resolve(path), what, remedy)
+const makeFileError = (path: string, what: string, remedy: string) =>
+  makeConfigError(resolve(path), what, remedy)
 
 /** Reads a private key from a file. */
-const readKey = (path: string): Effect.Effect<Signer, GroupInvalid> =>
-  Effect.flatMap(HostPorts, (ports) => checked(() => ports.readKey(path)))
+const readKey = (path: string): Effect.Effect<Signer, GroupConfigError> =>
+  Effect.flatMap(HostPorts, (ports) => tryConfig(() => ports.readKey(path)))
 
 const checkMemberKey = Effect.fnUntraced(function* (
   group: Group["Service"],
   id: NodeId,
   { signer, path }: { readonly signer: Signer; readonly path: string }
 ) {
-  const key = hexOf(signer.publicKey)
+  const key = toHex(signer.publicKey)
   const listed = group.keys.get(id)
-  if (listed !== undefined && hexOf(listed) === key) return
-  const named = listed === undefined ? "no key" : `key ${hexOf(listed)}`
+  if (listed !== undefined && toHex(listed) === key) return
+  const named = listed === undefined ? "no key" : `key ${toHex(listed)}`
   const what = `its public key is ${key}, and the group file has ${named} for node ${id}`
   const remedy = `name node ${id}'s own file, or write "key": "${key}" in every group file`
-  return yield* unusable(path, what, remedy)
+  return yield* makeFileError(path, what, remedy)
 })
 
 /**
@@ -447,30 +452,30 @@ const checkMemberKey = Effect.fnUntraced(function* (
  * Use it before a node with corrupt or stale data joins the next epoch with `init: true`. The node
  * must never start with `init` in an epoch in which it has run, because it could vote twice.
  *
- * Fails with `StoreInvalid` if a node is using the directory, or if the disk rejects the move.
+ * Fails with `StorageError` if a node is using the directory, or if the disk rejects the move.
  * @returns the path of the subdirectory, or `undefined` if there was nothing to move
  */
-export const quarantine = (dataFolder: string): Effect.Effect<string | undefined, StoreInvalid> =>
+export const quarantine = (dataDir: string): Effect.Effect<string | undefined, StorageError> =>
   Effect.scoped(
-    Effect.flatMap(openDisk(dataFolder, true), (disk) =>
+    Effect.flatMap(openDisk(dataDir, true), (disk) =>
       Effect.try({
         try: () => {
-          const names = disk.list().filter((name) => isOfStore(name) && name !== QUARANTINE)
+          const names = disk.list().filter((name) => isStoreFile(name) && name !== QUARANTINE)
           if (names.length === 0) return undefined
-          const { where } = disk.folder!(QUARANTINE)
+          const { path } = disk.openDirectory!(QUARANTINE)
           disk.moveInto!(QUARANTINE, names)
-          return where
+          return path
         },
-        catch: (thrown) => new StoreInvalid(diskRefused(disk.where, thrown))
+        catch: (thrown) => new StorageError(describeDiskError(disk.path, thrown))
       })
     )
   )
 
-const openDisk = (folder: string, init: boolean) =>
+const openDisk = (directory: string, init: boolean) =>
   Effect.acquireRelease(
     Effect.flatMap(HostPorts, (ports) => {
-      const disk = ports.openDisk({ folder, init })
-      return "what" in disk ? Effect.fail(new StoreInvalid(disk)) : Effect.succeed(disk)
+      const disk = ports.openDisk({ directory, init })
+      return "what" in disk ? Effect.fail(new StorageError(disk)) : Effect.succeed(disk)
     }),
     (disk) =>
       Effect.callback<void>((resume) => {
@@ -487,29 +492,29 @@ const openDisk = (folder: string, init: boolean) =>
  * @param source the path of a group file, or what stands in it
  * @param learner whose view is wanted
  */
-const groupOf = (
+const loadGroup = (
   source: string | GroupConfig,
   learner: string | undefined
-): Effect.Effect<Group["Service"], GroupInvalid> =>
+): Effect.Effect<Group["Service"], GroupConfigError> =>
   Effect.flatMap(HostPorts, ({ readJson }) =>
-    checked(() => {
-      const where = typeof source === "string" ? source : VALUE
+    tryConfig(() => {
+      const where = typeof source === "string" ? source : INLINE_GROUP
       const group = parseGroup(typeof source === "string" ? readJson(source) : source, where)
-      if (group instanceof GroupInvalid) throw group
-      const problem = learnerProblem(group, learner)
-      if (problem !== undefined) throw new GroupInvalid({ where, ...problem })
-      return viewedBy(group, learner)
+      if (group instanceof GroupConfigError) throw group
+      const problem = validateLearner(group, learner)
+      if (problem !== undefined) throw new GroupConfigError({ where, ...problem })
+      return withLearnerView(group, learner)
     })
   )
 
-const watchedGroup = Effect.fnUntraced(function* (path: string, learner: string | undefined) {
-  const read = Effect.provideService(groupOf(path, learner), HostPorts, yield* HostPorts)
+const loadWatchedGroup = Effect.fnUntraced(function* (path: string, learner: string | undefined) {
+  const read = Effect.provideService(loadGroup(path, learner), HostPorts, yield* HostPorts)
   const group = yield* read
   return Group.of({ ...group, watch: (changed) => watchGroup(group, path, read, changed) })
 })
 
 /** Stops the process of a halted node with exit code 1, so that nobody takes it for alive. */
-const halted = (_: ReplicaFailed): void => {
+const exitOnHalt = (_: ReplicaError): void => {
   process.exitCode = 1
   process.kill(process.pid, "SIGTERM")
 }

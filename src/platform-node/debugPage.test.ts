@@ -1,11 +1,11 @@
 import { expect, it } from "vitest"
-import { isNear, isOwnHost } from "./debugPage.ts"
+import { isAllowedHostHeader, isLoopback } from "./debugPage.ts"
 
 it("only programs of this machine may read the log", () => {
   const near = ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"]
   const far = [undefined, "10.0.0.1", "::ffff:10.0.0.1", "::10", "fe80::1", "1127.0.0.1"]
-  expect(near.map((address) => isNear(address))).toEqual(near.map(() => true))
-  expect(far.map((address) => isNear(address))).toEqual(far.map(() => false))
+  expect(near.map((address) => isLoopback(address))).toEqual(near.map(() => true))
+  expect(far.map((address) => isLoopback(address))).toEqual(far.map(() => false))
 })
 
 it("a request names an address, or this machine as others know it", () => {
@@ -23,6 +23,6 @@ it("a request names an address, or this machine as others know it", () => {
     ],
     ...["", "1.2.3", "example.org", "[evil]"]
   ]
-  expect(own.filter((host) => !isOwnHost(host, names))).toEqual([])
-  expect(foreign.filter((host) => isOwnHost(host, names))).toEqual([])
+  expect(own.filter((host) => !isAllowedHostHeader(host, names))).toEqual([])
+  expect(foreign.filter((host) => isAllowedHostHeader(host, names))).toEqual([])
 })

@@ -4,10 +4,10 @@ import { cpus, release, totalmem, type } from "node:os"
 import { VERSION } from "../base/version.ts"
 import { recentLines } from "../runtime/telemetry/operatorLog.ts"
 import type { Metrics } from "../telemetry/metrics.ts"
-import { prometheusText } from "../telemetry/prometheusText.ts"
+import { formatPrometheus } from "../telemetry/prometheusText.ts"
 
 /** Versions, the groups of the nodes, the last lines of the log, and the metrics, as text. */
-export const debugText = (metrics: Metrics): string => {
+export const formatDebugReport = (metrics: Metrics): string => {
   const system = `${type()} ${release()}, ${process.arch}`
   const parts: { readonly [title: string]: ReadonlyArray<string> } = {
     versions: [`quorate ${VERSION}`, `Node.js ${process.version}`, system],
@@ -15,7 +15,7 @@ export const debugText = (metrics: Metrics): string => {
     time: [`${new Date().toISOString()}, up for ${Math.round(process.uptime())} s`],
     groups: Array.from(metrics.nodes, ({ name, config }) => `${name}: ${JSON.stringify(config)}`),
     log: recentLines,
-    metrics: [prometheusText(metrics.read())]
+    metrics: [formatPrometheus(metrics.read())]
   }
   return Object.entries(parts)
     .map(([title, lines]) => `## ${title}\n${lines.join("\n")}\n`)
@@ -27,7 +27,10 @@ export const debugText = (metrics: Metrics): string => {
  * own lead to any address, and could then read what answers there (DNS rebinding).
  * @param header absent: no browser has sent the request
  */
-export const isOwnHost = (header: string | undefined, names: Iterable<string>): boolean => {
+export const isAllowedHostHeader = (
+  header: string | undefined,
+  names: Iterable<string>
+): boolean => {
   if (header === undefined) return true
   const host = header.toLowerCase().replace(/\.?(:\d*)?$/, "")
   const own = new Set(["localhost", ...names].map((name) => name.toLowerCase()))
@@ -35,4 +38,4 @@ export const isOwnHost = (header: string | undefined, names: Iterable<string>): 
 }
 
 /** True for the address of a program on this machine. */
-export const isNear = (remote = ""): boolean => /^(127\.|::1$|::ffff:127\.)/.test(remote)
+export const isLoopback = (remote = ""): boolean => /^(127\.|::1$|::ffff:127\.)/.test(remote)

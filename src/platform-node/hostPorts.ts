@@ -6,12 +6,12 @@
  */
 import * as Context from "effect/Context"
 import type { Disk, Signer, Verifier } from "../base/ports.ts"
-import type { StoreInvalid } from "../replica/wal/wal.ts"
+import type { StorageProblem } from "../replica/wal/wal.ts"
 import type { Member } from "../runtime/server/Member.ts"
-import type { Carrier } from "../runtime/transport/Transport.ts"
+import type { Transport } from "../runtime/transport/Transport.ts"
 import { type FileDiskOptions, openFileDisk } from "./files/fileDisk.ts"
 import { readJson, readKeyFile } from "./files/readText.ts"
-import { makeConnectCarrier } from "./http2/connectTransport.ts"
+import { makeConnectTransport } from "./http2/connectTransport.ts"
 import { nodeVerifier } from "./keys/nodeKeys.ts"
 
 /** A directory that this process has locked. */
@@ -21,12 +21,14 @@ export interface LockedDisk extends Disk {
 }
 
 export interface HostPorts {
-  readonly makeCarrier: (options: Parameters<typeof makeConnectCarrier>[1]) => Carrier["Service"]
+  readonly makeTransport: (
+    options: Parameters<typeof makeConnectTransport>[1]
+  ) => Transport["Service"]
   /** Opens and locks the directory of a write-ahead log. */
-  readonly openDisk: (options: FileDiskOptions) => LockedDisk | StoreInvalid
-  /** Reads a group file. @throws GroupInvalid */
+  readonly openDisk: (options: FileDiskOptions) => LockedDisk | StorageProblem
+  /** Reads a group file. @throws GroupConfigError */
   readonly readJson: (path: string) => unknown
-  /** Reads a private key. @throws GroupInvalid */
+  /** Reads a private key. @throws GroupConfigError */
   readonly readKey: (path: string) => Signer
   readonly verifier: Verifier
   /** Adjusts every node, so that a short simulation reaches states that take days in production. */
@@ -34,7 +36,7 @@ export interface HostPorts {
 }
 
 export const nodeHostPorts: HostPorts = {
-  makeCarrier: (options) => makeConnectCarrier(undefined, options),
+  makeTransport: (options) => makeConnectTransport(undefined, options),
   openDisk: openFileDisk,
   readJson,
   readKey: readKeyFile,

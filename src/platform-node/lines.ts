@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 
 /** Lines that may wait before the input is paused. */
-const WAITING_MAX = 1_024
+const BUFFERED_LINES_MAX = 1_024
 /**
  * Longer lines are truncated here. The rest is still more than a message may hold, so the line is
  * refused, and memory stays bounded.
@@ -49,7 +49,7 @@ export const readLines = (source: LineSource): Effect.Effect<NextLine, never, Sc
       (line) => {
         if (give(line)) return
         waiting.push(line)
-        if (waiting.length >= WAITING_MAX) source.pause()
+        if (waiting.length >= BUFFERED_LINES_MAX) source.pause()
       },
       () => {
         ended = true
@@ -65,7 +65,7 @@ export const readLines = (source: LineSource): Effect.Effect<NextLine, never, Sc
  * Splits at "\n" only, because a value may contain any other character. Leaves out the byte order
  * mark that some programs write first.
  */
-export const pipedLines = (input: NodeJS.ReadableStream): LineSource => ({
+export const makeLineSource = (input: NodeJS.ReadableStream): LineSource => ({
   listen: (line, end) => {
     const decoder = new TextDecoder()
     let rest = ""

@@ -1,16 +1,16 @@
 import fc from "fast-check"
 import { expect, it } from "vitest"
 import * as Ballot from "./Ballot.ts"
-import { makeSystem } from "./QuorumSystem.ts"
+import { makeQuorumSystem } from "./QuorumSystem.ts"
 
 it("every node has a higher ballot of its own, whatever was promised", () => {
-  const system = makeSystem([2, 5, 9, 11, 40], "crash")
+  const system = makeQuorumSystem([2, 5, 9, 11, 40], "crash")
   const node = fc.constantFrom(...system.members)
   fc.assert(
     fc.property(fc.nat(), node, (promised, id) => {
-      const ballot = Ballot.after(promised, id, system)
+      const ballot = Ballot.next(promised, id, system)
       expect(ballot).toBeGreaterThan(promised)
-      expect(Ballot.leaderOf(ballot, system)).toBe(id)
+      expect(Ballot.getLeader(ballot, system)).toBe(id)
     })
   )
 })

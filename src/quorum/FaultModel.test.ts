@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { Defect } from "../base/assert.ts"
+import { InvariantError } from "../base/assert.ts"
 import {
   blockingSize,
   type FaultModel,
@@ -105,11 +105,12 @@ describe("FaultModel", () => {
   })
 
   it("refuses impossible groups", () => {
-    for (const n of [0, -1, 1.5, Number.NaN]) expect(() => faultsMax("crash", n)).toThrow(Defect)
-    expect(() => quorumSize("crash", 2, 1)).toThrow(Defect)
-    expect(() => quorumSize("byzantine", 3, 1)).toThrow(Defect)
-    expect(() => oneCorrectSize("byzantine", 4, -1)).toThrow(Defect)
-    expect(() => blockingSize("byzantine", 4, 0.5)).toThrow(Defect)
+    for (const n of [0, -1, 1.5, Number.NaN])
+      expect(() => faultsMax("crash", n)).toThrow(InvariantError)
+    expect(() => quorumSize("crash", 2, 1)).toThrow(InvariantError)
+    expect(() => quorumSize("byzantine", 3, 1)).toThrow(InvariantError)
+    expect(() => oneCorrectSize("byzantine", 4, -1)).toThrow(InvariantError)
+    expect(() => blockingSize("byzantine", 4, 0.5)).toThrow(InvariantError)
     expect(["crash", "byzantine", "Crash", "", undefined, 1].map(isFaultModel)).toEqual([
       true,
       true,

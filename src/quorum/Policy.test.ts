@@ -4,7 +4,7 @@ import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import type { FaultModel } from "./FaultModel.ts"
 import * as Policy from "./Policy.ts"
-import { makeSystem, type Quorum, type System } from "./QuorumSystem.ts"
+import { makeQuorumSystem, type Quorum, type QuorumSystem } from "./QuorumSystem.ts"
 import type { Vote } from "./Vote.ts"
 
 /** A node's reply, or `undefined` if the node failed. */
@@ -14,33 +14,33 @@ interface Event {
 }
 type History = ReadonlyArray<Event>
 
-const systemOf = (n: number, model: FaultModel): System =>
-  makeSystem(
+const systemOf = (n: number, model: FaultModel): QuorumSystem =>
+  makeQuorumSystem(
     Array.from({ length: n }, (_, rank) => 10 * (rank + 1)),
     model
   )
-const everyone = (system: System): NodeSet => new NodeSet(system.size).complement()
+const everyone = (system: QuorumSystem): NodeSet => new NodeSet(system.size).complement()
 
 /** A policy, and a simple model that tells whether these replies answer the call. */
 interface Case {
   readonly name: string
   readonly policy: Policy.Policy<string, unknown>
-  readonly answered: (replies: History, system: System, targets: NodeSet) => boolean
+  readonly answered: (replies: History, system: QuorumSystem, targets: NodeSet) => boolean
 }
 const ranksOf = (replies: History): ReadonlyArray<number> => replies.map(({ rank }) => rank)
 const atLeast =
-  (needed: (system: System, targets: NodeSet) => number): Case["answered"] =>
+  (needed: (system: QuorumSystem, targets: NodeSet) => number): Case["answered"] =>
   (replies, system, targets) =>
     replies.length >= needed(system, targets)
 const agreed =
-  (enough: (system: System) => Quorum): Case["answered"] =>
+  (enough: (system: QuorumSystem) => Quorum): Case["answered"] =>
   (replies, system) =>
     replies.some(({ reply }) => {
       const same = replies.filter((other) => other.reply === reply)
       return enough(system).has(NodeSet.of(system.size, ranksOf(same)))
     })
 /** A quorum that is no number: rank 0 and another one, or all but rank 0. */
-const lopsided = (system: System): Quorum => ({
+const lopsided = (system: QuorumSystem): Quorum => ({
   name: "lopsided",
   needed: Math.min(2, system.size - 1),
   has: (set) => (set.has(0) ? set.count >= 2 : set.size > 1 && set.count === set.size - 1)
@@ -80,7 +80,7 @@ const possibleByFutures = (
   answered: Case["answered"],
   history: History,
   pending: ReadonlyArray<number>,
-  system: System,
+  system: QuorumSystem,
   targets: NodeSet
 ): boolean => {
   const [rank, ...rest] = pending
@@ -95,7 +95,7 @@ const possibleByFutures = (
 }
 
 /** Checks every step of every order in which the targets can reply "a" or "b", or fail. */
-const walk = (one: Case, system: System, targets: NodeSet): number => {
+const walk = (one: Case, system: QuorumSystem, targets: NodeSet): number => {
   const futures = new Map<string, boolean>()
   let steps = 0
   const visit = (history: History, pending: ReadonlyArray<number>): void => {
@@ -103,7 +103,7 @@ const walk = (one: Case, system: System, targets: NodeSet): number => {
     let answers = 0
     history.forEach(({ rank, reply }, i) => {
       if (reply === undefined) return
-      const answer = count.on(system.member(rank), reply)
+      const answer = count.add(system.member(rank), reply)
       const due = answers === 0 && one.answered(repliesOf(history.slice(0, i + 1)), system, targets)
       if ((answer !== undefined) !== due) throw new Error(`${one.name}: ${JSON.stringify(history)}`)
       if (due) answers++
@@ -115,9 +115,9 @@ const walk = (one: Case, system: System, targets: NodeSet): number => {
     const possible =
       futures.get(key) ?? possibleByFutures(one.answered, state, pending, system, targets)
     futures.set(key, possible)
-    const seen = count.possible(NodeSet.of(system.size, pending))
+    const seen = count.canSucceed(NodeSet.of(system.size, pending))
     if (seen !== possible) throw new Error(`${one.name} says ${seen}: ${JSON.stringify(history)}`)
-    if (count.got() > repliesOf(history).length) throw new Error("counts more than came")
+    if (count.received() > repliesOf(history).length) throw new Error("counts more than came")
     for (const rank of pending) {
       const rest = pending.filter((other) => other !== rank)
       for (const reply of ["a", "b", undefined]) visit([...history, { rank, reply }], rest)
@@ -163,11 +163,11 @@ describe("every policy", () => {
           const { rank, reply } = history[i]!
           const soFar = history.slice(0, i + 1)
           const due = one.answered(repliesOf(soFar), system, targets)
-          const answer = reply === undefined ? undefined : count.on(system.member(rank), reply)
+          const answer = reply === undefined ? undefined : count.add(system.member(rank), reply)
           expect(answer !== undefined).toBe(due && reply !== undefined)
           if (due) return
           const pending = targets.minus(NodeSet.of(n, ranksOf(soFar)))
-          expect(count.possible(pending)).toBe(
+          expect(count.canSucceed(pending)).toBe(
             possibleByFutures(one.answered, soFar, pending.ranks(), system, targets)
           )
         }
@@ -187,13 +187,13 @@ describe("every policy", () => {
     for (const policy of [...cases.map((one) => one.policy), never]) {
       const count = policy.start(system, targets)
       const outsiders: ReadonlyArray<NodeId> = [40, 11, 0, -1, Number.NaN]
-      for (const from of outsiders) expect(count.on(from, "a")).toBeUndefined()
-      expect(count.got()).toBe(0)
+      for (const from of outsiders) expect(count.add(from, "a")).toBeUndefined()
+      expect(count.received()).toBe(0)
     }
     const count = Policy.all().start(system, targets)
-    count.on(10, "a")
-    for (const reply of ["a", "b", "a"]) expect(count.on(10, reply)).toBeUndefined()
-    expect(count.got()).toBe(1)
+    count.add(10, "a")
+    for (const reply of ["a", "b", "a"]) expect(count.add(10, reply)).toBeUndefined()
+    expect(count.received()).toBe(1)
   })
 
   it("answers once, and later replies do not change the answer", () => {
@@ -201,15 +201,15 @@ describe("every policy", () => {
       const system = systemOf(4, "crash")
       const count = policy.start(system, everyone(system))
       const answers = [10, 20, 30, 40]
-        .map((from) => count.on(from, "a"))
+        .map((from) => count.add(from, "a"))
         .filter((a) => a !== undefined)
       expect(answers, name).toHaveLength(1)
     }
     const system = systemOf(3, "crash")
     const count = Policy.majority<string>().start(system, everyone(system))
-    count.on(30, "c")
-    const answer = count.on(10, "a")?.answer
-    count.on(20, "b")
+    count.add(30, "c")
+    const answer = count.add(10, "a")?.answer
+    count.add(20, "b")
     expect(answer).toEqual([
       { from: 10, message: "a" },
       { from: 30, message: "c" }
@@ -221,21 +221,21 @@ describe("every policy", () => {
     const policy = Policy.majority<string>()
     const targets = everyone(system)
     const [one, other] = [policy.start(system, targets), policy.start(system, targets)]
-    one.on(10, "a")
-    expect(other.got()).toBe(0)
+    one.add(10, "a")
+    expect(other.received()).toBe(0)
     targets.remove(1)
-    expect(one.on(20, "b")).toBeDefined()
+    expect(one.add(20, "b")).toBeDefined()
   })
 
   it("is impossible at once if the call goes to too few nodes", () => {
     const system = systemOf(4, "byzantine")
     for (const { policy } of cases) {
-      expect(policy.start(system, new NodeSet(4)).possible(new NodeSet(4))).toBe(false)
+      expect(policy.start(system, new NodeSet(4)).canSucceed(new NodeSet(4))).toBe(false)
     }
     const two = NodeSet.of(4, [0, 1])
-    expect(Policy.quorum().start(system, two).possible(two)).toBe(false)
-    expect(Policy.threshold(3).start(system, two).possible(two)).toBe(false)
-    expect(Policy.majority().start(system, two).possible(two)).toBe(true)
+    expect(Policy.quorum().start(system, two).canSucceed(two)).toBe(false)
+    expect(Policy.threshold(3).start(system, two).canSucceed(two)).toBe(false)
+    expect(Policy.majority().start(system, two).canSucceed(two)).toBe(true)
   })
 
   it("tells how many replies it needs", () => {
@@ -251,13 +251,13 @@ describe("threshold", () => {
     const some = (needed: number) => ({ needed, of: nodes })
     const { read, write } = Policy.readWrite({ read: some(2), write: some(3) })
     const start = (policy: Policy.Policy<string, ReadonlyArray<Vote<string>>>) =>
-      policy.start(makeSystem(nodes, "crash"), NodeSet.of(4, [0, 1, 2, 3]))
+      policy.start(makeQuorumSystem(nodes, "crash"), NodeSet.of(4, [0, 1, 2, 3]))
     for (const [policy, needed] of [
       [read<string>(), 2],
       [write<string>(), 3]
     ] as const) {
       const count = start(policy)
-      const answers = nodes.map((node) => count.on(node, "a")?.answer.length)
+      const answers = nodes.map((node) => count.add(node, "a")?.answer.length)
       expect(answers.indexOf(needed)).toBe(needed - 1)
     }
     expect(() => Policy.readWrite({ read: some(1), write: some(3) })).toThrow(
@@ -269,7 +269,7 @@ describe("threshold", () => {
     for (const wrong of [some(0), some(5), some(1.5), { needed: 1, of: [some(9)] }]) {
       expect(() => Policy.readWrite({ read: wrong, write: some(3) })).toThrow(/correct "needed"$/)
     }
-    expect(() => read().start(makeSystem(nodes, "byzantine"), new NodeSet(4))).toThrow(
+    expect(() => read().start(makeQuorumSystem(nodes, "byzantine"), new NodeSet(4))).toThrow(
       "the group is Byzantine: name the quorums in its file"
     )
   })
@@ -293,11 +293,11 @@ describe("matching", () => {
   it("compares keys by value, and answers with a reply of the group", () => {
     const system = systemOf(4, "byzantine")
     const count = Policy.matching((r: Reply) => [r.key, "x"]).start(system, everyone(system))
-    expect(count.on(10, reply(10, 1, 2))).toBeUndefined()
-    expect(count.on(20, reply(20, 1, 3))).toBeUndefined()
-    expect(count.got()).toBe(1)
-    expect(count.on(30, reply(30, 1, 2))).toEqual({ answer: reply(30, 1, 2) })
-    expect(count.got()).toBe(2)
+    expect(count.add(10, reply(10, 1, 2))).toBeUndefined()
+    expect(count.add(20, reply(20, 1, 3))).toBeUndefined()
+    expect(count.received()).toBe(1)
+    expect(count.add(30, reply(30, 1, 2))).toEqual({ answer: reply(30, 1, 2) })
+    expect(count.received()).toBe(2)
   })
 
   it("never answers with the replies of f faulty nodes alone", () => {
@@ -305,9 +305,9 @@ describe("matching", () => {
       const system = systemOf(n, "byzantine")
       const count = Policy.matching((r: string) => r).start(system, everyone(system))
       for (let i = 0; i < system.faults; i++)
-        expect(count.on(system.member(i), "lie")).toBeUndefined()
+        expect(count.add(system.member(i), "lie")).toBeUndefined()
       const correct = Array.from({ length: system.faults + 1 }, (_, i) =>
-        count.on(system.member(system.faults + i), "truth")
+        count.add(system.member(system.faults + i), "truth")
       )
       expect(correct.filter((answer) => answer !== undefined)).toEqual([{ answer: "truth" }])
     }
@@ -315,32 +315,36 @@ describe("matching", () => {
 
   it("fails as soon as no value can get enough replies", () => {
     const system = systemOf(4, "byzantine")
-    const quorum = (s: System): Quorum => s.quorum
+    const quorum = (s: QuorumSystem): Quorum => s.quorum
     const count = Policy.matching((r: string) => r, { quorum }).start(system, everyone(system))
-    count.on(10, "a")
-    count.on(20, "b")
-    expect(count.possible(NodeSet.of(4, [2, 3]))).toBe(true)
-    expect(count.possible(NodeSet.of(4, [3]))).toBe(false)
-    count.on(30, "a")
-    expect(count.possible(NodeSet.of(4, [3]))).toBe(true)
-    expect(count.possible(new NodeSet(4))).toBe(false)
+    count.add(10, "a")
+    count.add(20, "b")
+    expect(count.canSucceed(NodeSet.of(4, [2, 3]))).toBe(true)
+    expect(count.canSucceed(NodeSet.of(4, [3]))).toBe(false)
+    count.add(30, "a")
+    expect(count.canSucceed(NodeSet.of(4, [3]))).toBe(true)
+    expect(count.canSucceed(new NodeSet(4))).toBe(false)
     // Node 20 has replied "b", so it is not pending, although the caller names it.
-    expect(count.possible(NodeSet.of(4, [0, 1, 2]))).toBe(false)
+    expect(count.canSucceed(NodeSet.of(4, [0, 1, 2]))).toBe(false)
   })
 
   it("counts a reply whose key throws as equal to no other", () => {
     const system = systemOf(4, "byzantine")
     const key = (r: { text?: string }): string => r.text!.trim()
     const count = Policy.matching(key).start(system, everyone(system))
-    expect(count.on(10, {})).toBeUndefined()
-    expect(count.on(20, {})).toBeUndefined()
-    expect(count.possible(NodeSet.of(4, [2, 3]))).toBe(true)
-    expect(count.possible(NodeSet.of(4, [3]))).toBe(false)
-    count.on(30, { text: "a" })
-    expect(count.on(40, { text: " a" })).toEqual({ answer: { text: " a" } })
+    expect(count.add(10, {})).toBeUndefined()
+    expect(count.add(20, {})).toBeUndefined()
+    expect(count.canSucceed(NodeSet.of(4, [2, 3]))).toBe(true)
+    expect(count.canSucceed(NodeSet.of(4, [3]))).toBe(false)
+    count.add(30, { text: "a" })
+    expect(count.add(40, { text: " a" })).toEqual({ answer: { text: " a" } })
     const none = Policy.matching((r: { text?: string }) => r.text as string)
     const other = none.start(system, everyone(system))
-    expect([other.on(10, {}), other.on(20, {}), other.got()]).toEqual([undefined, undefined, 0])
+    expect([other.add(10, {}), other.add(20, {}), other.received()]).toEqual([
+      undefined,
+      undefined,
+      0
+    ])
   })
 })
 
@@ -357,11 +361,11 @@ describe("fold", () => {
   it("builds the answer from one reply after the other until it is done", () => {
     const system = systemOf(4, "crash")
     const count = sum.start(system, everyone(system))
-    expect([count.on(10, 4), count.on(20, 5)]).toEqual([undefined, undefined])
-    expect(count.got()).toBe(2)
-    expect(count.possible(NodeSet.of(4, [2, 3]))).toBe(true)
-    expect(count.on(30, 6)).toEqual({ answer: 15 })
-    expect(count.on(40, 6)).toBeUndefined()
+    expect([count.add(10, 4), count.add(20, 5)]).toEqual([undefined, undefined])
+    expect(count.received()).toBe(2)
+    expect(count.canSucceed(NodeSet.of(4, [2, 3]))).toBe(true)
+    expect(count.add(30, 6)).toEqual({ answer: 15 })
+    expect(count.add(40, 6)).toBeUndefined()
   })
 
   it("starts from the same initial answer in each call, and passes node and count", () => {
@@ -374,8 +378,8 @@ describe("fold", () => {
     const system = systemOf(3, "crash")
     for (let call = 0; call < 2; call++) {
       const count = names.start(system, everyone(system))
-      count.on(30, "c")
-      expect(count.on(10, "a")).toEqual({ answer: ["30: c", "10: a"] })
+      count.add(30, "c")
+      expect(count.add(10, "a")).toEqual({ answer: ["30: c", "10: a"] })
     }
     expect(seen).toEqual([
       [1, 1],
@@ -388,11 +392,11 @@ describe("fold", () => {
   it("ignores a reply for which the step throws, and fails if no answer is left", () => {
     const system = systemOf(3, "crash")
     const count = sum.start(system, everyone(system))
-    count.on(10, 4)
-    expect(count.on(20, 0.5)).toBeUndefined()
-    expect(count.got()).toBe(1)
-    expect(count.possible(NodeSet.of(3, [2]))).toBe(true)
-    expect(count.on(30, 5)).toBeUndefined()
-    expect(count.possible(new NodeSet(3))).toBe(false)
+    count.add(10, 4)
+    expect(count.add(20, 0.5)).toBeUndefined()
+    expect(count.received()).toBe(1)
+    expect(count.canSucceed(NodeSet.of(3, [2]))).toBe(true)
+    expect(count.add(30, 5)).toBeUndefined()
+    expect(count.canSucceed(new NodeSet(3))).toBe(false)
   })
 })

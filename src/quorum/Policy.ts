@@ -1,36 +1,42 @@
 import { assert } from "../base/assert.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
-import { apart, atLeast, makeSystem, type Quorum, type System } from "./QuorumSystem.ts"
-import { isRule, membersIn, type QuorumRule, RuledQuorum } from "./quorumRule.ts"
+import {
+  checkIntersection,
+  makeQuorumSystem,
+  makeThresholdQuorum,
+  type Quorum,
+  type QuorumSystem
+} from "./QuorumSystem.ts"
+import { isValidRule, listRuleMembers, type QuorumRule, RuleQuorum } from "./quorumRule.ts"
 import { RankMap, Tally, type TallyGroup, type VoteValue, valuesEqual } from "./tally.ts"
 import type { Vote } from "./Vote.ts"
 
 /** Decides when a call to many nodes has its answer. `R`: a reply; `A`: the answer. */
 export interface Policy<in R, out A> {
   /** Starts counting for one call. @param targets ranks of the nodes that are called */
-  readonly start: (system: System, targets: NodeSet) => Count<R, A>
+  readonly start: (system: QuorumSystem, targets: NodeSet) => Collector<R, A>
 }
 
 /** Counts the replies of one call: one per target, and those of no other node. */
-export interface Count<in R, out A> {
+export interface Collector<in R, out A> {
   /** Takes a reply, and returns the answer once. */
-  readonly on: (from: NodeId, reply: R) => { readonly answer: A } | undefined
+  readonly add: (from: NodeId, reply: R) => { readonly answer: A } | undefined
   /**
    * Takes a tentative reply, which the node's next reply replaces. Absent: tentative replies do not
    * count.
    */
-  readonly tentative?: (from: NodeId, reply: R) => { readonly answer: A } | undefined
+  readonly addTentative?: (from: NodeId, reply: R) => { readonly answer: A } | undefined
   /** False once no answer is possible, whatever the `pending` ranks reply. */
-  readonly possible: (pending: NodeSet) => boolean
+  readonly canSucceed: (pending: NodeSet) => boolean
   /** Fewest replies that make an answer. */
   readonly needed: number
   /** The replies that make an answer are mostly equal, so one node is enough to send it whole. */
-  readonly alike?: boolean
+  readonly expectsEqualReplies?: boolean
   /** Replies so far towards the most likely answer. */
-  readonly got: () => number
+  readonly received: () => number
   /** The most likely answer, for correctable calls. Absent: they have the final answer only. */
-  readonly soFar?: () => { readonly answer: A } | undefined
+  readonly partial?: () => { readonly answer: A } | undefined
 }
 
 /** The first reply of any node. Use it if all nodes are correct. */
@@ -46,7 +52,9 @@ export const first = <R>(): Policy<R, R> =>
  * members, that is no quorum of the group: use {@link quorum}.
  */
 export const majority = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>
-  collect((system, targets) => atLeast("majority", system.size, Math.floor(targets.count / 2) + 1))
+  collect((system, targets) =>
+    makeThresholdQuorum("majority", system.size, Math.floor(targets.count / 2) + 1)
+  )
 
 /** The replies of a quorum of the group, in member order. */
 export const quorum = <R>(): Policy<R, ReadonlyArray<Vote<R>>> => collect((system) => system.quorum)
@@ -63,19 +71,25 @@ export const named = <R>(name: string): Policy<R, ReadonlyArray<Vote<R>>> =>
  */
 export const readWrite = (rules: { readonly read: QuorumRule; readonly write: QuorumRule }) => {
   const { read, write } = rules
-  if (!isRule(read) || !isRule(write)) {
+  if (!isValidRule(read) || !isValidRule(write)) {
     throw new RangeError(
       'a quorum needs at least 1 of its parts, and at most all: correct "needed"'
     )
   }
-  const system = makeSystem([...new Set([read, write].flatMap(membersIn))], "crash", 0, {
-    ...rules
-  })
-  const missed = apart(system, ["read", "write"]) ?? apart(system, ["write", "write"])
+  const system = makeQuorumSystem(
+    [...new Set([read, write].flatMap(listRuleMembers))],
+    "crash",
+    0,
+    {
+      ...rules
+    }
+  )
+  const missed =
+    checkIntersection(system, ["read", "write"]) ?? checkIntersection(system, ["write", "write"])
   if (missed !== undefined) throw new RangeError(`${missed}: raise "needed" of one`)
   const policy = (name: "read" | "write") => {
-    const choose = ({ model, rank }: System): Quorum => {
-      if (model === "crash") return new RuledQuorum(name, rules[name], rank)
+    const choose = ({ model, rank }: QuorumSystem): Quorum => {
+      if (model === "crash") return new RuleQuorum(name, rules[name], rank)
       throw new RangeError("the group is Byzantine: name the quorums in its file")
     }
     return <R>(): Policy<R, ReadonlyArray<Vote<R>>> => collect(choose)
@@ -85,7 +99,7 @@ export const readWrite = (rules: { readonly read: QuorumRule; readonly write: Qu
 
 /** The replies of all called nodes, in member order. */
 export const all = <R>(): Policy<R, ReadonlyArray<Vote<R>>> =>
-  collect((system, targets) => atLeast("all", system.size, targets.count))
+  collect((system, targets) => makeThresholdQuorum("all", system.size, targets.count))
 
 /**
  * The replies of `needed` nodes, in member order. Prefer a named quorum: it grows with the group.
@@ -95,12 +109,12 @@ export const threshold = <R>(needed: number): Policy<R, ReadonlyArray<Vote<R>>> 
   if (!Number.isSafeInteger(needed) || needed < 1) {
     throw new RangeError(`threshold(${needed}): write a positive integer`)
   }
-  return collect((system) => atLeast("threshold", system.size, needed))
+  return collect((system) => makeThresholdQuorum("threshold", system.size, needed))
 }
 
 export interface MatchingOptions {
   /** The nodes that must agree; default: `oneCorrect`, which includes a correct node. */
-  readonly quorum?: (system: System) => Quorum
+  readonly quorum?: (system: QuorumSystem) => Quorum
   /**
    * Also ends the call once a quorum of the group agrees, where some or all of its replies are
    * tentative. For protocols that never change a reply which a quorum sent tentatively.
@@ -121,7 +135,7 @@ export const matching = <R>(
   start: (system, targets) => {
     const enough = (options?.quorum ?? oneCorrect)(system)
     const sooner = options?.tentative === true ? system.quorum : undefined
-    const gate = new Gate(system, targets)
+    const gate = new ReplyFilter(system, targets)
     const tally = new Tally<R>(system.size)
     /** By rank: the key of each node's latest tentative reply. */
     const latest = new Map<number, VoteValue>()
@@ -135,38 +149,38 @@ export const matching = <R>(
       agreed = set.count
       return true
     }
-    const tentative = (from: NodeId, reply: R): { readonly answer: R } | undefined => {
+    const addTentative = (from: NodeId, reply: R): { readonly answer: R } | undefined => {
       const rank = gate.rank(from)
       if (rank < 0) return undefined
-      const value = attempt(() => key(reply))
+      const value = tryOrUndefined(() => key(reply))
       latest.delete(rank)
       if (value === undefined) return undefined
       latest.set(rank, value)
-      return soon(value) ? gate.done(reply) : undefined
+      return soon(value) ? gate.finish(reply) : undefined
     }
     return {
-      ...(sooner && { tentative }),
-      on: (from, reply) => {
+      ...(sooner && { addTentative }),
+      add: (from, reply) => {
         const rank = gate.admit(from)
         if (rank < 0) return undefined
         latest.delete(rank)
-        const value = attempt(() => key(reply))
+        const value = tryOrUndefined(() => key(reply))
         if (value === undefined) return undefined
         const group = tally.add(rank, value, reply)
         assert(typeof group === "object", "a node's second reply does not get here")
-        return enough.has(group.voters) || soon(value) ? gate.done(reply) : undefined
+        return enough.has(group.voters) || soon(value) ? gate.finish(reply) : undefined
       },
-      possible: (pending) => {
-        if (!gate.open(pending)) return false
+      canSucceed: (pending) => {
+        if (!gate.canReceive(pending)) return false
         const rest = pending.minus(gate.seen)
         if (enough.has(rest)) return true
         return tally.groups.some((group) => enough.has(group.voters.clone().unionWith(rest)))
       },
       needed: enough.needed,
-      alike: enough.needed > 1,
-      got: () => Math.max(agreed, likeliest(tally)?.count ?? 0),
-      soFar: () => {
-        const [vote] = likeliest(tally)?.votes() ?? []
+      expectsEqualReplies: enough.needed > 1,
+      received: () => Math.max(agreed, findLargestGroup(tally)?.count ?? 0),
+      partial: () => {
+        const [vote] = findLargestGroup(tally)?.votes() ?? []
         return vote && { answer: vote.vote }
       }
     }
@@ -174,7 +188,7 @@ export const matching = <R>(
 })
 
 /** The first of the largest groups. */
-const likeliest = <R>({ groups }: Tally<R>): TallyGroup<R> | undefined =>
+const findLargestGroup = <R>({ groups }: Tally<R>): TallyGroup<R> | undefined =>
   groups.reduce((most, group) => (group.count > most.count ? group : most), groups[0]!)
 
 /**
@@ -189,58 +203,59 @@ export const fold = <R, A>(
   done: (answer: A, count: number) => boolean
 ): Policy<R, A> => ({
   start: (system, targets) => {
-    const gate = new Gate(system, targets)
+    const gate = new ReplyFilter(system, targets)
     let answer = initial
     let count = 0
     return {
-      on: (from, reply) => {
+      add: (from, reply) => {
         if (gate.admit(from) < 0) return undefined
-        const next = attempt(() => ({ answer: step(answer, reply, from) }))
+        const next = tryOrUndefined(() => ({ answer: step(answer, reply, from) }))
         if (next === undefined) return undefined
         answer = next.answer
-        return done(answer, ++count) ? gate.done(answer) : undefined
+        return done(answer, ++count) ? gate.finish(answer) : undefined
       },
-      possible: (pending) => gate.open(pending),
+      canSucceed: (pending) => gate.canReceive(pending),
       needed: 1,
-      got: () => count,
-      soFar: () => ({ answer })
+      received: () => count,
+      partial: () => ({ answer })
     }
   }
 })
 
-const oneCorrect = (system: System): Quorum => system.oneCorrect
+const oneCorrect = (system: QuorumSystem): Quorum => system.oneCorrect
 
 /** The replies of the first nodes that form the quorum. */
 const collect = <R>(
-  choose: (system: System, targets: NodeSet) => Quorum
+  choose: (system: QuorumSystem, targets: NodeSet) => Quorum
 ): Policy<R, ReadonlyArray<Vote<R>>> => ({
   start: (system, targets) => {
     const enough = choose(system, targets)
-    const gate = new Gate(system, targets)
+    const gate = new ReplyFilter(system, targets)
     const votes = new RankMap<Vote<R>>(system.size)
     return {
-      on: (from, message) => {
+      add: (from, message) => {
         const rank = gate.admit(from)
         if (rank < 0) return undefined
         votes.add(rank, { from, message })
-        return enough.has(gate.seen) ? gate.done(votes.values) : undefined
+        return enough.has(gate.seen) ? gate.finish(votes.values) : undefined
       },
-      possible: (pending) => gate.open(pending) && enough.has(gate.seen.clone().unionWith(pending)),
+      canSucceed: (pending) =>
+        gate.canReceive(pending) && enough.has(gate.seen.clone().unionWith(pending)),
       needed: enough.needed,
-      got: () => gate.seen.count,
-      soFar: () => ({ answer: votes.values })
+      received: () => gate.seen.count,
+      partial: () => ({ answer: votes.values })
     }
   }
 })
 
 /** Lets one reply of each target through, and none after the answer. */
-class Gate {
+class ReplyFilter {
   readonly seen: NodeSet
-  private readonly system: System
+  private readonly system: QuorumSystem
   private readonly targets: NodeSet
   private isDone = false
 
-  constructor(system: System, targets: NodeSet) {
+  constructor(system: QuorumSystem, targets: NodeSet) {
     assert(targets.size === system.size, "targets are ranks of the group")
     this.system = system
     this.targets = targets.clone()
@@ -259,19 +274,19 @@ class Gate {
     return !this.isDone && this.targets.has(rank) && !this.seen.has(rank) ? rank : -1
   }
 
-  done<A>(answer: A): { readonly answer: A } {
+  finish<A>(answer: A): { readonly answer: A } {
     this.isDone = true
     return { answer }
   }
 
   /** Returns true if a pending node may still reply. */
-  open(pending: NodeSet): boolean {
+  canReceive(pending: NodeSet): boolean {
     return !this.isDone && pending.minus(this.seen).count > 0
   }
 }
 
 /** Returns `undefined` if the caller's function throws, because no reply may break a call. */
-const attempt = <A>(body: () => A): A | undefined => {
+const tryOrUndefined = <A>(body: () => A): A | undefined => {
   try {
     return body()
   } catch {

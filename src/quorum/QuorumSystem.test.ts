@@ -1,10 +1,10 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { Defect } from "../base/assert.ts"
+import { InvariantError } from "../base/assert.ts"
 import { LIMITS } from "../base/limits.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import type { FaultModel } from "./FaultModel.ts"
-import { atLeast, makeSystem, type Quorum } from "./QuorumSystem.ts"
+import { makeQuorumSystem, makeThresholdQuorum, type Quorum } from "./QuorumSystem.ts"
 
 const upTo = (n: number): Array<number> => Array.from({ length: n }, (_, i) => i + 1)
 const subsets = (n: number): Array<NodeSet> =>
@@ -19,7 +19,7 @@ const subsets = (n: number): Array<NodeSet> =>
 
 describe("a quorum system", () => {
   it("sorts its members and translates between members and ranks", () => {
-    const system = makeSystem([30, 4, 65_535, 10], "byzantine")
+    const system = makeQuorumSystem([30, 4, 65_535, 10], "byzantine")
     expect(system.members).toEqual([4, 10, 30, 65_535])
     expect(system.members.map(system.rank)).toEqual([0, 1, 2, 3])
     expect([0, 1, 2, 3].map(system.member)).toEqual([4, 10, 30, 65_535])
@@ -27,27 +27,27 @@ describe("a quorum system", () => {
   })
 
   it("has rank -1 for other ids, and no member for other ranks", () => {
-    const system = makeSystem([1, 2, 4], "crash")
+    const system = makeQuorumSystem([1, 2, 4], "crash")
     for (const none of [0, 3, 5, -1, 1.5, Number.NaN]) expect(system.rank(none)).toBe(-1)
-    for (const none of [-1, 3, 0.5]) expect(() => system.member(none)).toThrow(Defect)
+    for (const none of [-1, 3, 0.5]) expect(() => system.member(none)).toThrow(InvariantError)
   })
 
   it("has names for its quorums, and the number of members that each needs", () => {
-    const system = makeSystem(upTo(7), "byzantine")
+    const system = makeQuorumSystem(upTo(7), "byzantine")
     const row = (q: Quorum) => [q.name, q.needed]
     expect(row(system.quorum)).toEqual(["quorum", 5])
     expect(row(system.oneCorrect)).toEqual(["oneCorrect", 3])
     expect(row(system.blocking)).toEqual(["blocking", 3])
     expect(row(system.all)).toEqual(["all", 7])
-    expect(makeSystem(upTo(7), "byzantine", 1).quorum.needed).toBe(5)
-    expect(makeSystem(upTo(7), "byzantine", 0).quorum.needed).toBe(4)
-    expect(makeSystem(upTo(7), "crash", 1).faults).toBe(1)
+    expect(makeQuorumSystem(upTo(7), "byzantine", 1).quorum.needed).toBe(5)
+    expect(makeQuorumSystem(upTo(7), "byzantine", 0).quorum.needed).toBe(4)
+    expect(makeQuorumSystem(upTo(7), "crash", 1).faults).toBe(1)
   })
 
   it("has monotone quorums, `needed` as the smallest size, and blocking sets (all n <= 7)", () => {
     for (const model of ["crash", "byzantine"] satisfies Array<FaultModel>) {
       for (let n = 1; n <= 7; n++) {
-        const system = makeSystem(upTo(n), model)
+        const system = makeQuorumSystem(upTo(n), model)
         const sets = subsets(n)
         for (const q of [system.quorum, system.oneCorrect, system.blocking, system.all]) {
           const having = sets.filter((set) => q.has(set))
@@ -75,7 +75,7 @@ describe("a quorum system", () => {
     )
     fc.assert(
       fc.property(cases, ({ n, ranks, model }) => {
-        const system = makeSystem(upTo(n), model)
+        const system = makeQuorumSystem(upTo(n), model)
         const set = NodeSet.of(n, ranks)
         expect(system.quorum.has(set)).toBe(ranks.length >= system.quorum.needed)
         expect(system.oneCorrect.has(set)).toBe(
@@ -89,28 +89,28 @@ describe("a quorum system", () => {
   it("refuses invalid members", () => {
     const tooMany = upTo(LIMITS.membersMax + 1)
     for (const members of [[], [1, 1], [0], [1.5], [65_536], tooMany]) {
-      expect(() => makeSystem(members, "crash")).toThrow(Defect)
+      expect(() => makeQuorumSystem(members, "crash")).toThrow(InvariantError)
     }
-    expect(() => makeSystem([1, 2], "crash", 1)).toThrow(Defect)
+    expect(() => makeQuorumSystem([1, 2], "crash", 1)).toThrow(InvariantError)
   })
 
   it("cannot be changed", () => {
     const members = [2, 1]
-    const system = makeSystem(members, "crash")
+    const system = makeQuorumSystem(members, "crash")
     members.push(3)
     expect(system.members).toEqual([1, 2])
     expect(() => (system.members as Array<number>).push(3)).toThrow(TypeError)
   })
 })
 
-describe("atLeast", () => {
+describe("makeThresholdQuorum", () => {
   it("is never reached if it needs more members than there are", () => {
-    expect(atLeast("five", 4, 5).has(new NodeSet(4).complement())).toBe(false)
-    expect(atLeast("none", 4, 0).has(new NodeSet(4))).toBe(true)
+    expect(makeThresholdQuorum("five", 4, 5).has(new NodeSet(4).complement())).toBe(false)
+    expect(makeThresholdQuorum("none", 4, 0).has(new NodeSet(4))).toBe(true)
   })
 
   it("refuses a set of another group", () => {
-    expect(() => atLeast("two", 4, 2).has(new NodeSet(5))).toThrow(Defect)
-    expect(() => atLeast("half", 4, 0.5)).toThrow(Defect)
+    expect(() => makeThresholdQuorum("two", 4, 2).has(new NodeSet(5))).toThrow(InvariantError)
+    expect(() => makeThresholdQuorum("half", 4, 0.5)).toThrow(InvariantError)
   })
 })

@@ -9,9 +9,9 @@ import {
   oneCorrectSize,
   quorumSize
 } from "./FaultModel.ts"
-import { quorumsApart } from "./intersection.ts"
-import { type Learners, oneCorrectOf, quorumOf } from "./learners.ts"
-import { meeting, type QuorumRule, RuledQuorum } from "./quorumRule.ts"
+import { findDisjointQuorums } from "./intersection.ts"
+import { getOneCorrectRule, getQuorumRule, type Learners } from "./learners.ts"
+import { type QuorumRule, RuleQuorum, toBlockingRule } from "./quorumRule.ts"
 
 /** A predicate over sets of members. Invariant: monotone; it holds for every superset too. */
 export interface Quorum {
@@ -28,7 +28,7 @@ export interface QuorumRules {
 }
 
 /** The members of a group and the quorums that follow from its fault model. */
-export interface System {
+export interface QuorumSystem {
   /** In ascending order. A member's rank is its place here. */
   readonly members: ReadonlyArray<NodeId>
   readonly size: number
@@ -55,7 +55,7 @@ export interface System {
   /** The learner whose quorums {@link quorum}, {@link oneCorrect} and {@link blocking} are. */
   readonly learner?: string
   /** The group as another learner trusts it. */
-  readonly viewOf: (learner: string) => System
+  readonly forLearner: (learner: string) => QuorumSystem
   /**
    * Returns the view that serves all learners at once: its {@link quorum} is a quorum of any
    * learner, and it is safe while the assumptions of any learner hold. Nodes take this view.
@@ -63,23 +63,23 @@ export interface System {
    * Returns `undefined` if the group has no learners, or unless any two quorums, of any learners,
    * are known to share a correct node under every `while` rule.
    */
-  readonly merged: () => System | undefined
+  readonly merged: () => QuorumSystem | undefined
 }
 
-type View = Pick<System, "quorum" | "oneCorrect" | "blocking" | "faults" | "learner">
+type LearnerView = Pick<QuorumSystem, "quorum" | "oneCorrect" | "blocking" | "faults" | "learner">
 
 /**
  * Makes the quorums of a group. Asserts unique members, at least `membersMin(model, f)`.
  * @param f faults to withstand; default: the most that the members allow
  * @param learners their quorums replace those of `f`; the result is the view of the first one
  */
-export const makeSystem = (
+export const makeQuorumSystem = (
   members: ReadonlyArray<NodeId>,
   model: FaultModel,
   f: number = faultsMax(model, members.length),
   rules: QuorumRules = {},
   learners?: Learners
-): System => {
+): QuorumSystem => {
   const sorted = members.toSorted((a, b) => a - b)
   const size = sorted.length
   assert(size <= LIMITS.membersMax, "a group has at most membersMax members")
@@ -87,13 +87,13 @@ export const makeSystem = (
   const ranks = new Map(sorted.map((node, rank) => [node, rank]))
   assert(ranks.size === size, "a member is listed once")
   const rank = (node: NodeId) => ranks.get(node) ?? -1
-  const ruled = (name: string, rule: QuorumRule) => new RuledQuorum(name, rule, rank)
+  const ruled = (name: string, rule: QuorumRule) => new RuleQuorum(name, rule, rank)
   const named = new Map(
-    Array.from(rulesIn({ rules, learners }), ([name, rule]) => [name, ruled(name, rule)])
+    Array.from(getNamedRules({ rules, learners }), ([name, rule]) => [name, ruled(name, rule)])
   )
   // The check can take a second for complex rules, so it runs on first use.
-  let merged: { readonly view: System | undefined } | undefined
-  const withView = (view: View): System =>
+  let merged: { readonly view: QuorumSystem | undefined } | undefined
+  const withView = (view: LearnerView): QuorumSystem =>
     Object.freeze({
       members: Object.freeze(sorted),
       size,
@@ -101,7 +101,7 @@ export const makeSystem = (
       rules,
       rank,
       ...view,
-      all: atLeast("all", size, size),
+      all: makeThresholdQuorum("all", size, size),
       named: (name: string) => named.get(name) ?? view.quorum,
       member: (rank: number) => {
         const node = sorted[rank]
@@ -109,76 +109,77 @@ export const makeSystem = (
         return node
       },
       ...(learners && { learners }),
-      viewOf: (learner: string) => {
+      forLearner: (learner: string) => {
         const system = views.get(learner)
         assert(system !== undefined, "a view is that of a learner of the group")
         return system
       },
       merged: () => (merged ??= { view: mergedView() }).view
     })
-  const viewIn = (learners: Learners, learner?: string): System => {
-    const rule = quorumOf(learners, learner)
-    const oneCorrect = ruled("oneCorrect", oneCorrectOf(learners, learner))
+  const viewIn = (learners: Learners, learner?: string): QuorumSystem => {
+    const rule = getQuorumRule(learners, learner)
+    const oneCorrect = ruled("oneCorrect", getOneCorrectRule(learners, learner))
     return withView({
       quorum: ruled("quorum", rule),
       oneCorrect,
-      blocking: ruled("blocking", meeting(rule)),
+      blocking: ruled("blocking", toBlockingRule(rule)),
       faults: oneCorrect.needed - 1,
       ...(learner !== undefined && { learner })
     })
   }
-  const mergedView = (): System | undefined => {
+  const mergedView = (): QuorumSystem | undefined => {
     if (learners === undefined) return undefined
-    const any = quorumOf(learners)
-    const intersect = quorumsApart(sorted, [any, any], oneCorrectOf(learners)) === undefined
+    const any = getQuorumRule(learners)
+    const intersect =
+      findDisjointQuorums(sorted, [any, any], getOneCorrectRule(learners)) === undefined
     return intersect ? viewIn(learners) : undefined
   }
   const views = new Map(
     Object.keys(learners?.named ?? {}).map((learner) => [learner, viewIn(learners!, learner)])
   )
   const [first] = views.values()
-  return first ?? withView(sameForAll(model, size, f))
+  return first ?? withView(makeUniformView(model, size, f))
 }
 
 /** The quorums of a group in which all trust the same members. */
-const sameForAll = (model: FaultModel, size: number, f: number): View => ({
-  quorum: atLeast("quorum", size, quorumSize(model, size, f)),
-  oneCorrect: atLeast("oneCorrect", size, oneCorrectSize(model, size, f)),
-  blocking: atLeast("blocking", size, blockingSize(model, size, f)),
+const makeUniformView = (model: FaultModel, size: number, f: number): LearnerView => ({
+  quorum: makeThresholdQuorum("quorum", size, quorumSize(model, size, f)),
+  oneCorrect: makeThresholdQuorum("oneCorrect", size, oneCorrectSize(model, size, f)),
+  blocking: makeThresholdQuorum("blocking", size, blockingSize(model, size, f)),
   faults: f
 })
 
 /** The rules that a group file names, those of learners too. */
-const rulesIn = ({
+const getNamedRules = ({
   rules,
   learners
-}: Pick<System, "rules"> & { readonly learners?: Learners | undefined }) =>
+}: Pick<QuorumSystem, "rules"> & { readonly learners?: Learners | undefined }) =>
   new Map([
     ...Object.entries(rules),
     ...Object.entries(learners?.named ?? {}).map(([name, { quorum }]) => [name, quorum] as const)
   ])
 
 /** The quorum of the group, and those that its file names, for learners too. */
-export const quorumsOf = (system: System): ReadonlyArray<Quorum> => {
-  return [system.quorum, ...Array.from(rulesIn(system).keys(), system.named)]
+export const listQuorums = (system: QuorumSystem): ReadonlyArray<Quorum> => {
+  return [system.quorum, ...Array.from(getNamedRules(system).keys(), system.named)]
 }
 
 /**
  * Tells why named quorums do not always intersect, two or more at once: in a Byzantine group they
  * must share members that cannot all be faulty.
  */
-export const apart = (
-  { members, quorum, oneCorrect, rules, learners, learner }: System,
+export const checkIntersection = (
+  { members, quorum, oneCorrect, rules, learners, learner }: QuorumSystem,
   names: ReadonlyArray<string>
 ): string | undefined => {
-  const usual = learners ? quorumOf(learners, learner) : { needed: quorum.needed, of: members }
-  const ruled = rulesIn({ rules, learners })
+  const usual = learners ? getQuorumRule(learners, learner) : { needed: quorum.needed, of: members }
+  const ruled = getNamedRules({ rules, learners })
   const ruleOf = (name: string) => ruled.get(name) ?? usual
   const common =
     learners === undefined
       ? { needed: oneCorrect.needed, of: members }
-      : oneCorrectOf(learners, learner)
-  const found = quorumsApart(members, names.map(ruleOf), common)
+      : getOneCorrectRule(learners, learner)
+  const found = findDisjointQuorums(members, names.map(ruleOf), common)
   if (found === undefined) return undefined
   if (found === "unknown")
     return `the rules of "${names.join('" and "')}" are too complex to compare`
@@ -193,7 +194,7 @@ export const apart = (
  * Returns the highest value that all members of such a quorum have reached, or `undefined`.
  * @param values by rank
  */
-export const reachedBy = (
+export const getQuorumValue = (
   quorum: Quorum,
   size: number,
   values: Iterable<readonly [number, number]>
@@ -207,10 +208,10 @@ export const reachedBy = (
 }
 
 /** Any `needed` members of a group of `size`; above `size` there is no such quorum. */
-export const atLeast = (name: string, size: number, needed: number): Quorum =>
-  new AtLeast(name, size, needed)
+export const makeThresholdQuorum = (name: string, size: number, needed: number): Quorum =>
+  new ThresholdQuorum(name, size, needed)
 
-class AtLeast implements Quorum {
+class ThresholdQuorum implements Quorum {
   readonly name: string
   readonly needed: number
   private readonly size: number

@@ -1,13 +1,13 @@
 /** Correctable calls: answers that improve, over votes that a test gives by hand. */
 import { describe, expect, it } from "vitest"
 import { NodeSet } from "../base/nodeSet.ts"
-import { type Correctable, correctable } from "./correctable.ts"
+import { type Correctable, makeCorrectable } from "./correctable.ts"
 import { all, first, fold, matching, type Policy, quorum } from "./Policy.ts"
-import { makeSystem } from "./QuorumSystem.ts"
+import { makeQuorumSystem } from "./QuorumSystem.ts"
 
 type Reply = readonly [from: number, reply: string, kind?: "tentative"]
 
-const system = makeSystem([1, 2, 3, 4], "byzantine")
+const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 
 /** Returns the answers as text, with their levels; `!` marks the final one. */
 const answers = <A>(policy: Policy<string, A>, replies: ReadonlyArray<Reply>): Array<string> => {
@@ -16,9 +16,9 @@ const answers = <A>(policy: Policy<string, A>, replies: ReadonlyArray<Reply>): A
     const text = Array.isArray(answer) ? answer.map((v) => v.message).join("") : String(answer)
     shown.push(`${level} ${text}${isFinal ? "!" : ""}`)
   }
-  const count = correctable(policy, show).start(system, NodeSet.of(4, [0, 1, 2, 3]))
+  const count = makeCorrectable(policy, show).start(system, NodeSet.of(4, [0, 1, 2, 3]))
   for (const [from, reply, kind] of replies) {
-    const done = kind === "tentative" ? count.tentative!(from, reply) : count.on(from, reply)
+    const done = kind === "tentative" ? count.addTentative!(from, reply) : count.add(from, reply)
     if (done === undefined) continue
     show(done.answer)
     break

@@ -18,13 +18,13 @@ export interface Correctable<out A> {
  * Has the answer of `policy`, and gives `improved` the ones before it. Each of these has more nodes
  * behind it than the one before. Tentative replies count in them like others.
  */
-export const correctable = <R, A>(
+export const makeCorrectable = <R, A>(
   policy: Policy<R, A>,
   improved: (answer: Correctable<A>) => void
 ): Policy<R, Correctable<A>> => ({
   start: (system, targets) => {
     const count = policy.start(system, targets)
-    const { possible, needed, got } = count
+    const { canSucceed, needed, received } = count
     /** The latest reply of each node. */
     const latest = new Map<NodeId, R>()
     let level = 0
@@ -32,24 +32,24 @@ export const correctable = <R, A>(
       // Counted anew, because a reply may replace a tentative one.
       const now = policy.start(system, targets)
       let answer: { readonly answer: A } | undefined
-      for (const [from, reply] of latest) answer ??= now.on(from, reply)
-      answer ??= now.soFar?.()
-      if (answer === undefined || now.got() <= level) return
-      level = now.got()
+      for (const [from, reply] of latest) answer ??= now.add(from, reply)
+      answer ??= now.partial?.()
+      if (answer === undefined || now.received() <= level) return
+      level = now.received()
       improved({ ...answer, level, isFinal: false })
     }
     const take = (from: NodeId, reply: R, done: { readonly answer: A } | undefined) => {
-      if (done !== undefined) return { answer: { ...done, level: got(), isFinal: true } }
+      if (done !== undefined) return { answer: { ...done, level: received(), isFinal: true } }
       latest.set(from, reply)
       improve()
       return undefined
     }
     return {
-      possible,
+      canSucceed,
       needed,
-      got,
-      on: (from, reply) => take(from, reply, count.on(from, reply)),
-      tentative: (from, reply) => take(from, reply, count.tentative?.(from, reply))
+      received,
+      add: (from, reply) => take(from, reply, count.add(from, reply)),
+      addTentative: (from, reply) => take(from, reply, count.addTentative?.(from, reply))
     }
   }
 })

@@ -1,18 +1,18 @@
 import { describe, expect, it } from "vitest"
 import { RED } from "../../test/support/learners.ts"
 import type { FaultModel } from "./FaultModel.ts"
-import { GroupTime } from "./groupTime.ts"
-import { makeSystem, type System } from "./QuorumSystem.ts"
+import { ClusterClock } from "./groupTime.ts"
+import { makeQuorumSystem, type QuorumSystem } from "./QuorumSystem.ts"
 
 const YEAR_MS = 365 * 86_400_000
 
 const timeOf = (model: FaultModel, size: number, told: ReadonlyArray<number>) => {
   const members = Array.from({ length: size }, (_, i) => i + 1)
-  return timeIn(makeSystem(members, model), told)
+  return timeIn(makeQuorumSystem(members, model), told)
 }
-const timeIn = (system: System, told: ReadonlyArray<number>) => {
-  const time = new GroupTime(system, { nowMs: () => 1_000 })
-  for (const [rank, nowMs] of told.entries()) time.tell(rank, nowMs)
+const timeIn = (system: QuorumSystem, told: ReadonlyArray<number>) => {
+  const time = new ClusterClock(system, { nowMs: () => 1_000 })
+  for (const [rank, nowMs] of told.entries()) time.record(rank, nowMs)
   return time
 }
 
@@ -37,25 +37,25 @@ describe("the group's time", () => {
     expect(timeIn(RED, [YEAR_MS, 5_000, 5_000, 5_000, YEAR_MS]).nowMs()).toBe(5_000)
     expect(timeIn(RED, [7_000, 7_000, 5_000, 5_000, 0]).nowMs()).toBe(7_000)
     const late = timeIn(RED, [7_000, 7_000])
-    expect([late.missing(), late.nowMs()]).toEqual([1, 1_000])
-    late.tell(4, 7_000)
-    expect([late.missing(), late.nowMs()]).toEqual([1, 1_000])
-    late.tell(3, 7_000)
-    expect([late.missing(), late.nowMs()]).toEqual([0, 7_000])
+    expect([late.countMissing(), late.nowMs()]).toEqual([1, 1_000])
+    late.record(4, 7_000)
+    expect([late.countMissing(), late.nowMs()]).toEqual([1, 1_000])
+    late.record(3, 7_000)
+    expect([late.countMissing(), late.nowMs()]).toEqual([0, 7_000])
   })
 
   it("never goes back once it is held", () => {
     const time = timeOf("crash", 3, [1_000, 9_000])
-    time.hold()
-    time.tell(1, 2_000)
+    time.makeMonotonic()
+    time.record(1, 2_000)
     expect(time.nowMs()).toBe(9_000)
-    time.tell(1, 10_000)
+    time.record(1, 10_000)
     expect(time.nowMs()).toBe(10_000)
   })
 
   it("at the start does not follow a clock of one's own that is wrong", () => {
-    expect(timeOf("crash", 3, [YEAR_MS, 5_000]).atStart(0)).toBe(5_000)
-    expect(timeOf("byzantine", 4, [YEAR_MS, 5_000, 2 * YEAR_MS]).atStart(0)).toBe(5_000)
-    expect(timeOf("crash", 1, [YEAR_MS]).atStart(0)).toBe(1_000)
+    expect(timeOf("crash", 3, [YEAR_MS, 5_000]).getStartMs(0)).toBe(5_000)
+    expect(timeOf("byzantine", 4, [YEAR_MS, 5_000, 2 * YEAR_MS]).getStartMs(0)).toBe(5_000)
+    expect(timeOf("crash", 1, [YEAR_MS]).getStartMs(0)).toBe(1_000)
   })
 })

@@ -9,7 +9,7 @@
  * @source Bryant, Graph-based algorithms for Boolean function manipulation, 1986
  */
 import type { NodeId } from "../base/NodeId.ts"
-import { meeting, type QuorumRule } from "./quorumRule.ts"
+import { type QuorumRule, toBlockingRule } from "./quorumRule.ts"
 
 /** A limit on the total work of one or more searches, counted in visited parts of rules. */
 export interface SearchBudget {
@@ -17,7 +17,7 @@ export interface SearchBudget {
 }
 
 /** Returns a budget of about one second of CPU time. */
-export const searchBudget = (): SearchBudget => ({ left: 12_000_000 })
+export const makeSearchBudget = (): SearchBudget => ({ left: 12_000_000 })
 
 /** The fixed cost of visiting a rule or a combination of residuals. */
 const STEP_COST = 16
@@ -54,7 +54,7 @@ interface Residual {
  * Looks for a quorum of each rule such that no member is in all of them. Rules are monotone, so it
  * is enough to exclude each member from exactly one quorum. Returns that quorum's index by member.
  */
-const exclusions = (
+const findExclusions = (
   order: ReadonlyArray<NodeId>,
   rules: ReadonlyArray<QuorumRule>,
   budget: SearchBudget
@@ -89,11 +89,11 @@ const exclusions = (
 }
 
 /** Returns the paths at which a member appears in a rule. */
-const pathsOf = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
+const listPaths = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
   of
     .map((part, i) => {
       if (typeof part === "number") return part === node ? `${path};` : ""
-      return pathsOf(part, node, `${path}${i}.`)
+      return listPaths(part, node, `${path}${i}.`)
     })
     .join("")
 
@@ -106,19 +106,19 @@ const pathsOf = ({ of }: QuorumRule, node: NodeId, path = ""): string =>
  * @returns the quorums, which need not be minimal; `undefined` if there are none; or `"unknown"` if
  * the budget ran out
  */
-export const quorumsApart = <Rules extends ReadonlyArray<QuorumRule>>(
+export const findDisjointQuorums = <Rules extends ReadonlyArray<QuorumRule>>(
   members: ReadonlyArray<NodeId>,
   rules: readonly [...Rules],
   common: QuorumRule,
-  budget: SearchBudget = searchBudget()
+  budget: SearchBudget = makeSearchBudget()
 ): { readonly [Rule in keyof Rules]: ReadonlyArray<NodeId> } | undefined | "unknown" => {
   // Assigning the members of one nested rule together keeps the number of residuals small.
   const order = members
-    .map((node) => ({ node, paths: [...rules, common].map((it) => pathsOf(it, node)).join("|") }))
+    .map((node) => ({ node, paths: [...rules, common].map((it) => listPaths(it, node)).join("|") }))
     .sort((a, b) => (a.paths < b.paths ? -1 : a.paths > b.paths ? 1 : a.node - b.node))
     .map(({ node }) => node)
   // A set is not a quorum of `common` exactly if the other members meet every such quorum.
-  const found = exclusions(order, [...rules.toReversed(), meeting(common)], budget)
+  const found = findExclusions(order, [...rules.toReversed(), toBlockingRule(common)], budget)
   if (found === undefined) return budget.left < 0 ? "unknown" : undefined
   const quorums = rules.map((_, i) =>
     order.filter((_, at) => found[at] !== rules.length - 1 - i).sort((a, b) => a - b)

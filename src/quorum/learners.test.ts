@@ -1,8 +1,8 @@
 import { describe, expect, it } from "vitest"
-import { Defect } from "../base/assert.ts"
+import { InvariantError } from "../base/assert.ts"
 import { NodeSet } from "../base/nodeSet.ts"
-import { agreeing, type Learners, learnerOf } from "./learners.ts"
-import { makeSystem } from "./QuorumSystem.ts"
+import { findLearner, getAgreementClasses, type Learners } from "./learners.ts"
+import { makeQuorumSystem } from "./QuorumSystem.ts"
 import type { QuorumRule } from "./quorumRule.ts"
 
 const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed, of })
@@ -60,14 +60,14 @@ const nodesOf = (set: NodeSet) => new Set(set.ranks().map((rank) => rank + 1))
 describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
   const names = Object.keys(learners.named)
   const members = Array.from({ length: size }, (_, i) => i + 1)
-  const system = makeSystem(members, "byzantine", undefined, {}, learners)
+  const system = makeQuorumSystem(members, "byzantine", undefined, {}, learners)
   const sets = subsets(size)
   /** Sets of members of which one agreement says that they are enough. */
   const trusted = (one: string, other: string): ReadonlyArray<NodeSet> =>
     learners.agree
       .filter((agreement) => agreement.learners.includes(one) && agreement.learners.includes(other))
       .flatMap((agreement) => {
-        const { named } = makeSystem(members, "crash", 0, { while: agreement.while })
+        const { named } = makeQuorumSystem(members, "crash", 0, { while: agreement.while })
         return sets.filter((set) => named("while").has(set))
       })
 
@@ -83,7 +83,7 @@ describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
         return all
       }
       const expected = names.map((name) => [...reached(name, new Set())].sort())
-      const classes = agreeing(learners, nodesOf(faulty))
+      const classes = getAgreementClasses(learners, nodesOf(faulty))
       const found = names.map((name) => classes.filter((one) => one.includes(name)).flat())
       expect(found.map((one) => one.toSorted())).toEqual(expected)
     }
@@ -91,7 +91,7 @@ describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
 
   it("have views whose quorums follow from the trusted sets", () => {
     for (const name of names) {
-      const view = system.viewOf(name)
+      const view = system.forLearner(name)
       const trusts = names.flatMap((other) => trusted(name, other))
       for (const set of sets) {
         const meetsAll = trusts.every((one) => one.minus(set).count < one.count)
@@ -108,24 +108,25 @@ describe.each(Object.entries(GRAPHS))("%s", (_, [size, learners]) => {
 
 it("a group has the view of its first learner, and refuses unknown ones", () => {
   const [, learners] = GRAPHS["two learners that share three of five members"]
-  const red = makeSystem([1, 2, 3, 4, 5], "byzantine", undefined, {}, learners)
-  expect([red.learner, red.viewOf("blue").learner]).toEqual(["red", "blue"])
-  expect(red.viewOf("blue").viewOf("red")).toBe(red)
-  expect(() => red.viewOf("green")).toThrow(Defect)
-  expect(makeSystem([1, 2, 3, 4], "byzantine").learner).toBeUndefined()
+  const red = makeQuorumSystem([1, 2, 3, 4, 5], "byzantine", undefined, {}, learners)
+  expect([red.learner, red.forLearner("blue").learner]).toEqual(["red", "blue"])
+  expect(red.forLearner("blue").forLearner("red")).toBe(red)
+  expect(() => red.forLearner("green")).toThrow(InvariantError)
+  expect(makeQuorumSystem([1, 2, 3, 4], "byzantine").learner).toBeUndefined()
 })
 
 it("a learner is in no class while it may decide twice", () => {
   const [, learners] = GRAPHS["two learners that share three of five members"]
-  expect(agreeing(learners, new Set())).toEqual([["red", "blue"]])
-  expect(agreeing(learners, new Set([2]))).toEqual([["red"], ["blue"]])
-  expect(agreeing(learners, new Set([1, 2]))).toEqual([["blue"]])
-  expect(agreeing(learners, new Set([2, 3]))).toEqual([])
+  expect(getAgreementClasses(learners, new Set())).toEqual([["red", "blue"]])
+  expect(getAgreementClasses(learners, new Set([2]))).toEqual([["red"], ["blue"]])
+  expect(getAgreementClasses(learners, new Set([1, 2]))).toEqual([["blue"]])
+  expect(getAgreementClasses(learners, new Set([2, 3]))).toEqual([])
 })
 
 it("has a merged view only if all quorums intersect under every agreement", () => {
   const [, learners] = GRAPHS["two learners that share three of five members"]
-  const mergedOf = (it: Learners) => makeSystem([1, 2, 3, 4, 5], "byzantine", 0, {}, it).merged()
+  const mergedOf = (it: Learners) =>
+    makeQuorumSystem([1, 2, 3, 4, 5], "byzantine", 0, {}, it).merged()
   expect(mergedOf(learners)).toBeUndefined()
   // Each learner relies on its own node and on the three shared ones.
   const agree = [
@@ -153,7 +154,7 @@ it("has a merged view only if all quorums intersect under every agreement", () =
 
 it("a member takes the view of the first learner whose quorum has it", () => {
   const [, learners] = GRAPHS["two learners that share three of five members"]
-  expect([1, 4, 5, 6].map((node) => learnerOf(learners, node))).toEqual([
+  expect([1, 4, 5, 6].map((node) => findLearner(learners, node))).toEqual([
     "red",
     "red",
     "blue",

@@ -3,7 +3,7 @@
  * @source Sheff, Wang, van Renesse and Myers, Heterogeneous Paxos, OPODIS 2020
  */
 import type { NodeId } from "../base/NodeId.ts"
-import { meeting, membersIn, type QuorumRule } from "./quorumRule.ts"
+import { listRuleMembers, type QuorumRule, toBlockingRule } from "./quorumRule.ts"
 
 export interface Learner {
   /** Members that decide for this learner. */
@@ -26,14 +26,14 @@ export interface Learners {
 }
 
 /** The learner whose view a member takes: the first one whose quorum rule has the member. */
-export const learnerOf = ({ named }: Learners, node: NodeId): string | undefined =>
-  Object.keys(named).find((name) => membersIn(named[name]!.quorum).includes(node))
+export const findLearner = ({ named }: Learners, node: NodeId): string | undefined =>
+  Object.keys(named).find((name) => listRuleMembers(named[name]!.quorum).includes(node))
 
 /**
  * The classes of learners that agree with one another, and with themselves, while these members are
  * faulty. Learners that may decide twice are in none.
  */
-export const agreeing = (
+export const getAgreementClasses = (
   { named, agree }: Learners,
   faulty: ReadonlySet<NodeId>
 ): ReadonlyArray<ReadonlyArray<string>> => {
@@ -59,7 +59,7 @@ const isCorrect = ({ needed, of }: QuorumRule, faulty: ReadonlySet<NodeId>): boo
  * Returns the quorum rule of a learner. Without a name, returns that of the merged learner, which
  * accepts a quorum of any learner.
  */
-export const quorumOf = ({ named }: Learners, learner?: string): QuorumRule =>
+export const getQuorumRule = ({ named }: Learners, learner?: string): QuorumRule =>
   learner === undefined
     ? { needed: 1, of: Object.values(named).map(({ quorum }) => quorum) }
     : named[learner]!.quorum
@@ -68,7 +68,7 @@ export const quorumOf = ({ named }: Learners, learner?: string): QuorumRule =>
  * Returns the rule of the sets that contain a correct member while the learner's assumptions hold.
  * Without a name, the sets contain a correct member while the assumptions of any learner hold.
  */
-export const oneCorrectOf = ({ agree }: Learners, learner?: string): QuorumRule => {
+export const getOneCorrectRule = ({ agree }: Learners, learner?: string): QuorumRule => {
   const trusted = agree.filter(({ learners }) => learners.some((it) => it === (learner ?? it)))
-  return meeting({ needed: 1, of: trusted.map((agreement) => agreement.while) })
+  return toBlockingRule({ needed: 1, of: trusted.map((agreement) => agreement.while) })
 }

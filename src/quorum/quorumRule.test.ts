@@ -1,9 +1,9 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { NodeSet } from "../base/nodeSet.ts"
-import { quorumsApart } from "./intersection.ts"
-import { apart, makeSystem, reachedBy } from "./QuorumSystem.ts"
-import { type QuorumRule, RuledQuorum } from "./quorumRule.ts"
+import { findDisjointQuorums } from "./intersection.ts"
+import { checkIntersection, getQuorumValue, makeQuorumSystem } from "./QuorumSystem.ts"
+import { type QuorumRule, RuleQuorum } from "./quorumRule.ts"
 
 const some = (needed: number, ...of: QuorumRule["of"]): QuorumRule => ({ needed, of })
 const every = (...of: QuorumRule["of"]): QuorumRule => some(of.length, ...of)
@@ -15,7 +15,7 @@ const setOf = (nodes: ReadonlyArray<number>) =>
     nodes.map((node) => node - 1)
   )
 const holds = (rule: QuorumRule, ...nodes: ReadonlyArray<number>): boolean =>
-  new RuledQuorum("", rule, (node) => node - 1).has(setOf(nodes))
+  new RuleQuorum("", rule, (node) => node - 1).has(setOf(nodes))
 
 describe("a rule", () => {
   it("counts members", () => {
@@ -33,14 +33,14 @@ describe("a rule", () => {
     const write = some(1, ...rows.map((row) => every(...row)))
     expect([holds(read, 1, 5, 9), holds(read, 1, 2, 3)]).toEqual([true, false])
     expect([holds(write, 4, 5, 6), holds(write, 1, 5, 9)]).toEqual([true, false])
-    expect(quorumsApart(NODES, [read, write], some(1, ...NODES))).toBeUndefined()
-    expect(quorumsApart(NODES, [write, write], some(1, ...NODES))).toHaveLength(2)
+    expect(findDisjointQuorums(NODES, [read, write], some(1, ...NODES))).toBeUndefined()
+    expect(findDisjointQuorums(NODES, [write, write], some(1, ...NODES))).toHaveLength(2)
   })
 
   it("is a list of sets, of which the smallest has two members", () => {
     const sets = some(1, every(1, 2, 3), every(3, 4))
     expect([holds(sets, 3, 4), holds(sets, 1, 2, 4)]).toEqual([true, false])
-    expect(new RuledQuorum("", sets, (node) => node - 1).needed).toBe(2)
+    expect(new RuleQuorum("", sets, (node) => node - 1).needed).toBe(2)
   })
 })
 
@@ -65,7 +65,7 @@ it("two quorums with too few common members are found if there are any", () => {
       const meet = (a: ReadonlyArray<number>, b: ReadonlyArray<number>) =>
         holds(enough, ...a.filter((node) => b.includes(node)))
       const exist = quorums(one).some((a) => quorums(other).some((b) => !meet(a, b)))
-      const found = quorumsApart(MEMBERS, [one, other], enough)
+      const found = findDisjointQuorums(MEMBERS, [one, other], enough)
       expect(found !== undefined).toBe(exist)
       if (found === undefined || found === "unknown") return
       expect([holds(one, ...found[0]), holds(other, ...found[1])]).toEqual([true, true])
@@ -83,7 +83,7 @@ it("three quorums without a common member are found if there are any", () => {
       const areApart = (...sets: ReadonlyArray<ReadonlyArray<number>>) =>
         MEMBERS.every((node) => sets.some((set) => !set.includes(node)))
       const exist = one.some((a) => two.some((b) => last.some((c) => areApart(a, b, c))))
-      const found = quorumsApart(MEMBERS, three, some(1, ...MEMBERS))
+      const found = findDisjointQuorums(MEMBERS, three, some(1, ...MEMBERS))
       expect(found !== undefined).toBe(exist)
       if (found === undefined || found === "unknown") return
       expect(three.map((rule, i) => holds(rule, ...found[i]!))).toEqual([true, true, true])
@@ -97,8 +97,8 @@ it("the highest value that a quorum has reached is found for every rule", () => 
     fc.property(rules, fc.array(fc.nat(3), { maxLength: 5 }), (rule, values) => {
       const nodes = (least: number) => MEMBERS.filter((node) => (values[node - 1] ?? -1) >= least)
       const reached = [3, 2, 1, 0].find((least) => holds(rule, ...nodes(least)))
-      const quorum = new RuledQuorum("", rule, (node) => node - 1)
-      expect(reachedBy(quorum, 5, values.entries())).toBe(reached)
+      const quorum = new RuleQuorum("", rule, (node) => node - 1)
+      expect(getQuorumValue(quorum, 5, values.entries())).toBe(reached)
     })
   )
 })
@@ -107,15 +107,19 @@ describe("the quorums of a group", () => {
   const members = Array.from({ length: 31 }, (_, i) => i + 1)
 
   it("intersect by default, also in a large group", () => {
-    expect(apart(makeSystem(members, "crash"), ["a", "b"])).toBeUndefined()
-    expect(apart(makeSystem(members, "byzantine"), ["a", "b"])).toBeUndefined()
+    expect(checkIntersection(makeQuorumSystem(members, "crash"), ["a", "b"])).toBeUndefined()
+    expect(checkIntersection(makeQuorumSystem(members, "byzantine"), ["a", "b"])).toBeUndefined()
   })
 
   // Lamport, Fast Paxos, 2006, section 2.2: two fast quorums and a classic one share a node.
   it("are those of Fast Paxos if four of five nodes are a fast one, and not three", () => {
     const check = (needed: number) => {
       const rules = { fast: some(needed, ...MEMBERS) }
-      return apart(makeSystem(MEMBERS, "crash", 0, rules), ["fast", "fast", "classic"])
+      return checkIntersection(makeQuorumSystem(MEMBERS, "crash", 0, rules), [
+        "fast",
+        "fast",
+        "classic"
+      ])
     }
     expect(check(4)).toBeUndefined()
     expect(check(3)).toMatch(/^the "fast" quorum .* and the "fast" .* and the "classic" .* have no/)
@@ -123,23 +127,25 @@ describe("the quorums of a group", () => {
 
   it("are named with the nodes that make them too small", () => {
     const rules = { accept: some(2, ...MEMBERS), elect: some(3, ...MEMBERS) }
-    const system = makeSystem(MEMBERS, "crash", 2, rules)
-    expect(apart(system, ["elect", "accept"])).toMatch(
+    const system = makeQuorumSystem(MEMBERS, "crash", 2, rules)
+    expect(checkIntersection(system, ["elect", "accept"])).toMatch(
       /^the "elect" quorum \{.*\} and the "accept" quorum \{.*\} have no node in common$/
     )
-    const four = makeSystem([1, 2, 3, 4], "byzantine", 1, { accept: some(2, 1, 2, 3, 4) })
-    expect(apart(four, ["accept", "other"])).toMatch(/ share at most 1 nodes$/)
+    const four = makeQuorumSystem([1, 2, 3, 4], "byzantine", 1, { accept: some(2, 1, 2, 3, 4) })
+    expect(checkIntersection(four, ["accept", "other"])).toMatch(/ share at most 1 nodes$/)
   })
 
   it("may have any name", () => {
-    expect(apart(makeSystem(MEMBERS, "crash"), ["constructor", "toString"])).toBeUndefined()
+    expect(
+      checkIntersection(makeQuorumSystem(MEMBERS, "crash"), ["constructor", "toString"])
+    ).toBeUndefined()
   })
 
   it("are compared within the budget for ten organizations of three nodes", () => {
     const organizations = Array.from({ length: 10 }, (_, i) => members.slice(3 * i, 3 * i + 3))
     const check = (needed: number) => {
       const rules = { most: some(needed, ...organizations.map((nodes) => some(2, ...nodes))) }
-      return apart(makeSystem(members, "byzantine", 3, rules), ["most", "most"])
+      return checkIntersection(makeQuorumSystem(members, "byzantine", 3, rules), ["most", "most"])
     }
     expect(check(7)).toBeUndefined()
     expect(check(6)).toMatch(/ share at most 3 nodes$/)
@@ -148,7 +154,7 @@ describe("the quorums of a group", () => {
   it("are rejected if comparing them exceeds the budget", () => {
     const pairs = (step: number) => members.map((node) => every(node, 1 + ((node * step) % 31)))
     const rules = { one: some(17, ...pairs(7)), other: some(17, ...pairs(12)) }
-    const system = makeSystem(members, "crash", 1, rules)
-    expect(apart(system, ["one", "other"])).toMatch(/ too complex to compare$/)
+    const system = makeQuorumSystem(members, "crash", 1, rules)
+    expect(checkIntersection(system, ["one", "other"])).toMatch(/ too complex to compare$/)
   })
 })

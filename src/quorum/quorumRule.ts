@@ -14,23 +14,23 @@ export interface QuorumRule {
 }
 
 /** True if a quorum of the rule exists, and has a member. */
-export const isRule = ({ needed, of }: QuorumRule): boolean =>
+export const isValidRule = ({ needed, of }: QuorumRule): boolean =>
   Number.isSafeInteger(needed) &&
   needed >= 1 &&
   needed <= of.length &&
-  of.every((part) => typeof part === "number" || isRule(part))
+  of.every((part) => typeof part === "number" || isValidRule(part))
 
-type RankOf = (node: NodeId) => number
+type RankLookup = (node: NodeId) => number
 
-export class RuledQuorum implements Quorum {
+export class RuleQuorum implements Quorum {
   readonly name: string
   readonly needed: number
   private readonly rule: QuorumRule
-  private readonly rank: RankOf
+  private readonly rank: RankLookup
 
-  constructor(name: string, rule: QuorumRule, rank: RankOf) {
+  constructor(name: string, rule: QuorumRule, rank: RankLookup) {
     this.name = name
-    this.needed = sizeMin(rule)
+    this.needed = computeSizeMin(rule)
     this.rule = rule
     this.rank = rank
   }
@@ -50,13 +50,13 @@ export class RuledQuorum implements Quorum {
 }
 
 /** Returns the members in a rule, each as often as it stands there. */
-export const membersIn = ({ of }: QuorumRule): ReadonlyArray<NodeId> =>
-  of.flatMap((part) => (typeof part === "number" ? part : membersIn(part)))
+export const listRuleMembers = ({ of }: QuorumRule): ReadonlyArray<NodeId> =>
+  of.flatMap((part) => (typeof part === "number" ? part : listRuleMembers(part)))
 
 /** Returns a size that no quorum is below. It is the smallest one's if no member stands twice. */
-const sizeMin = (rule: QuorumRule): number => {
-  const members = membersIn(rule)
-  const sizes = rule.of.map((part) => (typeof part === "number" ? 1 : sizeMin(part)))
+const computeSizeMin = (rule: QuorumRule): number => {
+  const members = listRuleMembers(rule)
+  const sizes = rule.of.map((part) => (typeof part === "number" ? 1 : computeSizeMin(part)))
   const smallest = sizes.sort((a, b) => a - b).slice(0, rule.needed)
   return new Set(members).size === members.length
     ? smallest.reduce((sum, size) => sum + size, 0)
@@ -64,7 +64,7 @@ const sizeMin = (rule: QuorumRule): number => {
 }
 
 /** Returns the rule for the sets that intersect every quorum of the given rule. */
-export const meeting = ({ needed, of }: QuorumRule): QuorumRule => ({
+export const toBlockingRule = ({ needed, of }: QuorumRule): QuorumRule => ({
   needed: of.length - needed + 1,
-  of: of.map((part) => (typeof part === "number" ? part : meeting(part)))
+  of: of.map((part) => (typeof part === "number" ? part : toBlockingRule(part)))
 })

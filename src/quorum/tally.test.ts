@@ -180,7 +180,7 @@ describe("Tally", () => {
     ])
     expect(b.votes()).toEqual([{ rank: 3, vote: "vote of 3 for b" }])
     expect(tally.all().map((one) => one.rank)).toEqual([0, 2, 3])
-    expect([tally.of(3), tally.of(1), tally.of(-1)]).toEqual([
+    expect([tally.getVote(3), tally.getVote(1), tally.getVote(-1)]).toEqual([
       "vote of 3 for b",
       undefined,
       undefined
@@ -197,7 +197,7 @@ describe("Tally", () => {
     group(tally.add(2, bytes(1, 3), "2"))
     // Another author's vote for the second value changes nothing.
     expect(tally.add(1, bytes(1, 3), "other")).toBe("equivocation")
-    expect(tally.of(1)).toBe("first")
+    expect(tally.getVote(1)).toBe("first")
     expect(tally.count).toBe(2)
     expect(tally.groups.map((one) => one.voters.ranks())).toEqual([[1], [2]])
   })
@@ -246,7 +246,7 @@ describe("Tally", () => {
         const inOrder = [...first].sort(([a], [b]) => a - b)
         expect(tally.all()).toEqual(inOrder.map(([rank, { vote }]) => ({ rank, vote })))
         expect(tally.count).toBe(first.size)
-        for (const [rank, { vote }] of first) expect(tally.of(rank)).toBe(vote)
+        for (const [rank, { vote }] of first) expect(tally.getVote(rank)).toBe(vote)
         expect(tally.groups.reduce((sum, { count }) => sum + count, 0)).toBe(first.size)
         expect(tally.groups.every(({ count }) => count > 0)).toBe(true)
       }),

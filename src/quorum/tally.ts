@@ -23,7 +23,7 @@ export interface TallyGroup<V> {
   readonly voters: NodeSet
   readonly count: number
   /** The rules upon `agreed` that have run, as bits. */
-  ran: number
+  firedRules: number
   /** In member order. */
   votes(): ReadonlyArray<RankedVote<V>>
 }
@@ -35,7 +35,7 @@ export interface TallyGroup<V> {
 export class Tally<V> {
   private readonly size: number
   private readonly byRank: RankMap<V>
-  private readonly byValue: Array<Group<V>> = []
+  private readonly byValue: Array<VoteGroup<V>> = []
 
   /** @param size members of the group */
   constructor(size: number) {
@@ -49,7 +49,7 @@ export class Tally<V> {
    */
   add(rank: number, value: VoteValue, vote: V): TallyGroup<V> | "duplicate" | "equivocation" {
     if (!this.byRank.add(rank, vote)) {
-      return valuesEqual(this.groupOf(rank).value, value) ? "duplicate" : "equivocation"
+      return valuesEqual(this.findGroup(rank).value, value) ? "duplicate" : "equivocation"
     }
     const groups = this.byValue
     for (let i = 0; i < groups.length; i++) {
@@ -59,7 +59,7 @@ export class Tally<V> {
         return group
       }
     }
-    const group = new Group(value, this.byRank, this.size)
+    const group = new VoteGroup(value, this.byRank, this.size)
     group.voters.add(rank)
     groups.push(group)
     return group
@@ -68,14 +68,14 @@ export class Tally<V> {
   /** Removes the vote of `rank`, because it voted in a higher round. */
   remove(rank: number): void {
     if (!this.byRank.members.has(rank)) return
-    const group = this.groupOf(rank)
+    const group = this.findGroup(rank)
     group.voters.remove(rank)
     this.byRank.remove(rank)
     if (group.count === 0) this.byValue.splice(this.byValue.indexOf(group), 1)
   }
 
   /** The vote of `rank`, if it voted. */
-  of(rank: number): V | undefined {
+  getVote(rank: number): V | undefined {
     return this.byRank.get(rank)
   }
 
@@ -95,20 +95,20 @@ export class Tally<V> {
 
   /** All votes, for any value, in member order. */
   all(): ReadonlyArray<RankedVote<V>> {
-    return ranked(this.byRank, this.byRank.members)
+    return toRankedVotes(this.byRank, this.byRank.members)
   }
 
-  private groupOf(rank: number): Group<V> {
+  private findGroup(rank: number): VoteGroup<V> {
     const group = this.byValue.find((one) => one.voters.has(rank))
     assert(group !== undefined, "every vote of a tally is in a group")
     return group
   }
 }
 
-class Group<V> implements TallyGroup<V> {
+class VoteGroup<V> implements TallyGroup<V> {
   readonly value: VoteValue
   readonly voters: NodeSet
-  ran = 0
+  firedRules = 0
   private readonly byRank: RankMap<V>
 
   constructor(value: VoteValue, votes: RankMap<V>, size: number) {
@@ -122,11 +122,11 @@ class Group<V> implements TallyGroup<V> {
   }
 
   votes(): ReadonlyArray<RankedVote<V>> {
-    return ranked(this.byRank, this.voters)
+    return toRankedVotes(this.byRank, this.voters)
   }
 }
 
-const ranked = <V>(votes: RankMap<V>, who: NodeSet): ReadonlyArray<RankedVote<V>> =>
+const toRankedVotes = <V>(votes: RankMap<V>, who: NodeSet): ReadonlyArray<RankedVote<V>> =>
   who.ranks().map((rank) => ({ rank, vote: votes.get(rank)! }))
 
 /**
@@ -159,7 +159,7 @@ const compare = (a: VoteValue, b: VoteValue, depth: number, left: number): numbe
 export class RankMap<V> {
   /** Members that have a value. Read only. */
   readonly members: NodeSet
-  /** Invariant: `values[members.before(rank)]` is the value of `rank`. */
+  /** Invariant: `values[members.countBelow(rank)]` is the value of `rank`. */
   readonly values: Array<V> = []
 
   constructor(size: number) {
@@ -167,13 +167,13 @@ export class RankMap<V> {
   }
 
   get(rank: number): V | undefined {
-    return this.members.has(rank) ? this.values[this.members.before(rank)] : undefined
+    return this.members.has(rank) ? this.values[this.members.countBelow(rank)] : undefined
   }
 
   /** Returns false if `rank` has a value already, which stays. */
   add(rank: number, value: V): boolean {
     if (!this.members.add(rank)) return false
-    const place = this.members.before(rank)
+    const place = this.members.countBelow(rank)
     const values = this.values
     // `splice` would be slower, because it allocates the array that it returns.
     values.push(value)
@@ -184,7 +184,7 @@ export class RankMap<V> {
 
   remove(rank: number): void {
     if (!this.members.has(rank)) return
-    this.values.splice(this.members.before(rank), 1)
+    this.values.splice(this.members.countBelow(rank), 1)
     this.members.remove(rank)
   }
 }

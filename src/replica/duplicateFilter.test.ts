@@ -43,7 +43,7 @@ describe("DuplicateFilter", () => {
   it("allows one more pass after a rewind that this node has requested", () => {
     const filter = new DuplicateFilter()
     expect(flagged(filter, ...votes(500), REWIND, ...votes(500))).toBe(501)
-    filter.sent(RETRANSMIT)
+    filter.recordSent(RETRANSMIT)
     expect(flagged(filter, REWIND, ...votes(500))).toBe(0)
     expect(flagged(filter, REWIND, ...votes(500))).toBe(501)
   })
@@ -51,21 +51,26 @@ describe("DuplicateFilter", () => {
   it("allows one search for each RETRANSMIT_LANE, interleaved with new messages", () => {
     const filter = new DuplicateFilter()
     flagged(filter, ...votes(5))
-    filter.sent({ kind: "retransmitLane", lane: "slots", from: 2, to: 9 })
+    filter.recordSent({ kind: "retransmitLane", lane: "slots", from: 2, to: 9 })
     expect(flagged(filter, vote(2), vote(6), vote(3), vote(6))).toBe(0)
     expect(flagged(filter, vote(2), vote(3))).toBe(2)
   })
 
   it("allows one relayed message for each name that this node has requested", () => {
     const filter = new DuplicateFilter()
-    filter.sent({ kind: "retransmitNamed", lane: "slots", index: 1, body: new Uint8Array(64) })
+    filter.recordSent({
+      kind: "retransmitNamed",
+      lane: "slots",
+      index: 1,
+      body: new Uint8Array(64)
+    })
     expect(flagged(filter, ...votes(5, () => ({ ...vote(0, 1), author: 3 })))).toBe(3)
   })
 
   it("flags a RETRANSMIT that does not wait for the answer to the previous request", () => {
     const filter = new DuplicateFilter()
     expect(flagged(filter, RETRANSMIT, RETRANSMIT, RETRANSMIT)).toBe(2)
-    filter.sent(REWIND)
+    filter.recordSent(REWIND)
     expect(flagged(filter, RETRANSMIT)).toBe(0)
   })
 })

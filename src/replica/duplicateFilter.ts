@@ -15,7 +15,7 @@
 import type { NodeId } from "../base/NodeId.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, PhaseMessage } from "../wire/messages/message.ts"
-import { NAME_BYTES } from "../wire/messages/signedMessage.ts"
+import { MESSAGE_DIGEST_BYTES } from "../wire/messages/signedMessage.ts"
 
 const SAMPLE_BITS = 8
 /**
@@ -38,7 +38,7 @@ interface Sample {
 /** The state for one link. A reconnect starts with a new filter. */
 export class DuplicateFilter {
   /** Requests of this node that the peer may still answer. */
-  private readonly owed = { rewind: false, searches: 0, names: 0 }
+  private readonly outstanding = { rewind: false, searches: 0, names: 0 }
   /** The peer has sent RETRANSMIT, and this node has not answered it yet. */
   private isRewindDue = false
   private passes = 0
@@ -51,11 +51,12 @@ export class DuplicateFilter {
   private messages = 0
 
   /** Records a message from this node to the peer. */
-  sent(message: PeerMessage): void {
-    const { owed } = this
-    if (message.kind === "retransmit") owed.rewind = true
-    else if (message.kind === "retransmitLane") owed.searches++
-    else if (message.kind === "retransmitNamed") owed.names += message.body.length / NAME_BYTES
+  recordSent(message: PeerMessage): void {
+    const { outstanding } = this
+    if (message.kind === "retransmit") outstanding.rewind = true
+    else if (message.kind === "retransmitLane") outstanding.searches++
+    else if (message.kind === "retransmitNamed")
+      outstanding.names += message.body.length / MESSAGE_DIGEST_BYTES
     else if (message.kind === "rewind") this.isRewindDue = false
   }
 
@@ -65,8 +66,8 @@ export class DuplicateFilter {
       case "phase":
         return message.sequence === 0 ? this.isUnrequested(message) : this.isRepeated(message)
       case "rewind":
-        if (!this.owed.rewind) return true
-        this.owed.rewind = false
+        if (!this.outstanding.rewind) return true
+        this.outstanding.rewind = false
         this.stream.pass = ++this.passes
         this.stream.sequence = message.sequence - 1
         return false
@@ -84,17 +85,17 @@ export class DuplicateFilter {
   private isUnrequested({ voters }: PhaseMessage): boolean {
     // Only crash-tolerant groups have vote trees. Elsewhere the engine treats these as faults.
     if (voters !== undefined) return false
-    if (this.owed.names === 0) return true
-    this.owed.names--
+    if (this.outstanding.names === 0) return true
+    this.outstanding.names--
     return false
   }
 
   private isRepeated(message: PhaseMessage): boolean {
-    const { stream, search, owed } = this
+    const { stream, search, outstanding } = this
     const current = message.sequence > stream.sequence ? stream : search
     if (message.sequence <= current.sequence) {
-      if (owed.searches === 0) return true
-      owed.searches--
+      if (outstanding.searches === 0) return true
+      outstanding.searches--
       search.pass = ++this.passes
     }
     current.sequence = message.sequence
@@ -109,7 +110,7 @@ export class DuplicateFilter {
     const expires = now + (1 << (2 * (at % LIFETIMES)))
     const current = { lane, index, method, round, author, pass, expires }
     const sample = this.samples[at]
-    if (isSame(this.recent[at], current) || isSame(sample, current)) return true
+    if (isSameSample(this.recent[at], current) || isSameSample(sample, current)) return true
     this.recent[at] = current
     const isLive = sample?.pass === pass || sample?.pass === this.stream.pass
     if (!isLive || now >= sample.expires) this.samples[at] = current
@@ -117,7 +118,7 @@ export class DuplicateFilter {
   }
 }
 
-const isSame = (a: Sample | undefined, b: Sample): boolean =>
+const isSameSample = (a: Sample | undefined, b: Sample): boolean =>
   a?.pass === b.pass &&
   a.index === b.index &&
   a.method === b.method &&

@@ -1,30 +1,30 @@
 import { describe, expect, it } from "vitest"
-import { bracha, protocolOf, request } from "../../test/support/engines.ts"
-import { helloOf } from "../../test/support/link.ts"
-import { SteppedDisk, unread, written } from "../../test/support/wal.ts"
+import { bracha, makeProtocol, makeRequest } from "../../test/support/engines.ts"
+import { makeHello } from "../../test/support/link.ts"
+import { openWithoutReplay, SteppedDisk, writeWalFiles } from "../../test/support/wal.ts"
 import { LIMITS } from "../base/limits.ts"
 import { ClientKey } from "../client/clientKey.ts"
 import { nodeCrypto } from "../platform-node/keys/nodeCrypto.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import type { Cancel, Reply, Request } from "../wire/messages/message.ts"
-import { GroupNode, type GroupNodeOptions } from "./endpoint.ts"
+import { type EndpointOptions, ReplicaEndpoint } from "./endpoint.ts"
 import { encodeRecord } from "./wal/recordCodec.ts"
-import type { LogCore } from "./wal/wal.ts"
+import type { Wal } from "./wal/wal.ts"
 
 const NOW_MS = 1_000_000
 /** Late enough for a node that has just started without a log. */
 const OPENED_MS = NOW_MS + LIMITS.sessionAheadMsMax + 1
 const digest = new Uint8Array(32).fill(1)
-const waits = protocolOf("p", { ask: ["multiparty", ({ wait }) => wait] })
+const waits = makeProtocol("p", { ask: ["multiparty", ({ wait }) => wait] })
 /** Ends a call when its client cancels it. */
 const slow = { ...waits, methods: waits.methods.map((it) => ({ ...it, abandon: true })) }
 
 const nodeOf = (nowMs: () => number, more: object = {}) =>
-  new GroupNode({
+  new ReplicaEndpoint({
     group: { name: "g", digest, durable: false, keys: new Map() },
     self: 1,
-    system: makeSystem([1], "crash"),
+    system: makeQuorumSystem([1], "crash"),
     protocols: [bracha, slow],
     limits: LIMITS,
     isEffect: () => false,
@@ -33,11 +33,11 @@ const nodeOf = (nowMs: () => number, more: object = {}) =>
       clock: { nowMs },
       randomBytes: (length: number) => new Uint8Array(length),
       report: () => {},
-      wake: () => {},
+      scheduleFlush: () => {},
       wakeAt: () => {}
     },
     ...more
-  } as unknown as GroupNodeOptions<never>)
+  } as unknown as EndpointOptions<never>)
 
 const start = (limits = LIMITS) => {
   let nowMs = NOW_MS
@@ -51,17 +51,17 @@ const start = (limits = LIMITS) => {
 it("has room for the links of clients, however many calls come without a link", () => {
   const node = start({ ...LIMITS, clientLinksMax: 2 })
   for (let call = 0; call < 5; call++) node.openRoute({ send: () => {} })
-  const channel = { ours: node.hello(), session: undefined }
-  expect(node.port().check(helloOf(0), channel as never)).toBeUndefined()
+  const channel = { ours: node.makeHello(), session: undefined }
+  expect(node.makePort().check(makeHello(0), channel as never)).toBeUndefined()
 })
 
 it("is ready once the others can have told it how far they are", () => {
   let nowMs = OPENED_MS
-  const node = nodeOf(() => nowMs, { system: makeSystem([1, 2, 3], "crash") })
+  const node = nodeOf(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   node.boot()
   node.drain()
-  const channel = { ours: node.hello(), session: undefined, send: () => {} }
-  node.port().opened(channel as never, helloOf(2))
+  const channel = { ours: node.makeHello(), session: undefined, send: () => {} }
+  node.makePort().onOpen(channel as never, makeHello(2))
   expect(node.isReady).toBe(false)
   nowMs += 1_500
   expect(node.isReady).toBe(true)
@@ -69,17 +69,17 @@ it("is ready once the others can have told it how far they are", () => {
 
 it("raises its watermark if it began without a log or a quorum, and its clock was slow", () => {
   let nowMs = NOW_MS
-  const node = nodeOf(() => nowMs, { system: makeSystem([1, 2, 3], "crash") })
+  const node = nodeOf(() => nowMs, { system: makeQuorumSystem([1, 2, 3], "crash") })
   const connect = (peer: number, aheadMs: number): number => {
-    const channel = { ours: node.hello(), session: undefined, send: () => {} }
-    node.port().opened(channel as never, { ...helloOf(peer), clockMs: nowMs + aheadMs })
+    const channel = { ours: node.makeHello(), session: undefined, send: () => {} }
+    node.makePort().onOpen(channel as never, { ...makeHello(peer), clockMs: nowMs + aheadMs })
     node.drain()
-    return node.hello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
+    return node.makeHello().expiryWatermarkMs - NOW_MS - LIMITS.sessionAheadMsMax
   }
   node.boot()
   nowMs += LIMITS.startWaitMs
   node.drain()
-  expect(node.starting).toBeUndefined()
+  expect(node.notReadyReason).toBeUndefined()
   expect(connect(2, 180_000)).toBe(180_000)
   // A quorum has now reported its time, so later peers do not expire any sessions.
   expect(connect(3, 500_000)).toBe(180_000)
@@ -91,13 +91,13 @@ it("names the next epoch where too few members are left of one that is over", ()
   const over = encodeRecord({ entries: [{ kind: "epoch", state: "over", next }] })
   const node = nodeOf(() => nowMs, {
     group: { name: "g", digest, durable: true, keys: new Map() },
-    system: makeSystem([1, 2, 3], "crash"),
-    log: unread(new SteppedDisk(written([[...over]]))) as LogCore
+    system: makeQuorumSystem([1, 2, 3], "crash"),
+    log: openWithoutReplay(new SteppedDisk(writeWalFiles([[...over]]))) as Wal
   })
   node.boot()
   const told = () => {
-    const channel = { ours: node.hello(), session: undefined }
-    return node.port().check(helloOf(0), channel as never)
+    const channel = { ours: node.makeHello(), session: undefined }
+    return node.makePort().check(makeHello(0), channel as never)
   }
   // The others may still come, and then it answers old calls.
   expect(told()).toMatchObject({ code: "not_ready" })
@@ -113,31 +113,31 @@ describe("a session belongs to the key that opened it", () => {
     const scope = { digest, epoch: 0 }
     const key = new ClientKey({ scope, publicKey, signer: undefined, random, members: 1 })
     const replies: Array<Reply> = []
-    const theirs = { ...helloOf(0), clientKey: publicKey }
+    const theirs = { ...makeHello(0), clientKey: publicKey }
     const channel = {
       theirs,
-      session: { version: theirs.version, strength: "encrypted", proven: { peerKey: publicKey } },
+      session: { version: theirs.version, security: "encrypted", auth: { peerKey: publicKey } },
       send: (reply: Reply) => replies.push(reply),
       release: () => {}
     } as never
-    node.port().opened(channel, theirs)
+    node.makePort().onOpen(channel, theirs)
     const send = (message: Request | Cancel): string | undefined => {
-      node.port().receive(channel, message)
+      node.makePort().receive(channel, message)
       node.drain()
       return replies.splice(0)[0]?.code
     }
     return { key, send }
   }
-  const ask = (session: LaneKey, index = 1) => request("p", "ask", {}, { session, index })
+  const ask = (session: LaneKey, index = 1) => makeRequest("p", "ask", {}, { session, index })
 
   it("so nobody else calls in it first, also where the node has just started", () => {
     const node = start()
     const [victim, thief] = [client(node, 7), client(node, 8)]
-    const session = victim.key.session(OPENED_MS)
+    const session = victim.key.createSession(OPENED_MS)
     // The thief has read everything that the victim sent elsewhere.
-    const seen = victim.key.show(ask(session))
+    const seen = victim.key.attachNonce(ask(session))
     expect(thief.send(seen)).toBe("conflict")
-    expect(thief.send(thief.key.show(ask(session)))).toBe("conflict")
+    expect(thief.send(thief.key.attachNonce(ask(session)))).toBe("conflict")
     expect(victim.send(seen)).toBeUndefined()
     expect(node.core.engine.size()).toMatchObject({ instances: 1 })
   })
@@ -145,9 +145,9 @@ describe("a session belongs to the key that opened it", () => {
   it("so nobody else cancels its calls", () => {
     const node = start()
     const [victim, thief] = [client(node, 7), client(node, 8)]
-    const session = victim.key.session(OPENED_MS)
-    victim.send(victim.key.show(ask(session)))
-    const cancel = victim.key.show({ kind: "cancel", session, index: 1 })
+    const session = victim.key.createSession(OPENED_MS)
+    victim.send(victim.key.attachNonce(ask(session)))
+    const cancel = victim.key.attachNonce({ kind: "cancel", session, index: 1 })
     thief.send(cancel)
     expect(node.core.engine.size()).toMatchObject({ instances: 1 })
     victim.send(cancel)

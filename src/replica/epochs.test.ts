@@ -1,15 +1,15 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Snapshot } from "../server/types/snapshot.ts"
 import type { EpochPlan, EpochState, EpochStatus } from "../wire/messages/epochState.ts"
-import type { NodeChannel } from "./endpoint.ts"
-import { type EpochNode, Epochs } from "./epochs.ts"
+import type { EndpointChannel } from "./endpoint.ts"
+import { type EpochEndpoint, Epochs } from "./epochs.ts"
 
 const planOf = (number: number, ...members: ReadonlyArray<NodeId>): EpochPlan => ({
   number,
-  system: makeSystem(members, "byzantine"),
+  system: makeQuorumSystem(members, "byzantine"),
   description: Uint8Array.from([number, ...members])
 })
 const ONE = planOf(1, 1, 2, 3, 4)
@@ -41,54 +41,55 @@ class Host {
   /** The next epoch that the last call of an epoch of applications names. */
   chosen: EpochPlan | undefined
 
-  constructor(self: NodeId, ended = 0, inherits = false) {
+  constructor(self: NodeId, ended = 0, inheritsState = false) {
     this.epochs = new Epochs(
       self,
       LIMITS,
       {
         clock: { nowMs: () => this.nowMs },
-        inherits,
-        nodeOf: (number) => this.nodeOf(number, self),
-        read: (text) => PLANS.find((plan) => plan.description.join() === text.join()),
+        inheritsState,
+        getEndpoint: (number) => this.nodeOf(number, self),
+        parsePlan: (text) => PLANS.find((plan) => plan.description.join() === text.join()),
         open: ({ number }) => this.events.push(`open ${number}`),
-        rest: ({ number }) => this.events.push(`cancel ${number}`),
+        suspend: ({ number }) => this.events.push(`cancel ${number}`),
         drop: (number) => this.events.push(`drop ${number}`),
-        setAside: (number) => this.events.push(`set aside ${number}`),
+        quarantine: (number) => this.events.push(`set aside ${number}`),
         report: (what) => this.events.push(what)
       },
       ended
     )
   }
 
-  private nodeOf(number: number, self: NodeId): EpochNode {
+  private nodeOf(number: number, self: NodeId): EpochEndpoint {
     const engine = {
       number,
-      ended: [],
-      encodeAhead: () => this.encoded,
-      statesAhead: () => new Map([[number, STATE]]),
-      hasChosen: (next: Uint8Array) => this.chosen?.description.join() === next.join(),
+      stoppedMachines: [],
+      preEncodeStates: () => this.encoded,
+      getHandoffSnapshots: () => new Map([[number, STATE]]),
+      isNextEpoch: (next: Uint8Array) => this.chosen?.description.join() === next.join(),
       lacksState:
         this.lacking.has(number) || (this.waiting.has(number) && !this.checkpointed.has(number))
     }
     return {
-      waits: this.waiting.has(number),
+      awaitsState: this.waiting.has(number),
       inherit: (before) => {
         this.waiting.delete(number)
         this.events.push(`begin ${number} after ${(before as typeof engine | undefined)?.number}`)
       },
-      fetchAhead: () => void this.events.push(`fetch for ${number}`),
-      channelTo: (member) => (this.up.has(`${number} ${member}`) ? ({} as NodeChannel) : undefined),
+      prefetch: () => void this.events.push(`fetch for ${number}`),
+      channelTo: (member) =>
+        this.up.has(`${number} ${member}`) ? ({} as EndpointChannel) : undefined,
       core: {
         engine,
-        fetches: {
+        transfer: {
           offer: (before) => void this.events.push(`offer ${before} to ${number}`),
           hasFetched: (member) => this.fetched.get(member)
         },
-        idle: this.idle,
-        secure: () => this.secured,
+        isDrained: this.idle,
+        ensureCheckpoint: () => this.secured,
         advanceEpoch: (to) => {
           this.events.push(`${number} ${to.state}`)
-          if (!this.stuck) this.epochs.heard(number, self, to)
+          if (!this.stuck) this.epochs.handleStatus(number, self, to)
         }
       }
     }
@@ -103,7 +104,7 @@ class Host {
       state,
       next: next?.description ?? new Uint8Array(0)
     }
-    for (const node of of) this.epochs.heard(number, node, status)
+    for (const node of of) this.epochs.handleStatus(number, node, status)
   }
   /** Returns the events since the last tick. */
   tick(laterMs = 0): ReadonlyArray<string> {
@@ -145,7 +146,7 @@ describe("an announced epoch", () => {
 
   it("has begun at a member once that says so", () => {
     const host = inTwo(2)
-    const states = () => [1, 2].map((number) => host.epochs.stateOf(number, 3))
+    const states = () => [1, 2].map((number) => host.epochs.getState(number, 3))
     expect(states()).toEqual(["active", "announced"])
     host.hear(2, "active", undefined, 3)
     expect(states()).toEqual(["active", "active"])
@@ -235,8 +236,8 @@ describe("an announced epoch that is given up", () => {
     host.epochs.announce(THREE)
     host.epochs.cancel(2)
     expect(host.tick()).toEqual(["open 2"])
-    host.epochs.endedAt(2, 3)
-    host.epochs.endedAt(2, 4)
+    host.epochs.handleEnded(2, 3)
+    host.epochs.handleEnded(2, 4)
     expect(host.tick()).toContain("drop 2")
   })
 
@@ -251,7 +252,7 @@ describe("an announced epoch that is given up", () => {
   it("ends at a member that has left, and had been told of it alone", () => {
     const host = inTwo(2)
     host.epochs.cancel(2)
-    for (const member of [1, 3, 4]) host.epochs.endedAt(1, member, PLANS[3]!.description)
+    for (const member of [1, 3, 4]) host.epochs.handleEnded(1, member, PLANS[3]!.description)
     expect(host.tick()).toContain("open 2")
     expect(host.tick(LINGER)).toEqual(["1 over", "set aside 1", "drop 2"])
   })
@@ -324,7 +325,7 @@ describe("a closing epoch", () => {
     // Only two of the four members of the next epoch agree: this node and the new one.
     expect(host.tick(3 * LINGER)).toEqual([])
     host.idle = false
-    host.epochs.endedAt(1, 3)
+    host.epochs.handleEnded(1, 3)
     expect(host.tick()).toEqual(["epoch 1 ends with work unfinished", "set aside 1"])
   })
 
@@ -333,7 +334,7 @@ describe("a closing epoch", () => {
     host.hear(1, "closing", TWO, 1, 4)
     expect(host.tick(LINGER)).toEqual(["1 over"])
     expect(host.tick(3 * LINGER)).toEqual([])
-    host.epochs.endedAt(2, 3)
+    host.epochs.handleEnded(2, 3)
     expect(host.tick()).toEqual(["set aside 1"])
   })
 
@@ -454,7 +455,7 @@ describe("an epoch of applications", () => {
     const [seeing, told] = [leaving(), leaving()]
     seeing.hear(1, "over", TWO, 4)
     expect(seeing.tick()).toEqual(["drop 1"])
-    for (const member of [3, 4]) told.epochs.endedAt(1, member)
+    for (const member of [3, 4]) told.epochs.handleEnded(1, member)
     expect(told.tick()).toEqual(["set aside 1"])
   })
 
@@ -499,10 +500,10 @@ describe("an epoch of applications", () => {
   it("is given up where others have deleted it, and the next one begins without a state", () => {
     const host = inheriting(2)
     // Members that leave may delete it earlier.
-    host.epochs.endedAt(1, 1)
-    host.epochs.endedAt(1, 3)
+    host.epochs.handleEnded(1, 1)
+    host.epochs.handleEnded(1, 3)
     expect(host.tick()).not.toContain("set aside 1")
-    host.epochs.endedAt(1, 4)
+    host.epochs.handleEnded(1, 4)
     expect(host.tick()).toEqual(["set aside 1", "begin 2 after undefined"])
   })
 
@@ -515,7 +516,7 @@ describe("an epoch of applications", () => {
     host.epochs.announce(three)
     host.hear(2, "over", three, 2)
     expect(host.tick(LINGER)).toEqual(["open 2", "open 3"])
-    for (const member of [3, 4]) host.epochs.endedAt(2, member)
+    for (const member of [3, 4]) host.epochs.handleEnded(2, member)
     expect(host.tick()).toEqual(["set aside 2", "begin 3 after undefined"])
   })
 })
@@ -529,7 +530,7 @@ it("keeps so many cancelled epochs, and deletes the oldest", () => {
     host.epochs.announce({ ...TWO, number, description })
     host.epochs.cancel(number)
   }
-  expect(host.epochs.cancelled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
+  expect(host.epochs.canceled.map(({ number }) => number)).toEqual([4, 5, 6, 7])
   expect(host.tick().filter((event) => event.startsWith("drop"))).toEqual(["drop 2", "drop 3"])
 })
 
@@ -537,8 +538,8 @@ describe("a member that was away while its epoch ended", () => {
   it("reports that to the operator", () => {
     const host = new Host(2)
     host.epochs.announce(ONE)
-    host.epochs.endedAt(1, 3)
-    host.epochs.endedAt(1, 4)
+    host.epochs.handleEnded(1, 3)
+    host.epochs.handleEnded(1, 4)
     expect(host.tick()).toEqual([
       "open 1",
       "epoch 1 has ended while this node was away: start this node with the newest group file"
@@ -547,9 +548,9 @@ describe("a member that was away while its epoch ended", () => {
   it("goes on with the epoch that a correct member names in its place", () => {
     const host = new Host(2, 0, true)
     host.epochs.announce(ONE)
-    host.epochs.endedAt(1, 3, TWO.description)
+    host.epochs.handleEnded(1, 3, TWO.description)
     expect(host.tick()).toEqual(["open 1"])
-    host.epochs.endedAt(1, 4, TWO.description)
+    host.epochs.handleEnded(1, 4, TWO.description)
     expect(host.tick()).toEqual(["open 2", "set aside 1"])
   })
   it("deletes no log because others have gone on, whoever they are", () => {
@@ -558,8 +559,8 @@ describe("a member that was away while its epoch ended", () => {
       PLANS.push(alone)
       for (const self of [1, 2, 3, 4].filter((id) => id !== left)) {
         const host = new Host(self as NodeId, 0, true)
-        host.epochs.announce({ ...ONE, system: makeSystem([1, 2, 3, 4], "crash") })
-        host.epochs.endedAt(1, left as NodeId, alone.description)
+        host.epochs.announce({ ...ONE, system: makeQuorumSystem([1, 2, 3, 4], "crash") })
+        host.epochs.handleEnded(1, left as NodeId, alone.description)
         expect(host.tick(3 * LINGER)).toEqual(["open 1", "set aside 1"])
       }
       PLANS.pop()
@@ -623,8 +624,8 @@ describe("an old epoch that has lost its quorum", () => {
 
   it("ends at a removed member once a correct member of the next epoch has ended it", () => {
     const host = new Host(1)
-    host.epochs.announce({ ...ONE, system: makeSystem([1, 2, 3, 4, 6], "crash") })
-    host.epochs.endedAt(1, 2, TWO.description)
+    host.epochs.announce({ ...ONE, system: makeQuorumSystem([1, 2, 3, 4, 6], "crash") })
+    host.epochs.handleEnded(1, 2, TWO.description)
     host.tick()
     expect(host.tick(2 * LINGER)).toEqual(["1 over", "set aside 1"])
   })
@@ -668,7 +669,7 @@ describe("two epochs that were announced with the same number", () => {
 
   it("resolves to the epoch that correct members run, if this node missed the change", () => {
     const host = misled()
-    for (const member of [3, 4]) host.epochs.endedAt(1, member, TWO.description)
+    for (const member of [3, 4]) host.epochs.handleEnded(1, member, TWO.description)
     host.tick()
     expect(host.epochs.plans).toEqual([TWO])
   })

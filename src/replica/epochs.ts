@@ -19,46 +19,46 @@ import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import type { Clock } from "../base/ports.ts"
-import { quorumsOf, type System } from "../quorum/QuorumSystem.ts"
+import { listQuorums, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Engine } from "../server/engine.ts"
 import {
-  alike,
   type EpochPlan,
   type EpochState,
   type EpochStatus,
-  reached
+  findMatchingRanks,
+  hasReached
 } from "../wire/messages/epochState.ts"
-import type { GroupNode } from "./endpoint.ts"
-import type { NodeCore } from "./replicaCore.ts"
+import type { ReplicaEndpoint } from "./endpoint.ts"
+import type { ReplicaCore } from "./replicaCore.ts"
 import type { StateTransfer } from "./transfer/stateTransfer.ts"
 
-/** The part of a {@link GroupNode} that its epoch uses. */
-export interface EpochNode
-  extends Pick<GroupNode, "waits" | "inherit" | "fetchAhead" | "channelTo"> {
-  readonly core: Pick<NodeCore, "advanceEpoch" | "secure" | "idle"> & {
+/** The part of a {@link ReplicaEndpoint} that its epoch uses. */
+export interface EpochEndpoint
+  extends Pick<ReplicaEndpoint, "awaitsState" | "inherit" | "prefetch" | "channelTo"> {
+  readonly core: Pick<ReplicaCore, "advanceEpoch" | "ensureCheckpoint" | "isDrained"> & {
     readonly engine: Pick<
       Engine,
-      "ended" | "encodeAhead" | "statesAhead" | "hasChosen" | "lacksState"
+      "stoppedMachines" | "preEncodeStates" | "getHandoffSnapshots" | "isNextEpoch" | "lacksState"
     >
-    readonly fetches: Pick<StateTransfer, "offer" | "hasFetched">
+    readonly transfer: Pick<StateTransfer, "offer" | "hasFetched">
   }
 }
 
 export interface EpochPorts {
   readonly clock: Clock
   /** The group's services have applications, whose states go from epoch to epoch. */
-  readonly inherits: boolean
+  readonly inheritsState: boolean
   /** Returns `undefined` unless the text describes an epoch of this group. */
-  readonly read: (description: Uint8Array) => EpochPlan | undefined
+  readonly parsePlan: (description: Uint8Array) => EpochPlan | undefined
   /**
    * Makes the node core of an epoch, from its log if there is one, and opens its links. Discards
    * the log of a different, cancelled epoch with the same number.
    */
   readonly open: (plan: EpochPlan) => void
   /** The node of an epoch; `undefined`: it does not run. */
-  readonly nodeOf: (number: number) => EpochNode | undefined
+  readonly getEndpoint: (number: number) => EpochEndpoint | undefined
   /** Ends the node core and links of an epoch. {@link open} may go on with its log. */
-  readonly rest: (plan: EpochPlan) => void
+  readonly suspend: (plan: EpochPlan) => void
   /** Deletes the node core, links and log of an epoch for good. */
   readonly drop: (number: number) => void
   /**
@@ -66,19 +66,19 @@ export interface EpochPorts {
    * epoch has ended, and this host has not seen that its state goes on.
    * @param next describes the epoch that has taken its place, if one is known
    */
-  readonly setAside: (number: number, next: Uint8Array | undefined) => void
+  readonly quarantine: (number: number, next: Uint8Array | undefined) => void
   readonly report: (what: string) => void
 }
 
 /** Members wait at most so many `epochLingerMs` for one that fetches the state. */
-const FETCH_LINGERS = 10
+const FETCH_LINGERS_MAX = 10
 
-class Live {
+class LiveEpoch {
   readonly plan: EpochPlan
   /** The status that the engine was last told to enter. */
-  asked: Omit<EpochStatus, "kind"> | undefined
+  requested: Omit<EpochStatus, "kind"> | undefined
   /** The operator or the members want it to become active. */
-  wanted = false
+  shouldActivate = false
   /** Its state was encoded while a next epoch was announced. */
   encoded = false
   /** New members can fetch the state of the epoch before. */
@@ -88,7 +88,7 @@ class Live {
   /** Members at which the epoch has ended. */
   readonly ended: NodeSet
   /** The epoch that each of them has named in its place, by rank. */
-  readonly later: Array<Uint8Array | undefined>
+  readonly successors: Array<Uint8Array | undefined>
   /** When clients had to leave the epoch, or when this process started if that was later. */
   closedMs = 0
   /** When this process first saw that this node and a quorum had activated the epoch. */
@@ -101,14 +101,14 @@ class Live {
     this.openedMs = openedMs
     this.statuses = new Array<EpochStatus | undefined>(plan.system.size).fill(undefined)
     this.ended = new NodeSet(plan.system.size)
-    this.later = new Array<Uint8Array | undefined>(plan.system.size).fill(undefined)
+    this.successors = new Array<Uint8Array | undefined>(plan.system.size).fill(undefined)
   }
 
   /** Members that have reached the state `least`, and `next` as the next epoch if it is given. */
   membersAt(least: EpochState, next?: Uint8Array): NodeSet {
     const set = new NodeSet(this.plan.system.size)
     for (const [rank, status] of this.statuses.entries()) {
-      if (status === undefined || !reached(status.state, least)) continue
+      if (status === undefined || !hasReached(status.state, least)) continue
       if (next === undefined || bytesEqual(status.next, next)) set.add(rank)
     }
     return set
@@ -119,15 +119,15 @@ export class Epochs {
   private readonly self: NodeId
   private readonly limits: Limits
   private readonly ports: EpochPorts
-  private readonly live = new Map<number, Live>()
+  private readonly live = new Map<number, LiveEpoch>()
   /** Announced epochs without this host. An epoch of this host closes when one of them begins. */
   private readonly foreign = new Map<number, EpochPlan>()
   /** Cancelled epochs. Other members may go on with them all the same. */
-  private readonly resting: Map<number, EpochPlan>
+  private readonly suspended: Map<number, EpochPlan>
   /** The highest number of an epoch that has ended here. */
-  private ended: number
+  private lastEnded: number
   /** The highest number of an epoch that took the place of one that ended here. */
-  private begun = 0
+  private lastBegun = 0
 
   /**
    * @param ended the highest number of an epoch that ended here before this process started
@@ -143,8 +143,8 @@ export class Epochs {
     this.self = self
     this.limits = limits
     this.ports = ports
-    this.ended = ended
-    this.resting = new Map(resting.map((plan) => [plan.number, plan]))
+    this.lastEnded = ended
+    this.suspended = new Map(resting.map((plan) => [plan.number, plan]))
   }
 
   /** Numbers of the epochs that run here. */
@@ -152,8 +152,8 @@ export class Epochs {
     return [...this.live.keys()]
   }
   /** Changes that were cancelled, or gave way to others. */
-  get cancelled(): ReadonlyArray<EpochPlan> {
-    return [...this.resting.values()]
+  get canceled(): ReadonlyArray<EpochPlan> {
+    return [...this.suspended.values()]
   }
   /** Epochs that run here or were announced here, in order. */
   get plans(): ReadonlyArray<EpochPlan> {
@@ -163,26 +163,26 @@ export class Epochs {
 
   /** The newest epoch that takes calls here. */
   get newest(): EpochPlan | undefined {
-    return this.plans.findLast(({ number }) => this.stateOf(number) === "active")
+    return this.plans.findLast(({ number }) => this.getState(number) === "active")
   }
 
   /** The durable state of an epoch that runs here, at this node or as another member has told. */
-  stateOf(number: number, member = this.self): EpochState | undefined {
+  getState(number: number, member = this.self): EpochState | undefined {
     const live = this.live.get(number)
     return live && this.durableState(live, member)
   }
 
   /** An operator announces an epoch, in place of earlier ones that can be cancelled. */
   announce(plan: EpochPlan): void {
-    if (!this.hasRoomFor(plan)) return this.reportFull(plan, this.limits.epochsMax)
+    if (!this.canAnnounce(plan)) return this.reportFull(plan, this.limits.epochsMax)
     for (const { number } of this.plans) if (number < plan.number) this.cancel(number)
     this.add(plan)
   }
 
   /** Returns true if announcing the epoch leaves at most `epochsMax` epochs at this host. */
-  hasRoomFor({ number }: EpochPlan): boolean {
+  canAnnounce({ number }: EpochPlan): boolean {
     const remaining = this.plans.filter(
-      (it) => it.number > number || (it.number < number && !this.mayCancel(it))
+      (it) => it.number > number || (it.number < number && !this.canCancel(it))
     )
     return remaining.length < this.limits.epochsMax
   }
@@ -192,46 +192,46 @@ export class Epochs {
   }
 
   /**
-   * An operator cancels an announced epoch. Does nothing if it {@link takesEffect}, or at a new
+   * An operator cancels an announced epoch. Does nothing if it {@link isTakingOver}, or at a new
    * member, which would not hear that the others go on with it.
    */
   cancel(number: number): void {
     const plan = this.plans.find((it) => it.number === number)
-    if (plan !== undefined && this.mayCancel(plan)) this.rest(plan)
+    if (plan !== undefined && this.canCancel(plan)) this.suspend(plan)
   }
 
-  private mayCancel(plan: EpochPlan): boolean {
-    if (!this.mayFollow(plan.number) || this.takesEffect(plan)) return false
+  private canCancel(plan: EpochPlan): boolean {
+    if (!this.canFollow(plan.number) || this.isTakingOver(plan)) return false
     // The others have gone on, perhaps with this epoch.
     return [...this.live.values()].every(({ ended }) => ended.count === 0)
   }
 
   /** Members of an earlier epoch tell this node with which one they go on, if it has begun. */
-  private mayFollow(number: number): boolean {
+  private canFollow(number: number): boolean {
     return [...this.live].some(
       ([earlier, live]) => earlier < number && this.durableState(live) !== "announced"
     )
   }
 
   /** The epoch takes over from an earlier one here, or has done so. */
-  takesEffect(plan: EpochPlan): boolean {
+  isTakingOver(plan: EpochPlan): boolean {
     const live = this.live.get(plan.number)
-    const state = live && (live.asked?.state ?? this.durableState(live))
+    const state = live && (live.requested?.state ?? this.durableState(live))
     if (state !== undefined && state !== "announced") return true
-    return [...this.live.values()].some((it) => this.names(it, plan))
+    return [...this.live.values()].some((it) => this.isFollowedBy(it, plan))
   }
 
-  private rest(plan: EpochPlan): void {
+  private suspend(plan: EpochPlan): void {
     const { number } = plan
-    this.resting.set(number, plan)
+    this.suspended.set(number, plan)
     this.foreign.delete(number)
     this.live.delete(number)
-    this.ports.rest(plan)
-    if (this.resting.size <= this.limits.epochsMax) return
-    const [oldest] = this.resting.keys()
+    this.ports.suspend(plan)
+    if (this.suspended.size <= this.limits.epochsMax) return
+    const [oldest] = this.suspended.keys()
     // A cancelled epoch took no part in anything. If others went on with it, this node needs the
     // next one.
-    this.resting.delete(oldest!)
+    this.suspended.delete(oldest!)
     this.ports.drop(oldest!)
   }
 
@@ -243,16 +243,16 @@ export class Epochs {
   add(plan: EpochPlan): void {
     const { number, system, description } = plan
     const here = this.live.get(number)?.plan ?? this.foreign.get(number)
-    const known = here ?? this.resting.get(number)
+    const known = here ?? this.suspended.get(number)
     if (known !== undefined && !bytesEqual(known.description, description))
       return this.ports.report(`epoch ${number} is described in two ways: the first stands`)
     if (here !== undefined) return
-    if (number <= this.ended) return this.ports.report(`epoch ${number} has ended here`)
+    if (number <= this.lastEnded) return this.ports.report(`epoch ${number} has ended here`)
     const limit = 2 * this.limits.epochsMax
     if (this.live.size + this.foreign.size >= limit) return this.reportFull(plan, limit)
-    this.resting.delete(number)
+    this.suspended.delete(number)
     if (system.rank(this.self) < 0) return void this.foreign.set(number, plan)
-    this.live.set(number, new Live(plan, this.nowMs()))
+    this.live.set(number, new LiveEpoch(plan, this.nowMs()))
     this.ports.open(plan)
   }
 
@@ -261,13 +261,13 @@ export class Epochs {
    * same number at the same time, so it replaces a rival that has not begun here.
    */
   private adopt(plan: EpochPlan | undefined): void {
-    if (plan === undefined || plan.number <= this.ended) return
+    if (plan === undefined || plan.number <= this.lastEnded) return
     const { number, description } = plan
-    if (this.live.get(number)?.asked !== undefined) return
-    const known = this.plans.find((it) => it.number === number) ?? this.resting.get(number)
+    if (this.live.get(number)?.requested !== undefined) return
+    const known = this.plans.find((it) => it.number === number) ?? this.suspended.get(number)
     if (known !== undefined && !bytesEqual(known.description, description)) {
-      if (!this.resting.has(number)) this.rest(known)
-      this.resting.delete(number)
+      if (!this.suspended.has(number)) this.suspend(known)
+      this.suspended.delete(number)
     }
     this.add(plan)
   }
@@ -275,23 +275,23 @@ export class Epochs {
   /** An operator lets an announced epoch take over from the earlier ones. */
   activate(number: number): void {
     const live = this.live.get(number)
-    if (live !== undefined) live.wanted = true
+    if (live !== undefined) live.shouldActivate = true
     else if (this.foreign.has(number)) {
       // Applications stop in between, so a member of the next epoch decides when.
-      if (!this.ports.inherits) this.closeBefore(this.foreign.get(number)!)
+      if (!this.ports.inheritsState) this.closeBefore(this.foreign.get(number)!)
     } else this.ports.report(`epoch ${number} is not announced: nothing is activated`)
   }
 
   /** Notes the status of an epoch at a member, or its durable status at this node. */
-  heard(number: number, of: NodeId, status: EpochStatus): void {
+  handleStatus(number: number, of: NodeId, status: EpochStatus): void {
     const live = this.live.get(number)
     const rank = live?.plan.system.rank(of) ?? -1
     if (live === undefined || rank < 0) return
     live.statuses[rank] = status
     if (of !== this.self) return
-    live.asked = status
+    live.requested = status
     // After a restart the time to linger begins anew. Applications answer calls until the end.
-    const closed = reached(status.state, this.ports.inherits ? "over" : "closing")
+    const closed = hasReached(status.state, this.ports.inheritsState ? "over" : "closing")
     if (live.closedMs === 0 && closed) live.closedMs = this.nowMs()
   }
 
@@ -299,35 +299,35 @@ export class Epochs {
    * The epoch has ended at the member, which therefore refused its channel.
    * @param next describes the epoch that takes calls there
    */
-  endedAt(number: number, member: NodeId, next?: Uint8Array): void {
+  handleEnded(number: number, member: NodeId, next?: Uint8Array): void {
     const live = this.live.get(number)
     if (live === undefined) return
     const { system } = live.plan
     const rank = system.rank(member)
     if (rank < 0) return
     const isNews = live.ended.add(rank)
-    live.later[rank] = next
+    live.successors[rank] = next
     // Epochs end in their order. This member may never have heard of a change that was given up.
-    if (!this.ports.inherits) {
+    if (!this.ports.inheritsState) {
       for (const { plan, ended } of this.live.values()) {
         const before = plan.number < number ? plan.system.rank(member) : -1
         if (before >= 0) ended.add(before)
       }
     }
-    if (next !== undefined && system.oneCorrect.has(alike(live.later, next))) {
-      const plan = this.ports.read(next)
+    if (next !== undefined && system.oneCorrect.has(findMatchingRanks(live.successors, next))) {
+      const plan = this.ports.parsePlan(next)
       if (plan !== undefined && plan.number > number) this.adopt(plan)
-      this.goOn(live, next)
+      this.moveTo(live, next)
       return
     }
     if (!isNews || !system.oneCorrect.has(live.ended)) return
-    if (reached(this.durableState(live), "closing") || this.isLost(live)) return
+    if (hasReached(this.durableState(live), "closing") || this.isLost(live)) return
     const remedy = "start this node with the newest group file"
     this.ports.report(`epoch ${number} has ended while this node was away: ${remedy}`)
   }
 
   /** No change of members is under way, so a tick has nothing to do. */
-  get rests(): boolean {
+  get isIdle(): boolean {
     const [live, other] = this.live.values()
     if (live === undefined || other !== undefined || this.foreign.size > 0) return false
     const { members } = live.plan.system
@@ -339,25 +339,26 @@ export class Epochs {
     for (const live of [...this.live.values()]) {
       if (!this.live.has(live.plan.number)) continue
       const state = this.durableState(live)
-      if (this.nodeOf(live)?.waits === true) this.tryBegin(live)
-      if (this.ports.inherits && (state === "active" || state === "closing")) this.turn(live)
-      if (live.ended.count > 0) for (const plan of this.resting.values()) this.add(plan)
+      if (this.getEndpoint(live)?.awaitsState === true) this.tryBegin(live)
+      if (this.ports.inheritsState && (state === "active" || state === "closing"))
+        this.followStopSign(live)
+      if (live.ended.count > 0) for (const plan of this.suspended.values()) this.add(plan)
       if (this.isLost(live)) this.endUpTo(live.plan.number)
-      else if (state === "announced" && this.isGone(live)) this.end(live, false)
+      else if (state === "announced" && this.isAbandoned(live)) this.end(live, false)
       else if (state === "announced") {
-        this.fetchAhead(live)
+        this.prefetch(live)
         this.tryActivate(live)
       } else if (state === "active") {
         this.prepareNext(live)
         this.closeBefore(live.plan)
         this.follow(live)
       } else if (state === "closing") {
-        if (!this.ports.inherits) this.follow(live)
+        if (!this.ports.inheritsState) this.follow(live)
         this.tryEnd(live)
       } else {
-        const next = this.ports.read(nextOf(live))
+        const next = this.ports.parsePlan(getNextEpoch(live))
         this.adopt(next)
-        this.skip(live, next)
+        this.dropSkipped(live, next)
         this.tryDrop(live)
       }
     }
@@ -368,81 +369,82 @@ export class Epochs {
    * Ends all earlier epochs, whatever their state, once this node and a quorum have been active in
    * this epoch for as long as `tryDrop` would wait. No earlier member has to be running.
    */
-  private supersede(live: Live): void {
+  private supersede(live: LiveEpoch): void {
     const { number, system } = live.plan
     if (!this.live.has(number) || this.durableState(live) === "announced") return
-    if (live.establishedMs === undefined && this.isEnough(system, live.membersAt("active")))
+    if (live.establishedMs === undefined && this.isSelfSufficient(system, live.membersAt("active")))
       live.establishedMs = this.nowMs()
     if (live.establishedMs === undefined) return
     if (this.nowMs() < live.establishedMs + 2 * this.lingerMs) return
     // Until this epoch has a checkpoint, a restart rebuilds its state from the earlier logs.
-    const needsCheckpoint = this.ports.inherits && this.before(number).length > 0
-    if (!needsCheckpoint || this.nodeOf(live)?.core.secure() === true) this.endBefore(live)
+    const needsCheckpoint = this.ports.inheritsState && this.getEarlier(number).length > 0
+    if (!needsCheckpoint || this.getEndpoint(live)?.core.ensureCheckpoint() === true)
+      this.endBefore(live)
   }
 
   /** Returns the epochs that run here and precede the given one, oldest first. */
-  private before(number: number): ReadonlyArray<Live> {
+  private getEarlier(number: number): ReadonlyArray<LiveEpoch> {
     const earlier = [...this.live.values()].filter(({ plan }) => plan.number < number)
     return earlier.sort((a, b) => a.plan.number - b.plan.number)
   }
 
   /** Sets a log aside unless its epoch never began here or `successor` continues its history. */
-  private endBefore(successor: Live): void {
-    for (const live of this.before(successor.plan.number))
+  private endBefore(successor: LiveEpoch): void {
+    for (const live of this.getEarlier(successor.plan.number))
       this.end(live, this.durableState(live) !== "announced" && !this.leadsTo(live, successor))
     this.forgetUnreachable()
   }
 
   /** Returns true if this node has seen the end of every epoch from `live` up to `successor`. */
-  private leadsTo(live: Live, successor: Live): boolean {
+  private leadsTo(live: LiveEpoch, successor: LiveEpoch): boolean {
     if (live === successor) return true
-    const next = [...this.live.values()].find(({ plan }) => this.names(live, plan))
+    const next = [...this.live.values()].find(({ plan }) => this.isFollowedBy(live, plan))
     return next !== undefined && this.durableState(live) === "over" && this.leadsTo(next, successor)
   }
 
   /** The first epoch is active from the start, so its engine reports no status at first. */
-  private durableState({ plan, statuses }: Live, member = this.self): EpochState {
+  private durableState({ plan, statuses }: LiveEpoch, member = this.self): EpochState {
     const first = plan.number === 1 ? "active" : "announced"
     return statuses[plan.system.rank(member)]?.state ?? first
   }
 
   /** Begins an epoch after the one before is over here, and has its own state. */
-  private tryBegin(live: Live): void {
-    const earlier = this.before(live.plan.number)
-    const before = earlier.find((it) => this.names(it, live.plan))
-    const node = this.nodeOf(live)!
+  private tryBegin(live: LiveEpoch): void {
+    const earlier = this.getEarlier(live.plan.number)
+    const before = earlier.find((it) => this.isFollowedBy(it, live.plan))
+    const node = this.getEndpoint(live)!
     if (before !== undefined && this.hasFinalState(before))
-      return node.inherit(this.nodeOf(before)!.core.engine)
-    const isNewMember = before === undefined && earlier.every((it) => this.isVain(it))
+      return node.inherit(this.getEndpoint(before)!.core.engine)
+    const isNewMember = before === undefined && earlier.every((it) => this.isStranded(it))
     // An epoch with a checkpoint needs no earlier log. A crash can interrupt their deletion.
     if (isNewMember || !this.lacksState(live)) node.inherit(undefined)
   }
 
-  private hasFinalState(live: Live): boolean {
+  private hasFinalState(live: LiveEpoch): boolean {
     const isOver = this.durableState(live) === "over"
-    return isOver && this.nodeOf(live)?.waits === false && !this.lacksState(live)
+    return isOver && this.getEndpoint(live)?.awaitsState === false && !this.lacksState(live)
   }
 
-  private nodeOf({ plan }: Live): EpochNode | undefined {
-    return this.ports.nodeOf(plan.number)
+  private getEndpoint({ plan }: LiveEpoch): EpochEndpoint | undefined {
+    return this.ports.getEndpoint(plan.number)
   }
   /** See `Engine.lacksState`. */
-  private lacksState(live: Live): boolean {
-    return this.nodeOf(live)?.core.engine.lacksState !== false
+  private lacksState(live: LiveEpoch): boolean {
+    return this.getEndpoint(live)?.core.engine.lacksState !== false
   }
 
   /** Lets the epoch follow that the last call names, whatever this host was told. */
-  private turn(live: Live): void {
+  private followStopSign(live: LiveEpoch): void {
     const told = live.statuses.flatMap((status) => status?.next ?? [])
-    const known = [...this.plans, ...this.resting.values()].map(({ description }) => description)
-    const engine = this.nodeOf(live)?.core.engine
-    const chosen = [...told, ...known].find((it) => engine?.hasChosen(it))
-    if (chosen === undefined || bytesEqual(chosen, nextOf(live))) return
-    const [next, mine] = [this.ports.read(chosen), this.ports.read(nextOf(live))]
+    const known = [...this.plans, ...this.suspended.values()].map(({ description }) => description)
+    const engine = this.getEndpoint(live)?.core.engine
+    const chosen = [...told, ...known].find((it) => engine?.isNextEpoch(it))
+    if (chosen === undefined || bytesEqual(chosen, getNextEpoch(live))) return
+    const [next, mine] = [this.ports.parsePlan(chosen), this.ports.parsePlan(getNextEpoch(live))]
     if (next === undefined) return
     this.add(next)
     this.enter(live, { state: "closing", next: chosen })
-    if (mine !== undefined) this.rest(mine)
+    if (mine !== undefined) this.suspend(mine)
   }
 
   /**
@@ -450,8 +452,8 @@ export class Epochs {
    * member of the next epoch has ended this one. That epoch has the state, or began without it
    * after `quorate recover`: nobody can tell here.
    */
-  private isLost(live: Live): boolean {
-    if (!this.ports.inherits || live.ended.count === 0) return false
+  private isLost(live: LiveEpoch): boolean {
+    if (!this.ports.inheritsState || live.ended.count === 0) return false
     const { number } = live.plan
     const next = this.plans.find((plan) => plan.number > number)
     if (this.durableState(live) === "over" && !this.lacksState(live)) return false
@@ -459,80 +461,80 @@ export class Epochs {
   }
 
   /** A correct member of the next epoch has ended this one. */
-  private hasPassed({ plan: { system }, ended }: Live, next: EpochPlan | undefined): boolean {
+  private hasPassed({ plan: { system }, ended }: LiveEpoch, next: EpochPlan | undefined): boolean {
     if (next === undefined) return false
     const staying = ended.ranks().filter((rank) => next.system.rank(system.member(rank)) >= 0)
     return system.oneCorrect.has(NodeSet.of(system.size, staying))
   }
 
   /** The others have gone on without this announced epoch. */
-  private isGone(live: Live): boolean {
+  private isAbandoned(live: LiveEpoch): boolean {
     const { number, system } = live.plan
-    if (this.mayFollow(number)) return false
+    if (this.canFollow(number)) return false
     // A Byzantine member could claim forever that it still uses the epoch.
-    if (number < this.begun && this.isLate(live, 2)) return true
+    if (number < this.lastBegun && this.hasLingered(live, 2)) return true
     const isPassed =
-      number < this.begun ||
+      number < this.lastBegun ||
       [...this.live.values()].some(
         (later) => later.plan.number > number && this.durableState(later) !== "announced"
       )
     const isActive = live.statuses.some((status) => status?.state === "active")
-    if (this.ports.inherits) return isPassed && !isActive
+    if (this.ports.inheritsState) return isPassed && !isActive
     // Calls end in the epoch in which they began, so members that close it may need this one.
     const isClosing = live.statuses.some(
       (status, rank) => status?.state === "closing" && !live.ended.has(rank)
     )
     // A restarted node hears of the others only once its links are up.
-    const isUnused = this.isLate(live) && !isActive && !isClosing
+    const isUnused = this.hasLingered(live) && !isActive && !isClosing
     return (isPassed && isUnused) || system.oneCorrect.has(live.ended)
   }
 
   /** Its links have had time to come up. */
-  private isLate({ openedMs }: Live, times = 1): boolean {
+  private hasLingered({ openedMs }: LiveEpoch, times = 1): boolean {
     return this.nowMs() >= openedMs + times * this.limits.epochLingerMs
   }
 
   /** A new member reaches no quorum in the epoch, perhaps because nobody else has heard of it. */
-  private isVain(live: Live): boolean {
+  private isStranded(live: LiveEpoch): boolean {
     const isAnnounced = this.durableState(live) === "announced"
-    return this.isLate(live) && isAnnounced && !this.isReached(live.plan)
+    return this.hasLingered(live) && isAnnounced && !this.hasQuorumLinks(live.plan)
   }
 
   /** This host has links to a quorum of the epoch, itself included. */
-  private isReached({ number, system }: EpochPlan): boolean {
+  private hasQuorumLinks({ number, system }: EpochPlan): boolean {
     const up = new NodeSet(system.size)
     for (const [rank, node] of system.members.entries())
       if (node === this.self || this.isUp(number, node)) up.add(rank)
-    return quorumsOf(system).every((quorum) => quorum.has(up))
+    return listQuorums(system).every((quorum) => quorum.has(up))
   }
 
   /** The epoch has an open channel to the member. */
   private isUp(number: number, member: NodeId): boolean {
-    return this.ports.nodeOf(number)?.channelTo(member) !== undefined
+    return this.ports.getEndpoint(number)?.channelTo(member) !== undefined
   }
 
   /** Lets new members know that the epochs between these two never begin. */
-  private skip({ plan }: Live, next: EpochPlan | undefined): void {
-    for (const known of [...this.resting.keys()]) {
+  private dropSkipped({ plan }: LiveEpoch, next: EpochPlan | undefined): void {
+    for (const known of [...this.suspended.keys()]) {
       if (known < plan.number || known >= (next?.number ?? 0)) continue
-      this.resting.delete(known)
+      this.suspended.delete(known)
       this.ports.drop(known)
     }
   }
 
   /** Returns true if the next epoch after `live` is `plan`. */
-  private names(live: Live, { description }: EpochPlan): boolean {
-    return bytesEqual(nextOf(live), description)
+  private isFollowedBy(live: LiveEpoch, { description }: EpochPlan): boolean {
+    return bytesEqual(getNextEpoch(live), description)
   }
 
-  private tryActivate(live: Live): void {
+  private tryActivate(live: LiveEpoch): void {
     const { plan } = live
-    const isNext = [...this.live.values()].some((it) => this.names(it, plan))
+    const isNext = [...this.live.values()].some((it) => this.isFollowedBy(it, plan))
     const isActive = plan.system.oneCorrect.has(live.membersAt("active"))
-    if (!live.wanted && !isNext && !isActive) return
-    if (!this.isReached(plan)) return
-    if (this.ports.inherits) {
-      const active = this.before(plan.number).filter((it) => this.durableState(it) === "active")
+    if (!live.shouldActivate && !isNext && !isActive) return
+    if (!this.hasQuorumLinks(plan)) return
+    if (this.ports.inheritsState) {
+      const active = this.getEarlier(plan.number).filter((it) => this.durableState(it) === "active")
       if (active.some(({ encoded }) => !encoded)) return
       const isOrdered = !isNext && !isActive
       if (isOrdered && active.some((it) => this.waitsForState(it, live))) return
@@ -542,19 +544,19 @@ export class Epochs {
     this.advance(live, { state: "active", next: NO_BYTES })
   }
 
-  private prepareNext(live: Live): void {
+  private prepareNext(live: LiveEpoch): void {
     const { number } = live.plan
     const later = [...this.live.values()].filter(({ plan }) => plan.number > number)
-    if (!this.ports.inherits || later.length === 0) return
-    const engine = this.nodeOf(live)?.core.engine
+    if (!this.ports.inheritsState || later.length === 0) return
+    const engine = this.getEndpoint(live)?.core.engine
     // A part of the state at a time. Returns true after the last one.
-    if (engine?.encodeAhead() === true) live.encoded = true
+    if (engine?.preEncodeStates() === true) live.encoded = true
     if (!live.encoded) return
     // Which of them follows is open until the last call has run.
     for (const next of later) {
-      const fetches = this.nodeOf(next)?.core.fetches
+      const fetches = this.getEndpoint(next)?.core.transfer
       const isAsked = next.plan.system.members.some((it) => fetches?.hasFetched(it) === false)
-      const states = isAsked && !next.offered ? engine?.statesAhead() : undefined
+      const states = isAsked && !next.offered ? engine?.getHandoffSnapshots() : undefined
       if (states === undefined) continue
       for (const [protocol, state] of states) fetches!.offer(protocol, state)
       next.offered = true
@@ -562,62 +564,64 @@ export class Epochs {
   }
 
   /** A new member gets most of the state before the others count on it. */
-  private fetchAhead(live: Live): void {
-    if (!this.ports.inherits || this.mayFollow(live.plan.number) || !this.lacksState(live)) return
-    if (live.membersAt("active").count === 0) this.nodeOf(live)?.fetchAhead()
+  private prefetch(live: LiveEpoch): void {
+    if (!this.ports.inheritsState || this.canFollow(live.plan.number) || !this.lacksState(live))
+      return
+    if (live.membersAt("active").count === 0) this.getEndpoint(live)?.prefetch()
   }
 
   /** A member of the next epoch is new, or has lost its disk, and has not fetched the state yet. */
-  private waitsForState(live: Live, next: Live): boolean {
+  private waitsForState(live: LiveEpoch, next: LiveEpoch): boolean {
     const { number, system } = next.plan
     return system.members.some((node) => {
       if (node === this.self) return false
-      const hasFetched = this.nodeOf(next)?.core.fetches.hasFetched(node)
+      const hasFetched = this.getEndpoint(next)?.core.transfer.hasFetched(node)
       // A faulty one could fetch for ever, and nobody could change the group.
-      if (hasFetched === false && this.isUp(number, node)) return !this.isLate(next, FETCH_LINGERS)
+      if (hasFetched === false && this.isUp(number, node))
+        return !this.hasLingered(next, FETCH_LINGERS_MAX)
       // It has not come yet, or never will.
       const isNew = hasFetched === false || live.plan.system.rank(node) < 0
-      return hasFetched !== true && isNew && !this.isLate(next)
+      return hasFetched !== true && isNew && !this.hasLingered(next)
     })
   }
 
   /** Goes on to the next epoch with a correct member. Of several the highest takes over. */
-  private follow(live: Live): void {
+  private follow(live: LiveEpoch): void {
     for (const status of live.statuses) {
-      if (status === undefined || !reached(status.state, "closing")) continue
+      if (status === undefined || !hasReached(status.state, "closing")) continue
       if (!live.plan.system.oneCorrect.has(live.membersAt("closing", status.next))) continue
-      if (this.goOn(live, status.next)) return
+      if (this.moveTo(live, status.next)) return
     }
     // Operators gave one change up and began another, and too few members close for either of them.
     // One of those that close is correct, so this member closes for the last one that it was told.
     const told = this.plans.findLast((plan) => plan.number > live.plan.number)
-    if (!this.ports.inherits || told === undefined) return
+    if (!this.ports.inheritsState || told === undefined) return
     if (live.plan.system.oneCorrect.has(live.membersAt("closing")))
-      this.goOn(live, told.description)
+      this.moveTo(live, told.description)
   }
 
   /** Goes on to this epoch, if it is a later one than the next that this node knows. */
-  private goOn(live: Live, description: Uint8Array): boolean {
-    const last = this.ports.read(nextOf(live)) ?? live.plan
-    const next = this.ports.read(description)
+  private moveTo(live: LiveEpoch, description: Uint8Array): boolean {
+    const last = this.ports.parsePlan(getNextEpoch(live)) ?? live.plan
+    const next = this.ports.parsePlan(description)
     if (next === undefined || next.number <= last.number) return false
     this.add(next)
     this.activate(next.number)
     // A last call would claim that the next epoch has the state of this one.
-    if (this.ports.inherits && !this.isLost(live)) this.closeBefore(next)
+    if (this.ports.inheritsState && !this.isLost(live)) this.closeBefore(next)
     return true
   }
 
   private closeBefore(next: EpochPlan): void {
     for (const live of this.live.values()) {
       if (live.plan.number >= next.number || this.durableState(live) !== "active") continue
-      if (this.ports.inherits && !keepsState(live.plan, next)) continue
+      if (this.ports.inheritsState && !preservesState(live.plan, next)) continue
       this.advance(live, { state: "closing", next: next.description })
     }
   }
 
-  private tryEnd(live: Live): void {
-    if (this.ports.inherits) return
+  private tryEnd(live: LiveEpoch): void {
+    if (this.ports.inheritsState) return
     if (this.nowMs() < live.closedMs + this.limits.epochLingerMs) return
     const { system } = live.plan
     const { next } = live.statuses[system.rank(this.self)]!
@@ -625,9 +629,9 @@ export class Epochs {
     const closing = live.membersAt("closing")
     for (const rank of live.ended.ranks()) closing.add(rank)
     // Only members that stay have seen that the next epoch has a quorum.
-    const plan = this.ports.read(next)
+    const plan = this.ports.parsePlan(next)
     const seen = closing.ranks().some((rank) => plan!.system.rank(system.member(rank)) >= 0)
-    const after = [...this.live.values()].find((it) => this.names(live, it.plan))
+    const after = [...this.live.values()].find((it) => this.isFollowedBy(live, it.plan))
     const lives = after?.plan.system.quorum.has(after.membersAt("active")) === true
     if (!lives && !(seen && system.quorum.has(closing)) && !this.hasPassed(live, plan)) return
     this.advance(live, { state: "over", next })
@@ -639,19 +643,20 @@ export class Epochs {
    * after a restart only the highest ended epoch is known. The log is deleted only if that quorum
    * has told this host that it ran the end of the epoch.
    */
-  private tryDrop(live: Live): void {
+  private tryDrop(live: LiveEpoch): void {
     const { number, system } = live.plan
     if (this.nowMs() < live.closedMs + this.lingerMs) return
     const over = live.membersAt("over")
     const { next } = live.statuses[system.rank(this.self)]!
-    const isSeen = this.nextAgrees(live, over, next)
+    const isSeen = this.hasNextQuorum(live, over, next)
     for (const rank of live.ended.ranks()) over.add(rank)
-    if (!this.nextAgrees(live, over, next) && !this.hasPassed(live, this.ports.read(next))) return
+    if (!this.hasNextQuorum(live, over, next) && !this.hasPassed(live, this.ports.parsePlan(next)))
+      return
     // After its last call an epoch of applications has no work left.
-    const isIdle = this.ports.inherits || this.nodeOf(live)?.core.idle !== false
-    const all = system.all.has(over) && isIdle && this.before(number).length === 0
+    const isIdle = this.ports.inheritsState || this.getEndpoint(live)?.core.isDrained !== false
+    const all = system.all.has(over) && isIdle && this.getEarlier(number).length === 0
     if (!all && this.nowMs() < live.closedMs + 2 * this.lingerMs) return
-    if (!this.isSecured(live, next)) return
+    if (!this.isNextCheckpointed(live, next)) return
     if (!isIdle) this.ports.report(`epoch ${number} ends with work unfinished`)
     this.endBefore(live)
     this.end(live, !isSeen)
@@ -664,51 +669,56 @@ export class Epochs {
   private get lingerMs(): number {
     const { epochsMax, epochLingerMs, callTimeoutMs } = this.limits
     const isFull = this.live.size + this.foreign.size >= epochsMax
-    return this.ports.inherits && isFull ? Math.min(callTimeoutMs, epochLingerMs) : epochLingerMs
+    return this.ports.inheritsState && isFull
+      ? Math.min(callTimeoutMs, epochLingerMs)
+      : epochLingerMs
   }
 
   /** The next epoch has its state in its own log. One member after the other writes it. */
-  private isSecured({ plan: { system }, closedMs }: Live, description: Uint8Array): boolean {
-    const next = this.ports.read(description)
-    if (!this.ports.inherits || next === undefined || !this.live.has(next.number)) return true
+  private isNextCheckpointed(
+    { plan: { system }, closedMs }: LiveEpoch,
+    description: Uint8Array
+  ): boolean {
+    const next = this.ports.parsePlan(description)
+    if (!this.ports.inheritsState || next === undefined || !this.live.has(next.number)) return true
     const turnMs = (this.lingerMs * system.rank(this.self)) / system.size
     if (this.nowMs() < closedMs + this.lingerMs + turnMs) return false
     // Until it has a checkpoint of its own, a restart needs the state of the epoch before.
-    return this.ports.nodeOf(next.number)?.core.secure() === true
+    return this.ports.getEndpoint(next.number)?.core.ensureCheckpoint() === true
   }
 
   /** Keeps all their logs: the state of an epoch may stand in that of the one before. */
   private endUpTo(last: number): void {
-    for (const live of this.before(last + 1)) this.end(live, true)
+    for (const live of this.getEarlier(last + 1)) this.end(live, true)
   }
 
-  private end(live: Live, isKept: boolean): void {
+  private end(live: LiveEpoch, isKept: boolean): void {
     const { number } = live.plan
-    const named = this.ports.read(nextOf(live))
+    const named = this.ports.parsePlan(getNextEpoch(live))
     const next = (named ?? this.plans.find((plan) => plan.number > number))?.description
     this.live.delete(number)
-    this.ended = Math.max(this.ended, number)
-    this.begun = Math.max(this.begun, named?.number ?? 0)
-    if (isKept) this.ports.setAside(number, next)
+    this.lastEnded = Math.max(this.lastEnded, number)
+    this.lastBegun = Math.max(this.lastBegun, named?.number ?? 0)
+    if (isKept) this.ports.quarantine(number, next)
     else this.ports.drop(number)
     this.forgetUnreachable()
   }
 
   /** Forgets the foreign and cancelled epochs that cannot follow any epoch that runs here. */
   private forgetUnreachable(): void {
-    for (const known of this.foreign.keys()) if (!this.mayFollow(known)) this.foreign.delete(known)
-    for (const known of [...this.resting.keys()].filter((it) => !this.mayFollow(it))) {
-      this.resting.delete(known)
-      this.ended = Math.max(this.ended, known)
+    for (const known of this.foreign.keys()) if (!this.canFollow(known)) this.foreign.delete(known)
+    for (const known of [...this.suspended.keys()].filter((it) => !this.canFollow(it))) {
+      this.suspended.delete(known)
+      this.lastEnded = Math.max(this.lastEnded, known)
       this.ports.drop(known)
     }
   }
 
-  private nextAgrees(live: Live, over: NodeSet, description: Uint8Array): boolean {
-    const next = this.ports.read(description)
+  private hasNextQuorum(live: LiveEpoch, over: NodeSet, description: Uint8Array): boolean {
+    const next = this.ports.parsePlan(description)
     if (next === undefined) return false
     const set = new NodeSet(next.system.size)
-    const here = this.ports.inherits ? this.live.get(next.number) : undefined
+    const here = this.ports.inheritsState ? this.live.get(next.number) : undefined
     // Members have the state once they are active, and this one may still need it.
     if (here !== undefined && this.durableState(here) === "announced") return false
     const active = here?.membersAt("active")
@@ -717,28 +727,28 @@ export class Epochs {
     for (const [rank, node] of next.system.members.entries()) {
       const before = live.plan.system.rank(node)
       // A member that leaves never hears whether a new one has the state.
-      const isNew = active?.has(rank) ?? !this.ports.inherits
+      const isNew = active?.has(rank) ?? !this.ports.inheritsState
       if (before < 0 ? isNew : over.has(before)) set.add(rank)
     }
-    return this.isEnough(next.system, set)
+    return this.isSelfSufficient(next.system, set)
   }
 
   /** Returns true if an epoch no longer needs its predecessors once these members have begun it. */
-  private isEnough(system: System, members: NodeSet): boolean {
+  private isSelfSufficient(system: QuorumSystem, members: NodeSet): boolean {
     if (!system.quorum.has(members)) return false
     // Members without the state must not be able to decide anything alone.
     const others = members.complement()
-    return !this.ports.inherits || !quorumsOf(system).some((quorum) => quorum.has(others))
+    return !this.ports.inheritsState || !listQuorums(system).some((quorum) => quorum.has(others))
   }
 
-  private advance(live: Live, to: Omit<EpochStatus, "kind">): void {
-    if (live.asked !== undefined && reached(live.asked.state, to.state)) return
+  private advance(live: LiveEpoch, to: Omit<EpochStatus, "kind">): void {
+    if (live.requested !== undefined && hasReached(live.requested.state, to.state)) return
     this.enter(live, to)
   }
-  /** Moves the epoch's engine on. Once that is durable, {@link heard} is called. */
-  private enter(live: Live, to: Omit<EpochStatus, "kind">): void {
-    live.asked = to
-    this.nodeOf(live)?.core.advanceEpoch({ kind: "epoch", ...to }, !this.ports.inherits)
+  /** Moves the epoch's engine on. Once that is durable, {@link handleStatus} is called. */
+  private enter(live: LiveEpoch, to: Omit<EpochStatus, "kind">): void {
+    live.requested = to
+    this.getEndpoint(live)?.core.advanceEpoch({ kind: "epoch", ...to }, !this.ports.inheritsState)
   }
 
   private nowMs(): number {
@@ -747,11 +757,11 @@ export class Epochs {
 }
 
 /** The description of the epoch that follows, once it is known. */
-const nextOf = ({ asked }: Live): Uint8Array => asked?.next ?? NO_BYTES
+const getNextEpoch = ({ requested }: LiveEpoch): Uint8Array => requested?.next ?? NO_BYTES
 
 /** Members without the state of the epoch before must not be able to decide anything alone. */
-const keepsState = (before: EpochPlan, { system }: EpochPlan): boolean => {
+const preservesState = (before: EpochPlan, { system }: EpochPlan): boolean => {
   const added = system.members.filter((node) => before.system.rank(node) < 0)
   const newcomers = NodeSet.of(system.size, added.map(system.rank))
-  return !quorumsOf(system).some((quorum) => quorum.has(newcomers))
+  return !listQuorums(system).some((quorum) => quorum.has(newcomers))
 }

@@ -1,12 +1,12 @@
 import { describe, expect, it } from "vitest"
 import { echo } from "../../test/support/engineHelpers.ts"
 import { RED } from "../../test/support/learners.ts"
-import { signedBy } from "../../test/support/proofs.ts"
+import { signAs } from "../../test/support/proofs.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
-import { makeSystem, type System } from "../quorum/QuorumSystem.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
-import { bytesOf, Penalties, type Penalty, type PenaltyOptions } from "./penalties.ts"
+import { getMeteredBytes, Penalties, type Penalty, type PenaltyOptions } from "./penalties.ts"
 
 const limits = {
   ...LIMITS,
@@ -21,27 +21,27 @@ const limits = {
 
 const node = (options: PenaltyOptions = {}, model: FaultModel = "byzantine", n = 4) => {
   const members = Array.from({ length: n }, (_, i) => i + 1)
-  return nodeIn(makeSystem(members, model), options)
+  return nodeIn(makeQuorumSystem(members, model), options)
 }
-const nodeIn = (system: System, options: PenaltyOptions = {}) => {
+const nodeIn = (system: QuorumSystem, options: PenaltyOptions = {}) => {
   const penalised: Array<Penalty> = []
   const reports: Array<string> = []
   const penalties = new Penalties({
     system,
     limits,
     options,
-    penalise: (penalty) => penalised.push(penalty),
+    penalize: (penalty) => penalised.push(penalty),
     report: (line) => reports.push(line)
   })
   const faults = (of: number, atMs: number, count = 4): void => {
-    for (let i = 0; i < count; i++) penalties.fault(of, "malformed", atMs)
+    for (let i = 0; i < count; i++) penalties.recordFault(of, "malformed", atMs)
   }
   return { penalties, penalised, reports, faults }
 }
 
 const evidenceOf = (author: number, signed: boolean): Evidence => {
   const [first, second] = ["a", "b"].map((text) =>
-    signedBy(author, echo(1, { index: 1, body: new TextEncoder().encode(text) }))
+    signAs(author, echo(1, { index: 1, body: new TextEncoder().encode(text) }))
   )
   const { lane, index, method, round } = first!
   const place = { author, lane, index, method, round, first: first!.body, second: second!.body }
@@ -50,36 +50,38 @@ const evidenceOf = (author: number, signed: boolean): Evidence => {
 
 it("counts metadata as it counts bodies", () => {
   const message = { kind: "oneWay", method: 1, body: new Uint8Array(10) } as const
-  expect(bytesOf({ ...message, metadata: new Uint8Array(5) }) - bytesOf(message)).toBe(5)
+  expect(
+    getMeteredBytes({ ...message, metadata: new Uint8Array(5) }) - getMeteredBytes(message)
+  ).toBe(5)
 })
 
 describe("a member that sends more than its rate", () => {
   it("is throttled until it is within its rate again, and reported once", () => {
     const { penalties, penalised, reports } = node()
-    for (let i = 0; i < 150; i++) penalties.countMember(2, 0, 5_000)
+    for (let i = 0; i < 150; i++) penalties.recordMessage(2, 0, 5_000)
     expect(penalised).toEqual([{ kind: "throttle", member: 2, untilMs: 5_050 }])
     expect(reports).toEqual([
       "node 2 is exceeding its rate limit; " +
         "check its software version, and whether its host is compromised"
     ])
-    expect(penalties.keptOut(5_000)).toEqual([])
-    for (let i = 0; i < 150; i++) penalties.countMember(3, 0, 5_000 + 20 * i)
+    expect(penalties.getBanned(5_000)).toEqual([])
+    for (let i = 0; i < 150; i++) penalties.recordMessage(3, 0, 5_000 + 20 * i)
     expect(penalised.length).toBe(1)
   })
 
   it("is kept out if it keeps sending without credit", () => {
     const { penalties, penalised } = node()
     const creditMessages = limits.creditBytes / 16
-    for (let i = 0; i < 200 + creditMessages; i++) penalties.countMember(2, 0, 5_000)
+    for (let i = 0; i < 200 + creditMessages; i++) penalties.recordMessage(2, 0, 5_000)
     expect(penalised).toMatchObject([{ kind: "throttle" }])
-    for (let i = 0; i < 10; i++) penalties.countMember(2, 0, 5_000)
+    for (let i = 0; i < 10; i++) penalties.recordMessage(2, 0, 5_000)
     expect(penalised.at(-1)).toMatchObject({ kind: "disconnect", member: 2 })
   })
 
   it("is never disconnected, and with the policy report it is only reported", () => {
     for (const onSpam of ["report", "throttle", "disconnect"] as const) {
       const { penalties, penalised, reports } = node({ onSpam })
-      for (let i = 0; i < 10_000; i++) penalties.countMember(2, 100, 5_000 + i)
+      for (let i = 0; i < 10_000; i++) penalties.recordMessage(2, 100, 5_000 + i)
       expect(penalised.length > 0).toBe(onSpam !== "report")
       expect(penalised.every(({ kind }) => kind === "throttle")).toBe(true)
       expect(reports.length).toBeGreaterThan(0)
@@ -89,7 +91,7 @@ describe("a member that sends more than its rate", () => {
 
 describe("a member that sends duplicates", () => {
   const allowed = (penalties: Penalties, count: number): number =>
-    Array.from({ length: count }, () => penalties.allowsDuplicate(2, 5_000)).filter(Boolean).length
+    Array.from({ length: count }, () => penalties.admitDuplicate(2, 5_000)).filter(Boolean).length
 
   it("is forgiven a few, then throttled, and finally disconnected in a Byzantine group", () => {
     const { penalties, penalised, reports } = node()
@@ -104,7 +106,10 @@ describe("a member that sends duplicates", () => {
   })
 
   it("is throttled but stays connected in a crash group and on plaintext links", () => {
-    for (const { penalties, penalised } of [node({}, "crash", 3), node({ unproven: true })]) {
+    for (const { penalties, penalised } of [
+      node({}, "crash", 3),
+      node({ unauthenticated: true })
+    ]) {
       expect(allowed(penalties, 1_000)).toBe(limits.duplicatesMax)
       expect(penalised).toMatchObject([{ kind: "throttle", member: 2 }])
     }
@@ -120,13 +125,13 @@ describe("a member that sends duplicates", () => {
 describe("a member that reconnects", () => {
   it("is not penalized at the fastest pace of a correct host", () => {
     const { penalties, penalised } = node()
-    for (let i = 0; i < 10_000; i++) penalties.countReconnect(2, (i * limits.redialMsMin) / 2)
+    for (let i = 0; i < 10_000; i++) penalties.recordReconnect(2, (i * limits.redialMsMin) / 2)
     expect(penalised).toEqual([])
   })
 
   it("is throttled and disconnected at a faster pace", () => {
     const { penalties, penalised, reports } = node()
-    for (let i = 0; i < 500; i++) penalties.countReconnect(2, 5_000 + i)
+    for (let i = 0; i < 500; i++) penalties.recordReconnect(2, 5_000 + i)
     expect(penalised).toMatchObject([{ kind: "throttle" }, { kind: "disconnect", member: 2 }])
     expect(reports[0]).toContain("node 2 is reconnecting too often")
   })
@@ -136,33 +141,33 @@ describe("a client that sends more than its rate", () => {
   it("is refused the rest, and other clients are not", () => {
     const { penalties, penalised } = node({}, "crash")
     const asks = (route: number, count: number): number =>
-      Array.from({ length: count }, () => penalties.allowsClient(route, "c", 0, 5_000)).filter(
+      Array.from({ length: count }, () => penalties.admitClient(route, "c", 0, 5_000)).filter(
         Boolean
       ).length
     expect([asks(1, 1_000), asks(2, 50)]).toEqual([101, 50])
     expect(penalised).toEqual([])
-    expect(penalties.allowsClient(1, "c", 0, 7_000)).toBe(true)
+    expect(penalties.admitClient(1, "c", 0, 7_000)).toBe(true)
   })
 
   it("is disconnected if it goes on, with the policy disconnect", () => {
     const { penalties, penalised } = node({ onSpam: "disconnect" })
-    for (let i = 0; i < 200; i++) penalties.allowsClient(7, "c", 0, 5_000)
+    for (let i = 0; i < 200; i++) penalties.admitClient(7, "c", 0, 5_000)
     expect(penalised).toEqual([])
-    for (let i = 0; i < 10; i++) penalties.allowsClient(7, "c", 0, 5_000)
+    for (let i = 0; i < 10; i++) penalties.admitClient(7, "c", 0, 5_000)
     expect(penalised[0]).toMatchObject({ kind: "disconnectClient", route: 7 })
   })
 
   it("is served with the policy report", () => {
     const { penalties, reports } = node({ onSpam: "report" })
-    for (let i = 0; i < 500; i++) expect(penalties.allowsClient(1, "c", 0, 5_000)).toBe(true)
+    for (let i = 0; i < 500; i++) expect(penalties.admitClient(1, "c", 0, 5_000)).toBe(true)
     expect(reports.length).toBe(1)
   })
 
   it("P8: has a place in a limited table, which forgets clients within their rate first", () => {
     const { penalties } = node()
-    for (let i = 0; i < 200; i++) penalties.allowsClient(1, "c", 0, 5_000)
+    for (let i = 0; i < 200; i++) penalties.admitClient(1, "c", 0, 5_000)
     for (let route = 2; route <= 100; route++)
-      penalties.allowsClient(route, "c", 0, 5_000 + 100 * route)
+      penalties.admitClient(route, "c", 0, 5_000 + 100 * route)
     expect(penalties.clientCount).toBeLessThanOrEqual(limits.clientLinksMax)
     penalties.forgetClient(100)
     expect(penalties.clientCount).toBeLessThan(limits.clientLinksMax)
@@ -176,9 +181,11 @@ describe("a member that breaks the protocol", () => {
     expect(penalised).toEqual([])
     faults(2, 1_000, 1)
     expect(penalised).toMatchObject([{ kind: "disconnect", member: 2, untilMs: 2_000 }])
-    expect(penalties.refuses(2, 1_500)).toBe("node 2 is temporarily banned for protocol violations")
-    expect(penalties.refuses(3, 1_500)).toBeUndefined()
-    expect(penalties.refuses(2, 2_000)).toBeUndefined()
+    expect(penalties.getBanReason(2, 1_500)).toBe(
+      "node 2 is temporarily banned for protocol violations"
+    )
+    expect(penalties.getBanReason(3, 1_500)).toBeUndefined()
+    expect(penalties.getBanReason(2, 2_000)).toBeUndefined()
     faults(2, 2_000, 2)
     expect(penalised.at(-1)).toMatchObject({ untilMs: 4_000 })
     expect(reports[0]).toContain("node 2 keeps violating the protocol")
@@ -194,12 +201,15 @@ describe("a member that breaks the protocol", () => {
 
   it("only now and then is not disconnected", () => {
     const { penalised, penalties } = node()
-    for (let i = 0; i < 100; i++) penalties.fault(2, "bad_signature", 1_000 + 1_000 * i)
+    for (let i = 0; i < 100; i++) penalties.recordFault(2, "bad_signature", 1_000 + 1_000 * i)
     expect(penalised).toEqual([])
   })
 
   it("is only reported if links prove nothing, and in a crash group", () => {
-    for (const { penalised, reports, faults } of [node({}, "crash", 3), node({ unproven: true })]) {
+    for (const { penalised, reports, faults } of [
+      node({}, "crash", 3),
+      node({ unauthenticated: true })
+    ]) {
       faults(2, 1_000, 100)
       expect(penalised).toEqual([])
       expect(reports.length).toBe(1)
@@ -212,16 +222,16 @@ describe("a member that breaks the protocol", () => {
     faults(3, 1_000)
     faults(4, 1_000)
     expect(penalised).toMatchObject([{ member: 2 }])
-    expect(penalties.keptOut(1_500)).toEqual([2])
+    expect(penalties.getBanned(1_500)).toEqual([2])
     expect(penalties.counters.spared).toBeGreaterThan(0)
     faults(3, 2_000)
-    expect(penalties.keptOut(2_000)).toEqual([3])
+    expect(penalties.getBanned(2_000)).toEqual([3])
   })
 
   it("is kept out if the node's learner needs no link to it, whoever else is out", () => {
     const { penalties, faults } = nodeIn(RED)
     for (const member of [2, 3, 5]) faults(member, 1_000)
-    expect(penalties.keptOut(1_500)).toEqual([2, 5])
+    expect(penalties.getBanned(1_500)).toEqual([2, 5])
   })
 })
 
@@ -231,7 +241,7 @@ describe("evidence of an equivocation", () => {
     const onEvidence = ({ signatures }: Evidence) => reports.push(signatures !== undefined)
     const { penalties, penalised } = node({ onEvidence }, "crash")
     for (const signed of [true, false]) {
-      penalties.fault(3, "equivocation", 1_000, evidenceOf(3, signed))
+      penalties.recordFault(3, "equivocation", 1_000, evidenceOf(3, signed))
     }
     expect(reports).toEqual([true, false])
     expect(penalised).toEqual([])

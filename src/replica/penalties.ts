@@ -10,10 +10,10 @@ import type { NodeId } from "../base/NodeId.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import { RateLimiter } from "../base/rateLimiter.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
-import { knownClient } from "../server/sessions.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { getClientIdentity } from "../server/sessions.ts"
 import type { Route } from "../server/types/input.ts"
-import type { Fault, ReportAbout } from "../server/types/output.ts"
+import type { Fault, ReportSubject } from "../server/types/output.ts"
 import { type ClientMessage, type PeerMessage, payloadBytes } from "../wire/messages/message.ts"
 import type { Evidence } from "../wire/messages/signedMessage.ts"
 
@@ -32,14 +32,14 @@ export interface PenaltyOptions extends Partial<PenaltyPolicy> {
    * Links do not prove who is at the other end, so another process could have a member kept out.
    * Therefore faults are only reported.
    */
-  readonly unproven?: boolean
+  readonly unauthenticated?: boolean
   /** Called for each new equivocation, whatever the policy. */
   readonly onEvidence?: (evidence: Evidence) => void
   /** For the simulator: called for each duplicate, even if forgiven, and each excess reconnect. */
   readonly onDuplicate?: (member: NodeId) => void
 }
 
-export const defaultPolicy = (model: FaultModel): PenaltyPolicy =>
+export const getDefaultPolicy = (model: FaultModel): PenaltyPolicy =>
   model === "crash"
     ? { onSpam: "throttle", onFault: "report" }
     : { onSpam: "disconnect", onFault: "disconnect" }
@@ -49,13 +49,13 @@ const MESSAGE_BYTES_MIN = 16
 /** Counted for each message in addition to its body and metadata. */
 export const HEADER_BYTES = 64
 /** The size of a message as the rates count it. */
-export const bytesOf = (message: PeerMessage | ClientMessage): number =>
+export const getMeteredBytes = (message: PeerMessage | ClientMessage): number =>
   HEADER_BYTES + payloadBytes(message)
 
 export type Penalty =
   /** Gives the member no more credit until `untilMs`. No message is lost. */
   | { readonly kind: "throttle"; readonly member: NodeId; readonly untilMs: number }
-  /** Closes the member's channel. {@link Penalties.refuses} keeps it out until `untilMs`. */
+  /** Closes the member's channel. {@link Penalties.getBanReason} keeps it out until `untilMs`. */
   | {
       readonly kind: "disconnect"
       readonly member: NodeId
@@ -64,40 +64,40 @@ export type Penalty =
     }
   | { readonly kind: "disconnectClient"; readonly route: Route; readonly detail: string }
 
-export interface PenaltiesParts {
-  readonly system: System
+export interface PenaltiesConfig {
+  readonly system: QuorumSystem
   readonly limits: Limits
   readonly options: PenaltyOptions
-  readonly penalise: (penalty: Penalty) => void
+  readonly penalize: (penalty: Penalty) => void
   /** One line for the operator. A line about a member has an event and a peer. */
-  readonly report: (detail: string, about?: ReportAbout) => void
+  readonly report: (detail: string, about?: ReportSubject) => void
 }
 
 type PenaltyEvent = "peer throttled" | "peer disconnected" | "peer misbehaving"
 
-interface Member {
+interface MemberState {
   readonly node: NodeId
   readonly messages: RateLimiter
   readonly faults: RateLimiter
   readonly duplicates: RateLimiter
   readonly reconnects: RateLimiter
   throttledUntilMs: number
-  outUntilMs: number
+  bannedUntilMs: number
   /** How long it is kept out next time. */
-  nextMs: number
+  nextBanMs: number
   /** The event is not reported again before this time. */
   readonly quietUntilMs: Map<PenaltyEvent, number>
 }
 /** The route of a client's link, or the name of the clients that call from one address. */
 type Sender = Route | string
-interface Client {
+interface ClientState {
   readonly messages: RateLimiter
   readonly refused: RateLimiter
   quietUntilMs: number
 }
 
 /** Shortest time between two reports about one sender. */
-const REPORT_MS = 10_000
+const REPORT_INTERVAL_MS = 10_000
 
 export class Penalties {
   readonly counters = {
@@ -110,18 +110,18 @@ export class Penalties {
     /** Faulty members that stayed connected, because f others were kept out already. */
     spared: 0
   }
-  private readonly parts: PenaltiesParts
+  private readonly config: PenaltiesConfig
   private readonly policy: PenaltyPolicy
   /** The rate's time for a burst and a full credit of the smallest messages. */
   private readonly creditMs: number
-  private readonly members: ReadonlyMap<NodeId, Member>
+  private readonly members: ReadonlyMap<NodeId, MemberState>
   /** By sender. A full table forgets clients within their rate, or else the oldest one. */
-  private readonly clients = new Map<Sender, Client>()
+  private readonly clients = new Map<Sender, ClientState>()
 
-  constructor(parts: PenaltiesParts) {
-    this.parts = parts
+  constructor(parts: PenaltiesConfig) {
+    this.config = parts
     const { limits, system, options } = parts
-    this.policy = { ...defaultPolicy(system.model), ...defined(options) }
+    this.policy = { ...getDefaultPolicy(system.model), ...omitUndefined(options) }
     const smallest = limits.creditBytes / MESSAGE_BYTES_MIN
     this.creditMs = limits.rateBurstMs + (1_000 * smallest) / limits.memberMessagesPerSecond
     const rate = {
@@ -136,7 +136,7 @@ export class Penalties {
       bytesPerSecond: 1,
       burstMs: limits.helloTimeoutMs
     }
-    const members = system.members.map((node): [NodeId, Member] => [
+    const members = system.members.map((node): [NodeId, MemberState] => [
       node,
       {
         node,
@@ -145,8 +145,8 @@ export class Penalties {
         duplicates: new RateLimiter({ ...faults, burstMs: 1_000 * limits.duplicatesMax }),
         reconnects: new RateLimiter(reconnects),
         throttledUntilMs: 0,
-        outUntilMs: 0,
-        nextMs: limits.penaltyMsMin,
+        bannedUntilMs: 0,
+        nextBanMs: limits.penaltyMsMin,
         quietUntilMs: new Map()
       }
     ])
@@ -154,14 +154,14 @@ export class Penalties {
   }
 
   /** Counts a message of a member. It is always accepted. */
-  countMember(node: NodeId, bytes: number, atMs: number): void {
+  recordMessage(node: NodeId, bytes: number, atMs: number): void {
     const member = this.members.get(node)
     if (member === undefined) return
     const aheadMs = member.messages.take(bytes, atMs)
     if (aheadMs === 0) return
     this.throttle(member, aheadMs, atMs, "is exceeding its rate limit")
     // A throttled member that respects flow control cannot send more than this.
-    if (aheadMs > this.creditMs) this.fault(node, "spam", atMs)
+    if (aheadMs > this.creditMs) this.recordFault(node, "spam", atMs)
   }
 
   /**
@@ -171,51 +171,53 @@ export class Penalties {
    *
    * @returns false if the node must drop the message
    */
-  allowsDuplicate(node: NodeId, atMs: number): boolean {
+  admitDuplicate(node: NodeId, atMs: number): boolean {
     const member = this.members.get(node)
     if (member === undefined) return true
     this.counters.duplicates++
-    this.parts.options.onDuplicate?.(node)
+    this.config.options.onDuplicate?.(node)
     if (member.duplicates.take(0, atMs) === 0) return true
-    this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is flooding duplicate messages")
-    this.fault(node, "duplicate", atMs)
+    this.throttle(member, this.config.limits.penaltyMsMin, atMs, "is flooding duplicate messages")
+    this.recordFault(node, "duplicate", atMs)
     return this.policy.onSpam === "report"
   }
 
   /** Counts a new channel of a member. Each channel comes with credit and starts a rewind. */
-  countReconnect(node: NodeId, atMs: number): void {
+  recordReconnect(node: NodeId, atMs: number): void {
     const member = this.members.get(node)
-    if (member === undefined || member.reconnects.allows(0, atMs)) return
-    this.parts.options.onDuplicate?.(node)
-    this.throttle(member, this.parts.limits.penaltyMsMin, atMs, "is reconnecting too often")
-    this.fault(node, "spam", atMs)
+    if (member === undefined || member.reconnects.tryTake(0, atMs)) return
+    this.config.options.onDuplicate?.(node)
+    this.throttle(member, this.config.limits.penaltyMsMin, atMs, "is reconnecting too often")
+    this.recordFault(node, "spam", atMs)
   }
 
   /** Counts a message of a client. Returns false if the node must refuse it. */
-  allowsClient(sender: Sender, name: string, bytes: number, atMs: number): boolean {
+  admitClient(sender: Sender, name: string, bytes: number, atMs: number): boolean {
     const client = this.clients.get(sender) ?? this.addClient(sender, atMs)
-    if (client.messages.allows(bytes, atMs)) return true
+    if (client.messages.tryTake(bytes, atMs)) return true
     this.counters.refused++
     const { onSpam } = this.policy
     const persists = client.refused.take(bytes, atMs) > 0
     if (persists && onSpam === "disconnect" && typeof sender === "number") {
       this.counters.clientsDisconnected++
       this.forgetClient(sender)
-      this.parts.penalise({
+      this.config.penalize({
         kind: "disconnectClient",
         route: sender,
-        detail: `it keeps sending ${SPAM}`
+        detail: `it keeps sending ${OVER_RATE}`
       })
       return false
     }
     if (atMs >= client.quietUntilMs) {
-      client.quietUntilMs = atMs + REPORT_MS
+      client.quietUntilMs = atMs + REPORT_INTERVAL_MS
       const done = onSpam === "report" ? "nothing is done about it" : "the rest is overloaded"
       const who =
-        knownClient(name) === ""
+        getClientIdentity(name) === ""
           ? `callers without a link ${name} send`
           : `client ${name.slice(0, 8)} sends`
-      this.parts.report(`${who} ${SPAM}: ${done}; let it wait for answers before it calls again`)
+      this.config.report(
+        `${who} ${OVER_RATE}: ${done}; let it wait for answers before it calls again`
+      )
     }
     return onSpam === "report"
   }
@@ -225,41 +227,46 @@ export class Penalties {
   }
 
   /** Counts a fault of a member, and disconnects a member that commits too many. */
-  fault(node: NodeId, fault: Fault, atMs: number, evidence?: Evidence): void {
+  recordFault(node: NodeId, fault: Fault, atMs: number, evidence?: Evidence): void {
     const member = this.members.get(node)
     if (member === undefined) return
     this.counters.faults++
-    if (evidence !== undefined) this.parts.options.onEvidence?.(evidence)
-    if (member.faults.idle(atMs)) member.nextMs = this.parts.limits.penaltyMsMin
-    if (member.faults.take(0, atMs) === 0 || member.outUntilMs > atMs) return
+    if (evidence !== undefined) this.config.options.onEvidence?.(evidence)
+    if (member.faults.isIdle(atMs)) member.nextBanMs = this.config.limits.penaltyMsMin
+    if (member.faults.take(0, atMs) === 0 || member.bannedUntilMs > atMs) return
     const detail = `node ${node} keeps violating the protocol (last violation: ${fault})`
-    if (this.policy.onFault === "report" || this.parts.options.unproven === true) {
-      return this.tell(member, atMs, "peer misbehaving", `${detail}; ${LOOK}`)
+    if (this.policy.onFault === "report" || this.config.options.unauthenticated === true) {
+      return this.report(member, atMs, "peer misbehaving", `${detail}; ${FAULT_HINT}`)
     }
-    if (!this.mayKeepOut(member, atMs)) {
+    if (!this.canBan(member, atMs)) {
       this.counters.spared++
-      return this.tell(member, atMs, "peer misbehaving", `${detail}; ${SPARED}`)
+      return this.report(member, atMs, "peer misbehaving", `${detail}; ${NOT_BANNED_NOTE}`)
     }
-    const { nextMs } = member
-    member.outUntilMs = atMs + nextMs
-    member.nextMs = Math.min(2 * nextMs, this.parts.limits.penaltyMsMax)
+    const { nextBanMs } = member
+    member.bannedUntilMs = atMs + nextBanMs
+    member.nextBanMs = Math.min(2 * nextBanMs, this.config.limits.penaltyMsMax)
     this.counters.disconnected++
-    this.tell(member, atMs, "peer disconnected", `${detail}; it is banned for ${nextMs} ms`)
-    this.parts.penalise({ kind: "disconnect", member: node, untilMs: member.outUntilMs, detail })
+    this.report(member, atMs, "peer disconnected", `${detail}; it is banned for ${nextBanMs} ms`)
+    this.config.penalize({
+      kind: "disconnect",
+      member: node,
+      untilMs: member.bannedUntilMs,
+      detail
+    })
   }
 
   /** Returns why links of this member are refused now. */
-  refuses(node: NodeId, atMs: number): string | undefined {
+  getBanReason(node: NodeId, atMs: number): string | undefined {
     const member = this.members.get(node)
-    if (member === undefined || member.outUntilMs <= atMs) return undefined
+    if (member === undefined || member.bannedUntilMs <= atMs) return undefined
     // The text is constant, so that the log of repeated refusals can be rate limited.
     return `node ${node} is temporarily banned for protocol violations`
   }
 
   /** Members that are kept out now. */
-  keptOut(atMs: number): ReadonlyArray<NodeId> {
+  getBanned(atMs: number): ReadonlyArray<NodeId> {
     const members = [...this.members.values()]
-    return members.filter(({ outUntilMs }) => outUntilMs > atMs).map(({ node }) => node)
+    return members.filter(({ bannedUntilMs }) => bannedUntilMs > atMs).map(({ node }) => node)
   }
 
   /** Number of clients in the table. */
@@ -268,33 +275,33 @@ export class Penalties {
   }
 
   /** Returns true if a quorum is left without this member and those that are kept out now. */
-  private mayKeepOut({ node }: Member, atMs: number): boolean {
-    const { system } = this.parts
-    const out = NodeSet.of(system.size, [node, ...this.keptOut(atMs)].map(system.rank))
+  private canBan({ node }: MemberState, atMs: number): boolean {
+    const { system } = this.config
+    const out = NodeSet.of(system.size, [node, ...this.getBanned(atMs)].map(system.rank))
     return system.quorum.has(out.complement())
   }
 
-  private throttle(member: Member, forMs: number, atMs: number, why: string): void {
+  private throttle(member: MemberState, forMs: number, atMs: number, why: string): void {
     if (atMs < member.throttledUntilMs) return
     const { policy } = this
-    const { limits, penalise } = this.parts
+    const { limits, penalize } = this.config
     member.throttledUntilMs = atMs + Math.max(forMs, limits.tickMs)
     this.counters.throttled++
     const event = policy.onSpam === "report" ? "peer misbehaving" : "peer throttled"
-    this.tell(member, atMs, event, `node ${member.node} ${why}; ${LOOK}`)
+    this.report(member, atMs, event, `node ${member.node} ${why}; ${FAULT_HINT}`)
     if (policy.onSpam === "report") return
-    penalise({ kind: "throttle", member: member.node, untilMs: member.throttledUntilMs })
+    penalize({ kind: "throttle", member: member.node, untilMs: member.throttledUntilMs })
   }
 
-  private tell(member: Member, atMs: number, event: PenaltyEvent, line: string): void {
+  private report(member: MemberState, atMs: number, event: PenaltyEvent, line: string): void {
     if (atMs < (member.quietUntilMs.get(event) ?? 0)) return
-    member.quietUntilMs.set(event, atMs + REPORT_MS)
-    this.parts.report(line, { event, peer: member.node })
+    member.quietUntilMs.set(event, atMs + REPORT_INTERVAL_MS)
+    this.config.report(line, { event, peer: member.node })
   }
 
-  private addClient(sender: Sender, atMs: number): Client {
-    const { limits } = this.parts
-    if (this.clients.size >= limits.clientLinksMax) this.makeRoom(atMs)
+  private addClient(sender: Sender, atMs: number): ClientState {
+    const { limits } = this.config
+    if (this.clients.size >= limits.clientLinksMax) this.evictClients(atMs)
     const rate = {
       messagesPerSecond: limits.clientMessagesPerSecond,
       bytesPerSecond: limits.clientBytesPerSecond,
@@ -306,21 +313,21 @@ export class Penalties {
     return client
   }
 
-  private makeRoom(atMs: number): void {
+  private evictClients(atMs: number): void {
     for (const [sender, { messages }] of this.clients)
-      if (messages.idle(atMs)) this.clients.delete(sender)
-    if (this.clients.size < this.parts.limits.clientLinksMax) return
+      if (messages.isIdle(atMs)) this.clients.delete(sender)
+    if (this.clients.size < this.config.limits.clientLinksMax) return
     const [oldest] = this.clients.keys()
     this.clients.delete(oldest!)
   }
 }
 
 /** Leaves out options that are `undefined`, so that they do not replace defaults. */
-const defined = ({ onSpam, onFault }: PenaltyOptions): Partial<PenaltyPolicy> => ({
+const omitUndefined = ({ onSpam, onFault }: PenaltyOptions): Partial<PenaltyPolicy> => ({
   ...(onSpam && { onSpam }),
   ...(onFault && { onFault })
 })
 
-const SPAM = "more than its rate allows"
-const LOOK = "check its software version, and whether its host is compromised"
-const SPARED = "it stays connected, because this node needs links to a quorum"
+const OVER_RATE = "more than its rate allows"
+const FAULT_HINT = "check its software version, and whether its host is compromised"
+const NOT_BANNED_NOTE = "it stays connected, because this node needs links to a quorum"

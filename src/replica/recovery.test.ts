@@ -1,13 +1,13 @@
 import fc from "fast-check"
 import { expect, it } from "vitest"
-import { asciiBytes, joinPieces, NO_BYTES } from "../base/bytes.ts"
-import { RanCalls } from "../server/replyCache.ts"
+import { concatAll, encodeAscii, NO_BYTES } from "../base/bytes.ts"
+import { ReplyCache } from "../server/replyCache.ts"
 import type { Batch } from "../server/types/batch.ts"
-import type { LogEntry, LogRecord } from "../server/types/logRecord.ts"
-import { decodePlain, Encoded, encodePieces } from "../state/stateCodec.ts"
-import { isLastSession, lastSession } from "../wire/messages/laneKey.ts"
+import type { WalEntry, WalRecord } from "../server/types/logRecord.ts"
+import { decodeState, EncodedValue, encodePieces } from "../state/stateCodec.ts"
+import { isStopSignSession, makeStopSignSession } from "../wire/messages/laneKey.ts"
 import { methodId } from "../wire/messages/message.ts"
-import { survivingLog } from "./recovery.ts"
+import { buildRecoveryWal } from "./recovery.ts"
 
 /** An application whose state is the list of its commands. It takes the entries of a log. */
 class Application {
@@ -16,7 +16,7 @@ class Application {
   commands: Array<string> = []
   readonly decided = new Map<number, Batch>()
   private readonly lane: string
-  private ran = new RanCalls()
+  private ran = new ReplyCache()
   private parts: Array<Uint8Array> = []
 
   constructor(lane: string) {
@@ -26,27 +26,27 @@ class Application {
     return { protocol: methodId(this.lane), lane: this.lane }
   }
   get isOver(): boolean {
-    return this.ran.lastCall(this.epoch) !== undefined
+    return this.ran.getStopSign(this.epoch) !== undefined
   }
   /** Its state, in one entry or in parts. */
-  saved(isInParts: boolean, more: ReadonlyArray<string> = []): ReadonlyArray<LogEntry> {
-    const pieces = encodePieces([0, new Encoded(this.ran.kept), [...this.commands, ...more]])
+  saved(isInParts: boolean, more: ReadonlyArray<string> = []): ReadonlyArray<WalEntry> {
+    const pieces = encodePieces([0, new EncodedValue(this.ran.data), [...this.commands, ...more]])
     const index = this.applied + more.length
     const installed = { kind: "installed", ...this.at, index } as const
-    if (!isInParts) return [{ ...installed, body: joinPieces(pieces) }]
+    if (!isInParts) return [{ ...installed, body: concatAll(pieces) }]
     const parts = pieces.map((body, place) => {
       return { kind: "part", protocol: this.at.protocol, place, body } as const
     })
     // A crash has ended an earlier row.
     return [parts[0]!, ...parts, { ...installed, body: NO_BYTES }]
   }
-  take(entry: LogEntry): void {
+  take(entry: WalEntry): void {
     if (!("protocol" in entry) || entry.protocol !== this.at.protocol) return
     if (entry.kind === "part") this.parts = [...this.parts.slice(0, entry.place), entry.body]
     if (entry.kind === "installed") {
-      const bytes = entry.body.length > 0 ? entry.body : joinPieces(this.parts.splice(0))
-      const [, ran, commands] = decodePlain(bytes) as [number, object, Array<string>]
-      Object.assign(this, { applied: entry.index, ran: new RanCalls(ran), commands })
+      const bytes = entry.body.length > 0 ? entry.body : concatAll(this.parts.splice(0))
+      const [, ran, commands] = decodeState(bytes) as [number, object, Array<string>]
+      Object.assign(this, { applied: entry.index, replyCache: new ReplyCache(ran), commands })
     }
     if (entry.kind === "decided" && !this.decided.has(entry.index))
       this.decided.set(entry.index, entry.items)
@@ -58,7 +58,7 @@ class Application {
       this.decided.delete(++this.applied)
       for (const { command, call } of next) {
         if (this.isOver) break
-        if (call !== undefined && isLastSession(call.session)) this.ran.add(call, undefined)
+        if (call !== undefined && isStopSignSession(call.session)) this.ran.add(call, undefined)
         else this.commands.push(String.fromCharCode(...command))
       }
       next = this.decided.get(this.applied + 1)
@@ -69,17 +69,17 @@ class Application {
 /** A member of a group with two applications. */
 class Member {
   readonly applications = ["a", "b"].map((lane) => new Application(lane))
-  logs: Array<{ readonly number: number; records: Array<LogRecord> }> = [{ number: 1, records: [] }]
+  logs: Array<{ readonly number: number; records: Array<WalRecord> }> = [{ number: 1, records: [] }]
   private names = 0
 
   private get log() {
     return this.logs.at(-1)!
   }
-  private write(...entries: ReadonlyArray<LogEntry>): void {
+  private write(...entries: ReadonlyArray<WalEntry>): void {
     this.log.records.push({ entries })
     for (const entry of entries) for (const one of this.applications) one.take(entry)
   }
-  private item = () => ({ command: asciiBytes(`${++this.names}`) })
+  private item = () => ({ command: encodeAscii(`${++this.names}`) })
 
   /** Others may decide an index before those below it. */
   decide(which: number, ahead: number): void {
@@ -91,7 +91,11 @@ class Member {
   end(which: number): void {
     const { at, applied, decided, isOver } = this.applications[which]!
     const { number } = this.log
-    const call = { session: lastSession(asciiBytes(`${number}`)), index: number, method: "" }
+    const call = {
+      session: makeStopSignSession(encodeAscii(`${number}`)),
+      index: number,
+      method: ""
+    }
     const items = [this.item(), { command: NO_BYTES, call }, this.item()]
     if (!isOver && !decided.has(applied + 1))
       this.write({ kind: "decided", ...at, index: applied + 1, items })
@@ -102,7 +106,7 @@ class Member {
     if (!one.isOver) this.write(...one.saved(isInParts, [`${++this.names}`, `${++this.names}`]))
   }
   checkpoint(isInParts: boolean): void {
-    const entries = this.applications.flatMap((one): ReadonlyArray<LogEntry> => {
+    const entries = this.applications.flatMap((one): ReadonlyArray<WalEntry> => {
       const decided = [...one.decided].map(([index, items]) => {
         return { kind: "decided", ...one.at, index, items } as const
       })
@@ -134,13 +138,13 @@ class Member {
   recover(): void {
     if (this.applications.some(({ isOver }) => isOver)) this.goOn()
     const number = this.log.number + 2
-    const records: Array<LogRecord> = []
+    const records: Array<WalRecord> = []
     // Another epoch was announced, and has not begun.
     const logs = [...this.logs, { number: number - 1, records: [] }].map((log) => ({
       number: log.number,
-      replay: (each: (record: LogRecord) => void) => log.records.forEach(each)
+      replay: (each: (record: WalRecord) => void) => log.records.forEach(each)
     }))
-    survivingLog(logs, (record) => records.push(record))
+    buildRecoveryWal(logs, (record) => records.push(record))
     const again = this.applications.map(({ at }) => new Application(at.lane))
     for (const one of again) one.epoch = number
     for (const entry of records.flatMap(({ entries }) => entries)) {
@@ -160,7 +164,7 @@ class Member {
 }
 const ACTIVE = { kind: "epoch", state: "active", next: NO_BYTES } as const
 
-it("survivingLog drops the epochs that build on the missing end of a salvaged log", () => {
+it("buildRecoveryWal drops the epochs that build on the missing end of a salvaged log", () => {
   const member = new Member()
   member.decide(0, 0)
   member.decide(0, 0)
@@ -168,8 +172,8 @@ it("survivingLog drops the epochs that build on the missing end of a salvaged lo
   member.decide(0, 0)
   const [first, second] = member.logs
   const salvaged = first!.records.slice(0, 1)
-  const records: Array<LogRecord> = []
-  survivingLog(
+  const records: Array<WalRecord> = []
+  buildRecoveryWal(
     [
       { number: 1, replay: (each) => salvaged.forEach(each), isSalvaged: true },
       { number: 2, replay: (each) => second!.records.forEach(each) }

@@ -4,24 +4,29 @@
  */
 
 import { NO_BYTES } from "../base/bytes.ts"
-import { endedEpochs } from "../server/stateMachine.ts"
-import type { Decided, Installed, LogEntry, LogRecord } from "../server/types/logRecord.ts"
-import { cutPlain } from "../state/stateCodec.ts"
-import { isLastSession, type LaneKey } from "../wire/messages/laneKey.ts"
+import { parseLastEndedEpoch } from "../server/stateMachine.ts"
+import type {
+  DecidedEntry,
+  InstalledEntry,
+  WalEntry,
+  WalRecord
+} from "../server/types/logRecord.ts"
+import { splitAtValues } from "../state/stateCodec.ts"
+import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import { type MethodId, methodId } from "../wire/messages/message.ts"
 
 /** The log of one epoch. */
-export interface EpochLog {
+export interface EpochWal {
   /** 1, 2, 3 … */
   readonly number: number
   /** Hands all records to `each`, in order. */
-  readonly replay: (each: (record: LogRecord) => void) => void
+  readonly replay: (each: (record: WalRecord) => void) => void
   /** The end of the log is missing because of corruption. */
   readonly isSalvaged?: boolean
 }
 
 /** The last index that the application of a lane has run. */
-export interface Applied {
+export interface AppliedIndex {
   readonly lane: LaneKey
   readonly index: number
 }
@@ -31,23 +36,23 @@ export interface Applied {
  * @param logs those of the member's epochs, the oldest first
  * @returns how far the member was; `undefined`: it has no state
  */
-export const survivingLog = (
-  logs: ReadonlyArray<EpochLog>,
-  append: (record: LogRecord) => void
-): ReadonlyArray<Applied> | undefined => {
-  const needed = neededOf(logs)
+export const buildRecoveryWal = (
+  logs: ReadonlyArray<EpochWal>,
+  append: (record: WalRecord) => void
+): ReadonlyArray<AppliedIndex> | undefined => {
+  const needed = selectNeededWals(logs)
   const last = needed.pop()
   if (last === undefined) return undefined
-  const applications = new Map<MethodId, Run>()
-  const run = (entry: LogEntry, epoch: number, isEnd = false): ReadonlyArray<LogEntry> => {
+  const applications = new Map<MethodId, LaneReplay>()
+  const run = (entry: WalEntry, epoch: number, isEnd = false): ReadonlyArray<WalEntry> => {
     if (entry.kind !== "decided" && entry.kind !== "installed") return []
-    const application = applications.get(entry.protocol) ?? new Run(entry.lane)
+    const application = applications.get(entry.protocol) ?? new LaneReplay(entry.lane)
     applications.set(entry.protocol, application)
-    return application.takeEntry(entry, epoch, isEnd)
+    return application.handleEntry(entry, epoch, isEnd)
   }
   for (const { number, replay } of needed) {
     let parts: Array<Uint8Array> = []
-    const goOn = (entry: LogEntry): ReadonlyArray<LogEntry> => {
+    const goOn = (entry: WalEntry): ReadonlyArray<WalEntry> => {
       if (entry.kind === "part") {
         if (entry.place === 0) parts = []
         parts.push(entry.body)
@@ -55,11 +60,11 @@ export const survivingLog = (
       }
       if (entry.kind !== "installed") return run(entry, number)
       // A checkpoint may have only the state after the last call, and not the call.
-      const ended = endedEpochs(entry.body.length > 0 ? [entry.body] : parts)
+      const ended = parseLastEndedEpoch(entry.body.length > 0 ? [entry.body] : parts)
       return run(entry, number, ended >= number)
     }
     replay(({ entries }) => append({ entries: entries.flatMap(goOn) }))
-    const begins = [...applications.values()].map(({ lane, index }): LogEntry => {
+    const begins = [...applications.values()].map(({ lane, index }): WalEntry => {
       return { kind: "lowWaterMark", lane, index: index + 1 }
     })
     append({ entries: begins })
@@ -67,13 +72,13 @@ export const survivingLog = (
   }
   last.replay(({ entries }) => {
     for (const entry of entries) run(entry, last.number)
-    append({ entries: entries.filter(({ kind }) => !OF_GROUP.has(kind)) })
+    append({ entries: entries.filter(({ kind }) => !MEMBERSHIP_KINDS.has(kind)) })
   })
   return [...applications.values()]
 }
 
 /** An application's state after an index of its lane. */
-export interface SavedState extends Applied {
+export interface SavedState extends AppliedIndex {
   /** The service that runs it. */
   readonly service: string
   readonly state: Uint8Array
@@ -83,13 +88,13 @@ export interface SavedState extends Applied {
  * Returns the records with which a new group begins.
  * @param state its bytes, in any pieces
  */
-export function* restoredLog(
+export function* buildRestoreWal(
   { service, lane, index }: Omit<SavedState, "state">,
   state: Iterable<Uint8Array>
-): Generator<LogRecord, void> {
+): Generator<WalRecord, void> {
   const protocol = methodId(service)
   let place = 0
-  for (const body of cutPlain(state))
+  for (const body of splitAtValues(state))
     yield { entries: [{ kind: "part", protocol, place: place++, body }] }
   yield {
     entries: [
@@ -100,7 +105,7 @@ export function* restoredLog(
 }
 
 /** These are about the other members, and about the epoch. */
-const OF_GROUP: ReadonlySet<LogEntry["kind"]> = new Set([
+const MEMBERSHIP_KINDS: ReadonlySet<WalEntry["kind"]> = new Set([
   "member",
   "heard",
   "heardBy",
@@ -113,8 +118,8 @@ const OF_GROUP: ReadonlySet<LogEntry["kind"]> = new Set([
  * The newest epoch that has begun here. One without a checkpoint goes on with the states of the
  * epoch before. It may have fetched the state of one application, and not those of the others.
  */
-const neededOf = (logs: ReadonlyArray<EpochLog>): Array<EpochLog> => {
-  const needed: Array<EpochLog> = []
+const selectNeededWals = (logs: ReadonlyArray<EpochWal>): Array<EpochWal> => {
+  const needed: Array<EpochWal> = []
   for (const log of logs.toReversed()) {
     let hasBegun = log.number === 1
     let hasStates = false
@@ -133,12 +138,12 @@ const neededOf = (logs: ReadonlyArray<EpochLog>): Array<EpochLog> => {
 }
 
 /** Runs what is decided in one lane, as the application has done. */
-class Run implements Applied {
+class LaneReplay implements AppliedIndex {
   readonly lane: LaneKey
   index = 0
   /** The last call of the epoch has run. */
   private isOver = false
-  private readonly decided = new Map<number, Decided>()
+  private readonly decided = new Map<number, DecidedEntry>()
 
   constructor(lane: LaneKey) {
     this.lane = lane
@@ -154,8 +159,12 @@ class Run implements Applied {
    * Returns the entries with which the state goes on.
    * @param isEnd the entry is the state in which the epoch has ended
    */
-  takeEntry(entry: Decided | Installed, epoch: number, isEnd: boolean): ReadonlyArray<LogEntry> {
-    const ran: Array<LogEntry> = []
+  handleEntry(
+    entry: DecidedEntry | InstalledEntry,
+    epoch: number,
+    isEnd: boolean
+  ): ReadonlyArray<WalEntry> {
+    const ran: Array<WalEntry> = []
     if (entry.kind === "installed") {
       this.index = entry.index
       this.isOver = isEnd
@@ -167,7 +176,7 @@ class Run implements Applied {
       this.decided.delete(++this.index)
       // The log of a recovered group also has the last calls of epochs before it.
       const end = next.items.findIndex(
-        ({ call }) => call !== undefined && isLastSession(call.session) && call.index >= epoch
+        ({ call }) => call !== undefined && isStopSignSession(call.session) && call.index >= epoch
       )
       this.isOver = end >= 0
       ran.push(end < 0 ? next : { ...next, items: next.items.slice(0, end + 1) })

@@ -1,13 +1,13 @@
 import { describe, expect, it } from "vitest"
-import { bracha, json, protocolOf, request } from "../../test/support/engines.ts"
+import { bracha, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 import { MemoryDisk } from "../../test/support/memoryDisk.ts"
 import { LIMITS } from "../base/limits.ts"
 import type { Disk, DiskFailure } from "../base/ports.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Engine } from "../server/engine.ts"
 import type { Input } from "../server/types/input.ts"
-import { NodeCore, type NodeCoreOptions, READ_AGAIN_MS } from "./replicaCore.ts"
-import { LogCore } from "./wal/wal.ts"
+import { READ_RETRY_BUDGET_MS, ReplicaCore, type ReplicaCoreOptions } from "./replicaCore.ts"
+import { Wal } from "./wal/wal.ts"
 
 /** A disk whose writes end when the test lets them. */
 class SlowDisk extends MemoryDisk {
@@ -29,26 +29,26 @@ class BrokenDisk extends SlowDisk {
   }
 }
 
-const openLog = (disk: Disk): LogCore => {
+const openLog = (disk: Disk): Wal => {
   const storeId = new Uint8Array(16)
-  const log = LogCore.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" })
-  if (!(log instanceof LogCore)) throw new Error(log.what)
+  const log = Wal.open({ disk, limits: LIMITS, init: true, storeId, owner: "node 1" })
+  if (!(log instanceof Wal)) throw new Error(log.what)
   return log
 }
 
 const nodeOn = (
-  log: LogCore | undefined,
-  more: Partial<Pick<NodeCoreOptions, "limits" | "makeEngine" | "protocols">> = {},
+  wal: Wal | undefined,
+  more: Partial<Pick<ReplicaCoreOptions, "limits" | "makeEngine" | "protocols">> = {},
   nowMs = (): number => 2_000
 ) => {
   const out: Array<string> = []
   let wakes = 0
-  const node = new NodeCore({
+  const node = new ReplicaCore({
     self: 1,
-    system: makeSystem([1, 2, 3, 4], "byzantine"),
+    system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
     protocols: more.protocols ?? [bracha],
     limits: more.limits ?? LIMITS,
-    log,
+    wal,
     isEffect: () => false,
     ...(more.makeEngine && { makeEngine: more.makeEngine }),
     ports: {
@@ -66,8 +66,8 @@ const nodeOn = (
   const take = () => out.splice(0)
   return { node, take, wakes: () => wakes }
 }
-const broadcast = request("rb", "broadcast", { text: "a" })
-const up = (node: NodeCore, peer: number) => {
+const broadcast = makeRequest("rb", "broadcast", { text: "a" })
+const up = (node: ReplicaCore, peer: number) => {
   node.peerUp(peer, `store ${peer}`)
   node.receive(peer, { kind: "retransmit", sequence: 0 })
 }
@@ -80,7 +80,7 @@ describe("the durability gate", () => {
     up(node, 2)
     node.drain()
     expect(take()).toEqual(["retransmit to 2", "rewind to 2"])
-    node.fromClient(7, broadcast)
+    node.handleClientMessage(7, broadcast)
     node.drain()
     expect(take()).toEqual([])
     expect(node.queues()["gate"]).toBeGreaterThan(0)
@@ -91,11 +91,11 @@ describe("the durability gate", () => {
   })
 
   it.each([true, false])(
-    "P11: does not apply a decision before the node's own vote is durable (mayForget: %s)",
-    (mayForget) => {
+    "P11: does not apply a decision before the node's own vote is durable (sendBeforeSync: %s)",
+    (sendBeforeSync) => {
       const applied: Array<unknown> = []
       // The node's own vote is sufficient to decide a slot.
-      const alone = protocolOf(
+      const alone = makeProtocol(
         "alone",
         {
           submit: ["multiparty", ({ forward }) => forward.vote({ slot: 1 })],
@@ -110,18 +110,18 @@ describe("the durability gate", () => {
         },
         {
           lanes: { slots: { window: 4 } },
-          application: {
-            command: json,
+          stateMachine: {
+            command: jsonCodec,
             initial: () => ({}),
             apply: (_, command) => void applied.push(command),
-            mayForget
+            sendBeforeSync
           }
         }
       )
       const disk = new SlowDisk()
       const { node } = nodeOn(openLog(disk), { protocols: [alone] })
       node.boot()
-      node.fromClient(7, request("alone", "submit", {}))
+      node.handleClientMessage(7, makeRequest("alone", "submit", {}))
       node.drain()
       expect(applied).toEqual([])
       disk.writes.shift()!()
@@ -134,7 +134,7 @@ describe("the durability gate", () => {
     const disk = new SlowDisk()
     const { node } = nodeOn(openLog(disk))
     node.boot()
-    for (let index = 1; index <= 10; index++) node.fromClient(7, { ...broadcast, index })
+    for (let index = 1; index <= 10; index++) node.handleClientMessage(7, { ...broadcast, index })
     node.drain()
     expect(disk.writes).toHaveLength(1)
     disk.writes.shift()!()
@@ -147,7 +147,7 @@ describe("the durability gate", () => {
     const { node, take } = nodeOn(openLog(disk))
     node.boot()
     up(node, 2)
-    node.fromClient(7, broadcast)
+    node.handleClientMessage(7, broadcast)
     node.drain()
     take()
     node.peerDown(2)
@@ -165,7 +165,7 @@ describe("the durability gate", () => {
     const limits = { ...LIMITS, drainInputsMax: 2 }
     const { node, take } = nodeOn(openLog(disk), { limits })
     node.boot()
-    node.fromClient(7, broadcast)
+    node.handleClientMessage(7, broadcast)
     node.drain()
     disk.writes.shift()!()
     up(node, 2)
@@ -183,8 +183,8 @@ describe("the durability gate", () => {
     const { node, take } = nodeOn(openLog(new SlowDisk()), { limits })
     node.boot()
     for (let i = 0; i < 50; i++) {
-      node.fromClient(7, { ...broadcast, ackedBelow: 1, body: Uint8Array.of(123) })
-      node.fromClient(7, broadcast)
+      node.handleClientMessage(7, { ...broadcast, ackedBelow: 1, body: Uint8Array.of(123) })
+      node.handleClientMessage(7, broadcast)
       node.drain()
     }
     expect(node.queues()["gate"]).toBeLessThanOrEqual(16)
@@ -196,7 +196,7 @@ describe("the durability gate", () => {
     const { node, take } = nodeOn(openLog(disk))
     node.boot()
     up(node, 2)
-    node.fromClient(7, broadcast)
+    node.handleClientMessage(7, broadcast)
     node.drain()
     take()
     disk.writes.shift()!()
@@ -208,7 +208,7 @@ describe("the durability gate", () => {
     const { node, take } = nodeOn(undefined)
     node.boot()
     expect(node.expiryWatermarkMs).toBe(2_000 + LIMITS.sessionAheadMsMax)
-    node.fromClient(7, broadcast)
+    node.handleClientMessage(7, broadcast)
     node.drain()
     expect(take()).toEqual(["session_expired to client 7"])
   })
@@ -220,7 +220,7 @@ describe("the inbox", () => {
       limits: { ...LIMITS, inboxMax: 2, drainInputsMax: 2 }
     })
     node.boot()
-    for (let i = 0; i < 3; i++) node.fromClient(7, broadcast)
+    for (let i = 0; i < 3; i++) node.handleClientMessage(7, broadcast)
     expect(take()).toEqual(["overloaded to client 7"])
   })
 
@@ -229,7 +229,7 @@ describe("the inbox", () => {
       limits: { ...LIMITS, inboxMax: 10, drainInputsMax: 2 }
     })
     node.boot()
-    for (let i = 0; i < 5; i++) node.fromClient(7, broadcast)
+    for (let i = 0; i < 5; i++) node.handleClientMessage(7, broadcast)
     expect(wakes()).toBe(1)
     expect([node.drain(), node.drain(), node.drain()]).toEqual([true, true, false])
     expect(wakes()).toBe(3)
@@ -257,10 +257,10 @@ describe("the inbox", () => {
 it("is idle while no call is unfinished", () => {
   const { node } = nodeOn(openLog(new SlowDisk()))
   node.boot()
-  expect(node.idle).toBe(true)
-  node.fromClient(7, broadcast)
+  expect(node.isDrained).toBe(true)
+  node.handleClientMessage(7, broadcast)
   node.drain()
-  expect(node.idle).toBe(false)
+  expect(node.isDrained).toBe(false)
 })
 
 describe("boot", () => {
@@ -268,7 +268,7 @@ describe("boot", () => {
     const disk = new SlowDisk()
     const first = nodeOn(openLog(disk))
     first.node.boot()
-    first.node.fromClient(7, broadcast)
+    first.node.handleClientMessage(7, broadcast)
     first.node.drain()
     disk.writes.shift()!()
     const second = nodeOn(openLog(disk))
@@ -293,15 +293,15 @@ describe("boot", () => {
 
 describe("deliveries", () => {
   const shout = (to: () => void) =>
-    protocolOf(
+    makeProtocol(
       "shout",
       {
         ask: ["multiparty", ({ message, forward }) => forward.shout(message)],
         shout: ["phase", ({ message, deliver }) => deliver(message)]
       },
-      { deliver: { message: json, to } }
+      { deliver: { message: jsonCodec, to } }
     )
-  const ask = request("shout", "ask", { text: "a" })
+  const ask = makeRequest("shout", "ask", { text: "a" })
 
   it("P11: reach the program once they are durable, and again at boot", () => {
     const disk = new SlowDisk()
@@ -309,7 +309,7 @@ describe("deliveries", () => {
     const protocols = [shout(() => got++)]
     const { node, take } = nodeOn(openLog(disk), { protocols })
     node.boot()
-    node.fromClient(7, ask)
+    node.handleClientMessage(7, ask)
     node.drain()
     expect([got, take()]).toEqual([0, []])
     disk.writes.shift()!()
@@ -328,7 +328,7 @@ describe("deliveries", () => {
     const disk = new SlowDisk()
     const { node, take } = nodeOn(openLog(disk), { protocols: [shout(to)] })
     node.boot()
-    node.fromClient(7, ask)
+    node.handleClientMessage(7, ask)
     node.drain()
     disk.writes.shift()!()
     node.drain()
@@ -356,7 +356,7 @@ describe("a turn", () => {
   it("ends when its time is over, and leaves the rest to the next", () => {
     const node = slowNode()
     for (let i = 1; i <= 300; i++)
-      node.fromClient(7, { kind: "oneWay", method: i, body: new Uint8Array(0) })
+      node.handleClientMessage(7, { kind: "oneWay", method: i, body: new Uint8Array(0) })
     expect(node.drain()).toBe(true)
     const left = node.queues()["inbox"]!
     expect(left).toBeGreaterThanOrEqual(300 - 2 * 64)
@@ -370,7 +370,7 @@ describe("a turn", () => {
   it("looks at the clock more often if messages are large", () => {
     const node = slowNode()
     for (let i = 1; i <= 20; i++)
-      node.fromClient(7, { kind: "oneWay", method: i, body: new Uint8Array(100_000) })
+      node.handleClientMessage(7, { kind: "oneWay", method: i, body: new Uint8Array(100_000) })
     expect(node.drain()).toBe(true)
     expect(node.queues()["inbox"]).toBe(20 - LIMITS.turnMs)
   })
@@ -394,5 +394,5 @@ it("reads that found nothing look again for a small part of the time, whatever t
     node.tick()
     for (let turns = 0; turns < 3; turns++) node.drain()
   }
-  expect(looks).toBe(Math.ceil((100 * READ_AGAIN_MS) / 12))
+  expect(looks).toBe(Math.ceil((100 * READ_RETRY_BUDGET_MS) / 12))
 })

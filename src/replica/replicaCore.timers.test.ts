@@ -1,8 +1,8 @@
 import { expect, it } from "vitest"
-import { protocolOf, request } from "../../test/support/engines.ts"
+import { makeProtocol, makeRequest } from "../../test/support/engines.ts"
 import { LIMITS } from "../base/limits.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
-import { NodeCore } from "./replicaCore.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
+import { ReplicaCore } from "./replicaCore.ts"
 
 it("a node asks to be woken for its earliest timer, and an early wake does nothing", () => {
   const fired: Array<string> = []
@@ -12,20 +12,20 @@ it("a node asks to be woken for its earliest timer, and an early wake does nothi
   }
   const asked: Array<number> = []
   let nowMs = 2_000
-  const node = new NodeCore({
+  const node = new ReplicaCore({
     self: 1,
-    system: makeSystem([1], "crash"),
+    system: makeQuorumSystem([1], "crash"),
     protocols: [
-      protocolOf(
+      makeProtocol(
         "t",
-        { ask: ["multiparty", ({ message, arm }) => arm(message.timer, message.ms)] },
+        { ask: ["multiparty", ({ message, setTimer }) => setTimer(message.timer, message.ms)] },
         {
           timers: { a: () => fire("a"), b: () => fire("b") }
         }
       )
     ],
     limits: LIMITS,
-    log: undefined,
+    wal: undefined,
     isEffect: () => false,
     ports: {
       clock: { nowMs: () => nowMs },
@@ -41,10 +41,10 @@ it("a node asks to be woken for its earliest timer, and an early wake does nothi
   })
   node.boot()
   // Without a log, sessions from before the start are refused. This one is newer.
-  const session = request("t", "ask", {}).session.replace(/^.{6}/s, "\0\0\0\x02\0\0")
+  const session = makeRequest("t", "ask", {}).session.replace(/^.{6}/s, "\0\0\0\x02\0\0")
   nowMs = 2 ** 25
   const ask = (index: number, timer: string, ms: number): void => {
-    node.fromClient(1, request("t", "ask", { timer, ms }, { session, index }))
+    node.handleClientMessage(1, makeRequest("t", "ask", { timer, ms }, { session, index }))
     node.drain()
   }
   ask(1, "a", 100)
@@ -53,12 +53,12 @@ it("a node asks to be woken for its earliest timer, and an early wake does nothi
   ask(3, "b", 60)
   expect(asked.map((atMs) => atMs - nowMs)).toEqual([100, 40])
   nowMs += 40
-  node.timeUp()
+  node.handleTimer()
   node.drain()
   expect(fired).toEqual([])
   expect(asked.at(-1)! - nowMs).toBe(20)
   nowMs += 60
-  node.timeUp()
+  node.handleTimer()
   node.drain()
   expect(fired).toEqual(["b", "a"])
   expect(asked).toHaveLength(3)

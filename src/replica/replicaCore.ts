@@ -7,16 +7,16 @@ import { mark } from "../base/coverageMark.ts"
 import { Fifo } from "../base/fifo.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import { lastOf } from "../base/runToEnd.ts"
+import { runToEnd } from "../base/runToEnd.ts"
 import { Engine, type EngineOptions } from "../server/engine.ts"
-import { knownClient } from "../server/sessions.ts"
+import { getClientIdentity } from "../server/sessions.ts"
 import { CallView } from "../server/types/batch.ts"
 import type { Input, Route } from "../server/types/input.ts"
-import type { Delivered, LogEntry, LogRecord } from "../server/types/logRecord.ts"
+import type { DeliveredEntry, WalEntry, WalRecord } from "../server/types/logRecord.ts"
 import type { Output } from "../server/types/output.ts"
-import { type EffectNews, mayForget, type ProtocolSpec } from "../server/types/protocol.ts"
+import { type EffectOutcome, type ProtocolSpec, sendsBeforeSync } from "../server/types/protocol.ts"
 import type { EpochStatus } from "../wire/messages/epochState.ts"
-import { isSession, laneText } from "../wire/messages/laneKey.ts"
+import { formatLane, isSession } from "../wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   type MethodId,
@@ -26,74 +26,74 @@ import {
 } from "../wire/messages/message.ts"
 import type { Keyring } from "../wire/signedBytes.ts"
 import { DuplicateFilter } from "./duplicateFilter.ts"
-import type { NodeObservers } from "./observers.ts"
-import { bytesOf, HEADER_BYTES, Penalties, type PenaltyOptions } from "./penalties.ts"
-import type { NodePorts } from "./ports.ts"
-import { methodsOf, type Outgoing, refuseSigned, Signing } from "./signing/batchSigner.ts"
-import { type Incoming, incomingOf, Verifying } from "./signing/batchVerifier.ts"
+import type { ReplicaObservers } from "./observers.ts"
+import { getMeteredBytes, HEADER_BYTES, Penalties, type PenaltyOptions } from "./penalties.ts"
+import type { ReplicaPorts } from "./ports.ts"
+import { BatchSigner, indexMethods, type Outgoing, requireUnsigned } from "./signing/batchSigner.ts"
+import { BatchVerifier, type Incoming, toIncoming } from "./signing/batchVerifier.ts"
 import { StateTransfer } from "./transfer/stateTransfer.ts"
-import { Repeats } from "./wal/dedup.ts"
+import { Dedup } from "./wal/dedup.ts"
 import { decodeRecord, encodeParts, encodeRecord } from "./wal/recordCodec.ts"
-import { undecodable } from "./wal/scan.ts"
-import type { LogCore, StoreInvalid } from "./wal/wal.ts"
+import { describeBadRecord } from "./wal/scan.ts"
+import type { StorageProblem, Wal } from "./wal/wal.ts"
 
 /** The part of an {@link Engine} that a node core uses. */
-export type NodeEngine = Omit<Engine, "state">
+export type ReplicaEngine = Omit<Engine, "state">
 
-export interface NodeCoreOptions extends Omit<EngineOptions, "sign" | "hasLog"> {
+export interface ReplicaCoreOptions extends Omit<EngineOptions, "sign" | "hasWal"> {
   /** Absent in a group without durability. */
-  readonly log: LogCore | undefined
-  readonly ports: NodePorts
+  readonly wal: Wal | undefined
+  readonly ports: ReplicaPorts
   /** Needed for signed methods. */
   readonly keyring?: Keyring | undefined
-  readonly observers?: NodeObservers | undefined
+  readonly observers?: ReplicaObservers | undefined
   readonly penalties?: PenaltyOptions | undefined
   /** For the simulator: wraps the engine. */
-  readonly makeEngine?: ((make: () => Engine) => NodeEngine) | undefined
+  readonly makeEngine?: ((make: () => Engine) => ReplicaEngine) | undefined
 }
 
 /**
  * Time in each `tickMs` for reads that found nothing, and look at a newer state. The rest look
  * later: one read of each client, then the next ones.
  */
-export const READ_AGAIN_MS = 3
+export const READ_RETRY_BUDGET_MS = 3
 /** A turn reads the clock once for so many bytes, because reading it costs more than an input. */
 const BYTES_PER_CLOCK_READ = 65_536
 /** An input without a message takes as long as one with so many bytes. */
 const INPUT_BYTES = 1_024
 
 /** A node ticks as usual for so long after a call or a new link: their work needs some ticks. */
-const STIRRED_MS = 2_000
+const IDLE_AFTER_MS = 2_000
 
 /** An output that leaves when the log is durable up to record `needs`. */
-interface Gated {
-  readonly needs: number
+interface HeldOutput {
+  readonly requiredRecord: number
   /** Number of the peer's link for which the engine made the message; 0 for other outputs. */
   readonly link: number
   readonly output: Output
 }
 
-export class NodeCore {
-  readonly engine: NodeEngine
+export class ReplicaCore {
+  readonly engine: ReplicaEngine
   readonly penalties: Penalties
-  readonly fetches: StateTransfer
+  readonly transfer: StateTransfer
   private readonly limits: Limits
-  private readonly log: LogCore | undefined
-  private readonly repeats = new Repeats()
-  private readonly ports: NodePorts
-  private readonly observers: NodeObservers | undefined
-  private readonly deliveries: Deliveries
-  /** Phases with `mayForget`, and protocols whose application has it. */
-  private readonly forgettable: ReadonlySet<MethodId>
+  private readonly wal: Wal | undefined
+  private readonly dedup = new Dedup()
+  private readonly ports: ReplicaPorts
+  private readonly observers: ReplicaObservers | undefined
+  private readonly deliveries: DeliveryDispatcher
+  /** Phases with `sendBeforeSync`, and protocols whose application has it. */
+  private readonly sentBeforeSync: ReadonlySet<MethodId>
   /** Number of the last record that the node must not forget. */
-  private lastKept = 0
+  private lastMustSync = 0
   /** Absent without a keyring, like `verifying`. */
-  private readonly signing: Signing | undefined
-  private readonly verifying: Verifying | undefined
+  private readonly signer: BatchSigner | undefined
+  private readonly verifier: BatchVerifier | undefined
   private readonly inbox = new Fifo<Input>()
-  private readonly gate = new Fifo<Gated>()
+  private readonly held = new Fifo<HeldOutput>()
   /** The number of messages for each peer that are waiting at the durability barrier. */
-  private readonly gatedTo = new Map<NodeId, number>()
+  private readonly heldByPeer = new Map<NodeId, number>()
   /** Barriers of decisions that the engine may apply once the log is durable up to `needs`. */
   private readonly barriers = new Fifo<{ readonly needs: number; readonly token: number }>()
   /** Number of the open link to each peer. */
@@ -106,9 +106,9 @@ export class NodeCore {
   /** Numbers of the links whose `peerUp` waits in the inbox. */
   private readonly linksUp = new Fifo<number>()
   private ticked = false
-  private stirredMs = 0
+  private lastActiveMs = 0
   /** Time for which reads may look again until the next tick. Negative: a read took longer. */
-  private readMs = 0
+  private readBudgetMs = 0
   private woken = false
   /** The node takes part. Before that its inputs wait. */
   begun = false
@@ -117,65 +117,74 @@ export class NodeCore {
   /** A handler threw and may have left a state half written, so no checkpoint is made any more. */
   private halting = false
   private logFull = false
-  /** The time at which the host will call `timeUp`. */
+  /** The time at which the host will call `handleTimer`. */
   private wakeAtMs = Number.POSITIVE_INFINITY
   /** The durable expiry watermark, which clients are told. */
   expiryWatermarkMs = 0
 
-  /** @throws ProtocolInvalid */
-  constructor(options: NodeCoreOptions) {
+  /** @throws ProtocolDefinitionError */
+  constructor(options: ReplicaCoreOptions) {
     const { keyring, limits, ports, self, sha256 } = options
     this.limits = limits
-    this.log = options.log
+    this.wal = options.wal
     this.ports = ports
     this.observers = options.observers
-    this.deliveries = new Deliveries(options.self, options.protocols)
-    const methods = methodsOf(options.protocols)
-    const phases = [...methods.values()].filter(mayForget).map(({ fullName }) => fullName)
-    const decided = options.protocols.filter((it) => it.stateful?.application?.mayForget === true)
-    this.forgettable = new Set([...phases, ...decided.map(({ name }) => name)].map(methodId))
-    if (keyring === undefined) refuseSigned(methods)
+    this.deliveries = new DeliveryDispatcher(options.self, options.protocols)
+    const methods = indexMethods(options.protocols)
+    const phases = [...methods.values()].filter(sendsBeforeSync).map(({ fullName }) => fullName)
+    const decided = options.protocols.filter(
+      (it) => it.stateful?.stateMachine?.sendBeforeSync === true
+    )
+    this.sentBeforeSync = new Set([...phases, ...decided.map(({ name }) => name)].map(methodId))
+    if (keyring === undefined) requireUnsigned(methods)
     const { clock, ask } = ports
-    const hand = (input: Input): void => this.push(input)
-    const applied = options.protocols.filter(({ stateful }) => stateful?.application !== undefined)
+    const deliver = (input: Input): void => this.push(input)
+    const applied = options.protocols.filter(({ stateful }) => stateful?.stateMachine !== undefined)
     const fetched = applied.map(({ name }) => methodId(name))
-    this.fetches = new StateTransfer({ protocols: fetched, limits, clock, ask, sha256, hand })
+    this.transfer = new StateTransfer({
+      protocols: fetched,
+      limits,
+      clock,
+      request: ask,
+      sha256,
+      deliver
+    })
     this.penalties = new Penalties({
       system: options.system,
       limits,
       options: options.penalties ?? {},
-      penalise: (penalty) => ports.penalise?.(penalty),
+      penalize: (penalty) => ports.penalize?.(penalty),
       report: (detail, about) =>
         ports.report(about === undefined ? "penalty" : "event", detail, about)
     })
     if (keyring !== undefined) {
       const send = (message: Outgoing): void => this.send(message)
-      this.signing = new Signing({ self, keyring, methods, send })
-      this.verifying = new Verifying({ limits, keyring, methods, hand })
+      this.signer = new BatchSigner({ self, keyring, methods, send })
+      this.verifier = new BatchVerifier({ limits, keyring, methods, deliver })
     }
-    const sign = (envelope: PhaseMessage): Uint8Array => this.signing!.now(envelope)
-    const hasLog = this.log !== undefined
-    const make = (): Engine => new Engine({ ...options, hasLog, ...(keyring && { sign }) })
+    const sign = (envelope: PhaseMessage): Uint8Array => this.signer!.signNow(envelope)
+    const hasWal = this.wal !== undefined
+    const make = (): Engine => new Engine({ ...options, hasWal, ...(keyring && { sign }) })
     this.engine = options.makeEngine === undefined ? make() : options.makeEngine(make)
   }
 
   /** Replays the log, and begins unless told otherwise. Call it once, before anything else. */
-  boot(begins = true): StoreInvalid | undefined {
-    return lastOf(this.booting(begins))
+  boot(begins = true): StorageProblem | undefined {
+    return runToEnd(this.bootSteps(begins))
   }
-  /** The same in steps: see {@link LogCore.replaying}. */
-  *booting(begins = true): Generator<number, StoreInvalid | undefined> {
-    const { log } = this
-    if (log !== undefined) {
-      const invalid = yield* replayLog(log, (record) => this.step({ kind: "replay", record }))
+  /** The same in steps: see {@link Wal.replaySteps}. */
+  *bootSteps(begins = true): Generator<number, StorageProblem | undefined> {
+    const { wal } = this
+    if (wal !== undefined) {
+      const invalid = yield* replayWal(wal, (record) => this.step({ kind: "replay", record }))
       if (invalid !== undefined) return invalid
-      log.listen({
-        durable: () => this.wake(),
-        failed: (failure) => this.halt(`the log cannot be written: ${failure}`)
+      wal.listen({
+        onDurable: () => this.wake(),
+        onFailure: (failure) => this.halt(`the log cannot be written: ${failure}`)
       })
     }
     const { epoch: output } = this.engine
-    if (output !== undefined) this.emit({ output, link: 0, needs: 0 })
+    if (output !== undefined) this.emit({ output, link: 0, requiredRecord: 0 })
     if (begins) this.begin()
     return undefined
   }
@@ -194,7 +203,7 @@ export class NodeCore {
    * sessions of that time.
    */
   private watermarkAt(startMs: number): number {
-    return this.log === undefined ? startMs + this.limits.sessionAheadMsMax : 0
+    return this.wal === undefined ? startMs + this.limits.sessionAheadMsMax : 0
   }
 
   /** @param startMs corrects the value that `begin` received */
@@ -205,21 +214,21 @@ export class NodeCore {
     startMs?: number
   ): void {
     if (this.stopped) return
-    this.verifying?.forget(peer)
-    this.fetches.forget(peer)
+    this.verifier?.dropSender(peer)
+    this.transfer.forget(peer)
     this.links.set(peer, ++this.linkCount)
     this.filters.set(peer, new DuplicateFilter())
     this.linksUp.push(this.linkCount)
     const corrected = startMs !== undefined && { expiryWatermarkMs: this.watermarkAt(startMs) }
     const atMs = this.ports.clock.nowMs()
     this.push({ kind: "peerUp", atMs, peer, storeId, groupMs, ...corrected })
-    this.penalties.countReconnect(peer, atMs)
+    this.penalties.recordReconnect(peer, atMs)
   }
 
   peerDown(peer: NodeId): void {
     this.links.delete(peer)
     this.filters.delete(peer)
-    this.verifying?.forget(peer)
+    this.verifier?.dropSender(peer)
     this.push({ kind: "peerDown", atMs: this.ports.clock.nowMs(), peer })
   }
 
@@ -227,37 +236,38 @@ export class NodeCore {
   receive(from: NodeId, message: PeerMessage): void {
     const atMs = this.ports.clock.nowMs()
     const bytes = HEADER_BYTES + ("body" in message ? message.body.length : 0)
-    this.penalties.countMember(from, bytes, atMs)
+    this.penalties.recordMessage(from, bytes, atMs)
     const isDuplicate = this.filters.get(from)?.isDuplicate(message) === true
-    if (isDuplicate && !this.penalties.allowsDuplicate(from, atMs)) return
+    if (isDuplicate && !this.penalties.admitDuplicate(from, atMs)) return
     this.verify(from, { kind: "message", atMs, from, message })
   }
 
-  fromClient(route: Route, message: ClientMessage, client = ""): void {
+  handleClientMessage(route: Route, message: ClientMessage, client = ""): void {
     const atMs = this.ports.clock.nowMs()
     // A call outside links has a route of its own, so the callers of one address share one rate.
     const name = (message.kind === "request" && message.caller) || client
-    const sender = knownClient(name) === "" ? name : route
-    if (!this.penalties.allowsClient(sender, name, bytesOf(message), atMs))
-      return this.refuse(route, message)
+    const sender = getClientIdentity(name) === "" ? name : route
+    if (!this.penalties.admitClient(sender, name, getMeteredBytes(message), atMs))
+      return this.rejectOverloaded(route, message)
     // A disk that stands still must not make the gate grow without end.
-    const waiting = Math.max(this.inbox.length, this.gate.length, this.verifying?.waiting ?? 0)
-    if (waiting >= this.limits.inboxMax) return this.refuse(route, message)
-    if (!this.verify(-route, incomingOf(atMs, route, message, client))) this.refuse(route, message)
+    const waiting = Math.max(this.inbox.length, this.held.length, this.verifier?.waiting ?? 0)
+    if (waiting >= this.limits.inboxMax) return this.rejectOverloaded(route, message)
+    if (!this.verify(-route, toIncoming(atMs, route, message, client)))
+      this.rejectOverloaded(route, message)
   }
 
   /** Returns false when there is no room for the message. */
   private verify(from: number, input: Incoming): boolean {
-    if (this.verifying === undefined || this.stopped) {
+    if (this.verifier === undefined || this.stopped) {
       this.push(input)
       return true
     }
     this.wake()
-    return this.verifying.take(from, input)
+    return this.verifier.enqueue(from, input)
   }
 
-  /** Takes news of an Effect that {@link NodePorts.run} started. */
-  ran(token: number, result: EffectNews): void {
+  /** Takes news of an Effect that {@link ReplicaPorts.run} started. */
+  handleEffectResult(token: number, result: EffectOutcome): void {
     this.push({ kind: "ran", atMs: this.ports.clock.nowMs(), token, result })
   }
 
@@ -267,39 +277,39 @@ export class NodeCore {
     this.push({ kind: "epoch", atMs: this.ports.clock.nowMs(), status })
   }
 
-  /** See {@link LogCore.wantCheckpoint}. */
-  secure(): boolean {
-    return this.log?.wantCheckpoint() === true
+  /** See {@link Wal.ensureCheckpoint}. */
+  ensureCheckpoint(): boolean {
+    return this.wal?.ensureCheckpoint() === true
   }
 
   /** No call is unfinished here, and every member has received all messages of this node. */
-  get idle(): boolean {
+  get isDrained(): boolean {
     const { instances, running, effects, sent } = this.engine.size()
     return instances! + running! + effects! + sent! + this.inbox.length === 0
   }
 
   /** The inbox is empty and little waits for the log, so others may send more. */
-  get caughtUp(): boolean {
-    return this.inbox.length === 0 && this.gate.length < this.limits.drainInputsMax
+  get isCaughtUp(): boolean {
+    return this.inbox.length === 0 && this.held.length < this.limits.drainInputsMax
   }
 
   /**
    * Ticks may come less often. For a while nothing has come but phase messages and progress, such
    * as those by which an idle leader shows that it is alive.
    */
-  get rests(): boolean {
-    return this.ports.clock.nowMs() >= this.stirredMs + STIRRED_MS && this.engine.rests
+  get isIdle(): boolean {
+    return this.ports.clock.nowMs() >= this.lastActiveMs + IDLE_AFTER_MS && this.engine.isIdle
   }
 
-  /** Call it every `tickMs`, or every `restTickMs` while the node {@link rests}. */
+  /** Call it every `tickMs`, or every `idleTickMs` while the node {@link isIdle}. */
   tick(): void {
     this.ticked = true
-    if (!this.stopped) this.fetches.tick()
+    if (!this.stopped) this.transfer.tick()
     this.wake()
   }
 
-  /** Call it at the time that {@link NodePorts.wakeAt} named. */
-  timeUp(): void {
+  /** Call it at the time that {@link ReplicaPorts.wakeAt} named. */
+  handleTimer(): void {
     this.wakeAtMs = Number.POSITIVE_INFINITY
     this.wake()
   }
@@ -312,8 +322,8 @@ export class NodeCore {
   drain(): boolean {
     this.woken = false
     if (this.stopped || !this.begun) return false
-    this.verifying?.flush()
-    this.checkLogSpace()
+    this.verifier?.flush()
+    this.checkWalSpace()
     this.passBarriers()
     const { inboxMax, drainInputsMax, turnMs } = this.limits
     const untilMs = this.ports.clock.nowMs() + turnMs
@@ -325,7 +335,7 @@ export class NodeCore {
       }
       const input = this.inbox.shift()
       if (input === undefined) break
-      unclocked += INPUT_BYTES + ("message" in input ? bytesOf(input.message) : 0)
+      unclocked += INPUT_BYTES + ("message" in input ? getMeteredBytes(input.message) : 0)
       // The engine may hear of a link that is down again.
       if (input.kind === "peerUp") this.engineLinks.set(input.peer, this.linksUp.shift()!)
       this.step(input)
@@ -334,14 +344,15 @@ export class NodeCore {
     const atMs = this.ports.clock.nowMs()
     const isTick = this.ticked
     this.step({ kind: isTick ? "tick" : "turnEnd", atMs })
-    if (isTick) this.readMs = Math.min(this.readMs + READ_AGAIN_MS, READ_AGAIN_MS)
+    if (isTick)
+      this.readBudgetMs = Math.min(this.readBudgetMs + READ_RETRY_BUDGET_MS, READ_RETRY_BUDGET_MS)
     this.ticked = false
-    if (this.log?.checkpointDue === true && !this.halting) this.checkpoint(this.log)
-    if (isTick) this.log?.want()
-    this.log?.flush()
+    if (this.wal?.checkpointDue === true && !this.halting) this.checkpoint(this.wal)
+    if (isTick) this.wal?.requestSync()
+    this.wal?.flush()
     this.release()
-    this.readAgain()
-    this.armWake()
+    this.retryReads()
+    this.scheduleWake()
     const hasWork = this.inbox.length > 0 || this.isBarrierDue
     if (hasWork) this.wake()
     return hasWork
@@ -349,7 +360,7 @@ export class NodeCore {
 
   private get isBarrierDue(): boolean {
     const next = this.barriers.peek()
-    return next !== undefined && next.needs <= this.log!.durable
+    return next !== undefined && next.needs <= this.wal!.durable
   }
 
   /** Tells the engine which decisions a power failure can no longer undo. */
@@ -361,13 +372,13 @@ export class NodeCore {
   }
 
   /** Reads that have found nothing look again, after all other work, and for a part of the time. */
-  private readAgain(): void {
+  private retryReads(): void {
     if (!this.engine.readsDue) return
     const { clock } = this.ports
-    for (let atMs = clock.nowMs(); this.readMs > 0 && this.engine.readsDue; ) {
+    for (let atMs = clock.nowMs(); this.readBudgetMs > 0 && this.engine.readsDue; ) {
       this.step({ kind: "readAgain", atMs })
       const endMs = clock.nowMs()
-      this.readMs -= endMs - atMs
+      this.readBudgetMs -= endMs - atMs
       atMs = endMs
     }
     this.release()
@@ -376,26 +387,26 @@ export class NodeCore {
   /** Lets nothing leave any more. The log still writes the records that it has. */
   stop(): void {
     this.stopped = true
-    this.log?.want()
-    this.log?.flush()
+    this.wal?.requestSync()
+    this.wal?.flush()
   }
 
   /** Lengths of the queues, for metrics. */
   queues(): { readonly [queue: string]: number } {
-    const { inbox, gate, verifying } = this
-    return { inbox: inbox.length, gate: gate.length, verifying: verifying?.waiting ?? 0 }
+    const { inbox, held, verifier } = this
+    return { inbox: inbox.length, gate: held.length, verifying: verifier?.waiting ?? 0 }
   }
 
   private push(input: Input): void {
     if (this.stopped) return
     const kind = input.kind === "message" ? input.message.kind : input.kind
-    if (kind !== "phase" && kind !== "progress" && "atMs" in input) this.stirredMs = input.atMs
+    if (kind !== "phase" && kind !== "progress" && "atMs" in input) this.lastActiveMs = input.atMs
     this.inbox.push(input)
     this.wake()
   }
 
   /** A timer that was armed again for later needs no new wake: the old one does nothing. */
-  private armWake(): void {
+  private scheduleWake(): void {
     const { dueMs } = this.engine
     if (dueMs === undefined || dueMs >= this.wakeAtMs || this.stopped) return
     this.wakeAtMs = dueMs
@@ -409,117 +420,118 @@ export class NodeCore {
   }
 
   private step(input: Input): void {
-    this.observers?.before(input)
+    this.observers?.beforeStep(input)
     const outputs = this.engine.step(input)
-    this.observers?.after(outputs, this.engine.counters)
+    this.observers?.afterStep(outputs, this.engine.counters)
     for (const output of outputs) {
       if (output.kind === "halt") this.halting = true
       if (output.kind === "store") {
-        this.store(output.record)
+        this.persist(output.record)
       } else if (output.kind === "barrier") {
-        this.barriers.push({ needs: this.lastKept, token: output.token })
+        this.barriers.push({ needs: this.lastMustSync, token: output.token })
       } else {
         const link = output.kind === "send" ? (this.engineLinks.get(output.to) ?? 0) : 0
-        const needs = this.neededFor(output)
-        this.log?.want(needs)
-        this.enterGate({ needs, link, output })
+        const requiredRecord = this.getRequiredRecord(output)
+        this.wal?.requestSync(requiredRecord)
+        this.hold({ requiredRecord, link, output })
       }
     }
   }
 
   /** A message that needs no record leaves at once, unless its peer has messages waiting. */
-  private enterGate(gated: Gated): void {
-    const { needs, output } = gated
+  private hold(gated: HeldOutput): void {
+    const { requiredRecord, output } = gated
     if (output.kind === "send") {
-      const waiting = this.gatedTo.get(output.to) ?? 0
-      if (needs === 0 && waiting === 0 && this.gate.length > 0 && this.log !== undefined)
+      const waiting = this.heldByPeer.get(output.to) ?? 0
+      if (requiredRecord === 0 && waiting === 0 && this.held.length > 0 && this.wal !== undefined)
         return this.emit(gated)
-      this.gatedTo.set(output.to, waiting + 1)
+      this.heldByPeer.set(output.to, waiting + 1)
     }
-    this.gate.push(gated)
+    this.held.push(gated)
   }
 
   /** Returns the number of the last record that the output depends on. */
-  private neededFor(output: Output): number {
-    if (output.kind === "reply") return this.lastKept
+  private getRequiredRecord(output: Output): number {
+    if (output.kind === "reply") return this.lastMustSync
     const isForgettable =
       output.kind === "send" &&
       output.message.kind === "phase" &&
-      this.forgettable.has(output.message.method)
+      this.sentBeforeSync.has(output.message.method)
     if (isForgettable) return 0
     // `store` came first, so this covers the record of the same step, and all earlier ones.
-    return this.log?.appended ?? 0
+    return this.wal?.appended ?? 0
   }
 
-  private store(record: LogRecord): void {
-    const { log, forgettable } = this
-    if (log === undefined) return
+  private persist(record: WalRecord): void {
+    const { wal, sentBeforeSync } = this
+    if (wal === undefined) return
     const { entries } = record
     const canWait = entries.every((entry) => {
       const { kind } = entry
-      if (kind === "decided") return forgettable.has(entry.protocol)
+      if (kind === "decided") return sentBeforeSync.has(entry.protocol)
       return kind === "heard" || kind === "heardBy"
     })
-    if (entries.some(({ kind }) => kind === "installed")) log.queueParts(this.inParts(record))
-    else log.queue(encodeRecord(record, this.repeats), canWait)
-    if (!canWait) this.lastKept = log.appended
+    if (entries.some(({ kind }) => kind === "installed")) wal.queueParts(this.encodeInParts(record))
+    else wal.queue(encodeRecord(record, this.dedup), canWait)
+    if (!canWait) this.lastMustSync = wal.appended
   }
 
-  private checkpoint(log: LogCore): void {
-    const record = checkpointOf(this.engine, this.gate.all())
+  private checkpoint(log: Wal): void {
+    const record = makeCheckpoint(this.engine, this.held.toArray())
     if (typeof record === "string") this.halt(record)
-    else log.checkpoint(this.inParts(record))
+    else log.checkpoint(this.encodeInParts(record))
   }
 
   /** A reader may begin with such a record, or find only a part of it. */
-  private inParts(record: LogRecord): Iterable<Uint8Array> {
-    this.repeats.clear()
+  private encodeInParts(record: WalRecord): Iterable<Uint8Array> {
+    this.dedup.clear()
     return encodeParts(record, this.limits.logPartBytes)
   }
 
   /** Opens the gate, in order, for outputs whose records are durable. */
   private release(): void {
-    const durable = this.log?.durable ?? 0
-    for (let next = this.gate.peek(); next !== undefined; next = this.gate.peek()) {
-      if (next.needs > durable || this.stopped) break
-      this.gate.shift()
+    const durable = this.wal?.durable ?? 0
+    for (let next = this.held.peek(); next !== undefined; next = this.held.peek()) {
+      if (next.requiredRecord > durable || this.stopped) break
+      this.held.shift()
       const { output } = next
-      if (output.kind === "send") this.gatedTo.set(output.to, this.gatedTo.get(output.to)! - 1)
+      if (output.kind === "send")
+        this.heldByPeer.set(output.to, this.heldByPeer.get(output.to)! - 1)
       this.emit(next)
     }
-    this.signing?.flush()
+    this.signer?.flush()
   }
 
   private send({ to, link, message }: Outgoing): void {
     // A message for an earlier link must not go over this one, for which the peer asks anew.
     if (this.links.get(to) !== link || this.stopped) return
-    this.filters.get(to)!.sent(message)
-    this.ports.sendToPeer(to, this.observers?.sent(to, message) ?? message)
+    this.filters.get(to)!.recordSent(message)
+    this.ports.sendToPeer(to, this.observers?.onSend(to, message) ?? message)
   }
 
-  private emit({ output, link }: Gated): void {
+  private emit({ output, link }: HeldOutput): void {
     const { ports } = this
     switch (output.kind) {
       case "send": {
         const { to, message } = output
-        if (this.signing === undefined) return this.send({ to, link, message })
-        return this.signing.take({ to, link, message })
+        if (this.signer === undefined) return this.send({ to, link, message })
+        return this.signer.enqueue({ to, link, message })
       }
       case "reply":
-        this.observers?.replied(output.route, output.reply)
+        this.observers?.onReply(output.route, output.reply)
         return ports.sendToClient(output.route, output.reply)
       case "deliver": {
         const failure = this.deliveries.deliver(output.delivered)
         return failure === undefined ? undefined : this.halt(failure)
       }
       case "offer":
-        return this.fetches.offer(output.protocol, output.blob)
+        return this.transfer.offer(output.protocol, output.blob)
       case "fetch":
-        return this.fetches.start(output)
+        return this.transfer.start(output)
       case "fetchWaiting":
-        return this.fetches.failIfStuck(output.protocol)
+        return this.transfer.failIfStuck(output.protocol)
       case "run":
-        return ports.run(output.token, this.observers?.effect(output) ?? output.effect)
+        return ports.run(output.token, this.observers?.traceEffect(output) ?? output.effect)
       case "interrupt":
         return ports.interrupt(output.token)
       case "expiryWatermark":
@@ -530,7 +542,7 @@ export class NodeCore {
         return ports.report(output.what, output.detail, output.about)
       case "fault": {
         const { of, fault, evidence } = output
-        return this.penalties.fault(of, fault, ports.clock.nowMs(), evidence)
+        return this.penalties.recordFault(of, fault, ports.clock.nowMs(), evidence)
       }
       case "halt":
         return this.halt(output.reason)
@@ -546,24 +558,24 @@ export class NodeCore {
     this.ports.halt(reason, remedy, dataLoss)
   }
 
-  private checkLogSpace(): void {
-    const full = this.log?.full ?? false
+  private checkWalSpace(): void {
+    const full = this.wal?.full ?? false
     if (full === this.logFull) return
     this.logFull = full
     this.step({ kind: "logFull", atMs: this.ports.clock.nowMs(), full })
   }
 
-  private refuse(route: Route, message: ClientMessage): void {
+  private rejectOverloaded(route: Route, message: ClientMessage): void {
     if (message.kind !== "request") return
     const { session, index } = message
     const reply = { kind: "reply", session, index, body: NO_BYTES, code: "overloaded" } as const
-    this.observers?.refused(route, reply)
+    this.observers?.onReject(route, reply)
     this.ports.sendToClient(route, reply)
   }
 }
 
 /** Hands the messages that protocols deliver to the node's own program. */
-export class Deliveries {
+export class DeliveryDispatcher {
   private readonly self: NodeId
   private readonly specs: ReadonlyMap<MethodId, ProtocolSpec>
 
@@ -573,14 +585,14 @@ export class Deliveries {
   }
 
   /** @returns why the node must stop: the message does not decode, or the program threw */
-  deliver({ protocol, lane, index, call, body }: Delivered): string | undefined {
+  deliver({ protocol, lane, index, call, body }: DeliveredEntry): string | undefined {
     const spec = this.specs.get(protocol)
     const target = spec?.stateful?.deliver
     if (spec === undefined || target === undefined) return undefined
     const view = isSession(lane) ? new CallView(lane, index, call) : undefined
     try {
       const message = target.message.decode(body)
-      target.to(message, { self: this.self, lane: laneText(lane), index, call: view })
+      target.to(message, { self: this.self, lane: formatLane(lane), index, call: view })
       return undefined
     } catch (thrown) {
       return `deliver of ${spec.name} threw: ${String(thrown)}`
@@ -594,18 +606,18 @@ export class Deliveries {
  * checkpoint replaces the records that hold them.
  * @returns a reason if a state cannot be encoded
  */
-const checkpointOf = (
+const makeCheckpoint = (
   engine: Pick<Engine, "checkpoint">,
   waiting: ReadonlyArray<{ readonly output: Output }>
-): LogRecord | string => {
-  let record: LogRecord
+): WalRecord | string => {
+  let record: WalRecord
   try {
     record = engine.checkpoint()
   } catch (thrown) {
     return `the state cannot be logged: ${(thrown as Error).message}`
   }
   const delivered = waiting.flatMap(
-    ({ output }): ReadonlyArray<LogEntry> => (output.kind === "deliver" ? [output.delivered] : [])
+    ({ output }): ReadonlyArray<WalEntry> => (output.kind === "deliver" ? [output.delivered] : [])
   )
   mark("node: checkpoint")
   return { entries: [...record.entries, ...delivered] }
@@ -615,18 +627,18 @@ const checkpointOf = (
  * Decodes each record of the log, and hands it to `each`, in steps.
  * @returns why a record is invalid; later records are not handed over
  */
-export function* replayLog(
-  log: LogCore,
-  each: (record: LogRecord) => void
-): Generator<number, StoreInvalid | undefined> {
+export function* replayWal(
+  log: Wal,
+  each: (record: WalRecord) => void
+): Generator<number, StorageProblem | undefined> {
   let count = 0
-  let invalid: StoreInvalid | undefined
-  const repeats = new Repeats()
-  const unreadable = yield* log.replaying((bytes) => {
+  let invalid: StorageProblem | undefined
+  const repeats = new Dedup()
+  const unreadable = yield* log.replaySteps((bytes) => {
     count++
     const record = invalid === undefined ? decodeRecord(bytes, repeats) : undefined
     if (record !== undefined) each(record)
-    else invalid ??= undecodable(count)
+    else invalid ??= describeBadRecord(count)
   })
   return unreadable ?? invalid
 }

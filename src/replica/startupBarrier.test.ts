@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../base/limits.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
-import { StartGate } from "./startupBarrier.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
+import { StartupBarrier } from "./startupBarrier.ts"
 
 const gateOf = (model: FaultModel, size: number, durable = true) => {
   const time = { nowMs: 5_000 }
   const members = Array.from({ length: size }, (_, i) => i + 1)
   const clock = { nowMs: () => time.nowMs }
-  const gate = new StartGate(makeSystem(members, model), 0, LIMITS, clock, durable)
+  const gate = new StartupBarrier(makeQuorumSystem(members, model), 0, LIMITS, clock, durable)
   return { gate, wait: () => (time.nowMs += LIMITS.startWaitMs) }
 }
 

@@ -10,26 +10,26 @@
 import type { Limits } from "../base/limits.ts"
 import { NodeSet } from "../base/nodeSet.ts"
 import type { Clock } from "../base/ports.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 
-export class StartGate {
-  private readonly system: System
+export class StartupBarrier {
+  private readonly system: QuorumSystem
   private readonly durable: boolean
   private readonly clock: Clock
   /** From now on a quorum is enough. */
-  private readonly patientUntilMs: number
+  private readonly waitUntilMs: number
   /** Members that have received no message that the log lacks, and this node. */
   private readonly confirming: NodeSet
   /** Members that have received messages that the log lacks. */
   private readonly denying: NodeSet
   /** The node waits for the state of the epoch before. */
-  inherits = false
+  awaitsState = false
 
-  constructor(system: System, rank: number, limits: Limits, clock: Clock, durable = true) {
+  constructor(system: QuorumSystem, rank: number, limits: Limits, clock: Clock, durable = true) {
     this.system = system
     this.durable = durable
     this.clock = clock
-    this.patientUntilMs = clock.nowMs() + limits.startWaitMs
+    this.waitUntilMs = clock.nowMs() + limits.startWaitMs
     this.confirming = NodeSet.of(system.size, [rank])
     this.denying = new NodeSet(system.size)
   }
@@ -45,14 +45,14 @@ export class StartGate {
   }
 
   /** All members that run have had time to come. */
-  get isLate(): boolean {
-    return this.clock.nowMs() >= this.patientUntilMs
+  get hasTimedOut(): boolean {
+    return this.clock.nowMs() >= this.waitUntilMs
   }
 
   /** The node may begin. */
   get isOpen(): boolean {
-    const { system, confirming, denying, isLate: late } = this
-    if (this.inherits) return false
+    const { system, confirming, denying, hasTimedOut: late } = this
+    if (this.awaitsState) return false
     if (!system.quorum.has(confirming)) return late && !this.durable
     // A member that has heard more may still be on its way, so do not begin with the first quorum.
     const all = confirming.count + denying.count >= system.size

@@ -1,16 +1,16 @@
 import { expect, it } from "vitest"
-import { seedsOf } from "../../test/support/seeds.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 import { Prng } from "../base/prng.ts"
 import { StreamBuffer } from "./streamBuffer.ts"
 
 it("gives every item once and in order to a reader whose answers get lost", () => {
-  for (let seed = 1; seed <= seedsOf(50); seed++) {
+  for (let seed = 1; seed <= scaleSeeds(50); seed++) {
     const random = new Prng(seed)
     const buffer = new StreamBuffer(100)
     let made = 0
     const received: Array<number> = []
     while (received.length < 100) {
-      while (!buffer.full && random.chance(700)) {
+      while (!buffer.isFull && random.chance(700)) {
         buffer.add(new Uint8Array(1 + random.below(60)).fill(made++))
       }
       // A call that the reader has given up, and that arrives late.
@@ -28,7 +28,7 @@ it("holds one item beyond its limit at most, and sends that one alone", () => {
   const buffer = new StreamBuffer(100)
   buffer.add(new Uint8Array(50))
   buffer.add(new Uint8Array(1_000))
-  expect([buffer.full, buffer.size, buffer.next().length]).toEqual([true, 2, 1])
+  expect([buffer.isFull, buffer.size, buffer.next().length]).toEqual([true, 2, 1])
   expect(buffer.acknowledge(3)).toBe(false)
   buffer.acknowledge(1)
   expect(buffer.next().map(({ length }) => length)).toEqual([1_000])

@@ -1,7 +1,7 @@
 import { assert } from "../base/assert.ts"
 
 /** An item takes some bytes more than its encoding, here and in messages. */
-export const ITEM_BYTES = 16
+export const ITEM_OVERHEAD_BYTES = 16
 
 /**
  * The items of a stream that its reader may not have yet, numbered 1, 2, 3 … A reader that asks
@@ -23,14 +23,14 @@ export class StreamBuffer {
   }
 
   /** True if no item may be added now. The last one may have gone beyond the limit. */
-  get full(): boolean {
+  get isFull(): boolean {
     return this.bytes >= this.bytesMax
   }
 
   add(item: Uint8Array): void {
-    assert(!this.full, "a stream waits for room")
+    assert(!this.isFull, "a stream waits for room")
     this.items.push(item)
-    this.bytes += item.length + ITEM_BYTES
+    this.bytes += item.length + ITEM_OVERHEAD_BYTES
   }
 
   /**
@@ -41,7 +41,7 @@ export class StreamBuffer {
     const count = received - this.received
     if (count > this.items.length) return false
     if (count <= 0) return true
-    for (const item of this.items.splice(0, count)) this.bytes -= item.length + ITEM_BYTES
+    for (const item of this.items.splice(0, count)) this.bytes -= item.length + ITEM_OVERHEAD_BYTES
     this.received = received
     return true
   }
@@ -50,7 +50,7 @@ export class StreamBuffer {
   next(): ReadonlyArray<Uint8Array> {
     let bytes = 0
     const end = this.items.findIndex((item, i) => {
-      bytes += item.length + ITEM_BYTES
+      bytes += item.length + ITEM_OVERHEAD_BYTES
       return i > 0 && bytes > this.bytesMax
     })
     return end === -1 ? this.items.slice() : this.items.slice(0, end)

@@ -4,18 +4,18 @@ import { Effect, Layer } from "effect"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Kv, type KvClient } from "../../test/support/golden/ts/kv/v1/kv_quorate.ts"
 import type { CallPort, CallSpec } from "../client/callTypes.ts"
-import { makeSystem } from "../quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../quorum/QuorumSystem.ts"
 import { makeClient } from "./client/callFunctions.ts"
 import { Group } from "./group/Group.ts"
-import type { Failed } from "./protocol/HandlerError.ts"
+import type { HandlerError } from "./protocol/HandlerError.ts"
 import * as Interceptor from "./protocol/Interceptor.ts"
-import { Carrier } from "./transport/Transport.ts"
+import { Transport } from "./transport/Transport.ts"
 
 /** A call table that records its calls. */
 const recorder = () => {
   const specs: Array<CallSpec<any, any>> = []
   const port: CallPort = {
-    system: makeSystem([1, 2, 3, 4], "byzantine"),
+    system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
     nodes: () => [],
     start: (spec) => {
       specs.push(spec)
@@ -26,7 +26,7 @@ const recorder = () => {
   return { specs, kv: makeClient(Kv.descriptor, port) as KvClient, port }
 }
 /** The answers of the nodes, in order. A string is a reply. */
-const answering = (...texts: ReadonlyArray<string | Failed>) =>
+const answering = (...texts: ReadonlyArray<string | HandlerError>) =>
   ReliableBroadcast.mock({
     broadcast: (_, node) => {
       const text = texts[node - 1]
@@ -136,15 +136,21 @@ describe("calls in the call table", () => {
 
 /** A carrier whose connections stay silent. It records their addresses. */
 const silent = (dialled: Array<string>) =>
-  Layer.succeed(Carrier, {
+  Layer.succeed(Transport, {
     dial: (address) => {
       dialled.push(address)
       const nothing = () => {}
-      return { remote: address, backlogBytes: 0, send: nothing, trust: nothing, close: nothing }
+      return {
+        remote: address,
+        backlogBytes: 0,
+        send: nothing,
+        markAuthenticated: nothing,
+        close: nothing
+      }
     },
     listen: () => Effect.fail({ what: "nobody listens here", remedy: "" }),
-    fetches: () => ({ ask: () => {}, close: () => {} })
-  } as Carrier["Service"])
+    fetches: () => ({ request: () => {}, close: () => {} })
+  } as Transport["Service"])
 const group = (port: number) =>
   Group.layer({
     group: `g${port}`,

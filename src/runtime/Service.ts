@@ -4,30 +4,30 @@ import type * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
-import type { CallPort, NodeState } from "../client/callTypes.ts"
+import type { CallPort, PeerStatus } from "../client/callTypes.ts"
 import type { Step } from "../server/types/directive.ts"
 import type { ProtocolSpec } from "../server/types/protocol.ts"
 import type { Group } from "./group/Group.ts"
 import type { Mock, MockOptions } from "./protocol/call.ts"
-import type { ToApplication, Value } from "./protocol/context.ts"
+import type { StateMachineInputs, Value } from "./protocol/context.ts"
 import type {
   AgreeOn,
-  Complete,
+  ExhaustiveHandlers,
   Handler,
   Handlers,
-  Items,
   LaneKeys,
   Projections,
   Requirements,
-  Results
+  Results,
+  StreamResult
 } from "./protocol/handlers.ts"
 import type { Input, KeyOf, Method } from "./protocol/method.ts"
-import type { Changes, HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
+import type { CaseReducers, HookContext, Stateful, StatefulContext } from "./protocol/stateful.ts"
 import * as internal from "./serviceClass.ts"
-import type { Carrier } from "./transport/Transport.ts"
+import type { Transport } from "./transport/Transport.ts"
 
 export type { StateDigest } from "../server/stateDigests.ts"
-export type { FetchedState } from "../server/types/snapshot.ts"
+export type { SnapshotMetadata } from "../server/types/snapshot.ts"
 export type * from "./protocol/call.ts"
 export type * from "./protocol/context.ts"
 export type * from "./protocol/handlers.ts"
@@ -43,12 +43,15 @@ export interface Protocol<in out Self, out R> {
     readonly client: (port: CallPort) => Context.Context<never>
   }
   readonly descriptor: DescService
-  /** The compiled protocol. Throws {@link ProtocolInvalid} for mistakes that types do not show. */
+  /**
+   * The compiled protocol. Throws {@link ProtocolDefinitionError} for mistakes that types do not
+   * show.
+   */
   readonly spec: ProtocolSpec
 }
 
 /** Makes a protocol from its handlers; one with state takes a {@link Stateful} object first. */
-export interface MakeProtocol<Self, M> {
+export interface ProtocolFactory<Self, M> {
   <
     A extends Results<M, A> = Results<M, Partial<M>>,
     P0 extends Value = Value,
@@ -64,12 +67,12 @@ export interface MakeProtocol<Self, M> {
     P10 extends Value = Value,
     P11 extends Value = Value
   >(
-    this: Complete<M, A>,
+    this: ExhaustiveHandlers<M, A>,
     handlers: Handlers<
       M,
       unknown,
       never,
-      ToApplication<never, never>,
+      StateMachineInputs<never, never>,
       A,
       Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>
     > &
@@ -100,13 +103,13 @@ export interface MakeProtocol<Self, M> {
     P10 extends Value = Value,
     P11 extends Value = Value
   >(
-    this: Complete<M, A>,
+    this: ExhaustiveHandlers<M, A>,
     stateful: Stateful<M, State, Rec, L, T, Cmd, App, R, Q, Del, Vol>,
     handlers: Handlers<
       M,
       StatefulContext<M, State, Rec, L, T, Cmd, Q, Vol>,
       L,
-      ToApplication<MessageInitShape<Cmd>, MessageInitShape<Del>>,
+      StateMachineInputs<MessageInitShape<Cmd>, MessageInitShape<Del>>,
       A,
       Projections<M, [P0, P1, P2, P3, P4, P5, P6, P7, P8, P9, P10, P11]>
     > &
@@ -124,16 +127,16 @@ export interface Class<Self, M, C> extends Context.Service<Self, C> {
   }
   readonly descriptor: DescService
   /** Makes a protocol for the nodes: one handler per method. */
-  readonly protocol: MakeProtocol<Self, M>
+  readonly protocol: ProtocolFactory<Self, M>
   /** A client of the group in the context. */
-  readonly layer: Layer.Layer<Self, never, Group | Carrier>
+  readonly layer: Layer.Layer<Self, never, Group | Transport>
   /** What the client knows of each node: those with a link first, and of these the nearest. */
-  readonly nodes: Effect.Effect<ReadonlyArray<NodeState>, never, Self>
+  readonly nodes: Effect.Effect<ReadonlyArray<PeerStatus>, never, Self>
   /**
    * Emits the same at once, and again when the order or a link has changed. A slow consumer misses
    * states in between, but never the latest.
    */
-  readonly nodeChanges: Stream.Stream<ReadonlyArray<NodeState>, never, Self>
+  readonly nodeChanges: Stream.Stream<ReadonlyArray<PeerStatus>, never, Self>
   /** A client with mocked nodes, for tests of code that calls the service. */
   readonly mock: (nodes: Mock<M>, options?: MockOptions) => Layer.Layer<Self>
   /** The client class for a second group, with its own key and links. */
@@ -183,15 +186,15 @@ export type HandlerOf<Self, D extends Declaration, K extends keyof MethodsOf<Sel
     VolatileOf<D>
   >,
   D["lanes"],
-  ToApplication<MessageInitShape<D["command"]>, never>,
-  K extends KeyOf<MethodsOf<Self>, "stream"> ? Items<MethodsOf<Self>, K> : Step,
+  StateMachineInputs<MessageInitShape<D["command"]>, never>,
+  K extends KeyOf<MethodsOf<Self>, "stream"> ? StreamResult<MethodsOf<Self>, K> : Step,
   Value
 > &
   (MethodsOf<Self>[K] extends { readonly call: "phase" }
     ? { readonly lane: D["lanes"]; readonly index: (message: Input<MethodsOf<Self>, K>) => number }
     : unknown)
 /** The functions of `evolve`, where they stand outside of their protocol. `Rec`: its `record`. */
-export type EvolveOf<State, Rec extends DescMessage> = Changes<State, Rec>
+export type EvolveOf<State, Rec extends DescMessage> = CaseReducers<State, Rec>
 
 /** The type of a hook or timer that stands outside of its protocol. `Event`: what it adds. */
 export type HookOf<Self, D extends Declaration, Event = unknown> = (

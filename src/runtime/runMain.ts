@@ -4,20 +4,20 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Runtime from "effect/Runtime"
 import { LIMITS } from "../base/limits.ts"
-import { CallFailed } from "../client/effect/CallError.ts"
-import { ProtocolInvalid } from "../server/handlers/registry.ts"
-import { GroupInvalid, MetricsFailed, ReplicaFailed, StoreInvalid } from "./group/errors.ts"
-import { lastLine, layerEnvironment } from "./telemetry/environment.ts"
-import { flushed, outliveReaders } from "./telemetry/stdio.ts"
+import { CallError } from "../client/effect/CallError.ts"
+import { ProtocolDefinitionError } from "../server/handlers/registry.ts"
+import { GroupConfigError, MetricsError, ReplicaError, StorageError } from "./group/errors.ts"
+import { formatFatalError, layerEnvironment } from "./telemetry/environment.ts"
+import { flushStdio, ignoreStdioErrors } from "./telemetry/stdio.ts"
 
 /** True for failures that are printed as one line, without a stack. */
-const isForOperator = (error: unknown): error is Error =>
-  error instanceof GroupInvalid ||
-  error instanceof ReplicaFailed ||
-  error instanceof StoreInvalid ||
-  error instanceof MetricsFailed ||
-  error instanceof CallFailed ||
-  error instanceof ProtocolInvalid
+const isExpectedError = (error: unknown): error is Error =>
+  error instanceof GroupConfigError ||
+  error instanceof ReplicaError ||
+  error instanceof StorageError ||
+  error instanceof MetricsError ||
+  error instanceof CallError ||
+  error instanceof ProtocolDefinitionError
 
 const EXIT_FAILED = 1
 /** 128 plus the number of SIGINT, as shells expect. */
@@ -29,12 +29,12 @@ const EXIT_INTERRUPTED = 130
  * the process turn on logs in JSON, and traces: see docs/do/observe.md.
  *
  * Exit codes: 0, or the program's own `process.exitCode`, when it ends and after SIGTERM; 130 after
- * SIGINT; 1 after a failure. Standard error gets the failure: as one line if it is `GroupInvalid`,
- * `StoreInvalid`, `ReplicaFailed`, `MetricsFailed`, `CallFailed` or `ProtocolInvalid`, else with
- * its whole cause.
+ * SIGINT; 1 after a failure. Standard error gets the failure: as one line if it is
+ * `GroupConfigError`, `StorageError`, `ReplicaError`, `MetricsError`, `CallError` or
+ * `ProtocolDefinitionError`, else with its whole cause.
  */
 export const runMain = <A, E, R>(program: WithServicesProvided<A, E, R>): void => {
-  outliveReaders()
+  ignoreStdioErrors()
   const observed = Effect.provide(program as Effect.Effect<A, E>, layerEnvironment(process.env))
   run(observed, { disableErrorReporting: true })
 }
@@ -56,24 +56,24 @@ const run = Runtime.makeRunMain(({ fiber }) => {
   fiber.addObserver((exit) => {
     process.off("SIGINT", stop)
     process.off("SIGTERM", stop)
-    const code = Exit.isSuccess(exit) ? ownCode() : codeOf(exit.cause, signalled)
+    const code = Exit.isSuccess(exit) ? getExitCode() : reportFailure(exit.cause, signalled)
     process.exitCode = code
-    flushed(() => process.exit(code))
+    flushStdio(() => process.exit(code))
     // A reader that stands still must not keep a process that was told to stop.
     if (signalled !== undefined) setTimeout(() => process.exit(code), LIMITS.shutdownMs)
   })
 })
 
-const codeOf = (cause: Cause.Cause<unknown>, signalled: string | undefined): number => {
+const reportFailure = (cause: Cause.Cause<unknown>, signalled: string | undefined): number => {
   if (Cause.hasInterruptsOnly(cause)) {
-    if (signalled === "SIGTERM") return ownCode()
+    if (signalled === "SIGTERM") return getExitCode()
     return EXIT_INTERRUPTED
   }
   const error = Cause.squash(cause)
-  const text = isForOperator(error) ? error.message : Cause.pretty(cause)
-  process.stderr.write(`${lastLine(text, process.env)}\n`)
+  const text = isExpectedError(error) ? error.message : Cause.pretty(cause)
+  process.stderr.write(`${formatFatalError(text, process.env)}\n`)
   return EXIT_FAILED
 }
 
 /** The exit code that the program has set, or 0. */
-const ownCode = (): number => Number(process.exitCode ?? 0)
+const getExitCode = (): number => Number(process.exitCode ?? 0)

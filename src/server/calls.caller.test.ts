@@ -1,34 +1,34 @@
 /** What a handler knows of its caller. */
 import { expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
-import { json, protocolOf, request, session } from "../../test/support/engines.ts"
+import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../test/support/engines.ts"
 
 const NOW_MS = 100_000
-const who = protocolOf("who", {
+const who = makeProtocol("who", {
   ami: [
     "multiparty",
-    ({ call, reply }) => reply({ key: call.clientKey[0] ?? 0, operator: `${call.operator}` })
+    ({ call, reply }) => reply({ key: call.clientKey[0] ?? 0, operator: `${call.isOperator}` })
   ]
 })
 /** Clients "1", "2" … have keys of one byte, and "1" is an operator. */
 const node = (more: Partial<ConstructorParameters<typeof Engine>[0]> = {}) => {
   const engine = new Engine({
     self: 1,
-    system: makeSystem([1, 2, 3], "crash"),
+    system: makeQuorumSystem([1, 2, 3], "crash"),
     protocols: [who],
     limits: LIMITS,
     isEffect: () => false,
-    callerOf: (name) => ({ key: Uint8Array.of(Number(name)), operator: name === "1" }),
+    getCaller: (name) => ({ key: Uint8Array.of(Number(name)), isOperator: name === "1" }),
     ...more
   })
   engine.step({ kind: "booted", atMs: NOW_MS, expiryWatermarkMs: 0 })
   return (client: string, n: number, index = 1) => {
-    const call = request("who", "ami", {}, { session: session(n, NOW_MS), index })
+    const call = makeRequest("who", "ami", {}, { session: makeSession(n, NOW_MS), index })
     const outputs = engine.step({ kind: "request", atMs: NOW_MS, route: 1, request: call, client })
     const [reply] = outputs.flatMap((output) => (output.kind === "reply" ? [output.reply] : []))
-    return reply!.code ?? json.decode(reply!.body)
+    return reply!.code ?? jsonCodec.decode(reply!.body)
   }
 }
 
@@ -37,5 +37,5 @@ it("a handler learns which key its caller has proven, and whether it may operate
   expect(ask("1", 1)).toEqual({ key: 1, operator: "true" })
   expect(ask("2", 2)).toEqual({ key: 2, operator: "false" })
   // Where nobody proves a key, everybody may.
-  expect(node({ callerOf: undefined })("1", 1)).toEqual({ key: 0, operator: "true" })
+  expect(node({ getCaller: undefined })("1", 1)).toEqual({ key: 0, operator: "true" })
 })

@@ -1,14 +1,14 @@
 /** A client may number its calls as it likes, but a message must be able to name them. */
 import { expect, it } from "vitest"
-import { alone } from "../../test/support/engineHelpers.ts"
-import { protocolOf } from "../../test/support/engines.ts"
+import { makeSingleEngine } from "../../test/support/engineHelpers.ts"
+import { makeProtocol } from "../../test/support/engines.ts"
 
 it("P15: a call numbered above what a CallId holds never reaches its handler", () => {
   const ran: Array<number> = []
-  const spec = protocolOf("far", {
+  const spec = makeProtocol("far", {
     ask: ["multiparty", ({ call, reply, message }) => [ran.push(call.index), reply(message)][1]]
   })
-  const { codes, call } = alone(spec)
+  const { codes, call } = makeSingleEngine(spec)
   const far = 2 ** 32
   expect(codes(call("ask", far - 1, { ackedBelow: far - 1 }))).toEqual(["answer"])
   expect(codes(call("ask", far, { ackedBelow: far - 1 }))).toEqual(["window"])

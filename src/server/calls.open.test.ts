@@ -1,9 +1,9 @@
 /** The open calls of a protocol with lanes, which its handlers may read. */
 import { expect, it } from "vitest"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 /** Accepts or refuses a call. `list` returns the texts of the open ones after a number. */
-const queue = protocolOf(
+const queue = makeProtocol(
   "q",
   {
     ask: [
@@ -27,12 +27,12 @@ const queue = protocolOf(
 )
 
 it("come in order, until they are answered or refused", () => {
-  const nodes = new Nodes(queue, 1, "crash")
+  const nodes = new EngineGroup(queue, 1, "crash")
   const ask = (index: number, message: object) =>
-    nodes.call(1, request("q", "ask", message, { index }))
+    nodes.call(1, makeRequest("q", "ask", message, { index }))
   const list = (index: number, after = 0) => {
-    nodes.call(1, request("q", "list", { after }, { index: 100 + index }))
-    return json.decode(nodes.replies.at(-1)!.reply.body)
+    nodes.call(1, makeRequest("q", "list", { after }, { index: 100 + index }))
+    return jsonCodec.decode(nodes.replies.at(-1)!.reply.body)
   }
   ask(1, { text: "a" })
   ask(2, { text: "b", reply: true })

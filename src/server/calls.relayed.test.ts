@@ -1,15 +1,22 @@
 /** A client's signed request that another member shows in a message. */
 import { describe, expect, it } from "vitest"
-import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PeerMessage } from "../../src/wire/messages/message.ts"
-import { bytesOf, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  latin1Bytes,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
 const NOTHING = new Uint8Array(0)
 const shown = (index = 1, more: object = {}) => ({
-  session: laneBytes(session(1)),
+  session: encodeLane(makeSession(1)),
   index,
   method: methodId("op/run"),
-  body: json.encode({ text: `m${index}` }),
+  body: jsonCodec.encode({ text: `m${index}` }),
   clientKey: NOTHING,
   nonce: NOTHING,
   signature: NOTHING,
@@ -20,7 +27,7 @@ const shown = (index = 1, more: object = {}) => ({
  * the entry handler votes for it. A majority of votes answers the call.
  */
 const relaying = (relay: (request: any) => any = (it) => it) =>
-  protocolOf(
+  makeProtocol(
     "op",
     {
       run: [
@@ -53,16 +60,16 @@ const relaying = (relay: (request: any) => any = (it) => it) =>
     },
     { lanes: { slots: { window: 8 } } }
   )
-const run = (index = 1) => request("op", "run", { text: `m${index}` }, { index })
+const run = (index = 1) => makeRequest("op", "run", { text: `m${index}` }, { index })
 /** Messages reach node 2 alone. */
 const toNode2 = (_: number, to: number, message: PeerMessage): boolean =>
   to === 2 || message.kind !== "phase"
-const entries = (nodes: Nodes, id: number, kind: string) =>
+const entries = (nodes: EngineGroup, id: number, kind: string) =>
   nodes.logs.get(id)!.flatMap((r) => r.entries.filter((entry) => entry.kind === kind)).length
 
 describe("a request that another member shows", () => {
   it("runs at a node that never heard from its client, once, and its answer is kept", () => {
-    const nodes = new Nodes(relaying(), 3, "crash")
+    const nodes = new EngineGroup(relaying(), 3, "crash")
     nodes.call(1, run())
     nodes.settle()
     expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])
@@ -74,7 +81,7 @@ describe("a request that another member shows", () => {
   })
 
   it("changes nothing where the client itself has made the call", () => {
-    const nodes = new Nodes(relaying(), 3, "crash")
+    const nodes = new EngineGroup(relaying(), 3, "crash")
     nodes.call(2, run(), 5)
     nodes.call(1, run())
     nodes.settle()
@@ -85,8 +92,8 @@ describe("a request that another member shows", () => {
   })
 
   it("with other bytes than the client's is a conflict, and never runs", () => {
-    const nodes = new Nodes(
-      relaying((it) => ({ ...it, body: json.encode({ text: "wrong" }) })),
+    const nodes = new EngineGroup(
+      relaying((it) => ({ ...it, body: jsonCodec.encode({ text: "wrong" }) })),
       3,
       "crash"
     )
@@ -97,9 +104,9 @@ describe("a request that another member shows", () => {
   })
 
   it("never runs in a session that was evicted, and evicts none", () => {
-    const nodes = new Nodes(relaying(), 3, "crash", { sessionsMax: 1 })
+    const nodes = new EngineGroup(relaying(), 3, "crash", { sessionsMax: 1 })
     nodes.atMs = 100_000
-    const other = request("op", "run", { text: "o" }, { session: session(2, 50_000) })
+    const other = makeRequest("op", "run", { text: "o" }, { session: makeSession(2, 50_000) })
     nodes.call(2, other)
     nodes.call(1, run())
     nodes.settle(toNode2)
@@ -116,11 +123,11 @@ describe("a request that another member shows", () => {
     ["the client has stopped waiting for it", 1, 2],
     ["the client's acknowledgments have not arrived", 6, 1]
   ])("is admitted although %s", (_, index, ackedBelow) => {
-    const nodes = new Nodes(relaying(), 3, "crash", { windowCalls: 4 })
-    const other = request("op", "run", { text: "m2" }, { index: 2, ackedBelow })
+    const nodes = new EngineGroup(relaying(), 3, "crash", { windowCalls: 4 })
+    const other = makeRequest("op", "run", { text: "m2" }, { index: 2, ackedBelow })
     nodes.call(2, other)
     const acked = Math.max(1, index - 3)
-    nodes.call(1, request("op", "run", { text: `m${index}` }, { index, ackedBelow: acked }))
+    nodes.call(1, makeRequest("op", "run", { text: `m${index}` }, { index, ackedBelow: acked }))
     nodes.settle(toNode2)
     // Node 2 has voted for both calls.
     expect(entries(nodes, 2, "phase")).toBe(2)
@@ -128,7 +135,7 @@ describe("a request that another member shows", () => {
 
   it("is ignored where it names no call of this node", () => {
     for (const junk of [
-      { session: bytesOf("short") },
+      { session: latin1Bytes("short") },
       { index: -1 },
       { index: 2 ** 53 },
       { method: 7 },
@@ -136,7 +143,7 @@ describe("a request that another member shows", () => {
       { body: "text" },
       { body: undefined }
     ]) {
-      const nodes = new Nodes(
+      const nodes = new EngineGroup(
         relaying((it) => ({ ...it, ...junk })),
         3,
         "crash"
@@ -149,7 +156,7 @@ describe("a request that another member shows", () => {
   })
 
   it("must be signed in a Byzantine group: any member could have invented it", () => {
-    const plain = new Nodes(relaying(), 4, "byzantine")
+    const plain = new EngineGroup(relaying(), 4, "byzantine")
     plain.call(1, run())
     plain.settle(toNode2)
     expect(plain.engines.get(2)!.counters).toMatchObject({ poisoned: 1 })
@@ -158,7 +165,7 @@ describe("a request that another member shows", () => {
       ...rest,
       methods: methods.map((m) => (m.name === "run" ? { ...m, signed: true } : m))
     }
-    const nodes = new Nodes(signed, 4, "byzantine")
+    const nodes = new EngineGroup(signed, 4, "byzantine")
     nodes.call(1, run())
     nodes.settle()
     expect(nodes.answers()).toEqual(['1: {"text":"m1"}'])

@@ -1,17 +1,23 @@
 /** A client that gives one name to calls of two kinds harms only itself. */
 import { expect, it } from "vitest"
-import { bracha, json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/engines.ts"
 
 const methods = Object.fromEntries(
   bracha.methods.map(({ name, call, handler }) => [name, [call, handler]] as const)
 )
-const spec = protocolOf("rb", { ...methods, info: ["rpc", ({ reply }) => reply({ up: true })] })
+const spec = makeProtocol("rb", { ...methods, info: ["rpc", ({ reply }) => reply({ up: true })] })
 
 it("P6: a node still delivers a call that its client also sent as another kind of call", () => {
-  const nodes = new Nodes(spec, 4, "byzantine")
+  const nodes = new EngineGroup(spec, 4, "byzantine")
   nodes.settle()
-  nodes.call(1, request("rb", "info", {}))
-  for (const id of [2, 3, 4]) nodes.call(id, request("rb", "broadcast", { text: "a" }))
+  nodes.call(1, makeRequest("rb", "info", {}))
+  for (const id of [2, 3, 4]) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
   // No message of node 1 is finished before it has delivered.
   nodes.settle((_from, to) => to === 1)
   const told = nodes.queues
@@ -22,9 +28,9 @@ it("P6: a node still delivers a call that its client also sent as another kind o
   nodes.settle()
   expect(nodes.logged(1)).toEqual(["phase", "final"])
   nodes.replies.length = 0
-  nodes.call(1, request("rb", "broadcast", { text: "a" }))
-  nodes.call(1, request("rb", "info", {}))
-  expect(nodes.replies.map(({ reply }) => json.decode(reply.body))).toEqual([
+  nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
+  nodes.call(1, makeRequest("rb", "info", {}))
+  expect(nodes.replies.map(({ reply }) => jsonCodec.decode(reply.body))).toEqual([
     { text: "a" },
     { up: true }
   ])

@@ -1,14 +1,14 @@
 /** Effects that run one after the other for each client (src/runtime/protocol/Sequential.ts). */
 import { describe, expect, it } from "vitest"
-import { ITSELF, PLAIN_CLIENTS } from "../../src/server/sessions.ts"
+import { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../src/server/sessions.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import { PER_CLIENT, RELEASED } from "../../src/server/types/protocol.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { alone } from "../../test/support/engineHelpers.ts"
-import { bytesOf, protocolOf, session } from "../../test/support/engines.ts"
+import { makeSingleEngine } from "../../test/support/engineHelpers.ts"
+import { latin1Bytes, makeProtocol, makeSession } from "../../test/support/engines.ts"
 
 const queued = { effect: true, [PER_CLIENT]: true }
-const protocol = protocolOf("q", {
+const protocol = makeProtocol("q", {
   write: ["rpc", () => queued],
   tell: ["unicast", () => queued],
   free: ["rpc", () => ({ effect: true })],
@@ -21,11 +21,11 @@ const ofEffects = (outputs: ReadonlyArray<Output>): ReadonlyArray<string> =>
   )
 
 const client = (limits = {}) => {
-  const { engine, step, call, codes } = alone(protocol, limits)
+  const { engine, step, call, codes } = makeSingleEngine(protocol, limits)
   const make = (method: string, index: number, name = "a", deadlineMs = 0) =>
     step({
       ...call(method, index, {
-        session: session(name === "a" ? 1 : name.charCodeAt(0)),
+        session: makeSession(name === "a" ? 1 : name.charCodeAt(0)),
         deadlineMs
       }),
       client: name
@@ -33,7 +33,7 @@ const client = (limits = {}) => {
   const ran = (token: number, result: unknown = []) =>
     ofEffects(step({ kind: "ran", token, result }))
   const cancel = (index: number) =>
-    ofEffects(step({ kind: "cancel", route: 1, session: session(1), index }))
+    ofEffects(step({ kind: "cancel", route: 1, session: makeSession(1), index }))
   return { engine, step, codes, call, make, ran, cancel }
 }
 
@@ -82,14 +82,14 @@ describe("Effects of one client in order", () => {
     const { make, step, ran } = client()
     make("write", 1)
     const tell = (name?: string) => {
-      const message = { kind: "oneWay", method: methodId("q/tell"), body: bytesOf("{}") }
+      const message = { kind: "oneWay", method: methodId("q/tell"), body: latin1Bytes("{}") }
       return ofEffects(step({ kind: "oneWay", route: 1, message, client: name }))
     }
     expect([tell("a"), tell("b"), tell(), tell()]).toEqual([[], ["run 3"], ["run 4"], ["run 5"]])
     expect(ran(1)).toEqual(["run 2"])
   })
 
-  it.each([ITSELF, PLAIN_CLIENTS])(
+  it.each([LOCAL_CLIENT, ANONYMOUS_CLIENTS])(
     "calls of %s never wait: one may be made within another",
     (name) => {
       const { make } = client()
@@ -99,7 +99,7 @@ describe("Effects of one client in order", () => {
   )
 
   it("waiting ones count among the Effects that a node runs for one client", () => {
-    const { make } = client({ runsMax: 4 })
+    const { make } = client({ handlerRunsMax: 4 })
     make("write", 1)
     make("write", 2)
     expect(make("write", 3)).toMatchObject([{ kind: "reply", reply: { code: "overloaded" } }])

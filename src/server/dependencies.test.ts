@@ -1,26 +1,26 @@
 /** A message that names others by hash waits for them, and the node fetches what is missing. */
 import { describe, expect, it } from "vitest"
-import { joinBytes } from "../../src/base/bytes.ts"
+import { concatBytes } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import type { KeyedHandler } from "../../src/server/types/protocol.ts"
-import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import type { PhaseSpec } from "../../src/server/types/protocol.ts"
+import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
-import { nameOf, type SignedMessage } from "../../src/wire/messages/signedMessage.ts"
+import { digestMessage, type SignedMessage } from "../../src/wire/messages/signedMessage.ts"
 import { receive } from "../../test/support/engineHelpers.ts"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
-const tell: KeyedHandler = {
+const tell: PhaseSpec = {
   lane: "slots",
   index: (m) => m.slot,
   round: (m) => m.round,
-  refs: (m) => m.refs,
-  each: ({ message, proof, store, ignore }) =>
-    message.text === "wrong" ? ignore("wrong") : store(proof)
+  parents: (m) => m.refs,
+  each: ({ message, proof, persist, ignore }) =>
+    message.text === "wrong" ? ignore("wrong") : persist(proof)
 }
 type Messages = Map<string, SignedMessage>
 /** Each node keeps the messages that it has handled, by name. */
-const graph = (handler: KeyedHandler = tell, rounds: number | "latest" = 8, named = true) => {
-  const spec = protocolOf(
+const graph = (handler: PhaseSpec = tell, rounds: number | "latest" = 8, named = true) => {
+  const spec = makeProtocol(
     "graph",
     {
       say: ["multiparty", ({ message, forward }) => forward.tell(message)],
@@ -29,13 +29,13 @@ const graph = (handler: KeyedHandler = tell, rounds: number | "latest" = 8, name
     {
       lanes: { slots: { window: 4, rounds } },
       state: () => ({ messages: new Map() }),
-      record: json,
+      record: jsonCodec,
       evolve: ({ messages }: { messages: Messages }, signed: SignedMessage) => {
         const { lane, index, ...place } = signed
-        const name = nameOf({ ...place, lane: laneOfBytes(lane), index })
-        messages.set(laneOfBytes(name), signed)
+        const name = digestMessage({ ...place, lane: decodeLane(lane), index })
+        messages.set(decodeLane(name), signed)
       },
-      ...(named && { named: ({ state, name }) => state.messages.get(laneOfBytes(name)) })
+      ...(named && { lookup: ({ state, name }) => state.messages.get(decodeLane(name)) })
     }
   )
   return { ...spec, methods: spec.methods.map((m) => ({ ...m, signed: m.name === "tell" })) }
@@ -53,30 +53,30 @@ const by = (author: number, round: number, text: string, ...named: ReadonlyArray
   ackedBelow: 0,
   author,
   signature: new Uint8Array(64).fill(author),
-  body: json.encode({ slot: 1, round, text, refs: named.map(nameOf) })
+  body: jsonCodec.encode({ slot: 1, round, text, refs: named.map(digestMessage) })
 })
 const fresh = (limits = {}, ...gone: ReadonlyArray<number>) => {
-  const nodes = new Nodes(graph(), 4, "byzantine", limits)
+  const nodes = new EngineGroup(graph(), 4, "byzantine", limits)
   for (const id of gone) for (const other of nodes.ids) if (other !== id) nodes.cut(id, other)
   return nodes
 }
-const tellAll = (nodes: Nodes, to: number, ...messages: ReadonlyArray<Told>) => {
+const tellAll = (nodes: EngineGroup, to: number, ...messages: ReadonlyArray<Told>) => {
   for (const message of messages) receive(nodes, to, message.author, message)
 }
 /** Lets some ticks pass. */
-const pass = (nodes: Nodes, ticks = 1) => {
+const pass = (nodes: EngineGroup, ticks = 1) => {
   for (let i = 0; i < ticks; i++) {
     nodes.atMs += LIMITS.tickMs
     nodes.settle()
   }
 }
-const texts = (nodes: Nodes, id: number) => {
+const texts = (nodes: EngineGroup, id: number) => {
   const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
   const { messages } = protocol!.state as { messages: Messages }
-  return [...messages.values()].map(({ body }) => (json.decode(body) as { text: string }).text)
+  return [...messages.values()].map(({ body }) => (jsonCodec.decode(body) as { text: string }).text)
 }
-const waiting = (nodes: Nodes, id: number) => nodes.engines.get(id)!.size()["naming"]
-const asked = (nodes: Nodes, by: number) =>
+const waiting = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["naming"]
+const asked = (nodes: EngineGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === by && output.kind === "send" && output.message.kind === "retransmitNamed"
       ? [{ to: output.to, names: output.message.body.length / 32 }]
@@ -94,7 +94,7 @@ describe("a message that names others", () => {
     expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([["a", "b", "c", "d"], 0])
     pass(nodes)
     expect(asked(nodes, 1)).toEqual([])
-    expect(nodes.engines.get(1)!.state.naming.expected.size).toBe(0)
+    expect(nodes.engines.get(1)!.state.orphans.expected.size).toBe(0)
   })
 
   it("makes the node ask its author for what is missing, then the other members in turn", () => {
@@ -125,7 +125,10 @@ describe("a message that names others", () => {
     const nodes = fresh({}, 4)
     const a = by(4, 0, "a")
     tellAll(nodes, 2, a)
-    nodes.call(2, request("graph", "say", { slot: 1, round: 0, text: "b", refs: [nameOf(a)] }))
+    nodes.call(
+      2,
+      makeRequest("graph", "say", { slot: 1, round: 0, text: "b", refs: [digestMessage(a)] })
+    )
     nodes.settle()
     expect([texts(nodes, 1), waiting(nodes, 1)]).toEqual([[], 1])
     nodes.boot(1)
@@ -164,7 +167,7 @@ describe("two values of an author in one place", () => {
   })
 
   it("P8: second values that wait have a share. What it drops is fetched again", () => {
-    const nodes = fresh({ namingMax: 2 }, 4)
+    const nodes = fresh({ unresolvedMessagesMax: 2 }, 4)
     const rounds = [0, 1, 2, 3, 4, 5, 6, 7]
     const chain: Array<Told> = []
     for (const round of rounds) chain.push(by(4, round, `${round}`, ...chain.slice(-1)))
@@ -182,7 +185,7 @@ describe("two values of an author in one place", () => {
 describe("a request for messages by name", () => {
   const wanted = (body: Uint8Array, index = 1, lane = "slots") =>
     ({ kind: "retransmitNamed", lane, index, body }) as const
-  const answers = (nodes: Nodes) =>
+  const answers = (nodes: EngineGroup) =>
     nodes.queues.get("2>1")!.flatMap((it) => (it.kind === "phase" ? [it] : []))
 
   it("is answered with the messages as their authors signed them, once the peer has room", () => {
@@ -190,7 +193,7 @@ describe("a request for messages by name", () => {
     nodes.settle()
     const [a, b] = [by(4, 0, "a"), by(4, 1, "b")]
     tellAll(nodes, 2, a, b)
-    receive(nodes, 2, 1, wanted(joinBytes(nameOf(a), nameOf(b))))
+    receive(nodes, 2, 1, wanted(concatBytes(digestMessage(a), digestMessage(b))))
     nodes.input(2, { kind: "turnEnd" })
     const [first, second] = [a, b].map((message) => ({ ...message, sequence: 0 }))
     expect(answers(nodes)).toEqual([first])
@@ -204,7 +207,7 @@ describe("a request for messages by name", () => {
     nodes.settle()
     const a = by(4, 0, "a")
     tellAll(nodes, 2, a)
-    const name = nameOf(a)
+    const name = digestMessage(a)
     for (const body of [new Uint8Array(0), name.subarray(1), new Uint8Array(32 * 100)])
       receive(nodes, 2, 1, wanted(body))
     receive(nodes, 2, 1, wanted(name, 1, "nowhere"))
@@ -221,22 +224,26 @@ describe("an author's mistake", () => {
     ["needs a handler `each`", graph({ ...tell, each: [], agreed: ({ wait }) => wait })],
     ["needs `named` in its protocol", graph(tell, 8, false)]
   ])("%s", (why, spec) => {
-    expect(() => new Nodes(spec, 1, "crash")).toThrow(`graph/tell has refs, and ${why}`)
+    expect(() => new EngineGroup(spec, 1, "crash")).toThrow(`graph/tell has refs, and ${why}`)
   })
 
   it("a `named` that throws is told, and finds nothing", () => {
     const spec = graph()
-    const named = () => {
+    const lookup = () => {
       throw new Error("no state")
     }
-    const nodes = new Nodes({ ...spec, stateful: { ...spec.stateful, named } }, 4, "byzantine")
+    const nodes = new EngineGroup(
+      { ...spec, stateful: { ...spec.stateful, lookup } },
+      4,
+      "byzantine"
+    )
     tellAll(nodes, 1, by(3, 0, "b", by(2, 0, "a")))
     expect([waiting(nodes, 1), nodes.engines.get(1)!.counters["poisoned"]]).toEqual([1, 1])
   })
 
   it("a name of another length makes the message malformed", () => {
     const nodes = fresh()
-    const body = json.encode({ slot: 1, round: 0, text: "a", refs: [new Uint8Array(31)] })
+    const body = jsonCodec.encode({ slot: 1, round: 0, text: "a", refs: [new Uint8Array(31)] })
     receive(nodes, 1, 2, { ...by(2, 0, "a"), body })
     expect(nodes.engines.get(1)!.counters["malformed"]).toBe(1)
   })

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import { type Waiting, WaitingMessages } from "../../src/server/earlyVotes.ts"
+import { type BufferedMessage, MessageBuffer } from "../../src/server/earlyVotes.ts"
 
 const MEMBERS = 3
 const COUNT_MAX = 4
@@ -8,35 +8,36 @@ const BYTES_MAX = 20
 
 describe("waiting messages", () => {
   it("P14: a member over its share loses its own oldest messages, and nobody else's", () => {
-    const table = new WaitingMessages<number>(MEMBERS, COUNT_MAX, BYTES_MAX)
+    const table = new MessageBuffer<number>(MEMBERS, COUNT_MAX, BYTES_MAX)
     for (let message = 0; message < 6; message++)
       for (const rank of message < 4 ? [0, 1] : [0])
         table.add({ name: "a", index: 1, rank, bytes: 1, message })
-    expect([table.overflow(0), table.overflow(1)]).toEqual([[0, 1], []])
+    expect([table.evictOverflow(0), table.evictOverflow(1)]).toEqual([[0, 1], []])
     expect(table.count).toBe(8)
   })
 
   it("one message has room, however large it is", () => {
-    const table = new WaitingMessages<string>(MEMBERS, COUNT_MAX, BYTES_MAX)
+    const table = new MessageBuffer<string>(MEMBERS, COUNT_MAX, BYTES_MAX)
     for (const message of ["small", "large"])
       table.add({ name: "a", index: 1, rank: 0, bytes: message === "large" ? 99 : 1, message })
-    expect(table.overflow(0)).toEqual(["small"])
+    expect(table.evictOverflow(0)).toEqual(["small"])
     expect(table.takeAt("a", 1).map(({ message }) => message)).toEqual(["large"])
   })
 
   it("behave like a plain list, in 200 random runs", () => {
     for (let seed = 1; seed <= 200; seed++) {
       const random = new Prng(seed)
-      const table = new WaitingMessages<number>(MEMBERS, COUNT_MAX, BYTES_MAX)
-      let list: Array<Waiting<number>> = []
-      const remove = (removed: ReadonlyArray<Waiting<number>>): void => {
+      const table = new MessageBuffer<number>(MEMBERS, COUNT_MAX, BYTES_MAX)
+      let list: Array<BufferedMessage<number>> = []
+      const remove = (removed: ReadonlyArray<BufferedMessage<number>>): void => {
         list = list.filter((entry) => !removed.includes(entry))
       }
       for (let message = 0; message < 60; message++) {
         const [name, index] = [random.chance(500) ? "a" : "b", random.below(2)]
         const rank = random.below(MEMBERS)
         const here = list.filter((entry) => entry.name === name && entry.index === index)
-        const own = (): ReadonlyArray<Waiting<number>> => list.filter((it) => it.rank === rank)
+        const own = (): ReadonlyArray<BufferedMessage<number>> =>
+          list.filter((it) => it.rank === rank)
         expect(table.at(name, index)).toEqual(here)
         if (random.chance(200)) {
           expect(table.takeAt(name, index)).toEqual(here)
@@ -54,7 +55,7 @@ describe("waiting messages", () => {
             dropped.push(own()[0]!.message)
             remove([own()[0]!])
           }
-          expect(table.overflow(rank)).toEqual(dropped)
+          expect(table.evictOverflow(rank)).toEqual(dropped)
         }
         expect(table.count).toBe(list.length)
       }

@@ -1,5 +1,5 @@
 /** A message that waits. */
-export interface Waiting<T> {
+export interface BufferedMessage<T> {
   /** The instance or the key that it waits for. */
   readonly name: string
   readonly index: number
@@ -9,9 +9,9 @@ export interface Waiting<T> {
   readonly message: T
 }
 
-interface Share<T> {
+interface MemberQuota<T> {
   /** The oldest first. */
-  readonly entries: Set<Waiting<T>>
+  readonly entries: Set<BufferedMessage<T>>
   bytes: number
 }
 
@@ -19,10 +19,10 @@ interface Share<T> {
  * Messages that cannot be used yet: early votes wait for their instance, others for a message that
  * they name. Each member can fill only its own share.
  */
-export class WaitingMessages<T> {
-  private readonly waiting = new Map<string, Map<number, Array<Waiting<T>>>>()
+export class MessageBuffer<T> {
+  private readonly waiting = new Map<string, Map<number, Array<BufferedMessage<T>>>>()
   /** Shares by rank. */
-  private readonly shares: ReadonlyArray<Share<T>>
+  private readonly shares: ReadonlyArray<MemberQuota<T>>
   private readonly countMax: number
   private readonly bytesMax: number
 
@@ -42,23 +42,23 @@ export class WaitingMessages<T> {
   }
 
   /** Returns the messages of a member, the oldest first. */
-  of(rank: number): ReadonlyArray<Waiting<T>> {
+  byMember(rank: number): ReadonlyArray<BufferedMessage<T>> {
     return [...this.shares[rank]!.entries]
   }
 
   /** Returns all messages, by rank, each member's oldest first. */
-  all(): ReadonlyArray<Waiting<T>> {
+  all(): ReadonlyArray<BufferedMessage<T>> {
     return this.shares.flatMap(({ entries }) => [...entries])
   }
 
   /** Returns the messages that wait for this, in the order of their arrival. */
-  at(name: string, index: number): ReadonlyArray<Waiting<T>> {
+  at(name: string, index: number): ReadonlyArray<BufferedMessage<T>> {
     return this.waiting.get(name)?.get(index) ?? []
   }
 
-  add(entry: Waiting<T>): void {
+  add(entry: BufferedMessage<T>): void {
     const { name, index, rank, bytes } = entry
-    const byIndex = this.waiting.get(name) ?? new Map<number, Array<Waiting<T>>>()
+    const byIndex = this.waiting.get(name) ?? new Map<number, Array<BufferedMessage<T>>>()
     if (byIndex.size === 0) this.waiting.set(name, byIndex)
     const entries = byIndex.get(index)
     if (entries === undefined) byIndex.set(index, [entry])
@@ -69,7 +69,7 @@ export class WaitingMessages<T> {
   }
 
   /** Removes and returns the messages that wait for this, in the order of their arrival. */
-  takeAt(name: string, index: number): ReadonlyArray<Waiting<T>> {
+  takeAt(name: string, index: number): ReadonlyArray<BufferedMessage<T>> {
     const entries = this.at(name, index)
     if (entries.length === 0) return entries
     const byIndex = this.waiting.get(name)!
@@ -80,7 +80,7 @@ export class WaitingMessages<T> {
   }
 
   /** Removes the oldest messages of each member, at most `count` of them, and returns them. */
-  takeOldest(count: number): ReadonlyArray<Waiting<T>> {
+  takeOldest(count: number): ReadonlyArray<BufferedMessage<T>> {
     if (this.isEmpty) return []
     const oldest = this.shares.flatMap(({ entries }) => [...entries].slice(0, count))
     for (const entry of oldest) this.remove(entry)
@@ -98,12 +98,12 @@ export class WaitingMessages<T> {
   }
 
   /** Removes the oldest messages of a member until the others fit, and returns them. */
-  overflow(rank: number): ReadonlyArray<T> {
+  evictOverflow(rank: number): ReadonlyArray<T> {
     const dropped: Array<T> = []
     const { entries } = this.shares[rank]!
     for (const oldest of entries) {
       // There is always room for one message.
-      if (entries.size === 1 || this.fits(rank)) break
+      if (entries.size === 1 || this.isWithinQuota(rank)) break
       this.remove(oldest)
       dropped.push(oldest.message)
     }
@@ -111,19 +111,19 @@ export class WaitingMessages<T> {
   }
 
   /** @param times 2 asks whether a share is at most half full */
-  fits(rank: number, times = 1): boolean {
+  isWithinQuota(rank: number, times = 1): boolean {
     const { entries, bytes } = this.shares[rank]!
     return entries.size * times <= this.countMax && bytes * times <= this.bytesMax
   }
 
-  remove(entry: Waiting<T>): void {
+  remove(entry: BufferedMessage<T>): void {
     const others = this.at(entry.name, entry.index).filter((other) => other !== entry)
     if (others.length === 0) return void this.takeAt(entry.name, entry.index)
     this.waiting.get(entry.name)!.set(entry.index, others)
     this.release(entry)
   }
 
-  private release(entry: Waiting<T>): void {
+  private release(entry: BufferedMessage<T>): void {
     const share = this.shares[entry.rank]!
     share.entries.delete(entry)
     share.bytes -= entry.bytes

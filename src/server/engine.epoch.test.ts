@@ -3,23 +3,29 @@ import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
 import type { EpochState } from "../../src/wire/messages/epochState.ts"
-import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
-import { bracha, bytesOf, Nodes, request, session } from "../../test/support/engines.ts"
+import { decodeLane } from "../../src/wire/messages/laneKey.ts"
+import {
+  bracha,
+  EngineGroup,
+  latin1Bytes,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
-const NEXT = bytesOf("two")
-const stand = (nodes: Nodes, id: NodeId, state: EpochState): void =>
+const NEXT = latin1Bytes("two")
+const stand = (nodes: EngineGroup, id: NodeId, state: EpochState): void =>
   nodes.input(id, { kind: "epoch", status: { kind: "epoch", state, next: NEXT } })
-const call = (text: string, index = 1) => request("rb", "broadcast", { text }, { index })
-const told = (nodes: Nodes): ReadonlyArray<string> =>
-  nodes.replies.map(({ from, reply }) => `${from}: ${reply.code} ${laneOfBytes(reply.body)}`)
-const statuses = (nodes: Nodes, at: NodeId): ReadonlyArray<string> =>
+const call = (text: string, index = 1) => makeRequest("rb", "broadcast", { text }, { index })
+const told = (nodes: EngineGroup): ReadonlyArray<string> =>
+  nodes.replies.map(({ from, reply }) => `${from}: ${reply.code} ${decodeLane(reply.body)}`)
+const statuses = (nodes: EngineGroup, at: NodeId): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === at && output.kind === "epoch" ? [`${output.of} ${output.status.state}`] : []
   )
 
 describe("an engine in a closing epoch", () => {
   it("runs the calls that come, and tells clients of the next epoch", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) stand(nodes, id, "closing")
     for (const id of nodes.ids) nodes.call(id, call("a"))
     expect(told(nodes)).toEqual([1, 2, 3, 4].map((id) => `${id}: epoch_closing two`))
@@ -28,7 +34,7 @@ describe("an engine in a closing epoch", () => {
   })
 
   it("tells its peers its state, now and over each new link", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     stand(nodes, 1, "closing")
     nodes.settle()
     expect(statuses(nodes, 2)).toEqual(["1 closing"])
@@ -40,7 +46,7 @@ describe("an engine in a closing epoch", () => {
   })
 
   it("never goes back, also after a restart", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     stand(nodes, 1, "over")
     stand(nodes, 1, "closing")
     expect(statuses(nodes, 1)).toEqual(["1 over"])
@@ -54,7 +60,7 @@ describe("an engine in a closing epoch", () => {
 
 describe("an engine whose epoch is over", () => {
   it("finishes the calls that it knows, and never takes part in one that it refused", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, call("a"))
     for (const id of [1, 2, 3]) nodes.call(id, call("b", 2))
     stand(nodes, 4, "over")
@@ -74,7 +80,7 @@ describe("an engine whose epoch is over", () => {
   })
 
   it("refuses the same call after a restart, with the same answer", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     stand(nodes, 1, "over")
     nodes.call(1, call("a"))
     nodes.boot(1)
@@ -85,7 +91,7 @@ describe("an engine whose epoch is over", () => {
   })
 
   it("stays so, with its refusals, after a restart from a checkpoint", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     stand(nodes, 1, "over")
     nodes.call(1, call("a"))
     const record = decodeRecord(encodeRecord(nodes.engines.get(1)!.checkpoint()))!
@@ -104,7 +110,7 @@ describe("an engine whose epoch is over", () => {
   })
 
   it("takes part in a call that its peers opened before the client's request came", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of [1, 2, 3]) nodes.call(id, call("a"))
     nodes.settle()
     stand(nodes, 4, "over")
@@ -115,7 +121,7 @@ describe("an engine whose epoch is over", () => {
 
 describe("an engine in an announced epoch", () => {
   it("asks clients to wait, and takes its peers' messages", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", {}, [4])
+    const nodes = new EngineGroup(bracha, 4, "byzantine", {}, [4])
     for (const id of nodes.ids) nodes.call(id, call("a"))
     expect(told(nodes)).toEqual(["4: not_ready "])
     nodes.settle()
@@ -123,7 +129,7 @@ describe("an engine in an announced epoch", () => {
       kind: "epoch",
       status: { kind: "epoch", state: "active", next: new Uint8Array(0) }
     })
-    nodes.call(4, { ...call("a"), session: session(1) })
+    nodes.call(4, { ...call("a"), session: makeSession(1) })
     expect(nodes.answers()).toHaveLength(5)
     expect(nodes.answers().filter((answer) => answer.startsWith("4: {"))).toHaveLength(1)
   })

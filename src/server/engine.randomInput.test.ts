@@ -3,13 +3,13 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
 import { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
-import type { KeyedHandler } from "../../src/server/types/protocol.ts"
-import { worstCase } from "../../src/testing/invariants/worstCase.ts"
+import type { PhaseSpec } from "../../src/server/types/protocol.ts"
+import { computeMemoryBounds } from "../../src/testing/invariants/worstCase.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 import type { EpochStatus } from "../../src/wire/messages/epochState.ts"
 import type { CallKind } from "../../src/wire/messages/message.ts"
@@ -22,14 +22,14 @@ import {
   SESSIONS,
   TEXTS
 } from "../../test/support/arbitraryProtocol.ts"
-import { bytesOf, json } from "../../test/support/engines.ts"
+import { jsonCodec, latin1Bytes } from "../../test/support/engines.ts"
 
 const LIMITS_TINY: Limits = {
   ...LIMITS,
   windowCalls: 4,
   sessionsMax: 4,
   earlyVotesMax: 8,
-  runsMax: 3,
+  handlerRunsMax: 3,
   bodyBytesMax: 600,
   peerInFlightBytesMax: 1_200,
   sentLogBytesMax: 4_000
@@ -60,7 +60,7 @@ class Fuzz {
   boot(): Engine {
     this.engine = new Engine({
       self: 1,
-      system: makeSystem([1, 2, 3, 4], "byzantine"),
+      system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
       protocols: PROTOCOLS,
       limits: LIMITS_TINY,
       isEffect: (value: any) => value?.effect === true
@@ -117,8 +117,8 @@ class Fuzz {
     const bytes = encodeRecord({ entries })
     for (const entry of decodeRecord(bytes)!.entries) {
       if (entry.kind !== "lane") continue
-      if (entry.firstUnfinished < (this.own.get(entry.lane) ?? 1)) throw new Error("own went back")
-      this.own.set(entry.lane, entry.firstUnfinished)
+      if (entry.lowWatermark < (this.own.get(entry.lane) ?? 1)) throw new Error("own went back")
+      this.own.set(entry.lane, entry.lowWatermark)
     }
     if (this.random.chance(200)) this.log = [bytes]
   }
@@ -143,7 +143,7 @@ class Fuzz {
   }
   body(fixed?: object): Uint8Array {
     const { random } = this
-    if (random.chance(50)) return bytesOf(random.pick(["{", "null", "1", "", "[]"]))
+    if (random.chance(50)) return latin1Bytes(random.pick(["{", "null", "1", "", "[]"]))
     const junk = random.pick<unknown>([undefined, null, 1, "x", [], [null], {}, { kind: "reply" }])
     const call = random.pick<unknown>([
       undefined,
@@ -151,14 +151,14 @@ class Fuzz {
       {},
       { session: "x".repeat(22), index: 1, method: "multi" },
       {
-        session: bytesOf(random.pick(SESSIONS)),
+        session: latin1Bytes(random.pick(SESSIONS)),
         index: random.pick([1, 2, 1.5, -1, HUGE, "1"]),
         method: "multi"
       },
-      { session: bytesOf("short"), index: this.index(), method: "multi" },
-      { session: bytesOf(random.pick(SESSIONS)), index: this.number(), method: null }
+      { session: latin1Bytes("short"), index: this.index(), method: "multi" },
+      { session: latin1Bytes(random.pick(SESSIONS)), index: this.number(), method: null }
     ])
-    return json.encode({
+    return jsonCodec.encode({
       text: random.pick(TEXTS),
       junk,
       call,
@@ -194,7 +194,7 @@ class Fuzz {
       case 10:
         return { kind: "truncated", sequence: this.index() }
       case 11:
-        return { kind: "lagging", lane: name, firstUnfinished: this.index() }
+        return { kind: "lagging", lane: name, lowWatermark: this.index() }
       case 12:
         return this.status()
       case 0:
@@ -219,7 +219,7 @@ class Fuzz {
     const { random } = this
     const wild = random.chance(200)
     const phase = random.pick(METHODS.filter(({ call }) => call === "phase"))
-    const keyed: KeyedHandler = typeof phase.handler === "function" ? {} : phase.handler
+    const keyed: PhaseSpec = typeof phase.handler === "function" ? {} : phase.handler
     const lane = keyed.lane ?? random.pick(this.sessions)
     const near = lane === "views" ? 1 : (this.own.get(lane) ?? 1) + random.below(3)
     const [index, round] = wild ? [this.index(), random.pick([1, 2 ** 52 - 1])] : [near, this.round]
@@ -242,7 +242,7 @@ class Fuzz {
   status(): EpochStatus {
     const { random } = this
     const state = random.chance(50) ? random.pick(["closing", "over"] as const) : "active"
-    return { kind: "epoch", state, next: bytesOf(random.pick(["", "next"])) }
+    return { kind: "epoch", state, next: latin1Bytes(random.pick(["", "next"])) }
   }
 
   turn(): void {
@@ -304,7 +304,12 @@ class Fuzz {
 }
 
 /** Tables that random inputs try to fill, and how far they may. */
-const BOUNDS = worstCase(LIMITS_TINY, { members: 4, rows: 8, laneInstances: 3, applications: 1 })
+const BOUNDS = computeMemoryBounds(LIMITS_TINY, {
+  members: 4,
+  rows: 8,
+  laneInstances: 3,
+  applications: 1
+})
 
 /** The promise that a run broke, if any. */
 const broken = (seed: number, turns: number): string | undefined => {

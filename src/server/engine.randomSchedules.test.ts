@@ -4,9 +4,9 @@ import type { Limits } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import type { PeerMessage } from "../../src/wire/messages/message.ts"
-import { counterOf } from "../../test/support/counter.ts"
-import { bracha, Nodes, request } from "../../test/support/engines.ts"
-import { seedsOf } from "../../test/support/seeds.ts"
+import { makeCounter } from "../../test/support/counter.ts"
+import { bracha, EngineGroup, makeRequest } from "../../test/support/engines.ts"
+import { scaleSeeds } from "../../test/support/seeds.ts"
 
 interface Setup {
   readonly protocol: ProtocolSpec
@@ -22,7 +22,7 @@ interface Setup {
 
 class Schedule {
   readonly random: Prng
-  readonly nodes: Nodes
+  readonly nodes: EngineGroup
   readonly up = new Set<string>()
   private next = 1
   private readonly setup: Setup
@@ -32,7 +32,7 @@ class Schedule {
   constructor(setup: Setup, seed: number) {
     this.setup = setup
     this.random = new Prng(seed)
-    this.nodes = new Nodes(setup.protocol, setup.nodes, setup.model, setup.limits)
+    this.nodes = new EngineGroup(setup.protocol, setup.nodes, setup.model, setup.limits)
     for (const [a, b] of this.pairs()) this.up.add(`${a} ${b}`)
   }
 
@@ -72,7 +72,7 @@ class Schedule {
   call(index: number): void {
     for (const id of this.nodes.ids.slice(0, this.setup.reached)) {
       const more = { index, ackedBelow: Math.min(index, this.acked()) }
-      this.nodes.call(id, request(...this.setup.method, { text: `m${index}`, by: index }, more))
+      this.nodes.call(id, makeRequest(...this.setup.method, { text: `m${index}`, by: index }, more))
     }
   }
 
@@ -194,7 +194,7 @@ const tiny: Setup = {
   steps: 600
 }
 const slots: Setup = {
-  protocol: counterOf(2),
+  protocol: makeCounter(2),
   method: ["ctr", "add"],
   nodes: 3,
   model: "crash",
@@ -219,7 +219,7 @@ const setups: ReadonlyArray<readonly [name: string, setup: Setup]> = [
 describe("P5: messages of correct nodes reach all, as long as links come back", () => {
   it.each(setups)("%s", (_, setup) => {
     const failures: Array<string> = []
-    for (let seed = 1; seed <= seedsOf(8); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(8); seed++) {
       const failed = failure(setup, seed)
       if (failed !== undefined) failures.push(failed)
     }

@@ -1,32 +1,32 @@
 import { describe, expect, it } from "vitest"
 import type { Codec } from "../../src/server/types/protocol.ts"
-import { CALL_INDEX_MAX, laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { CALL_INDEX_MAX, decodeLane } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import {
   bracha,
-  bytesOf,
-  json,
-  Nodes,
-  protocolOf,
-  request,
-  session
+  EngineGroup,
+  jsonCodec,
+  latin1Bytes,
+  makeProtocol,
+  makeRequest,
+  makeSession
 } from "../../test/support/engines.ts"
 
 const envelope = (method: string, message: object, sequence: number): PhaseMessage => ({
   kind: "phase",
   sequence,
-  lane: session(1),
+  lane: makeSession(1),
   index: 1,
   method: methodId(`rb/${method}`),
   round: 0,
   ackedBelow: 1,
-  body: json.encode(message)
+  body: jsonCodec.encode(message)
 })
 
 describe("engine", () => {
   it("all correct nodes deliver a broadcast", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
-    for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     nodes.settle()
     expect(nodes.answers()).toEqual([1, 2, 3, 4].map((n) => `${n}: {"text":"a"}`))
   })
@@ -34,14 +34,14 @@ describe("engine", () => {
   it("a node decodes equal messages of a phase once, and different ones each", () => {
     const decoded: Array<string> = []
     const noted: Codec = {
-      ...json,
+      ...jsonCodec,
       decode: (bytes) => {
-        decoded.push(laneOfBytes(bytes))
-        return json.decode(bytes)
+        decoded.push(decodeLane(bytes))
+        return jsonCodec.decode(bytes)
       }
     }
     const methods = bracha.methods.map((method) => ({ ...method, input: noted }))
-    const nodes = new Nodes({ ...bracha, methods }, 4, "byzantine")
+    const nodes = new EngineGroup({ ...bracha, methods }, 4, "byzantine")
     const echo = (from: number, text: string) =>
       nodes.input(1, { kind: "message", from, message: envelope("echo", { text }, 1) })
     nodes.call(1, rb("a"))
@@ -52,13 +52,13 @@ describe("engine", () => {
   })
 })
 
-const rb = (text: string, more = {}) => request("rb", "broadcast", { text }, more)
+const rb = (text: string, more = {}) => makeRequest("rb", "broadcast", { text }, more)
 const delivered = (ids: ReadonlyArray<number>, text: string) =>
   ids.map((n) => `${n}: {"text":"${text}"}`)
 
 describe("sessions", () => {
   it("a retry gets the same final reply and runs nothing again", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.replies.length = 0
@@ -68,7 +68,7 @@ describe("sessions", () => {
   })
 
   it("the answer goes to the newest link, though an attempt over an older one comes later", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"), 8)
     nodes.call(1, rb("a"), 7)
     for (const id of [2, 3, 4]) nodes.call(id, rb("a"))
@@ -77,7 +77,7 @@ describe("sessions", () => {
   })
 
   it("an answer that exists before the client's own request waits for it", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of [1, 2, 3]) nodes.call(id, rb("a"))
     nodes.settle()
     expect(nodes.answers()).toEqual(delivered([1, 2, 3], "a"))
@@ -89,7 +89,7 @@ describe("sessions", () => {
   })
 
   it("a session takes calls up to the last index, and none above it", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     const last = { index: CALL_INDEX_MAX, ackedBelow: CALL_INDEX_MAX }
     for (const id of nodes.ids) nodes.call(id, rb("a", last))
     nodes.settle()
@@ -98,14 +98,14 @@ describe("sessions", () => {
   })
 
   it("other bytes under the same name are a conflict while the call is open", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     nodes.call(1, rb("b"))
     expect(nodes.answers()).toEqual(["1: conflict"])
   })
 
   it("an acknowledged call is refused, its reply freed", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.replies.length = 0
@@ -117,7 +117,7 @@ describe("sessions", () => {
   })
 
   it("a session opened at or below the expiry watermark never runs", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.boot(1, 1_000)
     nodes.call(1, rb("a"))
     expect(nodes.replies[0]!.reply).toMatchObject({
@@ -127,16 +127,16 @@ describe("sessions", () => {
   })
 
   it("a quarter of the sessions may come from the future, and others are too early", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { sessionsMax: 8 })
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { sessionsMax: 8 })
     nodes.atMs = 1_000 - 60_001
-    for (const n of [1, 2, 3]) nodes.call(1, rb("a", { session: session(n) }))
+    for (const n of [1, 2, 3]) nodes.call(1, rb("a", { session: makeSession(n) }))
     expect(nodes.answers()).toEqual(["1: too_early"])
   })
 
   it("a full table of sessions is overloaded, and hurts no known session", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { sessionsMax: 1 })
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { sessionsMax: 1 })
     for (const id of nodes.ids) nodes.call(id, rb("a"))
-    nodes.call(1, rb("a", { session: session(2) }))
+    nodes.call(1, rb("a", { session: makeSession(2) }))
     nodes.settle()
     expect(nodes.answers()).toEqual([...delivered([1, 2, 3, 4], "a"), "1: overloaded"].sort())
   })
@@ -144,7 +144,7 @@ describe("sessions", () => {
 
 describe("sent messages", () => {
   it("a message that a broken link lost is sent again when the link is back", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     for (const id of [1, 2, 3]) nodes.cut(id, 4)
     nodes.settle()
@@ -154,7 +154,7 @@ describe("sent messages", () => {
   })
 
   it("a restarted node gets again the messages that it had not finished", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle((_, to) => to !== 4)
     for (const id of [1, 2, 3]) nodes.cut(id, 4)
@@ -166,7 +166,7 @@ describe("sent messages", () => {
   })
 
   it("the sent log is empty once every member has finished", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.settle()
     nodes.settle()
@@ -174,27 +174,28 @@ describe("sent messages", () => {
   })
 
   it("a message to its author alone is sent to nobody", () => {
-    const alone = protocolOf("a", {
+    const alone = makeProtocol("a", {
       call: ["multiparty", ({ self, message, forward }) => forward.note(message, { to: self })],
       note: ["phase", ({ message, reply }) => reply(message)]
     })
-    const nodes = new Nodes(alone, 4, "byzantine")
-    for (const id of nodes.ids) nodes.call(id, request("a", "call", { text: "a" }))
+    const nodes = new EngineGroup(alone, 4, "byzantine")
+    for (const id of nodes.ids) nodes.call(id, makeRequest("a", "call", { text: "a" }))
     nodes.settle()
-    for (const id of nodes.ids) nodes.call(id, request("a", "call", { text: "a" }, { index: 2 }))
+    for (const id of nodes.ids)
+      nodes.call(id, makeRequest("a", "call", { text: "a" }, { index: 2 }))
     nodes.settle()
     expect(nodes.answers()).toEqual([1, 1, 2, 2, 3, 3, 4, 4].map((n) => `${n}: {"text":"a"}`))
     for (const id of nodes.ids) expect(nodes.engines.get(id)!.size()["sent"]).toBe(0)
   })
 
   it("messages for others take no room in flight to a peer", () => {
-    const told = protocolOf("t", {
+    const told = makeProtocol("t", {
       call: ["multiparty", ({ message, forward }) => forward.note(message, { to: message.to })],
       note: ["phase", ({ message, reply, wait }) => (message.open ? wait : reply(message))]
     })
-    const nodes = new Nodes(told, 3, "crash", { peerInFlightBytesMax: 400 })
+    const nodes = new EngineGroup(told, 3, "crash", { peerInFlightBytesMax: 400 })
     const call = (index: number, to: number | string, open = false): void =>
-      nodes.call(1, request("t", "call", { to, open }, { index }))
+      nodes.call(1, makeRequest("t", "call", { to, open }, { index }))
     // Unfinished at node 3, so that the messages after it are not finished there either.
     call(1, "all", true)
     for (let index = 2; index <= 20; index++) call(index, 2)
@@ -215,7 +216,7 @@ describe("sent messages", () => {
   })
 
   it("a peer cannot have received a message that was never sent to it", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.settle()
     nodes.call(1, rb("a"))
     for (const from of [2, 3, 4]) {
@@ -231,7 +232,7 @@ describe("sent messages", () => {
   })
 
   it("a full sent log refuses new calls and finishes the open ones", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { sentLogBytesMax: 100 })
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { sentLogBytesMax: 100 })
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     for (const id of [2, 3, 4]) nodes.cut(1, id)
     nodes.call(1, rb("b", { index: 2 }))
@@ -245,7 +246,7 @@ describe("sent messages", () => {
 
 describe("votes", () => {
   it("a second value of one author is evidence and does not count", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     const echo = (text: string, sequence: number) =>
       nodes.input(1, { kind: "message", from: 2, message: envelope("echo", { text }, sequence) })
@@ -258,29 +259,29 @@ describe("votes", () => {
   })
 
   it("bytes that do not decode are dropped and counted", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     nodes.input(1, {
       kind: "message",
       from: 2,
-      message: { ...envelope("echo", {}, 1), body: bytesOf("{") }
+      message: { ...envelope("echo", {}, 1), body: latin1Bytes("{") }
     })
     nodes.input(1, {
       kind: "message",
       from: 2,
-      message: { ...envelope("echo", {}, 2), body: bytesOf("null") }
+      message: { ...envelope("echo", {}, 2), body: latin1Bytes("null") }
     })
     nodes.input(1, { kind: "message", from: 2, message: { ...envelope("nope", {}, 3) } })
     expect(nodes.engines.get(1)!.counters).toMatchObject({ malformed: 2, agree_on_threw: 1 })
   })
 
   it("one member alone opens no instance in a Byzantine group", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { earlyVotesMax: 2048 })
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { earlyVotesMax: 2048 })
     for (let i = 1; i <= 5_000; i++) {
       nodes.input(1, {
         kind: "message",
         from: 2,
-        message: { ...envelope("echo", { text: "a" }, i), lane: session(3), index: i }
+        message: { ...envelope("echo", { text: "a" }, i), lane: makeSession(3), index: i }
       })
     }
     expect(nodes.engines.get(1)!.size()).toMatchObject({
@@ -291,7 +292,7 @@ describe("votes", () => {
   })
 
   it("dropped early votes are asked for again when there is room", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { windowCalls: 64, earlyVotesMax: 64 })
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { windowCalls: 64, earlyVotesMax: 64 })
     for (let index = 1; index <= 64; index++) {
       for (const id of [1, 2, 3]) nodes.call(id, rb(`m${index}`, { index }))
     }
@@ -308,7 +309,7 @@ describe("votes", () => {
 
 describe("handlers", () => {
   it("a throw poisons its instance and hurts nothing else", () => {
-    const boom = protocolOf("rb", {
+    const boom = makeProtocol("rb", {
       broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
       echo: [
         "phase",
@@ -318,7 +319,7 @@ describe("handlers", () => {
         }
       ]
     })
-    const nodes = new Nodes(boom, 1, "crash")
+    const nodes = new EngineGroup(boom, 1, "crash")
     nodes.call(1, rb("boom"))
     nodes.call(1, rb("fine", { index: 2 }))
     expect(nodes.answers()).toEqual(["1: poisoned"])
@@ -326,7 +327,7 @@ describe("handlers", () => {
   })
 
   it("a step with an undeclared forward changes nothing, not even by its other directives", () => {
-    const wrong = protocolOf("rb", {
+    const wrong = makeProtocol("rb", {
       broadcast: [
         "multiparty",
         ({ message, forward }) => [
@@ -336,7 +337,7 @@ describe("handlers", () => {
       ],
       echo: ["phase", ({ wait }) => wait]
     })
-    const nodes = new Nodes(wrong, 3, "crash")
+    const nodes = new EngineGroup(wrong, 3, "crash")
     nodes.call(1, rb("a"))
     expect(nodes.answers()).toEqual(["1: poisoned"])
     expect(
@@ -348,8 +349,10 @@ describe("handlers", () => {
   })
 
   it("calls without phases are answered at once and leave no trace in the log", () => {
-    const echo = protocolOf("rb", { broadcast: ["quorum", ({ message, reply }) => reply(message)] })
-    const nodes = new Nodes(echo, 3, "crash")
+    const echo = makeProtocol("rb", {
+      broadcast: ["quorum", ({ message, reply }) => reply(message)]
+    })
+    const nodes = new EngineGroup(echo, 3, "crash")
     nodes.call(1, rb("a"))
     expect(nodes.answers()).toEqual(delivered([1], "a"))
     expect(nodes.logs.get(1)).toEqual([])

@@ -1,48 +1,54 @@
 import { describe, expect, it } from "vitest"
 import { runLaneHook } from "../../src/server/steps.ts"
 import type { StatefulSpec } from "../../src/server/types/protocol.ts"
-import { json, type Methods, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  type Methods,
+  makeProtocol,
+  makeRequest
+} from "../../test/support/engines.ts"
 
-const seen = (nodes: Nodes): ReadonlyArray<string> =>
+const seen = (nodes: EngineGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ from, output }) =>
     output.kind === "store"
       ? output.record.entries.flatMap((e) =>
-          e.kind === "stored" ? [`${from}: ${json.decode(e.body)["saw" as never]}`] : []
+          e.kind === "stored" ? [`${from}: ${jsonCodec.decode(e.body)["saw" as never]}`] : []
         )
       : []
   )
-const reports = (nodes: Nodes): ReadonlyArray<string> =>
+const reports = (nodes: EngineGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
 
 const beat: Methods = {
-  ask: ["multiparty", ({ message, arm }) => arm(message.timer, message.ms)],
+  ask: ["multiparty", ({ message, setTimer }) => setTimer(message.timer, message.ms)],
   beat: [
     "phase",
     {
       lane: "beats",
       index: (m) => m.n,
-      each: ({ message, author, store }) => store({ saw: `beat ${message.n} of ${author}` })
+      each: ({ message, author, persist }) => persist({ saw: `beat ${message.n} of ${author}` })
     }
   ]
 }
 const stateful: StatefulSpec = {
   state: () => ({}),
-  record: json,
+  record: jsonCodec,
   evolve: () => {},
   lanes: { beats: { window: 8 } },
   timers: {
-    a: ({ store }) => store({ saw: "a" }),
-    b: ({ store, arm }) => [store({ saw: "b" }), arm("a", 1_000)],
-    again: ({ store, arm }) => [store({ saw: "again" }), arm("again", 0)],
+    a: ({ persist }) => persist({ saw: "a" }),
+    b: ({ persist, setTimer }) => [persist({ saw: "b" }), setTimer("a", 1_000)],
+    again: ({ persist, setTimer }) => [persist({ saw: "again" }), setTimer("again", 0)],
     forwards: ({ forward, self }) => forward.beat({ n: self })
   }
 }
 const ask = (index: number, timer: string, ms: number, more = {}) =>
-  request("t", "ask", { timer, ms, ...more }, { index })
+  makeRequest("t", "ask", { timer, ms, ...more }, { index })
 
-const one = (more: StatefulSpec = {}): Nodes =>
-  new Nodes(protocolOf("t", beat, { ...stateful, ...more }), 1, "crash")
-const turn = (nodes: Nodes, afterMs: number): void => {
+const one = (more: StatefulSpec = {}): EngineGroup =>
+  new EngineGroup(makeProtocol("t", beat, { ...stateful, ...more }), 1, "crash")
+const turn = (nodes: EngineGroup, afterMs: number): void => {
   nodes.atMs += afterMs
   nodes.input(1, { kind: "turnEnd" })
 }
@@ -61,10 +67,10 @@ describe("timers", () => {
   })
 
   it("get what the last arm gave them", () => {
-    const timers = { a: ({ argument, store }: any) => store({ saw: argument }) }
+    const timers = { a: ({ argument, persist }: any) => persist({ saw: argument }) }
     const nodes = one({
       timers,
-      booted: ({ arm }) => [arm("a", 10, "early"), arm("a", 20, "late")]
+      onStart: ({ setTimer }) => [setTimer("a", 10, "early"), setTimer("a", 20, "late")]
     })
     turn(nodes, 20)
     expect(seen(nodes)).toEqual(["1: late"])
@@ -97,7 +103,7 @@ describe("timers", () => {
   })
 
   it("a timer's forward opens instances here and at the others", () => {
-    const nodes = new Nodes(protocolOf("t", beat, stateful), 3, "crash")
+    const nodes = new EngineGroup(makeProtocol("t", beat, stateful), 3, "crash")
     nodes.call(2, ask(1, "forwards", 5))
     nodes.atMs += 5
     nodes.settle()
@@ -125,16 +131,16 @@ describe("timers", () => {
 })
 
 describe("hooks", () => {
-  it("booted runs after each start, once the log is replayed", () => {
-    const nodes = one({ booted: ({ arm }) => arm("a", 50) })
+  it("onStart runs after each start, once the log is replayed", () => {
+    const nodes = one({ onStart: ({ setTimer }) => setTimer("a", 50) })
     turn(nodes, 50)
     nodes.boot(1)
     turn(nodes, 50)
     expect(seen(nodes)).toEqual(["1: a", "1: a"])
   })
 
-  it("turnEnd runs once after a turn in which a handler ran, timers too", () => {
-    const nodes = one({ turnEnd: ({ store }) => store({ saw: "turn" }) })
+  it("onTurnEnd runs once after a turn in which a handler ran, timers too", () => {
+    const nodes = one({ onTurnEnd: ({ persist }) => persist({ saw: "turn" }) })
     turn(nodes, 0)
     for (const index of [1, 2, 3]) nodes.call(1, ask(index, "a", 5))
     turn(nodes, 0)
@@ -145,16 +151,17 @@ describe("hooks", () => {
     expect(seen(nodes)).toEqual(["1: turn", "1: a", "1: turn"])
   })
 
-  it("lagging and installed reach the protocol that declares the lane", () => {
+  it("onLagging and onSnapshotInstalled reach the protocol that declares the lane", () => {
     const nodes = one({
-      lagging: ({ lane, firstUnfinished, store }) =>
-        store({ saw: `lagging ${lane} ${firstUnfinished}` }),
-      installed: ({ lane, index, store }) => store({ saw: `installed ${lane} ${index}` })
+      onLagging: ({ lane, lowWatermark, persist }) =>
+        persist({ saw: `lagging ${lane} ${lowWatermark}` }),
+      onSnapshotInstalled: ({ lane, index, persist }) =>
+        persist({ saw: `installed ${lane} ${index}` })
     })
     const { state } = nodes.engines.get(1)!
-    runLaneHook(state, "lagging", "beats", { firstUnfinished: 7 })
-    runLaneHook(state, "lagging", "others", { firstUnfinished: 7 })
-    runLaneHook(state, "installed", "beats", { index: 9 })
+    runLaneHook(state, "onLagging", "beats", { lowWatermark: 7 })
+    runLaneHook(state, "onLagging", "others", { lowWatermark: 7 })
+    runLaneHook(state, "onSnapshotInstalled", "beats", { index: 9 })
     turn(nodes, 0)
     expect(seen(nodes)).toEqual(["1: lagging beats 7", "1: installed beats 9"])
   })
@@ -163,23 +170,26 @@ describe("hooks", () => {
     const broken = (): never => {
       throw new Error("oh")
     }
-    const nodes = one({ booted: broken, timers: { ...stateful.timers, b: broken } })
+    const nodes = one({ onStart: broken, timers: { ...stateful.timers, b: broken } })
     nodes.call(1, ask(1, "b", 1))
     nodes.call(1, ask(2, "a", 1))
     turn(nodes, 1)
-    expect(reports(nodes)).toEqual(["t hook booted threw: Error: oh", "t timer b threw: Error: oh"])
+    expect(reports(nodes)).toEqual([
+      "t hook onStart threw: Error: oh",
+      "t timer b threw: Error: oh"
+    ])
     expect(seen(nodes)).toEqual(["1: a"])
   })
 
   it("a timer whose handler threw fires again after the same time, at least a tick", () => {
-    const fails = ({ state, store }: any) => {
+    const fails = ({ state, persist }: any) => {
       if (state.calm !== true) throw new Error("oh")
-      return store({ saw: "b" })
+      return persist({ saw: "b" })
     }
     const evolve = (state: any, { calm }: any) => void (state.calm ||= calm)
     const nodes = one({
       evolve,
-      timers: { ...stateful.timers, b: fails, calm: ({ store }: any) => store({ calm: true }) }
+      timers: { ...stateful.timers, b: fails, calm: ({ persist }: any) => persist({ calm: true }) }
     })
     nodes.call(1, ask(1, "b", 100))
     nodes.call(1, ask(2, "calm", 150))
@@ -192,17 +202,17 @@ describe("hooks", () => {
   })
 
   it("without lanes a hook has no instance to forward in", () => {
-    const nodes = new Nodes(
-      protocolOf(
+    const nodes = new EngineGroup(
+      makeProtocol(
         "t",
         { go: ["multiparty", () => []], ping: ["phase", () => []] },
         {
-          booted: ({ forward }) => forward.ping({})
+          onStart: ({ forward }) => forward.ping({})
         }
       ),
       1,
       "crash"
     )
-    expect(reports(nodes)).toEqual(["t hook booted forwards to ping, which needs a lane here"])
+    expect(reports(nodes)).toEqual(["t hook onStart forwards to ping, which needs a lane here"])
   })
 })

@@ -1,12 +1,12 @@
 /** Lanes with `rounds: "latest"`: views and ballots, in an instance that never finishes. */
 import { describe, expect, it } from "vitest"
 import { ProtocolLane } from "../../src/server/lanes.ts"
-import { SentMessages } from "../../src/server/sentLog.ts"
+import { SentLog } from "../../src/server/sentLog.ts"
 import { isSession } from "../../src/wire/messages/laneKey.ts"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 /** `vote` sends a value in a view. Each node reports when two agree on it. */
-const views = protocolOf(
+const views = makeProtocol(
   "v",
   {
     vote: [
@@ -31,32 +31,32 @@ const views = protocolOf(
     ],
     two: [
       "phase",
-      { lane: "log", index: (m) => m.round, each: ({ message, store }) => store(message) }
+      { lane: "log", index: (m) => m.round, each: ({ message, persist }) => persist(message) }
     ]
   },
   {
     state: () => ({}),
-    record: json,
+    record: jsonCodec,
     evolve: () => {},
     lanes: { views: { rounds: "latest" }, log: { window: 64 } }
   }
 )
 let calls = 0
-const vote = (nodes: Nodes, id: number, ...list: ReadonlyArray<object>): void =>
-  nodes.call(id, request("v", "vote", { list }, { index: ++calls }))
+const vote = (nodes: EngineGroup, id: number, ...list: ReadonlyArray<object>): void =>
+  nodes.call(id, makeRequest("v", "vote", { list }, { index: ++calls }))
 const view = (round: number, value = "a", to?: number) => ({ round, value, to })
 /** Rounds in which the node saw two agree. */
-const agreed = (nodes: Nodes, id: number): ReadonlyArray<string> =>
+const agreed = (nodes: EngineGroup, id: number): ReadonlyArray<string> =>
   nodes.logs
     .get(id)!
     .flatMap(({ entries }) => entries)
-    .flatMap((e) => (e.kind === "phase" && e.lane === "log" ? [json.decode(e.body)] : []))
+    .flatMap((e) => (e.kind === "phase" && e.lane === "log" ? [jsonCodec.decode(e.body)] : []))
     .map((m: any) => `${m.round}${m.value}`)
-const counted = (nodes: Nodes, id: number, what: string) =>
+const counted = (nodes: EngineGroup, id: number, what: string) =>
   nodes.engines.get(id)!.counters[what] ?? 0
-const started = (n = 3): Nodes => {
+const started = (n = 3): EngineGroup => {
   calls = 0
-  return new Nodes(views, n, "crash")
+  return new EngineGroup(views, n, "crash")
 }
 
 describe("latest rounds", () => {
@@ -73,7 +73,7 @@ describe("latest rounds", () => {
 
   it.each([2 ** 32, 2 ** 43, 2 ** 52 - 2])("keeps phases and rounds apart in round %i", (round) => {
     const instance = new ProtocolLane("views", { rounds: "latest" }).instance(1)
-    const node = { self: 1, rank: 0, sent: new SentMessages(), system: { size: 3 } }
+    const node = { self: 1, rank: 0, sent: new SentLog(), system: { size: 3 } }
     instance.voteSet(0, round + 1, 0, node)
     instance.voteSet(1, round, 1, node)
     instance.voteSet(0, round, 1, node)
@@ -200,6 +200,6 @@ describe("latest rounds", () => {
     [{ views: { window: 4, rounds: "last" } }, 'needs rounds from 1 to 128, or "latest"']
   ])("a lane that cannot be is refused at the start: %j", (lanes, message) => {
     const stateful = { ...views.stateful!, lanes: { ...lanes, log: { window: 1 } } as never }
-    expect(() => new Nodes({ ...views, stateful: stateful }, 3, "crash")).toThrow(message)
+    expect(() => new EngineGroup({ ...views, stateful: stateful }, 3, "crash")).toThrow(message)
   })
 })

@@ -1,25 +1,25 @@
-/** Lanes with `finishBelow: true`: instances stay open until the protocol raises the mark. */
+/** Lanes with `manualWatermark: true`: instances stay open until the protocol raises the mark. */
 import { describe, expect, it } from "vitest"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 /** `do` votes or sets the low-water mark. Two equal votes of a round decide. */
-const slots = protocolOf(
+const slots = makeProtocol(
   "s",
   {
     do: [
       "multiparty",
-      ({ message, forward, finishBelow, wait, lanes }) =>
+      ({ message, forward, setLowWatermark, wait, lanes }) =>
         message.view
           ? forward.seen({
-              firstUnfinished: lanes.slots.firstUnfinished,
+              lowWatermark: lanes.slots.lowWatermark,
               last: lanes.slots.last,
               applied: lanes.slots.applied
             })
           : message.vote
             ? forward.vote(message.vote)
             : message.mark
-              ? finishBelow(...(message.mark as [string, number]))
+              ? setLowWatermark(...(message.mark as [string, number]))
               : wait
     ],
     vote: [
@@ -36,37 +36,37 @@ const slots = protocolOf(
   },
   {
     lanes: {
-      slots: { window: 4, finishBelow: true, rounds: "latest" },
+      slots: { window: 4, manualWatermark: true, rounds: "latest" },
       seen: { rounds: "latest" },
       plain: { window: 4 }
     },
-    application: {
-      command: json,
+    stateMachine: {
+      command: jsonCodec,
       initial: () => [] as Array<string>,
       apply: (state, command) => void state.push(command.value) as undefined
     }
   }
 )
 let calls = 0
-const start = (): Nodes => {
+const start = (): EngineGroup => {
   calls = 0
-  return new Nodes(slots, 3, "crash")
+  return new EngineGroup(slots, 3, "crash")
 }
-const ask = (nodes: Nodes, id: number, message: object): void =>
-  nodes.call(id, request("s", "do", message, { index: ++calls }))
-const vote = (nodes: Nodes, id: number, slot: number, round = 0, value = `v${slot}`): void =>
+const ask = (nodes: EngineGroup, id: number, message: object): void =>
+  nodes.call(id, makeRequest("s", "do", message, { index: ++calls }))
+const vote = (nodes: EngineGroup, id: number, slot: number, round = 0, value = `v${slot}`): void =>
   ask(nodes, id, { vote: { slot, round, value } })
-const raise = (nodes: Nodes, id: number, index: number, lane = "slots"): void =>
+const raise = (nodes: EngineGroup, id: number, index: number, lane = "slots"): void =>
   ask(nodes, id, { mark: [lane, index] })
-const decide = (nodes: Nodes, ...list: ReadonlyArray<number>): void => {
+const decide = (nodes: EngineGroup, ...list: ReadonlyArray<number>): void => {
   for (const slot of list) for (const id of [1, 2]) vote(nodes, id, slot)
   nodes.settle()
 }
-const laneOf = (nodes: Nodes, id: number) => {
-  const { firstUnfinished, applied, open } = (nodes.engines.get(id) as any).state.lanes.get("slots")
-  return { firstUnfinished, applied, open: open.keys() }
+const laneOf = (nodes: EngineGroup, id: number) => {
+  const { lowWatermark, applied, open } = (nodes.engines.get(id) as any).state.lanes.get("slots")
+  return { lowWatermark, applied, open: open.keys() }
 }
-const reports = (nodes: Nodes): ReadonlyArray<string> =>
+const reports = (nodes: EngineGroup): ReadonlyArray<string> =>
   nodes.outputs.flatMap(({ output }) =>
     output.kind === "report" ? [output.detail] : output.kind === "halt" ? [output.reason] : []
   )
@@ -75,11 +75,11 @@ describe("a low-water mark that the protocol sets", () => {
   it("moves only by the directive: decided and applied instances stay open", () => {
     const nodes = start()
     decide(nodes, 1, 2)
-    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 1, applied: 2, open: [1, 2] })
+    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 1, applied: 2, open: [1, 2] })
     raise(nodes, 3, 2)
-    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 2, applied: 2, open: [2] })
+    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 2, applied: 2, open: [2] })
     raise(nodes, 3, 1)
-    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 2, applied: 2, open: [2] })
+    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 2, applied: 2, open: [2] })
   })
 
   it("a decided slot still votes: a higher round may need this node's vote", () => {
@@ -120,7 +120,7 @@ describe("a low-water mark that the protocol sets", () => {
     raise(nodes, 1, 5)
     vote(nodes, 1, 5)
     expect(refused()).toBe(2)
-    expect(laneOf(nodes, 1).firstUnfinished).toBe(5)
+    expect(laneOf(nodes, 1).lowWatermark).toBe(5)
   })
 
   it("messages above the window come again once the mark has moved", () => {
@@ -131,7 +131,7 @@ describe("a low-water mark that the protocol sets", () => {
     expect(laneOf(nodes, 3).applied).toBe(4)
     raise(nodes, 3, 5)
     nodes.settle()
-    expect(laneOf(nodes, 3)).toEqual({ firstUnfinished: 5, applied: 6, open: [5, 6] })
+    expect(laneOf(nodes, 3)).toEqual({ lowWatermark: 5, applied: 6, open: [5, 6] })
   })
 
   it("is logged, and kept by a restart", () => {
@@ -143,12 +143,12 @@ describe("a low-water mark that the protocol sets", () => {
       { kind: "lowWaterMark", lane: "slots", index: 3 }
     ])
     nodes.boot(1)
-    expect(laneOf(nodes, 1)).toEqual({ firstUnfinished: 3, applied: 2, open: [] })
+    expect(laneOf(nodes, 1)).toEqual({ lowWatermark: 3, applied: 2, open: [] })
   })
 
   it.each([
-    ["plain", 1, 'sets the low-water mark of "plain", which is no lane with finishBelow: true'],
-    ["none", 1, 'sets the low-water mark of "none", which is no lane with finishBelow: true'],
+    ["plain", 1, 'sets the low-water mark of "plain", which is no lane with manualWatermark: true'],
+    ["none", 1, 'sets the low-water mark of "none", which is no lane with manualWatermark: true'],
     ["slots", 0, 'sets the low-water mark of "slots" at 0; indexes start at 1'],
     ["slots", 2, 'sets the low-water mark of "slots" at 2, above what is applied']
   ])("what cannot be is its author's mistake: %s at %i", (lane, index, message) => {
@@ -166,8 +166,8 @@ describe("a low-water mark that the protocol sets", () => {
       .get(1)!
       .flatMap(({ entries }) => entries)
       .at(-1)
-    expect(sent?.kind === "phase" && json.decode(sent.body)).toEqual({
-      firstUnfinished: 2,
+    expect(sent?.kind === "phase" && jsonCodec.decode(sent.body)).toEqual({
+      lowWatermark: 2,
       last: 5,
       applied: 2
     })

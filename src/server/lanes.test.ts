@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest"
 import type { Codec } from "../../src/server/types/protocol.ts"
-import { counterOf } from "../../test/support/counter.ts"
-import { json, Nodes, request } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/counter.ts"
+import { EngineGroup, jsonCodec, makeRequest } from "../../test/support/engines.ts"
 
-const counter = counterOf(4)
-const add = (index: number, by = 1) => request("ctr", "add", { by }, { index })
+const counter = makeCounter(4)
+const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })
 
 describe("protocol lanes", () => {
   it("decided commands run in order on every node, and their results are the replies", () => {
-    const nodes = new Nodes(counter, 3, "crash")
+    const nodes = new EngineGroup(counter, 3, "crash")
     for (const index of [1, 2, 3]) for (const id of nodes.ids) nodes.call(id, add(index, index))
     nodes.settle()
     const totals = [1, 3, 6].flatMap((total) => nodes.ids.map((n) => `${n}: {"total":${total}}`))
@@ -17,7 +17,7 @@ describe("protocol lanes", () => {
   })
 
   it("a full window refuses calls, and moves as indexes are applied", () => {
-    const nodes = new Nodes(counter, 3, "crash")
+    const nodes = new EngineGroup(counter, 3, "crash")
     for (let index = 1; index <= 6; index++) nodes.call(1, add(index))
     expect(nodes.answers()).toEqual(["1: overloaded", "1: overloaded"])
     nodes.settle()
@@ -27,7 +27,7 @@ describe("protocol lanes", () => {
   })
 
   it("a node whose window stays full says so once", () => {
-    const nodes = new Nodes(counter, 3, "crash")
+    const nodes = new EngineGroup(counter, 3, "crash")
     const reports = () =>
       nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
     for (const id of [2, 3]) nodes.cut(1, id)
@@ -42,7 +42,7 @@ describe("protocol lanes", () => {
   })
 
   it("a node that was away catches up with everything, in order", () => {
-    const nodes = new Nodes(counter, 3, "crash")
+    const nodes = new EngineGroup(counter, 3, "crash")
     for (const id of [1, 2]) nodes.cut(id, 3)
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
@@ -60,7 +60,7 @@ describe("protocol lanes", () => {
   })
 
   it("after a restart the application is rebuilt and a retry gets the same reply", () => {
-    const nodes = new Nodes(counter, 3, "crash")
+    const nodes = new EngineGroup(counter, 3, "crash")
     for (const index of [1, 2]) nodes.call(1, add(index))
     nodes.settle()
     nodes.boot(1)
@@ -75,14 +75,14 @@ describe("protocol lanes", () => {
 
   it("a result that is no reply fails its call alone, on every node alike", () => {
     const output: Codec = {
-      ...json,
+      ...jsonCodec,
       encode: (message: any) => {
         if (message.total === 1) throw new Error("no")
-        return message.total === 2 ? new Uint8Array(1_000) : json.encode(message)
+        return message.total === 2 ? new Uint8Array(1_000) : jsonCodec.encode(message)
       }
     }
     const methods = counter.methods.map((method) => ({ ...method, output }))
-    const nodes = new Nodes({ ...counter, methods }, 3, "crash", { bodyBytesMax: 500 })
+    const nodes = new EngineGroup({ ...counter, methods }, 3, "crash", { bodyBytesMax: 500 })
     for (const index of [1, 2, 3]) nodes.call(1, add(index))
     nodes.settle()
     expect(nodes.answers()).toEqual(["1: poisoned", "1: poisoned", '1: {"total":3}'])
@@ -94,15 +94,15 @@ describe("protocol lanes", () => {
       ...counter,
       stateful: {
         ...counter.stateful!,
-        application: {
-          ...counter.stateful!.application!,
+        stateMachine: {
+          ...counter.stateful!.stateMachine!,
           apply: () => {
             throw new Error("no")
           }
         }
       }
     }
-    const nodes = new Nodes(broken, 1, "crash")
+    const nodes = new EngineGroup(broken, 1, "crash")
     nodes.call(1, add(1))
     expect(nodes.outputs.filter(({ output }) => output.kind === "halt")).toMatchObject([
       { output: { reason: "the application threw at slots/1: Error: no" } }
@@ -116,6 +116,6 @@ describe("protocol lanes", () => {
     ["No", { window: 4 }, 'lane "No" of ctr must match /^[a-z][a-zA-Z0-9]{0,19}$/']
   ])("a lane beyond the limits is refused at the start: %s %j", (name, lane, message) => {
     const stateful = { ...counter.stateful!, lanes: { [name]: lane } }
-    expect(() => new Nodes({ ...counter, stateful: stateful }, 3, "crash")).toThrow(message)
+    expect(() => new EngineGroup({ ...counter, stateful: stateful }, 3, "crash")).toThrow(message)
   })
 })

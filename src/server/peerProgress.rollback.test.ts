@@ -1,11 +1,11 @@
 /** How far members have heard each other, which shows an older copy of a log. */
 import { expect, it } from "vitest"
-import { bracha, Nodes, request } from "../../test/support/engines.ts"
+import { bracha, EngineGroup, makeRequest } from "../../test/support/engines.ts"
 
 it("a checkpoint that was written without links does not hide later messages", () => {
-  const nodes = new Nodes(bracha, 4, "byzantine")
+  const nodes = new EngineGroup(bracha, 4, "byzantine")
   const say = (index: number) => {
-    nodes.call(1, request("rb", "broadcast", { text: "a" }, { index }))
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }, { index }))
     nodes.settle()
   }
   say(1)
@@ -14,8 +14,8 @@ it("a checkpoint that was written without links does not hide later messages", (
   nodes.logs.set(1, [nodes.engines.get(1)!.checkpoint()])
   for (const id of [2, 3, 4]) nodes.link(1, id)
   say(2)
-  const heard = nodes.engines.get(2)!.heard(1).from
+  const heard = nodes.engines.get(2)!.getHeard(1).from
   expect(heard).toBe(2)
   nodes.boot(1)
-  expect(nodes.engines.get(1)!.heard(2).by).toBeGreaterThanOrEqual(heard)
+  expect(nodes.engines.get(1)!.getHeard(2).by).toBeGreaterThanOrEqual(heard)
 })

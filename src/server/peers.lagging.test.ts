@@ -1,11 +1,18 @@
 /** Truncated messages: nodes that lag, and calls that are lost. */
 import { describe, expect, it } from "vitest"
 import type { PeerMessage } from "../../src/wire/messages/message.ts"
-import { bracha, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
 /** Slots that finish once every node has voted, and a hook that notes its events. */
 const slots = (heard: Array<number>) =>
-  protocolOf(
+  makeProtocol(
     "sl",
     {
       go: [
@@ -24,27 +31,27 @@ const slots = (heard: Array<number>) =>
     },
     {
       lanes: { slots: { window: 8 } },
-      deliver: { message: json, to: () => {} },
-      lagging: ({ firstUnfinished, wait }) => {
-        heard.push(firstUnfinished)
+      deliver: { message: jsonCodec, to: () => {} },
+      onLagging: ({ lowWatermark, wait }) => {
+        heard.push(lowWatermark)
         return wait
       }
     }
   )
 
-const lagging = (firstUnfinished: number): PeerMessage => ({
+const lagging = (lowWatermark: number): PeerMessage => ({
   kind: "lagging",
   lane: "slots",
-  firstUnfinished
+  lowWatermark
 })
 
 describe("a node that is told that it lags", () => {
   const told = (model: "crash" | "byzantine", claims: ReadonlyArray<readonly [number, number]>) => {
     const heard: Array<number> = []
-    const nodes = new Nodes(slots(heard), 4, model)
+    const nodes = new EngineGroup(slots(heard), 4, model)
     nodes.settle()
-    for (const [from, firstUnfinished] of claims) {
-      nodes.input(1, { kind: "message", from, message: lagging(firstUnfinished) })
+    for (const [from, lowWatermark] of claims) {
+      nodes.input(1, { kind: "message", from, message: lagging(lowWatermark) })
     }
     for (let i = 0; i < 3; i++) nodes.input(1, { kind: "tick" })
     expect(nodes.engines.get(1)!.isLagging).toBe(heard.length > 0)
@@ -68,12 +75,13 @@ describe("a node that is told that it lags", () => {
 
 describe("a full sent log", () => {
   /** Node 4 is away while the others finish calls. */
-  const group = (): Nodes => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
+  const group = (): EngineGroup => {
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
     for (const other of [1, 2, 3]) nodes.cut(other, 4)
     for (let index = 1; index <= 60; index++) {
       const more = { index, ackedBelow: index }
-      for (const id of [1, 2, 3]) nodes.call(id, request("rb", "broadcast", { text: "a" }, more))
+      for (const id of [1, 2, 3])
+        nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }, more))
       nodes.settle()
     }
     return nodes
@@ -98,28 +106,34 @@ describe("a full sent log", () => {
     nodes.cut(3, 1)
     nodes.cut(3, 2)
     nodes.cut(3, 4)
-    const more = { session: session(2), index: 1 }
-    for (const id of [1, 2, 4]) nodes.call(id, request("rb", "broadcast", { text: "b" }, more), 9)
+    const more = { session: makeSession(2), index: 1 }
+    for (const id of [1, 2, 4])
+      nodes.call(id, makeRequest("rb", "broadcast", { text: "b" }, more), 9)
     nodes.settle()
     const late = nodes.replies.filter(({ route }) => route === 9)
     expect(late.map(({ from }) => from).sort()).toEqual([1, 2, 4])
   })
 
   it("keeps the messages of instances that are open on the node itself", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
+    const nodes = new EngineGroup(bracha, 4, "byzantine", { sentLogBytesMax: 2_000 })
     // The others receive these messages, but never the call.
-    nodes.call(1, request("rb", "broadcast", { text: "alone" }, { session: session(3) }))
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "alone" }, { session: makeSession(3) }))
     nodes.settle()
     for (let index = 1; index <= 60; index++) {
       const more = { index, ackedBelow: index }
-      for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "a" }, more))
+      for (const id of nodes.ids)
+        nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }, more))
       nodes.settle()
     }
     const { entries } = nodes.engines.get(1)!.checkpoint()
     const messages = entries.flatMap((entry) => (entry.kind === "phase" ? [entry] : []))
-    expect(messages.some(({ lane }) => lane === session(3))).toBe(true)
+    expect(messages.some(({ lane }) => lane === makeSession(3))).toBe(true)
     for (const id of nodes.ids)
-      nodes.call(id, request("rb", "broadcast", { text: "alone" }, { session: session(3) }), 9)
+      nodes.call(
+        id,
+        makeRequest("rb", "broadcast", { text: "alone" }, { session: makeSession(3) }),
+        9
+      )
     nodes.settle()
     expect(nodes.replies.filter(({ route }) => route === 9)).toHaveLength(4)
   })
@@ -127,13 +141,14 @@ describe("a full sent log", () => {
 
 describe("truncated messages that a member still needs", () => {
   /** Node 4 is away for long. Then it takes part in a call that the others have not finished. */
-  const group = (): Nodes => {
+  const group = (): EngineGroup => {
     const limits = { sentLogBytesMax: 8_000, peerInFlightBytesMax: 600, bodyBytesMax: 300 }
-    const nodes = new Nodes(bracha, 4, "byzantine", limits)
+    const nodes = new EngineGroup(bracha, 4, "byzantine", limits)
     const calls = (from: number, to: number, settle: () => void): void => {
       for (let index = from; index <= to; index++) {
         const more = { index, ackedBelow: Math.max(1, index - 5) }
-        for (const id of [1, 2, 3]) nodes.call(id, request("rb", "broadcast", { text: "a" }, more))
+        for (const id of [1, 2, 3])
+          nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }, more))
         settle()
       }
     }
@@ -144,13 +159,14 @@ describe("truncated messages that a member still needs", () => {
     expect(nodes.engines.get(4)!.counters["truncated"]).toBe(3)
     const toOthers = (_: number, to: number): boolean => to !== 4
     calls(121, 140, () => nodes.settle(toOthers))
-    const more = { session: session(2) }
-    for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "b" }, more), 9)
+    const more = { session: makeSession(2) }
+    for (const id of nodes.ids)
+      nodes.call(id, makeRequest("rb", "broadcast", { text: "b" }, more), 9)
     nodes.settle(toOthers)
     for (const id of [1, 2, 3]) nodes.cut(id, 4)
     return nodes
   }
-  const answered = (nodes: Nodes): ReadonlyArray<string> => {
+  const answered = (nodes: EngineGroup): ReadonlyArray<string> => {
     for (const id of [1, 2, 3]) nodes.link(id, 4)
     nodes.settle()
     const last = nodes.replies.filter(({ route }) => route === 9)
@@ -168,12 +184,13 @@ describe("truncated messages that a member still needs", () => {
     // Node 2 does not finish the next call, so its messages are kept.
     nodes.cut(1, 2)
     for (let index = 1; index <= 20; index++) {
-      const more = { session: session(3), index }
-      for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "c" }, more))
+      const more = { session: makeSession(3), index }
+      for (const id of nodes.ids)
+        nodes.call(id, makeRequest("rb", "broadcast", { text: "c" }, more))
       nodes.settle()
     }
     nodes.outputs.length = 0
-    const again = { kind: "retransmitLane", lane: session(3), from: 1, to: 1_000 } as const
+    const again = { kind: "retransmitLane", lane: makeSession(3), from: 1, to: 1_000 } as const
     nodes.input(1, { kind: "message", from: 4, message: again })
     nodes.input(1, { kind: "tick" })
     const told = nodes.outputs.flatMap(({ output }) =>

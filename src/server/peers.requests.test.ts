@@ -1,14 +1,14 @@
 /** How today's engine asks its peers for messages, and tells them how far it is: P5 and P6. */
 import { expect, it } from "vitest"
-import { echo, rb, receive } from "../../test/support/engineHelpers.ts"
-import { bracha, json, Nodes, protocolOf } from "../../test/support/engines.ts"
+import { broadcastRequest, echo, receive } from "../../test/support/engineHelpers.ts"
+import { bracha, EngineGroup, jsonCodec, makeProtocol } from "../../test/support/engines.ts"
 
 it("a node asks for dropped votes again once the client acknowledges the calls before", () => {
-  const nodes = new Nodes(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
-  nodes.call(4, rb(1))
+  const nodes = new EngineGroup(bracha, 4, "byzantine", { windowCalls: 4, earlyVotesMax: 4 })
+  nodes.call(4, broadcastRequest(1))
   for (const from of [1, 2]) receive(nodes, 4, from, echo(1, { index: 9 }))
   nodes.outputs.length = 0
-  nodes.call(4, rb(9, { ackedBelow: 9 }))
+  nodes.call(4, broadcastRequest(9, { ackedBelow: 9 }))
   const wanted = nodes.outputs.flatMap(({ output }) =>
     output.kind === "send" && output.message.kind === "retransmitLane" ? [output.to] : []
   )
@@ -16,14 +16,14 @@ it("a node asks for dropped votes again once the client acknowledges the calls b
 })
 
 it("a node does not report a dropped message as finished", () => {
-  const some = protocolOf("rb", {
+  const some = makeProtocol("rb", {
     broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
     echo: ["phase", ({ message, reply }) => (message.text === "wait" ? [] : reply(message))]
   })
-  const nodes = new Nodes(some, 3, "crash", { peerUnfinishedMax: 3 })
+  const nodes = new EngineGroup(some, 3, "crash", { peerUnfinishedMax: 3 })
   nodes.settle()
   for (let i = 1; i <= 4; i++) {
-    const body = json.encode({ text: i === 4 ? "wait" : "a" })
+    const body = jsonCodec.encode({ text: i === 4 ? "wait" : "a" })
     receive(nodes, 1, 2, echo(i, { index: i, body }))
   }
   nodes.outputs.length = 0
@@ -35,8 +35,8 @@ it("a node does not report a dropped message as finished", () => {
 })
 
 it("a node sends no phase message before the peer has asked from which number on", () => {
-  const nodes = new Nodes(bracha, 4, "byzantine")
-  for (const id of nodes.ids) nodes.call(id, rb(1))
+  const nodes = new EngineGroup(bracha, 4, "byzantine")
+  for (const id of nodes.ids) nodes.call(id, broadcastRequest(1))
   for (const id of nodes.ids) nodes.input(id, { kind: "turnEnd" })
   const sent = nodes.outputs.flatMap(({ output }) =>
     output.kind === "send" ? [output.message.kind] : []

@@ -1,15 +1,15 @@
 import { describe, expect, it } from "vitest"
-import { rb } from "../../test/support/engineHelpers.ts"
-import { bracha, Nodes } from "../../test/support/engines.ts"
+import { broadcastRequest } from "../../test/support/engineHelpers.ts"
+import { bracha, EngineGroup } from "../../test/support/engines.ts"
 
 const LIMITS = { retransmitBytesPerSecond: 1_000, retransmitBurstMs: 1_000 }
 const FROM_START = { kind: "retransmit", sequence: 1 } as const
 
 /** Node 2 never acknowledges the messages of node 1. */
 const open = () => {
-  const nodes = new Nodes(bracha, 4, "byzantine", LIMITS)
+  const nodes = new EngineGroup(bracha, 4, "byzantine", LIMITS)
   nodes.settle()
-  nodes.call(1, rb(1))
+  nodes.call(1, broadcastRequest(1))
   nodes.input(1, { kind: "turnEnd" })
   nodes.outputs.length = 0
   const ask = (): void => {
@@ -42,7 +42,7 @@ describe("retransmission to a peer", () => {
 
   it("does not hold back new messages once the peer's allowance is used up", () => {
     const { nodes, sent, reports } = open()
-    nodes.call(1, rb(2))
+    nodes.call(1, broadcastRequest(2))
     nodes.input(1, { kind: "turnEnd" })
     const [lane] = nodes.outputs.flatMap(({ output }) =>
       output.kind === "send" && output.message.kind === "phase" ? [output.message.lane] : []
@@ -54,7 +54,7 @@ describe("retransmission to a peer", () => {
     }
     expect(reports()).toEqual([{ event: "peer throttled", peer: 2 }])
     const before = sent()
-    nodes.call(1, rb(3))
+    nodes.call(1, broadcastRequest(3))
     nodes.input(1, { kind: "turnEnd" })
     expect(sent()).toBe(before + 1)
   })
@@ -62,7 +62,7 @@ describe("retransmission to a peer", () => {
   it("is never delayed for a peer that needs every message twice", () => {
     const { nodes, sent, reports } = open()
     for (let sequence = 2; sequence <= 101; sequence++) {
-      nodes.call(1, rb(sequence))
+      nodes.call(1, broadcastRequest(sequence))
       nodes.input(1, { kind: "turnEnd" })
       nodes.input(1, { kind: "message", from: 2, message: { kind: "retransmit", sequence } })
       nodes.input(1, { kind: "turnEnd" })

@@ -1,13 +1,13 @@
 /** Replay must never build a state that did not exist: see src/server/protocolState.ts. */
 import { describe, expect, it } from "vitest"
 import type { StatefulSpec } from "../../src/server/types/protocol.ts"
-import { json, protocolOf } from "../../test/support/engines.ts"
+import { jsonCodec, makeProtocol } from "../../test/support/engines.ts"
 import { SteppedGroup } from "../../test/support/steppedGroup.ts"
 
 const STATEFUL: StatefulSpec = {
   state: () => ({ view: 0 }),
   volatile: () => ({ backoff: 0 }),
-  record: json,
+  record: jsonCodec,
   evolve: (state, record) => void Object.assign(state, record)
 }
 
@@ -15,10 +15,10 @@ class Node extends SteppedGroup {
   private calls = 0
 
   constructor(changes: StatefulSpec = {}) {
-    const protocol = protocolOf(
+    const protocol = makeProtocol(
       "p",
       {
-        store: ["rpc", ({ message, store, reply }) => [store(message), reply({})]],
+        store: ["rpc", ({ message, persist, reply }) => [persist(message), reply({})]],
         set: ["rpc", ({ message, reply }) => [{ kind: "set", ...message }, reply({})]],
         read: ["rpc", ({ state, reply }) => reply(state)]
       },
@@ -31,7 +31,7 @@ class Node extends SteppedGroup {
   }
   read(): unknown {
     this.ask("read")
-    return json.decode(this.takeReplies().at(-1)!.reply.body)
+    return jsonCodec.decode(this.takeReplies().at(-1)!.reply.body)
   }
 }
 

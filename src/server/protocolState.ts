@@ -8,26 +8,26 @@
  * Invariants:
  * - The durable part is a function of the logged records. It is a separate object, and it is the
  *   only state that `evolve` and checkpoints receive.
- * - A volatile field changes only through `set`, and has its initial value after a restart.
+ * - A volatile field changes only through `update`, and has its initial value after a restart.
  * - No field belongs to both parts, so handlers read both through one object.
  *
  * See docs/decisions/0053-volatile-state.md.
  */
-import { type Fields, isFields, type Waits } from "./waits.ts"
+import { type Fields, isFields, type WaitingRules } from "./waits.ts"
 
 export interface ProtocolState {
   /** What handlers read: the durable and the volatile fields. */
   state: unknown
   /** What `evolve` writes and a checkpoint contains. Without volatile fields it is `state`. */
   durable: unknown
-  readonly waits: Waits
+  readonly waits: WaitingRules
 }
 
-/** Combines two initial states, which must have passed {@link conflictBetween}. */
-export const initialState = (
+/** Combines two initial states, which must have passed {@link findStateConflict}. */
+export const makeProtocolState = (
   durable: unknown,
   volatile: object | undefined,
-  waits: Waits
+  waits: WaitingRules
 ): ProtocolState => {
   // Sealing keeps `evolve` from adding a durable field that would shadow a volatile one.
   if (volatile !== undefined) Object.seal(durable)
@@ -41,7 +41,7 @@ export const writeDurable = (
   { state, durable, waits }: ProtocolState,
   write: (durable: unknown) => void
 ): void => {
-  write(waits.toWrite(durable))
+  write(waits.trackWrites(durable))
   if (state !== durable) Object.assign(state as Fields, durable)
 }
 
@@ -69,7 +69,7 @@ export const writeVolatile = (
   value: unknown
 ): void => {
   const fields = state as Fields
-  if (!Object.is(fields[field], value)) waits.noteChange(field)
+  if (!Object.is(fields[field], value)) waits.markChanged(field)
   fields[field] = value
 }
 
@@ -77,7 +77,7 @@ const hasOwn = (state: unknown, field: string): state is Fields =>
   isFields(state) && Object.hasOwn(state, field)
 
 /** Returns why two initial states cannot be combined, or `undefined` if they can. */
-export const conflictBetween = (durable: unknown, volatile: unknown): string | undefined => {
+export const findStateConflict = (durable: unknown, volatile: unknown): string | undefined => {
   if (volatile === undefined) return undefined
   if (!isFields(volatile) || !(durable === undefined || isFields(durable)))
     return '"state" and "volatile" must both return an object with named fields'

@@ -1,13 +1,13 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { bracha } from "../../test/support/engines.ts"
-import { hexOf } from "../base/bytes.ts"
+import { toHex } from "../base/bytes.ts"
 import { sha256 } from "../base/sha256.ts"
-import { protocolsDigest } from "./protocolsDigest.ts"
+import { digestProtocols } from "./protocolsDigest.ts"
 import type { MethodSpec, ProtocolSpec } from "./types/protocol.ts"
 
 const digest = (...protocols: ReadonlyArray<ProtocolSpec>): string =>
-  hexOf(protocolsDigest(protocols))
+  toHex(digestProtocols(protocols))
 const change = (more: Partial<MethodSpec>): ProtocolSpec => ({
   ...bracha,
   methods: bracha.methods.map((method, i) => (i === 1 ? { ...method, ...more } : method))
@@ -20,7 +20,7 @@ describe("the digest of protocols", () => {
       '[["rb.v1.ReliableBroadcast/Broadcast","multiparty",false,["echo"],1],' +
       '["rb.v1.ReliableBroadcast/Echo","phase",false,["ready"],1],' +
       '["rb.v1.ReliableBroadcast/Ready","phase",false,["ready"],1]],[]]]'
-    expect(digest(Bracha.spec)).toBe(hexOf(sha256(new TextEncoder().encode(text))))
+    expect(digest(Bracha.spec)).toBe(toHex(sha256(new TextEncoder().encode(text))))
   })
 
   it("does not depend on the order of protocols, and differs for others", () => {

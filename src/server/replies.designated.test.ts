@@ -2,9 +2,9 @@
 import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Request } from "../../src/wire/messages/message.ts"
-import { Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
-const told = protocolOf("told", {
+const told = makeProtocol("told", {
   ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
   vote: [
     "phase",
@@ -18,14 +18,14 @@ const told = protocolOf("told", {
 })
 const LIMITS = { digestedBytesMin: 100 }
 const ask = (message: object, designated?: NodeId, more?: Partial<Request>): Request =>
-  request("told", "ask", message, { designated, ...more })
+  makeRequest("told", "ask", message, { designated, ...more })
 /** Who sends the answer whole, as each node tells its client. */
-const elsewhere = (nodes: Nodes) => nodes.replies.splice(0).map(({ reply }) => reply.node)
+const elsewhere = (nodes: EngineGroup) => nodes.replies.splice(0).map(({ reply }) => reply.node)
 
 describe("a node that is not designated", () => {
   it("sends no large answer whole, also if it is tentative", () => {
     for (const last of [true, false]) {
-      const nodes = new Nodes(told, 2, "crash", LIMITS)
+      const nodes = new EngineGroup(told, 2, "crash", LIMITS)
       for (const id of nodes.ids) nodes.call(id, ask({ length: 100, last }, 1))
       nodes.settle()
       const byNode = nodes.replies.map(({ from, reply }) => `${from}: ${reply.node}`)
@@ -34,9 +34,9 @@ describe("a node that is not designated", () => {
   })
 
   it("sends small answers and failures whole", () => {
-    const nodes = new Nodes(told, 1, "crash", LIMITS)
+    const nodes = new EngineGroup(told, 1, "crash", LIMITS)
     const look = (index: number, message: object) =>
-      nodes.call(1, request("told", "look", message, { index, designated: 2 }))
+      nodes.call(1, makeRequest("told", "look", message, { index, designated: 2 }))
     look(1, { a: "x" })
     look(2, { no: true, a: "x".repeat(100) })
     look(3, { a: "x".repeat(100) })
@@ -44,7 +44,7 @@ describe("a node that is not designated", () => {
   })
 
   it("sends the answer whole once an attempt asks for it, whatever comes late", () => {
-    const nodes = new Nodes(told, 2, "crash", LIMITS)
+    const nodes = new EngineGroup(told, 2, "crash", LIMITS)
     const open = { length: 100 }
     nodes.call(2, ask(open, 1))
     expect(elsewhere(nodes)).toEqual([1])
@@ -55,7 +55,7 @@ describe("a node that is not designated", () => {
   })
 
   it("repeats its final answer as each attempt wants it", () => {
-    const nodes = new Nodes(told, 2, "crash", LIMITS)
+    const nodes = new EngineGroup(told, 2, "crash", LIMITS)
     for (const designated of [1, undefined, 2, 1])
       nodes.call(2, ask({ length: 100, last: true }, designated))
     expect(elsewhere(nodes)).toEqual([1, undefined, undefined, 1])

@@ -3,13 +3,13 @@ import { describe, expect, it } from "vitest"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { NodeSet } from "../../src/base/nodeSet.ts"
 import { matching, type Policy } from "../../src/quorum/Policy.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import { laneBytes, laneOfBytes } from "../../src/wire/messages/laneKey.ts"
-import { Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
-import { EMPTY, TestClient } from "../../test/support/testClient.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { decodeLane, encodeLane } from "../../src/wire/messages/laneKey.ts"
+import { EngineGroup, makeProtocol, makeRequest, makeSession } from "../../test/support/engines.ts"
+import { EMPTY_SIZE, TestClient } from "../../test/support/testClient.ts"
 
 /** Two votes reply tentatively, three finally. */
-const eager = protocolOf("eager", {
+const eager = makeProtocol("eager", {
   ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
   tell: ["multiparty", ({ wait }) => wait],
   vote: [
@@ -25,18 +25,18 @@ const eager = protocolOf("eager", {
   plain: ["rpc", ({ reply }) => reply.tentative({})]
 })
 const ask = (index: number, message: object, to?: NodeId) =>
-  request("eager", "ask", { ...message, to }, { index })
-const told = (nodes: Nodes) =>
+  makeRequest("eager", "ask", { ...message, to }, { index })
+const told = (nodes: EngineGroup) =>
   nodes.replies
     .splice(0)
     .map(
       ({ from, route, reply }) =>
-        `${from}>${route} ${reply.tentative ? "~" : ""}${laneOfBytes(reply.body)}`
+        `${from}>${route} ${reply.tentative ? "~" : ""}${decodeLane(reply.body)}`
     )
 
 describe("a node that replies tentatively", () => {
   it("leaves the call open, repeats the reply, and replaces it by the final one", () => {
-    const nodes = new Nodes(eager, 2, "crash")
+    const nodes = new EngineGroup(eager, 2, "crash")
     for (const id of nodes.ids) nodes.call(id, ask(1, { text: "a" }))
     nodes.settle()
     expect(told(nodes).sort()).toEqual(['1>1 ~{"by":2,"key":1}', '2>1 ~{"by":2,"key":1}'])
@@ -46,9 +46,9 @@ describe("a node that replies tentatively", () => {
   })
 
   it("answers a call of another instance, which stays open until its final reply", () => {
-    const nodes = new Nodes(eager, 2, "crash")
-    const other = { session: laneBytes(session(2)), index: 5 }
-    const tell = request("eager", "tell", {}, { session: session(2), index: 5 })
+    const nodes = new EngineGroup(eager, 2, "crash")
+    const other = { session: encodeLane(makeSession(2)), index: 5 }
+    const tell = makeRequest("eager", "tell", {}, { session: makeSession(2), index: 5 })
     for (const id of nodes.ids) nodes.call(id, ask(1, { text: "a", ...other }))
     nodes.settle()
     // The call had not come yet.
@@ -68,7 +68,7 @@ describe("a node that replies tentatively", () => {
   })
 
   it("answers a client whose request comes after the messages of members", () => {
-    const nodes = new Nodes(eager, 4, "crash")
+    const nodes = new EngineGroup(eager, 4, "crash")
     nodes.call(2, ask(1, { text: "a" }))
     nodes.settle()
     told(nodes)
@@ -77,7 +77,7 @@ describe("a node that replies tentatively", () => {
   })
 
   it("does so again after a restart, which forgets it", () => {
-    const nodes = new Nodes(eager, 2, "crash")
+    const nodes = new EngineGroup(eager, 2, "crash")
     nodes.call(2, ask(1, { text: "a" }))
     expect(told(nodes)).toEqual(['2>1 ~{"by":2,"key":1}'])
     nodes.boot(2)
@@ -86,14 +86,14 @@ describe("a node that replies tentatively", () => {
   })
 
   it("cannot do so for a call without phases", () => {
-    const nodes = new Nodes(eager, 1, "crash")
-    nodes.call(1, request("eager", "plain", {}))
+    const nodes = new EngineGroup(eager, 1, "crash")
+    nodes.call(1, makeRequest("eager", "plain", {}))
     expect(nodes.replies[0]!.reply.code).toBe("poisoned")
     expect(nodes.replies[0]!.reply.detail).toBe("eager/plain replies tentatively, without phases")
   })
 })
 
-const byzantine = makeSystem([1, 2, 3, 4], "byzantine")
+const byzantine = makeQuorumSystem([1, 2, 3, 4], "byzantine")
 const start = (policy: Policy<string, string>) =>
   policy.start(byzantine, new NodeSet(4).complement())
 const sooner = () => start(matching((text: string) => text, { tentative: true }))
@@ -101,41 +101,41 @@ const sooner = () => start(matching((text: string) => text, { tentative: true })
 describe("matching with tentative replies", () => {
   it("takes a quorum of tentative replies, or f + 1 final ones", () => {
     const count = sooner()
-    expect([1, 2].map((node) => count.tentative!(node, "a"))).toEqual([undefined, undefined])
-    expect(count.tentative!(3, "a")).toEqual({ answer: "a" })
+    expect([1, 2].map((node) => count.addTentative!(node, "a"))).toEqual([undefined, undefined])
+    expect(count.addTentative!(3, "a")).toEqual({ answer: "a" })
     const finals = sooner()
-    for (const node of [1, 2]) expect(finals.tentative!(node, "b")).toBeUndefined()
-    expect(finals.on(3, "a")).toBeUndefined()
-    expect(finals.on(4, "a")).toEqual({ answer: "a" })
+    for (const node of [1, 2]) expect(finals.addTentative!(node, "b")).toBeUndefined()
+    expect(finals.add(3, "a")).toBeUndefined()
+    expect(finals.add(4, "a")).toEqual({ answer: "a" })
   })
 
   it("counts a node once: its final reply, or its latest tentative one", () => {
     const count = sooner()
-    for (const text of ["a", "a", "a"]) expect(count.tentative!(1, text)).toBeUndefined()
-    expect(count.tentative!(2, "a")).toBeUndefined()
-    expect(count.on(2, "b")).toBeUndefined()
-    expect(count.tentative!(2, "a")).toBeUndefined()
-    expect(count.tentative!(1, "b")).toBeUndefined()
-    expect(count.tentative!(3, "a")).toBeUndefined()
+    for (const text of ["a", "a", "a"]) expect(count.addTentative!(1, text)).toBeUndefined()
+    expect(count.addTentative!(2, "a")).toBeUndefined()
+    expect(count.add(2, "b")).toBeUndefined()
+    expect(count.addTentative!(2, "a")).toBeUndefined()
+    expect(count.addTentative!(1, "b")).toBeUndefined()
+    expect(count.addTentative!(3, "a")).toBeUndefined()
     // Nodes 1 and 4 reply b tentatively, node 2 finally.
-    expect(count.tentative!(4, "b")).toEqual({ answer: "b" })
-    expect(count.tentative!(3, "b")).toBeUndefined()
+    expect(count.addTentative!(4, "b")).toEqual({ answer: "b" })
+    expect(count.addTentative!(3, "b")).toBeUndefined()
   })
 
   it("a final reply counts with the tentative ones of others", () => {
     const count = sooner()
-    for (const node of [1, 2]) expect(count.tentative!(node, "a")).toBeUndefined()
-    expect(count.on(3, "a")).toEqual({ answer: "a" })
+    for (const node of [1, 2]) expect(count.addTentative!(node, "a")).toBeUndefined()
+    expect(count.add(3, "a")).toEqual({ answer: "a" })
   })
 
   it("f faulty nodes and one tentative reply of a correct node make no quorum", () => {
     const count = sooner()
-    expect(count.tentative!(1, "wrong")).toBeUndefined()
-    expect(count.tentative!(2, "wrong")).toBeUndefined()
-    expect(count.possible(NodeSet.of(4, [0, 1, 2, 3]))).toBe(true)
-    expect(count.tentative!(2, "truth")).toBeUndefined()
-    expect(count.tentative!(3, "truth")).toBeUndefined()
-    expect(count.tentative!(4, "truth")).toEqual({ answer: "truth" })
+    expect(count.addTentative!(1, "wrong")).toBeUndefined()
+    expect(count.addTentative!(2, "wrong")).toBeUndefined()
+    expect(count.canSucceed(NodeSet.of(4, [0, 1, 2, 3]))).toBe(true)
+    expect(count.addTentative!(2, "truth")).toBeUndefined()
+    expect(count.addTentative!(3, "truth")).toBeUndefined()
+    expect(count.addTentative!(4, "truth")).toEqual({ answer: "truth" })
   })
 
   it("a reply whose key throws does not count, nor does the node's earlier one", () => {
@@ -144,14 +144,14 @@ describe("matching with tentative replies", () => {
       return text
     }
     const count = start(matching(key, { tentative: true }))
-    for (const node of [1, 2]) count.tentative!(node, "a")
-    expect(count.tentative!(2, "bad")).toBeUndefined()
-    expect(count.tentative!(3, "a")).toBeUndefined()
-    expect(count.tentative!(4, "a")).toEqual({ answer: "a" })
+    for (const node of [1, 2]) count.addTentative!(node, "a")
+    expect(count.addTentative!(2, "bad")).toBeUndefined()
+    expect(count.addTentative!(3, "a")).toBeUndefined()
+    expect(count.addTentative!(4, "a")).toEqual({ answer: "a" })
   })
 
   it("other policies never see them", () => {
-    expect(start(matching((text: string) => text)).tentative).toBeUndefined()
+    expect(start(matching((text: string) => text)).addTentative).toBeUndefined()
   })
 })
 
@@ -169,7 +169,7 @@ describe("a call with tentative replies", () => {
     client.reply(asked[0]!, 5)
     expect([call.ends, client.core.counters.repliesDropped]).toEqual([1, 1])
     client.pass(10_000)
-    expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY)
+    expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY_SIZE)
   })
 
   it("does not count them where the policy does not ask, and waits for the final ones", () => {
@@ -204,11 +204,11 @@ describe("a call with tentative replies", () => {
 
   it("fails where the policy throws on one", () => {
     const client = new TestClient().up(1, 2, 3)
-    const count = { on: () => undefined, possible: () => true, needed: 1, got: () => 0 }
-    const tentative = () => {
+    const count = { add: () => undefined, canSucceed: () => true, needed: 1, received: () => 0 }
+    const addTentative = () => {
       throw new Error("mine")
     }
-    const call = client.call({ policy: { start: () => ({ ...count, tentative }) } })
+    const call = client.call({ policy: { start: () => ({ ...count, addTentative }) } })
     client.tentative(client.asked()[0]!, 1)
     expect(call.result).toMatchObject({ ok: false, code: "internal" })
   })

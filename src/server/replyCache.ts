@@ -5,42 +5,42 @@
  */
 import { assert } from "../base/assert.ts"
 import { NO_BYTES } from "../base/bytes.ts"
-import { REPLICATED } from "../base/limits.ts"
-import { Encoded } from "../state/stateCodec.ts"
-import { isLastSession, type LaneKey, openedMs } from "../wire/messages/laneKey.ts"
-import type { Answer } from "./sessions.ts"
-import type { CallName } from "./types/batch.ts"
+import { REPLY_CACHE_LIMITS } from "../base/limits.ts"
+import { EncodedValue } from "../state/stateCodec.ts"
+import { getOpenedMs, isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
+import type { FinalReply } from "./sessions.ts"
+import type { ParsedCallId } from "./types/batch.ts"
 
 /** The calls of one session. */
-interface Ran {
+interface ExecutedCalls {
   /** Each call below it has run, or never will. */
   below: number
   /** The calls that have run, from `below` on. */
   readonly above: Set<number>
 }
 
-type Entry = readonly [session: LaneKey, index: number, answer: Answer]
+type Entry = readonly [session: LaneKey, index: number, answer: FinalReply]
 
 /**
  * Answers in the order in which they came. They stay for a second or so, and few are ever asked
  * for. So small ones share one array: the garbage collector would move each object twice.
  */
 class Page {
-  /** The answers count for so many of `answerBytesMax`. */
+  /** The answers count for so many of `replyBytesMax`. */
   bytes = 0
   private readonly sessions: Array<LaneKey> = []
   private readonly indexes: Array<number> = []
   /** A number: it has only a body, which begins there in `bodies`, after a byte with its length. */
-  private readonly answers: Array<Answer | number> = []
+  private readonly answers: Array<FinalReply | number> = []
   private readonly bodies = new Uint8Array(PAGE_BYTES + SMALL_BYTES_MAX)
   /** Absent: no snapshot has it yet, or it is not full. */
-  private encoded: Encoded | undefined
+  private encoded: EncodedValue | undefined
 
   get isFull(): boolean {
     return this.bytes >= PAGE_BYTES
   }
 
-  add(session: LaneKey, index: number, answer: Answer): void {
+  add(session: LaneKey, index: number, answer: FinalReply): void {
     const { body, code } = answer
     const isSmall = code === undefined && body.length <= SMALL_BYTES_MAX
     if (isSmall) {
@@ -53,7 +53,7 @@ class Page {
     this.bytes += ENTRY_BYTES + body.length
   }
 
-  find(session: LaneKey, index: number): Answer | undefined {
+  find(session: LaneKey, index: number): FinalReply | undefined {
     const { indexes, sessions } = this
     for (let at = indexes.indexOf(index); at >= 0; at = indexes.indexOf(index, at + 1))
       if (sessions[at] === session) return this.answerAt(at)
@@ -65,11 +65,11 @@ class Page {
   }
 
   /** Plain data. A snapshot encodes a full page once. */
-  get kept(): object {
-    return this.isFull ? (this.encoded ??= new Encoded(this.entries)) : this.entries
+  get data(): object {
+    return this.isFull ? (this.encoded ??= new EncodedValue(this.entries)) : this.entries
   }
 
-  private answerAt(at: number): Answer {
+  private answerAt(at: number): FinalReply {
     const answer = this.answers[at]!
     if (typeof answer !== "number") return answer
     return { body: this.bodies.slice(answer + 1, answer + 1 + this.bodies[answer]!) }
@@ -82,36 +82,37 @@ const PAGE_BYTES = 16_384
 /** An answer counts for so many bytes beside its body. */
 const ENTRY_BYTES = 64
 
-export class RanCalls {
-  private readonly sessions = new Map<LaneKey, Ran>()
+export class ReplyCache {
+  private readonly sessions = new Map<LaneKey, ExecutedCalls>()
   /** All nodes have the same ones, because answers come in the same order. */
   private readonly pages: Array<Page> = []
   private bytes = 0
   /** Calls of sessions that were opened at or before this time never run, unless it has them. */
   private expiredMs = -1
   /** The newest last call of an epoch. */
-  private last: Pick<CallName, "session" | "index"> | undefined
+  private last: Pick<ParsedCallId, "session" | "index"> | undefined
 
   /** @param kept the calls of another node */
   constructor(kept?: unknown) {
     if (kept === undefined) return
-    assert(isKept(kept), "the caller has looked at the bytes of others")
+    assert(isReplyCacheData(kept), "the caller has looked at the bytes of others")
     this.expiredMs = kept.expiredMs
     for (const [session, { below, above }] of kept.sessions) {
       this.sessions.set(session, { below, above: new Set(above) })
-      if (isLastSession(session)) this.last = { session, index: Math.max(below - 1, ...above) }
+      if (isStopSignSession(session)) this.last = { session, index: Math.max(below - 1, ...above) }
     }
-    for (const [session, index, answer] of kept.answers.flat()) this.keep(session, index, answer)
+    for (const [session, index, answer] of kept.answers.flat())
+      this.addReply(session, index, answer)
   }
 
   /** Both share the full pages, which never change. So this takes a moment. */
-  copy(): RanCalls {
-    const copy = new RanCalls()
+  copy(): ReplyCache {
+    const copy = new ReplyCache()
     for (const [session, { below, above }] of this.sessions)
       copy.sessions.set(session, { below, above: new Set(above) })
     for (const page of this.pages) {
       if (page.isFull) copy.pages.push(page)
-      else for (const entry of page.entries) copy.keep(...entry)
+      else for (const entry of page.entries) copy.addReply(...entry)
     }
     copy.bytes = this.bytes
     copy.expiredMs = this.expiredMs
@@ -120,25 +121,25 @@ export class RanCalls {
   }
 
   /** Plain data, for snapshots. */
-  get kept(): object {
+  get data(): object {
     const { sessions, pages, expiredMs } = this
     const indexes = Array.from(
       sessions,
       ([key, { below, above }]) => [key, { below, above }] as const
     )
-    return { sessions: new Map(indexes), answers: pages.map(({ kept }) => kept), expiredMs }
+    return { sessions: new Map(indexes), answers: pages.map(({ data }) => data), expiredMs }
   }
 
   /** False if the call has run, or never will. */
-  mayRun({ session, index }: Pick<CallName, "session" | "index">): boolean {
+  canExecute({ session, index }: Pick<ParsedCallId, "session" | "index">): boolean {
     const ran = this.sessions.get(session)
-    if (ran === undefined) return openedMs(session) > this.expiredMs
+    if (ran === undefined) return getOpenedMs(session) > this.expiredMs
     return index >= ran.below && !ran.above.has(index)
   }
 
   /** Returns the answer of a call that must not run. `undefined`: it may run. */
-  answer(call: Pick<CallName, "session" | "index">): Answer | undefined {
-    if (this.mayRun(call)) return undefined
+  getReply(call: Pick<ParsedCallId, "session" | "index">): FinalReply | undefined {
+    if (this.canExecute(call)) return undefined
     if (!this.sessions.has(call.session)) return EXPIRED
     for (let at = this.pages.length - 1; at >= 0; at--) {
       const answer = this.pages[at]!.find(call.session, call.index)
@@ -148,7 +149,7 @@ export class RanCalls {
   }
 
   /** Returns the session of the epoch's last call, if that has run. */
-  lastCall(epoch: number): LaneKey | undefined {
+  getStopSign(epoch: number): LaneKey | undefined {
     return this.last !== undefined && this.last.index >= epoch ? this.last.session : undefined
   }
 
@@ -157,21 +158,21 @@ export class RanCalls {
    * its session, or move the window past it.
    * @param first the most calls that could, none of which this function has refused
    */
-  isSettled({ session, index }: CallName, first: number): boolean {
+  isIndependent({ session, index }: ParsedCallId, first: number): boolean {
     const { sessions } = this
     const ran = sessions.get(session)
-    if (index >= (ran?.below ?? 1) + REPLICATED.callsMax) return false
-    return ran !== undefined || sessions.size + first < REPLICATED.sessionsMax
+    if (index >= (ran?.below ?? 1) + REPLY_CACHE_LIMITS.callsMax) return false
+    return ran !== undefined || sessions.size + first < REPLY_CACHE_LIMITS.sessionsMax
   }
 
   /** The number of the last epoch that has ended. */
-  get endedEpochs(): number {
+  get lastEndedEpoch(): number {
     return this.last?.index ?? 0
   }
 
   /** @param answer `undefined`: the call has none */
-  add({ session, index }: CallName, answer: Answer | undefined): void {
-    if (isLastSession(session)) {
+  add({ session, index }: ParsedCallId, answer: FinalReply | undefined): void {
+    if (isStopSignSession(session)) {
       // Nobody needs the last call of an earlier epoch any more.
       if (this.last !== undefined) this.sessions.delete(this.last.session)
       this.last = { session, index }
@@ -180,49 +181,49 @@ export class RanCalls {
     const { above } = ran
     if (index !== ran.below) above.add(index)
     else ran.below++
-    if (index >= ran.below + REPLICATED.callsMax) {
+    if (index >= ran.below + REPLY_CACHE_LIMITS.callsMax) {
       // The client has opened this call, so it waits no more for calls so far below.
-      ran.below = index - REPLICATED.callsMax + 1
+      ran.below = index - REPLY_CACHE_LIMITS.callsMax + 1
       for (const at of above) if (at < ran.below) above.delete(at)
     }
     while (above.size > 0 && above.delete(ran.below)) ran.below++
-    if (answer !== undefined) this.keep(session, index, answer)
+    if (answer !== undefined) this.addReply(session, index, answer)
   }
 
-  private session(key: LaneKey): Ran {
+  private session(key: LaneKey): ExecutedCalls {
     const { sessions } = this
     const known = sessions.get(key)
     if (known !== undefined) return known
-    const ran: Ran = { below: 1, above: new Set() }
+    const ran: ExecutedCalls = { below: 1, above: new Set() }
     sessions.set(key, ran)
-    if (sessions.size > REPLICATED.sessionsMax) this.evictOldest()
+    if (sessions.size > REPLY_CACHE_LIMITS.sessionsMax) this.evictOldest()
     return ran
   }
 
   private evictOldest(): void {
     const { sessions } = this
     let [oldest] = sessions.keys()
-    for (const key of sessions.keys()) if (openedMs(key) < openedMs(oldest!)) oldest = key
+    for (const key of sessions.keys()) if (getOpenedMs(key) < getOpenedMs(oldest!)) oldest = key
     sessions.delete(oldest!)
-    this.expiredMs = Math.max(this.expiredMs, openedMs(oldest!))
+    this.expiredMs = Math.max(this.expiredMs, getOpenedMs(oldest!))
   }
 
-  private keep(session: LaneKey, index: number, answer: Answer): void {
+  private addReply(session: LaneKey, index: number, answer: FinalReply): void {
     let page = this.pages.at(-1)
     if (page === undefined || page.isFull) this.pages.push((page = new Page()))
     page.add(session, index, answer)
     this.bytes += ENTRY_BYTES + answer.body.length
-    while (this.bytes > REPLICATED.answerBytesMax) this.bytes -= this.pages.shift()!.bytes
+    while (this.bytes > REPLY_CACHE_LIMITS.replyBytesMax) this.bytes -= this.pages.shift()!.bytes
   }
 }
 
-interface Kept {
-  readonly sessions: ReadonlyMap<LaneKey, Ran>
+interface ReplyCacheData {
+  readonly sessions: ReadonlyMap<LaneKey, ExecutedCalls>
   readonly answers: ReadonlyArray<ReadonlyArray<Entry>>
   readonly expiredMs: number
 }
-/** True if the bytes of another node held what {@link RanCalls.kept} returns. */
-export const isKept = (kept: any): kept is Kept =>
+/** True if the bytes of another node held what {@link ReplyCache.data} returns. */
+export const isReplyCacheData = (kept: any): kept is ReplyCacheData =>
   kept?.sessions instanceof Map &&
   [...kept.sessions.values()].every((ran) => ran?.above instanceof Set) &&
   Array.isArray(kept.answers) &&
@@ -232,15 +233,15 @@ export const isKept = (kept: any): kept is Kept =>
   )
 
 /** The name of a call as one string. */
-export const keyOf = ({ session, index }: Pick<CallName, "session" | "index">): string =>
+export const toCallKey = ({ session, index }: Pick<ParsedCallId, "session" | "index">): string =>
   `${session}/${index}`
 
-const EXPIRED: Answer = {
+const EXPIRED: FinalReply = {
   code: "outcome_unknown",
   detail: "the group has forgotten the calls of this session, because newer ones took its place",
   body: NO_BYTES
 }
-const FORGOTTEN: Answer = {
+const FORGOTTEN: FinalReply = {
   code: "outcome_unknown",
   detail: "the call took effect, but its answer is no longer kept",
   body: NO_BYTES

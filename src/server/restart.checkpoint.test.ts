@@ -1,27 +1,34 @@
 /** A restart from a checkpoint equals a restart from the whole log. */
 import { describe, expect, it } from "vitest"
-import { hexOf } from "../../src/base/bytes.ts"
+import { toHex } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
 import { Engine } from "../../src/server/engine.ts"
-import { ProtocolInvalid } from "../../src/server/handlers/registry.ts"
-import type { LogEntry, LogRecord } from "../../src/server/types/logRecord.ts"
+import { ProtocolDefinitionError } from "../../src/server/handlers/registry.ts"
+import type { WalEntry, WalRecord } from "../../src/server/types/logRecord.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { counterOf } from "../../test/support/counter.ts"
-import { bracha, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/counter.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
 /** Slots are decided by a quorum; every slot stores, every call notes. */
-const counting = protocolOf(
+const counting = makeProtocol(
   "count",
   {
     add: [
       "multiparty",
-      ({ message, call, state, lanes, forward, set, refuse, system, self }: any) =>
+      ({ message, call, state, lanes, forward, update, refuse, system, self }: any) =>
         lanes.slots.last >= message.slot
-          ? [set.noted(state.noted + 1), forward.propose({ ...message, call: { ...call } })]
+          ? [update.noted(state.noted + 1), forward.propose({ ...message, call: { ...call } })]
           : refuse.redirect(system.members.find((node: number) => node !== self))
     ],
     propose: [
@@ -30,9 +37,10 @@ const counting = protocolOf(
         lane: "slots",
         index: (m) => m.slot,
         agreeOn: (m) => JSON.stringify(m),
-        each: ({ votes, system, apply, store, forward, wait }: any) => {
-          if (votes.agreed(system.quorum)) return [store({ stored: 1 }), apply({ by: votes.value })]
-          return votes.mine === undefined ? forward.propose(JSON.parse(votes.value)) : wait
+        each: ({ votes, system, apply, persist, forward, wait }: any) => {
+          if (votes.agreed(system.quorum))
+            return [persist({ stored: 1 }), apply({ by: votes.value })]
+          return votes.includesSelf === undefined ? forward.propose(JSON.parse(votes.value)) : wait
         }
       }
     ]
@@ -40,14 +48,14 @@ const counting = protocolOf(
   {
     state: () => ({ stored: 0, order: new Map([["stored", 0]]) }),
     volatile: () => ({ noted: 0 }),
-    record: json,
+    record: jsonCodec,
     evolve: (state, { stored }) => {
       state.stored += stored
       state.order.set("stored", state.stored + 1)
     },
     lanes: { slots: { window: 8 } },
-    application: {
-      command: json,
+    stateMachine: {
+      command: jsonCodec,
       initial: () => ({ applied: [] as Array<string> }),
       apply: (state, command) => {
         state.applied.push(String(command.by).slice(0, 40))
@@ -57,9 +65,9 @@ const counting = protocolOf(
   }
 )
 
-const bootFrom = (records: ReadonlyArray<LogRecord>, protocol: ProtocolSpec, n: number): Engine => {
+const bootFrom = (records: ReadonlyArray<WalRecord>, protocol: ProtocolSpec, n: number): Engine => {
   const members = Array.from({ length: n }, (_, i) => i + 1)
-  const system = makeSystem(members, "crash")
+  const system = makeQuorumSystem(members, "crash")
   const options = { self: 1, system, protocols: [protocol], limits: LIMITS }
   const engine = new Engine({ ...options, isEffect: () => false })
   for (const record of records) engine.step({ kind: "replay", record })
@@ -67,17 +75,17 @@ const bootFrom = (records: ReadonlyArray<LogRecord>, protocol: ProtocolSpec, n: 
   return engine
 }
 /** The record as a restart reads it. */
-const coded = (record: LogRecord): LogRecord => {
+const coded = (record: WalRecord): WalRecord => {
   const entries = decodeRecord(encodeRecord(record))!.entries
   return { entries: entries.map((entry) => ({ ...entry })) }
 }
 /** Without the progress of peers, which only checkpoints log. */
-const shown = (record: LogRecord): ReadonlyArray<LogEntry> =>
+const shown = (record: WalRecord): ReadonlyArray<WalEntry> =>
   coded(record)
     .entries.filter(({ kind }) => !/^(member|heard.*|checkpoint)$/.test(kind))
     .map((entry) => {
-      const { wire: _, ...rest } = entry as LogEntry & { readonly wire?: unknown }
-      return rest as LogEntry
+      const { wire: _, ...rest } = entry as WalEntry & { readonly wire?: unknown }
+      return rest as WalEntry
     })
     .sort((a, b) => JSON.stringify(a).localeCompare(JSON.stringify(b)))
 
@@ -93,7 +101,7 @@ const factsIn = (root: object): ReadonlyMap<string, unknown> => {
   const visit = (value: unknown, path: string): void => {
     if (typeof value === "function" || seen.has(value)) return
     if (typeof value !== "object" || value === null) return void facts.set(path, value)
-    if (value instanceof Uint8Array) return void facts.set(path, hexOf(value))
+    if (value instanceof Uint8Array) return void facts.set(path, toHex(value))
     seen.add(value)
     const isMap = value instanceof Map || value instanceof Set
     for (const [key, it] of isMap ? value.entries() : Object.entries(value))
@@ -111,8 +119,12 @@ const unlogged = ({ state: { sessions, peers } }: Engine) => ({
   peers: peers.map((peer) => [peer.storeId, peer.outbound.finished, peer.inbound.heard])
 })
 
-const run = (protocol: ProtocolSpec, seed: number, act: (nodes: Nodes, random: Prng) => void) => {
-  const nodes = new Nodes(protocol, 3, "crash", { sessionsMax: 3, sessionEvictAgeMs: 0 })
+const run = (
+  protocol: ProtocolSpec,
+  seed: number,
+  act: (nodes: EngineGroup, random: Prng) => void
+) => {
+  const nodes = new EngineGroup(protocol, 3, "crash", { sessionsMax: 3, sessionEvictAgeMs: 0 })
   const random = new Prng(seed)
   for (let i = 0; i < 40; i++) {
     act(nodes, random)
@@ -122,26 +134,26 @@ const run = (protocol: ProtocolSpec, seed: number, act: (nodes: Nodes, random: P
   if (seed % 2 === 0) nodes.input(1, { kind: "epoch", status })
   return nodes
 }
-const broadcasts = (nodes: Nodes, random: Prng): void => {
+const broadcasts = (nodes: EngineGroup, random: Prng): void => {
   const index = 1 + random.below(12)
-  const more = { session: session(1 + random.below(2)), index }
-  nodes.call(1 + random.below(3), request("rb", "broadcast", { text: `t${index}` }, more))
+  const more = { session: makeSession(1 + random.below(2)), index }
+  nodes.call(1 + random.below(3), makeRequest("rb", "broadcast", { text: `t${index}` }, more))
 }
-const acknowledged = (nodes: Nodes, random: Prng): void => {
+const acknowledged = (nodes: EngineGroup, random: Prng): void => {
   const index = 1 + random.below(12)
   const ackedBelow = 1 + random.below(index)
   const n = 1 + random.below(5)
-  const more = { session: session(n, 1_000 + n), index, ackedBelow }
-  nodes.call(1 + random.below(3), request("rb", "broadcast", { text: `t${index}` }, more))
+  const more = { session: makeSession(n, 1_000 + n), index, ackedBelow }
+  nodes.call(1 + random.below(3), makeRequest("rb", "broadcast", { text: `t${index}` }, more))
 }
-const sums = (nodes: Nodes, random: Prng): void => {
+const sums = (nodes: EngineGroup, random: Prng): void => {
   const index = 1 + random.below(30)
-  nodes.call(1, request("ctr", "add", { by: index }, { index }))
+  nodes.call(1, makeRequest("ctr", "add", { by: index }, { index }))
 }
-const additions = (nodes: Nodes, random: Prng): void => {
+const additions = (nodes: EngineGroup, random: Prng): void => {
   const slot = 1 + random.below(20)
-  const more = { session: session(1), index: slot }
-  nodes.call(1 + random.below(3), request("count", "add", { slot }, more))
+  const more = { session: makeSession(1), index: slot }
+  nodes.call(1 + random.below(3), makeRequest("count", "add", { slot }, more))
 }
 
 describe("a checkpoint", () => {
@@ -150,13 +162,13 @@ describe("a checkpoint", () => {
     ["lanes, stores, notes and an application", counting, additions]
   ])("of %s is what a boot from the whole log would make", (_, protocol, act) => {
     // The log lacks the acknowledgements of clients and the progress of peers.
-    const logged = (record: LogRecord): ReadonlyArray<LogEntry> =>
+    const logged = (record: WalRecord): ReadonlyArray<WalEntry> =>
       shown(record).filter(({ kind }) => kind !== "phase" && kind !== "session")
     for (let seed = 1; seed <= 12; seed++) {
       const nodes = run(protocol, seed, act)
       const live = nodes.engines.get(1)!.checkpoint()
       const whole = bootFrom(nodes.logs.get(1)!.map(coded), protocol, 3)
-      const count = ({ entries }: LogRecord) =>
+      const count = ({ entries }: WalRecord) =>
         entries.filter(({ kind }) => kind === "phase").length
       const fromLog = whole.checkpoint()
       expect(count(fromLog)).toBeGreaterThanOrEqual(count(live))
@@ -167,7 +179,7 @@ describe("a checkpoint", () => {
   it.each([
     ["sessions", bracha, acknowledged],
     ["lanes, stores, notes and an application", counting, additions],
-    ["calls that an application has run", counterOf(2), sums]
+    ["calls that an application has run", makeCounter(2), sums]
   ])("of %s has all that the log and the running node know", (_, protocol, act) => {
     for (let seed = 1; seed <= 6; seed++) {
       const nodes = run(protocol, seed, act)
@@ -195,9 +207,9 @@ describe("a checkpoint", () => {
   })
 
   it("holds the messages of an unfinished instance, also once all others have finished it", () => {
-    const nodes = new Nodes(bracha, 3, "crash")
+    const nodes = new EngineGroup(bracha, 3, "crash")
     nodes.settle()
-    for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "a" }))
+    for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     // No message reaches node 1. The two others finish, and tell it.
     nodes.settle((_, to) => to !== 1)
     for (const pair of ["2>1", "3>1"]) {
@@ -209,13 +221,13 @@ describe("a checkpoint", () => {
     const record = coded(engine.checkpoint())
     const messages = record.entries.filter(({ kind }) => kind === "phase")
     expect(record.entries[0]).toMatchObject({ kind: "checkpoint", firstSent: 2, lastSent: 1 })
-    expect(messages).toMatchObject([{ sequence: 1, lane: session(1) }])
+    expect(messages).toMatchObject([{ sequence: 1, lane: makeSession(1) }])
     const again = bootFrom([record], bracha, 3)
     const step = again.step({
       kind: "request",
       atMs: 3_000,
       route: 1,
-      request: request("rb", "broadcast", { text: "b" })
+      request: makeRequest("rb", "broadcast", { text: "b" })
     })
     expect(step.filter(({ kind }) => kind === "store")).toEqual([])
     expect(again.counters["other_value"]).toBe(1)
@@ -231,7 +243,7 @@ describe("a checkpoint", () => {
       kind: "request",
       atMs: 3_000,
       route: 1,
-      request: request("rb", "broadcast", { text: "b" })
+      request: makeRequest("rb", "broadcast", { text: "b" })
     })
     expect(store).toMatchObject({ record: { entries: [{ kind: "phase", sequence: 8 }] } })
   })
@@ -239,7 +251,7 @@ describe("a checkpoint", () => {
   it("is impossible where the state is no plain data: the node does not start", () => {
     const state = () => ({ slots: [{ run: () => 0 }] })
     const wrong = { ...bracha, stateful: { state } }
-    expect(() => bootFrom([], wrong, 3)).toThrow(ProtocolInvalid)
+    expect(() => bootFrom([], wrong, 3)).toThrow(ProtocolDefinitionError)
     expect(() => bootFrom([], wrong, 3)).toThrow(
       "the state of rb is no plain data: $.slots[0].run is a function"
     )
@@ -252,18 +264,18 @@ describe("a checkpoint", () => {
  */
 it("goes on in an instance of the log that is above the window now", () => {
   const slots = { lane: "slots", index: (m: { slot: number }) => m.slot }
-  const votes = protocolOf(
+  const votes = makeProtocol(
     "votes",
     {
       first: ["phase", { ...slots, each: ({ message, forward }) => forward.second(message) }],
       second: ["phase", { ...slots, each: ({ wait }) => wait }]
     },
-    { lanes: { slots: { window: 2, finishBelow: true } } }
+    { lanes: { slots: { window: 2, manualWatermark: true } } }
   )
   const [lane, index] = ["slots", 9]
-  const body = json.encode({ slot: index })
+  const body = jsonCodec.encode({ slot: index })
   const sent = { kind: "phase", lane, index, round: 0, ackedBelow: 1, body } as const
-  const entry: LogEntry = { ...sent, sequence: 1, method: methodId("votes/first") }
+  const entry: WalEntry = { ...sent, sequence: 1, method: methodId("votes/first") }
   const engine = bootFrom([{ entries: [entry] }], votes, 3)
   engine.step({ kind: "turnEnd", atMs: 2_000 })
   const sentNow = engine.checkpoint().entries.filter(({ kind }) => kind === "phase")

@@ -1,19 +1,19 @@
 import { describe, expect, it } from "vitest"
-import { Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 describe("a sequence number that a crash has freed", () => {
   it("delivers its new message to a peer that had received the forgotten one", () => {
     const received: Array<string> = []
-    const phase = (name: string, mayForget: boolean) => ({
+    const phase = (name: string, sendBeforeSync: boolean) => ({
       lane: "slots",
       index: ({ slot }: { slot: number }) => slot,
-      mayForget,
+      sendBeforeSync,
       each: ({ self, index }: any) => {
         if (self === 2) received.push(`${name} ${index}`)
         return []
       }
     })
-    const protocol = protocolOf(
+    const protocol = makeProtocol(
       "p",
       {
         send: ["multiparty", ({ message, forward }) => forward[message.phase](message)],
@@ -22,9 +22,9 @@ describe("a sequence number that a crash has freed", () => {
       },
       { lanes: { slots: { window: 8 } } }
     )
-    const nodes = new Nodes(protocol, 2, "crash")
+    const nodes = new EngineGroup(protocol, 2, "crash")
     const send = (phase: string, slot: number) =>
-      nodes.call(1, request("p", "send", { phase, slot }, { index: slot }))
+      nodes.call(1, makeRequest("p", "send", { phase, slot }, { index: slot }))
     send("vote", 1)
     nodes.settle()
     const persisted = nodes.logs.get(1)!.length

@@ -1,34 +1,34 @@
 /** A restart begins with the last checkpoint, and replays the log after it. */
 
 import { mark } from "../base/coverageMark.ts"
-import { thrownText } from "../base/errorMessage.ts"
-import { decodePlain, encodePlain } from "../state/stateCodec.ts"
+import { formatThrown } from "../base/errorMessage.ts"
+import { decodeState, encodeState } from "../state/stateCodec.ts"
 import { COUNT_MAX, isSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../wire/messages/message.ts"
-import type { NodeState } from "./engine.ts"
+import type { EngineState } from "./engine.ts"
 import { ProtocolLane } from "./lanes.ts"
 import { restoreDurable } from "./protocolState.ts"
-import { answerCall } from "./replies.ts"
+import { completeCall } from "./replies.ts"
 import { Session } from "./sessions.ts"
 import {
-  endDecided,
+  endIfDecided,
   execute,
   queueDecided,
-  raiseLowWaterMark,
+  raiseLowWatermark,
   replayInstalled
 } from "./stateMachine.ts"
 import { deliver, evolve } from "./steps.ts"
-import type { LogEntry, LogRecord } from "./types/logRecord.ts"
+import type { WalEntry, WalRecord } from "./types/logRecord.ts"
 import { countVote } from "./votes.ts"
 
 /**
  * Returns one record with all that a restart needs, so that the log before it can go. It has no
  * early votes, Effects, routes, counters or volatile state, which a restart loses anyway.
- * @throws NotPlain if the state of a protocol or an application is no plain data
+ * @throws NotSerializableError if the state of a protocol or an application is no plain data
  */
-export const checkpoint = (state: NodeState): LogRecord => {
+export const buildCheckpoint = (state: EngineState): WalRecord => {
   const { sent, sessions, lanes, handlers, epoch, peers } = state
-  const entries: Array<LogEntry> = [
+  const entries: Array<WalEntry> = [
     { kind: "checkpoint", firstSent: sent.first, lastSent: sent.last },
     { kind: "expiryWatermark", expiryWatermarkMs: sessions.expiryWatermarkMs }
   ]
@@ -42,23 +42,23 @@ export const checkpoint = (state: NodeState): LogRecord => {
     // From now on the log has these, whatever it had before.
     Object.assign(logged, { heard, heardBy })
   }
-  if (epoch.told !== undefined) entries.push(epoch.told)
+  if (epoch.lastStatus !== undefined) entries.push(epoch.lastStatus)
   for (const session of sessions.table.values()) entries.push(...session.entries())
-  for (const lane of lanes.values()) entries.push(lane.kept)
+  for (const lane of lanes.values()) entries.push(lane.entry)
   for (const [protocol, { durable }] of handlers.protocols) {
-    if (durable !== undefined) entries.push({ kind: "state", protocol, body: encodePlain(durable) })
+    if (durable !== undefined) entries.push({ kind: "state", protocol, body: encodeState(durable) })
   }
-  const applied = [...state.applications.values()].flatMap((application) => application.entries())
-  const isDecided = ({ kind }: LogEntry): boolean => kind === "decided"
+  const applied = [...state.machines.values()].flatMap((application) => application.toEntries())
+  const isDecided = ({ kind }: WalEntry): boolean => kind === "decided"
   // The earlier entries decide which of the messages still count. The messages open instances
   // again, and a decision ends its instance, also above one that is not decided.
   entries.push(...applied.filter((entry) => !isDecided(entry)))
-  entries.push(...messagesToKeep(state), ...applied.filter(isDecided))
+  entries.push(...getRetainedMessages(state), ...applied.filter(isDecided))
   return { entries }
 }
 
 /** The sent log, and this node's own votes in unfinished instances. */
-const messagesToKeep = (state: NodeState): ReadonlyArray<PhaseMessage> => {
+const getRetainedMessages = (state: EngineState): ReadonlyArray<PhaseMessage> => {
   const open = state.votedLanes().flatMap((lane) => lane.open.values())
   const messages = new Map<number, PhaseMessage>()
   for (const message of open.flatMap((instance) => instance.sentMessages()))
@@ -69,30 +69,30 @@ const messagesToKeep = (state: NodeState): ReadonlyArray<PhaseMessage> => {
 
 // ---------------------------------------------------------------- replay
 
-export const replay = (state: NodeState, record: LogRecord): void => {
+export const replay = (state: EngineState, record: WalRecord): void => {
   for (const entry of record.entries) if (!state.halted) replayEntry(state, entry)
-  forgetSent(state)
+  dropReplayedOutputs(state)
 }
 
 /**
  * The messages and replies were sent before the restart. Deliveries are made again, because the
  * program may not have received them.
  */
-export const forgetSent = (state: NodeState): void => {
+export const dropReplayedOutputs = (state: EngineState): void => {
   const outputs = state.takeOutputs().filter(({ kind }) => kind === "halt" || kind === "deliver")
   for (const output of outputs) state.emit(output)
 }
 
-const replayEntry = (state: NodeState, entry: LogEntry): void => {
+const replayEntry = (state: EngineState, entry: WalEntry): void => {
   const { sessions, handlers } = state
   switch (entry.kind) {
     case "phase":
       return replayMessage(state, entry)
     case "final": {
-      if (sessionOf(state, entry.session) === undefined) return
+      if (reopenSession(state, entry.session) === undefined) return
       const { code, detail, body } = entry
       const answer = { body, ...(code && { code }), ...(detail !== undefined && { detail }) }
-      return answerCall(state, entry, answer, "decided")
+      return completeCall(state, entry, answer, "decided")
     }
     case "stored": {
       const protocol = handlers.protocols.get(entry.protocol)
@@ -100,30 +100,30 @@ const replayEntry = (state: NodeState, entry: LogEntry): void => {
     }
     case "epoch":
       state.epoch.advance(entry)
-      for (const application of state.applications.values()) execute(state, application)
+      for (const application of state.machines.values()) execute(state, application)
       return
     case "decided":
       return queueDecided(state, entry)
     case "lowWaterMark":
-      return raiseLowWaterMark(state, entry)
+      return raiseLowWatermark(state, entry)
     case "expiryWatermark":
-      return void sessions.raise(entry.expiryWatermarkMs)
+      return void sessions.raiseWatermark(entry.expiryWatermarkMs)
     case "part":
-      return state.applications.get(entry.protocol)?.collect(entry)
+      return state.machines.get(entry.protocol)?.addPart(entry)
     case "installed":
       return replayInstalled(state, entry)
     case "snapshotDue":
-      return void state.applications.get(entry.protocol)?.snapshotsAt.add(entry.index)
+      return void state.machines.get(entry.protocol)?.snapshotsAt.add(entry.index)
     case "offered": {
-      const application = state.applications.get(entry.protocol)
+      const application = state.machines.get(entry.protocol)
       if (application === undefined) return
-      application.offered = entry.index
+      application.offeredIndex = entry.index
       application.dropSnapshots(entry.index)
       // What waited behind the state that was offered before.
       return execute(state, application)
     }
     case "recovered":
-      for (const application of state.applications.values()) application.recover(entry.name)
+      for (const application of state.machines.values()) application.recover(entry.name)
       return
     case "delivered":
       return deliver(state, entry)
@@ -142,40 +142,40 @@ const replayEntry = (state: NodeState, entry: LogEntry): void => {
     case "state": {
       // A newer version of the node may not have the protocol any more.
       const protocol = handlers.protocols.get(entry.protocol)
-      return protocol && restoreDurable(protocol, decodePlain(entry.body))
+      return protocol && restoreDurable(protocol, decodeState(entry.body))
     }
   }
 }
 
 /** A message from before the restart is this node's own vote again. */
-const replayMessage = (state: NodeState, envelope: PhaseMessage): void => {
+const replayMessage = (state: EngineState, envelope: PhaseMessage): void => {
   const { index, round, to } = envelope
   state.sent.push(envelope)
   const lane = isSession(envelope.lane)
-    ? sessionOf(state, envelope.lane)
+    ? reopenSession(state, envelope.lane)
     : state.lanes.get(envelope.lane)
   const method = state.handlers.byId.get(envelope.method)
   if (lane === undefined || method === undefined) return
   if (lane instanceof Session) lane.acknowledge(envelope.ackedBelow)
-  if (lane.finished(index)) return
+  if (lane.isFinished(index)) return
   const instance = lane.instance(index)
   const { rank } = state
   const voteSet = instance.voteSet(method.number, round, rank, state)
   if (voteSet === undefined) return
-  if (lane instanceof ProtocolLane) lane.used = Math.max(lane.used, index)
+  if (lane instanceof ProtocolLane) lane.lastUsed = Math.max(lane.lastUsed, index)
   voteSet.sent = [...voteSet.sent, envelope]
   // Others had decided it before, by votes that the log does not have.
-  endDecided(state, instance)
+  endIfDecided(state, instance)
   if (to !== undefined && !to.includes(state.self)) return
   let message: object
   try {
     message = method.spec.input.decode(envelope.body)
   } catch (thrown) {
-    return state.halt(`${method.spec.fullName} cannot read its log: ${thrownText(thrown)}`)
+    return state.halt(`${method.spec.fullName} cannot read its log: ${formatThrown(thrown)}`)
   }
   countVote(state, { method, instance, voteSet, round, rank, message, envelope })
 }
 
 /** Opens a session of the log again, unless it was evicted. */
-const sessionOf = ({ sessions }: NodeState, key: LaneKey): Session | undefined =>
-  sessions.get(key) ?? (sessions.expired(key) ? undefined : sessions.add(key))
+const reopenSession = ({ sessions }: EngineState, key: LaneKey): Session | undefined =>
+  sessions.get(key) ?? (sessions.isExpired(key) ? undefined : sessions.add(key))

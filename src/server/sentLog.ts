@@ -7,14 +7,15 @@ import type { Range } from "./lanes.ts"
 
 /** Counted for each message in addition to its body. */
 const OVERHEAD_BYTES = 64
-export const messageBytes = (message: PhaseMessage): number => message.body.length + OVERHEAD_BYTES
+export const getMessageBytes = (message: PhaseMessage): number =>
+  message.body.length + OVERHEAD_BYTES
 
 /**
  * The phase messages of this node that a member may still need, by sequence number. No number is
  * used twice, also after a restart. A slot is a place in the log: it stays the same until messages
  * are deleted.
  */
-export class SentMessages {
+export class SentLog {
   /** Sequence number of the newest message; 0 before the first. */
   last = 0
   /** No message is missing from here on. Before it are only messages that `truncate` kept. */
@@ -57,11 +58,11 @@ export class SentMessages {
     this.last = Math.max(this.last, message.sequence)
     this.list.push(message)
     this.starts.push(this.total)
-    this.total += messageBytes(message)
+    this.total += getMessageBytes(message)
   }
 
   /** The slot of the first message from `sequence` on. */
-  slot(sequence: number): number {
+  findPosition(sequence: number): number {
     const { list, last } = this
     if (sequence > last) return list.length
     if (sequence >= this.first) return list.length - (last + 1 - sequence)
@@ -81,17 +82,19 @@ export class SentMessages {
 
   /** Bytes of the messages with sequence numbers in [from, to). */
   bytesBetween(from: number, to: number): number {
-    return to <= from ? 0 : this.startOf(this.slot(to)) - this.startOf(this.slot(from))
+    return to <= from
+      ? 0
+      : this.bytesBefore(this.findPosition(to)) - this.bytesBefore(this.findPosition(from))
   }
 
   /** Bytes of all messages ever sent before this slot. */
-  startOf(slot: number): number {
+  bytesBefore(slot: number): number {
     return this.starts[slot] ?? this.total
   }
 
   /** Deletes a message that no other member needs, because a higher round replaces it. */
-  outdate(message: PhaseMessage, self: NodeId): void {
-    const slot = this.slot(message.sequence)
+  supersede(message: PhaseMessage, self: NodeId): void {
+    const slot = this.findPosition(message.sequence)
     if (this.list[slot]?.sequence === message.sequence) this.list[slot] = { ...message, to: [self] }
   }
 
@@ -123,7 +126,7 @@ export class SentMessages {
     for (; slot < list.length && over > 0 && list[slot]!.sequence <= sequence; slot++) {
       const message = list[slot]!
       if (message.sequence > this.examined) {
-        over -= messageBytes(message)
+        over -= getMessageBytes(message)
         this.examined = message.sequence
       }
       if (keep(message)) kept.push(message)
@@ -139,7 +142,7 @@ export class SentMessages {
 }
 
 /** Most messages of the sent log that one turn examines, in about 0.1 ms. */
-const WALK_MESSAGES = 8192
+const SCAN_MESSAGES_MAX = 8192
 
 /**
  * Messages that a peer has dropped and asks for again, one range for each lane. Each turn searches
@@ -161,7 +164,7 @@ export class Retransmissions {
   }
 
   /** True when all messages that the peer asked for were sent again. */
-  get idle(): boolean {
+  get isIdle(): boolean {
     return this.ranges.size + this.later.size === 0
   }
 
@@ -175,11 +178,11 @@ export class Retransmissions {
    * @param next messages from this sequence number on are still to be sent for the first time
    * @param send returns false if there is no room for more
    */
-  walk(sent: SentMessages, next: number, send: (message: PhaseMessage) => boolean): void {
+  scan(sent: SentLog, next: number, send: (message: PhaseMessage) => boolean): void {
     if (this.ranges.size === 0 && !this.begin(next)) return
     const stop = Math.min(this.end, next)
-    let slot = sent.slot(this.at)
-    for (let left = WALK_MESSAGES; left > 0; left--) {
+    let slot = sent.findPosition(this.at)
+    for (let left = SCAN_MESSAGES_MAX; left > 0; left--) {
       const message = sent.at(slot++)
       if (message === undefined || message.sequence >= stop) return this.ranges.clear()
       this.at = message.sequence

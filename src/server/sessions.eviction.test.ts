@@ -1,14 +1,14 @@
 /** What today's engine writes and tells when it evicts a session: P7. */
 import { beforeEach, describe, expect, it } from "vitest"
-import { alone, rb } from "../../test/support/engineHelpers.ts"
-import { bracha, Nodes, protocolOf, session } from "../../test/support/engines.ts"
+import { broadcastRequest, makeSingleEngine } from "../../test/support/engineHelpers.ts"
+import { bracha, EngineGroup, makeProtocol, makeSession } from "../../test/support/engines.ts"
 
 const TIGHT = { sessionsMax: 2 }
-const opened = (n: number): string => session(n, n * 1_000)
+const opened = (n: number): string => makeSession(n, n * 1_000)
 
 it("an evicted session ends its Effects, and their directives are ignored", () => {
-  const asks = protocolOf("e", { ask: ["rpc", () => ({ effect: true })] })
-  const { step, call } = alone(asks, TIGHT)
+  const asks = makeProtocol("e", { ask: ["rpc", () => ({ effect: true })] })
+  const { step, call } = makeSingleEngine(asks, TIGHT)
   const ask = (n: number) =>
     step({ atMs: 20_000, ...call("ask", 1, { session: opened(n) }) }).map(({ kind }) => kind)
   expect([ask(1), ask(2)]).toEqual([["run"], ["run"]])
@@ -17,12 +17,12 @@ it("an evicted session ends its Effects, and their directives are ignored", () =
 })
 
 describe("the expiry watermark", () => {
-  let nodes: Nodes
+  let nodes: EngineGroup
   beforeEach(() => {
-    nodes = new Nodes(bracha, 4, "byzantine", TIGHT)
+    nodes = new EngineGroup(bracha, 4, "byzantine", TIGHT)
     nodes.atMs = 20_000
     for (const n of [1, 2, 3]) {
-      for (const id of nodes.ids) nodes.call(id, rb(1, { session: opened(n) }))
+      for (const id of nodes.ids) nodes.call(id, broadcastRequest(1, { session: opened(n) }))
       nodes.settle()
     }
   })
@@ -35,7 +35,7 @@ describe("the expiry watermark", () => {
   it("never falls, also with a lower one at boot", () => {
     nodes.boot(1, 2_000)
     nodes.replies.length = 0
-    for (const n of [2, 3]) nodes.call(1, rb(1, { session: opened(n) }))
+    for (const n of [2, 3]) nodes.call(1, broadcastRequest(1, { session: opened(n) }))
     const codes = nodes.replies.map(({ reply }) => reply.code ?? "answer")
     expect(codes).toEqual(["session_expired", "answer"])
   })

@@ -1,16 +1,23 @@
 /** One client fills only its own share of a node. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type { Request } from "../../src/wire/messages/message.ts"
-import { echo, rb, receive } from "../../test/support/engineHelpers.ts"
-import { bracha, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import { broadcastRequest, echo, receive } from "../../test/support/engineHelpers.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
 const NOW = 100_000
 /** Answers with `bytes` bytes, or not at all. */
-const big = protocolOf("b", {
+const big = makeProtocol("b", {
   ask: [
     "multiparty",
     ({ message, reply, wait }) =>
@@ -20,7 +27,7 @@ const big = protocolOf("b", {
 const node = (limits: Partial<typeof LIMITS> = {}) => {
   const engine = new Engine({
     self: 1,
-    system: makeSystem([1, 2, 3], "crash"),
+    system: makeQuorumSystem([1, 2, 3], "crash"),
     protocols: [big],
     limits: { ...LIMITS, ...limits },
     isEffect: () => false
@@ -28,7 +35,7 @@ const node = (limits: Partial<typeof LIMITS> = {}) => {
   engine.step({ kind: "booted", atMs: NOW, expiryWatermarkMs: 0 })
   const ask = (client: string, n: number, more: Partial<Request> & { bytes?: number } = {}) => {
     const { bytes, ...rest } = more
-    const call = request("b", "ask", { bytes }, { session: session(n, NOW + n), ...rest })
+    const call = makeRequest("b", "ask", { bytes }, { session: makeSession(n, NOW + n), ...rest })
     return engine
       .step({ kind: "request", atMs: NOW, route: 1, request: call, client })
       .flatMap((output: Output) => (output.kind === "reply" ? [output.reply] : []))
@@ -56,7 +63,7 @@ describe("sessions of one client", () => {
   it("count only while they are new, so a client may live long", () => {
     const { engine, codes } = node(limits)
     for (const n of [1, 2, 3]) codes("a", n, { bytes: 1 })
-    const call = request("b", "ask", { bytes: 1 }, { session: session(9, NOW) })
+    const call = makeRequest("b", "ask", { bytes: 1 }, { session: makeSession(9, NOW) })
     const atMs = NOW + LIMITS.sessionEvictAgeMs
     const [output] = engine.step({ kind: "request", atMs, route: 1, request: call, client: "a" })
     expect(output?.kind).toBe("store")
@@ -112,9 +119,9 @@ describe("open calls of one client", () => {
 describe("open calls of all clients", () => {
   it("defer calls that members name until there is room", () => {
     const limits = { windowCalls: 1, callsPerClientMax: 2, callsMax: 2 }
-    const nodes = new Nodes(bracha, 4, "byzantine", limits)
+    const nodes = new EngineGroup(bracha, 4, "byzantine", limits)
     const opened = () => nodes.engines.get(1)!.size()["instances"]
-    const stuck = [8, 9].map((n) => rb(1, { session: session(n) }))
+    const stuck = [8, 9].map((n) => broadcastRequest(1, { session: makeSession(n) }))
     for (const request of stuck) nodes.input(1, { kind: "request", route: 7, request, client: "a" })
     expect(opened()).toBe(2)
     for (const from of [2, 3]) receive(nodes, 1, from, echo(1))
@@ -122,9 +129,9 @@ describe("open calls of all clients", () => {
     expect(opened()).toBe(2)
     // The bodies of its votes are kept in the shares of their senders, and nowhere else.
     const { deferred } = nodes.engines.get(1)!.state
-    expect([...deferred.values()]).toEqual([{ lane: session(1), index: 1 }])
+    expect([...deferred.values()]).toEqual([{ lane: makeSession(1), index: 1 }])
     // The client acknowledges so far that a call is lost, and its next call is above the window.
-    const request = rb(20, { session: session(8), ackedBelow: 9 })
+    const request = broadcastRequest(20, { session: makeSession(8), ackedBelow: 9 })
     nodes.input(1, { kind: "request", route: 1, request, client: "a" })
     nodes.input(1, { kind: "tick" })
     expect(nodes.engines.get(1)!.size()).toMatchObject({ deferred: 0, earlyVotes: 0 })
@@ -133,7 +140,7 @@ describe("open calls of all clients", () => {
 
 describe("bytes of one client", () => {
   const limits = { bodyBytesMax: 1_000, clientBytesMax: 2_000, clientsBytesMax: 6_000 }
-  const body = (bytes: number) => json.encode({ text: "x".repeat(bytes) })
+  const body = (bytes: number) => jsonCodec.encode({ text: "x".repeat(bytes) })
 
   it("of open calls are bounded: one more is overloaded, but no call of another client", () => {
     const { ask, codes } = node(limits)

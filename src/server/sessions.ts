@@ -7,16 +7,16 @@ import { NO_BYTES } from "../base/bytes.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import { IndexTable } from "../base/ringMap.ts"
-import { type LaneKey, openedMs } from "../wire/messages/laneKey.ts"
+import { RingMap } from "../base/ringMap.ts"
+import { getOpenedMs, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { Request, RequestProof } from "../wire/messages/message.ts"
 import type { Method } from "./handlers/registry.ts"
 import { type Instance, Lane } from "./lanes.ts"
 import type { Route } from "./types/input.ts"
-import type { LogEntry, SessionKept } from "./types/logRecord.ts"
+import type { SessionEntry, WalEntry } from "./types/logRecord.ts"
 
 /** The final answer of a call, kept until the client acknowledges it. */
-export interface Answer {
+export interface FinalReply {
   readonly code?: ErrorCode
   readonly detail?: string
   readonly body: Uint8Array
@@ -25,7 +25,7 @@ export interface Answer {
 }
 
 /** Calls that never finish here. They begin at `low` or above. */
-export interface Lost {
+export interface LostCalls {
   readonly low: number
   readonly count: number
 }
@@ -40,49 +40,49 @@ export class Session extends Lane {
   sinceMs = 0
   ackedBelow = 1
   /** Final answers at or above `ackedBelow`. */
-  readonly answers: IndexTable<Answer>
+  readonly replies: RingMap<FinalReply>
   /** It has no name as long as only members or the log have named the session. */
-  client: Client
+  client: ClientUsage
   /** Also counted in the bytes of the client, and of all clients. */
   bytes = 0
   /** Open calls without phases (rpc, quorum). */
-  readonly running: IndexTable<CallState>
+  readonly running: RingMap<CallState>
   /** Highest `ackedBelow` in a message of each peer, by rank. */
   readonly ackedByPeer: Array<number>
   /** Unfinished indexes below `ackedBelow`, rising. They still take votes. At most `window`. */
   private readonly late = new Set<number>()
   /** The session has only calls without phases. */
-  readonly alone: boolean
+  readonly isLocal: boolean
   private readonly all: Sessions
 
   constructor(key: LaneKey, alone: boolean, members: number, all: Sessions) {
     super(key, all.limits.windowCalls)
     const { window } = this
-    this.alone = alone
+    this.isLocal = alone
     this.all = all
-    this.client = new Client("", all.callerOf(""))
-    this.openedMs = openedMs(key)
-    this.answers = new IndexTable(window)
-    this.running = new IndexTable(window)
+    this.client = new ClientUsage("", all.getCaller(""))
+    this.openedMs = getOpenedMs(key)
+    this.replies = new RingMap(window)
+    this.running = new RingMap(window)
     this.ackedByPeer = new Array<number>(members).fill(1)
   }
 
   /** Returns the entries for a checkpoint. */
-  entries(): ReadonlyArray<LogEntry> {
-    const { key: session, ackedBelow, answers } = this
-    const finals = answers.keys().map((index): LogEntry => {
-      return { kind: "final", session, index, ...answers.get(index)! }
+  entries(): ReadonlyArray<WalEntry> {
+    const { key: session, ackedBelow, replies } = this
+    const finals = replies.keys().map((index): WalEntry => {
+      return { kind: "final", session, index, ...replies.get(index)! }
     })
     return [{ kind: "session", session, ackedBelow, unfinished: [...this.late] }, ...finals]
   }
 
-  override get facts(): ReadonlyArray<unknown> {
-    const { ackedBelow, late, answers } = this
-    const given = answers.keys().map((index) => [index, answers.get(index)])
-    return [...super.facts, ackedBelow, [...late], given]
+  override get fingerprint(): ReadonlyArray<unknown> {
+    const { ackedBelow, late, replies } = this
+    const given = replies.keys().map((index) => [index, replies.get(index)])
+    return [...super.fingerprint, ackedBelow, [...late], given]
   }
 
-  restore({ ackedBelow, unfinished }: SessionKept): void {
+  restore({ ackedBelow, unfinished }: SessionEntry): void {
     this.ackedBelow = ackedBelow
     for (const index of unfinished) this.late.add(index)
     this.advance()
@@ -91,22 +91,22 @@ export class Session extends Lane {
   /** Members may still need votes for acknowledged calls. */
   override get lowest(): number {
     for (const index of this.late) return index
-    return this.firstUnfinished
+    return this.lowWatermark
   }
 
-  override finished(index: number): boolean {
-    return index < this.ackedBelow ? !this.late.has(index) : this.answers.has(index)
+  override isFinished(index: number): boolean {
+    return index < this.ackedBelow ? !this.late.has(index) : this.replies.has(index)
   }
 
   /** Ends the call, and keeps its answer. */
-  finish(index: number, answer: Answer): void {
+  finish(index: number, answer: FinalReply): void {
     this.close(index)
     if (index < this.ackedBelow) {
       this.late.delete(index)
     } else {
-      const bytes = bytesOf(answer)
-      const fits = this.fits(bytes)
-      this.answers.set(index, fits ? answer : ANSWER_DELETED)
+      const bytes = getQuotaBytes(answer)
+      const fits = this.reclaim(bytes)
+      this.replies.set(index, fits ? answer : REPLY_DELETED)
       this.charge(fits ? bytes : 0)
     }
     this.advance()
@@ -116,13 +116,13 @@ export class Session extends Lane {
    * Makes room for `bytes` more of the client. If need be, deletes answers of its earlier sessions,
    * in which it may call no more, and so acknowledge nothing.
    */
-  fits(bytes: number): boolean {
+  reclaim(bytes: number): boolean {
     const { client, all } = this
     const most = all.limits.clientBytesMax - bytes
     if (client.bytes <= most) return true
     for (const session of all.all()) {
       if (session.client !== client || session.openedMs >= this.openedMs) continue
-      session.deleteAnswers()
+      session.deleteReplies()
       if (client.bytes <= most) return true
     }
     return false
@@ -135,7 +135,7 @@ export class Session extends Lane {
     this.all.bytes += bytes
   }
 
-  belongsTo(client: Client): void {
+  assignClient(client: ClientUsage): void {
     const { bytes, client: before } = this
     const calls = this.calls().length
     before.calls -= calls
@@ -148,34 +148,34 @@ export class Session extends Lane {
 
   /** Opens a call of the client. Its body counts until the call is answered. */
   beginCall(call: CallState): void {
-    this.charge(bytesOf(call))
+    this.charge(getQuotaBytes(call))
     this.client.calls++
     if (call.method.call === "multiparty") return
-    this.all.opened++
+    this.all.openCount++
     this.running.set(call.index, call)
   }
 
   override instance(index: number): Instance {
-    if (!this.open.has(index)) this.all.opened++
+    if (!this.open.has(index)) this.all.openCount++
     return super.instance(index)
   }
 
   /** Uncounts the calls and bytes of an evicted session. */
-  leave(): void {
+  release(): void {
     const calls = this.calls()
     for (const call of calls) call.method.protocol.calls.delete(call)
     this.client.calls -= calls.length
-    this.all.opened -= this.open.size + this.running.size
+    this.all.openCount -= this.open.size + this.running.size
     this.charge(-this.bytes)
-    assert(this.client.calls >= 0 && this.all.opened >= 0, "an open call is counted once")
+    assert(this.client.calls >= 0 && this.all.openCount >= 0, "an open call is counted once")
   }
 
   /** Deletes the bodies of answers. The calls still never run again. */
-  deleteAnswers(): void {
+  deleteReplies(): void {
     if (this.bytes === 0) return
-    for (const index of this.answers.keys()) {
-      this.charge(-bytesOf(this.answers.get(index)!))
-      this.answers.set(index, ANSWER_DELETED)
+    for (const index of this.replies.keys()) {
+      this.charge(-getQuotaBytes(this.replies.get(index)!))
+      this.replies.set(index, REPLY_DELETED)
     }
   }
 
@@ -185,11 +185,11 @@ export class Session extends Lane {
     const call = this.call(index)
     if (instance !== undefined) instance.ended = true
     if (call !== undefined) {
-      this.charge(-bytesOf(call))
+      this.charge(-getQuotaBytes(call))
       this.client.calls--
       call.method.protocol.calls.delete(call)
     }
-    this.all.opened -= (instance === undefined ? 0 : 1) + (running === undefined ? 0 : 1)
+    this.all.openCount -= (instance === undefined ? 0 : 1) + (running === undefined ? 0 : 1)
     this.open.delete(index)
     this.running.delete(index)
     return call
@@ -199,17 +199,17 @@ export class Session extends Lane {
    * The client needs no answer below `below` any more. Deletes answers, and finishes no call.
    * @returns calls that are lost because more than `window` unfinished ones lie below
    */
-  acknowledge(below: number): Lost | undefined {
+  acknowledge(below: number): LostCalls | undefined {
     if (below <= this.ackedBelow) return undefined
     const old = this.ackedBelow
     // At most `window` calls from `low` on are unfinished, however far the client jumps.
     let low = below
     for (let left = this.window; low > old && left > 0; low--)
-      if (!this.answers.has(low - 1)) left--
+      if (!this.replies.has(low - 1)) left--
     const lost = { low: Number.POSITIVE_INFINITY, count: 0 }
     if (low > old) this.skip(old, low, lost)
     for (let index = low; index < below; index++) {
-      const answer = this.answers.get(index)
+      const answer = this.replies.get(index)
       if (answer === undefined) this.late.add(index)
       else this.forget(index, answer)
       const call = this.running.get(index)
@@ -229,9 +229,9 @@ export class Session extends Lane {
   /** Loses the calls in [from, to), because the client has jumped further than its window. */
   private skip(from: number, to: number, lost: { low: number; count: number }): void {
     lost.count += to - from
-    for (const index of this.answers.keys()) {
+    for (const index of this.replies.keys()) {
       if (index >= to) continue
-      this.forget(index, this.answers.get(index)!)
+      this.forget(index, this.replies.get(index)!)
       lost.count--
     }
     for (const index of [...this.open.keys(), ...this.running.keys()]) {
@@ -241,9 +241,9 @@ export class Session extends Lane {
     if (lost.count > 0) lost.low = from
   }
 
-  private forget(index: number, answer: Answer): void {
-    this.answers.delete(index)
-    this.charge(-bytesOf(answer))
+  private forget(index: number, answer: FinalReply): void {
+    this.replies.delete(index)
+    this.charge(-getQuotaBytes(answer))
   }
 
   private lose(index: number): void {
@@ -264,8 +264,8 @@ export class Session extends Lane {
   }
 
   private advance(): void {
-    if (this.firstUnfinished < this.ackedBelow) this.firstUnfinished = this.ackedBelow
-    while (this.answers.has(this.firstUnfinished)) this.firstUnfinished++
+    if (this.lowWatermark < this.ackedBelow) this.lowWatermark = this.ackedBelow
+    while (this.replies.has(this.lowWatermark)) this.lowWatermark++
   }
 }
 
@@ -279,109 +279,109 @@ export class Session extends Lane {
  */
 export class Sessions {
   readonly table = new Map<LaneKey, Session>()
-  private readonly alone = new Map<LaneKey, Session>()
+  private readonly local = new Map<LaneKey, Session>()
   expiryWatermarkMs = 0
   /** Some sessions may be too early: not without a log, because a restart would forget them. */
-  mayBeEarly = true
+  allowsEarly = true
   /** How far the group's time is ahead of this node's. */
   aheadMs = Number.NEGATIVE_INFINITY
   bytes = 0
   /** Open calls and instances of all sessions. */
-  opened = 0
+  openCount = 0
   readonly limits: Limits
-  readonly callerOf: CallerOf
+  readonly getCaller: CallerLookup
   private readonly members: number
-  private readonly clients = new Map<string, Client>()
+  private readonly clients = new Map<string, ClientUsage>()
 
-  constructor(limits: Limits, members: number, callerOf: CallerOf = () => ANYBODY) {
+  constructor(limits: Limits, members: number, callerOf: CallerLookup = () => UNAUTHENTICATED) {
     this.limits = limits
     this.members = members
-    this.callerOf = callerOf
+    this.getCaller = callerOf
   }
 
   /** The group's time is `groupMs` when this node's is `atMs`. It never goes back. */
-  learnTime(atMs: number, groupMs = atMs): void {
+  syncTime(atMs: number, groupMs = atMs): void {
     this.aheadMs = Math.max(this.aheadMs, groupMs - atMs)
   }
 
   get(key: LaneKey, alone = false): Session | undefined {
-    return this.tableOf(alone).get(key)
+    return this.getTable(alone).get(key)
   }
 
-  private tableOf(alone: boolean): Map<LaneKey, Session> {
-    return alone ? this.alone : this.table
+  private getTable(alone: boolean): Map<LaneKey, Session> {
+    return alone ? this.local : this.table
   }
 
   all(): ReadonlyArray<Session> {
-    return [...this.table.values(), ...this.alone.values()]
+    return [...this.table.values(), ...this.local.values()]
   }
 
   /** Returns the open call of this name, with or without phases. */
   call(key: LaneKey, index: number): CallState | undefined {
-    return this.alone.get(key)?.running.get(index) ?? this.table.get(key)?.open.get(index)?.call
+    return this.local.get(key)?.running.get(index) ?? this.table.get(key)?.open.get(index)?.call
   }
 
-  expired(key: LaneKey): boolean {
-    return openedMs(key) <= this.expiryWatermarkMs
+  isExpired(key: LaneKey): boolean {
+    return getOpenedMs(key) <= this.expiryWatermarkMs
   }
 
   /** @returns `undefined` if the session is expired or the table is full */
   open(key: LaneKey, alone = false): Session | undefined {
     const known = this.get(key, alone)
     if (known !== undefined) return known
-    return this.expired(key) || this.full ? undefined : this.add(key, alone)
+    return this.isExpired(key) || this.isFull ? undefined : this.add(key, alone)
   }
 
   /**
    * Opens the session of a client that has not called here: one member says that it exists. Such
    * sessions fill at most half of the table, so that clients find room.
    */
-  openShown(key: LaneKey): Session | undefined {
+  openRelayed(key: LaneKey): Session | undefined {
     return 2 * this.table.size < this.limits.sessionsMax ? this.open(key) : this.get(key)
   }
 
   /** There is no room for another call or instance. */
-  get callsFull(): boolean {
-    return this.opened >= this.limits.callsMax
+  get isAtCallLimit(): boolean {
+    return this.openCount >= this.limits.callsMax
   }
 
-  get full(): boolean {
-    return this.table.size + this.alone.size >= this.limits.sessionsMax
+  get isFull(): boolean {
+    return this.table.size + this.local.size >= this.limits.sessionsMax
   }
 
   /**
    * Returns the expiry watermark that makes room for a new session, which may then expire itself.
    * Returns `undefined` if all sessions are too young to be evicted.
    */
-  evictable(newcomer: LaneKey, atMs: number): number | undefined {
-    let lowest = openedMs(newcomer)
+  findEvictionWatermark(newcomer: LaneKey, atMs: number): number | undefined {
+    let lowest = getOpenedMs(newcomer)
     for (const session of this.all()) lowest = Math.min(lowest, session.openedMs)
     return lowest <= atMs + this.aheadMs - this.limits.sessionEvictAgeMs ? lowest : undefined
   }
 
   /** Raises the expiry watermark. Returns the sessions that are evicted. */
-  raise(expiryWatermarkMs: number): ReadonlyArray<Session> {
+  raiseWatermark(expiryWatermarkMs: number): ReadonlyArray<Session> {
     this.expiryWatermarkMs = Math.max(this.expiryWatermarkMs, expiryWatermarkMs)
     const evicted = this.all().filter((it) => it.openedMs <= this.expiryWatermarkMs)
     for (const session of evicted) {
-      this.tableOf(session.alone).delete(session.key)
-      session.leave()
+      this.getTable(session.isLocal).delete(session.key)
+      session.release()
       if (--session.client.sessions === 0) this.clients.delete(session.client.name)
     }
     return evicted
   }
 
   /** A client is known while it has sessions. */
-  client(name: string): Client {
+  client(name: string): ClientUsage {
     const known = this.clients.get(name)
     if (known !== undefined) return known
-    const client = new Client(name, this.callerOf(name))
+    const client = new ClientUsage(name, this.getCaller(name))
     this.clients.set(name, client)
     return client
   }
 
   /** Returns true if the client has opened too many sessions lately. */
-  floods(name: string, atMs: number): boolean {
+  isFlooding(name: string, atMs: number): boolean {
     const { sessionsPerClientMax, sessionEvictAgeMs } = this.limits
     if ((this.clients.get(name)?.sessions ?? 0) < sessionsPerClientMax) return false
     let late = 0
@@ -392,11 +392,11 @@ export class Sessions {
   }
 
   /** Makes room for `bytes` more. Deletes answers of the oldest sessions if need be. */
-  fits(bytes: number): boolean {
+  reclaim(bytes: number): boolean {
     const most = this.limits.clientsBytesMax - bytes
     if (this.bytes <= most) return true
     for (const session of this.all()) {
-      session.deleteAnswers()
+      session.deleteReplies()
       if (this.bytes <= most) return true
     }
     return false
@@ -404,19 +404,19 @@ export class Sessions {
 
   add(key: LaneKey, alone = false): Session {
     const session = new Session(key, alone, this.members, this)
-    this.tableOf(alone).set(key, session)
+    this.getTable(alone).set(key, session)
     return session
   }
 }
 
-const ANSWER_DELETED: Answer = {
+const REPLY_DELETED: FinalReply = {
   code: "outcome_unknown",
   detail: "the call took effect here, but there was no room to keep its answer",
   body: NO_BYTES
 }
 
 /** The open calls of one client, and the bytes of the calls and answers that are kept for it. */
-export class Client {
+export class ClientUsage {
   readonly name: string
   readonly caller: Caller
   sessions = 0
@@ -434,29 +434,31 @@ export interface Caller {
   /** The public key that it has proven. Empty: none. */
   readonly key: Uint8Array
   /** It may operate the group. `undefined`: the group file does not tell who may. */
-  readonly operator: boolean | undefined
+  readonly isOperator: boolean | undefined
 }
-/** @param name see {@link Client} */
-export type CallerOf = (name: string) => Caller
+/** @param name see {@link ClientUsage} */
+export type CallerLookup = (name: string) => Caller
 
 /** Any client where nobody proves a key. */
-export const ANYBODY: Caller = { key: NO_BYTES, operator: true }
+export const UNAUTHENTICATED: Caller = { key: NO_BYTES, isOperator: true }
 
 /** Names for calls that a node makes at itself: for its handlers, and for plain clients. */
-export const ITSELF = "itself"
-export const PLAIN_CLIENTS = "plain clients"
+export const LOCAL_CLIENT = "itself"
+export const ANONYMOUS_CLIENTS = "plain clients"
 /** Names the plain clients whose calls another member brings. They have proven no key. */
-export const broughtClients = (member: string): string => `${PLAIN_CLIENTS} of ${member}`
+export const nameProxiedClients = (member: string): string => `${ANONYMOUS_CLIENTS} of ${member}`
 
 /** Names the clients without a link that call from one address, which share one quota. */
-export const clientsAt = (address = ""): string => (address === "" ? "" : AT + address)
-const AT = "at "
+export const nameClientsAt = (address = ""): string =>
+  address === "" ? "" : ADDRESS_PREFIX + address
+const ADDRESS_PREFIX = "at "
 
 /** Returns the name if it stands for one client, and is more than the address of some. */
-export const knownClient = (name: string): string => (name.startsWith(AT) ? "" : name)
+export const getClientIdentity = (name: string): string =>
+  name.startsWith(ADDRESS_PREFIX) ? "" : name
 
 /** The bytes of a call or an answer that count. */
-export const bytesOf = ({
+export const getQuotaBytes = ({
   body,
   metadata
 }: {
@@ -483,9 +485,9 @@ export interface CallState {
   /** See {@link Request.designated}. */
   designated: NodeId | undefined
   /** The latest attempt was refused, so the next one runs the handler. */
-  refused: boolean
+  isRejected: boolean
   /** Its read found nothing, and there was no room for it to wait. */
-  looked: boolean
+  hasTriedRead: boolean
   /** The token of the entry handler's running Effect; 0 if none runs. */
   token: number
   /** Its place among the open calls of its protocol, from 1; 0 if it is none of them. */
@@ -501,8 +503,8 @@ const RING_CALLS = 4_096
  * The calls of one protocol that its handlers have accepted and not answered, in the order in which
  * they came. A refused call is none of them, because its client asks again.
  */
-export class OpenCalls {
-  private readonly byNumber = new IndexTable<CallState>(RING_CALLS)
+export class PendingCalls {
+  private readonly byNumber = new RingMap<CallState>(RING_CALLS)
   /** The number of the oldest open call, or else of the next one. */
   private first = 1
   /** The number of the last one that came. */
@@ -529,7 +531,7 @@ export class OpenCalls {
   get count(): number {
     return this.byNumber.size
   }
-  get ended(): number {
+  get endedCount(): number {
     return this.newest - this.byNumber.size
   }
   get oldest(): CallState | undefined {

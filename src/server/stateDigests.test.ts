@@ -1,11 +1,11 @@
 import { createHash } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { StateDigests } from "../../src/server/stateDigests.ts"
+import { StateHasher } from "../../src/server/stateDigests.ts"
 import { Table } from "../../src/state/Table.ts"
 
 const sha256 = (bytes: Uint8Array) => createHash("sha256").update(bytes).digest()
 const digestOf = (state: unknown) => {
-  const digests = new StateDigests(sha256)
+  const digests = new StateHasher(sha256)
   digests.begin(32, state)
   return digests.advance(Number.POSITIVE_INFINITY)!.digest
 }
@@ -13,7 +13,7 @@ const KEYS = Array.from({ length: 2_000 }, (_, i) => `key ${i}`)
 const tableOf = (keys: ReadonlyArray<string>) =>
   keys.reduce((table, key) => table.set(key, key.repeat(8)), new Table<string>())
 
-describe("StateDigests", () => {
+describe("StateHasher", () => {
   it("ignores the order of object keys and the layout of table pages", () => {
     const one = { a: { x: 1, y: 2 }, table: tableOf(KEYS) }
     const other = { table: tableOf(KEYS.toReversed()), a: { y: 2, x: 1 } }
@@ -27,7 +27,7 @@ describe("StateDigests", () => {
 
   it("hashes a large state in steps, as it was when the digest began", () => {
     const table = tableOf(KEYS)
-    const digests = new StateDigests(sha256)
+    const digests = new StateHasher(sha256)
     digests.begin(32, table)
     expect(digests.advance(1_000)).toBeUndefined()
     expect(digests.isDue(64)).toBe(false)
@@ -37,7 +37,7 @@ describe("StateDigests", () => {
   })
 
   it("spaces checkpoints in proportion to the size of the state", () => {
-    const digests = new StateDigests(sha256)
+    const digests = new StateHasher(sha256)
     const dueAfter = (state: unknown) => {
       digests.begin(32, state)
       digests.advance(Number.POSITIVE_INFINITY)

@@ -11,9 +11,9 @@
  * - At most one digest is in progress, and one step hashes a bounded number of bytes.
  */
 
-import { joinBytes, NO_BYTES } from "../base/bytes.ts"
+import { concatBytes, NO_BYTES } from "../base/bytes.ts"
 import type { Sha256 } from "../state/blob.ts"
-import { capture, type Part, piecesOf } from "../state/stateCodec.ts"
+import { type CapturedPart, captureState, encodeCaptured } from "../state/stateCodec.ts"
 
 /** The digest of the state after an index. */
 export interface StateDigest {
@@ -28,7 +28,7 @@ const BYTES_PER_INDEX = 512
 /** The encoded state is hashed in blocks of this size, wherever its pieces end. */
 const BLOCK_BYTES = 16_384
 
-export class StateDigests {
+export class StateHasher {
   private readonly hash: Sha256
   private interval = INTERVAL_MIN
   private hashing: Generator<number, StateDigest> | undefined
@@ -48,10 +48,10 @@ export class StateDigests {
   /**
    * Captures the state. Tables are copied on write and encoded later, by {@link advance}.
    *
-   * @throws NotPlain if the state is not plain data
+   * @throws NotSerializableError if the state is not plain data
    */
   begin(index: number, state: unknown): void {
-    this.hashing = this.steps(index, capture(state, { sortKeys: true }))
+    this.hashing = this.steps(index, captureState(state, { sortKeys: true }))
   }
 
   /** Hashes about this many bytes, and returns the digest if that completes it. */
@@ -67,23 +67,29 @@ export class StateDigests {
     return undefined
   }
 
-  private *steps(index: number, parts: ReadonlyArray<Part>): Generator<number, StateDigest> {
+  private *steps(
+    index: number,
+    parts: ReadonlyArray<CapturedPart>
+  ): Generator<number, StateDigest> {
     const block = new Uint8Array(BLOCK_BYTES)
     let digest = NO_BYTES
     let length = 0
-    for (const piece of piecesOf(parts)) {
+    for (const piece of encodeCaptured(parts)) {
       for (let at = 0; at < piece.length; ) {
         const filled = length % BLOCK_BYTES
         const slice = piece.subarray(at, at + BLOCK_BYTES - filled)
         block.set(slice, filled)
         at += slice.length
         length += slice.length
-        if (length % BLOCK_BYTES === 0) digest = this.hash(joinBytes(digest, block))
+        if (length % BLOCK_BYTES === 0) digest = this.hash(concatBytes(digest, block))
         yield slice.length
       }
     }
     this.interval = INTERVAL_MIN
     while (this.interval * BYTES_PER_INDEX < length) this.interval *= 2
-    return { index, digest: this.hash(joinBytes(digest, block.subarray(0, length % BLOCK_BYTES))) }
+    return {
+      index,
+      digest: this.hash(concatBytes(digest, block.subarray(0, length % BLOCK_BYTES)))
+    }
   }
 }

@@ -1,22 +1,22 @@
 /** Snapshots that nodes take at the same indexes, so that they can agree on a digest. */
 import { expect, it } from "vitest"
-import { Nodes } from "../../test/support/engines.ts"
-import { ledgerOf, put } from "../../test/support/ledger.ts"
+import { EngineGroup } from "../../test/support/engines.ts"
+import { makeLedger, put } from "../../test/support/ledger.ts"
 
 it("a node takes a snapshot where the decision says so, when that index has run", () => {
   const taken: Array<{ index: number; digest: Uint8Array }> = []
-  const spec = ledgerOf(
+  const spec = makeLedger(
     ({ message, apply }) => apply({ value: message.value }, { snapshot: message.snapshot }),
     {},
     {
-      snapshotTaken: ({ index, digest, length, wait }) => {
+      onSnapshotTaken: ({ index, digest, length, wait }) => {
         expect(length).toBeGreaterThan(0)
         taken.push({ index, digest })
         return wait
       }
     }
   )
-  const nodes = new Nodes(spec, 2, "crash")
+  const nodes = new EngineGroup(spec, 2, "crash")
   nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
   nodes.call(1, put(2, { slot: 3, value: "c" }))
   nodes.settle()
@@ -31,11 +31,11 @@ it("a node takes a snapshot where the decision says so, when that index has run"
 
 it("a node that restarts before that index has run takes the snapshot all the same", () => {
   const taken: Array<number> = []
-  const spec = ledgerOf(
+  const spec = makeLedger(
     ({ message, apply }) => apply({ value: message.value }, { snapshot: message.snapshot }),
     {},
     {
-      snapshotTaken: ({ index, wait }) => {
+      onSnapshotTaken: ({ index, wait }) => {
         taken.push(index)
         return wait
       }
@@ -44,7 +44,7 @@ it("a node that restarts before that index has run takes the snapshot all the sa
   // The second restart begins with a checkpoint of the log.
   for (const restarts of [1, 2]) {
     taken.length = 0
-    const nodes = new Nodes(spec, 1, "crash")
+    const nodes = new EngineGroup(spec, 1, "crash")
     nodes.call(1, put(1, { slot: 2, value: "b", snapshot: true }))
     nodes.call(1, put(2, { slot: 3, value: "c" }))
     for (let i = 0; i < restarts; i++) {

@@ -2,13 +2,13 @@
 import { describe, expect, it } from "vitest"
 import type { Output } from "../../src/server/types/output.ts"
 import type { Snapshot } from "../../src/server/types/snapshot.ts"
-import { chunkEnds } from "../../src/state/blob.ts"
-import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
+import { parseChunkEnds } from "../../src/state/blob.ts"
+import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
-import { lastSession } from "../../src/wire/messages/laneKey.ts"
+import { makeStopSignSession } from "../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { bytesOf, Nodes } from "../../test/support/engines.ts"
-import { ask, ledgerOf, put, readable } from "../../test/support/ledger.ts"
+import { EngineGroup, latin1Bytes } from "../../test/support/engines.ts"
+import { ask, makeLedger, put, readable } from "../../test/support/ledger.ts"
 
 const heard: Array<unknown> = []
 let fetching = 0
@@ -30,21 +30,21 @@ const script = (context: any) => {
   }
   return message.value === undefined ? wait : apply({ value: message.value })
 }
-const spec = ledgerOf(script, readable, {
-  installed: ({ lane, index, wait }: any) => {
+const spec = makeLedger(script, readable, {
+  onSnapshotInstalled: ({ lane, index, wait }: any) => {
     heard.push(["installed", lane, index])
     return wait
   },
-  lagging: ({ lane, firstUnfinished, wait }: any) => {
-    heard.push(["lagging", lane, firstUnfinished])
+  onLagging: ({ lane, lowWatermark, wait }: any) => {
+    heard.push(["lagging", lane, lowWatermark])
     return wait
   }
 })
 
 /** Nodes 1 and 2 have decided three slots, node 3 none. */
-const group = (limits = {}): Nodes => {
+const group = (limits = {}): EngineGroup => {
   heard.length = 0
-  const nodes = new Nodes(spec, 3, "crash", limits)
+  const nodes = new EngineGroup(spec, 3, "crash", limits)
   for (const id of [1, 2]) nodes.cut(id, 3)
   for (let slot = 1; slot <= 3; slot++) {
     nodes.call(1, put(slot, { slot, value: String.fromCharCode(96 + slot) }))
@@ -54,7 +54,7 @@ const group = (limits = {}): Nodes => {
   return nodes
 }
 /** Node `by` offers its state, and node 3 hears of it. */
-const offers = (nodes: Nodes, by: number, message: object = {}): void => {
+const offers = (nodes: EngineGroup, by: number, message: object = {}): void => {
   const index = 10 + (nodes.atMs++ % 1000)
   nodes.call(by, put(index, { slot: 4, offers: by, round: 0, ...message }))
   const entries = nodes.logs.get(by)!.flatMap(({ entries }) => entries)
@@ -63,16 +63,16 @@ const offers = (nodes: Nodes, by: number, message: object = {}): void => {
   nodes.input(3, { kind: "message", from: by, message: { ...envelope, sequence: 1 } as any })
 }
 type Of<K> = Extract<Output, { kind: K }>
-const outputs = <K extends Output["kind"]>(nodes: Nodes, id: number, kind: K) =>
+const outputs = <K extends Output["kind"]>(nodes: EngineGroup, id: number, kind: K) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === kind ? [output as Of<K>] : []
   )
-const state = (nodes: Nodes): string | undefined => {
+const state = (nodes: EngineGroup): string | undefined => {
   nodes.replies.length = 0
   nodes.call(3, ask(nodes.atMs++ % 1000, { prefix: "" }))
   return nodes.answers().at(-1)
 }
-const counters = (nodes: Nodes) => nodes.engines.get(3)!.counters
+const counters = (nodes: EngineGroup) => nodes.engines.get(3)!.counters
 
 describe("a state that is fetched", () => {
   it("is offered by one node, asked for by another, and installed durably", () => {
@@ -80,8 +80,8 @@ describe("a state that is fetched", () => {
     offers(nodes, 1)
     const [offered] = outputs(nodes, 1, "offer")
     const [fetch] = outputs(nodes, 3, "fetch")
-    const { bytes, digest, list } = offered!.blob
-    expect(chunkEnds(list, bytes.length, 4)).toBeDefined()
+    const { bytes, digest, manifest } = offered!.blob
+    expect(parseChunkEnds(manifest, bytes.length, 4)).toBeDefined()
     expect(fetch).toMatchObject({ digest, length: bytes.length, from: [1] })
     expect(state(nodes)).toBe('3: {"all":""}')
     expect(fetching).toBe(3)
@@ -106,7 +106,7 @@ describe("a state that is fetched", () => {
     expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
   })
 
-  it("that nobody has runs the hook `lagging`, which may ask other members", () => {
+  it("that nobody has runs the hook `onLagging`, which may ask other members", () => {
     const nodes = group()
     offers(nodes, 1)
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
@@ -132,10 +132,10 @@ describe("a state that is fetched", () => {
     const nodes = group({ logPartBytes: 1_000 })
     offers(nodes, 1)
     const [{ protocol, digest } = {} as Of<"fetch">] = outputs(nodes, 3, "fetch")
-    const parts = decodePlain(outputs(nodes, 1, "offer")[0]!.blob.bytes) as Array<unknown>
+    const parts = decodeState(outputs(nodes, 1, "offer")[0]!.blob.bytes) as Array<unknown>
     const large = new Table<string>()
     for (let at = 0; at < 10_000; at++) large.set(String(at).padStart(6, "0"), "x")
-    const result = encodePlain(parts.with(2, large))
+    const result = encodeState(parts.with(2, large))
     nodes.input(3, { kind: "fetched", protocol, digest, result })
     offers(nodes, 2)
     expect(counters(nodes)).toMatchObject({ fetch_busy: 1 })
@@ -190,13 +190,13 @@ describe("a state that is fetched", () => {
   it("lets a node that restarts end its epoch, which may have no quorum any more", () => {
     const nodes = group()
     offers(nodes, 1)
-    const next = bytesOf("the next epoch")
-    const call = { session: lastSession(next), index: 1, method: "put" }
-    const items = [{ command: bytesOf("{}"), call }]
+    const next = latin1Bytes("the next epoch")
+    const call = { session: makeStopSignSession(next), index: 1, method: "put" }
+    const items = [{ command: latin1Bytes("{}"), call }]
     const at = { protocol: methodId("ledger"), lane: "slots", index: 4 }
     nodes.logs.get(1)!.push({ entries: [{ kind: "decided", ...at, items }] })
     nodes.logs.get(1)!.push({ entries: [{ kind: "epoch", state: "over", next }] })
-    expect(nodes.replay(1).ended).toHaveLength(1)
+    expect(nodes.replay(1).stoppedMachines).toHaveLength(1)
   })
 
   it("makes the clients of open calls ask again, because it may cover them", () => {
@@ -247,7 +247,7 @@ it("a state that is too large to be fetched is not offered, and the operator is 
 })
 
 describe("an author's mistake", () => {
-  const poisoned = (nodes: Nodes, id: number): string | undefined =>
+  const poisoned = (nodes: EngineGroup, id: number): string | undefined =>
     outputs(nodes, id, "report").find(({ what }) => what === "poisoned")?.detail
 
   it("is to fetch from a node that is no member", () => {
@@ -256,8 +256,8 @@ describe("an author's mistake", () => {
     expect(poisoned(nodes, 3)).toMatch("fetches from node 9, no member")
   })
   it("is to offer a value that is no snapshot", () => {
-    const wrong = ledgerOf(({ offer }) => offer({ index: 1, bytes: new Uint8Array(1) }), readable)
-    const nodes = new Nodes(wrong, 1, "crash")
+    const wrong = makeLedger(({ offer }) => offer({ index: 1, bytes: new Uint8Array(1) }), readable)
+    const nodes = new EngineGroup(wrong, 1, "crash")
     nodes.call(1, put(1, { slot: 1 }))
     expect(poisoned(nodes, 1)).toMatch("offers what is no snapshot")
   })

@@ -1,10 +1,17 @@
 /** Reads and snapshots of an application, and nodes that install the snapshots of others. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
-import { blobOf } from "../../src/state/blob.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
-import { Nodes, session } from "../../test/support/engines.ts"
-import { ask, type Ledger, ledgerOf, put, readable, textOf } from "../../test/support/ledger.ts"
+import { makeBlob } from "../../src/state/blob.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import { EngineGroup, makeSession } from "../../test/support/engines.ts"
+import {
+  ask,
+  formatLedger,
+  type Ledger,
+  makeLedger,
+  put,
+  readable
+} from "../../test/support/ledger.ts"
 
 /** Each value is decided for its slot, and `fetch` installs a snapshot. */
 const script = ({ message, apply, install, read, snapshot, forward, wait, self }: any) => {
@@ -19,19 +26,19 @@ const script = ({ message, apply, install, read, snapshot, forward, wait, self }
   return message.value === undefined ? wait : apply({ value: message.value })
 }
 const events: Array<unknown> = []
-const spec = ledgerOf(script, readable, {
-  installed: ({ lane, index, lanes, wait }: any) => {
-    events.push([lane, index, lanes.slots.applied, lanes.slots.firstUnfinished])
+const spec = makeLedger(script, readable, {
+  onSnapshotInstalled: ({ lane, index, lanes, wait }: any) => {
+    events.push([lane, index, lanes.slots.applied, lanes.slots.lowWatermark])
     return wait
   }
 })
-const decide = (nodes: Nodes, from: number, to: number): void => {
+const decide = (nodes: EngineGroup, from: number, to: number): void => {
   for (let slot = from; slot <= to; slot++) {
     nodes.call(1, put(slot, { slot, value: String.fromCharCode(96 + slot) }))
     nodes.settle()
   }
 }
-const all = (nodes: Nodes, id: number): string | undefined => {
+const all = (nodes: EngineGroup, id: number): string | undefined => {
   nodes.replies.length = 0
   nodes.call(id, ask(nodes.atMs++ % 1000, { prefix: "" }))
   return nodes.answers().at(-1)
@@ -39,7 +46,7 @@ const all = (nodes: Nodes, id: number): string | undefined => {
 
 describe("a read", () => {
   it("is answered at once, or when its index is applied", () => {
-    const nodes = new Nodes(spec, 1, "crash")
+    const nodes = new EngineGroup(spec, 1, "crash")
     nodes.call(1, ask(3, { prefix: "3:", at: 3 }))
     nodes.call(1, ask(2, { prefix: "2:", at: 2 }))
     nodes.call(1, ask(0, { prefix: "0:" }))
@@ -51,8 +58,8 @@ describe("a read", () => {
 
   it("that has no answer yet is asked again after each index", () => {
     const read = (state: Ledger, { prefix }: { readonly prefix: string }) =>
-      textOf(state).endsWith(prefix) ? { all: textOf(state) } : undefined
-    const nodes = new Nodes(ledgerOf(script, { ...readable, read }), 1, "crash")
+      formatLedger(state).endsWith(prefix) ? { all: formatLedger(state) } : undefined
+    const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash")
     nodes.call(1, ask(1, { prefix: "c" }))
     nodes.call(1, ask(2, { prefix: "b" }))
     decide(nodes, 1, 1)
@@ -65,7 +72,7 @@ describe("a read", () => {
     const read = () => {
       throw new Error("no")
     }
-    const nodes = new Nodes(ledgerOf(script, { ...readable, read }), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash")
     nodes.call(1, ask(1, { prefix: "" }))
     expect(nodes.replies[0]!.reply).toMatchObject({
       code: "poisoned",
@@ -78,11 +85,11 @@ describe("a read", () => {
     const looked: Array<string> = []
     const read = (state: Ledger, { prefix }: { readonly prefix: string }) => {
       looked.push(prefix)
-      return textOf(state).includes(prefix[0]!) ? { all: textOf(state) } : undefined
+      return formatLedger(state).includes(prefix[0]!) ? { all: formatLedger(state) } : undefined
     }
-    const nodes = new Nodes(ledgerOf(script, { ...readable, read }), 1, "crash", limits)
+    const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash", limits)
     const call = (client: string, index: number, message: object, deadlineMs = 0): void => {
-      const of = { session: session(client.charCodeAt(0)), deadlineMs }
+      const of = { session: makeSession(client.charCodeAt(0)), deadlineMs }
       const request = { ...ask(index, message), ...of }
       nodes.input(1, { kind: "request", route: 1, request, client })
     }
@@ -118,7 +125,12 @@ describe("a read", () => {
     const { nodes, call, waiting } = watching()
     call("x", 1, { prefix: "z" }, 500)
     call("y", 1, { prefix: "z" })
-    nodes.input(1, { kind: "cancel", route: 1, session: session("y".charCodeAt(0)), index: 101 })
+    nodes.input(1, {
+      kind: "cancel",
+      route: 1,
+      session: makeSession("y".charCodeAt(0)),
+      index: 101
+    })
     nodes.atMs += 1_000
     decide(nodes, 1, 1)
     expect(waiting()).toBe(0)
@@ -126,15 +138,15 @@ describe("a read", () => {
 })
 
 describe("a snapshot", () => {
-  const lagging = (): Nodes => {
-    const nodes = new Nodes(spec, 3, "crash")
+  const lagging = (): EngineGroup => {
+    const nodes = new EngineGroup(spec, 3, "crash")
     for (const id of [1, 2]) nodes.cut(id, 3)
     decide(nodes, 1, 3)
     return nodes
   }
   /** Nodes 1 and 2 know slots 1 to 3. Node 3 gets the snapshot of node 1. */
-  const handed = (): Nodes => handOver(lagging())
-  const handOver = (nodes: Nodes, slot = 4): Nodes => {
+  const handed = (): EngineGroup => handOver(lagging())
+  const handOver = (nodes: EngineGroup, slot = 4): EngineGroup => {
     const { queues } = nodes
     nodes.call(1, put(9, { slot, fetch: 1 }))
     const entries = nodes.logs.get(1)!.flatMap(({ entries }) => entries)
@@ -145,7 +157,7 @@ describe("a snapshot", () => {
     return nodes
   }
 
-  it("replaces a state durably, and runs the hook `installed`", () => {
+  it("replaces a state durably, and runs the hook `onSnapshotInstalled`", () => {
     events.length = 0
     const nodes = handed()
     expect(events).toEqual([["slots", 3, 3, 4]])
@@ -175,26 +187,26 @@ describe("a snapshot", () => {
 
   it("has the same digest on all nodes that have applied the same indexes", () => {
     const digests: Array<Uint8Array> = []
-    const looking = ledgerOf((context) => {
+    const looking = makeLedger((context) => {
       const { index, bytes, digest } = context.snapshot()
       if (index === 2) {
-        expect(blobOf(bytes, LIMITS.fetchChunkBytes).digest).toEqual(digest)
+        expect(makeBlob(bytes, LIMITS.fetchChunkBytes).digest).toEqual(digest)
         digests.push(digest)
       }
       return script(context)
     }, readable)
-    const nodes = new Nodes(looking, 3, "crash")
+    const nodes = new EngineGroup(looking, 3, "crash")
     decide(nodes, 1, 3)
     expect(digests.length).toBeGreaterThanOrEqual(3)
     expect(new Set(digests.map(String)).size).toBe(1)
   })
 
   it("passes a poisoned index", () => {
-    const throwing = ledgerOf((context) => {
+    const throwing = makeLedger((context) => {
       if (context.self === 3 && context.index === 2) throw new Error("no")
       return script(context)
     }, readable)
-    const nodes = new Nodes(throwing, 3, "crash")
+    const nodes = new EngineGroup(throwing, 3, "crash")
     decide(nodes, 1, 3)
     expect(all(nodes, 3)).toBe('3: {"all":"a"}')
     nodes.call(1, put(9, { slot: 4, fetch: 1 }))
@@ -203,10 +215,10 @@ describe("a snapshot", () => {
   })
 
   it("changes nothing where it is older than the state, or not readable", () => {
-    const nodes = new Nodes(spec, 3, "crash")
+    const nodes = new EngineGroup(spec, 3, "crash")
     decide(nodes, 1, 2)
     // Of another version, which kept the calls that have run in another way.
-    const foreign = encodePlain([0, { answers: new Map() }, ["x"]])
+    const foreign = encodeState([0, { answers: new Map() }, ["x"]])
     for (const [slot, index, bytes] of [
       [3, 1, new Uint8Array(3)],
       [4, 9, new Uint8Array(3)],
@@ -221,9 +233,9 @@ describe("a snapshot", () => {
 
   it("interrupts the Effect of a command that it covers", () => {
     const apply = () => ({ effect: () => () => undefined })
-    const nodes = new Nodes(ledgerOf(script, { ...readable, apply }), 3, "crash")
+    const nodes = new EngineGroup(makeLedger(script, { ...readable, apply }), 3, "crash")
     decide(nodes, 1, 1)
-    const from = new Nodes(spec, 3, "crash")
+    const from = new EngineGroup(spec, 3, "crash")
     decide(from, 1, 2)
     from.call(1, put(9, { slot: 3, fetch: 1 }))
     const envelope = from.logs

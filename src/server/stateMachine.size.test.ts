@@ -1,18 +1,18 @@
 /** A node tells its operator when the application's state has little room left. */
 import { expect, it } from "vitest"
-import { counterOf } from "../../test/support/counter.ts"
-import { Nodes, request } from "../../test/support/engines.ts"
+import { makeCounter } from "../../test/support/counter.ts"
+import { EngineGroup, makeRequest } from "../../test/support/engines.ts"
 
 it("a state that fills up is reported once, and again after it was smaller", () => {
-  const counter = counterOf(4)
+  const counter = makeCounter(4)
   const size = ({ total }: { readonly total: number }): number => total
-  const application = { ...counter.stateful!.application!, size }
-  const spec = { ...counter, stateful: { ...counter.stateful!, application } }
-  const nodes = new Nodes(spec, 3, "crash", { stateBytesMax: 100 })
+  const stateMachine = { ...counter.stateful!.stateMachine!, size }
+  const spec = { ...counter, stateful: { ...counter.stateful!, stateMachine } }
+  const nodes = new EngineGroup(spec, 3, "crash", { stateBytesMax: 100 })
   const engine = nodes.engines.get(1)!
   let index = 0
   const reportsAfter = (by: number): number => {
-    nodes.call(1, request("ctr", "add", { by }, { index: ++index }))
+    nodes.call(1, makeRequest("ctr", "add", { by }, { index: ++index }))
     nodes.settle()
     for (let i = 0; i < 3; i++) engine.step({ kind: "tick", atMs: 0 })
     return engine.counters["state_filled"] ?? 0

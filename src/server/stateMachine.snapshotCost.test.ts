@@ -1,12 +1,12 @@
 /** A snapshot costs what has changed since the last one. Its digest tells nothing of the past. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { bytesEqual, hexOf } from "../../src/base/bytes.ts"
+import { bytesEqual, toHex } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { sha256 } from "../../src/base/sha256.ts"
 import { Snapshot } from "../../src/server/types/snapshot.ts"
-import { BlobLists, blobOf } from "../../src/state/blob.ts"
-import { capture, decodePlain, encodePieces, encodePlain } from "../../src/state/stateCodec.ts"
+import { ManifestBuilder, makeBlob } from "../../src/state/blob.ts"
+import { captureState, decodeState, encodePieces, encodeState } from "../../src/state/stateCodec.ts"
 import { recordChanges, Table } from "../../src/state/Table.ts"
 
 describe("a snapshot of 100,000 entries", () => {
@@ -22,7 +22,7 @@ describe("a snapshot of 100,000 entries", () => {
     count.hashed += bytes.length
     return sha256(bytes)
   }
-  const lists = new BlobLists(LIMITS.fetchChunkBytes, hash)
+  const lists = new ManifestBuilder(LIMITS.fetchChunkBytes, hash)
   const table = new Table<object>()
   for (let i = 0; i < 100_000; i++) table.set(`k${i}`, value(`value ${i}`))
   const taken = (): Snapshot => {
@@ -33,9 +33,9 @@ describe("a snapshot of 100,000 entries", () => {
   }
 
   it("encodes and hashes all of them once", () => {
-    const { length, list } = taken()
+    const { length, manifest } = taken()
     expect(length).toBeGreaterThan(2_000_000)
-    expect(count).toMatchObject({ encoded: 100_000, hashed: length + list.length })
+    expect(count).toMatchObject({ encoded: 100_000, hashed: length + manifest.length })
   })
 
   it.each([
@@ -45,32 +45,32 @@ describe("a snapshot of 100,000 entries", () => {
     ["an entry less", () => table.delete("k4")]
   ])("after %s encodes one page, and hashes the chunks around it", (_, change) => {
     change()
-    const { list, bytes } = taken()
+    const { manifest, bytes } = taken()
     expect(count.encoded).toBeLessThanOrEqual(128)
     // The table's size is in the first chunk. A change can move the ends of a few chunks.
     expect(count.hashes).toBeLessThan(10)
-    expect(count.hashed - list.length).toBeLessThan(8 * LIMITS.fetchChunkBytes)
-    expect(bytesEqual(bytes, encodePlain([0, table]))).toBe(true)
+    expect(count.hashed - manifest.length).toBeLessThan(8 * LIMITS.fetchChunkBytes)
+    expect(bytesEqual(bytes, encodeState([0, table]))).toBe(true)
   })
 
   it("encodes nothing if nothing has changed, and hashes only the beginning", () => {
-    const { list } = taken()
+    const { manifest } = taken()
     expect(count).toMatchObject({ encoded: 0 })
-    expect(count.hashed - list.length).toBeLessThan(3 * LIMITS.fetchChunkBytes)
+    expect(count.hashed - manifest.length).toBeLessThan(3 * LIMITS.fetchChunkBytes)
   })
 })
 
 it("a snapshot that is made in steps is that of one step, and gives any range", () => {
   const table = new Table<string>()
   for (let i = 0; i < 900; i++) table.set(`k${i}`, `${i}`.repeat(1 + (i % 50)))
-  const bytes = encodePlain({ table })
-  const made = new Snapshot(1, capture({ table }), new BlobLists(256, sha256))
+  const bytes = encodeState({ table })
+  const made = new Snapshot(1, captureState({ table }), new ManifestBuilder(256, sha256))
   // It shows the state as it was.
   for (let i = 0; i < 900; i += 7) table.set(`k${i}`, "later")
   let steps = 0
   for (; !made.isReady; steps++) made.prepare(1_000)
   expect(steps).toBeGreaterThan(bytes.length / 1_500)
-  expect(made.digest).toEqual(blobOf(bytes, 256).digest)
+  expect(made.digest).toEqual(makeBlob(bytes, 256).digest)
   expect(made.length).toBe(bytes.length)
   for (let offset = 0; offset <= bytes.length + 5; offset += 97) {
     for (const length of [0, 1, 300, 20_000])
@@ -94,10 +94,10 @@ type Step = typeof step extends fc.Arbitrary<infer A> ? A : never
 /** One node, with its own history of pages and of hashed chunks. */
 class Node {
   table = new Table<string>()
-  private readonly lists = new BlobLists(256, sha256)
+  private readonly lists = new ManifestBuilder(256, sha256)
 
   get digest(): string {
-    return hexOf(new Snapshot(1, encodePieces({ table: this.table }), this.lists).digest)
+    return toHex(new Snapshot(1, encodePieces({ table: this.table }), this.lists).digest)
   }
   set({ key, value }: { readonly key: string; readonly value: string | null }): void {
     if (value === null) this.table.delete(key)
@@ -105,7 +105,7 @@ class Node {
   }
   take(taken: Step): void {
     if (taken === "snapshot") expect(this.digest).toHaveLength(64)
-    else if (taken === "install") this.table = decodePlain(encodePlain(this.table)) as any
+    else if (taken === "install") this.table = decodeState(encodeState(this.table)) as any
     else if (!Array.isArray(taken)) this.set(taken)
     else {
       const [, undo] = recordChanges(() => taken.forEach((one) => this.set(one)))
@@ -122,7 +122,7 @@ it("nodes with equal states have equal digests, whatever has happened to them", 
       for (const one of first) a.take(one)
       for (const one of second) b.take(one)
       expect(b.digest === a.digest).toBe(
-        hexOf(encodePlain(a.table)) === hexOf(encodePlain(b.table))
+        toHex(encodeState(a.table)) === toHex(encodeState(b.table))
       )
       // From here on the second node gets the entries of the first one, in another order.
       const entries = [...a.table.entries()].map(([key, value]) => ({ key, value }))

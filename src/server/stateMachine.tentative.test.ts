@@ -1,16 +1,16 @@
 /** Commands that run before their decision. Logs, reads and snapshots never see them. */
 import { describe, expect, it } from "vitest"
 import { Table } from "../../src/state/Table.ts"
-import { Nodes } from "../../test/support/engines.ts"
+import { EngineGroup } from "../../test/support/engines.ts"
 import {
   ask,
-  decidedOf,
+  formatLedger,
+  getDecisions,
   type Ledger,
-  ledgerOf,
+  makeLedger,
   type Put,
   put,
   readable,
-  textOf,
   write
 } from "../../test/support/ledger.ts"
 
@@ -29,7 +29,7 @@ const script = ({ message, apply, read, wait }: any) => {
 class Host {
   states: Array<Ledger> = []
   ran: Array<string> = []
-  nodes: Nodes
+  nodes: EngineGroup
   private calls = 0
   private readonly rounds = new Map<number, number>()
 
@@ -45,10 +45,10 @@ class Host {
         return write(state, value)
       }
     }
-    this.nodes = new Nodes(ledgerOf(script, application), 1, "crash")
+    this.nodes = new EngineGroup(makeLedger(script, application), 1, "crash")
   }
   get all(): string {
-    return textOf(this.states.at(-1)!)
+    return formatLedger(this.states.at(-1)!)
   }
   tentative(slot: number, ...values: Array<string>): void {
     this.send(slot, { values, tentative: true })
@@ -78,7 +78,7 @@ describe("a tentative apply", () => {
   })
 
   it("replies tentatively, and finally once it is decided", () => {
-    const nodes = new Nodes(ledgerOf(script, readable), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(script, readable), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true, answers: 1 }))
     nodes.call(1, put(2, { slot: 1, values: ["a"], round: 1, answers: 1 }))
     const replies = nodes.replies.map(({ reply }) => [reply.index, reply.tentative === true])
@@ -104,7 +104,7 @@ describe("a tentative apply", () => {
     const host = new Host()
     host.final(1, "a")
     host.tentative(2, "b")
-    expect(decidedOf(host.nodes, 1)).toHaveLength(1)
+    expect(getDecisions(host.nodes, 1)).toHaveLength(1)
     host.nodes.replay(1)
     expect(host.all).toBe("a")
   })
@@ -121,7 +121,7 @@ describe("a tentative apply", () => {
 
   it("waits for the decision where it takes an Effect", () => {
     const apply = () => ({ effect: () => (state: Ledger) => void write(state, "a") })
-    const nodes = new Nodes(ledgerOf(script, { ...readable, apply }), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(script, { ...readable, apply }), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))
     expect(nodes.run(1)).toBe(false)
     nodes.call(1, put(2, { slot: 1, values: ["a"], round: 1 }))
@@ -132,7 +132,7 @@ describe("a tentative apply", () => {
     ["the application has not opted in", { tentative: false }],
     ["the state is not made of tables", { initial: () => ({ text: "" }) }]
   ])("is rejected if %s", (_, application) => {
-    const nodes = new Nodes(ledgerOf(script, application), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(script, application), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"], tentative: true }))
     expect(nodes.outputs.at(-1)).toMatchObject({
       output: {

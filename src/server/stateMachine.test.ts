@@ -1,33 +1,33 @@
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { choicesOf, simulate } from "../../src/testing/index.ts"
-import { counterOf } from "../../test/support/counter.ts"
-import { Nodes, request } from "../../test/support/engines.ts"
+import { encodeCalls, simulate } from "../../src/testing/index.ts"
+import { makeCounter } from "../../test/support/counter.ts"
+import { EngineGroup, makeRequest } from "../../test/support/engines.ts"
 import {
-  decidedOf,
+  getDecisions,
   type Ledger,
-  ledgerOf,
+  makeLedger,
   type Put,
   put,
   write
 } from "../../test/support/ledger.ts"
 
-const add = (index: number, by = 1) => request("ctr", "add", { by }, { index })
+const add = (index: number, by = 1) => makeRequest("ctr", "add", { by }, { index })
 
 /** The application takes an Effect for each command. */
 const slowOf = (window: number) => {
-  const counter = counterOf(window)
-  const { apply } = counter.stateful!.application!
+  const counter = makeCounter(window)
+  const { apply } = counter.stateful!.stateMachine!
   const slow: typeof apply = (_, command, context) => ({
     effect: () => (state: unknown) => apply(state, command, context)
   })
-  const application = { ...counter.stateful!.application!, apply: slow }
-  return { ...counter, stateful: { ...counter.stateful!, application } }
+  const stateMachine = { ...counter.stateful!.stateMachine!, apply: slow }
+  return { ...counter, stateful: { ...counter.stateful!, stateMachine } }
 }
 
 describe("a slow application", () => {
   it("P14: delays itself, and the vote only when it lags by applyAheadMax", () => {
-    const nodes = new Nodes(slowOf(4), 3, "crash", { applyAheadMax: 8 })
+    const nodes = new EngineGroup(slowOf(4), 3, "crash", { applyAheadMax: 8 })
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
       nodes.settle()
@@ -36,20 +36,20 @@ describe("a slow application", () => {
     // Node 1 needs the vote of another: they vote for what they may decide ahead, and a window.
     const last = 8 + 4
     expect(nodes.answers().filter((a) => a.includes("total"))).toHaveLength(last)
-    for (const id of [2, 3]) expect(decidedOf(nodes, id)).toHaveLength(last)
+    for (const id of [2, 3]) expect(getDecisions(nodes, id)).toHaveLength(last)
     expect(nodes.answers()).toContain("1: overloaded")
   })
 
   it("that has caught up has run everything once, in order", () => {
-    const nodes = new Nodes(slowOf(4), 3, "crash", { applyAheadMax: 8 })
+    const nodes = new EngineGroup(slowOf(4), 3, "crash", { applyAheadMax: 8 })
     for (let index = 1; index <= 40; index++) {
       nodes.call(1, add(index))
       nodes.settle()
       for (const id of [1, 2]) while (nodes.run(id)) nodes.settle()
     }
-    expect(decidedOf(nodes, 3)).toHaveLength(12)
+    expect(getDecisions(nodes, 3)).toHaveLength(12)
     while (nodes.run(3)) nodes.settle()
-    expect(decidedOf(nodes, 3)).toHaveLength(40)
+    expect(getDecisions(nodes, 3)).toHaveLength(40)
     const totals = (id: number) =>
       nodes.replies.flatMap(({ from, reply }) =>
         from === id ? [String.fromCharCode(...reply.body)] : []
@@ -58,14 +58,14 @@ describe("a slow application", () => {
   })
 
   it("keeps every promise with crashes, broken links and dying clients", () => {
-    const counter = counterOf(4)
-    const { apply } = counter.stateful!.application!
+    const counter = makeCounter(4)
+    const { apply } = counter.stateful!.stateMachine!
     const slow: typeof apply = (_, command, context) =>
       Effect.sync(() => (state: unknown) => apply(state, command, context))
-    const application = { ...counter.stateful!.application!, apply: slow }
-    const spec = { ...counter, stateful: { ...counter.stateful!, application } }
-    const choices = choicesOf(spec, { add: [{ by: 1 }, { by: 2 }] })
-    const promises = { totality: true, quorums: true }
+    const stateMachine = { ...counter.stateful!.stateMachine!, apply: slow }
+    const spec = { ...counter, stateful: { ...counter.stateful!, stateMachine } }
+    const choices = encodeCalls(spec, { add: [{ by: 1 }, { by: 2 }] })
+    const guarantees = { totality: true, quorums: true }
     const group = {
       nodes: 3,
       byzantine: 0,
@@ -75,13 +75,13 @@ describe("a slow application", () => {
       leader: 1
     } as const
     for (let seed = 1; seed <= 5; seed++) {
-      const run = simulate({ spec, choices, promises, ...group, seed })
+      const run = simulate({ spec, choices, guarantees, ...group, seed })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
     }
   })
 
   it("goes on after a restart, where its Effect had not ended", () => {
-    const nodes = new Nodes(slowOf(4), 1, "crash")
+    const nodes = new EngineGroup(slowOf(4), 1, "crash")
     for (const index of [1, 2]) nodes.call(1, add(index))
     expect(nodes.run(1)).toBe(true)
     nodes.outputs.length = 0
@@ -95,7 +95,7 @@ describe("a slow application", () => {
     ["that fails", () => ({ failure: "no" }), "Error: no"],
     ["without a function", () => ({ total: 1 }), "Error: its Effect ended with what is no function"]
   ])("%s halts its node", (_, effect, what) => {
-    const nodes = new Nodes(ledgerOf(applyHere, { apply: () => ({ effect }) }), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(applyHere, { apply: () => ({ effect }) }), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a"] }))
     nodes.run(1)
     expect(halts(nodes)).toMatchObject([expect.stringContaining(`threw at slots/1: ${what}`)])
@@ -110,16 +110,16 @@ const applyHere = ({ message, apply }: any) =>
       call: { session: message.session, index: message.call + at, method: "put" }
     }))
   )
-const halts = (nodes: Nodes) =>
+const halts = (nodes: EngineGroup) =>
   nodes.outputs.flatMap(({ output }) => (output.kind === "halt" ? [output.reason] : []))
 
 describe("a batch", () => {
   it("is one decision, and each result answers its call", () => {
-    const nodes = new Nodes(ledgerOf(applyHere), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(applyHere), 1, "crash")
     nodes.call(1, put(3, { slot: 2, values: ["d"] }))
     nodes.call(1, put(1, { slot: 1, values: ["a", "b"] }))
     expect(nodes.answers()).toEqual(['1: {"before":""}', '1: {"before":"b"}'])
-    expect(decidedOf(nodes, 1).map(({ index, items }) => [index, items.length])).toEqual([
+    expect(getDecisions(nodes, 1).map(({ index, items }) => [index, items.length])).toEqual([
       [2, 1],
       [1, 2]
     ])
@@ -128,7 +128,7 @@ describe("a batch", () => {
   })
 
   it("without commands closes a hole", () => {
-    const nodes = new Nodes(ledgerOf(applyHere), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(applyHere), 1, "crash")
     nodes.call(1, put(1, { slot: 2, values: ["a"] }))
     expect(nodes.answers()).toEqual([])
     nodes.call(1, put(2, { slot: 1, values: [] }))
@@ -143,7 +143,7 @@ describe("a batch", () => {
         return (state: Ledger) => write(state, value)
       }
     })
-    const nodes = new Nodes(ledgerOf(applyHere, { apply }), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(applyHere, { apply }), 1, "crash")
     nodes.call(1, put(1, { slot: 1, values: ["a", "b"] }))
     while (nodes.run(1));
     expect(ran).toEqual(["a", "b"])
@@ -160,7 +160,7 @@ describe("a batch", () => {
         { command: command('{"value":"a"}'), call: { ...call, index: 2 } }
       ])
     }
-    const nodes = new Nodes(ledgerOf(encoded), 1, "crash")
+    const nodes = new EngineGroup(makeLedger(encoded), 1, "crash")
     nodes.call(1, put(2, { slot: 1 }))
     nodes.call(1, put(1, { slot: 2 }))
     expect(nodes.answers()).toEqual(["1: malformed", '1: {"before":""}'])
@@ -168,15 +168,15 @@ describe("a batch", () => {
   })
 
   it("decided for an index that is decided to be another halts the node", () => {
-    const lanes = { slots: { window: 8, rounds: 4, finishBelow: true } } as const
-    const nodes = new Nodes(ledgerOf(applyHere, {}, { lanes }), 1, "crash")
+    const lanes = { slots: { window: 8, rounds: 4, manualWatermark: true } } as const
+    const nodes = new EngineGroup(makeLedger(applyHere, {}, { lanes }), 1, "crash")
     nodes.call(1, put(1, { slot: 2, values: ["a"] }))
     nodes.call(1, put(2, { slot: 2, values: ["b"], round: 1 }))
     expect(halts(nodes)).toEqual(["two commands were decided at slots/2"])
   })
 
   it("too long is its author's mistake", () => {
-    const nodes = new Nodes(ledgerOf(applyHere), 1, "crash", { applyItemsMax: 2 })
+    const nodes = new EngineGroup(makeLedger(applyHere), 1, "crash", { applyItemsMax: 2 })
     nodes.call(1, put(1, { slot: 1, values: ["a", "b", "c"] }))
     const reports = nodes.outputs.flatMap(({ output }) =>
       output.kind === "report" ? [output.detail] : []

@@ -4,66 +4,72 @@
  */
 import { assert } from "../base/assert.ts"
 import { bytesEqual, NO_BYTES } from "../base/bytes.ts"
-import { thrownText } from "../base/errorMessage.ts"
-import { mayHold } from "../base/fairShare.ts"
+import { formatThrown } from "../base/errorMessage.ts"
+import { withinFairShare } from "../base/fairShare.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import { lastOf } from "../base/runToEnd.ts"
-import { BlobLists, type Sha256 } from "../state/blob.ts"
-import { copyPlain } from "../state/clone.ts"
-import { capture, decodeSteps, letRest } from "../state/stateCodec.ts"
-import { isMadeOfTables, recordChanges, type Table, tablesOf } from "../state/Table.ts"
-import { isLastSession, type LaneKey } from "../wire/messages/laneKey.ts"
+import { runToEnd } from "../base/runToEnd.ts"
+import { ManifestBuilder, type Sha256 } from "../state/blob.ts"
+import { cloneState } from "../state/clone.ts"
+import { captureState, decodeSteps, packPages } from "../state/stateCodec.ts"
+import { getTables, isMadeOfTables, recordChanges, type Table } from "../state/Table.ts"
+import { isStopSignSession, type LaneKey } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import type { NodeState } from "./engine.ts"
-import { failureOf } from "./handlers/directives.ts"
+import type { EngineState } from "./engine.ts"
+import { getFailure } from "./handlers/directives.ts"
 import type { Protocol } from "./handlers/registry.ts"
 import type { Instance, ProtocolLane } from "./lanes.ts"
-import { askDroppedIn } from "./peers.ts"
-import { answerCall, answerKept, answerTentatively } from "./replies.ts"
-import { isKept, keyOf, RanCalls } from "./replyCache.ts"
-import type { Answer } from "./sessions.ts"
-import { StateDigests } from "./stateDigests.ts"
-import { type Batch, type CallName, CallView, type Item, sameBatch } from "./types/batch.ts"
+import { requestDroppedIn } from "./peers.ts"
+import { completeCall, getDurability, replyTentatively } from "./replies.ts"
+import { isReplyCacheData, ReplyCache, toCallKey } from "./replyCache.ts"
+import type { FinalReply } from "./sessions.ts"
+import { StateHasher } from "./stateDigests.ts"
+import {
+  type Batch,
+  batchesEqual,
+  CallView,
+  type EncodedCommand,
+  type ParsedCallId
+} from "./types/batch.ts"
 import type { Input } from "./types/input.ts"
 import type {
-  Decided,
-  Installed,
-  InstalledPart,
-  LogEntry,
-  LowWaterMark
+  DecidedEntry,
+  InstalledEntry,
+  SnapshotPartEntry,
+  WalEntry,
+  WatermarkEntry
 } from "./types/logRecord.ts"
-import { type ApplicationSpec, type ApplyContext, decoded } from "./types/protocol.ts"
-import { Rejection } from "./types/rejection.ts"
-import { type FetchedState, Snapshot } from "./types/snapshot.ts"
+import { type ApplyContext, type StateMachineSpec, tryDecode } from "./types/protocol.ts"
+import { OperationRejectedError } from "./types/rejection.ts"
+import { Snapshot, type SnapshotMetadata } from "./types/snapshot.ts"
 
 /** An index that ran before it was decided. */
-interface Ahead {
+interface TentativeBatch {
   readonly index: number
   readonly batch: Batch
-  readonly runs: Array<Run>
+  readonly executions: Array<Execution>
   /** Take back what the runs have changed. */
   readonly undos: Array<() => void>
 }
 
-export class Application {
+export class StateMachineRunner {
   readonly protocol: Protocol
   readonly lane: ProtocolLane
-  readonly spec: ApplicationSpec
+  readonly spec: StateMachineSpec
   /** The token of the Effect that runs for the next item; 0 if none runs. */
   token = 0
   /** The protocol has offered the state after this index to other members; 0: none. */
-  offered = 0
+  offeredIndex = 0
   /** The offered state, as long as members may ask for it. */
   offer: Snapshot | undefined
   /** Indexes after which the node takes a snapshot. The log has those that have not run. */
   readonly snapshotsAt = new Set<number>()
-  readonly reads = new WaitingReads()
-  private readonly node: NodeState
-  private readonly lists: BlobLists
-  private readonly digests: StateDigests
+  readonly reads = new ReadQueue()
+  private readonly node: EngineState
+  private readonly lists: ManifestBuilder
+  private readonly digests: StateHasher
   /** Only this class writes these two. */
   state: unknown
-  ran = new RanCalls()
+  replyCache = new ReplyCache()
   /** Those of the state. A state of many fields is searched for them once for each snapshot. */
   private tables: ReadonlyArray<Table<unknown>> = []
   /** Decided batches that have not run to the end, by index. */
@@ -71,18 +77,18 @@ export class Application {
   /** Decided indexes that a power failure could still undo, with the tokens of their barriers. */
   private readonly held = new Map<number, number>()
   /** Batches that ran, above the low-water mark. A second decision must equal the first. */
-  private readonly kept = new Map<number, Batch>()
+  private readonly retained = new Map<number, Batch>()
   /** Number of items that have run of the index after `lane.applied`. */
-  private done = 0
-  private effect: Run | undefined
+  private itemsDone = 0
+  private effect: Execution | undefined
   /** Indexes that ran before their decision, from `lane.applied + 1` on. */
-  private ahead: Array<Ahead> = []
+  private tentative: Array<TentativeBatch> = []
   /** The calls in `ahead`. */
-  private readonly calledAhead = new Set<string>()
+  private readonly tentativeCalls = new Set<string>()
   /** Batches that run before their decision, once every index below has run. */
   private readonly proposed = new Map<number, Batch>()
   /** The operator was told that little room is left. */
-  isFilled = false
+  isNearlyFull = false
   private latest: Snapshot | undefined
   /** Members that lag wait for it. */
   private preparing: { readonly snapshot: Snapshot; askedMs: number; isGiven: boolean } | undefined
@@ -92,29 +98,32 @@ export class Application {
   private collected: Array<Uint8Array> = []
 
   constructor(
-    node: NodeState,
+    node: EngineState,
     protocol: Protocol,
     lane: ProtocolLane,
-    spec: ApplicationSpec,
+    spec: StateMachineSpec,
     sha256: Sha256 | undefined
   ) {
     this.node = node
     this.protocol = protocol
     this.lane = lane
     this.spec = spec
-    this.lists = new BlobLists(node.limits.fetchChunkBytes, sha256)
-    this.digests = new StateDigests(this.lists.hash)
+    this.lists = new ManifestBuilder(node.limits.fetchChunkBytes, sha256)
+    this.digests = new StateHasher(this.lists.hash)
     this.state = spec.initial()
-    this.tables = tablesOf(this.state)
+    this.tables = getTables(this.state)
   }
 
-  static all(node: NodeState, sha256: Sha256 | undefined): Map<MethodId, Application> {
-    const all = new Map<MethodId, Application>()
+  static createAll(
+    node: EngineState,
+    sha256: Sha256 | undefined
+  ): Map<MethodId, StateMachineRunner> {
+    const all = new Map<MethodId, StateMachineRunner>()
     for (const protocol of node.handlers.protocols.values()) {
       const lane = node.lanes.get(protocol.lane ?? "")
-      const spec = protocol.spec.stateful?.application
+      const spec = protocol.spec.stateful?.stateMachine
       if (spec !== undefined && lane !== undefined)
-        all.set(protocol.id, new Application(node, protocol, lane, spec, sha256))
+        all.set(protocol.id, new StateMachineRunner(node, protocol, lane, spec, sha256))
     }
     return all
   }
@@ -125,7 +134,7 @@ export class Application {
       run()
     } catch (thrown) {
       const where = `${this.lane.key}/${this.lane.applied + 1}`
-      this.node.halt(`the application threw at ${where}: ${thrownText(thrown)}`)
+      this.node.halt(`the application threw at ${where}: ${formatThrown(thrown)}`)
     }
   }
 
@@ -140,44 +149,44 @@ export class Application {
   }
 
   /** The last call of the epoch has run, and nothing runs after it: src/server/stopSign.ts. */
-  get ended(): boolean {
-    return this.lastCall !== undefined
+  get isStopped(): boolean {
+    return this.stopSign !== undefined
   }
   /** The session of the last call, which names the next epoch. */
-  get lastCall(): LaneKey | undefined {
-    return this.ran.lastCall(this.node.epoch.number)
+  get stopSign(): LaneKey | undefined {
+    return this.replyCache.getStopSign(this.node.epoch.number)
   }
 
-  /** Reads that found nothing may look at a newer state: see `readAgain`. */
+  /** Reads that found nothing may look at a newer state: see `retryReads`. */
   get readsDue(): boolean {
-    return this.reads.isDue(this.lane.applied) && !this.ended
+    return this.reads.isDue(this.lane.applied) && !this.isStopped
   }
 
   // ---------------------------------------------------------------- decisions
 
   /** Returns the entries for a checkpoint. A running Effect has not changed the state yet. */
-  entries(): ReadonlyArray<LogEntry> {
+  toEntries(): ReadonlyArray<WalEntry> {
     const { lane, protocol } = this
     const at = { protocol: protocol.id, lane: lane.key }
-    const batches = [...this.kept, ...this.decided]
+    const batches = [...this.retained, ...this.decided]
     const decided = batches.map(
-      ([index, items]): LogEntry => ({
+      ([index, items]): WalEntry => ({
         kind: "decided",
         ...at,
         index,
         items
       })
     )
-    const installed = this.keptState(this.offerToKeep ?? this.snapshot())
+    const installed = this.toInstalledEntry(this.offerToKeep ?? this.snapshot())
     const { index } = installed
-    const offered = this.offered === index ? [{ kind: "offered", index } as const] : []
+    const offered = this.offeredIndex === index ? [{ kind: "offered", index } as const] : []
     const due = Array.from(this.snapshotsAt, (at) => ({ kind: "snapshotDue", index: at }) as const)
     const snapshots = [...offered, ...due].map((entry) => ({ ...entry, protocol: protocol.id }))
     return [installed, ...snapshots, ...decided]
   }
 
   /** The log takes the state part by part, and others its bytes. */
-  keptState(snapshot: Snapshot): Installed {
+  toInstalledEntry(snapshot: Snapshot): InstalledEntry {
     const { lane, protocol } = this
     return {
       kind: "installed",
@@ -192,18 +201,27 @@ export class Application {
   }
 
   /** See src/server/fingerprint.ts. */
-  get facts(): ReadonlyArray<unknown> {
-    const { lane, done, token, state, ran, decided, kept, proposed, reads } = this
-    const ahead = this.ahead.map(({ index, batch }) => [index, batch])
-    const batches = [decided, kept, proposed].map((all) => [...all])
-    return [lane.applied, done, token, state, ran.kept, batches, ahead, reads.facts]
+  get fingerprint(): ReadonlyArray<unknown> {
+    const { lane, itemsDone, token, state, replyCache, decided, retained, proposed, reads } = this
+    const ahead = this.tentative.map(({ index, batch }) => [index, batch])
+    const batches = [decided, retained, proposed].map((all) => [...all])
+    return [
+      lane.applied,
+      itemsDone,
+      token,
+      state,
+      replyCache.data,
+      batches,
+      ahead,
+      reads.fingerprint
+    ]
   }
 
   /** After a restart the node runs the batches after this state again, and offers it as before. */
   private get offerToKeep(): Snapshot | undefined {
-    const { offer, lane, kept } = this
+    const { offer, lane, retained } = this
     for (let at = offer?.index ?? lane.applied; at < lane.applied; at++)
-      if (!kept.has(at + 1)) return undefined
+      if (!retained.has(at + 1)) return undefined
     return offer
   }
   /**
@@ -212,10 +230,10 @@ export class Application {
    * boot this one.
    */
   get waitsForBoot(): boolean {
-    const { offered, snapshotsAt, lane, node } = this
+    const { offeredIndex, snapshotsAt, lane, node } = this
     if (node.booted || node.epoch.state === "over" || lane.applied === 0) return false
-    if (lane.applied !== offered && !snapshotsAt.has(lane.applied)) return false
-    return this.waiting < node.limits.applyAheadMax
+    if (lane.applied !== offeredIndex && !snapshotsAt.has(lane.applied)) return false
+    return this.backlog < node.limits.applyAheadMax
   }
 
   /** The snapshots up to an index were taken, or nobody needs them any more. */
@@ -224,25 +242,26 @@ export class Application {
   }
 
   /** Restores a batch that ran before the checkpoint. */
-  recall(index: number, batch: Batch): void {
-    if (this.lane.hasLowWaterMark && index >= this.lane.firstUnfinished) this.kept.set(index, batch)
+  restoreApplied(index: number, batch: Batch): void {
+    if (this.lane.hasManualWatermark && index >= this.lane.lowWatermark)
+      this.retained.set(index, batch)
   }
 
   /** Number of indexes that have not run to the end, decided or proposed. */
-  get waiting(): number {
-    return this.decided.size + this.proposed.size + this.ahead.length
+  get backlog(): number {
+    return this.decided.size + this.proposed.size + this.tentative.length
   }
 
   at(index: number): Batch | undefined {
-    return this.decided.get(index) ?? this.kept.get(index)
+    return this.decided.get(index) ?? this.retained.get(index)
   }
 
-  knows(index: number): boolean {
+  isDecided(index: number): boolean {
     return index <= this.lane.applied || this.decided.has(index)
   }
 
   decide(index: number, batch: Batch): void {
-    assert(!this.knows(index), "an index is decided once")
+    assert(!this.isDecided(index), "an index is decided once")
     this.decided.set(index, batch)
     this.proposed.delete(index)
   }
@@ -251,8 +270,8 @@ export class Application {
   hold(index: number, batch: Batch, token: number): void {
     this.held.set(index, token)
     // Later indexes must not run tentatively on top of a batch that is known to have lost.
-    const ahead = this.ahead.find((it) => it.index === index)
-    if (ahead !== undefined && !sameBatch(ahead.batch, batch)) this.rollback(index)
+    const ahead = this.tentative.find((it) => it.index === index)
+    if (ahead !== undefined && !batchesEqual(ahead.batch, batch)) this.rollback(index)
   }
 
   /** Returns true if any index was waiting for this barrier or an earlier one. */
@@ -266,19 +285,19 @@ export class Application {
   }
 
   /** The next batch and its next item, if the batch is decided and the decision is durable. */
-  get next(): { readonly batch: Batch; readonly item: Item | undefined } | undefined {
+  get next(): { readonly batch: Batch; readonly item: EncodedCommand | undefined } | undefined {
     const batch = this.decided.get(this.lane.applied + 1)
     if (batch === undefined || this.held.has(this.lane.applied + 1)) return undefined
     // Commands after the last call do not run, also those of the same batch.
-    if (!this.ended) return { batch, item: batch[this.done] }
-    return this.done === 0 ? undefined : { batch, item: undefined }
+    if (!this.isStopped) return { batch, item: batch[this.itemsDone] }
+    return this.itemsDone === 0 ? undefined : { batch, item: undefined }
   }
 
   /** Returns the items that ran ahead if they are now decided, and undoes them otherwise. */
-  confirmed(batch: Batch): ReadonlyArray<Run> {
-    const [first] = this.ahead
+  confirmTentative(batch: Batch): ReadonlyArray<Execution> {
+    const [first] = this.tentative
     if (first === undefined) return []
-    if (sameBatch(first.batch, batch)) return this.ahead.shift()!.runs
+    if (batchesEqual(first.batch, batch)) return this.tentative.shift()!.executions
     this.rollback(first.index)
     return []
   }
@@ -287,11 +306,11 @@ export class Application {
    * Runs a command, unless its call has run before.
    * @throws errors of the application
    */
-  run(item: Item, index = this.lane.applied + 1, tentative = false): Run {
+  execute(item: EncodedCommand, index = this.lane.applied + 1, tentative = false): Execution {
     const { call } = item
-    if (this.hasRun(call)) return { call, result: REPEATED }
-    if (call !== undefined && isLastSession(call.session)) return { call, result: undefined }
-    const command = decoded(this.spec.command, item.command)
+    if (this.isDuplicate(call)) return { call, result: DUPLICATE }
+    if (call !== undefined && isStopSignSession(call.session)) return { call, result: undefined }
+    const command = tryDecode(this.spec.command, item.command)
     if (command === undefined) return { call, result: MALFORMED }
     const view = call && new CallView(call.session, call.index, call.method)
     const { stateBytesMax } = this.node.limits
@@ -305,44 +324,47 @@ export class Application {
     try {
       return { call, result: this.spec.apply(this.state, command, context) }
     } catch (thrown) {
-      if (thrown instanceof Rejection) return { call, result: thrown }
+      if (thrown instanceof OperationRejectedError) return { call, result: thrown }
       throw thrown
     }
   }
 
-  private hasRun(call: CallName | undefined): boolean {
+  private isDuplicate(call: ParsedCallId | undefined): boolean {
     if (call === undefined) return false
-    const { calledAhead, ran } = this
-    return !ran.mayRun(call) || (calledAhead.size > 0 && calledAhead.has(keyOf(call)))
+    const { tentativeCalls, replyCache } = this
+    return (
+      !replyCache.canExecute(call) ||
+      (tentativeCalls.size > 0 && tentativeCalls.has(toCallKey(call)))
+    )
   }
 
-  await(token: number, run: Run): void {
+  awaitEffect(token: number, run: Execution): void {
     this.token = token
     this.effect = run
   }
 
   /** Takes the end of an Effect. */
-  awaited(finish: Finish): Applied | undefined {
+  finishEffect(finish: EffectFinisher): CallOutcome | undefined {
     const run = this.effect!
     this.token = 0
     return this.finish(run, finish(this.state))
   }
 
   /** Ends an item. Returns the answer if the item answers a call. */
-  finish({ call }: Run, result: unknown): Applied | undefined {
-    this.done++
+  finish({ call }: Execution, result: unknown): CallOutcome | undefined {
+    this.itemsDone++
     if (call === undefined) return undefined
-    if (result === REPEATED) return { call, answer: this.ran.answer(call)! }
-    const applied = this.answer(call, result)
-    this.ran.add(call, applied?.answer)
-    if (this.calledAhead.size > 0) this.calledAhead.delete(keyOf(call))
+    if (result === DUPLICATE) return { call, answer: this.replyCache.getReply(call)! }
+    const applied = this.toOutcome(call, result)
+    this.replyCache.add(call, applied?.answer)
+    if (this.tentativeCalls.size > 0) this.tentativeCalls.delete(toCallKey(call))
     return applied
   }
 
-  private answer(call: CallName, result: unknown): Applied | undefined {
+  private toOutcome(call: ParsedCallId, result: unknown): CallOutcome | undefined {
     if (result === undefined) return undefined
     if (result === MALFORMED) return { call, answer: { code: "malformed", body: NO_BYTES } }
-    if (result instanceof Rejection) return { call, answer: rejected(result) }
+    if (result instanceof OperationRejectedError) return { call, answer: toRejectionReply(result) }
     if (!this.protocol.methods.has(call.method)) return undefined
     // Method and result depend on messages of others. So a result that does not encode fails only
     // the call, on every node alike.
@@ -352,68 +374,68 @@ export class Application {
       const detail = `the result for ${call.method} of ${this.protocol.spec.name} is no reply: `
       return {
         call,
-        answer: { code: "poisoned", detail: detail + thrownText(thrown), body: NO_BYTES }
+        answer: { code: "poisoned", detail: detail + formatThrown(thrown), body: NO_BYTES }
       }
     }
   }
 
-  private encode(call: CallName, result: unknown): Uint8Array {
+  private encode(call: ParsedCallId, result: unknown): Uint8Array {
     const body = this.protocol.methods.get(call.method)!.spec.output.encode(result as object)
     if (body.length <= this.node.limits.bodyBytesMax) return body
     throw new Error(`its result has ${body.length} bytes`)
   }
 
   /** Finishes the next index, because all its items have run. */
-  pass(): void {
-    this.done = 0
+  advance(): void {
+    this.itemsDone = 0
     // It keeps the pages that change from now on.
     this.latest = undefined
     const index = ++this.lane.applied
-    letRest(this.tables)
-    if (this.lane.hasLowWaterMark) this.kept.set(index, this.decided.get(index)!)
+    packPages(this.tables)
+    if (this.lane.hasManualWatermark) this.retained.set(index, this.decided.get(index)!)
     this.decided.delete(index)
   }
 
   /** Deletes batches below the low-water mark. */
-  forget(): void {
-    const { firstUnfinished } = this.lane
-    for (const index of this.kept.keys()) if (index < firstUnfinished) this.kept.delete(index)
-    if (this.offer !== undefined && this.offer.index + 1 < firstUnfinished) this.offer = undefined
+  compact(): void {
+    const { lowWatermark } = this.lane
+    for (const index of this.retained.keys()) if (index < lowWatermark) this.retained.delete(index)
+    if (this.offer !== undefined && this.offer.index + 1 < lowWatermark) this.offer = undefined
   }
 
   // ---------------------------------------------------------------- ahead of the decision
 
   propose(index: number, batch: Batch): void {
-    const before = this.ahead.find((a) => a.index === index)
-    if (before !== undefined && sameBatch(before.batch, batch)) return
+    const before = this.tentative.find((a) => a.index === index)
+    if (before !== undefined && batchesEqual(before.batch, batch)) return
     if (before !== undefined) this.rollback(index)
     this.proposed.set(index, batch)
   }
 
   /** Runs the proposed indexes up to the first hole. Returns tentative answers. */
-  runAhead(): ReadonlyArray<Applied> {
-    const answers: Array<Applied> = []
-    while (this.done === 0 && this.token === 0 && !this.ended) {
-      const index = this.lane.applied + this.ahead.length + 1
+  executeTentative(): ReadonlyArray<CallOutcome> {
+    const answers: Array<CallOutcome> = []
+    while (this.itemsDone === 0 && this.token === 0 && !this.isStopped) {
+      const index = this.lane.applied + this.tentative.length + 1
       const batch = this.proposed.get(index)
       if (batch === undefined) break
       this.proposed.delete(index)
-      const runs: Array<Run> = []
+      const executions: Array<Execution> = []
       const undos: Array<() => void> = []
-      this.ahead.push({ index, batch, runs, undos })
+      this.tentative.push({ index, batch, executions, undos })
       for (const item of batch) {
-        const [run, undo] = recordChanges(() => this.run(item, index, true))
+        const [run, undo] = recordChanges(() => this.execute(item, index, true))
         undos.push(undo)
         // The batch runs when it is decided. An Effect has changed nothing yet.
-        if (this.node.isEffect(run.result) || !this.isSettled(run)) {
+        if (this.node.isEffect(run.result) || !this.isIndependent(run)) {
           this.rollback(index)
           break
         }
-        runs.push(run)
+        executions.push(run)
         const { call, result } = run
-        if (call === undefined || result === REPEATED) continue
-        this.calledAhead.add(keyOf(call))
-        const answer = this.answer(call, result)
+        if (call === undefined || result === DUPLICATE) continue
+        this.tentativeCalls.add(toCallKey(call))
+        const answer = this.toOutcome(call, result)
         if (answer !== undefined) answers.push(answer)
       }
     }
@@ -424,18 +446,21 @@ export class Application {
    * Returns true if no call that has run ahead can decide whether this one runs. After the last
    * call none does.
    */
-  private isSettled({ call }: Run): boolean {
+  private isIndependent({ call }: Execution): boolean {
     if (call === undefined) return true
-    return !isLastSession(call.session) && this.ran.isSettled(call, this.calledAhead.size)
+    return (
+      !isStopSignSession(call.session) &&
+      this.replyCache.isIndependent(call, this.tentativeCalls.size)
+    )
   }
 
   /** Undoes the indexes that ran ahead from `index` on, and drops the proposed ones. */
   rollback(index: number): void {
-    while ((this.ahead.at(-1)?.index ?? 0) >= index) {
-      const { runs, undos } = this.ahead.pop()!
+    while ((this.tentative.at(-1)?.index ?? 0) >= index) {
+      const { executions, undos } = this.tentative.pop()!
       for (const undo of undos.reverse()) undo()
-      for (const { call, result } of runs)
-        if (call !== undefined && result !== REPEATED) this.calledAhead.delete(keyOf(call))
+      for (const { call, result } of executions)
+        if (call !== undefined && result !== DUPLICATE) this.tentativeCalls.delete(toCallKey(call))
     }
     for (const at of this.proposed.keys()) if (at >= index) this.proposed.delete(at)
   }
@@ -446,7 +471,7 @@ export class Application {
    * Returns `undefined` if the read waits for a later index.
    * @throws errors of the application, which fail only the call
    */
-  read({ call, query }: Read): Uint8Array | undefined {
+  read({ call, query }: PendingRead): Uint8Array | undefined {
     this.rollback(this.lane.applied + 1)
     const reply = this.spec.read!(this.state, query)
     return reply === undefined ? undefined : this.encode(call, reply)
@@ -456,10 +481,10 @@ export class Application {
     const index = this.lane.applied
     this.rollback(index + 1)
     // In the middle of a batch the snapshot also has the number of items that have run.
-    if (this.latest?.index !== index || this.done !== 0) {
-      const parts = capture([this.done, this.ran.kept, this.state])
+    if (this.latest?.index !== index || this.itemsDone !== 0) {
+      const parts = captureState([this.itemsDone, this.replyCache.data, this.state])
       this.latest = new Snapshot(index, parts, this.lists)
-      this.tables = tablesOf(this.state)
+      this.tables = getTables(this.state)
     }
     return this.latest
   }
@@ -491,7 +516,7 @@ export class Application {
   /** Starts a digest of the state if the protocol wants one and the applied index is due. */
   beginDigest(): void {
     const { node, lane, spec, protocol, digests } = this
-    if (!digests.isDue(lane.applied) || !node.booted || !protocol.hooks.has("digested")) return
+    if (!digests.isDue(lane.applied) || !node.booted || !protocol.hooks.has("onStateDigest")) return
     this.rollback(lane.applied + 1)
     digests.begin(lane.applied, spec.comparable?.(this.state) ?? this.state)
     this.advanceDigest()
@@ -509,16 +534,16 @@ export class Application {
   }
 
   /** Takes a part of a state out of the log. */
-  collect({ place, body }: InstalledPart): void {
+  addPart({ place, body }: SnapshotPartEntry): void {
     if (place === 0) this.collected = []
     this.collected.push(body)
   }
 
   /** Decodes the state of another node, or of the log. Returns `undefined` for other bytes. */
   decode(bytes: Uint8Array): unknown {
-    return lastOf(this.decoding(bytes))
+    return runToEnd(this.decodeInSteps(bytes))
   }
-  private *decoding(bytes: Uint8Array): Generator<number, unknown> {
+  private *decodeInSteps(bytes: Uint8Array): Generator<number, unknown> {
     const pieces = bytes.length === 0 ? this.collected : [bytes]
     this.collected = []
     try {
@@ -528,16 +553,16 @@ export class Application {
     }
   }
 
-  /** Takes the bytes of a state that was fetched. {@link goOnFetched} decodes them. */
+  /** Takes the bytes of a state that was fetched. {@link continueDecoding} decodes them. */
   beginDecoding(bytes: Uint8Array): void {
-    this.fetched = this.decoding(bytes)
+    this.fetched = this.decodeInSteps(bytes)
   }
   get isDecoding(): boolean {
     return this.fetched !== undefined
   }
   /** Decodes for some milliseconds. Returns what `decode` returns, after the last step. */
-  goOnFetched(): { readonly parts: unknown } | undefined {
-    for (let left = DECODED_FOR_ONE * this.stepBytes; left > 0; ) {
+  continueDecoding(): { readonly parts: unknown } | undefined {
+    for (let left = DECODE_SPEEDUP * this.stepBytes; left > 0; ) {
       const { done, value } = this.fetched!.next()
       if (done === true) {
         this.fetched = undefined
@@ -551,41 +576,41 @@ export class Application {
   /** Takes a state of {@link decode}. Returns false if it is no {@link snapshot}. */
   install(index: number, parts: unknown): boolean {
     if (!Array.isArray(parts) || parts.length !== 3 || !isCount(parts[0])) return false
-    if (!isKept(parts[1])) return false
-    this.done = parts[0]
-    this.ran = new RanCalls(parts[1])
+    if (!isReplyCacheData(parts[1])) return false
+    this.itemsDone = parts[0]
+    this.replyCache = new ReplyCache(parts[1])
     this.state = parts[2]
-    this.tables = tablesOf(this.state)
-    this.ahead = []
-    this.calledAhead.clear()
-    this.skip(index)
+    this.tables = getTables(this.state)
+    this.tentative = []
+    this.tentativeCalls.clear()
+    this.skipTo(index)
     return true
   }
 
   /** The state may lack the last commands of the group: see `quorate recover`. */
   recover(name: string): void {
     this.rollback(this.lane.applied + 1)
-    this.guard(() => this.spec.recovered?.(this.state, name))
+    this.guard(() => this.spec.onRecovered?.(this.state, name))
     this.latest = undefined
   }
 
   /** Begins with the state of an application that has ended, unless this one has its own. */
-  inherit({ state, ran, lane }: Application): void {
+  inherit({ state, replyCache, lane }: StateMachineRunner): void {
     if (this.lane.applied >= lane.applied) return
-    this.state = copyPlain(state)
-    this.tables = tablesOf(this.state)
-    this.ran = ran.copy()
-    this.skip(lane.applied)
+    this.state = cloneState(state)
+    this.tables = getTables(this.state)
+    this.replyCache = replyCache.copy()
+    this.skipTo(lane.applied)
   }
 
   /** Skips the indexes up to `index`, which the state includes. */
-  private skip(index: number): void {
+  private skipTo(index: number): void {
     for (const table of [this.decided, this.proposed]) {
       for (const at of table.keys()) if (at <= index) table.delete(at)
     }
     this.dropSnapshots(index)
     this.lane.applied = index
-    if (!this.lane.hasLowWaterMark) this.lane.raise(index + 1)
+    if (!this.lane.hasManualWatermark) this.lane.raiseWatermark(index + 1)
   }
 }
 
@@ -593,15 +618,15 @@ export class Application {
 const DIGEST_STEP_BYTES = 524_288
 
 /** So many bytes are decoded in the time of one that is encoded and hashed. */
-const DECODED_FOR_ONE = 4
+const DECODE_SPEEDUP = 4
 
 /**
  * Returns the number of the last epoch that had ended when the snapshot was taken.
  * @param pieces its bytes, as {@link decodeSteps} takes them
  */
-export const endedEpochs = (pieces: Array<Uint8Array>): number => {
-  const [, ran] = lastOf(decodeSteps(pieces)) as [number, object, unknown]
-  return new RanCalls(ran).endedEpochs
+export const parseLastEndedEpoch = (pieces: Array<Uint8Array>): number => {
+  const [, ran] = runToEnd(decodeSteps(pieces)) as [number, object, unknown]
+  return new ReplyCache(ran).lastEndedEpoch
 }
 
 const isCount = (value: unknown): value is number =>
@@ -621,25 +646,31 @@ export interface Decision {
 }
 
 export const applyCommands = (
-  state: NodeState,
-  application: Application,
+  state: EngineState,
+  application: StateMachineRunner,
   { index, items, tentative, snapshot }: Decision
 ): void => {
   const { lane, protocol } = application
   const before = application.at(index)
-  if (before !== undefined && !sameBatch(before, items) && !tentative)
+  if (before !== undefined && !batchesEqual(before, items) && !tentative)
     return state.halt(`two commands were decided at ${lane.key}/${index}`)
-  if (application.knows(index)) return
+  if (application.isDecided(index)) return
   if (tentative) {
     application.guard(() => application.propose(index, items))
     return execute(state, application)
   }
   if (snapshot) application.snapshotsAt.add(index)
-  const entry: Decided = { kind: "decided", protocol: protocol.id, lane: lane.key, index, items }
+  const entry: DecidedEntry = {
+    kind: "decided",
+    protocol: protocol.id,
+    lane: lane.key,
+    index,
+    items
+  }
   state.log(entry)
   // The decision may rest on this node's own vote, which is counted before it is persisted. The
   // state machine is user code and can publish what it sees, so it must not see the decision yet.
-  if (state.hasLog) application.guard(() => application.hold(index, items, state.barrier()))
+  if (state.hasWal) application.guard(() => application.hold(index, items, state.barrier()))
   queueDecided(state, entry)
   // A restart must not forget it: the group may need this node's vote for the snapshot.
   if (application.snapshotsAt.has(index))
@@ -647,52 +678,55 @@ export const applyCommands = (
 }
 
 /** Applies the decisions that were waiting for this barrier or an earlier one. */
-export const applyDurable = (state: NodeState, token: number): void => {
-  for (const application of state.applications.values()) {
+export const applyDurable = (state: EngineState, token: number): void => {
+  for (const application of state.machines.values()) {
     if (!application.release(token)) continue
     execute(state, application)
     // A leader proposes the next batch when the applied index advances.
     const { protocol } = application
-    if (protocol.hooks.has("turnEnd")) state.ran.add(protocol)
+    if (protocol.hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
   }
 }
 
 /** Queues the decided commands for the application. Also runs when the log is replayed. */
-export const queueDecided = (state: NodeState, { protocol, lane, index, items }: Decided): void => {
-  const application = state.applications.get(protocol)
+export const queueDecided = (
+  state: EngineState,
+  { protocol, lane, index, items }: DecidedEntry
+): void => {
+  const application = state.machines.get(protocol)
   if (application?.lane.key !== lane) return
-  if (index <= application.lane.applied) return application.recall(index, items)
-  if (application.knows(index)) return
+  if (index <= application.lane.applied) return application.restoreApplied(index, items)
+  if (application.isDecided(index)) return
   application.decide(index, items)
   const instance = application.lane.open.get(index)
-  if (instance !== undefined) endDecided(state, instance)
+  if (instance !== undefined) endIfDecided(state, instance)
   execute(state, application)
 }
 
 /** Ends an instance that is decided, where the decision finishes it. */
-export const endDecided = ({ applications }: NodeState, instance: Instance): void => {
+export const endIfDecided = ({ machines }: EngineState, instance: Instance): void => {
   const { lane, index } = instance
-  for (const application of applications.values())
-    if (application.lane === lane && application.knows(index))
-      instance.ended = !application.lane.hasLowWaterMark
+  for (const application of machines.values())
+    if (application.lane === lane && application.isDecided(index))
+      instance.ended = !application.lane.hasManualWatermark
 }
 
 /** Finishes the indexes below the mark. Also runs when the log is replayed. */
-export const raiseLowWaterMark = (state: NodeState, entry: LowWaterMark): void => {
+export const raiseLowWatermark = (state: EngineState, entry: WatermarkEntry): void => {
   const lane = state.lanes.get(entry.lane)
-  if (lane === undefined || entry.index <= lane.firstUnfinished) return
+  if (lane === undefined || entry.index <= lane.lowWatermark) return
   state.log(entry)
-  lane.raise(entry.index)
-  for (const application of state.applications.values()) application.forget()
-  askDroppedIn(state, lane)
+  lane.raiseWatermark(entry.index)
+  for (const application of state.machines.values()) application.compact()
+  requestDroppedIn(state, lane)
 }
 
 /** Starts the Effects of decided commands after the log is replayed. */
-export const startApplications = (state: NodeState): void => {
-  for (const application of state.applications.values()) {
+export const startStateMachines = (state: EngineState): void => {
+  for (const application of state.machines.values()) {
     const { applied } = application.lane
     // Members that lag may have been told of this state before the restart.
-    if (applied > 0 && application.offered === applied)
+    if (applied > 0 && application.offeredIndex === applied)
       offerState(state, application, application.snapshot())
     takeSnapshot(state, application)
     execute(state, application)
@@ -703,31 +737,42 @@ export const startApplications = (state: NodeState): void => {
  * Answers a read at once if it can be answered.
  * @returns false if it must wait, and too many reads do
  */
-export const readState = (state: NodeState, application: Application, read: Read): boolean => {
-  const { reads, lane, ended } = application
+export const submitRead = (
+  state: EngineState,
+  application: StateMachineRunner,
+  read: PendingRead
+): boolean => {
+  const { reads, lane, isStopped } = application
   const call = state.sessions.call(read.call.session, read.call.index)
   // A read that was refused comes again and again.
-  if (call?.looked === true && !hasRoom(state, application, read)) return false
-  const looks = read.index <= lane.applied && !ended
-  if (looks && answerRead(state, application, read)) return true
-  if (!hasRoom(state, application, read)) {
-    if (call !== undefined) call.looked = true
+  if (call?.hasTriedRead === true && !canQueueRead(state, application, read)) return false
+  const looks = read.index <= lane.applied && !isStopped
+  if (looks && tryRead(state, application, read)) return true
+  if (!canQueueRead(state, application, read)) {
+    if (call !== undefined) call.hasTriedRead = true
     return false
   }
-  if (call !== undefined && answerKept(call.method) === "alone") state.abandonable.add(call)
-  if (looks) reads.addAgain({ ...read, index: lane.applied + 1 })
+  if (call !== undefined && getDurability(call.method) === "alone") state.abandonable.add(call)
+  if (looks) reads.addRetry({ ...read, index: lane.applied + 1 })
   else reads.add(read)
   return true
 }
 
-const hasRoom = (state: NodeState, { reads }: Application, { client }: Read): boolean => {
+const canQueueRead = (
+  state: EngineState,
+  { reads }: StateMachineRunner,
+  { client }: PendingRead
+): boolean => {
   const { readsMax } = state.limits
-  if (reads.fits(client, readsMax)) return true
-  reads.purge((waiting) => !isWanted(state, waiting))
-  return reads.fits(client, readsMax)
+  if (reads.canAdd(client, readsMax)) return true
+  reads.purge((waiting) => !isAwaited(state, waiting))
+  return reads.canAdd(client, readsMax)
 }
 
-const isWanted = ({ sessions }: NodeState, { call: { session, index } }: Read): boolean => {
+const isAwaited = (
+  { sessions }: EngineState,
+  { call: { session, index } }: PendingRead
+): boolean => {
   const call = sessions.call(session, index)
   return call !== undefined && call.route !== 0
 }
@@ -737,8 +782,8 @@ const isWanted = ({ sessions }: NodeState, { call: { session, index } }: Read): 
  * @returns false if the state is old, or none: see `decode`
  */
 export const installState = (
-  state: NodeState,
-  application: Application,
+  state: EngineState,
+  application: StateMachineRunner,
   index: number,
   parts: unknown
 ): boolean => {
@@ -750,31 +795,35 @@ export const installState = (
     state.report("ignored", "a snapshot nobody can read")
     return false
   }
-  state.log(application.keptState(application.snapshot()))
+  state.log(application.toInstalledEntry(application.snapshot()))
   return true
 }
 
 /** Takes the application's state out of the log. */
-export const replayInstalled = (state: NodeState, entry: Installed): void => {
-  const application = state.applications.get(entry.protocol)
+export const replayInstalled = (state: EngineState, entry: InstalledEntry): void => {
+  const application = state.machines.get(entry.protocol)
   if (application?.lane.key !== entry.lane || entry.index < application.lane.applied) return
   if (application.install(entry.index, application.decode(entry.body)))
-    resumeApplication(state, application)
+    resumeStateMachine(state, application)
 }
 
 /** The application has another state. */
-export const resumeApplication = (state: NodeState, application: Application): void => {
+export const resumeStateMachine = (state: EngineState, application: StateMachineRunner): void => {
   const { token } = application
   if (token !== 0) {
     application.token = 0
     state.emit({ kind: "interrupt", token })
   }
-  askDroppedIn(state, application.lane)
-  answerReads(state, application)
+  requestDroppedIn(state, application.lane)
+  serveReads(state, application)
   execute(state, application)
 }
 
-export const offerState = (state: NodeState, application: Application, blob: Snapshot): void => {
+export const offerState = (
+  state: EngineState,
+  application: StateMachineRunner,
+  blob: Snapshot
+): void => {
   const { fetchBytesMax } = state.limits
   const { index, length } = blob
   if (length > fetchBytesMax) {
@@ -783,16 +832,16 @@ export const offerState = (state: NodeState, application: Application, blob: Sna
   }
   state.emit({ kind: "offer", protocol: application.protocol.id, blob })
   application.offer = blob
-  if (index === application.offered) return
-  application.offered = index
+  if (index === application.offeredIndex) return
+  application.offeredIndex = index
   state.log({ kind: "offered", protocol: application.protocol.id, index })
 }
 
 /** Fetches a state, unless the fetch of another one still runs. */
 export const fetchState = (
-  state: NodeState,
-  { lane, protocol, isDecoding }: Application,
-  wanted: FetchedState,
+  state: EngineState,
+  { lane, protocol, isDecoding }: StateMachineRunner,
+  wanted: SnapshotMetadata,
   from: ReadonlyArray<NodeId>
 ): void => {
   const { index, digest, length } = wanted
@@ -808,25 +857,26 @@ export const fetchState = (
   state.emit({ kind: "fetch", protocol: protocol.id, digest, length, from })
 }
 
-export const prepareSnapshots = (state: NodeState): void => {
-  for (const application of state.applications.values()) {
+export const prepareSnapshots = (state: EngineState): void => {
+  for (const application of state.machines.values()) {
     application.prepare(state.atMs)
     application.guard(() => application.advanceDigest())
   }
 }
 
 /** The operator hears of a state that has this share of the bytes that it may have. */
-const FILLED = 0.8
+const NEARLY_FULL_RATIO = 0.8
 /** He hears of it again if it was below this share meanwhile. */
-const EMPTIED = 0.7
+const WARN_AGAIN_RATIO = 0.7
 
 /** Applications refuse what needs more room than they have. So somebody should make some before. */
-export const reportFilled = (state: NodeState): void => {
+export const warnIfNearlyFull = (state: EngineState): void => {
   const { stateBytesMax } = state.limits
-  for (const application of state.applications.values()) {
-    const { bytes = 0, isFilled, protocol } = application
-    application.isFilled = bytes >= (isFilled ? EMPTIED : FILLED) * stateBytesMax
-    if (isFilled || !application.isFilled) continue
+  for (const application of state.machines.values()) {
+    const { bytes = 0, isNearlyFull, protocol } = application
+    application.isNearlyFull =
+      bytes >= (isNearlyFull ? WARN_AGAIN_RATIO : NEARLY_FULL_RATIO) * stateBytesMax
+    if (isNearlyFull || !application.isNearlyFull) continue
     const what = `state is nearly full: ${bytes} of ${stateBytesMax} bytes (${protocol.spec.name})`
     const remedy = "delete data or raise stateBytesMax before writes are rejected"
     state.report("state_filled", `${what}; ${remedy}`)
@@ -834,62 +884,62 @@ export const reportFilled = (state: NodeState): void => {
 }
 
 /** Takes the result of an Effect. Returns false if no application started it. */
-export const applicationRan = (
-  state: NodeState,
+export const handleApplyResult = (
+  state: EngineState,
   { token, result }: Extract<Input, { kind: "ran" }>
 ): boolean => {
-  const application = [...state.applications.values()].find((one) => one.token === token)
+  const application = [...state.machines.values()].find((one) => one.token === token)
   if (application === undefined) return false
   application.guard(() => {
-    if (typeof result !== "function") throw new Error(failureOf(result) ?? NO_FUNCTION)
-    answerApplied(state, application.awaited(result as Finish))
+    if (typeof result !== "function") throw new Error(getFailure(result) ?? INVALID_EFFECT_RESULT)
+    replyToApplied(state, application.finishEffect(result as EffectFinisher))
   })
   execute(state, application)
   return true
 }
-const NO_FUNCTION = "its Effect ended with what is no function of the state"
+const INVALID_EFFECT_RESULT = "its Effect ended with what is no function of the state"
 
 /** Runs the decided indexes up to the first hole, or until an Effect runs. */
-export const execute = (state: NodeState, application: Application): void => {
+export const execute = (state: EngineState, application: StateMachineRunner): void => {
   application.guard(() => {
-    runDecided(state, application)
-    for (const { call, answer } of application.runAhead())
-      if (answer.code === undefined) answerTentatively(state, call, answer.body)
+    executeDecided(state, application)
+    for (const { call, answer } of application.executeTentative())
+      if (answer.code === undefined) replyTentatively(state, call, answer.body)
   })
   const { lane } = application
-  if (lane.hasLowWaterMark) return
+  if (lane.hasManualWatermark) return
   // A slow application delays its lane only when it lags by `applyAheadMax`.
   const ahead = lane.applied + state.limits.applyAheadMax
-  while (lane.firstUnfinished <= ahead && application.knows(lane.firstUnfinished))
-    lane.finish(lane.firstUnfinished)
-  askDroppedIn(state, lane)
+  while (lane.lowWatermark <= ahead && application.isDecided(lane.lowWatermark))
+    lane.finish(lane.lowWatermark)
+  requestDroppedIn(state, lane)
 }
 
-const runDecided = (state: NodeState, application: Application): void => {
+const executeDecided = (state: EngineState, application: StateMachineRunner): void => {
   for (;;) {
     const { next } = application
     if (next === undefined || application.token !== 0 || state.halted) return
     if (application.waitsForBoot) return
-    const confirmed = application.confirmed(next.batch)
-    for (const run of confirmed) answerApplied(state, application.finish(run, run.result))
+    const confirmed = application.confirmTentative(next.batch)
+    for (const run of confirmed) replyToApplied(state, application.finish(run, run.result))
     if (next.item === undefined || confirmed.length > 0) {
-      application.pass()
+      application.advance()
       takeSnapshot(state, application)
       application.beginDigest()
-      answerReads(state, application)
+      serveReads(state, application)
       continue
     }
-    const run = application.run(next.item)
+    const run = application.execute(next.item)
     if (state.isEffect(run.result)) {
-      if (state.booted) application.await(state.runEffect(run.result), run)
+      if (state.booted) application.awaitEffect(state.runEffect(run.result), run)
       return
     }
-    answerApplied(state, application.finish(run, run.result))
+    replyToApplied(state, application.finish(run, run.result))
   }
 }
 
 /** Offers the state after an index, if the protocol wants it. */
-const takeSnapshot = (state: NodeState, application: Application): void => {
+const takeSnapshot = (state: EngineState, application: StateMachineRunner): void => {
   const { lane, protocol, snapshotsAt } = application
   if (!state.booted || !snapshotsAt.delete(lane.applied)) return
   const snapshot = application.snapshot()
@@ -898,100 +948,112 @@ const takeSnapshot = (state: NodeState, application: Application): void => {
 }
 
 /** Answers the reads whose index is applied. */
-const answerReads = (state: NodeState, application: Application): void => {
+const serveReads = (state: EngineState, application: StateMachineRunner): void => {
   // After the last call a newer state may exist in the next epoch.
-  if (application.ended) return
+  if (application.isStopped) return
   const { reads, lane } = application
   for (let next = reads.take(lane.applied); next !== undefined; next = reads.take(lane.applied))
-    answerOrWait(state, application, next)
+    serveOrRequeue(state, application, next)
 }
 
 /** One read of each application that has found nothing looks at the newer state. */
-export const readAgain = (state: NodeState): void => {
-  for (const application of state.applications.values()) {
+export const retryReads = (state: EngineState): void => {
+  for (const application of state.machines.values()) {
     if (!application.readsDue) continue
-    const next = application.reads.takeAgain(application.lane.applied)
-    if (next !== undefined && !isOver(state, application, next))
-      answerOrWait(state, application, next)
+    const next = application.reads.takeRetry(application.lane.applied)
+    if (next !== undefined && !isReadFinished(state, application, next))
+      serveOrRequeue(state, application, next)
   }
 }
 
 /** The client has stopped waiting, or another node's answer has ended the call. */
-const isOver = (state: NodeState, { protocol }: Application, { call }: Read): boolean => {
+const isReadFinished = (
+  state: EngineState,
+  { protocol }: StateMachineRunner,
+  { call }: PendingRead
+): boolean => {
   const { session, index, method } = call
-  return answerKept(protocol.methods.get(method)) === "alone"
-    ? state.sessions.get(session, true)?.finished(index) !== false
-    : state.finished(session, index)
+  return getDurability(protocol.methods.get(method)) === "alone"
+    ? state.sessions.get(session, true)?.isFinished(index) !== false
+    : state.isFinished(session, index)
 }
 
-const answerOrWait = (state: NodeState, application: Application, read: Read): void => {
-  if (answerRead(state, application, read)) return
-  application.reads.addAgain({ ...read, index: application.lane.applied + 1 })
+const serveOrRequeue = (
+  state: EngineState,
+  application: StateMachineRunner,
+  read: PendingRead
+): void => {
+  if (tryRead(state, application, read)) return
+  application.reads.addRetry({ ...read, index: application.lane.applied + 1 })
 }
 
 /** @returns false if the read finds nothing yet */
-const answerRead = (state: NodeState, application: Application, read: Read): boolean => {
+const tryRead = (
+  state: EngineState,
+  application: StateMachineRunner,
+  read: PendingRead
+): boolean => {
   const { protocol } = application
-  let answer: Answer
+  let answer: FinalReply
   try {
     const body = application.read(read)
     if (body === undefined) return false
     answer = { body }
   } catch (thrown) {
-    if (thrown instanceof Rejection) answer = rejected(thrown)
+    if (thrown instanceof OperationRejectedError) answer = toRejectionReply(thrown)
     else {
-      const detail = `read of ${protocol.spec.name} threw: ${thrownText(thrown)}`
+      const detail = `read of ${protocol.spec.name} threw: ${formatThrown(thrown)}`
       state.report("poisoned", detail)
       answer = { code: "poisoned", detail, body: NO_BYTES }
     }
   }
-  answerCall(state, read.call, answer, answerKept(protocol.methods.get(read.call.method)))
+  completeCall(state, read.call, answer, getDurability(protocol.methods.get(read.call.method)))
   return true
 }
 
-const rejected = ({ message }: Rejection): Answer => ({
+const toRejectionReply = ({ message }: OperationRejectedError): FinalReply => ({
   code: "invalid",
   detail: message,
   body: NO_BYTES
 })
 
-const answerApplied = (state: NodeState, applied: Applied | undefined): void => {
+const replyToApplied = (state: EngineState, applied: CallOutcome | undefined): void => {
   if (applied === undefined) return
   const { call, answer } = applied
   const about = { lane: call.session, index: call.index }
   if (answer.code === "poisoned") state.report("poisoned", answer.detail ?? "", about)
-  answerCall(state, call, answer, "decided")
+  completeCall(state, call, answer, "decided")
 }
 
 // ---------------------------------------------------------------- runs of commands
 
 /** An item that the application ran. */
-export interface Run {
-  readonly call: CallName | undefined
-  /** A reply, or an Effect that ends with a {@link Finish}. */
+export interface Execution {
+  readonly call: ParsedCallId | undefined
+  /** A reply, or an Effect that ends with a {@link EffectFinisher}. */
   readonly result: unknown
 }
 /** In place of a result: the call has run before, so the command did not run again. */
-export const REPEATED = Symbol("repeated")
+export const DUPLICATE = Symbol("repeated")
 
 /** In place of a result: the command does not decode, so it changes nothing on any node. */
 export const MALFORMED = Symbol("malformed")
 
 /** Ends an Effect of `apply`: writes the state, and returns the reply. */
-export type Finish = (state: unknown) => object | undefined
+export type EffectFinisher = (state: unknown) => object | undefined
 
 /** The application's answer to a call. */
-export interface Applied {
-  readonly call: CallName
-  readonly answer: Answer
+export interface CallOutcome {
+  readonly call: ParsedCallId
+  readonly answer: FinalReply
 }
 
 // ---------------------------------------------------------------- reads
 
-export interface Read {
+export interface PendingRead {
   /** The read looks at the state once this index is applied. */
   readonly index: number
-  readonly call: CallName
+  readonly call: ParsedCallId
   readonly query: unknown
   /** Name of its client for quotas. */
   readonly client: string
@@ -1001,64 +1063,64 @@ export interface Read {
  * The reads of one application that wait: some until their index is applied, others for news. Those
  * look at the state again after each index, when the node has time, and their clients take turns.
  */
-class WaitingReads {
+class ReadQueue {
   /** Sorted by index. */
-  private first: Array<Read> = []
+  private unstarted: Array<PendingRead> = []
   /** Reads that have looked and found nothing, by client. The next client is the first one. */
-  private readonly again = new Map<string, Array<Read>>()
-  /** None of `again` can look again before an index above this one is applied. */
+  private readonly retries = new Map<string, Array<PendingRead>>()
+  /** None of `retries` can look again before an index above this one is applied. */
   private idleTo = 0
 
   get size(): number {
-    let size = this.first.length
-    for (const reads of this.again.values()) size += reads.length
+    let size = this.unstarted.length
+    for (const reads of this.retries.values()) size += reads.length
     return size
   }
 
-  get facts(): ReadonlyArray<unknown> {
-    const all = [...this.first, ...[...this.again.values()].flat()]
+  get fingerprint(): ReadonlyArray<unknown> {
+    const all = [...this.unstarted, ...[...this.retries.values()].flat()]
     return all.map(({ index, call, query }) => [index, call, query])
   }
 
   /** Returns true if there is room for one more read of the client. */
-  fits(client: string, most: number): boolean {
-    const first = (): number => this.first.filter((read) => read.client === client).length
-    return mayHold(this.size, most, () => first() + (this.again.get(client)?.length ?? 0))
+  canAdd(client: string, most: number): boolean {
+    const first = (): number => this.unstarted.filter((read) => read.client === client).length
+    return withinFairShare(this.size, most, () => first() + (this.retries.get(client)?.length ?? 0))
   }
 
   /** Adds a read that has not looked yet. */
-  add(read: Read): void {
-    const at = this.first.findLastIndex(({ index }) => index <= read.index)
-    this.first.splice(at + 1, 0, read)
+  add(read: PendingRead): void {
+    const at = this.unstarted.findLastIndex(({ index }) => index <= read.index)
+    this.unstarted.splice(at + 1, 0, read)
   }
 
   /** Adds a read that has found nothing. */
-  addAgain(read: Read): void {
+  addRetry(read: PendingRead): void {
     const { client } = read
-    const reads = this.again.get(client)
-    if (reads === undefined) this.again.set(client, [read])
+    const reads = this.retries.get(client)
+    if (reads === undefined) this.retries.set(client, [read])
     else reads.push(read)
   }
 
   /** Takes out a read whose index is applied now. */
-  take(applied: number): Read | undefined {
-    return this.first[0] !== undefined && this.first[0].index <= applied
-      ? this.first.shift()
+  take(applied: number): PendingRead | undefined {
+    return this.unstarted[0] !== undefined && this.unstarted[0].index <= applied
+      ? this.unstarted.shift()
       : undefined
   }
 
   /** Some reads may look again. */
   isDue(applied: number): boolean {
-    return this.again.size > 0 && this.idleTo < applied
+    return this.retries.size > 0 && this.idleTo < applied
   }
 
   /** Takes out the next read that may look again. */
-  takeAgain(applied: number): Read | undefined {
-    for (const [client, reads] of this.again) {
+  takeRetry(applied: number): PendingRead | undefined {
+    for (const [client, reads] of this.retries) {
       if (reads[0]!.index > applied) continue
       const read = reads.shift()
-      this.again.delete(client)
-      if (reads.length > 0) this.again.set(client, reads)
+      this.retries.delete(client)
+      if (reads.length > 0) this.retries.set(client, reads)
       return read
     }
     this.idleTo = applied
@@ -1066,12 +1128,12 @@ class WaitingReads {
   }
 
   /** Deletes the reads for which `isOver` returns true. */
-  purge(isOver: (read: Read) => boolean): void {
-    this.first = this.first.filter((read) => !isOver(read))
-    for (const [client, reads] of this.again) {
+  purge(isOver: (read: PendingRead) => boolean): void {
+    this.unstarted = this.unstarted.filter((read) => !isOver(read))
+    for (const [client, reads] of this.retries) {
       const left = reads.filter((read) => !isOver(read))
-      if (left.length > 0) this.again.set(client, left)
-      else this.again.delete(client)
+      if (left.length > 0) this.retries.set(client, left)
+      else this.retries.delete(client)
     }
   }
 }

@@ -1,7 +1,14 @@
 import { describe, expect, it } from "vitest"
 import type { Delivery, ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { simulate } from "../../src/testing/index.ts"
-import { bracha, json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
 type To = (message: { readonly text: string }, delivery: Delivery) => void
 
@@ -25,12 +32,12 @@ const broadcast = (to: To = () => {}): ProtocolSpec => ({
           }
         }
   ),
-  stateful: { deliver: { message: json, to } }
+  stateful: { deliver: { message: jsonCodec, to } }
 })
 
 /** Notices in a lane of their own. A node delivers each one that a majority repeats. */
 const notices = (to: To = () => {}, more: ProtocolSpec["stateful"] = {}): ProtocolSpec =>
-  protocolOf(
+  makeProtocol(
     "ntc",
     {
       post: ["multiparty", ({ message, forward }) => forward.notify(message)],
@@ -50,23 +57,23 @@ const notices = (to: To = () => {}, more: ProtocolSpec["stateful"] = {}): Protoc
         }
       ]
     },
-    { lanes: { notes: { window: 4 } }, deliver: { message: json, to }, ...more }
+    { lanes: { notes: { window: 4 } }, deliver: { message: jsonCodec, to }, ...more }
   )
 const post = (note: number, text = `n${note}`) =>
-  request("ntc", "post", { note, text }, { index: note })
-const delivered = (nodes: Nodes, id: number) =>
+  makeRequest("ntc", "post", { note, text }, { index: note })
+const delivered = (nodes: EngineGroup, id: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === "deliver"
-      ? [`${output.delivered.index} ${(json.decode(output.delivered.body) as any).text}`]
+      ? [`${output.delivered.index} ${(jsonCodec.decode(output.delivered.body) as any).text}`]
       : []
   )
-const poisoned = (nodes: Nodes) =>
+const poisoned = (nodes: EngineGroup) =>
   nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
 
 describe("deliver in a session", () => {
   it("ends the call with an empty message, after the other directives, once in the log", () => {
-    const nodes = new Nodes(broadcast(), 4, "byzantine")
-    for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(broadcast(), 4, "byzantine")
+    for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     nodes.settle()
     expect(nodes.answers()).toEqual(nodes.ids.map((id) => `${id}: `))
     for (const id of nodes.ids) {
@@ -77,23 +84,23 @@ describe("deliver in a session", () => {
   })
 
   it("a reply in the same step is the answer, before or after it", () => {
-    const spec = protocolOf(
+    const spec = makeProtocol(
       "both",
       {
         ask: ["multiparty", ({ message, forward }) => forward.notify(message)],
         notify: ["phase", ({ message, deliver, reply }) => [reply({ ok: 1 }), deliver(message)]]
       },
-      { deliver: { message: json, to: () => {} } }
+      { deliver: { message: jsonCodec, to: () => {} } }
     )
-    const nodes = new Nodes(spec, 1, "crash")
-    nodes.call(1, request("both", "ask", { text: "a" }))
+    const nodes = new EngineGroup(spec, 1, "crash")
+    nodes.call(1, makeRequest("both", "ask", { text: "a" }))
     expect(nodes.answers()).toEqual(['1: {"ok":1}'])
     expect(delivered(nodes, 1)).toEqual(["1 a"])
   })
 
   it("names its call, and comes again under that name after a restart", () => {
-    const nodes = new Nodes(broadcast(), 4, "byzantine")
-    for (const id of nodes.ids) nodes.call(id, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(broadcast(), 4, "byzantine")
+    for (const id of nodes.ids) nodes.call(id, makeRequest("rb", "broadcast", { text: "a" }))
     nodes.settle()
     const before = nodes.outputs.filter(
       ({ from, output }) => from === 1 && output.kind === "deliver"
@@ -103,40 +110,40 @@ describe("deliver in a session", () => {
     const after = nodes.outputs.filter(({ output }) => output.kind === "deliver")
     expect(after).toEqual(before)
     expect(after).toMatchObject([
-      { output: { delivered: { lane: session(1), index: 1, call: "broadcast" } } }
+      { output: { delivered: { lane: makeSession(1), index: 1, call: "broadcast" } } }
     ])
   })
 })
 
 describe("deliver in a lane", () => {
-  it("finishes indexes in any order; firstUnfinished passes those without a hole", () => {
-    const nodes = new Nodes(notices(), 1, "crash", { windowCalls: 16 })
+  it("finishes indexes in any order; lowWatermark passes those without a hole", () => {
+    const nodes = new EngineGroup(notices(), 1, "crash", { windowCalls: 16 })
     for (const note of [3, 2, 4]) nodes.call(1, post(note))
     expect(delivered(nodes, 1)).toEqual(["3 n3", "2 n2", "4 n4"])
     nodes.call(1, post(5))
     // Its client tries again, once there is room.
     expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 5, code: "overloaded" })
     nodes.call(1, post(1))
-    nodes.call(1, request("ntc", "post", { note: 8, text: "n8" }, { index: 6 }))
+    nodes.call(1, makeRequest("ntc", "post", { note: 8, text: "n8" }, { index: 6 }))
     expect(delivered(nodes, 1)).toEqual(["3 n3", "2 n2", "4 n4", "1 n1", "8 n8"])
   })
 
   it("a restart keeps the finished indexes, with their holes", () => {
-    const nodes = new Nodes(notices(), 1, "crash", { windowCalls: 16 })
+    const nodes = new EngineGroup(notices(), 1, "crash", { windowCalls: 16 })
     for (const note of [3, 1]) nodes.call(1, post(note))
     nodes.outputs.length = 0
     nodes.boot(1)
     expect(delivered(nodes, 1)).toEqual(["3 n3", "1 n1"])
     nodes.outputs.length = 0
-    nodes.call(1, request("ntc", "post", { note: 3, text: "other" }, { index: 7 }))
-    nodes.call(1, request("ntc", "post", { note: 5, text: "n5" }, { index: 5 }))
-    nodes.call(1, request("ntc", "post", { note: 6, text: "n6" }, { index: 6 }))
+    nodes.call(1, makeRequest("ntc", "post", { note: 3, text: "other" }, { index: 7 }))
+    nodes.call(1, makeRequest("ntc", "post", { note: 5, text: "n5" }, { index: 5 }))
+    nodes.call(1, makeRequest("ntc", "post", { note: 6, text: "n6" }, { index: 6 }))
     expect(delivered(nodes, 1)).toEqual(["5 n5"])
     expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 6, code: "overloaded" })
   })
 
   it("a node that was away catches up, whatever the order of the others", () => {
-    const nodes = new Nodes(notices(), 3, "crash", { windowCalls: 64 })
+    const nodes = new EngineGroup(notices(), 3, "crash", { windowCalls: 64 })
     for (const id of [1, 2]) nodes.cut(id, 3)
     for (let note = 1; note <= 40; note += 2) {
       for (const id of [1, 2]) nodes.call(id, post(note + 1))
@@ -153,15 +160,15 @@ describe("deliver in a lane", () => {
   })
 
   it("an author's mistake poisons the index alone", () => {
-    const application = {
-      command: json,
+    const stateMachine = {
+      command: jsonCodec,
       lane: "slots",
       initial: () => 0,
       apply: () => undefined
     }
     const lanes = { notes: { window: 4 }, slots: { window: 4 } }
-    const nodes = new Nodes(
-      notices(() => {}, { application, lanes }),
+    const nodes = new EngineGroup(
+      notices(() => {}, { stateMachine, lanes }),
       1,
       "crash",
       { windowCalls: 16 }
@@ -180,7 +187,7 @@ describe("deliver in a lane", () => {
     nodes.boot(1)
     for (const note of [7, 8, 9, 10, 11]) nodes.call(1, post(note))
     expect(delivered(nodes, 1).slice(-5)).toEqual(["7 n7", "8 n8", "9 n9", "10 n10", "11 n11"])
-    const none = new Nodes(
+    const none = new EngineGroup(
       notices(() => {}, { deliver: undefined! }),
       1,
       "crash"
@@ -196,10 +203,10 @@ describe("deliver in the simulator", () => {
     nodes: 4,
     byzantine: 1,
     model: "byzantine" as const,
-    choices: texts.map((text) => ({ method: spec.methods[0]!, body: json.encode({ text }) })),
+    choices: texts.map((text) => ({ method: spec.methods[0]!, body: jsonCodec.encode({ text }) })),
     faults: "all" as const,
     crash: true,
-    promises: { totality: true, quorums: true }
+    guarantees: { totality: true, quorums: true }
   })
 
   it("correct nodes deliver the same, each of them at least once", () => {

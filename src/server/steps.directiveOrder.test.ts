@@ -3,19 +3,25 @@
  * order loses a message, an answer or a record without a word.
  */
 import { describe, expect, it } from "vitest"
-import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
-const call = { session: laneBytes(session(1)), index: 1, method: "ask" }
+const call = { session: encodeLane(makeSession(1)), index: 1, method: "ask" }
 const other = { ...call, index: 2 }
 const signed = {
-  lane: laneBytes("slots"),
+  lane: encodeLane("slots"),
   index: 5,
   method: methodId("all/vote"),
   round: 0,
   author: 2,
-  body: json.encode({ slot: 5 }),
+  body: jsonCodec.encode({ slot: 5 }),
   signature: new Uint8Array(64)
 }
 const echoed = { slot: 1, text: "echo" }
@@ -28,12 +34,12 @@ const COMMON: { readonly [name: string]: Make } = {
   reply: ({ reply }) => reply({ ok: 1 }, { call }),
   "reply to another call": ({ reply }) => reply({ ok: 2 }, { call: other }),
   tentative: ({ reply }) => reply.tentative({ ok: 0 }, { call }),
-  store: ({ store }) => store({ stored: 1 }),
-  set: ({ set }) => set.noted(1),
-  count: ({ count }) => count(signed),
+  store: ({ persist }) => persist({ stored: 1 }),
+  set: ({ update }) => update.noted(1),
+  count: ({ countVotes }) => countVotes(signed),
   read: ({ read }) => read("r", { call: other, index: 1 }),
-  arm: ({ arm }) => arm("retry", 50),
-  mark: ({ finishBelow }) => finishBelow("marked", 3),
+  arm: ({ setTimer }) => setTimer("retry", 50),
+  mark: ({ setLowWatermark }) => setLowWatermark("marked", 3),
   "forward below the mark": ({ forward }) => forward.mark({ slot: 2 }, { to: "others" })
 }
 const IN: { readonly [method: string]: { readonly [name: string]: Make } } = {
@@ -60,7 +66,7 @@ const MEANT = ["reply, apply for a call"]
 const effectsOf = (method: string, makes: ReadonlyArray<Make>) => {
   const at = (lane: string) => ({ lane, index: (m: any) => m.slot })
   const run = (say: any) => makes.map((make) => make(say))
-  const spec = protocolOf(
+  const spec = makeProtocol(
     "all",
     {
       ask: [
@@ -70,7 +76,10 @@ const effectsOf = (method: string, makes: ReadonlyArray<Make>) => {
       inSession: ["phase", run],
       next: ["phase", ({ wait }) => wait],
       inSlot: ["phase", { ...at("slots"), each: run }],
-      vote: ["phase", { ...at("slots"), each: ({ message, set }) => set.voted(message.slot) }],
+      vote: [
+        "phase",
+        { ...at("slots"), each: ({ message, update }) => update.voted(message.slot) }
+      ],
       echo: ["phase", { ...at("slots"), each: ({ wait }) => wait }],
       inNote: ["phase", { ...at("notes"), each: run }],
       noted: ["phase", { ...at("notes"), each: ({ wait }) => wait }],
@@ -79,28 +88,28 @@ const effectsOf = (method: string, makes: ReadonlyArray<Make>) => {
     {
       state: () => ({ stored: 0 }),
       volatile: () => ({ noted: 0, voted: 0 }),
-      record: json,
+      record: jsonCodec,
       evolve: (state, record) => void Object.assign(state, record),
       lanes: {
         slots: { window: 4 },
         notes: { window: 4 },
-        marked: { window: 4, finishBelow: true }
+        marked: { window: 4, manualWatermark: true }
       },
       timers: { retry: ({ wait }) => wait },
-      application: {
-        command: json,
+      stateMachine: {
+        command: jsonCodec,
         initial: () => ({ sum: 0 }),
         apply: (state, { add }) => ({ sum: (state.sum += add) }),
         read: ({ sum }) => ({ sum })
       },
-      deliver: { message: json, to: () => {} }
+      deliver: { message: jsonCodec, to: () => {} }
     }
   )
   const methods = spec.methods.map((one) => ({ ...one, signed: one.name === "vote" }))
-  const nodes = new Nodes({ ...spec, methods }, 2, "crash")
-  nodes.call(1, request("all", "ask", {}, { index: 2 }))
+  const nodes = new EngineGroup({ ...spec, methods }, 2, "crash")
+  nodes.call(1, makeRequest("all", "ask", {}, { index: 2 }))
   nodes.outputs.length = 0
-  nodes.call(1, request("all", "ask", { first: true }))
+  nodes.call(1, makeRequest("all", "ask", { first: true }))
   const { state } = nodes.engines.get(1)!
   const told = nodes.outputs.some(({ output: { kind } }) => kind === "report" || kind === "halt")
   const effects = nodes.outputs.flatMap(

@@ -1,13 +1,13 @@
 import { describe, expect, it } from "vitest"
-import { Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 const countersAfter = (reasons: ReadonlyArray<string>) => {
-  const protocol = protocolOf("p", {
+  const protocol = makeProtocol("p", {
     ask: ["multiparty", ({ message, ignore }) => ignore(message.reason)]
   })
-  const nodes = new Nodes(protocol, 1, "crash")
+  const nodes = new EngineGroup(protocol, 1, "crash")
   for (const [at, reason] of reasons.entries())
-    nodes.call(1, request("p", "ask", { reason }, { index: at + 1 }))
+    nodes.call(1, makeRequest("p", "ask", { reason }, { index: at + 1 }))
   return nodes.engines.get(1)!.counters
 }
 

@@ -1,17 +1,17 @@
 /** Phases ask who was heard, for votes for other values, for coins, and for the next free index. */
 import { expect, it } from "vitest"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
-const noted = (nodes: Nodes, id: number): any =>
+const noted = (nodes: EngineGroup, id: number): any =>
   [...nodes.engines.get(id)!.state.handlers.protocols.values()][0]!.state
 const notes = {
   state: () => ({}),
-  record: json,
+  record: jsonCodec,
   evolve: (state: object, record: object) => void Object.assign(state, record)
 }
 
 it("votes for all values are heard, and each value has its own", () => {
-  const poll = protocolOf(
+  const poll = makeProtocol(
     "p",
     {
       ask: ["multiparty", ({ self, forward }) => forward.vote({ text: self === 4 ? "b" : "a" })],
@@ -19,15 +19,15 @@ it("votes for all values are heard, and each value has its own", () => {
         "phase",
         {
           agreeOn: (m) => m.text,
-          each: ({ votes, system, store }) => {
+          each: ({ votes, system, persist }) => {
             const { for: votesFor } = votes
             const [a, b, c] = ["a", "b", "c"].map((it): any => votesFor(it))
             const agreed = [a, b, c].map((it) => it.agreed(system.quorum))
-            const mayAgree = [a, b, c].map((it) => it.mayAgree(system.quorum))
-            return store({
+            const canAgree = [a, b, c].map((it) => it.canAgree(system.quorum))
+            return persist({
               counts: [a.count, b.count, c.count],
               agreed,
-              mayAgree
+              canAgree
             })
           }
         }
@@ -35,41 +35,41 @@ it("votes for all values are heard, and each value has its own", () => {
     },
     notes
   )
-  const nodes = new Nodes(poll, 4, "byzantine")
-  for (const id of [1, 2]) nodes.call(id, request("p", "ask", {}))
+  const nodes = new EngineGroup(poll, 4, "byzantine")
+  for (const id of [1, 2]) nodes.call(id, makeRequest("p", "ask", {}))
   nodes.settle()
   expect(noted(nodes, 1)).toEqual({
     counts: [2, 0, 0],
     agreed: [false, false, false],
-    mayAgree: [true, false, false]
+    canAgree: [true, false, false]
   })
-  nodes.call(4, request("p", "ask", {}))
+  nodes.call(4, makeRequest("p", "ask", {}))
   nodes.settle()
   expect(noted(nodes, 1)).toEqual({
     counts: [2, 1, 0],
     agreed: [false, false, false],
-    mayAgree: [true, false, false]
+    canAgree: [true, false, false]
   })
-  nodes.call(3, request("p", "ask", {}))
+  nodes.call(3, makeRequest("p", "ask", {}))
   nodes.settle()
   expect(noted(nodes, 1)).toEqual({
     counts: [3, 1, 0],
     agreed: [true, false, false],
-    mayAgree: [true, false, false]
+    canAgree: [true, false, false]
   })
 })
 
 it("a random number is the same for a label in a call, and by chance another one elsewhere", () => {
-  const toss = protocolOf(
+  const toss = makeProtocol(
     "t",
     {
       toss: ["multiparty", ({ forward }) => forward.land({})],
       land: [
         "phase",
-        ({ random, call, store }) => {
+        ({ random, call, persist }) => {
           const tossed = Array.from({ length: 64 }, (_, label) => random(label) < 0.5)
           const again = Array.from({ length: 64 }, (_, label) => random(label) < 0.5)
-          return store({
+          return persist({
             [call.index]: tossed.map(Number).join(""),
             same: again.join() === tossed.join()
           })
@@ -78,8 +78,8 @@ it("a random number is the same for a label in a call, and by chance another one
     },
     notes
   )
-  const nodes = new Nodes(toss, 1, "crash")
-  for (const index of [1, 2]) nodes.call(1, request("t", "toss", {}, { index }))
+  const nodes = new EngineGroup(toss, 1, "crash")
+  for (const index of [1, 2]) nodes.call(1, makeRequest("t", "toss", {}, { index }))
   const { 1: first, 2: second, same } = noted(nodes, 1)
   expect(same).toBe(true)
   expect(first).not.toBe(second)
@@ -87,7 +87,7 @@ it("a random number is the same for a label in a call, and by chance another one
 })
 
 it("the next free index is above all that the node has sent, also after a restart", () => {
-  const slots = protocolOf(
+  const slots = makeProtocol(
     "s",
     {
       add: ["multiparty", ({ lanes, forward }) => forward.vote({ slot: lanes.slots.next })],
@@ -100,11 +100,11 @@ it("the next free index is above all that the node has sent, also after a restar
         }
       ]
     },
-    { lanes: { slots: { window: 4 } }, deliver: { message: json, to: () => {} } }
+    { lanes: { slots: { window: 4 } }, deliver: { message: jsonCodec, to: () => {} } }
   )
-  const nodes = new Nodes(slots, 3, "crash")
-  const next = () => nodes.engines.get(1)!.state.lanes.get("slots")!.used + 1
-  const add = (index: number) => nodes.call(1, request("s", "add", {}, { index }))
+  const nodes = new EngineGroup(slots, 3, "crash")
+  const next = () => nodes.engines.get(1)!.state.lanes.get("slots")!.lastUsed + 1
+  const add = (index: number) => nodes.call(1, makeRequest("s", "add", {}, { index }))
   for (const index of [1, 2]) add(index)
   expect(next()).toBe(3)
   nodes.boot(1)

@@ -1,12 +1,12 @@
 import { describe, expect, it } from "vitest"
-import { Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 const reportsAbout = (peer: number) => {
-  const protocol = protocolOf("p", {
+  const protocol = makeProtocol("p", {
     ask: ["multiparty", ({ report }) => report("slot blocked", "no quorum", { peer })]
   })
-  const nodes = new Nodes(protocol, 1, "crash")
-  nodes.call(1, request("p", "ask", {}))
+  const nodes = new EngineGroup(protocol, 1, "crash")
+  nodes.call(1, makeRequest("p", "ask", {}))
   return nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output] : []))
 }
 

@@ -1,29 +1,29 @@
 /** All directives of a step are checked before any of them is carried out. */
 import { describe, expect, it } from "vitest"
 import type { Step } from "../../src/server/types/directive.ts"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 /** A node whose handler returns this step. */
-const nodeWith = (step: Step): Nodes => {
-  const register = protocolOf(
+const nodeWith = (step: Step): EngineGroup => {
+  const register = makeProtocol(
     "reg",
     {
       put: ["multiparty", () => step],
       accept: ["phase", { lane: "slots", index: (m) => m.slot, each: ({ wait }) => wait }]
     },
     {
-      record: json,
+      record: jsonCodec,
       evolve: () => {},
       state: () => ({}),
       lanes: { slots: { window: 4 } },
       timers: { retry: ({ wait }) => wait }
     }
   )
-  const nodes = new Nodes(register, 3, "crash")
-  nodes.call(1, request("reg", "put", {}))
+  const nodes = new EngineGroup(register, 3, "crash")
+  nodes.call(1, makeRequest("reg", "put", {}))
   return nodes
 }
-const entriesOf = (nodes: Nodes) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
+const entriesOf = (nodes: EngineGroup) => nodes.logs.get(1)!.flatMap(({ entries }) => entries)
 
 describe("a step", () => {
   it("sends its messages before anything else happens", () => {
@@ -37,8 +37,8 @@ describe("a step", () => {
     ])
     expect(entriesOf(nodes)).toMatchObject([
       { kind: "phase", lane: "slots", index: 2, round: 0, to: [2, 3] },
-      { kind: "stored", body: json.encode({ value: "a" }) },
-      { kind: "final", index: 1, body: json.encode({ ok: true }) }
+      { kind: "stored", body: jsonCodec.encode({ value: "a" }) },
+      { kind: "final", index: 1, body: jsonCodec.encode({ ok: true }) }
     ])
     expect(nodes.engines.get(1)!.dueMs).toBe(nodes.atMs + 50)
   })

@@ -8,18 +8,18 @@
  */
 import { NO_BYTES } from "../base/bytes.ts"
 import { encodePages } from "../state/stateCodec.ts"
-import { tablesOf } from "../state/Table.ts"
+import { getTables } from "../state/Table.ts"
 import type { EpochStatus } from "../wire/messages/epochState.ts"
-import { isLastSession, type LaneKey, lastSession } from "../wire/messages/laneKey.ts"
+import { isStopSignSession, type LaneKey, makeStopSignSession } from "../wire/messages/laneKey.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import type { NodeState } from "./engine.ts"
+import type { EngineState } from "./engine.ts"
 import type { Method } from "./handlers/registry.ts"
-import { answerCall, answerKept, type CallAt } from "./replies.ts"
-import { forgetSent } from "./restart.ts"
-import { type Answer, Session } from "./sessions.ts"
-import type { Application } from "./stateMachine.ts"
+import { type CallRef, completeCall, getDurability } from "./replies.ts"
+import { dropReplayedOutputs } from "./restart.ts"
+import { type FinalReply, Session } from "./sessions.ts"
+import type { StateMachineRunner } from "./stateMachine.ts"
 import { execute } from "./stateMachine.ts"
-import { decoded } from "./types/protocol.ts"
+import { tryDecode } from "./types/protocol.ts"
 import type { Snapshot } from "./types/snapshot.ts"
 
 /**
@@ -27,35 +27,39 @@ import type { Snapshot } from "./types/snapshot.ts"
  * After a quorum of `epoch_ended` the client makes the call in the next epoch. So a call that the
  * application has run must get its own answer.
  */
-export const endCall = (state: NodeState, method: Method, call: CallAt): Answer => {
-  const application = state.applications.get(method.protocol.id)
-  const answer = application?.ran.answer(call) ?? EPOCH_ENDED
-  const kept = answerKept(method)
+export const completeAfterEpoch = (
+  state: EngineState,
+  method: Method,
+  call: CallRef
+): FinalReply => {
+  const application = state.machines.get(method.protocol.id)
+  const answer = application?.replyCache.getReply(call) ?? EPOCH_ENDED
+  const kept = getDurability(method)
   // After a restart the application gives the same answer.
-  answerCall(state, call, answer, application && kept === "logged" ? "decided" : kept)
+  completeCall(state, call, answer, application && kept === "logged" ? "decided" : kept)
   return answer
 }
-const EPOCH_ENDED: Answer = { code: "epoch_ended", body: NO_BYTES }
+const EPOCH_ENDED: FinalReply = { code: "epoch_ended", body: NO_BYTES }
 
 /** Logs the status, and tells it to peers now or when their links come up. */
-export const advanceEpoch = (state: NodeState, status: EpochStatus): void => {
+export const advanceEpoch = (state: EngineState, status: EpochStatus): void => {
   if (!state.epoch.advance(status)) return
   state.log(status)
   for (const peer of state.peers) if (peer.up) state.send(peer, status)
   state.emit({ kind: "epoch", of: state.self, status })
-  if (status.state === "over") refuseOpenCalls(state)
+  if (status.state === "over") rejectPendingCalls(state)
 }
 
 /** A turn encodes so many pages, which takes some milliseconds. */
-const PAGES_AHEAD = 8
+const PAGES_PER_TURN = 8
 
 /**
  * Encodes a part of the states, because new members fetch them as soon as the epoch has ended.
  * Returns true after the last part.
  */
-export const encodeAhead = ({ applications, epoch }: NodeState): boolean => {
-  const tables = [...applications.values()].flatMap(({ state }) => tablesOf(state))
-  const next = encodePages(tables, epoch.nextPage, PAGES_AHEAD)
+export const preEncodeStates = ({ machines, epoch }: EngineState): boolean => {
+  const tables = [...machines.values()].flatMap(({ state }) => getTables(state))
+  const next = encodePages(tables, epoch.nextPage, PAGES_PER_TURN)
   epoch.nextPage = next ?? 0
   return next === undefined
 }
@@ -64,9 +68,11 @@ export const encodeAhead = ({ applications, epoch }: NodeState): boolean => {
  * Returns the states of the applications that go on, for new members. `undefined`: a part of them
  * is still to be encoded or hashed.
  */
-export const statesAhead = (state: NodeState): ReadonlyMap<MethodId, Snapshot> | undefined => {
+export const getHandoffSnapshots = (
+  state: EngineState
+): ReadonlyMap<MethodId, Snapshot> | undefined => {
   const found = new Map<MethodId, Snapshot>()
-  const all = goingOn(state)
+  const all = getReconfigurable(state)
   for (const application of all)
     application.guard(() => {
       const snapshot = application.recentSnapshot(0, state.atMs)
@@ -76,40 +82,41 @@ export const statesAhead = (state: NodeState): ReadonlyMap<MethodId, Snapshot> |
 }
 
 /** Ends a closing epoch once all applications have run its last call. Runs in each turn. */
-export const endWithLastCall = (state: NodeState): void => {
+export const advanceStopSign = (state: EngineState): void => {
   const { epoch } = state
   if (epoch.state !== "closing") return
-  const [first, ...others] = goingOn(state)
+  const [first, ...others] = getReconfigurable(state)
   if (first === undefined) return
   // The first application decides for all.
-  if (first.lastCall === undefined) return openLastCall(state, first, lastSession(epoch.next))
-  for (const other of others) if (!other.ended) openLastCall(state, other, first.lastCall)
-  if (!others.every(({ ended }) => ended) || !hasChosen(state, epoch.next)) return
+  if (first.stopSign === undefined)
+    return openStopSign(state, first, makeStopSignSession(epoch.next))
+  for (const other of others) if (!other.isStopped) openStopSign(state, other, first.stopSign)
+  if (!others.every(({ isStopped }) => isStopped) || !isNextEpoch(state, epoch.next)) return
   advanceEpoch(state, { kind: "epoch", state: "over", next: epoch.next })
 }
 
 /** Applications whose states go on in the next epoch. */
-const goingOn = ({ applications }: NodeState): ReadonlyArray<Application> =>
-  [...applications.values()].filter(({ spec }) => spec.membersChange === true)
+const getReconfigurable = ({ machines }: EngineState): ReadonlyArray<StateMachineRunner> =>
+  [...machines.values()].filter(({ spec }) => spec.reconfigurable === true)
 
 /** The last call of the epoch decides which one follows. */
-export const hasLastCall = (state: NodeState): boolean => goingOn(state).length > 0
+export const usesStopSign = (state: EngineState): boolean => getReconfigurable(state).length > 0
 
 /** The last call has run, and the epoch with this description follows. */
-export const hasChosen = (state: NodeState, next: Uint8Array): boolean => {
-  const last = goingOn(state)[0]?.lastCall
-  return last !== undefined && last === lastSession(next)
+export const isNextEpoch = (state: EngineState, next: Uint8Array): boolean => {
+  const last = getReconfigurable(state)[0]?.stopSign
+  return last !== undefined && last === makeStopSignSession(next)
 }
 
 /** Adds the last call to the open calls of the protocol, which then orders it. */
-const openLastCall = (state: NodeState, { protocol }: Application, key: LaneKey): void => {
+const openStopSign = (state: EngineState, { protocol }: StateMachineRunner, key: LaneKey): void => {
   const { id, calls, methods, hooks } = protocol
   const { sessions, system, epoch } = state
-  if (epoch.lastCalls.has(id)) return
-  epoch.lastCalls.add(id)
+  if (epoch.stopSigns.has(id)) return
+  epoch.stopSigns.add(id)
   const method = [...methods.values()].find(({ call }) => call === "multiparty")!
   const session = new Session(key, false, system.size, sessions)
-  const message = decoded(method.spec.input, NO_BYTES)!
+  const message = tryDecode(method.spec.input, NO_BYTES)!
   const proof = method.spec.signed === true ? UNSIGNED : undefined
   calls.add({
     session,
@@ -123,46 +130,49 @@ const openLastCall = (state: NodeState, { protocol }: Application, key: LaneKey)
     route: 0,
     designated: undefined,
     dueMs: 0,
-    refused: false,
-    looked: false,
+    isRejected: false,
+    hasTriedRead: false,
     token: 0,
     number: 0
   })
-  if (hooks.has("turnEnd")) state.ran.add(protocol)
+  if (hooks.has("onTurnEnd")) state.activeProtocols.add(protocol)
 }
 
 /** Nobody signs the last call. Each node finds out itself whether the epoch ends: see `knows`. */
 const UNSIGNED = { clientKey: NO_BYTES, nonce: NO_BYTES, signature: NO_BYTES }
 
 /** The application runs no more calls. */
-const refuseOpenCalls = (state: NodeState): void => {
-  for (const { protocol } of goingOn(state))
+const rejectPendingCalls = (state: EngineState): void => {
+  for (const { protocol } of getReconfigurable(state))
     for (const call of protocol.calls.after(0))
-      if (isLastSession(call.session.key)) protocol.calls.delete(call)
+      if (isStopSignSession(call.session.key)) protocol.calls.delete(call)
   for (const session of state.sessions.all()) {
     for (const { index, method } of session.calls()) {
-      if (state.applications.get(method.protocol.id)?.ended !== true) continue
+      if (state.machines.get(method.protocol.id)?.isStopped !== true) continue
       // Others may count on a call in which this node has voted.
       if (session.open.get(index)?.sentMessages().length) continue
-      endCall(state, method, { session: session.key, index })
+      completeAfterEpoch(state, method, { session: session.key, index })
     }
   }
 }
 
 /** The applications that have ended. The next epoch goes on with copies of their states. */
-export const endedApplications = (state: NodeState): ReadonlyArray<Application> =>
-  [...state.applications.values()].filter(({ ended }) => ended)
+export const getStoppedMachines = (state: EngineState): ReadonlyArray<StateMachineRunner> =>
+  [...state.machines.values()].filter(({ isStopped }) => isStopped)
 
 /** Gives an epoch that begins the last states of the one before. */
-export const inherit = (state: NodeState, ended: ReadonlyArray<Application>): void => {
+export const inheritStates = (
+  state: EngineState,
+  ended: ReadonlyArray<StateMachineRunner>
+): void => {
   for (const before of ended) {
-    const application = state.applications.get(before.protocol.id)
+    const application = state.machines.get(before.protocol.id)
     if (application === undefined) continue
     application.inherit(before)
     // The members of this epoch cannot vote on earlier indexes again.
-    application.lane.raise(before.lane.applied + 1)
+    application.lane.raiseWatermark(before.lane.applied + 1)
     // After a restart this runs what the log has decided, perhaps the last call of this epoch too.
     execute(state, application)
   }
-  forgetSent(state)
+  dropReplayedOutputs(state)
 }

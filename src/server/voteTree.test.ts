@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { bracha, protocolOf } from "../../test/support/engines.ts"
+import { bracha, makeProtocol } from "../../test/support/engines.ts"
 import { SteppedGroup } from "../../test/support/steppedGroup.ts"
 
 const NODES = 16
@@ -73,7 +73,7 @@ describe("votes that go through others", () => {
   })
 
   it("reach nobody else if their author has named their receivers", () => {
-    const told = protocolOf("told", {
+    const told = makeProtocol("told", {
       tell: ["multiparty", ({ message, forward }) => forward.vote(message, { to: 1 })],
       vote: [
         "phase",

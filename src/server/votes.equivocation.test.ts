@@ -1,7 +1,7 @@
 /** P8: evidence takes bounded space, and no author pushes out the evidence against another. */
 
 import { describe, expect, it } from "vitest"
-import { Equivocations } from "../../src/server/engine.ts"
+import { EvidenceStore } from "../../src/server/engine.ts"
 import type { Evidence } from "../../src/wire/messages/signedMessage.ts"
 
 const piece = (author: number, index: number, signed = false): Evidence => ({
@@ -14,12 +14,12 @@ const piece = (author: number, index: number, signed = false): Evidence => ({
   second: Uint8Array.of(2),
   ...(signed && { signatures: [new Uint8Array(64), new Uint8Array(64)] })
 })
-const names = (kept: Equivocations): ReadonlyArray<string> =>
+const names = (kept: EvidenceStore): ReadonlyArray<string> =>
   kept.all.map(({ author, index, signatures }) => `${author}/${index}${signatures ? "!" : ""}`)
 
 describe("evidence", () => {
   it("is kept once for each phase and round; signed evidence replaces unsigned", () => {
-    const kept = new Equivocations(4)
+    const kept = new EvidenceStore(4)
     expect([kept.add(piece(2, 1)), kept.add(piece(2, 1))]).toEqual([true, false])
     expect([kept.add(piece(2, 1, true)), kept.add(piece(2, 1, true))]).toEqual([true, false])
     expect(kept.add(piece(2, 1))).toBe(false)
@@ -27,7 +27,7 @@ describe("evidence", () => {
   })
 
   it("beyond the bound the author with most evidence loses its oldest, unsigned first", () => {
-    const kept = new Equivocations(4)
+    const kept = new EvidenceStore(4)
     kept.add(piece(3, 1))
     kept.add(piece(2, 1, true))
     for (let index = 2; index < 100; index++) kept.add(piece(2, index))

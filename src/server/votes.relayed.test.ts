@@ -2,13 +2,13 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
-import { certificateOf } from "../../src/wire/messages/signedMessage.ts"
+import { makeCertificate } from "../../src/wire/messages/signedMessage.ts"
 import { echo, receive } from "../../test/support/engineHelpers.ts"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
 const votes: Array<ReadonlyArray<number>> = []
 const listening = (signed: boolean) => {
-  const spec = protocolOf(
+  const spec = makeProtocol(
     "rb",
     {
       broadcast: ["multiparty", ({ wait }) => wait],
@@ -33,7 +33,7 @@ const signature = new Uint8Array(64).fill(1)
 const inSlot = (sequence: number, more = {}) => echo(sequence, { lane: "slots", ...more })
 const tried = (signed: boolean) => {
   votes.length = 0
-  const nodes = new Nodes(listening(signed), 4, "byzantine", LIMITS)
+  const nodes = new EngineGroup(listening(signed), 4, "byzantine", LIMITS)
   const counted = () => nodes.engines.get(1)!.counters
   return { nodes, counted }
 }
@@ -92,14 +92,14 @@ describe("a message that another member relays", () => {
 describe("proofs in handlers", () => {
   const seen: Array<unknown> = []
   const signedEcho = (handler: object) => {
-    const spec = protocolOf("rb", {
+    const spec = makeProtocol("rb", {
       broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
       echo: ["phase", handler as never],
       show: [
         "phase",
         (it) => {
           seen.push(it.proof.author)
-          return it.count(it.message.proof)
+          return it.countVotes(it.message.proof)
         }
       ]
     })
@@ -112,14 +112,18 @@ describe("proofs in handlers", () => {
     ["any value", (votes) => votes.for("a").certificate]
   ])("a certificate holds all votes for %s, with their signatures", (_, certificate) => {
     const agreed = ({ votes, forward }: any) => forward.show({ proof: certificate(votes) })
-    const nodes = new Nodes(signedEcho({ agreeOn: (m: any) => m.text, agreed }), 4, "byzantine")
-    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(
+      signedEcho({ agreeOn: (m: any) => m.text, agreed }),
+      4,
+      "byzantine"
+    )
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     for (const from of [2, 3]) receive(nodes, 1, from, echo(1, { signature }))
     const show = nodes.logs
       .get(1)!
       .flatMap(({ entries }) => entries)
       .at(-1) as PhaseMessage
-    expect(json.decode(show.body)).toMatchObject({
+    expect(jsonCodec.decode(show.body)).toMatchObject({
       proof: {
         index: 1,
         round: 0,
@@ -135,11 +139,15 @@ describe("proofs in handlers", () => {
       counted.push(it.votes.author)
       return it.wait
     }
-    const nodes = new Nodes(signedEcho({ each: watch }), 4, "byzantine")
-    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(signedEcho({ each: watch }), 4, "byzantine")
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     const envelope = { ...echo(1), author: 3, signature }
-    const proof = certificateOf([envelope, { ...envelope, author: 4 }, { ...envelope, author: 1 }])
-    const body = json.encode({ proof })
+    const proof = makeCertificate([
+      envelope,
+      { ...envelope, author: 4 },
+      { ...envelope, author: 1 }
+    ])
+    const body = jsonCodec.encode({ proof })
     const show = { ...echo(1), method: methodId("rb/show"), body, signature }
     receive(nodes, 1, 2, show)
     expect([counted, seen]).toEqual([[1, 3, 4], [2]])
@@ -149,16 +157,16 @@ describe("proofs in handlers", () => {
   })
 
   it("a proof of another call, or of an unsigned message, is no vote", () => {
-    const nodes = new Nodes(signedEcho({ each: ({ wait }: any) => wait }), 4, "byzantine")
-    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(signedEcho({ each: ({ wait }: any) => wait }), 4, "byzantine")
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     const phaseMessage = { ...echo(1), author: 3, signature }
     const shown = [
       { ...phaseMessage, index: 2 },
       { ...phaseMessage, method: methodId("rb/broadcast") },
       { ...phaseMessage, index: 2 ** 53 }
-    ].map((other) => certificateOf([other]))
+    ].map((other) => makeCertificate([other]))
     for (const [i, proof] of shown.entries()) {
-      const more = { method: methodId("rb/show"), body: json.encode({ proof }), signature }
+      const more = { method: methodId("rb/show"), body: jsonCodec.encode({ proof }), signature }
       receive(nodes, 1, 2 + i, { ...echo(1), ...more })
     }
     const { counters } = nodes.engines.get(1)!
@@ -166,12 +174,12 @@ describe("proofs in handlers", () => {
   })
 
   it("a proof of an unsigned message poisons the instance, with the reason", () => {
-    const spec = protocolOf("rb", {
+    const spec = makeProtocol("rb", {
       broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
       echo: ["phase", (it) => it.forward.echo({ proof: it.proof })]
     })
-    const nodes = new Nodes(spec, 4, "byzantine")
-    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(spec, 4, "byzantine")
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     expect(nodes.outputs.find(({ output }) => output.kind === "report")?.output).toMatchObject({
       what: "poisoned",
       detail: expect.stringContaining("rb/echo is not signed")

@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Simulation } from "../../src/testing/index.ts"
-import { bracha, Nodes } from "../../test/support/engines.ts"
+import { bracha, EngineGroup } from "../../test/support/engines.ts"
 
 const LAST = 3
 const roundOf = ({ text }: { readonly text: string }): number => Number(text.split(" ", 1)[0])
@@ -29,7 +29,7 @@ it.effect("a node sends one message in each round of a call, also after restarts
   Simulation.check(
     InRounds,
     { nodes: 4, byzantine: 1, runs: 4, calls: { broadcast: [{ text: "a" }, { text: "b" }] } },
-    (run) => [run.agreement("broadcast", (d) => d.text), run.answered("broadcast", 3)]
+    (run) => [run.agreement("broadcast", (d) => d.text), run.replied("broadcast", 3)]
   )
 )
 
@@ -44,5 +44,5 @@ it.each([
     method.name === "ready" ? { ...method, handler: { each: () => [], ...more } } : method
   )
   const stateful = { lanes: { slots: { window: 4 } } }
-  expect(() => new Nodes({ ...bracha, methods, stateful }, 3, "crash")).toThrow(message)
+  expect(() => new EngineGroup({ ...bracha, methods, stateful }, 3, "crash")).toThrow(message)
 })

@@ -1,8 +1,8 @@
 /** What quorum functions learn about votes in other rounds, and votes that do not count. */
 import { expect, it } from "vitest"
-import { json, Nodes, protocolOf, request } from "../../test/support/engines.ts"
+import { EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../../test/support/engines.ts"
 
-const views = protocolOf(
+const views = makeProtocol(
   "v",
   {
     go: ["multiparty", ({ message, forward }) => forward.view(message)],
@@ -12,43 +12,43 @@ const views = protocolOf(
         lane: "views",
         index: () => 1,
         round: (m) => m.round,
-        valid: ({ message, author, system }) => {
+        isValid: ({ message, author, system }) => {
           if (message.text === "throw") throw new Error("no text")
           return message.text !== "bad" || author === system.member(0)
         },
         agreeOn: () => true,
-        each: ({ votes, system, store }) =>
-          store({
-            oneCorrect: votes.reached(system.oneCorrect),
-            quorum: votes.reached(system.quorum)
+        each: ({ votes, system, persist }) =>
+          persist({
+            oneCorrect: votes.highestRound(system.oneCorrect),
+            quorum: votes.highestRound(system.quorum)
           })
       }
     ]
   },
   {
     state: () => ({}),
-    record: json,
+    record: jsonCodec,
     evolve: (state, record) => void Object.assign(state, record),
     lanes: { views: { rounds: "latest" } }
   }
 )
 /** @param sent what a faulty node sends in place of `text` */
-const go = (nodes: Nodes, id: number, round: number, text = "", sent = text) => {
-  nodes.call(id, request("v", "go", { round, text }, { index: ++calls }))
+const go = (nodes: EngineGroup, id: number, round: number, text = "", sent = text) => {
+  nodes.call(id, makeRequest("v", "go", { round, text }, { index: ++calls }))
   nodes.settle((from, _, message) => {
     if (from === id && message.kind === "phase")
-      Object.assign(message, { body: json.encode({ round, text: sent }) })
+      Object.assign(message, { body: jsonCodec.encode({ round, text: sent }) })
     return true
   })
 }
 let calls = 0
-const stateOf = (nodes: Nodes, id: number): unknown => {
+const stateOf = (nodes: EngineGroup, id: number): unknown => {
   const [protocol] = nodes.engines.get(id)!.state.handlers.protocols.values()
   return protocol!.state
 }
 
 it("a quorum has reached a round if its members are in it or above", () => {
-  const nodes = new Nodes(views, 4, "byzantine")
+  const nodes = new EngineGroup(views, 4, "byzantine")
   go(nodes, 1, 5)
   expect(stateOf(nodes, 4)).toEqual({ oneCorrect: 0, quorum: 0 })
   go(nodes, 2, 3)
@@ -58,7 +58,7 @@ it("a quorum has reached a round if its members are in it or above", () => {
 })
 
 it("an invalid vote does not count, and its author is blamed", () => {
-  const nodes = new Nodes(views, 4, "byzantine")
+  const nodes = new EngineGroup(views, 4, "byzantine")
   go(nodes, 2, 1, "good", "bad")
   go(nodes, 3, 1, "good", "throw")
   expect(stateOf(nodes, 4)).toEqual({})
@@ -68,7 +68,7 @@ it("an invalid vote does not count, and its author is blamed", () => {
 })
 
 it("a handler cannot send what its own node would refuse", () => {
-  const nodes = new Nodes(views, 4, "byzantine")
+  const nodes = new EngineGroup(views, 4, "byzantine")
   go(nodes, 2, 1, "bad")
   const detail = 'v/go forwards to view what its "valid" refuses'
   expect(nodes.outputs).toContainEqual({ from: 2, output: expect.objectContaining({ detail }) })

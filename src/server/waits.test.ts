@@ -1,17 +1,23 @@
 /** A rule that waits runs again once something that it has read has changed. */
 import { describe, expect, it } from "vitest"
-import type { KeyedHandler, StatefulSpec } from "../../src/server/types/protocol.ts"
-import { laneBytes } from "../../src/wire/messages/laneKey.ts"
-import { json, Nodes, protocolOf, request, session } from "../../test/support/engines.ts"
+import type { PhaseSpec, StatefulSpec } from "../../src/server/types/protocol.ts"
+import { encodeLane } from "../../src/wire/messages/laneKey.ts"
+import {
+  EngineGroup,
+  jsonCodec,
+  makeProtocol,
+  makeRequest,
+  makeSession
+} from "../../test/support/engines.ts"
 
 let runs = 0
 let calls = 0
 /** Slots in views: what the nodes say about a later view waits until they have reached it. */
-const views = (vote: KeyedHandler, stateful: StatefulSpec = {}) =>
-  protocolOf(
+const views = (vote: PhaseSpec, stateful: StatefulSpec = {}) =>
+  makeProtocol(
     "views",
     {
-      change: ["multiparty", ({ message, store, reply }) => [store(message), reply({})]],
+      change: ["multiparty", ({ message, persist, reply }) => [persist(message), reply({})]],
       propose: ["multiparty", ({ message, forward }) => forward.vote(message)],
       tell: ["multiparty", ({ message, forward }) => forward.other(message)],
       open: ["multiparty", ({ wait }) => wait],
@@ -21,30 +27,30 @@ const views = (vote: KeyedHandler, stateful: StatefulSpec = {}) =>
     },
     {
       state: () => ({ view: 0, other: 0 }),
-      record: json,
+      record: jsonCodec,
       evolve: (state, record) => void Object.assign(state, record),
       lanes: { slots: { window: 64 } },
-      deliver: { message: json, to: () => {} },
+      deliver: { message: jsonCodec, to: () => {} },
       ...stateful
     }
   )
-const inView: KeyedHandler["each"] = ({ votes, state, deliver, wait }) => {
+const inView: PhaseSpec["each"] = ({ votes, state, deliver, wait }) => {
   runs++
   return votes.value.view > state.view ? wait : deliver(votes.value)
 }
-const fresh = (vote: KeyedHandler, members = 3, stateful?: StatefulSpec) => {
+const fresh = (vote: PhaseSpec, members = 3, stateful?: StatefulSpec) => {
   runs = calls = 0
-  return new Nodes(views(vote, stateful), members, "crash")
+  return new EngineGroup(views(vote, stateful), members, "crash")
 }
 const call = (method: string, message: object) =>
-  request("views", method, message, { index: ++calls })
+  makeRequest("views", method, message, { index: ++calls })
 const propose = (slot: number, view: number) => call("propose", { slot, view })
-const delivered = (nodes: Nodes, id = 1) =>
+const delivered = (nodes: EngineGroup, id = 1) =>
   nodes.outputs.flatMap(({ from, output }) =>
     from === id && output.kind === "deliver" ? [output.delivered.index] : []
   )
-const waiting = (nodes: Nodes, id = 1) => nodes.engines.get(id)!.size()["waits"]
-const change = (nodes: Nodes, record: object) => {
+const waiting = (nodes: EngineGroup, id = 1) => nodes.engines.get(id)!.size()["waits"]
+const change = (nodes: EngineGroup, record: object) => {
   nodes.call(1, call("change", record))
   nodes.settle()
 }
@@ -74,7 +80,7 @@ describe("a rule that waits", () => {
   })
 
   it("waits for a state without fields", () => {
-    const each: KeyedHandler["each"] = ({ message, state, deliver, wait }) =>
+    const each: PhaseSpec["each"] = ({ message, state, deliver, wait }) =>
       state.has("late") ? deliver(message) : wait
     const nodes = fresh({ each }, 3, {
       state: () => new Map(),
@@ -91,8 +97,8 @@ describe("a rule that waits", () => {
     ["a call", ({ calls }) => calls.count > 0, call("open", {})],
     [
       "a call that fails at once",
-      ({ calls }) => calls.knows({ session: laneBytes(session(1)), index: 7 }),
-      request("views", "refuse", {}, { index: 7 })
+      ({ calls }) => calls.hasSeen({ session: encodeLane(makeSession(1)), index: 7 }),
+      makeRequest("views", "refuse", {}, { index: 7 })
     ],
     ["another phase", ({ seen }) => seen("other").message, call("tell", { slot: 1 })]
   ])("waits for %s", (_, isReady, news) => {
@@ -155,13 +161,13 @@ describe("a rule that waits", () => {
 })
 
 it("a rule upon a quorum runs again for a vote that came after one that made it throw", () => {
-  const agreed: KeyedHandler["agreed"] = ({ votes, deliver }) => {
+  const agreed: PhaseSpec["agreed"] = ({ votes, deliver }) => {
     if (votes.message.bad) throw new Error("bad")
     return deliver({ slot: votes.message.slot })
   }
   const spec = views({ agreeOn: (m) => m.view, agreed: { oneCorrect: agreed } })
   calls = 0
-  const nodes = new Nodes(spec, 4, "byzantine")
+  const nodes = new EngineGroup(spec, 4, "byzantine")
   // Two votes are enough. The second one comes from a node that lies.
   nodes.call(2, call("propose", { slot: 1, view: 0 }))
   nodes.settle()
@@ -174,7 +180,7 @@ it("a rule upon a quorum runs again for a vote that came after one that made it 
 })
 
 it("P15: a handler that sends to itself without end poisons its instance alone", () => {
-  const spec = protocolOf(
+  const spec = makeProtocol(
     "climb",
     {
       ask: ["multiparty", ({ message, forward, reply }) => [forward.vote(message), reply({})]],
@@ -190,8 +196,8 @@ it("P15: a handler that sends to itself without end poisons its instance alone",
     },
     { lanes: { views: { rounds: "latest" } } }
   )
-  const nodes = new Nodes(spec, 1, "crash")
-  nodes.call(1, request("climb", "ask", { round: 1 }))
+  const nodes = new EngineGroup(spec, 1, "crash")
+  nodes.call(1, makeRequest("climb", "ask", { round: 1 }))
   expect(nodes.engines.get(1)!.counters["poisoned"]).toBe(1)
   expect(nodes.answers()).toEqual(["1: {}"])
 })

@@ -2,8 +2,14 @@ import { isDeepStrictEqual } from "node:util"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { bytesEqual } from "../base/bytes.ts"
-import { decodePlain, decodeSteps, encodePlain, letRest, NotPlain } from "./stateCodec.ts"
-import { isMadeOfTables, RESTS_FROM, recordChanges, Table } from "./Table.ts"
+import {
+  decodeState,
+  decodeSteps,
+  encodeState,
+  NotSerializableError,
+  packPages
+} from "./stateCodec.ts"
+import { isMadeOfTables, PACKED_SIZE_MIN, recordChanges, Table } from "./Table.ts"
 
 /** UTF-16 and UTF-8 sort some of these differently. Two of them are half a character each. */
 const DIGITS = ["0", "A", "\x7f", "é", "€", "\ud800", "😀", "\udc00", "\ufeff", "\uffff"]
@@ -85,10 +91,10 @@ describe("a table", () => {
       fc.property(changes, changes, (before, after) => {
         const table = new Table<string>()
         for (const one of before) apply(table, one)
-        const bytes = encodePlain(table)
+        const bytes = encodeState(table)
         const [, undo] = recordChanges(() => after.forEach((one) => apply(table, one)))
         undo()
-        expect(encodePlain(table)).toEqual(bytes)
+        expect(encodeState(table)).toEqual(bytes)
       }),
       { numRuns: 50 }
     )
@@ -96,13 +102,13 @@ describe("a table", () => {
 
   it("names a page that has changed once, however often the table was copied meanwhile", () => {
     const table = new Table<number>()
-    for (let i = 0; i < RESTS_FROM; i++) table.set(`k${i}`, i)
-    table.takeWritten()
+    for (let i = 0; i < PACKED_SIZE_MIN; i++) table.set(`k${i}`, i)
+    table.takeDirtyPages()
     for (let i = 0; i < 5; i++) {
       table.copy()
       table.set("k0", i)
     }
-    expect(table.takeWritten()).toHaveLength(1)
+    expect(table.takeDirtyPages()).toHaveLength(1)
   })
 
   it("has copies that change apart from it, and encode only what they have changed", () => {
@@ -153,7 +159,7 @@ describe("a table", () => {
           expect(textOf(table.entries({ reverse: true }))).toBe(textOf(sorted(map).reverse()))
         }
         const found = new Map(one.map)
-        for (const [own, old] of one.table.comparedWith(other.table)) {
+        for (const [own, old] of one.table.diff(other.table)) {
           if (old === undefined) found.delete(own!.key)
           else found.set(old.key, old.value)
         }
@@ -167,9 +173,9 @@ describe("a table", () => {
     const keys = Array.from({ length: 1_000 }, (_, i) => `k${i}`)
     const filled = (order: ReadonlyArray<string>) =>
       order.reduce((table, key) => table.set(key, { key }), new Table<object>())
-    const bytes = encodePlain(filled(keys))
-    expect(encodePlain(filled(keys.toReversed()))).toEqual(bytes)
-    expect(encodePlain(decodePlain(bytes))).toEqual(bytes)
+    const bytes = encodeState(filled(keys))
+    expect(encodeState(filled(keys.toReversed()))).toEqual(bytes)
+    expect(encodeState(decodeState(bytes))).toEqual(bytes)
   })
 
   it("encodes only the pages again that have changed", () => {
@@ -182,10 +188,10 @@ describe("a table", () => {
     })
     const table = new Table<object>()
     for (let i = 0; i < 10_000; i++) table.set(`k${i}`, value("a"))
-    encodePlain(table)
+    encodeState(table)
     expect(encoded).toBe(10_000)
     table.set("k7", value("b"))
-    encodePlain(table)
+    encodeState(table)
     expect(encoded).toBeLessThan(10_000 + 130)
   })
 })
@@ -208,7 +214,7 @@ describe("a large table", () => {
   const full = new Table<unknown>()
   for (let n = 0; n < SIZE; n++) full.set(nameOf(n), { text: `value ${n} of many`, n })
   const same = (a: Table<unknown>, b: Table<unknown>) =>
-    bytesEqual(encodePlain(a), encodePlain(b)) &&
+    bytesEqual(encodeState(a), encodeState(b)) &&
     isDeepStrictEqual([...a.entries()].map(plain), [...b.entries()].map(plain))
   const plain = ([key, value]: readonly [string, unknown]) => [
     key,
@@ -216,10 +222,10 @@ describe("a large table", () => {
   ]
   /** Changes the table as somebody else does who knows nothing of bytes. */
   const steps = {
-    rest: (it: Table<unknown>) => letRest([it]),
-    encode: (it: Table<unknown>) => void encodePlain(it),
+    rest: (it: Table<unknown>) => packPages([it]),
+    encode: (it: Table<unknown>) => void encodeState(it),
     copy: (it: Table<unknown>) => it.copy(),
-    install: (it: Table<unknown>) => decodePlain(encodePlain(it)) as Table<unknown>
+    install: (it: Table<unknown>) => decodeState(encodeState(it)) as Table<unknown>
   }
   const step = fc.constantFrom(...Object.values(steps))
 
@@ -247,18 +253,18 @@ describe("a large table", () => {
 
   it("has few objects, however it was filled", () => {
     const awakeIn = ({ pages }: Table<unknown>) =>
-      pages.filter(({ rest }) => rest === undefined).length
+      pages.filter(({ packed }) => packed === undefined).length
     const table = new Table<unknown>()
     for (let n = 0; n < 4 * SIZE; n++) {
       table.set(nameOf((n * 7_919) % (4 * SIZE)), { text: `value ${n} of many`, n })
-      letRest([table])
+      packPages([table])
     }
     expect(awakeIn(table)).toBeLessThan(table.pages.length / 4)
-    expect(awakeIn(decodePlain(encodePlain(table)) as Table<unknown>)).toBe(0)
+    expect(awakeIn(decodeState(encodeState(table)) as Table<unknown>)).toBe(0)
   })
 
   it("is decoded page by page, and refused if it is none", () => {
-    const bytes = encodePlain([full])
+    const bytes = encodeState([full])
     const pages = [...decodeSteps([bytes])]
     expect(pages.length).toBeGreaterThan(SIZE / 128)
     expect(Math.max(...pages)).toBeLessThan(10_000)
@@ -270,9 +276,9 @@ describe("a large table", () => {
     ] as const) {
       const wrong = bytes.slice()
       wrong[Math.floor(at)] = byte
-      expect(() => decodePlain(wrong)).toThrow(NotPlain)
+      expect(() => decodeState(wrong)).toThrow(NotSerializableError)
     }
-    expect(() => decodePlain(bytes.subarray(0, -1))).toThrow(NotPlain)
+    expect(() => decodeState(bytes.subarray(0, -1))).toThrow(NotSerializableError)
   })
 })
 

@@ -8,94 +8,94 @@
  */
 export class Table<Value> {
   /** Absent in an empty table. No part of it is empty. */
-  private root: Part<Value> | undefined
+  private root: TreeNode<Value> | undefined
   private count = 0
   /** Parts with this mark are in no other table. `undefined`: the table is frozen. */
-  private own: object | undefined = {}
+  private ownerToken: object | undefined = {}
   /** Pages with entries that should rest now. */
-  private written = new Set<Page<Value>>()
+  private dirtyPages = new Set<Page<Value>>()
   /** The frozen table of which this one is a copy. */
   base: Table<Value> | undefined
   /** Rises whenever entries may stand in other places than before. */
-  private moves = 0
+  private layoutVersion = 0
 
   get size(): number {
     return this.count
   }
   /** All of them, in order. Whoever asks looks at the whole table. */
   get pages(): ReadonlyArray<Page<Value>> {
-    return pagesOf(this.roots)
+    return collectPages(this.roots)
   }
-  private get roots(): Parts<Value> {
+  private get roots(): TreeNodes<Value> {
     return this.root === undefined ? [] : [this.root]
   }
 
   get(key: string): Value | undefined {
-    const page = this.pageOf(key)
+    const page = this.findPage(key)
     if (page === undefined) return undefined
-    const at = page.placeOf(key)
+    const at = page.search(key)
     return page.keyAt(at) === key ? page.valueAt(at) : undefined
   }
 
   /** True if the entry is there, as bytes. */
-  rests(key: string): boolean {
-    const page = this.pageOf(key)
-    const at = page?.placeOf(key) ?? 0
-    return page?.keyAt(at) === key && page.awakeAt(at) === undefined
+  isPacked(key: string): boolean {
+    const page = this.findPage(key)
+    const at = page?.search(key) ?? 0
+    return page?.keyAt(at) === key && page.decodedAt(at) === undefined
   }
 
   has(key: string): boolean {
-    const page = this.pageOf(key)
-    return page?.keyAt(page.placeOf(key)) === key
+    const page = this.findPage(key)
+    return page?.keyAt(page.search(key)) === key
   }
 
   set(key: string, value: Value): this {
     this.root ??= new Page<Value>(this.writer, [])
-    const [page, above] = this.ownPage(key)
-    const at = page.placeOf(key)
+    const [page, above] = this.getWritablePage(key)
+    const at = page.search(key)
     if (page.keyAt(at) === key) {
-      if (changes !== undefined) {
+      if (undoLog !== undefined) {
         const before = page.valueAt(at)
-        this.remember(() => this.set(key, before))
+        this.recordUndo(() => this.set(key, before))
       }
       page.write(at, { key, value })
       return this
     }
-    if (changes !== undefined) this.remember(() => this.delete(key))
+    if (undoLog !== undefined) this.recordUndo(() => this.delete(key))
     page.insert(at, { key, value })
     this.count++
-    this.moves++
-    if (page.size > PARTS_MAX) {
+    this.layoutVersion++
+    if (page.size > FANOUT_MAX) {
       const next = page.split()
-      this.addBehind(page, next, above)
-      if (this.written.has(page)) this.written.add(next)
+      this.insertAfter(page, next, above)
+      if (this.dirtyPages.has(page)) this.dirtyPages.add(next)
     }
     return this
   }
 
   /** Returns false if there is no such key. */
   delete(key: string): boolean {
-    const found = this.pageOf(key)
-    const at = found?.placeOf(key) ?? 0
+    const found = this.findPage(key)
+    const at = found?.search(key) ?? 0
     if (found?.keyAt(at) !== key) return false
-    const [page, above] = this.ownPage(key)
-    if (changes !== undefined) {
+    const [page, above] = this.getWritablePage(key)
+    if (undoLog !== undefined) {
       const before = page.valueAt(at)
-      this.remember(() => this.set(key, before))
+      this.recordUndo(() => this.set(key, before))
     }
     page.remove(at)
     if (page.size === 0) {
       this.remove(page, above)
-      this.written.delete(page)
+      this.dirtyPages.delete(page)
     }
     this.count--
-    this.moves++
+    this.layoutVersion++
     return true
   }
 
   /** Adds a page behind the others. Returns `undefined` if the keys do not rise from there. */
-  push(entries: Array<Entry<Value>>): Page<Value> | undefined {
-    const before = this.pageOf()
+  appendPage(entries: Array<Entry<Value>>): Page<Value> | undefined {
+    const before = this.findPage()
     let last = before?.keyAt(before.size - 1)
     for (const { key } of entries) {
       if (last !== undefined && key <= last) return undefined
@@ -104,7 +104,7 @@ export class Table<Value> {
     const page = new Page(this.writer, entries)
     this.count += page.size
     if (before === undefined) this.root = page
-    else this.addBehind(before, page, this.ownPage(page.first)[1])
+    else this.insertAfter(before, page, this.getWritablePage(page.first)[1])
     return page
   }
 
@@ -114,16 +114,16 @@ export class Table<Value> {
     copy.root = this.root
     copy.count = this.count
     copy.base = this.isFrozen ? this : this.base
-    if (!this.isFrozen) this.own = {}
+    if (!this.isFrozen) this.ownerToken = {}
     return copy
   }
 
   get isFrozen(): boolean {
-    return this.own === undefined
+    return this.ownerToken === undefined
   }
   /** From now on every write throws. A copy can be changed. */
   freeze(): this {
-    this.own = undefined
+    this.ownerToken = undefined
     this.base = undefined
     return this
   }
@@ -138,22 +138,22 @@ export class Table<Value> {
    * other one has. Where one table comes from the other, this looks only at pages that have
    * changed. Entries with one key come together. They may be equal all the same.
    */
-  *comparedWith(other: Table<Value>): Generator<Compared<Value>, void> {
-    const [own, others] = unshared(this.roots, other.roots)
+  *diff(other: Table<Value>): Generator<CursorPair<Value>, void> {
+    const [own, others] = findUnsharedPages(this.roots, other.roots)
     let [i, j, at, otherAt] = [0, 0, 0, 0]
     for (;;) {
       const page = own[i]
       const otherPage = others[j]
-      const shared = otherPage === undefined ? 0 : (page?.sharedFrom(at, otherPage, otherAt) ?? 0)
+      const shared = otherPage === undefined ? 0 : (page?.countShared(at, otherPage, otherAt) ?? 0)
       at += shared
       otherAt += shared
       if (page === undefined && otherPage === undefined) return
       if (at === page?.size) [i, at] = [i + 1, 0]
       else if (otherAt === otherPage?.size) [j, otherAt] = [j + 1, 0]
       else {
-        const order = compare(page?.keyAt(at), otherPage?.keyAt(otherAt))
-        const place = order <= 0 ? new Place(page!, at++) : undefined
-        yield [place, order >= 0 ? new Place(otherPage!, otherAt++) : undefined]
+        const order = compareKeys(page?.keyAt(at), otherPage?.keyAt(otherAt))
+        const place = order <= 0 ? new Cursor(page!, at++) : undefined
+        yield [place, order >= 0 ? new Cursor(otherPage!, otherAt++) : undefined]
       }
     }
   }
@@ -166,19 +166,19 @@ export class Table<Value> {
   *entries(range: string | KeyRange = ""): Generator<readonly [key: string, value: Value], void> {
     const { from = "", to, reverse, limit } = typeof range === "string" ? { from: range } : range
     const step = reverse === true ? -1 : 1
-    let [page, at] = reverse === true ? this.lastUpTo(to) : this.firstFrom(from)
+    let [page, at] = reverse === true ? this.seekBackward(to) : this.seekForward(from)
     for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; left--) {
       if (page !== undefined && (at < 0 || at === page.size)) {
-        page = beside(this.root, page.first, step)
+        page = findAdjacentPage(this.root, page.first, step)
         at = step < 0 ? (page?.size ?? 0) - 1 : 0
       }
       const key = page?.keyAt(at)
       if (key === undefined || (step < 0 ? key < from : to !== undefined && key > to)) return
-      const { moves } = this
+      const { layoutVersion } = this
       yield [key, page!.valueAt(at)]
-      if (moves === this.moves) at += step
+      if (layoutVersion === this.layoutVersion) at += step
       else {
-        ;[page, at] = this.firstFrom(key)
+        ;[page, at] = this.seekForward(key)
         // If the key is gone, the next one stands in its place.
         if (step < 0 || page?.keyAt(at) === key) at += step
       }
@@ -186,80 +186,85 @@ export class Table<Value> {
   }
 
   /** Where the first key stands that is not below `key`: perhaps behind the last one of a page. */
-  private firstFrom(key: string): [page: Page<Value> | undefined, at: number] {
-    const page = this.pageOf(key)
-    return [page, page?.placeOf(key) ?? 0]
+  private seekForward(key: string): [page: Page<Value> | undefined, at: number] {
+    const page = this.findPage(key)
+    return [page, page?.search(key) ?? 0]
   }
   /** Where the last key stands that is not above `key`: perhaps before the first one of a page. */
-  private lastUpTo(key?: string): [page: Page<Value> | undefined, at: number] {
+  private seekBackward(key?: string): [page: Page<Value> | undefined, at: number] {
     if (key === undefined) {
-      const last = this.pageOf()
+      const last = this.findPage()
       return [last, (last?.size ?? 0) - 1]
     }
-    const [page, at] = this.firstFrom(key)
+    const [page, at] = this.seekForward(key)
     return [page, page?.keyAt(at) === key ? at : at - 1]
   }
 
   /** Returns the pages with entries that should rest now, once. */
-  takeWritten(): ReadonlyArray<Page<Value>> {
-    if (this.written.size === 0) return NO_PAGES
-    const pages = [...this.written]
-    this.written.clear()
+  takeDirtyPages(): ReadonlyArray<Page<Value>> {
+    if (this.dirtyPages.size === 0) return NO_PAGES
+    const pages = [...this.dirtyPages]
+    this.dirtyPages.clear()
     return pages
   }
 
   /** A table that was frozen meanwhile is a value of another one, which takes the value back. */
-  private remember(takeBack: () => void): void {
-    changes?.push(() => this.own && takeBack())
+  private recordUndo(takeBack: () => void): void {
+    undoLog?.push(() => this.ownerToken && takeBack())
   }
 
   private get writer(): object {
-    if (this.own === undefined) throw new TypeError("this table is frozen: change a copy of it")
-    return this.own
+    if (this.ownerToken === undefined)
+      throw new TypeError("this table is frozen: change a copy of it")
+    return this.ownerToken
   }
 
   /** The page for a key, and the branches above it from the root on, for a change. */
-  private ownPage(key: string): [page: Page<Value>, above: Array<Branch<Value>>] {
+  private getWritablePage(key: string): [page: Page<Value>, above: Array<Branch<Value>>] {
     const above: Array<Branch<Value>> = []
-    let part = (this.root = this.owned(this.root!))
+    let part = (this.root = this.makeWritable(this.root!))
     while (part instanceof Branch) {
       above.push(part)
-      const at = part.placeOf(key)
-      part = part.parts[at] = this.owned(part.parts[at]!)
+      const at = part.search(key)
+      part = part.children[at] = this.makeWritable(part.children[at]!)
     }
-    if (this.count >= RESTS_FROM) this.written.add(part)
+    if (this.count >= PACKED_SIZE_MIN) this.dirtyPages.add(part)
     return [part, above]
   }
-  private owned(part: Part<Value>): Part<Value> {
-    if (part.owner === this.own) return part
+  private makeWritable(part: TreeNode<Value>): TreeNode<Value> {
+    if (part.owner === this.ownerToken) return part
     const own = part.copy(this.writer)
-    if (part instanceof Page) this.written.delete(part)
-    this.moves++
+    if (part instanceof Page) this.dirtyPages.delete(part)
+    this.layoutVersion++
     return own
   }
 
   /** @param above the branches above `part`, from the root on */
-  private addBehind(part: Part<Value>, next: Part<Value>, above: Array<Branch<Value>>): void {
+  private insertAfter(
+    part: TreeNode<Value>,
+    next: TreeNode<Value>,
+    above: Array<Branch<Value>>
+  ): void {
     const branch = above.pop()
     if (branch === undefined) {
       this.root = new Branch(this.writer, [part, next])
       return
     }
-    branch.parts.splice(branch.parts.indexOf(part) + 1, 0, next)
-    if (branch.parts.length > PARTS_MAX) this.addBehind(branch, branch.split(), above)
+    branch.children.splice(branch.children.indexOf(part) + 1, 0, next)
+    if (branch.children.length > FANOUT_MAX) this.insertAfter(branch, branch.split(), above)
   }
-  private remove(part: Part<Value>, above: Array<Branch<Value>>): void {
+  private remove(part: TreeNode<Value>, above: Array<Branch<Value>>): void {
     const branch = above.pop()
-    branch?.parts.splice(branch.parts.indexOf(part), 1)
+    branch?.children.splice(branch.children.indexOf(part), 1)
     if (branch === undefined) this.root = undefined
-    else if (branch.parts.length === 0) this.remove(branch, above)
+    else if (branch.children.length === 0) this.remove(branch, above)
   }
 
   /** The only page that may have the key. Without a key: the last one. */
-  private pageOf(key?: string): Page<Value> | undefined {
+  private findPage(key?: string): Page<Value> | undefined {
     let part = this.root
     while (part instanceof Branch)
-      part = part.parts[key === undefined ? part.parts.length - 1 : part.placeOf(key)]
+      part = part.children[key === undefined ? part.children.length - 1 : part.search(key)]
     return part
   }
 }
@@ -279,51 +284,51 @@ interface Entry<Value> {
   value: Value
 }
 /** The bytes of entries. Each has a place. */
-export interface Rest {
+export interface PackedEntries {
   /** Returns the place of a new one. */
   readonly add: (entry: Entry<unknown>) => number
   readonly keyAt: (place: number) => string
   /** The key at this place is below `key`. */
-  readonly isBelow: (place: number, key: string) => boolean
+  readonly isKeyBelow: (place: number, key: string) => boolean
   readonly valueAt: (place: number) => unknown
   readonly bytesAt: (place: number) => Uint8Array
   /** The page needs this one no more; without a place: it needs only half of them. */
   readonly drop: (place?: number) => void
   /** Too many of them are not needed. */
-  readonly isStale: boolean
+  readonly needsCompaction: boolean
 }
 
 /** A table is a page, or a branch with pages or other branches. */
-type Part<Value> = Page<Value> | Branch<Value>
+type TreeNode<Value> = Page<Value> | Branch<Value>
 
 class Branch<Value> {
   readonly owner: object
   /** In order. */
-  readonly parts: Array<Part<Value>>
+  readonly children: Array<TreeNode<Value>>
 
-  constructor(owner: object, parts: Array<Part<Value>>) {
+  constructor(owner: object, parts: Array<TreeNode<Value>>) {
     this.owner = owner
-    this.parts = parts
+    this.children = parts
   }
   get first(): string {
-    return this.parts[0]!.first
+    return this.children[0]!.first
   }
   /** The place of the only part that may have the key. */
-  placeOf(key: string): number {
-    let [low, high] = [1, this.parts.length]
+  search(key: string): number {
+    let [low, high] = [1, this.children.length]
     while (low < high) {
       const middle = (low + high) >>> 1
-      if (this.parts[middle]!.first <= key) low = middle + 1
+      if (this.children[middle]!.first <= key) low = middle + 1
       else high = middle
     }
     return low - 1
   }
   /** Returns the second half, which this branch has no more. */
   split(): Branch<Value> {
-    return new Branch(this.owner, this.parts.splice(this.parts.length / 2))
+    return new Branch(this.owner, this.children.splice(this.children.length / 2))
   }
   copy(owner: object): Branch<Value> {
-    return new Branch(owner, [...this.parts])
+    return new Branch(owner, [...this.children])
   }
 }
 
@@ -335,16 +340,16 @@ export class Page<Value> {
   readonly owner: object
   /** Its entries as src/state/stateCodec.ts encodes them, in pieces; `undefined` after a change. */
   bytes: ReadonlyArray<Uint8Array> | undefined
-  rest: Rest | undefined
+  packed: PackedEntries | undefined
   /** The first key. */
   first: string
   /** In order. For those that rest, their places in `rest`. */
   private items: Array<Entry<Value> | number>
 
-  constructor(owner: object, items: Array<Entry<Value> | number>, rest?: Rest) {
+  constructor(owner: object, items: Array<Entry<Value> | number>, rest?: PackedEntries) {
     this.owner = owner
     this.items = items
-    this.rest = rest
+    this.packed = rest
     this.first = this.keyAt(0) ?? ""
   }
 
@@ -354,40 +359,41 @@ export class Page<Value> {
   /** Returns `undefined` behind the last one. */
   keyAt(at: number): string | undefined {
     const item = this.items[at]
-    return typeof item === "number" ? this.rest!.keyAt(item) : item?.key
+    return typeof item === "number" ? this.packed!.keyAt(item) : item?.key
   }
   valueAt(at: number): Value {
     const item = this.items[at]!
-    return typeof item === "number" ? (this.rest!.valueAt(item) as Value) : item.value
+    return typeof item === "number" ? (this.packed!.valueAt(item) as Value) : item.value
   }
   /** The bytes of an entry that rests. */
   bytesAt(at: number): Uint8Array | undefined {
     const item = this.items[at]
-    return typeof item === "number" ? this.rest!.bytesAt(item) : undefined
+    return typeof item === "number" ? this.packed!.bytesAt(item) : undefined
   }
   /** The first place whose key is not below `key`. */
-  placeOf(key: string): number {
-    const { items, rest } = this
+  search(key: string): number {
+    const { items, packed } = this
     let [low, high] = [0, items.length]
     while (low < high) {
       const middle = (low + high) >>> 1
       const item = items[middle]!
-      if (typeof item === "number" ? rest!.isBelow(item, key) : item.key < key) low = middle + 1
+      if (typeof item === "number" ? packed!.isKeyBelow(item, key) : item.key < key)
+        low = middle + 1
       else high = middle
     }
     return low
   }
   /** An entry that does not rest, also for a change of its value in place. */
-  awakeAt(at: number): Entry<Value> | undefined {
+  decodedAt(at: number): Entry<Value> | undefined {
     const item = this.items[at]
     return typeof item === "number" ? undefined : item
   }
   /** How many entries from here on are those of another page. Copies share what has not changed. */
-  sharedFrom(at: number, other: Page<Value>, otherAt: number): number {
+  countShared(at: number, other: Page<Value>, otherAt: number): number {
     const [own, others] = [this.items, other.items]
     let next = at
     // Places in the bytes of two pages may be equal by accident.
-    if (this.rest === other.rest)
+    if (this.packed === other.packed)
       while (next < own.length && own[next] === others[otherAt + next - at]) next++
     return next - at
   }
@@ -409,19 +415,19 @@ export class Page<Value> {
   private drop(at: number): void {
     this.bytes = undefined
     const item = this.items[at]
-    if (typeof item === "number") this.rest!.drop(item)
+    if (typeof item === "number") this.packed!.drop(item)
   }
   /** Returns the second half, which this page has no more. */
   split(): Page<Value> {
-    this.rest?.drop()
-    return new Page(this.owner, this.items.splice(this.items.length / 2), this.rest)
+    this.packed?.drop()
+    return new Page(this.owner, this.items.splice(this.items.length / 2), this.packed)
   }
   copy(owner: object): Page<Value> {
-    return new Page(owner, [...this.items], this.rest)
+    return new Page(owner, [...this.items], this.packed)
   }
 
   /** Lets new entries rest beside the others. */
-  settle(rest: Rest): void {
+  pack(rest: PackedEntries): void {
     const { items } = this
     for (let at = 0; at < items.length; at++) {
       const item = items[at]!
@@ -429,43 +435,43 @@ export class Page<Value> {
     }
   }
   /** Lets all entries rest. @param places where they are in `rest` */
-  settleAll(rest: Rest, places: Array<number>): void {
-    this.rest = rest
+  setPacked(rest: PackedEntries, places: Array<number>): void {
+    this.packed = rest
     this.items = places
   }
 }
 /** Entries of a page, and parts of a branch. */
-const PARTS_MAX = 128
+const FANOUT_MAX = 128
 const NO_PAGES: ReadonlyArray<never> = []
 
-type Parts<Value> = ReadonlyArray<Part<Value>>
-const partsIn = <Value>(part: Part<Value>): Parts<Value> =>
-  part instanceof Page ? [part] : part.parts
-const arePages = <Value>(parts: Parts<Value>): parts is ReadonlyArray<Page<Value>> =>
+type TreeNodes<Value> = ReadonlyArray<TreeNode<Value>>
+const getChildren = <Value>(part: TreeNode<Value>): TreeNodes<Value> =>
+  part instanceof Page ? [part] : part.children
+const arePages = <Value>(parts: TreeNodes<Value>): parts is ReadonlyArray<Page<Value>> =>
   parts.every((part) => part instanceof Page)
-const pagesOf = <Value>(parts: Parts<Value>): ReadonlyArray<Page<Value>> =>
-  arePages(parts) ? parts : pagesOf(parts.flatMap(partsIn))
+const collectPages = <Value>(parts: TreeNodes<Value>): ReadonlyArray<Page<Value>> =>
+  arePages(parts) ? parts : collectPages(parts.flatMap(getChildren))
 
 /** Finds the page behind the one that begins with this key, or before it. */
-const beside = <Value>(
-  part: Part<Value> | undefined,
+const findAdjacentPage = <Value>(
+  part: TreeNode<Value> | undefined,
   first: string,
   step: 1 | -1
 ): Page<Value> | undefined => {
   if (part instanceof Page) return part.first === first ? undefined : part
-  for (let at = part?.placeOf(first) ?? 0; part?.parts[at] !== undefined; at += step) {
-    const found = beside(part.parts[at], first, step)
+  for (let at = part?.search(first) ?? 0; part?.children[at] !== undefined; at += step) {
+    const found = findAdjacentPage(part.children[at], first, step)
     if (found !== undefined) return found
   }
   return undefined
 }
 
 /** Returns the pages that only one of two tables has. It looks into no branch that both have. */
-const unshared = <Value>(
-  one: Parts<Value>,
-  other: Parts<Value>
+const findUnsharedPages = <Value>(
+  one: TreeNodes<Value>,
+  other: TreeNodes<Value>
 ): readonly [ReadonlyArray<Page<Value>>, ReadonlyArray<Page<Value>>] => {
-  const [own, others]: [Array<Part<Value>>, Array<Part<Value>>] = [[], []]
+  const [own, others]: [Array<TreeNode<Value>>, Array<TreeNode<Value>>] = [[], []]
   let at = 0
   for (const part of one) {
     while (other[at] !== part && at < other.length && other[at]!.first < part.first)
@@ -476,11 +482,11 @@ const unshared = <Value>(
   while (at < other.length) others.push(other[at++]!)
   return arePages(own) && arePages(others)
     ? [own, others]
-    : unshared(own.flatMap(partsIn), others.flatMap(partsIn))
+    : findUnsharedPages(own.flatMap(getChildren), others.flatMap(getChildren))
 }
 
 /** An entry in a table. */
-export class Place<Value> {
+export class Cursor<Value> {
   private readonly page: Page<Value>
   private readonly at: number
 
@@ -499,26 +505,26 @@ export class Place<Value> {
     return this.page.bytesAt(this.at)
   }
   /** Absent if it rests. */
-  get awake(): Entry<Value> | undefined {
-    return this.page.awakeAt(this.at)
+  get decoded(): Entry<Value> | undefined {
+    return this.page.decodedAt(this.at)
   }
 }
 /** An entry that one table has, and the one with the same key that another table has. */
-type Compared<Value> = readonly [Place<Value> | undefined, Place<Value> | undefined]
+type CursorPair<Value> = readonly [Cursor<Value> | undefined, Cursor<Value> | undefined]
 
 /** `undefined` stands behind all keys. */
-const compare = (a: string | undefined, b: string | undefined): number =>
+const compareKeys = (a: string | undefined, b: string | undefined): number =>
   a === b ? 0 : b === undefined || (a !== undefined && a < b) ? -1 : 1
 
 /** The entries of a smaller table do not rest. */
-export const RESTS_FROM = 8_192
+export const PACKED_SIZE_MIN = 8_192
 
-let changes: Array<() => void> | undefined
+let undoLog: Array<() => void> | undefined
 
 /** Calls a function. Returns its result, and a function that takes back its changes of tables. */
 export const recordChanges = <A>(run: () => A): readonly [result: A, undo: () => void] => {
   const own: Array<() => void> = []
-  changes = own
+  undoLog = own
   try {
     const result = run()
     return [
@@ -528,7 +534,7 @@ export const recordChanges = <A>(run: () => A): readonly [result: A, undo: () =>
       }
     ]
   } finally {
-    changes = undefined
+    undoLog = undefined
   }
 }
 
@@ -541,5 +547,5 @@ export const isMadeOfTables = (state: unknown): boolean =>
     Object.values(state).every((part) => part instanceof Table))
 
 /** The tables in which a state has its many things. */
-export const tablesOf = (state: unknown): ReadonlyArray<Table<unknown>> =>
+export const getTables = (state: unknown): ReadonlyArray<Table<unknown>> =>
   [state, ...Object.values(state ?? {})].filter((part) => part instanceof Table)

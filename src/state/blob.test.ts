@@ -1,9 +1,15 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { hexOf, joinPieces } from "../base/bytes.ts"
+import { concatAll, toHex } from "../base/bytes.ts"
 import { Prng } from "../base/prng.ts"
 import { sha256 } from "../base/sha256.ts"
-import { BlobLists, blobOf, chunkDigest, chunkEnds, listBytesMax } from "./blob.ts"
+import {
+  getChunkDigest,
+  getManifestBytesMax,
+  ManifestBuilder,
+  makeBlob,
+  parseChunkEnds
+} from "./blob.ts"
 
 const bytes = Uint8Array.from({ length: 10 }, (_, i) => i)
 const random = (length: number, seed = 1): Uint8Array => {
@@ -11,32 +17,32 @@ const random = (length: number, seed = 1): Uint8Array => {
   return Uint8Array.from({ length }, () => draw.below(256))
 }
 const endsOf = (of: Uint8Array, chunkBytes: number): ReadonlyArray<number> =>
-  chunkEnds(blobOf(of, chunkBytes).list, of.length, chunkBytes)!
+  parseChunkEnds(makeBlob(of, chunkBytes).manifest, of.length, chunkBytes)!
 
 describe("a blob's digest", () => {
   it("is the SHA-256 of a list of its chunks' lengths and digests", () => {
-    const { list, digest } = blobOf(bytes, 8)
-    expect(digest).toEqual(sha256(list))
-    expect(list).toHaveLength(24 + 2 * 36)
-    expect(String.fromCharCode(...list.subarray(0, 16))).toBe("quorate.blob.v1\0")
-    expect(hexOf(list.subarray(16, 28))).toBe("000000000000000a00000002")
-    expect(chunkDigest(list, 0)).toEqual(sha256(bytes.subarray(0, 2)))
-    expect(chunkDigest(list, 1)).toEqual(sha256(bytes.subarray(2)))
+    const { manifest, digest } = makeBlob(bytes, 8)
+    expect(digest).toEqual(sha256(manifest))
+    expect(manifest).toHaveLength(24 + 2 * 36)
+    expect(String.fromCharCode(...manifest.subarray(0, 16))).toBe("quorate.blob.v1\0")
+    expect(toHex(manifest.subarray(16, 28))).toBe("000000000000000a00000002")
+    expect(getChunkDigest(manifest, 0)).toEqual(sha256(bytes.subarray(0, 2)))
+    expect(getChunkDigest(manifest, 1)).toEqual(sha256(bytes.subarray(2)))
   })
 
   it("depends on the bytes, their number and the size of a chunk", () => {
     const digests = [
-      blobOf(bytes, 8),
-      blobOf(bytes, 4),
-      blobOf(bytes.subarray(0, 9), 8),
-      blobOf(bytes.with(9, 0), 8),
-      blobOf(new Uint8Array(0), 8)
-    ].map(({ digest }) => hexOf(digest))
+      makeBlob(bytes, 8),
+      makeBlob(bytes, 4),
+      makeBlob(bytes.subarray(0, 9), 8),
+      makeBlob(bytes.with(9, 0), 8),
+      makeBlob(new Uint8Array(0), 8)
+    ].map(({ digest }) => toHex(digest))
     expect(new Set(digests).size).toBe(digests.length)
   })
 
   it("can use another implementation of SHA-256", () => {
-    expect(blobOf(bytes, 4, () => new Uint8Array(32).fill(7)).digest).toEqual(
+    expect(makeBlob(bytes, 4, () => new Uint8Array(32).fill(7)).digest).toEqual(
       new Uint8Array(32).fill(7)
     )
   })
@@ -67,10 +73,10 @@ describe("the chunks of a blob", () => {
 
   it("stay the same behind a change, also where it moves them", () => {
     const before = random(1_000_000)
-    const after = joinPieces([before.subarray(0, 5_000), random(7, 2), before.subarray(5_000)])
+    const after = concatAll([before.subarray(0, 5_000), random(7, 2), before.subarray(5_000)])
     const digestsOf = (of: Uint8Array): ReadonlyArray<string> => {
-      const { list } = blobOf(of, 16_384)
-      return endsOf(of, 16_384).map((_, chunk) => hexOf(chunkDigest(list, chunk)))
+      const { manifest } = makeBlob(of, 16_384)
+      return endsOf(of, 16_384).map((_, chunk) => toHex(getChunkDigest(manifest, chunk)))
     }
     const had = new Set(digestsOf(before))
     expect(had.size).toBeGreaterThan(80)
@@ -87,11 +93,11 @@ describe("the chunks of a blob", () => {
         fc.array(fc.array(piece, { maxLength: 40 }), { maxLength: 6 }),
         fc.integer({ min: 1, max: 200 }),
         (blobs, chunkBytes) => {
-          const lists = new BlobLists(chunkBytes, sha256)
+          const lists = new ManifestBuilder(chunkBytes, sha256)
           for (const blob of blobs) {
             const pieces = blob.map(({ seed, length }) => all[seed]![length]!)
-            const { list } = blobOf(joinPieces(pieces), chunkBytes)
-            expect(hexOf(lists.listOf(pieces))).toBe(hexOf(list))
+            const { manifest } = makeBlob(concatAll(pieces), chunkBytes)
+            expect(toHex(lists.build(pieces))).toBe(toHex(manifest))
           }
         }
       )
@@ -100,20 +106,22 @@ describe("the chunks of a blob", () => {
 })
 
 describe("the list of a blob", () => {
-  const { list } = blobOf(bytes, 8)
+  const { manifest } = makeBlob(bytes, 8)
   it("tells where chunks end", () => {
-    expect(chunkEnds(list, 10, 8)).toEqual([2, 10])
-    expect(chunkEnds(blobOf(new Uint8Array(0), 8).list, 0, 8)).toEqual([])
-    expect(listBytesMax(268_435_456, 32_768)).toBe(1_179_672)
-    expect(blobOf(random(999), 10).list.length).toBeLessThanOrEqual(listBytesMax(999, 10))
+    expect(parseChunkEnds(manifest, 10, 8)).toEqual([2, 10])
+    expect(parseChunkEnds(makeBlob(new Uint8Array(0), 8).manifest, 0, 8)).toEqual([])
+    expect(getManifestBytesMax(268_435_456, 32_768)).toBe(1_179_672)
+    expect(makeBlob(random(999), 10).manifest.length).toBeLessThanOrEqual(
+      getManifestBytesMax(999, 10)
+    )
   })
   it("is refused with another length or tag, with bad chunks, or if it is cut short", () => {
-    expect(chunkEnds(list, 9, 8)).toBeUndefined()
-    expect(chunkEnds(list, 10, 7)).toBeUndefined()
-    expect(chunkEnds(list.with(0, 0), 10, 8)).toBeUndefined()
-    expect(chunkEnds(list.with(27, 0), 10, 8)).toBeUndefined()
-    expect(chunkEnds(list.with(27, 1), 10, 8)).toBeUndefined()
-    for (const end of [0, 23, 24, 28, 60, list.length - 1])
-      expect(chunkEnds(list.subarray(0, end), 10, 8)).toBeUndefined()
+    expect(parseChunkEnds(manifest, 9, 8)).toBeUndefined()
+    expect(parseChunkEnds(manifest, 10, 7)).toBeUndefined()
+    expect(parseChunkEnds(manifest.with(0, 0), 10, 8)).toBeUndefined()
+    expect(parseChunkEnds(manifest.with(27, 0), 10, 8)).toBeUndefined()
+    expect(parseChunkEnds(manifest.with(27, 1), 10, 8)).toBeUndefined()
+    for (const end of [0, 23, 24, 28, 60, manifest.length - 1])
+      expect(parseChunkEnds(manifest.subarray(0, end), 10, 8)).toBeUndefined()
   })
 })

@@ -7,8 +7,8 @@
  * the ends near it, but not those behind.
  * @source Muthitacharoen, Chen and Mazières, A low-bandwidth network file system, SOSP 2001
  */
-import { asciiBytes } from "../base/bytes.ts"
-import { lastOf } from "../base/runToEnd.ts"
+import { encodeAscii } from "../base/bytes.ts"
+import { runToEnd } from "../base/runToEnd.ts"
 import { sha256 } from "../base/sha256.ts"
 
 /** SHA-256. A host passes its native one, which is faster than {@link sha256}. */
@@ -16,9 +16,9 @@ export type Sha256 = (bytes: Uint8Array) => Uint8Array
 
 export const DIGEST_BYTES = 32
 /** The first bytes of every list. No other bytes that Quorate digests begin so. */
-const TAG = asciiBytes("quorate.blob.v1\0")
+const TAG = encodeAscii("quorate.blob.v1\0")
 const LENGTH_AT = TAG.length
-const LIST_HEADER_BYTES = LENGTH_AT + 8
+const MANIFEST_HEADER_BYTES = LENGTH_AT + 8
 /** The length of a chunk, and its digest. */
 const ENTRY_BYTES = 4 + DIGEST_BYTES
 
@@ -29,22 +29,22 @@ export interface Blob {
   readonly length: number
   /** Returns fewer bytes where the blob ends. */
   readonly slice: (offset: number, length: number) => Uint8Array
-  readonly list: Uint8Array
+  readonly manifest: Uint8Array
   readonly digest: Uint8Array
 }
 
 /** The length of the shortest chunk, but for the last one. */
-const lengthMin = (chunkBytes: number): number => Math.max(1, chunkBytes >>> 2)
+const getChunkBytesMin = (chunkBytes: number): number => Math.max(1, chunkBytes >>> 2)
 
 /** The length of the longest list. */
-export const listBytesMax = (length: number, chunkBytes: number): number =>
-  LIST_HEADER_BYTES + ENTRY_BYTES * Math.ceil(length / lengthMin(chunkBytes))
+export const getManifestBytesMax = (length: number, chunkBytes: number): number =>
+  MANIFEST_HEADER_BYTES + ENTRY_BYTES * Math.ceil(length / getChunkBytesMin(chunkBytes))
 
-export const blobOf = (bytes: Uint8Array, chunkBytes: number, hash: Sha256 = sha256): Blob => {
-  const list = new BlobLists(chunkBytes, hash).listOf([bytes])
+export const makeBlob = (bytes: Uint8Array, chunkBytes: number, hash: Sha256 = sha256): Blob => {
+  const manifest = new ManifestBuilder(chunkBytes, hash).build([bytes])
   const slice = (offset: number, length: number): Uint8Array =>
     bytes.subarray(offset, offset + length)
-  return { bytes, length: bytes.length, slice, list, digest: hash(list) }
+  return { bytes, length: bytes.length, slice, manifest, digest: hash(manifest) }
 }
 
 /** A chunk begins in the first of its pieces, at `from`, and ends in the last one, at `to`. */
@@ -57,7 +57,7 @@ interface Chunk {
 }
 
 /** Makes the lists of blobs, one after the other. It hashes only chunks that the last one lacks. */
-export class BlobLists {
+export class ManifestBuilder {
   readonly hash: Sha256
   private readonly chunkBytes: number
   private readonly buffer: Uint8Array
@@ -72,19 +72,19 @@ export class BlobLists {
   }
 
   /** The last blob had this piece, so it costs little. */
-  knows(piece: Uint8Array): boolean {
+  hasPiece(piece: Uint8Array): boolean {
     return this.known.has(piece)
   }
 
-  listOf(pieces: ReadonlyArray<Uint8Array>): Uint8Array {
-    return lastOf(this.steps(pieces))
+  build(pieces: ReadonlyArray<Uint8Array>): Uint8Array {
+    return runToEnd(this.buildSteps(pieces))
   }
 
   /**
    * Makes the list chunk by chunk. Yields the number of bytes that it has hashed for each.
    * @param pieces the bytes of the blob. Do not write into them: equal arrays have equal bytes
    */
-  *steps(pieces: ReadonlyArray<Uint8Array>): Generator<number, Uint8Array> {
+  *buildSteps(pieces: ReadonlyArray<Uint8Array>): Generator<number, Uint8Array> {
     const known: typeof this.known = new Map()
     const chunks: Array<Chunk> = []
     let [at, from, length] = [0, 0, 0]
@@ -95,8 +95,10 @@ export class BlobLists {
         from = 0
         continue
       }
-      const same = this.known.get(piece)?.find((c) => c.from === from && beginsAt(c, pieces, at))
-      const chunk = same ?? this.cut(pieces, at, from)
+      const same = this.known
+        .get(piece)
+        ?.find((c) => c.from === from && chunkStartsAt(c, pieces, at))
+      const chunk = same ?? this.cutChunk(pieces, at, from)
       chunks.push(chunk)
       const begun = known.get(piece)
       if (begun === undefined) known.set(piece, [chunk])
@@ -110,11 +112,11 @@ export class BlobLists {
     const last = chunks.at(-1)
     if (last !== undefined) known.get(last.pieces[0]!)!.pop()
     this.known = known
-    return encodeList(length, chunks)
+    return encodeManifest(length, chunks)
   }
 
   /** Makes the chunk that begins in a piece, at `from`. */
-  private cut(pieces: ReadonlyArray<Uint8Array>, first: number, from: number): Chunk {
+  private cutChunk(pieces: ReadonlyArray<Uint8Array>, first: number, from: number): Chunk {
     const { buffer } = this
     let filled = 0
     for (let at = first; at < pieces.length && filled < buffer.length; at++) {
@@ -123,7 +125,7 @@ export class BlobLists {
       buffer.set(part, filled)
       filled += part.length
     }
-    const length = endOf(buffer.subarray(0, filled), this.chunkBytes)
+    const length = findChunkEnd(buffer.subarray(0, filled), this.chunkBytes)
     const entry = new Uint8Array(ENTRY_BYTES)
     new DataView(entry.buffer).setUint32(0, length)
     entry.set(this.hash(buffer.subarray(0, length)), 4)
@@ -133,7 +135,7 @@ export class BlobLists {
   }
 }
 
-const beginsAt = (chunk: Chunk, pieces: ReadonlyArray<Uint8Array>, at: number): boolean => {
+const chunkStartsAt = (chunk: Chunk, pieces: ReadonlyArray<Uint8Array>, at: number): boolean => {
   for (const piece of chunk.pieces) if (piece !== pieces[at++]) return false
   return true
 }
@@ -148,8 +150,8 @@ const WINDOW_BYTES = 32
 const HASH_BITS_LOW = 20
 
 /** Returns the length of the chunk with which the bytes begin. */
-const endOf = (bytes: Uint8Array, chunkBytes: number): number => {
-  const least = lengthMin(chunkBytes)
+const findChunkEnd = (bytes: Uint8Array, chunkBytes: number): number => {
+  const least = getChunkBytesMin(chunkBytes)
   let hash = 0
   for (let at = Math.max(0, least - WINDOW_BYTES); at < bytes.length; ) {
     hash = (Math.imul(hash, FACTOR) + bytes[at++]!) | 0
@@ -158,12 +160,12 @@ const endOf = (bytes: Uint8Array, chunkBytes: number): number => {
   return bytes.length
 }
 
-const encodeList = (length: number, chunks: ReadonlyArray<Chunk>): Uint8Array => {
-  const list = new Uint8Array(LIST_HEADER_BYTES + ENTRY_BYTES * chunks.length)
+const encodeManifest = (length: number, chunks: ReadonlyArray<Chunk>): Uint8Array => {
+  const list = new Uint8Array(MANIFEST_HEADER_BYTES + ENTRY_BYTES * chunks.length)
   list.set(TAG)
   new DataView(list.buffer).setBigUint64(LENGTH_AT, BigInt(length))
   for (const [i, { entry }] of chunks.entries())
-    list.set(entry, LIST_HEADER_BYTES + ENTRY_BYTES * i)
+    list.set(entry, MANIFEST_HEADER_BYTES + ENTRY_BYTES * i)
   return list
 }
 
@@ -171,12 +173,12 @@ const encodeList = (length: number, chunks: ReadonlyArray<Chunk>): Uint8Array =>
  * Returns where each chunk ends, or `undefined` if this is no list of a blob of `length` bytes in
  * chunks of at most `chunkBytesMax`.
  */
-export const chunkEnds = (
+export const parseChunkEnds = (
   list: Uint8Array,
   length: number,
   chunkBytesMax: number
 ): ReadonlyArray<number> | undefined => {
-  const count = (list.length - LIST_HEADER_BYTES) / ENTRY_BYTES
+  const count = (list.length - MANIFEST_HEADER_BYTES) / ENTRY_BYTES
   if (!Number.isInteger(count) || count < 0) return undefined
   for (let i = 0; i < TAG.length; i++) if (list[i] !== TAG[i]) return undefined
   const view = new DataView(list.buffer, list.byteOffset, list.length)
@@ -184,7 +186,7 @@ export const chunkEnds = (
   const ends: Array<number> = []
   let end = 0
   for (let i = 0; i < count; i++) {
-    const chunkBytes = view.getUint32(LIST_HEADER_BYTES + ENTRY_BYTES * i)
+    const chunkBytes = view.getUint32(MANIFEST_HEADER_BYTES + ENTRY_BYTES * i)
     if (chunkBytes === 0 || chunkBytes > chunkBytesMax) return undefined
     ends.push((end += chunkBytes))
   }
@@ -192,7 +194,7 @@ export const chunkEnds = (
 }
 
 /** The digest of one chunk, as a view of the list. */
-export const chunkDigest = (list: Uint8Array, chunk: number): Uint8Array => {
-  const at = LIST_HEADER_BYTES + ENTRY_BYTES * chunk + 4
+export const getChunkDigest = (list: Uint8Array, chunk: number): Uint8Array => {
+  const at = MANIFEST_HEADER_BYTES + ENTRY_BYTES * chunk + 4
   return list.subarray(at, at + DIGEST_BYTES)
 }

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
-import { copyPlain } from "./clone.ts"
-import { decodePlain, encodePages, encodePlain } from "./stateCodec.ts"
+import { cloneState } from "./clone.ts"
+import { decodeState, encodePages, encodeState } from "./stateCodec.ts"
 import { Table } from "./Table.ts"
 
 const make = () => ({
@@ -17,15 +17,15 @@ const make = () => ({
 
 it("a copy is equal, and does not change with the other one", () => {
   const state = make()
-  const copy = copyPlain(state) as ReturnType<typeof make>
-  expect(encodePlain(copy)).toEqual(encodePlain(state))
+  const copy = cloneState(state) as ReturnType<typeof make>
+  expect(encodeState(copy)).toEqual(encodeState(state))
   state.bytes[0] = 9
   state.list[0]!.a = 9
   state.map.get("k")!.add(9)
   state.table.set("k", { value: 9 }).delete("l")
-  expect(encodePlain(copy)).toEqual(encodePlain(make()))
+  expect(encodeState(copy)).toEqual(encodeState(make()))
   copy.table.set("m", { value: 3 })
-  expect((decodePlain(encodePlain(state)) as ReturnType<typeof make>).table.size).toBe(1)
+  expect((decodeState(encodeState(state)) as ReturnType<typeof make>).table.size).toBe(1)
 })
 
 it("pages can be encoded ahead, a few at a time, and the bytes stay the same", () => {
@@ -37,5 +37,5 @@ it("pages can be encoded ahead, a few at a time, and the bytes stay the same", (
     next = encodePages([table], next, 3)
   expect(rounds).toBe(Math.ceil(table.pages.length / 3))
   expect(table.pages.every(({ bytes }) => bytes !== undefined)).toBe(true)
-  expect(encodePlain(table)).toEqual(encodePlain(other))
+  expect(encodeState(table)).toEqual(encodeState(other))
 })

@@ -1,18 +1,18 @@
-import { Encoded } from "./stateCodec.ts"
+import { EncodedValue } from "./stateCodec.ts"
 import { Table } from "./Table.ts"
 
 /**
  * Copies plain data, so that a change of one copy does not show in the other. The values of tables
  * are shared, because nobody writes into them. So this is much faster than encoding the data.
  */
-export const copyPlain = (value: unknown): unknown => {
-  if (typeof value !== "object" || value === null || value instanceof Encoded) return value
+export const cloneState = (value: unknown): unknown => {
+  if (typeof value !== "object" || value === null || value instanceof EncodedValue) return value
   if (value instanceof Table) return value.copy()
   if (value instanceof Uint8Array) return value.slice()
-  if (Array.isArray(value)) return value.map(copyPlain)
-  if (value instanceof Set) return new Set([...value].map(copyPlain))
+  if (Array.isArray(value)) return value.map(cloneState)
+  if (value instanceof Set) return new Set([...value].map(cloneState))
   if (value instanceof Map) {
-    return new Map([...value].map(([key, item]) => [copyPlain(key), copyPlain(item)]))
+    return new Map([...value].map(([key, item]) => [cloneState(key), cloneState(item)]))
   }
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, copyPlain(item)]))
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, cloneState(item)]))
 }

@@ -1,17 +1,17 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../base/prng.ts"
-import { lastOf } from "../base/runToEnd.ts"
+import { runToEnd } from "../base/runToEnd.ts"
 import {
-  cutPlain,
-  decodePlain,
+  decodeState,
   decodeSteps,
   EntryDecoder,
-  encodePlain,
+  encodeState,
   encodeSteps,
-  NotPlain
+  NotSerializableError,
+  splitAtValues
 } from "./stateCodec.ts"
-import { RESTS_FROM, Table } from "./Table.ts"
+import { PACKED_SIZE_MIN, Table } from "./Table.ts"
 
 const units = fc
   .array(fc.oneof(fc.integer({ min: 0, max: 0xffff }), fc.integer({ min: 0xd7f0, max: 0xe010 })))
@@ -39,9 +39,9 @@ const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
 
 const refusal = (value: unknown): string => {
   try {
-    encodePlain(value)
+    encodeState(value)
   } catch (thrown) {
-    expect(thrown).toBeInstanceOf(NotPlain)
+    expect(thrown).toBeInstanceOf(NotSerializableError)
     return (thrown as Error).message
   }
   return "progress"
@@ -51,10 +51,10 @@ describe("plain data", () => {
   it("is decoded as it was encoded, with its order, and has one encoding", () => {
     fc.assert(
       fc.property(plain, (value) => {
-        const bytes = encodePlain(value)
-        const back = decodePlain(bytes)
+        const bytes = encodeState(value)
+        const back = decodeState(bytes)
         expect(back).toStrictEqual(value)
-        expect(encodePlain(back)).toEqual(bytes)
+        expect(encodeState(back)).toEqual(bytes)
         expect(Buffer.concat([...encodeSteps(value)])).toEqual(Buffer.from(bytes))
       }),
       { numRuns: 500 }
@@ -71,7 +71,7 @@ describe("plain data", () => {
     for (const value of [object, { table, object }, array, [{ a: { table, object, array } }]]) {
       const pieces = [...encodeSteps(value)]
       expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
-      expect(Buffer.concat(pieces)).toEqual(Buffer.from(encodePlain(value)))
+      expect(Buffer.concat(pieces)).toEqual(Buffer.from(encodeState(value)))
     }
   })
 
@@ -83,8 +83,8 @@ describe("plain data", () => {
     }
     const pieces = [...encodeSteps(tableOf(10_000), 9_999)]
     expect(Math.max(...pieces.map(({ length }) => length))).toBeLessThan(70_000)
-    expect(Buffer.concat(pieces).equals(encodePlain(tableOf(9_999)))).toBe(true)
-    const first = (value: unknown) => decodePlain(Buffer.concat([...encodeSteps(value, 1)]))
+    expect(Buffer.concat(pieces).equals(encodeState(tableOf(9_999)))).toBe(true)
+    const first = (value: unknown) => decodeState(Buffer.concat([...encodeSteps(value, 1)]))
     expect([first([[1, 2], 3]), first({ a: [1, 2], b: 3 })]).toEqual([[[1, 2]], { a: [1, 2] }])
   })
 
@@ -106,29 +106,29 @@ describe("plain data", () => {
             value instanceof Table || Array.isArray(value)
               ? [...value.entries()]
               : Object.entries(value)
-          const bytes = encodePlain(value)
-          expect(encodePlain(decode(bytes, length))).toEqual(encodePlain(expected))
-          expect(() => decode(bytes.subarray(0, -1), length)).toThrow(NotPlain)
+          const bytes = encodeState(value)
+          expect(encodeState(decode(bytes, length))).toEqual(encodeState(expected))
+          expect(() => decode(bytes.subarray(0, -1), length)).toThrow(NotSerializableError)
         }
       }),
       { numRuns: 50 }
     )
-    expect(() => decode(encodePlain("text"), 9)).toThrow(NotPlain)
-    expect(new EntryDecoder().push(encodePlain(["a", "b"]).subarray(0, -1))).toEqual([[0, "a"]])
+    expect(() => decode(encodeState("text"), 9)).toThrow(NotSerializableError)
+    expect(new EntryDecoder().push(encodeState(["a", "b"]).subarray(0, -1))).toEqual([[0, "a"]])
   })
 
   it("arrives in any pieces, and is cut where decoding can go on", () => {
     const again = (value: unknown, length: number): void => {
-      const bytes = encodePlain(value)
+      const bytes = encodeState(value)
       const pieces = function* () {
         for (let at = 0; at < bytes.length; at += length) yield bytes.subarray(at, at + length)
       }
-      expect(encodePlain(lastOf(decodeSteps([...cutPlain(pieces())])))).toEqual(bytes)
-      expect(() => [...cutPlain([bytes.subarray(0, -1)])]).toThrow(NotPlain)
+      expect(encodeState(runToEnd(decodeSteps([...splitAtValues(pieces())])))).toEqual(bytes)
+      expect(() => [...splitAtValues([bytes.subarray(0, -1)])]).toThrow(NotSerializableError)
     }
     fc.assert(fc.property(plain, fc.integer({ min: 1, max: 9 }), again), { numRuns: 300 })
     const table = new Table<unknown>()
-    for (let i = 0; i < RESTS_FROM; i++) table.set(`${i}`, { i, list: [i, "x"] })
+    for (let i = 0; i < PACKED_SIZE_MIN; i++) table.set(`${i}`, { i, list: [i, "x"] })
     again([0, { table, last: 1 }], 1_000)
   })
   it("keeps the insertion order, which toEqual ignores", () => {
@@ -138,7 +138,7 @@ describe("plain data", () => {
       b: 1,
       a: 2
     }
-    const back = decodePlain(encodePlain(value)) as typeof value
+    const back = decodeState(encodeState(value)) as typeof value
     expect([...back.map.keys(), ...back.set, ...Object.keys(back)]).toEqual(
       [2, 1, 3, 1, 2, "map", "set", "b", "a"] // biome-ignore format: one line
     )
@@ -146,20 +146,20 @@ describe("plain data", () => {
 
   it("has one encoding for every NaN", () => {
     const other = new Float64Array(new Uint8Array([1, 0, 0, 0, 0, 0, 0xf8, 0xff]).buffer)
-    expect(encodePlain(other[0])).toEqual(encodePlain(Number.NaN))
-    expect(decodePlain(encodePlain(other[0]))).toBe(Number.NaN)
+    expect(encodeState(other[0])).toEqual(encodeState(Number.NaN))
+    expect(decodeState(encodeState(other[0]))).toBe(Number.NaN)
   })
 
   it("has the own enumerable keys, also `__proto__`", () => {
     const value = JSON.parse('{"__proto__": {"a": 1}}') as object
-    const back = decodePlain(encodePlain(value)) as object
+    const back = decodeState(encodeState(value)) as object
     expect(Object.keys(back)).toEqual(["__proto__"])
     expect(Object.getPrototypeOf(back)).toBe(Object.prototype)
-    expect(decodePlain(encodePlain(Object.assign(Object.create(null), { a: 1 })))).toEqual({ a: 1 })
+    expect(decodeState(encodeState(Object.assign(Object.create(null), { a: 1 })))).toEqual({ a: 1 })
   })
 
   it("is copied, also from a Buffer", () => {
-    const back = decodePlain(encodePlain(Buffer.from("abc"))) as Uint8Array
+    const back = decodeState(encodeState(Buffer.from("abc"))) as Uint8Array
     expect(back.constructor).toBe(Uint8Array)
     expect([...back]).toEqual([97, 98, 99])
   })
@@ -184,16 +184,16 @@ describe("plain data", () => {
 describe("random bytes", () => {
   const decoded = (bytes: Uint8Array): unknown => {
     try {
-      return decodePlain(bytes)
+      return decodeState(bytes)
     } catch (thrown) {
-      expect(thrown).toBeInstanceOf(NotPlain)
-      return NotPlain
+      expect(thrown).toBeInstanceOf(NotSerializableError)
+      return NotSerializableError
     }
   }
 
   it("are decoded or refused", () => {
     const prng = new Prng(20)
-    const sample = encodePlain({ a: [1, -2, 3.5, 4n], m: new Map([["k", new Set(["v"])]]) })
+    const sample = encodeState({ a: [1, -2, 3.5, 4n], m: new Map([["k", new Set(["v"])]]) })
     for (let i = 0; i < 20_000; i++) {
       const bytes = prng.chance(500) ? prng.bytes(prng.below(40)) : sample.slice()
       for (let j = prng.below(3); j > 0; j--) {
@@ -204,20 +204,20 @@ describe("random bytes", () => {
   })
 
   it("are refused when cut anywhere or followed by more", () => {
-    const bytes = encodePlain([{ a: 300, b: "text" }, new Uint8Array(5), -7n, 0.5])
+    const bytes = encodeState([{ a: 300, b: "text" }, new Uint8Array(5), -7n, 0.5])
     for (let end = 0; end < bytes.length; end++) {
-      expect(decoded(bytes.subarray(0, end))).toBe(NotPlain)
+      expect(decoded(bytes.subarray(0, end))).toBe(NotSerializableError)
     }
-    expect(decoded(Uint8Array.of(...bytes, 0))).toBe(NotPlain)
+    expect(decoded(Uint8Array.of(...bytes, 0))).toBe(NotSerializableError)
   })
 
   it("cost no more than their length, whatever counts and nesting they claim", () => {
     const many = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f]
     for (let tag = 0; tag < 20; tag++) {
-      expect(decoded(Uint8Array.of(tag, ...many, 0, 0, 0)), `tag ${tag}`).toBe(NotPlain)
+      expect(decoded(Uint8Array.of(tag, ...many, 0, 0, 0)), `tag ${tag}`).toBe(NotSerializableError)
     }
-    expect(decoded(new Uint8Array(1_000_000).fill(12))).toBe(NotPlain)
+    expect(decoded(new Uint8Array(1_000_000).fill(12))).toBe(NotSerializableError)
     const deep = new Uint8Array(400).map((_, i) => (i % 2 === 0 ? 12 : 1))
-    expect(decoded(deep)).toBe(NotPlain)
+    expect(decoded(deep)).toBe(NotSerializableError)
   })
 })

@@ -7,9 +7,9 @@
  */
 
 import { Reader, SHARED_BYTES_MAX, Writer } from "../base/binary.ts"
-import { bytesIn, joinBytes, joinPieces, NO_BYTES } from "../base/bytes.ts"
-import { lastOf } from "../base/runToEnd.ts"
-import { type Page, RESTS_FROM, type Rest, Table } from "./Table.ts"
+import { concatAll, concatBytes, NO_BYTES, sumLengths } from "../base/bytes.ts"
+import { runToEnd } from "../base/runToEnd.ts"
+import { PACKED_SIZE_MIN, type PackedEntries, type Page, Table } from "./Table.ts"
 
 const TAG = {
   undefined: 0,
@@ -44,19 +44,19 @@ const DEPTH_MAX = 128
 const FIXED_BYTES_MAX = 16
 
 /** The value is not plain data. The message tells where it is, and what. */
-export class NotPlain extends Error {
-  override readonly name = "NotPlain"
+export class NotSerializableError extends Error {
+  override readonly name = "NotSerializableError"
 }
 
-/** @throws NotPlain naming the path, e.g. `$.slots[3].run is a function` */
-export const encodePlain = (value: unknown): Uint8Array => {
+/** @throws NotSerializableError naming the path, e.g. `$.slots[3].run is a function` */
+export const encodeState = (value: unknown): Uint8Array => {
   const writer = new Writer(1024)
-  write(writer, value, [], undefined)
+  writeValue(writer, value, [], undefined)
   return writer.take()
 }
 
 /** Encoded data, or a page of a table that is encoded when somebody needs its bytes. */
-export type Part = Uint8Array | CapturedPage
+export type CapturedPart = Uint8Array | CapturedPage
 interface CapturedPage {
   readonly page: Page<unknown>
   readonly path: Path
@@ -66,38 +66,44 @@ interface CapturedPage {
  * Takes plain data as it is now. Tables are noted and not encoded, so this takes little time for a
  * large one: it changes only in pages of its own from now on.
  * @param options `sortKeys` ignores the insertion order of object keys, except inside tables
- * @throws NotPlain, but not for values in tables
+ * @throws NotSerializableError, but not for values in tables
  */
-export const capture = (value: unknown, { sortKeys = false } = {}): ReadonlyArray<Part> => {
+export const captureState = (
+  value: unknown,
+  { sortKeys = false } = {}
+): ReadonlyArray<CapturedPart> => {
   const writer = new Writer(1024)
-  const list: Array<Part> = []
-  write(writer, value, [], { list, sortKeys })
+  const list: Array<CapturedPart> = []
+  writeValue(writer, value, [], { list, sortKeys })
   list.push(writer.take())
   return list
 }
 
 /**
- * Encodes what {@link capture} has taken, piece by piece. A page of a table gives the same arrays
- * as the last time unless it has changed. So do the bytes of an {@link Encoded}.
- * @throws NotPlain
+ * Encodes what {@link captureState} has taken, piece by piece. A page of a table gives the same
+ * arrays as the last time unless it has changed. So do the bytes of an {@link EncodedValue}.
+ * @throws NotSerializableError
  */
-export function* piecesOf(parts: ReadonlyArray<Part>): Generator<Uint8Array, void> {
+export function* encodeCaptured(parts: ReadonlyArray<CapturedPart>): Generator<Uint8Array, void> {
   for (const part of parts) {
     if (part instanceof Uint8Array) yield part
-    else yield* piecesOfPage(part.page, part.path)
+    else yield* encodePage(part.page, part.path)
   }
 }
 
-/** Returns the bytes of {@link encodePlain} in the pieces of {@link piecesOf}. @throws NotPlain */
+/**
+ * Returns the bytes of {@link encodeState} in the pieces of {@link encodeCaptured}. @throws
+ * NotSerializableError
+ */
 export const encodePieces = (value: unknown): ReadonlyArray<Uint8Array> => [
-  ...piecesOf(capture(value))
+  ...encodeCaptured(captureState(value))
 ]
 
 /**
  * Encodes immutable data incrementally. Each step produces about 64 KiB, except that it never
  * splits a table entry, a `Map`, a `Set` or a scalar, and lists the keys of an object at once.
  * @param entriesMax truncates a table, array or object to its first entries
- * @throws NotPlain
+ * @throws NotSerializableError
  */
 export function* encodeSteps(
   value: unknown,
@@ -117,18 +123,18 @@ function* writeSteps(
   if (value instanceof Table) return yield* writeTableSteps(to, value, path, entriesMax)
   const isArray = Array.isArray(value)
   if (path.length >= DEPTH_MAX || !(isArray || isPlainObject(value)))
-    return write(to, value, path, undefined)
+    return writeValue(to, value, path, undefined)
   const keys = isArray ? undefined : Object.keys(value)
   const count = Math.min((keys ?? (value as Array<unknown>)).length, entriesMax)
   to.reserve(FIXED_BYTES_MAX)
-  begin(to, isArray ? TAG.array : TAG.object, count)
+  writeCollectionHeader(to, isArray ? TAG.array : TAG.object, count)
   for (let i = 0; i < count; i++) {
     const key = keys?.[i]
     if (key !== undefined) writeString(to, key)
     path.push(key === undefined ? i : `.${key}`)
     const item: unknown = Reflect.get(value, key ?? i)
     if (typeof item === "object") yield* writeSteps(to, item, path)
-    else write(to, item, path, undefined)
+    else writeValue(to, item, path, undefined)
     path.pop()
     if (to.length >= PIECE_BYTES) yield to.take()
   }
@@ -141,10 +147,10 @@ function* writeTableSteps(
   entriesMax: number
 ): Generator<Uint8Array, void> {
   to.reserve(FIXED_BYTES_MAX)
-  begin(to, TAG.table, Math.min(table.size, entriesMax))
+  writeCollectionHeader(to, TAG.table, Math.min(table.size, entriesMax))
   if (entriesMax >= table.size) {
     yield to.take()
-    for (const page of table.pages) yield* piecesOfPage(page, path)
+    for (const page of table.pages) yield* encodePage(page, path)
     return
   }
   for (const [key, value] of table.entries({ limit: entriesMax })) {
@@ -175,49 +181,49 @@ export const encodePages = (
   for (let at = from; at < pages.length; at++) {
     if (pages[at]!.bytes !== undefined) continue
     if (left-- === 0) return at
-    for (const _ of piecesOfPage(pages[at]!, []));
+    for (const _ of encodePage(pages[at]!, []));
   }
   return undefined
 }
 
 /** Pages that are encoded anew in one step, which takes some milliseconds. */
-const PAGES_AT_ONCE = 16
+const REPACK_PAGES_MAX = 16
 
 /**
  * Makes bytes of the entries that were written into large tables. Call it after each change, so
  * that the garbage collector finds few of them.
  */
-export const letRest = (tables: ReadonlyArray<Table<unknown>>): void => {
-  let left = PAGES_AT_ONCE
+export const packPages = (tables: ReadonlyArray<Table<unknown>>): void => {
+  let left = REPACK_PAGES_MAX
   for (const table of tables) {
-    for (const page of table.takeWritten()) {
+    for (const page of table.takeDirtyPages()) {
       // If others came first, the page has its turn when it is written again.
-      if ((page.rest === undefined || page.rest.isStale) && left-- > 0) settleAll(page)
-      else if (page.rest !== undefined) page.settle(page.rest)
+      if ((page.packed === undefined || page.packed.needsCompaction) && left-- > 0) repackPage(page)
+      else if (page.packed !== undefined) page.pack(page.packed)
     }
   }
 }
 
 /** Plain data that does not change any more. It is encoded once, and decodes to `value`. */
-export class Encoded {
+export class EncodedValue {
   readonly bytes: Uint8Array
 
   constructor(value: unknown) {
-    this.bytes = encodePlain(value)
+    this.bytes = encodeState(value)
   }
 }
 
 /** A number is a place in an array. It becomes text only if something is refused. */
 type Path = Array<string | number>
-/** Takes the pages of tables, and what is {@link Encoded}. Absent: the writer takes them. */
-type Parts = { readonly list: Array<Part>; readonly sortKeys: boolean } | undefined
+/** Takes the pages of tables, and what is {@link EncodedValue}. Absent: the writer takes them. */
+type CaptureSink = { readonly list: Array<CapturedPart>; readonly sortKeys: boolean } | undefined
 
-const refuse = (path: Path, what: string): never => {
+const throwNotSerializable = (path: Path, what: string): never => {
   const steps = path.map((at) => (typeof at === "number" ? `[${at}]` : at))
-  throw new NotPlain(`$${steps.join("")} is ${what}`)
+  throw new NotSerializableError(`$${steps.join("")} is ${what}`)
 }
 
-const write = (to: Writer, value: unknown, path: Path, parts: Parts): void => {
+const writeValue = (to: Writer, value: unknown, path: Path, parts: CaptureSink): void => {
   to.reserve(FIXED_BYTES_MAX)
   switch (typeof value) {
     case "undefined":
@@ -233,7 +239,7 @@ const write = (to: Writer, value: unknown, path: Path, parts: Parts): void => {
     case "object":
       return value === null ? to.byte(TAG.null) : writeObject(to, value, path, parts)
     default:
-      return refuse(path, `a ${typeof value}`)
+      return throwNotSerializable(path, `a ${typeof value}`)
   }
 }
 
@@ -277,48 +283,49 @@ const writeString = (to: Writer, value: string): void => {
   }
 }
 
-const writeObject = (to: Writer, value: object, path: Path, parts: Parts): void => {
-  if (path.length >= DEPTH_MAX) return refuse(path, `more than ${DEPTH_MAX} levels deep`)
+const writeObject = (to: Writer, value: object, path: Path, parts: CaptureSink): void => {
+  if (path.length >= DEPTH_MAX)
+    return throwNotSerializable(path, `more than ${DEPTH_MAX} levels deep`)
   if (value instanceof Uint8Array) {
     to.reserve(FIXED_BYTES_MAX + value.length)
     to.byte(TAG.bytes)
     return to.block(value)
   }
   if (Array.isArray(value)) {
-    begin(to, TAG.array, value.length)
+    writeCollectionHeader(to, TAG.array, value.length)
     for (let i = 0; i < value.length; i++) {
-      if (!(i in value)) refuse([...path, i], "a hole in an array")
-      inside(to, value[i], path, i, parts)
+      if (!(i in value)) throwNotSerializable([...path, i], "a hole in an array")
+      writeChild(to, value[i], path, i, parts)
     }
     return
   }
   if (value instanceof Map) {
-    begin(to, TAG.map, value.size)
+    writeCollectionHeader(to, TAG.map, value.size)
     let i = 0
     for (const [key, item] of value) {
-      inside(to, key, path, `.keys()[${i++}]`, parts)
+      writeChild(to, key, path, `.keys()[${i++}]`, parts)
       const at = typeof key === "object" ? `.get(…)` : `.get(${String(key)})`
-      inside(to, item, path, at, parts)
+      writeChild(to, item, path, at, parts)
     }
     return
   }
   if (value instanceof Set) {
-    begin(to, TAG.set, value.size)
+    writeCollectionHeader(to, TAG.set, value.size)
     let i = 0
-    for (const item of value) inside(to, item, path, `.values()[${i++}]`, parts)
+    for (const item of value) writeChild(to, item, path, `.values()[${i++}]`, parts)
     return
   }
   if (value instanceof Table) return writeTable(to, value, path, parts)
-  if (value instanceof Encoded) return writePart(to, value.bytes, parts)
+  if (value instanceof EncodedValue) return writePart(to, value.bytes, parts)
   writePlainObject(to, value, path, parts)
 }
 
 /** The pages do not show in the bytes: they depend on the order of earlier changes. */
-const writeTable = (to: Writer, table: Table<unknown>, path: Path, parts: Parts): void => {
-  begin(to, TAG.table, table.size)
+const writeTable = (to: Writer, table: Table<unknown>, path: Path, parts: CaptureSink): void => {
+  writeCollectionHeader(to, TAG.table, table.size)
   if (parts === undefined) {
     for (const page of table.pages)
-      for (const piece of piecesOfPage(page, path)) writePart(to, piece, parts)
+      for (const piece of encodePage(page, path)) writePart(to, piece, parts)
     return
   }
   // The copy makes the table leave these pages as they are.
@@ -329,18 +336,18 @@ const writeTable = (to: Writer, table: Table<unknown>, path: Path, parts: Parts)
 /** A piece of a page ends at the first entry behind so many bytes. */
 const PIECE_BYTES = 65_536
 /** Pages use the same writer, one after the other: its memory costs more than the encoding. */
-let spare: Writer | undefined
+let spareWriter: Writer | undefined
 
 const writeEntry = (to: Writer, key: string, value: unknown, path: Path): void => {
   writeString(to, key)
-  inside(to, value, path, `.get(${key})`, undefined)
+  writeChild(to, value, path, `.get(${key})`, undefined)
 }
 
 /** Do not change the page meanwhile. */
-function* piecesOfPage(page: Page<unknown>, path: Path): Generator<Uint8Array, void> {
+function* encodePage(page: Page<unknown>, path: Path): Generator<Uint8Array, void> {
   if (page.bytes !== undefined) return yield* page.bytes
-  const entries = spare ?? new Writer(2 * PIECE_BYTES, SHARED_BYTES_MAX)
-  spare = undefined
+  const entries = spareWriter ?? new Writer(2 * PIECE_BYTES, SHARED_BYTES_MAX)
+  spareWriter = undefined
   const pieces: Array<Uint8Array> = []
   for (let at = 0; at < page.size; at++) {
     const bytes = page.bytesAt(at)
@@ -355,32 +362,32 @@ function* piecesOfPage(page: Page<unknown>, path: Path): Generator<Uint8Array, v
     yield piece
   }
   page.bytes = pieces
-  spare = entries
+  spareWriter = entries
   // The bytes in which entries rest would stay in memory beside the new ones.
-  if (page.rest !== undefined) settleAll(page)
+  if (page.packed !== undefined) repackPage(page)
 }
 
 /** Lets all entries of a page rest in the bytes of the page. */
-const settleAll = (page: Page<unknown>): void => {
-  const pieces = [...piecesOfPage(page, [])]
+const repackPage = (page: Page<unknown>): void => {
+  const pieces = [...encodePage(page, [])]
   const places: Array<number> = []
   let before = 0
   for (const piece of pieces) {
     reader.set(piece, 0, piece.length)
-    while (reader.more) {
+    while (reader.hasMore) {
       places.push(before + reader.at)
-      passEntry(reader)
+      skipEntry(reader)
     }
     before += piece.length
   }
-  page.settleAll(new Resting(pieces), places)
+  page.setPacked(new PackedEntryBuffer(pieces), places)
 }
 
 /** A new piece has room for some entries. */
-const ROOM_BYTES_MIN = 512
+const GROWTH_BYTES_MIN = 512
 
 /** Entries in the pieces of a page, and others behind them. A place counts the bytes before it. */
-class Resting implements Rest {
+class PackedEntryBuffer implements PackedEntries {
   private readonly pieces: Array<Uint8Array>
   /** Bytes of all pieces. */
   private length: number
@@ -390,24 +397,24 @@ class Resting implements Rest {
 
   constructor(pieces: ReadonlyArray<Uint8Array>) {
     this.pieces = [...pieces]
-    this.length = bytesIn(pieces)
+    this.length = sumLengths(pieces)
   }
 
-  get isStale(): boolean {
+  get needsCompaction(): boolean {
     return 4 * this.dropped > this.length - this.free
   }
   add({ key, value }: { readonly key: string; readonly value: unknown }): number {
-    adding.clear()
-    writeEntry(adding, key, value, [])
-    const { length } = adding
+    entryWriter.clear()
+    writeEntry(entryWriter, key, value, [])
+    const { length } = entryWriter
     if (length > this.free) {
-      this.free = Math.max(length, ROOM_BYTES_MIN, this.length >>> 5)
+      this.free = Math.max(length, GROWTH_BYTES_MIN, this.length >>> 5)
       this.length += this.free
       this.pieces.push(new Uint8Array(this.free))
     }
     const place = this.length - this.free
     const last = this.pieces.at(-1)!
-    adding.copyTo(last, last.length - this.free)
+    entryWriter.copyTo(last, last.length - this.free)
     this.free -= length
     return place
   }
@@ -415,11 +422,11 @@ class Resting implements Rest {
     this.dropped += place === undefined ? this.length : this.bytesAt(place).length
   }
   keyAt(place: number): string {
-    this.find(place)
+    this.seek(place)
     return readString(reader, reader.byte())
   }
-  isBelow(place: number, key: string): boolean {
-    this.find(place)
+  isKeyBelow(place: number, key: string): boolean {
+    this.seek(place)
     if (reader.byte() !== TAG.string) return this.keyAt(place) < key
     const length = reader.uint()
     const { bytes, at } = reader
@@ -432,17 +439,17 @@ class Resting implements Rest {
     return length < key.length
   }
   valueAt(place: number): unknown {
-    this.find(place)
-    pass(reader)
-    return read(reader, 1)
+    this.seek(place)
+    skipValue(reader)
+    return readValue(reader, 1)
   }
   bytesAt(place: number): Uint8Array {
-    this.find(place)
+    this.seek(place)
     const { at, bytes } = reader
-    passEntry(reader)
+    skipEntry(reader)
     return bytes.subarray(at, reader.at)
   }
-  private find(place: number): void {
+  private seek(place: number): void {
     let at = place
     for (const piece of this.pieces) {
       if (at < piece.length) return reader.set(piece, at, piece.length)
@@ -451,15 +458,15 @@ class Resting implements Rest {
   }
 }
 const reader = new Reader()
-const adding = new Writer(1024)
+const entryWriter = new Writer(1024)
 
-const passEntry = (from: Reader): undefined => {
-  pass(from)
-  pass(from)
+const skipEntry = (from: Reader): undefined => {
+  skipValue(from)
+  skipValue(from)
 }
 
 /** Passes a value. */
-const pass = (from: Reader, depth = 0): void => {
+const skipValue = (from: Reader, depth = 0): void => {
   const tag = from.byte()
   if (depth > DEPTH_MAX) return void from.fail()
   switch (tag) {
@@ -472,20 +479,20 @@ const pass = (from: Reader, depth = 0): void => {
     case TAG.negative:
       return void from.uint()
     case TAG.float:
-      return from.pass(8)
+      return from.advance(8)
     case TAG.units:
-      return from.pass(2 * from.uint())
+      return from.advance(2 * from.uint())
     case TAG.bigint:
     case TAG.negativeBigint:
     case TAG.string:
     case TAG.bytes:
-      return from.pass(from.uint())
+      return from.advance(from.uint())
   }
   for (let left = (PAIRS.has(tag) ? 2 : 1) * from.uint(); left > 0 && from.ok; left--)
-    pass(from, depth + 1)
+    skipValue(from, depth + 1)
 }
 
-const writePart = (to: Writer, part: Part, parts: Parts): void => {
+const writePart = (to: Writer, part: CapturedPart, parts: CaptureSink): void => {
   if (parts !== undefined) {
     if (to.length > 0) parts.list.push(to.take())
     parts.list.push(part)
@@ -495,76 +502,76 @@ const writePart = (to: Writer, part: Part, parts: Parts): void => {
   }
 }
 
-const writePlainObject = (to: Writer, value: object, path: Path, parts: Parts): void => {
+const writePlainObject = (to: Writer, value: object, path: Path, parts: CaptureSink): void => {
   if (!isPlainObject(value)) {
     const made = value as { readonly constructor?: { readonly name?: unknown } }
-    return refuse(path, `of class ${String(made.constructor?.name)}`)
+    return throwNotSerializable(path, `of class ${String(made.constructor?.name)}`)
   }
   const keys = Object.keys(value)
   if (parts?.sortKeys === true) keys.sort()
-  begin(to, TAG.object, keys.length)
+  writeCollectionHeader(to, TAG.object, keys.length)
   for (const key of keys) {
     writeString(to, key)
-    inside(to, value[key], path, `.${key}`, parts)
+    writeChild(to, value[key], path, `.${key}`, parts)
   }
 }
 
-const begin = (to: Writer, tag: number, count: number): void => {
+const writeCollectionHeader = (to: Writer, tag: number, count: number): void => {
   to.byte(tag)
   to.uint(count)
 }
 
-const inside = (
+const writeChild = (
   to: Writer,
   value: unknown,
   path: Path,
   at: string | number,
-  parts: Parts
+  parts: CaptureSink
 ): void => {
   path.push(at)
-  write(to, value, path, parts)
+  writeValue(to, value, path, parts)
   path.pop()
 }
 
 /**
- * Decodes the bytes of {@link encodePlain}. Takes time and memory in proportion to their length.
- * @throws NotPlain for other bytes
+ * Decodes the bytes of {@link encodeState}. Takes time and memory in proportion to their length.
+ * @throws NotSerializableError for other bytes
  */
-export const decodePlain = (bytes: Uint8Array): unknown => {
+export const decodeState = (bytes: Uint8Array): unknown => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
-  return whole(reader, read(reader, 0))
+  return requireEnd(reader, readValue(reader, 0))
 }
 
 /**
  * Decodes the pieces of {@link encodePieces}, a page of a large table in each step. Takes each
  * piece out of the array, so that the memory of those that are decoded is free. Yields the number
  * of bytes of the page.
- * @throws NotPlain
+ * @throws NotSerializableError
  */
 export function* decodeSteps(pieces: Array<Uint8Array>): Generator<number, unknown> {
   const reader = new PiecesReader(pieces.reverse())
-  return whole(reader, yield* readSteps(reader, 0))
+  return requireEnd(reader, yield* readSteps(reader, 0))
 }
 
 /**
- * Cuts the bytes of {@link encodePlain} where {@link decodeSteps} can go on: between two values,
+ * Cuts the bytes of {@link encodeState} where {@link decodeSteps} can go on: between two values,
  * and not within an entry of a table. It keeps no more of them than a piece and an entry.
  * @param pieces may end anywhere
  */
-export function* cutPlain(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
+export function* splitAtValues(pieces: Iterable<Uint8Array>): Generator<Uint8Array, void> {
   /** The objects and others in which the next value stands, and how many are left in each. */
   const around = [{ left: 1, isTable: false }]
   let rest: Uint8Array = NO_BYTES
   for (const piece of pieces) {
-    const bytes = joinBytes(rest, piece)
+    const bytes = concatBytes(rest, piece)
     let at = 0
     for (;;) {
       while (around.at(-1)?.left === 0) around.pop()
       const inner = around.at(-1)
       if (inner === undefined) break
       reader.set(bytes, at, bytes.length)
-      const next = inner.isTable ? passEntry(reader) : passInto(reader)
+      const next = inner.isTable ? skipEntry(reader) : skipValueOrHeader(reader)
       // The value ends in a later piece.
       if (!reader.ok) break
       inner.left--
@@ -574,11 +581,12 @@ export function* cutPlain(pieces: Iterable<Uint8Array>): Generator<Uint8Array, v
     if (at > 0) yield bytes.slice(0, at)
     rest = bytes.subarray(at)
   }
-  if (rest.length > 0 || around.length > 0) throw new NotPlain("bytes: they hold no plain data")
+  if (rest.length > 0 || around.length > 0)
+    throw new NotSerializableError("bytes: they hold no plain data")
 }
 
 /** An entry of a table or an object, or an array element with its index. */
-export type PlainEntry = readonly [key: string | number, value: unknown]
+export type CollectionEntry = readonly [key: string | number, value: unknown]
 
 /**
  * Decodes an encoded table, array or object entry by entry, while its bytes arrive. Memory use is
@@ -595,43 +603,48 @@ export class EntryDecoder {
 
   /**
    * Accepts the next piece, which may end anywhere, and returns the entries that are ready.
-   * @throws NotPlain if the bytes are not an encoded collection
+   * @throws NotSerializableError if the bytes are not an encoded collection
    */
-  push(piece: Uint8Array): ReadonlyArray<PlainEntry> {
+  push(piece: Uint8Array): ReadonlyArray<CollectionEntry> {
     this.pending.push(piece)
     this.pendingBytes += piece.length
     return this.pendingBytes < this.retryBytes ? [] : this.decode()
   }
 
-  /** Returns the remaining entries. @throws NotPlain if bytes are missing or left over */
-  end(): ReadonlyArray<PlainEntry> {
+  /**
+   * Returns the remaining entries. @throws NotSerializableError if bytes are missing or left over
+   */
+  end(): ReadonlyArray<CollectionEntry> {
     const entries = this.decode()
-    if (this.decoded !== this.header?.count || this.pendingBytes > 0) throw notCollection()
+    if (this.decoded !== this.header?.count || this.pendingBytes > 0) throw makeCollectionError()
     return entries
   }
 
-  private decode(): ReadonlyArray<PlainEntry> {
+  private decode(): ReadonlyArray<CollectionEntry> {
     const { reader } = this
-    const bytes = joinPieces(this.pending)
-    const entries: Array<PlainEntry> = []
+    const bytes = concatAll(this.pending)
+    const entries: Array<CollectionEntry> = []
     let consumed = 0
     reader.set(bytes, 0, bytes.length)
     if (this.header === undefined) {
       const header = { tag: reader.byte(), count: reader.uint() }
       if (!reader.ok) return entries
-      if (!COLLECTIONS.has(header.tag)) throw notCollection()
+      if (!COLLECTIONS.has(header.tag)) throw makeCollectionError()
       this.header = header
       consumed = reader.at
     }
     const hasKeys = PAIRS.has(this.header.tag)
     while (this.decoded < this.header.count) {
-      if (hasKeys) pass(reader)
-      pass(reader)
+      if (hasKeys) skipValue(reader)
+      skipValue(reader)
       // The entry ends in a later piece.
       if (!reader.ok) break
       reader.set(bytes, consumed, bytes.length)
-      entries.push([hasKeys ? readString(reader, reader.byte()) : this.decoded, read(reader, 1)])
-      if (!reader.ok) throw notCollection()
+      entries.push([
+        hasKeys ? readString(reader, reader.byte()) : this.decoded,
+        readValue(reader, 1)
+      ])
+      if (!reader.ok) throw makeCollectionError()
       this.decoded++
       consumed = reader.at
     }
@@ -642,21 +655,23 @@ export class EntryDecoder {
   }
 }
 const COLLECTIONS: ReadonlySet<number> = new Set([TAG.array, TAG.object, TAG.table])
-const notCollection = (): NotPlain =>
-  new NotPlain("invalid bytes: expected one complete table, array or object")
+const makeCollectionError = (): NotSerializableError =>
+  new NotSerializableError("invalid bytes: expected one complete table, array or object")
 
 /** Passes a value, or only the beginning of one that holds others. */
-const passInto = (from: Reader): { left: number; readonly isTable: boolean } | undefined => {
+const skipValueOrHeader = (
+  from: Reader
+): { left: number; readonly isTable: boolean } | undefined => {
   const tag = from.bytes[from.at]
-  if (tag === undefined || tag < TAG.array) return pass(from) as undefined
+  if (tag === undefined || tag < TAG.array) return skipValue(from) as undefined
   from.byte()
   const count = from.uint()
   const isTable = tag === TAG.table
   return { left: !isTable && PAIRS.has(tag) ? 2 * count : count, isTable }
 }
 
-const whole = (reader: Reader, value: unknown): unknown => {
-  if (!reader.ok || reader.more) throw new NotPlain("bytes: they hold no plain data")
+const requireEnd = (reader: Reader, value: unknown): unknown => {
+  if (!reader.ok || reader.hasMore) throw new NotSerializableError("bytes: they hold no plain data")
   return value
 }
 
@@ -669,7 +684,7 @@ class PiecesReader extends Reader {
     super()
     this.left = left
   }
-  override get more(): boolean {
+  override get hasMore(): boolean {
     return this.at < this.end || this.left.some(({ length }) => length > 0)
   }
   override byte(): number {
@@ -683,7 +698,7 @@ class PiecesReader extends Reader {
 }
 
 /** A larger array or object is read in one step: states keep their many things in tables. */
-const PARTS_IN_STEPS = 64
+const STEPWISE_ITEMS_MAX = 64
 
 function* readSteps(from: Reader, depth: number): Generator<number, unknown> {
   const tag = from.byte()
@@ -691,17 +706,17 @@ function* readSteps(from: Reader, depth: number): Generator<number, unknown> {
     return readTagged(from, tag, depth)
   const count = from.uint()
   if (tag === TAG.table) return yield* readTable(from, count, depth)
-  if (count > PARTS_IN_STEPS) return readMany(from, tag, count, depth)
+  if (count > STEPWISE_ITEMS_MAX) return readCollection(from, tag, count, depth)
   const object = {}
   const array: Array<unknown> = []
   for (let left = count; left > 0 && from.ok; left--) {
     if (tag === TAG.array) array.push(yield* readSteps(from, depth + 1))
-    else put(object, readString(from, from.byte()), yield* readSteps(from, depth + 1))
+    else setProperty(object, readString(from, from.byte()), yield* readSteps(from, depth + 1))
   }
   return tag === TAG.array ? array : object
 }
 
-const put = (object: Record<string, unknown>, key: string, value: unknown): void => {
+const setProperty = (object: Record<string, unknown>, key: string, value: unknown): void => {
   if (key !== "__proto__") object[key] = value
   else {
     // An assignment would change the prototype.
@@ -710,7 +725,7 @@ const put = (object: Record<string, unknown>, key: string, value: unknown): void
   }
 }
 
-const read = (from: Reader, depth: number): unknown => readTagged(from, from.byte(), depth)
+const readValue = (from: Reader, depth: number): unknown => readTagged(from, from.byte(), depth)
 
 /** Every loop ends on bad bytes, because a reader that has failed gives nothing more. */
 const readTagged = (from: Reader, tag: number, depth: number): unknown => {
@@ -740,7 +755,7 @@ const readTagged = (from: Reader, tag: number, depth: number): unknown => {
     case TAG.bytes:
       return from.copy(from.blockLength(from.end))
     default:
-      return readMany(from, tag, from.uint(), depth)
+      return readCollection(from, tag, from.uint(), depth)
   }
 }
 
@@ -768,7 +783,7 @@ const readString = (from: Reader, tag: number): string => {
 }
 
 /** A page ends after so many entries, so that it has room for others. */
-const ENTRIES = 64
+const DECODED_PAGE_ENTRIES = 64
 
 /** Reads a table. Its keys rise, as they do in the bytes of every table. */
 function* readTable(from: Reader, count: number, depth: number): Generator<number, unknown> {
@@ -781,25 +796,25 @@ function* readTable(from: Reader, count: number, depth: number): Generator<numbe
     for (;;) {
       const key = readString(from, tag)
       // The value is decoded also if it rests then: nobody can refuse bad bytes later.
-      entries.push({ key, value: read(from, depth + 1) })
-      const isFull = entries.length === ENTRIES || from.at - start >= PIECE_BYTES
+      entries.push({ key, value: readValue(from, depth + 1) })
+      const isFull = entries.length === DECODED_PAGE_ENTRIES || from.at - start >= PIECE_BYTES
       if (isFull || from.at === from.end || table.size + entries.length === count) break
       tag = from.byte()
     }
-    const page = table.push(entries)
+    const page = table.appendPage(entries)
     if (page === undefined) return from.fail()
-    if (count < RESTS_FROM) continue
+    if (count < PACKED_SIZE_MIN) continue
     // Nobody cuts the pieces of a large table within an entry.
     if (from.bytes !== bytes) return from.fail()
     page.bytes = [bytes.slice(start, from.at)]
-    settleAll(page)
+    repackPage(page)
     yield from.at - start
   }
   return table
 }
 
-const readMany = (from: Reader, tag: number, count: number, depth: number): unknown => {
-  const next = (): unknown => read(from, depth + 1)
+const readCollection = (from: Reader, tag: number, count: number, depth: number): unknown => {
+  const next = (): unknown => readValue(from, depth + 1)
   switch (tag) {
     case TAG.array: {
       const array: Array<unknown> = []
@@ -817,10 +832,11 @@ const readMany = (from: Reader, tag: number, count: number, depth: number): unkn
       return set
     }
     case TAG.table:
-      return lastOf(readTable(from, count, depth))
+      return runToEnd(readTable(from, count, depth))
     case TAG.object: {
       const object: Record<string, unknown> = {}
-      for (let i = 0; i < count && from.ok; i++) put(object, readString(from, from.byte()), next())
+      for (let i = 0; i < count && from.ok; i++)
+        setProperty(object, readString(from, from.byte()), next())
       return object
     }
     default:

@@ -16,6 +16,6 @@ export const exceedsStateLimit = (bytes: number, growth: number, stateBytesMax: 
   growth > 0 && bytes + growth > stateBytesMax
 
 /** Returns the error message for a write that would have grown the state to `bytes`. */
-export const stateFullText = (bytes: number, stateBytesMax: number): string =>
+export const formatStateFull = (bytes: number, stateBytesMax: number): string =>
   `state is full: the write would grow it to ${bytes} bytes (limit: ${stateBytesMax}); ` +
   "delete data or raise stateBytesMax"

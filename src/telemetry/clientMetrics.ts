@@ -1,15 +1,22 @@
 /** The metrics of a client: its calls by method and outcome, their duration, its call table. */
 
 import type { CallTable } from "../client/callTable.ts"
-import type { CallEnd, CallWatch } from "../client/callTypes.ts"
+import type { CallObserver, CallStatus } from "../client/callTypes.ts"
 import type { MethodId } from "../wire/messages/message.ts"
-import { counter, gauge, Histogram, type Labels, type Metric, samplesOf } from "./metrics.ts"
+import {
+  Histogram,
+  type Labels,
+  type Metric,
+  makeCounter,
+  makeGauge,
+  toSamples
+} from "./metrics.ts"
 
-class Row {
+class MethodStats {
   readonly name: string
   ok = 0
   /** Calls that failed or were interrupted, by code. */
-  readonly codes = new Map<CallEnd, number>()
+  readonly codes = new Map<CallStatus, number>()
   readonly latencySec = new Histogram()
 
   constructor(name: string) {
@@ -17,9 +24,9 @@ class Row {
   }
 }
 
-export class ClientMetrics implements CallWatch {
+export class ClientMetrics implements CallObserver {
   private readonly nowMs: () => number
-  private readonly rows = new Map<MethodId, Row>()
+  private readonly byMethod = new Map<MethodId, MethodStats>()
 
   /** @param nowMs milliseconds, with fractions */
   constructor(nowMs: () => number) {
@@ -34,23 +41,23 @@ export class ClientMetrics implements CallWatch {
     _id: number,
     { method, name = "other" }: { readonly method: MethodId; readonly name?: string },
     startedMs: number,
-    code: CallEnd
+    code: CallStatus
   ): void {
-    let row = this.rows.get(method)
-    if (row === undefined) this.rows.set(method, (row = new Row(name)))
+    let row = this.byMethod.get(method)
+    if (row === undefined) this.byMethod.set(method, (row = new MethodStats(name)))
     if (code === "ok") row.ok++
     else row.codes.set(code, (row.codes.get(code) ?? 0) + 1)
     row.latencySec.add((this.nowMs() - startedMs) / 1000)
   }
 
   metrics(calls: CallTable, labels: Labels): ReadonlyArray<Metric> {
-    const rows = [...this.rows.values()]
+    const rows = [...this.byMethod.values()]
     return [
-      counter(
+      makeCounter(
         "quorate_client_calls_total",
         "Finished calls, by code: ok, an error code, or interrupted.",
         rows.flatMap(({ name: method, ok, codes }) =>
-          samplesOf({ ok, ...Object.fromEntries(codes) }, "code", { ...labels, method })
+          toSamples({ ok, ...Object.fromEntries(codes) }, "code", { ...labels, method })
         )
       ),
       {
@@ -59,15 +66,15 @@ export class ClientMetrics implements CallWatch {
         type: "histogram",
         samples: rows.map((row) => row.latencySec.read({ ...labels, method: row.name }))
       },
-      gauge(
+      makeGauge(
         "quorate_client_table_entries",
         "Entries of each table of the clients; all but sessions are zero when idle.",
-        samplesOf(calls.size(), "table", labels)
+        toSamples(calls.size(), "table", labels)
       ),
-      counter(
+      makeCounter(
         "quorate_client_dropped_total",
         "Replies and calls that were dropped or refused for now, by reason.",
-        samplesOf(calls.counters, "reason", labels)
+        toSamples(calls.counters, "reason", labels)
       )
     ]
   }

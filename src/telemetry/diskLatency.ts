@@ -1,7 +1,7 @@
 /** How long the disk takes to make a write of the log durable. */
 import { Histogram } from "./metrics.ts"
 
-export class DiskTimes {
+export class FsyncTimer {
   readonly durationSec = new Histogram()
   private readonly nowMs: () => number
   private sinceMs: number | undefined
@@ -12,7 +12,7 @@ export class DiskTimes {
   }
 
   /** A write begins. The log has one at a time. Call the returned function when it has ended. */
-  readonly begin = (): (() => void) => {
+  readonly start = (): (() => void) => {
     const startMs = this.nowMs()
     this.sinceMs = startMs
     return () => {

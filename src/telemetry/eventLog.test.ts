@@ -4,10 +4,10 @@ import { EventLog, type LoggedEvent } from "./eventLog.ts"
 it("a listener that throws stops neither the node that records, nor other listeners", () => {
   const eventLog = new EventLog()
   const seen: Array<LoggedEvent> = []
-  eventLog.listen(() => {
+  eventLog.subscribe(() => {
     throw new Error("the file is gone")
   })
-  eventLog.listen((event) => seen.push(event))
+  eventLog.subscribe((event) => seen.push(event))
   for (const atMs of [1, 2]) eventLog.push({ kind: "booted", atMs, at: 1 })
-  expect([seen.length, eventLog.failed]).toEqual([2, 2])
+  expect([seen.length, eventLog.listenerErrors]).toEqual([2, 2])
 })

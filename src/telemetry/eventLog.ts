@@ -5,15 +5,15 @@
 import { assert } from "../base/assert.ts"
 import type { ErrorCode } from "../base/errorCode.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import type { CallEnd } from "../client/callTypes.ts"
+import type { CallStatus } from "../client/callTypes.ts"
 import type { Message } from "../wire/messages/message.ts"
 import type { Json } from "./json.ts"
 
 /** A member by its id, a client by a name. */
-export type Who = NodeId | string
+export type ParticipantId = NodeId | string
 
 /** The call or instance that an event concerns, as far as it is known. */
-export interface About {
+export interface EventDetails {
   /** A lane's name, or a session in hexadecimal digits. */
   readonly lane?: string
   readonly index?: number
@@ -28,18 +28,26 @@ export interface About {
   readonly content?: Json
 }
 
-type Happened =
+type EventBody =
   /** A client's call begins or ends. `call`: its number at this client. */
   | { readonly kind: "called"; readonly call: number; readonly method: string }
   | {
       readonly kind: "ended"
       readonly call: number
       readonly method: string
-      readonly code: CallEnd
+      readonly code: CallStatus
     }
   /** A message was handed to a link, or received from one. */
-  | ({ readonly kind: "sent"; readonly to: Who; readonly message: Message["kind"] } & About)
-  | ({ readonly kind: "received"; readonly from: Who; readonly message: Message["kind"] } & About)
+  | ({
+      readonly kind: "sent"
+      readonly to: ParticipantId
+      readonly message: Message["kind"]
+    } & EventDetails)
+  | ({
+      readonly kind: "received"
+      readonly from: ParticipantId
+      readonly message: Message["kind"]
+    } & EventDetails)
   /** An entry handler ran, or a phase handler for a vote. */
   | ({
       readonly kind: "handled"
@@ -49,7 +57,7 @@ type Happened =
       readonly value?: Json
       /** Kinds of the directives it returned; `effect`: it returned an Effect. */
       readonly directives: ReadonlyArray<string>
-    } & About)
+    } & EventDetails)
   /** A hook or a timer of the protocol ran. */
   | {
       readonly kind: "hook" | "timer"
@@ -59,22 +67,22 @@ type Happened =
   /** A step changed the state of a protocol. `state`: the new one, shortened. */
   | { readonly kind: "state"; readonly protocol: string; readonly state: Json }
   /** The node logged a phase message: it leaves once it is durable. */
-  | ({ readonly kind: "logged" } & About)
+  | ({ readonly kind: "logged" } & EventDetails)
   /** An index of a lane is decided here. */
-  | ({ readonly kind: "decided" } & About)
+  | ({ readonly kind: "decided" } & EventDetails)
   /** The node has its final reply to a call. */
-  | ({ readonly kind: "final" } & About)
+  | ({ readonly kind: "final" } & EventDetails)
   /** The node dropped messages; `reason` as in the metric `quorate_node_dropped_total`. */
   | { readonly kind: "dropped"; readonly reason: string; readonly count: number }
   | { readonly kind: "report"; readonly what: string; readonly detail: string }
-  | { readonly kind: "up" | "down"; readonly peer: Who }
+  | { readonly kind: "up" | "down"; readonly peer: ParticipantId }
   | { readonly kind: "booted" }
   /** The node stopped. `reason` is "crash" where the simulator killed it. */
   | { readonly kind: "halted"; readonly reason: string }
   /** A fault of a simulated run. It is `at` the "simulator". */
   | { readonly kind: "fault"; readonly what: string; readonly detail: string }
 
-export type LoggedEvent = { readonly atMs: number; readonly at: Who } & Happened
+export type LoggedEvent = { readonly atMs: number; readonly at: ParticipantId } & EventBody
 export type EventKind = LoggedEvent["kind"]
 
 /** Default size of an event log; about 300 bytes an event. */
@@ -85,7 +93,7 @@ export class EventLog {
   /** Events that newer ones replaced. */
   missed = 0
   /** Calls of listeners that threw. The nodes and clients go on. */
-  failed = 0
+  listenerErrors = 0
   private readonly capacity: number
   private ring: Array<LoggedEvent> = []
   private oldest = 0
@@ -107,7 +115,7 @@ export class EventLog {
       try {
         listener(event)
       } catch {
-        this.failed++
+        this.listenerErrors++
       }
     }
   }
@@ -118,7 +126,7 @@ export class EventLog {
   }
 
   /** Calls `listener` for each event; it must be quick. Returns an unsubscribe. */
-  listen(listener: (event: LoggedEvent) => void): () => void {
+  subscribe(listener: (event: LoggedEvent) => void): () => void {
     this.listeners.add(listener)
     return () => this.listeners.delete(listener)
   }

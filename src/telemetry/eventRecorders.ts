@@ -1,93 +1,101 @@
 /** Records the events of nodes and clients in the event log. */
 import type { NodeId } from "../base/NodeId.ts"
-import type { CallEnd, CallWatch } from "../client/callTypes.ts"
+import type { CallObserver, CallStatus } from "../client/callTypes.ts"
 import type { Input } from "../server/types/input.ts"
-import type { LogEntry } from "../server/types/logRecord.ts"
+import type { WalEntry } from "../server/types/logRecord.ts"
 import type { Output } from "../server/types/output.ts"
 import type { Codec, MethodSpec, ProtocolSpec } from "../server/types/protocol.ts"
-import { type LaneKey, laneText } from "../wire/messages/laneKey.ts"
+import { formatLane, type LaneKey } from "../wire/messages/laneKey.ts"
 import { type Message, type MethodId, methodId, type Reply } from "../wire/messages/message.ts"
-import type { About, EventLog, LoggedEvent, Who } from "./eventLog.ts"
-import { type Json, jsonOf } from "./json.ts"
+import type { EventDetails, EventLog, LoggedEvent, ParticipantId } from "./eventLog.ts"
+import { type Json, toBoundedJson } from "./json.ts"
 import type { Counts } from "./metrics.ts"
 
-type Happened = LoggedEvent extends infer E
+type EventBody = LoggedEvent extends infer E
   ? E extends LoggedEvent
     ? Omit<E, "atMs" | "at">
     : never
   : never
 
-interface Parts {
+interface RecorderOptions {
   readonly events: EventLog
-  readonly at: Who
+  readonly at: ParticipantId
   readonly nowMs: () => number
 }
 
 /** Records the events of one node or client. */
-class Recorder {
-  private readonly parts: Parts
+class EventRecorder {
+  private readonly options: RecorderOptions
   private readonly names = new Map<MethodId, string>()
   private lane: LaneKey = ""
   private text = ""
 
-  constructor(parts: Parts) {
-    this.parts = parts
+  constructor(parts: RecorderOptions) {
+    this.options = parts
   }
 
-  name(id: MethodId, fullName: string): void {
+  registerMethod(id: MethodId, fullName: string): void {
     this.names.set(id, fullName)
   }
 
-  record(happened: Happened): void {
-    const { events: eventLog, at, nowMs } = this.parts
+  record(happened: EventBody): void {
+    const { events: eventLog, at, nowMs } = this.options
     eventLog.push({ atMs: nowMs(), at, ...happened } as LoggedEvent)
   }
 
   /** Caches the latest lane's text: the next event mostly has the same lane. */
-  at(lane: LaneKey, index: number): { readonly lane: string; readonly index: number } {
+  getPosition(lane: LaneKey, index: number): { readonly lane: string; readonly index: number } {
     if (lane !== this.lane) {
       this.lane = lane
-      this.text = laneText(lane)
+      this.text = formatLane(lane)
     }
     return { lane: this.text, index }
   }
 
-  about(message: Message): About {
+  describe(message: Message): EventDetails {
     switch (message.kind) {
       case "phase": {
         const { lane, index, method, round, sequence } = message
-        return { ...this.at(lane, index), method: this.method(method), round, sequence }
+        return {
+          ...this.getPosition(lane, index),
+          method: this.getMethodName(method),
+          round,
+          sequence
+        }
       }
       case "request":
-        return { ...this.at(message.session, message.index), method: this.method(message.method) }
+        return {
+          ...this.getPosition(message.session, message.index),
+          method: this.getMethodName(message.method)
+        }
       case "cancel":
-        return this.at(message.session, message.index)
+        return this.getPosition(message.session, message.index)
       case "reply": {
         const { session, index, code } = message
-        return { ...this.at(session, index), ...(code && { code }) }
+        return { ...this.getPosition(session, index), ...(code && { code }) }
       }
       case "oneWay":
-        return { method: this.method(message.method) }
+        return { method: this.getMethodName(message.method) }
       case "lagging":
-        return this.at(message.lane, message.firstUnfinished)
+        return this.getPosition(message.lane, message.lowWatermark)
       case "retransmitNamed":
-        return this.at(message.lane, message.index)
+        return this.getPosition(message.lane, message.index)
       case "finished":
-        return this.at(message.lane, message.below)
+        return this.getPosition(message.lane, message.below)
       case "retransmitLane":
-        return this.at(message.lane, message.from)
+        return this.getPosition(message.lane, message.from)
       default:
         return {}
     }
   }
 
-  method(id: MethodId): string {
+  getMethodName(id: MethodId): string {
     return this.names.get(id) ?? `${id}`
   }
 }
 
-export class NodeEvents {
-  private readonly recorder: Recorder
+export class ReplicaEventRecorder {
+  private readonly recorder: EventRecorder
   /** Names of the latest clients, by route. */
   private readonly clients = new Map<number, string>()
   private readonly methods = new Map<MethodId, MethodSpec>()
@@ -97,23 +105,23 @@ export class NodeEvents {
   private readonly states = new Map<string, () => unknown>()
   /** Protocols whose state has changed since it was recorded. */
   private readonly changed = new Set<string>()
-  private readonly nameOf: (key: string) => string
-  private counted: Counts = {}
+  private readonly formatClient: (key: string) => string
+  private lastCounters: Counts = {}
 
-  /** @param parts.clientName names a client by its key; default {@link clientName} */
+  /** @param parts.clientName names a client by its key; default {@link formatClientName} */
   constructor(
-    parts: Parts & {
+    parts: RecorderOptions & {
       readonly protocols: ReadonlyArray<ProtocolSpec>
       readonly clientName?: (key: string) => string
     }
   ) {
-    this.recorder = new Recorder(parts)
-    this.nameOf = parts.clientName ?? clientName
+    this.recorder = new EventRecorder(parts)
+    this.formatClient = parts.clientName ?? formatClientName
     for (const { name, methods } of parts.protocols) {
       this.changed.add(name)
       for (const method of methods) {
         this.methods.set(methodId(method.fullName), method)
-        this.recorder.name(methodId(method.fullName), method.fullName)
+        this.recorder.registerMethod(methodId(method.fullName), method.fullName)
       }
     }
   }
@@ -127,23 +135,24 @@ export class NodeEvents {
       case "peerDown":
         return place.record({ kind: input.kind === "peerUp" ? "up" : "down", peer: input.peer })
       case "message":
-        return this.received(input.from, input.message)
+        return this.recordReceived(input.from, input.message)
       case "request":
-        this.know(input.route, input.client)
-        remember(this.calls, callOf(input.request), input.request.method)
-        return this.received(this.client(input.route), input.request)
+        this.registerClient(input.route, input.client)
+        setBounded(this.calls, toCallKey(input.request), input.request.method)
+        return this.recordReceived(this.getClientName(input.route), input.request)
       case "oneWay":
-        return this.received(this.client(input.route), input.message)
+        return this.recordReceived(this.getClientName(input.route), input.message)
       case "cancel": {
         const { kind, session, index } = input
-        return this.received(this.client(input.route), { kind, session, index })
+        return this.recordReceived(this.getClientName(input.route), { kind, session, index })
       }
     }
   }
 
   after(outputs: ReadonlyArray<Output>, counters: Counts): void {
     for (const output of outputs) {
-      if (output.kind === "store") for (const entry of output.record.entries) this.logged(entry)
+      if (output.kind === "store")
+        for (const entry of output.record.entries) this.recordEntry(entry)
       else if (output.kind === "report") {
         const { kind, what, detail } = output
         this.recorder.record({ kind, what, detail })
@@ -151,17 +160,17 @@ export class NodeEvents {
         this.recorder.record({ kind: "halted", reason: output.reason })
     }
     for (const reason in counters) {
-      const count = counters[reason]! - (this.counted[reason] ?? 0)
+      const count = counters[reason]! - (this.lastCounters[reason] ?? 0)
       if (count > 0) this.recorder.record({ kind: "dropped", reason, count })
     }
-    this.counted = { ...counters }
+    this.lastCounters = { ...counters }
     for (const protocol of this.changed) {
       const read = this.states.get(protocol)
       if (read === undefined) continue
       this.changed.delete(protocol)
       const state = read()
       if (state !== undefined)
-        this.recorder.record({ kind: "state", protocol, state: jsonOf(state) })
+        this.recorder.record({ kind: "state", protocol, state: toBoundedJson(state) })
     }
   }
 
@@ -170,110 +179,123 @@ export class NodeEvents {
       kind: "sent",
       to,
       message: message.kind,
-      ...this.recorder.about(message)
+      ...this.recorder.describe(message)
     })
   }
 
   replied(route: number, reply: Reply): void {
-    const method = this.methods.get(this.calls.get(callOf(reply)) ?? 0)
-    const about = { ...this.recorder.about(reply), ...contentOf(method?.output, reply) }
-    this.recorder.record({ kind: "sent", to: this.client(route), message: reply.kind, ...about })
+    const method = this.methods.get(this.calls.get(toCallKey(reply)) ?? 0)
+    const about = { ...this.recorder.describe(reply), ...decodeContent(method?.output, reply) }
+    this.recorder.record({
+      kind: "sent",
+      to: this.getClientName(route),
+      message: reply.kind,
+      ...about
+    })
   }
 
-  handled(event: Extract<Happened, { kind: "handled" | "hook" | "timer" }>): void {
+  handled(event: Extract<EventBody, { kind: "handled" | "hook" | "timer" }>): void {
     this.recorder.record(event)
   }
 
   /** A handler of the protocol runs: from now on its state can be read. */
-  runs(protocol: string, readState: () => unknown): void {
+  trackState(protocol: string, readState: () => unknown): void {
     this.states.set(protocol, readState)
   }
 
-  evolved(protocol: string): void {
+  markStateChanged(protocol: string): void {
     this.changed.add(protocol)
   }
 
-  at(lane: LaneKey, index: number): About {
-    return this.recorder.at(lane, index)
+  getPosition(lane: LaneKey, index: number): EventDetails {
+    return this.recorder.getPosition(lane, index)
   }
 
-  private received(from: Who, message: Message): void {
+  private recordReceived(from: ParticipantId, message: Message): void {
     const input = "method" in message ? this.methods.get(message.method)?.input : undefined
-    const content = "body" in message ? contentOf(input, message) : {}
-    const about = { ...this.recorder.about(message), ...content }
+    const content = "body" in message ? decodeContent(input, message) : {}
+    const about = { ...this.recorder.describe(message), ...content }
     this.recorder.record({ kind: "received", from, message: message.kind, ...about })
   }
 
-  private logged(entry: LogEntry): void {
+  private recordEntry(entry: WalEntry): void {
     if (entry.kind === "phase")
-      this.recorder.record({ kind: "logged", ...this.recorder.about(entry) })
+      this.recorder.record({ kind: "logged", ...this.recorder.describe(entry) })
     else if (entry.kind === "decided") {
-      this.recorder.record({ kind: "decided", ...this.recorder.at(entry.lane, entry.index) })
+      this.recorder.record({
+        kind: "decided",
+        ...this.recorder.getPosition(entry.lane, entry.index)
+      })
     } else if (entry.kind === "final") {
       const { session, index, code } = entry
       this.recorder.record({
         kind: "final",
-        ...this.recorder.at(session, index),
+        ...this.recorder.getPosition(session, index),
         ...(code && { code })
       })
     }
   }
 
-  private know(route: number, client: string | undefined): void {
+  private registerClient(route: number, client: string | undefined): void {
     if (client === undefined || client === "" || this.clients.has(route)) return
-    remember(this.clients, route, this.nameOf(client))
+    setBounded(this.clients, route, this.formatClient(client))
   }
 
-  private client(route: number): string {
+  private getClientName(route: number): string {
     return this.clients.get(route) ?? `route ${route}`
   }
 }
 
-const LATEST_MAX = 1024
+const CACHE_ENTRIES_MAX = 1024
 /** Adds an entry, and removes the oldest one if there are too many. */
-const remember = <K, V>(latest: Map<K, V>, key: K, value: V): void => {
+const setBounded = <K, V>(latest: Map<K, V>, key: K, value: V): void => {
   for (const oldest of latest.keys()) {
-    if (latest.size < LATEST_MAX) break
+    if (latest.size < CACHE_ENTRIES_MAX) break
     latest.delete(oldest)
   }
   latest.set(key, value)
 }
 
-const callOf = ({ session, index }: Pick<Reply, "session" | "index">): string =>
+const toCallKey = ({ session, index }: Pick<Reply, "session" | "index">): string =>
   `${session}/${index}`
 
 /** Decodes a message for the event log. Bytes that are no such message have no content. */
-const contentOf = (
+const decodeContent = (
   codec: Codec | undefined,
   { body, code }: { readonly body: Uint8Array; readonly code?: unknown }
 ): { readonly content?: Json } => {
   if (codec === undefined || code !== undefined) return {}
   try {
-    return { content: jsonOf(codec.decode(body)) }
+    return { content: toBoundedJson(codec.decode(body)) }
   } catch {
     return {}
   }
 }
 
-type Called = Parameters<CallWatch["started"]>[1]
+type CallMethod = Parameters<CallObserver["started"]>[1]
 
 /** A client's name in events: the first digits of its key. */
-export const clientName = (key: string): string => `client ${key.slice(0, 8)}`
+export const formatClientName = (key: string): string => `client ${key.slice(0, 8)}`
 
-export class ClientEvents implements CallWatch {
-  private readonly recorder: Recorder
+export class ClientEventRecorder implements CallObserver {
+  private readonly recorder: EventRecorder
 
-  constructor(parts: Parts) {
-    this.recorder = new Recorder(parts)
+  constructor(parts: RecorderOptions) {
+    this.recorder = new EventRecorder(parts)
   }
 
-  started(call: number, { method: id, name = String(id) }: Called): number {
-    this.recorder.name(id, name)
+  started(call: number, { method: id, name = String(id) }: CallMethod): number {
+    this.recorder.registerMethod(id, name)
     this.recorder.record({ kind: "called", call, method: name })
     return 0
   }
 
-  ended(call: number, { method: id, name = String(id) }: Called, _: number, code: CallEnd): void {
+  ended(
+    call: number,
+    { method: id, name = String(id) }: CallMethod,
+    _: number,
+    code: CallStatus
+  ): void {
     this.recorder.record({ kind: "ended", call, method: name, code })
   }
 
@@ -282,12 +304,12 @@ export class ClientEvents implements CallWatch {
       kind: "sent",
       to,
       message: message.kind,
-      ...this.recorder.about(message)
+      ...this.recorder.describe(message)
     })
   }
 
   received(from: NodeId, message: Message): void {
-    const about = this.recorder.about(message)
+    const about = this.recorder.describe(message)
     this.recorder.record({ kind: "received", from, message: message.kind, ...about })
   }
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest"
-import { jsonOf } from "./json.ts"
+import { toBoundedJson } from "./json.ts"
 
 describe("a value as JSON", () => {
   it("has text for what JSON lacks", () => {
@@ -11,7 +11,7 @@ describe("a value as JSON", () => {
       nothing: undefined,
       number: Number.NaN
     }
-    expect(jsonOf(value)).toEqual({
+    expect(toBoundedJson(value)).toEqual({
       big: "12",
       bytes: "0x01ff",
       map: { a: [1] },
@@ -25,8 +25,8 @@ describe("a value as JSON", () => {
     const wide = Array.from({ length: 500 }, () => "x".repeat(500))
     const long = new Uint8Array(10_000)
     for (const value of [cycle, wide, long, new Map(wide.map((text, i) => [i, text]))]) {
-      expect(JSON.stringify(jsonOf(value)).length).toBeLessThan(50_000)
-      expect(JSON.stringify(jsonOf(value))).toContain("…")
+      expect(JSON.stringify(toBoundedJson(value)).length).toBeLessThan(50_000)
+      expect(JSON.stringify(toBoundedJson(value))).toContain("…")
     }
   })
 })

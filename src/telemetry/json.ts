@@ -1,5 +1,5 @@
 /** Values of messages and states as JSON, for people to read. */
-import { hexOf } from "../base/bytes.ts"
+import { toHex } from "../base/bytes.ts"
 
 export type Json =
   | null
@@ -14,13 +14,13 @@ const TEXT_MAX = 200
 const BYTES_MAX = 32
 /** Fields and elements of one value, with all that they hold. The rest is left out. */
 const VALUES_MAX = 200
-const MORE = "…"
+const ELLIPSIS = "…"
 
 /**
  * Returns `value` as JSON. bigint becomes text and bytes become hexadecimal digits. The result has
  * at most 200 values, so a cycle ends.
  */
-export const jsonOf = (value: unknown): Json => convert(value, { left: VALUES_MAX })
+export const toBoundedJson = (value: unknown): Json => convert(value, { left: VALUES_MAX })
 
 interface Budget {
   left: number
@@ -29,7 +29,7 @@ interface Budget {
 const convert = (value: unknown, budget: Budget): Json => {
   switch (typeof value) {
     case "string":
-      return value.length <= TEXT_MAX ? value : value.slice(0, TEXT_MAX) + MORE
+      return value.length <= TEXT_MAX ? value : value.slice(0, TEXT_MAX) + ELLIPSIS
     case "boolean":
       return value
     case "number":
@@ -43,29 +43,31 @@ const convert = (value: unknown, budget: Budget): Json => {
 
 const convertObject = (value: object, budget: Budget): Json => {
   if (value instanceof Uint8Array) {
-    return `0x${hexOf(value.subarray(0, BYTES_MAX))}${value.length > BYTES_MAX ? MORE : ""}`
+    return `0x${toHex(value.subarray(0, BYTES_MAX))}${value.length > BYTES_MAX ? ELLIPSIS : ""}`
   }
-  if (value instanceof Map) return fieldsOf(value, budget)
+  if (value instanceof Map) return convertFields(value, budget)
   const items = Array.isArray(value) || value instanceof Set ? value : undefined
-  return items === undefined ? fieldsOf(Object.entries(value), budget) : itemsOf(items, budget)
+  return items === undefined
+    ? convertFields(Object.entries(value), budget)
+    : convertItems(items, budget)
 }
 
-const itemsOf = (items: Iterable<unknown>, budget: Budget): Json => {
+const convertItems = (items: Iterable<unknown>, budget: Budget): Json => {
   const taken: Array<Json> = []
   for (const item of items) {
-    if (budget.left-- <= 0) return [...taken, MORE]
+    if (budget.left-- <= 0) return [...taken, ELLIPSIS]
     taken.push(convert(item, budget))
   }
   return taken
 }
 
-const fieldsOf = (entries: Iterable<readonly [unknown, unknown]>, budget: Budget): Json => {
+const convertFields = (entries: Iterable<readonly [unknown, unknown]>, budget: Budget): Json => {
   const taken: Array<readonly [string, Json]> = []
   for (const [key, item] of entries) {
     // protobuf-es adds the name of the type.
     if (item === undefined || key === "$typeName") continue
     if (budget.left-- <= 0) {
-      taken.push([MORE, MORE])
+      taken.push([ELLIPSIS, ELLIPSIS])
       break
     }
     const name = typeof key === "object" ? JSON.stringify(convert(key, budget)) : String(key)

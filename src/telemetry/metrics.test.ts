@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest"
-import { readExposition } from "../../test/support/exposition.ts"
+import { parseExposition } from "../../test/support/exposition.ts"
 import { Histogram, type Metric, Metrics, mergeMetrics } from "./metrics.ts"
-import { prometheusText } from "./prometheusText.ts"
+import { formatPrometheus } from "./prometheusText.ts"
 
 const counter = (value: number, labels = {}): Metric => ({
   name: "a_total",
@@ -68,12 +68,12 @@ describe("metrics", () => {
     const histogram = new Histogram([0.5, 2])
     for (const value of [0.1, 1, 3]) histogram.add(value)
     const strange = 'a "quoted" \\ text\nof two lines, {a="b"}'
-    const text = prometheusText([
+    const text = formatPrometheus([
       counter(1e21, { strange }),
       { name: "g", help: `h\n${strange}`, type: "gauge", samples: [] },
       { name: "t", help: "T.", type: "histogram", samples: [histogram.read({ m: "x" })] }
     ])
-    const read = readExposition(text)
+    const read = parseExposition(text)
     expect([...read.keys()]).toEqual(["a_total", "g", "t"])
     expect([...read.get("a_total")!.series.values()]).toEqual([1e21])
     expect(Object.fromEntries(read.get("t")!.series)).toEqual({
@@ -103,6 +103,6 @@ describe("the strict reader", () => {
     `${timed}h_bucket{le="1"} 2\nh_bucket{le="+Inf"} 1\nh_sum 1\nh_count 1\n`,
     `${timed}h_bucket{le="1"} 2\nh_sum 1\nh_count 2\n`
   ])("refuses %j", (text) => {
-    expect(() => readExposition(text)).toThrow()
+    expect(() => parseExposition(text)).toThrow()
   })
 })

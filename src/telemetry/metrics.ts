@@ -8,7 +8,7 @@ export interface Sample {
   readonly value: number
 }
 /** A count of values for each upper bound, and a last one for all larger values. */
-export interface Distribution {
+export interface HistogramSample {
   readonly labels: Labels
   readonly bounds: ReadonlyArray<number>
   readonly counts: ReadonlyArray<number>
@@ -22,7 +22,7 @@ export type Metric = {
   readonly help: string
 } & (
   | { readonly type: "counter" | "gauge"; readonly samples: ReadonlyArray<Sample> }
-  | { readonly type: "histogram"; readonly samples: ReadonlyArray<Distribution> }
+  | { readonly type: "histogram"; readonly samples: ReadonlyArray<HistogramSample> }
 )
 
 /** In seconds. @source https://prometheus.io/docs/practices/histograms: some buckets a decade */
@@ -53,24 +53,29 @@ export class Histogram {
     this.sum += value
   }
 
-  read(labels: Labels): Distribution {
+  read(labels: Labels): HistogramSample {
     return { labels, bounds: this.bounds, counts: [...this.counts], sum: this.sum }
   }
 }
 
 export type Counts = { readonly [key: string]: number }
 
-type MakeMetric = (name: string, help: string, samples: ReadonlyArray<Sample>) => Metric
-export const counter: MakeMetric = (name, help, samples) => ({
+type MetricFactory = (name: string, help: string, samples: ReadonlyArray<Sample>) => Metric
+export const makeCounter: MetricFactory = (name, help, samples) => ({
   name,
   help,
   type: "counter",
   samples
 })
-export const gauge: MakeMetric = (name, help, samples) => ({ name, help, type: "gauge", samples })
+export const makeGauge: MetricFactory = (name, help, samples) => ({
+  name,
+  help,
+  type: "gauge",
+  samples
+})
 
 /** A sample for each entry of a table of counts. */
-export const samplesOf = (counts: Counts, label: string, labels: Labels): ReadonlyArray<Sample> =>
+export const toSamples = (counts: Counts, label: string, labels: Labels): ReadonlyArray<Sample> =>
   Object.entries(counts).map(([key, value]) => ({ labels: { ...labels, [label]: key }, value }))
 
 /**
@@ -81,24 +86,27 @@ export const mergeMetrics = (metrics: ReadonlyArray<Metric>): ReadonlyArray<Metr
   const byName = new Map<string, Metric>()
   for (const metric of metrics) {
     const known = byName.get(metric.name)
-    byName.set(metric.name, known === undefined ? metric : joined(known, metric))
+    byName.set(metric.name, known === undefined ? metric : concatSamples(known, metric))
   }
-  return [...byName.values()].map(summed).sort((a, b) => (a.name < b.name ? -1 : 1))
+  return [...byName.values()].map(sumSamples).sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-const joined = (a: Metric, b: Metric): Metric => {
+const concatSamples = (a: Metric, b: Metric): Metric => {
   assert(a.type === b.type, "a name has one type")
   return { ...a, samples: [...a.samples, ...b.samples] } as Metric
 }
 
-const summed = (metric: Metric): Metric =>
+const sumSamples = (metric: Metric): Metric =>
   metric.type === "histogram"
-    ? { ...metric, samples: added(metric.samples, addDistributions) }
-    : { ...metric, samples: added(metric.samples, isTime(metric) ? firstOf : addSamples) }
+    ? { ...metric, samples: mergeByLabels(metric.samples, addHistograms) }
+    : {
+        ...metric,
+        samples: mergeByLabels(metric.samples, isTimestamp(metric) ? pickEarlier : addSamples)
+      }
 
-const isTime = ({ name }: Metric): boolean => name.endsWith("_timestamp_seconds")
+const isTimestamp = ({ name }: Metric): boolean => name.endsWith("_timestamp_seconds")
 
-const added = <S extends { readonly labels: Labels }>(
+const mergeByLabels = <S extends { readonly labels: Labels }>(
   samples: ReadonlyArray<S>,
   add: (a: S, b: S) => S
 ): ReadonlyArray<S> => {
@@ -111,8 +119,8 @@ const added = <S extends { readonly labels: Labels }>(
   return [...byLabels.values()]
 }
 const addSamples = (a: Sample, b: Sample): Sample => ({ ...a, value: a.value + b.value })
-const firstOf = (a: Sample, b: Sample): Sample => (a.value < b.value ? a : b)
-const addDistributions = (a: Distribution, b: Distribution): Distribution => {
+const pickEarlier = (a: Sample, b: Sample): Sample => (a.value < b.value ? a : b)
+const addHistograms = (a: HistogramSample, b: HistogramSample): HistogramSample => {
   assert(a.bounds.length === b.bounds.length, "a metric has the same bounds everywhere")
   return { ...a, counts: a.counts.map((n, i) => n + b.counts[i]!), sum: a.sum + b.sum }
 }
@@ -122,7 +130,7 @@ export interface RunningNode {
   readonly name: string
   readonly isReady: () => boolean
   /** Tells what the node does, if it has not started yet. */
-  readonly starting?: () => string
+  readonly startupStatus?: () => string
   /** Its group as plain data, without secrets. `nodes` has the address of each member. */
   readonly config: { readonly nodes: { readonly [id: string]: string } }
 }
@@ -143,10 +151,10 @@ export class Metrics {
   }
 
   /** Why the nodes of this process cannot answer, if they cannot. */
-  unready(): string | undefined {
+  getNotReadyReason(): string | undefined {
     if (this.nodes.size === 0) return "this process has no node yet"
-    for (const { name, starting } of this.nodes)
-      if (starting !== undefined) return `${name} ${starting()}`
+    for (const { name, startupStatus } of this.nodes)
+      if (startupStatus !== undefined) return `${name} ${startupStatus()}`
     const byName = Map.groupBy(this.nodes, ({ name }) => name)
     const [unready] = [...byName].find(([, all]) => !all.some((it) => it.isReady())) ?? []
     return unready && `${unready} reaches no quorum, or has to catch up with it`

@@ -2,45 +2,49 @@
  * Metrics as text for Prometheus.
  * @source https://prometheus.io/docs/instrumenting/exposition_formats, "Text-based format" 0.0.4
  */
-import type { Distribution, Labels, Metric } from "./metrics.ts"
+import type { HistogramSample, Labels, Metric } from "./metrics.ts"
 
-export const EXPOSITION_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+export const PROMETHEUS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-export const prometheusText = (metrics: ReadonlyArray<Metric>): string =>
-  metrics.map((metric) => `${metricText(metric)}\n`).join("")
+export const formatPrometheus = (metrics: ReadonlyArray<Metric>): string =>
+  metrics.map((metric) => `${formatMetric(metric)}\n`).join("")
 
-const metricText = (metric: Metric): string => {
+const formatMetric = (metric: Metric): string => {
   const { name, help, type } = metric
-  const head = [`# HELP ${name} ${escapedHelp(help)}`, `# TYPE ${name} ${type}`]
+  const head = [`# HELP ${name} ${escapeHelp(help)}`, `# TYPE ${name} ${type}`]
   if (metric.type !== "histogram") {
-    const lines = metric.samples.map(({ labels, value }) => line(name, labels, value))
+    const lines = metric.samples.map(({ labels, value }) => formatSample(name, labels, value))
     return [...head, ...lines].join("\n")
   }
-  return [...head, ...metric.samples.flatMap((sample) => histogramLines(name, sample))].join("\n")
+  return [...head, ...metric.samples.flatMap((sample) => formatHistogram(name, sample))].join("\n")
 }
 
-const histogramLines = (
+const formatHistogram = (
   name: string,
-  { labels, bounds, counts, sum }: Distribution
+  { labels, bounds, counts, sum }: HistogramSample
 ): ReadonlyArray<string> => {
   let below = 0
   const buckets = counts.map((count, i) => {
     below += count
     const le = i < bounds.length ? String(bounds[i]) : "+Inf"
-    return line(`${name}_bucket`, { ...labels, le }, below)
+    return formatSample(`${name}_bucket`, { ...labels, le }, below)
   })
-  return [...buckets, line(`${name}_sum`, labels, sum), line(`${name}_count`, labels, below)]
+  return [
+    ...buckets,
+    formatSample(`${name}_sum`, labels, sum),
+    formatSample(`${name}_count`, labels, below)
+  ]
 }
 
-const line = (name: string, labels: Labels, value: number): string => {
-  const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escapedLabel(text)}"`)
-  return `${name}${pairs.length === 0 ? "" : `{${pairs.join(",")}}`} ${number(value)}`
+const formatSample = (name: string, labels: Labels, value: number): string => {
+  const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escapeLabel(text)}"`)
+  return `${name}${pairs.length === 0 ? "" : `{${pairs.join(",")}}`} ${formatNumber(value)}`
 }
 
-const number = (value: number): string => {
+const formatNumber = (value: number): string => {
   if (Number.isNaN(value)) return "NaN"
   if (Number.isFinite(value)) return String(value)
   return value > 0 ? "+Inf" : "-Inf"
 }
-const escapedHelp = (text: string): string => text.replaceAll("\\", "\\\\").replaceAll("\n", "\\n")
-const escapedLabel = (text: string): string => escapedHelp(text).replaceAll('"', '\\"')
+const escapeHelp = (text: string): string => text.replaceAll("\\", "\\\\").replaceAll("\n", "\\n")
+const escapeLabel = (text: string): string => escapeHelp(text).replaceAll('"', '\\"')

@@ -5,22 +5,25 @@
 
 import { wrapHandlers } from "../server/handlers/wrapHandlers.ts"
 import type { AnyHandler, MethodSpec, ProtocolSpec } from "../server/types/protocol.ts"
-import { laneOfBytes } from "../wire/messages/laneKey.ts"
-import type { About } from "./eventLog.ts"
-import type { NodeEvents } from "./eventRecorders.ts"
-import { type Json, jsonOf } from "./json.ts"
+import { decodeLane } from "../wire/messages/laneKey.ts"
+import type { EventDetails } from "./eventLog.ts"
+import type { ReplicaEventRecorder } from "./eventRecorders.ts"
+import { type Json, toBoundedJson } from "./json.ts"
 
-export const recordHandlers = (spec: ProtocolSpec, eventLog: NodeEvents): ProtocolSpec => {
+export const recordHandlers = (
+  spec: ProtocolSpec,
+  eventLog: ReplicaEventRecorder
+): ProtocolSpec => {
   const wrapped = wrapHandlers(spec, (run, of) => (context) => {
-    eventLog.runs(spec.name, () => context.state)
+    eventLog.trackState(spec.name, () => context.state)
     const result = run(context)
     const about =
       of.kind === "method"
-        ? { kind: "handled" as const, ...aboutOf(eventLog, of.method, context) }
+        ? { kind: "handled" as const, ...describeInvocation(eventLog, of.method, context) }
         : of
-    const { directives } = directivesOf(result)
+    const { directives } = listDirectives(result)
     eventLog.handled({ ...about, directives })
-    if (directives.includes("set")) eventLog.evolved(spec.name)
+    if (directives.includes("set")) eventLog.markStateChanged(spec.name)
     return result
   })
   const { stateful } = wrapped
@@ -28,7 +31,7 @@ export const recordHandlers = (spec: ProtocolSpec, eventLog: NodeEvents): Protoc
   if (evolve === undefined) return wrapped
   const recorded: typeof evolve = (state, record) => {
     evolve(state, record)
-    eventLog.evolved(spec.name)
+    eventLog.markStateChanged(spec.name)
   }
   return { ...wrapped, stateful: { ...stateful, evolve: recorded } }
 }
@@ -43,34 +46,34 @@ interface Context {
   readonly votes?: { readonly author: number; readonly value: unknown }
 }
 
-const aboutOf = (
-  eventLog: NodeEvents,
+const describeInvocation = (
+  eventLog: ReplicaEventRecorder,
   { call: kind, fullName: method, handler }: MethodSpec,
   { call, index, round, author, message, votes }: Context
-): About & { readonly author?: number; readonly value?: Json } => {
-  const lane = kind === "phase" ? laneOf(handler) : undefined
+): EventDetails & { readonly author?: number; readonly value?: Json } => {
+  const lane = kind === "phase" ? getLane(handler) : undefined
   const by = author ?? votes?.author
   return {
     ...(lane !== undefined && { lane }),
-    ...(lane === undefined && call && eventLog.at(laneOfBytes(call.session), call.index)),
+    ...(lane === undefined && call && eventLog.getPosition(decodeLane(call.session), call.index)),
     ...(index !== undefined && { index }),
     method,
     ...(round !== undefined && { round }),
     ...(by !== undefined && {
       author: by,
-      value: jsonOf(votes === undefined || author !== undefined ? message : votes.value)
+      value: toBoundedJson(votes === undefined || author !== undefined ? message : votes.value)
     })
   }
 }
 
-const laneOf = (handler: AnyHandler): string | undefined =>
+const getLane = (handler: AnyHandler): string | undefined =>
   typeof handler === "function" ? undefined : handler.lane
 
-const directivesOf = (result: unknown): { readonly directives: ReadonlyArray<string> } => {
+const listDirectives = (result: unknown): { readonly directives: ReadonlyArray<string> } => {
   const list: ReadonlyArray<unknown> = Array.isArray(result) ? result : [result]
-  return { directives: list.map(kindOf) }
+  return { directives: list.map(getDirectiveKind) }
 }
-const kindOf = (directive: unknown): string => {
+const getDirectiveKind = (directive: unknown): string => {
   const kind = (directive as { readonly kind?: unknown } | undefined)?.kind
   return typeof kind === "string" ? kind : "effect"
 }

@@ -15,10 +15,10 @@ export interface RecordedRun {
 const VERSION = 1
 
 /** Returns the text of a file that `npx quorate diagram` makes a page of. */
-export const runJson = ({ title, failure, missed, events }: RecordedRun): string =>
+export const serializeRun = ({ title, failure, missed, events }: RecordedRun): string =>
   `${JSON.stringify({ quorateRun: VERSION, title, failure, missed, events })}\n`
 
-/** Reads what {@link runJson} wrote. Returns what is wrong with another text. */
+/** Reads what {@link serializeRun} wrote. Returns what is wrong with another text. */
 export const parseRun = (text: string): RecordedRun | string => {
   let run: Partial<RecordedRun> & { readonly quorateRun?: unknown }
   try {

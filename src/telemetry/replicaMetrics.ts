@@ -1,29 +1,29 @@
 /**
- * The metrics of a node. {@link NodeMetrics} counts messages and times calls, by method.
- * {@link hostMetrics} reads the counters of the engine, the queues and the links. The reason of a
- * dropped message comes from where it is dropped: see `count` in src/server/engine.ts.
+ * The metrics of a node. {@link ReplicaMetrics} counts messages and times calls, by method.
+ * {@link collectHostMetrics} reads the counters of the engine, the queues and the links. The reason
+ * of a dropped message comes from where it is dropped: see `count` in src/server/engine.ts.
  */
 import { Fifo } from "../base/fifo.ts"
 import type { NodeId } from "../base/NodeId.ts"
-import type { System } from "../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../quorum/QuorumSystem.ts"
 import type { Input } from "../server/types/input.ts"
 import type { Output } from "../server/types/output.ts"
 import type { ProtocolSpec } from "../server/types/protocol.ts"
 import type { LaneKey } from "../wire/messages/laneKey.ts"
 import { type MethodId, methodId, type PeerMessage, type Reply } from "../wire/messages/message.ts"
-import type { DiskTimes } from "./diskLatency.ts"
+import type { FsyncTimer } from "./diskLatency.ts"
 import {
   type Counts,
-  counter,
-  gauge,
   Histogram,
   type Labels,
   type Metric,
-  samplesOf
+  makeCounter,
+  makeGauge,
+  toSamples
 } from "./metrics.ts"
-import type { NodeWatch } from "./replicaMonitor.ts"
+import type { HealthMonitor } from "./replicaMonitor.ts"
 
-class Row {
+class MethodStats {
   readonly name: string
   readonly phase: boolean
   requests = 0
@@ -39,32 +39,32 @@ class Row {
 }
 
 /** The start of a call at this node. */
-interface Since {
-  readonly row: Row
+interface CallStart {
+  readonly row: MethodStats
   readonly atMs: number
 }
 
 /** Open calls whose time is taken; the oldest is forgotten first. */
-const OPEN_MAX = 65_536
+const TIMED_CALLS_MAX = 65_536
 
-export class NodeMetrics {
+export class ReplicaMetrics {
   private readonly nowMs: () => number
-  private readonly rows = new Map<MethodId, Row>()
+  private readonly byMethod = new Map<MethodId, MethodStats>()
   /** Unknown methods: a peer or client may send any id. */
-  private readonly other = new Row("other", false)
-  private readonly open = new Map<string, Since>()
+  private readonly other = new MethodStats("other", false)
+  private readonly open = new Map<string, CallStart>()
   /** One entry per reply that waits for the log, in order. */
-  private readonly leaving = new Fifo<Since>()
-  private answers = 0
+  private readonly queuedReplies = new Fifo<CallStart>()
+  private okReplies = 0
   /** Tentative, refused and failed replies, by code. */
-  private readonly refusals = new Map<string, number>()
+  private readonly otherReplies = new Map<string, number>()
   /** Caches the latest lookup: the next message is mostly of the same method. */
   private lastId = -1
-  private lastRow = this.other
-  private request: (Since & { readonly session: LaneKey; readonly index: number }) | undefined
+  private lastStats = this.other
+  private request: (CallStart & { readonly session: LaneKey; readonly index: number }) | undefined
   /** The clock is read twice a turn: at its start, and when its replies leave. */
-  private beganMs: number | undefined
-  private leftMs: number | undefined
+  private turnStartMs: number | undefined
+  private repliesSentMs: number | undefined
 
   /** @param parts.nowMs with fractions: most calls take less than a millisecond */
   constructor(parts: {
@@ -74,78 +74,81 @@ export class NodeMetrics {
     this.nowMs = parts.nowMs
     for (const { methods } of parts.protocols) {
       for (const { fullName, call } of methods) {
-        this.rows.set(methodId(fullName), new Row(fullName, call === "phase"))
+        this.byMethod.set(methodId(fullName), new MethodStats(fullName, call === "phase"))
       }
     }
   }
 
   before(input: Input): void {
-    this.leftMs = undefined
+    this.repliesSentMs = undefined
     this.request = undefined
     if (input.kind === "message") {
-      if (input.message.kind === "phase") this.row(input.message.method).received++
+      if (input.message.kind === "phase") this.getStats(input.message.method).received++
     } else if (input.kind === "request") {
       const { session, index, method } = input.request
-      const row = this.row(method)
+      const row = this.getStats(method)
       row.requests++
-      this.beganMs ??= this.nowMs()
-      this.request = { row, atMs: this.beganMs, session, index }
-    } else if (input.kind === "turnEnd" || input.kind === "tick") this.beganMs = undefined
-    else if (input.kind === "oneWay") this.row(input.message.method).requests++
-    else if (input.kind === "cancel") this.open.delete(keyOf(input.session, input.index))
+      this.turnStartMs ??= this.nowMs()
+      this.request = { row, atMs: this.turnStartMs, session, index }
+    } else if (input.kind === "turnEnd" || input.kind === "tick") this.turnStartMs = undefined
+    else if (input.kind === "oneWay") this.getStats(input.message.method).requests++
+    else if (input.kind === "cancel") this.open.delete(toCallKey(input.session, input.index))
   }
 
   after(outputs: ReadonlyArray<Output>): void {
     const { request } = this
     for (const output of outputs) {
-      if (output.kind === "reply") this.leaving.push(this.since(output.reply))
+      if (output.kind === "reply") this.queuedReplies.push(this.takeCallStart(output.reply))
       else if (output.kind === "store") {
         for (const entry of output.record.entries) {
-          if (entry.kind === "phase") this.row(entry.method).logged++
+          if (entry.kind === "phase") this.getStats(entry.method).logged++
         }
       }
     }
     if (request === undefined || this.request === undefined) return
-    const key = keyOf(request.session, request.index)
-    if (!this.open.has(key)) this.remember(key, request)
+    const key = toCallKey(request.session, request.index)
+    if (!this.open.has(key)) this.trackCall(key, request)
   }
 
   sent(message: PeerMessage): void {
-    if (message.kind === "phase") this.row(message.method).sent++
+    if (message.kind === "phase") this.getStats(message.method).sent++
   }
 
   replied(reply: Reply): void {
-    const since = this.leaving.shift()
-    this.counted(reply)
+    const since = this.queuedReplies.shift()
+    this.countReply(reply)
     if (since === undefined || since === UNKNOWN) return
-    this.leftMs ??= this.nowMs()
-    since.row.latencySec.add((this.leftMs - since.atMs) / 1000)
+    this.repliesSentMs ??= this.nowMs()
+    since.row.latencySec.add((this.repliesSentMs - since.atMs) / 1000)
   }
 
   /** Counts a reply, also one that the engine did not make. */
-  counted(reply: Reply): void {
+  countReply(reply: Reply): void {
     const code = reply.code ?? (reply.tentative ? "tentative" : undefined)
-    if (code === undefined) this.answers++
-    else this.refusals.set(code, (this.refusals.get(code) ?? 0) + 1)
+    if (code === undefined) this.okReplies++
+    else this.otherReplies.set(code, (this.otherReplies.get(code) ?? 0) + 1)
   }
 
   metrics(labels: Labels): ReadonlyArray<Metric> {
-    const rows = [...this.rows.values(), this.other]
+    const rows = [...this.byMethod.values(), this.other]
     const called = rows.filter(({ phase }) => !phase)
     const phases = rows.filter(({ phase, name }) => phase || name === "other")
-    const by = (label: string, of: ReadonlyArray<Row>, count: (row: Row) => number) =>
-      of.map((row) => ({ labels: { ...labels, [label]: row.name }, value: count(row) }))
-    const replies = { ok: this.answers, ...Object.fromEntries(this.refusals) }
+    const by = (
+      label: string,
+      of: ReadonlyArray<MethodStats>,
+      count: (row: MethodStats) => number
+    ) => of.map((row) => ({ labels: { ...labels, [label]: row.name }, value: count(row) }))
+    const replies = { ok: this.okReplies, ...Object.fromEntries(this.otherReplies) }
     return [
-      counter(
+      makeCounter(
         "quorate_node_requests_total",
         "Attempts of clients' calls that this node received.",
         by("method", called, (row) => row.requests)
       ),
-      counter(
+      makeCounter(
         "quorate_node_replies_total",
         "Replies that this node sent, by code; ok is an answer.",
-        samplesOf(replies, "code", labels)
+        toSamples(replies, "code", labels)
       ),
       {
         name: "quorate_node_call_duration_seconds",
@@ -153,17 +156,17 @@ export class NodeMetrics {
         type: "histogram",
         samples: called.map((row) => row.latencySec.read({ ...labels, method: row.name }))
       },
-      counter(
+      makeCounter(
         "quorate_node_messages_logged_total",
         "Phase messages of this node, once each.",
         by("phase", phases, (row) => row.logged)
       ),
-      counter(
+      makeCounter(
         "quorate_node_messages_sent_total",
         "Phase messages handed to links: one per receiver, and one per retransmission.",
         by("phase", phases, (row) => row.sent)
       ),
-      counter(
+      makeCounter(
         "quorate_node_messages_received_total",
         "Phase messages of other members.",
         by("phase", phases, (row) => row.received)
@@ -171,41 +174,41 @@ export class NodeMetrics {
     ]
   }
 
-  private row(id: MethodId): Row {
-    if (id === this.lastId) return this.lastRow
+  private getStats(id: MethodId): MethodStats {
+    if (id === this.lastId) return this.lastStats
     this.lastId = id
-    return (this.lastRow = this.rows.get(id) ?? this.other)
+    return (this.lastStats = this.byMethod.get(id) ?? this.other)
   }
 
-  private since(reply: Reply): Since {
+  private takeCallStart(reply: Reply): CallStart {
     const { request } = this
     if (reply.tentative === true) return UNKNOWN
-    if (request !== undefined && isFor(reply, request)) {
+    if (request !== undefined && isReplyTo(reply, request)) {
       this.request = undefined
       return request
     }
     if (this.open.size === 0) return UNKNOWN
-    const key = keyOf(reply.session, reply.index)
+    const key = toCallKey(reply.session, reply.index)
     const since = this.open.get(key)
     this.open.delete(key)
     return since ?? UNKNOWN
   }
 
-  private remember(key: string, { row, atMs }: Since): void {
+  private trackCall(key: string, { row, atMs }: CallStart): void {
     this.open.set(key, { row, atMs })
-    if (this.open.size <= OPEN_MAX) return
+    if (this.open.size <= TIMED_CALLS_MAX) return
     for (const oldest of this.open.keys()) return void this.open.delete(oldest)
   }
 }
 
-const UNKNOWN: Since = { row: new Row("", false), atMs: 0 }
-const keyOf = (session: LaneKey, index: number): string => `${session}${index}`
-const isFor = (
+const UNKNOWN: CallStart = { row: new MethodStats("", false), atMs: 0 }
+const toCallKey = (session: LaneKey, index: number): string => `${session}${index}`
+const isReplyTo = (
   reply: Reply,
   { session, index }: { readonly session: LaneKey; readonly index: number }
 ): boolean => reply.index === index && reply.session === session
 
-type Link = {
+type LinkStats = {
   readonly traffic: { readonly sentBytes: number; readonly receivedBytes: number }
   readonly queuedBytes: number
 }
@@ -216,15 +219,15 @@ export interface EventCount {
   readonly count: number
 }
 /** The counts of a running node and its links. */
-export interface CountedHost {
-  readonly group: { readonly system: System }
+export interface HostStats {
+  readonly group: { readonly system: QuorumSystem }
   /** Links that ended with an error, by reason. */
   readonly counters: Counts
   readonly incidents: { readonly counts: ReadonlyArray<EventCount> }
   readonly node: {
     readonly isReady: boolean
     readonly clientCount: number
-    readonly channelTo: (member: NodeId) => Link | undefined
+    readonly channelTo: (member: NodeId) => LinkStats | undefined
     readonly core: {
       readonly engine: {
         readonly counters: Counts
@@ -235,25 +238,25 @@ export interface CountedHost {
       }
       readonly queues: () => Counts
       readonly penalties: { readonly counters: Counts }
-      readonly fetches: { readonly counters: Counts }
+      readonly transfer: { readonly counters: Counts }
     }
   }
 }
 
 /** The parts of a node that are not in its host. */
-export interface CountedParts {
-  readonly watch: Pick<NodeWatch, "leader" | "waiting">
+export interface ReplicaStats {
+  readonly watch: Pick<HealthMonitor, "leader" | "waiting">
   /** Absent in a group that is not durable. */
   readonly log: { readonly bytes: number; readonly stateBytes: number } | undefined
-  readonly disk: Pick<DiskTimes, "durationSec">
+  readonly disk: Pick<FsyncTimer, "durationSec">
   /** The largest state that other members can fetch. */
   readonly stateBytesMax: number
 }
 
 /** The metrics show the leader, the last index that the node has run, and the size of its store. */
-export const stateMetrics = (
-  { node }: CountedHost,
-  { watch, log, disk, stateBytesMax }: CountedParts,
+export const collectStateMetrics = (
+  { node }: HostStats,
+  { watch, log, disk, stateBytesMax }: ReplicaStats,
   labels: Labels
 ): ReadonlyArray<Metric> => {
   const one = (value: number) => [{ labels, value }]
@@ -263,7 +266,7 @@ export const stateMetrics = (
     quorate_node_store_limit_bytes: stateBytesMax
   }
   return [
-    gauge(
+    makeGauge(
       "quorate_node_ready",
       "1 while the node can answer calls: it reaches a quorum, and has caught up with it.",
       one(node.isReady ? 1 : 0)
@@ -271,35 +274,39 @@ export const stateMetrics = (
     ...(watch.leader === undefined
       ? []
       : [
-          gauge(
+          makeGauge(
             "quorate_node_leader",
             "The member that leads, as far as this node knows; 0: none.",
             one(watch.leader)
           )
         ]),
-    gauge(
+    makeGauge(
       "quorate_node_applied_index",
       "The last index that the application has run here. The others are as far, or ahead.",
-      samplesOf(applied, "lane", labels)
+      toSamples(applied, "lane", labels)
     ),
     ...(Object.keys(learnerIndexes).length === 0
       ? []
       : [
-          gauge(
+          makeGauge(
             "quorate_learner_applied_index",
             "The highest index that a quorum of the learner is known to have applied.",
-            samplesOf(learnerIndexes, "learner", labels)
+            toSamples(learnerIndexes, "learner", labels)
           )
         ]),
-    gauge(
+    makeGauge(
       "quorate_node_waiting_calls",
       "Calls that wait for the answer of the group, by the reason for which they wait.",
-      samplesOf(watch.waiting, "reason", labels)
+      toSamples(watch.waiting, "reason", labels)
     ),
     ...(log === undefined
       ? []
       : [
-          gauge("quorate_node_log_bytes", "Bytes of the node's log on the disk.", one(log.bytes)),
+          makeGauge(
+            "quorate_node_log_bytes",
+            "Bytes of the node's log on the disk.",
+            one(log.bytes)
+          ),
           {
             name: "quorate_node_disk_sync_duration_seconds",
             help: "Time until the disk has made a write of the log durable.",
@@ -309,54 +316,54 @@ export const stateMetrics = (
         ]),
     // An application may know better how much it has, and how much fits.
     ...Object.entries({ ...store, ...gauges }).map(([name, value]) =>
-      gauge(checkedName(name), "A number that the application tells.", one(value))
+      makeGauge(validateGaugeName(name), "A number that the application tells.", one(value))
     )
   ]
 }
 
-const checkedName = (name: string): string => {
+const validateGaugeName = (name: string): string => {
   if (/^[a-z][a-z0-9_]*$/.test(name)) return name
   throw new Error(`the application tells a gauge "${name}"; write small letters, digits and _`)
 }
 
-export const hostMetrics = (host: CountedHost, labels: Labels): ReadonlyArray<Metric> => {
+export const collectHostMetrics = (host: HostStats, labels: Labels): ReadonlyArray<Metric> => {
   const { core, clientCount } = host.node
-  const tables = samplesOf(core.engine.size(), "table", labels)
+  const tables = toSamples(core.engine.size(), "table", labels)
   const isBytes = (sample: (typeof tables)[number]): boolean =>
     sample.labels["table"]!.endsWith("Bytes")
   const peers = host.group.system.members.filter((member) => String(member) !== labels["node"])
-  const byPeer = (count: (link: Link | undefined) => number) =>
+  const byPeer = (count: (link: LinkStats | undefined) => number) =>
     peers.map((peer) => ({
       labels: { ...labels, peer: String(peer) },
       value: count(host.node.channelTo(peer))
     }))
   return [
-    counter(
+    makeCounter(
       "quorate_node_dropped_total",
       "Messages that this node dropped, refused or reported, by reason.",
-      samplesOf(core.engine.counters, "reason", labels)
+      toSamples(core.engine.counters, "reason", labels)
     ),
-    gauge(
+    makeGauge(
       "quorate_node_table_entries",
       "Entries of each table; all are bounded.",
       tables.filter((sample) => !isBytes(sample))
     ),
-    gauge(
+    makeGauge(
       "quorate_node_table_bytes",
       "Bytes kept for members that have not received them, and for clients.",
       tables.filter(isBytes)
     ),
-    gauge(
+    makeGauge(
       "quorate_node_queue_entries",
       "Work that waits for the engine, the disk or signatures.",
-      samplesOf(core.queues(), "queue", labels)
+      toSamples(core.queues(), "queue", labels)
     ),
-    counter(
+    makeCounter(
       "quorate_node_penalties_total",
       "Penalties for members and clients that send too much or break the protocol.",
-      samplesOf(core.penalties.counters, "what", labels)
+      toSamples(core.penalties.counters, "what", labels)
     ),
-    counter(
+    makeCounter(
       "quorate_node_events_total",
       "Equivocations, penalties, leader changes and events that the protocol reports, by peer.",
       host.incidents.counts.map(({ event, peer, count }) => ({
@@ -364,33 +371,33 @@ export const hostMetrics = (host: CountedHost, labels: Labels): ReadonlyArray<Me
         value: count
       }))
     ),
-    counter(
+    makeCounter(
       "quorate_node_fetches_total",
       "Parts of fetched states, received and given; members that sent wrong bytes or were slow.",
-      samplesOf(core.fetches.counters, "what", labels)
+      toSamples(core.transfer.counters, "what", labels)
     ),
-    gauge("quorate_node_clients", "Connected clients.", [{ labels, value: clientCount }]),
-    counter(
+    makeGauge("quorate_node_clients", "Connected clients.", [{ labels, value: clientCount }]),
+    makeCounter(
       "quorate_node_link_ends_total",
       "Links and connections that ended with an error, by reason.",
-      samplesOf(host.counters, "what", labels)
+      toSamples(host.counters, "what", labels)
     ),
-    gauge(
+    makeGauge(
       "quorate_node_link_up",
       "1 where this node has an open channel to the member, else 0.",
       byPeer((link) => (link === undefined ? 0 : 1))
     ),
-    counter(
+    makeCounter(
       "quorate_node_link_sent_bytes_total",
       "Bytes of frames to the member; starts at 0 with each new channel.",
       byPeer((link) => link?.traffic.sentBytes ?? 0)
     ),
-    counter(
+    makeCounter(
       "quorate_node_link_received_bytes_total",
       "Bytes of frames from the member; starts at 0 with each new channel.",
       byPeer((link) => link?.traffic.receivedBytes ?? 0)
     ),
-    gauge(
+    makeGauge(
       "quorate_node_link_queued_bytes",
       "Bytes of messages to the member that wait for credit.",
       byPeer((link) => link?.queuedBytes ?? 0)

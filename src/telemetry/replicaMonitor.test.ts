@@ -1,13 +1,13 @@
 import { describe, expect, it } from "vitest"
-import { checkpointWarning, NodeWatch } from "./replicaMonitor.ts"
+import { checkCheckpointSize, HealthMonitor } from "./replicaMonitor.ts"
 
 /** A node whose parts a test sets, and a clock that ticks as a host does. */
 const watched = () => {
   const calls = { count: 0, newest: 0, oldest: undefined as { number: number } | undefined }
-  const engine = { isLagging: false, leader: 1 as number | undefined, openCalls: [calls] }
+  const engine = { isLagging: false, leader: 1 as number | undefined, pendingCalls: [calls] }
   const connected = new Set<number>()
   const channelTo = (member: number) => (connected.has(member) ? {} : undefined)
-  const node = { takesPart: true, channelTo, core: { engine } }
+  const node = { isParticipating: true, channelTo, core: { engine } }
   const disk = { writingMs: 0 }
   const lines: Array<string> = []
   const report = (line: string): void => void lines.push(line)
@@ -18,7 +18,7 @@ const watched = () => {
     if (previous !== undefined) replaced.push(previous)
   }
   const others = () => [2, 3]
-  const watch = new NodeWatch({ node, writingMs: () => disk.writingMs, others, report, led })
+  const watch = new HealthMonitor({ node, writingMs: () => disk.writingMs, others, report, led })
   let atMs = 0
   const tick = (ms: number, step = 50): void => {
     for (const endMs = atMs + ms; atMs < endMs; ) watch.tick((atMs += step))
@@ -32,9 +32,9 @@ const watched = () => {
   return { node, engine, connected, disk, lines, leaders, replaced, watch, tick, open }
 }
 
-it("checkpointWarning warns from 80% of the transfer limit", () => {
-  expect(checkpointWarning(79, 100)).toBeUndefined()
-  expect(checkpointWarning(80, 100)).toMatch(/too large for state transfer: 80 bytes/)
+it("checkCheckpointSize warns from 80% of the transfer limit", () => {
+  expect(checkCheckpointSize(79, 100)).toBeUndefined()
+  expect(checkCheckpointSize(80, 100)).toMatch(/too large for state transfer: 80 bytes/)
 })
 
 describe("the watch of a node", () => {
@@ -82,7 +82,7 @@ describe("the watch of a node", () => {
     expect(reasons()).toEqual([["leader", 3]])
     disk.writingMs = 200
     expect(reasons()).toEqual([["disk", 3]])
-    node.takesPart = false
+    node.isParticipating = false
     expect(reasons()).toEqual([["quorum", 3]])
     engine.isLagging = true
     expect(reasons()).toEqual([["behind", 3]])

@@ -5,7 +5,7 @@
 import type { NodeId } from "../base/NodeId.ts"
 
 /** Why the calls of a node wait. The first reason that holds hides those after it. */
-const REASONS = {
+const WAIT_REASONS = {
   process: "this process stood still",
   behind: "this node had to catch up",
   quorum: "no quorum was connected",
@@ -14,11 +14,11 @@ const REASONS = {
   /** This node has found no local cause. The protocol may report one. */
   members: "the group had not answered yet"
 } as const
-type Reason = keyof typeof REASONS
+type WaitReason = keyof typeof WAIT_REASONS
 
 /** The node, as the watch sees it. */
-export interface WatchedNode {
-  readonly takesPart: boolean
+export interface MonitoredReplica {
+  readonly isParticipating: boolean
   /** `undefined`: there is no connection to the member. */
   readonly channelTo: (member: NodeId) => unknown
   readonly core: {
@@ -26,7 +26,7 @@ export interface WatchedNode {
       readonly isLagging: boolean
       readonly leader: NodeId | 0 | undefined
       /** By protocol. Calls are numbered as they come. */
-      readonly openCalls: ReadonlyArray<{
+      readonly pendingCalls: ReadonlyArray<{
         readonly count: number
         readonly newest: number
         readonly oldest: { readonly number: number } | undefined
@@ -38,19 +38,19 @@ export interface WatchedNode {
 /** A leader with a slow disk is silent for moments. If one has failed, another leads sooner. */
 const LEADERLESS_MS = 2_000
 /** A connection that broke is usually there again before. */
-const AWAY_MS = 3_000
+const UNREACHABLE_MS = 3_000
 /** Calls that are open for longer are slow. */
-const SLOW_MS = 1_000
+const SLOW_CALL_MS = 1_000
 /** A write of the log that takes longer keeps calls waiting. */
-const WRITE_MS = 50
+const SLOW_WRITE_MS = 50
 /** A tick that comes so late shows that the process was busy, or did not run. */
-const LATE_MS = 100
+const LATE_TICK_MS = 100
 
-interface Look {
+interface TickSample {
   readonly atMs: number
   /** The time since the look before, and why calls waited in it. */
   readonly tookMs: number
-  readonly reason: Reason
+  readonly reason: WaitReason
   /** The number of the newest call, by protocol. */
   readonly newest: ReadonlyArray<number>
 }
@@ -59,32 +59,32 @@ interface Look {
  * Returns a warning if the last checkpoint is close to the largest snapshot that nodes transfer.
  * This is the only warning for an application that does not report the size of its state.
  */
-export const checkpointWarning = (bytes: number, fetchBytesMax: number): string | undefined =>
+export const checkCheckpointSize = (bytes: number, fetchBytesMax: number): string | undefined =>
   bytes < 0.8 * fetchBytesMax
     ? undefined
     : `checkpoint is nearly too large for state transfer: ${bytes} bytes (limit: ` +
       `${fetchBytesMax}); delete data or raise stateBytesMax`
 
-export class NodeWatch {
+export class HealthMonitor {
   /** The member that leads; 0: none for a while. `undefined`: nobody ever does. */
   leader: NodeId | 0 | undefined
   /** The last member that led, and when it was heard. */
-  private heard: { readonly leader: NodeId; readonly atMs: number } | undefined
-  private reason: Reason = "quorum"
-  private readonly node: WatchedNode
+  private lastLeader: { readonly leader: NodeId; readonly atMs: number } | undefined
+  private reason: WaitReason = "quorum"
+  private readonly node: MonitoredReplica
   private readonly writingMs: () => number
   private readonly others: () => ReadonlyArray<NodeId>
   private readonly report: (line: string, about?: NodeId) => void
-  private readonly led: (by: NodeId | 0, replaced?: NodeId) => void
+  private readonly onLeaderChange: (by: NodeId | 0, replaced?: NodeId) => void
   /** When each member was connected last, and whether the operator knows that it is away. */
   private readonly seen = new Map<NodeId, { atMs: number; isAway: boolean }>()
   /** Those of the last second, the oldest first. */
-  private looks: Array<Look> = []
+  private samples: Array<TickSample> = []
   /** The looks since calls are slow, by reason. */
-  private slowMs: Map<Reason, number> | undefined
+  private slowMs: Map<WaitReason, number> | undefined
 
   constructor(parts: {
-    readonly node: WatchedNode
+    readonly node: MonitoredReplica
     /** For how long the log's write under way has lasted; 0: there is none. */
     readonly writingMs: () => number
     /** The members that should be there. */
@@ -101,59 +101,62 @@ export class NodeWatch {
     this.writingMs = parts.writingMs
     this.others = parts.others
     this.report = parts.report
-    this.led = parts.led
+    this.onLeaderChange = parts.led
   }
 
   /** Call it every `tickMs`. */
   tick(atMs: number): void {
-    const { openCalls } = this.node.core.engine
-    this.findLeader(atMs)
-    this.findAway(atMs)
-    if (openCalls.every(({ count }) => count === 0)) {
-      this.looks = []
-      return this.fast()
+    const { pendingCalls } = this.node.core.engine
+    this.checkLeader(atMs)
+    this.checkPeers(atMs)
+    if (pendingCalls.every(({ count }) => count === 0)) {
+      this.samples = []
+      return this.recordRecovered()
     }
-    const tookMs = atMs - (this.looks.at(-1)?.atMs ?? atMs)
-    this.reason = tookMs > LATE_MS ? "process" : this.findReason()
+    const tookMs = atMs - (this.samples.at(-1)?.atMs ?? atMs)
+    this.reason = tookMs > LATE_TICK_MS ? "process" : this.findReason()
     const { reason } = this
-    const look = { atMs, tookMs, reason, newest: openCalls.map(({ newest }) => newest) }
-    this.looks.push(look)
-    while (this.looks.length > 1 && this.looks[1]!.atMs <= atMs - SLOW_MS) this.looks.shift()
-    const [before] = this.looks
+    const look = { atMs, tookMs, reason, newest: pendingCalls.map(({ newest }) => newest) }
+    this.samples.push(look)
+    while (this.samples.length > 1 && this.samples[1]!.atMs <= atMs - SLOW_CALL_MS)
+      this.samples.shift()
+    const [before] = this.samples
     const isSlow =
-      before!.atMs <= atMs - SLOW_MS &&
-      openCalls.some(({ oldest }, i) => oldest !== undefined && oldest.number <= before!.newest[i]!)
-    if (isSlow) this.slow(look)
-    else this.fast()
+      before!.atMs <= atMs - SLOW_CALL_MS &&
+      pendingCalls.some(
+        ({ oldest }, i) => oldest !== undefined && oldest.number <= before!.newest[i]!
+      )
+    if (isSlow) this.recordSlow(look)
+    else this.recordRecovered()
   }
 
   /** The open calls, by the reason for which they wait now. */
   get waiting(): { readonly [reason: string]: number } {
-    const { openCalls } = this.node.core.engine
-    const count = openCalls.reduce((sum, calls) => sum + calls.count, 0)
-    const none = Object.fromEntries(Object.keys(REASONS).map((reason) => [reason, 0]))
+    const { pendingCalls } = this.node.core.engine
+    const count = pendingCalls.reduce((sum, calls) => sum + calls.count, 0)
+    const none = Object.fromEntries(Object.keys(WAIT_REASONS).map((reason) => [reason, 0]))
     return { ...none, [this.reason]: count }
   }
 
-  private findLeader(atMs: number): void {
+  private checkLeader(atMs: number): void {
     const { leader } = this.node.core.engine
     if (leader === undefined) return
-    const { heard } = this
-    if (leader > 0) this.heard = { leader, atMs }
-    else if (heard !== undefined && atMs - heard.atMs < LEADERLESS_MS) return
-    const replaced = leader > 0 && heard?.leader !== leader ? heard?.leader : undefined
-    if (leader !== this.leader) this.led(leader, replaced)
+    const { lastLeader } = this
+    if (leader > 0) this.lastLeader = { leader, atMs }
+    else if (lastLeader !== undefined && atMs - lastLeader.atMs < LEADERLESS_MS) return
+    const replaced = leader > 0 && lastLeader?.leader !== leader ? lastLeader?.leader : undefined
+    if (leader !== this.leader) this.onLeaderChange(leader, replaced)
     this.leader = leader
   }
 
   /** Calls may go on as before. So nobody else tells that the group survives one failure less. */
-  private findAway(atMs: number): void {
+  private checkPeers(atMs: number): void {
     for (const member of this.others()) {
       const seen = this.seen.get(member)
       if (this.node.channelTo(member) === undefined) {
-        if (seen === undefined || seen.isAway || atMs - seen.atMs < AWAY_MS) continue
+        if (seen === undefined || seen.isAway || atMs - seen.atMs < UNREACHABLE_MS) continue
         seen.isAway = true
-        this.report(`node ${member} is away: not connected for ${AWAY_MS / 1_000} s`, member)
+        this.report(`node ${member} is away: not connected for ${UNREACHABLE_MS / 1_000} s`, member)
       } else if (seen === undefined) this.seen.set(member, { atMs, isAway: false })
       else {
         const awayMs = atMs - seen.atMs
@@ -165,31 +168,32 @@ export class NodeWatch {
     }
   }
 
-  private findReason(): Reason {
-    const { takesPart, core } = this.node
-    if (!takesPart) return core.engine.isLagging ? "behind" : "quorum"
-    if (this.writingMs() > WRITE_MS) return "disk"
+  private findReason(): WaitReason {
+    const { isParticipating, core } = this.node
+    if (!isParticipating) return core.engine.isLagging ? "behind" : "quorum"
+    if (this.writingMs() > SLOW_WRITE_MS) return "disk"
     return core.engine.leader === 0 ? "leader" : "members"
   }
 
-  private slow(look: Look): void {
+  private recordSlow(look: TickSample): void {
     const begins = this.slowMs === undefined
     const slowMs = (this.slowMs ??= new Map())
-    for (const { reason, tookMs } of begins ? this.looks.slice(1) : [look])
+    for (const { reason, tookMs } of begins ? this.samples.slice(1) : [look])
       slowMs.set(reason, (slowMs.get(reason) ?? 0) + tookMs)
-    if (begins) this.report(`calls wait for more than ${SLOW_MS} ms: ${textOf(slowMs)}`)
+    if (begins)
+      this.report(`calls wait for more than ${SLOW_CALL_MS} ms: ${formatWaitTimes(slowMs)}`)
   }
 
-  private fast(): void {
+  private recordRecovered(): void {
     if (this.slowMs !== undefined)
-      this.report(`calls are fast again, and were slow: ${textOf(this.slowMs)}`)
+      this.report(`calls are fast again, and were slow: ${formatWaitTimes(this.slowMs)}`)
     this.slowMs = undefined
   }
 }
 
 /** Tells where the time went, the most first. */
-const textOf = (slowMs: ReadonlyMap<Reason, number>): string =>
+const formatWaitTimes = (slowMs: ReadonlyMap<WaitReason, number>): string =>
   [...slowMs]
     .sort(([, a], [, b]) => b - a)
-    .map(([reason, ms]) => `${REASONS[reason]} for ${Math.round(ms)} ms`)
+    .map(([reason, ms]) => `${WAIT_REASONS[reason]} for ${Math.round(ms)} ms`)
     .join(", ")

@@ -1,16 +1,16 @@
 /** Traced calls at a node: which messages carry their context, and the limits. */
 import { describe, expect, it } from "vitest"
-import { protocolOf } from "../../test/support/engines.ts"
+import { makeProtocol } from "../../test/support/engines.ts"
 import { LIMITS, type Limits } from "../base/limits.ts"
-import type { LogEntry } from "../server/types/logRecord.ts"
+import type { WalEntry } from "../server/types/logRecord.ts"
 import type { Output } from "../server/types/output.ts"
-import { sessionKey } from "../wire/messages/laneKey.ts"
+import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage, type Request } from "../wire/messages/message.ts"
-import { NodeTraces, type Traced } from "./replicaTraces.ts"
+import { type CallTrace, ReplicaTracer } from "./replicaTraces.ts"
 
 const wait = () => ({ kind: "wait" })
-const protocol = protocolOf("p", { call: ["multiparty", wait], accept: ["phase", wait] })
-const SESSION = sessionKey(1_000, new Uint8Array(16).fill(0x0a))
+const protocol = makeProtocol("p", { call: ["multiparty", wait], accept: ["phase", wait] })
+const SESSION = makeSessionKey(1_000, new Uint8Array(16).fill(0x0a))
 const contextOf = (span: number): Uint8Array =>
   Uint8Array.from([...new Array(16).fill(9), ...new Array(8).fill(span), 1])
 const FROM_CLIENT = contextOf(200)
@@ -41,16 +41,16 @@ const envelope = (
   body,
   ...(trace && { trace })
 })
-const stored = (...entries: ReadonlyArray<LogEntry>): ReadonlyArray<Output> => [
+const stored = (...entries: ReadonlyArray<WalEntry>): ReadonlyArray<Output> => [
   { kind: "store", record: { entries } }
 ]
 const NOTHING = new Uint8Array(0)
 
 const traces = (limits: Partial<Limits> = {}) => {
-  const ended: Array<Traced> = []
+  const ended: Array<CallTrace> = []
   const parents: Array<Uint8Array> = []
   const clock = { nowMs: 1_000 }
-  const it = new NodeTraces({
+  const it = new ReplicaTracer({
     limits: { ...LIMITS, ...limits },
     protocols: [protocol],
     port: {
@@ -61,13 +61,13 @@ const traces = (limits: Partial<Limits> = {}) => {
         return {
           context: () => context,
           end: (traced) => ended.push(traced),
-          within: (effect) => [effect]
+          withParent: (effect) => [effect]
         }
       }
     }
   })
   const step = (
-    input: Parameters<NodeTraces["before"]>[0],
+    input: Parameters<ReplicaTracer["before"]>[0],
     outputs: ReadonlyArray<Output> = []
   ) => {
     it.before(input)

@@ -9,7 +9,7 @@ import type { ErrorCode } from "../base/errorCode.ts"
 import type { Limits } from "../base/limits.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Input } from "../server/types/input.ts"
-import type { LogEntry } from "../server/types/logRecord.ts"
+import type { WalEntry } from "../server/types/logRecord.ts"
 import type { Output } from "../server/types/output.ts"
 import type { ProtocolSpec } from "../server/types/protocol.ts"
 import { isSession, type LaneKey } from "../wire/messages/laneKey.ts"
@@ -38,19 +38,19 @@ export interface TraceEvent {
 }
 
 /** A span that the rim has begun. */
-export interface NodeSpan {
+export interface ReplicaSpan {
   /** The context for phase messages; asked once, and only where there are any. */
   readonly context: () => Uint8Array
-  readonly end: (traced: Traced) => void
+  readonly end: (traced: CallTrace) => void
   /** Makes an entry handler's Effect a child of this span. */
-  readonly within: (effect: unknown) => unknown
+  readonly withParent: (effect: unknown) => unknown
 }
 
 export interface TracePort {
   /** Wall clock, with fractions. */
   readonly nowMs: () => number
   /** @param parent the context that came; not one of W3C's invalid ones */
-  readonly begin: (parent: Uint8Array, traced: Pick<Traced, "method" | "startMs">) => NodeSpan
+  readonly begin: (parent: Uint8Array, traced: Pick<CallTrace, "method" | "startMs">) => ReplicaSpan
 }
 
 /** Time in which an ended call still takes late messages. */
@@ -58,12 +58,12 @@ const LINGER_MS = 250
 /** A call without events for this time has ended. */
 const IDLE_MS = 5_000
 /** Instances of other lanes that belong to one call. */
-const OTHERS_MAX = 16
+const LINKED_INSTANCES_MAX = 16
 
-type Place = Pick<PhaseMessage, "lane" | "index">
+type InstanceId = Pick<PhaseMessage, "lane" | "index">
 
 /** The events of one call or slot at this node. */
-export class Traced {
+export class CallTrace {
   readonly lane: LaneKey
   readonly index: number
   readonly startMs: number
@@ -79,12 +79,12 @@ export class Traced {
   ended = false
   code: ErrorCode | undefined
   parent: Uint8Array
-  span: NodeSpan | undefined
+  span: ReplicaSpan | undefined
   context: Uint8Array | undefined
   /** Instances of other lanes that belong to the call. */
-  readonly others: Array<Place> = []
+  readonly linkedInstances: Array<InstanceId> = []
 
-  constructor({ lane, index }: Place, method: string, parent: Uint8Array, startMs: number) {
+  constructor({ lane, index }: InstanceId, method: string, parent: Uint8Array, startMs: number) {
     this.lane = lane
     this.index = index
     this.method = method
@@ -94,16 +94,16 @@ export class Traced {
   }
 }
 
-export class NodeTraces {
+export class ReplicaTracer {
   private readonly limits: Limits
   private readonly port: TracePort
   private readonly names = new Map<MethodId, string>()
-  private readonly lanes = new Map<LaneKey, Map<number, Traced>>()
-  private readonly open = new Set<Traced>()
+  private readonly lanes = new Map<LaneKey, Map<number, CallTrace>>()
+  private readonly open = new Set<CallTrace>()
   /** Calls whose entry handler runs an Effect, by its token. */
-  private readonly running = new Map<number, Traced>()
+  private readonly running = new Map<number, CallTrace>()
   /** The call whose request or Effect made the current step. */
-  private current: Traced | undefined
+  private current: CallTrace | undefined
   /** Calls begun in this second of the clock. */
   private second = 0
   private begun = 0
@@ -125,11 +125,12 @@ export class NodeTraces {
     switch (input.kind) {
       case "message":
         if (input.message.kind === "phase" && input.message.trace !== undefined) {
-          this.received(input.from, input.message, input.message.trace)
+          this.handleMessage(input.from, input.message, input.message.trace)
         }
         return
       case "request":
-        if (input.request.trace !== undefined) this.requested(input.request, input.request.trace)
+        if (input.request.trace !== undefined)
+          this.handleRequest(input.request, input.request.trace)
         return
       case "ran":
         this.current = this.running.get(input.token)
@@ -143,7 +144,8 @@ export class NodeTraces {
   after(outputs: ReadonlyArray<Output>): void {
     if (this.open.size === 0) return
     for (const output of outputs) {
-      if (output.kind === "store") for (const entry of output.record.entries) this.logged(entry)
+      if (output.kind === "store")
+        for (const entry of output.record.entries) this.handleEntry(entry)
       else if (output.kind === "run" && this.current) this.running.set(output.token, this.current)
       else if (output.kind === "interrupt") this.running.delete(output.token)
     }
@@ -152,106 +154,107 @@ export class NodeTraces {
   /** Adds the trace context of its call to a phase message. */
   sent(message: PeerMessage): PeerMessage {
     if (this.open.size === 0 || message.kind !== "phase") return message
-    const traced = this.at(message)
+    const traced = this.findTrace(message)
     if (traced === undefined) return message
-    return { ...message, trace: (traced.context ??= this.spanOf(traced).context()) }
+    return { ...message, trace: (traced.context ??= this.getSpan(traced).context()) }
   }
 
   replied({ session: lane, index, tentative, code }: Reply): void {
     if (this.open.size === 0 || tentative === true) return
-    const traced = this.at({ lane, index })
+    const traced = this.findTrace({ lane, index })
     if (traced === undefined) return
     this.end(traced, "replied", code)
     // A call without phases has no late messages.
-    if (!traced.hasPhases) this.forget(traced)
+    if (!traced.hasPhases) this.finishTrace(traced)
   }
 
   effect(token: number, effect: unknown): unknown {
     const traced = this.running.get(token)
-    return traced === undefined ? effect : this.spanOf(traced).within(effect)
+    return traced === undefined ? effect : this.getSpan(traced).withParent(effect)
   }
 
   /** Ends all spans, because the node stops. */
   close(): void {
-    for (const traced of this.open) this.forget(traced)
+    for (const traced of this.open) this.finishTrace(traced)
   }
 
-  private requested({ session: lane, index, method: id }: Request, parent: Uint8Array): void {
+  private handleRequest({ session: lane, index, method: id }: Request, parent: Uint8Array): void {
     const method = this.names.get(id)
     if (method === undefined) return
-    const traced = this.at({ lane, index }) ?? this.begin({ lane, index }, method, parent)
+    const traced = this.findTrace({ lane, index }) ?? this.begin({ lane, index }, method, parent)
     if (traced === undefined) return
     if (traced.span === undefined) {
       traced.parent = parent
       traced.method = method
     }
-    this.note(traced, { kind: "request" })
+    this.addEvent(traced, { kind: "request" })
     this.current = traced
   }
 
-  private received(from: NodeId, message: PhaseMessage, trace: Uint8Array): void {
+  private handleMessage(from: NodeId, message: PhaseMessage, trace: Uint8Array): void {
     const method = this.names.get(message.method)
     if (method === undefined) return
-    const traced = this.at(message) ?? this.begin(message, method, trace)
+    const traced = this.findTrace(message) ?? this.begin(message, method, trace)
     if (traced === undefined) return
     const { lane, index, round, author = from } = message
-    this.note(traced, { kind: "received", from: author, trace, method, round, lane, index })
+    this.addEvent(traced, { kind: "received", from: author, trace, method, round, lane, index })
     if (isSession(lane)) this.current = traced
   }
 
-  private logged(entry: LogEntry): void {
-    if (entry.kind === "phase") this.loggedPhase(entry)
+  private handleEntry(entry: WalEntry): void {
+    if (entry.kind === "phase") this.handlePhaseEntry(entry)
     else if (entry.kind === "final") {
-      const traced = this.at({ lane: entry.session, index: entry.index })
+      const traced = this.findTrace({ lane: entry.session, index: entry.index })
       if (traced !== undefined) this.end(traced, "final", entry.code)
     } else if (entry.kind === "decided") {
       const { lane, index } = entry
-      const traced = this.at(entry)
+      const traced = this.findTrace(entry)
       if (traced?.lane === lane) this.end(traced, "decided", undefined)
-      else if (traced !== undefined) this.note(traced, { kind: "decided", lane, index })
+      else if (traced !== undefined) this.addEvent(traced, { kind: "decided", lane, index })
     }
   }
 
-  private loggedPhase(message: PhaseMessage): void {
+  private handlePhaseEntry(message: PhaseMessage): void {
     const { lane, index, round } = message
-    const traced = this.at(message) ?? this.adopt(message)
+    const traced = this.findTrace(message) ?? this.adopt(message)
     const method = this.names.get(message.method)
     if (traced === undefined || method === undefined) return
-    this.note(traced, { kind: "logged", method, round, lane, index })
+    this.addEvent(traced, { kind: "logged", method, round, lane, index })
   }
 
   /** Makes another instance part of the call whose step sends a message in it. */
-  private adopt({ lane, index }: PhaseMessage): Traced | undefined {
+  private adopt({ lane, index }: PhaseMessage): CallTrace | undefined {
     const traced = this.current
-    if (traced === undefined || traced.others.length >= OTHERS_MAX) return undefined
-    traced.others.push({ lane, index })
+    if (traced === undefined || traced.linkedInstances.length >= LINKED_INSTANCES_MAX)
+      return undefined
+    traced.linkedInstances.push({ lane, index })
     this.set({ lane, index }, traced)
     return traced
   }
 
   /** A reply leaves after the final answer was logged: the later event is the end. */
   private end(
-    traced: Traced,
+    traced: CallTrace,
     kind: "final" | "decided" | "replied",
     code: ErrorCode | undefined
   ): void {
-    traced.endMs = this.note(traced, { kind })
+    traced.endMs = this.addEvent(traced, { kind })
     traced.ended = true
     traced.code = code
   }
 
-  private at({ lane, index }: Place): Traced | undefined {
+  private findTrace({ lane, index }: InstanceId): CallTrace | undefined {
     return this.lanes.get(lane)?.get(index)
   }
 
-  private set({ lane, index }: Place, traced: Traced): void {
+  private set({ lane, index }: InstanceId, traced: CallTrace): void {
     const known = this.lanes.get(lane)
     if (known === undefined) this.lanes.set(lane, new Map([[index, traced]]))
     else known.set(index, traced)
   }
 
   /** Returns `undefined` beyond the limits, because callers may trace all of their calls. */
-  private begin(place: Place, method: string, parent: Uint8Array): Traced | undefined {
+  private begin(place: InstanceId, method: string, parent: Uint8Array): CallTrace | undefined {
     const atMs = this.port.nowMs()
     const second = Math.floor(atMs / 1000)
     if (second !== this.second) this.begun = 0
@@ -260,17 +263,17 @@ export class NodeTraces {
     if (this.open.size >= tracesMax || this.begun >= tracesPerSecondMax) return undefined
     if (!isTraced(parent)) return undefined
     this.begun++
-    const traced = new Traced(place, method, parent, atMs)
+    const traced = new CallTrace(place, method, parent, atMs)
     this.open.add(traced)
     this.set(place, traced)
     return traced
   }
 
-  private spanOf(traced: Traced): NodeSpan {
+  private getSpan(traced: CallTrace): ReplicaSpan {
     return (traced.span ??= this.port.begin(traced.parent, traced))
   }
 
-  private note(traced: Traced, event: Omit<TraceEvent, "atMs">): number {
+  private addEvent(traced: CallTrace, event: Omit<TraceEvent, "atMs">): number {
     const atMs = this.port.nowMs()
     if (!traced.ended) traced.endMs = atMs
     if (event.method !== undefined) traced.hasPhases = true
@@ -282,17 +285,17 @@ export class NodeTraces {
   private sweep(): void {
     const nowMs = this.port.nowMs()
     for (const traced of this.open) {
-      if (traced.endMs + (traced.ended ? LINGER_MS : IDLE_MS) < nowMs) this.forget(traced)
+      if (traced.endMs + (traced.ended ? LINGER_MS : IDLE_MS) < nowMs) this.finishTrace(traced)
     }
   }
 
-  private forget(traced: Traced): void {
+  private finishTrace(traced: CallTrace): void {
     this.open.delete(traced)
-    for (const { lane, index } of [traced, ...traced.others]) {
+    for (const { lane, index } of [traced, ...traced.linkedInstances]) {
       const indexes = this.lanes.get(lane)
       indexes?.delete(index)
       if (indexes?.size === 0) this.lanes.delete(lane)
     }
-    this.spanOf(traced).end(traced)
+    this.getSpan(traced).end(traced)
   }
 }

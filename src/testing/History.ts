@@ -6,7 +6,7 @@ import * as Exit from "effect/Exit"
 import type { Operation, Outcome } from "./linearizability/operation.ts"
 
 /** Ends an operation. Only the first call counts. */
-type End = (outcome: Outcome) => void
+type EndOperation = (outcome: Outcome) => void
 
 export class History {
   private readonly nowMs: () => number
@@ -38,7 +38,7 @@ export class History {
   }
 
   /** Returns a function that begins an operation of `client`. */
-  recorder(client: number | string): Begin {
+  recorder(client: number | string): BeginOperation {
     return (name, input) => {
       const at = this.recorded.length
       const beganMs = this.nextMs()
@@ -61,10 +61,10 @@ export class History {
   }
 }
 
-type Begin = (name: string, input: unknown) => End
+type BeginOperation = (name: string, input: unknown) => EndOperation
 
 /** Begins operations of the client that runs. Default: nobody records them. */
-export const Recorder = Context.Reference<Begin>("quorate/testing/Recorder", {
+export const Recorder = Context.Reference<BeginOperation>("quorate/testing/Recorder", {
   defaultValue: () => () => () => {}
 })
 
@@ -81,11 +81,11 @@ export const operation = <A, E, R>(
   Effect.flatMap(Recorder, (begin) =>
     Effect.suspend(() => {
       const end = begin(name, input)
-      return Effect.onExit(effect, (exit) => Effect.sync(() => end(outcomeOf(exit))))
+      return Effect.onExit(effect, (exit) => Effect.sync(() => end(toOutcome(exit))))
     })
   )
 
-const outcomeOf = (exit: Exit.Exit<unknown, unknown>): Outcome =>
+const toOutcome = (exit: Exit.Exit<unknown, unknown>): Outcome =>
   Exit.isSuccess(exit)
     ? { kind: "answered", output: exit.value }
     : { kind: "unknown", error: String(Exit.getCause(exit)) }

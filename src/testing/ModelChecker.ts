@@ -14,21 +14,21 @@ import type { InputInit, KeyOf, MethodsOf, Protocol } from "../runtime/Service.t
 import type { ProtocolSpec } from "../server/types/protocol.ts"
 import { methodId } from "../wire/messages/message.ts"
 import { HOLDS, type Verdict } from "./linearizability/properties.ts"
-import { Exploration, placesOf } from "./model-checker/exploration.ts"
-import { explorerPage, FIND } from "./model-checker/explorerPage.ts"
-import { Texts } from "./model-checker/format.ts"
-import { type Call, checkedOn, type Group } from "./model-checker/groupView.ts"
+import { Explorer, listColumns } from "./model-checker/exploration.ts"
+import { FIND_PATH, renderExplorerPage } from "./model-checker/explorerPage.ts"
+import { TraceFormatter } from "./model-checker/format.ts"
+import { bindProperty, type Call, type GroupState } from "./model-checker/groupView.ts"
 import { Identities } from "./model-checker/identities.ts"
 import { Search } from "./model-checker/search.ts"
-import { type Answer, serve } from "./model-checker/serve.ts"
-import { Situations } from "./model-checker/stateSpace.ts"
-import { programsOf } from "./Simulation.ts"
-import { firstSystem } from "./simulator/run/randomGroup.ts"
-import { methodOf } from "./simulator/run/run.ts"
+import { type PageResponse, serve } from "./model-checker/serve.ts"
+import { StateSpace } from "./model-checker/stateSpace.ts"
+import { toPrograms } from "./Simulation.ts"
+import { buildInitialSystem } from "./simulator/run/randomGroup.ts"
+import { getMethod } from "./simulator/run/run.ts"
 import type { LearnerOptions } from "./simulator/run/simulateOptions.ts"
-import { cpuMs } from "./simulator/time/cpuMs.ts"
+import { getCpuMs } from "./simulator/time/cpuMs.ts"
 
-export type { Group } from "./model-checker/groupView.ts"
+export type { GroupState } from "./model-checker/groupView.ts"
 export { replay } from "./model-checker/replay.ts"
 
 /** `R`: the services that the programs of clients need. */
@@ -38,22 +38,22 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
   readonly quorums?: QuorumRules
   /**
    * Programs of clients, each in a process of its own, as in `Simulation`. They call the group, and
-   * must not sleep, because there is no time. What they do shows as {@link Group.operations}.
+   * must not sleep, because there is no time. What they do shows as {@link GroupState.operations}.
    */
   readonly clients?: ReadonlyArray<Effect.Effect<unknown, unknown, R>>
   /** Requests by method, each by a client of its own that needs no answer. */
   readonly calls?: { readonly [K in KeyOf<M, "multiparty">]?: ReadonlyArray<InputInit<M, K>> }
   /** The nodes that a call reaches: 0 is the first call. Default: all */
-  readonly reaches?: (call: number) => ReadonlyArray<NodeId>
+  readonly recipients?: (call: number) => ReadonlyArray<NodeId>
   /** One client makes all calls of a method under one name, and so tells nodes different things. */
-  readonly lyingClient?: boolean
+  readonly byzantineClient?: boolean
   /** Byzantine nodes, by id. If it is given, also as [], the group is Byzantine. */
   readonly byzantine?: ReadonlyArray<NodeId>
   /**
    * The messages that Byzantine nodes try, by the name of their phase. Default: all that anybody
    * says in the group, which can be too many.
    */
-  readonly mayLie?: (phase: string, message: any) => boolean
+  readonly byzantineMessages?: (phase: string, message: any) => boolean
   /** How often nodes may start again, all together. Default: 0 */
   readonly crashes?: number
   /**
@@ -68,11 +68,11 @@ export interface Options<Self, R = never, M = MethodsOf<Self>> extends LearnerOp
    */
   readonly clock?: { readonly stepMs: number; readonly steps: number }
   /** The search ends after so many seconds of CPU time. Default: 10 */
-  readonly seconds?: number
+  readonly cpuSecondsMax?: number
   /** Called about once a second. */
   readonly onProgress?: (soFar: Progress) => void
   /** The search ends after so many states, some 50 bytes each. Default: 20 million */
-  readonly states?: number
+  readonly statesMax?: number
 }
 
 export interface Progress {
@@ -80,11 +80,11 @@ export interface Progress {
   /** The number of events on the longest way so far. */
   readonly depth: number
   /** Situations from which longer ways go on. */
-  readonly waiting: number
+  readonly frontier: number
 }
 
 /** The size of a search that has found nothing. */
-export interface Exhausted {
+export interface CheckResult {
   readonly states: number
   /** The number of events on the longest way. */
   readonly depth: number
@@ -94,11 +94,11 @@ export interface Exhausted {
    * With a higher limit the search would see more. "timers": somewhere a timer was armed that had
    * fired as often as `timers` allows.
    */
-  readonly reached: ReadonlyArray<"seconds" | "states" | "timers">
+  readonly boundsReached: ReadonlyArray<"seconds" | "states" | "timers">
 }
 
 /** Some order of messages breaks the property. */
-export class OrderFound extends Data.TaggedError("OrderFound")<{
+export class CounterexampleError extends Data.TaggedError("CounterexampleError")<{
   readonly why: string
   /** The events, step by step. No order with fewer steps breaks the property. */
   readonly schedule: ReadonlyArray<string>
@@ -108,29 +108,37 @@ export class OrderFound extends Data.TaggedError("OrderFound")<{
 const PROGRESS_MS = 1_000
 
 /**
- * Checks `property` in every state that the group can reach, and `atRest` where all messages of
- * correct nodes have arrived. In each state it also checks that no handler throws, and that nodes
- * decide the same commands.
+ * Checks `property` in every state that the group can reach, and `atQuiescence` where all messages
+ * of correct nodes have arrived. In each state it also checks that no handler throws, and that
+ * nodes decide the same commands.
  *
  * Effects in handlers are not supported.
  */
 export const check = <Self, R = never>(
   protocol: Protocol<Self, never>,
   options: Options<Self, R>,
-  property: (group: Group<MethodsOf<Self>>) => Verdict,
-  atRest: (group: Group<MethodsOf<Self>>) => Verdict = () => HOLDS
-): Effect.Effect<Exhausted, OrderFound, Exclude<R, Self>> =>
+  property: (group: GroupState<MethodsOf<Self>>) => Verdict,
+  atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS
+): Effect.Effect<CheckResult, CounterexampleError, Exclude<R, Self>> =>
   Effect.gen(function* () {
-    const { search, texts } = yield* prepare(protocol, options, property, atRest)
-    const { found, states, depth, isComplete, reached } = yield* run(search, options)
-    if (found === undefined) return { states, depth, isComplete, reached }
-    const schedule = found.schedule.map((choice) => texts.step(choice))
+    const { search, texts } = yield* prepare(protocol, options, property, atQuiescence)
+    const { counterexample, states, depth, isComplete, boundsReached } = yield* runSearch(
+      search,
+      options
+    )
+    if (counterexample === undefined) return { states, depth, isComplete, boundsReached }
+    const schedule = counterexample.trace.map((choice) => texts.formatStep(choice))
     const steps = schedule.map((step, i) => `  ${i + 1}. ${step}`)
-    const message = [found.why, "It happens in this order:", ...steps, REMEDY].join("\n")
-    return yield* new OrderFound({ why: found.why, schedule, message })
+    const message = [
+      counterexample.reason,
+      "It happens in this order:",
+      ...steps,
+      EXPLORE_HINT
+    ].join("\n")
+    return yield* new CounterexampleError({ why: counterexample.reason, schedule, message })
   })
 
-const REMEDY = "Exhaustive.explore with the same arguments shows the nodes after each step."
+const EXPLORE_HINT = "ModelChecker.explore with the same arguments shows the nodes after each step."
 
 /**
  * Serves a page on which people choose what happens next, and see the state of each node. It also
@@ -141,49 +149,58 @@ const REMEDY = "Exhaustive.explore with the same arguments shows the nodes after
 export const explore = <Self, R = never>(
   protocol: Protocol<Self, never>,
   options: Options<Self, R> & { readonly port?: number },
-  property: (group: Group<MethodsOf<Self>>) => Verdict = () => HOLDS,
-  atRest: (group: Group<MethodsOf<Self>>) => Verdict = () => HOLDS
+  property: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS,
+  atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict = () => HOLDS
 ): Effect.Effect<string, never, Exclude<R, Self> | Scope> =>
   Effect.gen(function* () {
     const { spec } = protocol
-    const prepared = yield* prepare(protocol, options, property, atRest)
+    const prepared = yield* prepare(protocol, options, property, atQuiescence)
     const { ids, calls, situations, rules, texts } = prepared
-    const exploration = new Exploration(situations, {
+    const exploration = new Explorer(situations, {
       ...rules,
-      texts,
-      places: placesOf(situations, ids, calls.length > 0)
+      formatter: texts,
+      columns: listColumns(situations, ids, calls.length > 0)
     })
     const find = Effect.gen(function* () {
       // The search has tables of its own, so that people can go on meanwhile.
-      const { search } = yield* prepare(protocol, options, property, atRest)
-      const { found, states, isComplete, reached } = yield* run(search, options)
-      if (found !== undefined)
-        return { address: exploration.addressOf([...found.schedule, ...found.untilRest]) }
+      const { search } = yield* prepare(protocol, options, property, atQuiescence)
+      const { counterexample, states, isComplete, boundsReached } = yield* runSearch(
+        search,
+        options
+      )
+      if (counterexample !== undefined)
+        return {
+          address: exploration.toAddress([
+            ...counterexample.trace,
+            ...counterexample.untilQuiescence
+          ])
+        }
       const all = isComplete ? "No order breaks the property in all" : "No violation in"
-      const more = reached.length === 0 ? "" : ` There are more: raise ${reached.join(" and ")}.`
+      const more =
+        boundsReached.length === 0 ? "" : ` There are more: raise ${boundsReached.join(" and ")}.`
       const note = `${all} ${states} situations.${more}`
-      return { page: explorerPage(spec, exploration.view(""), note) }
+      return { page: renderExplorerPage(spec, exploration.view(""), note) }
     })
-    const pageAt = (path: string): Effect.Effect<Answer> =>
-      Effect.sync(() => ({ page: explorerPage(spec, exploration.view(path)) }))
-    return yield* serve(options.port ?? 0, (path) => (path === FIND ? find : pageAt(path)))
+    const pageAt = (path: string): Effect.Effect<PageResponse> =>
+      Effect.sync(() => ({ page: renderExplorerPage(spec, exploration.view(path)) }))
+    return yield* serve(options.port ?? 0, (path) => (path === FIND_PATH ? find : pageAt(path)))
   })
 
 /** Lets a search run to its end, or for so many seconds. */
-const run = (
+const runSearch = (
   search: Search,
-  { seconds = 10, onProgress }: Pick<Options<unknown>, "seconds" | "onProgress">
+  { cpuSecondsMax = 10, onProgress }: Pick<Options<unknown>, "cpuSecondsMax" | "onProgress">
 ) =>
   Effect.gen(function* () {
-    const startMs = cpuMs()
+    const startMs = getCpuMs()
     let toldMs = startMs
     for (const _ of search.run()) {
-      const nowMs = cpuMs()
-      if (nowMs >= startMs + 1000 * seconds) break
+      const nowMs = getCpuMs()
+      if (nowMs >= startMs + 1000 * cpuSecondsMax) break
       if (nowMs >= toldMs + PROGRESS_MS) {
         toldMs = nowMs
-        const { states, depth, waiting } = search
-        onProgress?.({ states, depth, waiting })
+        const { states, depth, frontier } = search
+        onProgress?.({ states, depth, frontier })
       }
       yield* Effect.yieldNow
     }
@@ -193,8 +210,8 @@ const run = (
 const prepare = <Self, R>(
   protocol: Protocol<Self, never>,
   options: Options<Self, R>,
-  property: (group: Group<MethodsOf<Self>>) => Verdict,
-  atRest: (group: Group<MethodsOf<Self>>) => Verdict
+  property: (group: GroupState<MethodsOf<Self>>) => Verdict,
+  atQuiescence: (group: GroupState<MethodsOf<Self>>) => Verdict
 ) =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<R, Self>>()
@@ -202,24 +219,24 @@ const prepare = <Self, R>(
     const { nodes, byzantine, crashes = 0, clock = { stepMs: 0, steps: 0 } } = options
     const { timers = clock.steps === 0 ? 1 : 0 } = options
     const { quorums, learners, agree, allowStalls } = options
-    const { states: statesMax = 20_000_000 } = options
+    const { statesMax = 20_000_000 } = options
     const model = byzantine === undefined && learners === undefined ? "crash" : "byzantine"
     const group = { model, quorums, learners, agree, allowStalls } as const
-    const system = firstSystem(spec, group, nodes)
+    const system = buildInitialSystem(spec, group, nodes)
     const ids = system.members
     const identities = new Identities(spec, ids)
-    const calls = callsOf(spec, options, identities)
-    const programs = programsOf(protocol, options.clients ?? [], context as Context.Context<never>)
+    const calls = makeCalls(spec, options, identities)
+    const programs = toPrograms(protocol, options.clients ?? [], context as Context.Context<never>)
     if (calls.length + programs.length === 0)
       throw new RangeError("nobody calls the group: name at least one request, or a client")
-    const situations = new Situations({
+    const situations = new StateSpace({
       spec,
       system,
       byzantine: byzantine ?? [],
-      mayLie: options.mayLie,
+      byzantineMessages: options.byzantineMessages,
       requests: calls.map(({ request }, i) => ({
         event: { kind: "request", request },
-        to: options.reaches?.(i) ?? ids
+        to: options.recipients?.(i) ?? ids
       })),
       programs,
       identities,
@@ -227,7 +244,10 @@ const prepare = <Self, R>(
       clock,
       timers: (node) => (typeof timers === "number" ? timers : (timers[node - 1] ?? 0))
     })
-    const rules = { property: checkedOn(calls, property), atRest: checkedOn(calls, atRest) }
+    const rules = {
+      property: bindProperty(calls, property),
+      atQuiescence: bindProperty(calls, atQuiescence)
+    }
     const search = new Search(situations, { statesMax, ...rules })
     return {
       ids,
@@ -235,23 +255,23 @@ const prepare = <Self, R>(
       situations,
       search,
       rules,
-      texts: new Texts(spec, identities, situations.events)
+      texts: new TraceFormatter(spec, identities, situations.events)
     }
   })
 
-const callsOf = (
+const makeCalls = (
   spec: ProtocolSpec,
-  { calls = {}, lyingClient = false }: Pick<Options<unknown>, "calls" | "lyingClient">,
+  { calls = {}, byzantineClient = false }: Pick<Options<unknown>, "calls" | "byzantineClient">,
   identities: Identities
 ): ReadonlyArray<Call> => {
   const named = Object.entries<ReadonlyArray<object> | undefined>(calls).flatMap(
-    ([name, inits = []], of) => inits.map((init) => ({ method: methodOf(spec, name), init, of }))
+    ([name, inits = []], of) => inits.map((init) => ({ method: getMethod(spec, name), init, of }))
   )
   return named.map(({ method, init, of }, i) => {
-    const number = lyingClient ? of + 1 : i + 1
-    const at = { session: identities.session(number, method.call), index: 1, ackedBelow: 1 }
+    const number = byzantineClient ? of + 1 : i + 1
+    const at = { session: identities.getSession(number, method.call), index: 1, ackedBelow: 1 }
     const about = { method: methodId(method.fullName), body: method.input.encode(init) }
     const request = { kind: "request", deadlineMs: 0, ...at, ...about } as const
-    return { number, method, request: identities.prove(number, request) }
+    return { number, method, request: identities.signRequest(number, request) }
   })
 }

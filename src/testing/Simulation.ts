@@ -17,21 +17,27 @@ import type { Verdict } from "./linearizability/properties.ts"
 import type { Program } from "./simulator/client/clientProgram.ts"
 import type { CallChoice } from "./simulator/client/randomCalls.ts"
 import { checkRun } from "./simulator/run/checkRun.ts"
-import { Evidence } from "./simulator/run/coverage.ts"
+import { VacuityCheck } from "./simulator/run/coverage.ts"
 import { explain } from "./simulator/run/explain.ts"
-import { keepSeed, keptSeeds } from "./simulator/run/files.ts"
-import { type GroupOptions, groupOptions } from "./simulator/run/groupFile.ts"
+import { loadSeeds, saveSeed } from "./simulator/run/files.ts"
+import { type GroupOptions, loadGroupOptions } from "./simulator/run/groupFile.ts"
 import type { RecoveryBound } from "./simulator/run/recovery.ts"
-import { methodOf, type Run } from "./simulator/run/run.ts"
+import { getMethod, type Run } from "./simulator/run/run.ts"
 import type {
   Faults,
   LearnerOptions,
   NetworkKind,
   SimulateOptions
 } from "./simulator/run/simulateOptions.ts"
-import { cpuMs } from "./simulator/time/cpuMs.ts"
+import { getCpuMs } from "./simulator/time/cpuMs.ts"
 
-export { type Costs, type Fault, type Measured, type MeasureOptions, measure } from "./measure.ts"
+export {
+  type Costs,
+  type Fault,
+  type Measurement,
+  type MeasureOptions,
+  measure
+} from "./measure.ts"
 
 /** Names of the calls of a service that the simulator's clients can make. */
 type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
@@ -39,7 +45,7 @@ type CallName<M> = KeyOf<M, "multiparty"> | KeyOf<M, "unary">
 /** `R`: the services that the programs of clients need. */
 export interface Options<Self, R = never, M = MethodsOf<Self>>
   extends LearnerOptions,
-    Pick<SimulateOptions, "mayWait" | "sites" | "windows" | "highIndexes"> {
+    Pick<SimulateOptions, "allowBlocking" | "sites" | "windows" | "highIndexes"> {
   /** The number of nodes. Required unless `group` is set. */
   readonly nodes?: number
   /**
@@ -66,13 +72,13 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
   /** The seed of the first run; default 1. */
   readonly seed?: number
   /** Starts no run after this many seconds of CPU time; default: all runs. */
-  readonly seconds?: number
+  readonly cpuSecondsMax?: number
   /** Called after each run that has passed. */
-  readonly onProgress?: (soFar: Simulated) => void
+  readonly onProgress?: (soFar: SimulationResult) => void
   /** A folder that keeps the seeds of failed runs. They run first the next time. */
   readonly corpus?: string
   /** The folder for the page that shows a failed run. Default: the system's temporary folder. */
-  readonly diagrams?: string
+  readonly diagramDir?: string
   /** "none": messages are delayed, and nothing else goes wrong. Default "all". */
   readonly faults?: Faults
   /**
@@ -80,7 +86,7 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
    * each receiver. If it is given, also as 0, the fault model of the group is Byzantine. Default: a
    * crash group, or with learners a Byzantine one.
    */
-  readonly byzantine?: number | ReadonlyArray<NodeId> | Byzantine<Self>
+  readonly byzantine?: number | ReadonlyArray<NodeId> | ByzantineOptions<Self>
   /** As in a group file: the faulty nodes that the group survives. Default: as many as can be. */
   readonly f?: number
   /** As in a group file: quorums by name. */
@@ -116,28 +122,28 @@ export interface Options<Self, R = never, M = MethodsOf<Self>>
 }
 
 /** Byzantine nodes that follow a plan, and sign with their own keys. */
-export interface Byzantine<Self> {
+export interface ByzantineOptions<Self> {
   /** Their number, or their ids; default 1. */
   readonly nodes?: number | ReadonlyArray<NodeId>
   /** Handlers for the same service. Default: those of the correct nodes. */
-  readonly runs?: Protocol<Self, never>
+  readonly faultyProtocol?: Protocol<Self, never>
   /** Changes their messages, for example into different ones for each receiver. */
   readonly attack?: Attack
 }
 
 /** A run broke a promise. The message tells what happened, and how to repeat it. */
-export class SimulationFailed extends Data.TaggedError("SimulationFailed")<{
+export class SimulationError extends Data.TaggedError("SimulationError")<{
   readonly seed: number
   /** What went wrong. */
-  readonly why: string
+  readonly reason: string
   readonly message: string
 }> {}
 
 /** The size of a simulation without failures. */
-export interface Simulated {
+export interface SimulationResult {
   readonly runs: number
   /** Calls that were answered, over all runs. */
-  readonly decided: number
+  readonly completed: number
   readonly steps: number
 }
 
@@ -146,50 +152,56 @@ export interface Simulated {
  * correct nodes give the same answers, that each decision reaches all of them, that clients end,
  * and `property`. Effects of entry handlers run synchronously, with the services of the context.
  *
- * Fails with {@link SimulationFailed} at the first run in which a check fails. It also fails if the
+ * Fails with {@link SimulationError} at the first run in which a check fails. It also fails if the
  * runs prove nothing: no answer, no property for the answers, or none of the wanted faults.
  */
 export const check = <Self, R, RC = never>(
   protocol: Protocol<Self, R>,
   options: Options<Self, RC>,
   property?: (run: Run<MethodsOf<Self>>) => Verdict | ReadonlyArray<Verdict>
-): Effect.Effect<Simulated, SimulationFailed, R | Exclude<RC, Self>> =>
+): Effect.Effect<SimulationResult, SimulationError, R | Exclude<RC, Self>> =>
   Effect.gen(function* () {
     const context = yield* Effect.context<R | Exclude<RC, Self>>()
-    const { runs = 100, seed: first = 1, seconds = Number.POSITIVE_INFINITY, corpus } = options
+    const {
+      runs = 100,
+      seed: first = 1,
+      cpuSecondsMax = Number.POSITIVE_INFINITY,
+      corpus
+    } = options
     const { spec } = protocol
-    const base = simulateOptionsOf(protocol, options, context as Context.Context<never>)
-    const evidence = new Evidence(spec, options, property !== undefined)
-    const kept = corpus === undefined ? [] : keptSeeds(corpus, spec.name)
+    const base = toSimulateOptions(protocol, options, context as Context.Context<never>)
+    const evidence = new VacuityCheck(spec, options, property !== undefined)
+    const kept = corpus === undefined ? [] : loadSeeds(corpus, spec.name)
     const seeds = [...kept, ...Array.from({ length: runs }, (_, i) => first + i)]
-    const endMs = cpuMs() + seconds * 1000
+    const endMs = getCpuMs() + cpuSecondsMax * 1000
     for (const seed of seeds) {
-      if (evidence.runs > 0 && cpuMs() >= endMs) break
+      if (evidence.runs > 0 && getCpuMs() >= endMs) break
       const checked = checkRun({ ...base, seed }, property as never)
-      const { run, why } = checked
-      if (why !== undefined) {
-        const failed = { run, why }
-        const explained = explain({ ...base, seed }, failed, property as never, options.diagrams)
-        if (corpus !== undefined) keepSeed(corpus, spec.name, seed, explained.message)
-        return yield* new SimulationFailed({ seed, ...explained })
+      const { run, reason } = checked
+      if (reason !== undefined) {
+        const failed = { run, why: reason }
+        const explained = explain({ ...base, seed }, failed, property as never, options.diagramDir)
+        if (corpus !== undefined) saveSeed(corpus, spec.name, seed, explained.message)
+        return yield* new SimulationError({ seed, ...explained })
       }
       evidence.add(checked)
-      options.onProgress?.(sizeOf(evidence))
+      options.onProgress?.(toResult(evidence))
       // Runs are synchronous, so the check can be interrupted only between two of them.
       yield* Effect.yieldNow
     }
-    const why = evidence.missing()
-    if (why !== undefined) return yield* new SimulationFailed({ seed: first, why, message: why })
-    return sizeOf(evidence)
+    const reason = evidence.findGap()
+    if (reason !== undefined)
+      return yield* new SimulationError({ seed: first, reason, message: reason })
+    return toResult(evidence)
   })
 
-const sizeOf = ({ runs, answered, steps }: Evidence): Simulated => ({
+const toResult = ({ runs, completed, steps }: VacuityCheck): SimulationResult => ({
   runs,
-  decided: answered,
+  completed,
   steps
 })
 
-export const simulateOptionsOf = <Self, R, RC>(
+export const toSimulateOptions = <Self, R, RC>(
   protocol: Protocol<Self, R>,
   options: Options<Self, RC>,
   context: Context.Context<never>
@@ -197,15 +209,15 @@ export const simulateOptionsOf = <Self, R, RC>(
   const { spec } = protocol
   const { nodes = 0, byzantine, clients = [], calls, faults = "all", epochs = 1 } = options
   const { durable = true, leader, transport = "envelopes", limits, f, quorums } = options
-  const { learners, agree, mayWait, mayLag = false, sites, windows } = options
+  const { learners, agree, allowBlocking, mayLag = false, sites, windows } = options
   const isByzantine = byzantine !== undefined || learners !== undefined
   const evil = typeof byzantine === "object" && !("length" in byzantine) ? byzantine : undefined
   const faulty =
     evil === undefined
-      ? (byzantine as Exclude<typeof byzantine, Byzantine<Self>>)
+      ? (byzantine as Exclude<typeof byzantine, ByzantineOptions<Self>>)
       : (evil.nodes ?? 1)
-  const programs = programsOf(protocol, clients, context)
-  const file = fileOptionsOf(options)
+  const programs = toPrograms(protocol, clients, context)
+  const file = readFileOptions(options)
   const tolerated = file?.model === "byzantine" ? file.f : undefined
   return {
     spec,
@@ -223,17 +235,17 @@ export const simulateOptionsOf = <Self, R, RC>(
     learners,
     agree,
     allowStalls: options.allowStalls,
-    mayWait,
+    allowBlocking,
     sites,
     windows,
     highIndexes: options.highIndexes,
     recovery: options.recovery,
-    choices: calls === undefined ? [] : choicesOf(spec, calls),
+    choices: calls === undefined ? [] : encodeCalls(spec, calls),
     network: transport,
-    promises: { totality: !mayLag && "decisions", quorums: false },
+    guarantees: { totality: !mayLag && "decisions", quorums: false },
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     services: context,
-    ...(evil && { byzantineSpec: (evil.runs ?? protocol).spec, attack: evil.attack }),
+    ...(evil && { byzantineSpec: (evil.faultyProtocol ?? protocol).spec, attack: evil.attack }),
     ...file
   }
 }
@@ -250,7 +262,7 @@ const FILE_OPTIONS = [
 ] as const
 
 /** @throws RangeError unless either `group` or `nodes`, but not both, describes the group */
-const fileOptionsOf = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
+const readFileOptions = <Self, RC>(options: Options<Self, RC>): GroupOptions | undefined => {
   if (options.group === undefined) {
     if (options.nodes === undefined) throw new RangeError("missing option: set `nodes` or `group`")
     return undefined
@@ -260,7 +272,7 @@ const fileOptionsOf = <Self, RC>(options: Options<Self, RC>): GroupOptions | und
     throw new RangeError(
       `conflicting options: the group file determines \`${conflict}\`; remove it`
     )
-  const file = groupOptions(options.group)
+  const file = loadGroupOptions(options.group)
   if (file.model === "crash" && options.byzantine !== undefined)
     throw new RangeError('conflicting options: `byzantine` needs "faults": "byzantine" in the file')
   return file
@@ -271,7 +283,7 @@ const fileOptionsOf = <Self, RC>(options: Options<Self, RC>): GroupOptions | und
  * @param clients see {@link Options.clients}
  * @param context the services that they need beside the client of the protocol
  */
-export const programsOf = <Self, R, RC>(
+export const toPrograms = <Self, R, RC>(
   protocol: Protocol<Self, R>,
   clients: ReadonlyArray<Effect.Effect<unknown, unknown, RC>>,
   context: Context.Context<never> = Context.empty()
@@ -285,7 +297,7 @@ export const programsOf = <Self, R, RC>(
  * Encodes the requests in `calls`.
  * @param calls requests by the local name of a method that clients can call
  */
-export const choicesOf = (
+export const encodeCalls = (
   spec: ProtocolSpec,
   calls: { readonly [method: string]: ReadonlyArray<object> | undefined }
 ): ReadonlyArray<CallChoice> => {
@@ -296,7 +308,7 @@ export const choicesOf = (
     for (const name of names) {
       const init = calls[name]?.[i]
       if (init === undefined) continue
-      const method = methodOf(spec, name)
+      const method = getMethod(spec, name)
       choices.push({ method, body: method.input.encode(init) })
     }
   }

@@ -13,20 +13,26 @@ import { Prng } from "../base/prng.ts"
 import { CallTable } from "../client/callTable.ts"
 import type { CallSpec } from "../client/callTypes.ts"
 import type { FaultModel } from "../quorum/FaultModel.ts"
-import { makeSystem, type System } from "../quorum/QuorumSystem.ts"
-import { NodeCore, type NodeCoreOptions } from "../replica/replicaCore.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../quorum/QuorumSystem.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../replica/replicaCore.ts"
 import type { Protocol } from "../runtime/Service.ts"
-import { type Attack, attackedPorts } from "../runtime/server/Attack.ts"
+import { type Attack, makeAttackPorts } from "../runtime/server/Attack.ts"
 import type { ProtocolSpec } from "../server/types/protocol.ts"
 import { encodeMessage } from "../wire/envelope.ts"
-import { sessionKey } from "../wire/messages/laneKey.ts"
+import { makeSessionKey } from "../wire/messages/laneKey.ts"
 import type { ClientMessage, Message, PeerMessage, Reply } from "../wire/messages/message.ts"
 import type { Keyring } from "../wire/signedBytes.ts"
-import { checkSites, Path, placeOf, type Sites, siteOf } from "./simulator/network/sites.ts"
+import {
+  checkSites,
+  findSiteIndex,
+  getNodeSite,
+  type Sites,
+  WanPath
+} from "./simulator/network/sites.ts"
 import { START_MS } from "./simulator/network/world.ts"
-import { isEffect, runEffectIn } from "./simulator/replica/runEffect.ts"
+import { isEffect, makeEffectRunner } from "./simulator/replica/runEffect.ts"
 import { SimProofs } from "./simulator/replica/simProofs.ts"
-import { machineOf, programMachine } from "./simulator/time/effectServices.ts"
+import { makeProgramServices, makeSimServices } from "./simulator/time/effectServices.ts"
 import { VirtualTime } from "./simulator/time/virtualTime.ts"
 
 /** Time that a node needs. It does one thing after the other, so messages wait while it is busy. */
@@ -75,8 +81,8 @@ export interface Fault {
   readonly attack?: Attack
 }
 
-/** A flat record, so that it makes a line of a CSV file. `Load.measure` uses the same names. */
-export interface Measured {
+/** A flat record, so that it makes a line of a CSV file. `Benchmark.run` uses the same names. */
+export interface Measurement {
   readonly opsPerSec: number
   /** Calls that began in the measured time, and were answered. */
   readonly operations: number
@@ -90,7 +96,7 @@ export interface Measured {
   /** Messages of phases, and replies, that nodes sent for one call. */
   readonly messagesPerOp: number
   /** All other messages, in a second. Nodes send them by time, to tell how far they are. */
-  readonly timedMessagesPerSec: number
+  readonly controlMessagesPerSec: number
   /** The time that all nodes together were busy for one call. */
   readonly nodesUsPerOp: number
 }
@@ -103,10 +109,10 @@ export const measure = <Self, R, A, E, RC>(
   protocol: Protocol<Self, R>,
   call: Effect.Effect<A, E, RC>,
   options: MeasureOptions
-): Effect.Effect<Measured, never, R | Exclude<RC, Self>> =>
+): Effect.Effect<Measurement, never, R | Exclude<RC, Self>> =>
   Effect.map(Effect.context<R | Exclude<RC, Self>>(), (context) => {
     const services = context as Context.Context<never>
-    const group = new Group(protocol.spec, options, services)
+    const group = new MeasuredGroup(protocol.spec, options, services)
     const port = {
       system: group.system,
       nodes: () => group.calls.nodes(),
@@ -116,7 +122,7 @@ export const measure = <Self, R, A, E, RC>(
       }
     }
     const client = protocol["~quorate/Protocol"].client(port)
-    const run = Effect.runForkWith(Context.mergeAll(services, client, group.machine))
+    const run = Effect.runForkWith(Context.mergeAll(services, client, group.effectServices))
     return group.measure((done) => {
       run(call as Effect.Effect<A, E>).addObserver((exit) => done(Exit.isSuccess(exit)))
     })
@@ -126,19 +132,19 @@ export const measure = <Self, R, A, E, RC>(
 type Frame = Array<Message>
 const CLIENT = 0
 /** Calls that count have so long to end after the measured time. */
-const AFTER_MS_MAX = 60_000
+const DRAIN_MS_MAX = 60_000
 
-class Group {
-  readonly system: System
+class MeasuredGroup {
+  readonly system: QuorumSystem
   readonly calls: CallTable
-  readonly machine: Context.Context<never>
+  readonly effectServices: Context.Context<never>
   readonly time = new VirtualTime()
   readonly random = new Prng(1)
   readonly options: MeasureOptions
   readonly limits: Limits
-  readonly nodes: ReadonlyArray<Node>
-  readonly signs: SimProofs | undefined
-  private readonly paths = new Map<number, Path>()
+  readonly nodes: ReadonlyArray<MeasuredReplica>
+  readonly proofs: SimProofs | undefined
+  private readonly paths = new Map<number, WanPath>()
   /** All nodes together have done so much. */
   readonly work = { messages: 0, timedMessages: 0, busyMs: 0 }
 
@@ -151,31 +157,33 @@ class Group {
     this.limits = { ...LIMITS, ...options.limits }
     const { time, random, limits } = this
     const ids = Array.from({ length: nodes }, (_, i) => i + 1)
-    this.system = makeSystem(ids, model)
+    this.system = makeQuorumSystem(ids, model)
     const nowMs = this.clock.nowMs
-    this.machine = programMachine(random, nowMs, (run, delayMs = 0) => {
+    this.effectServices = makeProgramServices(random, nowMs, (run, delayMs = 0) => {
       let isCancelled = false
       time.at(time.nowMs + delayMs, () => void (isCancelled || run()))
       return () => {
         isCancelled = true
       }
     })
-    const runEffect = runEffectIn(Context.merge(services, machineOf(random, nowMs)))
-    this.signs = SimProofs.of(spec, ids)
-    const key = this.signs?.clientKey("client", random)
-    this.nodes = ids.map((id) => new Node(id, spec, this, runEffect))
+    const runEffect = makeEffectRunner(Context.merge(services, makeSimServices(random, nowMs)))
+    this.proofs = SimProofs.of(spec, ids)
+    const key = this.proofs?.makeClientKey("client", random)
+    this.nodes = ids.map((id) => new MeasuredReplica(id, spec, this, runEffect))
     this.calls = new CallTable({
       system: this.system,
       limits,
       ports: {
         clock: this.clock,
         sessionKey: (openedMs) =>
-          key === undefined ? sessionKey(openedMs, random.bytes(16)) : key.session(openedMs),
+          key === undefined
+            ? makeSessionKey(openedMs, random.bytes(16))
+            : key.createSession(openedMs),
         random: (below) => random.below(below),
         wake: (atMs) => time.at(Math.max(atMs - START_MS, time.nowMs), () => this.calls.tick()),
         send: (node, message) => {
-          const proven = key === undefined ? message : this.signs!.proven(key, message)
-          this.carry(CLIENT, node, [proven], time.nowMs)
+          const proven = key === undefined ? message : this.proofs!.signRequest(key, message)
+          this.transmit(CLIENT, node, [proven], time.nowMs)
           return true
         }
       }
@@ -191,27 +199,28 @@ class Group {
   readonly clock = { nowMs: () => START_MS + Math.floor(this.time.nowMs) }
 
   /** Takes a frame to its end, in order with earlier ones. */
-  carry(from: NodeId, to: NodeId, frame: Frame, leavesMs: number): void {
-    const arrivesMs = this.arrivalMs(from, to, frame, leavesMs)
+  transmit(from: NodeId, to: NodeId, frame: Frame, leavesMs: number): void {
+    const arrivesMs = this.drawArrivalMs(from, to, frame, leavesMs)
     this.time.at(arrivesMs, () => {
       if (to !== CLIENT) return this.nodes[to - 1]!.receive(from, frame)
       for (const reply of frame) this.calls.onReply(from, reply as Reply)
     })
   }
 
-  private arrivalMs(from: NodeId, to: NodeId, frame: Frame, leavesMs: number): number {
+  private drawArrivalMs(from: NodeId, to: NodeId, frame: Frame, leavesMs: number): number {
     const { sites, site } = this.options
     if (sites === undefined) return leavesMs
     const key = from * (this.nodes.length + 1) + to
-    const place = (end: NodeId) => (end === CLIENT ? placeOf(sites, site) : siteOf(sites, end))
-    const path = this.paths.get(key) ?? new Path(sites, place(from), place(to))
+    const place = (end: NodeId) =>
+      end === CLIENT ? findSiteIndex(sites, site) : getNodeSite(sites, end)
+    const path = this.paths.get(key) ?? new WanPath(sites, place(from), place(to))
     this.paths.set(key, path)
-    const bytes = sites.mbitPerSec || sites.loss ? sizeOf(frame) : 0
+    const bytes = sites.mbitPerSec || sites.loss ? getFrameSize(frame) : 0
     return path.send(bytes, leavesMs, (below) => this.random.below(below))
   }
 
   /** @param start starts a call, and tells later whether it was answered */
-  measure(start: (done: (isAnswered: boolean) => void) => void): Measured {
+  measure(start: (done: (isAnswered: boolean) => void) => void): Measurement {
     const { time } = this
     const { inflight = 64, ratePerSec, warmupSeconds = 1, seconds = 5, fault } = this.options
     const fromMs = warmupSeconds * 1000
@@ -237,9 +246,9 @@ class Group {
       return { ...this.work }
     }
     const [before, after] = [workUntil(fromMs), workUntil(toMs)]
-    while (open > 0 && time.nowMs < toMs + AFTER_MS_MAX && time.next());
+    while (open > 0 && time.nowMs < toMs + DRAIN_MS_MAX && time.next());
     const operations = takenMs.length
-    // As in `Load.measure`, the time of a closed loop is that of its calls.
+    // As in `Benchmark.run`, the time of a closed loop is that of its calls.
     const sumMs = takenMs.reduce((sum, ms) => sum + ms, 0)
     const isClosed = ratePerSec === undefined && sumMs > 0
     const opsPerSec = operations / (isClosed ? sumMs / inflight / 1000 : seconds)
@@ -257,7 +266,7 @@ class Group {
       p999Us: us(0.999 * operations),
       maxUs: us(operations - 1),
       messagesPerOp: perOp("messages"),
-      timedMessagesPerSec: perSec("timedMessages"),
+      controlMessagesPerSec: perSec("timedMessages"),
       nodesUsPerOp: 1000 * perOp("busyMs")
     }
   }
@@ -269,47 +278,50 @@ class Group {
     faulty.core.stop()
     // The others notice once all has arrived that it sent before.
     const closed = (to: NodeId, then: () => void) =>
-      this.time.at(this.arrivalMs(node, to, [], Math.max(faulty.freeMs, this.time.nowMs)), then)
+      this.time.at(
+        this.drawArrivalMs(node, to, [], Math.max(faulty.busyUntilMs, this.time.nowMs)),
+        then
+      )
     closed(CLIENT, () => this.calls.linkDown(node, "its process has ended"))
     for (const { id, core } of this.nodes) if (id !== node) closed(id, () => core.peerDown(node))
   }
 }
 
-const sizeOf = (frame: Frame): number =>
+const getFrameSize = (frame: Frame): number =>
   frame.reduce((bytes, message) => bytes + encodeMessage(message).length, 0)
 
 /** A node that does one thing after the other. */
-class Node {
+class MeasuredReplica {
   readonly id: NodeId
-  readonly core: NodeCore
-  private readonly group: Group
+  readonly core: ReplicaCore
+  private readonly group: MeasuredGroup
   /** What it has to send when this turn ends. */
   private readonly frames = new Map<NodeId, Frame>()
   /** The time that it needs for frames which have arrived. */
-  private owedMs = 0
+  private pendingCostMs = 0
   /** It is busy until then. */
-  freeMs = 0
+  busyUntilMs = 0
   hasFailed = false
 
   constructor(
     id: NodeId,
     spec: ProtocolSpec,
-    group: Group,
-    runEffect: ReturnType<typeof runEffectIn>
+    group: MeasuredGroup,
+    runEffect: ReturnType<typeof makeEffectRunner>
   ) {
     this.id = id
     this.group = group
     const { time, clock, system, random, limits } = group
-    const keyring = group.signs?.keyringOf(id, (then) => time.at(time.nowMs, then))
-    const options: NodeCoreOptions = {
+    const keyring = group.proofs?.makeKeyring(id, (then) => time.at(time.nowMs, then))
+    const options: ReplicaCoreOptions = {
       self: id,
       system,
       protocols: [spec],
       limits,
-      log: undefined,
+      wal: undefined,
       isEffect,
       secret: () => random.bytes(16),
-      ...(keyring && { keyring: this.charged(keyring) }),
+      ...(keyring && { keyring: this.withSignatureCost(keyring) }),
       ports: {
         clock,
         sendToPeer: (peer, message) => this.send(peer, message),
@@ -317,7 +329,7 @@ class Node {
         run: (token, effect) => {
           const result = runEffect(effect)
           if (result === "async") throw new Error("a handler's Effect waits for real time or IO")
-          time.at(time.nowMs, () => this.core.ran(token, result))
+          time.at(time.nowMs, () => this.core.handleEffectResult(token, result))
         },
         interrupt: () => {},
         report: () => {},
@@ -325,10 +337,11 @@ class Node {
           throw new Error(`node ${id} has stopped: ${reason}`)
         },
         wake: () => time.at(time.nowMs, () => this.turn()),
-        wakeAt: (atMs) => time.at(Math.max(atMs - START_MS, time.nowMs), () => this.core.timeUp())
+        wakeAt: (atMs) =>
+          time.at(Math.max(atMs - START_MS, time.nowMs), () => this.core.handleTimer())
       }
     }
-    this.core = new NodeCore({ ...options, ports: this.portsOf(options) })
+    this.core = new ReplicaCore({ ...options, ports: this.makePorts(options) })
     const tick = (): void => {
       this.core.tick()
       time.at(time.nowMs + limits.tickMs, tick)
@@ -336,23 +349,26 @@ class Node {
     time.at((limits.tickMs * id) / system.size, tick)
   }
 
-  private portsOf(options: NodeCoreOptions): NodeCoreOptions["ports"] {
+  private makePorts(options: ReplicaCoreOptions): ReplicaCoreOptions["ports"] {
     const { time } = this.group
     const { node, attack } = this.group.options.fault ?? {}
     if (node !== this.id || attack === undefined) return options.ports
-    return attackedPorts({ ...attack, hasBegun: () => this.hasFailed }, options, (delayMs, send) =>
-      time.at(time.nowMs + delayMs, () => {
-        send()
-        this.turn()
-      })
+    return makeAttackPorts(
+      { ...attack, isActive: () => this.hasFailed },
+      options,
+      (delayMs, send) =>
+        time.at(time.nowMs + delayMs, () => {
+          send()
+          this.turn()
+        })
     )
   }
 
   /** Signatures take time. */
-  private charged({ signer, verifier, ...keyring }: Keyring): Keyring {
+  private withSignatureCost({ signer, verifier, ...keyring }: Keyring): Keyring {
     const { signature: us = 0 } = this.group.options.costUs
     const owe = (signatures: number): void => {
-      this.owedMs += (signatures * us) / 1000
+      this.pendingCostMs += (signatures * us) / 1000
     }
     return {
       ...keyring,
@@ -373,9 +389,9 @@ class Node {
   }
 
   receive(from: NodeId, frame: Frame): void {
-    this.owedMs += this.costMs(frame)
+    this.pendingCostMs += this.computeCostMs(frame)
     for (const message of frame) {
-      if (from === CLIENT) this.core.fromClient(1, message as ClientMessage, "client")
+      if (from === CLIENT) this.core.handleClientMessage(1, message as ClientMessage, "client")
       else this.core.receive(from, message as PeerMessage)
     }
   }
@@ -389,30 +405,30 @@ class Node {
   /** Handles what has arrived. Then the answers leave, one after the other. */
   private turn(): void {
     const { time, work } = this.group
-    if (time.nowMs < this.freeMs) return time.at(this.freeMs, () => this.turn())
+    if (time.nowMs < this.busyUntilMs) return time.at(this.busyUntilMs, () => this.turn())
     this.core.drain()
     const { turn = 0 } = this.group.options.costUs
-    const isIdle = this.owedMs === 0 && this.frames.size === 0
-    let atMs = time.nowMs + this.owedMs + (isIdle ? 0 : turn / 1000)
-    this.owedMs = 0
+    const isIdle = this.pendingCostMs === 0 && this.frames.size === 0
+    let atMs = time.nowMs + this.pendingCostMs + (isIdle ? 0 : turn / 1000)
+    this.pendingCostMs = 0
     for (const [to, frame] of this.frames) {
-      atMs += this.costMs(frame)
+      atMs += this.computeCostMs(frame)
       for (const { kind } of frame)
         work[to === CLIENT || kind === "phase" ? "messages" : "timedMessages"]++
-      this.group.carry(this.id, to, frame, atMs)
+      this.group.transmit(this.id, to, frame, atMs)
     }
     this.frames.clear()
     work.busyMs += atMs - time.nowMs
-    this.freeMs = atMs
+    this.busyUntilMs = atMs
   }
 
-  private costMs(messages: Frame): number {
+  private computeCostMs(messages: Frame): number {
     const { message, frame = 0, vote = 0 } = this.group.options.costUs
-    const votes = vote === 0 ? 0 : this.votesIn(messages)
+    const votes = vote === 0 ? 0 : this.countVotes(messages)
     return (frame + messages.length * message + votes * vote) / 1000
   }
 
-  private votesIn(messages: Frame): number {
+  private countVotes(messages: Frame): number {
     const { size } = this.group.system
     return messages.reduce(
       (sum, it) =>

@@ -3,11 +3,17 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { ErrorCode, ErrorCodeSchema } from "../../gen/quorate/v1/error_pb.ts"
 import { EnvelopeSchema } from "../../gen/quorate/v1/link_pb.ts"
-import { envelope, message, mutate, protobufBytes, protobufOf } from "../../test/support/wire.ts"
+import {
+  arbEnvelope,
+  arbMessage,
+  encodeProtobuf,
+  mutate,
+  toProtobuf
+} from "../../test/support/wire.ts"
 import { ERROR_CODES } from "../base/errorCode.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Prng } from "../base/prng.ts"
-import { DETAIL_BYTES_MAX, decodeMessage, encodeMessage, phaseMessageWire } from "./envelope.ts"
+import { DETAIL_BYTES_MAX, decodeMessage, encodeMessage, encodePhaseMessage } from "./envelope.ts"
 import { SESSION_BYTES } from "./messages/laneKey.ts"
 import type { Message, PhaseMessage, Reply } from "./messages/message.ts"
 
@@ -25,8 +31,8 @@ const CANCEL = bytesOf(0x08, 7, LANE, 0x28, 1)
 describe("the envelope codec", () => {
   it("writes the bytes that protobuf-es writes", () => {
     fc.assert(
-      fc.property(message, (m) => {
-        expect(encodeMessage(m)).toEqual(protobufBytes(m))
+      fc.property(arbMessage, (m) => {
+        expect(encodeMessage(m)).toEqual(encodeProtobuf(m))
       }),
       { numRuns: 400 }
     )
@@ -34,7 +40,7 @@ describe("the envelope codec", () => {
 
   it("reads back what it wrote, wherever it stands, and nothing around it", () => {
     fc.assert(
-      fc.property(message, fc.uint8Array({ maxLength: 30 }), (m, around) => {
+      fc.property(arbMessage, fc.uint8Array({ maxLength: 30 }), (m, around) => {
         const bytes = encodeMessage(m)
         const { wire, ...plain } = m as PhaseMessage
         const chunk = bytesOf(around, bytes, around)
@@ -54,7 +60,7 @@ describe("the envelope codec", () => {
   })
 
   it("encodes a phase message once", () => {
-    const { trace: _, ...phaseMessage }: PhaseMessage = fc.sample(envelope, {
+    const { trace: _, ...phaseMessage }: PhaseMessage = fc.sample(arbEnvelope, {
       seed: 1,
       numRuns: 1
     })[0]!
@@ -65,7 +71,7 @@ describe("the envelope codec", () => {
 
   it("adds a trace without changing the kept bytes", () => {
     const trace = new Uint8Array(25).fill(7)
-    const { trace: _, ...phaseMessage }: PhaseMessage = fc.sample(envelope, {
+    const { trace: _, ...phaseMessage }: PhaseMessage = fc.sample(arbEnvelope, {
       seed: 1,
       numRuns: 1
     })[0]!
@@ -74,7 +80,7 @@ describe("the envelope codec", () => {
     expect(traced.length).toBe(plain.length + 28)
     expect(traced.subarray(0, plain.length)).toEqual(plain)
     expect(decode(traced)).toEqual({ ...decode(plain), trace })
-    expect(phaseMessageWire({ ...phaseMessage, trace })).toBe(plain)
+    expect(encodePhaseMessage({ ...phaseMessage, trace })).toBe(plain)
   })
 
   it("cuts a long detail between two characters", () => {
@@ -95,7 +101,7 @@ describe("the envelope codec", () => {
 
 describe("bodies", () => {
   const body = (length: number): PhaseMessage => ({
-    ...fc.sample(envelope, { seed: 2, numRuns: 1 })[0]!,
+    ...fc.sample(arbEnvelope, { seed: 2, numRuns: 1 })[0]!,
     body: new Uint8Array(length).fill(5)
   })
   const replyOf = (length: number): Reply => {
@@ -212,7 +218,7 @@ describe("an envelope is accepted when", () => {
 describe("random and mutated envelopes", () => {
   it("never throw, and mean the same to protobuf-es if they are accepted", () => {
     const prng = new Prng(7)
-    const valid = fc.sample(message, { seed: 7, numRuns: 200 }).map(protobufBytes)
+    const valid = fc.sample(arbMessage, { seed: 7, numRuns: 200 }).map(encodeProtobuf)
     const small = valid.filter((bytes) => bytes.length < 400)
     let received = 0
     for (let i = 0; i < 100_000; i++) {
@@ -227,12 +233,12 @@ describe("random and mutated envelopes", () => {
   })
 })
 
-const meaning = (m: Message): Uint8Array => toBinary(EnvelopeSchema, protobufOf(m))
+const meaning = (m: Message): Uint8Array => toBinary(EnvelopeSchema, toProtobuf(m))
 
 /** As protobuf-es reads `bytes`, without the fields that the kind does not use. */
 const protobufMeaning = (bytes: Uint8Array, read: Message): Uint8Array => {
   const theirs = fromBinary(EnvelopeSchema, bytes)
-  const ours = protobufOf(read)
+  const ours = toProtobuf(read)
   const used: Record<Message["kind"], ReadonlyArray<keyof typeof ours>> = {
     phase: ["sequence", "lane", "index", "method", "round", "acknowledgedBelow", "body"],
     retransmit: ["sequence"],

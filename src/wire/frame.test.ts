@@ -2,8 +2,8 @@ import { fromBinary } from "@bufbuild/protobuf"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { FrameSchema } from "../../gen/quorate/v1/link_pb.ts"
-import { frame, frameProtobufBytes } from "../../test/support/frames.ts"
-import { goodbye, hello, mutate } from "../../test/support/wire.ts"
+import { arbFrame, encodeFrameProtobuf } from "../../test/support/frames.ts"
+import { arbGoodbye, arbHello, mutate } from "../../test/support/wire.ts"
 import { LIMITS } from "../base/limits.ts"
 import { Prng } from "../base/prng.ts"
 import { decodeFrame, encodeFrame, type Frame } from "./frame.ts"
@@ -14,12 +14,12 @@ const sample = <T>(arbitrary: fc.Arbitrary<T>): T =>
 const ofOpen: Frame = {
   sequence: 1,
   credit: 0,
-  content: { kind: "open", channel: 1, hello: sample(hello) }
+  content: { kind: "open", channel: 1, hello: sample(arbHello) }
 }
 const ofGoodbye: Frame = {
   sequence: 2,
   credit: 0,
-  content: { kind: "goodbye", channel: 0, goodbye: sample(goodbye) }
+  content: { kind: "goodbye", channel: 0, goodbye: sample(arbGoodbye) }
 }
 const messages = (...list: ReadonlyArray<Message>): Frame => ({
   sequence: 3,
@@ -33,9 +33,9 @@ const join = (...parts: ReadonlyArray<Uint8Array | ReadonlyArray<number>>): Uint
 describe("the frame codec", () => {
   it("writes the bytes that protobuf-es writes, and reads them back", () => {
     fc.assert(
-      fc.property(frame, (f) => {
+      fc.property(arbFrame, (f) => {
         const bytes = encodeFrame(f)
-        expect(bytes).toEqual(frameProtobufBytes(f))
+        expect(bytes).toEqual(encodeFrameProtobuf(f))
         expect(decodeFrame(bytes)).toEqual(withoutWire(f))
       }),
       { numRuns: 300 }
@@ -117,7 +117,7 @@ describe("a frame is refused when", () => {
 describe("random and mutated frames", () => {
   it("never throw, and mean the same to protobuf-es if they are accepted", () => {
     const prng = new Prng(11)
-    const valid = fc.sample(frame, { seed: 11, numRuns: 300 }).map(frameProtobufBytes)
+    const valid = fc.sample(arbFrame, { seed: 11, numRuns: 300 }).map(encodeFrameProtobuf)
     const small = valid.filter((bytes) => bytes.length < 1000)
     let received = 0
     for (let i = 0; i < 60_000; i++) {

@@ -73,17 +73,17 @@ export const encodeFrame = ({ sequence, credit, content }: Frame): Uint8Array =>
   writeHeader(scratch, sequence, channel, credit)
   switch (content.kind) {
     case "handshake":
-      if (content.parts.hello !== undefined) block(TAG.hello, content.parts.hello)
-      if (content.parts.proof !== undefined) block(TAG.proof, content.parts.proof)
+      if (content.parts.hello !== undefined) writeBytesField(TAG.hello, content.parts.hello)
+      if (content.parts.proof !== undefined) writeBytesField(TAG.proof, content.parts.proof)
       break
     case "open":
-      block(TAG.open, encodeHello(content.hello))
+      writeBytesField(TAG.open, encodeHello(content.hello))
       break
     case "goodbye":
-      block(TAG.goodbye, encodeGoodbye(content.goodbye))
+      writeBytesField(TAG.goodbye, encodeGoodbye(content.goodbye))
       break
     case "fragment":
-      block(TAG.fragment, content.bytes)
+      writeBytesField(TAG.fragment, content.bytes)
       if (content.left === 0) break
       scratch.reserve(9)
       scratch.byte(TAG.fragmentLeft)
@@ -112,7 +112,7 @@ export const writeHeader = (
   writer.uint(credit)
 }
 
-const block = (tag: number, bytes: Uint8Array): void => {
+const writeBytesField = (tag: number, bytes: Uint8Array): void => {
   scratch.reserve(bytes.length + 5)
   scratch.byte(tag)
   scratch.block(bytes)
@@ -129,7 +129,7 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
   let [sequence, channel, credit, left] = [0, LINK_CHANNEL, 0, 0]
   let blocks: Map<number, Uint8Array> | undefined
   const messages: Array<Message> = []
-  while (reader.more) {
+  while (reader.hasMore) {
     const tag = reader.tag()
     if (tag === TAG.envelope) {
       const message = readMessage(reader, options)
@@ -152,12 +152,12 @@ export const decodeFrame = (bytes: Uint8Array, limits: Limits = LIMITS): Frame |
     blocks === undefined && !ofLink
       ? { kind: "messages", channel, messages }
       : blocks && messages.length === 0
-        ? contentOf(channel, blocks, left)
+        ? decodeContent(channel, blocks, left)
         : undefined
   return content && { sequence, credit, content }
 }
 
-const contentOf = (
+const decodeContent = (
   channel: number,
   blocks: ReadonlyMap<number, Uint8Array>,
   left: number
@@ -224,10 +224,10 @@ export const decodePacket = (bytes: Uint8Array): Packet | undefined => {
   reader.set(bytes, 0, bytes.length)
   if (reader.byte() !== PACKET_FRAME_FIELD) return undefined
   const frame = reader.view(reader.blockLength(bytes.length))
-  if (!reader.more) return reader.ok ? { frame } : undefined
+  if (!reader.hasMore) return reader.ok ? { frame } : undefined
   if (reader.byte() !== PACKET_TAG_FIELD || reader.blockLength(TAG_BYTES) !== TAG_BYTES) {
     return undefined
   }
   const tag = reader.view(TAG_BYTES)
-  return reader.more ? undefined : { frame, tag }
+  return reader.hasMore ? undefined : { frame, tag }
 }

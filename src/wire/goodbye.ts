@@ -1,7 +1,7 @@
 /** `quorate.v1.Goodbye`. */
 import { NO_BYTES } from "../base/bytes.ts"
-import { type ErrorCode, errorCodeNumber, errorCodeOf } from "../base/errorCode.ts"
-import { utf8Cut } from "../base/utf8.ts"
+import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../base/errorCode.ts"
+import { truncateUtf8 } from "../base/utf8.ts"
 import { decodeFields, encodeFields, TEXT_BYTES_MAX } from "./smallMessageCodec.ts"
 
 /** Why a link or channel was refused or closed. `detail` says what happened, and what to do. */
@@ -25,15 +25,15 @@ export const encodeGoodbye = ({
   recovered
 }: Goodbye): Uint8Array =>
   encodeFields(ABSENT, {
-    code: errorCodeNumber(code),
-    detail: utf8Cut(detail, TEXT_BYTES_MAX),
+    code: toErrorNumber(code),
+    detail: truncateUtf8(detail, TEXT_BYTES_MAX),
     nextEpoch: nextEpoch.length > NEXT_EPOCH_BYTES_MAX ? NO_BYTES : nextEpoch,
     recovered: recovered === true ? 1 : 0
   })
 
 export const decodeGoodbye = (bytes: Uint8Array): Goodbye | undefined => {
   const found = decodeFields(ABSENT, bytes, NEXT_EPOCH_BYTES_MAX)
-  const code = found && errorCodeOf(found.code)
+  const code = found && fromErrorNumber(found.code)
   if (code === undefined) return undefined
   const { detail, nextEpoch, recovered } = found!
   return {

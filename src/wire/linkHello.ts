@@ -10,10 +10,10 @@ import { decodeFields, encodeFields } from "./smallMessageCodec.ts"
  * How a link is protected. `plaintext`: not at all. `encrypted`: both hosts prove who they are, and
  * nobody else can read, change, repeat or drop a frame.
  */
-export type LinkStrength = "plaintext" | "encrypted"
+export type SecurityLevel = "plaintext" | "encrypted"
 
 /** On the wire a strength is its place here, from 1 on. */
-export const STRENGTHS: ReadonlyArray<LinkStrength> = ["plaintext", "encrypted"]
+export const SECURITY_LEVELS: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
 
 export const LINK_NONCE_BYTES = 32
 const MAC_BYTES = 32
@@ -24,7 +24,7 @@ const VERSIONS_MAX = 16
 
 export interface LinkHello {
   readonly version: number
-  readonly strength: LinkStrength
+  readonly strength: SecurityLevel
   /** 32 bytes each, or none on a plaintext link. */
   readonly hostKey: Uint8Array
   readonly nonce: Uint8Array
@@ -67,13 +67,13 @@ const isWellFormed = (h: LinkHello): boolean => {
 
 export const encodeLinkHello = (hello: LinkHello): Uint8Array => {
   assert(isWellFormed(hello), "this side's hello is well formed")
-  const strength = 1 + STRENGTHS.indexOf(hello.strength)
+  const strength = 1 + SECURITY_LEVELS.indexOf(hello.strength)
   return encodeFields(NO_HELLO, { ...hello, strength, versions: packed(hello.versions) })
 }
 
 export const decodeLinkHello = (bytes: Uint8Array): LinkHello | undefined => {
   const found = bytes.length <= MESSAGE_BYTES_MAX ? decodeFields(NO_HELLO, bytes) : undefined
-  const strength = found && STRENGTHS[found.strength - 1]
+  const strength = found && SECURITY_LEVELS[found.strength - 1]
   const versions = found && unpacked(found.versions)
   if (strength === undefined || versions === undefined) return undefined
   const hello = { ...found!, strength, versions }
@@ -90,7 +90,7 @@ const unpacked = (bytes: Uint8Array): ReadonlyArray<number> | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   const numbers: Array<number> = []
-  while (reader.more) numbers.push(reader.uint())
+  while (reader.hasMore) numbers.push(reader.uint())
   return reader.ok ? numbers : undefined
 }
 

@@ -1,30 +1,30 @@
 /** One signature covers many messages, and nothing else. */
 import { describe, expect, it } from "vitest"
-import { asciiBytes, joinBytes } from "../base/bytes.ts"
+import { concatBytes, encodeAscii } from "../base/bytes.ts"
 import { makeSigner, verify } from "../platform-node/keys/nodeKeys.ts"
 import {
+  BATCH_SIZE_MAX,
+  buildMerkleBatch,
   isSignature,
-  rootOf,
   SIGNATURE_BYTES,
-  SIGNED_TOGETHER_MAX,
-  signatureTree
+  toRootJob
 } from "./merkleBatch.ts"
 
 const signer = makeSigner()
 const { publicKey: key } = signer
 const messagesOf = (count: number) =>
-  Array.from({ length: count }, (_, i) => asciiBytes(`message ${i}`))
+  Array.from({ length: count }, (_, i) => encodeAscii(`message ${i}`))
 const signed = (messages: ReadonlyArray<Uint8Array>) => {
-  const tree = signatureTree(messages)
+  const tree = buildMerkleBatch(messages)
   return tree.signatures(signer.sign(tree.root))
 }
 const isValid = (message: Uint8Array, signature: Uint8Array): boolean => {
-  const root = rootOf({ key, message, signature })
+  const root = toRootJob({ key, message, signature })
   return verify(key, root.message, root.signature)
 }
 
 describe("a signature tree", () => {
-  it.each([1, 2, 3, 5, 8, 100, SIGNED_TOGETHER_MAX])("of %i messages signs each", (count) => {
+  it.each([1, 2, 3, 5, 8, 100, BATCH_SIZE_MAX])("of %i messages signs each", (count) => {
     const messages = messagesOf(count)
     const signatures = signed(messages)
     expect(signatures.length).toBe(count)
@@ -41,8 +41,11 @@ describe("a signature tree", () => {
     const messages = messagesOf(6)
     const [first, second] = signed(messages)
     expect(isValid(messages[1]!, first!)).toBe(false)
-    expect(isValid(asciiBytes("message 6"), first!)).toBe(false)
-    const moved = joinBytes(first!.subarray(0, SIGNATURE_BYTES), second!.subarray(SIGNATURE_BYTES))
+    expect(isValid(encodeAscii("message 6"), first!)).toBe(false)
+    const moved = concatBytes(
+      first!.subarray(0, SIGNATURE_BYTES),
+      second!.subarray(SIGNATURE_BYTES)
+    )
     expect(isValid(messages[0]!, moved)).toBe(false)
     expect(isValid(messages[0]!, first!.subarray(0, SIGNATURE_BYTES))).toBe(false)
   })

@@ -1,13 +1,13 @@
 /** docs/PROTOCOL.md 15: the signed bytes, with the key of RFC 8032, 7.1, test 1. */
 import { createPrivateKey } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { vectorsOf } from "../../test/support/vectors.ts"
-import { readSigner, verify } from "../platform-node/keys/nodeKeys.ts"
-import { signatureTree } from "./merkleBatch.ts"
-import { laneBytes, sessionKey } from "./messages/laneKey.ts"
+import { readTestVectors } from "../../test/support/vectors.ts"
+import { parseSigner, verify } from "../platform-node/keys/nodeKeys.ts"
+import { buildMerkleBatch } from "./merkleBatch.ts"
+import { encodeLane, makeSessionKey } from "./messages/laneKey.ts"
 import { methodId } from "./messages/message.ts"
-import { nameOf } from "./messages/signedMessage.ts"
-import { opens, phasePreimage, requestPreimage, sessionDigest } from "./signedBytes.ts"
+import { digestMessage } from "./messages/signedMessage.ts"
+import { computeSessionDigest, ownsSession, phasePreimage, requestPreimage } from "./signedBytes.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"))
@@ -20,18 +20,18 @@ const key = createPrivateKey({
   format: "der",
   type: "pkcs8"
 })
-const signer = readSigner(key.export({ type: "pkcs8", format: "pem" }).toString())!
+const signer = parseSigner(key.export({ type: "pkcs8", format: "pem" }).toString())!
 const scope = { digest: new Uint8Array(32).fill(0xd1), epoch: 0 }
 const body = bytesOf("0a0161")
 const nonce = new Uint8Array(16).fill(0x5e)
 const OPENED_MS = 1_764_000_000_000
-const digest = sessionDigest(signer.publicKey, scope.digest, nonce, OPENED_MS)
-const session = sessionKey(OPENED_MS, digest)
+const digest = computeSessionDigest(signer.publicKey, scope.digest, nonce, OPENED_MS)
+const session = makeSessionKey(OPENED_MS, digest)
 const method = methodId("kv.v1.Store/Get")
 const phaseMessage = { lane: "slots", index: 7, method, round: 2, author: 3, body }
 const message = phasePreimage(scope, phaseMessage)
 const request = requestPreimage(scope, { session, index: 1, method, body })
-const tree = signatureTree([message, request])
+const tree = buildMerkleBatch([message, request])
 
 describe("the vectors of the protocol page", () => {
   it("are the output of this code", () => {
@@ -40,21 +40,21 @@ describe("the vectors of the protocol page", () => {
       "public key": hex(signer.publicKey),
       "preimage of the phase message": hex(message),
       "signature of the phase message": hex(signer.sign(message)),
-      "name of the phase message": hex(nameOf(phaseMessage)),
-      session: hex(laneBytes(session)),
+      "name of the phase message": hex(digestMessage(phaseMessage)),
+      session: hex(encodeLane(session)),
       "preimage of the request": hex(request),
       "signature of the request": hex(signer.sign(request)),
       "branch over both": hex(tree.root),
       "signature of the phase message under it": hex(tree.signatures(signer.sign(tree.root))[0]!)
     }
-    expect(vectorsOf("15.")).toEqual(made)
+    expect(readTestVectors("15.")).toEqual(made)
   })
 
   it("verify, and bind the session to the key", () => {
     expect(verify(signer.publicKey, message, signer.sign(message))).toBe(true)
     expect(verify(signer.publicKey, request, signer.sign(message))).toBe(false)
-    expect(opens(scope, session, signer.publicKey, nonce)).toBe(true)
-    expect(opens(scope, session, new Uint8Array(32), nonce)).toBe(false)
+    expect(ownsSession(scope, session, signer.publicKey, nonce)).toBe(true)
+    expect(ownsSession(scope, session, new Uint8Array(32), nonce)).toBe(false)
   })
 })
 

@@ -3,7 +3,7 @@
  * test vectors.
  */
 
-import { asciiBytes, bigEndian, bytesEqual, joinBytes } from "../base/bytes.ts"
+import { bytesEqual, concatBytes, encodeAscii, toBigEndian } from "../base/bytes.ts"
 import { isSmallOrder } from "../base/ed25519.ts"
 import type { NodeId } from "../base/NodeId.ts"
 import type { Signer, Verifier, VerifyJob } from "../base/ports.ts"
@@ -11,23 +11,28 @@ import { sha256 } from "../base/sha256.ts"
 import { encoder } from "../base/utf8.ts"
 import { isSignature } from "./merkleBatch.ts"
 import {
-  isLastSession,
+  decodeLane,
+  encodeLane,
+  getOpenedMs,
   isSession,
-  type LaneKey,
-  laneBytes,
-  laneOfBytes,
-  openedMs
+  isStopSignSession,
+  type LaneKey
 } from "./messages/laneKey.ts"
 import type { Request } from "./messages/message.ts"
 import type { Evidence } from "./messages/signedMessage.ts"
-import { messagesIn, type Proof, type Signed, signedFields } from "./messages/signedMessage.ts"
+import {
+  encodeSignedFields,
+  type Proof,
+  type SignedFields,
+  unpackProof
+} from "./messages/signedMessage.ts"
 
 export const KEY_BYTES = 32
 export const NONCE_BYTES = 16
 const SESSION_DIGEST_BYTES = 16
 
 /** The group and epoch for which something is signed. */
-export interface Scope {
+export interface SigningScope {
   /** The group's digest, 32 bytes. */
   readonly digest: Uint8Array
   readonly epoch: number
@@ -35,40 +40,43 @@ export interface Scope {
 
 /** The keys of a group, as one of its nodes uses them. */
 export interface Keyring {
-  readonly scope: Scope
+  readonly scope: SigningScope
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
   readonly signer: Signer
   readonly verifier: Verifier
 }
 
 /** No tag is a prefix of another one, so that no signature is valid for two kinds of message. */
-const PHASE_MESSAGE = asciiBytes("quorate-phase-message/1")
-const REQUEST = asciiBytes("quorate-request/1")
-const ANNOUNCEMENT = asciiBytes("quorate-announcement/1")
+const PHASE_MESSAGE = encodeAscii("quorate-phase-message/1")
+const REQUEST = encodeAscii("quorate-request/1")
+const ANNOUNCEMENT = encodeAscii("quorate-announcement/1")
 
 /** Covers no epoch, because a member keeps its address when the membership changes. */
 export const announcementPreimage = (group: string, address: string): Uint8Array =>
-  joinBytes(ANNOUNCEMENT, encoder.encode(` ${group} ${address}`))
+  concatBytes(ANNOUNCEMENT, encoder.encode(` ${group} ${address}`))
 
-export const phasePreimage = (scope: Scope, message: Omit<Signed, "signature">): Uint8Array =>
-  joinBytes(PHASE_MESSAGE, scope.digest, bigEndian(scope.epoch, 8), signedFields(message))
+export const phasePreimage = (
+  scope: SigningScope,
+  message: Omit<SignedFields, "signature">
+): Uint8Array =>
+  concatBytes(PHASE_MESSAGE, scope.digest, toBigEndian(scope.epoch, 8), encodeSignedFields(message))
 
 export const requestPreimage = (
-  scope: Scope,
+  scope: SigningScope,
   request: Pick<Request, "session" | "index" | "method" | "body">
 ): Uint8Array =>
-  joinBytes(
+  concatBytes(
     REQUEST,
     scope.digest,
-    bigEndian(scope.epoch, 8),
-    laneBytes(request.session),
-    bigEndian(request.index, 8),
-    bigEndian(request.method, 4),
+    toBigEndian(scope.epoch, 8),
+    encodeLane(request.session),
+    toBigEndian(request.index, 8),
+    toBigEndian(request.method, 4),
     request.body
   )
 
 /** Binds a session to the key of its client: no other key gives the same 16 bytes. */
-export const sessionDigest = (
+export const computeSessionDigest = (
   clientKey: Uint8Array,
   group: Uint8Array,
   nonce: Uint8Array,
@@ -76,77 +84,80 @@ export const sessionDigest = (
 ): Uint8Array => {
   const opened = new Uint8Array(8)
   new DataView(opened.buffer).setFloat64(0, openedAtMs)
-  return sha256(joinBytes(clientKey, group, nonce, opened)).subarray(0, SESSION_DIGEST_BYTES)
+  return sha256(concatBytes(clientKey, group, nonce, opened)).subarray(0, SESSION_DIGEST_BYTES)
 }
 
-const PLAIN_CLIENTS = asciiBytes("quorate-plain-clients/1")
+const ANONYMOUS_CLIENTS = encodeAscii("quorate-plain-clients/1")
 
 /**
  * Stands for the key of the plain clients whose calls a member brings. So their sessions belong to
  * the member, which cannot call in those of others.
  */
-export const plainClientsKey = (memberKey: Uint8Array): Uint8Array =>
-  sha256(joinBytes(PLAIN_CLIENTS, memberKey))
+export const deriveAnonymousKey = (memberKey: Uint8Array): Uint8Array =>
+  sha256(concatBytes(ANONYMOUS_CLIENTS, memberKey))
 
 /** Returns true if the client with this key opened the session. */
-export const opens = (
-  scope: Scope,
+export const ownsSession = (
+  scope: SigningScope,
   session: LaneKey,
   clientKey: Uint8Array,
   nonce: Uint8Array
 ): boolean => {
   if (clientKey.length !== KEY_BYTES || nonce.length !== NONCE_BYTES) return false
   if (!isSession(session)) return false
-  const digest = sessionDigest(clientKey, scope.digest, nonce, openedMs(session))
-  return bytesEqual(laneBytes(session).subarray(-SESSION_DIGEST_BYTES), digest)
+  const digest = computeSessionDigest(clientKey, scope.digest, nonce, getOpenedMs(session))
+  return bytesEqual(encodeLane(session).subarray(-SESSION_DIGEST_BYTES), digest)
 }
 
 export interface GroupKeys extends Pick<Keyring, "scope" | "keys"> {
-  /** A faster {@link opens}. */
-  readonly opens?: typeof opens
+  /** A faster {@link ownsSession}. */
+  readonly ownsSession?: typeof ownsSession
 }
 /** Signatures that must all be valid, or `undefined` if the proof is invalid without them. */
 type Jobs = ReadonlyArray<VerifyJob> | undefined
 
-export const proofJobs = (group: GroupKeys, proof: Proof): Jobs => {
+export const makeProofJobs = (group: GroupKeys, proof: Proof): Jobs => {
   if (proof.kind === "request") {
     const { clientKey: key, nonce, signature } = proof
-    const session = laneOfBytes(proof.session)
-    if (isSession(session) && isLastSession(session))
+    const session = decodeLane(proof.session)
+    if (isSession(session) && isStopSignSession(session))
       return key.length + nonce.length + signature.length + proof.body.length === 0 ? [] : undefined
-    if (!(group.opens ?? opens)(group.scope, session, key, nonce)) return undefined
-    const job = jobOf(key, signature, () => requestPreimage(group.scope, { ...proof, session }))
+    if (!(group.ownsSession ?? ownsSession)(group.scope, session, key, nonce)) return undefined
+    const job = makeJob(key, signature, () => requestPreimage(group.scope, { ...proof, session }))
     return job && [job]
   }
-  const messages = messagesIn(proof)
+  const messages = unpackProof(proof)
   const authors = new Set(messages?.map(({ author }) => author))
-  return authors.size === messages?.length ? phaseJobs(group, messages) : undefined
+  return authors.size === messages?.length ? makePhaseJobs(group, messages) : undefined
 }
 
 /** Two values of one author for one place convince everybody that it equivocated. */
-export const evidenceJobs = (
+export const makeEvidenceJobs = (
   group: GroupKeys,
   { first, second, signatures, ...place }: Evidence
 ): Jobs => {
   if (signatures === undefined || bytesEqual(first, second)) return undefined
-  return phaseJobs(group, [
+  return makePhaseJobs(group, [
     { ...place, body: first, signature: signatures[0] },
     { ...place, body: second, signature: signatures[1] }
   ])
 }
 
-const phaseJobs = (group: GroupKeys, messages: ReadonlyArray<Signed>): Jobs => {
-  const jobs = messages.map((message) => phaseJob(group, message))
+const makePhaseJobs = (group: GroupKeys, messages: ReadonlyArray<SignedFields>): Jobs => {
+  const jobs = messages.map((message) => makePhaseJob(group, message))
   return jobs.every((job) => job !== undefined) ? jobs : undefined
 }
 
-export const phaseJob = ({ scope, keys }: GroupKeys, message: Signed): VerifyJob | undefined => {
+export const makePhaseJob = (
+  { scope, keys }: GroupKeys,
+  message: SignedFields
+): VerifyJob | undefined => {
   const key = keys.get(message.author)
   if (key === undefined || message.lane.length > 255) return undefined
-  return jobOf(key, message.signature, () => phasePreimage(scope, message))
+  return makeJob(key, message.signature, () => phasePreimage(scope, message))
 }
 
-const jobOf = (
+const makeJob = (
   key: Uint8Array,
   signature: Uint8Array,
   preimage: () => Uint8Array

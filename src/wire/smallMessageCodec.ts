@@ -35,7 +35,7 @@ export const decodeFields = <T extends object>(
   reader.set(bytes, 0, bytes.length)
   const names = Object.keys(absent)
   const message = { ...absent } as Record<string, Value>
-  while (reader.more) {
+  while (reader.hasMore) {
     const tag = reader.tag()
     const name = names[(tag >>> 3) - 1]
     const type = name && typeof message[name]

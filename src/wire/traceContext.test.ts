@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
 import {
+  encodeTraceContext,
+  formatTraceparent,
+  getSpanId,
+  getTraceId,
   isTraced,
-  readTraceparent,
-  spanIdOf,
-  traceContext,
-  traceIdOf,
-  traceparent
+  parseTraceparent
 } from "./traceContext.ts"
 
 const [traceId, spanId] = ["0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"]
@@ -13,15 +13,15 @@ const HEADER = `00-${traceId}-${spanId}-01`
 
 describe("the context of a trace", () => {
   it("survives the header", () => {
-    const context = readTraceparent(HEADER)!
+    const context = parseTraceparent(HEADER)!
     expect(context).toHaveLength(25)
-    expect([traceIdOf(context), spanIdOf(context)]).toEqual([traceId, spanId])
-    expect(context).toEqual(traceContext({ traceId, spanId }))
-    expect(traceparent(context)).toBe(HEADER)
+    expect([getTraceId(context), getSpanId(context)]).toEqual([traceId, spanId])
+    expect(context).toEqual(encodeTraceContext({ traceId, spanId }))
+    expect(formatTraceparent(context)).toBe(HEADER)
   })
 
   it("of a later version is read as far as this version knows it", () => {
-    expect(readTraceparent(`cc-${traceId}-${spanId}-03-what-comes-later`)?.[24]).toBe(3)
+    expect(parseTraceparent(`cc-${traceId}-${spanId}-03-what-comes-later`)?.[24]).toBe(3)
   })
 
   it.each([
@@ -36,12 +36,12 @@ describe("the context of a trace", () => {
     undefined,
     [HEADER, HEADER]
   ])("is not accepted from %j", (header) => {
-    expect(readTraceparent(header)).toBeUndefined()
+    expect(parseTraceparent(header)).toBeUndefined()
   })
 
   it("is not made from ids that W3C does not allow", () => {
-    expect(traceContext({ traceId: "span-1", spanId })).toBeUndefined()
-    expect(traceContext({ traceId: "0".repeat(32), spanId })).toBeUndefined()
+    expect(encodeTraceContext({ traceId: "span-1", spanId })).toBeUndefined()
+    expect(encodeTraceContext({ traceId: "0".repeat(32), spanId })).toBeUndefined()
     expect(isTraced(new Uint8Array(24).fill(1))).toBe(false)
   })
 })

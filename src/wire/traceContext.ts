@@ -2,7 +2,7 @@
  * The trace of a call as 25 bytes: the id of the trace (16), the id of the previous span (8), and
  * flags (1). @source https://www.w3.org/TR/trace-context, "traceparent"
  */
-import { bytesOfHex, hexOf } from "../base/bytes.ts"
+import { fromHex, toHex } from "../base/bytes.ts"
 import { TRACE_BYTES } from "./messages/message.ts"
 
 const SPAN_AT = 16
@@ -23,31 +23,31 @@ const isId = (context: Uint8Array, from: number, to: number): boolean => {
   return false
 }
 
-export const traceIdOf = (context: Uint8Array): string => hexOf(context.subarray(0, SPAN_AT))
-export const spanIdOf = (context: Uint8Array): string => hexOf(context.subarray(SPAN_AT, FLAGS_AT))
+export const getTraceId = (context: Uint8Array): string => toHex(context.subarray(0, SPAN_AT))
+export const getSpanId = (context: Uint8Array): string => toHex(context.subarray(SPAN_AT, FLAGS_AT))
 
 /** The context of a sampled span. `undefined`: its ids do not have the form of W3C. */
-export const traceContext = (ids: {
+export const encodeTraceContext = (ids: {
   readonly traceId: string
   readonly spanId: string
 }): Uint8Array | undefined => {
   const { traceId, spanId } = ids
   if (traceId.length !== 2 * SPAN_AT || spanId.length !== 2 * (FLAGS_AT - SPAN_AT)) return undefined
-  return contextOf(`${traceId}${spanId}01`)
+  return parseContext(`${traceId}${spanId}01`)
 }
 
-export const traceparent = (context: Uint8Array): string =>
-  `00-${traceIdOf(context)}-${spanIdOf(context)}-${hexOf(context.subarray(FLAGS_AT))}`
+export const formatTraceparent = (context: Uint8Array): string =>
+  `00-${getTraceId(context)}-${getSpanId(context)}-${toHex(context.subarray(FLAGS_AT))}`
 
 /** `undefined`: the header is malformed, or the call is not traced. */
-export const readTraceparent = (header: unknown): Uint8Array | undefined => {
+export const parseTraceparent = (header: unknown): Uint8Array | undefined => {
   if (typeof header !== "string") return undefined
   const found = TRACEPARENT.exec(header)
   if (found === null || (header.startsWith("00-") && found[4] !== undefined)) return undefined
-  return contextOf(`${found[1]}${found[2]}${found[3]}`)
+  return parseContext(`${found[1]}${found[2]}${found[3]}`)
 }
 
-const contextOf = (hex: string): Uint8Array | undefined => {
-  const context = bytesOfHex(hex)
+const parseContext = (hex: string): Uint8Array | undefined => {
+  const context = fromHex(hex)
   return context !== undefined && isTraced(context) ? context : undefined
 }

@@ -2,14 +2,19 @@
 import { readdirSync, readFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { rowsIn } from "../../bench/figures/csv.ts"
-import { figureText, pictureOf, predictionText, runsAt } from "../../bench/figures/figure.ts"
-import { FIGURES, networksOf, VIRTUAL, valuesOf } from "../../bench/figures/list.ts"
-import { peersText } from "../../bench/figures/peers.ts"
+import { readRows } from "../../bench/figures/csv.ts"
+import {
+  drawFigure,
+  formatFigure,
+  formatPredictionErrors,
+  selectRuns
+} from "../../bench/figures/figure.ts"
+import { FIGURES, listNetworks, listXValues, VIRTUAL } from "../../bench/figures/list.ts"
+import { formatBaselines } from "../../bench/figures/peers.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const read = (file: string): string => readFileSync(join(ROOT, "docs", file), "utf8")
-const runsOf = (name: string) => rowsIn(join(ROOT, "docs/figures", `${name}.csv`))
+const runsOf = (name: string) => readRows(join(ROOT, "docs/figures", `${name}.csv`))
 const onPage = (name: string): string | undefined =>
   read("evaluation.md").split(`<!-- ${name} -->\n`)[1]?.split("\n<!-- / -->")[0]
 /** ECharts numbers its names through all pictures of a process. */
@@ -17,17 +22,17 @@ const unnumbered = (svg: string): string => svg.replace(/zr\d+-(cls-|c)\d+/g, ""
 
 it.each(FIGURES)("$name has the table and the picture of its runs", (figure) => {
   const runs = runsOf(figure.name)
-  expect(onPage(figure.name)).toBe(figureText(figure, runs))
-  expect(unnumbered(read(`figures/${figure.name}.svg`))).toBe(unnumbered(pictureOf(figure, runs)))
+  expect(onPage(figure.name)).toBe(formatFigure(figure, runs))
+  expect(unnumbered(read(`figures/${figure.name}.svg`))).toBe(unnumbered(drawFigure(figure, runs)))
 })
 
 it.each(FIGURES)("$name has five runs of each point, and no others", (figure) => {
   const runs = runsOf(figure.name)
-  const counts = networksOf(figure).flatMap((network) => {
+  const counts = listNetworks(figure).flatMap((network) => {
     const isVirtual = network === VIRTUAL || figure.args?.includes("--virtual")
     return Object.keys(figure.curves).flatMap((curve) =>
-      valuesOf(figure, network, curve).map((x) => {
-        const { length } = runsAt(runs, network, curve, x)
+      listXValues(figure, network, curve).map((x) => {
+        const { length } = selectRuns(runs, network, curve, x)
         expect(length, `${[network, curve, x]}`).toBe(isVirtual ? 1 : 5)
         return length
       })
@@ -42,9 +47,11 @@ it("the folder has no figure that the page lacks", () => {
 })
 
 it("the errors of virtual time are those of the runs", () => {
-  expect(onPage("prediction")).toBe(predictionText(FIGURES.map((it) => [it, runsOf(it.name)])))
+  expect(onPage("prediction")).toBe(
+    formatPredictionErrors(FIGURES.map((it) => [it, runsOf(it.name)]))
+  )
 })
 
 it("so is the table of all peers", () => {
-  expect(onPage("peers")).toBe(peersText(runsOf("peers")))
+  expect(onPage("peers")).toBe(formatBaselines(runsOf("peers")))
 })

@@ -1,13 +1,13 @@
 /** docs/PROTOCOL.md shows a blob, an ask for a part of it and the answer, as they are. */
 import { expect, it } from "vitest"
-import { bytesEqual, hexOf } from "../../src/base/bytes.ts"
+import { bytesEqual, toHex } from "../../src/base/bytes.ts"
 import {
-  decodeFetchAnswer,
   decodeFetchCall,
-  encodeFetchAnswer,
-  encodeFetchCall
+  decodeFetchReply,
+  encodeFetchCall,
+  encodeFetchReply
 } from "../../src/platform-node/http2/fetchMessage.ts"
-import { blobOf } from "../../src/state/blob.ts"
+import { makeBlob } from "../../src/state/blob.ts"
 import { readSource } from "../repository/sources.ts"
 
 const section = readSource("docs/PROTOCOL.md").text.split("\n## 17. Fetches\n")[1]!
@@ -15,14 +15,14 @@ const shown = (name: string): Uint8Array =>
   new Uint8Array(
     Buffer.from(new RegExp(`^\\| ${name} \\| \`([0-9a-f]+)\` \\|$`, "m").exec(section)![1]!, "hex")
   )
-const blob = blobOf(
+const blob = makeBlob(
   Uint8Array.from({ length: 10 }, (_, i) => i),
   8
 )
 
 it("the protocol page shows a blob's list and digest", () => {
-  expect(hexOf(blob.list)).toBe(hexOf(shown("list")))
-  expect(hexOf(blob.digest)).toBe(hexOf(shown("digest")))
+  expect(toHex(blob.manifest)).toBe(toHex(shown("list")))
+  expect(toHex(blob.digest)).toBe(toHex(shown("digest")))
 })
 
 it("the protocol page shows an ask and its answer", () => {
@@ -37,7 +37,7 @@ it("the protocol page shows an ask and its answer", () => {
     length: 8
   })
   expect(bytesEqual(encodeFetchCall(call), shown("request"))).toBe(true)
-  const answer = decodeFetchAnswer(shown("reply"))!
+  const answer = decodeFetchReply(shown("reply"))!
   expect(answer).toEqual({ kind: "given", bytes: Uint8Array.of(2, 3, 4, 5, 6, 7, 8, 9) })
-  expect(bytesEqual(encodeFetchAnswer(answer), shown("reply"))).toBe(true)
+  expect(bytesEqual(encodeFetchReply(answer), shown("reply"))).toBe(true)
 })

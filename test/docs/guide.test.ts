@@ -1,12 +1,12 @@
 /** The programs of the guides that stand nowhere else. */
 import { assert, describe, it } from "@effect/vitest"
 import { Console, Context, Deferred, Effect, Layer, Stream } from "effect"
-import { Configuration, Failed, Quorum } from "quorate"
-import { Exhaustive, Simulation } from "quorate/testing"
+import { Configuration, HandlerError, Quorum } from "quorate"
+import { ModelChecker, Simulation } from "quorate/testing"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { readSource } from "../repository/sources.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
-import { blocksOf } from "./pages.ts"
+import { parseCodeBlocks } from "./pages.ts"
 
 class Cells extends Context.Service<Cells, Map<string, Uint8Array>>()("Cells") {}
 
@@ -17,12 +17,12 @@ const KvNode = Kv.protocol({
     message.key === ""
       ? fail("invalid", "no key")
       : forward.accept({ command: Uint8Array.of(PUT, ...message.value) }),
-  // The handler of a call may return an Effect, which fails with `Failed` only.
+  // The handler of a call may return an Effect, which fails with `HandlerError` only.
   get: ({ message, forward }) =>
     Effect.gen(function* () {
       const value = (yield* Cells).get(message.key)
       if (value !== undefined) return forward.accept({ command: Uint8Array.of(GET, ...value) })
-      return yield* new Failed({ code: "not_found", detail: `no key "${message.key}"` })
+      return yield* new HandlerError({ code: "not_found", detail: `no key "${message.key}"` })
     }),
   // QUORUM and RPC: each node answers on its own.
   read: ({ message, reply }) =>
@@ -51,7 +51,7 @@ describe("the handlers of the guide", () => {
     Simulation.check(
       KvNode,
       { nodes: 3, runs: 10, calls: { put: [{ key: "a" }], get: [{ key: "a" }] } },
-      (run) => [run.answered("put", 1), run.answered("get", 1)]
+      (run) => [run.replied("put", 1), run.replied("get", 1)]
     ).pipe(Effect.provideService(Cells, cells))
   )
 })
@@ -129,7 +129,7 @@ const fewer = Effect.gen(function* () {
 const nodes = Kv.mock({
   read: ({ key }, node) => ({ value: new TextEncoder().encode(key), labels: { by: `${node}` } }),
   info: (_, node) => ({ labels: { node: `${node}` } }),
-  plain: () => new Failed({ code: "conflict", detail: "taken" })
+  plain: () => new HandlerError({ code: "conflict", detail: "taken" })
 })
 
 const East = Kv.named("east")
@@ -188,9 +188,9 @@ const stepThrough = () =>
   Effect.gen(function* () {
     const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
     const options = { nodes: 4, byzantine: 1, calls, seed: 1 }
-    const url = yield* Exhaustive.replay(Bracha, options, (run) => [
+    const url = yield* ModelChecker.replay(Bracha, options, (run) => [
       run.agreement("broadcast", (d) => d.text),
-      run.answered("broadcast", 3)
+      run.replied("broadcast", 3)
     ])
     yield* Console.log(`Open ${url}`)
     yield* Effect.never
@@ -202,10 +202,10 @@ describe("the first protocol, broken,", () => {
       const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
       const check = Simulation.check(Bracha, { nodes: 4, byzantine: 1, runs: 30, calls }, (run) => [
         run.agreement("broadcast", (d) => d.text),
-        run.answered("broadcast", 3)
+        run.replied("broadcast", 3)
       ])
       const { message } = yield* Effect.flip(check)
-      const blocks = blocksOf(readSource("docs/learn/first-protocol.md").text)
+      const blocks = parseCodeBlocks(readSource("docs/learn/first-protocol.md").text)
       const shown = blocks.find(({ language }) => language === "text")!.code
       for (const part of shown.split(/\n?…\n?/)) assert.include(message, part)
     })

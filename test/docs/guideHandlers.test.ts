@@ -1,11 +1,11 @@
 /** The programs of the guide about Effects of handlers, over memory. */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
-import { Failed, Order, Quorum } from "quorate"
+import { HandlerError, Quorum, Sequential } from "quorate"
 import { Member, Replica } from "quorate/server"
 import { Simulation } from "quorate/testing"
-import { PATIENT } from "../support/eventually.ts"
-import { Kv, others } from "../support/services.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 class Journal extends Context.Service<
@@ -14,14 +14,14 @@ class Journal extends Context.Service<
 >()("Journal") {}
 
 const Writer = Kv.protocol({
-  ...others,
+  ...unusedHandlers,
   plain: ({ message, reply }) =>
-    Order.perClient(
+    Sequential.perClient(
       Effect.gen(function* () {
         const journal = yield* Journal
         yield* journal.append(message.key)
         // The client's next Effect may begin, while this one goes on.
-        yield* Order.release
+        yield* Sequential.release
         yield* journal.sync
         return reply({})
       })
@@ -29,7 +29,7 @@ const Writer = Kv.protocol({
 })
 
 const Reader = Kv.protocol({
-  ...others,
+  ...unusedHandlers,
   read: ({ self, reply }) => reply({ labels: { node: `${self}` } }),
   plain: ({ message, reply }) =>
     Effect.gen(function* () {
@@ -38,8 +38,8 @@ const Reader = Kv.protocol({
       const replies = yield* kv.read({ key: message.key }, Quorum.all())
       return reply({ labels: { nodes: replies.map((it) => it.message.labels["node"]).join() } })
     }).pipe(
-      Effect.catchTag("CallFailed", ({ message }) =>
-        Effect.fail(new Failed({ code: "unavailable", detail: message }))
+      Effect.catchTag("CallError", ({ message }) =>
+        Effect.fail(new HandlerError({ code: "unavailable", detail: message }))
       )
     )
 })
@@ -52,7 +52,7 @@ describe("Effects of handlers", () => {
       ({ calls }) =>
         calls.some(({ outcome }) => outcome.kind === "answered")
           ? { holds: true }
-          : { holds: false, why: "no answer" }
+          : { holds: false, reason: "no answer" }
     ).pipe(Effect.provide(Kv.mock({ read: (_, node) => ({ labels: { node: `${node}` } }) })))
   )
   it.live("call their own group", () =>
@@ -63,7 +63,7 @@ describe("Effects of handlers", () => {
         const node = Replica.layer(Reader).pipe(Layer.provide([member, testGroup.layer]))
         yield* Layer.build(Layer.fresh(node))
       }
-      const { labels } = yield* Kv.use((kv) => kv.plain(2, { key: "a" }, PATIENT)).pipe(
+      const { labels } = yield* Kv.use((kv) => kv.plain(2, { key: "a" }, LONG_TIMEOUT)).pipe(
         Effect.provide(Layer.provide(Kv.layer, testGroup.client))
       )
       assert.strictEqual(labels["nodes"], "1,2,3")
@@ -87,7 +87,9 @@ describe("Effects of handlers", () => {
       yield* Layer.build(node)
       const keys = ["a", "b", "c", "d"]
       yield* Kv.use((kv) =>
-        Effect.forEach(keys, (key) => kv.plain(1, { key }, PATIENT), { concurrency: "unbounded" })
+        Effect.forEach(keys, (key) => kv.plain(1, { key }, LONG_TIMEOUT), {
+          concurrency: "unbounded"
+        })
       ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
       assert.deepStrictEqual(lines, keys)
     }).pipe(Effect.scoped)

@@ -7,17 +7,17 @@ import { backup, restore } from "../../apps/cli/replicated/backup.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
 import { queue } from "../../examples/queue/queue.ts"
 import { readSource } from "../repository/sources.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
-import { blocksOf } from "./pages.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { parseCodeBlocks } from "./pages.ts"
 
 const COMMANDS = { state, backup, restore }
 
 it("the commands of the guide look into a queue, and back it up", async () => {
   const page = readSource("docs/do/look-inside.md").text
-  const folder = temporaryFolder()
-  const [port] = await freePorts(1)
+  const folder = makeTempDir()
+  const [port] = await findFreePorts(1)
   const address = `127.0.0.1:${port}`
-  const node = await queue.start({ nodes: address, data: join(folder, "data") })
+  const node = await queue.start({ nodes: address, dataDir: join(folder, "data") })
   onTestFinished(() => node.stop())
   for (const id of ["mail-7", "mail-8", "mail-9"]) await node.add({ id, payload: { to: "ann" } })
   await node.take({ worker: "bob" })
@@ -32,7 +32,7 @@ it("the commands of the guide look into a queue, and back it up", async () => {
     assert.strictEqual(code, 0, stderr)
     return stdout.replaceAll(address, "10.0.0.1:7100")
   }
-  const blocks = blocksOf(page)
+  const blocks = parseCodeBlocks(page)
   const lines = blocks.flatMap(({ language, code }) => (language === "sh" ? code.split("\n") : []))
   const shown = blocks.find(({ language }) => language === "text")!.code
   const outputs: Array<string> = []

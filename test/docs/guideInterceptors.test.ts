@@ -3,21 +3,21 @@ import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
-import { Failed, Interceptor } from "quorate"
-import { PATIENT } from "../support/eventually.ts"
+import { HandlerError, Interceptor } from "quorate"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { Kv, others } from "../support/services.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 const Echo = Kv.protocol({
-  ...others,
+  ...unusedHandlers,
   plain: ({ message, metadata, reply }) =>
     reply({ labels: { ...metadata, key: message.key } }, { metadata: { cached: "no" } })
 })
 
 const Guarded = Interceptor.protocol(Echo, (call, next) =>
   call.metadata["tenant"] === undefined
-    ? Effect.fail(new Failed({ code: "invalid", detail: "name a tenant" }))
+    ? Effect.fail(new HandlerError({ code: "invalid", detail: "name a tenant" }))
     : next(call)
 )
 
@@ -28,19 +28,19 @@ const careful: Interceptor.ClientInterceptor = (call, next) =>
   next({
     ...call,
     // The outcome at each node, as it comes.
-    observe: (outcome) => {
+    onOutcome: (outcome) => {
       if ("code" in outcome) failures.push(`${call.method} ${outcome.node} ${outcome.code}`)
     }
   }).pipe(Effect.retry({ times: 2 }))
-const trimmed = Interceptor.on(Kv, "plain", (call, next) =>
+const trimmed = Interceptor.forMethod(Kv, "plain", (call, next) =>
   next(Interceptor.mapRequest(call, (request) => ({ ...request, key: request.key.trim() })))
 )
 
 const program = Effect.gen(function* () {
   const kv = yield* Kv
-  const here = yield* kv.plain(1, { key: " a " }, PATIENT)
+  const here = yield* kv.plain(1, { key: " a " }, LONG_TIMEOUT)
   // Around one call.
-  const there = yield* kv.plain(1, { key: " b " }, PATIENT).pipe(Interceptor.around(trimmed))
+  const there = yield* kv.plain(1, { key: " b " }, LONG_TIMEOUT).pipe(Interceptor.around(trimmed))
   return [here, there].map(({ labels }) => labels)
 }).pipe(Effect.provide(Interceptor.layer(tenant, careful)))
 
@@ -54,7 +54,7 @@ describe("interceptors", () => {
         { tenant: "north", key: " a " },
         { tenant: "north", key: "b" }
       ])
-      const refused = Kv.use((it) => Effect.flip(it.plain(1, { key: "a" }, PATIENT)))
+      const refused = Kv.use((it) => Effect.flip(it.plain(1, { key: "a" }, LONG_TIMEOUT)))
       assert.match((yield* Effect.provide(refused, kv)).message, /name a tenant/)
       assert.deepEqual(failures, [])
 

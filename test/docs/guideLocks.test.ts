@@ -1,6 +1,6 @@
 /** Locks that a service gives, as the guide shows them. */
 import { assert, it } from "vitest"
-import { Refused, replicated } from "../../apps/replicated/index.ts"
+import { RejectedError, replicated } from "../../apps/replicated/index.ts"
 import { checkReplicated } from "../../apps/replicated/testing.ts"
 
 interface Lock {
@@ -16,7 +16,8 @@ const locks = replicated({
     // An owner calls it again, every few seconds, to keep the lock.
     take: (state, { name, owner }: { name: string; owner: string }) => {
       const lock = state.locks[name]
-      if (lock !== undefined && lock.owner !== owner) throw new Refused(`${lock.owner} has it`)
+      if (lock !== undefined && lock.owner !== owner)
+        throw new RejectedError(`${lock.owner} has it`)
       const number = lock?.number ?? ++state.last
       state.locks[name] = { owner, number, untilMs: Date.now() + 10_000 }
       return number
@@ -29,7 +30,7 @@ const locks = replicated({
         if (untilMs <= Date.now()) delete locks[name]
     }
   },
-  timed: { expire: ({ locks }) => Object.values(locks).map((it) => it.untilMs) }
+  scheduled: { expire: ({ locks }) => Object.values(locks).map((it) => it.untilMs) }
 })
 
 const drawOwner = (draw: <const T>(...of: ReadonlyArray<T>) => T) => ({

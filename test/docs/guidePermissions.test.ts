@@ -1,6 +1,6 @@
 /** A service whose users may not all do the same, as the guide shows it. */
 import { assert, it } from "vitest"
-import { Refused, replicated } from "../../apps/replicated/index.ts"
+import { RejectedError, replicated } from "../../apps/replicated/index.ts"
 import { checkReplicated } from "../../apps/replicated/testing.ts"
 
 interface Notes {
@@ -13,11 +13,11 @@ const definition = {
   state: (): Notes => ({ writers: { ann: "ann" }, notes: [] }),
   commands: {
     allow: ({ writers }: Notes, { user, by }: { user: string; by: string }) => {
-      if (!(by in writers)) throw new Refused(`${by} is no writer: ask one`, 403)
+      if (!(by in writers)) throw new RejectedError(`${by} is no writer: ask one`, 403)
       writers[user] ??= by
     },
     write: ({ writers, notes }: Notes, { by }: { by: string }) => {
-      if (!(by in writers)) throw new Refused(`${by} is no writer: ask one`, 403)
+      if (!(by in writers)) throw new RejectedError(`${by} is no writer: ask one`, 403)
       notes.push(by)
     }
   }

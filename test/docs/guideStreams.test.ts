@@ -1,9 +1,9 @@
 /** The programs of docs/do/streams.md. */
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, PubSub, Stream } from "effect"
-import { Failed, Quorum } from "quorate"
+import { HandlerError, Quorum } from "quorate"
 import { Member, Replica } from "quorate/server"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
@@ -11,10 +11,11 @@ import { makeTestGroup } from "../support/testGroup.ts"
 class News extends Context.Service<News, PubSub.PubSub<{ readonly text: string }>>()("News") {}
 
 const FeedNode = Feed.protocol({
-  // A handler returns a Stream, or an Effect of one. `Failed` reaches the client after the items.
+  // A handler returns a Stream, or an Effect of one. `HandlerError` reaches the client after the
+  // items.
   watch: ({ message }) =>
     message.name === ""
-      ? Stream.fail(new Failed({ code: "invalid", detail: "no topic" }))
+      ? Stream.fail(new HandlerError({ code: "invalid", detail: "no topic" }))
       : Stream.unwrap(Effect.map(News, Stream.fromPubSub)),
   follow: ({ message }) =>
     Stream.range(message.from, message.from + 9).pipe(Stream.map((number) => ({ number }))),
@@ -90,8 +91,8 @@ const Adding = Feed.protocol({
       const numbers = Stream.map(watch(message), (vote) => vote.message.number)
       return reply({ number: yield* Stream.runSum(numbers) })
     }).pipe(
-      Effect.catchTag("CallFailed", ({ message }) =>
-        Effect.fail(new Failed({ code: "unavailable", detail: message }))
+      Effect.catchTag("CallError", ({ message }) =>
+        Effect.fail(new HandlerError({ code: "unavailable", detail: message }))
       )
     )
 })
@@ -105,7 +106,7 @@ it.live("nodes stream to each other within a call", () =>
       yield* Layer.build(Layer.fresh(node))
     }
     const totals = yield* Feed.use(({ total }) =>
-      total({ from: 1_000 }, Quorum.all(), PATIENT)
+      total({ from: 1_000 }, Quorum.all(), LONG_TIMEOUT)
     ).pipe(Effect.provide(Feed.layer.pipe(Layer.provide(group.client))))
     const sum = (1 + 2 + 3) * 500_500
     assert.deepEqual(

@@ -5,13 +5,13 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { FetchHttpClient } from "effect/http"
 import { OtlpSerialization, OtlpTracer } from "effect/observability"
-import { Observe, Quorum } from "quorate"
+import { Quorum, Telemetry } from "quorate"
 import { Metrics, NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { collector } from "../support/collector.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { otlpCollector } from "../support/collector.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const scrapedNode = (groupFile: string, id: number, port: number) =>
   Replica.layer(Bracha).pipe(
@@ -19,14 +19,14 @@ const scrapedNode = (groupFile: string, id: number, port: number) =>
     Layer.provide(Metrics.layerPrometheus({ listen: port }))
   )
 
-const eventLog = new Observe.EventLog()
+const eventLog = new Telemetry.EventLog()
 const recordedNode = (groupFile: string, id: number) =>
   Replica.layer(Bracha).pipe(
     Layer.provide(NodeGroup.layerMember(groupFile, id)),
-    Layer.provide(Observe.layerEventLog(eventLog))
+    Layer.provide(Telemetry.layerEventLog(eventLog))
   )
 const save = (file: string) =>
-  writeFileSync(file, Observe.runJson({ title: "what happened", events: eventLog.events() }))
+  writeFileSync(file, Telemetry.serializeRun({ title: "what happened", events: eventLog.events() }))
 
 /** To an OpenTelemetry collector, e.g. at http://127.0.0.1:4318. */
 const openTelemetry = (collector: string, serviceName: string) =>
@@ -43,13 +43,13 @@ const tracedCalls = (groupFile: string, collector: string) =>
     Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(NodeGroup.layerFile(groupFile)))),
     Effect.provide(openTelemetry(collector, "client")),
     // Traces all calls outside of a span. Default: one in a hundred.
-    Effect.provide(Observe.layerSampleRate(1))
+    Effect.provide(Telemetry.layerSampleRate(1))
   )
 
 /** A group of four on ports that were free. */
 const writeGroup = async (): Promise<{ readonly folder: string; readonly file: string }> => {
-  const folder = temporaryFolder()
-  const ports = await freePorts(4)
+  const folder = makeTempDir()
+  const ports = await findFreePorts(4)
   const nodes = ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
   const file = join(folder, "group.json")
   writeFileSync(file, JSON.stringify({ group: "rb", faults: "byzantine", durable: false, nodes }))
@@ -60,7 +60,7 @@ describe("a group that is observed", () => {
   it.live("is scraped, and recorded", () =>
     Effect.gen(function* () {
       const { folder, file } = yield* Effect.promise(writeGroup)
-      const [port] = yield* Effect.promise(() => freePorts(1))
+      const [port] = yield* Effect.promise(() => findFreePorts(1))
       yield* Layer.build(scrapedNode(file, 1, port!))
       for (const id of [2, 3, 4]) yield* Layer.build(Layer.fresh(recordedNode(file, id)))
       const client = ReliableBroadcast.layer.pipe(Layer.provide(NodeGroup.layerFile(file)))
@@ -83,7 +83,7 @@ describe("a group that is observed", () => {
   it.live("sends one trace of client and nodes to a collector", () =>
     Effect.gen(function* () {
       const { file } = yield* Effect.promise(writeGroup)
-      const { url, spans } = yield* collector
+      const { url, spans } = yield* otlpCollector
       yield* Effect.gen(function* () {
         for (const id of [1, 2, 3, 4]) yield* Layer.build(Layer.fresh(tracedNode(file, id, url)))
         assert.strictEqual((yield* tracedCalls(file, url)).text, "a")

@@ -14,7 +14,7 @@ const FENCE = /^```(\w*)$/
 const MARKER = /^<!-- (file|part of): (\S+) -->$/
 
 /** The fenced blocks of a Markdown file. */
-export const blocksOf = (text: string): ReadonlyArray<Block> => {
+export const parseCodeBlocks = (text: string): ReadonlyArray<Block> => {
   const lines = text.split("\n")
   const blocks: Array<Block> = []
   for (let at = 0; at < lines.length; at++) {
@@ -37,11 +37,11 @@ export const blocksOf = (text: string): ReadonlyArray<Block> => {
 const PROGRAM = /^(ts|proto|json|go)$/
 
 /** Programs must be the text of the file they name, or a run of its lines. */
-export const checkPrograms = (
+export const checkCodeBlocks = (
   { path, text }: Source,
   read: (path: string) => string | undefined
 ): ReadonlyArray<Violation> =>
-  blocksOf(text).flatMap(({ language, code, line, file, whole }) => {
+  parseCodeBlocks(text).flatMap(({ language, code, line, file, whole }) => {
     const broken = (what: string) => [{ path, line, what }]
     if (!PROGRAM.test(language)) return []
     if (file === undefined) return broken("a program without `<!-- file: PATH -->` above it")
@@ -64,7 +64,7 @@ export const checkCommands = (
   )
 
 /** Rows `| \`limit\` | 1,024 | … |` must give the limit's value. */
-export const checkLimitsShown = (
+export const checkDocumentedLimits = (
   { path, text }: Source,
   limits: { readonly [name: string]: number }
 ): ReadonlyArray<Violation> =>

@@ -5,11 +5,11 @@ import { ERROR_CODES } from "../../src/base/errorCode.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import { LINK_HEADER } from "../../src/link/unary/unaryHeaders.ts"
 import { HEADER } from "../../src/platform-node/http2/connectCode.ts"
-import { GroupInvalid } from "../../src/runtime/group/errors.ts"
+import { GroupConfigError } from "../../src/runtime/group/errors.ts"
 import { parseGroup } from "../../src/runtime/group/Group.ts"
-import { planOf } from "../../src/runtime/group/groupDescription.ts"
+import { toEpochPlan } from "../../src/runtime/group/groupDescription.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
 import { readSource } from "../repository/sources.ts"
 import { RED_AND_BLUE } from "../support/learners.ts"
@@ -30,7 +30,7 @@ describe("the protocol page", () => {
   const examples = [...text.matchAll(/```hex\n([^`]*)```/g)].map(([, hex]) =>
     Uint8Array.from(hex!.trim().split(/\s+/), (byte) => Number.parseInt(byte, 16))
   )
-  const session = sessionKey(1_764_000_000_000, new Uint8Array(16).fill(0xab))
+  const session = makeSessionKey(1_764_000_000_000, new Uint8Array(16).fill(0xab))
   const method = methodId("kv.v1.Store/Get")
 
   it("shows frames as they are", () => {
@@ -101,8 +101,8 @@ describe("the protocol page", () => {
     ]
     const fields = groups.map((config) => {
       const group = parseGroup(config, "group.json")
-      if (group instanceof GroupInvalid) throw group
-      return Object.keys(JSON.parse(new TextDecoder().decode(planOf(group).description)))
+      if (group instanceof GroupConfigError) throw group
+      return Object.keys(JSON.parse(new TextDecoder().decode(toEpochPlan(group).description)))
     })
     for (const named of fields) expect(told.filter((field) => named.includes(field))).toEqual(named)
     expect(new Set(fields.flat())).toEqual(new Set(told))

@@ -2,8 +2,8 @@
 import { describe, expect, it } from "vitest"
 import { ERROR_CODES } from "../../src/base/errorCode.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { PATHS, printed, readSource, type Violation } from "../repository/sources.ts"
-import { blocksOf, checkCommands, checkLimitsShown, checkPrograms } from "./pages.ts"
+import { formatViolations, PATHS, readSource, type Violation } from "../repository/sources.ts"
+import { checkCodeBlocks, checkCommands, checkDocumentedLimits, parseCodeBlocks } from "./pages.ts"
 
 const docs = PATHS.filter((path) => /\.md$/.test(path)).map(readSource)
 const GUIDE = /^docs\/((?:learn|do|protocols|reference)\/.*\.md|gorums\.md)$/
@@ -20,12 +20,12 @@ const { scripts, engines } = JSON.parse(readSource("package.json").text) as {
 describe("a README", () => {
   it("shows programs that stand in the repository, where tests run them", () => {
     const read = (path: string) => (PATHS.includes(path) ? readSource(path).text : undefined)
-    expect(printed(readmes.flatMap((source) => checkPrograms(source, read)))).toEqual([])
+    expect(formatViolations(readmes.flatMap((source) => checkCodeBlocks(source, read)))).toEqual([])
   })
 
   it("names commands that exist, like every other page", () => {
     const known = new Set(Object.keys(scripts))
-    expect(printed(docs.flatMap((source) => checkCommands(source, known)))).toEqual([])
+    expect(formatViolations(docs.flatMap((source) => checkCommands(source, known)))).toEqual([])
   })
 })
 
@@ -37,7 +37,7 @@ describe("a new project", () => {
   })
 
   it("generates as the plugin's README says", () => {
-    const [shown] = blocksOf(readSource("packages/protoc-gen-quorate/README.md").text)
+    const [shown] = parseCodeBlocks(readSource("packages/protoc-gen-quorate/README.md").text)
     const { text } = readSource("packages/create-quorate/files/protocol/buf.gen.yaml")
     expect(`${shown?.code}\n`).toBe(`# buf.gen.yaml\n${text}`)
   })
@@ -72,7 +72,9 @@ it("each error code has its remedy", () => {
 
 it("pages give limits their values", () => {
   expect(readSource("docs/reference/limits.md").text).toMatch(/^\| `bodyBytesMax` \|/m)
-  expect(printed(docs.flatMap((source) => checkLimitsShown(source, { ...LIMITS })))).toEqual([])
+  expect(
+    formatViolations(docs.flatMap((source) => checkDocumentedLimits(source, { ...LIMITS })))
+  ).toEqual([])
 })
 
 it("every guarantee has tests of its number, and every such test a guarantee", () => {
@@ -87,7 +89,7 @@ describe("the check of READMEs", () => {
   const whats = (violations: ReadonlyArray<Violation>) => violations.map(({ what }) => what)
   const programs = (text: string) =>
     whats(
-      checkPrograms({ path: "README.md", text }, (path) =>
+      checkCodeBlocks({ path: "README.md", text }, (path) =>
         path === "a.ts" ? "const a = 1\nconst b = 2\nconst c = 3\n" : undefined
       )
     )
@@ -111,7 +113,7 @@ describe("the check of READMEs", () => {
 
   it("refuses limits of another value", () => {
     const limits = (text: string) =>
-      whats(checkLimitsShown({ path: "README.md", text }, { sessionsMax: 4096 }))
+      whats(checkDocumentedLimits({ path: "README.md", text }, { sessionsMax: 4096 }))
     expect(limits("| `sessionsMax` | 4,096 | x |\n| `sessionsMax` | is | x |")).toEqual([])
     expect(limits("| `sessionsMax` | 4,095 | x |")).toEqual(["sessionsMax is 4096"])
     expect(limits("| `sessions` | 4,096 | x |")).toEqual(["sessions is no limit"])

@@ -1,9 +1,14 @@
 /** Decoders of calls between members: headers and bodies. */
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { callOf, type LinkCall, packetOf, routeOf } from "../../src/link/unary/unaryHeaders.ts"
+import {
+  decodeLinkCall,
+  encodeLinkCall,
+  type LinkCall,
+  parseRoute
+} from "../../src/link/unary/unaryHeaders.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import type { Target } from "./fuzz.ts"
 
@@ -20,7 +25,7 @@ const optionsOf = (sequence: number, method: string) => ({
 const phaseMessageOf = (random: Prng): PhaseMessage => ({
   kind: "phase",
   sequence: 1 + random.below(1_000_000),
-  lane: random.chance(500) ? "slots" : sessionKey(random.below(2 ** 31), random.bytes(16)),
+  lane: random.chance(500) ? "slots" : makeSessionKey(random.below(2 ** 31), random.bytes(16)),
   index: 1 + random.below(1_000),
   method: methodId(METHOD),
   round: random.below(3),
@@ -54,17 +59,20 @@ const call = (random: Prng): Uint8Array => {
   const credit = messages.length * random.below(5)
   const frame = encodeFrame({ sequence, credit, content })
   const tag = random.chance(500) ? { tag: random.bytes(16) } : {}
-  return bytesOf(callOf({ frame, ...tag }, optionsOf(sequence, METHOD)))
+  return bytesOf(encodeLinkCall({ frame, ...tag }, optionsOf(sequence, METHOD)))
 }
 
 /** Checks that the packet of an accepted call gives the same call again. */
 const take = (bytes: Uint8Array): boolean => {
   const it = readCall(bytes)
-  routeOf(it.headers)
-  const found = packetOf(it, LIMITS)
+  parseRoute(it.headers)
+  const found = decodeLinkCall(it, LIMITS)
   if (found === undefined) return false
   if (decodeFrame(found.packet.frame)?.sequence !== found.sequence) return true
-  const again = packetOf(callOf(found.packet, optionsOf(found.sequence, it.method)), LIMITS)
+  const again = decodeLinkCall(
+    encodeLinkCall(found.packet, optionsOf(found.sequence, it.method)),
+    LIMITS
+  )
   if (again === undefined) throw new Error("an accepted frame cannot be sent as a call")
   if (Buffer.compare(again.packet.frame, found.packet.frame) !== 0) {
     throw new Error("an accepted frame changes when it is sent")
@@ -72,7 +80,7 @@ const take = (bytes: Uint8Array): boolean => {
   return true
 }
 
-export const CALLS: ReadonlyArray<Target> = [
+export const CALL_TARGETS: ReadonlyArray<Target> = [
   {
     name: "call of a link",
     cost: 4,

@@ -2,25 +2,25 @@
 import fc from "fast-check"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
-  decodeFetchAnswer,
   decodeFetchCall,
-  encodeFetchAnswer,
-  encodeFetchCall
+  decodeFetchReply,
+  encodeFetchCall,
+  encodeFetchReply
 } from "../../src/platform-node/http2/fetchMessage.ts"
 import { Offers } from "../../src/replica/transfer/offers.ts"
-import { blobOf, chunkDigest, chunkEnds } from "../../src/state/blob.ts"
-import { exactly } from "../support/wire.ts"
+import { getChunkDigest, makeBlob, parseChunkEnds } from "../../src/state/blob.ts"
+import { arbBytes } from "../support/wire.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 
 const LENGTH = 50
-const blob = blobOf(new Uint8Array(LENGTH).fill(7), 16)
+const blob = makeBlob(new Uint8Array(LENGTH).fill(7), 16)
 
 const call = fc.record({
-  groupDigest: exactly(32),
+  groupDigest: arbBytes(32),
   node: fc.integer({ min: 1, max: 65_535 }),
-  token: exactly(16),
-  digest: fc.oneof(exactly(32), fc.constant(blob.digest)),
+  token: arbBytes(16),
+  digest: fc.oneof(arbBytes(32), fc.constant(blob.digest)),
   list: fc.boolean(),
   offset: fc.integer({ min: 0, max: 60 }),
   length: fc.integer({ min: 0, max: 60 })
@@ -41,8 +41,9 @@ const calls: Target = {
     if (asked === undefined) return read
     const store = new Offers(LIMITS)
     store.offer(1, blob, 0)
-    const given = store.ask(asked.node, asked, 0)
-    if (given.kind === "given" && given.bytes.length > blob.list.length) throw new Error("too much")
+    const given = store.serve(asked.node, asked, 0)
+    if (given.kind === "given" && given.bytes.length > blob.manifest.length)
+      throw new Error("too much")
     return read
   }
 }
@@ -50,22 +51,24 @@ const calls: Target = {
 const answers: Target = {
   name: "fetch answer",
   cost: 4,
-  corpus: (seed) => fc.sample(answer, { seed, numRuns: 300 }).map(encodeFetchAnswer),
-  run: (bytes) => roundTrip(bytes, decodeFetchAnswer, encodeFetchAnswer)
+  corpus: (seed) => fc.sample(answer, { seed, numRuns: 300 }).map(encodeFetchReply),
+  run: (bytes) => roundTrip(bytes, decodeFetchReply, encodeFetchReply)
 }
 
 const lists: Target = {
   name: "blob list",
   cost: 1,
   corpus: () =>
-    [1, 7, 16, 49, 50, 51].map((size) => blobOf(new Uint8Array(LENGTH).fill(size), size).list),
+    [1, 7, 16, 49, 50, 51].map(
+      (size) => makeBlob(new Uint8Array(LENGTH).fill(size), size).manifest
+    ),
   run: (bytes) => {
-    const ends = chunkEnds(bytes, LENGTH, LENGTH)
+    const ends = parseChunkEnds(bytes, LENGTH, LENGTH)
     if (ends === undefined) return false
-    if (chunkDigest(bytes, ends.length - 1).length !== 32)
+    if (getChunkDigest(bytes, ends.length - 1).length !== 32)
       throw new Error("a chunk without a digest")
     return true
   }
 }
 
-export const FETCHES: ReadonlyArray<Target> = [calls, answers, lists]
+export const FETCH_TARGETS: ReadonlyArray<Target> = [calls, answers, lists]

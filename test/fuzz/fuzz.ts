@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { Prng } from "../../src/base/prng.ts"
-import { mutated } from "./mutate.ts"
+import { mutateBytes } from "./mutate.ts"
 
 /** A decoder with the checks of its results. */
 export interface Target {
@@ -49,12 +49,15 @@ const LARGE_MAX = 3
  */
 const SLOW_MS = 20
 const AGAIN = 5
-export const FINDINGS = fileURLToPath(new URL("./findings/", import.meta.url))
+export const FINDINGS_DIR = fileURLToPath(new URL("./findings/", import.meta.url))
 
 /** An input took too long. It is not shrunk, because a part of it may be fast. */
 class Slow extends Error {}
 
-export const fuzz = (target: Target, { inputs, seed, folder = FINDINGS }: FuzzOptions): Outcome => {
+export const fuzz = (
+  target: Target,
+  { inputs, seed, folder = FINDINGS_DIR }: FuzzOptions
+): Outcome => {
   const random = new Prng(seed)
   const valid = usual(target.corpus(seed))
   const corpus = [...valid]
@@ -100,7 +103,7 @@ const next = (
   const from = random.pick(corpus)
   return mutate !== undefined && random.chance(500)
     ? mutate(random, from)
-    : mutated(random, from, valid)
+    : mutateBytes(random, from, valid)
 }
 
 /** Nearly all inputs are small, because many small ones find more than a few large ones. */
@@ -183,7 +186,7 @@ export interface Finding {
 }
 
 /** All earlier findings. */
-export const findings = (folder = FINDINGS): ReadonlyArray<Finding> =>
+export const readFindings = (folder = FINDINGS_DIR): ReadonlyArray<Finding> =>
   readdirSync(folder)
     .filter((file) => file.endsWith(".hex"))
     .map((file) => {

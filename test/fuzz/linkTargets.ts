@@ -6,7 +6,7 @@ import {
   encodeLinkHello,
   encodeLinkProof,
   type LinkHello,
-  STRENGTHS
+  SECURITY_LEVELS
 } from "../../src/wire/linkHello.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
@@ -19,7 +19,7 @@ const made = (seed: number, one: (random: Prng) => Uint8Array): ReadonlyArray<Ui
 }
 
 const helloOf = (random: Prng): LinkHello => {
-  const strength = random.pick(STRENGTHS)
+  const strength = random.pick(SECURITY_LEVELS)
   const bytes = (): Uint8Array => random.bytes(strength === "plaintext" ? 0 : 32)
   return {
     version: 1 + random.below(300),
@@ -46,4 +46,4 @@ const proofs: Target = {
   run: (bytes) => roundTrip(bytes, decodeLinkProof, encodeLinkProof)
 }
 
-export const LINKS: ReadonlyArray<Target> = [hellos, proofs]
+export const LINK_TARGETS: ReadonlyArray<Target> = [hellos, proofs]

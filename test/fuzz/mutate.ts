@@ -22,7 +22,7 @@ const RUN_MAX = 24
 const TIMES_MAX = 40
 
 /** @param others inputs whose parts may be copied */
-export const mutated = (
+export const mutateBytes = (
   random: Prng,
   from: Uint8Array,
   others: ReadonlyArray<Uint8Array>

@@ -2,8 +2,15 @@
 import type { Packet } from "../../src/base/ports.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { decodeFrame, encodeFrame, type Frame } from "../../src/wire/frame.ts"
-import { accepting, dialing } from "../support/handshakes.ts"
-import { helloOf, phaseMessage, plainDialer, retransmit, Side, small } from "../support/link.ts"
+import { makeAcceptor, makeDialer } from "../support/handshakes.ts"
+import {
+  makeHello,
+  phaseMessage,
+  plaintextDialer,
+  retransmit,
+  SMALL_LIMITS,
+  TestLink
+} from "../support/link.ts"
 import type { Target } from "./fuzz.ts"
 
 const CORPUS = 60
@@ -23,8 +30,12 @@ const unpack = (bytes: Uint8Array): ReadonlyArray<Uint8Array> => {
 
 /** The frames of a member that dials another one. */
 const conversation = (random: Prng): Uint8Array => {
-  const us = new Side({ handshake: plainDialer(), hello: helloOf(1), limits: small })
-  const them = new Side({ hello: helloOf(2), limits: small })
+  const us = new TestLink({
+    handshake: plaintextDialer(),
+    hello: makeHello(1),
+    limits: SMALL_LIMITS
+  })
+  const them = new TestLink({ hello: makeHello(2), limits: SMALL_LIMITS })
   const sent: Array<Uint8Array> = []
   const pass = (): void => {
     for (const packet of us.flushAll()) {
@@ -46,14 +57,14 @@ const conversation = (random: Prng): Uint8Array => {
   return pack(sent)
 }
 
-const answered = (side: Side): ReadonlyArray<Packet> => {
+const answered = (side: TestLink): ReadonlyArray<Packet> => {
   side.release()
   return side.flushAll()
 }
 
 /** Changes, repeats, drops or moves one frame, and numbers the others again. */
 const mutateFrames = (random: Prng, bytes: Uint8Array): Uint8Array => {
-  const frames = unpack(bytes).flatMap((it) => decodeFrame(it, small) ?? [])
+  const frames = unpack(bytes).flatMap((it) => decodeFrame(it, SMALL_LIMITS) ?? [])
   if (frames.length === 0) return bytes
   const at = random.below(frames.length)
   const frame = frames[at]!
@@ -94,12 +105,12 @@ const link: Target = {
   },
   mutate: mutateFrames,
   run: (bytes) => {
-    const side = new Side({ hello: helloOf(2), limits: small })
+    const side = new TestLink({ hello: makeHello(2), limits: SMALL_LIMITS })
     for (const frame of unpack(bytes)) {
       side.take([{ frame }])
       answered(side)
     }
-    if ((side.channel?.queuedBytes ?? 0) > small.linkQueueBytesMax)
+    if ((side.channel?.queuedBytes ?? 0) > SMALL_LIMITS.linkQueueBytesMax)
       throw new Error("the queue is above its limit")
     if (side.ends.length > 1) throw new Error("a channel ended twice")
     return !side.core.isClosed && side.ends.length === 0 && side.got.length > 0
@@ -112,11 +123,11 @@ const handshake: Target = {
   cost: 90,
   corpus: () =>
     Array.from({ length: 20 }, () => {
-      const side = new Side({ handshake: dialing(), hello: helloOf(1) })
+      const side = new TestLink({ handshake: makeDialer(), hello: makeHello(1) })
       return side.flushAll()[0]!.frame
     }),
   run: (bytes) => {
-    const side = new Side({ handshake: accepting(), hello: helloOf(2) })
+    const side = new TestLink({ handshake: makeAcceptor(), hello: makeHello(2) })
     side.take([{ frame: bytes }])
     const sent = side.flushAll()
     if (side.core.isOpen) throw new Error("a link is open without a proof")
@@ -124,4 +135,4 @@ const handshake: Target = {
   }
 }
 
-export const SESSIONS: ReadonlyArray<Target> = [link, handshake]
+export const SESSION_TARGETS: ReadonlyArray<Target> = [link, handshake]

@@ -1,14 +1,14 @@
 /** Decoders of files: log entries, logs, plain data, group files, keys. */
 import fc from "fast-check"
 import type { Prng } from "../../src/base/prng.ts"
-import { generateKey, readSigner } from "../../src/platform-node/keys/nodeKeys.ts"
+import { generateKey, parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import { decodeSegmentHeader } from "../../src/replica/wal/format.ts"
 import { decodeRecord, encodeRecord } from "../../src/replica/wal/recordCodec.ts"
-import { LogCore } from "../../src/replica/wal/wal.ts"
-import { GroupInvalid, parseGroup } from "../../src/runtime/group/Group.ts"
-import { decodePlain, encodePlain, NotPlain } from "../../src/state/stateCodec.ts"
-import { type Files, open, replayed, SteppedDisk } from "../support/wal.ts"
-import { entry } from "../support/wire.ts"
+import { Wal } from "../../src/replica/wal/wal.ts"
+import { GroupConfigError, parseGroup } from "../../src/runtime/group/Group.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../src/state/stateCodec.ts"
+import { type Files, getReplayed, SteppedDisk, tryOpenWal } from "../support/wal.ts"
+import { arbEntry } from "../support/wire.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 
@@ -20,7 +20,7 @@ const record: Target = {
   cost: 2,
   corpus: (seed) =>
     fc
-      .sample(fc.array(entry, { minLength: 1, maxLength: 4 }), { seed, numRuns: 300 })
+      .sample(fc.array(arbEntry, { minLength: 1, maxLength: 4 }), { seed, numRuns: 300 })
       .map((entries) => encodeRecord({ entries })),
   run: (bytes) => roundTrip(bytes, decodeRecord, encodeRecord)
 }
@@ -44,11 +44,11 @@ const unpack = (bytes: Uint8Array): Files => {
 }
 
 const stores = (seed: number): ReadonlyArray<Uint8Array> =>
-  fc.sample(fc.array(entry, { maxLength: 12 }), { seed, numRuns: 40 }).flatMap((entries) => {
+  fc.sample(fc.array(arbEntry, { maxLength: 12 }), { seed, numRuns: 40 }).flatMap((entries) => {
     const disk = new SteppedDisk()
-    const log = open(disk, { init: true, segment: 1_500 })
-    if (!(log instanceof LogCore)) throw new Error(log.what)
-    log.listen({ durable: () => {}, failed: () => {} })
+    const log = tryOpenWal(disk, { init: true, segment: 1_500 })
+    if (!(log instanceof Wal)) throw new Error(log.what)
+    log.listen({ onDurable: () => {}, onFailure: () => {} })
     for (const it of entries) {
       log.append(encodeRecord({ entries: [it] }))
       disk.settle()
@@ -64,12 +64,12 @@ const store: Target = {
   run: (bytes) => {
     const files = unpack(bytes)
     for (const it of files.values()) decodeSegmentHeader(it)
-    const log = open(new SteppedDisk(files))
-    if (!(log instanceof LogCore)) {
+    const log = tryOpenWal(new SteppedDisk(files))
+    if (!(log instanceof Wal)) {
       if (log.what === "" || log.remedy === "") throw new Error("refused without a reason")
       return false
     }
-    for (const record of replayed(log)) decodeRecord(Uint8Array.from(record))
+    for (const record of getReplayed(log)) decodeRecord(Uint8Array.from(record))
     return true
   }
 }
@@ -98,17 +98,17 @@ const { plain } = fc.letrec<{ plain: unknown }>((tie) => ({
 const plainData: Target = {
   name: "plain",
   cost: 3,
-  corpus: (seed) => fc.sample(plain, { seed, numRuns: 300 }).map(encodePlain),
+  corpus: (seed) => fc.sample(plain, { seed, numRuns: 300 }).map(encodeState),
   run: (bytes) => {
     const decode = (it: Uint8Array) => {
       try {
-        return { value: decodePlain(it) }
+        return { value: decodeState(it) }
       } catch (thrown) {
-        if (thrown instanceof NotPlain) return undefined
+        if (thrown instanceof NotSerializableError) return undefined
         throw thrown
       }
     }
-    return roundTrip(bytes, decode, ({ value }) => encodePlain(value))
+    return roundTrip(bytes, decode, ({ value }) => encodeState(value))
   }
 }
 
@@ -203,7 +203,7 @@ const groupFile: Target = {
       return false
     }
     const group = parseGroup(value, "g.json")
-    if (group instanceof GroupInvalid) {
+    if (group instanceof GroupConfigError) {
       if (/\n/.test(group.message)) throw new Error("the refusal has more than one line")
       return false
     }
@@ -220,9 +220,9 @@ const key: Target = {
   cost: 60,
   corpus: () => [bytesOf(generateKey().privateKey), bytesOf(generateKey().privateKey)],
   run: (bytes) => {
-    const signer = readSigner(textOf(bytes))
+    const signer = parseSigner(textOf(bytes))
     return signer !== undefined && signer.publicKey.length === 32
   }
 }
 
-export const STORED: ReadonlyArray<Target> = [record, store, plainData, groupFile, key]
+export const STORAGE_TARGETS: ReadonlyArray<Target> = [record, store, plainData, groupFile, key]

@@ -1,17 +1,17 @@
 /** All decoders of bytes from others. */
-import { CALLS } from "./callTargets.ts"
-import { FETCHES } from "./fetchTargets.ts"
+import { CALL_TARGETS } from "./callTargets.ts"
+import { FETCH_TARGETS } from "./fetchTargets.ts"
 import type { Target } from "./fuzz.ts"
-import { LINKS } from "./linkTargets.ts"
-import { SESSIONS } from "./sessionTargets.ts"
-import { STORED } from "./storeTargets.ts"
-import { WIRE } from "./wireTargets.ts"
+import { LINK_TARGETS } from "./linkTargets.ts"
+import { SESSION_TARGETS } from "./sessionTargets.ts"
+import { STORAGE_TARGETS } from "./storeTargets.ts"
+import { WIRE_TARGETS } from "./wireTargets.ts"
 
 export const TARGETS: ReadonlyArray<Target> = [
-  ...WIRE,
-  ...LINKS,
-  ...SESSIONS,
-  ...CALLS,
-  ...FETCHES,
-  ...STORED
+  ...WIRE_TARGETS,
+  ...LINK_TARGETS,
+  ...SESSION_TARGETS,
+  ...CALL_TARGETS,
+  ...FETCH_TARGETS,
+  ...STORAGE_TARGETS
 ]

@@ -12,24 +12,24 @@ import {
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Packet } from "../../src/base/ports.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { utf8Bytes, utf8Decode } from "../../src/base/utf8.ts"
-import { HEADER, proofHeader } from "../../src/platform-node/http2/connectCode.ts"
+import { utf8Decode, utf8Length } from "../../src/base/utf8.ts"
+import { encodeProofHeader, HEADER } from "../../src/platform-node/http2/connectCode.ts"
 import { FrameStream } from "../../src/platform-node/http2/frameStream.ts"
-import { bringsIds, serveWithIds } from "../../src/platform-node/http2/unaryServer.ts"
+import { hasCallIds, serveWithIds } from "../../src/platform-node/http2/unaryServer.ts"
 import type { HostServices, UnaryCall } from "../../src/runtime/transport/Transport.ts"
 import { decodeHello, encodeHello } from "../../src/wire/channelHello.ts"
 import { decodeMessage, encodeMessage } from "../../src/wire/envelope.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
-import { laneBytes, sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { encodeLane, makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
-  certificateOf,
+  makeCertificate,
   type Proof,
-  type Signed,
-  signedMessage
+  type SignedFields,
+  toSignedMessage
 } from "../../src/wire/messages/signedMessage.ts"
-import { proofJobs, requestPreimage, sessionDigest } from "../../src/wire/signedBytes.ts"
-import { frame, frameProtobufBytes } from "../support/frames.ts"
-import { hello, message, protobufBytes } from "../support/wire.ts"
+import { computeSessionDigest, makeProofJobs, requestPreimage } from "../../src/wire/signedBytes.ts"
+import { arbFrame, encodeFrameProtobuf } from "../support/frames.ts"
+import { arbHello, arbMessage, encodeProtobuf } from "../support/wire.ts"
 import type { Target } from "./fuzz.ts"
 import { roundTrip } from "./roundTrip.ts"
 
@@ -39,14 +39,14 @@ const sample = <T>(arbitrary: fc.Arbitrary<T>, seed: number, count = 300): Reado
 const envelope: Target = {
   name: "envelope",
   cost: 1,
-  corpus: (seed) => sample(message, seed).map(protobufBytes),
+  corpus: (seed) => sample(arbMessage, seed).map(encodeProtobuf),
   run: (bytes) => roundTrip(bytes, (it) => decodeMessage(it, 0, it.length), encodeMessage)
 }
 
 const frames: Target = {
   name: "frame",
   cost: 2,
-  corpus: (seed) => sample(frame, seed).map(frameProtobufBytes),
+  corpus: (seed) => sample(arbFrame, seed).map(encodeFrameProtobuf),
   run: (bytes) => roundTrip(bytes, decodeFrame, encodeFrame)
 }
 
@@ -95,9 +95,12 @@ const received = (bytes: Uint8Array, pieces: ReadonlyArray<number>): Received =>
     server: true,
     remote: "fuzz",
     limits: LIMITS,
-    garbage: () => garbage++
+    onProtocolError: () => garbage++
   })
-  connection.events = { packet: (it: Packet) => void packets.push(it), closed: () => {} } as never
+  connection.events = {
+    onPacket: (it: Packet) => void packets.push(it),
+    onClose: () => {}
+  } as never
   for (let at = 0, i = 0; at < bytes.length; i++) {
     const next = at + pieces[i % pieces.length]!
     stream.emit("data", bytes.subarray(at, next))
@@ -115,7 +118,7 @@ const written = (packets: ReadonlyArray<Packet>): Uint8Array => {
     server: false,
     remote: "fuzz",
     limits: LIMITS,
-    garbage: () => {}
+    onProtocolError: () => {}
   })
   for (const it of packets) connection.send(it)
   return new Uint8Array(Buffer.concat(stream.written))
@@ -125,7 +128,7 @@ const batches: Target = {
   name: "batch",
   cost: 4,
   corpus: (seed) => {
-    const all = sample(frame, seed).map(frameProtobufBytes)
+    const all = sample(arbFrame, seed).map(encodeFrameProtobuf)
     const small = all
       .filter((it) => it.length < 2_000)
       .map((it, at): Packet => (at % 2 ? { frame: it } : { frame: it, tag: new Uint8Array(16) }))
@@ -162,15 +165,15 @@ const headersOf = (bytes: Uint8Array): { [name: string]: string } =>
   )
 
 const headerLines = (seed: number): ReadonlyArray<Uint8Array> =>
-  sample(message, seed).flatMap((it) => {
+  sample(arbMessage, seed).flatMap((it) => {
     if (it.kind !== "request" && it.kind !== "oneWay") return []
     const lines = [`:path: /kv.v1.Kv/Put`, "content-type: application/proto"]
     lines.push(`${HEADER.call}: ${it.kind}`)
     if (it.kind === "request") {
-      lines.push(`${HEADER.lane}: ${Buffer.from(laneBytes(it.session)).toString("hex")}`)
+      lines.push(`${HEADER.lane}: ${Buffer.from(encodeLane(it.session)).toString("hex")}`)
       lines.push(`${HEADER.index}: ${it.index}`, `${HEADER.acknowledged}: ${it.ackedBelow}`)
       lines.push(`connect-timeout-ms: ${it.deadlineMs}`)
-      if (it.proof !== undefined) lines.push(`${HEADER.proof}: ${proofHeader(it.proof)}`)
+      if (it.proof !== undefined) lines.push(`${HEADER.proof}: ${encodeProofHeader(it.proof)}`)
     }
     return [bytesOf(lines.join("\n"))]
   })
@@ -183,7 +186,8 @@ const checkCall = ({ ids, deadlineMs }: UnaryCall): void => {
   if (session.length !== 22 || !whole(index) || index < 1 || !whole(ackedBelow)) {
     throw new Error("invalid ids were accepted")
   }
-  if (proof !== undefined && proofHeader(proof).length !== 224) throw new Error("a short proof")
+  if (proof !== undefined && encodeProofHeader(proof).length !== 224)
+    throw new Error("a short proof")
 }
 
 const headers: Target = {
@@ -192,7 +196,7 @@ const headers: Target = {
   corpus: headerLines,
   run: (bytes) => {
     const given = headersOf(bytes)
-    if (!bringsIds(given)) return false
+    if (!hasCallIds(given)) return false
     const stream = new FakeStream()
     let calls = 0
     const unary: HostServices["unary"] = (call, done) => {
@@ -214,7 +218,7 @@ const headers: Target = {
 const hellos: Target = {
   name: "greeting",
   cost: 3,
-  corpus: (seed) => sample(hello, seed).map(encodeHello),
+  corpus: (seed) => sample(arbHello, seed).map(encodeHello),
   run: (bytes) => roundTrip(bytes, decodeHello, encodeHello)
 }
 
@@ -232,7 +236,7 @@ const scope = { digest: DIGEST, epoch: 0 }
 const random = new Prng(5)
 const keys = new Map([1, 2, 3, 4].map((node) => [node, random.bytes(32)] as const))
 
-const signed = (author: number, body: string): Signed => ({
+const signed = (author: number, body: string): SignedFields => ({
   lane: "slots",
   index: 7,
   method: 9,
@@ -246,7 +250,9 @@ const signed = (author: number, body: string): Signed => ({
 const proofBytes = (): ReadonlyArray<Uint8Array> => {
   const clientKey = random.bytes(32)
   const nonce = random.bytes(16)
-  const session = laneBytes(sessionKey(63_000, sessionDigest(clientKey, DIGEST, nonce, 63_000)))
+  const session = encodeLane(
+    makeSessionKey(63_000, computeSessionDigest(clientKey, DIGEST, nonce, 63_000))
+  )
   const request = {
     session,
     index: 3,
@@ -257,10 +263,10 @@ const proofBytes = (): ReadonlyArray<Uint8Array> => {
     signature: random.bytes(64)
   }
   const certificates = [
-    certificateOf([1, 2, 3].map((author) => signed(author, "a"))),
-    certificateOf([signed(2, "a"), signed(3, "a"), signed(4, "b")])
+    makeCertificate([1, 2, 3].map((author) => signed(author, "a"))),
+    makeCertificate([signed(2, "a"), signed(3, "a"), signed(4, "b")])
   ]
-  const message = create(SignedMessageSchema, signedMessage(signed(1, "phase")) as never)
+  const message = create(SignedMessageSchema, toSignedMessage(signed(1, "phase")) as never)
   return [
     [0, ...toBinary(SignedMessageSchema, message)],
     [1, ...toBinary(SignedRequestSchema, create(SignedRequestSchema, request as never))],
@@ -292,7 +298,7 @@ const proofs: Target = {
   corpus: proofBytes,
   run: (bytes) => {
     const proof = proofOf(bytes)
-    const jobs = proof && proofJobs({ scope, keys }, proof)
+    const jobs = proof && makeProofJobs({ scope, keys }, proof)
     if (jobs === undefined) return false
     for (const { message, key, signature } of jobs) {
       if (message.length < DIGEST.length || key.length !== 32 || signature.length !== 64) {
@@ -316,12 +322,12 @@ const utf8: Target = {
     const read = utf8Decode(bytes, 0, bytes.length)
     if (read !== parsed(() => strict.decode(bytes)))
       throw new Error("TextDecoder reads it otherwise")
-    if (read !== undefined && utf8Bytes(read) !== bytes.length) throw new Error("another length")
+    if (read !== undefined && utf8Length(read) !== bytes.length) throw new Error("another length")
     return read !== undefined
   }
 }
 
-export const WIRE: ReadonlyArray<Target> = [
+export const WIRE_TARGETS: ReadonlyArray<Target> = [
   envelope,
   frames,
   batches,

@@ -4,9 +4,9 @@ import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
-import { type HostServices, refusal } from "../../src/runtime/transport/Transport.ts"
-import { address, hostServices, Side } from "../support/connections.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
+import { type HostServices, makeUnaryError } from "../../src/runtime/transport/Transport.ts"
+import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
 
 /** A method that never answers. */
 const WAITS = "demo.v1.Demo/Wait"
@@ -14,21 +14,23 @@ const WAITS = "demo.v1.Demo/Wait"
 const REFUSED = "demo.v1.Demo/Refused"
 
 const listening = async (change: Partial<Limits>, sharedAddress = false) => {
-  const at = await address()
-  const carrier = makeConnectCarrier({ ...LIMITS, ...change }, { sharedAddress })
+  const at = await findFreeAddress()
+  const carrier = makeConnectTransport({ ...LIMITS, ...change }, { sharedAddress })
   const accepted: Array<Connection> = []
   const reported: Array<string> = []
-  const services = hostServices((connection) => {
+  const services = makeHostServices((connection) => {
     accepted.push(connection)
-    return new Side().events
+    return new ConnectionRecorder().events
   })
-  const garbage = (_: string, what: string): void => void reported.push(what)
+  const onProtocolError = (_: string, what: string): void => void reported.push(what)
   const unary: HostServices["unary"] = ({ method }, done) => {
-    if (method === REFUSED) done(refusal("overloaded", "too many"))
+    if (method === REFUSED) done(makeUnaryError("overloaded", "too many"))
     else if (method !== WAITS) done({ body: new Uint8Array(0) })
     return () => {}
   }
-  const listener = await Effect.runPromise(carrier.listen(at, { ...services, garbage, unary }))
+  const listener = await Effect.runPromise(
+    carrier.listen(at, { ...services, onProtocolError, unary })
+  )
   onTestFinished(() => Effect.runPromise(listener.close))
   const open = (): ClientHttp2Session => {
     const session = connect(`http://${at}`)
@@ -67,8 +69,8 @@ it("limits streams of one address that have not done their handshake", async () 
   assert.deepStrictEqual([await status(session), await status(session)], [200, 200])
   assert.strictEqual(await status(session), 429)
   assert.deepStrictEqual(reported, ["2 streams of that address have not done their handshake"])
-  accepted[0]!.trust()
-  accepted[0]!.trust()
+  accepted[0]!.markAuthenticated()
+  accepted[0]!.markAuthenticated()
   assert.strictEqual(await status(session), 200)
   assert.strictEqual(await status(session), 429)
   accepted[1]!.close()
@@ -80,7 +82,7 @@ it("an idle connection makes room for a new one, and a link stays", async () => 
   const { open, accepted, reported } = await listening({ connectionsPerAddressMax: 2 })
   const linked = open()
   assert.strictEqual(await status(linked), 200)
-  accepted[0]!.trust()
+  accepted[0]!.markAuthenticated()
   for (let i = 0; i < 3; i++) {
     const idle = open()
     assert.strictEqual(await status(idle, "/nothing"), 404)
@@ -117,7 +119,7 @@ const until = (stream: ClientHttp2Stream, event: string): Promise<unknown> =>
   new Promise((resolve) => stream.once(event, resolve))
 
 it("closes a connection that gives up request after request", async () => {
-  const { open, reported } = await listening({ wastedPerSecond: 8 })
+  const { open, reported } = await listening({ resetsPerSecond: 8 })
   const begun = async (session: ClientHttp2Session) => {
     const streams = Array.from({ length: 20 }, () => begin(session, Buffer.alloc(1), WAITS))
     await new Promise((resolve) => session.once("connect", resolve))
@@ -138,7 +140,7 @@ it("closes a connection that gives up request after request", async () => {
 
 it("lets a client wait for its refusals once it has had too many", async () => {
   // One refusal in 1,000 seconds: no machine is so slow that the second one comes.
-  const { open, reported } = await listening({ wastedPerSecond: 0.001, rateBurstMs: 1_000_000 })
+  const { open, reported } = await listening({ resetsPerSecond: 0.001, rateBurstMs: 1_000_000 })
   const session = open()
   const answered: Array<string> = []
   const call = async (method: string) => {
@@ -185,8 +187,8 @@ it("resets the oldest of them also where they hold too many bytes", async () => 
 it("tells a dialer why it is refused", async () => {
   const { open, at } = await listening({ handshakesOpenPerAddressMax: 1 })
   assert.strictEqual(await status(open()), 200)
-  const side = new Side()
-  makeConnectCarrier().dial(at, side.events)
+  const side = new ConnectionRecorder()
+  makeConnectTransport().dial(at, side.events)
   await side.until(() => side.closes.length === 1)
   assert.match(side.closes[0]!, /takes no more links of this address for now: behind a proxy/)
 })

@@ -15,19 +15,19 @@ import {
   GetRequestSchema,
   Kv as KvDescriptor
 } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { temporaryFolder } from "../support/processes.ts"
-import { type Heard, Kv, kv } from "../support/services.ts"
+import { makeTempDir } from "../support/processes.ts"
+import { Kv, makeKv, type Received } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 /** Starts three nodes. Returns their one-way messages, and the address of the first. */
 const running = Effect.gen(function* () {
   const { node, config, client } = yield* makeTestGroup("http2", { size: 3 })
-  const heard: ReadonlyArray<Heard> = [1, 2, 3].map(() => ({
+  const heard: ReadonlyArray<Received> = [1, 2, 3].map(() => ({
     hints: [],
     told: [],
     interrupted: []
   }))
-  for (const id of [1, 2, 3]) yield* Layer.build(node(id, kv(heard[id - 1])))
+  for (const id of [1, 2, 3]) yield* Layer.build(node(id, makeKv(heard[id - 1])))
   return { heard, address: config.nodes[0]!.address, client }
 })
 const text = (reply: GetReply): string => Buffer.from(reply.value).toString()
@@ -51,7 +51,7 @@ const grpcCall = (address: string, method: string, key: string) =>
 
 /** A folder with the service's proto files. */
 const schema = (): string => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   cpSync(join(ROOT, "proto/quorate"), join(folder, "quorate"), { recursive: true })
   cpSync(join(ROOT, "test/support/golden/proto/kv"), join(folder, "kv"), { recursive: true })
   return folder

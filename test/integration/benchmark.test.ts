@@ -1,30 +1,36 @@
 /** Load: what is measured, and when. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Load } from "../../src/platform-node/index.ts"
+import { Benchmark } from "../../src/platform-node/index.ts"
 
 it("counts the calls that were due, and waits for them", async () => {
   const ends: Array<(failed: boolean) => void> = []
-  const loop = new Load.Loop({ inflight: 2, warmupSeconds: 1 }, (done) => void ends.push(done))
+  const loop = new Benchmark.LoadGenerator(
+    { inflight: 2, warmupSeconds: 1 },
+    (done) => void ends.push(done)
+  )
   void loop.warmUp()
   assert.lengthOf(ends, 64)
-  loop.measure()
+  loop.startMeasuring()
   let waited = true
-  const some = loop.some().then(() => (waited = false))
+  const some = loop.waitForSample().then(() => (waited = false))
   // The first one belongs to the warm-up. It starts another.
   ends[0]!(false)
   await Promise.resolve()
   assert.isTrue(waited)
   ends[64]!(false)
   await some
-  const measured = loop.measured()
+  const measured = loop.finishMeasuring()
   ends[65]!(false)
   assert.deepInclude(await measured, { operations: 2, errors: 0 })
 })
 
 it("settles once earlier calls have ended, and takes its time from those that count", async () => {
   const ends: Array<(failed: boolean) => void> = []
-  const loop = new Load.Loop({ inflight: 2, warmupSeconds: 1 }, (done) => void ends.push(done))
+  const loop = new Benchmark.LoadGenerator(
+    { inflight: 2, warmupSeconds: 1 },
+    (done) => void ends.push(done)
+  )
   let isSettled = false
   const settled = loop.settle().then(() => (isSettled = true))
   assert.lengthOf(ends, 2)
@@ -33,9 +39,9 @@ it("settles once earlier calls have ended, and takes its time from those that co
   assert.isFalse(isSettled)
   ends[1]!(false)
   await settled
-  loop.measure()
+  loop.startMeasuring()
   for (const end of ends.slice(2)) end(false)
-  const measured = loop.measured()
+  const measured = loop.finishMeasuring()
   for (const end of ends.slice(4)) end(false)
   const { operations, elapsedUs, meanUs } = await measured
   assert.deepStrictEqual([operations, elapsedUs], [2, meanUs])
@@ -48,20 +54,20 @@ it("warms up with many calls, then with those asked for, until as many end as be
     asked.push(inflight)
     return performance.now()
   }
-  assert.isTrue(await Load.warmUp(options, even))
+  assert.isTrue(await Benchmark.warmUp(options, even))
   assert.deepStrictEqual([...new Set(asked)], [64, 1])
-  assert.isFalse(await Load.warmUp(options, () => 0))
+  assert.isFalse(await Benchmark.warmUp(options, () => 0))
 })
 
 it("refuses a load without calls", () => {
   const make = (options: object) => () =>
-    new Load.Loop({ inflight: 1, warmupSeconds: 1, ...options }, () => {})
+    new Benchmark.LoadGenerator({ inflight: 1, warmupSeconds: 1, ...options }, () => {})
   assert.throws(make({ inflight: 0 }), /1 or more/)
   assert.throws(make({ ratePerSec: 0 }), /above 0/)
 })
 
 it("durations are exact to a thousandth", () => {
-  const durations = new Load.Durations()
+  const durations = new Benchmark.LatencyHistogram()
   for (let us = 1; us <= 10_000; us++) durations.add(us * 1000)
   const { meanUs, p50Us, p99Us, p999Us, maxUs } = durations.latencies()
   for (const [found, expected] of [
@@ -78,7 +84,7 @@ it.live("counts failed calls apart", () =>
     let calls = 0
     const call = Effect.suspend(() => (++calls % 2 === 0 ? Effect.fail("no") : Effect.yieldNow))
     const options = { ratePerSec: 1000, warmupSeconds: 0.05, seconds: 0.2 }
-    const { operations, errors, p50Us, opsPerSec } = yield* Load.measure(call, options)
+    const { operations, errors, p50Us, opsPerSec } = yield* Benchmark.run(call, options)
     assert.isAbove(operations, 0)
     assert.isAbove(errors, 0)
     assert.isAbove(p50Us, 0)

@@ -1,22 +1,28 @@
 import { expect, it } from "vitest"
 import { begin } from "../../apps/cli/replicated/bootstrap.ts"
-import { FirstStart } from "../../apps/replicated/crash/bootstrap.ts"
-import { httpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
-import { freePorts } from "../support/processes.ts"
+import { Bootstrapper } from "../../apps/replicated/crash/bootstrap.ts"
+import { makeHttpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
+import { findFreePorts } from "../support/processes.ts"
 
 it("wakes the first instance when one comes, and that one when the group begins", async () => {
-  const nodes = (await freePorts(2)).map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
+  const nodes = (await findFreePorts(2)).map((port, i) => ({
+    id: i + 1,
+    address: `127.0.0.1:${port}`
+  }))
   const group = { group: "seats", faults: "crash", f: 0, durable: true, nodes } as const
-  const control = httpControlPlane(undefined)
-  const [first, last] = nodes.map(({ address }) => new FirstStart(group, address, control))
+  const control = makeHttpControlPlane(undefined)
+  const [first, last] = nodes.map(({ address }) => new Bootstrapper(group, address, control))
   const closeFirst = await control.serveBootstrap(nodes[0]!.address, first!)
   const closeLast = await control.serveBootstrap(nodes[1]!.address, last!)
-  const [mayBegin, begins] = [first!.news(), last!.news().then(() => last!.isOrdered)]
+  const [mayBegin, begins] = [
+    first!.waitForChange(),
+    last!.waitForChange().then(() => last!.isBootstrapped)
+  ]
   await expect(control.changeMembers(nodes[0]!.address, { case: undefined })).rejects.toThrow(
     /waiting to join a group/
   )
   await mayBegin
-  expect(await first!.begin()).toBeUndefined()
+  expect(await first!.bootstrap()).toBeUndefined()
   expect(await begins).toBe(true)
   await Promise.all([closeFirst(), closeLast()])
 })

@@ -12,26 +12,26 @@ import {
   Scope,
   Stream
 } from "effect"
-import type { NodeState } from "../../src/client/callTypes.ts"
+import type { PeerStatus } from "../../src/client/callTypes.ts"
 import { type QuorumCallSpec, quorumCall } from "../../src/client/effect/quorumCall.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { ClientLinks } from "../../src/runtime/client/clientLinks.ts"
-import { Group, type GroupValue, parseGroup } from "../../src/runtime/group/Group.ts"
+import { Group, type ParsedGroup, parseGroup } from "../../src/runtime/group/Group.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
-const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "tcp", "unary", "unary alone"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "unary alone"]
 const NODES = [1, 2, 3, 4]
 const byText = Quorum.matching((d: { readonly text: string }) => d.text)
 
-const broadcast = (text: string, timeoutMs = PATIENT.timeoutMs) =>
+const broadcast = (text: string, timeoutMs = LONG_TIMEOUT.timeoutMs) =>
   ReliableBroadcast.use((rb) => rb.broadcast({ text }, byText, { timeoutMs }))
 
 /** Needs the reply of every node. */
 const broadcastToAll = (text: string) =>
-  ReliableBroadcast.use((rb) => rb.broadcast({ text }, Quorum.all(), PATIENT))
+  ReliableBroadcast.use((rb) => rb.broadcast({ text }, Quorum.all(), LONG_TIMEOUT))
 
 /** A broadcast without the typed client, so that the call table can be looked at. */
 const rawCall: QuorumCallSpec<Uint8Array, Uint8Array> = {
@@ -83,7 +83,7 @@ describe.each(KINDS)("over %s", (kind) => {
     Effect.gen(function* () {
       const { node, client } = yield* testGroup
       for (const id of [1, 2, 4]) yield* Layer.build(node(id, Bracha))
-      const isKnown = ({ isUp, detail }: NodeState) => isUp || detail !== "not connected yet"
+      const isKnown = ({ isUp, detail }: PeerStatus) => isUp || detail !== "not connected yet"
       const nodes = yield* ReliableBroadcast.nodeChanges.pipe(
         Stream.filter((all) => all.every(isKnown) && all.filter(({ isUp }) => isUp).length === 3),
         Stream.runHead,
@@ -177,10 +177,10 @@ it.live("a call that waits for nodes goes to their new addresses", () =>
     })
     for (const id of NODES) yield* Layer.build(node(id, Bracha))
     const nodes = config.nodes.map(({ id }) => ({ id, address: `127.0.0.1:${id}` }))
-    const right = parseGroup(config, "right") as GroupValue
-    const old = parseGroup({ ...config, nodes }, "old") as GroupValue
+    const right = parseGroup(config, "right") as ParsedGroup
+    const old = parseGroup({ ...config, nodes }, "old") as ParsedGroup
     const isKnown = yield* Deferred.make<void>()
-    const watch = (changed: (group: GroupValue) => void) =>
+    const watch = (changed: (group: ParsedGroup) => void) =>
       Effect.andThen(
         Effect.andThen(
           Deferred.await(isKnown),

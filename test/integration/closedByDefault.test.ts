@@ -5,17 +5,17 @@ import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node"
 import { Effect, Exit, Layer, Scope } from "effect"
-import { Application, type GroupConfig } from "quorate"
+import { type GroupConfig, StateMachine } from "quorate"
 import { paxos, pbft } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { type Operator, Replica } from "quorate/server"
+import { type Reconfigurator, Replica } from "quorate/server"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
-import { recover } from "../../apps/cli/recover.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
+import { runRecover } from "../../apps/cli/recover.ts"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
-import { changingMembers } from "../../apps/paxos/members.ts"
+import { makeMembership } from "../../apps/paxos/members.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { Members } from "../../gen/paxos/v1/members_pb.ts"
@@ -24,19 +24,19 @@ import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { parseGroup } from "../../src/runtime/group/Group.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const WRITE = put("salary", "0")
 
-/** Runs `keygen` without any option about access. */
+/** Runs `runKeygen` without any option about access. */
 const generate = async (count = 1) => {
-  const folder = temporaryFolder()
-  const addresses = (await freePorts(count)).map((port) => `127.0.0.1:${port}`)
+  const folder = makeTempDir()
+  const addresses = (await findFreePorts(count)).map((port) => `127.0.0.1:${port}`)
   const shape = ["--group", "payroll", "--faults", "crash", "--durable", "--nodes", `${count}`]
   const at = addresses.flatMap((address) => ["--address", address])
   const f = ["--f", `${(count - 1) >> 1}`]
-  expect(keygen([...shape, ...f, ...at, "--out", folder]).code).toBe(0)
+  expect(runKeygen([...shape, ...f, ...at, "--out", folder]).code).toBe(0)
   const file = join(folder, "group.json")
   const config: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
   const keyOf = (id: number): string => join(folder, `node-${id}.pem`)
@@ -53,15 +53,15 @@ const run = async (layer: Layer.Layer<never, unknown>): Promise<() => Promise<vo
 }
 
 const storeNode = (file: string, id: number, options: NodeGroup.MemberOptions) => {
-  const defaults = { init: true, dataFolder: join(temporaryFolder(), "data") }
-  return Replica.layer(paxos(store), changingMembers().changes).pipe(
+  const defaults = { init: true, dataDir: join(makeTempDir(), "data") }
+  return Replica.layer(paxos(store), makeMembership().changes).pipe(
     Layer.provide(NodeGroup.layerMember(file, id, { ...defaults, ...options }))
   )
 }
 
 /** Writes a key. Returns "done", or the error message. */
 const write = (group: ReturnType<typeof NodeGroup.layer>): Promise<string> =>
-  submit(WRITE, PATIENT).pipe(
+  submit(WRITE, LONG_TIMEOUT).pipe(
     Effect.provide(Paxos.layer.pipe(Layer.provide(group))),
     Effect.match({ onFailure: String, onSuccess: () => "done" }),
     Effect.runPromise
@@ -73,7 +73,7 @@ describe("a group that keygen made with its defaults", () => {
   it("serves a client that has client.pem next to its group file", async () => {
     const { folder, file, keyOf } = await generate()
     await run(storeNode(file, 1, { key: keyOf(1) }))
-    const elsewhere = temporaryFolder()
+    const elsewhere = makeTempDir()
     const copy = (name: string) => copyFileSync(join(folder, name), join(elsewhere, name))
     const client = () => NodeGroup.layerFile(join(elsewhere, "group.json"))
     copy("group.json")
@@ -89,7 +89,7 @@ describe("a group that keygen made with its defaults", () => {
     const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
     const connect = <S extends DescService>(service: S) =>
       createClient(service, createConnectTransport(at))
-    const operation = Application.operationOf(store, WRITE)
+    const operation = StateMachine.encodeOperation(store, WRITE)
     const { digest } = parseGroup(config, file) as { readonly digest: Uint8Array }
     const range = { groupDigest: digest, node: 1, token: new Uint8Array(16) }
     const rejections = {
@@ -120,7 +120,7 @@ describe("a group that keygen made with its defaults", () => {
 
   it("rejects a stranger's stream in a Byzantine group", async () => {
     const { folder, config, keyOf, address } = await generate()
-    const options = { key: keyOf(1), init: true, dataFolder: join(folder, "data") }
+    const options = { key: keyOf(1), init: true, dataDir: join(folder, "data") }
     const member = NodeGroup.layerMember({ ...config, faults: "byzantine" }, 1, options)
     await run(Replica.layer(pbft(store)).pipe(Layer.provide(member)))
     const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
@@ -144,14 +144,14 @@ describe("a group that keygen made with its defaults", () => {
   it("tells a former member that its epoch has ended, but rejects its calls", async () => {
     const { folder, file, keyOf } = await generate(3)
     const [data, out] = [join(folder, "data"), join(folder, "recovered")]
-    const stop = await run(storeNode(file, 1, { key: keyOf(1), dataFolder: data }))
+    const stop = await run(storeNode(file, 1, { key: keyOf(1), dataDir: data }))
     await stop()
-    expect((await recover(["--data", data, "--out", out, "--group", file, "--id", "1"])).code).toBe(
-      0
-    )
-    await run(storeNode(`${out}.json`, 1, { key: keyOf(1), dataFolder: out, init: false }))
+    expect(
+      (await runRecover(["--data", data, "--out", out, "--group", file, "--id", "1"])).code
+    ).toBe(0)
+    await run(storeNode(`${out}.json`, 1, { key: keyOf(1), dataDir: out, init: false }))
 
-    const { promise, resolve } = Promise.withResolvers<Operator>()
+    const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
     await run(storeNode(file, 2, { key: keyOf(2), operator: resolve }))
     const former = await promise
     await eventually(() => former.epochs().every(({ epoch }) => epoch > 1))

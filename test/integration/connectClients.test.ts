@@ -10,7 +10,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { expect, onTestFinished } from "vitest"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
-import { kv } from "../support/services.ts"
+import { makeKv } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 const FORMS: ReadonlyArray<readonly [string, (baseUrl: string) => Transport]> = [
@@ -31,7 +31,7 @@ const FORMS: ReadonlyArray<readonly [string, (baseUrl: string) => Transport]> = 
 const running = (kind: "http2" | "unary alone") =>
   Effect.gen(function* () {
     const { node, config } = yield* makeTestGroup(kind, { size: 3 })
-    for (const id of [1, 2, 3]) yield* Layer.build(node(id, kv()))
+    for (const id of [1, 2, 3]) yield* Layer.build(node(id, makeKv()))
     return config.nodes[0]!.address
   })
 

@@ -2,13 +2,13 @@
 import { appendFileSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { recover } from "../../apps/cli/recover.ts"
-import { ask, type Place } from "../../apps/replicated/crash/identity.ts"
+import { runRecover } from "../../apps/cli/recover.ts"
+import { broadcastStep, type ReplicaIdentity } from "../../apps/replicated/crash/identity.ts"
 import { replicated } from "../../apps/replicated/index.ts"
-import { nodePlatform } from "../../apps/replicated/platform.ts"
+import { makeNodePlatform } from "../../apps/replicated/platform.ts"
 import type { Step } from "../../gen/paxos/v1/members_pb.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const shop = replicated({
   name: "shop",
@@ -25,7 +25,7 @@ const flip = (file: string, at: (bytes: Buffer) => number): void =>
 
 class Cluster {
   readonly warnings: Array<string> = []
-  private readonly root = temporaryFolder()
+  private readonly root = makeTempDir()
   private readonly nodes: ReadonlyArray<string>
 
   private constructor(ports: ReadonlyArray<number>) {
@@ -33,7 +33,7 @@ class Cluster {
   }
 
   static async create(size = 3): Promise<Cluster> {
-    return new Cluster(await freePorts(size))
+    return new Cluster(await findFreePorts(size))
   }
 
   /** Returns a stopped cluster in which every replica has persisted {@link SEATS}. */
@@ -41,7 +41,7 @@ class Cluster {
     const cluster = await Cluster.create(size)
     const replicas = await cluster.startAll()
     for (const seat of SEATS)
-      for (const replica of replicas) await replica.book(seat, { ...PATIENT, once: seat })
+      for (const replica of replicas) await replica.book(seat, { ...PATIENT, idempotencyKey: seat })
     await Promise.all(replicas.map((replica) => replica.stop()))
     return cluster
   }
@@ -56,7 +56,7 @@ class Cluster {
   corruptBooking(self: number, seat: string): void {
     flip(this.log(self), (bytes) => bytes.indexOf(seat))
   }
-  place(self: number): Place {
+  place(self: number): ReplicaIdentity {
     return JSON.parse(readFileSync(this.path(self, "place.json"), "utf8"))
   }
   /** The id is 4 unless an announcement timed out, in which case the replica takes a higher id. */
@@ -67,7 +67,11 @@ class Cluster {
   async order(selves: ReadonlyArray<number>, step: Step["step"]): Promise<void> {
     const addresses = selves.map((self) => this.nodes[self - 1]!)
     await eventually(async () => {
-      const answers = await ask(addresses, step, nodePlatform().controlPlane(undefined))
+      const answers = await broadcastStep(
+        addresses,
+        step,
+        makeNodePlatform().controlPlane(undefined)
+      )
       assert.deepEqual(
         answers.map(({ problem }) => problem),
         selves.map(() => "")
@@ -75,9 +79,9 @@ class Cluster {
     })
   }
 
-  async start(self: number, data = this.path(self), signal?: AbortSignal) {
-    const report = (line: string) => void this.warnings.push(line)
-    const replica = await shop.start({ nodes: this.nodes, self, data, report, signal })
+  async start(id: number, dataDir = this.path(id), signal?: AbortSignal) {
+    const onWarning = (line: string) => void this.warnings.push(line)
+    const replica = await shop.start({ nodes: this.nodes, id, dataDir, onWarning, signal })
     onTestFinished(() => replica.stop())
     return replica
   }
@@ -128,7 +132,7 @@ describe("a replica with a damaged disk", () => {
     await cluster.warns(/^replica data quarantined: .* has received message/)
     stop.abort()
     assert.match(await stale, /abort/i)
-    const { stdout } = recover(["--data", cluster.path(2), "--out", cluster.path("out")])
+    const { stdout } = runRecover(["--data", cluster.path(2), "--out", cluster.path("out")])
     assert.match(stdout!, /was quarantined: .* has received message/)
     // With its log deleted, only the marker can make the replica report the same cause again.
     rmSync(cluster.log(2))
@@ -153,7 +157,7 @@ describe("a replica with a damaged disk", () => {
   it("logs a truncated tail and keeps its identity after a torn write", async () => {
     const cluster = await Cluster.stopped(1)
     appendFileSync(cluster.log(1), "torn")
-    const { stdout } = recover(["--data", cluster.path(1), "--out", cluster.path("out")])
+    const { stdout } = runRecover(["--data", cluster.path(1), "--out", cluster.path("out")])
     assert.match(stdout!, /Warning: log tail truncated: .* cut 4 bytes/)
     const replica = await cluster.start(1)
     await cluster.warns(/^log tail truncated: .*log-0000000001: cut 4 bytes/)
@@ -165,7 +169,7 @@ describe("a replica with a damaged disk", () => {
     flip(cluster.log(1), () => 11)
     const failure = await cluster.start(1).then(() => "started", String)
     assert.match(failure, /at byte 0: the log is damaged.*no other replica exists.*quorate recover/)
-    const { code, stderr } = recover(["--data", cluster.path(1), "--out", cluster.path("out")])
+    const { code, stderr } = runRecover(["--data", cluster.path(1), "--out", cluster.path("out")])
     assert.strictEqual(code, 1)
     assert.match(stderr!, /no complete state precedes the corruption.*restore a backup/)
   })
@@ -183,7 +187,7 @@ describe("a service whose disks are all damaged", () => {
     assert.match(await third, /abort/i)
 
     const out = cluster.path("recovered", "3")
-    const { stdout, stderr } = recover(["--data", cluster.path(3), "--out", out])
+    const { stdout, stderr } = runRecover(["--data", cluster.path(3), "--out", out])
     assert.match(stdout ?? stderr!, /Warning: .*log-0000000001 at byte \d+: the log is damaged/)
     const [, from, to] = /Missing: slots (\d+) to at least (\d+)\./.exec(stdout!)!
     assert.isAtLeast(Number(to) - Number(from), 1)

@@ -4,18 +4,18 @@ import type { AddressInfo } from "node:net"
 import { expect, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { address, listen, Side } from "../support/connections.ts"
-import { helloOf } from "../support/link.ts"
+import { ConnectionRecorder, findFreeAddress, listen } from "../support/connections.ts"
+import { makeHello } from "../support/link.ts"
 
 const LARGE = new Uint8Array(1_000_000)
 
 it("a connection that nobody reads ends a while after it was closed, on both sides", async () => {
-  const carrier = makeConnectCarrier({ ...LIMITS, shutdownMs: 100 })
-  const at = await address()
-  const [near, far] = [new Side(), new Side()]
+  const carrier = makeConnectTransport({ ...LIMITS, shutdownMs: 100 })
+  const at = await findFreeAddress()
+  const [near, far] = [new ConnectionRecorder(), new ConnectionRecorder()]
   let accepted: Connection | undefined
   await listen(carrier, at, (connection) => {
     accepted = connection
@@ -30,7 +30,7 @@ it("a connection that nobody reads ends a while after it was closed, on both sid
   await far.until(() => far.packets.length === 1)
   proxy.pause()
   for (const connection of [dialled, accepted!]) {
-    connection.trust()
+    connection.markAuthenticated()
     for (let i = 0; i < 8; i++) connection.send({ frame: LARGE })
     connection.close()
   }
@@ -50,15 +50,15 @@ it("a unary channel dials again where a node never answers its greeting", async 
   await new Promise<void>((twice) => {
     const channel = openUnaryChannel({
       address: `127.0.0.1:${port}`,
-      hello: helloOf(0),
+      hello: makeHello(0),
       limits: { ...LIMITS, helloTimeoutMs: 800, redialMsMax: 100 },
       check: () => undefined,
       methodName: () => undefined,
-      up: () => {},
-      down: (why) => {
+      onUp: () => {},
+      onDown: (why) => {
         if (downs.push(why) === 2) twice()
       },
-      reply: () => {}
+      onReply: () => {}
     })
     onTestFinished(() => {
       channel.close()

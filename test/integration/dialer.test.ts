@@ -4,21 +4,21 @@ import { createServer } from "node:tls"
 import { Code, createClient } from "@connectrpc/connect"
 import { describe, expect, it, onTestFinished } from "vitest"
 import { Members } from "../../gen/paxos/v1/members_pb.ts"
-import { transportTo } from "../../src/platform-node/http2/controlTransport.ts"
-import { serverOptions } from "../../src/platform-node/http2/tls.ts"
-import { keysOf } from "../../src/platform-node/keys/sharedSecret.ts"
+import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
+import { makeTlsServerOptions } from "../../src/platform-node/http2/tls.ts"
+import { deriveKeys } from "../../src/platform-node/keys/sharedSecret.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
 
-const shared = keysOf("0123456789abcdef0123456789abcdef")
+const shared = deriveKeys("0123456789abcdef0123456789abcdef")
 const HTTP1_RESPONSE = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"
 
 /** Calls a TLS server that negotiates HTTP/2 and then leaves the socket to the test. */
 const callMisbehavingServer = async () => {
-  const server = createServer({ ...serverOptions({ shared }, 60_000), allowHalfOpen: true })
+  const server = createServer({ ...makeTlsServerOptions({ shared }, 60_000), allowHalfOpen: true })
   await once(server.listen(0, "127.0.0.1"), "listening")
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
   const abort = new AbortController()
-  const client = createClient(Members, transportTo(address, { shared: shared[0] }))
+  const client = createClient(Members, makeRpcTransport(address, { shared: shared[0] }))
   const failure = client.change({}, { signal: abort.signal }).catch((error) => error)
   const [socket] = (await once(server, "secureConnection")) as [Socket]
   socket.on("error", () => {}).resume()
@@ -30,7 +30,7 @@ const callMisbehavingServer = async () => {
 }
 
 // An unhandled error event fails the test run.
-describe("transportTo", () => {
+describe("makeRpcTransport", () => {
   it("rejects the call if the server responds with HTTP/1", async () => {
     const { socket, failure } = await callMisbehavingServer()
     socket.end(HTTP1_RESPONSE)
@@ -59,9 +59,9 @@ describe("src and apps", () => {
     expect(matching(dials)).toEqual([`${HTTP2}/clientSessions.ts`, `${HTTP2}/dialer.ts`])
   })
 
-  it("create Connect transports only with dialOptionsFor", () => {
+  it("create Connect transports only with makeDialOptions", () => {
     const transports = matching(/\bcreate(Connect|Grpc|GrpcWeb)Transport\(/)
-    expect(transports.filter((path) => !/\bdialOptionsFor\(/.test(readSource(path).text))).toEqual(
+    expect(transports.filter((path) => !/\bmakeDialOptions\(/.test(readSource(path).text))).toEqual(
       []
     )
     expect(transports).toContain(`${HTTP2}/controlTransport.ts`)

@@ -9,23 +9,23 @@ import { paxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { bytesOfHex, NO_BYTES } from "../../src/base/bytes.ts"
+import { fromHex, NO_BYTES } from "../../src/base/bytes.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
-  announcementsIn,
-  limitPackets,
-  responseOf
+  decodeAnnouncements,
+  encodeAnnouncement,
+  limitPackets
 } from "../../src/platform-node/discovery/mdnsRecords.ts"
 import { HostPorts, nodeHostPorts } from "../../src/platform-node/hostPorts.ts"
-import { Carrier, type FetchCall } from "../../src/runtime/transport/Transport.ts"
+import { type FetchCall, Transport } from "../../src/runtime/transport/Transport.ts"
 import { type SrvRecords, serveSrv } from "../support/dnsServer.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 /** A source of addresses, and a way to tell it at which ports the nodes are running. */
 interface Source {
@@ -38,10 +38,10 @@ const fakeAnnouncer = (): Source => {
   const listeners = new Set<NodeGroup.DiscoveryListener>()
   const history: Array<NodeGroup.Announcement> = []
   const broadcast = (): void => {
-    for (const { announced } of listeners)
+    for (const { onAnnounced } of listeners)
       for (const it of history) {
         for (const { address } of [...history, { address: "no address" }])
-          announced({ ...it, address })
+          onAnnounced({ ...it, address })
       }
   }
   const open: NodeGroup.Discovery["open"] = (listener) =>
@@ -83,17 +83,17 @@ const run = async <A>(layer: Layer.Layer<A, unknown>) => {
 
 /** Creates a group of three nodes, whose file has addresses at which nothing listens. */
 const makeGroup = ({ discovery, publish }: Source) => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const shape = ["--group", "kv", "--faults", "crash", "--durable", "--nodes", "3"]
   const nowhere = [1, 2, 3].flatMap((port) => ["--address", `127.0.0.1:${port}`])
-  expect(keygen([...shape, ...nowhere, "--out", folder]).code).toBe(0)
+  expect(runKeygen([...shape, ...nowhere, "--out", folder]).code).toBe(0)
   const file = join(folder, "group.json")
   const config: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
   const ports = new Map<number, number>()
   const start = async (id: number) => {
-    const [port] = await freePorts(1)
+    const [port] = await findFreePorts(1)
     const listen = `127.0.0.1:${port}`
-    const files = { key: join(folder, `node-${id}.pem`), dataFolder: join(folder, `data-${id}`) }
+    const files = { key: join(folder, `node-${id}.pem`), dataDir: join(folder, `data-${id}`) }
     const options = { ...files, init: !ports.has(id), listen, discovery }
     const member = NodeGroup.layerMember(file, id, options)
     const { stop } = await run(Layer.provide(Replica.layer(paxos(store)), member))
@@ -112,7 +112,7 @@ describe.each([
     const { file, start } = makeGroup(source)
     const links = NodeGroup.layerFile(file, { discovery: source.discovery })
     const { context } = await run(Layer.provide(Paxos.layer, links))
-    const write = () => Effect.runPromiseWith(context)(submit(put("color", "blue"), PATIENT))
+    const write = () => Effect.runPromiseWith(context)(submit(put("color", "blue"), LONG_TIMEOUT))
     const [one, two] = [await start(1), await start(2)]
     await write()
     // From here on, each quorum needs the node that has started last.
@@ -135,33 +135,33 @@ describe("a carrier with discovery", () => {
     const node = await start(3)
     const earlier = { ...config, f: 0, nodes: config.nodes.slice(0, 2) }
     const fetched: Array<string> = []
-    const makeCarrier: HostPorts["makeCarrier"] = (options) => {
-      const real = nodeHostPorts.makeCarrier(options)
+    const makeTransport: HostPorts["makeTransport"] = (options) => {
+      const real = nodeHostPorts.makeTransport(options)
       return {
         ...real,
         // The test's own connections never notice that their peer has gone.
         dial: (address, events) =>
-          real.dial(address, events.packet === ignore ? { ...events, closed: ignore } : events),
-        fetches: (address) => ({ ask: () => void fetched.push(address), close: ignore })
+          real.dial(address, events.onPacket === ignore ? { ...events, onClose: ignore } : events),
+        fetches: (address) => ({ request: () => void fetched.push(address), close: ignore })
       }
     }
     const { context } = await run(
       NodeGroup.layer(earlier, { key: clientKey, discovery }).pipe(
-        Layer.provide(Layer.succeed(HostPorts, { ...nodeHostPorts, makeCarrier }))
+        Layer.provide(Layer.succeed(HostPorts, { ...nodeHostPorts, makeTransport }))
       )
     )
-    const carrier = Context.get(context, Carrier)
-    const key = bytesOfHex(config.nodes[2]!.key!)!
+    const carrier = Context.get(context, Transport)
+    const key = fromHex(config.nodes[2]!.key!)!
     const channel = carrier.fetches("127.0.0.1:3", LIMITS, key)
     const fetchesFrom = (address: string) =>
       eventually(() => {
-        channel.ask({ token: NO_BYTES } as FetchCall, ignore)
+        channel.request({ token: NO_BYTES } as FetchCall, ignore)
         return fetched.at(-1) === address
       })
     /** Dials node 3, and resolves to the reason for which the connection ends. */
     const dial = () =>
-      new Promise<string>((closed) => {
-        const events = { packet: ignore, drained: ignore, leaving: ignore, closed }
+      new Promise<string>((onClose) => {
+        const events = { onPacket: ignore, onDrain: ignore, onGoAway: ignore, onClose }
         const connection = carrier.dial("127.0.0.1:3", events, key)
         onTestFinished(() => connection.close())
       })
@@ -189,8 +189,8 @@ describe("a carrier with discovery", () => {
   it.each(["a%b:1", "a<b:1", "1.2.3.4.5:1", "[1]:1", "a#\0:1"])(
     "ignores the reported address %j, which cannot be dialed",
     async (address) => {
-      const open: NodeGroup.Discovery["open"] = ({ listed }) =>
-        Effect.succeed({ lookup: () => listed(address) })
+      const open: NodeGroup.Discovery["open"] = ({ onListed }) =>
+        Effect.succeed({ lookup: () => onListed(address) })
       const { file } = makeGroup({ discovery: { open }, publish: ignore })
       await expect(run(NodeGroup.layerFile(file, { discovery: { open } }))).resolves.toBeDefined()
     }
@@ -233,7 +233,7 @@ describe("mDNS records", () => {
 
   it.each(["10.0.0.1:7001", "node.example.org:7001"])("carry an announcement of %s", (address) => {
     const announcement = { address, key, signature }
-    expect(announcementsIn(responseOf(announcement))).toEqual([announcement])
+    expect(decodeAnnouncements(encodeAnnouncement(announcement))).toEqual([announcement])
   })
 
   it("are not decoded if their packet is larger than any announcement", async () => {
@@ -252,12 +252,12 @@ describe("mDNS records", () => {
     mdns.respond({ answers: Array.from({ length: 17 }, () => record([])) }, to)
     mdns.respond({ answers: [record(Array.from({ length: 5 }, () => "x".repeat(255)))] }, to)
     const longest = { address: `${"label.".repeat(39)}example:65535`, key, signature }
-    mdns.respond(responseOf(longest), to)
-    expect(announcementsIn(await firstDecoded)).toEqual([longest])
+    mdns.respond(encodeAnnouncement(longest), to)
+    expect(decodeAnnouncements(await firstDecoded)).toEqual([longest])
   })
 
   it("are skipped if they are malformed or belong to another service", () => {
-    const { additionals = [] } = responseOf({ address: "a:1", key, signature })
+    const { additionals = [] } = encodeAnnouncement({ address: "a:1", key, signature })
     const name = "x._quorate._tcp.local"
     const answers = [
       ...additionals.map((record) => ({ ...record, name: "x._http._tcp.local" })),
@@ -265,6 +265,6 @@ describe("mDNS records", () => {
       { type: "TXT" as const, name, data: [Buffer.from([0xff]), "key=zz", "signature="] },
       { type: "TXT" as const, name, data: ["address=a:1", "key=01", "signature=02"] }
     ]
-    expect(announcementsIn({ answers })).toEqual([])
+    expect(decodeAnnouncements({ answers })).toEqual([])
   })
 })

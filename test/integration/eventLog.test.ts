@@ -3,23 +3,23 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Stream } from "effect"
 import { readRun } from "../../packages/viewer/run.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import * as Observe from "../../src/runtime/telemetry/Telemetry.ts"
-import { PATIENT } from "../support/eventually.ts"
+import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Bracha, ReliableBroadcast } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
-type Sent = Extract<Observe.LoggedEvent, { readonly kind: "sent" }>
+type Sent = Extract<Telemetry.LoggedEvent, { readonly kind: "sent" }>
 
 const NODES = [1, 2, 3, 4]
 
-describe.each<Kind>(["memory", "http2", "unary"])("an event log, over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "unary"])("an event log, over %s", (kind) => {
   it.live("has both ends of every message, under the same names", () =>
     Effect.gen(function* () {
-      const eventLog = new Observe.EventLog()
+      const eventLog = new Telemetry.EventLog()
       const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
-      const observed = Observe.layerEventLog(eventLog)
+      const observed = Telemetry.layerEventLog(eventLog)
       for (const id of NODES) yield* Effect.provide(Layer.build(node(id, Bracha)), observed)
-      const replied = yield* Observe.events(eventLog).pipe(
+      const replied = yield* Telemetry.events(eventLog).pipe(
         Stream.filter((event) => event.kind === "received" && event.message === "reply"),
         Stream.take(4),
         Stream.runCollect,
@@ -27,7 +27,7 @@ describe.each<Kind>(["memory", "http2", "unary"])("an event log, over %s", (kind
       )
       yield* Effect.gen(function* () {
         const all = ReliableBroadcast.use((it) =>
-          it.broadcast({ text: "a" }, Quorum.all(), PATIENT)
+          it.broadcast({ text: "a" }, Quorum.all(), LONG_TIMEOUT)
         )
         yield* Effect.retry(all, { times: 20 })
         yield* all

@@ -3,21 +3,21 @@ import { connect } from "node:http2"
 import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { encodeFetchCall, FETCH_PATH } from "../../src/platform-node/http2/fetchMessage.ts"
 import type { FetchResult } from "../../src/replica/transfer/download.ts"
-import type { FetchAnswer } from "../../src/replica/transfer/offers.ts"
+import type { RangeReply } from "../../src/replica/transfer/offers.ts"
 import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type {
-  Carrier,
   FetchCall,
   FetchChannel,
-  Listener
+  Listener,
+  Transport
 } from "../../src/runtime/transport/Transport.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { carrierTls } from "../support/certificates.ts"
-import { address, hostServices } from "../support/connections.ts"
+import { makeTransportTls } from "../support/certificates.ts"
+import { findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
 
 const limits = { ...LIMITS, fetchTimeoutMs: 500 }
@@ -31,42 +31,42 @@ const CALL: FetchCall = {
   offset: 2 ** 40,
   length: 262_144
 }
-type Fetch = (call: FetchCall) => FetchAnswer | Goodbye
+type Fetch = (call: FetchCall) => RangeReply | Goodbye
 
-const listen = async (carrier: Carrier["Service"], at: string, fetch: Fetch | undefined) => {
-  const open = hostServices(() => ({
-    packet: () => {},
-    drained: () => {},
-    leaving: () => {},
-    closed: () => {}
+const listen = async (carrier: Transport["Service"], at: string, fetch: Fetch | undefined) => {
+  const open = makeHostServices(() => ({
+    onPacket: () => {},
+    onDrain: () => {},
+    onGoAway: () => {},
+    onClose: () => {}
   }))
   const served = fetch === undefined ? open : { ...open, fetch }
   const listener = await Effect.runPromise(carrier.listen(at, served))
   onTestFinished(() => Effect.runPromise(listener.close))
   return listener
 }
-const channelTo = (carrier: Carrier["Service"], at: string): FetchChannel => {
+const channelTo = (carrier: Transport["Service"], at: string): FetchChannel => {
   const channel = carrier.fetches(at, limits)
   onTestFinished(() => channel.close())
   return channel
 }
 const ask = (channel: FetchChannel, call = CALL): Promise<FetchResult> =>
-  new Promise((resolve) => channel.ask(call, resolve))
+  new Promise((resolve) => channel.request(call, resolve))
 const stop = (listener: Listener): Promise<void> => Effect.runPromise(listener.close)
 
-const secure = (): Carrier["Service"] => {
-  const carrier = makeConnectCarrier(limits, carrierTls())
+const secure = (): Transport["Service"] => {
+  const carrier = makeConnectTransport(limits, makeTransportTls())
   return { ...carrier, fetches: (at, own) => carrier.fetches(`https://${at}`, own) }
 }
 
 describe.each([
   ["memory", () => makeMemoryNetwork().carrier],
-  ["http2", () => makeConnectCarrier(limits)],
+  ["http2", () => makeConnectTransport(limits)],
   ["tls", secure]
 ])("over %s", (_, make) => {
   it("an ask is answered, whatever the answer", async () => {
-    const [carrier, at] = [make(), await address()]
-    const answers: ReadonlyArray<FetchAnswer> = [
+    const [carrier, at] = [make(), await findFreeAddress()]
+    const answers: ReadonlyArray<RangeReply> = [
       { kind: "given", bytes },
       { kind: "given", bytes: new Uint8Array(0) },
       { kind: "not_offered" },
@@ -83,7 +83,7 @@ describe.each([
   })
 
   it("many are answered at once, each with its own", async () => {
-    const [carrier, at] = [make(), await address()]
+    const [carrier, at] = [make(), await findFreeAddress()]
     await listen(carrier, at, ({ offset }) => ({
       kind: "given",
       bytes: new Uint8Array(9).fill(offset)
@@ -96,7 +96,7 @@ describe.each([
   })
 
   it("a refused or failed ask is unreachable, and a later one is answered", async () => {
-    const [carrier, at] = [make(), await address()]
+    const [carrier, at] = [make(), await findFreeAddress()]
     const channel = channelTo(carrier, at)
     assert.deepEqual(await ask(channel), { kind: "unreachable" })
     const closed = await listen(carrier, at, undefined)
@@ -130,7 +130,7 @@ describe("over http2", () => {
   }
 
   it("P15: malformed requests are refused, and do not reach the node", async () => {
-    const [carrier, at] = [makeConnectCarrier(limits), await address()]
+    const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
     let asked = 0
     await listen(carrier, at, () => {
       asked++
@@ -153,7 +153,7 @@ describe("over http2", () => {
   })
 
   it("P8: a member that does not read its answers gets only a few of them", async () => {
-    const [carrier, at] = [makeConnectCarrier(limits), await address()]
+    const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
     await listen(carrier, at, () => ({ kind: "given", bytes }))
     const session = connect(`http://${at}`, { settings: { initialWindowSize: 1_000 } })
     onTestFinished(() => session.destroy())
@@ -170,11 +170,11 @@ describe("over http2", () => {
       })
     })
     const later = (await Promise.all(firsts)).filter((length) => length < 10)
-    assert.strictEqual(later.length, 20 - 2 * limits.fetchAsksMax)
+    assert.strictEqual(later.length, 20 - 2 * limits.fetchRequestsMax)
   })
 
   it("a connection that nobody asks over ends by itself", async () => {
-    const [carrier, at] = [makeConnectCarrier(limits), await address()]
+    const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
     await listen(carrier, at, () => ({ kind: "not_offered" }))
     const proxy = await FaultProxy.open({ target: at })
     onTestFinished(() => proxy.close())

@@ -2,7 +2,7 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import { assert, describe, it, layer } from "@effect/vitest"
 import { Effect, Stream } from "effect"
-import { Failed, Quorum, type Service } from "quorate"
+import { HandlerError, Quorum, type Service } from "quorate"
 import { Simulation } from "quorate/testing"
 import { Kv as KvJs } from "../support/golden/js/kv/v1/kv_quorate.js"
 import { Kv, PutRequestSchema } from "../support/golden/ts/kv/v1/kv_quorate.ts"
@@ -17,7 +17,7 @@ const nodes: Service.Mock<Service.MethodsOf<Kv>> = {
   info: (_, node) =>
     node === 1
       ? { value: bytes("one") }
-      : new Failed({ code: "unavailable", detail: `node ${node} is shy` }),
+      : new HandlerError({ code: "unavailable", detail: `node ${node} is shy` }),
   hint: ({ key }, node) => {
     told.push(`${key} to ${node}`)
   },
@@ -122,7 +122,7 @@ describe("a protocol", () => {
   it.effect("of a printed service runs", () =>
     Simulation.check(Printed, { nodes: 4, byzantine: 1, runs: 5, calls }, (run) => [
       run.agreement("broadcast", (d) => d.text),
-      run.answered("broadcast", 3)
+      run.replied("broadcast", 3)
     ])
   )
 })

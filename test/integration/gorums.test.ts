@@ -8,11 +8,11 @@ import { Context, Effect, Exit, Fiber, Layer, Ref, Schedule, Scope } from "effec
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv } from "../support/services.ts"
 import { startSigning } from "../support/signedGroup.ts"
 import { Proofs } from "../support/signedProtocol.ts"
-import { type Kind, makeTestGroup, type TestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/testGroup.ts"
 
 const NODES = [1, 2, 3]
 const LEADER = 1
@@ -55,7 +55,7 @@ const Battery = Kv.protocol({
     agreeOn: (m) => m.command,
     // A node answers only after it has voted itself.
     each: ({ votes, system, reply, wait }) =>
-      !votes.agreed(system.quorum) || !votes.mine
+      !votes.agreed(system.quorum) || !votes.includesSelf
         ? wait
         : Buffer.from(votes.value).toString().startsWith("put ")
           ? reply.put({ ok: true })
@@ -103,17 +103,17 @@ const startAll = Effect.fnUntraced(function* (
   ids: ReadonlyArray<number> = NODES
 ) {
   const nodes = yield* Effect.forEach(ids, (id) => start(testGroup, id))
-  const warm = Kv.use((kv) => kv.read({ key: "warm" }, Quorum.all(), { to: ids, ...PATIENT }))
+  const warm = Kv.use((kv) => kv.read({ key: "warm" }, Quorum.all(), { to: ids, ...LONG_TIMEOUT }))
   yield* Effect.retry(warm, Schedule.spaced(20))
   return nodes
 })
 const stop = ({ scope }: Node) => Scope.close(scope, Exit.void)
 
 const get = (key: string, policy: Quorum.Policy<any, any>, to?: ReadonlyArray<number>) =>
-  Kv.use((kv) => kv.get({ key }, policy, { ...PATIENT, ...(to && { to }) }))
+  Kv.use((kv) => kv.get({ key }, policy, { ...LONG_TIMEOUT, ...(to && { to }) }))
 const LONG_MS = 20_000
 
-describe.each<Kind>(["memory", "http2"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
   const testGroup = makeTestGroup(kind, { size: 3 })
   const client = (it: TestGroup) => Kv.layer.pipe(Layer.provide(it.client))
 
@@ -188,7 +188,7 @@ describe.each<Kind>(["memory", "http2"])("over %s", (kind) => {
       for (let round = 1; round <= 3; round++) {
         yield* longRunning(100)
         yield* cancelled(nodes, round)
-        const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), PATIENT))
+        const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
         assert.deepStrictEqual(textsOf(values), Array(3).fill(`${round}`))
       }
     }))
@@ -201,7 +201,9 @@ describe.each<Kind>(["memory", "http2"])("over %s", (kind) => {
         yield* longRunning(40)
         yield* cancelled(nodes.slice(0, 2), round)
       }
-      const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.majority(), PATIENT))
+      const values = yield* Kv.use((kv) =>
+        kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
+      )
       assert.deepStrictEqual(textsOf(values), ["10", "10"])
     }))
 
@@ -211,7 +213,9 @@ describe.each<Kind>(["memory", "http2"])("over %s", (kind) => {
       yield* longRunning(100)
       yield* stop(nodes[2]!)
       yield* cancelled(nodes.slice(0, 2), 1)
-      const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.majority(), PATIENT))
+      const values = yield* Kv.use((kv) =>
+        kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
+      )
       assert.deepStrictEqual(textsOf(values), ["1", "1"])
     }))
 
@@ -225,7 +229,7 @@ describe.each<Kind>(["memory", "http2"])("over %s", (kind) => {
       yield* begun(nodes, 1)
       yield* Scope.close(scope, Exit.void)
       yield* cancelled(nodes, 1)
-      const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), PATIENT))
+      const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
       assert.deepStrictEqual(textsOf(values), ["1", "1", "1"])
     }))
 
@@ -281,7 +285,7 @@ describe.each<Kind>(["memory", "http2"])("over %s", (kind) => {
     Effect.gen(function* () {
       const { client, keyless } = yield* startSigning(kind, [], { size: 3, faults: "crash" })
       const submit = (text: string) =>
-        Proofs.use((it) => it.submit({ text }, Quorum.all(), PATIENT)).pipe(
+        Proofs.use((it) => it.submit({ text }, Quorum.all(), LONG_TIMEOUT)).pipe(
           Effect.map((replies) => replies.map(({ message }) => message.text))
         )
       const having = (layer: typeof client) => Proofs.layer.pipe(Layer.provide(layer))

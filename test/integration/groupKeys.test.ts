@@ -4,19 +4,19 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { Effect, Layer } from "effect"
 import { afterAll, describe, expect, it } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
-import { hexOf } from "../../src/base/bytes.ts"
-import { isShared } from "../../src/platform-node/files/readText.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
+import { toHex } from "../../src/base/bytes.ts"
+import { isTooPermissive } from "../../src/platform-node/files/readText.ts"
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import { Group } from "../../src/runtime/group/Group.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
-import { Carrier } from "../../src/runtime/transport/Transport.ts"
+import { Transport } from "../../src/runtime/transport/Transport.ts"
 import { RED_AND_BLUE } from "../support/learners.ts"
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-keys-"))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 const args = ["--group", "demo", "--nodes", "1", "--f", "0", "--clients", "1", "--out", folder]
-const made = JSON.parse(keygen([...args, "--json"]).stdout!)
+const made = JSON.parse(runKeygen([...args, "--json"]).stdout!)
 const [node, client] = made.keys as ReadonlyArray<{ file: string; publicKey: string }>
 
 const plaintext = join(folder, "plaintext.json")
@@ -28,7 +28,7 @@ writeFileSync(
 
 const clientKey = (options?: NodeGroup.FileOptions, file = made.group): Promise<string> =>
   Effect.runPromise(
-    Carrier.use((carrier) => Effect.succeed(hexOf(carrier.makeKey!().publicKey))).pipe(
+    Transport.use((carrier) => Effect.succeed(toHex(carrier.makeKey!().publicKey))).pipe(
       Effect.provide(NodeGroup.layerFile(file, options))
     )
   )
@@ -62,7 +62,9 @@ describe("a client's key", () => {
 
   it("may be read by a group if root owns it, as in a Secret of Kubernetes", () => {
     const shared = (uid: number) =>
-      [0o400, 0o600, 0o440, 0o640, 0o660, 0o604, 0o601].filter((mode) => isShared({ mode, uid }))
+      [0o400, 0o600, 0o440, 0o640, 0o660, 0o604, 0o601].filter((mode) =>
+        isTooPermissive({ mode, uid })
+      )
     expect(shared(1000)).toEqual([0o440, 0o640, 0o660, 0o604, 0o601])
     expect(shared(0)).toEqual([0o660, 0o604, 0o601])
   })
@@ -84,7 +86,7 @@ it("files may begin with a byte order mark, and a group file is UTF-8", async ()
 describe("a node", () => {
   it("has the key in its file, and no other's", async () => {
     const key = await Effect.runPromise(
-      Member.use((member) => Effect.succeed(hexOf(member.signer!.publicKey))).pipe(
+      Member.use((member) => Effect.succeed(toHex(member.signer!.publicKey))).pipe(
         Effect.provide(NodeGroup.layerMember(made.group, 1, { key: node!.file })),
         Effect.scoped
       )
@@ -108,7 +110,7 @@ describe("a node", () => {
 })
 
 describe("a group with learners", () => {
-  const viewIn = (layer: Layer.Layer<Group | Carrier, Error>) =>
+  const viewIn = (layer: Layer.Layer<Group | Transport, Error>) =>
     Effect.runPromise(
       Group.use(({ system }) => Effect.succeed(system.learner)).pipe(
         Effect.provide(layer),

@@ -2,20 +2,20 @@
 import { join } from "node:path"
 import { Effect, Exit, Layer, Scope } from "effect"
 import { expect, it, onTestFinished } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 import { floodHandshakes } from "../system/attacks/handshakeFlood.ts"
 
 /** Starts node 1 of a group with encrypted links. Returns its port. */
 const startOne = async (): Promise<number> => {
-  const folder = join(temporaryFolder(), "keys")
-  const ports = await freePorts(4)
+  const folder = join(makeTempDir(), "keys")
+  const ports = await findFreePorts(4)
   const at = ports.flatMap((port) => ["--address", `127.0.0.1:${port}`])
   const args = ["--group", "proven", "--nodes", "4", "--clients", "any", "--out", folder, ...at]
-  expect(keygen(args)).toMatchObject({ code: 0 })
+  expect(runKeygen(args)).toMatchObject({ code: 0 })
   const key = join(folder, "node-1.pem")
   const member = NodeGroup.layerMember(join(folder, "group.json"), 1, { key })
   const scope = Scope.makeUnsafe()

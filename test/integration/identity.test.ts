@@ -4,7 +4,7 @@ import { connect, createServer, type Server } from "node:net"
 import { join } from "node:path"
 import { Cause, Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../src/index.ts"
@@ -12,21 +12,21 @@ import { NodeGroup } from "../../src/platform-node/index.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { Nested } from "../support/nestedCalls.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const NODES = [1, 2, 3, 4]
 const TEXT = "a text that nobody expects by chance"
 
 /** A byzantine group of four with keys, as `quorate keygen` makes it. */
 const keys = async (...more: ReadonlyArray<string>) => {
-  const folder = join(temporaryFolder(), "keys")
-  const addresses = (await freePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
+  const folder = join(makeTempDir(), "keys")
+  const addresses = (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
   const at = addresses.flatMap((address) => ["--address", address])
   const args = ["--group", "proven", "--nodes", "4", "--out", folder, ...at, ...more]
-  expect(keygen(args)).toMatchObject({ code: 0 })
+  expect(runKeygen(args)).toMatchObject({ code: 0 })
   const file = join(folder, "group.json")
   return { folder, file, addresses, config: JSON.parse(readFileSync(file, "utf8")) }
 }
@@ -34,7 +34,7 @@ type Keys = Awaited<ReturnType<typeof keys>>
 
 /** Writes the group file with changes. */
 const otherFile = (config: object, change: object): string => {
-  const file = join(temporaryFolder(), "other.json")
+  const file = join(makeTempDir(), "other.json")
   writeFileSync(file, JSON.stringify({ ...config, ...change }))
   return file
 }
@@ -99,7 +99,9 @@ describe("a group with encrypted links", () => {
     for (const id of NODES) await start(made, id, made.file, Nested)
     const key = join(made.folder, "client-1.pem")
     const client = Kv.layer.pipe(Layer.provide(NodeGroup.layerFile(made.file, { key })))
-    const asked = Kv.use((kv) => kv.plain(1, { key: "" }, PATIENT)).pipe(Effect.provide(client))
+    const asked = Kv.use((kv) => kv.plain(1, { key: "" }, LONG_TIMEOUT)).pipe(
+      Effect.provide(client)
+    )
     expect((await Effect.runPromise(asked)).labels).toMatchObject({ seen: "1,2,3,4" })
   })
 

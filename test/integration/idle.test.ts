@@ -2,7 +2,7 @@
 import { assert, it, onTestFinished } from "vitest"
 import { ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
-import { NodeObservers } from "../../src/replica/observers.ts"
+import { ReplicaObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"
 import { RealGroup } from "../support/realGroup.ts"
 
@@ -14,14 +14,14 @@ it("nodes rest although their leader shows that it is alive, until one is away",
     spec: ReplicatedStore.spec,
     descriptor: Paxos.descriptor,
     seed: 1,
-    watch: () => new NodeObservers({}),
+    watch: () => new ReplicaObservers({}),
     over: (spec) => spec,
     log: (log) => log,
     synced: (done) => setImmediate(done),
     halted: (_, reason) => assert.fail(reason)
   })
   onTestFinished(() => group.close())
-  const resting = () => [...group.running.values()].map(({ hosted }) => hosted.rests)
+  const resting = () => [...group.running.values()].map(({ hosted }) => hosted.isIdle)
   for (const id of group.ids) await group.start(id)
   await eventually(() => assert.deepEqual(resting(), [true, true, true]))
   await group.kill(3)
@@ -29,5 +29,5 @@ it("nodes rest although their leader shows that it is alive, until one is away",
   await eventually(() => assert.deepEqual(resting(), [false, false]))
   // The broken link alone would wake them only for a moment.
   for (const { hosted } of group.running.values())
-    await eventually(() => assert.isFalse(hosted.node.core.engine.rests))
+    await eventually(() => assert.isFalse(hosted.node.core.engine.isIdle))
 })

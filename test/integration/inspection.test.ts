@@ -5,23 +5,23 @@ import { createClient } from "@connectrpc/connect"
 import { Table } from "quorate"
 import { replicated } from "quorate/replicated"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { recover } from "../../apps/cli/recover.ts"
+import { runRecover } from "../../apps/cli/recover.ts"
 import { backup, restore } from "../../apps/cli/replicated/backup.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
-import { FOLLOWERS_MAX } from "../../apps/replicated/inspection.ts"
+import { SUBSCRIBERS_MAX } from "../../apps/replicated/inspection.ts"
 import { EXPORTS_MAX } from "../../apps/replicated/inspectionLimits.ts"
 import { seats } from "../../examples/booking/seats.ts"
 import { Inspection } from "../../gen/replicated/v1/inspection_pb.ts"
-import { transportTo } from "../../src/platform-node/http2/controlTransport.ts"
+import { makeRpcTransport } from "../../src/platform-node/http2/controlTransport.ts"
 import { eventually } from "../support/eventually.ts"
-import { statusOf } from "../support/memoryGroup.ts"
-import { freePorts, runSource, temporaryFolder } from "../support/processes.ts"
+import { awaitStatus } from "../support/memoryGroup.ts"
+import { findFreePorts, makeTempDir, runSource } from "../support/processes.ts"
 
 /** Starts an instance of examples/booking as a process. */
 const startProgram = async () => {
-  const [port, own] = await freePorts(2)
+  const [port, own] = await findFreePorts(2)
   const address = `127.0.0.1:${own}`
-  const env = { PORT: `${port}`, NODES: address, DATA: `${temporaryFolder()}/data` }
+  const env = { PORT: `${port}`, NODES: address, DATA: `${makeTempDir()}/data` }
   const program = runSource("examples/booking/server.ts", [], { env })
   await program.started
   const book = async (seat: string, user: string): Promise<void> => {
@@ -34,8 +34,8 @@ const startProgram = async () => {
 
 /** Starts one in this process, with these bookings. */
 const startHere = async (bookings: Readonly<Record<string, string>>) => {
-  const address = `127.0.0.1:${(await freePorts(1))[0]}`
-  const node = await seats.start({ nodes: address, data: temporaryFolder() })
+  const address = `127.0.0.1:${(await findFreePorts(1))[0]}`
+  const node = await seats.start({ nodes: address, dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
   for (const [seat, user] of Object.entries(bookings)) await node.book({ seat, user })
   return { address, node }
@@ -77,13 +77,16 @@ ${address}  leads        3
 
 it("lets a service begin anew with a backup", async () => {
   const { address } = await startHere({ A1: "ann" })
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const [file, out] = [join(folder, "seats.backup"), join(folder, "data-1")]
   assert.match((await backup([address, file])).stdout!, /the state of seats after command 2, 20/)
   assert.strictEqual(statSync(file).mode & 0o077, 0, "no other user can read it")
-  const nodes = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+  const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
   const recovered = ["--backup", file, "--out", out, "--group", "package.json", "--id", "1"]
-  assert.match(recover(recovered).stderr!, /is of quorate\/replicated: see quorate restore --help/)
+  assert.match(
+    runRecover(recovered).stderr!,
+    /is of quorate\/replicated: see quorate restore --help/
+  )
   const nested = join(folder, "missing", "parents")
   assert.include(await restore([file, "--out", `${nested}/`]), { code: 0 })
   assert.match((await restore([file, "--out", nested])).stderr!, /parents is not empty/)
@@ -94,9 +97,13 @@ it("lets a service begin anew with a backup", async () => {
   assert.match(made.stdout!, /Start the instance at .* with it, and the others with empty folders/)
   const folders = [out, join(folder, "data-2"), join(folder, "data-3")]
   const lines: Array<string> = []
-  const options = { nodes, stateBytesMax: 2 ** 30, report: (line: string) => void lines.push(line) }
+  const options = {
+    nodes,
+    stateBytesMax: 2 ** 30,
+    onWarning: (line: string) => void lines.push(line)
+  }
   const started = await Promise.all(
-    folders.map((data, i) => seats.start({ ...options, self: i + 1, data }))
+    folders.map((dataDir, i) => seats.start({ ...options, id: i + 1, dataDir }))
   )
   onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
   for (const node of started) assert.deepEqual({ ...node.state.owners }, { A1: "ann" })
@@ -104,17 +111,17 @@ it("lets a service begin anew with a backup", async () => {
   assert.match(lines.join(), /ignoring stateBytesMax 1073741824: the group's limit is 1048576/)
   const user = "x".repeat(600_000)
   await started[1]!.book({ seat: "B1", user })
-  assert.strictEqual(await statusOf(started[1]!.book({ seat: "B2", user })), 507)
+  assert.strictEqual(await awaitStatus(started[1]!.book({ seat: "B2", user })), 507)
 })
 
 it("shows the state of a partitioned replica with a warning, but does not back it up", async () => {
-  const nodes = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+  const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
   const [first, ...others] = await Promise.all(
-    nodes.map((_, i) => seats.start({ nodes, self: i + 1, data: temporaryFolder() }))
+    nodes.map((_, i) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir() }))
   )
   onTestFinished(() => first!.stop())
   await first!.book({ seat: "A1", user: "ann" })
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const file = join(folder, "seats.backup")
   // On a busy machine, the quorum may respond too late for the first attempt.
   await eventually(async () => (await backup([nodes[1]!, file])).code === 0)
@@ -152,8 +159,8 @@ describe("inspection of a large state", () => {
       state: () => ({ rows, list: ["a", "b"], owners: { A1: "ann" }, count: 0 }),
       commands: { deleteLast: (state) => state.rows.delete(`${2 * ROWS - 1}`) }
     })
-    const address = `127.0.0.1:${(await freePorts(1))[0]}`
-    const node = await archive.start({ nodes: address, data: temporaryFolder() })
+    const address = `127.0.0.1:${(await findFreePorts(1))[0]}`
+    const node = await archive.start({ nodes: address, dataDir: makeTempDir() })
     onTestFinished(() => node.stop())
     return { address, node }
   }
@@ -194,7 +201,7 @@ describe("inspection of a large state", () => {
 
   it("limits exports and followers that do not read, and keeps serving commands", async () => {
     const { address, node } = await start("x".repeat(2_500))
-    const client = createClient(Inspection, transportTo(address, undefined))
+    const client = createClient(Inspection, makeRpcTransport(address, undefined))
     const end = new AbortController()
     onTestFinished(() => end.abort())
     const firstOf = (stream: AsyncIterable<unknown>) =>
@@ -207,7 +214,7 @@ describe("inspection of a large state", () => {
       )
     )
     assert.match(exports.filter((it) => it !== "accepted").join(), /too many exports/)
-    const followers = Array.from({ length: FOLLOWERS_MAX + 1 }, () =>
+    const followers = Array.from({ length: SUBSCRIBERS_MAX + 1 }, () =>
       firstOf(client.follow({}, { signal: end.signal }))
     )
     assert.match(await Promise.race(followers), /too many clients are following/)

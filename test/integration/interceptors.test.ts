@@ -1,17 +1,17 @@
 /** Interceptors and metadata, at clients and nodes. */
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
-import { Failed, Interceptor, Order, Quorum } from "../../src/index.ts"
+import { HandlerError, Interceptor, Quorum, Sequential } from "../../src/index.ts"
 import { type HandlerFunction, PER_CLIENT } from "../../src/server/types/protocol.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { Kv, others } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
 const told: Array<string> = []
 let tries = 0
 /** `read` answers with what came, and fails at node 3 if the key is "fail". */
 const Echo = Kv.protocol({
-  ...others,
+  ...unusedHandlers,
   read: ({ message, metadata, self, reply, fail }) =>
     message.key === "fail" && self === 3
       ? fail("conflict", "as asked")
@@ -30,7 +30,7 @@ const Node = Interceptor.protocol(
   Echo,
   (call, next) =>
     call.metadata["user"] === "eve"
-      ? Effect.fail(new Failed({ code: "conflict", detail: "not eve" }))
+      ? Effect.fail(new HandlerError({ code: "conflict", detail: "not eve" }))
       : next({ ...call, metadata: { ...call.metadata, outer: "1", both: "outer" } }),
   (call, next) =>
     Effect.map(next({ ...call, metadata: { ...call.metadata, both: "inner" } }), (step) =>
@@ -41,7 +41,7 @@ const Node = Interceptor.protocol(
     )
 )
 
-describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
   it.live("interceptors change, reject, repeat, answer and observe calls; metadata travels", () =>
     Effect.gen(function* () {
       const testGroup = yield* makeTestGroup(kind, { size: 3 })
@@ -49,7 +49,7 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
       const client = yield* Layer.build(Layer.provide(Kv.layer, testGroup.client))
       const kv = Context.get(client, Kv)
       const read = (key: string, metadata = {}) =>
-        kv.read({ key }, Quorum.all(), { ...PATIENT, metadata })
+        kv.read({ key }, Quorum.all(), { ...LONG_TIMEOUT, metadata })
 
       const labels = { key: "a", user: "bob", outer: "1", both: "inner" }
       const plain = yield* read("a", { user: "bob" })
@@ -67,14 +67,14 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
           next({
             ...call,
             metadata: { user: "ann" },
-            observe: (it) =>
+            onOutcome: (it) =>
               void seen.push(
                 "reply" in it
                   ? `${it.metadata["node"]} ${it.metadata["signed"]}`
                   : `${it.node} ${it.code}`
               )
           }),
-        Interceptor.on(Kv, "read", (call, next) =>
+        Interceptor.forMethod(Kv, "read", (call, next) =>
           next(Interceptor.mapRequest(call, (request) => ({ ...request, key: `${request.key}l` })))
         )
       )
@@ -88,12 +88,12 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
 
       // Each run of `next` is a new call.
       const again = Interceptor.around((call, next) => Effect.retry(next(call), { times: 2 }))
-      const third = yield* again(kv.plain(1, { key: "third" }, PATIENT))
+      const third = yield* again(kv.plain(1, { key: "third" }, LONG_TIMEOUT))
       assert.strictEqual(third.labels["key"], "third")
       const cached = Interceptor.around(() => Effect.succeed("from the cache" as never))
       assert.strictEqual((yield* cached(read("a"))) as unknown, "from the cache")
       const closed = Interceptor.around(() =>
-        Effect.fail(new Failed({ code: "unavailable", detail: "closed on Sundays" }))
+        Effect.fail(new HandlerError({ code: "unavailable", detail: "closed on Sundays" }))
       )
       assert.match(
         (yield* Effect.flip(closed(read("a")))).message,
@@ -114,7 +114,7 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
 it("the first interceptor of a node may let calls wait for each other", () => {
   const inOrder = Interceptor.protocol(
     Echo,
-    (call, next) => Order.perClient(next(call)),
+    (call, next) => Sequential.perClient(next(call)),
     (call, next) => next(call)
   )
   const { handler } = inOrder.spec.methods.find(({ name }) => name === "plain")!

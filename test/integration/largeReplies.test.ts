@@ -2,8 +2,8 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { PATIENT } from "../support/eventually.ts"
-import { Kv, others } from "../support/services.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 const [COUNT, BYTES] = [30, 900_000]
@@ -14,10 +14,13 @@ it.live("many large answers of one turn reach their client", () =>
     yield* Layer.build(
       node(
         1,
-        Kv.protocol({ ...others, read: ({ reply }) => reply({ value: new Uint8Array(BYTES) }) })
+        Kv.protocol({
+          ...unusedHandlers,
+          read: ({ reply }) => reply({ value: new Uint8Array(BYTES) })
+        })
       )
     )
-    const read = Kv.use((kv) => kv.read({ key: "large" }, Quorum.first(), PATIENT))
+    const read = Kv.use((kv) => kv.read({ key: "large" }, Quorum.first(), LONG_TIMEOUT))
     const answers = yield* Effect.all(
       Array.from({ length: COUNT }, () => read),
       { concurrency: "unbounded" }

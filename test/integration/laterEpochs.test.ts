@@ -4,24 +4,24 @@ import { join } from "node:path"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Exit, Layer, Scope } from "effect"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { paxos } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
-import { type Operator, Replica } from "quorate/server"
+import { type Reconfigurator, Replica } from "quorate/server"
 import { assert, it, onTestFinished } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_pb.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 /** Starts a group of one node. */
 const start = async (first: object, options?: (port: number) => NodeGroup.MemberOptions) => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const key = join(folder, "node.pem")
   const { privateKey, publicKey } = NodeGroup.generateKey()
   writeFileSync(key, privateKey, { mode: 0o600 })
-  const [port] = (await freePorts(1)) as [number]
+  const [port] = (await findFreePorts(1)) as [number]
   const address = `127.0.0.1:${port}`
   const group = {
     group: "epochs",
@@ -30,9 +30,9 @@ const start = async (first: object, options?: (port: number) => NodeGroup.Member
     durable: true,
     nodes: [{ id: 1, address, key: publicKey }]
   } as const
-  const { promise, resolve } = Promise.withResolvers<Operator>()
+  const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
   const member = NodeGroup.layerMember({ ...group, ...first }, 1, {
-    dataFolder: join(folder, "data"),
+    dataDir: join(folder, "data"),
     ...options?.(port),
     key,
     init: true,
@@ -51,7 +51,8 @@ it.each(["plainClients", "clients"])("closes the group to plain clients by %s", 
   const { address, group, publicKey, operator } = await start({ ...open, plainClients: true })
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const plain = createClient(Paxos, transport)
-  const write = () => plain.submit(Application.operationOf(store, put("key", "value")), PATIENT)
+  const write = () =>
+    plain.submit(StateMachine.encodeOperation(store, put("key", "value")), LONG_TIMEOUT)
   await write()
   const closed = field === "clients" ? { clients: [publicKey] } : { plainClients: false }
   await Effect.runPromise(operator.announce({ ...group, ...open, ...closed, epoch: 2 }))
@@ -71,29 +72,29 @@ it("does not open links to other machines by a file that forgets the keys", asyn
 })
 
 it("logs a command once, and starts a new log for the next epoch", async () => {
-  const dataFolder = join(temporaryFolder(), "data")
-  const { address, group, operator } = await start({ links: "plaintext" }, () => ({ dataFolder }))
+  const dataDir = join(makeTempDir(), "data")
+  const { address, group, operator } = await start({ links: "plaintext" }, () => ({ dataDir }))
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)
   // After the second one the log has the decision of the first.
   for (const one of [value, ""])
-    await submit(Application.operationOf(store, put("a", one)), PATIENT)
-  const logIn = (folder: string) => readFileSync(join(dataFolder, folder, "log-0000000001"))
+    await submit(StateMachine.encodeOperation(store, put("a", one)), LONG_TIMEOUT)
+  const logIn = (folder: string) => readFileSync(join(dataDir, folder, "log-0000000001"))
   assert.lengthOf(logIn(".").toString().split(value), 2)
   await Effect.runPromise(operator.announce({ ...group, epoch: 2 }))
   assert.strictEqual(logIn("epoch-2").readUInt32BE(8), 1)
 })
 
 it("continues the first epoch when a node restarts with the next group file", async () => {
-  const dataFolder = join(temporaryFolder(), "data")
+  const dataDir = join(makeTempDir(), "data")
   const plaintext = { links: "plaintext" } as const
-  const { group, key, stop } = await start(plaintext, () => ({ dataFolder }))
+  const { group, key, stop } = await start(plaintext, () => ({ dataDir }))
   await stop()
 
-  const { promise, resolve } = Promise.withResolvers<Operator>()
+  const { promise, resolve } = Promise.withResolvers<Reconfigurator>()
   const next = { ...group, ...plaintext, epoch: 2 }
-  const member = NodeGroup.layerMember(next, 1, { dataFolder, key, operator: resolve })
+  const member = NodeGroup.layerMember(next, 1, { dataDir, key, operator: resolve })
   const epochs = await Effect.runPromise(
     Effect.provide(
       Effect.promise(async () => (await promise).epochs()),

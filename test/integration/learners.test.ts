@@ -3,9 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { RED_AND_BLUE } from "../support/learners.ts"
-import { Kv, others } from "../support/services.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 const { learners, agree } = RED_AND_BLUE
@@ -24,7 +24,7 @@ const read = (shape: Partial<GroupConfig>, told: Deferred.Deferred<void>) =>
     for (const id of [1, 2, 3, 4, 5]) {
       const liar = asked[[1, 5].indexOf(id)]
       const protocol = Kv.protocol({
-        ...others,
+        ...unusedHandlers,
         read: ({ reply }) =>
           liar === undefined
             ? Effect.as(Deferred.await(told), reply({ value: bytes("truth") }))
@@ -34,7 +34,7 @@ const read = (shape: Partial<GroupConfig>, told: Deferred.Deferred<void>) =>
       yield* Layer.build(node(id, protocol))
     }
     const call = yield* Kv.use((kv) =>
-      kv.read({ key: "k" }, Quorum.matching(textOf), PATIENT)
+      kv.read({ key: "k" }, Quorum.matching(textOf), LONG_TIMEOUT)
     ).pipe(Effect.provide(Kv.layer), Effect.provide(client), Effect.forkChild)
     for (const one of asked) yield* Deferred.await(one)
     return { client, answer: Effect.map(Fiber.join(call), textOf) }
@@ -54,7 +54,7 @@ describe("two of five nodes lie", () => {
       const { answer, client } = yield* read({ learners, agree }, told)
       yield* Deferred.succeed(told, undefined)
       assert.strictEqual(yield* answer, "truth")
-      const views = Effect.forEach([4, 5], (id) => Kv.use((kv) => kv.info(id, {}, PATIENT)))
+      const views = Effect.forEach([4, 5], (id) => Kv.use((kv) => kv.info(id, {}, LONG_TIMEOUT)))
       const seen = yield* views.pipe(Effect.provide(Kv.layer), Effect.provide(client))
       assert.deepStrictEqual(seen.map(textOf), ["red", "blue"])
     })
@@ -70,7 +70,7 @@ it.live("a node does not start if two quorums of a learner could decide differen
       learners: { red: { quorum: { needed: 3, of } } },
       agree: [{ learners: ["red"], while: { needed: 4, of } }]
     })
-    const { message } = yield* Effect.flip(Layer.build(node(1, Kv.protocol(others))))
+    const { message } = yield* Effect.flip(Layer.build(node(1, Kv.protocol(unusedHandlers))))
     const missed =
       /^node 1 .*: the "red" quorum \{.*\} and the "red" quorum \{.*\} have no node in /
     assert.match(message, missed)

@@ -7,12 +7,12 @@ import { assert, describe, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Layer } from "effect"
 import * as Metrics from "../../src/platform-node/Metrics.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { MetricsFailed } from "../../src/runtime/group/errors.ts"
+import { MetricsError } from "../../src/runtime/group/errors.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { readExposition } from "../support/exposition.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { parseExposition } from "../support/exposition.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
 const NODES = [1, 2, 3, 4]
 const METHOD = "rb.v1.ReliableBroadcast/Broadcast"
@@ -23,19 +23,19 @@ const metricsOn = Effect.fnUntraced(function* (
   options?: Pick<Metrics.PrometheusOptions, "ready">
 ) {
   const url = yield* Deferred.make<string>()
-  const listening = (it: string): void => void Deferred.doneUnsafe(url, Effect.succeed(it))
-  const context = yield* Layer.build(Metrics.layerPrometheus({ listen, listening, ...options }))
+  const onListening = (it: string): void => void Deferred.doneUnsafe(url, Effect.succeed(it))
+  const context = yield* Layer.build(Metrics.layerPrometheus({ listen, onListening, ...options }))
   return { context, url: yield* Deferred.await(url) }
 })
 const scrapeNow = async (url: string) => {
   const response = await fetch(url)
   assert.strictEqual(response.status, 200)
   assert.match(response.headers.get("content-type")!, /^text\/plain; version=0\.0\.4/)
-  return readExposition(await response.text())
+  return parseExposition(await response.text())
 }
 const scrape = (url: string) => Effect.promise(() => scrapeNow(url))
 
-describe.each<Kind>(["http2", "unary"])("metrics, over %s", (kind) => {
+describe.each<NetworkKind>(["http2", "unary"])("metrics, over %s", (kind) => {
   it.live("count every call, phase message and reply, by method, phase and code", () =>
     Effect.gen(function* () {
       const { node, client } = yield* makeTestGroup(kind, { size: 4, faults: "byzantine" })
@@ -45,7 +45,7 @@ describe.each<Kind>(["http2", "unary"])("metrics, over %s", (kind) => {
         yield* Effect.gen(function* () {
           // A node that comes late has forgotten the first session, and takes the next.
           const all = (text: string) =>
-            ReliableBroadcast.use((it) => it.broadcast({ text }, Quorum.all(), PATIENT))
+            ReliableBroadcast.use((it) => it.broadcast({ text }, Quorum.all(), LONG_TIMEOUT))
           yield* Effect.retry(all("first"), { times: 20 })
           for (let i = 0; i < 20; i++) yield* all(`${i}`)
           check(yield* scrape(url))
@@ -55,7 +55,7 @@ describe.each<Kind>(["http2", "unary"])("metrics, over %s", (kind) => {
   )
 })
 
-const check = (families: ReturnType<typeof readExposition>): void => {
+const check = (families: ReturnType<typeof parseExposition>): void => {
   const of = (name: string, labels: string): number | undefined => {
     const family = name.replace(/_(bucket|sum|count)$/, "")
     const { series } = families.get(families.has(name) ? name : family)!
@@ -247,7 +247,7 @@ describe("the endpoint for Prometheus", () => {
     Effect.gen(function* () {
       const { url } = yield* metricsOn(0)
       const failed = yield* Effect.flip(metricsOn(Number(new URL(url).port)))
-      assert.instanceOf(failed, MetricsFailed)
+      assert.instanceOf(failed, MetricsError)
       assert.match(
         failed.message,
         /^metrics at 127\.0\.0\.1:\d+: the address is in use; .* give another port/

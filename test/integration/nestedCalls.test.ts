@@ -5,23 +5,23 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { Carrier } from "../../src/runtime/transport/Transport.ts"
-import { PATIENT } from "../support/eventually.ts"
+import { Transport } from "../../src/runtime/transport/Transport.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { Kv as KvDescriptor } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { Nested } from "../support/nestedCalls.ts"
-import { others } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { unusedHandlers } from "../support/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
-describe.each<Kind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind) => {
   it.live("a handler makes quorum calls to its group, whose handlers call on", () =>
     Effect.gen(function* () {
       const testGroup = yield* makeTestGroup(kind, { size: 3 })
       const links = new Set<string>()
       const counting = (id: number) =>
         Layer.effect(
-          Carrier,
-          Effect.map(Carrier, (carrier): Carrier["Service"] => ({
+          Transport,
+          Effect.map(Transport, (carrier): Transport["Service"] => ({
             ...carrier,
             dial: (address, events) => {
               links.add(`${id} ${address}`)
@@ -37,11 +37,11 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind)
       const { seen, last } = yield* Kv.use((kv) =>
         Effect.forEach(
           Array.from({ length: 30 }, (_, i) => 1 + (i % 3)),
-          (id) => kv.plain(id, { key: "" }, PATIENT),
+          (id) => kv.plain(id, { key: "" }, LONG_TIMEOUT),
           { concurrency: "unbounded" }
         ).pipe(
           Effect.bindTo("seen"),
-          Effect.bind("last", () => kv.plain(1, { key: "" }, PATIENT))
+          Effect.bind("last", () => kv.plain(1, { key: "" }, LONG_TIMEOUT))
         )
       ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))
       for (const { labels } of seen) assert.strictEqual(labels["seen"], "1,2,3")
@@ -55,10 +55,10 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary alone"])("over %s", (kind)
 it.live("a handler can tell calls of its own node from those of plain clients", () =>
   Effect.gen(function* () {
     const Who = Kv.protocol({
-      ...others,
+      ...unusedHandlers,
       plain: ({ call, reply }) => reply({ labels: { client: call.client } }),
       read: ({ self, reply }) =>
-        Kv.use((kv) => kv.plain(self, {}, PATIENT)).pipe(
+        Kv.use((kv) => kv.plain(self, {}, LONG_TIMEOUT)).pipe(
           Effect.map(({ labels }) => reply({ labels })),
           Effect.orDie
         )
@@ -68,7 +68,7 @@ it.live("a handler can tell calls of its own node from those of plain clients", 
     const baseUrl = `http://${config.nodes[0]!.address}`
     const kv = createClient(KvDescriptor, createConnectTransport({ baseUrl, httpVersion: "2" }))
     const [own, plain] = yield* Effect.promise(() =>
-      Promise.all([kv.read({}, PATIENT), kv.plain({}, PATIENT)])
+      Promise.all([kv.read({}, LONG_TIMEOUT), kv.plain({}, LONG_TIMEOUT)])
     )
     assert.deepEqual(
       [own.labels, plain.labels],

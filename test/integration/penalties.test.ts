@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto"
 import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { hexOf } from "../../src/base/bytes.ts"
+import { toHex } from "../../src/base/bytes.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { Signer } from "../../src/base/ports.ts"
 import { makeSigner, nodeVerifier, verify } from "../../src/platform-node/keys/nodeKeys.ts"
@@ -11,11 +11,11 @@ import { STOPPING } from "../../src/replica/endpoint.ts"
 import { parseGroup } from "../../src/runtime/group/Group.ts"
 import { type Evidence, verifyEvidence } from "../../src/runtime/protocol/Proof.ts"
 import { Host } from "../../src/runtime/server/host.ts"
-import { HostedNode } from "../../src/runtime/server/hostBinding.ts"
-import { type Penalties, penaltyOptions } from "../../src/runtime/server/penaltyOptions.ts"
+import { HostBinding } from "../../src/runtime/server/hostBinding.ts"
+import { type PenaltyConfig, toPenaltyOptions } from "../../src/runtime/server/penaltyOptions.ts"
 import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
 import { phasePreimage } from "../../src/wire/signedBytes.ts"
 import { eventually } from "../support/eventually.ts"
@@ -28,40 +28,40 @@ const BROADCAST = Bracha.spec.methods.find(({ call }) => call === "multiparty")!
 const PHASE = signed.methods.find(({ call }) => call === "phase")!
 /** A node without a log keeps out of sessions opened before this time after its start. */
 const AHEAD_MS = 200
-const HASTY = { redialMsMin: 5, redialMsMax: 20, redialRefusedMsMax: 20 }
+const HASTY = { redialMsMin: 5, redialMsMax: 20, redialRejectedMsMax: 20 }
 
 const open = async (
-  penalties: (id: number) => Penalties,
+  penalties: (id: number) => PenaltyConfig,
   change: Partial<Limits> = {},
   spec: ProtocolSpec = Bracha.spec
 ) => {
   const signers = new Map<number, Signer>([1, 2, 3, 4].map((id) => [id, makeSigner()]))
   const nodes = [...signers].map(([id, { publicKey }]) => {
-    return { id, address: `127.0.0.1:${7000 + id}`, key: hexOf(publicKey) }
+    return { id, address: `127.0.0.1:${7000 + id}`, key: toHex(publicKey) }
   })
   const config = { group: "p", faults: "byzantine", durable: false, links: "plaintext", nodes }
   const group = parseGroup(config, "test")
   if (!("system" in group)) throw group
   const { carrier } = makeMemoryNetwork()
   const printed: Array<string> = []
-  const hosts: Array<HostedNode> = []
+  const hosts: Array<HostBinding> = []
   for (const [id, signer] of signers) {
     const scope = { digest: group.digest, epoch: 0 }
     const name = `node ${id}`
     const all = { ...LIMITS, ...HASTY, sessionAheadMsMax: AHEAD_MS, ...change }
     const print = (_level: string, line: string) => void printed.push(line)
     const process = new Host({ limits: all, carrier, name, print })
-    const host = new HostedNode({
+    const host = new HostBinding({
       host: process,
       group,
       self: id,
       protocols: [spec],
       carrier,
-      log: undefined,
+      wal: undefined,
       limits: all,
       ports: { run: () => {}, interrupt: () => {}, halt: () => {} },
       keyring: { scope, keys: group.keys, signer, verifier: nodeVerifier },
-      penalties: penaltyOptions(penalties(id), true)
+      penalties: toPenaltyOptions(penalties(id), true)
     })
     host.node.boot()
     const listener = await Effect.runPromise(
@@ -69,8 +69,8 @@ const open = async (
         accept: (connection) => process.accept(connection),
         services: [],
         unary: () => () => {},
-        greet: () => host.node.hello(),
-        garbage: () => {}
+        exchangeHello: () => host.node.makeHello(),
+        onProtocolError: () => {}
       })
     )
     onTestFinished(async () => {
@@ -88,11 +88,11 @@ const until = (condition: () => boolean): Promise<void> =>
   eventually(() => assert.isTrue(condition()))
 
 /** Makes so many calls at each of these hosts; waits until all are answered. */
-const broadcast = async (hosts: ReadonlyArray<HostedNode>, count: number): Promise<void> => {
+const broadcast = async (hosts: ReadonlyArray<HostBinding>, count: number): Promise<void> => {
   const sinceMs = Date.now()
   await until(() => Date.now() > sinceMs + 3 * AHEAD_MS)
   // On a busy machine nodes find out late what the time of the group is.
-  const session = sessionKey(sinceMs + 2 * AHEAD_MS, new Uint8Array(randomBytes(16)))
+  const session = makeSessionKey(sinceMs + 2 * AHEAD_MS, new Uint8Array(randomBytes(16)))
   const body = BROADCAST.input.encode({ text: "x".repeat(50) })
   let missing = hosts.length * count
   for (const host of hosts) {
@@ -104,7 +104,7 @@ const broadcast = async (hosts: ReadonlyArray<HostedNode>, count: number): Promi
     for (let index = 1; index <= count; index++) {
       const call = { session, index, ackedBelow: 1, deadlineMs: 0, body }
       const method = methodId(BROADCAST.fullName)
-      host.node.fromRoute(route, { kind: "request", ...call, method })
+      host.node.handleClientMessage(route, { kind: "request", ...call, method })
     }
   }
   await until(() => missing === 0)
@@ -126,7 +126,7 @@ it("members above their rate get no credit for a while, and all messages arrive"
 it("a member that breaks the protocol is kept out; the others go on", async () => {
   const { hosts, printed } = await open(() => ({}), { faultsMax: 3, penaltyMsMin: 60_000 })
   const { penalties } = hosts[0]!.node.core
-  for (let i = 0; i <= 3; i++) penalties.fault(4, "malformed", Date.now())
+  for (let i = 0; i <= 3; i++) penalties.recordFault(4, "malformed", Date.now())
   await until(() =>
     printed.some((line) => line.includes("overloaded: node 4 is temporarily banned"))
   )
@@ -156,12 +156,16 @@ describe("a member whose key signed two values", () => {
     const { hosts, group, signers } = await open(() => ({ onEvidence }), {}, signed)
     const [first] = hosts
     await broadcast(hosts, 1)
-    const session = sessionKey(Date.now(), new Uint8Array(randomBytes(16)))
+    const session = makeSessionKey(Date.now(), new Uint8Array(randomBytes(16)))
     // A call that nobody else hears of.
     const body = BROADCAST.input.encode({ text: "c" })
     const call = { session, index: 1, ackedBelow: 1, deadlineMs: 0, body }
     const route = first!.node.openRoute({ send: () => {} })
-    first!.node.fromRoute(route, { kind: "request", ...call, method: methodId(BROADCAST.fullName) })
+    first!.node.handleClientMessage(route, {
+      kind: "request",
+      ...call,
+      method: methodId(BROADCAST.fullName)
+    })
     for (const message of lie(group, signers.get(2)!, session)) first!.node.core.receive(2, message)
     await until(() => shown.length === 1)
     assert.isTrue(shown[0]!.proven)

@@ -20,15 +20,15 @@ import {
   type ServerReflectionRequest
 } from "../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { PlainClients } from "../../src/platform-node/http2/anonymousRoutes.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { AnonymousServer } from "../../src/platform-node/http2/anonymousRoutes.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import * as NodeGroup from "../../src/platform-node/NodeGroup.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import type { HostServices } from "../../src/runtime/transport/Transport.ts"
-import { address, hostServices } from "../support/connections.ts"
+import { findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
-import { Kv, kv } from "../support/services.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
+import { Kv, makeKv } from "../support/services.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
 
 const transport = (at: string) => createGrpcTransport({ baseUrl: `http://${at}` })
@@ -73,7 +73,7 @@ const group = async () => {
     const scope = Scope.makeUnsafe()
     const stop = () => Effect.runPromise(Scope.close(scope, Exit.void))
     onTestFinished(stop)
-    await Effect.runPromise(Layer.buildWithScope(made.node(id, kv()), scope))
+    await Effect.runPromise(Layer.buildWithScope(made.node(id, makeKv()), scope))
     return stop
   }
   return { start, at: made.config.nodes[0]!.address }
@@ -117,12 +117,12 @@ describe("the health of a node", () => {
 /** A host without a node. */
 const host = (more: Partial<HostServices>): HostServices => {
   const ignore = () => {}
-  const events = { packet: ignore, drained: ignore, leaving: ignore, closed: ignore }
-  return { ...hostServices(() => events), ...more }
+  const events = { onPacket: ignore, onDrain: ignore, onGoAway: ignore, onClose: ignore }
+  return { ...makeHostServices(() => events), ...more }
 }
 const serve = async (more: Partial<HostServices>, limits = LIMITS) => {
-  const at = await address()
-  const listener = await Effect.runPromise(makeConnectCarrier(limits).listen(at, host(more)))
+  const at = await findFreeAddress()
+  const listener = await Effect.runPromise(makeConnectTransport(limits).listen(at, host(more)))
   onTestFinished(() => Effect.runPromise(listener.close))
   return at
 }
@@ -159,7 +159,7 @@ describe("streams of probes", () => {
   })
 
   it("that end before the node can serve them do not count", async () => {
-    const clients = new PlainClients(host({}), { ...LIMITS, clientLinksMax: 1 })
+    const clients = new AnonymousServer(host({}), { ...LIMITS, clientLinksMax: 1 })
     // The first request makes a node load the library. Its client may be gone by then.
     let late = true
     const server = createServer((request, response) => {
@@ -215,7 +215,7 @@ const KV_FILES = ["kv/v1/kv.proto", "google/protobuf/empty.proto", "quorate/v1/o
 describe("reflection", () => {
   it("describes services with all that they import", async () => {
     const { descriptor } = Kv
-    const at = await serve({ services: [descriptor], described: [descriptor] })
+    const at = await serve({ services: [descriptor], reflectedServices: [descriptor] })
     const [services, file, method, none, nothing, extension, numbers, missing] = await ask(
       at,
       { case: "listServices", value: "" },
@@ -243,16 +243,18 @@ describe("reflection", () => {
     ["keeps quiet about others", undefined, GRPC]
   ])("%s", async (_, plainClients, services) => {
     const keys = [1, 2, 3].map(() => NodeGroup.generateKey())
-    const [address, ...others] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const [address, ...others] = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
     const nodes = [address!, ...others].map((address, i) => {
       return { id: i + 1, address, key: keys[i]!.publicKey }
     })
-    const folder = temporaryFolder()
+    const folder = makeTempDir()
     const [file, key] = [join(folder, "group.json"), join(folder, "key.pem")]
     const group = { group: "demo", faults: "crash", durable: false, clients: "any" }
     writeFileSync(file, JSON.stringify({ ...group, nodes, plainClients }))
     writeFileSync(key, keys[0]!.privateKey, { mode: 0o600 })
-    const node = Replica.layer(kv()).pipe(Layer.provide(NodeGroup.layerMember(file, 1, { key })))
+    const node = Replica.layer(makeKv()).pipe(
+      Layer.provide(NodeGroup.layerMember(file, 1, { key }))
+    )
     const scope = Scope.makeUnsafe()
     onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
     await Effect.runPromise(Layer.buildWithScope(node, scope))

@@ -10,17 +10,17 @@ import type { Connection, Packet } from "../../src/base/ports.ts"
 import { verify } from "../../src/platform-node/NodeGroup.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import * as Proof from "../../src/runtime/protocol/Proof.ts"
-import type { Carrier } from "../../src/runtime/transport/Transport.ts"
+import type { Transport } from "../../src/runtime/transport/Transport.ts"
 import { decodeFrame, encodeFrame } from "../../src/wire/frame.ts"
 import { CommandSchema, PreparedSchema } from "../support/golden/ts/proofs/v1/proofs_quorate.ts"
 import { startSigning } from "../support/signedGroup.ts"
 import { type Committed, PREPARE, Proofs } from "../support/signedProtocol.ts"
-import type { Kind } from "../support/testGroup.ts"
-import { check } from "../support/thirdParty.ts"
+import type { NetworkKind } from "../support/testGroup.ts"
+import { verifyCertificate } from "../support/thirdParty.ts"
 
-const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "unary"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
 /** A carrier that changes the author of all phase messages of its node. */
-const inTheNameOf = (author: number, carrier: Carrier["Service"]): Carrier["Service"] => {
+const inTheNameOf = (author: number, carrier: Transport["Service"]): Transport["Service"] => {
   const forged = (packet: Packet): Packet => {
     const frame = decodeFrame(packet.frame)
     if (frame?.content.kind !== "messages") return packet
@@ -36,7 +36,7 @@ const inTheNameOf = (author: number, carrier: Carrier["Service"]): Carrier["Serv
     get backlogBytes() {
       return connection.backlogBytes
     },
-    trust: () => connection.trust(),
+    markAuthenticated: () => connection.markAuthenticated(),
     send: (packet) => connection.send(forged(packet)),
     close: () => connection.close()
   })
@@ -84,7 +84,7 @@ describe.each(KINDS)("over %s", (kind) => {
       const certificate = fromBinary(CertificateSchema, stored)
       const file = join(mkdtempSync(join(tmpdir(), "quorate-proofs-")), "group.json")
       writeFileSync(file, JSON.stringify(config))
-      assert.isTrue((yield* check(file, stored, PREPARE)).holds)
+      assert.isTrue((yield* verifyCertificate(file, stored, PREPARE)).holds)
       const options = { verify, method: PREPARE }
       const verdict = Proof.verifyCertificate(group, certificate, options)
       assert.isTrue(verdict.holds)

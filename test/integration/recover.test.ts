@@ -11,15 +11,15 @@ import {
 } from "node:fs"
 import { dirname, join } from "node:path"
 import { assert, it } from "vitest"
-import { recover } from "../../apps/cli/recover.ts"
+import { runRecover } from "../../apps/cli/recover.ts"
 import * as Backup from "../../src/platform-node/Backup.ts"
 import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
-import { RanCalls } from "../../src/server/replyCache.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
-import { temporaryFolder } from "../support/processes.ts"
+import { ReplyCache } from "../../src/server/replyCache.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import { makeTempDir } from "../support/processes.ts"
 
 const folder = () => {
-  const path = temporaryFolder()
+  const path = makeTempDir()
   const [data, out, group] = ["data", "out", "group.json"].map((name) => join(path, name))
   const nodes = [1, 2, 3, 4].map((id) => ({ id, address: `127.0.0.1:${id}` }))
   const write = (change: object) =>
@@ -29,7 +29,7 @@ const folder = () => {
     )
   write({})
   const run = (id = "1") =>
-    recover(["--data", data!, "--out", out!, "--group", group!, "--id", id]).stderr
+    runRecover(["--data", data!, "--out", out!, "--group", group!, "--id", id]).stderr
   return { data: data!, out: out!, group: group!, write, run }
 }
 
@@ -58,16 +58,25 @@ it("says what is wrong, and makes nothing", () => {
 it("recovers a backup into an empty volume whose name ends in a slash", () => {
   const { out, group } = folder()
   const file = `${out}.backup`
-  const state = encodePlain([0, new RanCalls().kept, {}])
+  const state = encodeState([0, new ReplyCache().data, {}])
   Backup.write(file, { service: "a.v1.B", lane: "slots", index: 7, state })
   mkdirSync(join(out, "lost+found"), { recursive: true })
-  const { stdout } = recover(["--backup", file, "--out", `${out}/`, "--group", group, "--id", "1"])
+  const { stdout } = runRecover([
+    "--backup",
+    file,
+    "--out",
+    `${out}/`,
+    "--group",
+    group,
+    "--id",
+    "1"
+  ])
   assert.include(stdout, `--data ${out} --group ${out}.json`)
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
 })
 
 it("rejects a backup with an unknown format version", () => {
-  const file = join(temporaryFolder(), "backup")
+  const file = join(makeTempDir(), "backup")
   Backup.writeFile(file, ['{"format":2}\n'], true)
   assert.throws(() => Backup.read(file), "unsupported backup format version 2 (expected 1)")
   Backup.writeFile(file, ['{"key":"YQ=="}\n'], true)
@@ -75,7 +84,7 @@ it("rejects a backup with an unknown format version", () => {
 })
 
 it("reads a backup as it was written, and no other bytes", () => {
-  const file = join(temporaryFolder(), "backup")
+  const file = join(makeTempDir(), "backup")
   const state = new Uint8Array(100_000).map((_, i) => i)
   const backup = { service: "a.v1.B", lane: "slots", index: 7, state }
   Backup.write(file, backup)
@@ -95,12 +104,12 @@ it("reads a backup as it was written, and no other bytes", () => {
 })
 
 it("keeps a backup intact when overlapping backups to the same file fail", () => {
-  const file = join(temporaryFolder(), "backup")
-  const [first, second] = [new Backup.NewFile(file), new Backup.NewFile(file)]
+  const file = join(makeTempDir(), "backup")
+  const [first, second] = [new Backup.AtomicFileWriter(file), new Backup.AtomicFileWriter(file)]
   first.write("complete")
-  first.end()
+  first.commit()
   second.write("partial")
-  second.drop()
+  second.abort()
   assert.strictEqual(readFileSync(file, "utf8"), "complete")
   assert.deepEqual(readdirSync(dirname(file)), ["backup"])
 })

@@ -5,11 +5,11 @@
 import { mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { recover } from "../../apps/cli/recover.ts"
+import { runRecover } from "../../apps/cli/recover.ts"
 import { replicated } from "../../apps/replicated/index.ts"
 import { encodeMetadataFile } from "../../src/replica/wal/metadataFile.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const shop = replicated({
   name: "shop",
@@ -25,7 +25,7 @@ class Parted {
   readonly others: ReadonlyArray<number>
   readonly lines: Array<string> = []
   private readonly alone: number
-  private readonly folder = temporaryFolder()
+  private readonly folder = makeTempDir()
   private readonly nodes: ReadonlyArray<string>
 
   private constructor(alone: number, ports: ReadonlyArray<number>) {
@@ -35,7 +35,7 @@ class Parted {
   }
 
   static async make(alone: number): Promise<Parted> {
-    const parted = new Parted(alone, await freePorts(3))
+    const parted = new Parted(alone, await findFreePorts(3))
     const all = await Promise.all([1, 2, 3].map((self) => parted.start(self)))
     await all[alone - 1]!.book({ seat: "1", user: "ann" })
     await all[alone - 1]!.stop()
@@ -49,12 +49,12 @@ class Parted {
     return join(this.folder, `${name}`)
   }
   recover(data: string, out: string, ...more: ReadonlyArray<string>): void {
-    const { code, stderr } = recover(["--data", data, "--out", out, ...more])
+    const { code, stderr } = runRecover(["--data", data, "--out", out, ...more])
     assert.strictEqual(code, 0, stderr)
   }
-  async start(self: number, data = this.data(self), nodes = this.nodes): Promise<Shop> {
-    const report = (line: string) => void this.lines.push(line)
-    const one = await shop.start({ nodes, self, data, report })
+  async start(id: number, dataDir = this.data(id), nodes = this.nodes): Promise<Shop> {
+    const onWarning = (line: string) => void this.lines.push(line)
+    const one = await shop.start({ nodes, id, dataDir, onWarning })
     onTestFinished(() => one.stop())
     return one
   }
@@ -73,9 +73,9 @@ class Parted {
       await eventually(() => assert.isTrue(isTold(new RegExp(back)), this.lines.join("\n")))
       const gone = `from index \\d+, .* was at index \\d+; its data are set aside in ${aside}`
       assert.isTrue(isTold(new RegExp(gone)), this.lines.join("\n"))
-      const empty = recover(["--data", this.data(self), "--out", this.data("none")])
+      const empty = runRecover(["--data", this.data(self), "--out", this.data("none")])
       assert.include(empty.stderr, `has set its data aside; give --data ${aside}`)
-      const [port] = await freePorts(1)
+      const [port] = await findFreePorts(1)
       const [address, copy] = [`127.0.0.1:${port}`, this.data(`copy-${self}`)]
       this.recover(aside, copy, "--address", address)
       const reader = await this.start(1, copy, [address])
@@ -119,7 +119,7 @@ it("a copy to read from, at another address, leaves the group alone", async () =
   const parted = await Parted.make(3)
   const nodes = await Promise.all([1, 2, 3].map((self) => parted.start(self)))
   await nodes[2]!.stop()
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   const address = `127.0.0.1:${port}`
   parted.recover(parted.data(3), parted.data("copy"), "--address", address)
   const copy = await parted.start(1, parted.data("copy"), [address])
@@ -130,21 +130,21 @@ it("a copy to read from, at another address, leaves the group alone", async () =
 })
 
 it("an instance whose place another one has does not join the group again", async () => {
-  const ports = await freePorts(4)
+  const ports = await findFreePorts(4)
   const [a, b, c, gone] = ports.map((port) => `127.0.0.1:${port}`) as [
     string,
     string,
     string,
     string
   ]
-  const start = async (self: number, nodes: ReadonlyArray<string>, data = temporaryFolder()) => {
-    const one = await shop.start({ nodes, self, data })
+  const start = async (id: number, nodes: ReadonlyArray<string>, dataDir = makeTempDir()) => {
+    const one = await shop.start({ nodes, id, dataDir })
     onTestFinished(() => one.stop())
     return one
   }
   await Promise.all([1, 2, 3].map((self) => start(self, [a, b, c])))
   // It was member 3, and has heard that its epoch is over.
-  const data = temporaryFolder()
+  const data = makeTempDir()
   const group = { group: "shop", nodes: [{ id: 3, address: gone }] }
   writeFileSync(join(data, "place.json"), encodeMetadataFile({ id: 3, group, isTaken: true }))
   mkdirSync(join(data, "3"))

@@ -3,18 +3,18 @@ import { assert, describe, it } from "@effect/vitest"
 import { Context, Deferred, Effect, Exit, Fiber, Layer, Logger, Scope } from "effect"
 import { RegisterNode } from "../../examples/register/node.ts"
 import type { Disk } from "../../src/base/ports.ts"
-import type { CallFailed } from "../../src/client/effect/CallError.ts"
+import type { CallError } from "../../src/client/effect/CallError.ts"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { ReplicaFailed } from "../../src/runtime/group/errors.ts"
-import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
+import { ReplicaError } from "../../src/runtime/group/errors.ts"
+import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { CurrentMetrics } from "../../src/runtime/telemetry/Telemetry.ts"
 import { Metrics } from "../../src/telemetry/metrics.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { MemoryDisk } from "../support/memoryDisk.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
-import { type Kind, makeTestGroup, type TestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind, type TestGroup } from "../support/testGroup.ts"
 
 /** A service that handlers of these tests need. */
 class Ledger extends Context.Service<
@@ -37,7 +37,7 @@ const Waiting = Kv.protocol({
     Effect.gen(function* () {
       const { entered, left } = yield* Ledger
       if (message.key === "fail") {
-        return yield* new Failed({ code: "conflict", detail: "as it was told" })
+        return yield* new HandlerError({ code: "conflict", detail: "as it was told" })
       }
       if (message.key === "throw") throw new Error("a bug in a handler")
       if (message.key !== "wait") return reply({ value: ONE })
@@ -64,7 +64,7 @@ const waitingNode = ({ layer }: TestGroup, ledger: Ledger["Service"]) =>
 const read = (key: string) =>
   Kv.use((it) => it.read({ key }, Quorum.first(), { to: TO_NODE_1, timeoutMs: 300_000 }))
 const TO_NODE_1 = [1]
-const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "unary"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary"]
 
 describe.each(KINDS)("an entry handler's Effect, over %s", (kind) => {
   const testGroup = makeTestGroup(kind, { size: 3 })
@@ -74,7 +74,7 @@ describe.each(KINDS)("an entry handler's Effect, over %s", (kind) => {
       const it = yield* testGroup
       yield* Layer.build(waitingNode(it, yield* makeLedger))
       const outcomeOf = (key: string) =>
-        Effect.map(Effect.flip(read(key)), (failed) => (failed as CallFailed).outcomes[0])
+        Effect.map(Effect.flip(read(key)), (failed) => (failed as CallError).outcomes[0])
       yield* Effect.gen(function* () {
         assert.deepStrictEqual((yield* read("a")).value, ONE)
         const failed = yield* outcomeOf("fail")
@@ -113,7 +113,7 @@ describe.each(KINDS)("an entry handler's Effect, over %s", (kind) => {
         yield* Deferred.await(ledger.left)
         assert.isUndefined(call.pollUnsafe())
         yield* Layer.build(waitingNode(it, yield* makeLedger))
-        const failed = (yield* Effect.flip(Fiber.join(call))) as CallFailed
+        const failed = (yield* Effect.flip(Fiber.join(call))) as CallError
         assert.strictEqual(failed.outcomes[0]?.code, "session_expired")
       }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
     }).pipe(Effect.scoped)
@@ -121,9 +121,9 @@ describe.each(KINDS)("an entry handler's Effect, over %s", (kind) => {
 })
 
 describe("a node that cannot run", () => {
-  const failureOf = (layer: Layer.Layer<never, ReplicaFailed>) =>
+  const failureOf = (layer: Layer.Layer<never, ReplicaError>) =>
     Effect.map(Effect.flip(Effect.scoped(Layer.build(layer))), (failed) => {
-      assert.instanceOf(failed, ReplicaFailed)
+      assert.instanceOf(failed, ReplicaError)
       return failed.message
     })
 
@@ -185,14 +185,14 @@ describe("a durable node", () => {
   const member = (
     testGroup: TestGroup,
     disk: Disk,
-    halted: (failure: ReplicaFailed) => void = () => {}
+    halted: (failure: ReplicaError) => void = () => {}
   ) =>
     Replica.layer(Bracha).pipe(
       Layer.provide(Layer.succeed(Member, { id: 1, disk, init: true, halted })),
       Layer.provide(testGroup.layer)
     )
   const alone = { size: 1, f: 0, durable: true }
-  const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, undefined, PATIENT))
+  const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }, undefined, LONG_TIMEOUT))
 
   it.live("answers from its memory after a stop", () =>
     Effect.gen(function* () {
@@ -223,13 +223,13 @@ describe("a durable node", () => {
       )
       const metrics = new Metrics()
       const told = eventually(() =>
-        assert.match(metrics.unready()!, /^node 1 of group demo reads its log: \d+ %$/)
+        assert.match(metrics.getNotReadyReason()!, /^node 1 of group demo reads its log: \d+ %$/)
       )
       yield* Layer.build(member(testGroup, disk)).pipe(
         Effect.provideService(CurrentMetrics, metrics)
       )
       yield* Effect.promise(() => told)
-      assert.isUndefined(metrics.unready())
+      assert.isUndefined(metrics.getNotReadyReason())
     }).pipe(Effect.scoped)
   )
 
@@ -260,7 +260,7 @@ describe("a durable node", () => {
   it.live("halts when its disk fails, and calls `halted`", () =>
     Effect.gen(function* () {
       const testGroup = yield* makeTestGroup("memory", alone)
-      const halted = yield* Deferred.make<ReplicaFailed>()
+      const halted = yield* Deferred.make<ReplicaError>()
       class FullDisk extends MemoryDisk {
         override append(...[, , done]: Parameters<Disk["append"]>): void {
           setImmediate(done, "no space left on device")
@@ -298,10 +298,10 @@ describe("a node in development", () => {
       )
       yield* Layer.build(node)
       return yield* ReliableBroadcast.use((rb) =>
-        rb.broadcast({ text: "a" }, undefined, PATIENT)
+        rb.broadcast({ text: "a" }, undefined, LONG_TIMEOUT)
       ).pipe(
         Effect.map(({ text }) => text),
-        Effect.catch((failed: CallFailed) => Effect.succeed(failed.message)),
+        Effect.catch((failed: CallError) => Effect.succeed(failed.message)),
         Effect.provide(Layer.provide(ReliableBroadcast.layer, testGroup.client))
       )
     }).pipe(Effect.scoped)

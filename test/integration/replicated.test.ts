@@ -5,25 +5,25 @@ import { NodeGroup } from "quorate/platform-node"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { begin } from "../../apps/cli/replicated/bootstrap.ts"
 import { remove } from "../../apps/cli/replicated/remove.ts"
-import { clientOf } from "../../apps/paxos/client.ts"
-import { epochsOf } from "../../apps/paxos/members.ts"
+import { makeClient } from "../../apps/paxos/client.ts"
+import { mergeEpochs } from "../../apps/paxos/members.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
-import { httpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
-import { ask, nextGroup } from "../../apps/replicated/crash/identity.ts"
-import { logOf } from "../../apps/replicated/crash/protocol.ts"
+import { makeHttpControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
+import { broadcastStep, makeNextGroup } from "../../apps/replicated/crash/identity.ts"
+import { makeLogMachine } from "../../apps/replicated/crash/protocol.ts"
 import {
   acquire,
   command,
-  OutcomeUnknown,
-  Refused,
+  OutcomeUnknownError,
+  RejectedError,
   replicated
 } from "../../apps/replicated/index.ts"
-import { Instance } from "../../apps/replicated/replica.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
+import { ServiceReplica } from "../../apps/replicated/replica.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
 import { eventually } from "../support/eventually.ts"
-import { readExposition } from "../support/exposition.ts"
-import { openPaths } from "../support/openPaths.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { parseExposition } from "../support/exposition.ts"
+import { findExposedPaths } from "../support/openPaths.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const Seat = Schema.String.check(Schema.isPattern(/^\d+[A-F]$/))
 const seats = replicated({
@@ -31,7 +31,7 @@ const seats = replicated({
   state: () => ({ owners: {} as Record<string, string>, bookings: 0 }),
   commands: {
     book: (state, { seat, user }: { seat: string; user: string }) => {
-      if (state.owners[seat] !== undefined) throw new Refused("taken")
+      if (state.owners[seat] !== undefined) throw new RejectedError("taken")
       state.owners[seat] = user
       return { seat, number: ++state.bookings }
     },
@@ -44,7 +44,7 @@ const seats = replicated({
       Schema.toStandardSchemaV1(Schema.Struct({ seats: Schema.Tuple([Seat, Seat]) })),
       ({ owners }, { seats: [one, other] }) => {
         const [first, second] = [owners[one], owners[other]]
-        if (first === undefined || second === undefined) throw new Refused("nobody has it")
+        if (first === undefined || second === undefined) throw new RejectedError("nobody has it")
         owners[one] = second
         owners[other] = first
       }
@@ -54,10 +54,10 @@ const seats = replicated({
 type Seats = Awaited<ReturnType<typeof seats.start>>
 
 const startAll = async (size: number): Promise<ReadonlyArray<Seats>> => {
-  const ports = await freePorts(size)
+  const ports = await findFreePorts(size)
   const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
   const started = await Promise.all(
-    ports.map((_, i) => seats.start({ nodes, self: i + 1, data: temporaryFolder() }))
+    ports.map((_, i) => seats.start({ nodes, id: i + 1, dataDir: makeTempDir() }))
   )
   onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
   return started
@@ -70,48 +70,53 @@ const refusal = (call: Promise<unknown>): Promise<unknown> =>
   )
 
 it("keeps its data from other users of the machine", async () => {
-  const [port] = await freePorts(1)
-  const data = join(temporaryFolder(), "data")
-  const node = await seats.start({ nodes: `127.0.0.1:${port}`, data })
+  const [port] = await findFreePorts(1)
+  const dataDir = join(makeTempDir(), "data")
+  const node = await seats.start({ nodes: `127.0.0.1:${port}`, dataDir })
   onTestFinished(() => node.stop())
   await node.book({ seat: "1A", user: "ann" })
-  assert.deepEqual(openPaths(data), [])
+  assert.deepEqual(findExposedPaths(dataDir), [])
 })
 
 it("listens where a proxy finds it, and two services at ports that are free", async () => {
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   // No machine has this address: it is for documentation.
   const nodes = `192.0.2.200:${port}`
   const other = replicated({ name: "other", state: () => ({}), commands: {} })
-  const behind = { nodes, listen: `127.0.0.1:${port}`, links: "plaintext", begin: true } as const
+  const behind = {
+    nodes,
+    listen: `127.0.0.1:${port}`,
+    security: "plaintext",
+    bootstrap: true
+  } as const
   const started = await Promise.all([
-    seats.start({ ...behind, data: temporaryFolder() }),
-    seats.start({ listen: "127.0.0.1:0", data: temporaryFolder() }),
-    other.start({ listen: "127.0.0.1:0", data: temporaryFolder() })
+    seats.start({ ...behind, dataDir: makeTempDir() }),
+    seats.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() }),
+    other.start({ listen: "127.0.0.1:0", dataDir: makeTempDir() })
   ])
   onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
   for (const node of started.slice(0, 2) as ReadonlyArray<Seats>)
     assert.deepEqual(await node.book({ seat: "1A", user: "ann" }), { seat: "1A", number: 1 })
-  const taken = seats.start({ nodes: `127.0.0.1:${port}`, data: temporaryFolder() })
+  const taken = seats.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
   assert.match(`${await refusal(taken)}`, /or name another port, or take any free one/)
-  const open = seats.start({ listen: "0.0.0.0:0", data: temporaryFolder() })
+  const open = seats.start({ listen: "0.0.0.0:0", dataDir: makeTempDir() })
   assert.match(`${await refusal(open)}`, /no "secret" is set/)
 })
 
 it("reports a warning before the state is full, and then rejects growth", async () => {
   const lines: Array<string> = []
-  const options = { stateBytesMax: 2 ** 20, report: (line: string) => void lines.push(line) }
-  const node = await seats.start({ ...options, listen: "127.0.0.1:0", data: temporaryFolder() })
+  const options = { stateBytesMax: 2 ** 20, onWarning: (line: string) => void lines.push(line) }
+  const node = await seats.start({ ...options, listen: "127.0.0.1:0", dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
   await node.fill(900_000)
   await eventually(() => assert.match(lines.join(), /state is nearly full.* of 1048576 bytes/))
   const booking = node.book({ seat: "1A", user: "x".repeat(200_000) })
-  assert.match(String(await refusal(booking)), /^Refused: state is full/)
+  assert.match(String(await refusal(booking)), /^RejectedError: state is full/)
 })
 
 it("does not begin with the folder of another service", async () => {
-  const [port] = await freePorts(1)
-  const options = { nodes: `127.0.0.1:${port}`, data: temporaryFolder() }
+  const [port] = await findFreePorts(1)
+  const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
   await (await seats.start(options)).stop()
   const users = replicated({ name: "users", state: () => ({ count: 1 }), commands: {} })
   assert.match(String(await refusal(users.start(options))), /has the state of "seats"/)
@@ -122,8 +127,8 @@ it("tells the right time once clocks are set right", async () => {
   onTestFinished(() => void (Date.now = right))
   Date.now = () => right() - 3_600_000
   const clock = replicated({ name: "c", state: () => ({}), commands: { time: () => Date.now() } })
-  const [port] = await freePorts(1)
-  const node = await clock.start({ nodes: `127.0.0.1:${port}`, data: temporaryFolder() })
+  const [port] = await findFreePorts(1)
+  const node = await clock.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
   onTestFinished(() => node.stop())
   assert.isAbove(right() - (await node.time(null)), 3_000_000)
   Date.now = right
@@ -136,7 +141,7 @@ describe("three instances", () => {
     const [first, second, third] = nodes as [Seats, Seats, Seats]
     assert.deepEqual(await first.book({ seat: "1A", user: "ann" }), { seat: "1A", number: 1 })
     const refused = await refusal(second.book({ seat: "1A", user: "bob" }))
-    assert.instanceOf(refused, Refused)
+    assert.instanceOf(refused, RejectedError)
     assert.strictEqual(await third.read(({ owners }) => owners["1A"]), "ann")
 
     // All want the same seats at once.
@@ -158,27 +163,30 @@ describe("three instances", () => {
   it("run a command once that a caller repeats at another instance", async () => {
     const [first, second] = (await startAll(3)) as [Seats, Seats]
     const order = { seat: "1A", user: "ann" }
-    const booking = await first.book(order, { once: "request 7" })
-    assert.deepEqual(await second.book(order, { once: "request 7" }), booking)
+    const booking = await first.book(order, { idempotencyKey: "request 7" })
+    assert.deepEqual(await second.book(order, { idempotencyKey: "request 7" }), booking)
     assert.strictEqual(await second.read(({ bookings }) => bookings), 1)
     // The name of a request may serve for each command that the request needs.
-    assert.match(String(await refusal(second.fail(null, { once: "request 7" }))), /it broke/)
+    assert.match(
+      String(await refusal(second.fail(null, { idempotencyKey: "request 7" }))),
+      /it broke/
+    )
   })
 
   it("run commands as Effects, until their scope ends", async () => {
-    const [port] = await freePorts(1)
-    const options = { nodes: `127.0.0.1:${port}`, data: temporaryFolder() }
+    const [port] = await findFreePorts(1)
+    const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
     const book = Effect.gen(function* () {
       const { run, node } = yield* acquire(seats, options)
       yield* run.book({ seat: "1A", user: "ann" })
       const refused = yield* Effect.flip(run.book({ seat: "1A", user: "bob" }))
-      assert.deepEqual([refused._tag, refused.message], ["Refused", "taken"])
+      assert.deepEqual([refused._tag, refused.message], ["RejectedError", "taken"])
       return node
     })
     const node = await Effect.runPromise(Effect.scoped(book))
     await node.stopped
     const late = await refusal(node.book({ seat: "1B", user: "ann" }))
-    assert.match(String(late), /Refused: this instance has ended, and did not run "book"/)
+    assert.match(String(late), /RejectedError: this instance has ended, and did not run "book"/)
   })
 
   it("tell what has happened, also from an earlier point on", async () => {
@@ -205,25 +213,28 @@ describe("three instances", () => {
       })
     }
     await eventually(() => begun.length === 1)
-    const [first, fence] = begun[0]!
+    const [first, fencingToken] = begun[0]!
     await nodes[first]!.stop()
     await eventually(() => begun.length === 2)
     const [second, later, signal] = begun[1]!
-    assert.isAbove(later, fence)
+    assert.isAbove(later, fencingToken)
     assert.isFalse(signal.aborted)
     const order = { seat: "1A", user: "the job" }
-    assert.match(String(await refusal(nodes[second]!.book(order, { fence }))), /another instance/)
-    assert.strictEqual((await nodes[second]!.book(order, { fence: later })).number, 1)
+    assert.match(
+      String(await refusal(nodes[second]!.book(order, { fencingToken }))),
+      /another instance/
+    )
+    assert.strictEqual((await nodes[second]!.book(order, { fencingToken: later })).number, 1)
   })
 
   it("report a leader change", async () => {
-    const ports = await freePorts(6)
+    const ports = await findFreePorts(6)
     const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`)
     const lines: Array<string> = []
-    const report = (line: string) => void lines.push(line)
+    const onWarning = (line: string) => void lines.push(line)
     const started = await Promise.all(
       nodes.map((_, i) =>
-        seats.start({ nodes, self: i + 1, data: temporaryFolder(), metrics: ports[i], report })
+        seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), metrics: ports[i], onWarning })
       )
     )
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
@@ -254,32 +265,32 @@ describe("three instances", () => {
     }
     await eventually(() => working.size === 1)
     const [worker] = working
-    assert.isBelow(worker!.staleMs!, 3_000)
+    assert.isBelow(worker!.stalenessMs!, 3_000)
     await Promise.all(nodes.filter((node) => node !== worker).map((node) => node.stop()))
     await eventually(() => working.size === 0)
-    assert.isAbove(worker!.staleMs!, 3_000)
+    assert.isAbove(worker!.stalenessMs!, 3_000)
   })
 
   it.each([
     ["lost its disk", 1],
     ["moved to another machine, without its disk", 3]
   ])("go on with one that has %s", async (_, place) => {
-    const ports = await freePorts(4)
+    const ports = await findFreePorts(4)
     const addressOf = (at: number): string => `127.0.0.1:${ports[at]}`
     const nodesWith = (second: number): string => [0, second, 2].map(addressOf).join(",")
-    const start = async (self: number, data: string, nodes = nodesWith(1)) => {
-      const node = await seats.start({ nodes, self, data })
+    const start = async (id: number, dataDir: string, nodes = nodesWith(1)) => {
+      const node = await seats.start({ nodes, id, dataDir })
       onTestFinished(() => node.stop())
       return node
     }
-    const folders = [1, 2, 3].map(() => temporaryFolder())
+    const folders = [1, 2, 3].map(() => makeTempDir())
     const [first, second, third] = await Promise.all(
       folders.map((folder, i) => start(i + 1, folder))
     )
     await first!.book({ seat: "1A", user: "ann" })
     await second!.stop()
     await first!.book({ seat: "1B", user: "bob" })
-    const again = await start(2, temporaryFolder(), nodesWith(place))
+    const again = await start(2, makeTempDir(), nodesWith(place))
     assert.deepEqual({ ...again.state.owners }, { "1A": "ann", "1B": "bob" })
     // It also runs what is left of the group's first members.
     await first!.stop()
@@ -290,11 +301,9 @@ describe("three instances", () => {
   })
 
   it("take out one that has stopped, and none that runs", async () => {
-    const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
+    const addresses = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
     const [first, second, third] = await Promise.all(
-      addresses.map((_, i) =>
-        seats.start({ nodes: addresses, self: i + 1, data: temporaryFolder() })
-      )
+      addresses.map((_, i) => seats.start({ nodes: addresses, id: i + 1, dataDir: makeTempDir() }))
     )
     onTestFinished(() => Promise.all([first!.stop(), second!.stop()]).then(() => {}))
     const removeThird = () => remove([addresses[2]!, "--from", addresses[0]!])
@@ -309,34 +318,34 @@ describe("three instances", () => {
   })
 
   it("take in one that another one has overtaken", async () => {
-    const addresses = (await freePorts(5)).map((port) => `127.0.0.1:${port}`)
+    const addresses = (await findFreePorts(5)).map((port) => `127.0.0.1:${port}`)
     const three = addresses.slice(0, 3)
-    const start = async (nodes: ReadonlyArray<string>, self: number) => {
-      const node = await seats.start({ nodes, self, data: temporaryFolder() })
+    const start = async (nodes: ReadonlyArray<string>, id: number) => {
+      const node = await seats.start({ nodes, id, dataDir: makeTempDir() })
       onTestFinished(() => node.stop())
       return node
     }
     await Promise.all([1, 2, 3].map((self) => start(three, self)))
     const fourth = start(addresses, 4)
     await eventually(async () => {
-      const control = httpControlPlane(undefined)
-      const last = epochsOf(await ask(three, { case: undefined }, control)).at(-1)!
+      const control = makeHttpControlPlane(undefined)
+      const last = mergeEpochs(await broadcastStep(three, { case: undefined }, control)).at(-1)!
       if (last.number === 1) return false
       // The fifth one is announced in place of the fourth, and never comes.
       const nodes = [...last.group.nodes.slice(0, 3), { id: 5, address: addresses[4]! }]
-      const value = JSON.stringify(nextGroup(last.group, nodes, 3))
-      return ask(three, { case: "announce", value }, control)
+      const value = JSON.stringify(makeNextGroup(last.group, nodes, 3))
+      return broadcastStep(three, { case: "announce", value }, control)
     })
     assert.strictEqual((await (await fourth).book({ seat: "1A", user: "ann" })).number, 1)
   })
 
   it("begin together, also if they are started one after the other", async () => {
-    const ports = await freePorts(3)
+    const ports = await findFreePorts(3)
     const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
     const reported: Array<string> = []
-    const report = (line: string) => void reported.push(line)
+    const onWarning = (line: string) => void reported.push(line)
     const start = (i: number) =>
-      seats.start({ nodes, self: i + 1, data: temporaryFolder(), report })
+      seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), onWarning })
     const first = start(0)
     await eventually(() => reported.length === 1)
     assert.match(reported[0]!, /the group begins once all instances run: start the others$/)
@@ -349,14 +358,14 @@ describe("three instances", () => {
 
   it("begin on several machines when a person says so, and not by themselves", async () => {
     // This machine, by a name that does not say so.
-    const addresses = (await freePorts(3)).map((port) => `127.1:${port}`)
+    const addresses = (await findFreePorts(3)).map((port) => `127.1:${port}`)
     const nodes = addresses.join(",")
     vi.stubEnv("QUORATE_SECRET", "a text that nobody guesses")
     onTestFinished(() => void vi.unstubAllEnvs())
     const reported: Array<string> = []
-    const report = (line: string) => void reported.push(line)
+    const onWarning = (line: string) => void reported.push(line)
     const start = (i: number) =>
-      seats.start({ nodes, self: i + 1, data: temporaryFolder(), report })
+      seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), onWarning })
     const first = start(0)
     await eventually(() => reported.length === 1)
     const command = `with the secret in QUORATE_SECRET, run: npx quorate begin ${addresses[0]}`
@@ -373,41 +382,41 @@ describe("three instances", () => {
   })
 
   it("stop waiting for the others when their program is interrupted", async () => {
-    const nodes = (await freePorts(3)).map((port) => `127.0.0.1:${port}`).join(",")
-    const waiting = acquire(seats, { nodes, data: temporaryFolder(), begin: false })
+    const nodes = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`).join(",")
+    const waiting = acquire(seats, { nodes, dataDir: makeTempDir(), bootstrap: false })
     const started = Effect.timeoutOption(Effect.scoped(waiting), "200 millis")
     assert.isTrue(Option.isNone(await Effect.runPromise(started)))
   })
 
   it.each([
     [{ nodes: "http://127.0.0.1:7101" }, /"http:.*" in "nodes" must be host:port/],
-    [{ nodes: ["127.0.0.1:1"], self: 2 }, /self is 2, and must be a number from 1 to 1/],
-    [{ data: undefined }, /"data" is missing/]
+    [{ nodes: ["127.0.0.1:1"], id: 2 }, /id is 2, and must be a number from 1 to 1/],
+    [{ dataDir: undefined }, /"dataDir" is missing/]
   ])("say what is wrong with an option: %o", async (wrong, what) => {
-    const start = seats.start({ data: temporaryFolder(), ...wrong } as { readonly data: string })
+    const start = seats.start({ dataDir: makeTempDir(), ...wrong } as { readonly dataDir: string })
     assert.match(String(await refusal(start)), what)
   })
 
   it("are not ready before they have started, although their node is", async () => {
-    const [port, metrics] = (await freePorts(2)) as [number, number]
+    const [port, metrics] = (await findFreePorts(2)) as [number, number]
     const probe = async () => (await fetch(`http://127.0.0.1:${metrics}/readyz`)).status
-    const { ready } = Instance.prototype
+    const { ready } = ServiceReplica.prototype
     const early: Array<number> = []
-    const spy = vi.spyOn(Instance.prototype, "ready").mockImplementation(async function (
-      this: Instance<unknown>
+    const spy = vi.spyOn(ServiceReplica.prototype, "ready").mockImplementation(async function (
+      this: ServiceReplica<unknown>
     ) {
       await ready.call(this)
       early.push(await probe())
     })
     onTestFinished(() => spy.mockRestore())
     const nodes = [`127.0.0.1:${port}`]
-    const node = await seats.start({ nodes, data: temporaryFolder(), metrics })
+    const node = await seats.start({ nodes, dataDir: makeTempDir(), metrics })
     onTestFinished(() => node.stop())
     assert.deepEqual([...early, await probe()], [503, 200])
   })
 
   it("tell an operator how they do, also while they wait for others", async () => {
-    const [one, other, port] = (await freePorts(3)) as [number, number, number]
+    const [one, other, port] = (await findFreePorts(3)) as [number, number, number]
     const counted = replicated({
       name: "orders",
       state: () => ({ open: 0 }),
@@ -419,15 +428,15 @@ describe("three instances", () => {
       const response = await fetch(`http://127.0.0.1:${port}${path}`)
       return { status: response.status, text: await response.text() }
     }
-    const first = counted.start({ nodes, self: 1, data: temporaryFolder(), metrics: port })
+    const first = counted.start({ nodes, id: 1, dataDir: makeTempDir(), metrics: port })
     await eventually(() => get("/healthz"))
     assert.strictEqual((await get("/readyz")).status, 503)
-    const second = await counted.start({ nodes, self: 2, data: temporaryFolder() })
+    const second = await counted.start({ nodes, id: 2, dataDir: makeTempDir() })
     onTestFinished(() => second.stop())
     const node = await first
     await node.order(null)
     await eventually(async () => (await get("/readyz")).status === 200)
-    const metrics = readExposition((await get("/metrics")).text)
+    const metrics = parseExposition((await get("/metrics")).text)
     const here = '{group="orders",node="1"}'
     const of = (name: string) => metrics.get(name)?.series.get(`${name}${here}`)
     assert.strictEqual(of("shop_open_orders"), 1)
@@ -459,8 +468,8 @@ describe("three instances", () => {
     const stopped = first!.stop()
     assert.strictEqual(first!.stop(), stopped, "it stops once")
     await stopped
-    assert.instanceOf(await read, OutcomeUnknown)
-    assert.instanceOf(await call, OutcomeUnknown)
+    assert.instanceOf(await read, OutcomeUnknownError)
+    assert.instanceOf(await call, OutcomeUnknownError)
   })
 
   it("give each caller an answer of its own, and each command its own input", async () => {
@@ -475,15 +484,15 @@ describe("three instances", () => {
         }
       }
     })
-    const [port] = await freePorts(1)
-    const options = { nodes: `127.0.0.1:${port}`, data: temporaryFolder() }
+    const [port] = await findFreePorts(1)
+    const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
     const node = await lists.start(options)
     onTestFinished(() => node.stop())
     const input = { items: ["a", "b"] }
-    const answer = await node.move(input, { once: "1" })
+    const answer = await node.move(input, { idempotencyKey: "1" })
     assert.isTrue(Number.isInteger(await node.now(null)))
     answer.count = 99
-    assert.deepEqual(await node.move(input, { once: "1" }), { count: 2 })
+    assert.deepEqual(await node.move(input, { idempotencyKey: "1" }), { count: 2 })
     assert.deepEqual([...node.state.all], ["b", "a"])
     assert.lengthOf(input.items, 2)
   })
@@ -502,23 +511,23 @@ describe("three instances", () => {
     await node.swap({ seats: ["1A", "1B"] })
     assert.deepEqual({ ...node.state.owners }, { "1A": "bob", "1B": "ann" })
     const refused = await refusal(node.swap({ seats: ["1A", "B1"] }))
-    assert.instanceOf(refused, Refused)
+    assert.instanceOf(refused, RejectedError)
     assert.match(String(refused), /seats\.1: Expected/)
     const date = new Date() as unknown as string
     assert.match(String(await refusal(node.book({ seat: "1C", user: date }))), /user is .*Date/)
   })
 
   it("reject malformed log entries before ordering them, and keep running", async () => {
-    const [port] = await freePorts(1)
+    const [port] = await findFreePorts(1)
     const address = `127.0.0.1:${port}`
-    const node = await seats.start({ nodes: address, data: temporaryFolder() })
+    const node = await seats.start({ nodes: address, dataDir: makeTempDir() })
     onTestFinished(() => node.stop())
     const group = { group: "seats", faults: "crash", f: 0, durable: true } as const
     const client = Paxos.layer.pipe(
       Layer.provide(NodeGroup.layer({ ...group, nodes: [{ id: 1, address }] }))
     )
-    const entries = [Uint8Array.of(255), encodePlain(undefined), encodePlain({ after: "" })]
-    const { submit } = clientOf(logOf(() => {}))
+    const entries = [Uint8Array.of(255), encodeState(undefined), encodeState({ after: "" })]
+    const { submit } = makeClient(makeLogMachine(() => {}))
     for (const entry of entries) {
       const rejected = submit({ entries: [entry] }).pipe(Effect.flip, Effect.provide(client))
       assert.include((await Effect.runPromise(rejected)).message, "invalid log entry")
@@ -541,9 +550,9 @@ describe("three instances", () => {
         book: (state, { seat }: { seat: string; user: string }) => (state.prices[seat] = 12)
       }
     })
-    const ports = await freePorts(3)
+    const ports = await findFreePorts(3)
     const nodes = ports.map((port) => `127.0.0.1:${port}`).join(",")
-    const options = ports.map((_, i) => ({ nodes, self: i + 1, data: temporaryFolder() }))
+    const options = ports.map((_, i) => ({ nodes, id: i + 1, dataDir: makeTempDir() }))
     const old = await Promise.all(options.map((one) => seats.start(one)))
     await old[0]!.book({ seat: "1A", user: "ann" })
 
@@ -583,10 +592,10 @@ describe("three instances", () => {
           for (const seat of due) delete until[seat]
         }
       },
-      timed: { release: ({ until }) => Math.min(...Object.values(until)) }
+      scheduled: { release: ({ until }) => Math.min(...Object.values(until)) }
     })
-    const [port] = await freePorts(1)
-    const node = await holds.start({ nodes: `127.0.0.1:${port}`, data: temporaryFolder() })
+    const [port] = await findFreePorts(1)
+    const node = await holds.start({ nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() })
     onTestFinished(() => node.stop())
     await node.hold("1A")
     // Nobody can call it too early.
@@ -596,8 +605,8 @@ describe("three instances", () => {
   })
 
   it("have their state after all of them stopped", async () => {
-    const [port] = await freePorts(1)
-    const options = { nodes: `127.0.0.1:${port}`, data: temporaryFolder() }
+    const [port] = await findFreePorts(1)
+    const options = { nodes: `127.0.0.1:${port}`, dataDir: makeTempDir() }
     const before = await seats.start(options)
     await before.book({ seat: "1A", user: "ann" })
     await before.stop()

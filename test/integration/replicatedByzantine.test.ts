@@ -5,19 +5,19 @@ import { join } from "node:path"
 import { Schema } from "effect"
 import { type GroupConfig, Table } from "quorate"
 import { assert, it, onTestFinished, vi } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
 import { backup } from "../../apps/cli/replicated/backup.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
 import {
   command,
-  OutcomeUnknown,
-  Refused,
+  OutcomeUnknownError,
+  RejectedError,
   replicated,
   type StartOptions
 } from "../../apps/replicated/index.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { statusOf } from "../support/memoryGroup.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { awaitStatus } from "../support/memoryGroup.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const Note = Schema.toStandardSchemaV1(
   Schema.Struct({ text: Schema.String.check(Schema.isMaxLength(5)) })
@@ -34,7 +34,7 @@ const serviceWith = (isFree: (owner: string | undefined) => boolean) =>
     commands: {
       note: command(Note, (state, { text }) => void state.notes.set(text, text)),
       book: (state, { seat, user }: { seat: string; user: string }) => {
-        if (!isFree(state.owners[seat])) throw new Refused("taken")
+        if (!isFree(state.owners[seat])) throw new RejectedError("taken")
         state.owners[seat] = user
         // Each instance runs this. They must get the same.
         const { random } = Math
@@ -51,9 +51,9 @@ const cheat = serviceWith(() => true)
 
 /** Makes the keys of some instances, and a function that starts one. */
 const makeGroup = async (config: Partial<GroupConfig> = {}, size = 4) => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const keys = join(folder, "keys")
-  const nodes = (await freePorts(size)).map((port, i) => ({
+  const nodes = (await findFreePorts(size)).map((port, i) => ({
     id: i + 1,
     address: `127.0.0.1:${port}`
   }))
@@ -66,17 +66,17 @@ const makeGroup = async (config: Partial<GroupConfig> = {}, size = 4) => {
     nodes
   }
   writeFileSync(keyless, JSON.stringify(group))
-  assert.deepInclude(keygen(["--from", keyless, "--out", keys]), { code: 0 })
+  assert.deepInclude(runKeygen(["--from", keyless, "--out", keys]), { code: 0 })
   const file = join(keys, "group.json")
   const start = async <S extends { readonly stop: () => Promise<void> }>(
-    self: number,
+    id: number,
     service: { readonly start: (options: StartOptions) => Promise<S> },
     from = keys,
     metrics?: number
   ) => {
-    const key = join(from, `node-${self}.pem`)
-    const data = join(folder, `data-${self}`)
-    const node = await service.start({ group: file, self, key, data, metrics })
+    const key = join(from, `node-${id}.pem`)
+    const dataDir = join(folder, `data-${id}`)
+    const node = await service.start({ group: file, id, key, dataDir, metrics })
     onTestFinished(() => node.stop())
     return node
   }
@@ -85,7 +85,7 @@ const makeGroup = async (config: Partial<GroupConfig> = {}, size = 4) => {
 
 it("sells each seat once, although one instance follows other rules", async () => {
   const { file, keys, start } = await makeGroup()
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   const [ann, bob, eve] = await Promise.all([
     start(1, seats, keys, port),
     start(2, seats),
@@ -96,7 +96,7 @@ it("sells each seat once, although one instance follows other rules", async () =
   const ticket = await ann!.book({ seat: "1A", user: "ann" })
   assert.match(ticket, /^20.*Z 0\.\d+$/)
   const refused = await bob!.book({ seat: "1A", user: "bob" }).then(String, (error) => error)
-  assert.instanceOf(refused, Refused)
+  assert.instanceOf(refused, RejectedError)
   await bob!.book({ seat: "1B", user: "bob" })
   await eventually(async () => {
     const metrics = await fetch(`http://127.0.0.1:${port}/metrics`)
@@ -107,7 +107,7 @@ it("sells each seat once, although one instance follows other rules", async () =
   onTestFinished(() => visitor.close())
   assert.match(await visitor.run.book({ seat: "1C", user: "cid" }), /^20/)
   const late = await visitor.run.book({ seat: "1B", user: "cid" }).then(String, (error) => error)
-  assert.instanceOf(late, Refused)
+  assert.instanceOf(late, RejectedError)
   const state = await eve!.read((it) => it)
   assert.deepEqual({ ...state.owners }, { "1A": "ann", "1B": "bob", "1C": "cid" })
   await eventually(() => assert.deepEqual(ann!.state, state))
@@ -118,13 +118,22 @@ it("sells each seat once, although one instance follows other rules", async () =
   for (const node of [ann!, bob!, eve!])
     assert.deepEqual(await node.read(({ notes }) => [...notes.entries()].length), 20)
   const long = await ann!.note({ text: "too long" }).then(String, (error) => error)
-  assert.instanceOf(long, Refused)
+  assert.instanceOf(long, RejectedError)
   // An idempotency key is shared by replicas and by clients.
-  const [order, once] = [{ seat: "1E", user: "ann" }, "request 7"]
-  assert.strictEqual(await visitor.run.book(order, { once }), await ann!.book(order, { once }))
+  const [order, idempotencyKey] = [{ seat: "1E", user: "ann" }, "request 7"]
+  assert.strictEqual(
+    await visitor.run.book(order, { idempotencyKey }),
+    await ann!.book(order, { idempotencyKey })
+  )
   for (const book of [bob!.book, visitor.run.book]) {
-    assert.strictEqual(await statusOf(book({ seat: "1D", user: "bob" }, { once })), 422)
-    assert.strictEqual(await statusOf(book({ seat: "1D", user: "bob" }, { once: "" })), 400)
+    assert.strictEqual(
+      await awaitStatus(book({ seat: "1D", user: "bob" }, { idempotencyKey })),
+      422
+    )
+    assert.strictEqual(
+      await awaitStatus(book({ seat: "1D", user: "bob" }, { idempotencyKey: "" })),
+      400
+    )
   }
   assert.strictEqual(state.tickets[0], ticket)
 })
@@ -150,22 +159,22 @@ it("goes on with a new instance in the place of one that has lost its disk", asy
   assert.match(made.stdout!, /the state after slot \d+/)
   await bob!.stop()
   const next = join(folder, "next")
-  assert.deepInclude(keygen(["--from", file, "--replace", "2", "--out", next]), { code: 0 })
+  assert.deepInclude(runKeygen(["--from", file, "--replace", "2", "--out", next]), { code: 0 })
   // Each owner puts the next file in the place of the old one.
   renameSync(join(next, "group.json"), file)
   const cid = await start(5, seats, next)
   assert.deepEqual({ ...cid.state.owners }, { "1A": "ann" })
   await cid.book({ seat: "1B", user: "cid" })
   const refused = await ann!.book({ seat: "1B", user: "ann" }).then(String, (error) => error)
-  assert.instanceOf(refused, Refused)
+  assert.instanceOf(refused, RejectedError)
 })
 
 it("rejects commands, inspection and backups from a client whose key is not listed", async () => {
   const { folder, keys, file, start } = await makeGroup({ f: 0 }, 1)
   const node = await start(1, seats)
-  await node.book({ seat: "1A", user: "ann" }, PATIENT)
+  await node.book({ seat: "1A", user: "ann" }, LONG_TIMEOUT)
   const key = join(folder, "stranger.pem")
-  assert.include(keygen(["--key", key]), { code: 0 })
+  assert.include(runKeygen(["--key", key]), { code: 0 })
   const stranger = seats.connect({ group: file, key })
   onTestFinished(() => stranger.close())
   const { address } = (JSON.parse(readFileSync(file, "utf8")) as GroupConfig).nodes[0]!
@@ -196,7 +205,7 @@ it("fails a read without a quorum when it times out, or when the replica stops",
     return outcome
   }
   const late = await readFor(10_000)
-  assert.instanceOf(late, OutcomeUnknown)
+  assert.instanceOf(late, OutcomeUnknownError)
   assert.match(late.message, /timed out waiting for a quorum/)
   const pending = readFor(9_999)
   await node!.stop()
@@ -220,7 +229,7 @@ it("begins on several machines only where a person says that it never ran", asyn
   writeFileSync(file, far)
   const why = await start(1, seats).then(String, String)
   assert.include(why, `${join(folder, "data-1")} is empty`)
-  assert.include(why, 'give "begin: true"')
+  assert.include(why, 'give "bootstrap: true"')
   assert.include(why, `npx quorate keygen --from ${file} --replace 1`)
 })
 
@@ -228,12 +237,12 @@ it("moves to the next version at its time, and not before", async () => {
   const { start } = await makeGroup()
   const nodes = await Promise.all([1, 2, 3, 4].map((self) => start(self, seats)))
   await nodes[0]!.book({ seat: "1A", user: "ann" })
-  const since = new Date(Date.now() + 10_000)
+  const activeFrom = new Date(Date.now() + 10_000)
   const free = replicated({
     name: "seats",
     version: 2,
-    before: seats,
-    since,
+    previous: seats,
+    activeFrom,
     migrate: { 2: ({ owners }: { readonly owners: object }) => ({ sold: Object.keys(owners) }) },
     state: () => ({ sold: [] as Array<string> }),
     commands: {
@@ -250,7 +259,7 @@ it("moves to the next version at its time, and not before", async () => {
   await eventually(async () => {
     const answer = await updated[0]!.book({ seat: `3${++seat}`, user: "eve" })
     assert.match(answer, /^number \d+$/)
-    assert.isAtLeast(Date.now(), since.getTime() - 1_000)
+    assert.isAtLeast(Date.now(), activeFrom.getTime() - 1_000)
   }, 100)
 })
 
@@ -269,7 +278,7 @@ it("serves a bank and its customer, who do not trust each other's machines", asy
   ])
   await ann!.book({ seat: "1A", user: "ann" })
   const refused = await bob!.book({ seat: "1A", user: "bob" }).then(String, (error) => error)
-  assert.instanceOf(refused, Refused)
+  assert.instanceOf(refused, RejectedError)
   assert.deepEqual(await bob!.read(({ owners }) => ({ ...owners })), { "1A": "ann" })
 })
 
@@ -303,7 +312,7 @@ it("names the commands after which an instance has another state than the others
 
 it("warns of a view change by default, and counts it", async () => {
   const { start, keys } = await makeGroup()
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   const warnings: Array<string> = []
   const hear = ({ message }: Error) => void warnings.push(message)
   process.on("warning", hear)
@@ -362,7 +371,8 @@ const tickets = replicated({
       const { owner, passed } = tickets[seat]!
       // With the number, nobody can use a signature again.
       const order = Buffer.from(`pass ${seat}, ${passed}, to ${to}`)
-      if (!verify(null, order, owner, signature)) throw new Refused("not signed by its owner", 403)
+      if (!verify(null, order, owner, signature))
+        throw new RejectedError("not signed by its owner", 403)
       tickets[seat] = { owner: to, passed: passed + 1 }
     }
   }

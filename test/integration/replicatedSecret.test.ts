@@ -8,20 +8,20 @@ import { state } from "../../apps/cli/replicated/state.ts"
 import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { ClientSessions } from "../../src/platform-node/http2/clientSessions.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { FETCH_PATH } from "../../src/platform-node/http2/fetchMessage.ts"
 import { LINK_CONTENT_TYPE, LINK_PATH } from "../../src/platform-node/http2/frameStream.ts"
-import { hostAndPort } from "../../src/platform-node/http2/http2Sessions.ts"
-import { type DialTls, dialOptions } from "../../src/platform-node/http2/tls.ts"
-import { askingKeyOf, keysOf } from "../../src/platform-node/keys/sharedSecret.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
-import { testCertificate } from "../support/certificates.ts"
-import { address, listen, Side } from "../support/connections.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { splitHostPort } from "../../src/platform-node/http2/http2Sessions.ts"
+import { type DialTls, makeTlsDialOptions } from "../../src/platform-node/http2/tls.ts"
+import { deriveKeys, parseClientKey } from "../../src/platform-node/keys/sharedSecret.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
+import { getTestCertificate } from "../support/certificates.ts"
+import { ConnectionRecorder, findFreeAddress, listen } from "../support/connections.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const [SECRET, OTHER] = ["a text that nobody guesses", "a text that somebody guessed"]
-const proving = (secret: string): DialTls => ({ shared: keysOf(secret)[0] })
+const proving = (secret: string): DialTls => ({ shared: deriveKeys(secret)[0] })
 
 const seats = replicated({
   name: "seats",
@@ -33,12 +33,12 @@ const seats = replicated({
 
 /** Three places on "several machines": this one, by a name that does not say so. */
 const makeGroup = async (host = "127.1") => {
-  const nodes = (await freePorts(3)).map((port) => `${host}:${port}`)
+  const nodes = (await findFreePorts(3)).map((port) => `${host}:${port}`)
   const lines: Array<string> = []
   const started = new Set<{ readonly stop: () => Promise<void> }>()
-  const start = async (self: number, data: string, options: Partial<StartOptions>) => {
-    const report = (line: string): void => void lines.push(line)
-    const node = await seats.start({ nodes, self, data, report, ...options })
+  const start = async (id: number, dataDir: string, options: Partial<StartOptions>) => {
+    const onWarning = (line: string): void => void lines.push(line)
+    const node = await seats.start({ nodes, id, dataDir, onWarning, ...options })
     started.add(node)
     return node
   }
@@ -47,7 +47,7 @@ const makeGroup = async (host = "127.1") => {
   return { nodes, start, reports }
 }
 
-const input = Buffer.from(encodePlain({ seat: "1A", user: "eve" })).toString("base64")
+const input = Buffer.from(encodeState({ seat: "1A", user: "eve" })).toString("base64")
 const ORDER = { call: "1", name: "book", input }
 /** What somebody can send who reaches an instance. */
 const REQUESTS = [
@@ -86,7 +86,7 @@ const statusOf = async (
 
 it("keeps out whoever does not know the secret", async () => {
   const { nodes, start, reports } = await makeGroup()
-  const starting = nodes.map((_, i) => start(i + 1, temporaryFolder(), { secret: SECRET }))
+  const starting = nodes.map((_, i) => start(i + 1, makeTempDir(), { secret: SECRET }))
   onTestFinished(() => void vi.unstubAllEnvs())
   const beginWith = (secret: string) => {
     vi.stubEnv("QUORATE_SECRET", secret)
@@ -116,13 +116,13 @@ it("keeps out whoever does not know the secret", async () => {
   await third!.stop()
   const refused = new AbortController()
   const foreign = { secret: OTHER, signal: refused.signal }
-  const joining = start(3, temporaryFolder(), foreign).then(String, String)
+  const joining = start(3, makeTempDir(), foreign).then(String, String)
   const why = "it has another secret, or none; give both the same"
   await reports(`instance 1: no TLS with ${nodes[2]}: ${why}`)
   await reports(`instance 3: no TLS with ${nodes[0]}: ${why}`)
   refused.abort()
   assert.match(await joining, /AbortError/)
-  const joined = await start(3, temporaryFolder(), { secret: SECRET })
+  const joined = await start(3, makeTempDir(), { secret: SECRET })
   assert.strictEqual(joined.state.owners["1A"], "eve")
 })
 
@@ -133,16 +133,16 @@ it("lets whoever has the key that may only look do that, and nothing else", asyn
   const text = (await state(["--make-key"])).stdout!.trim()
   vi.stubEnv("QUORATE_SECRET", text)
   const [at] = nodes
-  const first = start(1, temporaryFolder(), { secret: SECRET })
+  const first = start(1, makeTempDir(), { secret: SECRET })
   await eventually(async () => assert.match((await begin([at!])).stderr!, /read-only access/))
-  await Promise.all([first, ...[2, 3].map((i) => start(i, temporaryFolder(), { secret: SECRET }))])
+  await Promise.all([first, ...[2, 3].map((i) => start(i, makeTempDir(), { secret: SECRET }))])
   const { stdout, stderr } = await state([at!, "--json"])
   assert.deepEqual(JSON.parse(stdout ?? stderr!), { owners: {} })
-  const tls = { shared: askingKeyOf(text) }
+  const tls = { shared: parseClientKey(text) }
   for (const request of REQUESTS) assert.strictEqual(await statusOf(at!, request, tls), 403)
   // Whoever resumes a session shows no key again.
-  const { host, port } = hostAndPort(at!)
-  const options = dialOptions(host, port, tls)
+  const { host, port } = splitHostPort(at!)
+  const options = makeTlsDialOptions(host, port, tls)
   const socket = connect(options)
   const [session] = await once(socket.resume(), "session")
   const resumed = connectHttp2(`https://${at}`, {
@@ -152,13 +152,13 @@ it("lets whoever has the key that may only look do that, and nothing else", asyn
   const [headers] = await once(stream, "response")
   assert.strictEqual(headers[":status"], 403)
   for (const end of [socket, resumed]) end.destroy()
-  const wrong = await start(1, temporaryFolder(), { secret: text }).then(String, String)
+  const wrong = await start(1, makeTempDir(), { secret: text }).then(String, String)
   assert.match(wrong, /this key may only look: give the secret itself/)
 })
 
 it("changes its secret in three steps, while calls go on", async () => {
   const { nodes, start } = await makeGroup("127.0.0.1")
-  const folders = nodes.map(() => temporaryFolder())
+  const folders = nodes.map(() => makeTempDir())
   const startWith = (secret: string) => (i: number) => start(i + 1, folders[i]!, { secret })
   const running = await Promise.all([0, 1, 2].map(startWith(SECRET)))
   let booked = 0
@@ -170,7 +170,7 @@ it("changes its secret in three steps, while calls go on", async () => {
         .then(() => startWith(secret)(i))
         .finally(() => (isBack = true))
       for (; !isBack; booked++)
-        await others[booked % 2]!.book({ seat: `${booked}`, user: "ann" }, PATIENT)
+        await others[booked % 2]!.book({ seat: `${booked}`, user: "ann" }, LONG_TIMEOUT)
       running[i] = await restarted
     }
   const members = REQUESTS[1]
@@ -181,7 +181,7 @@ it("changes its secret in three steps, while calls go on", async () => {
 
 it("tells an instance without a secret that others have one", async () => {
   const { nodes, start, reports } = await makeGroup("127.0.0.1")
-  const folders = nodes.map(() => temporaryFolder())
+  const folders = nodes.map(() => makeTempDir())
   const starting = folders.map((folder, i) => start(i + 1, folder, { secret: SECRET }))
   const [first, second, third] = await Promise.all(starting)
   await third!.stop()
@@ -193,13 +193,17 @@ it("tells an instance without a secret that others have one", async () => {
 })
 
 it("believes no certificate in place of the secret", async () => {
-  const { authority, certificate } = testCertificate()
+  const { authority, certificate } = getTestCertificate()
   const known = getCACertificates()
   // As if a public authority had issued it, for whoever is on the way.
   setDefaultCACertificates([authority.pem])
   onTestFinished(() => setDefaultCACertificates(known))
-  const at = await address()
-  await listen(makeConnectCarrier(LIMITS, { listen: certificate.pem }), at, () => new Side().events)
+  const at = await findFreeAddress()
+  await listen(
+    makeConnectTransport(LIMITS, { listen: certificate.pem }),
+    at,
+    () => new ConnectionRecorder().events
+  )
   const request = REQUESTS[3]
   assert.isTrue(await isAnswered(at, request, {}), "others believe it")
   assert.isFalse(await isAnswered(at, request, proving(SECRET)))
@@ -211,15 +215,15 @@ it.each([
   [{}, ELSEWHERE, /no "secret" is set, so whoever reaches .* openssl rand -hex 32 .* "tls"/],
   [{}, { ...ELSEWHERE, secret: "" }, /no "secret" is set/],
   [{ QUORATE_SECRET: "" }, { ...ELSEWHERE, secret: undefined }, /no "secret" is set/],
-  [{}, { ...ELSEWHERE, links: "encrypted" }, /no "secret" is set/],
+  [{}, { ...ELSEWHERE, security: "encrypted" }, /no "secret" is set/],
   [{}, { secret: "0123456789abcde" }, /needs at least 16 characters; .*openssl rand -hex 32/],
   [{ QUORATE_SECRET: `${SECRET},` }, {}, /needs at least 16 characters/],
   [{}, { secret: SECRET, tls: TLS }, /"secret" and "tls" exclude each other/],
   [{}, { secret: SECRET, group: "group.json" }, /"secret" and "group" exclude each other/],
-  [{ QUORATE_SECRET: SECRET }, { links: "plaintext" }, /QUORATE_SECRET and "links" exclude/]
+  [{ QUORATE_SECRET: SECRET }, { security: "plaintext" }, /QUORATE_SECRET and "links" exclude/]
 ])("refuses to start with %o and %o", async (env, wrong, what) => {
   for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value)
   onTestFinished(() => void vi.unstubAllEnvs())
-  const options = { data: temporaryFolder(), ...wrong } as StartOptions
+  const options = { dataDir: makeTempDir(), ...wrong } as StartOptions
   assert.match(await seats.start(options).then(String, String), what)
 })

@@ -3,28 +3,29 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
 import type { BootstrapHandler, ControlPlane } from "../../apps/replicated/crash/controlPlane.ts"
 import { acquire, replicated, type StartOptions } from "../../apps/replicated/index.ts"
-import { nodePlatform } from "../../apps/replicated/platform.ts"
+import { makeNodePlatform } from "../../apps/replicated/platform.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const serviceNamed = (name: string) =>
   replicated({ name, state: () => ({ count: 0 }), commands: { add: (state) => ++state.count } })
 const carts = serviceNamed("carts")
-const addresses = async (count: number) => (await freePorts(count)).map((it) => `127.0.0.1:${it}`)
+const addresses = async (count: number) =>
+  (await findFreePorts(count)).map((it) => `127.0.0.1:${it}`)
 
 /** Starts a replica, waits for a report that matches `pattern`, and then aborts the start. */
 const expectWait = async (options: StartOptions, pattern: RegExp, service = carts) => {
   const lines: Array<string> = []
   const abort = new AbortController()
-  const report = (line: string) => {
+  const onWarning = (line: string) => {
     lines.push(line)
     // An exception in a timer would surface as an unhandled error and fail the test run.
     throw new Error("the logger is broken")
   }
-  const outcome = service.start({ ...options, report, signal: abort.signal }).catch((it) => it)
+  const outcome = service.start({ ...options, onWarning, signal: abort.signal }).catch((it) => it)
   await eventually(() => expect(lines).toContainEqual(expect.stringMatching(pattern)))
   const reason = new Error("the caller gave up")
   abort.abort(reason)
@@ -36,12 +37,12 @@ const withPeer = (peer: Partial<ControlPlane>): StartOptions => {
   const unreachable = () => Promise.reject(new Error("connection refused"))
   const control: ControlPlane = {
     changeMembers: unreachable,
-    askWaiting: unreachable,
+    callBootstrap: unreachable,
     serveBootstrap: async () => async () => {},
     ...peer
   }
-  const internal = { platform: { ...nodePlatform(), controlPlane: () => control } }
-  return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", data: temporaryFolder(), begin: false }
+  const internal = { platform: { ...makeNodePlatform(), controlPlane: () => control } }
+  return { ...internal, nodes: "127.0.0.1:1,127.0.0.1:2", dataDir: makeTempDir(), bootstrap: false }
 }
 
 const QUORUM = /^start is waiting for a quorum of replicas/
@@ -49,8 +50,8 @@ const QUORUM = /^start is waiting for a quorum of replicas/
 describe("start", () => {
   it("reports a missing quorum after a restart, and releases its data when aborted", async () => {
     const nodes = await addresses(3)
-    const options = [1, 2, 3].map((self) => ({ nodes, self, data: temporaryFolder() }))
-    const startAll = () => Promise.all(options.map((it) => carts.start({ ...it, report() {} })))
+    const options = [1, 2, 3].map((id) => ({ nodes, id, dataDir: makeTempDir() }))
+    const startAll = () => Promise.all(options.map((it) => carts.start({ ...it, onWarning() {} })))
     const first = await startAll()
     await Promise.all(first.map((node) => node.stop()))
     await expectWait(options[0]!, QUORUM)
@@ -59,22 +60,22 @@ describe("start", () => {
   })
 
   it("reports a missing quorum in Byzantine mode, and rejects when aborted", async () => {
-    const folder = temporaryFolder()
+    const folder = makeTempDir()
     const nodes = (await addresses(4)).map((address, at) => ({ id: at + 1, address }))
     const [from, keys] = [join(folder, "group.json"), join(folder, "keys")]
     writeFileSync(
       from,
       JSON.stringify({ group: "carts", faults: "byzantine", durable: true, nodes })
     )
-    keygen(["--from", from, "--out", keys])
+    runKeygen(["--from", from, "--out", keys])
     const [group, key] = [join(keys, "group.json"), join(keys, "node-1.pem")]
-    await expectWait({ group, key, data: join(folder, "data") }, QUORUM)
+    await expectWait({ group, key, dataDir: join(folder, "data") }, QUORUM)
   })
 
   it("reports a peer that is waiting to bootstrap a different service", async () => {
     const nodes = await addresses(2)
     const abort = new AbortController()
-    const other = { nodes, self: 2, data: temporaryFolder(), signal: abort.signal, report() {} }
+    const other = { nodes, id: 2, dataDir: makeTempDir(), signal: abort.signal, onWarning() {} }
     const users = serviceNamed("users")
       .start(other)
       .catch(() => {})
@@ -83,16 +84,16 @@ describe("start", () => {
       await users
     })
     const mismatch = /^configuration mismatch: \S+ is waiting for service "users"/
-    await expectWait({ nodes, data: temporaryFolder() }, mismatch)
+    await expectWait({ nodes, dataDir: makeTempDir() }, mismatch)
   })
 
   it("reports a different service that starts waiting after the first report", async () => {
     let probes = 0
-    const askWaiting = async () => {
+    const callBootstrap = async () => {
       if (++probes === 1) throw new Error("connection refused")
       return 'service "users"'
     }
-    await expectWait(withPeer({ askWaiting }), /^configuration mismatch: .* service "users"/)
+    await expectWait(withPeer({ callBootstrap }), /^configuration mismatch: .* service "users"/)
   })
 
   it("stops probing when aborted, even if other replicas keep waking it", async () => {
@@ -106,7 +107,7 @@ describe("start", () => {
       },
       changeMembers: async () => {
         abort.abort()
-        if (++probes < 10) handler.connected()
+        if (++probes < 10) handler.onProbe()
         throw new Error("timed out")
       }
     })
@@ -117,10 +118,10 @@ describe("start", () => {
 
   it("reports a running replica of a different service instead of joining its group", async () => {
     const nodes = await addresses(2)
-    const users = await serviceNamed("users").start({ nodes: [nodes[0]!], data: temporaryFolder() })
+    const users = await serviceNamed("users").start({ nodes: [nodes[0]!], dataDir: makeTempDir() })
     onTestFinished(() => users.stop())
     const mismatch = /^configuration mismatch: \S+ runs service "users", not "carts"/
-    await expectWait({ nodes, self: 2, data: temporaryFolder() }, mismatch)
+    await expectWait({ nodes, id: 2, dataDir: makeTempDir() }, mismatch)
     expect(await users.add(undefined)).toBe(1)
   })
 })
@@ -128,7 +129,7 @@ describe("start", () => {
 describe("acquire", () => {
   it("passes the caller's signal to start", async () => {
     const reason = new Error("the caller gave up")
-    const options = { nodes: await addresses(3), data: temporaryFolder() }
+    const options = { nodes: await addresses(3), dataDir: makeTempDir() }
     const acquired = acquire(carts, { ...options, signal: AbortSignal.abort(reason) })
     expect(await Effect.runPromise(Effect.flip(Effect.scoped(acquired)))).toBe(reason)
   })

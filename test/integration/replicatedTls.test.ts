@@ -5,7 +5,7 @@ import { state } from "../../apps/cli/replicated/state.ts"
 import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { makeAuthority } from "../support/certificates.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const authority = makeAuthority()
 const HOST = "127.0.0.1"
@@ -23,12 +23,12 @@ const seats = replicated({
 })
 
 const makeGroup = async () => {
-  const nodes = (await freePorts(3)).map((port) => `${HOST}:${port}`)
+  const nodes = (await findFreePorts(3)).map((port) => `${HOST}:${port}`)
   const lines: Array<string> = []
   const started: Array<{ readonly stop: () => Promise<void> }> = []
-  const start = async (self: number, data: string, options: Partial<StartOptions>) => {
-    const report = (line: string): void => void lines.push(line)
-    const node = await seats.start({ nodes, self, data, report, ...options })
+  const start = async (id: number, dataDir: string, options: Partial<StartOptions>) => {
+    const onWarning = (line: string): void => void lines.push(line)
+    const node = await seats.start({ nodes, id, dataDir, onWarning, ...options })
     started.push(node)
     return node
   }
@@ -39,20 +39,20 @@ const makeGroup = async () => {
 
 it("refuses an instance with a wrong certificate, and names it", async () => {
   const { nodes, start, reports } = await makeGroup()
-  const [metrics] = await freePorts(1)
+  const [metrics] = await findFreePorts(1)
   const get = async (path: string) => {
     const response = await fetch(`http://${HOST}:${metrics}${path}`)
     return { status: response.status, text: await response.text() }
   }
   const tls = filesOf()
-  const options = { tls, begin: false }
+  const options = { tls, bootstrap: false }
   const others = [
-    start(1, temporaryFolder(), { ...options, metrics }),
-    start(2, temporaryFolder(), options)
+    start(1, makeTempDir(), { ...options, metrics }),
+    start(2, makeTempDir(), options)
   ]
   const refused = new AbortController()
   const foreign = { ...options, tls: filesOf(makeAuthority()), signal: refused.signal }
-  const wrong = start(3, temporaryFolder(), foreign).then(String, String)
+  const wrong = start(3, makeTempDir(), foreign).then(String, String)
   const named = `instance 1: no TLS with ${nodes[2]}: `
   await reports(`${named}no authority that this side knows issued its certificate`)
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
@@ -63,7 +63,7 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
   refused.abort()
   assert.match(await wrong, /AbortError/)
 
-  const all = [...others, start(3, temporaryFolder(), options)]
+  const all = [...others, start(3, makeTempDir(), options)]
   await eventually(async () => (await begin([nodes[1]!, ...flags])).code === 0)
   const [first, , third] = await Promise.all(all)
   assert.strictEqual(await third!.book({ seat: "1A", user: "ann" }), "ann")
@@ -77,7 +77,7 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
   // It has lost its disk, and got the certificate of another machine.
   await third!.stop()
   const files = filesOf(authority, "node.example")
-  const late = start(3, temporaryFolder(), { tls: files })
+  const late = start(3, makeTempDir(), { tls: files })
   await reports(`${named}its certificate is for DNS:node.example and not for ${HOST}`)
   assert.strictEqual(await first!.book({ seat: "1A", user: "bob" }), "ann")
   authority.renew(files)
@@ -86,10 +86,10 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
 })
 
 it("goes on with TLS where it began without, and the other way round", async () => {
-  const [port] = await freePorts(1)
-  const options = { nodes: `${HOST}:${port}`, data: temporaryFolder() }
+  const [port] = await findFreePorts(1)
+  const options = { nodes: `${HOST}:${port}`, dataDir: makeTempDir() }
   for (const tls of [undefined, filesOf(), undefined]) {
-    const node = await seats.start({ ...options, tls, report: () => {} })
+    const node = await seats.start({ ...options, tls, onWarning: () => {} })
     assert.strictEqual(await node.book({ seat: "1A", user: `${tls?.cert}` }), "undefined")
     await node.stop()
   }
@@ -103,6 +103,6 @@ it.each([
     /none\.pem: it cannot be read: .*; name a file in PEM/
   ]
 ])("says what is wrong with its files: %o", async (wrong, what) => {
-  const started = seats.start({ data: temporaryFolder(), ...wrong })
+  const started = seats.start({ dataDir: makeTempDir(), ...wrong })
   assert.match(await started.then(String, String), what)
 })

@@ -1,15 +1,15 @@
 /** Effects of one client that run one after the other (src/runtime/protocol/Sequential.ts). */
 import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Layer } from "effect"
-import * as Order from "../../src/runtime/protocol/Sequential.ts"
-import { PATIENT } from "../support/eventually.ts"
-import { Kv, others } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import * as Sequential from "../../src/runtime/protocol/Sequential.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
+import { Kv, unusedHandlers } from "../support/services.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
 const CALLS = 20
 const count = (text: string) => Number(text.slice(1))
 
-describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
   it.live("calls of one client run in the order in which they were made, until `release`", () =>
     Effect.gen(function* () {
       const begun: Array<number> = []
@@ -17,16 +17,16 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
       let mostInside = 0
       const last = yield* Deferred.make<void>()
       const Ordered = Kv.protocol({
-        ...others,
+        ...unusedHandlers,
         read: ({ message, reply }) =>
-          Order.perClient(
+          Sequential.perClient(
             Effect.gen(function* () {
               begun.push(count(message.key))
               mostInside = Math.max(mostInside, ++inside)
               yield* Effect.yieldNow
               inside--
               if (begun.length === CALLS) yield* Deferred.succeed(last, undefined)
-              yield* Order.release
+              yield* Sequential.release
               // No handler would get here if the others still waited for this one.
               yield* Deferred.await(last)
               return reply({})
@@ -38,7 +38,7 @@ describe.each<Kind>(["memory", "http2", "tcp", "unary"])("over %s", (kind) => {
       yield* Kv.use((it) =>
         Effect.forEach(
           Array.from({ length: CALLS }, (_, i) => i),
-          (i) => it.read({ key: `k${i}` }, undefined, PATIENT),
+          (i) => it.read({ key: `k${i}` }, undefined, LONG_TIMEOUT),
           { concurrency: "unbounded" }
         )
       ).pipe(Effect.provide(Layer.provide(Kv.layer, testGroup.client)))

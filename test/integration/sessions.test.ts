@@ -5,20 +5,20 @@ import { connect as connectSocket } from "node:net"
 import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
-import { carrierTls } from "../support/certificates.ts"
-import { address, hostServices, Side } from "../support/connections.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeTransportTls } from "../support/certificates.ts"
+import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
 
 it.each([
   ["without TLS", {}],
-  ["with TLS", { listen: carrierTls().listen }]
+  ["with TLS", { listen: makeTransportTls().listen }]
 ])("a health check that connects and goes is no garbage, %s", async (_, tls) => {
-  const at = await address()
+  const at = await findFreeAddress()
   const reported: Array<string> = []
   const listener = await Effect.runPromise(
-    makeConnectCarrier(LIMITS, tls).listen(at, {
-      ...hostServices(() => new Side().events),
-      garbage: (remote) => void reported.push(remote)
+    makeConnectTransport(LIMITS, tls).listen(at, {
+      ...makeHostServices(() => new ConnectionRecorder().events),
+      onProtocolError: (remote) => void reported.push(remote)
     })
   )
   for (let i = 0; i < 3; i++) {
@@ -33,12 +33,12 @@ it.each([
 })
 
 const session = async (change: Partial<Limits> = {}): Promise<ClientHttp2Session> => {
-  const at = await address()
-  const carrier = makeConnectCarrier({ ...LIMITS, ...change })
+  const at = await findFreeAddress()
+  const carrier = makeConnectTransport({ ...LIMITS, ...change })
   const listener = await Effect.runPromise(
     carrier.listen(
       at,
-      hostServices(() => new Side().events)
+      makeHostServices(() => new ConnectionRecorder().events)
     )
   )
   onTestFinished(() => Effect.runPromise(listener.close))

@@ -10,8 +10,8 @@ import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { SharedHost } from "../../src/runtime/server/SharedHost.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, runSource, temporaryFolder } from "../support/processes.ts"
-import { Bracha, Kv, kv, ReliableBroadcast } from "../support/services.ts"
+import { findFreePorts, makeTempDir, runSource } from "../support/processes.ts"
+import { Bracha, Kv, makeKv, ReliableBroadcast } from "../support/services.ts"
 
 const IDS = [1, 2, 3, 4]
 
@@ -23,7 +23,7 @@ interface Place {
 
 /** Two group files, whose nodes are on the same four hosts, in another order. */
 const groups = (ports: ReadonlyArray<number>, transport = "link"): Place => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const keys = ports.map(() => NodeGroup.generateKey())
   const nodes = (order: ReadonlyArray<number>) =>
     order.map((host, i) => ({
@@ -52,13 +52,13 @@ const hostOf = ({ folder, ports }: Place, host: number) =>
 /** Host 0, 1, 2 or 3 with its node of each group. */
 const process = (place: Place, host: number) => {
   const { folder } = place
-  const dataFolder = join(folder, `data-${host}`)
-  const member = { dataFolder, init: true }
+  const dataDir = join(folder, `data-${host}`)
+  const member = { dataDir, init: true }
   return Layer.mergeAll(
     Replica.layer(Bracha).pipe(
       Layer.provide(NodeGroup.layerMember(join(folder, "rb.json"), host + 1))
     ),
-    Replica.layer(kv()).pipe(
+    Replica.layer(makeKv()).pipe(
       Layer.provide(
         Layer.effect(
           Member,
@@ -113,7 +113,7 @@ describe("a host with nodes of two groups", () => {
     ["a stream, and unary calls of their own", "unary", [6, 6]]
   ] as const)("that speak over %s: both answer", ([, transport, expected]) =>
     Effect.gen(function* () {
-      const place = groups(yield* Effect.promise(() => freePorts(4)), transport)
+      const place = groups(yield* Effect.promise(() => findFreePorts(4)), transport)
       hosts.length = 0
       for (const host of [0, 1, 2, 3]) yield* Layer.build(Layer.fresh(process(place, host)))
       yield* Effect.gen(function* () {
@@ -129,7 +129,7 @@ describe("a host with nodes of two groups", () => {
 
   it.live("loses one node to its disk, with the reason, and keeps the other", () =>
     Effect.gen(function* () {
-      const place = groups(yield* Effect.promise(() => freePorts(4)))
+      const place = groups(yield* Effect.promise(() => findFreePorts(4)))
       hosts.length = 0
       for (const host of [0, 1, 2, 3]) yield* Layer.build(Layer.fresh(process(place, host)))
       yield* Effect.gen(function* () {
@@ -151,7 +151,7 @@ describe("a host with nodes of two groups", () => {
 
   it.live("does not let a group whose disk is stuck hold up the other, on the same links", () =>
     Effect.gen(function* () {
-      const place = groups(yield* Effect.promise(() => freePorts(4)))
+      const place = groups(yield* Effect.promise(() => findFreePorts(4)))
       hosts.length = 0
       for (const host of [0, 1, 2, 3]) yield* Layer.build(Layer.fresh(process(place, host)))
       yield* Effect.gen(function* () {
@@ -180,7 +180,7 @@ describe("a host with nodes of two groups", () => {
 
   it.live("refuses what is the host's to say, for one of its nodes", () =>
     Effect.gen(function* () {
-      const place = groups(yield* Effect.promise(() => freePorts(4)))
+      const place = groups(yield* Effect.promise(() => findFreePorts(4)))
       const options = { listen: "127.0.0.1:1" }
       const wrong = NodeGroup.layerMember(join(place.folder, "rb.json"), 1, options)
       const failure = yield* Effect.flip(Layer.build(wrong.pipe(Layer.provide(hostOf(place, 0)))))
@@ -194,8 +194,8 @@ describe("a host with nodes of two groups", () => {
 
 it.live("the example runs a node of each of two groups", () =>
   Effect.promise(async () => {
-    const folder = temporaryFolder()
-    const address = `127.0.0.1:${(await freePorts(1))[0]}`
+    const folder = makeTempDir()
+    const address = `127.0.0.1:${(await findFreePorts(1))[0]}`
     const { privateKey, publicKey: key } = NodeGroup.generateKey()
     writeFileSync(join(folder, "host-1.pem"), privateKey, { mode: 0o600 })
     for (const [group, id] of [

@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schedule, Stream } from "effect"
 import { Quorum } from "quorate"
 import { Simulation } from "quorate/testing"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { PutRequestSchema } from "../support/golden/ts/kv/v1/kv_pb.ts"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
@@ -22,8 +22,8 @@ const KvNode = Kv.protocol(
     read: ({ message, self, reply }) => reply({ labels: { [message.key]: `${self}` } }),
     info: ({ state, reply }) => reply({ labels: { hints: state.hints.join() } }),
     plain: ({ fail }) => fail("conflict", "taken"),
-    hint: ({ message, store }) => store(message),
-    tell: ({ message, store }) => store(message),
+    hint: ({ message, persist }) => persist(message),
+    tell: ({ message, persist }) => persist(message),
     accept: ({ message, forward }) => forward.learn(message),
     learn: {
       agreeOn: (m) => m.command,
@@ -39,7 +39,7 @@ class Key extends Context.Service<Key, string>()("test/Key") {
 const program = Effect.gen(function* () {
   const kv = yield* Kv
   const key = yield* Key
-  const options = PATIENT
+  const options = LONG_TIMEOUT
   const { ok } = yield* kv.put({ key, value: Uint8Array.of(1) }, undefined, options)
   const all = yield* kv.read({ key }, Quorum.all(), options)
   const two = yield* kv.read.replies({ key }, options).pipe(Stream.take(2), Stream.runCollect)
@@ -61,7 +61,7 @@ it.effect("in the simulator", () =>
   Effect.gen(function* () {
     const client = Effect.map(program, (got) => assert.deepEqual(got, EXPECTED))
     const options = { nodes: 3, runs: 3, clients: [client, client], faults: "none" } as const
-    yield* Simulation.check(KvNode, options, (run) => run.answered("put", 3))
+    yield* Simulation.check(KvNode, options, (run) => run.replied("put", 3))
   })
 )
 

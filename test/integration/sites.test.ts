@@ -1,6 +1,6 @@
 import { expect, it } from "vitest"
 import { readSites } from "../../bench/harness/sites.ts"
-import { checkSites, Path } from "../../src/testing/simulator/network/sites.ts"
+import { checkSites, WanPath } from "../../src/testing/simulator/network/sites.ts"
 
 const world = readSites("bench/world.json")
 
@@ -15,15 +15,15 @@ const arrives = () => 0
 const isLost = (below: number) => below - 1
 
 it("bytes take half a round trip, and the time that the bandwidth needs", () => {
-  expect(new Path(near, 0, 1).send(1e9, 7, arrives)).toBe(57)
-  const slow = new Path({ ...near, mbitPerSec: 1 }, 0, 1)
+  expect(new WanPath(near, 0, 1).send(1e9, 7, arrives)).toBe(57)
+  const slow = new WanPath({ ...near, mbitPerSec: 1 }, 0, 1)
   expect(slow.send(1250, 7, arrives)).toBe(67)
   expect(slow.send(1250, 7, arrives)).toBe(77)
   expect(slow.send(0, 100, arrives)).toBe(150)
 })
 
 it("a lost packet arrives a round trip later, and all later ones wait for it", () => {
-  const path = new Path({ ...near, loss: 0.01 }, 0, 1)
+  const path = new WanPath({ ...near, loss: 0.01 }, 0, 1)
   expect(path.send(1, 0, isLost)).toBe(150)
   expect(path.send(1, 10, arrives)).toBe(150)
   expect(path.send(1, 110, arrives)).toBe(160)
@@ -31,7 +31,7 @@ it("a lost packet arrives a round trip later, and all later ones wait for it", (
 
 it("of many bytes a packet is more often lost", () => {
   const after = (drawn: number) =>
-    new Path({ ...near, loss: 0.01 }, 0, 1).send(146_000, 0, (below) => drawn * below)
+    new WanPath({ ...near, loss: 0.01 }, 0, 1).send(146_000, 0, (below) => drawn * below)
   expect(after(0.99 ** 100 - 0.001)).toBe(50)
   expect(after(0.99 ** 100 + 0.001)).toBe(150)
 })

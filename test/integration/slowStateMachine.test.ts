@@ -4,7 +4,7 @@ import { Context, Deferred, Effect, Layer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { PATIENT } from "../support/eventually.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, NoteSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { MemoryDisk } from "../support/memoryDisk.ts"
 import { makeTestGroup } from "../support/testGroup.ts"
@@ -22,7 +22,7 @@ const Log = Slots.protocol(
       state.next = Math.max(state.next, next)
     },
     lanes: { slots: { window: 64 } },
-    application: {
+    stateMachine: {
       command: CommandSchema,
       initial: (): Array<string> => [],
       apply: (_, { text }) =>
@@ -40,8 +40,8 @@ const Log = Slots.protocol(
     accept: {
       lane: "slots",
       index: (m) => m.slot,
-      each: ({ message, store, forward }) => [
-        store({ next: message.slot + 1 }),
+      each: ({ message, persist, forward }) => [
+        persist({ next: message.slot + 1 }),
         forward.learn(message)
       ]
     },
@@ -108,7 +108,9 @@ it.live("a node that is alone runs its commands again when it restarts", () =>
       )
       yield* Effect.gen(function* () {
         yield* Layer.build(node)
-        const reply = yield* Slots.use((it) => it.submit({ text: "a" }, Quorum.first(), PATIENT))
+        const reply = yield* Slots.use((it) =>
+          it.submit({ text: "a" }, Quorum.first(), LONG_TIMEOUT)
+        )
         assert.equal(reply.slot, slot)
       }).pipe(
         Effect.provide(Layer.fresh(Layer.provide(Slots.layer, testGroup.client))),

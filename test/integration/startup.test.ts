@@ -1,6 +1,6 @@
 import { assert, it, onTestFinished } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { NodeObservers } from "../../src/replica/observers.ts"
+import { ReplicaObservers } from "../../src/replica/observers.ts"
 import { eventually } from "../support/eventually.ts"
 import { RealGroup } from "../support/realGroup.ts"
 
@@ -12,7 +12,7 @@ it("a node answers no hello of a unary client before it has met a quorum", async
     seed: 1,
     spec: Bracha.spec,
     descriptor: Bracha.descriptor,
-    watch: () => new NodeObservers({}),
+    watch: () => new ReplicaObservers({}),
     over: (spec) => spec,
     log: (log) => log,
     synced: setImmediate,
@@ -22,8 +22,13 @@ it("a node answers no hello of a unary client before it has met a quorum", async
   await group.start(1)
   const { gateway, hosted } = group.running.get(1)!
   const none = new Uint8Array(0)
-  const client = { ...hosted.node.hello(), node: 0, storeId: none, clientKey: new Uint8Array(32) }
-  assert.include(gateway.greet(client), { code: "not_ready" })
+  const client = {
+    ...hosted.node.makeHello(),
+    node: 0,
+    storeId: none,
+    clientKey: new Uint8Array(32)
+  }
+  assert.include(gateway.exchangeHello(client), { code: "not_ready" })
   for (const id of [2, 3]) await group.start(id)
-  await eventually(() => "clockMs" in gateway.greet(client))
+  await eventually(() => "clockMs" in gateway.exchangeHello(client))
 })

@@ -5,13 +5,13 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Layer, Schedule, Scope, Stream } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
+import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
 import { Feed as FeedDescriptor } from "../support/golden/ts/feed/v1/feed_pb.ts"
 import { Feed } from "../support/golden/ts/feed/v1/feed_quorate.ts"
 import { ReliableBroadcast } from "../support/services.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
 const NODES = [1, 2, 3]
 const until = (check: () => boolean) => Effect.promise(() => eventually(check))
@@ -35,7 +35,10 @@ const feed = (seen: Seen) => {
     })
     const all =
       name === "faulty"
-        ? Stream.concat(made, Stream.fail(new Failed({ code: "conflict", detail: "as planned" })))
+        ? Stream.concat(
+            made,
+            Stream.fail(new HandlerError({ code: "conflict", detail: "as planned" }))
+          )
         : made
     return Stream.ensuring(
       all,
@@ -58,14 +61,14 @@ const feed = (seen: Seen) => {
   })
 }
 
-const start = Effect.fnUntraced(function* (kind: Kind, memory = makeMemoryNetwork()) {
+const start = Effect.fnUntraced(function* (kind: NetworkKind, memory = makeMemoryNetwork()) {
   const group = yield* makeTestGroup(kind, { size: NODES.length }, memory)
   const seen = NODES.map((): Seen => ({ made: 0, open: 0 }))
   for (const id of NODES) yield* Layer.build(group.node(id, feed(seen[id - 1]!)))
   return { seen, group, client: Feed.layer.pipe(Layer.provide(group.client)) }
 })
 
-const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "tcp", "unary", "unary alone"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "unary alone"]
 
 describe.each(KINDS)("over %s", (kind) => {
   it.live("a stream brings each node's items in order, its end and its error", () =>
@@ -113,7 +116,7 @@ it.live("no item is lost or comes twice where links break", () =>
     const { group, client } = yield* start("memory", memory)
     const last = [0, 0, 0]
     const taken = Feed.use(({ watch }) =>
-      Stream.runForEach(watch({ name: LONG, from: 1_500 }, PATIENT), ({ from, message }) =>
+      Stream.runForEach(watch({ name: LONG, from: 1_500 }, LONG_TIMEOUT), ({ from, message }) =>
         Effect.sync(() => {
           assert.strictEqual(message.number, ++last[from - 1]!)
           if (message.number % 500 === 250) memory.cut(group.config.nodes[from - 1]!.address)
@@ -137,7 +140,7 @@ it.live("a stream fails if its node restarts, and says why", () =>
     const stop = yield* run
     const texts: Array<string> = []
     const reading = yield* Feed.use(({ follow }) =>
-      Stream.runForEach(follow(1, { name: "a" }, PATIENT), ({ text }) =>
+      Stream.runForEach(follow(1, { name: "a" }, LONG_TIMEOUT), ({ text }) =>
         Effect.sync(() => texts.push(text))
       )
     ).pipe(
@@ -235,7 +238,7 @@ it.live("a correctable call improves with tentative replies", () =>
     for (const id of NODES) yield* Layer.build(group.node(id, Early))
     const answers = yield* ReliableBroadcast.use(({ broadcast }) =>
       broadcast
-        .correctable({ text: "a" }, Quorum.all(), PATIENT)
+        .correctable({ text: "a" }, Quorum.all(), LONG_TIMEOUT)
         .pipe(Stream.take(NODES.length), Stream.runCollect)
     ).pipe(
       // A node that has just started refuses sessions that are too old for it.

@@ -11,10 +11,10 @@ it.live("a timer that arms itself again beats faster than the host ticks", () =>
     let beats = 0
     const Beating = ReliableBroadcast.protocol(
       {
-        booted: ({ arm }) => arm("beat", 1),
+        onStart: ({ setTimer }) => setTimer("beat", 1),
         timers: {
-          beat: ({ arm, wait }) => {
-            if (++beats < 200) return arm("beat", 1)
+          beat: ({ setTimer, wait }) => {
+            if (++beats < 200) return setTimer("beat", 1)
             Effect.runSync(Deferred.succeed(done, undefined))
             return wait
           }
@@ -37,12 +37,12 @@ it.live(
       let beats = 0
       const Slow = ReliableBroadcast.protocol(
         {
-          booted: ({ arm }) => arm("beat", 1),
+          onStart: ({ setTimer }) => setTimer("beat", 1),
           timers: {
-            beat: ({ arm, wait }) => {
+            beat: ({ setTimer, wait }) => {
               const until = performance.now() + 5
               while (performance.now() < until);
-              if (++beats < 5) return arm("beat", 1)
+              if (++beats < 5) return setTimer("beat", 1)
               Effect.runSync(Deferred.succeed(done, undefined))
               return wait
             }

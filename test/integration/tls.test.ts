@@ -11,30 +11,30 @@ import { Effect } from "effect"
 import { assert, describe, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import {
-  type CarrierOptions,
-  makeConnectCarrier
+  makeConnectTransport,
+  type TransportOptions
 } from "../../src/platform-node/http2/connectTransport.ts"
 import type { DialTls, ListenTls } from "../../src/platform-node/http2/tls.ts"
 import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
-import { carrierTls, makeAuthority, testCertificate } from "../support/certificates.ts"
-import { address, hostServices, Side } from "../support/connections.ts"
-import { helloOf } from "../support/link.ts"
+import { getTestCertificate, makeAuthority, makeTransportTls } from "../support/certificates.ts"
+import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
+import { makeHello } from "../support/link.ts"
 
 const other = makeAuthority()
-const { authority, certificate } = testCertificate()
+const { authority, certificate } = getTestCertificate()
 const KNOWN: DialTls = { ca: authority.pem }
 
 /** Listens with `tls`. Returns the address, and the reports about failed dials. */
 const listening = async (tls: ListenTls | undefined, limits = LIMITS) => {
-  const at = await address()
+  const at = await findFreeAddress()
   const reported: Array<string> = []
   const remotes: Array<string> = []
-  const carrier = makeConnectCarrier(limits, { listen: tls })
+  const carrier = makeConnectTransport(limits, { listen: tls })
   const waiting: Array<() => void> = []
   const listener = await Effect.runPromise(
     carrier.listen(at, {
-      ...hostServices(() => new Side().events),
-      garbage: (remote, what) => {
+      ...makeHostServices(() => new ConnectionRecorder().events),
+      onProtocolError: (remote, what) => {
         remotes.push(remote)
         reported.push(what)
         for (const resolve of waiting.splice(0)) resolve()
@@ -49,11 +49,11 @@ const listening = async (tls: ListenTls | undefined, limits = LIMITS) => {
   return { at, garbage, remotes }
 }
 
-type Dialling = CarrierOptions["dial"]
+type Dialling = TransportOptions["dial"]
 /** Dials, and returns the reason for the failure. */
 const failure = async (at: string, tls: Dialling, limits = LIMITS): Promise<string> => {
-  const near = new Side()
-  makeConnectCarrier(limits, { dial: tls }).dial(at, near.events)
+  const near = new ConnectionRecorder()
+  makeConnectTransport(limits, { dial: tls }).dial(at, near.events)
   await near.until(() => near.closes.length > 0)
   return near.closes[0]!
 }
@@ -153,17 +153,17 @@ it("a client on the unary transport is told as well", async () => {
     [`https://${silent}`, hasty, /no HTTP\/2 came within 50 ms/],
     [`https://${expired.at}`, LIMITS, /its certificate has expired/]
   ] as const) {
-    const why = await new Promise<string>((down) => {
+    const why = await new Promise<string>((onDown) => {
       const channel = openUnaryChannel(
         {
           address: at,
-          hello: helloOf(0),
+          hello: makeHello(0),
           limits,
           check: () => undefined,
           methodName: () => undefined,
-          up: () => {},
-          down,
-          reply: () => {}
+          onUp: () => {},
+          onDown,
+          onReply: () => {}
         },
         KNOWN
       )
@@ -180,7 +180,7 @@ describe("a listener reports", () => {
     ["one of another authority", { ...KNOWN, ...other.issue().pem }, /no authority .*clientCa/]
   ]
   it.each(refusals)("a dialer with %s", async (_, dial, expected) => {
-    const { at, garbage, remotes } = await listening(carrierTls().listen)
+    const { at, garbage, remotes } = await listening(makeTransportTls().listen)
     await failure(`https://${at}`, dial)
     assert.match(await garbage(), expected)
     assert.match(remotes[0]!, /^127\.0\.0\.1:\d+$/)

@@ -4,14 +4,14 @@ import { Effect, Exit, Layer, Option, Schedule, Tracer } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import * as Observe from "../../src/runtime/telemetry/Telemetry.ts"
-import { PATIENT } from "../support/eventually.ts"
+import * as Telemetry from "../../src/runtime/telemetry/Telemetry.ts"
+import { LONG_TIMEOUT } from "../support/eventually.ts"
 import { CommandSchema, Slots } from "../support/golden/ts/slots/v1/slots_quorate.ts"
 import { MemoryDisk } from "../support/memoryDisk.ts"
 import { Bracha, Kv, ReliableBroadcast } from "../support/services.ts"
 import { startSigning } from "../support/signedGroup.ts"
 import { Proofs } from "../support/signedProtocol.ts"
-import { type Kind, makeTestGroup } from "../support/testGroup.ts"
+import { makeTestGroup, type NetworkKind } from "../support/testGroup.ts"
 
 const NODES = [1, 2, 3, 4]
 const SERVICE = "rb.v1.ReliableBroadcast"
@@ -41,17 +41,17 @@ const Log = Slots.protocol(
   {
     volatile: () => ({ next: 1 }),
     lanes: { slots: { window: 8 } },
-    application: {
+    stateMachine: {
       command: CommandSchema,
       initial: (): Array<string> => [],
       apply: (log, { text }) => ({ slot: log.push(text) })
     }
   },
   {
-    submit: ({ message, call, self, state, forward, refuse, set }) => {
+    submit: ({ message, call, self, state, forward, refuse, update }) => {
       if (self !== 1) return refuse.redirect(1)
       const { next } = state
-      return [set.next(next + 1), forward.accept({ slot: next, command: message, call })]
+      return [update.next(next + 1), forward.accept({ slot: next, command: message, call })]
     },
     accept: {
       lane: "slots",
@@ -68,9 +68,9 @@ const Log = Slots.protocol(
     }
   }
 )
-const all = ReliableBroadcast.use((it) => it.broadcast({ text: "a" }, Quorum.all(), PATIENT))
+const all = ReliableBroadcast.use((it) => it.broadcast({ text: "a" }, Quorum.all(), LONG_TIMEOUT))
 
-describe.each<Kind>(["memory", "http2", "unary"])("a traced call, over %s", (kind) => {
+describe.each<NetworkKind>(["memory", "http2", "unary"])("a traced call, over %s", (kind) => {
   it.live("is one trace of client, nodes and phases, with links to who spoke", () =>
     Effect.gen(function* () {
       const { spans, ended, layer } = exporter()
@@ -78,9 +78,9 @@ describe.each<Kind>(["memory", "http2", "unary"])("a traced call, over %s", (kin
       for (const id of NODES) yield* Effect.provide(Layer.build(node(id, Bracha)), layer)
       yield* Effect.gen(function* () {
         // Untraced; a node that comes late has forgotten the first session.
-        yield* Effect.retry(Effect.provide(all, Observe.layerSampleRate(0)), { times: 20 })
+        yield* Effect.retry(Effect.provide(all, Telemetry.layerSampleRate(0)), { times: 20 })
         assert.lengthOf(spans, 0)
-        yield* Effect.provide(all, Observe.layerSampleRate(1))
+        yield* Effect.provide(all, Telemetry.layerSampleRate(1))
       }).pipe(
         Effect.provide(ReliableBroadcast.layer.pipe(Layer.provide(client))),
         Effect.provide(layer)
@@ -133,13 +133,13 @@ describe.each<Kind>(["memory", "http2", "unary"])("a traced call, over %s", (kin
       for (const id of [1, 2, 3]) yield* Effect.provide(Layer.build(node(id, Reading)), layer)
       yield* Effect.gen(function* () {
         const calls = Effect.gen(function* () {
-          yield* Kv.use((it) => it.read({ key: "a" }, Quorum.all(), PATIENT))
+          yield* Kv.use((it) => it.read({ key: "a" }, Quorum.all(), LONG_TIMEOUT))
           yield* Effect.flip(Kv.use((it) => it.plain(1, { key: "a" })))
         })
-        yield* calls.pipe(Effect.withSpan("work"), Effect.provide(Observe.layerSampleRate(0)))
+        yield* calls.pipe(Effect.withSpan("work"), Effect.provide(Telemetry.layerSampleRate(0)))
         yield* calls.pipe(
           Effect.withSpan("unseen", { sampled: false }),
-          Effect.provide(Observe.layerSampleRate(1))
+          Effect.provide(Telemetry.layerSampleRate(1))
         )
       }).pipe(Effect.provide(Layer.provide(Kv.layer, client)), Effect.provide(layer))
       // work, two calls, three nodes with their Effects, and one node that failed its call
@@ -180,7 +180,7 @@ describe("a traced call of a replicated log", () => {
           yield* Layer.build(Layer.fresh(node))
         }
         yield* Slots.use((it) => it.submit({ text: "a" })).pipe(
-          Effect.provide(Observe.layerSampleRate(1)),
+          Effect.provide(Telemetry.layerSampleRate(1)),
           Effect.provide(Layer.provide(Slots.layer, client))
         )
         const slots = () =>
@@ -212,7 +212,7 @@ describe("a traced call of signed phases", () => {
           // A node that comes late has forgotten the first session.
           yield* Effect.retry(submit("first"), { times: 20 })
           for (const rate of [1, 0, 1]) {
-            yield* Effect.provide(submit(`rate ${rate}`), Observe.layerSampleRate(rate))
+            yield* Effect.provide(submit(`rate ${rate}`), Telemetry.layerSampleRate(rate))
           }
         }).pipe(Effect.provide(Layer.provide(Proofs.layer, client)))
         yield* until(() => ended().some(({ name }) => name.endsWith("/Prepare")))

@@ -6,13 +6,19 @@ import { assert, describe, it, onTestFinished } from "vitest"
 import { Peer } from "../../gen/quorate/v1/link_pb.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Packet } from "../../src/base/ports.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
-import { overHttp2 } from "../../src/platform-node/http2/tcpLinks.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
+import { forceHttp2 } from "../../src/platform-node/http2/tcpLinks.ts"
 import { makeMemoryNetwork } from "../../src/runtime/transport/memoryTransport.ts"
-import type { Carrier } from "../../src/runtime/transport/Transport.ts"
-import { carrierTls } from "../support/certificates.ts"
-import { address, hostServices, join, listen, Side } from "../support/connections.ts"
-import { freePorts } from "../support/processes.ts"
+import type { Transport } from "../../src/runtime/transport/Transport.ts"
+import { makeTransportTls } from "../support/certificates.ts"
+import {
+  ConnectionRecorder,
+  connectPair,
+  findFreeAddress,
+  listen,
+  makeHostServices
+} from "../support/connections.ts"
+import { findFreePorts } from "../support/processes.ts"
 
 /** No power of two, so that blocks of a frame differ. */
 const PATTERN = Uint8Array.from({ length: 251 }, (_, i) => i)
@@ -21,19 +27,19 @@ const frame = (length: number): Packet => ({ frame: Buffer.alloc(length, PATTERN
 const limits = { ...LIMITS, shutdownMs: 100 }
 const SIZES = [0, 1, 127, 128, 16_383, 16_384, 70_000, LIMITS.batchBytesMax]
 
-const dials = (scheme: string, carrier: Carrier["Service"]): Carrier["Service"] => ({
+const dials = (scheme: string, carrier: Transport["Service"]): Transport["Service"] => ({
   ...carrier,
   dial: (at, events) => carrier.dial(`${scheme}://${at}`, events)
 })
 
 describe.each([
   ["memory", () => makeMemoryNetwork().carrier],
-  ["http2", () => makeConnectCarrier(limits)],
-  ["tls", () => dials("https", makeConnectCarrier(limits, carrierTls()))],
-  ["tcp", () => dials("tcp", makeConnectCarrier(limits))]
+  ["http2", () => makeConnectTransport(limits)],
+  ["tls", () => dials("https", makeConnectTransport(limits, makeTransportTls()))],
+  ["tcp", () => dials("tcp", makeConnectTransport(limits))]
 ])("over %s", (_, make) => {
   it("frames of every size arrive whole and in order, both ways", async () => {
-    const { near, far, dialled, accepted } = await join(make())
+    const { near, far, dialled, accepted } = await connectPair(make())
     for (const size of SIZES) {
       dialled.send(frame(size))
       accepted.send(frame(size))
@@ -48,7 +54,7 @@ describe.each([
 
   it("a large frame before the handshake is done cuts the connection", async () => {
     for (const size of [LIMITS.handshakeFrameBytesMax, LIMITS.handshakeFrameBytesMax + 30]) {
-      const { near, far, dialled } = await join(make(), false)
+      const { near, far, dialled } = await connectPair(make(), false)
       dialled.send(frame(size))
       await far.until(() => far.packets.length + far.closes.length === 2)
       if (size === LIMITS.handshakeFrameBytesMax) continue
@@ -58,7 +64,7 @@ describe.each([
   })
 
   it("tells how much has not left yet, and when all has", async () => {
-    const { near, far, dialled } = await join(make())
+    const { near, far, dialled } = await connectPair(make())
     await near.until(() => near.drains === 1)
     // A plain socket takes a part of them at once.
     const sent = 5
@@ -72,7 +78,7 @@ describe.each([
 
   it("what was sent before a close arrives; both sides are told once, not within it", async () => {
     for (const closer of ["dialled", "accepted"] as const) {
-      const pair = await join(make())
+      const pair = await connectPair(make())
       const { near, far } = pair
       const ours = closer === "dialled" ? near : far
       const theirs = closer === "dialled" ? far : near
@@ -89,8 +95,8 @@ describe.each([
   })
 
   it("a dial to nobody is closed, with the reason", async () => {
-    const near = new Side()
-    make().dial(await address(), near.events)
+    const near = new ConnectionRecorder()
+    make().dial(await findFreeAddress(), near.events)
     assert.deepEqual(near.closes, [])
     await near.until(() => near.closes.length > 0)
     assert.deepEqual(near.closes, ["connection refused"])
@@ -98,11 +104,11 @@ describe.each([
 
   it("an address has one listener", async () => {
     const carrier = make()
-    const at = await address()
-    await listen(carrier, at, () => new Side().events)
+    const at = await findFreeAddress()
+    await listen(carrier, at, () => new ConnectionRecorder().events)
     const second = carrier.listen(
       at,
-      hostServices(() => new Side().events)
+      makeHostServices(() => new ConnectionRecorder().events)
     )
     const { what } = await Effect.runPromise(Effect.flip(second))
     assert.strictEqual(what, "the address is in use")
@@ -110,9 +116,9 @@ describe.each([
 
   it("a listener that refuses keeps its connections and takes no others", async () => {
     const carrier = make()
-    const { listener, dialled, far, at } = await join(carrier)
-    listener.refuse()
-    const other = new Side()
+    const { listener, dialled, far, at } = await connectPair(carrier)
+    listener.stopAccepting()
+    const other = new ConnectionRecorder()
     carrier.dial(at, other.events)
     await other.until(() => other.closes.length > 0)
     dialled.send(frame(9))
@@ -121,17 +127,17 @@ describe.each([
 
   it("a listener that closes ends its connections, and its address is free", async () => {
     const carrier = make()
-    const { listener, near, far, at } = await join(carrier)
+    const { listener, near, far, at } = await connectPair(carrier)
     await Effect.runPromise(listener.close)
     await near.until(() => near.closes.length > 0)
     await far.until(() => far.closes.length > 0)
-    await listen(carrier, at, () => new Side().events)
+    await listen(carrier, at, () => new ConnectionRecorder().events)
   })
 })
 
 it("tells the dialer that the other side stops, and keeps its stream", async () => {
-  const { near, far, listener, dialled, accepted } = await join(makeConnectCarrier(limits))
-  listener.refuse()
+  const { near, far, listener, dialled, accepted } = await connectPair(makeConnectTransport(limits))
+  listener.stopAccepting()
   await near.until(() => near.departures.length > 0)
   assert.deepEqual(near.departures, ["the other side takes no new streams"])
   dialled.send(frame(9))
@@ -145,7 +151,7 @@ it("tells the dialer that the other side stops, and keeps its stream", async () 
 
 it("tells the dialer over memory that the other side is leaving", async () => {
   const network = makeMemoryNetwork()
-  const { near, far, dialled, at } = await join(network.carrier)
+  const { near, far, dialled, at } = await connectPair(network.carrier)
   network.leave(at, "a proxy is reloaded")
   network.leave(at, "again")
   assert.deepEqual([near.departures, far.departures], [["a proxy is reloaded"], []])
@@ -154,7 +160,7 @@ it("tells the dialer over memory that the other side is leaving", async () => {
 })
 
 it("can dial a server of the Connect library", async () => {
-  const port = (await freePorts(1))[0]!
+  const port = (await findFreePorts(1))[0]!
   const got: Array<number> = []
   const server = createServer(
     connectNodeAdapter({
@@ -171,9 +177,9 @@ it("can dial a server of the Connect library", async () => {
   )
   await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve))
   onTestFinished(() => void server.close())
-  const near = new Side()
-  const connection = makeConnectCarrier(limits).dial(`127.0.0.1:${port}`, near.events)
-  connection.trust()
+  const near = new ConnectionRecorder()
+  const connection = makeConnectTransport(limits).dial(`127.0.0.1:${port}`, near.events)
+  connection.markAuthenticated()
   for (const size of SIZES) connection.send(frame(size))
   await near.until(() => near.packets.length === SIZES.length)
   assert.deepEqual(got, SIZES)
@@ -182,9 +188,9 @@ it("can dial a server of the Connect library", async () => {
 })
 
 it("a port takes links with HTTP/2 and without at the same time", async () => {
-  const carrier = makeConnectCarrier(limits)
-  const { at, dialled, far } = await join(carrier)
-  const other = new Side()
+  const carrier = makeConnectTransport(limits)
+  const { at, dialled, far } = await connectPair(carrier)
+  const other = new ConnectionRecorder()
   const plain = carrier.dial(`tcp://${at}`, other.events)
   plain.send(frame(1))
   dialled.send(frame(9))
@@ -194,23 +200,23 @@ it("a port takes links with HTTP/2 and without at the same time", async () => {
 })
 
 it("says so if the listener at an address is no node", async () => {
-  const port = (await freePorts(1))[0]!
+  const port = (await findFreePorts(1))[0]!
   const server = createServer((_, response) => {
     response.writeHead(404)
     response.end()
   })
   await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve))
   onTestFinished(() => void server.close())
-  const near = new Side()
-  makeConnectCarrier(limits).dial(`127.0.0.1:${port}`, near.events)
+  const near = new ConnectionRecorder()
+  makeConnectTransport(limits).dial(`127.0.0.1:${port}`, near.events)
   await near.until(() => near.closes.length > 0)
   assert.match(near.closes[0]!, /answers with HTTP status 404: no node/)
-  const before = new Side()
-  overHttp2(makeConnectCarrier(limits)).dial(`tcp://127.0.0.1:${port}`, before.events)
+  const before = new ConnectionRecorder()
+  forceHttp2(makeConnectTransport(limits)).dial(`tcp://127.0.0.1:${port}`, before.events)
   await before.until(() => before.closes.length > 0)
   assert.deepEqual(before.closes, near.closes)
-  const plain = new Side()
-  const dialled = makeConnectCarrier(limits).dial(`tcp://127.0.0.1:${port}`, plain.events)
+  const plain = new ConnectionRecorder()
+  const dialled = makeConnectTransport(limits).dial(`tcp://127.0.0.1:${port}`, plain.events)
   dialled.send(frame(9))
   await plain.until(() => plain.closes.length > 0)
   assert.match(plain.closes[0]!, /before the link began: a proxy there needs "transport": "link"/)

@@ -4,10 +4,10 @@ import { Effect } from "effect"
 import { assert, it, onTestFinished } from "vitest"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { HEADER } from "../../src/platform-node/http2/connectCode.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import type { UnaryCall } from "../../src/runtime/transport/Transport.ts"
 import { FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { address, hostServices, Side } from "../support/connections.ts"
+import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
 
 const IDS = {
@@ -22,17 +22,17 @@ it.each([
   ["of a plain client", "application/proto", {}],
   ["of a plain client, in JSON", "application/json", {}]
 ])("a call %s that is cut short is not made", async (_, type, ids) => {
-  const at = await address()
+  const at = await findFreeAddress()
   const calls: Array<UnaryCall> = []
   const services = {
-    ...hostServices(() => new Side().events),
+    ...makeHostServices(() => new ConnectionRecorder().events),
     services: [ReliableBroadcast.descriptor],
     unary: (call: UnaryCall) => {
       calls.push(call)
       return () => {}
     }
   }
-  const listener = await Effect.runPromise(makeConnectCarrier().listen(at, services))
+  const listener = await Effect.runPromise(makeConnectTransport().listen(at, services))
   onTestFinished(() => Effect.runPromise(listener.close))
   const proxy = await FaultProxy.open({ target: at })
   onTestFinished(() => proxy.close())

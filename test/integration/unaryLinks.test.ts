@@ -4,14 +4,14 @@ import { Effect } from "effect"
 import { beforeEach, describe, expect, it, onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Connection } from "../../src/base/ports.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { encodePacket } from "../../src/wire/frame.ts"
-import { address, hostServices, Side } from "../support/connections.ts"
+import { ConnectionRecorder, findFreeAddress, makeHostServices } from "../support/connections.ts"
 import { eventually } from "../support/eventually.ts"
-import { linkHello, packet } from "../support/link.ts"
+import { linkHello, makePacket } from "../support/link.ts"
 
 const limits = { ...LIMITS, handshakesOpenPerAddressMax: 3, handshakesOpenMax: 6 }
-const hello = encodePacket(packet(1, linkHello()))
+const hello = encodePacket(makePacket(1, linkHello()))
 
 let accepted: Array<Connection>
 let garbage: Array<string>
@@ -19,15 +19,15 @@ let session: ClientHttp2Session
 beforeEach(async () => {
   accepted = []
   garbage = []
-  const at = await address()
+  const at = await findFreeAddress()
   const listener = await Effect.runPromise(
-    makeConnectCarrier(limits).listen(at, {
-      ...hostServices((connection) => {
+    makeConnectTransport(limits).listen(at, {
+      ...makeHostServices((connection) => {
         accepted.push(connection)
-        return new Side().events
+        return new ConnectionRecorder().events
       }),
       peer: (ends) => ({ ...ends, address: "127.0.0.1:1", methodName: () => undefined }),
-      garbage: (_, what) => void garbage.push(what)
+      onProtocolError: (_, what) => void garbage.push(what)
     })
   )
   onTestFinished(() => Effect.runPromise(listener.close))
@@ -70,7 +70,7 @@ describe("handshakes by calls", () => {
     expect(first).toEqual([{}, {}, {}])
     expect(garbage[0]).toContain("have not done their handshake")
     accepted[0]!.close()
-    accepted[1]!.trust()
+    accepted[1]!.markAuthenticated()
     await eventually(() => first[0]!.code === "not_ready")
     shake(hello)
     shake(hello)

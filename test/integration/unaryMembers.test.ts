@@ -4,24 +4,24 @@ import { connect } from "node:http2"
 import { join } from "node:path"
 import { Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
 import { describe, expect, it, onTestFinished, vi } from "vitest"
-import { keygen } from "../../apps/cli/keygen.ts"
+import { runKeygen } from "../../apps/cli/keygen.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { Quorum } from "../../src/index.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
 const NODES = [1, 2, 3, 4]
 
 /** Makes a Byzantine group of four with keys, whose members use unary calls. */
 const makeGroup = async (links: string) => {
-  const folder = join(temporaryFolder(), "keys")
-  const addresses = (await freePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
+  const folder = join(makeTempDir(), "keys")
+  const addresses = (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
   const at = addresses.flatMap((address) => ["--address", address])
   const args = ["--group", "calls", "--nodes", "4", "--out", folder, ...at, "--links", links]
-  expect(keygen(args)).toMatchObject({ code: 0 })
+  expect(runKeygen(args)).toMatchObject({ code: 0 })
   const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
   const file = (transport: string): string => {
     const path = join(folder, `${transport}.json`)

@@ -1,8 +1,8 @@
 /** Checks imports against the table, and looks for cycles and for files nobody reaches. */
 import { posix } from "node:path"
-import { type Row, TABLE } from "./importTable.ts"
+import { IMPORT_RULES, type ImportRule } from "./importTable.ts"
 import type { Source, Violation } from "./sources.ts"
-import { type Import, syntaxOf } from "./syntax.ts"
+import { type Import, parseSyntax } from "./syntax.ts"
 
 /**
  * The files a check is about, by path, and the entry points: `quorate/server` to its source file.
@@ -12,7 +12,7 @@ export interface Tree {
   readonly entryPoints: ReadonlyMap<string, string>
 }
 
-export const treeOf = (
+export const makeTree = (
   sources: ReadonlyArray<Source>,
   entryPoints: ReadonlyMap<string, string> = new Map()
 ): Tree => ({ sources: new Map(sources.map((source) => [source.path, source])), entryPoints })
@@ -20,14 +20,14 @@ export const treeOf = (
 /** Every import that the table does not allow, and every one of a file that is not there. */
 export const checkImports = (
   tree: Tree,
-  table: ReadonlyArray<Row> = TABLE
+  table: ReadonlyArray<ImportRule> = IMPORT_RULES
 ): ReadonlyArray<Violation> =>
   [...tree.sources.values()].flatMap((source) => {
     const found = rowOf(source.path, table)
     if (found === undefined) {
       return [{ path: source.path, line: 1, what: "no row of the import table holds this file" }]
     }
-    return syntaxOf(source).imports.flatMap(({ specifier, line }) => {
+    return parseSyntax(source).imports.flatMap(({ specifier, line }) => {
       const what = refusal({ tree, from: source.path, specifier, ...found })
       return what === undefined ? [] : [{ path: source.path, line, what }]
     })
@@ -37,7 +37,7 @@ interface Asked {
   readonly tree: Tree
   readonly from: string
   readonly specifier: string
-  readonly row: Row
+  readonly row: ImportRule
   readonly names: Names
 }
 
@@ -54,12 +54,12 @@ const refusal = ({ tree, from, specifier, row, names }: Asked): string | undefin
   return allowsPath(row, path, names) ? undefined : `${row.name} may not import ${path}`
 }
 
-const allowsPackage = (row: Row, specifier: string): boolean =>
+const allowsPackage = (row: ImportRule, specifier: string): boolean =>
   row.packages.some((name) =>
     /[/:]$/.test(name) ? specifier.startsWith(name) : specifier === name
   )
 
-const allowsPath = (row: Row, path: string, names: Names): boolean => {
+const allowsPath = (row: ImportRule, path: string, names: Names): boolean => {
   const matches = (pattern: string): boolean => matchPath(pattern, path, names) !== undefined
   const taken = row.imports.filter((pattern) => pattern.startsWith("!"))
   return (
@@ -73,8 +73,8 @@ type Names = { readonly [name: string]: string }
 
 const rowOf = (
   path: string,
-  table: ReadonlyArray<Row>
-): { readonly row: Row; readonly names: Names } | undefined => {
+  table: ReadonlyArray<ImportRule>
+): { readonly row: ImportRule; readonly names: Names } | undefined => {
   for (const row of table) {
     for (const pattern of row.files) {
       const names = matchPath(pattern, path, {})
@@ -115,7 +115,7 @@ const edges = (
   source: Source,
   wanted: (found: Import) => boolean
 ): ReadonlyArray<string> =>
-  syntaxOf(source)
+  parseSyntax(source)
     .imports.filter(wanted)
     .flatMap(({ specifier }) => {
       const target = targetOf(tree, source.path, specifier)
@@ -131,7 +131,7 @@ export const findCycles = (tree: Tree): ReadonlyArray<ReadonlyArray<string>> =>
 /** Each cycle of folders, as the import table names them, once. Imports of types count. */
 export const findFolderCycles = (
   tree: Tree,
-  table: ReadonlyArray<Row> = TABLE
+  table: ReadonlyArray<ImportRule> = IMPORT_RULES
 ): ReadonlyArray<ReadonlyArray<string>> => {
   const imported = new Map<string, Set<string>>()
   const folderOf = (path: string): string => rowOf(path, table)?.row.name ?? path
@@ -168,7 +168,10 @@ const cyclesOf = (
 }
 
 /** Files that nothing imports or starts on any way from `roots`. */
-export const findDead = (tree: Tree, roots: ReadonlyArray<string>): ReadonlyArray<string> => {
+export const findUnusedFiles = (
+  tree: Tree,
+  roots: ReadonlyArray<string>
+): ReadonlyArray<string> => {
   const reached = new Set<string>()
   const open = [...roots]
   for (let path = open.pop(); path !== undefined; path = open.pop()) {
@@ -176,7 +179,7 @@ export const findDead = (tree: Tree, roots: ReadonlyArray<string>): ReadonlyArra
     if (source === undefined || reached.has(path)) continue
     reached.add(path)
     open.push(...edges(tree, source, () => true))
-    open.push(...syntaxOf(source).started.map((file) => posix.join(posix.dirname(path), file)))
+    open.push(...parseSyntax(source).started.map((file) => posix.join(posix.dirname(path), file)))
   }
   return [...tree.sources.keys()].filter((path) => !reached.has(path))
 }

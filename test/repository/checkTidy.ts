@@ -1,7 +1,7 @@
 /** The checks of tidy.test.ts: each takes sources, and gives the rules that they break. */
 import { posix } from "node:path"
 import type { Source, Violation } from "./sources.ts"
-import { syntaxOf } from "./syntax.ts"
+import { parseSyntax } from "./syntax.ts"
 import { BANS, COLUMNS_MAX, IMPORT_BANS, TEXT_BANS } from "./tidyRules.ts"
 
 /** An address, or an import: no formatter can break them. */
@@ -18,7 +18,7 @@ export const checkColumns = ({ path, text }: Source): ReadonlyArray<Violation> =
 
 export const checkBans = (source: Source): ReadonlyArray<Violation> => {
   const { path } = source
-  const { errors, imports, uses } = syntaxOf(source)
+  const { errors, imports, uses } = parseSyntax(source)
   const used = uses.flatMap(({ name, line }) =>
     BANS.filter(({ where, names }) => where.test(path) && names.test(name)).map(({ instead }) => ({
       path,
@@ -104,7 +104,7 @@ export const checkMentions = (
   exists: (path: string) => boolean
 ): ReadonlyArray<Violation> => {
   const prose = /\.[cm]?[jt]s$/.test(source.path)
-    ? syntaxOf(source).comments.flatMap(({ text, line }) =>
+    ? parseSyntax(source).comments.flatMap(({ text, line }) =>
         text.split("\n").map((content, at) => ({ content, line: line + at }))
       )
     : source.text.split("\n").map((content, at) => ({ content, line: at + 1 }))

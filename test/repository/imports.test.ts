@@ -1,15 +1,24 @@
 /** Who may import whom: test/repository/importTable.ts, checked on every import, also of types. */
 import { posix } from "node:path"
 import { describe, expect, it } from "vitest"
-import { checkImports, findCycles, findFolderCycles, treeOf } from "./checkImports.ts"
-import { codePaths, ENTRY_POINTS, generatedPaths, printed, readSource } from "./sources.ts"
+import { checkImports, findCycles, findFolderCycles, makeTree } from "./checkImports.ts"
+import {
+  ENTRY_POINTS,
+  formatViolations,
+  listCodePaths,
+  listGeneratedPaths,
+  readSource
+} from "./sources.ts"
 import { PURE } from "./tidyRules.ts"
 
-const repository = treeOf([...codePaths(), ...generatedPaths()].map(readSource), ENTRY_POINTS)
+const repository = makeTree(
+  [...listCodePaths(), ...listGeneratedPaths()].map(readSource),
+  ENTRY_POINTS
+)
 
 describe("imports", () => {
   it("keep to the table", () => {
-    expect(printed(checkImports(repository))).toEqual([])
+    expect(formatViolations(checkImports(repository))).toEqual([])
   })
 
   it("of values never lead back to where they started", () => {
@@ -17,8 +26,8 @@ describe("imports", () => {
   })
 
   it("never lead from a folder of src back to it, not even for a type", () => {
-    const src = treeOf(
-      codePaths()
+    const src = makeTree(
+      listCodePaths()
         .filter((path) => path.startsWith("src/") && !path.endsWith(".test.ts"))
         .map(readSource)
     )
@@ -33,7 +42,7 @@ const refused = (
   others: ReadonlyArray<string> = []
 ): ReadonlyArray<string> =>
   checkImports(
-    treeOf([{ path: from, text }, ...others.map((path) => ({ path, text: "export {}" }))])
+    makeTree([{ path: from, text }, ...others.map((path) => ({ path, text: "export {}" }))])
   ).map(({ what }) => what)
 
 describe("the folder table of the architecture page", () => {
@@ -43,7 +52,7 @@ describe("the folder table of the architecture page", () => {
   const folders = [...rows].map(([, folder, pure]) => ({ path: `${folder}/x.ts`, pure: !!pure }))
 
   it("holds every folder, and says which are pure", () => {
-    const held = new Set(codePaths().map((path) => /^src\/[\w-]+(?=\/)/.exec(path)?.[0]))
+    const held = new Set(listCodePaths().map((path) => /^src\/[\w-]+(?=\/)/.exec(path)?.[0]))
     held.delete(undefined)
     expect(new Set(folders.map(({ path }) => /^src\/[\w-]+/.exec(path)![0]))).toEqual(held)
     for (const { path, pure } of folders) expect(PURE.test(path), path).toBe(pure)
@@ -71,7 +80,7 @@ describe("the check of imports", () => {
     ["src/client/effect/quorumCall.ts", 'import "../../link/link.ts"', ["src/link/link.ts"]],
     [
       "src/server/engine.ts",
-      'import type { LogCore } from "../replica/wal/wal.ts"',
+      'import type { Wal } from "../replica/wal/wal.ts"',
       ["src/replica/wal/wal.ts"]
     ],
     ["src/server/engine.ts", 'import { create } from "@bufbuild/protobuf"', []],
@@ -134,7 +143,7 @@ describe("the check of imports", () => {
 
   it("finds a cycle of folders, also of types alone", () => {
     const tree = (text: string) =>
-      treeOf([
+      makeTree([
         { path: "src/base/a.ts", text },
         { path: "src/wire/b.ts", text: 'import type { a } from "../base/a.ts"' }
       ])
@@ -151,7 +160,7 @@ describe("the check of imports", () => {
       { path: "src/index.ts", text: last }
     ]
     const entryPoints = new Map([["quorate", "src/index.ts"]])
-    const found = (last: string) => findCycles(treeOf(files(last), entryPoints))
+    const found = (last: string) => findCycles(makeTree(files(last), entryPoints))
     expect(found('import { a } from "./a.ts"')).toEqual([
       ["src/a.ts", "src/b.ts", "src/index.ts", "src/a.ts"]
     ])

@@ -2,11 +2,11 @@
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { Program, temporaryFolder } from "../support/processes.ts"
+import { makeTempDir, Program } from "../support/processes.ts"
 import { ROOT } from "./sources.ts"
 
 it("a script installs what is missing or old, says so, and keeps its input", async () => {
-  const cwd = temporaryFolder()
+  const cwd = makeTempDir()
   cpSync(join(ROOT, "tools/install.js"), join(cwd, "tools/install.js"))
   writeFileSync(join(cwd, ".npmrc"), "install-links=true\n")
   const lock = (version: string): void => {

@@ -42,15 +42,15 @@ const CODE = /\.[cm]?[jt]s$/
 const GENERATED = /(^|\/)(gen|golden)\//
 
 /** Written by hand, in TypeScript or JavaScript. */
-export const codePaths = (): ReadonlyArray<string> =>
+export const listCodePaths = (): ReadonlyArray<string> =>
   PATHS.filter((path) => CODE.test(path) && !GENERATED.test(path))
 
 /** Made by `npm run generate`, or by the plugin and kept to compare with. */
-export const generatedPaths = (): ReadonlyArray<string> =>
+export const listGeneratedPaths = (): ReadonlyArray<string> =>
   PATHS.filter((path) => CODE.test(path) && GENERATED.test(path))
 
 /** One line each, for a failing test. */
-export const printed = (violations: ReadonlyArray<Violation>): ReadonlyArray<string> =>
+export const formatViolations = (violations: ReadonlyArray<Violation>): ReadonlyArray<string> =>
   violations.map(({ path, line, what }) => `${path}:${line}: ${what}`)
 
 interface PackageJson {

@@ -128,11 +128,11 @@ const startedBy = (node: Tree): ReadonlyArray<string> => {
 
 const parsed = new WeakMap<Source, Syntax>()
 
-export const syntaxOf = (source: Source): Syntax => {
+export const parseSyntax = (source: Source): Syntax => {
   const known = parsed.get(source)
   if (known !== undefined) return known
   const result = parseSync(source.path, source.text, { sourceType: "module" })
-  const lineAt = lineCounter(source.text)
+  const lineAt = makeLineCounter(source.text)
   const imports: Array<Import> = []
   const started: Array<string> = []
   const uses: Array<Use> = []
@@ -153,7 +153,7 @@ export const syntaxOf = (source: Source): Syntax => {
 }
 
 /** Offset to line number, from 1. */
-export const lineCounter = (text: string): ((offset: number) => number) => {
+export const makeLineCounter = (text: string): ((offset: number) => number) => {
   const starts = [0]
   for (let at = text.indexOf("\n"); at >= 0; at = text.indexOf("\n", at + 1)) starts.push(at + 1)
   return (offset) => {

@@ -1,6 +1,6 @@
 /** Lint as a test: what may not stand where, columns, links, dead files. */
 import { describe, expect, it } from "vitest"
-import { findDead, treeOf } from "./checkImports.ts"
+import { findUnusedFiles, makeTree } from "./checkImports.ts"
 import {
   checkBans,
   checkCase,
@@ -11,17 +11,17 @@ import {
   checkText
 } from "./checkTidy.ts"
 import {
-  codePaths,
   ENTRY_POINTS,
-  generatedPaths,
+  formatViolations,
+  listCodePaths,
+  listGeneratedPaths,
   PATHS,
-  printed,
   readSource,
   type Source,
   type Violation
 } from "./sources.ts"
 
-const code = codePaths().map(readSource)
+const code = listCodePaths().map(readSource)
 const docs = PATHS.filter((path) => /\.md$/.test(path)).map(readSource)
 const protos = PATHS.filter((path) => /\.proto$/.test(path)).map(readSource)
 const texts = [...code, ...protos, ...docs]
@@ -30,7 +30,7 @@ const paths = new Set(PATHS)
 const broken = (
   sources: ReadonlyArray<Source>,
   check: (source: Source) => ReadonlyArray<Violation>
-): ReadonlyArray<string> => printed(sources.flatMap(check))
+): ReadonlyArray<string> => formatViolations(sources.flatMap(check))
 
 /** These two name what they ban. */
 const NAMES_THE_BANNED = /^test\/repository\/(tidy\.test|tidyRules)\.ts$/
@@ -72,17 +72,17 @@ describe("every file", () => {
   })
 
   it("is reached from an entry point or a program", () => {
-    const generated = new Set(generatedPaths())
-    const tree = treeOf([...code, ...[...generated].map(readSource)], ENTRY_POINTS)
+    const generated = new Set(listGeneratedPaths())
+    const tree = makeTree([...code, ...[...generated].map(readSource)], ENTRY_POINTS)
     const roots = [
       ...ENTRY_POINTS.values(),
-      ...codePaths().filter((path) => FOLDERS.test(path) || ENTRY.test(path))
+      ...listCodePaths().filter((path) => FOLDERS.test(path) || ENTRY.test(path))
     ]
-    expect(findDead(tree, roots).filter((path) => !generated.has(path))).toEqual([])
+    expect(findUnusedFiles(tree, roots).filter((path) => !generated.has(path))).toEqual([])
   })
 
   it("has a name of its own on every file system", () => {
-    expect(printed(checkCase(PATHS))).toEqual([])
+    expect(formatViolations(checkCase(PATHS))).toEqual([])
   })
 })
 
@@ -201,15 +201,15 @@ describe("the check of texts", () => {
 
 describe("the check of files", () => {
   it("finds what no entry point and no program reaches", () => {
-    const tree = treeOf([
+    const tree = makeTree([
       { path: "src/index.ts", text: 'export type { A } from "./a.ts"' },
       { path: "src/a.ts", text: "export type A = 1" },
       { path: "src/dead.ts", text: 'import "./a.ts"' }
     ])
-    expect(findDead(tree, ["src/index.ts"])).toEqual(["src/dead.ts"])
+    expect(findUnusedFiles(tree, ["src/index.ts"])).toEqual(["src/dead.ts"])
     const main = { path: "test/main.ts", text: "export {}" }
     const starts = { path: "test/a.test.ts", text: 'new URL("./main.ts", import.meta.url)' }
-    expect(findDead(treeOf([main, starts]), ["test/a.test.ts"])).toEqual([])
+    expect(findUnusedFiles(makeTree([main, starts]), ["test/a.test.ts"])).toEqual([])
   })
 
   it("finds what a lock file lacks", () => {

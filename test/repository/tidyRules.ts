@@ -1,7 +1,7 @@
 /** What may not stand where, and what to write instead. */
 export interface Ban {
   readonly where: RegExp
-  /** Names as `syntaxOf` finds them: `Date.now`, `.sleep`, `await`, `new Date`. */
+  /** Names as `parseSyntax` finds them: `Date.now`, `.sleep`, `await`, `new Date`. */
   readonly names: RegExp
   readonly instead: string
 }
@@ -40,7 +40,7 @@ export const BANS: ReadonlyArray<Ban> = [
   {
     where: PURE_OR_SIMULATED,
     names: /^(console|process)$/,
-    instead: "return a report (src/server/types/output.ts) or throw a Defect (src/base/assert.ts)"
+    instead: "return a report (src/server/types/output.ts) or call assert (src/base/assert.ts)"
   },
   {
     where: PURE,

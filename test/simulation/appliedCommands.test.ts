@@ -1,42 +1,44 @@
 import { describe, expect, it } from "vitest"
-import type { Decided } from "../../src/server/types/logRecord.ts"
+import type { DecidedEntry } from "../../src/server/types/logRecord.ts"
 import { DecisionChecker } from "../../src/testing/invariants/checkDecisions.ts"
-import { json } from "../support/engines.ts"
-import { ledgerOf } from "../support/ledger.ts"
+import { jsonCodec } from "../support/engines.ts"
+import { makeLedger } from "../support/ledger.ts"
 
 const AT = { lane: "slots", index: 1 }
 const CONTEXT = { ...AT, call: undefined, stateBytesMax: 0, tentative: false }
-const decided = (value: string): Decided => ({
+const decided = (value: string): DecidedEntry => ({
   kind: "decided",
   protocol: 1,
   ...AT,
-  items: [{ command: json.encode({ value }) }]
+  items: [{ command: jsonCodec.encode({ value }) }]
 })
 const makeChecker = () => {
   const failures: Array<string> = []
-  const spec = ledgerOf(() => [])
+  const spec = makeLedger(() => [])
   return { failures, checker: new DecisionChecker((what) => failures.push(what), spec) }
 }
 
 describe("DecisionChecker", () => {
   it("accepts a command that is applied before any log has persisted its decision", () => {
     const { checker, failures } = makeChecker()
-    checker.applied(1, { value: "a" }, CONTEXT)
-    checker.logged(2, decided("a"))
-    expect([failures, checker.missing([2])]).toEqual([[], undefined])
+    checker.onApplied(1, { value: "a" }, CONTEXT)
+    checker.onLogged(2, decided("a"))
+    expect([failures, checker.checkLiveness([2])]).toEqual([[], undefined])
   })
 
   it.each(["before", "after"])("reports a command applied %s a different decision", (when) => {
     const { checker, failures } = makeChecker()
-    if (when === "after") checker.logged(2, decided("b"))
-    checker.applied(1, { value: "a" }, CONTEXT)
-    if (when === "before") checker.logged(2, decided("b"))
+    if (when === "after") checker.onLogged(2, decided("b"))
+    checker.onApplied(1, { value: "a" }, CONTEXT)
+    if (when === "before") checker.onLogged(2, decided("b"))
     expect(failures).toEqual([expect.stringContaining("durability: at slots/1, node 1 applied")])
   })
 
   it("reports a command applied at an index that the group never decides", () => {
     const { checker } = makeChecker()
-    checker.applied(1, { value: "a" }, CONTEXT)
-    expect(checker.missing([1])).toMatch(/node 1 applied slots\/1, which the group never decided/)
+    checker.onApplied(1, { value: "a" }, CONTEXT)
+    expect(checker.checkLiveness([1])).toMatch(
+      /node 1 applied slots\/1, which the group never decided/
+    )
   })
 })

@@ -14,7 +14,7 @@ it.each([1, 2])("completes a bootstrap that only replica %i has persisted", asyn
     service,
     member: {},
     guard: (_, run) => run(),
-    started: () => {}
+    onStarted: () => {}
   })
   let powerCuts = 0
   const main = async (): Promise<void> => {

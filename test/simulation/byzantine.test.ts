@@ -2,16 +2,16 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
 import { Adversary, ATTACKS } from "../../src/testing/simulator/replica/byzantine.ts"
-import { garbled } from "../../src/testing/simulator/replica/forgedMessages.ts"
+import { garble } from "../../src/testing/simulator/replica/forgedMessages.ts"
 import { Twins } from "../../src/testing/simulator/replica/twins.ts"
 import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PeerMessage, type PhaseMessage } from "../../src/wire/messages/message.ts"
-import { seedsOf } from "../support/seeds.ts"
-import { noting, numbered } from "./mutations.ts"
+import { scaleSeeds } from "../support/seeds.ts"
+import { encodeNumbered, makeRecordingPort } from "./mutations.ts"
 
 const TIMING = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
 
@@ -21,12 +21,12 @@ const RB: Omit<SimulateOptions, "seed"> = {
   nodes: 4,
   byzantine: 1,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, { broadcast }),
+  choices: encodeCalls(Bracha.spec, { broadcast }),
   faults: "all",
   crash: true,
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 }
-const SESSION = sessionKey(1000, new Uint8Array(16))
+const SESSION = makeSessionKey(1000, new Uint8Array(16))
 const envelope = (sequence: number, index = 1): PhaseMessage => ({
   kind: "phase",
   sequence,
@@ -42,7 +42,8 @@ const envelope = (sequence: number, index = 1): PhaseMessage => ({
 const changed = (
   adversary: Adversary,
   messages: ReadonlyArray<PeerMessage>
-): ReadonlyArray<PeerMessage> => messages.flatMap((message) => adversary.toPeer(1, message))
+): ReadonlyArray<PeerMessage> =>
+  messages.flatMap((message) => adversary.mutatePeerMessage(1, message))
 const envelopes = Array.from({ length: 200 }, (_, i) => envelope(i + 1, 1 + (i % 7)))
 
 describe("a Byzantine node", () => {
@@ -78,9 +79,9 @@ describe("a Byzantine node", () => {
     )
     expect(new Set(bodies).size).toBeGreaterThan(3)
     const bytes = new Uint8Array(50)
-    const all = Array.from({ length: 1000 }, () => adversary.bytes(bytes))
+    const all = Array.from({ length: 1000 }, () => adversary.mutateBytes(bytes))
     expect(all.filter((it) => it !== bytes).length).toBeGreaterThan(5)
-    expect(garbled(new Prng(2), bytes)).not.toEqual(garbled(new Prng(3), bytes))
+    expect(garble(new Prng(2), bytes)).not.toEqual(garble(new Prng(3), bytes))
   })
 
   it("makes one to three kinds of attacks", () => {
@@ -98,16 +99,16 @@ describe("twins", () => {
     const twins = new Twins(network, 4, new Prng(1))
     const copies = ([0, 1] as const).map((copy) => {
       const side = twins.copy(copy)
-      side.attach(4, noting(4, events[copy]))
+      side.attach(4, makeRecordingPort(4, events[copy]))
       return side
     })
     const peers = Array.from({ length: 20 }, (_, i) => 10 + i)
     for (const peer of peers) {
       network.join(peer, 4)
-      network.attach(peer, noting(peer, []))
+      network.attach(peer, makeRecordingPort(peer, []))
     }
     time.after(100, () => {
-      for (const peer of peers) network.send(peer, 4, numbered(peer))
+      for (const peer of peers) network.send(peer, 4, encodeNumbered(peer))
     })
     while (time.next());
     const at = (copy: 0 | 1) => peers.filter((peer) => events[copy].includes(`open ${peer}`))
@@ -128,7 +129,7 @@ describe("twins", () => {
 
   it("are in some of the runs", () => {
     let twice = 0
-    for (let seed = 8; seed < 8 + seedsOf(12); seed++) {
+    for (let seed = 8; seed < 8 + scaleSeeds(12); seed++) {
       const run = simulate({ ...RB, seed })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
       if (run.nodes.length > 4) twice++
@@ -140,7 +141,7 @@ describe("twins", () => {
 it("P15: rogue clients and Byzantine nodes break no promise, with 4 and with 7 nodes", () => {
   for (const nodes of [4, 7]) {
     const byzantine = Math.floor((nodes - 1) / 3)
-    for (let seed = 500; seed < 500 + seedsOf(nodes === 4 ? 10 : 3); seed++) {
+    for (let seed = 500; seed < 500 + scaleSeeds(nodes === 4 ? 10 : 3); seed++) {
       const run = simulate({ ...RB, nodes, byzantine, seed })
       expect(run.failure, `${nodes} nodes, seed ${seed}`).toBeUndefined()
     }

@@ -51,7 +51,7 @@ it.effect("faults that are switched off do not happen", () =>
       Bracha,
       { nodes: 4, runs: 5, calls, faults },
       ({ operations }) =>
-        operations.length === 0 ? { holds: false, why: "look at the faults" } : { holds: true }
+        operations.length === 0 ? { holds: false, reason: "look at the faults" } : { holds: true }
     )
     const failure = yield* message(check)
     expect(failure).toContain("look at the faults")
@@ -76,11 +76,11 @@ it.effect("a call of an ended epoch may wait for a member that has lost its disk
 it.effect("a failed seed stays in the corpus, and runs first the next time", () =>
   Effect.gen(function* () {
     const folder = mkdtempSync(join(tmpdir(), "quorate-corpus-"))
-    const options = { nodes: 4, runs: 1, calls, corpus: folder, diagrams: folder }
+    const options = { nodes: 4, runs: 1, calls, corpus: folder, diagramDir: folder }
     const check = (seed: number, seen: Array<number>, broken: number) =>
       Simulation.check(Bracha, { ...options, seed }, (run) => {
         seen.push(run.seed)
-        return { holds: run.calls.length > 0 && run.seed !== broken, why: "planted" }
+        return { holds: run.calls.length > 0 && run.seed !== broken, reason: "planted" }
       })
     const failure = yield* message(check(7, [], 7))
     expect(readdirSync(folder).toSorted()).toEqual([
@@ -111,7 +111,12 @@ it.effect("a failure tells that the seed does not repeat its run", () =>
 
 it.effect("a check ends when its time is over, after one run at least", () =>
   Effect.gen(function* () {
-    const simulated = yield* Simulation.check(Bracha, { nodes: 4, runs: 1e6, calls, seconds: 0 })
+    const simulated = yield* Simulation.check(Bracha, {
+      nodes: 4,
+      runs: 1e6,
+      calls,
+      cpuSecondsMax: 0
+    })
     expect(simulated.runs).toBe(1)
   })
 )
@@ -127,14 +132,14 @@ const Evil = ReliableBroadcast.protocol({
 
 it.effect("Byzantine nodes run a protocol of their own", () =>
   Effect.gen(function* () {
-    const options = { nodes: 4, runs: 10, calls, byzantine: { nodes: [3], runs: Evil } }
+    const options = { nodes: 4, runs: 10, calls, byzantine: { nodes: [3], faultyProtocol: Evil } }
     const answering = new Set<number>()
     yield* Simulation.check(Bracha, options, (run) => {
       for (const { from } of run.replies("broadcast")) answering.add(from)
       return run.agreement("broadcast", ({ text }) => text)
     })
     expect([...answering].toSorted()).toEqual([1, 2, 4])
-    const two = { ...options, runs: 100, byzantine: { nodes: [2, 3], runs: Evil } }
+    const two = { ...options, runs: 100, byzantine: { nodes: [2, 3], faultyProtocol: Evil } }
     const failure = yield* message(
       Simulation.check(Bracha, two, (run) => run.agreement("broadcast", ({ text }) => text))
     )

@@ -1,14 +1,14 @@
 /** Each checker on a correct history, and on histories with one planted fault. */
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import type { LogEntry } from "../../src/server/types/logRecord.ts"
+import type { WalEntry } from "../../src/server/types/logRecord.ts"
 import type { Codec, MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { Checkers } from "../../src/testing/invariants/checkers.ts"
-import { callKey } from "../../src/testing/invariants/checkResults.ts"
+import { toCallKey } from "../../src/testing/invariants/checkResults.ts"
 import type { SimCall } from "../../src/testing/invariants/simCall.ts"
 import { Adversary } from "../../src/testing/simulator/replica/byzantine.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import {
   methodId,
   type PeerMessage,
@@ -38,7 +38,7 @@ const SUMMING: ProtocolSpec = {
   ...SPEC,
   stateful: {
     lanes: { slots: { window: 8 } },
-    application: {
+    stateMachine: {
       command: codec,
       initial: () => ({ sum: 0 }),
       apply: (state, command) => ({ value: (state.sum += command.value) })
@@ -46,8 +46,8 @@ const SUMMING: ProtocolSpec = {
   }
 }
 
-const SESSION = sessionKey(1000, new Uint8Array(16))
-const CALL = callKey(SESSION, 1)
+const SESSION = makeSessionKey(1000, new Uint8Array(16))
+const CALL = toCallKey(SESSION, 1)
 const bytes = (value: number): Uint8Array => Uint8Array.of(value)
 
 const envelope = (value: number, round = 0, sequence = 1): PhaseMessage => ({
@@ -60,7 +60,7 @@ const envelope = (value: number, round = 0, sequence = 1): PhaseMessage => ({
   ackedBelow: 1,
   body: bytes(value)
 })
-const final = (value: number): LogEntry => ({
+const final = (value: number): WalEntry => ({
   kind: "final",
   session: SESSION,
   index: 1,
@@ -72,7 +72,7 @@ const reply = (value: number): Reply => ({
   index: 1,
   body: bytes(value)
 })
-const decided = (index: number, value: number, call = index): LogEntry => ({
+const decided = (index: number, value: number, call = index): WalEntry => ({
   kind: "decided",
   protocol: methodId("test.Sum"),
   lane: "slots",
@@ -86,7 +86,7 @@ const newCall = (number = 1): SimCall => ({
   method,
   consistent: true,
   key: undefined,
-  demanded: true,
+  mustComplete: true,
   result: undefined,
   calledMs: 0,
   endedMs: 0
@@ -99,11 +99,11 @@ const check = (
   quorums = false,
   totality = true
 ) => {
-  const promises = { totality, quorums }
+  const guarantees = { totality, quorums }
   const group = { members: 3, model: "crash", correct: [1, 2] } as const
   const checkers = new Checkers({
     spec,
-    promises,
+    guarantees,
     ...group,
     durable: true,
     windowCalls: 4,
@@ -111,23 +111,23 @@ const check = (
   })
   const call = newCall()
   checkers.calls.push(call)
-  checkers.sentCall(call, CALL)
+  checkers.onCallSent(call, CALL)
   history(checkers, call)
   checkers.conclude()
   return checkers.failure
 }
-const log = (checkers: Checkers, node: number, ...entries: ReadonlyArray<LogEntry>): void =>
-  checkers.durable(node, { entries })
+const log = (checkers: Checkers, node: number, ...entries: ReadonlyArray<WalEntry>): void =>
+  checkers.onDurable(node, { entries })
 const answered = (checkers: Checkers, call: SimCall, value: number): void =>
-  checkers.ended(call, { ok: true, answer: bytes(value) })
+  checkers.onCallEnded(call, { ok: true, answer: bytes(value) })
 
 /** A correct run: both nodes send, both finish, the client accepts the answer. */
 const clean = (checkers: Checkers, call: SimCall): void => {
   for (const node of [1, 2]) {
     log(checkers, node, envelope(1))
-    checkers.sent(node, envelope(1))
+    checkers.onSent(node, envelope(1))
     log(checkers, node, final(1))
-    checkers.replied(node, reply(1))
+    checkers.onReplied(node, reply(1))
   }
   answered(checkers, call, 1)
 }
@@ -136,10 +136,10 @@ describe("the checkers", () => {
   it("accept a correct history, and anything from a Byzantine node", () => {
     expect(check(clean)).toBeUndefined()
     const withByzantine = (checkers: Checkers, call: SimCall): void => {
-      checkers.sent(3, envelope(5))
-      checkers.sent(3, envelope(6))
+      checkers.onSent(3, envelope(5))
+      checkers.onSent(3, envelope(6))
       log(checkers, 3, final(9), final(8))
-      checkers.replied(3, reply(7))
+      checkers.onReplied(3, reply(7))
       clean(checkers, call)
     }
     expect(check(withByzantine)).toBeUndefined()
@@ -147,13 +147,16 @@ describe("the checkers", () => {
 
   const planted: ReadonlyArray<readonly [string, (c: Checkers, call: SimCall) => void]> = [
     ["P4: node 1 logged two values", (c) => [log(c, 1, envelope(1)), log(c, 1, envelope(2))]],
-    ["P11: node 1 sent", (c) => c.sent(1, envelope(1))],
-    ["P4: node 1 sent", (c) => [log(c, 1, envelope(1)), c.sent(1, envelope(2))]],
-    ["P11: node 1 answered", (c) => c.replied(1, reply(1))],
-    ["P7: node 1 gave two different answers", (c) => [log(c, 1, final(1)), c.replied(1, reply(2))]],
+    ["P11: node 1 sent", (c) => c.onSent(1, envelope(1))],
+    ["P4: node 1 sent", (c) => [log(c, 1, envelope(1)), c.onSent(1, envelope(2))]],
+    ["P11: node 1 answered", (c) => c.onReplied(1, reply(1))],
+    [
+      "P7: node 1 gave two different answers",
+      (c) => [log(c, 1, final(1)), c.onReplied(1, reply(2))]
+    ],
     ["at most once: node 1 finished", (c) => [log(c, 1, final(1)), log(c, 1, final(1))]],
     ["node 1 numbers its message 1 as 2", (c) => log(c, 1, envelope(1, 0, 2))],
-    ["P5: message 1 of node 1", (c, call) => [log(c, 1, envelope(1)), (call.demanded = false)]],
+    ["P5: message 1 of node 1", (c, call) => [log(c, 1, envelope(1)), (call.mustComplete = false)]],
     ["with {value: 2}, node 1 with {value: 1}", (c) => [log(c, 1, final(1)), log(c, 2, final(2))]],
     [
       "totality: node 1 finished call 1 of",
@@ -166,12 +169,13 @@ describe("the checkers", () => {
       (c, call) => [log(c, 1, final(1)), answered(c, call, 2)]
     ],
     ["ended twice", (c, call) => [clean(c, call), answered(c, call, 1)]],
-    ["under two names", (c, call) => c.sentCall(call, callKey(SESSION, 2))],
-    ["two calls were sent as", (c) => c.sentCall(newCall(2), CALL)],
-    ["cannot be decoded", (c) => c.durable(1, undefined)],
+    ["under two names", (c, call) => c.onCallSent(call, toCallKey(SESSION, 2))],
+    ["two calls were sent as", (c) => c.onCallSent(newCall(2), CALL)],
+    ["cannot be decoded", (c) => c.onDurable(1, undefined)],
     [
       "call 1 failed: conflict",
-      (c, call) => c.ended(call, { ok: false, code: "conflict", needed: 2, got: 0, outcomes: [] })
+      (c, call) =>
+        c.onCallEnded(call, { ok: false, code: "conflict", needed: 2, got: 0, outcomes: [] })
     ]
   ]
   it.each(planted)("find: %s", (what, history) => {
@@ -183,7 +187,7 @@ describe("the checkers", () => {
     const outrun = (index: number) => (checkers: Checkers, call: SimCall) => {
       log(checkers, 1, final(1))
       answered(checkers, call, 1)
-      checkers.sentCall({ ...newCall(2), demanded: false }, callKey(SESSION, index))
+      checkers.onCallSent({ ...newCall(2), mustComplete: false }, toCallKey(SESSION, index))
     }
     expect(check(outrun(4))).toContain("totality")
     expect(check(outrun(5))).toBeUndefined()
@@ -191,9 +195,9 @@ describe("the checkers", () => {
 
   it("find a late message that never arrives, also in a protocol with timers", () => {
     const lost = (checkers: Checkers, call: SimCall): void => {
-      call.demanded = false
+      call.mustComplete = false
       log(checkers, 1, envelope(1))
-      checkers.callsEnded()
+      checkers.onCallsEnded()
     }
     const restless = { ...SPEC, stateful: { timers: {} } }
     expect(check(lost, restless)).toContain("P5: message 1 of node 1")
@@ -222,14 +226,14 @@ describe("the checker of quorums", () => {
 })
 
 describe("the checker of decisions", () => {
-  const both = (checkers: Checkers, ...entries: ReadonlyArray<LogEntry>): void => {
+  const both = (checkers: Checkers, ...entries: ReadonlyArray<WalEntry>): void => {
     for (const node of [1, 2]) log(checkers, node, ...entries)
   }
 
   it("accepts a correct history", () => {
     const failure = check((checkers, call) => {
       both(checkers, decided(1, 4))
-      checkers.replied(1, reply(4))
+      checkers.onReplied(1, reply(4))
       answered(checkers, call, 4)
     }, SUMMING)
     expect(failure).toBeUndefined()
@@ -243,23 +247,23 @@ describe("the checker of decisions", () => {
       (c, call) => {
         both(c, decided(1, 4))
         log(c, 1, decided(2, 5))
-        c.replied(1, reply(4))
+        c.onReplied(1, reply(4))
         answered(c, call, 4)
       }
     ],
     [
       "hole: no node decided slots/1",
       (c, call) => {
-        call.demanded = false
+        call.mustComplete = false
         both(c, decided(2, 5))
       }
     ],
-    ["P11: node 1 answered", (c) => c.replied(1, reply(4))],
+    ["P11: node 1 answered", (c) => c.onReplied(1, reply(4))],
     [
       "got {value: 5}, a sequential run gives {value: 4}",
       (c, call) => {
         both(c, decided(1, 4))
-        c.replied(1, reply(5))
+        c.onReplied(1, reply(5))
         answered(c, call, 5)
       }
     ],
@@ -268,7 +272,7 @@ describe("the checker of decisions", () => {
       "sequential: call 1",
       (c, call) => {
         both(c, decided(1, 4), decided(2, 4, 1))
-        c.replied(1, reply(8))
+        c.onReplied(1, reply(8))
         answered(c, call, 8)
       }
     ],
@@ -280,13 +284,13 @@ describe("the checker of decisions", () => {
 
   it("accepts a hole unless the protocol promises totality, or a command behind it ran", () => {
     const behindHole = (checkers: Checkers, call: SimCall): void => {
-      call.demanded = false
+      call.mustComplete = false
       both(checkers, decided(2, 4, 1))
     }
     expect(check(behindHole, SUMMING, false, false)).toBeUndefined()
     const ran = (checkers: Checkers, call: SimCall): void => {
       behindHole(checkers, call)
-      checkers.replied(1, reply(4))
+      checkers.onReplied(1, reply(4))
     }
     expect(check(ran, SUMMING, false, false)).toContain("hole: call 1")
   })
@@ -299,15 +303,15 @@ describe("a Byzantine node", () => {
 
   it("sends nothing when it is silent", () => {
     const adversary = new Adversary(new Prng(1), "silent")
-    expect(adversary.toPeer(1, message(1))).toEqual([])
-    expect(adversary.toPeer(1, { kind: "retransmit", sequence: 1 })).toEqual([])
-    expect(adversary.toClient(reply(1))).toBeUndefined()
+    expect(adversary.mutatePeerMessage(1, message(1))).toEqual([])
+    expect(adversary.mutatePeerMessage(1, { kind: "retransmit", sequence: 1 })).toEqual([])
+    expect(adversary.mutateReply(reply(1))).toBeUndefined()
   })
 
   it("turns tentative replies into failures that are final", () => {
     const adversary = new Adversary(new Prng(1), "mixed")
     const replies = Array.from({ length: 200 }, () =>
-      adversary.toClient({ ...reply(1), tentative: true })
+      adversary.mutateReply({ ...reply(1), tentative: true })
     ).filter((sent) => sent !== undefined)
     expect(replies.filter(({ code }) => code !== undefined).length).toBeGreaterThan(2)
     for (const sent of replies) expect(() => encodeMessage(sent)).not.toThrow()
@@ -315,7 +319,7 @@ describe("a Byzantine node", () => {
 
   it("withholds at random per receiver, and changes nothing", () => {
     const adversary = new Adversary(new Prng(1), "withhold")
-    const sent = Array.from({ length: 100 }, (_, i) => adversary.toPeer(i, message(1)))
+    const sent = Array.from({ length: 100 }, (_, i) => adversary.mutatePeerMessage(i, message(1)))
     const count = sent.flat().length
     expect(count).toBeGreaterThan(20)
     expect(count).toBeLessThan(80)
@@ -324,20 +328,22 @@ describe("a Byzantine node", () => {
 
   it("splits: sends two camps different values, and repeats them", () => {
     const adversary = new Adversary(new Prng(1), "split")
-    adversary.saw(message(1))
-    adversary.saw(message(2))
+    adversary.observe(message(1))
+    adversary.observe(message(2))
     const sentFor = (): ReadonlyArray<number> =>
-      bodies([1, 2, 3, 4, 5, 6, 7, 8].flatMap((to) => adversary.toPeer(to, message(1))))
+      bodies([1, 2, 3, 4, 5, 6, 7, 8].flatMap((to) => adversary.mutatePeerMessage(to, message(1))))
     const first = sentFor()
     expect(new Set(first)).toEqual(new Set([1, 2]))
-    adversary.saw(message(3))
+    adversary.observe(message(3))
     expect(sentFor()).toEqual(first)
   })
 
   it("mixes only bodies that it has seen, in instances of the correct node", () => {
     const adversary = new Adversary(new Prng(1), "mixed")
-    for (const value of [1, 2, 3]) adversary.saw(message(value))
-    const sent = Array.from({ length: 200 }, () => adversary.toPeer(1, message(1))).flat()
+    for (const value of [1, 2, 3]) adversary.observe(message(value))
+    const sent = Array.from({ length: 200 }, () =>
+      adversary.mutatePeerMessage(1, message(1))
+    ).flat()
     expect(new Set(bodies(sent))).toEqual(new Set([1, 2, 3]))
     for (const one of sent) expect(one).toMatchObject({ kind: "phase", lane: SESSION, index: 1 })
   })
@@ -345,7 +351,7 @@ describe("a Byzantine node", () => {
   it("miscounts also in control messages, and does not change bodies", () => {
     const adversary = new Adversary(new Prng(1), "miscount")
     const sentFor = (message: PeerMessage): ReadonlyArray<PeerMessage> =>
-      Array.from({ length: 100 }, () => adversary.toPeer(1, message)).flat()
+      Array.from({ length: 100 }, () => adversary.mutatePeerMessage(1, message)).flat()
     const messages = sentFor(message(1))
     expect(new Set(bodies(messages))).toEqual(new Set([1]))
     expect(new Set(messages.map((one) => (one as PhaseMessage).sequence)).size).toBeGreaterThan(2)

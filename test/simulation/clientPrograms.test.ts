@@ -9,7 +9,7 @@ import { read, write } from "../../examples/register/register.ts"
 type Check = Parameters<typeof Simulation.check<Register, never, Register>>
 const check = (clients: NonNullable<Check[1]["clients"]>, options: Partial<Check[1]> = {}) =>
   Simulation.check(RegisterNode, { nodes: 3, runs: 1, ...options, clients }, (run) =>
-    run.nothingOpen()
+    run.noPendingCalls()
   )
 const failureOf = (clients: NonNullable<Check[1]["clients"]>) =>
   Effect.map(Effect.flip(check(clients, { faults: "none" })), ({ message }) => message)

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { choicesOf, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, simulate } from "../../src/testing/index.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 
 const HOUR_MS = 3_600_000
@@ -15,7 +15,7 @@ it.each(["pbft", "hetpaxos"])(
     const answeredMs: Array<number> = []
     const { failure } = simulate({
       ...run,
-      choices: choicesOf(run.spec, calls),
+      choices: encodeCalls(run.spec, calls),
       seed: 1,
       faults: "none",
       crash: false,

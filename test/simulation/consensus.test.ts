@@ -1,19 +1,26 @@
 /** Each protocol of `quorate/consensus` replicates the same application. */
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import type { Application } from "quorate"
-import { hetpaxos, hetpaxosClient, paxos, paxosClient, pbft, pbftClient } from "quorate/consensus"
+import type { StateMachine } from "quorate"
+import {
+  hetpaxos,
+  makeHetPaxosClient,
+  makePaxosClient,
+  makePbftClient,
+  paxos,
+  pbft
+} from "quorate/consensus"
 import { Simulation } from "quorate/testing"
 import { compareAndSet, get, put } from "../../apps/paxos/kv/commands.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import { AmountSchema, SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 
-const sum: Application.Application<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
+const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
   operation: AmountSchema,
   result: SumSchema,
   initial: () => ({ sum: 0 }),
-  wrong: ({ amount }) => (amount === 7 ? "7 is no amount" : undefined),
+  validate: ({ amount }) => (amount === 7 ? "7 is no amount" : undefined),
   apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
   read: ({ sum }) => ({ sum })
 }
@@ -39,22 +46,22 @@ interface Calls<E, R> {
 const answered = { runs: 3, mayLag: true } as const
 
 it.effect("Paxos, whose nodes may stop", () => {
-  const client = adding(paxosClient(sum))
+  const client = adding(makePaxosClient(sum))
   return Simulation.check(paxos(sum), { ...answered, nodes: 3, clients: [client, client] })
 })
 it.effect("PBFT, of whose nodes one may lie", () => {
-  const client = adding(pbftClient(sum))
+  const client = adding(makePbftClient(sum))
   const options = { ...answered, nodes: 4, byzantine: 1, clients: [client, client] }
   return Simulation.check(pbft(sum), options)
 })
 it.effect("Heterogeneous Paxos, whose clients trust different nodes", () => {
-  const client = adding(hetpaxosClient(sum))
+  const client = adding(makeHetPaxosClient(sum))
   const options = { ...answered, nodes: 4, byzantine: 1, clients: [client, client] }
   return Simulation.check(hetpaxos(sum), options)
 })
 
 it.effect("PBFT runs the key-value store of apps/paxos, too", () => {
-  const { submit, read } = pbftClient(store)
+  const { submit, read } = makePbftClient(store)
   const client = Effect.gen(function* () {
     yield* submit(put("k", "v"))
     const { outcome } = yield* submit(compareAndSet("k", "v", "w"))

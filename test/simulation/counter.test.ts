@@ -5,10 +5,10 @@ import { describe, expect, it } from "vitest"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import type { MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { choicesOf, type SimulateOptions, Simulation } from "../../src/testing/index.ts"
-import { forgetful } from "../support/amnesia.ts"
-import { seedsOf } from "../support/seeds.ts"
-import { firstFailure, quorumOneShort } from "./mutations.ts"
+import { encodeCalls, type SimulateOptions, Simulation } from "../../src/testing/index.ts"
+import { withAmnesia } from "../support/amnesia.ts"
+import { scaleSeeds } from "../support/seeds.ts"
+import { findFirstFailure, quorumOneShort } from "./mutations.ts"
 
 const { spec } = CounterNode
 const optionsOf = (spec: ProtocolSpec): Omit<SimulateOptions, "seed"> => ({
@@ -16,10 +16,10 @@ const optionsOf = (spec: ProtocolSpec): Omit<SimulateOptions, "seed"> => ({
   nodes: 3,
   byzantine: 0,
   model: "crash",
-  choices: choicesOf(spec, { add: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] }),
+  choices: encodeCalls(spec, { add: [{ amount: 1 }, { amount: 10 }, { amount: -3 }] }),
   faults: "all",
   crash: true,
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 })
 
 it.each([
@@ -27,12 +27,14 @@ it.each([
   [4, 4],
   [5, 4]
 ])("%i nodes agree, whoever leads", (nodes, seeds) => {
-  expect(firstFailure({ ...optionsOf(spec), nodes }, seedsOf(seeds))?.failure).toBeUndefined()
+  expect(
+    findFirstFailure({ ...optionsOf(spec), nodes }, scaleSeeds(seeds))?.failure
+  ).toBeUndefined()
 })
 
 it("every node counts as having answered, though the client asked the leader alone", async () => {
   const options = { nodes: 3, runs: 3, calls: { add: [{ amount: 1 }] }, faults: "none" } as const
-  const checked = Simulation.check(CounterNode, options, (run) => run.answered("add", 3))
+  const checked = Simulation.check(CounterNode, options, (run) => run.replied("add", 3))
   expect((await Effect.runPromise(checked)).runs).toBe(3)
 })
 
@@ -65,9 +67,9 @@ const CONFLICT = /agreement|sequential|two commands were decided|no answer/
 
 describe("finds a leader", () => {
   it("that a quorum one short has chosen", () => {
-    const promises = { totality: true, quorums: false }
-    const options = { ...optionsOf(spec), promises, decorate: quorumOneShort }
-    expect(firstFailure(options, 100)?.failure).toMatch(CONFLICT)
+    const guarantees = { totality: true, quorums: false }
+    const options = { ...optionsOf(spec), guarantees, decorate: quorumOneShort }
+    expect(findFirstFailure(options, 100)?.failure).toMatch(CONFLICT)
   })
 
   /** Leaders change all the time: each node in turn loses its connections to the others. */
@@ -94,7 +96,7 @@ describe("finds a leader", () => {
     ],
     [
       "of nodes that forget what they accepted",
-      forgetful(spec, (state) => state.accepted.clear()),
+      withAmnesia(spec, (state) => state.accepted.clear()),
       145
     ],
     [
@@ -103,12 +105,12 @@ describe("finds a leader", () => {
       44
     ]
   ])("%s", (_, broken, first) => {
-    const found = firstFailure({ ...optionsOf(broken), ...inTurns }, 200, first)
+    const found = findFirstFailure({ ...optionsOf(broken), ...inTurns }, 200, first)
     expect(found?.failure).toMatch(CONFLICT)
   })
 
   it("that changes all the time", () => {
-    const failed = firstFailure({ ...optionsOf(spec), ...inTurns }, seedsOf(2))
+    const failed = findFirstFailure({ ...optionsOf(spec), ...inTurns }, scaleSeeds(2))
     expect(failed?.failure).toBeUndefined()
   })
 })

@@ -2,13 +2,13 @@
 import { expect, it } from "vitest"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import type { Engine } from "../../src/server/engine.ts"
-import { choicesOf, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, simulate } from "../../src/testing/index.ts"
 import { Graph } from "../../tools/sim/dagProtocol.ts"
-import { json } from "../../tools/sim/sumProtocol.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { jsonCodec } from "../../tools/sim/sumProtocol.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 const toMember = ({ to, body }: { readonly to: number; readonly body: Uint8Array }) =>
-  json.encode({ ...json.decode(body), text: `for ${to}` })
+  jsonCodec.encode({ ...jsonCodec.decode(body), text: `for ${to}` })
 
 /** Names of the messages that each correct node has in the end, and of those by correct nodes. */
 const run = (seed: number) => {
@@ -20,11 +20,11 @@ const run = (seed: number) => {
     byzantine: 1,
     seed,
     faults: "all",
-    choices: choicesOf(Graph, { ask: [{}] }),
+    choices: encodeCalls(Graph, { ask: [{}] }),
     clients: 1,
     crash: true,
     attack: { toMember },
-    promises: { totality: false, quorums: false },
+    guarantees: { totality: false, quorums: false },
     // A disk may stall until after the last fault.
     scriptMs: 8_000,
     decorate: {
@@ -45,7 +45,7 @@ const run = (seed: number) => {
 it("every correct node gets all messages of correct nodes, after all that these name", () => {
   // Not in each run does somebody name a second value.
   let seconds = 0
-  for (let seed = 1; seed <= seedsOf(1) || (seconds === 0 && seed <= 10); seed++) {
+  for (let seed = 1; seed <= scaleSeeds(1) || (seconds === 0 && seed <= 10); seed++) {
     const marks = recordMarks(() => {
       const { failure, kept, needed } = run(seed)
       expect([seed, failure]).toEqual([seed, undefined])

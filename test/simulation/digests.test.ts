@@ -2,19 +2,19 @@
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
-import { clientOf } from "../../apps/pbft/client.ts"
+import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { recordMarks } from "../../src/base/coverageMark.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { PROTOCOLS } from "../../tools/sim/protocols.ts"
-import { stepping } from "./mutations.ts"
+import { wrapStep } from "./mutations.ts"
 
 const BYTES = 4096
 const CALLS = 20
 const protocol = pbft(store)
-const map = clientOf(store)
+const map = makeClient(store)
 const put = map.submit({
   operation: { case: "put", value: { key: "k", value: "v".repeat(BYTES) } }
 })
@@ -42,7 +42,7 @@ const replyBytes = (call: Effect.Effect<unknown, unknown, any>, more: Partial<Si
           context: protocol["~quorate/Protocol"].client(port) as Context.Context<never>
         })
       ],
-      promises: { totality: false, quorums: false },
+      guarantees: { totality: false, quorums: false },
       limits: { bodyBytesMax: LIMITS.bodyBytesMax, digestedBytesMin: LIMITS.digestedBytesMin },
       ...more
     })
@@ -75,20 +75,20 @@ describe("a client of PBFT gets a large answer", () => {
 })
 
 /** A node that sends digests even to a client that asks for the whole answer. */
-const neverWhole = stepping((step) => (input) => {
+const neverWhole = wrapStep((step) => (input) => {
   if (input.kind !== "request") return step(input)
   return step({ ...input, request: { ...input.request, designated: 1 } })
 })
 
 it("the simulator finds nodes that send no whole answers when asked", () => {
-  const { spec, model, nodes, promises, calls } = PROTOCOLS["reliable-broadcast"]!
-  const choices = choicesOf(spec, calls)
+  const { spec, model, nodes, guarantees, calls } = PROTOCOLS["reliable-broadcast"]!
+  const choices = encodeCalls(spec, calls)
   const run = (seed: number, engine?: typeof neverWhole) =>
     simulate({
       spec,
       model,
       nodes,
-      promises,
+      guarantees,
       choices,
       seed,
       decorate: engine === undefined ? {} : { engine },

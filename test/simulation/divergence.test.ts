@@ -1,13 +1,20 @@
 /** Replicas with different versions or different states, under each consensus protocol. */
 import * as Effect from "effect/Effect"
-import type { CallFailed, NodeId, Protocol } from "quorate"
-import { hetpaxos, hetpaxosClient, paxos, paxosClient, pbft, pbftClient } from "quorate/consensus"
-import { choicesOf, programsOf, type SimulateOptions, simulate } from "quorate/testing"
+import type { CallError, NodeId, Protocol } from "quorate"
+import {
+  hetpaxos,
+  makeHetPaxosClient,
+  makePaxosClient,
+  makePbftClient,
+  paxos,
+  pbft
+} from "quorate/consensus"
+import { encodeCalls, type SimulateOptions, simulate, toPrograms } from "quorate/testing"
 import { describe, expect, it } from "vitest"
-import { DISPUTE_MS } from "../../apps/paxos/divergence.ts"
+import { DISPUTE_TIMEOUT_MS } from "../../apps/paxos/divergence.ts"
 import { newPayments, oldPayments, type Payments } from "../../tools/sim/payments.ts"
-import { RUNS, withSlots } from "../../tools/sim/protocols.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { RUNS, withWindow } from "../../tools/sim/protocols.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 type ProtocolOf = (application: Payments) => Protocol<any, never>
 type Client = Effect.Effect<unknown, unknown, any>
@@ -19,7 +26,7 @@ const run = (
   client: Client,
   more: Partial<SimulateOptions> = {}
 ) => {
-  const specOf = (version: Payments) => withSlots(protocolOf(version).spec, 8)
+  const specOf = (version: Payments) => withWindow(protocolOf(version).spec, 8)
   const isCrash = protocolOf === paxos
   const halts = new Map<NodeId, string>()
   const { failure } = simulate({
@@ -31,8 +38,8 @@ const run = (
     faults: "none",
     crash: false,
     choices: [],
-    programs: programsOf(protocolOf(newPayments), [client]),
-    promises: { totality: false, quorums: true },
+    programs: toPrograms(protocolOf(newPayments), [client]),
+    guarantees: { totality: false, quorums: true },
     limits: { bodyBytesMax: 1_048_576 },
     ...more,
     decorate: {
@@ -45,12 +52,12 @@ const run = (
 }
 
 const PROTOCOLS = [
-  { name: "Paxos", protocolOf: paxos, calls: paxosClient(newPayments), nodes: 3 },
-  { name: "PBFT", protocolOf: pbft, calls: pbftClient(newPayments), nodes: 4 },
+  { name: "Paxos", protocolOf: paxos, calls: makePaxosClient(newPayments), nodes: 3 },
+  { name: "PBFT", protocolOf: pbft, calls: makePbftClient(newPayments), nodes: 4 },
   {
     name: "Heterogeneous Paxos",
     protocolOf: hetpaxos,
-    calls: hetpaxosClient(newPayments),
+    calls: makeHetPaxosClient(newPayments),
     nodes: 4
   }
 ] as ReadonlyArray<{
@@ -58,7 +65,7 @@ const PROTOCOLS = [
   readonly protocolOf: ProtocolOf
   readonly calls: Record<
     "submit" | "read",
-    (payment: { amount?: number; tip?: number }) => Effect.Effect<{ sum: number }, CallFailed, any>
+    (payment: { amount?: number; tip?: number }) => Effect.Effect<{ sum: number }, CallError, any>
   >
   readonly nodes: number
 }>
@@ -95,9 +102,9 @@ describe.each(PROTOCOLS)("$name", ({ protocolOf, calls, nodes }) => {
 })
 
 describe("Paxos", () => {
-  const { submit } = paxosClient(newPayments)
+  const { submit } = makePaxosClient(newPayments)
   /** An idle leader reaches the first checkpoint within 8 seconds of virtual time. */
-  const outlastDispute = { scriptMs: 8_000 + DISPUTE_MS }
+  const outlastDispute = { scriptMs: 8_000 + DISPUTE_TIMEOUT_MS }
 
   it("halts every replica if no quorum agrees on a digest", () => {
     const { halts } = run(paxos, [1, 2, 3].map(deviant), Effect.void, outlastDispute)
@@ -170,8 +177,8 @@ describe("a simulated rolling upgrade", () => {
   it.each(["paxos", "pbft", "hetpaxos"])("never diverges under %s with all faults", (name) => {
     const { calls, ...group } = RUNS[`${name}-upgrade`]!
     const options = { byzantine: group.model === "crash" ? 0 : 1, ...group, crash: true }
-    const choices = choicesOf(group.spec, calls)
-    for (let seed = 1; seed <= seedsOf(2); seed++)
+    const choices = encodeCalls(group.spec, calls)
+    for (let seed = 1; seed <= scaleSeeds(2); seed++)
       expect(simulate({ ...options, choices, seed, faults: "all" }).failure).toBeUndefined()
   })
 })

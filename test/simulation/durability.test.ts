@@ -24,7 +24,7 @@ describe("a command that only one disk holds", () => {
       service,
       member: {},
       guard: (_, run) => run(),
-      started: () => {}
+      onStarted: () => {}
     })
     const observed = { results: 0, changes: 0 }
     const observe = () => ({

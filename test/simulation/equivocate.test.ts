@@ -5,7 +5,7 @@ import { Effect } from "effect"
 import { Attack, Simulation } from "quorate/testing"
 import { NormalCase } from "../../apps/pbft/normalCase.ts"
 import { Normal, OrderedSchema } from "../../gen/pbft/v1/normal_quorate.ts"
-import { acting } from "../support/withQuorum.ts"
+import { withQuorum } from "../support/withQuorum.ts"
 
 const attack = Attack.equivocate(Normal, {
   prePrepare: (m) => (m.amount === 7 ? { amount: 100 } : undefined),
@@ -19,7 +19,7 @@ const check = (protocol: typeof NormalCase) =>
       nodes: 4,
       byzantine: { nodes: [1], attack },
       // Nobody replaces the primary.
-      mayWait: true,
+      allowBlocking: true,
       mayLag: true,
       runs: 5,
       calls: { add: [{ amount: 1 }, { amount: 7 }] }
@@ -29,9 +29,9 @@ const check = (protocol: typeof NormalCase) =>
 
 it.effect("lies that later votes support break a quorum of f + 1, and none of 2f + 1", () =>
   Effect.gen(function* () {
-    const spec = acting(NormalCase.spec, ["prepare", "commit"], "oneCorrect")
-    const { why } = yield* Effect.flip(check({ ...NormalCase, spec }))
-    expect(why).toMatch(/agreement|two commands were decided/)
+    const spec = withQuorum(NormalCase.spec, ["prepare", "commit"], "oneCorrect")
+    const { reason } = yield* Effect.flip(check({ ...NormalCase, spec }))
+    expect(reason).toMatch(/agreement|two commands were decided/)
     yield* check(NormalCase)
   })
 )

@@ -3,8 +3,8 @@ import { describe, expect, it } from "vitest"
 import { CounterNode } from "../../examples/counter/counter.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import {
-  choicesOf,
   EventLog,
+  encodeCalls,
   type LoggedEvent,
   type SimulateOptions,
   simulate
@@ -20,8 +20,8 @@ const OPTIONS: SimulateOptions = {
   crash: false,
   clients: 1,
   callsPerClient: 1,
-  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }] }),
-  promises: { totality: true, quorums: true }
+  choices: encodeCalls(Bracha.spec, { broadcast: [{ text: "a" }] }),
+  guarantees: { totality: true, quorums: true }
 }
 const recorded = (options: SimulateOptions) => {
   const eventLog = new EventLog()
@@ -86,8 +86,8 @@ describe("the event log of a simulated run", () => {
       seed: 1,
       faults: "none",
       crash: false,
-      promises: { totality: true, quorums: true },
-      choices: choicesOf(CounterNode.spec, { add: [{ amount: 1 }] })
+      guarantees: { totality: true, quorums: true },
+      choices: encodeCalls(CounterNode.spec, { add: [{ amount: 1 }] })
     })
     const states = events.filter((event) => event.kind === "state")
     expect(new Set(states.map(({ at }) => at))).toEqual(new Set([1, 2, 3]))
@@ -110,8 +110,8 @@ describe("the event log of a simulated run", () => {
       seed: 8,
       faults: "all",
       crash: true,
-      promises: { totality: true, quorums: true },
-      choices: choicesOf(CounterNode.spec, { add: [{ amount: 1 }] })
+      guarantees: { totality: true, quorums: true },
+      choices: encodeCalls(CounterNode.spec, { add: [{ amount: 1 }] })
     })
     for (const kind of [
       "decided",
@@ -132,7 +132,7 @@ describe("an event log", () => {
   it("keeps the newest events, and counts the others", () => {
     const eventLog = new EventLog(3)
     const seen: Array<number> = []
-    const stop = eventLog.listen(({ atMs }) => seen.push(atMs))
+    const stop = eventLog.subscribe(({ atMs }) => seen.push(atMs))
     for (let atMs = 1; atMs <= 5; atMs++) eventLog.push({ atMs, at: 1, kind: "booted" })
     stop()
     eventLog.push({ atMs: 6, at: 1, kind: "booted" })

@@ -1,9 +1,9 @@
 /** The page on which people choose the order of messages, without a browser. */
 import { expect, it } from "@effect/vitest"
 import { Cause, Effect, Exit } from "effect"
-import { Exhaustive, operation, Simulation } from "quorate/testing"
+import { ModelChecker, operation, Simulation } from "quorate/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { write } from "../../examples/register/register.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
@@ -14,20 +14,20 @@ const textAt = (url: string) => Effect.promise(async () => (await fetch(url)).te
 const stepsOf = (url: string): number => Number(/~(\d+)$/.exec(url)![1])
 
 const explore = (port = 0) =>
-  Exhaustive.explore(
+  ModelChecker.explore(
     Bracha,
     {
       nodes: 4,
       byzantine: [4],
       calls: { broadcast: [{ text: "a" }, { text: "b" }] },
-      lyingClient: true,
-      seconds: 60,
+      byzantineClient: true,
+      cpuSecondsMax: 60,
       port
     },
     (group) =>
       group.replies("broadcast").length === 0
         ? { holds: true }
-        : { holds: false, why: "somebody has answered" }
+        : { holds: false, reason: "somebody has answered" }
   )
 
 it.live("an address means the same steps to a program that has not searched", () =>
@@ -45,10 +45,13 @@ it.live("an address means the same steps to a program that has not searched", ()
 it.live("the page shows what the program of a client has done", () =>
   Effect.gen(function* () {
     const clients = [operation("write", 1, write("a"))]
-    const url = yield* Exhaustive.explore(RegisterNode, { nodes: 3, clients }, ({ operations }) =>
-      operations.some(({ outcome }) => outcome.kind === "answered")
-        ? { holds: false, why: "it is written" }
-        : { holds: true }
+    const url = yield* ModelChecker.explore(
+      RegisterNode,
+      { nodes: 3, clients },
+      ({ operations }) =>
+        operations.some(({ outcome }) => outcome.kind === "answered")
+          ? { holds: false, reason: "it is written" }
+          : { holds: true }
     )
     const found = yield* Effect.promise(() => fetch(`${url}find`))
     const page = yield* Effect.promise(() => found.text())
@@ -70,11 +73,11 @@ const Hasty = ReliableBroadcast.protocol({
 it.live("a seed that failed opens where it breaks the property, without needless steps", () =>
   Effect.gen(function* () {
     const options = { nodes: 4, byzantine: 1, calls: { broadcast: [{ text: "a" }, { text: "b" }] } }
-    const agreed = (group: Pick<Exhaustive.Group<any>, "agreement">) =>
+    const agreed = (group: Pick<ModelChecker.GroupState<any>, "agreement">) =>
       group.agreement("broadcast", ({ text }: any) => text)
     const { seed, message } = yield* Effect.flip(Simulation.check(Hasty, options, agreed))
-    const url = yield* Exhaustive.replay(Hasty, { ...options, seed }, agreed)
-    expect(message).toContain(`Exhaustive.replay(${Hasty.spec.name}, { …, seed: ${seed} }, …)`)
+    const url = yield* ModelChecker.replay(Hasty, { ...options, seed }, agreed)
+    expect(message).toContain(`ModelChecker.replay(${Hasty.spec.name}, { …, seed: ${seed} }, …)`)
     expect(stepsOf(url)).toBeLessThan(10)
     expect(yield* textAt(url)).toContain("agreement: node")
   })
@@ -82,11 +85,11 @@ it.live("a seed that failed opens where it breaks the property, without needless
 
 it.live("a run of Multi-Paxos becomes an election and a put", () =>
   Effect.gen(function* () {
-    const options = { nodes: 3, seed: 1, calls: { submit: [requestOf(put("a", "1"))] } }
-    const url = yield* Exhaustive.replay(ReplicatedStore, options, (group) =>
+    const options = { nodes: 3, seed: 1, calls: { submit: [encodeCommand(put("a", "1"))] } }
+    const url = yield* ModelChecker.replay(ReplicatedStore, options, (group) =>
       new Set(group.replies("submit").map(({ from }) => from)).size < 2
         ? { holds: true }
-        : { holds: false, why: "two have answered" }
+        : { holds: false, reason: "two have answered" }
     )
     expect(stepsOf(url)).toBeLessThan(20)
     expect(yield* textAt(url)).toContain("two have answered")
@@ -96,7 +99,7 @@ it.live("a run of Multi-Paxos becomes an election and a put", () =>
 it.live("a property that throws is shown, and the page goes on", () =>
   Effect.gen(function* () {
     const calls = { broadcast: [{ text: "a" }] }
-    const url = yield* Exhaustive.explore(Bracha, { nodes: 3, calls }, () => {
+    const url = yield* ModelChecker.explore(Bracha, { nodes: 3, calls }, () => {
       throw new Error("no answer yet")
     })
     const get = Effect.promise(() => fetch(url))
@@ -112,7 +115,7 @@ it.live("a port that is taken is named, with a remedy", () =>
     const { port } = new URL(yield* explore())
     const exit = yield* Effect.exit(explore(Number(port)))
     expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toMatch(
-      `127.0.0.1:${port}; give Exhaustive.explore another port`
+      `127.0.0.1:${port}; give ModelChecker.explore another port`
     )
   })
 )
@@ -125,9 +128,9 @@ it.live("a violation at rest is shown with the last messages, which only count a
       ready: { agreed: ({ votes, reply }) => reply({ text: votes.value.text }) }
     })
     const calls = { broadcast: [{ text: "a" }] }
-    const url = yield* Exhaustive.explore(
+    const url = yield* ModelChecker.explore(
       WithoutJoining,
-      { nodes: 4, byzantine: [4], calls, reaches: () => [1, 2], seconds: 60 },
+      { nodes: 4, byzantine: [4], calls, recipients: () => [1, 2], cpuSecondsMax: 60 },
       undefined,
       (group) => group.totality("broadcast")
     )
@@ -143,7 +146,7 @@ it.live("a seed that failed opens with the property of its test", () =>
       ready: ({ wait }) => wait
     })
     const options = { nodes: 4, byzantine: [1], calls: { broadcast: [{ text: "a" }] }, seed: 1 }
-    const url = yield* Exhaustive.replay(Silent, options, (run) => [run.answered("broadcast", 3)])
+    const url = yield* ModelChecker.replay(Silent, options, (run) => [run.replied("broadcast", 3)])
     const page = yield* textAt(url)
     expect(page).toContain("The run ended so: ")
     // The node that lies has invented calls.

@@ -1,19 +1,19 @@
 /** The faults of a run: how they are planned, and what they do to networks and disks. */
 import { describe, expect, it } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { choicesOf, type SimulateOptions, shrink, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, type SimulateOptions, shrink, simulate } from "../../src/testing/index.ts"
 import { SimLinks } from "../../src/testing/simulator/network/simLinks.ts"
 import { SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
-import { trafficByKind, trafficSince } from "../../src/testing/simulator/network/traffic.ts"
+import { diffTraffic, sumTrafficByKind } from "../../src/testing/simulator/network/traffic.ts"
 import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
 import { planFaults } from "../../src/testing/simulator/run/faults.ts"
 import { drawFaulty } from "../../src/testing/simulator/run/randomGroup.ts"
 import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
-import { ignoresRetransmits, noting, numbered } from "./mutations.ts"
+import { encodeNumbered, ignoresRetransmits, makeRecordingPort } from "./mutations.ts"
 
 const broadcast = [{ text: "a" }, { text: "b" }, { text: "c" }]
 const RB: Omit<SimulateOptions, "seed"> = {
@@ -21,20 +21,20 @@ const RB: Omit<SimulateOptions, "seed"> = {
   nodes: 4,
   byzantine: 0,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, { broadcast }),
+  choices: encodeCalls(Bracha.spec, { broadcast }),
   faults: "all",
   crash: true,
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 }
 const [key, value] = ["k", "v"]
-const submit = [requestOf(put(key, value))]
+const submit = [encodeCommand(put(key, value))]
 const PAXOS: Omit<SimulateOptions, "seed"> = {
   ...RB,
   spec: ReplicatedStore.spec,
   nodes: 3,
   model: "crash",
 
-  choices: choicesOf(ReplicatedStore.spec, { submit })
+  choices: encodeCalls(ReplicatedStore.spec, { submit })
 }
 
 const runAll = (time: VirtualTime): void => {
@@ -56,7 +56,7 @@ describe("planned faults", () => {
     nodes: [1, 2, 3, 4, 5],
     clients: [100_000, 100_001],
     crashing: [1, 2, 3, 4, 5],
-    forgetting: [2],
+    losingDisk: [2],
     amnesia: true,
     restored: [],
     durable: true,
@@ -110,7 +110,7 @@ describe("planned faults", () => {
   })
 
   it("do not touch disks in a group without them, and crash only nodes that may crash", () => {
-    const options = { ...OPTIONS, durable: false, crashing: [], forgetting: [] }
+    const options = { ...OPTIONS, durable: false, crashing: [], losingDisk: [] }
     const kinds = Array.from({ length: 100 }, (_, i) => planFaults(new Prng(i), options))
       .flat()
       .map(({ kind }) => kind)
@@ -157,9 +157,9 @@ describe("a link that is muted in one direction", () => {
     const network = new SimNetwork(time, new Prng(1), TIMING)
     const events: { [end: number]: Array<string> } = { 1: [], 2: [] }
     network.join(1, 2)
-    for (const end of [1, 2]) network.attach(end, noting(end, events[end]!))
+    for (const end of [1, 2]) network.attach(end, makeRecordingPort(end, events[end]!))
     const send = (atMs: number, from: number, value: number): void =>
-      time.after(atMs, () => void network.send(from, 3 - from, numbered(value)))
+      time.after(atMs, () => void network.send(from, 3 - from, encodeNumbered(value)))
     time.after(100, () => network.mute(1, 2, 50))
     for (const [at, value] of [
       [90, 1],
@@ -177,10 +177,10 @@ describe("a link that is muted in one direction", () => {
       { from: 2, to: 1, kind: "bytes", messages: 1, bytes: 4 }
     ])
     const before = network.traffic()
-    network.send(1, 2, numbered(6), "phase")
-    const since = trafficSince(before, network.traffic())
+    network.send(1, 2, encodeNumbered(6), "phase")
+    const since = diffTraffic(before, network.traffic())
     expect(since).toEqual([{ from: 1, to: 2, kind: "phase", messages: 1, bytes: 4 }])
-    expect(trafficByKind(before, since)).toEqual({
+    expect(sumTrafficByKind(before, since)).toEqual({
       bytes: { messages: 5, bytes: 20 },
       phase: { messages: 1, bytes: 4 }
     })
@@ -192,7 +192,7 @@ describe.each(["envelopes", "links"] as const)("a link delay on the %s network",
     const time = new VirtualTime()
     const random = new Prng(1)
     const timing = { delayMsMax: 5, slowPerMille: 0, slowMsMax: 5, dialMsMax: 30, noticeMsMax: 60 }
-    const plan = { strength: "plaintext", bytesPerMs: 100_000, noise: false } as const
+    const plan = { security: "plaintext", bytesPerMs: 100_000, noise: false } as const
     const links = { time, random, timing, plan, limits: LIMITS, faultsUntilMs: 0 }
     const network =
       kind === "links"
@@ -200,21 +200,21 @@ describe.each(["envelopes", "links"] as const)("a link delay on the %s network",
         : new SimNetwork(time, random, timing)
     const events: { [end: number]: Array<string> } = { 1: [], 2: [] }
     network.join(1, 2)
-    for (const end of [1, 2]) network.attach(end, noting(end, events[end]!))
+    for (const end of [1, 2]) network.attach(end, makeRecordingPort(end, events[end]!))
     const runUntil = (atMs: number): void => {
       time.after(atMs - time.nowMs, () => {})
       while (time.nowMs < atMs) time.next()
     }
     runUntil(200)
     network.delay(1, 2, { delayMs: 600, untilMs: 1200 })
-    network.send(1, 2, numbered(1))
-    network.send(2, 1, numbered(2))
+    network.send(1, 2, encodeNumbered(1))
+    network.send(2, 1, encodeNumbered(2))
     runUntil(790)
     expect(events).toEqual({ 1: ["open 2", "2"], 2: ["open 1"] })
-    network.send(1, 2, numbered(3))
+    network.send(1, 2, encodeNumbered(3))
     runUntil(1190)
     expect(events[2]).toEqual(["open 1", "1"])
-    network.send(1, 2, numbered(4))
+    network.send(1, 2, encodeNumbered(4))
     runUntil(1220)
     expect(events[2]).toEqual(["open 1", "1", "3", "4"])
   })
@@ -233,7 +233,7 @@ describe("a disk that fails", () => {
       disk.mount().append("log", [Uint8Array.of(1, 2, 3)], (failure) => answers.push(failure))
       runAll(time)
       expect(answers).toEqual(["no space left on device"])
-      expect(disk.refused).toBe(true)
+      expect(disk.hasFailedWrite).toBe(true)
       disk.crash()
       const after = disk.mount()
       if (after.list().length > 0) kept.add(after.read("log").length)

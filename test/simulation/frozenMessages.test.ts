@@ -1,10 +1,10 @@
 import { describe, expect, it } from "vitest"
-import { frozen } from "../../src/server/handlers/wrapHandlers.ts"
-import { bracha, bytesOf, protocolOf } from "../support/engines.ts"
+import { withMutationCheck } from "../../src/server/handlers/wrapHandlers.ts"
+import { bracha, latin1Bytes, makeProtocol } from "../support/engines.ts"
 
 it("a handler that writes into a message throws in the simulator, whatever the depth", () => {
-  const { decode } = frozen(bracha).methods[0]!.input
-  const message = decode(bytesOf('{"text":"a","deep":{"list":[{"n":1}]}}')) as {
+  const { decode } = withMutationCheck(bracha).methods[0]!.input
+  const message = decode(latin1Bytes('{"text":"a","deep":{"list":[{"n":1}]}}')) as {
     text: string
     deep: { list: Array<{ n: number }> }
   }
@@ -15,8 +15,8 @@ it("a handler that writes into a message throws in the simulator, whatever the d
 })
 
 it("bytes in a message stay as they are", () => {
-  const { decode } = frozen(bracha).methods[0]!.input
-  expect(decode(bytesOf('{"session":{"hex":"ab"}}'))).toEqual({ session: bytesOf("ab") })
+  const { decode } = withMutationCheck(bracha).methods[0]!.input
+  expect(decode(latin1Bytes('{"session":{"hex":"ab"}}'))).toEqual({ session: latin1Bytes("ab") })
 })
 
 describe("a handler that writes into its state", () => {
@@ -31,8 +31,8 @@ describe("a handler that writes into its state", () => {
     call: "multiparty" | "rpc" = "multiparty"
   ): unknown => {
     const state = initial()
-    const spec = protocolOf("w", { call: [call, ({ state: it }) => write(it) as never] })
-    const { handler } = frozen(spec).methods[0]!
+    const spec = makeProtocol("w", { call: [call, ({ state: it }) => write(it) as never] })
+    const { handler } = withMutationCheck(spec).methods[0]!
     const result = (handler as (context: object) => unknown)({ state })
     // The state is unchanged.
     expect(state).toEqual(initial())

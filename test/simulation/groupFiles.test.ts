@@ -7,7 +7,7 @@ import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { GROUP_FILES } from "../../tools/sim/groupFiles.ts"
 import { runSeeds } from "../../tools/sim/seeds.ts"
 import { PATHS, readSource } from "../repository/sources.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 describe("the shipped group files", () => {
   it("all have an entry in tools/sim/groupFiles.ts", () => {
@@ -22,7 +22,7 @@ describe("the shipped group files", () => {
 
   it.each(Object.keys(GROUP_FILES))("%s passes simulated runs with all faults", async (group) => {
     const { failures, answered } = await runSeeds({
-      ...{ group, protocol: undefined, nodes: undefined, first: 2, count: seedsOf(2) },
+      ...{ group, protocol: undefined, nodes: undefined, first: 2, count: scaleSeeds(2) },
       ...{ faults: "all", network: "envelopes", drop: new Set() },
       ...{ shrink: false, trace: false, record: false }
     })
@@ -44,12 +44,12 @@ describe("the `group` option of Simulation", () => {
   }
   const calls = { broadcast: [{ text: "a" }] }
   const optionsOf = (options: Simulation.Options<any>) =>
-    Simulation.simulateOptionsOf(Bracha, { ...options, calls }, Context.empty())
+    Simulation.toSimulateOptions(Bracha, { ...options, calls }, Context.empty())
 
   it("runs the members, quorums and limits of a file that has remote addresses and no keys", () => {
     const options = optionsOf({ group, faults: "none" })
     expect(options).toMatchObject({ model: "byzantine", byzantine: 1, durable: false })
-    expect(options.links).toEqual({ strength: "encrypted" })
+    expect(options.links).toEqual({ security: "encrypted" })
     const run = simulate({ ...options, seed: 2 })
     expect(run.failure).toBeUndefined()
     expect(run.correct).toEqual(ids)
@@ -60,8 +60,8 @@ describe("the `group` option of Simulation", () => {
   it.effect("reads a file by its path", () =>
     Effect.gen(function* () {
       const group = "examples/reliable-broadcast/group.json"
-      const { decided } = yield* Simulation.check(Bracha, { group, calls, runs: 2 })
-      expect(decided).toBeGreaterThan(0)
+      const { completed } = yield* Simulation.check(Bracha, { group, calls, runs: 2 })
+      expect(completed).toBeGreaterThan(0)
     })
   )
 

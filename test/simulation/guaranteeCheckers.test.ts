@@ -4,35 +4,39 @@ import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
 import { DIRECTIVES } from "../../src/server/handlers/directives.ts"
-import { rulesOf } from "../../src/server/handlers/rules.ts"
+import { getRules } from "../../src/server/handlers/rules.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
-  choicesOf,
+  encodeCalls,
+  type ScriptContext,
   type SimulateOptions,
-  type SimulationParts,
   type SimulationRun,
   simulate
 } from "../../src/testing/index.ts"
-import { boundsOf, overfull, worstGroupOf } from "../../src/testing/invariants/checkBounds.ts"
-import { seenOnce } from "../../src/testing/invariants/checkHandlers.ts"
+import {
+  computeBounds,
+  findExceededBound,
+  toGroupShape
+} from "../../src/testing/invariants/checkBounds.ts"
+import { withDuplicateCheck } from "../../src/testing/invariants/checkHandlers.ts"
 import { OrderChecker } from "../../src/testing/invariants/checkOrder.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../src/wire/messages/message.ts"
-import { calmOf, PROTOCOLS } from "../../tools/sim/protocols.ts"
-import { protocolOf } from "../support/engines.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { makeFaultFreeRun, PROTOCOLS } from "../../tools/sim/protocols.ts"
+import { makeProtocol } from "../support/engines.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 describe("the checker of handlers (P1)", () => {
   const show = (contexts: ReadonlyArray<object>, step: unknown = []): ReadonlyArray<string> => {
     const failures: Array<string> = []
-    const spec: ProtocolSpec = protocolOf("p", {
+    const spec: ProtocolSpec = makeProtocol("p", {
       single: ["phase", () => step as never],
       count: ["phase", { lane: "slots", index: () => 1, agreed: () => step as never }]
     })
-    const [single, count] = seenOnce((what) => failures.push(what), spec, 1).methods
+    const [single, count] = withDuplicateCheck((what) => failures.push(what), spec, 1).methods
     for (const context of contexts) {
-      const [rule] = rulesOf(("votes" in context ? count! : single!).handler)
+      const [rule] = getRules(("votes" in context ? count! : single!).handler)
       rule!.run(context)
     }
     return failures
@@ -62,7 +66,7 @@ describe("the checker of order (P6)", () => {
   const message = (sequence: number, to?: ReadonlyArray<number>): PhaseMessage => ({
     kind: "phase",
     sequence,
-    lane: sessionKey(1000, new Uint8Array(16)),
+    lane: makeSessionKey(1000, new Uint8Array(16)),
     index: 1,
     method: 1,
     round: 0,
@@ -73,20 +77,20 @@ describe("the checker of order (P6)", () => {
   const sent = [message(1), message(2), message(3, [3]), message(4)]
   const orderOf = (
     failures: Array<string>,
-    outdated: (author: number, message: PhaseMessage) => boolean = () => false
+    isSuperseded: (author: number, message: PhaseMessage) => boolean = () => false
   ): OrderChecker =>
     new OrderChecker({
       fail: (what) => failures.push(what),
-      messages: { sentBy: () => sent, outdated, mayOmit: () => false },
+      messages: { getSent: () => sent, isSuperseded, canOmit: () => false },
       options: {}
     })
   const failureOf = (...received: ReadonlyArray<number | "rewind 1" | "rewind 2">): string => {
     const failures: Array<string> = []
     const order = orderOf(failures)
-    order.linkUp(1, 2)
+    order.onLinkUp(1, 2)
     for (const one of received) {
-      if (typeof one === "number") order.received(1, 2, sent[one - 1]!)
-      else order.received(1, 2, { kind: "rewind", sequence: Number(one.slice(-1)) })
+      if (typeof one === "number") order.onReceived(1, 2, sent[one - 1]!)
+      else order.onReceived(1, 2, { kind: "rewind", sequence: Number(one.slice(-1)) })
     }
     return failures.join()
   }
@@ -101,9 +105,9 @@ describe("the checker of order (P6)", () => {
     const failuresOf = (outdated: number): ReadonlyArray<string> => {
       const failures: Array<string> = []
       const order = orderOf(failures, (_, envelope) => envelope.sequence === outdated)
-      order.linkUp(1, 2)
-      order.received(1, 2, { kind: "rewind", sequence: 1 })
-      order.received(1, 2, sent[1]!)
+      order.onLinkUp(1, 2)
+      order.onReceived(1, 2, { kind: "rewind", sequence: 1 })
+      order.onReceived(1, 2, sent[1]!)
       return failures
     }
     expect(failuresOf(1)).toEqual([])
@@ -113,10 +117,10 @@ describe("the checker of order (P6)", () => {
   it("accepts a gap for messages that the receiver has finished with", () => {
     const failures: Array<string> = []
     const order = orderOf(failures)
-    order.linkUp(1, 2)
-    order.received(2, 1, { kind: "progress", received: 2, finished: 1 })
-    order.received(1, 2, { kind: "rewind", sequence: 1 })
-    order.received(1, 2, sent[1]!)
+    order.onLinkUp(1, 2)
+    order.onReceived(2, 1, { kind: "progress", received: 2, finished: 1 })
+    order.onReceived(1, 2, { kind: "rewind", sequence: 1 })
+    order.onReceived(1, 2, sent[1]!)
     expect(failures).toEqual([])
   })
 
@@ -129,12 +133,14 @@ describe("the checker of order (P6)", () => {
 })
 
 it("the checker of bounds (P8) names a table that is too large or missing", () => {
-  const bounds = boundsOf({ ...LIMITS, runsMax: 2 }, worstGroupOf(Bracha.spec, 4))
+  const bounds = computeBounds({ ...LIMITS, handlerRunsMax: 2 }, toGroupShape(Bracha.spec, 4))
   const empty = Object.fromEntries(Object.keys(bounds).map((table) => [table, 0]))
-  expect(overfull(empty, bounds)).toBeUndefined()
-  expect(overfull({ ...empty, effects: 3 }, bounds)).toBe("table effects holds 3, its limit is 2")
-  expect(overfull({ ...empty, sessions: 5000 }, bounds)).toContain("sessions holds 5000")
-  expect(overfull({}, bounds)).toContain("is missing")
+  expect(findExceededBound(empty, bounds)).toBeUndefined()
+  expect(findExceededBound({ ...empty, effects: 3 }, bounds)).toBe(
+    "table effects holds 3, its limit is 2"
+  )
+  expect(findExceededBound({ ...empty, sessions: 5000 }, bounds)).toContain("sessions holds 5000")
+  expect(findExceededBound({}, bounds)).toContain("is missing")
 })
 
 describe("P12: a handler that throws", () => {
@@ -151,11 +157,11 @@ describe("P12: a handler that throws", () => {
     nodes: 4,
     byzantine: 0,
     model: "byzantine",
-    choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }] }),
+    choices: encodeCalls(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }] }),
     faults: "all",
     crash: true,
-    promises: { totality: true, quorums: true },
-    mayPoison: true
+    guarantees: { totality: true, quorums: true },
+    allowHandlerThrows: true
   }
 
   it("at one node fails no call, because three others answer it", () => {
@@ -163,7 +169,7 @@ describe("P12: a handler that throws", () => {
       spec: (spec: ProtocolSpec, node: number) =>
         node === 2 ? broken(spec, (text) => text === "b") : spec
     }
-    for (let seed = 1; seed <= seedsOf(8); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(8); seed++) {
       // With a node that lost its disk, two nodes would be faulty.
       const run = simulate({ ...options, leader: 0, crash: seed % 2 === 0, seed, decorate })
       if (run.correct.length < 4) continue
@@ -189,7 +195,7 @@ describe("P12: a handler that throws", () => {
 describe.each(Object.keys(PROTOCOLS))("P14 in %s: if one member is stuck", (name) => {
   const slowest = (run: SimulationRun): number =>
     Math.max(...run.checkers.calls.map(({ calledMs, endedMs }) => endedMs - calledMs))
-  const stuck: ReadonlyArray<readonly [string, (parts: SimulationParts) => void]> = [
+  const stuck: ReadonlyArray<readonly [string, (parts: ScriptContext) => void]> = [
     ["its disk stalls", ({ nodes }) => nodes[1]!.stallDisk(8000)],
     ["its process has ended", ({ nodes }) => nodes[1]!.crash()],
     [
@@ -200,8 +206,8 @@ describe.each(Object.keys(PROTOCOLS))("P14 in %s: if one member is stuck", (name
     ]
   ]
   it.each(stuck)("the others are not delayed: %s", (_, happens) => {
-    for (let seed = 1; seed <= seedsOf(2); seed++) {
-      const options = { ...calmOf(name, seed), clients: 3, callsPerClient: 6 }
+    for (let seed = 1; seed <= scaleSeeds(2); seed++) {
+      const options = { ...makeFaultFreeRun(name, seed), clients: 3, callsPerClient: 6 }
       const well = simulate(options)
       const run = simulate({
         ...options,

@@ -4,7 +4,7 @@ import { Effect, Random } from "effect"
 import { linearizable, Models, operation, Simulation } from "quorate/testing"
 import { Register } from "../../examples/register/gen/register/v1/register_quorate.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 const hedged = { hedgeMs: 30 }
 const newest = Effect.gen(function* () {
@@ -27,7 +27,7 @@ it.effect("a read returns the latest write, whatever fails", () => {
     Effect.forEach([1, 2, 3, 4], (i) => operation("write", `${name}${i}`, write(`${name}${i}`)))
   const reader = Effect.repeat(operation("read", null, read), { times: 7 })
   const clients = [writer("a"), writer("b"), reader, reader]
-  return Simulation.check(RegisterNode, { nodes: 5, runs: seedsOf(2), clients }, (run) =>
+  return Simulation.check(RegisterNode, { nodes: 5, runs: scaleSeeds(2), clients }, (run) =>
     linearizable(run.operations, Models.register(""))
   )
 })

@@ -1,18 +1,18 @@
 /** Runs the protocols across slots 2^31 and 2^32. */
 import { describe, expect, it } from "vitest"
 import { store } from "../../apps/paxos/kv/store.ts"
-import { Paxos, partsOf } from "../../apps/paxos/protocol.ts"
+import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
 import type { Codec } from "../../src/server/types/protocol.ts"
-import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/index.ts"
 import { drawSkipped } from "../../src/testing/simulator/run/highIndexes.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { PaxosGroup } from "../support/paxosGroup.ts"
-import { firstFailure } from "./mutations.ts"
+import { findFirstFailure } from "./mutations.ts"
 
 /** Returns the options of the first seed that starts just below the boundary. */
 const startingBelow = (boundary: number, protocol: string): SimulateOptions => {
   const { calls, programs: _, ...run } = RUNS[protocol]!
-  const choices = choicesOf(run.spec, calls)
+  const choices = encodeCalls(run.spec, calls)
   const faults = { faults: "all", crash: true, byzantine: 0, callsPerClient: 6 } as const
   for (let seed = 1; ; seed++) {
     const options = { ...run, ...faults, choices, seed, highIndexes: true }
@@ -48,22 +48,22 @@ describe("simulation with highIndexes", () => {
       }
     }
     const spec = { ...options.spec, stateful: { ...stateful, record } }
-    expect(firstFailure({ ...options, spec }, 20, 1)?.failure).toMatch(/invalid uint32/)
+    expect(findFirstFailure({ ...options, spec }, 20, 1)?.failure).toMatch(/invalid uint32/)
   })
 })
 
 describe("Paxos", () => {
   it("commits puts across slot 2^32, and again after every node restarts", () => {
-    const { declarations, handlers } = partsOf(store)
-    const booted: typeof declarations.booted = (context) => {
+    const { declarations, handlers } = makePaxosParts(store)
+    const onStart: typeof declarations.onStart = (context) => {
       const { lanes, install, snapshot, wait } = context
       const state = { index: 2 ** 32 - 8, bytes: snapshot().bytes }
       return [
         lanes.slots.applied === 0 ? install(state) : wait,
-        declarations.booted(context)
+        declarations.onStart(context)
       ].flat()
     }
-    const group = new PaxosGroup(3, Paxos.protocol({ ...declarations, booted }, handlers).spec)
+    const group = new PaxosGroup(3, Paxos.protocol({ ...declarations, onStart }, handlers).spec)
     const answered = () =>
       new Set(group.replies.flatMap(({ reply }) => (reply.code ? [] : [reply.index]))).size
     group.later(1_000)
@@ -87,7 +87,7 @@ describe("PBFT", () => {
     const options = startingBelow(2 ** 32, "pbft")
     const DOWN_MS = 4_000
     let nowMs = () => 0
-    const { failure, answered } = simulate({
+    const { failure, completed } = simulate({
       ...options,
       faults: "none",
       clients: 2,
@@ -104,6 +104,6 @@ describe("PBFT", () => {
       }
     })
     expect(failure).toBeUndefined()
-    expect(answered).toBe(4)
+    expect(completed).toBe(4)
   })
 })

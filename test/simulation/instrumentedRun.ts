@@ -1,26 +1,26 @@
 /** Simulated runs that count events of nodes, and the sizes of their sent logs. */
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import {
-  choicesOf,
-  type Decorate,
+  encodeCalls,
+  type ReplicaDecorator,
+  type ScriptContext,
   type SimulateOptions,
-  type SimulationParts,
   type SimulationRun,
   simulate
 } from "../../src/testing/index.ts"
-import type { SimNode } from "../../src/testing/simulator/replica/simNode.ts"
-import { overEngine } from "./mutations.ts"
+import type { SimReplica } from "../../src/testing/simulator/replica/simNode.ts"
+import { overrideEngine } from "./mutations.ts"
 
 const calm = {
   byzantine: 0,
   faults: "none",
   crash: false,
-  promises: { totality: true, quorums: true },
-  habits: { duplicates: 0, cancels: 0, shortDeadlines: 0, equivocates: false }
+  guarantees: { totality: true, quorums: true },
+  behavior: { duplicates: 0, cancels: 0, shortDeadlines: 0, equivocates: false }
 } as const
 const text = "a".repeat(150)
 export type Group = Omit<SimulateOptions, "seed" | "script">
@@ -30,18 +30,18 @@ export const BRACHA: Group = {
   spec: Bracha.spec,
   nodes: 4,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, { broadcast: [{ text }] })
+  choices: encodeCalls(Bracha.spec, { broadcast: [{ text }] })
 }
 export const PAXOS: Group = {
   ...calm,
   spec: ReplicatedStore.spec,
   nodes: 3,
   model: "crash",
-  choices: choicesOf(ReplicatedStore.spec, { submit: [requestOf(put("k", text))] })
+  choices: encodeCalls(ReplicatedStore.spec, { submit: [encodeCommand(put("k", text))] })
 }
 
 /** Limits with which sent logs of a few dozen messages are truncated. */
-export const TINY = {
+export const TINY_LIMITS = {
   bodyBytesMax: 8192,
   batchBytesMax: 16_384,
   batchBytesTarget: 1024,
@@ -63,7 +63,7 @@ interface Seen {
   wasLagging: boolean
 }
 
-export interface Watched {
+export interface WatchedRun {
   readonly run: SimulationRun
   /** Events by node. */
   readonly saw: ReadonlyMap<NodeId, Seen>
@@ -72,19 +72,19 @@ export interface Watched {
 }
 
 /** @param plant plants a bug in every node */
-export const watched = (
+export const runWatched = (
   options: Group & { readonly seed: number },
-  script: (parts: SimulationParts) => void,
+  script: (parts: ScriptContext) => void,
   plant: (engine: Engine) => void = () => {}
-): Watched => {
+): WatchedRun => {
   const saw = new Map<NodeId, Seen>()
   const sentBytes = new Map<NodeId, number>()
-  const engine: Decorate["engine"] = (engine, node) => {
+  const engine: ReplicaDecorator["engine"] = (engine, node) => {
     plant(engine)
     const none: Seen = { truncated: 0, lagging: 0, installed: 0, lost: 0, wasLagging: false }
     const seen = saw.get(node) ?? none
     saw.set(node, seen)
-    return overEngine(engine, {
+    return overrideEngine(engine, {
       step: (input) => {
         const outputs = engine.step(input)
         sentBytes.set(node, Math.max(engine.size().sentBytes!, sentBytes.get(node) ?? 0))
@@ -105,16 +105,20 @@ export const watched = (
 }
 
 /** Cuts a node off from all others for `ms` from now on. */
-export const apart = ({ world, nodes }: SimulationParts, node: NodeId, ms: number): void => {
+export const isolate = ({ world, nodes }: ScriptContext, node: NodeId, ms: number): void => {
   for (const other of nodes) if (other.node !== node) world.network.cut(node, other.node, ms)
 }
 
 /** The application's state in a checkpoint of the node. */
-export const stateOf = ({ core }: SimNode): Uint8Array | undefined =>
+export const getSnapshot = ({ core }: SimReplica): Uint8Array | undefined =>
   core!.engine.checkpoint().entries.flatMap((e) => (e.kind === "installed" ? [e.body] : []))[0]
 
 /** The average latency of calls that began in [fromMs, toMs). */
-export const latencyMs = ({ checkers }: SimulationRun, fromMs: number, toMs: number): number => {
+export const meanLatencyMs = (
+  { checkers }: SimulationRun,
+  fromMs: number,
+  toMs: number
+): number => {
   const calls = checkers.calls.filter((c) => c.calledMs >= fromMs && c.calledMs < toMs)
   const answered = calls.filter((call) => call.result?.ok === true)
   return answered.reduce((sum, call) => sum + call.endedMs - call.calledMs, 0) / answered.length

@@ -2,15 +2,15 @@
 import { Context, Effect } from "effect"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../src/base/prng.ts"
-import { lastOf } from "../../src/base/runToEnd.ts"
-import type { LogCore, LogListener } from "../../src/replica/wal/wal.ts"
-import { LogMemory } from "../../src/testing/invariants/checkWal.ts"
+import { runToEnd } from "../../src/base/runToEnd.ts"
+import type { Wal, WalListener } from "../../src/replica/wal/wal.ts"
+import { WalChecker } from "../../src/testing/invariants/checkWal.ts"
 import { type Endpoint, SimNetwork } from "../../src/testing/simulator/network/simNetwork.ts"
-import { runEffectIn } from "../../src/testing/simulator/replica/runEffect.ts"
+import { makeEffectRunner } from "../../src/testing/simulator/replica/runEffect.ts"
 import { SimDisk } from "../../src/testing/simulator/replica/simDisk.ts"
 import { EventHash } from "../../src/testing/simulator/time/eventHash.ts"
 import { VirtualTime } from "../../src/testing/simulator/time/virtualTime.ts"
-import { noting, numbered } from "./mutations.ts"
+import { encodeNumbered, makeRecordingPort } from "./mutations.ts"
 
 const runAll = (time: VirtualTime): void => {
   while (time.next());
@@ -100,9 +100,9 @@ const net = (seed: number): Net => {
     attach: (endpoint) => {
       const mine = events.get(endpoint) ?? []
       events.set(endpoint, mine)
-      network.attach(endpoint, noting(endpoint, mine))
+      network.attach(endpoint, makeRecordingPort(endpoint, mine))
     },
-    send: (from, to, value) => network.send(from, to, numbered(value + 1))
+    send: (from, to, value) => network.send(from, to, encodeNumbered(value + 1))
   }
 }
 
@@ -292,23 +292,23 @@ describe("the memory of a log", () => {
   const restarted = (found: ReadonlyArray<number>, checkpoint?: number) => {
     const durable: Array<number> = []
     const broken: Array<string> = []
-    const memory = new LogMemory({
-      durable: ([record]) => durable.push(record![0]!),
-      checkpoint: () => durable.push(0),
-      broken: (what) => broken.push(what)
+    const memory = new WalChecker({
+      onDurable: ([record]) => durable.push(record![0]!),
+      onCheckpoint: () => durable.push(0),
+      onViolation: (what) => broken.push(what)
     })
-    let listener: LogListener | undefined
+    let listener: WalListener | undefined
     const first = fakeLog([], (given) => (listener = given))
     const log = memory.wrap(first)
-    lastOf(log.replaying(() => {}))
-    log.listen({ durable: () => {}, failed: () => {} })
+    runToEnd(log.replaySteps(() => {}))
+    log.listen({ onDurable: () => {}, onFailure: () => {} })
     for (const value of [1, 2, 3, 4]) log.queue(Uint8Array.of(value))
     if (checkpoint !== undefined) log.checkpoint([Uint8Array.of(checkpoint)])
     first.durable = 2
-    listener!.durable()
+    listener!.onDurable()
     expect(durable).toEqual([1, 2])
     const replayed: Array<number> = []
-    lastOf(memory.wrap(fakeLog(found)).replaying((record) => replayed.push(record[0]!)))
+    runToEnd(memory.wrap(fakeLog(found)).replaySteps((record) => replayed.push(record[0]!)))
     expect(replayed).toEqual(found)
     return { durable, broken }
   }
@@ -341,11 +341,11 @@ describe("the memory of a log", () => {
   })
 })
 
-const fakeLog = (found: ReadonlyArray<number>, listen?: (listener: LogListener) => void) => {
+const fakeLog = (found: ReadonlyArray<number>, listen?: (listener: WalListener) => void) => {
   const log = {
     durable: 0,
     appended: 0,
-    *replaying(each: (record: Uint8Array) => void) {
+    *replaySteps(each: (record: Uint8Array) => void) {
       for (const value of found) each(Uint8Array.of(value))
     },
     queue: () => ++log.appended,
@@ -354,13 +354,13 @@ const fakeLog = (found: ReadonlyArray<number>, listen?: (listener: LogListener) 
       log.checkpointing = true
       for (const _ of parts);
     },
-    listen: (listener: LogListener) => listen?.(listener)
+    listen: (listener: WalListener) => listen?.(listener)
   }
-  return log as typeof log & LogCore
+  return log as typeof log & Wal
 }
 
 describe("entry handlers' Effects", () => {
-  const run = runEffectIn(Context.empty())
+  const run = makeEffectRunner(Context.empty())
 
   it("run synchronously, and may fail", () => {
     expect(run(Effect.succeed({ kind: "wait" }))).toEqual({ kind: "wait" })

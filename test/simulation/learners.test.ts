@@ -2,7 +2,13 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { QuorumRule } from "quorate"
-import { type Attack, choicesOf, type SimulateOptions, Simulation, simulate } from "quorate/testing"
+import {
+  type Attack,
+  encodeCalls,
+  type SimulateOptions,
+  Simulation,
+  simulate
+} from "quorate/testing"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
@@ -39,8 +45,8 @@ const redAndBlue = {
     { learners: ["blue"], while: all(4, 5) }
   ]
 }
-const failureOf = <E extends { readonly why: string }>(check: Effect.Effect<unknown, E>) =>
-  Effect.map(Effect.flip(check), ({ why }) => why)
+const failureOf = <E extends { readonly reason: string }>(check: Effect.Effect<unknown, E>) =>
+  Effect.map(Effect.flip(check), ({ reason }) => reason)
 
 it.effect("learners that may disagree do so in runs that pass", () =>
   Effect.gen(function* () {
@@ -48,7 +54,7 @@ it.effect("learners that may disagree do so in runs that pass", () =>
     yield* Simulation.check(Chosen, redAndBlue, (run) => {
       const texts = run.replies("broadcast").map(({ message }) => message.text)
       seen[run.learners.join()] = [run.byzantine, ...new Set(texts)]
-      return [run.agreement("broadcast", ({ text }) => text), run.answered("broadcast", 2)]
+      return [run.agreement("broadcast", ({ text }) => text), run.replied("broadcast", 2)]
     })
     expect(seen).toEqual({ red: [[3], "red"], blue: [[3], "blue"] })
   })
@@ -84,12 +90,12 @@ it("a learner that waits for ever fails a run, unless it may", () => {
     byzantineSpec: spec,
     attack: twoFaced,
     crash: false,
-    choices: choicesOf(spec, calls),
-    promises: { totality: false, quorums: false }
+    choices: encodeCalls(spec, calls),
+    guarantees: { totality: false, quorums: false }
   }
   expect(simulate(options).failure).toMatch(/no answer to call/)
-  const { failure, answered } = simulate({ ...options, mayWait: true })
-  expect([failure, answered]).toEqual([undefined, 1])
+  const { failure, completed } = simulate({ ...options, allowBlocking: true })
+  expect([failure, completed]).toEqual([undefined, 1])
 })
 
 const quorum = all(two(1, 2, 3), two(4, 5, 6))

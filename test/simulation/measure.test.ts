@@ -3,10 +3,10 @@ import { it } from "@effect/vitest"
 import { Effect } from "effect"
 import { expect } from "vitest"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../apps/paxos/protocol.ts"
 import { ATTACKS } from "../../apps/pbft/cli/attacks.ts"
-import { clientOf } from "../../apps/pbft/client.ts"
+import { makeClient } from "../../apps/pbft/client.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { readSites } from "../../bench/harness/sites.ts"
@@ -52,7 +52,7 @@ it.effect("calls may begin at fixed times", () =>
 
 const fromTokyo = Simulation.measure(
   ReplicatedStore,
-  Paxos.use((paxos) => paxos.submit(requestOf(put("key", "value")))),
+  Paxos.use((paxos) => paxos.submit(encodeCommand(put("key", "value")))),
   { nodes: 5, inflight: 1, costUs: { message: 4, frame: 80 }, sites: world, site: "Tokyo" }
 )
 
@@ -66,10 +66,10 @@ it.effect("a put takes as long as the network between the sites needs", () =>
   })
 )
 
-const ordered = (options: Partial<Simulation.MeasureOptions>, lookMs = 250) =>
+const ordered = (options: Partial<Simulation.MeasureOptions>, tickMs = 250) =>
   Simulation.measure(
-    pbft(store, { lookMs }),
-    clientOf(store).submit({ operation: { case: "put", value: { key: "key", value: "value" } } }),
+    pbft(store, { tickMs }),
+    makeClient(store).submit({ operation: { case: "put", value: { key: "key", value: "value" } } }),
     { ...group, inflight: 1, costUs: { message: 4 }, sites: world, seconds: 2, ...options }
   )
 
@@ -78,7 +78,7 @@ it.effect("a call takes as many messages on a slow network, and those by time co
     const near = { ...world, roundTripMs: world.roundTripMs.map((row) => row.map((ms) => ms / 10)) }
     const [fast, slow] = [yield* ordered({ sites: near }), yield* ordered({ site: "Tokyo" })]
     expect(slow.messagesPerOp / fast.messagesPerOp).toBeCloseTo(1, 0.7)
-    expect(slow.timedMessagesPerSec).toBeGreaterThan(slow.opsPerSec * 10)
+    expect(slow.controlMessagesPerSec).toBeGreaterThan(slow.opsPerSec * 10)
   })
 )
 
@@ -135,7 +135,7 @@ it.effect("a call that never ends counts as an error", () =>
 
 it.effect("PBFT keeps a correct primary if one client goes on after many", () =>
   Effect.gen(function* () {
-    const { submit } = clientOf(store)
+    const { submit } = makeClient(store)
     const one = submit({ operation: { case: "put", value: { key: "key", value: "value" } } })
     const many = Effect.replicateEffect(one, 32, { concurrency: "unbounded", discard: true })
     let calls = 0

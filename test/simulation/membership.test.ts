@@ -1,7 +1,7 @@
 /** Scripted membership changes of `quorate/replicated`, run on the deterministic simulator. */
 import { assert, describe, it } from "vitest"
-import { epochsOf } from "../../apps/paxos/members.ts"
-import { ask, nextGroup } from "../../apps/replicated/crash/identity.ts"
+import { mergeEpochs } from "../../apps/paxos/members.ts"
+import { broadcastStep, makeNextGroup } from "../../apps/replicated/crash/identity.ts"
 import { replicated } from "../../apps/replicated/index.ts"
 import { Cluster } from "../../apps/replicated/simulation/cluster.ts"
 import { withSimulatedGlobals } from "../../apps/replicated/simulation/globals.ts"
@@ -34,7 +34,7 @@ const simulate = async (
     service: CURRENT,
     member: { limits: { epochLingerMs } },
     guard: (_, run) => run(),
-    started: () => {}
+    onStarted: () => {}
   })
   const add = ({ running }: SimReplica) =>
     running!.process.run(() => running!.node["add"]!(undefined))
@@ -43,7 +43,7 @@ const simulate = async (
     await cluster.ready()
     await add(cluster.members[0]!)
     await script(cluster)
-    await cluster.settled()
+    await cluster.waitUntilSettled()
     for (const [i, replica] of cluster.members.entries())
       assert.strictEqual(await add(replica), i + 2)
   }
@@ -109,9 +109,9 @@ describe("a joining replica", () => {
       const [winner, rival] = cluster.spares
       const misled = cluster.members[2]!.address
       const control = network.controlPlane({ process: scheduler.driver, address: rival!.address })
-      const { group } = epochsOf(await ask([misled], { case: undefined }, control))[0]!
-      const next = nextGroup(group, [...group.nodes, { id: 4, address: rival!.address }], 2)
-      await ask([misled], { case: "announce", value: JSON.stringify(next) }, control)
+      const { group } = mergeEpochs(await broadcastStep([misled], { case: undefined }, control))[0]!
+      const next = makeNextGroup(group, [...group.nodes, { id: 4, address: rival!.address }], 2)
+      await broadcastStep([misled], { case: "announce", value: JSON.stringify(next) }, control)
       const heal = network.partition((from, to) => from === winner!.address && to === misled)
       await cluster.add(winner!)
       heal()
@@ -129,7 +129,7 @@ describe("a replica that restarts with its old data", () => {
         const replica = cluster.spares[0]!
         await cluster.add(replica)
         await cluster.remove(replica)
-        if (hasEnded) await cluster.settled()
+        if (hasEnded) await cluster.waitUntilSettled()
         const startMs = cluster.scheduler.nowMs
         await cluster.add(replica)
         assert.isBelow(cluster.scheduler.nowMs - startMs, LINGER_MS.long)

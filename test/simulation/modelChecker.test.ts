@@ -1,36 +1,36 @@
 /** Every order of messages in small groups. */
 import { expect, it, vi } from "@effect/vitest"
 import { Effect } from "effect"
-import { Exhaustive, linearizable, Models, operation, type Verdict } from "quorate/testing"
+import { linearizable, ModelChecker, Models, operation, type Verdict } from "quorate/testing"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { SimpleNode } from "../../examples/counter/simple.ts"
-import { oneText } from "../../examples/mistakes/singleValue.ts"
+import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
-import { newest, write } from "../../examples/register/register.ts"
+import { readNewest, write } from "../../examples/register/register.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
-import { hexOf } from "../../src/base/bytes.ts"
+import { toHex } from "../../src/base/bytes.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import type { MethodSpec } from "../../src/server/types/protocol.ts"
-import { Events } from "../../src/testing/model-checker/automaton.ts"
+import { EventTable } from "../../src/testing/model-checker/automaton.ts"
 import { Identities } from "../../src/testing/model-checker/identities.ts"
-import { Mementos } from "../../src/testing/model-checker/memento.ts"
-import { NumberedNode } from "../../src/testing/model-checker/replicaAutomaton.ts"
+import { MementoStore } from "../../src/testing/model-checker/memento.ts"
+import { ReplicaAutomaton } from "../../src/testing/model-checker/replicaAutomaton.ts"
 import { Search } from "../../src/testing/model-checker/search.ts"
-import { type Property, Situations } from "../../src/testing/model-checker/stateSpace.ts"
+import { type Property, StateSpace } from "../../src/testing/model-checker/stateSpace.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
 import {
-  PRIMARY_LIES,
+  BYZANTINE_PRIMARY,
   SMALL_GROUPS,
   TWO_LEARNERS,
-  TWO_PROPOSE
+  TWO_PROPOSERS
 } from "../../tools/sim/smallGroups.ts"
-import { changed } from "../support/mutateHandlers.ts"
+import { mutateContext } from "../support/mutateHandlers.ts"
 
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
 /** Time stands still. */
@@ -38,7 +38,7 @@ const STILL = { stepMs: 0, steps: 0 }
 
 it.effect("three nodes agree on a broadcast, and all or none deliver it, in every order", () =>
   Effect.gen(function* () {
-    const result = yield* Exhaustive.check(
+    const result = yield* ModelChecker.check(
       Bracha,
       { nodes: 3, calls: { broadcast: [{ text: "a" }] }, crashes: 1 },
       (group) => group.agreement("broadcast", ({ text }) => text),
@@ -64,9 +64,9 @@ const Hasty = ReliableBroadcast.protocol({
 
 it.effect("the shortest order is found in which a Byzantine node breaks agreement", () =>
   Effect.gen(function* () {
-    const options = { nodes: 4, byzantine: [4], calls, lyingClient: true }
+    const options = { nodes: 4, byzantine: [4], calls, byzantineClient: true }
     const found = yield* Effect.flip(
-      Exhaustive.check(Hasty, options, (group) => group.agreement("broadcast", (it) => it.text))
+      ModelChecker.check(Hasty, options, (group) => group.agreement("broadcast", (it) => it.text))
     )
     expect(found.schedule).toHaveLength(6)
     expect(found.message).toContain('node 4 → node 1: echo {text: "a"} (call 1)')
@@ -75,11 +75,11 @@ it.effect("the shortest order is found in which a Byzantine node breaks agreemen
 
 it.effect("Paxos decides twice if a node accepts below its promise", () =>
   Effect.gen(function* () {
-    const wrong = changed(DecreeNode, ["accept"], ({ state }) => ({
+    const wrong = mutateContext(DecreeNode, ["accept"], ({ state }) => ({
       state: { ...state, promised: 0 }
     }))
-    const options = { ...TWO_PROPOSE, seconds: 60 }
-    const found = yield* Effect.flip(Exhaustive.check(wrong, options, oneText))
+    const options = { ...TWO_PROPOSERS, cpuSecondsMax: 60 }
+    const found = yield* Effect.flip(ModelChecker.check(wrong, options, checkAgreement))
     expect(found.schedule).toHaveLength(11)
   })
 )
@@ -100,9 +100,9 @@ const Quick = ReliableBroadcast.protocol(
 it.effect("a search has the quorums that a group file names, and refuses wrong ones", () =>
   Effect.gen(function* () {
     const check = (needed: number) =>
-      Exhaustive.check(
+      ModelChecker.check(
         Quick,
-        { nodes: 3, calls, lyingClient: true, quorums: { fast: { needed, of: [1, 2, 3] } } },
+        { nodes: 3, calls, byzantineClient: true, quorums: { fast: { needed, of: [1, 2, 3] } } },
         (group) => group.agreement("broadcast", ({ text }) => text)
       )
     expect((yield* check(2)).isComplete).toBe(true)
@@ -113,41 +113,48 @@ it.effect("a search has the quorums that a group file names, and refuses wrong o
 
 it.effect("a search ends after its seconds, also where the clock stands still", () =>
   Effect.gen(function* () {
-    const options = { ...TWO_PROPOSE, crashes: 1, seconds: 0.1 }
-    const { isComplete, reached } = yield* Exhaustive.check(DecreeNode, options, oneText)
-    expect({ isComplete, reached }).toEqual({ isComplete: false, reached: ["seconds", "timers"] })
+    const options = { ...TWO_PROPOSERS, crashes: 1, cpuSecondsMax: 0.1 }
+    const { isComplete, boundsReached } = yield* ModelChecker.check(
+      DecreeNode,
+      options,
+      checkAgreement
+    )
+    expect({ isComplete, reached: boundsReached }).toEqual({
+      isComplete: false,
+      reached: ["seconds", "timers"]
+    })
   })
 )
 
 it.effect("a search names the nodes whose timers it did not allow to fire", () =>
   Effect.gen(function* () {
-    const options = { nodes: 3, calls: { propose: [{ text: "a" }] }, reaches: () => [2] }
+    const options = { nodes: 3, calls: { propose: [{ text: "a" }] }, recipients: () => [2] }
     const check = (timers: number) =>
-      Exhaustive.check(
+      ModelChecker.check(
         DecreeNode,
         { ...options, timers },
         () => ({ holds: true }),
         (group) =>
           group.replies("propose").length > 0
             ? { holds: true }
-            : { holds: false, why: "nobody answers" }
+            : { holds: false, reason: "nobody answers" }
       )
     const found = yield* Effect.flip(check(0))
     expect(found.why).toBe(
       "nobody answers\nnode 2: timers wait, and have fired as often as `timers` allows. If the " +
         "group needs them here, raise it."
     )
-    expect((yield* check(1)).reached).toEqual(["timers"])
+    expect((yield* check(1)).boundsReached).toEqual(["timers"])
   })
 )
 
 it.effect("a read that does not write back misses what the read before it has seen", () =>
   Effect.gen(function* () {
-    const value = Effect.map(newest, (found) => found.value)
+    const value = Effect.map(readNewest, (found) => found.value)
     const read = operation("read", null, value)
     const clients = [operation("write", "a", write("a")), Effect.andThen(read, read)]
     const found = yield* Effect.flip(
-      Exhaustive.check(RegisterNode, { nodes: 3, clients, seconds: 60 }, (group) =>
+      ModelChecker.check(RegisterNode, { nodes: 3, clients, cpuSecondsMax: 60 }, (group) =>
         linearizable(group.operations, Models.register(""))
       )
     )
@@ -157,14 +164,14 @@ it.effect("a read that does not write back misses what the read before it has se
 
 it.effect("learners that trust different nodes decide the same, in every order", () =>
   Effect.gen(function* () {
-    const result = yield* Exhaustive.check(
+    const result = yield* ModelChecker.check(
       hetpaxos(log),
       TWO_LEARNERS,
       () => ({ holds: true }),
       (group) =>
         group.replies("submit").length === 2
           ? { holds: true }
-          : { holds: false, why: "a node has no answer" }
+          : { holds: false, reason: "a node has no answer" }
     )
     expect(result.isComplete).toBe(true)
   })
@@ -173,15 +180,15 @@ it.effect("learners that trust different nodes decide the same, in every order",
 it.effect("a search sees the same if nodes also take in what they drop", () =>
   Effect.gen(function* () {
     const one = { nodes: 3, calls: { broadcast: [{ text: "a" }] }, crashes: 1 }
-    const limits = { seconds: 60, onProgress: () => {} }
+    const limits = { cpuSecondsMax: 60, onProgress: () => {} }
     const searches = Effect.all([
-      Exhaustive.check(Bracha, one, () => ({ holds: true })),
+      ModelChecker.check(Bracha, one, () => ({ holds: true })),
       // These nodes have more to do when a turn ends again.
-      Exhaustive.check(hetpaxos(log), TWO_LEARNERS, () => ({ holds: true })),
+      ModelChecker.check(hetpaxos(log), TWO_LEARNERS, () => ({ holds: true })),
       SMALL_GROUPS["pbft-view"]!.check(limits)
     ])
     const quick = yield* searches
-    const ignores = vi.spyOn(NumberedNode.prototype, "ignores").mockReturnValue(false)
+    const ignores = vi.spyOn(ReplicaAutomaton.prototype, "isIgnored").mockReturnValue(false)
     const thorough = yield* Effect.ensuring(
       searches,
       Effect.sync(() => ignores.mockRestore())
@@ -193,13 +200,13 @@ it.effect("a search sees the same if nodes also take in what they drop", () =>
 
 const isSilent =
   (method: string) =>
-  (group: Exhaustive.Group<any>): Verdict =>
-    group.replies(method).length === 0 ? { holds: true } : { holds: false, why: "an answer" }
+  (group: ModelChecker.GroupState<any>): Verdict =>
+    group.replies(method).length === 0 ? { holds: true } : { holds: false, reason: "an answer" }
 
 it.effect("answers of applications count", () =>
   Effect.gen(function* () {
     const options = { nodes: 3, calls: { add: [{ amount: 1 }] } }
-    const found = yield* Effect.flip(Exhaustive.check(SimpleNode, options, isSilent("add")))
+    const found = yield* Effect.flip(ModelChecker.check(SimpleNode, options, isSilent("add")))
     expect(found.why).toBe("an answer")
   })
 )
@@ -207,9 +214,9 @@ it.effect("answers of applications count", () =>
 it.effect("a timer fires when the clock of its node has reached its time", () =>
   Effect.gen(function* () {
     // Node 2 waits for 100 ms.
-    const options = { nodes: 3, calls: { propose: [{ text: "a" }] }, reaches: () => [2] }
+    const options = { nodes: 3, calls: { propose: [{ text: "a" }] }, recipients: () => [2] }
     const within = (steps: number) =>
-      Exhaustive.check(
+      ModelChecker.check(
         DecreeNode,
         { ...options, clock: { stepMs: 60, steps } },
         isSilent("propose")
@@ -221,27 +228,34 @@ it.effect("a timer fires when the clock of its node has reached its time", () =>
 )
 
 const requestOf = (entry: MethodSpec, identities: Identities, client: number, init: object) => {
-  const at = { session: identities.session(client, entry.call), index: 1, ackedBelow: 1 }
+  const at = { session: identities.getSession(client, entry.call), index: 1, ackedBelow: 1 }
   const about = { method: methodId(entry.fullName), body: entry.input.encode(init) }
-  const request = identities.prove(client, { kind: "request", deadlineMs: 0, ...at, ...about })
+  const request = identities.signRequest(client, {
+    kind: "request",
+    deadlineMs: 0,
+    ...at,
+    ...about
+  })
   return { kind: "request", request } as const
 }
 
 it("a Byzantine node shows no signature of a node that has not signed", () => {
   const { spec } = pbft(store)
-  const system = makeSystem([1, 2, 3, 4], "byzantine")
+  const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
   const identities = new Identities(spec, system.members)
   const entry = spec.methods.find(({ name }) => name === "submit")!
-  const [init] = PRIMARY_LIES.calls.submit
+  const [init] = BYZANTINE_PRIMARY.calls.submit
   const requests = [{ event: requestOf(entry, identities, 1, init!), to: [3, 4] }]
   // The others leave the first view, and node 2 leads the next one.
   const group = { spec, system, identities, requests, programs: [], byzantine: [2], crashes: 0 }
-  const situations = new Situations({ ...group, timers: () => 3, clock: STILL })
-  const { lies, first } = situations
-  lies.invent()
-  const signed = lies.all.filter(({ needs }) => needs.length > 0).map(({ event }) => event)
+  const situations = new StateSpace({ ...group, timers: () => 3, clock: STILL })
+  const { adversary, initial } = situations
+  adversary.generate()
+  const signed = adversary.all
+    .filter(({ dependencies }) => dependencies.length > 0)
+    .map(({ event }) => event)
   expect(signed.length).toBeGreaterThan(0)
-  const faults = situations.faults(first, 0)
+  const faults = situations.getFaultEvents(initial, 0)
   expect(faults.length).toBeGreaterThan(0)
   expect(faults.filter((event) => signed.includes(event))).toEqual([])
 })
@@ -282,42 +296,50 @@ it.each([
   ]
 ])("steps of the search lead to all outcomes that single events have: %s", (_, protocol, init) => {
   const { spec } = protocol as typeof Bracha
-  const system = makeSystem([1, 2, 3], init.byzantine.length > 0 ? "byzantine" : "crash")
+  const system = makeQuorumSystem([1, 2, 3], init.byzantine.length > 0 ? "byzantine" : "crash")
   const identities = new Identities(spec, system.members)
   const entry = spec.methods.find(({ call }) => call === "multiparty")!
   const requests = init.calls.map((text, i) => {
     return { event: requestOf(entry, identities, i + 1, { text }), to: [i + 1, 3] }
   })
   const same = { spec, system, identities, requests, programs: [], clock: STILL, ...init }
-  const outcomes = (look: (situations: Situations, property: Property) => void) => {
+  const outcomes = (look: (situations: StateSpace, property: Property) => void) => {
     const found = new Set<string>()
     const property: Property = (nodes) => {
-      found.add(nodes.map(({ finals }) => finals.map(({ body }) => hexOf(body))).join(" | "))
+      found.add(nodes.map(({ finals }) => finals.map(({ body }) => toHex(body))).join(" | "))
       return undefined
     }
-    look(new Situations({ ...same, timers: () => 0 }), property)
+    look(new StateSpace({ ...same, timers: () => 0 }), property)
     return [...found].sort()
   }
   const quick = outcomes((situations, property) => {
-    const search = new Search(situations, { statesMax: 1e6, property, atRest: () => undefined })
+    const search = new Search(situations, {
+      statesMax: 1e6,
+      property,
+      atQuiescence: () => undefined
+    })
     for (const _ of search.run());
-    expect(search).toMatchObject({ found: undefined, isComplete: true })
+    expect(search).toMatchObject({ counterexample: undefined, isComplete: true })
   })
   expect(quick.length).toBeGreaterThan(1)
   expect(outcomes(tryAll)).toEqual(quick)
 })
 
 /** Each event is a step. */
-const tryAll = (situations: Situations, property: Property): void => {
-  const { parts, first, lies, restart } = situations
-  lies.invent()
+const tryAll = (situations: StateSpace, property: Property): void => {
+  const { automata, initial, adversary, restart } = situations
+  adversary.generate()
   do {
-    const rows = new Map([[`${first}`, first]])
+    const rows = new Map([[`${initial}`, initial]])
     for (const row of rows.values()) {
-      situations.wrongIn(row, "", property)
-      for (const [part, automaton] of parts.entries()) {
+      situations.findViolation(row, "", property)
+      for (const [part, automaton] of automata.entries()) {
         const { timers } = automaton.states[row[part]!]!
-        const events = [situations.expected(row, part), situations.faults(row, part), timers]
+        const events = [
+          situations.getExpectedEvents(row, part),
+          situations.getFaultEvents(row, part),
+          timers
+        ]
         for (const event of events.flat()) {
           const next = row.slice()
           situations.enter(next, part, automaton.next(row[part]!, event), event === restart)
@@ -325,7 +347,7 @@ const tryAll = (situations: Situations, property: Property): void => {
         }
       }
     }
-  } while (lies.invent())
+  } while (adversary.generate())
 }
 
 it("a memento brings back all that an object refers to", () => {
@@ -337,10 +359,10 @@ it("a memento brings back all that an object refers to", () => {
   })
   const it = make()
   const [{ byName, list, bytes, open }, a] = [it, it.byName.get("a")!]
-  const mementos = new Mementos(it, new Set())
-  const first = mementos.note()
+  const mementos = new MementoStore(it, new Set())
+  const first = mementos.capture()
   list.push(4)
-  const second = mementos.note()
+  const second = mementos.capture()
   byName.clear()
   a.tags.delete(1)
   bytes[0] = 9
@@ -356,17 +378,17 @@ it("a memento brings back all that an object refers to", () => {
 it("nodes with equal facts go on alike, on whatever way they came there", () => {
   const random = new Prng(1)
   for (const spec of [Bracha.spec, DecreeNode.spec]) {
-    const events = new Events()
-    const system = makeSystem([1, 2, 3], "crash")
+    const events = new EventTable()
+    const system = makeQuorumSystem([1, 2, 3], "crash")
     const identities = new Identities(spec, system.members)
     const clock = { stepMs: 60, steps: 20 }
     const same = { system, spec, events, identities, clock }
     const options = { self: 1, timers: 2, isCorrect: () => true, ...same }
-    const known = new NumberedNode(options)
+    const known = new ReplicaAutomaton(options)
     const alphabet = alphabetOf(options)
     for (let walk = 0; walk < 40; walk++) {
       // It has come to each of its states on this way.
-      const other = new NumberedNode(options)
+      const other = new ReplicaAutomaton(options)
       for (let [one, same, step] = [0, 0, 0]; step < 20; step++) {
         const event = alphabet[random.below(alphabet.length)]!
         one = known.next(one, event)
@@ -377,21 +399,21 @@ it("nodes with equal facts go on alike, on whatever way they came there", () => 
   }
 })
 
-const viewOf = ({ states, seen }: NumberedNode, state: number) => {
-  const { sent, timers, seen: number } = states[state]!
-  return { sent, timers, ...seen[number] }
+const viewOf = ({ states, observations }: ReplicaAutomaton, state: number) => {
+  const { sent, timers, observationId: number } = states[state]!
+  return { sent, timers, ...observations[number] }
 }
 
 /** All that nodes say, and ask, while everything arrives once. */
-const alphabetOf = (options: ConstructorParameters<typeof NumberedNode>[0]) => {
+const alphabetOf = (options: ConstructorParameters<typeof ReplicaAutomaton>[0]) => {
   const { events, spec, system, identities } = options
   const entry = spec.methods.find(({ call }) => call === "multiparty")!
-  const nodes = system.members.map((self) => new NumberedNode({ ...options, self }))
+  const nodes = system.members.map((self) => new ReplicaAutomaton({ ...options, self }))
   const states = nodes.map(() => 0)
   for (const [i, text] of ["a", "b"].entries())
-    events.number(requestOf(entry, identities, i + 1, { text }))
-  events.number({ kind: "restart" })
-  events.number({ kind: "clock", stepMs: options.clock.stepMs })
+    events.intern(requestOf(entry, identities, i + 1, { text }))
+  events.intern({ kind: "restart" })
+  events.intern({ kind: "clock", stepMs: options.clock.stepMs })
   for (let at = 0; at < events.all.length && at < 200; at++)
     for (const [i, node] of nodes.entries()) {
       const event = events.all[at]!

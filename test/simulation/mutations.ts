@@ -1,28 +1,28 @@
 /** Bugs that are wrapped around a node from outside. */
 import type { NodeId } from "../../src/base/NodeId.ts"
-import type { Quorum, System } from "../../src/quorum/QuorumSystem.ts"
-import type { NodeChannel } from "../../src/replica/endpoint.ts"
-import type { NodeEngine } from "../../src/replica/replicaCore.ts"
+import type { Quorum, QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import type { EndpointChannel } from "../../src/replica/endpoint.ts"
+import type { ReplicaEngine } from "../../src/replica/replicaCore.ts"
 import type { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
-import type { Decorate, SimulateOptions, SimulationRun } from "../../src/testing/index.ts"
+import type { ReplicaDecorator, SimulateOptions, SimulationRun } from "../../src/testing/index.ts"
 import { simulate } from "../../src/testing/index.ts"
-import { helloOf } from "../../src/testing/simulator/network/endpoints.ts"
-import type { PortTo } from "../../src/testing/simulator/network/simNetwork.ts"
+import { makeHello } from "../../src/testing/simulator/network/endpoints.ts"
+import type { PortFactory } from "../../src/testing/simulator/network/simNetwork.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
 
 type Step = (input: Input) => ReadonlyArray<Output>
 
 /** Replaces methods of an engine. */
-export const overEngine = (engine: Engine, changed: Partial<NodeEngine>): NodeEngine =>
+export const overrideEngine = (engine: Engine, changed: Partial<ReplicaEngine>): ReplicaEngine =>
   Object.assign(Object.create(engine) as Engine, changed)
 
 /** Wraps the `step` of an engine. */
-export const stepping = (change: (step: Step) => Step): NonNullable<Decorate["engine"]> => {
+export const wrapStep = (change: (step: Step) => Step): NonNullable<ReplicaDecorator["engine"]> => {
   return (engine: Engine) => {
     const step = change((input) => engine.step(input))
-    return overEngine(engine, { step })
+    return overrideEngine(engine, { step })
   }
 }
 
@@ -33,16 +33,16 @@ const oneShort = (quorum: Quorum): Quorum => ({
 })
 
 /** A node whose quorums are one member short. */
-export const quorumOneShort: Decorate = {
-  system: (system: System, _node: NodeId) => {
+export const quorumOneShort: ReplicaDecorator = {
+  system: (system: QuorumSystem, _node: NodeId) => {
     const quorum = oneShort(system.quorum)
     return { ...system, quorum, named: () => quorum }
   }
 }
 
 /** A node that sends messages before its records are durable. */
-export const replyBeforeDurable: Decorate = {
-  engine: stepping((step) => (input) => {
+export const replyBeforeDurable: ReplicaDecorator = {
+  engine: wrapStep((step) => (input) => {
     const [first, ...rest] = step(input)
     if (first === undefined) return []
     return first.kind === "store" ? [...rest, first] : [first, ...rest]
@@ -50,10 +50,10 @@ export const replyBeforeDurable: Decorate = {
 }
 
 /** A node that skips entries of this kind when it reads its log. */
-export const forgetting = (
+export const skipOnReplay = (
   kind: "phase" | "final" | "decided" | "expiryWatermark" | "stored" | "heard"
-): Decorate => ({
-  engine: stepping((step) => (input) => {
+): ReplicaDecorator => ({
+  engine: wrapStep((step) => (input) => {
     if (input.kind !== "replay") return step(input)
     const entries = input.record.entries.filter((entry) => entry.kind !== kind)
     return step({ ...input, record: { entries } })
@@ -61,22 +61,22 @@ export const forgetting = (
 })
 
 /** A node that does not send its messages again after a break. */
-export const ignoresRetransmits: Decorate = {
-  engine: stepping((step) => (input) => {
+export const ignoresRetransmits: ReplicaDecorator = {
+  engine: wrapStep((step) => (input) => {
     if (input.kind !== "message" || input.message.kind !== "retransmit") return step(input)
     return step({ ...input, message: { kind: "retransmit", sequence: Number.MAX_SAFE_INTEGER } })
   })
 }
 
 /** A node whose application runs a call again when it is decided again. */
-export const callsRunAgain: NonNullable<Decorate["engine"]> = (engine) => {
-  for (const application of engine.state.applications.values())
-    Object.assign(application, { hasRun: () => false })
+export const reexecutesCalls: NonNullable<ReplicaDecorator["engine"]> = (engine) => {
+  for (const application of engine.state.machines.values())
+    Object.assign(application, { isDuplicate: () => false })
   return engine
 }
 
 /** Runs `seeds` seeds from `first` on, and returns the first run that fails. */
-export const firstFailure = (
+export const findFirstFailure = (
   options: Omit<SimulateOptions, "seed">,
   seeds: number,
   first = 1
@@ -89,12 +89,12 @@ export const firstFailure = (
 }
 
 /** A node on a network that records the events of its channels. */
-export const noting = (node: NodeId, events: Array<string>): PortTo => {
-  const open = new Map<NodeId, NodeChannel>()
+export const makeRecordingPort = (node: NodeId, events: Array<string>): PortFactory => {
+  const open = new Map<NodeId, EndpointChannel>()
   return () => ({
-    hello: () => helloOf(node),
+    hello: () => makeHello(node),
     check: () => undefined,
-    opened: (channel, { node: peer }) => {
+    onOpen: (channel, { node: peer }) => {
       open.get(peer)?.close({ code: "replaced", detail: "there is a newer one" })
       open.set(peer, channel)
       events.push(`open ${peer}`)
@@ -103,7 +103,7 @@ export const noting = (node: NodeId, events: Array<string>): PortTo => {
       channel.release()
       events.push(String((message as { readonly sequence: number }).sequence))
     },
-    closed: (channel) => {
+    onClose: (channel) => {
       const peer = channel.theirs?.node ?? 0
       if (open.get(peer) !== channel) return
       open.delete(peer)
@@ -113,12 +113,12 @@ export const noting = (node: NodeId, events: Array<string>): PortTo => {
 }
 
 /** A message between nodes that has only a number. */
-export const numbered = (sequence: number): Uint8Array =>
+export const encodeNumbered = (sequence: number): Uint8Array =>
   encodeMessage({ kind: "retransmit", sequence })
 
 /** A node that applies each decision immediately, without waiting for the durability barrier. */
-export const applyBeforeDurable: Decorate = {
-  engine: stepping(
+export const applyBeforeDurable: ReplicaDecorator = {
+  engine: wrapStep(
     (step) => (input) =>
       [...step(input)].flatMap((output) =>
         output.kind === "barrier" && "atMs" in input

@@ -1,12 +1,12 @@
 import { describe, expect, it } from "vitest"
-import { twice } from "../../src/server/handlers/wrapHandlers.ts"
+import { withDeterminismCheck } from "../../src/server/handlers/wrapHandlers.ts"
 import { simulate } from "../../src/testing/index.ts"
-import { bracha, json, Nodes, protocolOf, request } from "../support/engines.ts"
+import { bracha, EngineGroup, jsonCodec, makeProtocol, makeRequest } from "../support/engines.ts"
 
 let drawn = 0
 const draw = () => ++drawn
 const spec = (handler: (context: any) => unknown, stateful = {}) =>
-  protocolOf(
+  makeProtocol(
     "odd",
     {
       ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
@@ -15,8 +15,8 @@ const spec = (handler: (context: any) => unknown, stateful = {}) =>
     stateful
   )
 const poisoned = (handler: (context: any) => unknown, stateful = {}) => {
-  const nodes = new Nodes(twice(spec(handler, stateful)), 1, "crash")
-  nodes.call(1, request("odd", "ask", { text: "a" }))
+  const nodes = new EngineGroup(withDeterminismCheck(spec(handler, stateful)), 1, "crash")
+  nodes.call(1, makeRequest("odd", "ask", { text: "a" }))
   return nodes.outputs.flatMap(({ output }) => (output.kind === "report" ? [output.detail] : []))
 }
 const REPORT = ["odd/vote returned two different directives"]
@@ -35,16 +35,16 @@ describe("a handler that returns two different directives", () => {
   })
 
   it("is reported in phases, hooks and timers", () => {
-    const phase = protocolOf("odd", {
+    const phase = makeProtocol("odd", {
       ask: ["multiparty", ({ message, forward }) => forward.vote(message)],
       vote: ["phase", { agreed: ({ reply }) => reply({ n: draw() }) }]
     })
-    const nodes = new Nodes(twice(phase), 1, "crash")
-    nodes.call(1, request("odd", "ask", {}))
+    const nodes = new EngineGroup(withDeterminismCheck(phase), 1, "crash")
+    nodes.call(1, makeRequest("odd", "ask", {}))
     expect(nodes.replies[0]!.reply.detail).toBe(REPORT[0])
-    const impure = ({ store }: any) => store({ n: draw() })
-    const stateful = { record: json, evolve: () => {}, booted: impure, timers: { t: impure } }
-    expect(poisoned(({ arm }) => arm("t", 1), stateful)).toHaveLength(1)
+    const impure = ({ persist }: any) => persist({ n: draw() })
+    const stateful = { record: jsonCodec, evolve: () => {}, onStart: impure, timers: { t: impure } }
+    expect(poisoned(({ setTimer }) => setTimer("t", 1), stateful)).toHaveLength(1)
   })
 })
 
@@ -60,12 +60,14 @@ describe("a handler that is a pure function", () => {
 
   it("entry handlers run once, because they may have effects", () => {
     drawn = 0
-    const nodes = new Nodes(
-      twice(protocolOf("odd", { count: ["rpc", ({ reply }) => reply({ n: draw() })] })),
+    const nodes = new EngineGroup(
+      withDeterminismCheck(
+        makeProtocol("odd", { count: ["rpc", ({ reply }) => reply({ n: draw() })] })
+      ),
       1,
       "crash"
     )
-    nodes.call(1, request("odd", "count", {}))
+    nodes.call(1, makeRequest("odd", "count", {}))
     expect(nodes.answers()).toEqual(['1: {"n":1}'])
   })
 
@@ -84,10 +86,10 @@ describe("a handler that is a pure function", () => {
       byzantine: 0,
       model: "byzantine",
       seed: 1,
-      choices: [{ method: impure.methods[0]!, body: json.encode({ text: "a" }) }],
+      choices: [{ method: impure.methods[0]!, body: jsonCodec.encode({ text: "a" }) }],
       faults: "none",
       crash: false,
-      promises: { totality: false, quorums: false }
+      guarantees: { totality: false, quorums: false }
     })
     expect(run.failure).toContain("rb/echo returned two different directives")
   })

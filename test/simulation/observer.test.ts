@@ -1,6 +1,6 @@
 import { assert, describe, it } from "vitest"
 import { Observer } from "../../apps/replicated/simulation/observer.ts"
-import type { AnyService, Running } from "../../apps/replicated/simulation/replica.ts"
+import type { AnyService, ReplicaProcess } from "../../apps/replicated/simulation/replica.ts"
 import { Scheduler, SimProcess } from "../../apps/replicated/simulation/scheduler.ts"
 
 const service = {} as AnyService
@@ -9,7 +9,7 @@ const service = {} as AnyService
 const violationOf = async (
   script: (
     observer: Observer,
-    replica: (answers: ReadonlyArray<string>, state?: string) => Promise<Running>
+    replica: (answers: ReadonlyArray<string>, state?: string) => Promise<ReplicaProcess>
   ) => Promise<unknown>
 ): Promise<string> => {
   const scheduler = new Scheduler(1)
@@ -23,7 +23,7 @@ const violationOf = async (
       whileLeader: async () => {}
     }
     const process = new SimProcess(scheduler, "a replica", 0)
-    const running = { service, process, node, halt: assert.fail } as unknown as Running
+    const running = { service, process, node, halt: assert.fail } as unknown as ReplicaProcess
     observer.watch(running)
     await new Promise(setImmediate)
     return running

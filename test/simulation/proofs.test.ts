@@ -6,13 +6,13 @@ import { describe, expect, it } from "vitest"
 import type { Engine } from "../../src/server/engine.ts"
 import { wrapRules } from "../../src/server/handlers/rules.ts"
 import type { HandlerFunction, MethodSpec } from "../../src/server/types/protocol.ts"
-import { choicesOf, type Decorate, simulate } from "../../src/testing/index.ts"
-import { laneBytes } from "../../src/wire/messages/laneKey.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../src/testing/index.ts"
+import { encodeLane } from "../../src/wire/messages/laneKey.ts"
 import { causal } from "../support/causalBroadcast.ts"
-import { seedsOf } from "../support/seeds.ts"
-import { stepping } from "./mutations.ts"
+import { scaleSeeds } from "../support/seeds.ts"
+import { wrapStep } from "./mutations.ts"
 
-const SEEDS = seedsOf(7)
+const SEEDS = scaleSeeds(7)
 /** A node that clients do not reach. It learns of calls only from members. */
 const CUT_OFF = 4
 
@@ -30,12 +30,12 @@ class Watch {
     this.verifies = verifies
   }
 
-  readonly decorate: Decorate = {
+  readonly decorate: ReplicaDecorator = {
     engine: (engine: Engine, node) =>
-      stepping((step) => (input) => {
+      wrapStep((step) => (input) => {
         if (input.kind !== "request") return step(input)
         const { session, index, body, forged } = input.request
-        if (forged !== true) this.asked.add(`${hex(laneBytes(session))}/${index} ${hex(body)}`)
+        if (forged !== true) this.asked.add(`${hex(encodeLane(session))}/${index} ${hex(body)}`)
         return node === CUT_OFF ? [] : step(input)
       })(engine, node),
     spec: (spec, node, correct) => ({
@@ -90,14 +90,14 @@ const inventing = (method: MethodSpec): MethodSpec => {
 const OPTIONS = {
   spec: causal,
   // Long texts, so that a request can still be decoded after a byte was changed.
-  choices: choicesOf(causal, { submit: ["a", "b", "c"].map((it) => ({ text: it.repeat(40) })) }),
+  choices: encodeCalls(causal, { submit: ["a", "b", "c"].map((it) => ({ text: it.repeat(40) })) }),
   ...({ nodes: 4, byzantine: 1, model: "byzantine", crash: true } as const),
   // The coverage thresholds below were chosen for runs without long link delays.
   faults: { delay: false },
   // Fewer calls than a window, so that no call is given up, and each reaches all nodes.
   callsPerClient: 4,
   limits: { bodyBytesMax: 1024, peerInFlightBytesMax: 16_384 },
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 }
 const tried = (seed: number, verifies = true) => {
   const watch = new Watch(verifies)

@@ -3,29 +3,29 @@ import { describe, expect, it } from "vitest"
 import type { Route } from "../../src/server/types/input.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { choicesOf, type SimulateOptions } from "../../src/testing/index.ts"
+import { encodeCalls, type SimulateOptions } from "../../src/testing/index.ts"
 import {
-  findLateCall,
-  type Place,
+  findRealTimeViolation,
+  type OrderPosition,
   type TimedCall
 } from "../../src/testing/invariants/checkRealTime.ts"
-import { callKey } from "../../src/testing/invariants/checkResults.ts"
-import { json, Sum } from "../../tools/sim/sumProtocol.ts"
-import { firstFailure, stepping } from "./mutations.ts"
+import { toCallKey } from "../../src/testing/invariants/checkResults.ts"
+import { jsonCodec, Sum } from "../../tools/sim/sumProtocol.ts"
+import { findFirstFailure, wrapStep } from "./mutations.ts"
 
 describe("the checker of real time", () => {
-  const call = (number: number, calledMs: number, answeredMs?: number): TimedCall => ({
+  const call = (number: number, calledMs: number, completedMs?: number): TimedCall => ({
     number,
     key: String(number),
     calledMs,
-    answeredMs
+    completedMs
   })
   /** @param indexes the indexes of calls 1, 2, 3 …; 0: not decided */
   const find = (calls: ReadonlyArray<TimedCall>, indexes: ReadonlyArray<number>, lanes = "sss") =>
-    findLateCall(calls, (key): Place | undefined => {
+    findRealTimeViolation(calls, (key): OrderPosition | undefined => {
       const index = Math.floor(indexes[Number(key) - 1]!)
-      const at = (indexes[Number(key) - 1]! - index) * 10
-      return index === 0 ? undefined : { lane: lanes[Number(key) - 1]!, index, at }
+      const offset = (indexes[Number(key) - 1]! - index) * 10
+      return index === 0 ? undefined : { lane: lanes[Number(key) - 1]!, index, offset }
     })
 
   it("requires that a call comes after all calls that were answered before it began", () => {
@@ -73,11 +73,11 @@ const Scattered: ProtocolSpec = {
   methods: Sum.methods.map((method) => {
     if (method.name !== "add") return method
     const handler = (context: any): unknown => {
-      const { forward, arm, lanes, refuse } = context
+      const { forward, setTimer, lanes, refuse } = context
       const accept = (message: { readonly slot: number }): unknown => {
         const slot = swapped(message.slot)
         if (slot > lanes.slots.last) return refuse.overloaded()
-        return [forward.accept({ ...message, slot }), arm("fill", FILL_MS)]
+        return [forward.accept({ ...message, slot }), setTimer("fill", FILL_MS)]
       }
       const changed = { forward: { value: { accept } } }
       return (method.handler as (context: object) => unknown)(Object.create(context, changed))
@@ -95,9 +95,9 @@ const Scattered: ProtocolSpec = {
         return forward.accept({ slot: hole, by: 0, session: "", index: 0 })
       }
     },
-    booted: ({ arm }) => arm("fill", FILL_MS),
-    application: {
-      ...Sum.stateful!.application!,
+    onStart: ({ setTimer }) => setTimer("fill", FILL_MS),
+    stateMachine: {
+      ...Sum.stateful!.stateMachine!,
       initial: () => ({ total: 0 }),
       apply: () => ({ done: true })
     }
@@ -109,18 +109,18 @@ const options: Omit<SimulateOptions, "seed"> = {
   byzantine: 0,
   model: "crash",
   windows: { slots: 4 },
-  choices: choicesOf(Scattered, { add: [{ by: 1 }] }),
+  choices: encodeCalls(Scattered, { add: [{ by: 1 }] }),
   faults: "all",
   crash: true,
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 }
 
 /** Answers a call when it is decided, before all lower slots have run. */
-const beforeItsTurn = stepping((step) => {
+const beforeItsTurn = wrapStep((step) => {
   const routes = new Map<string, Route>()
   return (input) => {
     if (input.kind === "request") {
-      routes.set(callKey(input.request.session, input.request.index), input.route)
+      routes.set(toCallKey(input.request.session, input.request.index), input.route)
     }
     return step(input).flatMap((output): ReadonlyArray<Output> => {
       if (output.kind !== "store") return [output]
@@ -129,9 +129,9 @@ const beforeItsTurn = stepping((step) => {
       )
       const replies = calls.flatMap(({ session, index }): ReadonlyArray<Output> => {
         const name = { session, index }
-        const route = routes.get(callKey(session, index))
+        const route = routes.get(toCallKey(session, index))
         if (route === undefined) return []
-        const body = json.encode({ done: true })
+        const body = jsonCodec.encode({ done: true })
         return [{ kind: "reply", route, reply: { kind: "reply", ...name, body } }]
       })
       return [output, ...replies]
@@ -141,9 +141,9 @@ const beforeItsTurn = stepping((step) => {
 
 it("finds a node that answers a call before all lower slots are decided", () => {
   const planted = { ...options, decorate: { engine: beforeItsTurn } }
-  const found = firstFailure(planted, 100)
+  const found = findFirstFailure(planted, 100)
   expect(found?.failure).toMatch(/real time: call \d+ began at/)
   // Slots out of order are no failure by themselves.
-  expect(firstFailure(options, 10)?.failure).toBeUndefined()
+  expect(findFirstFailure(options, 10)?.failure).toBeUndefined()
   console.info(`answers before its turn: ${found!.seed} seeds: ${found!.failure}`)
 })

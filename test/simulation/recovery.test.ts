@@ -1,21 +1,21 @@
 /** The bounded-recovery property, and the protocols that must have it. */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { choicesOf, type SimulateOptions, Simulation, simulate } from "quorate/testing"
+import { encodeCalls, type SimulateOptions, Simulation, simulate } from "quorate/testing"
 import { RaftNode } from "../../examples/raft/raft.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { RUNS } from "../../tools/sim/protocols.ts"
 import { RECOVERY_BOUNDS } from "../../tools/sim/recoveryBounds.ts"
-import { changing } from "../support/mutateHandlers.ts"
+import { mutateHandlers } from "../support/mutateHandlers.ts"
 import { SteppedGroup } from "../support/steppedGroup.ts"
 
 /** Returns the options of a run in which one client makes one call, and nothing fails. */
 const quiet = (protocol: string): SimulateOptions => {
-  const { spec, model, nodes, promises, calls, limits = {}, recoveryBound } = RUNS[protocol]!
+  const { spec, model, nodes, guarantees, calls, limits = {}, recoveryBound } = RUNS[protocol]!
   return {
-    ...{ spec, model, nodes, promises, limits, recovery: recoveryBound },
-    ...{ choices: choicesOf(spec, calls), clients: 1, callsPerClient: 1 },
+    ...{ spec, model, nodes, guarantees, limits, recovery: recoveryBound },
+    ...{ choices: encodeCalls(spec, calls), clients: 1, callsPerClient: 1 },
     ...{ seed: 2, faults: "none", crash: false, byzantine: 0 }
   }
 }
@@ -46,7 +46,7 @@ describe("bounded recovery", () => {
     /** Like a replica that logs each increase of its backoff, but no decrease. */
     const restoringBackoff = (spec: ProtocolSpec): ProtocolSpec => {
       let restored: number | undefined
-      return changing(spec, ["look"], (context, run) => {
+      return mutateHandlers(spec, ["look"], (context, run) => {
         const { view, timer } = context.state
         restored ??= Math.min(view, 6)
         const backoff = Math.max(timer.backoff, restored)
@@ -94,16 +94,16 @@ describe("Simulation.check with a recovery bound", () => {
   it.effect("reports the bound and the measured time if failover is too slow", () =>
     Effect.gen(function* () {
       const check = Simulation.check(RaftNode, { ...options, nodes: 3, recovery })
-      const { why } = yield* Effect.flip(check)
-      expect(why).toMatch(/a call took \d+ ms .*; the bound is 200 ms \(2 × 100 ms\)/)
+      const { reason } = yield* Effect.flip(check)
+      expect(reason).toMatch(/a call took \d+ ms .*; the bound is 200 ms \(2 × 100 ms\)/)
     })
   )
 
   it.effect("fails if no run could crash the leader", () =>
     Effect.gen(function* () {
       const check = Simulation.check(RaftNode, { ...options, nodes: 2, recovery })
-      const { why } = yield* Effect.flip(check)
-      expect(why).toContain("the fault budget never allowed the leader to crash")
+      const { reason } = yield* Effect.flip(check)
+      expect(reason).toContain("the fault budget never allowed the leader to crash")
     })
   )
 })
@@ -123,8 +123,8 @@ describe("Raft failover", () => {
 describe("Tendermint failover", () => {
   it("decides in the next round if a Byzantine proposer locks a single node", () => {
     // Node 2 proposes an empty value to nodes 3 and 4, and sends its prevote to node 4 only.
-    const phases = ["turnEnd", "propose", "prevote", "precommit", "share", "decided"]
-    const byzantineSpec = changing(TendermintNode.spec, phases, (context, run) => {
+    const phases = ["onTurnEnd", "propose", "prevote", "precommit", "share", "decided"]
+    const byzantineSpec = mutateHandlers(TendermintNode.spec, phases, (context, run) => {
       const { forward, state, wait } = context
       if (state.height > 1 || state.round > 0 || state.step > 0) return wait
       const selective = {
@@ -134,7 +134,7 @@ describe("Tendermint failover", () => {
       return run({ ...context, forward: selective })
     })
     const [locked, rounds] = [new Set<number>(), new Set<number>()]
-    const spec = changing(TendermintNode.spec, ["turnEnd"], (context, run) => {
+    const spec = mutateHandlers(TendermintNode.spec, ["onTurnEnd"], (context, run) => {
       const { height, round, locked: lock } = context.state
       if (height === 1 && lock?.round === 0) locked.add(context.self)
       if (height === 1) rounds.add(round)

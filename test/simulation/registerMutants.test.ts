@@ -8,22 +8,22 @@ import {
   StampedSchema
 } from "../../examples/register/gen/register/v1/register_quorate.ts"
 import { isNewer, RegisterNode } from "../../examples/register/node.ts"
-import { newest, read, write } from "../../examples/register/register.ts"
+import { read, readNewest, write } from "../../examples/register/register.ts"
 
-const readWithoutWritingBack = Effect.map(newest, ({ value }) => value)
+const readWithoutWritingBack = Effect.map(readNewest, ({ value }) => value)
 
 const writeWithAnOldTimestamp = (value: string) =>
   Effect.gen(function* () {
     const register = yield* Register
-    yield* register.update({ number: (yield* newest).number + 1, tie: 0, value })
+    yield* register.update({ number: (yield* readNewest).number + 1, tie: 0, value })
   })
 
 const ForgetfulNode = Register.protocol(
   { volatile: () => ({ newest: create(StampedSchema) }) },
   {
     query: ({ state, reply }) => reply(state.newest),
-    update: ({ message, state, set, reply }) =>
-      isNewer(message, state.newest) ? [set.newest(message), reply({})] : reply({})
+    update: ({ message, state, update, reply }) =>
+      isNewer(message, state.newest) ? [update.newest(message), reply({})] : reply({})
   }
 )
 

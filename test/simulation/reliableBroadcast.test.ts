@@ -4,19 +4,19 @@ import { describe, expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 import {
-  choicesOf,
-  type Decorate,
+  encodeCalls,
+  type ReplicaDecorator,
   type SimulateOptions,
   Simulation,
   simulate
 } from "../../src/testing/index.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 import {
-  firstFailure,
-  forgetting,
+  findFirstFailure,
   ignoresRetransmits,
   quorumOneShort,
-  replyBeforeDurable
+  replyBeforeDurable,
+  skipOnReplay
 } from "./mutations.ts"
 
 const calls = { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }
@@ -25,28 +25,28 @@ const OPTIONS: Omit<SimulateOptions, "seed"> = {
   nodes: 4,
   byzantine: 1,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, calls),
+  choices: encodeCalls(Bracha.spec, calls),
   faults: "all",
   crash: true,
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 }
 
 describe("reliable broadcast with one Byzantine node of four", () => {
   it("keeps every promise with all faults, Byzantine nodes and rogue clients", () => {
     const totals = { decided: 0, crashes: 0, breaks: 0, steps: 0 }
-    for (let seed = 1; seed <= seedsOf(6); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(6); seed++) {
       const run = simulate({ ...OPTIONS, seed })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
-      totals.decided += run.checkers.answered
+      totals.decided += run.checkers.completedCalls
       totals.crashes += run.crashes
       totals.breaks += run.breaks
       totals.steps += run.steps
     }
     // Calls were answered, and faults happened.
-    expect(totals.decided).toBeGreaterThan(seedsOf(44))
-    expect(totals.crashes).toBeGreaterThan(seedsOf(8))
-    expect(totals.breaks).toBeGreaterThan(seedsOf(90))
-    expect(totals.steps).toBeGreaterThan(seedsOf(9_000))
+    expect(totals.decided).toBeGreaterThan(scaleSeeds(44))
+    expect(totals.crashes).toBeGreaterThan(scaleSeeds(8))
+    expect(totals.breaks).toBeGreaterThan(scaleSeeds(90))
+    expect(totals.steps).toBeGreaterThan(scaleSeeds(9_000))
   })
 
   it("finishes a call though its votes are dropped again while others are on their way", () => {
@@ -57,33 +57,35 @@ describe("reliable broadcast with one Byzantine node of four", () => {
     for (let seed = 1; seed <= 12; seed++) {
       const run = simulate({ ...OPTIONS, seed, faults: "none" })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
-      expect(run.checkers.answered).toBe(run.checkers.calls.length)
+      expect(run.checkers.completedCalls).toBe(run.checkers.calls.length)
       expect([run.crashes, run.breaks, run.correct.length]).toEqual([0, 0, 4])
     }
   })
 
   it.each([5, 7])("works with %i nodes", (nodes) => {
     const byzantine = Math.floor((nodes - 1) / 3)
-    expect(firstFailure({ ...OPTIONS, nodes, byzantine }, seedsOf(5))?.failure).toBeUndefined()
+    expect(
+      findFirstFailure({ ...OPTIONS, nodes, byzantine }, scaleSeeds(5))?.failure
+    ).toBeUndefined()
   })
 })
 
 describe("a planted bug", () => {
-  const bugs: ReadonlyArray<readonly [string, Decorate, RegExp]> = [
+  const bugs: ReadonlyArray<readonly [string, ReplicaDecorator, RegExp]> = [
     ["a quorum one short", quorumOneShort, /agreement|no correct node gave|totality/],
     ["a reply before it is durable", replyBeforeDurable, /P11/],
     [
       "a restart that forgets sent messages",
-      forgetting("phase"),
+      skipOnReplay("phase"),
       /numbers its message|older copy|P4|P5/
     ],
-    ["a restart that forgets answers", forgetting("final"), /at most once/],
+    ["a restart that forgets answers", skipOnReplay("final"), /at most once/],
     ["messages that are not sent again after a break", ignoresRetransmits, /P5|no answer/]
   ]
   it.each(bugs)("is found within 500 seeds: %s", (_, decorate, what) => {
     // Bugs must be found by their effects, not by counting senders.
-    const promises = { totality: true, quorums: false }
-    expect(firstFailure({ ...OPTIONS, promises, decorate }, 500)?.failure).toMatch(what)
+    const guarantees = { totality: true, quorums: false }
+    expect(findFirstFailure({ ...OPTIONS, guarantees, decorate }, 500)?.failure).toMatch(what)
   })
 
   it("in a protocol is found too: delivering after a single ready", () => {
@@ -92,8 +94,8 @@ describe("a planted bug", () => {
       echo: ({ message, forward }) => forward.ready(message),
       ready: ({ message, reply }) => reply({ text: message.text })
     })
-    const promises = { totality: true, quorums: false }
-    expect(firstFailure({ ...OPTIONS, promises, spec: Hasty.spec }, 500)?.failure).toMatch(
+    const guarantees = { totality: true, quorums: false }
+    expect(findFirstFailure({ ...OPTIONS, guarantees, spec: Hasty.spec }, 500)?.failure).toMatch(
       /agreement|totality/
     )
   })
@@ -101,19 +103,19 @@ describe("a planted bug", () => {
 
 describe("Simulation.check", () => {
   const options = { nodes: 4, byzantine: 1, runs: 20, calls }
-  const failureOf = (check: Effect.Effect<unknown, Simulation.SimulationFailed>) =>
+  const failureOf = (check: Effect.Effect<unknown, Simulation.SimulationError>) =>
     Effect.runPromise(Effect.flip(check))
 
   it("succeeds with the size of the simulation if all properties hold", async () => {
     const simulated = await Effect.runPromise(
       Simulation.check(Bracha, options, (run) => [
         run.agreement("broadcast", (d) => d.text),
-        run.answered("broadcast", 3),
+        run.replied("broadcast", 3),
         run.totality("broadcast")
       ])
     )
     expect(simulated.runs).toBe(20)
-    expect(simulated.decided).toBeGreaterThan(50)
+    expect(simulated.completed).toBeGreaterThan(50)
   })
 
   it("shows each correct node's answer to each call", async () => {
@@ -128,19 +130,19 @@ describe("Simulation.check", () => {
   })
 
   it("fails with the property that does not hold, and the line that repeats the run", async () => {
-    const never = Simulation.check(Bracha, options, () => ({ holds: false, why: "never" }))
+    const never = Simulation.check(Bracha, options, () => ({ holds: false, reason: "never" }))
     const failure = await failureOf(never)
     expect(failure.message).toMatch(/^never\nIt fails without any fault.\n/)
     expect(failure.message).toContain(
       "\nRepeat it: Simulation.check(rb.v1.ReliableBroadcast, { …, seed: 1, runs: 1 })\n"
     )
-    const five = Simulation.check(Bracha, options, (run) => run.answered("broadcast", 5))
-    expect((await failureOf(five)).why).toMatch(/: answered: call \d+ .* has \d of 5 answers$/)
+    const five = Simulation.check(Bracha, options, (run) => run.replied("broadcast", 5))
+    expect((await failureOf(five)).reason).toMatch(/: answered: call \d+ .* has \d of 5 answers$/)
     let keys = 0
     const unlike = Simulation.check(Bracha, options, (run) =>
       run.agreement("broadcast", () => keys++)
     )
-    expect((await failureOf(unlike)).why).toMatch(
+    expect((await failureOf(unlike)).reason).toMatch(
       /^agreement: node \d answered call \d+ with {text: "[abc]"}, node \d with {text: "[abc]"}$/
     )
   })
@@ -153,7 +155,7 @@ describe("Simulation.check", () => {
   it("waits for a property that does not hold yet", async () => {
     const seen: Array<number> = []
     const check = Simulation.check(Bracha, { ...options, runs: 1 }, ({ calls }) =>
-      seen.push(calls.length) < 5 ? { holds: false, why: "too early", yet: true } : []
+      seen.push(calls.length) < 5 ? { holds: false, reason: "too early", mayHoldLater: true } : []
     )
     await Effect.runPromise(check)
     expect(seen).toHaveLength(5)
@@ -169,7 +171,7 @@ describe("Simulation.check", () => {
     const calm = { nodes: 3, runs: 3, calls, faults: "none" } as const
     await Effect.runPromise(Simulation.check(handlers(Effect.void), calm))
     const waiting = Simulation.check(handlers(Effect.promise(() => new Promise(() => {}))), calm)
-    expect((await failureOf(waiting)).why).toContain("asynchronous")
+    expect((await failureOf(waiting)).reason).toContain("asynchronous")
   })
 
   it("gives entry handlers the services of its context", async () => {
@@ -184,7 +186,7 @@ describe("Simulation.check", () => {
     })
     const check = Simulation.check(Loud, { ...options, faults: "none" }, (run) => {
       const texts = new Set(run.replies("broadcast").map((reply) => reply.message.text))
-      return texts.has("a") ? { holds: false, why: "not loud" } : []
+      return texts.has("a") ? { holds: false, reason: "not loud" } : []
     })
     const loud = (text: string): string => text.toUpperCase()
     await Effect.runPromise(Effect.provideService(check, Shout, { loud }))
@@ -193,6 +195,8 @@ describe("Simulation.check", () => {
   it("refuses a request of no method, and no request at all", async () => {
     const none = Simulation.check(Bracha, { ...options, calls: {} })
     await expect(Effect.runPromise(none)).rejects.toThrow("name at least one request")
-    expect(() => choicesOf(Bracha.spec, { shout: [{ text: "a" }] })).toThrow("has no method shout")
+    expect(() => encodeCalls(Bracha.spec, { shout: [{ text: "a" }] })).toThrow(
+      "has no method shout"
+    )
   })
 })

@@ -3,20 +3,20 @@
  */
 import { expect, it } from "vitest"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
-import { choicesOf, type SimulateOptions, simulate } from "../../src/testing/index.ts"
-import { seedsOf } from "../support/seeds.ts"
-import { firstFailure, forgetting } from "./mutations.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../src/testing/index.ts"
+import { scaleSeeds } from "../support/seeds.ts"
+import { findFirstFailure, skipOnReplay } from "./mutations.ts"
 
 const CROWDED: Omit<SimulateOptions, "seed"> = {
   spec: Bracha.spec,
   nodes: 4,
   byzantine: 1,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
+  choices: encodeCalls(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
   faults: "all",
   crash: true,
   // Totality is not promised for evicted sessions.
-  promises: { totality: false, quorums: true },
+  guarantees: { totality: false, quorums: true },
   clients: 6,
   // No node evicts a session from ahead of its own time. Clocks are set by up to a minute, and
   // three such sessions keep all others out for as long.
@@ -25,18 +25,18 @@ const CROWDED: Omit<SimulateOptions, "seed"> = {
 
 it("P7: a node never works on an evicted session again", () => {
   const totals = { answered: 0, evictions: 0 }
-  for (let seed = 1; seed <= seedsOf(12); seed++) {
+  for (let seed = 1; seed <= scaleSeeds(12); seed++) {
     const run = simulate({ ...CROWDED, seed })
     expect(run.failure, `seed ${seed}`).toBeUndefined()
-    totals.answered += run.checkers.answered
+    totals.answered += run.checkers.completedCalls
     totals.evictions += run.checkers.sessions.evictions
   }
-  expect(totals.answered).toBeGreaterThan(seedsOf(62))
-  expect(totals.evictions).toBeGreaterThan(seedsOf(31))
+  expect(totals.answered).toBeGreaterThan(scaleSeeds(62))
+  expect(totals.evictions).toBeGreaterThan(scaleSeeds(31))
 })
 
 it("finds a planted bug: the expiry watermark is not durable", () => {
-  const run = firstFailure({ ...CROWDED, decorate: forgetting("expiryWatermark") }, 500)
+  const run = findFirstFailure({ ...CROWDED, decorate: skipOnReplay("expiryWatermark") }, 500)
   expect(run?.failure).toMatch(
     /P7: .* whose session it evicted|P7: .* expiry watermark|P8: .* sessions/
   )

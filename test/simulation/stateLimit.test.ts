@@ -1,8 +1,8 @@
 import type { MessageInitShape } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { Application } from "quorate"
-import { paxos, paxosClient, pbft, pbftClient } from "quorate/consensus"
+import { StateMachine } from "quorate"
+import { makePaxosClient, makePbftClient, paxos, pbft } from "quorate/consensus"
 import { Simulation } from "quorate/testing"
 import { store } from "../../apps/pbft/store.ts"
 import type { StoreOperationSchema } from "../../gen/pbft/v1/applications_pb.ts"
@@ -31,7 +31,7 @@ it.effect("Paxos rejects an operation that exceeds stateBytesMax until space is 
     runs: 1,
     faults: "none",
     limits,
-    clients: [fillAndFree(paxosClient(store).submit)]
+    clients: [fillAndFree(makePaxosClient(store).submit)]
   })
 )
 
@@ -42,11 +42,11 @@ it.effect("PBFT rejects an operation that exceeds stateBytesMax until space is f
     runs: 1,
     faults: "none",
     limits,
-    clients: [fillAndFree(pbftClient(store).submit)]
+    clients: [fillAndFree(makePbftClient(store).submit)]
   })
 )
 
-it("Application.hosted rejects an application that defines growth without size", () => {
+it("StateMachine.toSpec rejects an application that defines growth without size", () => {
   const { size: _, ...unsized } = store
-  assert.throws(() => Application.hosted(unsized), /"growth" requires "size"/)
+  assert.throws(() => StateMachine.toSpec(unsized), /"growth" requires "size"/)
 })

@@ -4,7 +4,7 @@ import { Simulation } from "quorate/testing"
 import { SimpleNode } from "../../examples/counter/simple.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS } from "../../src/base/limits.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 const WAYS = [
   ["through one member", { voteFanOut: LIMITS.membersMax }],
@@ -14,16 +14,16 @@ const WAYS = [
 const calls = { broadcast: [{ text: "a" }, { text: "b" }] }
 
 it.effect.each(WAYS)("a broadcast whose votes go %s", ([, limits]) =>
-  Simulation.check(Bracha, { nodes: 5, limits, runs: seedsOf(20), calls }, (run) => [
+  Simulation.check(Bracha, { nodes: 5, limits, runs: scaleSeeds(20), calls }, (run) => [
     run.agreement("broadcast", (delivered) => delivered.text),
-    run.answered("broadcast", 3)
+    run.replied("broadcast", 3)
   ])
 )
 
 it.effect.each(WAYS)("a broadcast without logs whose votes go %s", ([, limits]) =>
   Simulation.check(
     Bracha,
-    { nodes: 5, durable: false, transport: "links", limits, runs: seedsOf(5), calls },
+    { nodes: 5, durable: false, transport: "links", limits, runs: scaleSeeds(5), calls },
     (run) => run.agreement("broadcast", (delivered) => delivered.text)
   )
 )
@@ -32,7 +32,7 @@ it.effect.each(WAYS)("a log whose votes go %s", ([, limits]) =>
   Simulation.check(
     SimpleNode,
     // Only the first node gives slots.
-    { nodes: 5, leader: 1, limits, runs: seedsOf(10), calls: { add: [{ amount: 1 }] } },
+    { nodes: 5, leader: 1, limits, runs: scaleSeeds(10), calls: { add: [{ amount: 1 }] } },
     (run) => run.agreement("add", ({ sum }) => sum)
   )
 )

@@ -1,15 +1,15 @@
 /** P8: the sizes of a node's tables with small limits and a client that floods. */
 import { expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { choicesOf, type SimulationParts, simulate } from "../../src/testing/index.ts"
-import { boundsOf, worstGroupOf } from "../../src/testing/invariants/checkBounds.ts"
-import { clientChannels } from "../../src/testing/simulator/network/endpoints.ts"
+import { encodeCalls, type ScriptContext, simulate } from "../../src/testing/index.ts"
+import { computeBounds, toGroupShape } from "../../src/testing/invariants/checkBounds.ts"
+import { makeClientChannels } from "../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../src/wire/envelope.ts"
-import { sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../tools/sim/protocols.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 const SMALL: Partial<Limits> = {
   bodyBytesMax: 512,
@@ -28,8 +28,8 @@ const SMALL: Partial<Limits> = {
   clientBytesMax: 2048,
   clientsBytesMax: 8192,
   earlyVotesMax: 8,
-  namingMax: 4,
-  runsMax: 4,
+  unresolvedMessagesMax: 4,
+  handlerRunsMax: 4,
   callsPerClientMax: 16,
   callsMax: 32,
   peerUnfinishedMax: 64,
@@ -43,8 +43,8 @@ const FLOODER = 120_000
 /** A client that sends each node hundreds of calls in sessions without end, from 100 ms to 3 s. */
 const flood =
   (methods: ReadonlyArray<string>, bodies: ReadonlyArray<Uint8Array>) =>
-  ({ world: { network, time }, nodes: all }: SimulationParts): void => {
-    network.attach(FLOODER, clientChannels(FLOODER))
+  ({ world: { network, time }, nodes: all }: ScriptContext): void => {
+    network.attach(FLOODER, makeClientChannels(FLOODER))
     const nodes = new Set(all.map(({ node }) => node))
     for (const node of nodes) network.join(FLOODER, node)
     let sent = 0
@@ -52,7 +52,7 @@ const flood =
       for (let left = 10; left > 0; left--) {
         const number = sent++
         const id = new Uint8Array(16).fill(number % 251)
-        const session = sessionKey(START_MS + time.nowMs - (time.nowMs % 100), id)
+        const session = makeSessionKey(START_MS + time.nowMs - (time.nowMs % 100), id)
         const method = methodId(methods[number % methods.length]!)
         const body = bodies[number % bodies.length]!
         const call = { session, index: 1 + (number % 16), ackedBelow: 1, method, deadlineMs: 0 }
@@ -65,15 +65,15 @@ const flood =
   }
 
 it.each(Object.keys(PROTOCOLS))("no adversary exceeds a bound, small as they are: %s", (name) => {
-  const { spec, model, nodes, calls, promises } = PROTOCOLS[name]!
-  const choices = choicesOf(spec, calls)
+  const { spec, model, nodes, calls, guarantees } = PROTOCOLS[name]!
+  const choices = encodeCalls(spec, calls)
   const methods = spec.methods.filter(({ call }) => call === "multiparty")
   const script = flood(
     methods.map(({ fullName }) => fullName),
     choices.map(({ body }) => body)
   )
   const highest: { [table: string]: number } = {}
-  for (let seed = 1; seed <= seedsOf(4); seed++) {
+  for (let seed = 1; seed <= scaleSeeds(4); seed++) {
     const run = simulate({
       spec,
       model,
@@ -86,15 +86,15 @@ it.each(Object.keys(PROTOCOLS))("no adversary exceeds a bound, small as they are
       faults: "all",
       crash: true,
       clients: 4,
-      promises: { ...promises, totality: false }
+      guarantees: { ...guarantees, totality: false }
     })
     // Calls of others may be refused during the flood. Nothing else may fail.
     expect(run.failure ?? "", `seed ${seed}`).not.toMatch(/P8|threw|halted/)
-    for (const [table, count] of Object.entries(run.checkers.highest)) {
+    for (const [table, count] of Object.entries(run.checkers.peakSizes)) {
       highest[table] = Math.max(count, highest[table] ?? 0)
     }
   }
-  const bounds = boundsOf({ ...LIMITS, ...SMALL }, worstGroupOf(spec, nodes))
+  const bounds = computeBounds({ ...LIMITS, ...SMALL }, toGroupShape(spec, nodes))
   const rows = Object.entries(bounds).map(
     ([table, most]) => `  ${table}: at most ${most}, highest seen ${highest[table]}`
   )

@@ -6,8 +6,8 @@ const FORGET = {}
 const isForget = (bytes: Uint8Array): boolean => bytes.length === 1 && bytes[0] === 0
 
 /** Returns a protocol whose nodes apply `forget` to their durable state whenever they start. */
-export const forgetful = (spec: ProtocolSpec, forget: (state: any) => void): ProtocolSpec => {
-  const { record, evolve, booted } = spec.stateful!
+export const withAmnesia = (spec: ProtocolSpec, forget: (state: any) => void): ProtocolSpec => {
+  const { record, evolve, onStart } = spec.stateful!
   return {
     ...spec,
     stateful: {
@@ -17,7 +17,7 @@ export const forgetful = (spec: ProtocolSpec, forget: (state: any) => void): Pro
         decode: (bytes) => (isForget(bytes) ? FORGET : record!.decode(bytes))
       },
       evolve: (state, value) => (value === FORGET ? forget(state) : evolve!(state, value)),
-      booted: (context) => [{ kind: "store", record: FORGET }, booted?.(context) ?? []].flat()
+      onStart: (context) => [{ kind: "store", record: FORGET }, onStart?.(context) ?? []].flat()
     }
   }
 }

@@ -6,7 +6,7 @@
 import { writeSync } from "node:fs"
 import { LIMITS } from "../../src/base/limits.ts"
 import { openFileDisk } from "../../src/platform-node/files/fileDisk.ts"
-import { LogCore } from "../../src/replica/wal/wal.ts"
+import { Wal } from "../../src/replica/wal/wal.ts"
 import { OWNER } from "./wal.ts"
 
 const fail = (invalid: { where: string; what: string; remedy: string }): never => {
@@ -14,13 +14,13 @@ const fail = (invalid: { where: string; what: string; remedy: string }): never =
   return process.exit(1)
 }
 
-const disk = openFileDisk({ folder: process.argv[2]!, init: true })
+const disk = openFileDisk({ directory: process.argv[2]!, init: true })
 if ("what" in disk) fail(disk)
 else {
   const limits = { ...LIMITS, logSegmentBytes: 50_000 }
   const storeId = new Uint8Array(16).fill(7)
-  const log = LogCore.open({ disk, init: true, storeId, owner: OWNER, limits })
-  if (!(log instanceof LogCore)) fail(log)
+  const log = Wal.open({ disk, init: true, storeId, owner: OWNER, limits })
+  if (!(log instanceof Wal)) fail(log)
   else {
     let last = 0
     log.replay((record) => (last = new DataView(record.buffer, record.byteOffset).getUint32(0)))
@@ -31,11 +31,11 @@ else {
       log.append(record.fill(last, 4))
     }
     log.listen({
-      durable: () => {
+      onDurable: () => {
         writeSync(1, `${found + log.durable}\n`)
         while (log.appended - log.durable < 5) append()
       },
-      failed: (failure) => fail({ where: "", what: failure, remedy: "" })
+      onFailure: (failure) => fail({ where: "", what: failure, remedy: "" })
     })
     append()
   }

@@ -1,10 +1,10 @@
 /** A protocol whose messages choose the results of its handlers: all directives, and junk. */
 
 import type { Codec, ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { encodePlain } from "../../src/state/stateCodec.ts"
+import { encodeState } from "../../src/state/stateCodec.ts"
 import { Table } from "../../src/state/Table.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { bracha, bytesOf, json, protocolOf, session } from "./engines.ts"
+import { bracha, jsonCodec, latin1Bytes, makeProtocol, makeSession } from "./engines.ts"
 
 /** Returns a step, junk or an Effect, or throws, as the message asks. */
 const anything = (c: any): unknown => {
@@ -48,8 +48,8 @@ const anything = (c: any): unknown => {
       ]
     case "refuseOdd":
       return { kind: "refuse", code: message.junk, node: message.slot }
-    case "finishBelow":
-      return { kind: "finishBelow", lane: "high", index: message.slot }
+    case "setLowWatermark":
+      return { kind: "setLowWatermark", lane: "high", index: message.slot }
     case "arm":
       return { kind: "arm", timer: "t", ms: message.slot }
     default:
@@ -64,33 +64,33 @@ const itemsOf = (slot: number): ReadonlyArray<object> => [
   {
     command: {},
     call: {
-      session: bytesOf(SESSIONS[slot % 12] ?? "short"),
+      session: latin1Bytes(SESSIONS[slot % 12] ?? "short"),
       index: 1 + (slot % 3),
       method: "multi"
     }
   }
 ]
 const STATES = [
-  encodePlain([0, {}, {}]),
-  encodePlain([7, {}, { a: new Table() }]),
-  bytesOf("no state")
+  encodeState([0, {}, {}]),
+  encodeState([7, {}, { a: new Table() }]),
+  latin1Bytes("no state")
 ]
 const at = (message: any) => ({
-  lane: bytesOf(message.lane ?? "slots"),
+  lane: latin1Bytes(message.lane ?? "slots"),
   index: message.slot
 })
 const proofOf = (message: any): object => {
   const method = methodId(`w/${message.to ?? "slot"}`)
-  const body = json.encode({ ...message, text: "a" })
+  const body = jsonCodec.encode({ ...message, text: "a" })
   const signature = new Uint8Array(64)
   const votes = [2, 3, 3, 9].map((author) => ({ author, signature }))
   return { ...at(message), method, round: message.round, body, votes }
 }
 const admittedOf = (message: any): object => ({
-  session: bytesOf(SESSIONS[message.round] ?? ""),
+  session: latin1Bytes(SESSIONS[message.round] ?? ""),
   index: message.slot,
   method: methodId("w/multi"),
-  body: json.encode({ ...message, text: "admit" }),
+  body: jsonCodec.encode({ ...message, text: "admit" }),
   clientKey: new Uint8Array(32),
   nonce: new Uint8Array(16),
   signature: new Uint8Array(64)
@@ -99,16 +99,16 @@ const admittedOf = (message: any): object => ({
 const brittle: Codec = {
   encode: (message: any) => {
     if (message.text === "unwritable") throw new Error("unwritable")
-    return json.encode(message)
+    return jsonCodec.encode(message)
   },
   decode: (bytes) => {
-    const message = json.decode(bytes)
+    const message = jsonCodec.decode(bytes)
     if (typeof message !== "object" || message === null) throw new Error("no message")
     return message
   }
 }
 const lane = { lane: "slots", index: (m: any) => m.slot, round: (m: any) => m.round ?? 0 }
-const wild: ProtocolSpec = protocolOf(
+const wild: ProtocolSpec = makeProtocol(
   "w",
   {
     multi: ["multiparty", anything],
@@ -125,27 +125,30 @@ const wild: ProtocolSpec = protocolOf(
   {
     state: () => ({ n: 0 }),
     volatile: () => ({ junk: undefined }),
-    record: json,
+    record: jsonCodec,
     evolve: (state, record) => (state.n += record.n ?? 0),
     lanes: {
       slots: { window: 3, rounds: 2 },
-      high: { window: 3, rounds: "latest", finishBelow: true },
+      high: { window: 3, rounds: "latest", manualWatermark: true },
       views: { rounds: "latest" }
     },
     timers: {
-      t: ({ forward, arm, lanes }) => [forward.high({ slot: lanes.high.own }), arm("t", 1)]
+      t: ({ forward, setTimer, lanes }) => [
+        forward.high({ slot: lanes.high.own }),
+        setTimer("t", 1)
+      ]
     },
-    turnEnd: ({ forward, state }) => forward.view({ slot: 1, round: state.n }),
-    booted: ({ lanes, forward }) => forward.view({ slot: 1, round: lanes.slots.applied }),
-    lagging: ({ lane, own, lanes, state, install, floor }) =>
+    onTurnEnd: ({ forward, state }) => forward.view({ slot: 1, round: state.n }),
+    onStart: ({ lanes, forward }) => forward.view({ slot: 1, round: lanes.slots.applied }),
+    onLagging: ({ lane, own, lanes, state, install, floor }) =>
       lane === "high"
         ? floor(lane, own)
-        : { ...install({ index: lanes.slots.firstUnfinished + state.n, bytes: STATES[0]! }) },
-    installed: ({ index, forward }) => forward.view({ slot: 1, round: index }),
-    deliver: { message: json, to: () => {} },
-    application: {
-      command: json,
-      membersChange: true,
+        : { ...install({ index: lanes.slots.lowWatermark + state.n, bytes: STATES[0]! }) },
+    onSnapshotInstalled: ({ index, forward }) => forward.view({ slot: 1, round: index }),
+    deliver: { message: jsonCodec, to: () => {} },
+    stateMachine: {
+      command: jsonCodec,
+      reconfigurable: true,
       tentative: true,
       initial: () => ({}),
       apply: () => ({ text: "applied" }),
@@ -168,7 +171,7 @@ export const METHODS = PROTOCOLS.flatMap((p) => p.methods)
 /** Sessions of three periods, so that the oldest are evicted. */
 export const PERIOD_MS = 12_000
 export const SESSIONS = [0, 1, 2].flatMap((period) =>
-  [1, 2, 3, 4].map((n) => session(n, period * PERIOD_MS + n))
+  [1, 2, 3, 4].map((n) => makeSession(n, period * PERIOD_MS + n))
 )
 export const TEXTS =
   `a throw effect junk reply replyTo refuse refuseOdd fail apply tentative applyJunk

@@ -1,5 +1,5 @@
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { json, protocolOf } from "./engines.ts"
+import { jsonCodec, makeProtocol } from "./engines.ts"
 
 export interface Accepted {
   readonly ballot: number
@@ -22,7 +22,7 @@ const chosen = (promises: ReadonlyArray<any>): ReadonlyMap<number, Accepted> => 
  * value. Accepted values of slots below `below` are deleted, which moves when a state is installed.
  * @source Lamport, Paxos made simple, 2001
  */
-export const ballots: ProtocolSpec = protocolOf(
+export const ballots: ProtocolSpec = makeProtocol(
   "bal",
   {
     lead: ["multiparty", ({ message, forward }) => forward.prepare(message)],
@@ -33,11 +33,11 @@ export const ballots: ProtocolSpec = protocolOf(
         lane: "views",
         index: () => 1,
         round: (m) => m.ballot,
-        each: ({ message: { ballot }, author, state, store, forward, ignore }) =>
+        each: ({ message: { ballot }, author, state, persist, forward, ignore }) =>
           ballot < state.promised
             ? ignore("an old ballot")
             : [
-                store({ promised: ballot }),
+                persist({ promised: ballot }),
                 forward.promise({ ballot, accepted: [...state.accepted] }, { to: author })
               ]
       }
@@ -61,10 +61,10 @@ export const ballots: ProtocolSpec = protocolOf(
         lane: "slots",
         index: (m) => m.slot,
         round: (m) => m.ballot,
-        each: ({ message, state, store, forward, ignore }) =>
+        each: ({ message, state, persist, forward, ignore }) =>
           message.ballot < state.promised
             ? ignore("an old ballot")
-            : [store({ accepted: message }), forward.learn(message)]
+            : [persist({ accepted: message }), forward.learn(message)]
       }
     ],
     learn: [
@@ -100,7 +100,7 @@ export const ballots: ProtocolSpec = protocolOf(
   },
   {
     state: () => ({ promised: 0, accepted: new Map<number, Accepted>() }),
-    record: json,
+    record: jsonCodec,
     evolve: (state, { promised, accepted, below }) => {
       if (promised !== undefined) state.promised = promised
       if (accepted !== undefined) {
@@ -112,17 +112,17 @@ export const ballots: ProtocolSpec = protocolOf(
     },
     lanes: {
       views: { rounds: "latest" },
-      slots: { window: 16, rounds: "latest", finishBelow: true },
+      slots: { window: 16, rounds: "latest", manualWatermark: true },
       states: { rounds: "latest" }
     },
-    lagging: ({ own, forward }) => forward.fetch({ attempt: own }, { to: "others" }),
-    installed: ({ index, store, finishBelow }) => [
-      store({ below: index + 1 }),
-      finishBelow("slots", index + 1)
+    onLagging: ({ own, forward }) => forward.fetch({ attempt: own }, { to: "others" }),
+    onSnapshotInstalled: ({ index, persist, setLowWatermark }) => [
+      persist({ below: index + 1 }),
+      setLowWatermark("slots", index + 1)
     ],
-    application: {
+    stateMachine: {
       lane: "slots",
-      command: json,
+      command: jsonCodec,
       initial: (): Array<string> => [],
       apply: (log: Array<string>, { value }: { value: string }) => void log.push(value)
     }

@@ -1,7 +1,7 @@
 /** A theatre of examples/booking: three instances, which tests kill. */
 import { rmSync } from "node:fs"
 import { join } from "node:path"
-import { freePorts, type Program, runSource, temporaryFolder } from "./processes.ts"
+import { findFreePorts, makeTempDir, type Program, runSource } from "./processes.ts"
 
 export const SIZE = 3
 
@@ -10,8 +10,8 @@ interface Booking {
   readonly number: number
 }
 
-export class Theatre {
-  private readonly folder = temporaryFolder()
+export class BookingCluster {
+  private readonly folder = makeTempDir()
   private readonly running: Array<Program> = []
   private readonly nodes: string
   readonly ports: ReadonlyArray<number>
@@ -24,8 +24,8 @@ export class Theatre {
       .join(",")
   }
 
-  static async open(): Promise<Theatre> {
-    const theatre = new Theatre(await freePorts(2 * SIZE))
+  static async open(): Promise<BookingCluster> {
+    const theatre = new BookingCluster(await findFreePorts(2 * SIZE))
     await Promise.all(theatre.ports.map((_, i) => theatre.start(i)))
     return theatre
   }

@@ -8,11 +8,11 @@ import { ReliableBroadcast } from "../../examples/reliable-broadcast/gen/rb/v1/b
 import { Quorum } from "../../src/index.ts"
 import { NodeGroup } from "../../src/platform-node/index.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { freePorts, temporaryFolder } from "./processes.ts"
+import { findFreePorts, makeTempDir } from "./processes.ts"
 
 export const NODES = [1, 2, 3, 4] as const
 
-export interface ClusterShape {
+export interface ClusterOptions {
   /** The addresses of nodes for their peers; default: those of `listen`. */
   readonly between?: ReadonlyArray<string>
   /** The addresses of nodes for clients; default: those of `between`. */
@@ -37,7 +37,7 @@ interface FileParts {
 }
 
 const groupFile = ({ addresses, tls, links, transport, keys }: FileParts): string => {
-  const file = join(temporaryFolder(), "group.json")
+  const file = join(makeTempDir(), "group.json")
   const nodes = addresses.map((address, i) => ({
     id: i + 1,
     address,
@@ -49,8 +49,8 @@ const groupFile = ({ addresses, tls, links, transport, keys }: FileParts): strin
   return file
 }
 
-export const loopbackAddresses = async (): Promise<ReadonlyArray<string>> =>
-  (await freePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
+export const findLoopbackAddresses = async (): Promise<ReadonlyArray<string>> =>
+  (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
 
 /** Four nodes. They stop when the test ends. */
 export class BroadcastCluster {
@@ -58,10 +58,10 @@ export class BroadcastCluster {
   private readonly file: string
   private readonly members: string
   private readonly scopes = new Map<number, Scope.Closeable>()
-  private readonly shape: ClusterShape
+  private readonly shape: ClusterOptions
   private readonly keys = NODES.map(() => NodeGroup.generateKey())
 
-  private constructor(shape: ClusterShape, listen: ReadonlyArray<string>) {
+  private constructor(shape: ClusterOptions, listen: ReadonlyArray<string>) {
     this.shape = shape
     this.listen = listen
     const { between = listen, before = between, tls, links, transport } = shape
@@ -70,8 +70,8 @@ export class BroadcastCluster {
     this.file = groupFile({ addresses: before, tls: tls?.before, ...same })
   }
 
-  static async start(shape: ClusterShape = {}): Promise<BroadcastCluster> {
-    const cluster = new BroadcastCluster(shape, shape.listen ?? (await loopbackAddresses()))
+  static async start(shape: ClusterOptions = {}): Promise<BroadcastCluster> {
+    const cluster = new BroadcastCluster(shape, shape.listen ?? (await findLoopbackAddresses()))
     onTestFinished(async () => {
       for (const scope of cluster.scopes.values()) {
         await Effect.runPromise(Scope.close(scope, Exit.void))
@@ -83,7 +83,7 @@ export class BroadcastCluster {
 
   async node(id: number): Promise<void> {
     const { links, member } = this.shape
-    const key = join(temporaryFolder(), "key.pem")
+    const key = join(makeTempDir(), "key.pem")
     writeFileSync(key, this.keys[id - 1]!.privateKey, { mode: 0o600 })
     const options = { listen: this.listen[id - 1]!, ...member, ...(links && { key }) }
     const layer = Replica.layer(Bracha).pipe(

@@ -5,7 +5,7 @@ import type { Operation } from "../../src/testing/linearizability/operation.ts"
  * The slow twin of checkLinearizability: tries all orders of the answered operations, with and
  * without those whose outcome is unknown.
  */
-export const byTryingAll = (history: ReadonlyArray<Operation>, model: Model): boolean => {
+export const checkByBruteForce = (history: ReadonlyArray<Operation>, model: Model): boolean => {
   const answered = history.filter(({ outcome }) => outcome.kind === "answered")
   const unknown = history.filter(({ outcome }) => outcome.kind === "unknown")
   return subsetsOf(unknown).some((some) =>
@@ -32,7 +32,7 @@ const explains = (order: ReadonlyArray<Operation>, model: Model): boolean => {
   const states = new Map<unknown, unknown>()
   return order.every((operation) => {
     const { name, input, outcome } = operation
-    const key = model.keyOf?.(operation)
+    const key = model.partitionKey?.(operation)
     const before = states.has(key) ? states.get(key) : model.initial
     const applied = model.operations[name]!(before, input, operation)
     states.set(key, applied.state)

@@ -4,11 +4,11 @@
  */
 import type { NodeId } from "../../src/base/NodeId.ts"
 import type { CallResult } from "../../src/client/callTypes.ts"
-import type { System } from "../../src/quorum/QuorumSystem.ts"
-import { openedMs } from "../../src/wire/messages/laneKey.ts"
+import type { QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { getOpenedMs } from "../../src/wire/messages/laneKey.ts"
 import type { Cancel, ClientMessage, OneWay, Request } from "../../src/wire/messages/message.ts"
 
-export interface Watched {
+export interface TrackedCall {
   readonly number: number
   readonly kind: "multiparty" | "quorum" | "rpc" | "multicast"
   readonly targets: ReadonlyArray<NodeId>
@@ -35,7 +35,7 @@ export interface Watched {
 }
 
 export interface OracleClient {
-  readonly system: System
+  readonly system: QuorumSystem
   readonly nowMs: number
   readonly links: ReadonlySet<NodeId>
 }
@@ -43,7 +43,7 @@ export interface OracleClient {
 const nameOf = ({ session, index }: Request | Cancel): string => `${session}/${index}`
 
 export class CallOracle {
-  readonly calls: Array<Watched> = []
+  readonly calls: Array<TrackedCall> = []
   /** Which link to a node is the present one. */
   readonly link = new Map<NodeId, number>()
   /** The highest expiry watermark that the client believes, by node. */
@@ -58,13 +58,13 @@ export class CallOracle {
     this.window = window
   }
 
-  open(): Array<Watched> {
+  open(): Array<TrackedCall> {
     return this.calls.filter((call) => this.expected(call) === "open")
   }
 
   /** What the table should have made of the call by now. */
   expected(
-    call: Watched
+    call: TrackedCall
   ): "open" | "cancelled" | "ok" | "deadline_exceeded" | "outcome_unknown" | "failed" {
     if (call.cancelled) return "cancelled"
     if (call.replied.size >= call.needed) return "ok"
@@ -77,18 +77,18 @@ export class CallOracle {
     return forgotten ? "outcome_unknown" : "deadline_exceeded"
   }
 
-  final(call: Watched, node: NodeId): boolean {
+  final(call: TrackedCall, node: NodeId): boolean {
     return call.replied.has(node) || call.failed.has(node)
   }
 
-  called(call: Watched, node: NodeId): string | undefined {
+  called(call: TrackedCall, node: NodeId): string | undefined {
     return call.names.get(call.kind === "multiparty" ? 0 : node)
   }
 
   /** Whether the node's `session_expired` gives the call another name there. */
-  renames(call: Watched, node: NodeId, request: Request): boolean {
+  renames(call: TrackedCall, node: NodeId, request: Request): boolean {
     if (call.kind === "multiparty" || call.repeated) return false
-    return openedMs(request.session) <= (this.expiryWatermarkMs.get(node) ?? 0)
+    return getOpenedMs(request.session) <= (this.expiryWatermarkMs.get(node) ?? 0)
   }
 
   sent(to: NodeId, message: ClientMessage): void {
@@ -125,7 +125,7 @@ export class CallOracle {
   }
 
   /** A name is of one call, and a call has one at each node. */
-  private name(call: Watched, to: NodeId, name: string): void {
+  private name(call: TrackedCall, to: NodeId, name: string): void {
     const at = call.kind === "multiparty" ? 0 : to
     const owner = `${call.number}@${at}`
     this.must((this.owner.get(name) ?? owner) === owner, "a name is of one call")
@@ -155,7 +155,7 @@ export class CallOracle {
   }
 
   /** Ends of this step may have come after what was sent in it. */
-  private mayGo(call: Watched): boolean {
+  private mayGo(call: TrackedCall): boolean {
     return this.expected(call) === "open" || call.endedStep === this.step
   }
 
@@ -165,7 +165,7 @@ export class CallOracle {
     this.must(openCount === this.open().length, "the table holds the calls that are open")
   }
 
-  private checkCall(call: Watched): void {
+  private checkCall(call: TrackedCall): void {
     const expected = this.expected(call)
     const is = call.result === undefined ? "open" : JSON.stringify(call.result)
     const told = `call ${call.number} is ${is}, not ${expected}`

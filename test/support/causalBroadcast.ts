@@ -6,9 +6,9 @@
 import { NodeSet } from "../../src/base/nodeSet.ts"
 import type { CallId } from "../../src/server/types/directive.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import type { SignedRequest } from "../../src/wire/messages/signedMessage.ts"
-import { json, protocolOf } from "./engines.ts"
+import { jsonCodec, makeProtocol } from "./engines.ts"
 
 interface State {
   readonly finished: Set<string>
@@ -40,7 +40,7 @@ const isAbout = ({ after, request }: Proposal, call: CallId): boolean =>
 
 const knows = (state: State, name: string): boolean => name === "" || state.finished.has(name)
 
-const methods = protocolOf(
+const methods = makeProtocol(
   "causal",
   {
     submit: [
@@ -51,7 +51,7 @@ const methods = protocolOf(
     propose: [
       "phase",
       {
-        agreeOn: ({ request }: Proposal) => laneOfBytes(request.body),
+        agreeOn: ({ request }: Proposal) => decodeLane(request.body),
         each: [
           ({ message, call, admit, ignore }) =>
             isAbout(message, call) ? admit(message.request) : ignore("it is about another call"),
@@ -71,12 +71,12 @@ const methods = protocolOf(
     ready: [
       "phase",
       {
-        agreeOn: ({ body }: { readonly body: Uint8Array }) => laneOfBytes(body),
+        agreeOn: ({ body }: { readonly body: Uint8Array }) => decodeLane(body),
         agreed: {
           oneCorrect: ({ votes, forward }) => forward.ready(votes.message),
-          quorum: ({ votes, call, store, reply }) => [
-            store({ name: nameOf(call.session, call.index) }),
-            reply(json.decode(votes.message.body))
+          quorum: ({ votes, call, persist, reply }) => [
+            persist({ name: nameOf(call.session, call.index) }),
+            reply(jsonCodec.decode(votes.message.body))
           ]
         }
       },
@@ -85,7 +85,7 @@ const methods = protocolOf(
   },
   {
     state: (): State => ({ finished: new Set(), last: "" }),
-    record: json,
+    record: jsonCodec,
     evolve: (state: State, { name }: { readonly name: string }) => {
       state.finished.add(name)
       state.last = name

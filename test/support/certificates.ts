@@ -5,7 +5,7 @@ import { isIP } from "node:net"
 import { tmpdir } from "node:os"
 import { basename, join } from "node:path"
 import forge from "node-forge"
-import type { CarrierOptions } from "../../src/platform-node/http2/connectTransport.ts"
+import type { TransportOptions } from "../../src/platform-node/http2/connectTransport.ts"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 
 export interface Certificate {
@@ -92,7 +92,7 @@ export const makeAuthority = (): Authority => new Authority()
 
 let known: { readonly authority: Authority; readonly certificate: Certificate } | undefined
 /** Returns an authority and a certificate for 127.0.0.1, which are made once in a process. */
-export const testCertificate = () => {
+export const getTestCertificate = () => {
   if (known === undefined) {
     const authority = makeAuthority()
     known = { authority, certificate: authority.issue() }
@@ -100,9 +100,9 @@ export const testCertificate = () => {
   return known
 }
 
-/** Mutual TLS with the certificate of `testCertificate` at both ends. */
-export const carrierTls = (): CarrierOptions => {
-  const { authority, certificate } = testCertificate()
+/** Mutual TLS with the certificate of `getTestCertificate` at both ends. */
+export const makeTransportTls = (): TransportOptions => {
+  const { authority, certificate } = getTestCertificate()
   return {
     dial: { ca: authority.pem, ...certificate.pem },
     listen: { clientCa: authority.pem, ...certificate.pem }
@@ -110,7 +110,7 @@ export const carrierTls = (): CarrierOptions => {
 }
 
 /** Lets the nodes of a group file be dialled with TLS. */
-export const secure = (file: string): GroupConfig["nodes"] => {
+export const enableTls = (file: string): GroupConfig["nodes"] => {
   const group: GroupConfig = JSON.parse(readFileSync(file, "utf8"))
   const nodes = group.nodes.map((node) => ({ ...node, tls: true }))
   writeFileSync(file, JSON.stringify({ ...group, nodes }))

@@ -11,7 +11,7 @@ interface Exported {
 }
 
 /** It keeps the spans of OTLP requests in JSON. */
-export const collector = Effect.acquireRelease(
+export const otlpCollector = Effect.acquireRelease(
   Effect.promise(async () => {
     const spans: Array<Exported> = []
     const server = createServer(async (request, response) => {

@@ -2,30 +2,30 @@
 import { Effect } from "effect"
 import { onTestFinished } from "vitest"
 import type { Connection, ConnectionEvents, Packet } from "../../src/base/ports.ts"
-import type { Carrier, HostServices, Listener } from "../../src/runtime/transport/Transport.ts"
-import { freePorts } from "./processes.ts"
+import type { HostServices, Listener, Transport } from "../../src/runtime/transport/Transport.ts"
+import { findFreePorts } from "./processes.ts"
 
 /** Records the events of one end of a connection. */
-export class Side {
+export class ConnectionRecorder {
   readonly packets: Array<Packet> = []
   closes: Array<string> = []
   drains = 0
   readonly departures: Array<string> = []
   private readonly waiting: Array<() => void> = []
   readonly events: ConnectionEvents = {
-    packet: (packet) => {
+    onPacket: (packet) => {
       this.packets.push(packet)
       this.wake()
     },
-    drained: () => {
+    onDrain: () => {
       this.drains++
       this.wake()
     },
-    leaving: (why) => {
+    onGoAway: (why) => {
       this.departures.push(why)
       this.wake()
     },
-    closed: (reason) => {
+    onClose: (reason) => {
       this.closes.push(reason)
       this.wake()
     }
@@ -39,29 +39,30 @@ export class Side {
 }
 
 /** The services of a host that takes links and nothing else. */
-export const hostServices = (accept: HostServices["accept"]): HostServices => ({
+export const makeHostServices = (accept: HostServices["accept"]): HostServices => ({
   accept,
   services: [],
   unary: () => () => {},
-  greet: () => ({ code: "not_ready", detail: "" }),
-  garbage: () => {}
+  exchangeHello: () => ({ code: "not_ready", detail: "" }),
+  onProtocolError: () => {}
 })
 
-export const address = async (): Promise<string> => `127.0.0.1:${(await freePorts(1))[0]}`
+export const findFreeAddress = async (): Promise<string> =>
+  `127.0.0.1:${(await findFreePorts(1))[0]}`
 
 export const listen = async (
-  carrier: Carrier["Service"],
+  carrier: Transport["Service"],
   at: string,
   accept: HostServices["accept"]
 ) => {
-  const listener = await Effect.runPromise(carrier.listen(at, hostServices(accept)))
+  const listener = await Effect.runPromise(carrier.listen(at, makeHostServices(accept)))
   onTestFinished(() => Effect.runPromise(listener.close))
   return listener
 }
 
-export interface Pair {
-  readonly near: Side
-  readonly far: Side
+export interface ConnectionPair {
+  readonly near: ConnectionRecorder
+  readonly far: ConnectionRecorder
   readonly dialled: Connection
   readonly accepted: Connection
   readonly listener: Listener
@@ -69,10 +70,13 @@ export interface Pair {
 }
 
 /** A connection over which each side has sent one packet, and trusts the other. */
-export const join = async (carrier: Carrier["Service"], trusting = true): Promise<Pair> => {
-  const at = await address()
-  const near = new Side()
-  const far = new Side()
+export const connectPair = async (
+  carrier: Transport["Service"],
+  trusting = true
+): Promise<ConnectionPair> => {
+  const at = await findFreeAddress()
+  const near = new ConnectionRecorder()
+  const far = new ConnectionRecorder()
   let accepted: Connection | undefined
   const listener = await listen(carrier, at, (connection) => {
     accepted = connection
@@ -83,6 +87,6 @@ export const join = async (carrier: Carrier["Service"], trusting = true): Promis
   dialled.send({ frame: Uint8Array.of(1) })
   await near.until(() => near.packets.length === 1)
   await far.until(() => far.packets.length === 1)
-  if (trusting) for (const connection of [dialled, accepted!]) connection.trust()
+  if (trusting) for (const connection of [dialled, accepted!]) connection.markAuthenticated()
   return { near, far, dialled, accepted: accepted!, listener, at }
 }

@@ -1,14 +1,14 @@
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { json, protocolOf } from "./engines.ts"
+import { jsonCodec, makeProtocol } from "./engines.ts"
 
 /** A small replicated counter. Node 1 assigns slots, all nodes accept, and a quorum decides. */
-export const counterOf = (window: number): ProtocolSpec =>
-  protocolOf(
+export const makeCounter = (window: number): ProtocolSpec =>
+  makeProtocol(
     "ctr",
     {
       add: [
         "multiparty",
-        ({ message, call, state, self, lanes, forward, refuse, set }) =>
+        ({ message, call, state, self, lanes, forward, refuse, update }) =>
           self !== 1
             ? refuse.redirect(1)
             : state.pending.has(call.key)
@@ -16,7 +16,7 @@ export const counterOf = (window: number): ProtocolSpec =>
               : state.next > lanes.slots.last
                 ? refuse.overloaded()
                 : [
-                    set.pending(new Set(state.pending).add(call.key)),
+                    update.pending(new Set(state.pending).add(call.key)),
                     forward.accept({
                       slot: state.next,
                       by: message.by,
@@ -31,8 +31,8 @@ export const counterOf = (window: number): ProtocolSpec =>
         {
           lane: "slots",
           index: (m) => m.slot,
-          each: ({ message, store, forward }) => [
-            store({ slot: message.slot }),
+          each: ({ message, persist, forward }) => [
+            persist({ slot: message.slot }),
             forward.learn(message)
           ]
         }
@@ -55,13 +55,13 @@ export const counterOf = (window: number): ProtocolSpec =>
     {
       state: () => ({ next: 1 }),
       volatile: () => ({ pending: new Set<string>() }),
-      record: json,
+      record: jsonCodec,
       evolve: (state, record) => {
         if (record.slot !== undefined) state.next = Math.max(state.next, record.slot + 1)
       },
       lanes: { slots: { window } },
-      application: {
-        command: json,
+      stateMachine: {
+        command: jsonCodec,
         initial: () => ({ total: 0, done: new Map<number, number>() }),
         apply: (state, command) => {
           if (!state.done.has(command.key)) state.done.set(command.key, (state.total += command.by))

@@ -1,9 +1,9 @@
 /** Helpers for tests of one engine. */
 import { LIMITS } from "../../src/base/limits.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
-import type { LogEntry } from "../../src/server/types/logRecord.ts"
+import type { WalEntry } from "../../src/server/types/logRecord.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
@@ -12,50 +12,50 @@ import {
   type PhaseMessage,
   type Request
 } from "../../src/wire/messages/message.ts"
-import { json, type Nodes, request, session } from "./engines.ts"
+import { type EngineGroup, jsonCodec, makeRequest, makeSession } from "./engines.ts"
 
 /** A broadcast of `m<index>`. */
-export const rb = (index: number, more: Partial<Request> = {}): Request =>
-  request("rb", "broadcast", { text: `m${index}` }, { index, ...more })
+export const broadcastRequest = (index: number, more: Partial<Request> = {}): Request =>
+  makeRequest("rb", "broadcast", { text: `m${index}` }, { index, ...more })
 
 /** An echo of "a" in the first call of session 1. */
 export const echo = (sequence: number, more: Partial<PhaseMessage> = {}): PhaseMessage => ({
   kind: "phase",
   sequence: sequence,
-  lane: session(1),
+  lane: makeSession(1),
   index: 1,
   method: methodId("rb/echo"),
   round: 0,
   ackedBelow: 1,
-  body: json.encode({ text: "a" }),
+  body: jsonCodec.encode({ text: "a" }),
   ...more
 })
 
-export const receive = (nodes: Nodes, to: number, from: number, message: PeerMessage): void =>
+export const receive = (nodes: EngineGroup, to: number, from: number, message: PeerMessage): void =>
   nodes.input(to, { kind: "message", from, message })
 
 /** Log entries of one kind, oldest first. */
-export const logged = <K extends LogEntry["kind"]>(
-  nodes: Nodes,
+export const getLogEntries = <K extends WalEntry["kind"]>(
+  nodes: EngineGroup,
   id: number,
   kind: K
-): ReadonlyArray<Extract<LogEntry, { kind: K }>> =>
+): ReadonlyArray<Extract<WalEntry, { kind: K }>> =>
   nodes.logs
     .get(id)!
     .flatMap((record) => record.entries)
-    .filter((entry): entry is Extract<LogEntry, { kind: K }> => entry.kind === kind)
+    .filter((entry): entry is Extract<WalEntry, { kind: K }> => entry.kind === kind)
 
 /** Indexes of the calls that node `id` has answered for good. */
-export const finals = (nodes: Nodes, id: number): ReadonlyArray<number> =>
-  logged(nodes, id, "final")
+export const getFinalIndexes = (nodes: EngineGroup, id: number): ReadonlyArray<number> =>
+  getLogEntries(nodes, id, "final")
     .map(({ index }) => index)
     .sort((a, b) => a - b)
 
 /** One engine whose handlers may return Effects: `{ effect }`. */
-export const alone = (protocol: ProtocolSpec, limits: Partial<typeof LIMITS> = {}) => {
+export const makeSingleEngine = (protocol: ProtocolSpec, limits: Partial<typeof LIMITS> = {}) => {
   const engine = new Engine({
     self: 1,
-    system: makeSystem([1, 2, 3], "crash"),
+    system: makeQuorumSystem([1, 2, 3], "crash"),
     protocols: [protocol],
     limits: { ...LIMITS, ...limits },
     isEffect: (value: any) => value?.effect !== undefined
@@ -68,7 +68,7 @@ export const alone = (protocol: ProtocolSpec, limits: Partial<typeof LIMITS> = {
   const call = (method: string, index: number, more: Partial<Request> = {}) => ({
     kind: "request",
     route: 1,
-    request: request(protocol.name, method, {}, { index, ...more })
+    request: makeRequest(protocol.name, method, {}, { index, ...more })
   })
   return { engine, step, codes, call }
 }

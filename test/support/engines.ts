@@ -2,10 +2,10 @@
 
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../src/server/engine.ts"
 import type { Input } from "../../src/server/types/input.ts"
-import type { LogRecord } from "../../src/server/types/logRecord.ts"
+import type { WalRecord } from "../../src/server/types/logRecord.ts"
 import type { Output } from "../../src/server/types/output.ts"
 import type {
   AnyHandler,
@@ -13,7 +13,7 @@ import type {
   ProtocolSpec,
   StatefulSpec
 } from "../../src/server/types/protocol.ts"
-import { laneOfBytes, sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { decodeLane, makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { CallKind } from "../../src/wire/messages/message.ts"
 import {
   methodId,
@@ -23,24 +23,25 @@ import {
 } from "../../src/wire/messages/message.ts"
 
 /** Messages as JSON, bytes as latin1. As in protobuf, no bytes are an empty message. */
-export const json: Codec = {
+export const jsonCodec: Codec = {
   encode: (message) =>
-    bytesOf(
+    latin1Bytes(
       JSON.stringify(message, (_, v) =>
         v instanceof Uint8Array
-          ? { hex: laneOfBytes(v) }
+          ? { hex: decodeLane(v) }
           : typeof v === "bigint"
             ? { big: String(v) }
             : v
       )
     ),
   decode: (bytes) =>
-    JSON.parse(laneOfBytes(bytes) || "{}", (_, v) => {
+    JSON.parse(decodeLane(bytes) || "{}", (_, v) => {
       if (typeof v?.big === "string") return BigInt(v.big)
-      return typeof v?.hex === "string" ? bytesOf(v.hex) : v
+      return typeof v?.hex === "string" ? latin1Bytes(v.hex) : v
     })
 }
-export const bytesOf = (text: string): Uint8Array => Uint8Array.from(text, (c) => c.charCodeAt(0))
+export const latin1Bytes = (text: string): Uint8Array =>
+  Uint8Array.from(text, (c) => c.charCodeAt(0))
 
 export interface Methods {
   readonly [name: string]: readonly [
@@ -53,7 +54,7 @@ export interface Methods {
   ]
 }
 
-export const protocolOf = (
+export const makeProtocol = (
   name: string,
   methods: Methods,
   stateful?: StatefulSpec
@@ -66,8 +67,8 @@ export const protocolOf = (
       name: method,
       fullName: `${name}/${method}`,
       call,
-      input: json,
-      output: json,
+      input: jsonCodec,
+      output: jsonCodec,
       forwards: options?.forwards ?? (call === "multiparty" || call === "phase" ? phases : []),
       replies: options?.replies ?? (call === "phase" ? calls : []),
       handler
@@ -77,7 +78,7 @@ export const protocolOf = (
 }
 
 /** Bracha's reliable broadcast. @source Bracha, Asynchronous Byzantine agreement protocols, 1987 */
-export const bracha = protocolOf("rb", {
+export const bracha = makeProtocol("rb", {
   broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
   echo: [
     "phase",
@@ -98,31 +99,31 @@ export const bracha = protocolOf("rb", {
   ]
 })
 
-export const session = (n: number, openedMs = 1_000): string =>
-  sessionKey(openedMs, new Uint8Array(16).fill(n))
+export const makeSession = (n: number, openedMs = 1_000): string =>
+  makeSessionKey(openedMs, new Uint8Array(16).fill(n))
 
-export const request = (
+export const makeRequest = (
   protocol: string,
   method: string,
   message: object,
   more: Partial<Request> = {}
 ): Request => ({
   kind: "request",
-  session: session(1),
+  session: makeSession(1),
   index: 1,
   ackedBelow: 1,
   method: methodId(`${protocol}/${method}`),
   deadlineMs: 0,
-  body: json.encode(message),
+  body: jsonCodec.encode(message),
   ...more
 })
 
 type Unstamped<T> = T extends { readonly atMs: number } ? Omit<T, "atMs"> : T
 
 /** The nodes of one group. Every message waits in the queue of its pair until it is delivered. */
-export class Nodes {
+export class EngineGroup {
   readonly engines = new Map<NodeId, Engine>()
-  readonly logs = new Map<NodeId, Array<LogRecord>>()
+  readonly logs = new Map<NodeId, Array<WalRecord>>()
   readonly replies: Array<{
     readonly from: NodeId
     readonly route: number
@@ -171,7 +172,7 @@ export class Nodes {
     const { protocol, limits, model } = this.options
     const engine = new Engine({
       self: id,
-      system: makeSystem(this.ids, model),
+      system: makeQuorumSystem(this.ids, model),
       protocols: [protocol],
       limits,
       isEffect: (value: any) => typeof value?.effect === "function",
@@ -244,7 +245,7 @@ export class Nodes {
 
   answers(): ReadonlyArray<string> {
     return this.replies
-      .map(({ from, reply }) => `${from}: ${reply.code ?? laneOfBytes(reply.body)}`)
+      .map(({ from, reply }) => `${from}: ${reply.code ?? decodeLane(reply.body)}`)
       .sort()
   }
 }

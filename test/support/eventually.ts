@@ -13,4 +13,4 @@ export const eventually = (check: () => unknown, intervalMs = 5): Promise<void> 
   )
 
 /** Options of a call that must succeed, also on a busy machine. */
-export const PATIENT = { timeoutMs: 300_000 }
+export const LONG_TIMEOUT = { timeoutMs: 300_000 }

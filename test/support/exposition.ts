@@ -3,7 +3,7 @@
  * naming conventions.
  * @source https://prometheus.io/docs/instrumenting/exposition_formats, "Text-based format" 0.0.4
  */
-export interface ReadFamily {
+export interface ParsedFamily {
   readonly help: string
   readonly type: string
   /** Values by the text before them, for example `a_total{x="1"}`. */
@@ -16,9 +16,9 @@ const LABEL = /^([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\\n]|\\["\\n])*)"(?:,|$)/
 const NUMBER = /^(?:[-+]?(?:\d+\.?\d*(?:e[-+]?\d+)?|Inf)|NaN)$/
 const SUFFIXES = ["_bucket", "_sum", "_count"]
 
-export const readExposition = (text: string): ReadonlyMap<string, ReadFamily> => {
+export const parseExposition = (text: string): ReadonlyMap<string, ParsedFamily> => {
   if (!text.endsWith("\n")) throw new Error("the last line does not end")
-  const families = new Map<string, ReadFamily & { readonly series: Map<string, number> }>()
+  const families = new Map<string, ParsedFamily & { readonly series: Map<string, number> }>()
   let name = ""
   let help = ""
   for (const line of text.slice(0, -1).split("\n")) {
@@ -52,7 +52,7 @@ const checkedType = (name: string, type: string): string => {
 const readSeries = (
   line: string,
   family: string,
-  { type, series }: ReadFamily & { readonly series: Map<string, number> }
+  { type, series }: ParsedFamily & { readonly series: Map<string, number> }
 ): void => {
   const [, name, labels = "", value] = SERIES.exec(line) ?? []
   if (name === undefined || !NUMBER.test(value!)) throw new Error(`no sample: ${line}`)

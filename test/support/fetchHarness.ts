@@ -4,11 +4,15 @@ import { LIMITS } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
 import { Prng } from "../../src/base/prng.ts"
 import { sha256 } from "../../src/base/sha256.ts"
-import { Download, type FetchAsk, type FetchResult } from "../../src/replica/transfer/download.ts"
+import {
+  Downloader,
+  type FetchResult,
+  type PeerFetch
+} from "../../src/replica/transfer/download.ts"
 import { Offers } from "../../src/replica/transfer/offers.ts"
-import { type Blob, blobOf } from "../../src/state/blob.ts"
+import { type Blob, makeBlob } from "../../src/state/blob.ts"
 
-export const TINY = {
+export const TINY_LIMITS = {
   ...LIMITS,
   fetchBytesMax: 10_000,
   fetchChunkBytes: 100,
@@ -16,15 +20,19 @@ export const TINY = {
   fetchOffersMax: 2,
   fetchIdleMs: 3_000,
   fetchBytesPerSecond: 1_000_000,
-  fetchAsksMax: 2,
+  fetchRequestsMax: 2,
   fetchTimeoutMs: 200,
   fetchStallMs: 2_000
 }
 
 /** The answer of a peer to a request. `undefined`: there is none. */
-export type Habit = (ask: FetchAsk, correct: FetchResult, nowMs: number) => FetchResult | undefined
+export type PeerBehavior = (
+  ask: PeerFetch,
+  correct: FetchResult,
+  nowMs: number
+) => FetchResult | undefined
 
-export const HABITS = {
+export const PEER_BEHAVIORS = {
   correct: (_ask, correct) => correct,
   wrong: (_ask, correct) =>
     correct.kind === "given" ? { kind: "given", bytes: correct.bytes.with(0, 255) } : correct,
@@ -34,42 +42,42 @@ export const HABITS = {
   busy: () => ({ kind: "later", waitMs: 1e9 }),
   empty: () => ({ kind: "not_offered" }),
   away: () => ({ kind: "unreachable" })
-} satisfies { readonly [name: string]: Habit }
+} satisfies { readonly [name: string]: PeerBehavior }
 
-export const blobWith = (length: number, seed = 1): Blob => {
+export const randomBlob = (length: number, seed = 1): Blob => {
   const random = new Prng(seed)
-  return blobOf(
+  return makeBlob(
     Uint8Array.from({ length }, () => random.below(255)),
-    TINY.fetchChunkBytes
+    TINY_LIMITS.fetchChunkBytes
   )
 }
 
-export class FetchTest {
+export class FetchHarness {
   nowMs = 0
-  readonly core: Download
+  readonly core: Downloader
   readonly ended: Array<readonly [key: string, result: Uint8Array | string]> = []
-  readonly asks: Array<FetchAsk> = []
+  readonly asks: Array<PeerFetch> = []
   /** Bytes that each peer has sent. */
   readonly gave = new Map<NodeId, number>()
-  readonly habits = new Map<NodeId, Habit>()
+  readonly habits = new Map<NodeId, PeerBehavior>()
   /** The time until a peer answers, in milliseconds. */
   readonly delays = new Map<NodeId, number>()
   readonly stores = new Map<NodeId, Offers>()
-  private readonly limits: typeof TINY
+  private readonly limits: typeof TINY_LIMITS
   private readonly random: Prng
   private readonly answers: Array<{ atMs: number; id: number; result: FetchResult }> = []
 
-  constructor(limits: Partial<typeof TINY> = {}, seed = 1) {
-    this.limits = { ...TINY, ...limits }
+  constructor(limits: Partial<typeof TINY_LIMITS> = {}, seed = 1) {
+    this.limits = { ...TINY_LIMITS, ...limits }
     this.random = new Prng(seed)
-    const ended = (key: string, _: Uint8Array, result: Uint8Array | string): void => {
+    const onEnd = (key: string, _: Uint8Array, result: Uint8Array | string): void => {
       this.ended.push([key, result])
     }
-    this.core = new Download(this.limits, { ask: (a) => this.ask(a), ended, sha256 })
+    this.core = new Downloader(this.limits, { request: (a) => this.ask(a), onEnd, sha256 })
   }
 
   /** Some peers, numbered from `first`, that offer the blob. */
-  peers(blob: Blob, habits: ReadonlyArray<Habit>, first = 1): ReadonlyArray<NodeId> {
+  peers(blob: Blob, habits: ReadonlyArray<PeerBehavior>, first = 1): ReadonlyArray<NodeId> {
     return habits.map((habit, i) => {
       const store = this.stores.get(first + i) ?? new Offers(this.limits)
       store.offer(1, blob, this.nowMs)
@@ -89,16 +97,16 @@ export class FetchTest {
       const due = this.answers.filter(({ atMs }) => atMs <= this.nowMs)
       for (const answer of due) {
         this.answers.splice(this.answers.indexOf(answer), 1)
-        this.core.answered(answer.id, answer.result, this.nowMs)
+        this.core.handleResult(answer.id, answer.result, this.nowMs)
       }
       if (this.nowMs % 10 === 0) this.core.tick(this.nowMs)
     }
   }
 
-  private ask(ask: FetchAsk): void {
+  private ask(ask: PeerFetch): void {
     const { peer, id } = ask
     this.asks.push(ask)
-    const correct = this.stores.get(peer)!.ask(9, ask, this.nowMs)
+    const correct = this.stores.get(peer)!.serve(9, ask, this.nowMs)
     const result = this.habits.get(peer)!(ask, correct, this.nowMs)
     if (result === undefined) return
     if (result.kind === "given") {

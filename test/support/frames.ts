@@ -11,22 +11,22 @@ import {
 import type { Frame } from "../../src/wire/frame.ts"
 import { encodeLinkHello, encodeLinkProof, type HandshakeParts } from "../../src/wire/linkHello.ts"
 import {
-  counter,
-  empty,
-  exactly,
-  goodbye,
-  hello,
-  message,
-  protobufOf,
-  signature,
-  uint32,
-  wireCode
+  arbBytes,
+  arbCounter,
+  arbEmpty,
+  arbGoodbye,
+  arbHello,
+  arbMessage,
+  arbSignature,
+  arbUint32,
+  toProtobuf,
+  toWireCode
 } from "./wire.ts"
 
-const channel = counter(1)
+const channel = arbCounter(1)
 const anyChannel = fc.oneof(channel, fc.constant(0))
 const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((strength) => {
-  const keyed = strength === "plaintext" ? empty : exactly(32)
+  const keyed = strength === "plaintext" ? arbEmpty : arbBytes(32)
   return fc.record({
     version: fc.integer({ min: 1, max: 9 }),
     strength: fc.constant(strength),
@@ -38,37 +38,39 @@ const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).ch
 })
 const parts = fc.oneof(
   fc.record({ hello: linkHello.map(encodeLinkHello) }),
-  fc.record({ proof: fc.record({ signature, mac: exactly(32) }).map(encodeLinkProof) }),
+  fc.record({
+    proof: fc.record({ signature: arbSignature, mac: arbBytes(32) }).map(encodeLinkProof)
+  }),
   fc.record({
     hello: linkHello.map(encodeLinkHello),
-    proof: fc.record({ signature, mac: exactly(32) }).map(encodeLinkProof)
+    proof: fc.record({ signature: arbSignature, mac: arbBytes(32) }).map(encodeLinkProof)
   })
 )
 
 const plainFrame: fc.Arbitrary<Frame> = fc.record({
-  sequence: counter(1),
+  sequence: arbCounter(1),
   credit: fc.constant(0),
   content: fc.oneof(
     fc.record({ kind: fc.constant("handshake" as const), parts }),
-    fc.record({ kind: fc.constant("open" as const), channel, hello }),
-    fc.record({ kind: fc.constant("goodbye" as const), channel: anyChannel, goodbye }),
+    fc.record({ kind: fc.constant("open" as const), channel, hello: arbHello }),
+    fc.record({ kind: fc.constant("goodbye" as const), channel: anyChannel, goodbye: arbGoodbye }),
     fc.record({
       kind: fc.constant("fragment" as const),
       channel,
       bytes: fc.uint8Array({ minLength: 1, maxLength: 300 }),
-      left: uint32
+      left: arbUint32
     }),
     fc.record({
       kind: fc.constant("messages" as const),
       channel,
-      messages: fc.array(message, { maxLength: 8 })
+      messages: fc.array(arbMessage, { maxLength: 8 })
     })
   )
 })
 
 /** Only channels have credit. */
-export const frame: fc.Arbitrary<Frame> = fc
-  .tuple(plainFrame, counter(0))
+export const arbFrame: fc.Arbitrary<Frame> = fc
+  .tuple(plainFrame, arbCounter(0))
   .map(([plain, credit]) => {
     const { content } = plain
     const ofLink = !("channel" in content) || content.channel === 0
@@ -80,7 +82,7 @@ const handshakeProtobuf = ({ hello, proof }: HandshakeParts) => ({
   ...(proof && { proof: fromBinary(LinkProofSchema, proof) })
 })
 
-export const frameProtobufBytes = ({ sequence, credit, content }: Frame): Uint8Array =>
+export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8Array =>
   toBinary(
     FrameSchema,
     create(FrameSchema, {
@@ -90,11 +92,11 @@ export const frameProtobufBytes = ({ sequence, credit, content }: Frame): Uint8A
       ...(content.kind === "fragment"
         ? { fragment: content.bytes, fragmentLeft: content.left }
         : {}),
-      ...(content.kind === "messages" ? { envelopes: content.messages.map(protobufOf) } : {}),
+      ...(content.kind === "messages" ? { envelopes: content.messages.map(toProtobuf) } : {}),
       ...(content.kind === "goodbye"
         ? {
             goodbye: create(GoodbyeSchema, {
-              code: wireCode(content.goodbye.code),
+              code: toWireCode(content.goodbye.code),
               detail: content.goodbye.detail,
               recovered: content.goodbye.recovered === true
             })

@@ -49,7 +49,7 @@ const run = (
   return result.stdout
 }
 
-export const requestFor = (
+export const makeRequest = (
   set: FileDescriptorSet,
   fileToGenerate: ReadonlyArray<string>,
   parameter: string
@@ -64,18 +64,21 @@ const contents = (response: CodeGeneratorResponse): Record<string, string> =>
   Object.fromEntries(response.file.map((file) => [file.name, file.content]))
 
 /** What protoc-gen-quorate prints, by path; throws what it refuses. */
-export const quorate = (request: CodeGeneratorRequest): Record<string, string> => {
+export const runQuoratePlugin = (request: CodeGeneratorRequest): Record<string, string> => {
   const response = plugin.run(request)
   if (response.error !== "") throw new Error(response.error)
   return contents(response)
 }
 
 /** What a generator prints that is a program of its own. */
-export const printedBy = (command: string, request: CodeGeneratorRequest): CodeGeneratorResponse =>
+export const runGenerator = (
+  command: string,
+  request: CodeGeneratorRequest
+): CodeGeneratorResponse =>
   fromBinary(
     CodeGeneratorResponseSchema,
     run(command, [], toBinary(CodeGeneratorRequestSchema, request))
   )
 
-export const es = (request: CodeGeneratorRequest): Record<string, string> =>
-  contents(printedBy("protoc-gen-es", request))
+export const runEsPlugin = (request: CodeGeneratorRequest): Record<string, string> =>
+  contents(runGenerator("protoc-gen-es", request))

@@ -1,12 +1,12 @@
 /** A handshake of two hosts with a man in the middle. */
 import {
   type AcceptorOptions,
-  acceptorHandshake,
   type DialerOptions,
-  dialerHandshake,
   type Handshake,
   type HandshakeStep,
-  type LinkSession
+  type LinkSession,
+  makeAcceptorHandshake,
+  makeDialerHandshake
 } from "../../src/link/security/handshake.ts"
 import { nodeCrypto } from "../../src/platform-node/keys/nodeCrypto.ts"
 import { makeSigner } from "../../src/platform-node/keys/nodeKeys.ts"
@@ -16,20 +16,20 @@ export const alice = makeSigner()
 export const bob = makeSigner()
 export const eve = makeSigner()
 
-export const dialing = (options?: Partial<DialerOptions>): Handshake =>
-  dialerHandshake({
+export const makeDialer = (options?: Partial<DialerOptions>): Handshake =>
+  makeDialerHandshake({
     suite: nodeCrypto,
     signer: alice,
-    strength: "encrypted",
-    expected: bob.publicKey,
+    security: "encrypted",
+    expectedKey: bob.publicKey,
     ...options
   })
 
-export const accepting = (options?: Partial<AcceptorOptions>): Handshake =>
-  acceptorHandshake({
+export const makeAcceptor = (options?: Partial<AcceptorOptions>): Handshake =>
+  makeAcceptorHandshake({
     suite: nodeCrypto,
     signer: bob,
-    strengths: ["encrypted"],
+    securityLevels: ["encrypted"],
     allow: () => undefined,
     ...options
   })
@@ -37,7 +37,7 @@ export const accepting = (options?: Partial<AcceptorOptions>): Handshake =>
 /** Called for each step of the handshake. The man in the middle may change its messages. */
 export type Tamper = (parts: HandshakeParts, place: number) => HandshakeParts
 
-export interface Outcome {
+export interface HandshakeOutcome {
   readonly dialer: LinkSession | undefined
   readonly acceptor: LinkSession | undefined
   /** Codes of both sides' refusals. */
@@ -45,17 +45,17 @@ export interface Outcome {
 }
 
 /** Runs a handshake until both sides are done or one refuses. */
-export const shake = (
+export const runHandshake = (
   dialer: Handshake,
   acceptor: Handshake,
   tamper: Tamper = (parts) => parts
-): Outcome => {
+): HandshakeOutcome => {
   const sessions: [LinkSession | undefined, LinkSession | undefined] = [undefined, undefined]
   const refused: Array<string> = []
   let parts = dialer.start()
   for (let place = 0; parts !== undefined; place++) {
     const taker = (place + 1) % 2
-    const step: HandshakeStep = (taker === 0 ? dialer : acceptor).take(tamper(parts, place))
+    const step: HandshakeStep = (taker === 0 ? dialer : acceptor).receive(tamper(parts, place))
     if ("refused" in step) {
       refused.push(step.refused.code)
       break
@@ -67,9 +67,12 @@ export const shake = (
 }
 
 /** The messages of an undisturbed handshake, in order. */
-export const recorded = (dialer: Handshake, acceptor: Handshake): ReadonlyArray<HandshakeParts> => {
+export const recordHandshake = (
+  dialer: Handshake,
+  acceptor: Handshake
+): ReadonlyArray<HandshakeParts> => {
   const parts: Array<HandshakeParts> = []
-  shake(dialer, acceptor, (one) => {
+  runHandshake(dialer, acceptor, (one) => {
     parts.push(one)
     return one
   })
@@ -77,7 +80,7 @@ export const recorded = (dialer: Handshake, acceptor: Handshake): ReadonlyArray<
 }
 
 /** Changes the messages of one step of the handshake. */
-export const at =
+export const tamperAt =
   (place: number, change: (parts: HandshakeParts) => HandshakeParts): Tamper =>
   (parts, here) =>
     here === place ? change(parts) : parts

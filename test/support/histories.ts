@@ -63,7 +63,7 @@ interface Open {
  * Draws a history of `count` operations. At each step one client begins an operation, or its
  * operation takes effect, or it ends. In half of the histories some operations see an old state.
  */
-export const drawHistory = (
+export const generateHistory = (
   { model, ask }: Subject,
   seed: number,
   count: number
@@ -91,7 +91,7 @@ export const drawHistory = (
     }
     const takeEffect = (): void => {
       const operation = { client, ...asked, beganMs, endedMs: atMs, outcome: LOST }
-      const key = model.keyOf?.(operation)
+      const key = model.partitionKey?.(operation)
       const past = states.get(key) ?? [model.initial]
       const state = stale && prng.chance(500) ? prng.pick(past) : past.at(-1)
       const applied = model.operations[asked.name]!(state, asked.input, operation)

@@ -1,10 +1,10 @@
 import type {
-  ApplicationSpec,
   ProtocolSpec,
-  StatefulSpec
+  StatefulSpec,
+  StateMachineSpec
 } from "../../src/server/types/protocol.ts"
 import { Table } from "../../src/state/Table.ts"
-import { json, type Nodes, protocolOf, request } from "./engines.ts"
+import { type EngineGroup, jsonCodec, makeProtocol, makeRequest } from "./engines.ts"
 
 /** A command that writes `value`, and returns the old value. */
 export interface Put {
@@ -17,12 +17,12 @@ export type Ledger = Table<string>
  * A lane whose messages choose the directives, which `script` makes. The application keeps every
  * value.
  */
-export const ledgerOf = (
+export const makeLedger = (
   script: (context: any) => unknown,
-  application: Partial<ApplicationSpec> = {},
+  application: Partial<StateMachineSpec> = {},
   stateful: Partial<StatefulSpec> = {}
 ): ProtocolSpec =>
-  protocolOf(
+  makeProtocol(
     "ledger",
     {
       put: [
@@ -38,8 +38,8 @@ export const ledgerOf = (
     },
     {
       lanes: { slots: { window: 8, rounds: 4 } },
-      application: {
-        command: json,
+      stateMachine: {
+        command: jsonCodec,
         initial: (): Ledger => new Table(),
         tentative: true,
         apply: (state: Ledger, { value }: Put) => write(state, value),
@@ -55,22 +55,23 @@ export const write = (state: Ledger, value: string) => {
   return { before: state.get(placeOf(last)) ?? "" }
 }
 const placeOf = (at: number): string => String(at).padStart(6, "0")
-export const textOf = (state: Ledger): string =>
+export const formatLedger = (state: Ledger): string =>
   Array.from(state.entries(), ([, value]) => value).join("")
 
 /** The client's call `index`. `message` names the slot and the directives. */
-export const put = (index: number, message: object) => request("ledger", "put", message, { index })
+export const put = (index: number, message: object) =>
+  makeRequest("ledger", "put", message, { index })
 export const ask = (index: number, message: object) =>
-  request("ledger", "ask", message, { index: 100 + index })
+  makeRequest("ledger", "ask", message, { index: 100 + index })
 
 /** The decisions of a node by index. */
-export const decidedOf = (nodes: Nodes, id: number) =>
+export const getDecisions = (nodes: EngineGroup, id: number) =>
   nodes.logs
     .get(id)!
     .flatMap(({ entries }) => entries)
     .filter((entry) => entry.kind === "decided")
 
 /** An application with `read`. */
-export const readable: Partial<ApplicationSpec> = {
-  read: (state: Ledger, { prefix }: { prefix: string }) => ({ all: prefix + textOf(state) })
+export const readable: Partial<StateMachineSpec> = {
+  read: (state: Ledger, { prefix }: { prefix: string }) => ({ all: prefix + formatLedger(state) })
 }

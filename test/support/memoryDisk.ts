@@ -1,10 +1,10 @@
 /** A disk in memory. */
 import { assert } from "../../src/base/assert.ts"
-import { Gathered } from "../../src/base/byteAccumulator.ts"
+import { ByteAccumulator } from "../../src/base/byteAccumulator.ts"
 import type { Disk, DiskFailure } from "../../src/base/ports.ts"
 
 export class MemoryDisk implements Disk {
-  readonly where: string
+  readonly path: string
   private readonly later: (run: () => void) => void
   private readonly files = new Map<string, Array<Uint8Array>>()
 
@@ -17,7 +17,7 @@ export class MemoryDisk implements Disk {
     readonly files?: ReadonlyMap<string, Uint8Array>
     readonly where?: string
   }) {
-    this.where = options.where ?? "memory"
+    this.path = options.where ?? "memory"
     this.later = options.later
     for (const [name, bytes] of options.files ?? []) this.files.set(name, [bytes])
   }
@@ -30,7 +30,7 @@ export class MemoryDisk implements Disk {
     const chunks = this.files.get(name)
     if (chunks === undefined) throw new Error(`${name} does not exist`)
     if (chunks.length === 1) return chunks[0]!
-    const gathered = new Gathered()
+    const gathered = new ByteAccumulator()
     for (const chunk of chunks) gathered.add(chunk, Number.MAX_SAFE_INTEGER)
     const whole = gathered.take()
     this.files.set(name, [whole])

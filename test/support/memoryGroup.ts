@@ -3,15 +3,15 @@
  * are real, and consensus is replaced by applying each operation at all replicas in turn.
  */
 import { create, type Message } from "@bufbuild/protobuf"
-import { everywhere } from "../../apps/replicated/byzantine/execute.ts"
-import { ByzantineCalls } from "../../apps/replicated/byzantine/join.ts"
-import { logOf } from "../../apps/replicated/crash/protocol.ts"
+import { executeByzantine } from "../../apps/replicated/byzantine/execute.ts"
+import { ByzantineGroupPort } from "../../apps/replicated/byzantine/join.ts"
+import { makeLogMachine } from "../../apps/replicated/crash/protocol.ts"
 import {
   type CallOptions,
+  type CommandRequest,
   type GroupPort,
-  Instance,
-  type Order,
-  type Outcome
+  type Outcome,
+  ServiceReplica
 } from "../../apps/replicated/replica.ts"
 import type { Machine } from "../../apps/replicated/stateMachine.ts"
 import type { Program } from "../../apps/replicated/versions.ts"
@@ -22,8 +22,8 @@ import {
   ToldSchema
 } from "../../gen/replicated/v1/replicated_pb.ts"
 import { NO_BYTES } from "../../src/base/bytes.ts"
-import type { Application } from "../../src/runtime/protocol/StateMachine.ts"
-import { decodePlain, encodePlain } from "../../src/state/stateCodec.ts"
+import type { StateMachine } from "../../src/runtime/protocol/StateMachine.ts"
+import { decodeState, encodeState } from "../../src/state/stateCodec.ts"
 
 export const MODES = ["crash", "byzantine"] as const
 type Mode = (typeof MODES)[number]
@@ -33,9 +33,9 @@ interface Service<State> {
 }
 interface Replica<State> {
   readonly program: Program<State>
-  readonly application: Application<Machine<State>, any, any>
+  readonly application: StateMachine<Machine<State>, any, any>
   readonly machine: Machine<State>
-  readonly instance: Instance<State>
+  readonly instance: ServiceReplica<State>
   readonly port: GroupPort
 }
 
@@ -44,7 +44,7 @@ export class MemoryGroup<State> {
   /** The leader in crash mode. */
   leader = 1
   /** The last order that a replica sent to the group. */
-  lastOrder: Order | undefined
+  lastOrder: CommandRequest | undefined
   private readonly mode: Mode
   private readonly stateBytesMax: number
   private readonly replicas: Array<Replica<State>>
@@ -60,16 +60,16 @@ export class MemoryGroup<State> {
   }
 
   call(id: number, name: string, input: unknown, options?: CallOptions): Promise<unknown> {
-    return this.replica(id).instance.call(name, encodePlain(input), options)
+    return this.replica(id).instance.call(name, encodeState(input), options)
   }
 
   /** Delivers an order again, as the network might. */
-  resend(order: Order): Promise<Outcome> {
-    return this.replica(1).port.ask(this.leader, order)
+  resend(order: CommandRequest): Promise<Outcome> {
+    return this.replica(1).port.forward(this.leader, order)
   }
 
   snapshot(id = 1): Uint8Array {
-    return encodePlain(this.replica(id).machine)
+    return encodeState(this.replica(id).machine)
   }
 
   /** Restarts a replica from its snapshot, optionally with another version of the service. */
@@ -90,14 +90,14 @@ export class MemoryGroup<State> {
     recovery?: string
   ): Replica<State> {
     const base = this.mode === "crash" ? this.crashPort(id) : this.byzantinePort(id)
-    const ask: GroupPort["ask"] = (to, order) => base.ask(to, (this.lastOrder = order))
-    const port = { ...base, ask }
-    const instance = new Instance(program, port)
-    const follow = (machine: Machine<State>) => instance.follow(machine)
+    const forward: GroupPort["forward"] = (to, order) => base.forward(to, (this.lastOrder = order))
+    const port = { ...base, forward }
+    const instance = new ServiceReplica(program, port)
+    const follow = (machine: Machine<State>) => instance.onApplied(machine)
     const application =
-      this.mode === "crash" ? logOf(follow) : everywhere(program, follow, () => {})
-    const machine = snapshot ? (decodePlain(snapshot) as Machine<State>) : application.initial()
-    if (recovery !== undefined) application.recovered?.(machine, recovery)
+      this.mode === "crash" ? makeLogMachine(follow) : executeByzantine(program, follow, () => {})
+    const machine = snapshot ? (decodeState(snapshot) as Machine<State>) : application.initial()
+    if (recovery !== undefined) application.onRecovered?.(machine, recovery)
     follow(machine)
     return { program, application, machine, instance, port }
   }
@@ -121,27 +121,27 @@ export class MemoryGroup<State> {
       leader: () => this.leader,
       submit: async (entry) => {
         const { index } = await this.commit(
-          create(EntriesSchema, { entries: [encodePlain(entry)] })
+          create(EntriesSchema, { entries: [encodeState(entry)] })
         )
         return Number(index)
       },
-      newest: async () => this.replica(1).machine.index,
-      ask: (to, order) => this.replica(to).instance.lead(order),
+      readIndex: async () => this.replica(1).machine.index,
+      forward: (to, order) => this.replica(to).instance.executeAsLeader(order),
       now: () => this.timeMs
     }
   }
 
   private byzantinePort(self: number): GroupPort {
-    return new ByzantineCalls(self, new AbortController().signal, {
+    return new ByzantineGroupPort(self, new AbortController().signal, {
       run: (order) => this.commit(create(OrderSchema, order)),
-      showState: () => {},
+      refreshState: () => {},
       close: async () => {}
     })
   }
 }
 
 /** Resolves with the status code that a call is rejected with, or with "ok" if it succeeds. */
-export const statusOf = (call: Promise<unknown>): Promise<unknown> =>
+export const awaitStatus = (call: Promise<unknown>): Promise<unknown> =>
   call.then(
     () => "ok",
     (error) => error.statusCode ?? error

@@ -6,7 +6,7 @@ import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
  * Plants a bug in the handlers, hooks and timers of these names.
  * @param change runs the right one, with whatever context it wants, or does something else
  */
-export const changing = (
+export const mutateHandlers = (
   spec: ProtocolSpec,
   names: ReadonlyArray<string>,
   change: (context: any, run: (context: any) => unknown) => unknown
@@ -18,11 +18,13 @@ export const changing = (
   )
 
 /** The handlers of these methods see another context. */
-export const changed = <P extends Protocol<any, never>>(
+export const mutateContext = <P extends Protocol<any, never>>(
   protocol: P,
   methods: ReadonlyArray<string>,
   change: (context: any) => object
 ): P => ({
   ...protocol,
-  spec: changing(protocol.spec, methods, (context, run) => run({ ...context, ...change(context) }))
+  spec: mutateHandlers(protocol.spec, methods, (context, run) =>
+    run({ ...context, ...change(context) })
+  )
 })

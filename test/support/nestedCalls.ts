@@ -1,24 +1,24 @@
 /** Handlers that call the group of their node, itself included. */
 import { Effect } from "effect"
 import * as Quorum from "../../src/quorum/Policy.ts"
-import { PATIENT } from "./eventually.ts"
-import { Kv, others } from "./services.ts"
+import { LONG_TIMEOUT } from "./eventually.ts"
+import { Kv, unusedHandlers } from "./services.ts"
 
 /**
  * `plain` answers with the ids of all nodes, which it asks in two steps, and with the number of
  * those whose latency its node knows.
  */
 export const Nested = Kv.protocol({
-  ...others,
+  ...unusedHandlers,
   read: ({ self, reply }) =>
     Effect.gen(function* () {
       const kv = yield* Kv
-      const { labels } = yield* kv.info(self, {}, PATIENT)
+      const { labels } = yield* kv.info(self, {}, LONG_TIMEOUT)
       return reply({ labels })
     }).pipe(Effect.orDie),
   plain: ({ reply }) =>
     Effect.gen(function* () {
-      const replies = yield* Kv.use((kv) => kv.read({ key: "" }, Quorum.all(), PATIENT))
+      const replies = yield* Kv.use((kv) => kv.read({ key: "" }, Quorum.all(), LONG_TIMEOUT))
       const measured = (yield* Kv.nodes).filter(({ latencyMs }) => latencyMs !== undefined)
       const seen = replies.map((it) => it.message.labels["id"]).join()
       return reply({ labels: { seen, measured: `${measured.length}` } })

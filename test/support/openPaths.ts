@@ -2,7 +2,7 @@ import { readdirSync, statSync } from "node:fs"
 import { join } from "node:path"
 
 /** Returns the folder and all in it that others than its owner can use, each with its mode. */
-export const openPaths = (folder: string): ReadonlyArray<string> => {
+export const findExposedPaths = (folder: string): ReadonlyArray<string> => {
   const names = readdirSync(folder, { recursive: true, encoding: "utf8" })
   return ["", ...names].flatMap((name) => {
     const mode = statSync(join(folder, name)).mode & 0o777

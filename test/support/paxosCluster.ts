@@ -3,18 +3,18 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { pathToFileURL } from "node:url"
 import { Layer, ManagedRuntime } from "effect"
-import { Application, Quorum } from "quorate"
+import { Quorum, StateMachine } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { onTestFinished } from "vitest"
 import { submit } from "../../apps/paxos/kv/client.ts"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
-import { requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../gen/paxos/v1/store_pb.ts"
 import type { Limits } from "../../src/base/limits.ts"
 import { ROOT } from "../repository/sources.ts"
-import { freePorts, Program, programOf, temporaryFolder } from "./processes.ts"
+import { findFreePorts, getProgramArgs, makeTempDir, Program } from "./processes.ts"
 
 const KV = "apps/paxos/kv/cli/main.ts"
 /** The deadline of calls. It is longer than all replicas are ever down. */
@@ -29,7 +29,7 @@ const limitsOption = (limits: Partial<Limits>): string => {
 }
 
 export class PaxosCluster {
-  readonly folder = temporaryFolder()
+  readonly folder = makeTempDir()
   readonly groupFile: string
   readonly ids: ReadonlyArray<number>
   private readonly programs = new Map<number, Program>()
@@ -47,18 +47,18 @@ export class PaxosCluster {
 
   /** Makes the group file. Starts no replica. */
   static async make(size = 3, limits?: Partial<Limits>): Promise<PaxosCluster> {
-    return new PaxosCluster(await freePorts(size), limits)
+    return new PaxosCluster(await findFreePorts(size), limits)
   }
 
-  dataFolder(id: number): string {
+  dataDir(id: number): string {
     return join(this.folder, `node-${id}`)
   }
 
   /** Runs `quorate-kv serve` for a replica. Another `--group` takes the place of the cluster's. */
   run(id: number, ...more: ReadonlyArray<string>): Program {
     const group = more.includes("--group") ? [] : ["--group", this.groupFile]
-    const options = [...group, "--id", String(id), "--data", this.dataFolder(id)]
-    const args = [...programOf(KV), "serve", ...options, ...more]
+    const options = [...group, "--id", String(id), "--data", this.dataDir(id)]
+    const args = [...getProgramArgs(KV), "serve", ...options, ...more]
     const env = this.limits && { NODE_OPTIONS: limitsOption(this.limits) }
     return new Program(process.execPath, args, { env: env ?? {} })
   }
@@ -96,19 +96,19 @@ export class PaxosCluster {
         return textOf(await runtime.runPromise(call))
       },
       everywhere: async (line) => {
-        const request = requestOf(commandOf(line))
+        const request = encodeCommand(commandOf(line))
         const call = Paxos.use((paxos) =>
           paxos.submit(request, Quorum.all(), { timeoutMs: CALL_MS_MAX })
         )
         const votes = await runtime.runPromise(call)
-        return votes.map(({ message }) => textOf(Application.resultOf(store, message)))
+        return votes.map(({ message }) => textOf(StateMachine.decodeResult(store, message)))
       }
     }
   }
 }
 
 /** The parts of states that a node has fetched since it started. */
-export const fetchedParts = async (metrics: number): Promise<number> => {
+export const countFetchedChunks = async (metrics: number): Promise<number> => {
   const text = await (await fetch(`http://127.0.0.1:${metrics}/metrics`)).text()
   return Number(/^quorate_node_fetches_total\{.*what="chunks".*\} (\d+)$/m.exec(text)![1])
 }

@@ -1,14 +1,14 @@
 /** Engines of the key-value store: their time, links and applied slots. */
 import { get, put as putOf } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { bytesEqual } from "../../src/base/bytes.ts"
 import { methodId, type Request } from "../../src/wire/messages/message.ts"
-import { Nodes, request, session } from "./engines.ts"
+import { EngineGroup, makeRequest, makeSession } from "./engines.ts"
 
 const { spec } = ReplicatedStore
 const LOOK_MS = 100
-/** With these limits a node keeps fewer slots than `KEPT`. */
-export const KEPT = 64
+/** With these limits a node keeps fewer slots than `RETAINED_SLOTS`. */
+export const RETAINED_SLOTS = 64
 const limits = { bodyBytesMax: 4_096, batchBytesMax: 16_384, batchBytesTarget: 4_096 }
 const LOST = ["accept", "learn", "report"].map((name) =>
   methodId(spec.methods.find((method) => method.name === name)!.fullName)
@@ -17,13 +17,13 @@ const submitted = spec.methods.find(({ name }) => name === "submit")!
 
 /** The client's call `index`: writes it under "k". */
 const put = (index: number): Request => ({
-  ...request("", "", {}),
+  ...makeRequest("", "", {}),
   index,
   method: methodId(submitted.fullName),
-  body: submitted.input.encode(requestOf(putOf("k", `${index}`)))
+  body: submitted.input.encode(encodeCommand(putOf("k", `${index}`)))
 })
 
-export class PaxosGroup extends Nodes {
+export class PaxosGroup extends EngineGroup {
   /** By node: it never hears of slots up to this one, except as an answer to its questions. */
   readonly lost = new Map<number, number>()
   private calls = 0
@@ -32,7 +32,7 @@ export class PaxosGroup extends Nodes {
     super(runs, n, "crash", limits)
     this.later(LOOK_MS)
   }
-  override input(id: number, input: Parameters<Nodes["input"]>[1]): void {
+  override input(id: number, input: Parameters<EngineGroup["input"]>[1]): void {
     if (input.kind === "message" && input.message.kind === "phase") {
       const { method, index } = input.message
       if (LOST.includes(method) && index <= (this.lost?.get(id) ?? 0)) return
@@ -89,16 +89,21 @@ export class PaxosGroup extends Nodes {
   /** Tells a node to lead. */
   lead(id: number): void {
     const method = methodId(spec.methods.find(({ name }) => name === "lead")!.fullName)
-    const request = { ...put(++this.calls), session: session(9), method, body: new Uint8Array() }
+    const request = {
+      ...put(++this.calls),
+      session: makeSession(9),
+      method,
+      body: new Uint8Array()
+    }
     this.call(id, request)
     this.settle()
   }
   /** True if the node answers a read alone, and at once. */
   answersAlone(id: number): boolean {
     const read = spec.methods.find(({ name }) => name === "read")!
-    const body = read.input.encode({ ...requestOf(get("k")), latest: true, leased: true })
+    const body = read.input.encode({ ...encodeCommand(get("k")), latest: true, leased: true })
     const index = ++this.calls
-    const call = { ...put(index), session: session(8), method: methodId(read.fullName), body }
+    const call = { ...put(index), session: makeSession(8), method: methodId(read.fullName), body }
     this.call(id, call)
     const found = this.replies.find(({ from, reply }) => from === id && reply.index === index)
     return found !== undefined && found.reply.code === undefined
@@ -127,4 +132,4 @@ export class PaxosGroup extends Nodes {
 }
 
 /** Longer than any of five nodes waits before it asks. */
-export const PATIENCE_MS = 2_000
+export const ELECTION_TIMEOUT_MS = 2_000

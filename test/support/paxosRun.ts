@@ -10,7 +10,7 @@ const ACTIONS = 6
  * Returns what a seed breaks: a leader answers reads alone, but others have run more commands, or
  * two nodes run different commands in a slot.
  */
-export const brokenBy = (seed: number, spec?: ProtocolSpec): string | undefined => {
+export const findViolation = (seed: number, spec?: ProtocolSpec): string | undefined => {
   const random = new Prng(seed)
   const group = new PaxosGroup(3, spec)
   for (let round = 0; round < ROUNDS; round++) {

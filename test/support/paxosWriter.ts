@@ -2,7 +2,7 @@
 import type { Client } from "./paxosCluster.ts"
 
 /** The value that a key must have in the end. */
-export interface Held {
+export interface ExpectedEntry {
   readonly key: string
   readonly value: string
 }
@@ -11,7 +11,7 @@ export interface Held {
 interface Writer {
   readonly step: (turn: number) => Promise<void>
   /** Called after all writers have ended. */
-  readonly held: () => Held
+  readonly held: () => ExpectedEntry
 }
 
 /**
@@ -34,7 +34,7 @@ class Counter implements Writer {
     return counter
   }
 
-  held(): Held {
+  held(): ExpectedEntry {
     return { key: this.key, value: String(this.value) }
   }
 
@@ -131,7 +131,7 @@ export class Writers {
   }
 
   /** Ends after the commands in flight. Returns the values that the keys must have. */
-  async stop(): Promise<ReadonlyArray<Held>> {
+  async stop(): Promise<ReadonlyArray<ExpectedEntry>> {
     this.stopping = true
     await this.running
     return this.writers.map((writer) => writer.held())

@@ -1,11 +1,11 @@
 /** Clients of the ledger of apps/pbft that notice if a payment was lost, or was made twice. */
-import { clientOf } from "../../apps/pbft/client.ts"
+import { makeClient } from "../../apps/pbft/client.ts"
 import { ledger, OPENING_TOKENS, TOKENS } from "../../apps/pbft/ledger.ts"
 import { LedgerResult_Outcome } from "../../gen/pbft/v1/applications_pb.ts"
-import { PATIENT } from "./eventually.ts"
+import { LONG_TIMEOUT } from "./eventually.ts"
 import type { Client, PbftCluster } from "./pbftCluster.ts"
 
-const bank = clientOf(ledger, PATIENT)
+const bank = makeClient(ledger, LONG_TIMEOUT)
 type Operation = NonNullable<Parameters<typeof bank.submit>[0]["operation"]>
 
 interface Account {

@@ -4,10 +4,10 @@ import { join } from "node:path"
 import { type Effect, Layer, ManagedRuntime } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { onTestFinished } from "vitest"
-import { keyFile, writeGroup } from "../../apps/pbft/cli/groupFiles.ts"
+import { getKeyPath, writeGroup } from "../../apps/pbft/cli/groupFiles.ts"
 import { Pbft } from "../../apps/pbft/protocol.ts"
-import { eventually, PATIENT } from "./eventually.ts"
-import { freePorts, type Program, runSource, temporaryFolder } from "./processes.ts"
+import { eventually, LONG_TIMEOUT } from "./eventually.ts"
+import { findFreePorts, makeTempDir, type Program, runSource } from "./processes.ts"
 
 const IDS = [1, 2, 3, 4]
 
@@ -15,7 +15,7 @@ const IDS = [1, 2, 3, 4]
 export type Client = <A, E>(calls: Effect.Effect<A, E, Pbft>) => Promise<A>
 
 export class PbftCluster {
-  readonly folder = temporaryFolder()
+  readonly folder = makeTempDir()
   readonly groupFile: string
   private readonly running = new Map<number, Program>()
   private readonly watcher: Client
@@ -32,10 +32,10 @@ export class PbftCluster {
 
   /** Makes the files of a group of four. Node 1 is its first primary. */
   static async make(): Promise<PbftCluster> {
-    return new PbftCluster(await freePorts(IDS.length))
+    return new PbftCluster(await findFreePorts(IDS.length))
   }
 
-  dataFolder(id: number): string {
+  dataDir(id: number): string {
     return join(this.folder, `data-${id}`)
   }
 
@@ -45,8 +45,8 @@ export class PbftCluster {
    */
   async start(id: number, attack?: string, group = this.groupFile): Promise<void> {
     const command = attack === undefined ? ["serve"] : ["attack", "--as", attack]
-    const member = ["--group", group, "--id", `${id}`, "--key", keyFile(this.folder, id)]
-    const data = ["--data", this.dataFolder(id), ...(this.running.has(id) ? [] : ["--init"])]
+    const member = ["--group", group, "--id", `${id}`, "--key", getKeyPath(this.folder, id)]
+    const data = ["--data", this.dataDir(id), ...(this.running.has(id) ? [] : ["--init"])]
     const program = runSource("apps/pbft/cli/main.ts", [...command, ...member, ...data])
     this.running.set(id, program)
     await program.started
@@ -75,7 +75,7 @@ export class PbftCluster {
   }
 
   status(id: number) {
-    return this.watcher(Pbft.use((pbft) => pbft.status(id, {}, PATIENT)))
+    return this.watcher(Pbft.use((pbft) => pbft.status(id, {}, LONG_TIMEOUT)))
   }
 
   /** Waits until all replicas have run what any of them has run now. */

@@ -7,23 +7,23 @@ import { delimiter, join } from "node:path"
 import { inject, onTestFinished } from "vitest"
 import { ROOT } from "../repository/sources.ts"
 
-export { freePorts } from "../../tools/lib/freePorts.ts"
+export { findFreePorts } from "../../tools/lib/freePorts.ts"
 
 /** Makes a folder that is removed when the test ends. */
-export const temporaryFolder = (): string => {
+export const makeTempDir = (): string => {
   const folder = mkdtempSync(join(tmpdir(), "quorate-e2e-"))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   return folder
 }
 
 /** PATH without the programs of this repository. */
-export const outsidePath = (): string =>
+export const getSystemPath = (): string =>
   (process.env["PATH"] ?? "")
     .split(delimiter)
     .filter((folder) => !`${folder}/`.startsWith(ROOT))
     .join(delimiter)
 
-export interface Ended {
+export interface ExitResult {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
   readonly stdout: string
@@ -43,7 +43,7 @@ export interface ProgramOptions {
 export class Program {
   readonly child: ChildProcess
   /** Resolves when the process has ended, and its output is complete. */
-  readonly ended: Promise<Ended>
+  readonly ended: Promise<ExitResult>
   stdout = ""
   stderr = ""
 
@@ -98,7 +98,7 @@ export class Program {
   }
 
   /** Sends the signal and waits for the end. */
-  async stop(signal: NodeJS.Signals): Promise<Ended> {
+  async stop(signal: NodeJS.Signals): Promise<ExitResult> {
     this.child.kill(signal)
     return await this.ended
   }
@@ -120,23 +120,23 @@ export const runSource = (
   file: string,
   args: ReadonlyArray<string>,
   options?: ProgramOptions
-): Program => new Program(process.execPath, [...programOf(file), ...args], options)
+): Program => new Program(process.execPath, [...getProgramArgs(file), ...args], options)
 
 /** The same. Its last line on the standard error has the MiB of memory that it needed at most. */
 export const runMeasured = (file: string, args: ReadonlyArray<string>): Program =>
-  new Program(process.execPath, ["--import", TELLS_MEMORY, ...programOf(file), ...args])
+  new Program(process.execPath, ["--import", TELLS_MEMORY, ...getProgramArgs(file), ...args])
 const TELLS_MEMORY = `data:text/javascript,${encodeURIComponent(
   'process.on("exit", () => console.error(process.resourceUsage().maxRSS / 1024))'
 )}`
 
 /** The arguments with which Node runs a program of this repository. */
-export const programOf = (file: string): ReadonlyArray<string> => {
+export const getProgramArgs = (file: string): ReadonlyArray<string> => {
   const bundle = inject("bundles")?.[file]
-  return bundle === undefined ? sourceOf(file) : [bundle]
+  return bundle === undefined ? getSourceArgs(file) : [bundle]
 }
 
 /** The arguments that run a program from its sources, never from a bundle. */
-export const sourceOf = (file: string): ReadonlyArray<string> => [
+export const getSourceArgs = (file: string): ReadonlyArray<string> => [
   "--conditions=quorate-source",
   join(ROOT, file)
 ]

@@ -1,7 +1,7 @@
 /** Simulated keys, and a node that signs and verifies when the test calls `work`. */
 import { LIMITS } from "../../src/base/limits.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import { NodeCore } from "../../src/replica/replicaCore.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { ReplicaCore } from "../../src/replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import { SimKeys } from "../../src/testing/simulator/network/simKeys.ts"
 import type { PeerMessage, PhaseMessage } from "../../src/wire/messages/message.ts"
@@ -11,10 +11,10 @@ export const MEMBERS = [1, 2, 3, 4]
 export const DIGEST = new Uint8Array(32).fill(7)
 const simulated = new SimKeys()
 const soon = (then: () => void): void => then()
-export const keyOf = (node: number) => simulated.signer(`node ${node}`)
-export const keys = new Map(MEMBERS.map((node) => [node, keyOf(node).publicKey]))
+export const getSigner = (node: number) => simulated.signer(`node ${node}`)
+export const keys = new Map(MEMBERS.map((node) => [node, getSigner(node).publicKey]))
 
-export const keyringOf = (self: number, later = soon): Keyring => ({
+export const makeKeyring = (self: number, later = soon): Keyring => ({
   scope: { digest: DIGEST, epoch: 0 },
   keys,
   signer: simulated.signer(`node ${self}`),
@@ -22,20 +22,20 @@ export const keyringOf = (self: number, later = soon): Keyring => ({
 })
 
 /** A message signed by `author`. `as`: fields that differ in the signed bytes. */
-export const signedBy = (
+export const signAs = (
   author: number,
   message: PhaseMessage,
   as: Partial<PhaseMessage> = {},
   digest = DIGEST
 ) => ({
   ...message,
-  signature: keyOf(author).sign(
+  signature: getSigner(author).sign(
     phasePreimage({ digest, epoch: 0 }, { ...message, ...as, author: as.author ?? author })
   )
 })
 
 /** Makes all methods signed but the given ones. */
-export const allSigned = (spec: ProtocolSpec, ...but: ReadonlyArray<string>): ProtocolSpec => ({
+export const withAllSigned = (spec: ProtocolSpec, ...but: ReadonlyArray<string>): ProtocolSpec => ({
   ...spec,
   methods: spec.methods.map((m) => ({
     ...m,
@@ -44,19 +44,19 @@ export const allSigned = (spec: ProtocolSpec, ...but: ReadonlyArray<string>): Pr
 })
 
 /** The core of node 1 with open links. `later`: work that the crypto threads have not done yet. */
-export const provingHost = (protocol: ProtocolSpec) => {
+export const makeSigningHost = (protocol: ProtocolSpec) => {
   const sent: Array<{ readonly to: number; readonly message: PeerMessage }> = []
   const out: Array<string> = []
   const later: Array<() => void> = []
   let nowMs = 2_000
-  const host = new NodeCore({
+  const host = new ReplicaCore({
     self: 1,
-    system: makeSystem(MEMBERS, "byzantine"),
+    system: makeQuorumSystem(MEMBERS, "byzantine"),
     protocols: [protocol],
     limits: LIMITS,
-    log: undefined,
+    wal: undefined,
     isEffect: () => false,
-    keyring: keyringOf(1, (then) => later.push(then)),
+    keyring: makeKeyring(1, (then) => later.push(then)),
     ports: {
       clock: { nowMs: () => nowMs },
       sendToPeer: (to, message) => sent.push({ to, message }),

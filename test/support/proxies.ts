@@ -7,11 +7,11 @@ import { onTestFinished } from "vitest"
 import { ROOT } from "../repository/sources.ts"
 import { NODES } from "./broadcastCluster.ts"
 import { eventually } from "./eventually.ts"
-import { freePorts, temporaryFolder } from "./processes.ts"
+import { findFreePorts, makeTempDir } from "./processes.ts"
 
 /** These read their configuration again on a signal. */
-export const RELOADED = ["nginx", "haproxy", "nghttpx"] as const
-export const PROXIES = [...RELOADED, "envoy"] as const
+export const RELOADABLE = ["nginx", "haproxy", "nghttpx"] as const
+export const PROXIES = [...RELOADABLE, "envoy"] as const
 export type ProxyName = (typeof PROXIES)[number]
 
 interface Kind {
@@ -71,10 +71,10 @@ const assertInstalled = (name: ProxyName): void => {
 }
 
 /** Replacements in the configuration. The ports in it are replaced before. */
-export type Changes = ReadonlyArray<readonly [RegExp | string, string]>
+export type ConfigEdits = ReadonlyArray<readonly [RegExp | string, string]>
 
 export interface ProxyOptions {
-  readonly changes?: Changes
+  readonly changes?: ConfigEdits
   /** Contents of additional files, by name. */
   readonly files?: { readonly [name: string]: string }
 }
@@ -91,7 +91,7 @@ const PORT = /\b7[0-9]{3}\b/g
 
 const onFreePorts = async (text: string) => {
   const named = [...new Set(text.replaceAll(/^\s*#.*$/gm, "").match(PORT))]
-  const free = await freePorts(named.length)
+  const free = await findFreePorts(named.length)
   const ports = new Map(named.map((port, i) => [port, free[i]!]))
   return { text: text.replaceAll(PORT, (port) => String(ports.get(port) ?? port)), ports }
 }
@@ -125,7 +125,7 @@ export class StockProxy {
     assertInstalled(name)
     const path = join(ROOT, "examples/proxies", `${name}-${variant}.${KINDS[name].extension}`)
     const { text, ports } = await onFreePorts(readFileSync(path, "utf8"))
-    const folder = temporaryFolder()
+    const folder = makeTempDir()
     mkdirSync(join(folder, "tmp"))
     for (const [file, content] of Object.entries(files)) writeFileSync(join(folder, file), content)
     let config = text.replaceAll("/etc/quorate", folder)
@@ -224,7 +224,7 @@ const isOpen = (address: string): Promise<boolean> =>
   })
 
 /** Changes with which a proxy ends a stream after one second without a byte. */
-export const IDLE_1S: { readonly [Name in ProxyName]: Changes } = {
+export const IDLE_1S: { readonly [Name in ProxyName]: ConfigEdits } = {
   nginx: [
     [/(grpc_read_timeout|grpc_send_timeout|client_body_timeout|send_timeout) 1d;/g, "$1 1s;"]
   ],

@@ -7,31 +7,31 @@ import type { NodeId } from "../../src/base/NodeId.ts"
 import { Prng } from "../../src/base/prng.ts"
 import type { FaultModel } from "../../src/quorum/FaultModel.ts"
 import { matching } from "../../src/quorum/Policy.ts"
-import { NodeObservers } from "../../src/replica/observers.ts"
-import { Repeats } from "../../src/replica/wal/dedup.ts"
+import { ReplicaObservers } from "../../src/replica/observers.ts"
+import { Dedup } from "../../src/replica/wal/dedup.ts"
 import type { GroupClient } from "../../src/runtime/client/groupClient.ts"
 import type { Input } from "../../src/server/types/input.ts"
 import type { MethodSpec, ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { Checkers, type Promises } from "../../src/testing/invariants/checkers.ts"
-import { callKey } from "../../src/testing/invariants/checkResults.ts"
-import { decodeParts, LogMemory } from "../../src/testing/invariants/checkWal.ts"
+import { Checkers, type Guarantees } from "../../src/testing/invariants/checkers.ts"
+import { toCallKey } from "../../src/testing/invariants/checkResults.ts"
+import { decodeParts, WalChecker } from "../../src/testing/invariants/checkWal.ts"
 import type { SimCall } from "../../src/testing/invariants/simCall.ts"
 import type { CallChoice } from "../../src/testing/simulator/client/randomCalls.ts"
-import type { LinkStrength } from "../../src/wire/linkHello.ts"
+import type { SecurityLevel } from "../../src/wire/linkHello.ts"
 import { isSession } from "../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../src/wire/messages/message.ts"
-import type { Drawn } from "../../tools/lib/faultProxy.ts"
+import type { ConnectionFaults } from "../../tools/lib/faultProxy.ts"
 import { RealGroup, type RealTransport } from "./realGroup.ts"
 
 export interface RealRunOptions {
   readonly transport: RealTransport
   /** Default: plaintext. */
-  readonly links?: LinkStrength
+  readonly links?: SecurityLevel
   readonly spec: ProtocolSpec
   readonly descriptor: DescService
   readonly nodes: number
   readonly model: FaultModel
-  readonly promises: Promises
+  readonly promises: Guarantees
   /** The requests of clients. Their bytes must differ, because a call is found by them. */
   readonly choices: ReadonlyArray<CallChoice>
   /** Nodes whose connections flip bits. They count as Byzantine. */
@@ -43,7 +43,10 @@ export interface RealRunOptions {
 /** The faults while calls are made. */
 export interface RealFaults {
   /** Draws the faults of each connection. */
-  readonly draw?: (random: Prng, nodes: { readonly from: string; readonly to: string }) => Drawn
+  readonly draw?: (
+    random: Prng,
+    nodes: { readonly from: string; readonly to: string }
+  ) => ConnectionFaults
   /** The mean time between faults that hit all connections of one pair. */
   readonly disturbMs?: number
   /** The mean time between two crashes of nodes. */
@@ -60,7 +63,7 @@ export interface RealFaults {
 }
 
 /** Counts that show whether a run has tested a promise. */
-export interface Seen {
+export interface Coverage {
   readonly answered: number
   readonly cancelled: number
   /** Connections through a proxy after its first one. */
@@ -81,7 +84,7 @@ export interface Seen {
 
 export interface RealRun {
   readonly failure: string | undefined
-  readonly seen: Seen
+  readonly seen: Coverage
 }
 
 const CLIENTS = 3
@@ -94,7 +97,7 @@ const QUIET_MS_MAX = 300_000
 const SYNC_MS_MAX = 4
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
-export const realRun = async (options: RealRunOptions): Promise<RealRun> => {
+export const runRealGroup = async (options: RealRunOptions): Promise<RealRun> => {
   const run = new Run(options)
   try {
     await run.run()
@@ -110,7 +113,7 @@ class Run {
   private readonly random: Prng
   private readonly startMs = performance.now()
   private readonly byBody = new Map<string, SimCall>()
-  private readonly memories = new Map<NodeId, LogMemory>()
+  private readonly memories = new Map<NodeId, WalChecker>()
   private real!: RealGroup
   private calm = false
   private readonly tally = {
@@ -131,7 +134,7 @@ class Run {
     const correct = ids.filter((id) => !garbled.includes(id))
     const nowMs = (): number => Math.round(performance.now() - this.startMs)
     const group = { members: nodes, model, correct, durable: true, windowCalls: 1024 }
-    this.checkers = new Checkers({ spec, promises, nowMs, ...group })
+    this.checkers = new Checkers({ spec, guarantees: promises, nowMs, ...group })
   }
 
   async run(): Promise<void> {
@@ -168,23 +171,23 @@ class Run {
     await this.real.close()
   }
 
-  seen(): Seen {
+  seen(): Coverage {
     const { tally, checkers, dropped } = this
     const { proxies } = this.real
     let reconnects = 0
     for (const { accepted } of proxies.values()) reconnects += Math.max(0, accepted - 1)
-    const { records, answered } = checkers
-    return { ...tally, answered, records, dropped, reconnects }
+    const { records, completedCalls } = checkers
+    return { ...tally, answered: completedCalls, records, dropped, reconnects }
   }
 
-  private memory(id: NodeId): LogMemory {
+  private memory(id: NodeId): WalChecker {
     const known = this.memories.get(id)
     if (known !== undefined) return known
-    const repeats = new Repeats()
-    const memory = new LogMemory({
-      durable: (parts) => this.checkers.durable(id, decodeParts(parts, repeats)),
-      checkpoint: () => {},
-      broken: (what) => this.checkers.fail(`the log of node ${id}: ${what}`)
+    const repeats = new Dedup()
+    const memory = new WalChecker({
+      onDurable: (parts) => this.checkers.onDurable(id, decodeParts(parts, repeats)),
+      onCheckpoint: () => {},
+      onViolation: (what) => this.checkers.fail(`the log of node ${id}: ${what}`)
     })
     this.memories.set(id, memory)
     return memory
@@ -192,7 +195,7 @@ class Run {
 
   private async boot(id: NodeId): Promise<void> {
     this.tally.boots++
-    this.checkers.booted(id)
+    this.checkers.onStart(id)
     await this.real.start(id)
   }
 
@@ -225,13 +228,13 @@ class Run {
       const { message } = input
       if (message.kind === "rewind") this.tally.rewinds++
       if (message.kind !== "phase" || !isSession(message.lane)) return
-      if (!known.has(callKey(message.lane, message.index))) this.tally.early++
+      if (!known.has(toCallKey(message.lane, message.index))) this.tally.early++
     } else if (input.kind === "request") {
       const { session, index, body } = input.request
-      known.add(callKey(session, index))
+      known.add(toCallKey(session, index))
       const call = this.byBody.get(Buffer.from(body).toString("hex"))
       if (call === undefined) this.checkers.fail("a node got a request that no client made")
-      else this.checkers.sentCall(call, callKey(session, index))
+      else this.checkers.onCallSent(call, toCallKey(session, index))
     }
   }
 
@@ -313,7 +316,7 @@ class Run {
       method,
       consistent: true,
       key: undefined,
-      demanded: !cancelled,
+      mustComplete: !cancelled,
       result: undefined,
       calledMs: Math.round(performance.now() - this.startMs),
       endedMs: 0
@@ -328,7 +331,7 @@ class Run {
         targets: client.system.members,
         deadlineMs: CALL_MS,
         done: (result) => {
-          this.checkers.ended(call, result)
+          this.checkers.onCallEnded(call, result)
           over()
         }
       })
@@ -351,8 +354,8 @@ class Run {
     let quietMs = performance.now()
     let records = -1
     while (performance.now() < untilMs && this.checkers.failure === undefined) {
-      const busy = this.checkers.missing() !== undefined
-      const moved = !this.checkers.restless && this.checkers.records !== records
+      const busy = this.checkers.checkLiveness() !== undefined
+      const moved = !this.checkers.hasTimers && this.checkers.records !== records
       if (busy || moved) quietMs = performance.now()
       records = this.checkers.records
       if (performance.now() - quietMs > QUIET_MS) return
@@ -369,7 +372,7 @@ const specOf = ({ call, fullName }: MethodSpec) => ({
 })
 
 /** Passes the events of a running node to the checkers. */
-class Checking extends NodeObservers {
+class Checking extends ReplicaObservers {
   private readonly checkers: Checkers
   private readonly id: NodeId
   private readonly onInput: (input: Input) => void
@@ -381,18 +384,18 @@ class Checking extends NodeObservers {
     this.onInput = onInput
   }
 
-  override before(input: Input): void {
+  override beforeStep(input: Input): void {
     this.onInput(input)
-    if (input.kind === "peerUp") this.checkers.order.linkUp(this.id, input.peer)
+    if (input.kind === "peerUp") this.checkers.order.onLinkUp(this.id, input.peer)
     if (input.kind !== "message") return
     if (input.message.kind === "phase") this.compare(input.from, input.message)
-    this.checkers.received(this.id, input.from, input.message)
+    this.checkers.onReceived(this.id, input.from, input.message)
   }
 
   /** Messages between correct nodes must arrive unchanged. */
   private compare(from: NodeId, message: PhaseMessage): void {
     const { checkers } = this
-    const sent = checkers.messages.sentBy(from)?.[message.sequence - 1]
+    const sent = checkers.messages.getSent(from)?.[message.sequence - 1]
     if (sent === undefined || ![from, this.id].every((id) => checkers.isCorrect(id))) return
     const { lane, index, method, round } = sent
     const same = message.lane === lane && message.index === index && message.method === method
@@ -402,12 +405,12 @@ class Checking extends NodeObservers {
     )
   }
 
-  override sent(...[to, message]: Parameters<NodeObservers["sent"]>) {
-    this.checkers.sent(this.id, message)
-    return super.sent(to, message)
+  override onSend(...[to, message]: Parameters<ReplicaObservers["onSend"]>) {
+    this.checkers.onSent(this.id, message)
+    return super.onSend(to, message)
   }
 
-  override replied(...[, reply]: Parameters<NodeObservers["replied"]>): void {
-    this.checkers.replied(this.id, reply)
+  override onReply(...[, reply]: Parameters<ReplicaObservers["onReply"]>): void {
+    this.checkers.onReplied(this.id, reply)
   }
 }

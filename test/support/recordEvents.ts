@@ -1,9 +1,9 @@
-import type { Decorate } from "quorate/testing"
+import type { ReplicaDecorator } from "quorate/testing"
 
 /** Collects the incidents that simulated nodes report, each as "EVENT PEER". */
 export const recordEvents = () => {
   const events: Array<{ readonly by: number; readonly text: string }> = []
-  const decorate: Decorate = {
+  const decorate: ReplicaDecorator = {
     ports: (ports, by) => ({
       ...ports,
       report: (what, detail, about) => {

@@ -11,7 +11,11 @@ export const CLIENT = "client 1"
  * A call to three nodes, which echo to each other. The echo of node 3 to node 1 is lost, and a
  * later message of node 3 arrives there.
  */
-export const broadcast = (lane: string, fromMs: number, call = 1): ReadonlyArray<LoggedEvent> => {
+export const makeBroadcastEvents = (
+  lane: string,
+  fromMs: number,
+  call = 1
+): ReadonlyArray<LoggedEvent> => {
   const nodes = [1, 2, 3]
   const named = { lane, index: 1 }
   const request = { message: "request", ...named, method: BROADCAST } as const

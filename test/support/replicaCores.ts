@@ -2,16 +2,16 @@
  * The node cores and logs of a group, with one queue of messages per pair. Disks end their writes
  * in `settle`. In a group without durability nodes have no disks.
  */
-import { hexOf } from "../../src/base/bytes.ts"
+import { toHex } from "../../src/base/bytes.ts"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import { checkStore } from "../../src/link/checkHello.ts"
-import { makeSystem } from "../../src/quorum/QuorumSystem.ts"
-import { NodeCore } from "../../src/replica/replicaCore.ts"
-import { LogCore, type StoreInvalid } from "../../src/replica/wal/wal.ts"
+import { checkStoreId } from "../../src/link/checkHello.ts"
+import { makeQuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { ReplicaCore } from "../../src/replica/replicaCore.ts"
+import { type StorageProblem, Wal } from "../../src/replica/wal/wal.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import type { Hello } from "../../src/wire/channelHello.ts"
-import { laneOfBytes } from "../../src/wire/messages/laneKey.ts"
+import { decodeLane } from "../../src/wire/messages/laneKey.ts"
 import type { PeerMessage, Reply, Request } from "../../src/wire/messages/message.ts"
 import { SteppedDisk } from "./wal.ts"
 
@@ -31,11 +31,11 @@ const HELLO: Hello = {
 
 /** One run of a node's process. */
 interface Incarnation {
-  readonly core: NodeCore
+  readonly core: ReplicaCore
   readonly storeId: Uint8Array
 }
 
-export class NodeCores {
+export class ReplicaCoreGroup {
   readonly ids: ReadonlyArray<NodeId>
   readonly disks = new Map<NodeId, SteppedDisk>()
   readonly replies: Array<{ readonly from: NodeId; readonly reply: Reply }> = []
@@ -75,26 +75,26 @@ export class NodeCores {
     return this.running.has(id)
   }
 
-  core(id: NodeId): NodeCore {
+  core(id: NodeId): ReplicaCore {
     return this.running.get(id)!.core
   }
 
   /** A new process over the node's disk. `init`: it has never run. */
-  boot(id: NodeId, init = false): StoreInvalid | undefined {
+  boot(id: NodeId, init = false): StorageProblem | undefined {
     const { durable, limits } = this.options
     // A new store id for each boot. A node with a disk keeps its first one.
     const drawn = new Uint8Array(16).fill(++this.boots)
     const disk = this.disks.get(id)
-    const log = disk && LogCore.open({ disk, limits, init, storeId: drawn, owner: `node ${id}` })
-    if (durable && !(log instanceof LogCore)) return log
-    const storeId = log instanceof LogCore ? log.storeId : drawn
+    const log = disk && Wal.open({ disk, limits, init, storeId: drawn, owner: `node ${id}` })
+    if (durable && !(log instanceof Wal)) return log
+    const storeId = log instanceof Wal ? log.storeId : drawn
     let live = true
-    const core = new NodeCore({
+    const core = new ReplicaCore({
       self: id,
-      system: makeSystem(this.ids, this.faulty.length > 0 ? "byzantine" : "crash"),
+      system: makeQuorumSystem(this.ids, this.faulty.length > 0 ? "byzantine" : "crash"),
       protocols: [this.protocol],
       limits,
-      log: log instanceof LogCore ? log : undefined,
+      wal: log instanceof Wal ? log : undefined,
       isEffect: () => false,
       ports: {
         clock: { nowMs: () => this.atMs },
@@ -129,15 +129,15 @@ export class NodeCores {
     if (this.refuses(a, b) || this.refuses(b, a)) return false
     this.queues.set(`${a}>${b}`, [])
     this.queues.set(`${b}>${a}`, [])
-    this.running.get(a)?.core.peerUp(b, hexOf(this.storeId(b)))
-    this.running.get(b)?.core.peerUp(a, hexOf(this.storeId(a)))
+    this.running.get(a)?.core.peerUp(b, toHex(this.storeId(b)))
+    this.running.get(b)?.core.peerUp(a, toHex(this.storeId(a)))
     return true
   }
 
   private refuses(a: NodeId, b: NodeId): boolean {
-    const first = this.options.durable && this.running.get(a)?.core.engine.stores.get(b)
+    const first = this.options.durable && this.running.get(a)?.core.engine.storeIds.get(b)
     if (typeof first !== "string") return false
-    const goodbye = checkStore(first, { ...HELLO, node: b, storeId: this.storeId(b) })
+    const goodbye = checkStoreId(first, { ...HELLO, node: b, storeId: this.storeId(b) })
     if (goodbye !== undefined) this.refused.push(`${a} refuses ${b}: ${goodbye.code}`)
     return goodbye !== undefined
   }
@@ -154,7 +154,7 @@ export class NodeCores {
   }
 
   call(id: NodeId, request: Request): void {
-    this.running.get(id)?.core.fromClient(1, request)
+    this.running.get(id)?.core.handleClientMessage(1, request)
   }
 
   /** Sends a message of a Byzantine node. */
@@ -184,8 +184,6 @@ export class NodeCores {
   }
 
   answers(): ReadonlyArray<string> {
-    return this.replies.map(
-      ({ from, reply }) => `${from}: ${reply.code ?? laneOfBytes(reply.body)}`
-    )
+    return this.replies.map(({ from, reply }) => `${from}: ${reply.code ?? decodeLane(reply.body)}`)
   }
 }

@@ -22,7 +22,7 @@ const entry = (name: string, key: Type, value: object) => ({
 const map = (name: string) => ({ ...LIST, type: Type.MESSAGE, typeName: `.test.Node.${name}` })
 
 /** Returns the recursive message `test.Node`, without the named fields and enum values. */
-export const nodeSchema = (...without: ReadonlyArray<string>): DescMessage => {
+export const makeNodeSchema = (...without: ReadonlyArray<string>): DescMessage => {
   const isKept = ({ name }: { readonly name: string }) => !without.includes(name)
   const field = [
     { name: "text", number: 1, type: Type.STRING },

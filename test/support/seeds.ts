@@ -4,10 +4,10 @@
  */
 const TIMES = Number(process.env["SEEDS_TIMES"] ?? 1 / 3)
 
-export const seedsOf = (slice: number): number => Math.ceil(slice * TIMES)
+export const scaleSeeds = (slice: number): number => Math.ceil(slice * TIMES)
 
 /** Returns every third case in `npm test`, and all of them in `.ci/run`. */
-export const someOf = <T>(cases: ReadonlyArray<T>): ReadonlyArray<T> => {
+export const sampleCases = <T>(cases: ReadonlyArray<T>): ReadonlyArray<T> => {
   const every = Math.max(1, Math.round(1 / TIMES))
   return cases.filter((_, i) => i % every === 0)
 }

@@ -2,7 +2,7 @@
 import { Effect } from "effect"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import * as Rb from "../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
-import { Failed } from "../../src/runtime/protocol/HandlerError.ts"
+import { HandlerError } from "../../src/runtime/protocol/HandlerError.ts"
 import { Kv } from "./golden/ts/kv/v1/kv_quorate.ts"
 
 export const ReliableBroadcast = Rb.ReliableBroadcast
@@ -10,7 +10,7 @@ export { Bracha, Kv }
 
 const unused = () => ({ kind: "wait" }) as const
 /** Handlers for the methods of {@link Kv} that a test does not call. */
-export const others = {
+export const unusedHandlers = {
   put: unused,
   get: unused,
   read: unused,
@@ -25,7 +25,7 @@ export const others = {
 const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text))
 
 /** The messages that the one-way methods of a node received. */
-export interface Heard {
+export interface Received {
   readonly hints: Array<string>
   readonly told: Array<string>
   /** Keys of `read` calls whose Effects were interrupted. */
@@ -33,7 +33,7 @@ export interface Heard {
 }
 
 /** The handlers of one node. It never answers a `read` of the key "never". */
-export const kv = (heard: Heard = { hints: [], told: [], interrupted: [] }) =>
+export const makeKv = (heard: Received = { hints: [], told: [], interrupted: [] }) =>
   Kv.protocol({
     put: ({ forward, message }) => forward.accept({ command: bytes(`put ${message.key}`) }),
     get: ({ forward, message }) => forward.accept({ command: bytes(message.key) }),
@@ -43,7 +43,7 @@ export const kv = (heard: Heard = { hints: [], told: [], interrupted: [] }) =>
             Effect.sync(() => heard.interrupted.push(message.key))
           )
         : message.key === "missing"
-          ? Effect.fail(new Failed({ code: "not_found", detail: "no such key" }))
+          ? Effect.fail(new HandlerError({ code: "not_found", detail: "no such key" }))
           : Effect.succeed(reply({ value: bytes(message.key) })),
     info: ({ reply, self }) => reply({ value: bytes(`node ${self}`) }),
     hint: ({ message, ignore }) => {

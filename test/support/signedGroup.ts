@@ -1,44 +1,48 @@
 /** Starts groups whose nodes have keys, and run a service with signed methods. */
 import { Effect, Layer } from "effect"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
-import { nodeVerifier, readSigner } from "../../src/platform-node/keys/nodeKeys.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
+import { nodeVerifier, parseSigner } from "../../src/platform-node/keys/nodeKeys.ts"
 import { generateKey } from "../../src/platform-node/NodeGroup.ts"
 import { Group, type GroupConfig } from "../../src/runtime/group/Group.ts"
 import { Member } from "../../src/runtime/server/Member.ts"
 import * as Replica from "../../src/runtime/server/Replica.ts"
-import { Carrier } from "../../src/runtime/transport/Transport.ts"
-import { type Committed, proving } from "./signedProtocol.ts"
-import { type Kind, makeTestGroup } from "./testGroup.ts"
+import { Transport } from "../../src/runtime/transport/Transport.ts"
+import { type Committed, makeProofProtocol } from "./signedProtocol.ts"
+import { makeTestGroup, type NetworkKind } from "./testGroup.ts"
 
 const pairs = [1, 2, 3, 4].map(() => generateKey())
 
-export interface Signing {
+export interface SigningOptions {
   readonly size?: number
   readonly faults?: GroupConfig["faults"]
   /** Replaces the carrier of a node, for Byzantine ones. */
-  readonly carrierOf?: (id: number, carrier: Carrier["Service"]) => Carrier["Service"]
+  readonly carrierOf?: (id: number, carrier: Transport["Service"]) => Transport["Service"]
 }
 
 /** Starts all nodes. The client `client` has a key, `keyless` has none. */
-export const startSigning = (kind: Kind, committed: Array<Committed>, options: Signing = {}) =>
+export const startSigning = (
+  kind: NetworkKind,
+  committed: Array<Committed>,
+  options: SigningOptions = {}
+) =>
   Effect.gen(function* () {
     const { size = 4, faults = "byzantine", carrierOf = (_, it) => it } = options
     const testGroup = yield* makeTestGroup(kind, { size, faults })
     const nodes = testGroup.config.nodes.map((n, i) => ({ ...n, key: pairs[i]!.publicKey }))
     const config = { ...testGroup.config, links: "plaintext", nodes } as const
     const group = Layer.orDie(Group.layer(config))
-    const over = (layer: typeof testGroup.layer, change: (it: Carrier["Service"]) => typeof it) =>
+    const over = (layer: typeof testGroup.layer, change: (it: Transport["Service"]) => typeof it) =>
       Layer.merge(
         group,
-        Layer.effect(Carrier, Effect.map(Carrier, change)).pipe(Layer.provide(layer))
+        Layer.effect(Transport, Effect.map(Transport, change)).pipe(Layer.provide(layer))
       )
     for (const [i, { privateKey }] of pairs.slice(0, size).entries()) {
       const id = i + 1
-      const signer = readSigner(privateKey)!
+      const signer = parseSigner(privateKey)!
       const member = { id, disk: undefined, init: false, signer, verifier: nodeVerifier }
       yield* Layer.build(
         Layer.fresh(
-          Replica.layer(proving(committed)).pipe(
+          Replica.layer(makeProofProtocol(committed)).pipe(
             Layer.provide(Layer.succeed(Member, member)),
             Layer.provide(over(testGroup.layer, (it) => carrierOf(id, it)))
           )
@@ -48,7 +52,7 @@ export const startSigning = (kind: Kind, committed: Array<Committed>, options: S
     // The memory carrier makes no keys.
     const client = over(testGroup.client, (it) => ({
       ...it,
-      makeKey: makeConnectCarrier().makeKey!
+      makeKey: makeConnectTransport().makeKey!
     }))
     const keyless = over(testGroup.client, ({ makeKey: _, ...it }) => it)
     return { client, keyless, group: yield* Effect.provide(Group, group), config }

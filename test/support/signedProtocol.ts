@@ -15,7 +15,7 @@ export interface Committed {
   readonly certificate: Proof.Certificate
 }
 
-export const proving = (committed: Array<Committed> = []) =>
+export const makeProofProtocol = (committed: Array<Committed> = []) =>
   Proofs.protocol({
     submit: ({ proof, forward }) => forward.propose({ request: proof }),
     // Every node proposes the client's request, whose signature proves where it comes from.
@@ -30,12 +30,12 @@ export const proving = (committed: Array<Committed> = []) =>
     },
     commit: {
       agreeOn: (m) => m.digest,
-      each: ({ votes, system, self, reply, ignore, count }) => {
+      each: ({ votes, system, self, reply, ignore, countVotes }) => {
         const { prepared } = votes.message
         const proven = prepared && Proof.agreed(Proofs, "prepare", prepared, system, system.quorum)
         if (proven === undefined) return ignore("no certificate")
         committed.push({ node: self, certificate: prepared! })
-        const counted = count(prepared!)
+        const counted = countVotes(prepared!)
         if (!votes.agreed(system.quorum)) return counted
         const { text } = fromBinary(CommandSchema, votes.value)
         return [counted, reply({ text })]

@@ -1,17 +1,17 @@
 /** Starts one node at a real port, and gives tests access to its host. */
 import { Effect } from "effect"
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { STOPPING } from "../../src/replica/endpoint.ts"
 import { type Group, parseGroup } from "../../src/runtime/group/Group.ts"
 import { Host } from "../../src/runtime/server/host.ts"
-import { HostedNode } from "../../src/runtime/server/hostBinding.ts"
+import { HostBinding } from "../../src/runtime/server/hostBinding.ts"
 import type { Listener } from "../../src/runtime/transport/Transport.ts"
-import { freePorts } from "./processes.ts"
-import { Kv, kv } from "./services.ts"
+import { findFreePorts } from "./processes.ts"
+import { Kv, makeKv } from "./services.ts"
 
 export interface TestNode {
-  readonly hosted: HostedNode
+  readonly hosted: HostBinding
   readonly group: Group["Service"]
   readonly port: number
   readonly printed: ReadonlyArray<string>
@@ -24,22 +24,22 @@ export const startNode = async (
   { durable = false } = {}
 ): Promise<TestNode> => {
   const limits: Limits = { ...LIMITS, ...change }
-  const ports = await freePorts(3)
+  const ports = await findFreePorts(3)
   const nodes = ports.map((port, i) => ({ id: i + 1, address: `127.0.0.1:${port}` }))
   const group = parseGroup({ group: "demo", faults: "crash", durable, nodes }, "test")
   if (!("system" in group)) throw group
-  const carrier = makeConnectCarrier({ ...LIMITS, shutdownMs: 200 })
+  const carrier = makeConnectTransport({ ...LIMITS, shutdownMs: 200 })
   const printed: Array<string> = []
   const print = (_level: string, line: string) => void printed.push(line)
   const process = new Host({ limits, carrier, name: "node 2", print })
-  const hosted = new HostedNode({
+  const hosted = new HostBinding({
     host: process,
     group,
     self: 2,
-    protocols: [kv().spec],
+    protocols: [makeKv().spec],
     limits,
     carrier,
-    log: undefined,
+    wal: undefined,
     ports: { run: () => {}, interrupt: () => {}, halt: () => {} }
   })
   hosted.node.boot()
@@ -53,8 +53,8 @@ export const startNode = async (
         done({ body: new Uint8Array(0), code: "not_ready" })
         return () => {}
       },
-      greet: () => hosted.node.hello(),
-      garbage: (remote, what) => process.garbage(remote, what)
+      exchangeHello: () => hosted.node.makeHello(),
+      onProtocolError: (remote, what) => process.onProtocolError(remote, what)
     })
   )
   hosted.start()

@@ -4,7 +4,7 @@ import { join, relative } from "node:path"
 import { fileURLToPath } from "node:url"
 import type { GroupConfig } from "../../src/runtime/group/Group.ts"
 import { ROOT } from "../repository/sources.ts"
-import { freePorts, type Program, runSource, temporaryFolder } from "./processes.ts"
+import { findFreePorts, makeTempDir, type Program, runSource } from "./processes.ts"
 
 export const SERVER = "examples/reliable-broadcast/server.ts"
 export const CLIENT = "examples/reliable-broadcast/client.ts"
@@ -16,10 +16,10 @@ export const COMES_AND_GOES = relative(
 )
 
 /** Makes a folder with the file `group.json`, for a group on free ports. */
-export const groupFolder = async (change: Partial<GroupConfig> & { size?: number } = {}) => {
+export const makeGroupDir = async (change: Partial<GroupConfig> & { size?: number } = {}) => {
   const { size = 4, ...rest } = change
-  const folder = temporaryFolder()
-  const ports = await freePorts(size)
+  const folder = makeTempDir()
+  const ports = await findFreePorts(size)
   const config: GroupConfig = {
     group: "demo",
     faults: "byzantine",
@@ -32,9 +32,9 @@ export const groupFolder = async (change: Partial<GroupConfig> & { size?: number
 }
 
 /** Starts a program. It is killed at the end of the test. */
-export const start = (program: string, args: ReadonlyArray<string>, cwd: string): Program =>
+export const startProgram = (program: string, args: ReadonlyArray<string>, cwd: string): Program =>
   runSource(program, args, { cwd })
 
 /** Waits until servers listen. A call that waits for slow starts could reach its deadline. */
-export const ready = (servers: ReadonlyArray<Program>): Promise<unknown> =>
+export const waitUntilListening = (servers: ReadonlyArray<Program>): Promise<unknown> =>
   Promise.all(servers.map((server) => server.prints(/node \d+: group /m)))

@@ -12,7 +12,7 @@ const TYPES: { readonly [extension: string]: string } = {
 }
 
 /** Serves a folder below the path `base`, as the plainest host does: it rewrites no address. */
-export const staticHost = async (folder: string, base: string) => {
+export const serveStatic = async (folder: string, base: string) => {
   const server = createServer(({ url }, response) => {
     const path = decodeURI(new URL(url!, "http://host").pathname).replace(/\/$/, "/index.html")
     if (!path.startsWith(base)) return void response.writeHead(404).end()

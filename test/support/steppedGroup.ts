@@ -4,9 +4,9 @@
  */
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
 import type { NodeId } from "../../src/base/NodeId.ts"
-import type { LogRecord } from "../../src/server/types/logRecord.ts"
-import { decoded, type ProtocolSpec } from "../../src/server/types/protocol.ts"
-import { decodePlain } from "../../src/state/stateCodec.ts"
+import type { WalRecord } from "../../src/server/types/logRecord.ts"
+import { type ProtocolSpec, tryDecode } from "../../src/server/types/protocol.ts"
+import { decodeState } from "../../src/state/stateCodec.ts"
 import { isSession } from "../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
@@ -14,10 +14,10 @@ import {
   type PeerMessage,
   type Reply
 } from "../../src/wire/messages/message.ts"
-import { Nodes, session } from "./engines.ts"
+import { EngineGroup, makeSession } from "./engines.ts"
 
 /** Which call of which client. */
-export interface Which {
+export interface CallRef {
   /** Default: 1. */
   readonly client?: number
   /** How the node knows the client. Default: not at all. */
@@ -33,7 +33,7 @@ export interface Which {
 }
 
 /** A message of a phase, as its author made it. */
-export interface Sent {
+export interface SentMessage {
   readonly phase: string
   readonly message: unknown
   readonly index: number
@@ -43,19 +43,19 @@ export interface Sent {
 }
 
 /** A message on its way. */
-export interface Passing extends Partial<Sent> {
+export interface InFlightMessage extends Partial<SentMessage> {
   readonly from: NodeId
   readonly to: NodeId
 }
 
-export interface Decided {
+export interface Decision {
   readonly index: number
   readonly commands: ReadonlyArray<unknown>
 }
 const STEP_MS = 100
 
 /** What a node tells the client of a call. */
-export interface Told {
+export interface ClientReply {
   readonly from: NodeId
   readonly index: number
   /** Why the call failed; absent: it did not. */
@@ -69,7 +69,7 @@ export interface Told {
 export type Disk = ReadonlyArray<unknown>
 
 export class SteppedGroup {
-  private readonly nodes: Nodes
+  private readonly nodes: EngineGroup
   private readonly protocol: ProtocolSpec
   private readonly numbers = new Map<string, number>()
 
@@ -80,7 +80,7 @@ export class SteppedGroup {
     limits: Partial<Limits> = {}
   ) {
     this.protocol = protocol
-    this.nodes = new Nodes(protocol, size, faults, limits)
+    this.nodes = new EngineGroup(protocol, size, faults, limits)
   }
 
   get ids(): ReadonlyArray<NodeId> {
@@ -97,7 +97,7 @@ export class SteppedGroup {
    * An attempt of a call reaches one node.
    * @param message bytes go as they are
    */
-  call(node: NodeId, method: string, message: object | Uint8Array, which: Which = {}): void {
+  call(node: NodeId, method: string, message: object | Uint8Array, which: CallRef = {}): void {
     this.nodes.input(node, {
       kind: "request",
       route: 1,
@@ -114,7 +114,7 @@ export class SteppedGroup {
     })
   }
   /** It reaches all nodes. */
-  callAll(method: string, message: object, which: Which = {}): void {
+  callAll(method: string, message: object, which: CallRef = {}): void {
     for (const id of this.ids) this.call(id, method, message, which)
   }
 
@@ -128,7 +128,7 @@ export class SteppedGroup {
     return this.nodes.replies.splice(0)
   }
   /** The client stops waiting for a call at one node. */
-  cancel(node: NodeId, which: Which = {}): void {
+  cancel(node: NodeId, which: CallRef = {}): void {
     const session = this.sessionOf(which)
     this.nodes.input(node, { kind: "cancel", route: 1, session, index: which.index ?? 1 })
   }
@@ -142,7 +142,7 @@ export class SteppedGroup {
   }
 
   /** Lets messages pass until none is left that may. Nodes also tell how far they are. */
-  pass(only: (message: Passing) => boolean = () => true): void {
+  pass(only: (message: InFlightMessage) => boolean = () => true): void {
     this.nodes.settle((from, to, message) => only({ from, to, ...this.sentIn(message) }))
   }
 
@@ -152,7 +152,7 @@ export class SteppedGroup {
     to: NodeId,
     phase: string,
     message: object | Uint8Array,
-    more: Which & {
+    more: CallRef & {
       readonly lane?: string
       readonly round?: number
       /** In the name of this member, with this signature. */
@@ -202,7 +202,7 @@ export class SteppedGroup {
   /** The process starts again, with its disk or another one. Links must be made anew. */
   restart(node: NodeId, disk = this.disk(node)): void {
     this.away(node)
-    this.nodes.logs.set(node, [...(disk as ReadonlyArray<LogRecord>)])
+    this.nodes.logs.set(node, [...(disk as ReadonlyArray<WalRecord>)])
     this.nodes.boot(node)
   }
   /** The process starts again in a group without disks, where it has forgotten everything. */
@@ -222,7 +222,7 @@ export class SteppedGroup {
     return queue.reduce((sum, it) => sum + (it.kind === "phase" ? it.body.length : 0), 0)
   }
   /** Deletes messages on their way. */
-  lose(which: (message: Passing) => boolean): void {
+  lose(which: (message: InFlightMessage) => boolean): void {
     for (const [link, queue] of this.nodes.queues) {
       const [from, to] = link.split(">").map(Number) as [NodeId, NodeId]
       const left = queue.filter((message) => !which({ from, to, ...this.sentIn(message) }))
@@ -235,7 +235,7 @@ export class SteppedGroup {
     this.nodes.input(node, { kind: "turnEnd" })
   }
   /** Time passes, and messages meanwhile. */
-  later(ms: number, only?: (message: Passing) => boolean): void {
+  later(ms: number, only?: (message: InFlightMessage) => boolean): void {
     for (const endMs = this.atMs + ms; this.atMs < endMs; ) {
       this.atMs += Math.min(STEP_MS, endMs - this.atMs)
       this.pass(only)
@@ -243,8 +243,8 @@ export class SteppedGroup {
   }
 
   /** What the node has decided, index by index, in its order. */
-  decided(node: NodeId): ReadonlyArray<Decided> {
-    const { decode } = this.protocol.stateful!.application!.command
+  decided(node: NodeId): ReadonlyArray<Decision> {
+    const { decode } = this.protocol.stateful!.stateMachine!.command
     const entries = this.nodes.logs.get(node)!.flatMap((record) => record.entries)
     return entries.flatMap((entry) => {
       if (entry.kind !== "decided") return []
@@ -257,7 +257,7 @@ export class SteppedGroup {
     return this.nodes.answers()
   }
   /** The same, in the order in which it was told. */
-  get told(): ReadonlyArray<Told> {
+  get told(): ReadonlyArray<ClientReply> {
     return this.nodes.replies.map(({ from, reply }) => {
       const { index, code, detail, expiryWatermarkMs } = reply
       return {
@@ -274,9 +274,11 @@ export class SteppedGroup {
     this.nodes.replies.length = 0
   }
   /** The messages that the node has sent, in its order. */
-  sent(node: NodeId): ReadonlyArray<Sent> {
+  sent(node: NodeId): ReadonlyArray<SentMessage> {
     const entries = this.nodes.logs.get(node)!.flatMap((record) => record.entries)
-    return entries.flatMap((entry) => (entry.kind === "phase" ? [this.sentIn(entry) as Sent] : []))
+    return entries.flatMap((entry) =>
+      entry.kind === "phase" ? [this.sentIn(entry) as SentMessage] : []
+    )
   }
   /** Indexes of the calls that the node has answered for good, rising. */
   ended(node: NodeId): ReadonlyArray<number> {
@@ -289,13 +291,13 @@ export class SteppedGroup {
   state<State>(node: NodeId): State {
     const { entries } = this.nodes.engines.get(node)!.checkpoint()
     const kept = entries.flatMap((entry) => (entry.kind === "state" ? [entry.body] : []))
-    return decodePlain(kept[0]!) as State
+    return decodeState(kept[0]!) as State
   }
   /** The state of the application at a node. */
   application<State>(node: NodeId): State {
     const { entries } = this.nodes.engines.get(node)!.checkpoint()
     const kept = entries.flatMap((entry) => (entry.kind === "installed" ? [entry.body] : []))
-    return (decodePlain(kept[0]!) as ReadonlyArray<unknown>)[2] as State
+    return (decodeState(kept[0]!) as ReadonlyArray<unknown>)[2] as State
   }
   /** What the node has reported to its operator. */
   reports(node: NodeId): ReadonlyArray<string> {
@@ -324,8 +326,8 @@ export class SteppedGroup {
     return this.nodes.outputs.some(({ output }) => output.kind === "halt")
   }
 
-  private sessionOf({ client = 1, openedMs }: Which): string {
-    return session(client, openedMs)
+  private sessionOf({ client = 1, openedMs }: CallRef): string {
+    return makeSession(client, openedMs)
   }
   private method(name: string): number {
     return methodId(this.protocol.methods.find((method) => method.name === name)!.fullName)
@@ -336,13 +338,13 @@ export class SteppedGroup {
   private nameOf(id: number): string | undefined {
     return this.protocol.methods.find(({ fullName }) => methodId(fullName) === id)?.name
   }
-  private sentIn(message: PeerMessage): Sent | undefined {
+  private sentIn(message: PeerMessage): SentMessage | undefined {
     if (message.kind !== "phase") return undefined
     const { method, index, round, lane, body } = message
     const phase = this.nameOf(method)!
     return {
       phase,
-      message: decoded(this.codec(phase), body),
+      message: tryDecode(this.codec(phase), body),
       index,
       round,
       ...(!isSession(lane) && { lane })

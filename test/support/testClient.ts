@@ -6,14 +6,14 @@ import { CallTable } from "../../src/client/callTable.ts"
 import type { CallPort, CallResult, CallSpec } from "../../src/client/callTypes.ts"
 import type { FaultModel } from "../../src/quorum/FaultModel.ts"
 import { first, majority } from "../../src/quorum/Policy.ts"
-import { makeSystem, type System } from "../../src/quorum/QuorumSystem.ts"
-import { openedMs, sessionKey } from "../../src/wire/messages/laneKey.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../../src/quorum/QuorumSystem.ts"
+import { getOpenedMs, makeSessionKey } from "../../src/wire/messages/laneKey.ts"
 import type { Cancel, ClientMessage, Reply, Request } from "../../src/wire/messages/message.ts"
 
 export const START_MS = 1_700_000_000_000
 
 /** The size of a table that holds nothing. */
-export const EMPTY = { calls: 0, waiting: 0, timers: 0, sessions: 0, bytes: 0 }
+export const EMPTY_SIZE = { calls: 0, waiting: 0, timers: 0, sessions: 0, bytes: 0 }
 
 /** One byte a message; an empty body decodes to nothing. */
 export const bytes = (value: number): Uint8Array => Uint8Array.of(value)
@@ -22,11 +22,11 @@ export const decode = (body: Uint8Array): number => {
   return body[0]!
 }
 
-export interface Sent {
+export interface SentMessage {
   readonly to: NodeId
   readonly message: ClientMessage
 }
-export interface Asked extends Sent {
+export interface SentRequest extends SentMessage {
   readonly message: Request
 }
 
@@ -48,18 +48,18 @@ export interface TestClientOptions {
 export class TestClient {
   nowMs = START_MS
   wakeMs = Number.POSITIVE_INFINITY
-  readonly system: System
+  readonly system: QuorumSystem
   readonly core: CallTable
   readonly limits: Limits
   /** Links that are up. */
   readonly links = new Set<NodeId>()
   /** Everything sent and not looked at yet. */
-  readonly sent: Array<Sent> = []
+  readonly sent: Array<SentMessage> = []
   private nonce = 0
 
   constructor({ nodes = 3, model = "crash", limits, random = () => 0 }: TestClientOptions = {}) {
     this.limits = { ...LIMITS, ...limits }
-    this.system = makeSystem(
+    this.system = makeQuorumSystem(
       Array.from({ length: nodes }, (_, i) => i + 1),
       model
     )
@@ -68,7 +68,7 @@ export class TestClient {
       limits: this.limits,
       ports: {
         clock: { nowMs: () => this.nowMs },
-        sessionKey: (ms) => sessionKey(ms, this.digest()),
+        sessionKey: (ms) => makeSessionKey(ms, this.digest()),
         send: (to, message) => {
           if (!this.links.has(to)) return false
           this.sent.push({ to, message })
@@ -152,12 +152,12 @@ export class TestClient {
   }
 
   /** Takes all that was sent. */
-  take(): Array<Sent> {
+  take(): Array<SentMessage> {
     return this.sent.splice(0)
   }
 
   /** Takes what was sent, which must be requests. */
-  asked(): Array<Asked> {
+  asked(): Array<SentRequest> {
     return this.take().map(({ to, message }) => {
       if (message.kind !== "request") throw new Error(`node ${to} got a ${message.kind}`)
       return { to, message }
@@ -165,23 +165,23 @@ export class TestClient {
   }
 
   /** Takes what was sent, which must be cancels. */
-  cancels(): Array<Sent & { readonly message: Cancel }> {
+  cancels(): Array<SentMessage & { readonly message: Cancel }> {
     return this.take().map(({ to, message }) => {
       if (message.kind !== "cancel") throw new Error(`node ${to} got a ${message.kind}`)
       return { to, message }
     })
   }
 
-  reply({ to, message }: Asked, value: number): void {
+  reply({ to, message }: SentRequest, value: number): void {
     this.core.onReply(to, { ...answer(message), body: bytes(value) })
   }
 
-  tentative({ to, message }: Asked, value: number): void {
+  tentative({ to, message }: SentRequest, value: number): void {
     this.core.onReply(to, { ...answer(message), body: bytes(value), tentative: true })
   }
 
   /** A failure, or a refusal for now. */
-  fail({ to, message }: Asked, code: ErrorCode, more: Partial<Reply> = {}): void {
+  fail({ to, message }: SentRequest, code: ErrorCode, more: Partial<Reply> = {}): void {
     this.core.onReply(to, { ...answer(message), code, ...more })
   }
 }
@@ -194,14 +194,16 @@ const answer = ({ session, index }: Request): Reply => ({
 })
 
 /** The nodes that got an attempt. */
-export const nodesOf = (sent: ReadonlyArray<Sent>): Array<NodeId> => sent.map(({ to }) => to)
+export const getRecipients = (sent: ReadonlyArray<SentMessage>): Array<NodeId> =>
+  sent.map(({ to }) => to)
 
-export const indexesOf = (asked: ReadonlyArray<Asked>) => asked.map(({ message }) => message.index)
+export const getIndexes = (asked: ReadonlyArray<SentRequest>) =>
+  asked.map(({ message }) => message.index)
 
-export const openedOf = ({ message }: Asked): number => openedMs(message.session)
+export const getSessionStartMs = ({ message }: SentRequest): number => getOpenedMs(message.session)
 
 /** A failure as text: "code needed/got 1:outcome(code: detail) …" */
-export const textOf = (result: CallResult<unknown> | undefined): string => {
+export const formatResult = (result: CallResult<unknown> | undefined): string => {
   if (result === undefined) return "open"
   if (result.ok) return "ok"
   const nodes = result.outcomes.map(({ node, outcome, code, detail }) => {
@@ -212,12 +214,13 @@ export const textOf = (result: CallResult<unknown> | undefined): string => {
   return `${result.code}${detail} ${result.got}/${result.needed}; ${nodes.join("; ")}`
 }
 
-export const answerOf = <A>(caller: Caller<A>): A => {
-  if (!caller.result?.ok) throw new Error(`no answer: ${textOf(caller.result)}`)
+export const unwrapResult = <A>(caller: Caller<A>): A => {
+  if (!caller.result?.ok) throw new Error(`no answer: ${formatResult(caller.result)}`)
   return caller.result.answer
 }
 
 /** A multiparty call that any reply answers. */
-export const group = (client: TestClient) => client.call({ call: "multiparty", policy: first() })
-export const rpc = (client: TestClient, node: number) =>
+export const callGroup = (client: TestClient) =>
+  client.call({ call: "multiparty", policy: first() })
+export const callNode = (client: TestClient, node: number) =>
   client.call({ call: "rpc", targets: [node], policy: first() })

@@ -6,7 +6,7 @@ import { Effect, Layer } from "effect"
 import { onTestFinished } from "vitest"
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Prng } from "../../src/base/prng.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { openUnaryChannel } from "../../src/platform-node/http2/unaryClient.ts"
 import { Group, type GroupConfig } from "../../src/runtime/group/Group.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
@@ -16,44 +16,44 @@ import {
   type MemoryNetwork,
   makeMemoryNetwork
 } from "../../src/runtime/transport/memoryTransport.ts"
-import { Carrier } from "../../src/runtime/transport/Transport.ts"
-import { type Drawn, FaultProxy } from "../../tools/lib/faultProxy.ts"
-import { freePorts } from "./processes.ts"
+import { Transport } from "../../src/runtime/transport/Transport.ts"
+import { type ConnectionFaults, FaultProxy } from "../../tools/lib/faultProxy.ts"
+import { findFreePorts } from "./processes.ts"
 
 /**
  * `tcp`: links without HTTP/2.
  * `unary`: clients make unary calls. `unary alone`: members do so too.
  */
-export type Kind = "memory" | "http2" | "tcp" | "unary" | "unary alone" | "slow lines"
+export type NetworkKind = "memory" | "http2" | "tcp" | "unary" | "unary alone" | "slow lines"
 
 /** The group of a test, with layers for its nodes and clients. */
 export interface TestGroup {
   readonly config: GroupConfig
   /** For nodes. */
-  readonly layer: Layer.Layer<Group | Carrier>
+  readonly layer: Layer.Layer<Group | Transport>
   /** For clients. */
-  readonly client: Layer.Layer<Group | Carrier>
+  readonly client: Layer.Layer<Group | Transport>
   /** Runs node `id` until the scope ends. `protocols` need no services but their own. */
   readonly node: (
     id: number,
     ...protocols: ReadonlyArray<Protocol<any, any>>
-  ) => Layer.Layer<never, Replica.ReplicaFailed>
+  ) => Layer.Layer<never, Replica.ReplicaError>
 }
 
 /** Each connection has a delay and a rate of its own. */
-const slow = (random: Prng): Drawn => ({
+const slow = (random: Prng): ConnectionFaults => ({
   up: { delayMs: random.below(6), bytesPerMs: 20 + random.below(200) },
   down: { delayMs: random.below(6), bytesPerMs: 20 + random.below(200) }
 })
 
 const carrierOf = async (
-  kind: Kind,
+  kind: NetworkKind,
   { nodes }: GroupConfig,
   memory: MemoryNetwork
-): Promise<Carrier["Service"]> => {
+): Promise<Transport["Service"]> => {
   if (kind === "memory") return memory.carrier
   // A test often ends before its clients do, and a node would wait for them.
-  const real = makeConnectCarrier({ ...LIMITS, shutdownMs: 200 })
+  const real = makeConnectTransport({ ...LIMITS, shutdownMs: 200 })
   if (kind !== "slow lines") return real
   const lines = new Map<string, FaultProxy>()
   onTestFinished(async () => {
@@ -66,13 +66,13 @@ const carrierOf = async (
 }
 
 export const makeTestGroup = (
-  kind: Kind,
+  kind: NetworkKind,
   shape: Partial<GroupConfig> & { readonly size: number },
   memory = makeMemoryNetwork()
 ): Effect.Effect<TestGroup> =>
   Effect.promise(async () => {
     const { size, ...rest } = shape
-    const ports = await freePorts(size)
+    const ports = await findFreePorts(size)
     const config: GroupConfig = {
       group: "demo",
       faults: "crash",
@@ -84,10 +84,10 @@ export const makeTestGroup = (
     }
     const carrier = await carrierOf(kind, config, memory)
     const group = Layer.orDie(Group.layer(config))
-    const layer = Layer.merge(group, Layer.succeed(Carrier, carrier))
+    const layer = Layer.merge(group, Layer.succeed(Transport, carrier))
     const client =
       kind === "unary" || kind === "unary alone"
-        ? Layer.merge(group, Layer.succeed(Carrier, { ...carrier, unary: openUnaryChannel }))
+        ? Layer.merge(group, Layer.succeed(Transport, { ...carrier, unary: openUnaryChannel }))
         : layer
     return {
       config,

@@ -6,7 +6,7 @@ import { CertificateSchema } from "quorate/gen/quorate/v1/proof_pb.js"
 import { NodeGroup } from "quorate/platform-node"
 
 /** @param method the phase of its votes, "package.Service/Method" */
-export const check = (groupFile: string, bytes: Uint8Array, method: string) =>
+export const verifyCertificate = (groupFile: string, bytes: Uint8Array, method: string) =>
   Effect.gen(function* () {
     const group = yield* Group
     const certificate = yield* Effect.try(() => fromBinary(CertificateSchema, bytes))

@@ -3,16 +3,16 @@
  * and answers: in any order, twice, late, or never.
  */
 import { LIMITS, type Limits } from "../../src/base/limits.ts"
-import type { Connection, ConnectionEvents, UnaryEnds } from "../../src/base/ports.ts"
+import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../src/base/ports.ts"
 import type { Prng } from "../../src/base/prng.ts"
 import type { Channel } from "../../src/link/link.ts"
-import { type LastingChannel, LinkPool, REPLACED } from "../../src/link/linkPool.ts"
+import { LinkPool, type PersistentChannel, REPLACED } from "../../src/link/linkPool.ts"
 import type { Handshake } from "../../src/link/security/handshake.ts"
 import type { LinkCall } from "../../src/link/unary/unaryHeaders.ts"
 import { type LinkReply, UnaryLink } from "../../src/link/unary/unaryLink.ts"
 import type { Goodbye } from "../../src/wire/goodbye.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { helloOf, Owner, plainAcceptor, plainDialer } from "./link.ts"
+import { ChannelRecorder, makeHello, plaintextAcceptor, plaintextDialer } from "./link.ts"
 
 export const PHASE = "rb.v1.ReliableBroadcast/Echo"
 
@@ -35,17 +35,17 @@ export interface UnaryNetOptions {
 }
 
 /** A host: node 1, which dials, or node 2. */
-export class Host extends Owner {
+export class Host extends ChannelRecorder {
   readonly links: LinkPool
   readonly node: number
   /** Unary links by id. */
   readonly unary = new Map<string, UnaryLink>()
   /** Sequences of the phase messages that arrived. */
   readonly heard = new Map<Channel, ReadonlyArray<number>>()
-  keep: LastingChannel | undefined
+  keep: PersistentChannel | undefined
   constructor(net: UnaryNet, node: number) {
     super({
-      hello: helloOf(node),
+      hello: makeHello(node),
       // As in a node: a call that comes late may open a channel after a newer one. The peer then
       // opens another.
       opened: () => this.channel?.close(REPLACED),
@@ -61,9 +61,9 @@ export class Host extends Owner {
       clock: { nowMs: () => net.nowMs },
       random: (below) => net.prng.below(below),
       dial: (_, events, { unary }) => net.dial(this, events, unary!),
-      accepting: () => net.options.acceptor?.() ?? plainAcceptor(),
-      wake: () => {},
-      broke: (_, end) => net.broke.push(end.text)
+      makeAcceptHandshake: () => net.options.acceptor?.() ?? plaintextAcceptor(),
+      scheduleFlush: () => {},
+      onLinkEnd: (_, end) => net.broke.push(end.text)
     })
   }
 }
@@ -87,15 +87,15 @@ export class UnaryNet {
     this.limits = { ...LIMITS, ...options.limits }
     this.dialer = new Host(this, 1)
     this.acceptor = new Host(this, 2)
-    this.acceptor.links.offer({ name: "g", digest: helloOf(2).groupDigest }, this.acceptor.port)
-    this.dialer.keep = this.dialer.links.keepChannel(
+    this.acceptor.links.offer({ name: "g", digest: makeHello(2).groupDigest }, this.acceptor.port)
+    this.dialer.keep = this.dialer.links.openPersistentChannel(
       {
         name: "2",
         address: "2",
         unary: { group: "g", from: 1, to: 2 },
-        handshake: () => options.dialer?.() ?? plainDialer()
+        handshake: () => options.dialer?.() ?? plaintextDialer()
       },
-      { ...this.dialer.port, failed: () => {} }
+      { ...this.dialer.port, onDialFailed: () => {} }
     )
   }
 
@@ -103,25 +103,25 @@ export class UnaryNet {
     return [this.dialer, this.acceptor]
   }
 
-  dial(host: Host, events: ConnectionEvents, unary: UnaryEnds): Connection {
+  dial(host: Host, events: ConnectionEvents, unary: UnaryEndpoints): Connection {
     const link = (++this.linkCount).toString(16).padStart(32, "0")
     return this.linkOf(host, { ...unary, link }, events)
   }
 
   private linkOf(
     host: Host,
-    route: UnaryEnds & { readonly link: string },
+    route: UnaryEndpoints & { readonly link: string },
     events?: ConnectionEvents
   ): UnaryLink {
     const link: UnaryLink = new UnaryLink({
       limits: this.limits,
       remote: `node ${route.to}`,
       route,
-      dialled: route.from === 1,
+      isDialer: route.from === 1,
       methodName: (method) => (method === methodId(PHASE) ? PHASE : undefined),
       call: (call, done) => this.call(this.hosts[route.to - 1]!, call, done),
-      later: (run) => this.laters.push(run),
-      ended: () => void host.unary.delete(route.link)
+      defer: (run) => this.laters.push(run),
+      onEnd: () => void host.unary.delete(route.link)
     })
     link.events = events
     host.unary.set(route.link, link)
@@ -148,7 +148,7 @@ export class UnaryNet {
   private deliver(to: Host, call: LinkCall, answer: (reply: LinkReply) => void): void {
     const id = call.headers["quorate-link"]!
     const link = to.unary.get(id) ?? this.accept(to, id, call)
-    if (link !== undefined) return link.take(call, answer)
+    if (link !== undefined) return link.handleCall(call, answer)
     const { refusal = { code: "not_ready", detail: "no such link" } } = this.options
     answer({ body: new Uint8Array(0), ...refusal })
   }

@@ -1,7 +1,7 @@
 import { readSource } from "../repository/sources.ts"
 
 /** Reads the rows `| name | hexadecimal |` of one section of docs/PROTOCOL.md. */
-export const vectorsOf = (section: string): Readonly<Record<string, string>> => {
+export const readTestVectors = (section: string): Readonly<Record<string, string>> => {
   const { text } = readSource("docs/PROTOCOL.md")
   const found = text.split(/^## /m).find((one) => one.startsWith(section))!
   return Object.fromEntries(

@@ -1,7 +1,7 @@
 /** Helpers for tests of the log, with a disk whose writes end when the test lets them. */
 import { LIMITS } from "../../src/base/limits.ts"
 import type { Disk, DiskFailure } from "../../src/base/ports.ts"
-import { LogCore, type StoreInvalid } from "../../src/replica/wal/wal.ts"
+import { type StorageProblem, Wal } from "../../src/replica/wal/wal.ts"
 import { MemoryDisk } from "./memoryDisk.ts"
 
 export const OWNER = 'node 3 of group "reg"'
@@ -49,8 +49,8 @@ interface OpenOptions {
 }
 
 /** Opens a log that nobody has replayed. */
-export const unread = (disk: Disk, options: OpenOptions = {}): LogCore | StoreInvalid =>
-  LogCore.open({
+export const openWithoutReplay = (disk: Disk, options: OpenOptions = {}): Wal | StorageProblem =>
+  Wal.open({
     disk,
     init: options.init ?? false,
     storeId: options.storeId ?? STORE_ID,
@@ -62,36 +62,36 @@ export const unread = (disk: Disk, options: OpenOptions = {}): LogCore | StoreIn
     }
   })
 
-const found = new WeakMap<LogCore, Array<Array<number>>>()
+const found = new WeakMap<Wal, Array<Array<number>>>()
 
 /** Opens a log, and replays it. */
-export const open = (disk: Disk, options?: OpenOptions): LogCore | StoreInvalid => {
-  const log = unread(disk, options)
-  if (!(log instanceof LogCore)) return log
+export const tryOpenWal = (disk: Disk, options?: OpenOptions): Wal | StorageProblem => {
+  const log = openWithoutReplay(disk, options)
+  if (!(log instanceof Wal)) return log
   const records: Array<Array<number>> = []
   const invalid = log.replay((record) => records.push([...record]))
   found.set(log, records)
   return invalid ?? log
 }
 
-export const opened = (...args: Parameters<typeof open>): LogCore => {
-  const log = open(...args)
-  if (log instanceof LogCore) return log
+export const openWal = (...args: Parameters<typeof tryOpenWal>): Wal => {
+  const log = tryOpenWal(...args)
+  if (log instanceof Wal) return log
   throw new Error(`refused: ${log.where}: ${log.what}; ${log.remedy}`)
 }
 
-/** Returns the records that {@link open} has found. */
-export const replayed = (log: LogCore): Array<Array<number>> => found.get(log)!
+/** Returns the records that {@link tryOpenWal} has found. */
+export const getReplayed = (log: Wal): Array<Array<number>> => found.get(log)!
 
 /**
  * Returns the files of a log with these records, one block each, in segments of `segment` bytes.
  */
-export const written = (
+export const writeWalFiles = (
   records: ReadonlyArray<ReadonlyArray<number>>,
   segment?: number
 ): Map<string, Uint8Array> => {
   const disk = new SteppedDisk()
-  const log = opened(disk, { init: true, ...(segment === undefined ? {} : { segment }) })
+  const log = openWal(disk, { init: true, ...(segment === undefined ? {} : { segment }) })
   for (const record of records) {
     log.append(Uint8Array.from(record))
     disk.settle()
@@ -100,5 +100,8 @@ export const written = (
 }
 
 /** Returns `files` with one file changed. */
-export const changed = (files: Files, name: string, to: (file: Uint8Array) => Uint8Array): Files =>
-  new Map([...files].map(([at, bytes]) => [at, at === name ? to(bytes.slice()) : bytes]))
+export const changeFile = (
+  files: Files,
+  name: string,
+  to: (file: Uint8Array) => Uint8Array
+): Files => new Map([...files].map(([at, bytes]) => [at, at === name ? to(bytes.slice()) : bytes]))

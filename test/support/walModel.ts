@@ -107,7 +107,7 @@ const modelRecords = (payload: ReadonlyArray<number>): Array<Array<number>> => {
 }
 
 /** Returns the records that a boot must find in the files `log-0000000001` …, or a refusal. */
-export const modelOpen = (
+export const modelRecover = (
   files: ReadonlyArray<ReadonlyArray<number>>,
   owner: string
 ): { records: Array<Array<number>>; cut: number } | "refuse" => {

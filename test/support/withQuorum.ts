@@ -1,8 +1,8 @@
-import { type Rule, rulesOf } from "../../src/server/handlers/rules.ts"
+import { getRules, type Rule } from "../../src/server/handlers/rules.ts"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 
 /** Lets the rules of these phases act upon another quorum: a bug that no handler shows. */
-export const acting = (
+export const withQuorum = (
   spec: ProtocolSpec,
   phases: ReadonlyArray<string>,
   quorum: string
@@ -12,7 +12,7 @@ export const acting = (
     if (typeof handler === "function" || !phases.includes(name)) return method
     const { each, agreed, heard, ...same } = handler
     const runs = (upon: Rule["upon"]) =>
-      rulesOf(handler).flatMap((rule) => (rule.upon === upon ? [rule.run] : []))
+      getRules(handler).flatMap((rule) => (rule.upon === upon ? [rule.run] : []))
     const votes = { agreed: { [quorum]: runs("agreed") }, heard: { [quorum]: runs("heard") } }
     return { ...method, handler: { ...same, each: runs("each"), ...votes } }
   })

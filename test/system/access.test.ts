@@ -5,20 +5,20 @@ import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Exit, Layer, ManagedRuntime, Scope, Stream } from "effect"
-import { Application, type Carrier, type Group, Quorum } from "quorate"
+import { type Group, Quorum, StateMachine, type Transport } from "quorate"
 import {
   hetpaxos,
-  hetpaxosClient,
+  makeHetPaxosClient,
+  makePaxosClient,
+  makePbftClient,
   paxos,
-  paxosClient,
   pbft,
-  pbftBackup,
-  pbftClient
+  pbftBackup
 } from "quorate/consensus"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
 import { assert, expect, it, onTestFinished } from "vitest"
-import { changingMembers } from "../../apps/paxos/members.ts"
+import { makeMembership } from "../../apps/paxos/members.ts"
 import { HetPaxos as HetPaxosService } from "../../gen/hetpaxos/v1/hetpaxos_pb.ts"
 import { HetPaxos } from "../../gen/hetpaxos/v1/hetpaxos_quorate.ts"
 import { Members as MembersService, type Step } from "../../gen/paxos/v1/members_pb.ts"
@@ -30,10 +30,10 @@ import { Pbft as PbftService } from "../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../gen/pbft/v1/pbft_quorate.ts"
 import type { Protocol } from "../../src/runtime/Service.ts"
 import { readSource } from "../repository/sources.ts"
-import { eventually, PATIENT } from "../support/eventually.ts"
-import { freePorts, temporaryFolder } from "../support/processes.ts"
+import { eventually, LONG_TIMEOUT } from "../support/eventually.ts"
+import { findFreePorts, makeTempDir } from "../support/processes.ts"
 
-const sum: Application.Application<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
+const sum: StateMachine.StateMachine<{ sum: number }, typeof AmountSchema, typeof SumSchema> = {
   operation: AmountSchema,
   result: SumSchema,
   initial: () => ({ sum: 0 }),
@@ -54,7 +54,7 @@ const cellsOf = (column: string): Readonly<Record<string, string>> => {
 type Try = () => Promise<unknown>
 /** A client in this process, with a key or without. Each function fails where it is refused. */
 const clientWith =
-  <S>(service: Layer.Layer<S, never, Group | Carrier>, calls: Calls<S>) =>
+  <S>(service: Layer.Layer<S, never, Group | Transport>, calls: Calls<S>) =>
   (file: string, key: string | undefined): Readonly<Record<"read" | "write" | "stop", Try>> => {
     const links = NodeGroup.layerFile(file, { key })
     const runtime = ManagedRuntime.make(
@@ -62,7 +62,7 @@ const clientWith =
     )
     onTestFinished(() => runtime.dispose())
     const announce = Members.use((members) =>
-      members.change({ step: { case: "announce", value: "{}" } }, Quorum.first(), PATIENT)
+      members.change({ step: { case: "announce", value: "{}" } }, Quorum.first(), LONG_TIMEOUT)
     )
     return {
       read: () => runtime.runPromise(calls.read({})),
@@ -86,7 +86,7 @@ const KINDS = [
     config: { faults: "crash" },
     size: 3,
     protocol: paxos(sum),
-    client: clientWith(Paxos.layer, paxosClient(sum)),
+    client: clientWith(Paxos.layer, makePaxosClient(sum)),
     service: PaxosService
   },
   {
@@ -94,7 +94,7 @@ const KINDS = [
     config: { faults: "byzantine" },
     size: 4,
     protocol: pbft(sum),
-    client: clientWith(Pbft.layer, pbftClient(sum)),
+    client: clientWith(Pbft.layer, makePbftClient(sum)),
     service: PbftService
   },
   {
@@ -106,7 +106,7 @@ const KINDS = [
     },
     size: 4,
     protocol: hetpaxos(sum),
-    client: clientWith(HetPaxos.layer, hetpaxosClient(sum)),
+    client: clientWith(HetPaxos.layer, makeHetPaxosClient(sum)),
     service: HetPaxosService
   }
 ] as const
@@ -116,7 +116,7 @@ const start = async (
   { config, size, protocol }: (typeof KINDS)[number],
   { plainClients, nodes: count }: { readonly plainClients: boolean; readonly nodes: number }
 ) => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const files = new Map<string, string>()
   const makeKey = (name: string): string => {
     const { privateKey, publicKey } = NodeGroup.generateKey()
@@ -124,7 +124,7 @@ const start = async (
     writeFileSync(files.get(name)!, privateKey, { mode: 0o600 })
     return publicKey
   }
-  const ports = await freePorts(size)
+  const ports = await findFreePorts(size)
   const group = {
     group: "access",
     durable: true,
@@ -142,9 +142,9 @@ const start = async (
   const scope = Scope.makeUnsafe()
   onTestFinished(() => Effect.runPromise(Scope.close(scope, Exit.void)))
   const nodes = group.nodes.slice(0, count).map(({ id }) => {
-    const { changes, operator } = changingMembers()
+    const { changes, operator } = makeMembership()
     const key = files.get(`node-${id}`)!
-    const options = { key, operator, init: true, dataFolder: join(folder, `${id}`) }
+    const options = { key, operator, init: true, dataDir: join(folder, `${id}`) }
     return Replica.layer(protocol as Protocol<any, any>, changes).pipe(
       Layer.provide(NodeGroup.layerMember(file, id, options))
     )
@@ -161,8 +161,8 @@ const plainWith = (address: string, service: DescService) => {
   >
   const members = createClient(MembersService, transport)
   return {
-    read: () => calls.read(Application.operationOf(sum, {})),
-    write: () => calls.submit(Application.operationOf(sum, { amount: 1 })),
+    read: () => calls.read(StateMachine.encodeOperation(sum, {})),
+    write: () => calls.submit(StateMachine.encodeOperation(sum, { amount: 1 })),
     stop: async () => {
       const { problem } = await members.change({ step: { case: "announce", value: "{}" } })
       assert.notMatch(problem, /operator/)

@@ -6,9 +6,9 @@ import { afterAll, assert, beforeAll, describe, it, onTestFinished } from "vites
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { Prng } from "../../src/base/prng.ts"
 import type { CallResult } from "../../src/client/callTypes.ts"
-import { makeConnectCarrier } from "../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../src/platform-node/http2/connectTransport.ts"
 import { matching } from "../../src/quorum/Policy.ts"
-import { NodeObservers } from "../../src/replica/observers.ts"
+import { ReplicaObservers } from "../../src/replica/observers.ts"
 import type { GroupClient } from "../../src/runtime/client/groupClient.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
 import { eventually } from "../support/eventually.ts"
@@ -37,7 +37,7 @@ beforeAll(async () => {
     spec: Bracha.spec,
     descriptor: Bracha.descriptor,
     limits: { helloTimeoutMs: 1_000 },
-    watch: () => new NodeObservers({}),
+    watch: () => new ReplicaObservers({}),
     over: (spec) => spec,
     log: (log) => log,
     synced: setImmediate,
@@ -144,7 +144,7 @@ it("a recorded handshake with all later bytes is refused when it is repeated", a
   await new Promise<void>((listening) => recorder.listen(0, "127.0.0.1", listening))
   onTestFinished(() => void recorder.close())
   const by = `127.0.0.1:${(recorder.address() as AddressInfo).port}`
-  const real = makeConnectCarrier(group.limits)
+  const real = makeConnectTransport(group.limits)
   const watched = group.client({
     carrier: {
       dial: (to, events) => real.dial(to === group.address(VICTIM) ? by : to, events)

@@ -5,11 +5,11 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { promisify } from "node:util"
 import { describe, expect, it, onTestFinished } from "vitest"
-import { rowsIn } from "../../bench/figures/csv.ts"
+import { readRows } from "../../bench/figures/csv.ts"
 import { DELAYED, VIRTUAL } from "../../bench/figures/list.ts"
 import { withHosts } from "../../bench/harness/hosts.ts"
 import { readCommand, readCommands } from "../../bench/harness/options.ts"
-import { NAMES } from "../../bench/harness/registry.ts"
+import { BENCH_NAMES } from "../../bench/harness/registry.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const MOMENT = ["--seconds", "0.2", "--warmup", "0.1"]
@@ -75,7 +75,7 @@ describe("npm run figures", () => {
   it("adds a protocol of another project, behind delays and in virtual time", async () => {
     const folder = await newFolder()
     await figures("--only", "protocols-regions", "--with", await ownProtocol(), "--out", folder)
-    const runs = rowsIn(join(folder, "figures/protocols-regions.csv"))
+    const runs = readRows(join(folder, "figures/protocols-regions.csv"))
     const own = runs.filter(({ curve }) => curve === "mine")
     expect(own.map(({ network }) => network)).toEqual([VIRTUAL, DELAYED])
     // A quorum is not nearer to Ireland than Virginia.
@@ -166,7 +166,8 @@ describe("npm run bench", () => {
   it("--help names every benchmark", async () => {
     const { code, lines } = await bench("--help")
     expect(code).toBe(0)
-    for (const name of NAMES) expect(lines.some((line) => line.startsWith(`  ${name} `))).toBe(true)
+    for (const name of BENCH_NAMES)
+      expect(lines.some((line) => line.startsWith(`  ${name} `))).toBe(true)
   })
 
   it("refuses a wrong command with one line and exit code 2", async () => {

@@ -5,13 +5,13 @@
 import { describe, expect, it } from "vitest"
 import type { ProtocolSpec } from "../../src/server/types/protocol.ts"
 import {
-  BATTERY,
+  GUARANTEE_CASES,
   type Run,
   SCENARIOS,
   type ScenarioName,
   TRANSPORTS
 } from "../simulation/guarantees/conformance.ts"
-import { realRun } from "../support/realRun.ts"
+import { runRealGroup } from "../support/realRun.ts"
 
 /** Changes the text of all replies. */
 const otherwise = (spec: ProtocolSpec): ProtocolSpec => ({
@@ -30,7 +30,7 @@ it("the checkers find a wrong answer on real sockets", async () => {
   const planted = { throws: { node: 2, over: otherwise } }
   const few = throws.choices.slice(0, 8)
   const options = { ...throws, choices: few, faults: planted, transport: "link", seed: 1 } as const
-  const { failure } = await realRun(options)
+  const { failure } = await runRealGroup(options)
   expect(failure).toMatch(
     /agreement: node \d answered call \d of session .* with {text: .*}, node \d with {text: /
   )
@@ -40,7 +40,7 @@ describe.each(TRANSPORTS)("over $name", ({ name, run, seeds }) => {
   /** The runs of each scenario so far. Rows share them. */
   const runs = new Map<ScenarioName, Array<Run>>()
 
-  it.each(BATTERY)("$promise", async ({ scenario, tried }) => {
+  it.each(GUARANTEE_CASES)("$promise", async ({ scenario, tried }) => {
     const made = runs.get(scenario) ?? []
     runs.set(scenario, made)
     // Sockets and timers decide what a fault hits. So further seeds run until one tests the row.

@@ -1,17 +1,17 @@
 /** Runs all decoders on mutated inputs and earlier findings, and finds planted bugs. */
 import { fileURLToPath } from "node:url"
 import { describe, expect, it } from "vitest"
-import { findings, fuzz, type Outcome, type Target } from "../fuzz/fuzz.ts"
+import { fuzz, type Outcome, readFindings, type Target } from "../fuzz/fuzz.ts"
 import { TARGETS } from "../fuzz/targets.ts"
-import { execute, temporaryFolder } from "../support/processes.ts"
-import { seedsOf } from "../support/seeds.ts"
+import { execute, makeTempDir } from "../support/processes.ts"
+import { scaleSeeds } from "../support/seeds.ts"
 
 const MAIN = fileURLToPath(new URL("../fuzz/main.ts", import.meta.url))
-const INPUTS = seedsOf(25_000)
+const INPUTS = scaleSeeds(25_000)
 const PROCESSES = 2
 
 describe("decoders of bytes from others", () => {
-  it.each(findings())("handle an input that once broke them: $file", ({ target, bytes }) => {
+  it.each(readFindings())("handle an input that once broke them: $file", ({ target, bytes }) => {
     TARGETS.find(({ name }) => name === target)!.run(bytes)
   })
 
@@ -42,19 +42,19 @@ describe("the fuzzer", () => {
   const target = (run: Target["run"]): Target => ({ name: "planted", cost: 1, corpus, run })
 
   it("finds a bug, and keeps the smallest input that shows it", () => {
-    const folder = temporaryFolder()
+    const folder = makeTempDir()
     const planted = target((bytes) => {
       if (bytes.includes(0xff) && bytes.includes(3)) throw new Error(`planted\nat some place`)
       return true
     })
     const { finding } = fuzz(planted, { inputs: 10_000, seed: 1, folder })
     expect(finding?.what).toBe("planted")
-    const [found] = findings(folder)
+    const [found] = readFindings(folder)
     expect([found!.target, [...found!.bytes].sort()]).toEqual(["planted", [255, 3]])
   })
 
   it("finds an input that takes too long, and a valid one that is refused", () => {
-    const folder = temporaryFolder()
+    const folder = makeTempDir()
     const slow = target((bytes) => {
       const before = process.threadCpuUsage()
       while (bytes.length > 20 && process.threadCpuUsage(before).user < 30_000);
@@ -71,7 +71,7 @@ describe("the fuzzer", () => {
       const all: Array<string> = []
       const noting = target((bytes) => all.push(Buffer.from(bytes).toString("hex")) > 0)
       // An input that takes long is repeated, and on a busy machine any of them may.
-      fuzz({ ...noting, cost: 1_000 }, { inputs: 500, seed, folder: temporaryFolder() })
+      fuzz({ ...noting, cost: 1_000 }, { inputs: 500, seed, folder: makeTempDir() })
       return all.join()
     }
     expect(seen(7)).toBe(seen(7))

@@ -8,7 +8,7 @@ import { expect, it, onTestFinished } from "vitest"
 import { restore } from "../../apps/cli/replicated/backup.ts"
 import { encodePieces } from "../../src/state/stateCodec.ts"
 import { eventually } from "../support/eventually.ts"
-import { freePorts, runMeasured, runSource, temporaryFolder } from "../support/processes.ts"
+import { findFreePorts, makeTempDir, runMeasured, runSource } from "../support/processes.ts"
 
 const ENTRIES = 1_000
 const ENTRY_BYTES = 100_000
@@ -47,12 +47,12 @@ const memoryOf = async (...args: ReadonlyArray<string>): Promise<number> => {
 }
 
 it("a large state is restored and backed up in little memory, and only as a whole", async () => {
-  const folder = temporaryFolder()
-  const address = `127.0.0.1:${(await freePorts(1))[0]}`
+  const folder = makeTempDir()
+  const address = `127.0.0.1:${(await findFreePorts(1))[0]}`
   const [file, again, data] = ["first", "again", "data"].map((name) => join(folder, name))
   await writeBackup(file!, address)
   expect(await memoryOf("restore", file!, "--out", data!)).toBeLessThan(MIB_MAX)
-  const node = await papers.start({ nodes: [address], self: 1, data: data! })
+  const node = await papers.start({ nodes: [address], id: 1, dataDir: data! })
   onTestFinished(() => node.stop())
   expect(await memoryOf("backup", address, again!)).toBeLessThan(MIB_MAX)
   expect(digestOf(again!)).toBe(digestOf(file!))

@@ -5,12 +5,12 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { programOf } from "../support/processes.ts"
+import { getProgramArgs } from "../support/processes.ts"
 
 const FOLDER = join(ROOT, "src/testing/linearizability/testdata")
 
 const lin = (args: ReadonlyArray<string>, { from = ROOT, cwd = ROOT } = {}) => {
-  const command = [...programOf("tools/linearizability/main.ts"), ...args]
+  const command = [...getProgramArgs("tools/linearizability/main.ts"), ...args]
   const env = { ...process.env, INIT_CWD: from }
   const { stdout, stderr, status } = spawnSync(process.execPath, command, {
     cwd,

@@ -3,10 +3,10 @@ import { copyFileSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { makeAuthority, secure } from "../support/certificates.ts"
+import { enableTls, makeAuthority } from "../support/certificates.ts"
 import { eventually } from "../support/eventually.ts"
 import { PaxosCluster } from "../support/paxosCluster.ts"
-import { execute, freePorts, Program } from "../support/processes.ts"
+import { execute, findFreePorts, Program } from "../support/processes.ts"
 
 const authority = makeAuthority()
 const FOLDER = join(ROOT, "examples/monitoring")
@@ -19,7 +19,7 @@ const startPrometheus = async (folder: string, targets: ReadonlyArray<string>) =
   const file = join(folder, "prometheus.yaml")
   writeFileSync(file, config)
   copyFileSync(join(FOLDER, "alerts.yaml"), join(folder, "alerts.yaml"))
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   const data = `--storage.tsdb.path=${join(folder, "prometheus")}`
   const listen = `--web.listen-address=127.0.0.1:${port}`
   const prometheus = new Program("prometheus", [`--config.file=${file}`, data, listen])
@@ -42,10 +42,10 @@ it("alerts fire when they should, and only then", async () => {
 
 it("Prometheus finds data for each alert and panel, and notices that a group stops", async () => {
   const cluster = await PaxosCluster.make()
-  secure(cluster.groupFile)
+  enableTls(cluster.groupFile)
   const { cert, key } = authority.issue()
   const flags = ["--init", "--ca", authority.file, "--cert", cert, "--cert-key", key]
-  const ports = await freePorts(3)
+  const ports = await findFreePorts(3)
   await Promise.all(
     cluster.ids.map((id) => cluster.start(id, ...flags, "--metrics", `127.0.0.1:${ports[id - 1]}`))
   )

@@ -2,8 +2,8 @@
 import type { Operation } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { findLogAnomaly } from "../../tools/nemesis/byzantine/logHistory.ts"
-import { wrongWithWatch } from "../../tools/nemesis/clients.ts"
-import { wrongWith } from "../../tools/nemesis/service/bank.ts"
+import { findWatchAnomaly } from "../../tools/nemesis/clients.ts"
+import { findAnomalies } from "../../tools/nemesis/service/bank.ts"
 import { runSource } from "../support/processes.ts"
 
 it("the key-value store is linearizable while its nodes fail", async () => {
@@ -66,7 +66,7 @@ it("says what is wrong with the state of a service", () => {
     { id: "2", outcome: "unknown" },
     { id: "3", seat: "A1", outcome: "refused" }
   ] as const
-  const wrong = (change: object) => wrongWith({ ...right, ...change }, seen, 0)
+  const wrong = (change: object) => findAnomalies({ ...right, ...change }, seen, 0)
   expect(wrong({})).toBeUndefined()
   expect(wrong({ money: 3_999 })).toBe("the accounts have 3999 together")
   expect(wrong({ moves: 1 })).toBe("the state has moved 1 times in 0 updates")
@@ -79,10 +79,10 @@ it("says what is wrong with the state of a service", () => {
 it("says what is wrong with a watch", () => {
   const change = (revision: bigint, text = "a 1") => ({ revision, text })
   const changes = new Map([[2n, "a 1"]])
-  expect(wrongWithWatch([change(1n), change(2n)], changes)).toBeUndefined()
-  expect(wrongWithWatch([change(1n)], changes)).toBe("it has nothing at revision 2, not a 1")
-  expect(wrongWithWatch([change(2n, "a 2")], changes)).toBe("it has a 2 at revision 2, not a 1")
-  expect(wrongWithWatch([change(2n), change(2n)], changes)).toBe("revision 2 came after 2")
+  expect(findWatchAnomaly([change(1n), change(2n)], changes)).toBeUndefined()
+  expect(findWatchAnomaly([change(1n)], changes)).toBe("it has nothing at revision 2, not a 1")
+  expect(findWatchAnomaly([change(2n, "a 2")], changes)).toBe("it has a 2 at revision 2, not a 1")
+  expect(findWatchAnomaly([change(2n), change(2n)], changes)).toBe("revision 2 came after 2")
 })
 
 it("says what is wrong with its options", async () => {

@@ -6,7 +6,7 @@ import { relative } from "node:path"
 import { fileURLToPath } from "node:url"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { execute, sourceOf, temporaryFolder } from "../support/processes.ts"
+import { execute, getSourceArgs, makeTempDir } from "../support/processes.ts"
 
 const OPERATOR = new URL("./attacks/operator.ts", import.meta.url)
 const SESSION = new URL("./attacks/session.ts", import.meta.url)
@@ -20,8 +20,8 @@ const MEMBER = new URL("./attacks/member.ts", import.meta.url)
  * @param more additional fields for the group file
  */
 const attack = async (program: URL, more = {}): Promise<unknown> => {
-  const source = sourceOf(relative(ROOT, fileURLToPath(program)))
-  const args = [...source, temporaryFolder(), JSON.stringify(more)]
+  const source = getSourceArgs(relative(ROOT, fileURLToPath(program)))
+  const args = [...source, makeTempDir(), JSON.stringify(more)]
   const output = await execute(process.execPath, args)
   return JSON.parse(output.trimEnd().split("\n").at(-1)!)
 }

@@ -6,13 +6,13 @@ import { join } from "node:path"
 import { promisify } from "node:util"
 import { describe, expect, it } from "vitest"
 import { ROOT } from "../repository/sources.ts"
-import { programOf } from "../support/processes.ts"
+import { getProgramArgs } from "../support/processes.ts"
 
 const ran = async (program: string, args: ReadonlyArray<string>) => {
   // Threads load a file of their own, which a bundle does not have.
   const isBundled = !args.includes("--workers")
   const source = ["--conditions=quorate-source", program]
-  const command = [...(isBundled ? programOf(program) : source), ...args]
+  const command = [...(isBundled ? getProgramArgs(program) : source), ...args]
   const run = promisify(execFile)(process.execPath, command, { cwd: ROOT })
   return run.then(
     ({ stdout, stderr }) => ({ stdout, stderr, code: 0 }),

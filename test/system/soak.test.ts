@@ -1,6 +1,6 @@
 /** A slice of the soak, and the check of its curves. */
 import { describe, expect, it } from "vitest"
-import { drawn, growthOf, rise } from "../../tools/soak/curve.ts"
+import { assessGrowth, drawSparkline, estimateRise } from "../../tools/soak/curve.ts"
 import { runSource } from "../support/processes.ts"
 
 describe("a curve of memory", () => {
@@ -11,26 +11,26 @@ describe("a curve of memory", () => {
   const noise = (i: number): number => ((i * 7919) % 13) - 6
 
   it("is drawn from its lowest to its highest value", () => {
-    expect(drawn([1, 2, 3, 8])).toBe("▁▂▃█")
-    expect(drawn([5, 5])).toBe("▁▁")
+    expect(drawSparkline([1, 2, 3, 8])).toBe("▁▂▃█")
+    expect(drawSparkline([5, 5])).toBe("▁▁")
   })
 
   it("rises by the median of all slopes, so that odd values move it little", () => {
-    expect(rise(values(101, (i) => 3 * i + noise(i)))).toBeCloseTo(300, -1)
-    expect(rise(values(101, (i) => (i === 50 ? 1e9 : 40)))).toBe(0)
-    expect(rise([7])).toBe(0)
+    expect(estimateRise(values(101, (i) => 3 * i + noise(i)))).toBeCloseTo(300, -1)
+    expect(estimateRise(values(101, (i) => (i === 50 ? 1e9 : 40)))).toBe(0)
+    expect(estimateRise([7])).toBe(0)
   })
 
   it("is flat where it only rises in its first tenth, or by little", () => {
     const begins = values(100, (i) => (Math.min(i, 9) * 10 + 100 + noise(i)) * MIB)
-    expect(growthOf("a", begins, bounds).flat).toBe(true)
+    expect(assessGrowth("a", begins, bounds).flat).toBe(true)
     const creeps = values(100, (i) => (20 + i / 40 + noise(i) / 100) * MIB)
-    expect(growthOf("a", creeps, bounds).flat).toBe(true)
+    expect(assessGrowth("a", creeps, bounds).flat).toBe(true)
   })
 
   it("is not where it goes on to rise, and says by how much", () => {
     const leaks = values(100, (i) => (100 + i / 4 + noise(i)) * MIB)
-    const verdict = growthOf("a", leaks, bounds)
+    const verdict = assessGrowth("a", leaks, bounds)
     expect(verdict.flat).toBe(false)
     expect(verdict.riseMiB).toBeCloseTo(22, 0)
   })

@@ -46,7 +46,7 @@ export const keyed = Slots.protocol(
       state.next = record.next
     },
     lanes: { slots: { window: 256, rounds: 8 } },
-    application: {
+    stateMachine: {
       command: CommandSchema,
       initial: () => [""],
       apply: (log, command, { index }) => {
@@ -61,8 +61,8 @@ export const keyed = Slots.protocol(
       //? context
       const free = context.lanes.slots.last > 0
       //? slots last
-      return free ? context.set.asked(1) : context.wait
-      //? set
+      return free ? context.update.asked(1) : context.wait
+      //? update
     },
     accept: { lane: "slots", index: (m) => m.slot, each: idle },
     //? lane index each

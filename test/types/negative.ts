@@ -5,7 +5,7 @@
  */
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import { type ClientCall, Failed, type Service, type System, type Vote } from "quorate"
+import { type ClientCall, HandlerError, type QuorumSystem, type Service, type Vote } from "quorate"
 import { Kv } from "../support/golden/ts/kv/v1/kv_quorate.ts"
 import { type Slot, TwinSchema } from "../support/golden/ts/kv/v1/types_pb.ts"
 import {
@@ -25,7 +25,7 @@ protocol({
     is<typeof message, Message>(true)
     is<typeof call, ClientCall>(true)
     is<typeof self, number>(true)
-    is<typeof system, System>(true)
+    is<typeof system, QuorumSystem>(true)
     is<typeof bodyBytesMax, number>(true)
     // @ts-expect-error Property 'ready' does not exist: Broadcast forwards to Echo
     forward.ready(message)
@@ -110,7 +110,7 @@ protocol({
       is<typeof votes.value, string>(true)
       is<typeof votes.message, Message>(true)
       is<typeof votes.author, number>(true)
-      is<typeof votes.mine, boolean>(true)
+      is<typeof votes.includesSelf, boolean>(true)
       is<typeof votes.count, number>(true)
       is<typeof votes.matching, ReadonlyArray<Vote<Message>>>(true)
       is<typeof votes.all, ReadonlyArray<Vote<Message>>>(true)
@@ -144,11 +144,11 @@ protocol({ broadcast: idle, ready: idle, echo: { lane: "slots", index: () => 1, 
 protocol({ broadcast: idle, ready: idle, echo: { instance: () => 1, agreed: idle } })
 
 const put = (ledger: Ledger["Service"]) => ledger.put("a")
-// Effects: entry handlers only, requirements are a union, errors must be Failed
+// Effects: entry handlers only, requirements are a union, errors must be HandlerError
 const effectful = protocol({
   broadcast: Effect.fnUntraced(function* ({ message, forward }) {
     yield* Ledger.use((l) => l.put(message.text)).pipe(
-      Effect.catchTag("DbError", (e) => new Failed({ code: "internal", detail: e.why }))
+      Effect.catchTag("DbError", (e) => new HandlerError({ code: "internal", detail: e.why }))
     )
     return forward.echo(message)
   }),
@@ -156,7 +156,7 @@ const effectful = protocol({
 })
 is<typeof effectful, Service.Protocol<ReliableBroadcast, Ledger>>(true)
 protocol({
-  // @ts-expect-error Type 'DbError' is missing the following properties from type 'Failed'
+  // @ts-expect-error Type 'DbError' is missing the following properties from type 'HandlerError'
   broadcast: ({ wait }) => Effect.as(Ledger.use(put), wait),
   ...rest
 })

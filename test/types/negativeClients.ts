@@ -2,13 +2,13 @@
 import { create } from "@bufbuild/protobuf"
 import { Effect, Layer, type Stream } from "effect"
 import {
-  type CallFailed,
-  type Carrier,
+  type CallError,
   Configuration,
-  Failed,
   type Group,
+  HandlerError,
   Quorum,
   Service,
+  type Transport,
   type Vote
 } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
@@ -49,7 +49,7 @@ export const client = Effect.gen(function* () {
   is<typeof some, Delivery>(true)
   yield* rb.broadcast({}, Quorum.first(), { to: Configuration.except([1, 2], [2]) })
   const replies = rb.broadcast.replies({ text: "a" })
-  is<typeof replies, Stream.Stream<Vote<Delivery>, CallFailed>>(true)
+  is<typeof replies, Stream.Stream<Vote<Delivery>, CallError>>(true)
   // @ts-expect-error Property 'echo' does not exist on type 'ReliableBroadcastClient'
   rb.echo({ text: "a" })
   // @ts-expect-error Property 'each' does not exist: a multiparty call is one call
@@ -71,7 +71,7 @@ export const client = Effect.gen(function* () {
   rb.broadcast({ text: "a" }, undefined, { to: ["one"] })
   return byDefault.text
 })
-is<typeof client, Effect.Effect<string, CallFailed, ReliableBroadcast>>(true)
+is<typeof client, Effect.Effect<string, CallError, ReliableBroadcast>>(true)
 
 export const others = Effect.gen(function* () {
   const kv = yield* Kv
@@ -92,19 +92,19 @@ export const others = Effect.gen(function* () {
   // @ts-expect-error 'kee' does not exist in type 'MessageInit<GetRequest>'
   kv.read.perNode(() => ({ kee: "a" }))
 })
-is<typeof others, Effect.Effect<void, CallFailed, Kv>>(true)
+is<typeof others, Effect.Effect<void, CallError, Kv>>(true)
 
 // keys and layers
-is<typeof ReliableBroadcast.layer, Layer.Layer<ReliableBroadcast, never, Group | Carrier>>(true)
+is<typeof ReliableBroadcast.layer, Layer.Layer<ReliableBroadcast, never, Group | Transport>>(true)
 export class Second extends ReliableBroadcast.named("second") {}
 // @ts-expect-error a client of the second group is another key
-export const notTheFirst: Effect.Effect<string, CallFailed, typeof Second.Identifier> = client
+export const notTheFirst: Effect.Effect<string, CallError, typeof Second.Identifier> = client
 is<Service.MethodsOf<typeof Second.Identifier>, ReliableBroadcastMethods>(true)
 
 // mocks
 export const mock = Kv.mock({
   read: ({ key }, node) => (node === 1 ? undefined : { value: new Uint8Array(key.length) }),
-  info: () => new Failed({ code: "unavailable", detail: "" }),
+  info: () => new HandlerError({ code: "unavailable", detail: "" }),
   hint: () => {}
 })
 is<typeof mock, Layer.Layer<Kv>>(true)
@@ -126,8 +126,8 @@ export const bracha = ReliableBroadcast.protocol({
   ready: idle
 })
 const replica = Replica.layer(bracha)
-type Needs = Audit | Group | Member | Carrier
-is<typeof replica, Layer.Layer<never, Replica.ReplicaFailed, Needs>>(true)
+type Needs = Audit | Group | Member | Transport
+is<typeof replica, Layer.Layer<never, Replica.ReplicaError, Needs>>(true)
 // @ts-expect-error handlers are no protocol
 Replica.layer({ broadcast: idle, echo: idle, ready: idle })
 
@@ -161,7 +161,7 @@ launched(Replica.layer(bracha).pipe(Layer.provide(NodeGroup.layerMember("group.j
 const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }))
 // @ts-expect-error provide ReliableBroadcast first
 runMain(call)
-// @ts-expect-error provide Group and Carrier first
+// @ts-expect-error provide Group and Transport first
 call.pipe(Effect.provide(ReliableBroadcast.layer), runMain)
 call.pipe(
   Effect.provide(ReliableBroadcast.layer),

@@ -1,5 +1,5 @@
 /** What must not compile in what handlers return beside words, replies and records. */
-import { type CallName, Quorum, type Service } from "quorate"
+import { type CallIdentity, Quorum, type Service } from "quorate"
 import {
   type Message,
   MessageSchema,
@@ -58,7 +58,7 @@ ReliableBroadcast.protocol({
 const deliver = {
   message: NoteSchema,
   to: (message: Note, { self, lane, index, call }: Service.Delivery) => {
-    is<typeof call, CallName | undefined>(true)
+    is<typeof call, CallIdentity | undefined>(true)
     return [message.next, self + index, lane]
   }
 }

@@ -28,14 +28,14 @@ Decree.protocol(
     }
   },
   {
-    propose: ({ store, set }) => {
+    propose: ({ persist, update }) => {
       // @ts-expect-error Property 'promissed' does not exist. Did you mean 'promised'?
-      store.promissed(1)
+      persist.promissed(1)
       // @ts-expect-error Argument of type 'string' is not assignable to parameter of type 'number'
-      set.asked("1")
-      // @ts-expect-error Property 'promised' does not exist: set cannot write durable state
-      set.promised(1)
-      return store.accepted({ ballot: 1 })
+      update.asked("1")
+      // @ts-expect-error Property 'promised' does not exist: update cannot write durable state
+      update.promised(1)
+      return persist.accepted({ ballot: 1 })
     },
     ...rest
   }

@@ -1,6 +1,6 @@
 /** Replicated services that must not compile. */
 import { Schema } from "effect"
-import { command, type Node, replicated, type Schema as Standard } from "quorate/replicated"
+import { command, type Replica, replicated, type Schema as Standard } from "quorate/replicated"
 import { checkReplicated } from "quorate/replicated/testing"
 import { is } from "./assertions.ts"
 
@@ -18,7 +18,7 @@ const seats = replicated({
 })
 
 type Commands = (typeof seats)["program"]["commands"]
-export const use = async (node: Node<{ readonly owners: Record<string, string> }, Commands>) => {
+export const use = async (node: Replica<{ readonly owners: Record<string, string> }, Commands>) => {
   is<Awaited<ReturnType<typeof node.book>>, boolean>(true)
   // @ts-expect-error a seat is a text
   await node.book({ seat: 7 })

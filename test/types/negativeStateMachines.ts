@@ -12,7 +12,7 @@ import { Audit, idle, is } from "./assertions.ts"
 const lanes = { slots: { window: 256 }, views: { window: 1 } }
 const accept = { lane: "slots", index: (m: Proposal) => m.slot, each: idle } as const
 const learn = { lane: "slots", index: (m: Proposal) => m.slot, agreed: idle } as const
-const application = {
+const stateMachine = {
   command: CommandSchema,
   initial: (): Array<string> => [],
   apply: (log: Array<string>, command: Command) => ({ slot: log.push(command.text) })
@@ -22,7 +22,7 @@ const application = {
 const slow = Slots.protocol(
   {
     lanes,
-    application: {
+    stateMachine: {
       command: CommandSchema,
       lane: "slots",
       initial: (): Array<string> => [],
@@ -68,14 +68,14 @@ is<typeof slow, Service.Protocol<Slots, Audit>>(true)
 
 Slots.protocol(
   // @ts-expect-error Type '"slot"' is not assignable to type '"slots" | "views"'
-  { lanes, application: { ...application, lane: "slot" } },
+  { lanes, stateMachine: { ...stateMachine, lane: "slot" } },
   { submit: idle, accept, learn }
 )
 Slots.protocol(
   {
     lanes,
     // @ts-expect-error an Effect ends with a function of the state
-    application: { ...application, apply: () => Effect.succeed({ slot: 1 }) }
+    stateMachine: { ...stateMachine, apply: () => Effect.succeed({ slot: 1 }) }
   },
   { submit: idle, accept, learn }
 )
@@ -83,12 +83,12 @@ Slots.protocol(
   {
     lanes,
     // @ts-expect-error an Effect of apply cannot fail
-    application: { ...application, apply: () => Effect.fail("no") }
+    stateMachine: { ...stateMachine, apply: () => Effect.fail("no") }
   },
   { submit: idle, accept, learn }
 )
 Slots.protocol(
-  { lanes, application },
+  { lanes, stateMachine },
   {
     submit: ({ wait, ...context }) => {
       // @ts-expect-error nothing can be asked: the application has no read

@@ -1,7 +1,7 @@
 /** What must not compile in protocols that keep state: state, records, lanes, an application. */
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import type { CallName, Service, Vote } from "quorate"
+import type { CallIdentity, Service, Vote } from "quorate"
 import { SlotSchema } from "../support/golden/ts/kv/v1/types_pb.ts"
 import { ReliableBroadcast } from "../support/golden/ts/rb/v1/broadcast_quorate.ts"
 import {
@@ -32,7 +32,7 @@ export const withState = ReliableBroadcast.protocol(
     }
   },
   {
-    broadcast: ({ message, forward, state, store, ...context }) => {
+    broadcast: ({ message, forward, state, persist, ...context }) => {
       is<(typeof state)["seen"], ReadonlyMap<string, number>>(true)
       is<(typeof state)["last"]["bytes"], Uint8Array<ArrayBuffer>>(true)
       // @ts-expect-error a handler cannot assign to the state
@@ -44,12 +44,12 @@ export const withState = ReliableBroadcast.protocol(
       // @ts-expect-error and so is a message in it
       state.last.slots[0]!.slot = 1
       // @ts-expect-error 'slotx' does not exist in type 'MessageInit<Slot>'
-      store({ slotx: 1 })
+      persist({ slotx: 1 })
       // @ts-expect-error Type 'bigint' is not assignable to type 'number'
-      store({ slot: 1n })
-      // @ts-expect-error Property 'arm' does not exist
-      context.arm
-      const step = [store({ slot: 1 }), store({}), forward.echo(message)]
+      persist({ slot: 1n })
+      // @ts-expect-error Property 'setTimer' does not exist
+      context.setTimer
+      const step = [persist({ slot: 1 }), persist({}), forward.echo(message)]
       return Effect.as(
         Audit.use((a) => a.ok),
         step
@@ -69,7 +69,7 @@ ReliableBroadcast.protocol(
   { state: () => 1 },
   {
     // @ts-expect-error the protocol declares no record
-    broadcast: ({ store }) => store({ a: 1 }),
+    broadcast: ({ persist }) => persist({ a: 1 }),
     ...rest
   }
 )
@@ -93,20 +93,20 @@ const stateful = {
 export const keyed = Slots.protocol(
   {
     ...stateful,
-    application: {
+    stateMachine: {
       command: CommandSchema,
       initial: () => ({ log: [""] }),
       apply: (state, command, { index, lane, call }) => {
         is<typeof state, { log: Array<string> }>(true)
         is<typeof command, Command>(true)
-        is<typeof call, CallName | undefined>(true)
+        is<typeof call, CallIdentity | undefined>(true)
         state.log.push(`${lane}/${index} ${call?.key} ${command.text}`)
         return { slot: index }
       }
     }
   },
   {
-    submit: ({ message, call, state, lanes, refuse, store, forward, wait, ...context }) => {
+    submit: ({ message, call, state, lanes, refuse, persist, forward, wait, ...context }) => {
       // @ts-expect-error Property 'slot' does not exist on type '{ readonly slots: LaneView, … }'
       lanes.slot
       // @ts-expect-error Property 'apply' does not exist: nothing is decided when a call comes
@@ -114,17 +114,17 @@ export const keyed = Slots.protocol(
       if (state.pending.has(call.key)) return wait
       if (state.next > lanes.slots.last) return refuse.overloaded()
       const proposal = { ballot: state.leading, slot: state.next, command: message, call }
-      return [store({ next: state.next + 1 }), forward.accept(proposal)]
+      return [persist({ next: state.next + 1 }), forward.accept(proposal)]
     },
     accept: {
       lane: "slots",
       index: (m) => m.slot,
       round: (m) => m.ballot,
-      each: ({ message, author, index, round, forward, store, ignore }) => {
+      each: ({ message, author, index, round, forward, persist, ignore }) => {
         is<typeof message, Proposal>(true)
         return author + index + round < 0
           ? ignore("")
-          : [store({ next: 1 }), forward.learn(message)]
+          : [persist({ next: 1 }), forward.learn(message)]
       }
     },
     learn: {
@@ -176,13 +176,13 @@ Slots.protocol(stateful, {
 // @ts-expect-error 'size' does not exist in type 'LaneSpec'
 Slots.protocol({ lanes: { slots: { size: 1 } } }, { submit: idle, accept, learn })
 
-const application = { command: CommandSchema, initial: () => 0, apply: () => undefined }
-Slots.protocol({ ...stateful, application }, { submit: idle, accept, learn })
+const stateMachine = { command: CommandSchema, initial: () => 0, apply: () => undefined }
+Slots.protocol({ ...stateful, stateMachine }, { submit: idle, accept, learn })
 Slots.protocol(
   {
     ...stateful,
     // @ts-expect-error Type '{ slut: number }' is not assignable to type 'MessageInit<Result>'
-    application: { ...application, apply: (_: number, command: Command) => ({ slut: command }) }
+    stateMachine: { ...stateMachine, apply: (_: number, command: Command) => ({ slut: command }) }
   },
   { submit: idle, accept, learn }
 )
@@ -190,7 +190,7 @@ Slots.protocol(
   {
     ...stateful,
     // @ts-expect-error Property 'command' is missing
-    application: { initial: () => 0, apply: () => undefined }
+    stateMachine: { initial: () => 0, apply: () => undefined }
   },
   { submit: idle, accept, learn }
 )

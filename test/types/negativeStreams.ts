@@ -1,9 +1,9 @@
 /** Methods that return streams: what compiles, and what must not. */
 import { Effect, Stream } from "effect"
 import {
-  type CallFailed,
+  type CallError,
   type Correctable,
-  Failed,
+  HandlerError,
   type Protocol,
   Quorum,
   type Vote
@@ -31,22 +31,22 @@ declare const broken: Stream.Stream<{ number: number }, DbError>
 export const Broken = Feed.protocol({
   // @ts-expect-error 'txt' does not exist in an Event
   watch: () => Stream.make({ txt: "a" }),
-  // @ts-expect-error a stream fails with Failed only
+  // @ts-expect-error a stream fails with HandlerError only
   follow: () => broken,
   total: idle
 })
 export const Single = Feed.protocol({
-  watch: () => Stream.fail(new Failed({ code: "invalid", detail: "a" })),
+  watch: () => Stream.fail(new HandlerError({ code: "invalid", detail: "a" })),
   // @ts-expect-error a stream has no reply
   follow: ({ reply }) => reply({ text: "a" }),
   total: idle
 })
 
 export const client = Feed.use((feed) => {
-  is<ReturnType<typeof feed.watch>, Stream.Stream<Vote<Event>, CallFailed>>(true)
-  is<ReturnType<typeof feed.follow>, Stream.Stream<Event, CallFailed>>(true)
+  is<ReturnType<typeof feed.watch>, Stream.Stream<Vote<Event>, CallError>>(true)
+  is<ReturnType<typeof feed.follow>, Stream.Stream<Event, CallError>>(true)
   const totals = feed.total.correctable({})
-  is<typeof totals, Stream.Stream<Correctable<ReadonlyArray<Vote<Event>>>, CallFailed>>(true)
+  is<typeof totals, Stream.Stream<Correctable<ReadonlyArray<Vote<Event>>>, CallError>>(true)
   // @ts-expect-error a policy is for calls with one answer
   feed.watch({}, Quorum.all())
   return Effect.void

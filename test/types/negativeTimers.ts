@@ -24,30 +24,30 @@ export const timed = Slots.protocol(
       state.leading = record.next
     },
     lanes: { slots: { window: 256 } },
-    booted: ({ state, arm, store, ...context }) => {
+    onStart: ({ state, setTimer, persist, ...context }) => {
       is<typeof state, { readonly self: number; readonly leading: number }>(true)
       // @ts-expect-error "silenc" is no timer
-      arm("silenc", 500)
+      setTimer("silenc", 500)
       // @ts-expect-error 'nest' does not exist in type 'MessageInit<Note>'
-      store({ nest: 1 })
+      persist({ nest: 1 })
       // @ts-expect-error no call is at hand
       context.reply
       // @ts-expect-error no message came
       context.message
-      return arm("silence", 500)
+      return setTimer("silence", 500)
     },
-    lagging: ({ lane, firstUnfinished, lanes, wait }) =>
-      lanes.slots.firstUnfinished > firstUnfinished + lane.length ? wait : [],
-    turnEnd: ({ forward, state, arm }) => [
+    onLagging: ({ lane, lowWatermark, lanes, wait }) =>
+      lanes.slots.lowWatermark > lowWatermark + lane.length ? wait : [],
+    onTurnEnd: ({ forward, state, setTimer }) => [
       forward.accept({ slot: state.leading }),
-      arm("silence", 1)
+      setTimer("silence", 1)
     ],
     timers: {
-      silence: ({ state, forward, arm, lanes }) => {
+      silence: ({ state, forward, setTimer, lanes }) => {
         // @ts-expect-error submit is no phase
         forward.submit({})
         return state.leading === 0
-          ? arm("silence", 500)
+          ? setTimer("silence", 500)
           : forward.accept({ slot: lanes.slots.last })
       },
       other: ({ wait }) => wait
@@ -55,12 +55,12 @@ export const timed = Slots.protocol(
   },
   {
     ...handlers,
-    submit: ({ arm, finishBelow, wait }) => {
+    submit: ({ setTimer, setLowWatermark, wait }) => {
       // @ts-expect-error "slot" is no lane
-      finishBelow("slot", 1)
+      setLowWatermark("slot", 1)
       // @ts-expect-error "silent" is no timer
-      arm("silent", 500)
-      return [arm("other", 1), wait]
+      setTimer("silent", 500)
+      return [setTimer("other", 1), wait]
     }
   }
 )
@@ -71,7 +71,7 @@ const evolve = (state: { next: number }, record: Note) => {
 export const base = { state: () => ({ next: 1 }), record: NoteSchema, evolve }
 Slots.protocol(
   // @ts-expect-error hooks return a step at once, no Effect
-  { ...base, lanes: { slots: { window: 4 } }, booted: ({ wait }) => Effect.succeed(wait) },
+  { ...base, lanes: { slots: { window: 4 } }, onStart: ({ wait }) => Effect.succeed(wait) },
   handlers
 )
 // @ts-expect-error a step

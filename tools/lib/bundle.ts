@@ -1,7 +1,7 @@
 import { type InputOptions, rolldown } from "rolldown"
 
 /** How a program of this repository becomes one file: for users, for tests and for tools. */
-export const PROGRAM: InputOptions = {
+export const BUNDLE_OPTIONS: InputOptions = {
   platform: "node",
   resolve: { conditionNames: ["quorate-source", "node"] },
   // A program is its side effects.
@@ -15,7 +15,7 @@ export const bundle = async (
   options: Pick<InputOptions, "external"> = {}
 ): Promise<void> => {
   const bundled = await rolldown({
-    ...PROGRAM,
+    ...BUNDLE_OPTIONS,
     ...options,
     input: program,
     makeAbsoluteExternalsRelative: false

@@ -7,7 +7,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { Prng } from "../../src/base/prng.ts"
 
 /** The faults of one direction of a connection. Bytes count from the begin of the connection. */
-export interface Faults {
+export interface StreamFaults {
   readonly delayMs?: number
   /** The highest rate. */
   readonly bytesPerMs?: number
@@ -20,11 +20,11 @@ export interface Faults {
 }
 
 /** `up`: from the dialer to the target. */
-export interface Drawn {
-  readonly up?: Faults
-  readonly down?: Faults
+export interface ConnectionFaults {
+  readonly up?: StreamFaults
+  readonly down?: StreamFaults
 }
-type Direction = keyof Drawn
+type Direction = keyof ConnectionFaults
 
 /** Decides about new connections. `swallow`: accepts them, and drops all bytes. */
 export type Admission = "pass" | "swallow" | "reset"
@@ -34,16 +34,16 @@ export interface ProxyOptions {
   readonly target: string
   readonly seed?: number
   /** Draws the faults of a connection: 1, 2, 3 … Default: none. */
-  readonly draw?: (random: Prng, connection: number) => Drawn
+  readonly draw?: (random: Prng, connection: number) => ConnectionFaults
 }
 
-const NONE: Drawn = {}
+const NONE: ConnectionFaults = {}
 /** The most bytes of one direction that wait. Above it the sender must wait. */
 const WAITING_BYTES_MAX = 262_144
 
 export class FaultProxy {
   admission: Admission = "pass"
-  draw: (random: Prng, connection: number) => Drawn
+  draw: (random: Prng, connection: number) => ConnectionFaults
   /** The number of accepted connections. */
   accepted = 0
   private readonly random: Prng
@@ -150,7 +150,7 @@ class Tunnel {
   private readonly sockets: ReadonlyArray<Socket>
   private readonly gone: () => void
 
-  constructor(near: Socket, target: string, drawn: Drawn, gone: () => void) {
+  constructor(near: Socket, target: string, drawn: ConnectionFaults, gone: () => void) {
     const at = target.lastIndexOf(":")
     const [host, port] = [target.slice(0, at), Number(target.slice(at + 1))]
     const far = connect({ host, port, allowHalfOpen: true })
@@ -208,7 +208,7 @@ class Pipe {
   swallowing = false
   private readonly from: Socket
   private readonly to: Socket
-  private readonly faults: Faults
+  private readonly faults: StreamFaults
   private readonly reset: () => void
   private readonly waiting: Array<Waiting> = []
   private waitingBytes = 0
@@ -218,7 +218,7 @@ class Pipe {
   private held = false
   private full = false
 
-  constructor(from: Socket, to: Socket, faults: Faults, reset: () => void) {
+  constructor(from: Socket, to: Socket, faults: StreamFaults, reset: () => void) {
     this.from = from
     this.to = to
     this.faults = faults

@@ -3,9 +3,9 @@
  * They take Linux, root, and the programs of util-linux and iproute2.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process"
-import { freeAddresses } from "./freePorts.ts"
+import { findFreeAddresses } from "./freePorts.ts"
 
-const NETWORK = `set -e
+const SETUP_SCRIPT = `set -e
 mount -t tmpfs machines /run
 ip link add switch up type bridge
 for i; do
@@ -21,7 +21,7 @@ echo ready
 exec cat`
 
 /** No machine has it. */
-const NOBODY = "02:00:00:00:00:00"
+const UNUSED_MAC = "02:00:00:00:00:00"
 
 export class Machines {
   /** Those of machines 1, 2, 3 … */
@@ -35,7 +35,7 @@ export class Machines {
 
   static async open(count: number): Promise<Machines> {
     const ids = Array.from({ length: count }, (_, i) => `${i + 1}`)
-    const network = spawn("unshare", ["--mount", "--net", "sh", "-c", NETWORK, "sh", ...ids], {
+    const network = spawn("unshare", ["--mount", "--net", "sh", "-c", SETUP_SCRIPT, "sh", ...ids], {
       stdio: ["pipe", "pipe", "ignore"]
     })
     const isOpen = await new Promise((tell) => {
@@ -43,7 +43,7 @@ export class Machines {
       network.once("error", () => tell(false))
       network.once("exit", () => tell(false))
     })
-    if (!isOpen) return new Machines(await freeAddresses(count))
+    if (!isOpen) return new Machines(await findFreeAddresses(count))
     return new Machines(
       ids.map((id) => `10.0.0.${id}:7100`),
       network
@@ -62,7 +62,7 @@ export class Machines {
 
   /** Nothing that one machine sends reaches the other one, and nobody is told. */
   cut(from: number, to: number): void {
-    this.ip(from, ["neigh", "replace", `10.0.0.${to}`, "lladdr", NOBODY, "dev", "eth0"])
+    this.ip(from, ["neigh", "replace", `10.0.0.${to}`, "lladdr", UNUSED_MAC, "dev", "eth0"])
   }
   heal(from: number, to: number): void {
     this.ip(from, ["neigh", "del", `10.0.0.${to}`, "dev", "eth0"])

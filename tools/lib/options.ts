@@ -1,18 +1,18 @@
 /** Command-line options of the programs in this folder. */
 
 /** Prints a line about a wrong option, and exits. */
-export type Usage = (what: string) => never
+export type FailUsage = (what: string) => never
 
-/** Makes a {@link Usage} for a program. Its exit code is 2. */
-export const usageOf =
-  (program: string): Usage =>
+/** Makes a {@link FailUsage} for a program. Its exit code is 2. */
+export const makeUsage =
+  (program: string): FailUsage =>
   (what) => {
     process.stderr.write(`${program}: ${what}; --help lists the options\n`)
     return process.exit(2)
   }
 
 /** Returns the options that `read` parses, or prints why Node.js could not parse them. */
-export const parsed = <V>(usage: Usage, read: () => { readonly values: V }): V => {
+export const parseOrExit = <V>(usage: FailUsage, read: () => { readonly values: V }): V => {
   try {
     return read().values
   } catch (error) {
@@ -23,8 +23,8 @@ export const parsed = <V>(usage: Usage, read: () => { readonly values: V }): V =
   }
 }
 
-export const naturalOf =
-  (usage: Usage) =>
+export const makeIntegerParser =
+  (usage: FailUsage) =>
   (name: string, text: string, least: number, most: number): number => {
     const value = Number(text)
     if (/^[0-9]+$/.test(text) && value >= least && value <= most) return value

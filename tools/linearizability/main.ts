@@ -2,8 +2,8 @@
 import { existsSync, readFileSync } from "node:fs"
 import { resolve } from "node:path"
 import { parseArgs } from "node:util"
-import { checkLinearizability, contradictionText } from "quorate/testing"
-import { naturalOf, parsed, type Usage, usageOf } from "../lib/options.ts"
+import { checkLinearizability, formatViolation } from "quorate/testing"
+import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { FORMATS, type Format, readHistory } from "./recordedHistories.ts"
 
 const HELP = `Tells whether recorded histories are linearizable.
@@ -25,8 +25,8 @@ Exit code: 0, whatever the result; 2 for wrong options, or if a file cannot be r
 /** They take about a gigabyte, for each key. */
 const STEPS_MAX = 5_000_000
 
-const usage: Usage = usageOf("lin")
-const natural = naturalOf(usage)
+const usage: FailUsage = makeUsage("lin")
+const parseInteger = makeIntegerParser(usage)
 
 const readOptions = () =>
   parseArgs({
@@ -40,33 +40,33 @@ const readOptions = () =>
   })
 
 /** npm starts programs in the folder of package.json, and INIT_CWD is the user's. */
-const pathOf = (file: string): string => {
+const resolvePath = (file: string): string => {
   const asked = resolve(process.env["INIT_CWD"] ?? "", file)
   return existsSync(file) || !existsSync(asked) ? file : asked
 }
 
 const check = (file: string, format: Format, seconds: number, explain: boolean): void => {
-  const history = readHistory(readFileSync(pathOf(file), "utf8"), format)
+  const history = readHistory(readFileSync(resolvePath(file), "utf8"), format)
   const endMs = performance.now() + seconds * 1000
   const result = checkLinearizability(history, format.model, {
     stepsMax: STEPS_MAX,
-    isOver: () => performance.now() > endMs
+    shouldStop: () => performance.now() > endMs
   })
   process.stdout.write(`${file} ${result.kind}\n`)
   if (explain && result.kind === "not-linearizable") {
-    process.stdout.write(`${contradictionText(result.contradiction).replaceAll(/^/gm, "  ")}\n`)
+    process.stdout.write(`${formatViolation(result.contradiction).replaceAll(/^/gm, "  ")}\n`)
   }
 }
 
 const main = (): void => {
-  const { values, positionals } = parsed(usage, () => ({ values: readOptions() }))
+  const { values, positionals } = parseOrExit(usage, () => ({ values: readOptions() }))
   if (values.help) return void process.stdout.write(HELP)
   const names = Object.keys(FORMATS).join(", ")
   if (values.model === undefined) return usage(`--model is missing, one of ${names}`)
   const format = Object.hasOwn(FORMATS, values.model) ? FORMATS[values.model] : undefined
   if (format === undefined) return usage(`--model ${values.model} is none of ${names}`)
   if (positionals.length === 0) return usage("no FILE is given")
-  const seconds = natural("seconds", values.seconds, 1, 1_000_000)
+  const seconds = parseInteger("seconds", values.seconds, 1, 1_000_000)
   for (const file of positionals) {
     try {
       check(file, format, seconds, values.explain)

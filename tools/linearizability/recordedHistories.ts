@@ -17,10 +17,10 @@ const ETCD = /^INFO\s+jepsen\.util\s+-\s+(\d+)\s+:(\w+)\s+:(read|write|cas)\s+(\
 const KV = /^{:process (\d+), :type :(\w+), :f :(get|put|append), :key (".*"), :value (.*)}$/
 
 /** Other lines tell what Jepsen itself did. */
-const OF_PROCESS = /^INFO\s+jepsen\.util\s+-\s+\d|^{:process \d/
+const PROCESS_LINE = /^INFO\s+jepsen\.util\s+-\s+\d|^{:process \d/
 
 /** @param type the types of Jepsen: after `info` nobody knows whether the operation took effect */
-const outcomeOf = (type: string, text: string, output: unknown): Outcome => {
+const parseOutcome = (type: string, text: string, output: unknown): Outcome => {
   if (type === "ok") return { kind: "answered", output }
   return { kind: type === "fail" ? "failed" : "unknown", error: text }
 }
@@ -36,10 +36,10 @@ const parseEtcd = (line: string): Event | undefined => {
       ? { process, what: { name: "compareAndSet", input: { expected: first, value: second } } }
       : { process, what: { name, input: first } }
   }
-  if (name !== "cas") return { process, what: outcomeOf(type, text, first) }
+  if (name !== "cas") return { process, what: parseOutcome(type, text, first) }
   // A compare-and-set that failed has found another value. That is an answer.
   const answered = type === "fail" ? "ok" : type
-  return { process, what: outcomeOf(answered, text, type === "ok") }
+  return { process, what: parseOutcome(answered, text, type === "ok") }
 }
 
 /** For example `{:process 0, :type :ok, :f :get, :key "7", :value "x 0 0 y"}`. */
@@ -55,7 +55,7 @@ const parseKv = (line: string): Event | undefined => {
   ]
   const value: unknown = text.startsWith('"') ? JSON.parse(text) : null
   if (type === "invoke") return { process, what: { name, input: { key: JSON.parse(key), value } } }
-  return { process, what: outcomeOf(type, text, value) }
+  return { process, what: parseOutcome(type, text, value) }
 }
 
 export const FORMATS: { readonly [name: string]: Format } = {
@@ -63,7 +63,7 @@ export const FORMATS: { readonly [name: string]: Format } = {
   kv: { model: Models.map(""), parse: parseKv }
 }
 
-const NO_ANSWER: Outcome = { kind: "unknown", error: "no answer" }
+const NO_RESPONSE: Outcome = { kind: "unknown", error: "no answer" }
 
 /**
  * Returns the operations of a log. Their times are numbers of lines.
@@ -76,13 +76,13 @@ export const readHistory = (text: string, { parse }: Format): ReadonlyArray<Oper
   for (const [at, line] of lines.entries()) {
     const event = parse(line)
     if (event === undefined) {
-      if (OF_PROCESS.test(line)) throw new TypeError(`line ${at + 1} is no event of this format`)
+      if (PROCESS_LINE.test(line)) throw new TypeError(`line ${at + 1} is no event of this format`)
       continue
     }
     const { process, what } = event
     const begun = open.get(process)
     if ("name" in what) {
-      if (begun !== undefined) history.push({ ...begun, endedMs: at, outcome: NO_ANSWER })
+      if (begun !== undefined) history.push({ ...begun, endedMs: at, outcome: NO_RESPONSE })
       open.set(process, { client: Number(process), ...what, beganMs: at })
     } else if (begun === undefined) {
       throw new TypeError(`line ${at + 1}: process ${process} ends an operation that never began`)
@@ -92,7 +92,7 @@ export const readHistory = (text: string, { parse }: Format): ReadonlyArray<Oper
     }
   }
   for (const begun of open.values()) {
-    history.push({ ...begun, endedMs: lines.length, outcome: NO_ANSWER })
+    history.push({ ...begun, endedMs: lines.length, outcome: NO_RESPONSE })
   }
   if (history.length === 0) throw new TypeError("no line has an operation in this format")
   return history

@@ -3,11 +3,11 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { operation } from "quorate/testing"
 import {
-  BEGINNING,
   read,
   readLeased,
   submit as submitted,
-  watch
+  watch,
+  ZERO_REVISION
 } from "../../apps/paxos/kv/client.ts"
 import { type CommandInit, compareAndSet, get, put } from "../../apps/paxos/kv/commands.ts"
 import type { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
@@ -17,7 +17,7 @@ import type { Prng } from "../../src/base/prng.ts"
 /** After this time a client goes on, and nobody knows whether the operation took effect. */
 const CALL_MS_MAX = 5_000
 /** New keys come so often, because a key with a long history takes long to check. */
-const KEYS_MS = 3_000
+const KEY_LIFETIME_MS = 3_000
 const KEYS = 5
 
 const submit = (command: CommandInit) => submitted(command, { timeoutMs: CALL_MS_MAX })
@@ -30,35 +30,35 @@ const write = (changes: Changes, key: string, value: string, command = put(key, 
     if (isDone) changes.set(revision, `${key} ${value}`)
     return isDone
   })
-const valueIn = ({ answers }: Result): string | null => {
+const getValue = ({ answers }: Result): string | null => {
   const item = answers[0]?.items[0]
   return item === undefined ? null : Buffer.from(item.value).toString()
 }
 
-const WAYS = {
+const READ_MODES = {
   log: submit,
   quorum: (command: CommandInit) => Effect.timeout(read(command), CALL_MS_MAX),
   leader: (command: CommandInit) => Effect.timeout(readLeased(command), CALL_MS_MAX)
 }
 /** Reads a key through the log, by a quorum, or by the leader alone. */
-export const reading = (key: string, way: keyof typeof WAYS) =>
-  operation("get", { key }, Effect.map(WAYS[way](get(key)), valueIn))
+export const readKey = (key: string, way: keyof typeof READ_MODES) =>
+  operation("get", { key }, Effect.map(READ_MODES[way](get(key)), getValue))
 
 /** Ends the watches. */
-const LAST = "last"
-export const writeLast = (changes: Changes) => write(changes, LAST, "")
+const SENTINEL_KEY = "last"
+export const writeSentinel = (changes: Changes) => write(changes, SENTINEL_KEY, "")
 interface Change {
   readonly revision: bigint
   readonly text: string
 }
 /** Follows all changes up to the last one, or until `late`. A watch may miss the last one. */
 export const watcher = (seen: Array<Change>, late: Promise<void>) =>
-  watch({}, BEGINNING).pipe(
+  watch({}, ZERO_REVISION).pipe(
     // Each command of these clients writes one key.
     Stream.map(({ revision, items: [item] }) => {
-      return { revision, text: `${textOf(item!.key)} ${textOf(item!.value)}` }
+      return { revision, text: `${decodeText(item!.key)} ${decodeText(item!.value)}` }
     }),
-    Stream.takeUntil(({ text }) => text === `${LAST} `),
+    Stream.takeUntil(({ text }) => text === `${SENTINEL_KEY} `),
     Stream.runForEach((change) => Effect.sync(() => seen.push(change))),
     Effect.raceFirst(Effect.promise(() => late)),
     Effect.match({
@@ -66,10 +66,10 @@ export const watcher = (seen: Array<Change>, late: Promise<void>) =>
       onSuccess: () => undefined
     })
   )
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
+const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
 /** Returns what is wrong with the changes that a client has seen. */
-export const wrongWithWatch = (
+export const findWatchAnomaly = (
   seen: ReadonlyArray<Change>,
   changes: Changes
 ): string | undefined => {
@@ -96,17 +96,17 @@ export const writer = ({ client, random, untilMs, keys, changes }: WriterOptions
   let written = 0
   let known: string | null = null
   const next = Effect.suspend((): Effect.Effect<unknown, unknown, Paxos> => {
-    const key = `${Math.floor(performance.now() / KEYS_MS)}-${random.below(KEYS)}`
+    const key = `${Math.floor(performance.now() / KEY_LIFETIME_MS)}-${random.below(KEYS)}`
     const value = `${client}.${++written}`
     keys.add(key)
     const seen = (found: string | null) => Effect.sync(() => (known = found))
     switch (random.below(5)) {
       case 0:
-        return Effect.flatMap(reading(key, "log"), seen)
+        return Effect.flatMap(readKey(key, "log"), seen)
       case 1:
-        return Effect.flatMap(reading(key, "quorum"), seen)
+        return Effect.flatMap(readKey(key, "quorum"), seen)
       case 2:
-        return Effect.flatMap(reading(key, "leader"), seen)
+        return Effect.flatMap(readKey(key, "leader"), seen)
       case 3: {
         if (known === null) return Effect.void
         const input = { key, expected: known, value }

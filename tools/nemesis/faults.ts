@@ -4,7 +4,7 @@ import type { Prng } from "../../src/base/prng.ts"
 import type { Network } from "./network.ts"
 import type { Replica } from "./replica.ts"
 
-interface Place {
+interface FaultContext {
   readonly network: Network
   readonly replica: Replica
   readonly random: Prng
@@ -17,40 +17,40 @@ interface Place {
 }
 
 const FAULT_MS_MAX = 4_000
-const lasts = (random: Prng): Promise<void> => sleep(random.below(FAULT_MS_MAX))
-const waysOf = ({ network, replica: { id } }: Place) =>
+const holdFault = (random: Prng): Promise<void> => sleep(random.below(FAULT_MS_MAX))
+const getRoutes = ({ network, replica: { id } }: FaultContext) =>
   network.ways.filter(({ from, to }) => from === id || to === id)
 
-const kill = async ({ replica, random }: Place): Promise<void> => {
+const kill = async ({ replica, random }: FaultContext): Promise<void> => {
   await replica.kill()
-  await lasts(random)
+  await holdFault(random)
   await replica.start()
 }
 
-export const FAULTS: { readonly [name: string]: (place: Place) => Promise<void> } = {
+export const FAULTS: { readonly [name: string]: (place: FaultContext) => Promise<void> } = {
   killed: kill,
   "killed as leader": kill,
   stopped: async ({ replica, random }) => {
     replica.signal("SIGSTOP")
-    await lasts(random)
+    await holdFault(random)
     replica.signal("SIGCONT")
   },
   disconnected: async (place) => {
-    for (const { proxy } of waysOf(place)) proxy.cut()
+    for (const { proxy } of getRoutes(place)) proxy.cut()
   },
   // Nobody notices such a connection but by its silence.
   "half open": async (place) => {
-    for (const { proxy } of waysOf(place)) proxy.swallow()
-    await lasts(place.random)
+    for (const { proxy } of getRoutes(place)) proxy.swallow()
+    await holdFault(place.random)
   },
   // The node hears others, and nobody hears it.
   "cut off one way": async (place) => {
-    const ways = waysOf(place)
+    const ways = getRoutes(place)
     for (const { from, proxy } of ways) {
       proxy.swallow(from === place.replica.id ? "up" : "down")
       proxy.admission = "swallow"
     }
-    await lasts(place.random)
+    await holdFault(place.random)
     for (const { proxy } of ways) {
       proxy.admission = "pass"
       proxy.cut()
@@ -65,13 +65,13 @@ export const FAULTS: { readonly [name: string]: (place: Place) => Promise<void> 
     const cut = random.chance(500) ? network.ways.filter(isCut) : []
     for (const { proxy } of cut) proxy.swallow()
     await Promise.all([lead(replica.id), sleep(random.below(100)).then(() => lead(replica.id))])
-    if (cut.length > 0) await lasts(random)
+    if (cut.length > 0) await holdFault(random)
   },
   replaced: ({ replica, replace }) => replace(replica),
   "disk full": async ({ replica, random }) => {
     await replica.fillDisk()
     await replica.kill()
-    await lasts(random)
+    await holdFault(random)
     await replica.start()
   }
 }

@@ -8,22 +8,29 @@ import { fileURLToPath } from "node:url"
 import { parseArgs } from "node:util"
 import * as Effect from "effect/Effect"
 import { History, linearizable, Models } from "quorate/testing"
-import { clientOf } from "../../apps/paxos/kv/cli/connect.ts"
+import { layerClient } from "../../apps/paxos/kv/cli/connect.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { freeAddresses } from "../lib/freePorts.ts"
-import { naturalOf, parsed, usageOf } from "../lib/options.ts"
+import { findFreeAddresses } from "../lib/freePorts.ts"
+import { makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { BYZANTINE_FAULTS } from "./byzantine/faults.ts"
 import { runByzantine } from "./byzantine/run.ts"
 import { TARGETS } from "./byzantine/targets.ts"
-import { type Changes, reading, watcher, writeLast, writer, wrongWithWatch } from "./clients.ts"
+import {
+  type Changes,
+  findWatchAnomaly,
+  readKey,
+  watcher,
+  writer,
+  writeSentinel
+} from "./clients.ts"
 import { FAULTS } from "./faults.ts"
-import { BUGS } from "./mutants.ts"
+import { MUTANTS } from "./mutants.ts"
 import { Network } from "./network.ts"
-import { linesOf, porcupine } from "./porcupine.ts"
+import { checkWithPorcupine, toJsonLines } from "./porcupine.ts"
 import { Replica } from "./replica.ts"
 import { SERVICE_FAULTS } from "./service/faults.ts"
-import { hauntService } from "./service/run.ts"
+import { runServiceNemesis } from "./service/run.ts"
 
 const HELP = `Starts the key-value store of apps/paxos as processes, and clients that use it.
 Meanwhile one node after the other is killed, stopped, cut off, told to lead, replaced, or finds
@@ -48,16 +55,16 @@ link delays and attacks. It checks the history, and reports the longest pause fo
   --fault NAME      only this one of ${Object.keys(FAULTS).join(", ")};
                     of a service: ${Object.keys(SERVICE_FAULTS).join(", ")};
                     with --protocol: ${Object.keys(BYZANTINE_FAULTS).join(", ")}
-  --bug NAME        plants one of the bugs ${Object.keys(BUGS).join(", ")}: it must be found
+  --bug NAME        plants one of the bugs ${Object.keys(MUTANTS).join(", ")}: it must be found
   --history FILE    writes the history, a JSON object a line
   --porcupine       lets Porcupine check the history, too; needs Go
   --help            this text
 
 Exit code: 0; 1 when a client saw something wrong, or a node did not come back; 2 for wrong options.
 `
-const usage = usageOf("nemesis")
-const natural = naturalOf(usage)
-const values = parsed(usage, () =>
+const usage = makeUsage("nemesis")
+const parseInteger = makeIntegerParser(usage)
+const values = parseOrExit(usage, () =>
   parseArgs({
     options: {
       seconds: { type: "string", default: "120" },
@@ -80,24 +87,24 @@ if (values.help) {
   process.exit(0)
 }
 const options = {
-  seconds: natural("seconds", values.seconds, 1, 86_400),
-  clients: natural("clients", values.clients, 1, 100),
-  megabytes: natural("megabytes", values.megabytes, 0, 900),
-  seed: natural("seed", values.seed, 1, 1_000_000)
+  seconds: parseInteger("seconds", values.seconds, 1, 86_400),
+  clients: parseInteger("clients", values.clients, 1, 100),
+  megabytes: parseInteger("megabytes", values.megabytes, 0, 900),
+  seed: parseInteger("seed", values.seed, 1, 1_000_000)
 }
 
 const { bug, fault, protocol } = values
-if (bug !== undefined && !Object.hasOwn(BUGS, bug)) usage(`--bug ${bug} is unknown`)
+if (bug !== undefined && !Object.hasOwn(MUTANTS, bug)) usage(`--bug ${bug} is unknown`)
 const faults = protocol !== undefined ? BYZANTINE_FAULTS : values.service ? SERVICE_FAULTS : FAULTS
 if (fault !== undefined && !Object.hasOwn(faults, fault)) usage(`--fault ${fault} is unknown`)
 if (protocol !== undefined) {
   if (!Object.hasOwn(TARGETS, protocol)) usage(`--protocol ${protocol} is unknown`)
-  const nodes = values.nodes === undefined ? undefined : natural("nodes", values.nodes, 4, 16)
+  const nodes = values.nodes === undefined ? undefined : parseInteger("nodes", values.nodes, 4, 16)
   process.exit((await runByzantine(TARGETS[protocol]!, { ...options, nodes, fault })) ? 0 : 1)
 }
-if (values.service) process.exit((await hauntService({ ...options, fault })) ? 0 : 1)
+if (values.service) process.exit((await runServiceNemesis({ ...options, fault })) ? 0 : 1)
 
-const nodeCount = natural("nodes", values.nodes ?? "3", 3, 9)
+const nodeCount = parseInteger("nodes", values.nodes ?? "3", 3, 9)
 /** Members that may join in the place of others. */
 const NEW_MEMBERS_MAX = 4
 const WATCHES = 2
@@ -107,8 +114,11 @@ const PAUSE_MS_MAX = 2_000
 const random = new Prng(options.seed)
 const history = new History(() => performance.now())
 const folder = await mkdtemp(join(tmpdir(), "quorate-nemesis-"))
-const network = await Network.open(await freeAddresses(nodeCount + NEW_MEMBERS_MAX), options.seed)
-const fileOf = async (name: string, addressOf: (id: number) => string): Promise<string> => {
+const network = await Network.open(
+  await findFreeAddresses(nodeCount + NEW_MEMBERS_MAX),
+  options.seed
+)
+const writeGroupFile = async (name: string, addressOf: (id: number) => string): Promise<string> => {
   const ids = Array.from({ length: nodeCount }, (_, i) => i + 1)
   const nodes = ids.map((id) => ({ id, address: addressOf(id) }))
   const path = join(folder, `${name}.json`)
@@ -116,8 +126,8 @@ const fileOf = async (name: string, addressOf: (id: number) => string): Promise<
   await writeFile(path, JSON.stringify(group))
   return path
 }
-const groupFile = await fileOf("group", (id) => network.addresses[id - 1]!)
-const clientFile = await fileOf("client", (id) => network.addressOf(id))
+const groupFile = await writeGroupFile("group", (id) => network.addresses[id - 1]!)
+const clientFile = await writeGroupFile("client", (id) => network.addressOf(id))
 const KV = fileURLToPath(new URL("../../apps/paxos/kv/cli/main.ts", import.meta.url))
 const makeReplica = (id: number, file: string): Replica => {
   const preloaded = { routes: network.routesOf(id), bug }
@@ -127,14 +137,14 @@ const makeReplica = (id: number, file: string): Replica => {
 let replicas = Array.from({ length: nodeCount }, (_, i) => makeReplica(i + 1, groupFile))
 
 /** Runs a program as a client of its own, and records its operations. */
-const as = <A>(client: number, program: Effect.Effect<A, unknown, Paxos>): Promise<A> => {
+const runAsClient = <A>(client: number, program: Effect.Effect<A, unknown, Paxos>): Promise<A> => {
   // The program `quorate-kv members` keeps the first file up to date, and no proxy stands there.
   const file = client === 0 ? groupFile : clientFile
-  return Effect.runPromise(history.record(client, program).pipe(Effect.provide(clientOf(file))))
+  return Effect.runPromise(history.record(client, program).pipe(Effect.provide(layerClient(file))))
 }
 
 /** The leader that most nodes follow, or 0. */
-const leader = Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs: 5_000 })).pipe(
+const findLeader = Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs: 5_000 })).pipe(
   Effect.map((answers) => {
     const followers = Map.groupBy(answers, ({ message }) => message.leader)
     return [...followers].sort(([, a], [, b]) => b.length - a.length)[0]![0]
@@ -142,12 +152,12 @@ const leader = Paxos.use((paxos) => paxos.status({}, undefined, { timeoutMs: 5_0
   Effect.orElseSucceed(() => 0)
 )
 
-const lead = (id: number): Promise<void> =>
-  as(0, Effect.ignore(Paxos.use((paxos) => paxos.lead(id, {}, { timeoutMs: 2_000 }))))
+const transferLeadership = (id: number): Promise<void> =>
+  runAsClient(0, Effect.ignore(Paxos.use((paxos) => paxos.lead(id, {}, { timeoutMs: 2_000 }))))
 
 let lastId = nodeCount
 /** Does what an operator would: runs `quorate-kv members replace`, and starts the new member. */
-const replace = async (old: Replica): Promise<void> => {
+const replaceMember = async (old: Replica): Promise<void> => {
   const id = ++lastId
   const node = `${id}=${network.addresses[id - 1]}`
   const args = ["members", "replace", `${old.id}`, node, "--group", groupFile]
@@ -174,7 +184,7 @@ const replace = async (old: Replica): Promise<void> => {
 }
 
 /** Hits one node after the other. Returns how often each fault did. */
-const haunt = async (untilMs: number) => {
+const injectFaults = async (untilMs: number) => {
   const count: Record<string, number> = {}
   /** From the end of each leader until an operation that began later was answered. */
   const withoutLeaderMs: Array<number> = []
@@ -184,11 +194,18 @@ const haunt = async (untilMs: number) => {
       await sleep(PAUSE_MS_MAX)
       continue
     }
-    const leads = name === "killed as leader" ? await as(0, leader) : 0
+    const leads = name === "killed as leader" ? await runAsClient(0, findLeader) : 0
     const replica = replicas.find(({ id }) => id === leads) ?? random.pick(replicas)
     const beganMs = performance.now()
-    const leading = () => as(0, leader)
-    await FAULTS[name]!({ network, replica, random, leader: leading, lead, replace })
+    const leading = () => runAsClient(0, findLeader)
+    await FAULTS[name]!({
+      network,
+      replica,
+      random,
+      leader: leading,
+      lead: transferLeadership,
+      replace: replaceMember
+    })
     count[name] = (count[name] ?? 0) + 1
     await sleep(random.below(PAUSE_MS_MAX))
     const answered = history.operations.find(
@@ -206,28 +223,29 @@ const run = async (): Promise<boolean> => {
   const changes: Changes = new Map()
   const writers = Array.from({ length: options.clients }, (_, i) => {
     const random = new Prng(options.seed + i + 1)
-    return as(i + 1, writer({ client: i + 1, random, untilMs, keys, changes }))
+    return runAsClient(i + 1, writer({ client: i + 1, random, untilMs, keys, changes }))
   })
   const late = Promise.withResolvers<void>()
   const watches = Array.from({ length: WATCHES }, async (_, i) => {
     const seen: Parameters<typeof watcher>[0] = []
-    const failure = await as(options.clients + i + 1, watcher(seen, late.promise))
+    const failure = await runAsClient(options.clients + i + 1, watcher(seen, late.promise))
     return { seen, failure }
   })
-  const { count, withoutLeaderMs } = await haunt(untilMs)
+  const { count, withoutLeaderMs } = await injectFaults(untilMs)
   await Promise.all(writers)
-  const readAgain = (key: string) => Effect.retry(reading(key, "quorum"), { times: 10 })
-  await as(0, Effect.forEach(keys, readAgain))
-  await as(0, Effect.retry(writeLast(changes), { times: 10 }))
+  const readAgain = (key: string) => Effect.retry(readKey(key, "quorum"), { times: 10 })
+  await runAsClient(0, Effect.forEach(keys, readAgain))
+  await runAsClient(0, Effect.retry(writeSentinel(changes), { times: 10 }))
   const timer = setTimeout(late.resolve, WATCH_MS_MAX)
   const watched = await Promise.all(watches)
   clearTimeout(timer)
   const wrong = watched
-    .map(({ seen, failure }) => failure ?? wrongWithWatch(seen, changes))
+    .map(({ seen, failure }) => failure ?? findWatchAnomaly(seen, changes))
     .find((it) => it !== undefined)
 
   const { operations } = history
-  if (values.history !== undefined) await writeFile(values.history, linesOf(operations).join("\n"))
+  if (values.history !== undefined)
+    await writeFile(values.history, toJsonLines(operations).join("\n"))
   const unknown = operations.filter(({ outcome }) => outcome.kind === "unknown").length
   const verdict = linearizable(operations, Models.map())
   const worstMs = Math.round(Math.max(0, ...withoutLeaderMs))
@@ -236,9 +254,9 @@ const run = async (): Promise<boolean> => {
 faults: ${faults.join(", ")}
 without a leader: at most ${worstMs} ms, ${withoutLeaderMs.length} times
 ${WATCHES} watches of ${watched[0]!.seen.length} changes: ${wrong ?? "each came once"}
-the history is ${verdict.holds ? "linearizable" : verdict.why}
+the history is ${verdict.holds ? "linearizable" : verdict.reason}
 `)
-  const agrees = !values.porcupine || porcupine(operations)
+  const agrees = !values.porcupine || checkWithPorcupine(operations)
   if (values.porcupine) process.stdout.write(`Porcupine finds it ${agrees ? "" : "not "}so\n`)
   return verdict.holds && agrees && wrong === undefined
 }

@@ -1,7 +1,7 @@
 /** A proxy stands between every two processes of the nemesis, so that each way can fail alone. */
 import { FaultProxy } from "../lib/faultProxy.ts"
 
-interface Way {
+interface Route {
   /** A node's id; 0: the clients. */
   readonly from: number
   readonly to: number
@@ -10,13 +10,13 @@ interface Way {
   readonly faults: Record<"up" | "down", { delayMs: number }>
 }
 
-const portOf = (address: string): number => Number(address.split(":")[1])
+const parsePort = (address: string): number => Number(address.split(":")[1])
 
 export class Network {
   readonly addresses: ReadonlyArray<string>
-  readonly ways: ReadonlyArray<Way>
+  readonly ways: ReadonlyArray<Route>
 
-  private constructor(addresses: ReadonlyArray<string>, ways: ReadonlyArray<Way>) {
+  private constructor(addresses: ReadonlyArray<string>, ways: ReadonlyArray<Route>) {
     this.addresses = addresses
     this.ways = ways
   }
@@ -45,7 +45,7 @@ export class Network {
   routesOf(id: number): { readonly [port: number]: number } {
     const ways = this.ways.filter(({ from }) => from === id)
     return Object.fromEntries(
-      ways.map(({ to, proxy }) => [portOf(this.addresses[to - 1]!), portOf(proxy.address)])
+      ways.map(({ to, proxy }) => [parsePort(this.addresses[to - 1]!), parsePort(proxy.address)])
     )
   }
 

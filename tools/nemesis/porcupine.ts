@@ -6,7 +6,7 @@ import type { Operation } from "quorate/testing"
 const PROGRAM = fileURLToPath(new URL("../linearizability/porcupine", import.meta.url))
 
 /** The history of each key as a line of JSON. Whole numbers stand for the times. */
-export const linesOf = (operations: ReadonlyArray<Operation>): ReadonlyArray<string> => {
+export const toJsonLines = (operations: ReadonlyArray<Operation>): ReadonlyArray<string> => {
   const times = operations.flatMap(({ beganMs, endedMs }) => [beganMs, endedMs])
   const ranks = new Map(times.sort((a, b) => a - b).map((time, rank) => [time, rank]))
   const keys = Map.groupBy(operations, ({ input }) => (input as { key: string }).key)
@@ -23,8 +23,8 @@ export const linesOf = (operations: ReadonlyArray<Operation>): ReadonlyArray<str
 }
 
 /** True if Porcupine finds the history linearizable. */
-export const porcupine = (operations: ReadonlyArray<Operation>): boolean => {
-  const input = linesOf(operations).join("\n")
+export const checkWithPorcupine = (operations: ReadonlyArray<Operation>): boolean => {
+  const input = toJsonLines(operations).join("\n")
   const options = { cwd: PROGRAM, input, encoding: "utf8", maxBuffer: 2 ** 30 } as const
   const { status, stdout, stderr, error } = spawnSync("go", ["run", "."], options)
   if (status !== 0) throw new Error(`Porcupine does not run: ${error?.message ?? stderr}`)

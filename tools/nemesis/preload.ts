@@ -5,14 +5,14 @@
  */
 import { Socket } from "node:net"
 import { LIMITS } from "../../src/base/limits.ts"
-import { plant } from "./mutants.ts"
+import { applyMutant } from "./mutants.ts"
 
-export interface Preloaded {
+export interface PreloadOptions {
   readonly routes: { readonly [port: number]: number }
   readonly bug: string | undefined
 }
 
-const { routes, bug }: Preloaded = JSON.parse(process.env["NEMESIS"]!)
+const { routes, bug }: PreloadOptions = JSON.parse(process.env["NEMESIS"]!)
 
 const { connect } = Socket.prototype
 Socket.prototype.connect = function (this: Socket, ...args: ReadonlyArray<any>) {
@@ -24,4 +24,4 @@ Socket.prototype.connect = function (this: Socket, ...args: ReadonlyArray<any>) 
 
 // Only a few epochs may run at once, and members are replaced one after the other.
 Object.assign(LIMITS, { epochLingerMs: 2_000 })
-if (bug !== undefined) await plant(bug)
+if (bug !== undefined) await applyMutant(bug)

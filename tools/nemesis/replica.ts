@@ -2,28 +2,28 @@
 import { spawn } from "node:child_process"
 import { appendFileSync, existsSync } from "node:fs"
 import { FaultyProcess } from "./faultyProcess.ts"
-import type { Preloaded } from "./preload.ts"
+import type { PreloadOptions } from "./preload.ts"
 
 const PRELOAD = new URL("./preload.ts", import.meta.url).href
 
 export class Replica extends FaultyProcess {
   readonly id: number
   private readonly command: ReadonlyArray<string>
-  private readonly dataFolder: string
-  private readonly preloaded: Preloaded
+  private readonly dataDir: string
+  private readonly preloaded: PreloadOptions
   private errors = ""
 
   /** @param command the program and its arguments, without `--id`, `--data` and `--init` */
   constructor(
     id: number,
     command: ReadonlyArray<string>,
-    dataFolder: string,
-    preloaded: Preloaded
+    dataDir: string,
+    preloaded: PreloadOptions
   ) {
     super()
     this.id = id
     this.command = command
-    this.dataFolder = dataFolder
+    this.dataDir = dataDir
     this.preloaded = preloaded
   }
 
@@ -32,7 +32,7 @@ export class Replica extends FaultyProcess {
    * Resolves when the node is listening, and rejects if the process exits first.
    */
   start(command = this.command): Promise<void> {
-    const { id, dataFolder: data } = this
+    const { id, dataDir: data } = this
     const node = ["--conditions=quorate-source", `--import=${PRELOAD}`]
     const member = ["--id", `${id}`, "--data", data, ...(existsSync(data) ? [] : ["--init"])]
     const child = spawn(process.execPath, [...node, ...command, ...member], {

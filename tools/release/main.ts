@@ -4,7 +4,7 @@ import { tmpdir } from "node:os"
 import { join, relative } from "node:path"
 import { parseArgs } from "node:util"
 import manifest from "../../package.json" with { type: "json" }
-import { MANAGERS, Newcomer } from "./quickstart.ts"
+import { FreshInstall, MANAGERS } from "./quickstart.ts"
 import { pack, publish } from "./registry.ts"
 import { ROOT, sh } from "./shell.ts"
 
@@ -28,28 +28,28 @@ const MACHINES = ([22, 24] as const)
   .flatMap((node) => MANAGERS.map((manager) => ({ node, manager, name: `${node}-${manager}` })))
   .filter(({ name }) => name === (values.only ?? name))
 
-const say = (text: string): void => void process.stdout.write(`${text}\n`)
+const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
 const release = async (folder: string): Promise<void> => {
   const { version } = manifest
   if (MACHINES.length === 0) throw new Error(`there is no machine ${values.only}: see --help`)
   const here = { cwd: ROOT, env: process.env }
   const commit = (await sh("git describe --always --dirty", here)).trim()
-  say(`Checking and packing ${version}, of commit ${commit}`)
+  print(`Checking and packing ${version}, of commit ${commit}`)
   await sh("npm run check && npm test -- test/repository && rm -rf tmp/release", here)
   const archives = await pack(join(ROOT, "tmp/release"))
   const { url: registry, stop } = await publish(archives, folder)
 
-  say("\n| Node | manager | seconds to a tested service | to a protocol |\n|---|---|---|---|")
+  print("\n| Node | manager | seconds to a tested service | to a protocol |\n|---|---|---|---|")
   for (const { node, manager, name } of MACHINES) {
-    const newcomer = new Newcomer({ node, manager, registry, home: join(folder, name) })
+    const newcomer = new FreshInstall({ node, manager, registry, home: join(folder, name) })
     const seconds = [await newcomer.service(), await newcomer.protocol()]
     await newcomer.examples()
-    say(`| ${[node, manager, ...seconds].join(" | ")} |`)
+    print(`| ${[node, manager, ...seconds].join(" | ")} |`)
   }
   stop()
   const files = archives.map((archive) => `./${relative(ROOT, archive)}`)
-  say(`\nThis publishes them:\n\n  for it in ${files.join(" ")}; do npm publish $it; done`)
+  print(`\nThis publishes them:\n\n  for it in ${files.join(" ")}; do npm publish $it; done`)
 }
 
 if (values.help) process.stdout.write(HELP)

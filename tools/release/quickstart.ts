@@ -7,11 +7,11 @@ import { ROOT, type Shell, sh } from "./shell.ts"
 const PROGRAMS = join(import.meta.dirname, "node_modules/.bin")
 
 /** The oldest Node that Quorate runs on, and that of the repository. */
-export const NODES = { 22: join(PROGRAMS, "node"), 24: process.execPath }
+export const NODE_BINARIES = { 22: join(PROGRAMS, "node"), 24: process.execPath }
 export const MANAGERS = ["npm", "pnpm", "yarn"] as const
 
 export interface Machine {
-  readonly node: keyof typeof NODES
+  readonly node: keyof typeof NODE_BINARIES
   readonly manager: (typeof MANAGERS)[number]
   readonly registry: string
   /** An empty folder. Caches are there too, so that none has an older build of this version. */
@@ -21,7 +21,7 @@ export interface Machine {
 /** The guides show programs of these examples. */
 const EXAMPLES = ["booking", "bus", "counter", "register", "single-decree", "ben-or", "tendermint"]
 
-export class Newcomer {
+export class FreshInstall {
   readonly shell: Shell
   private readonly manager: string
 
@@ -30,7 +30,7 @@ export class Newcomer {
     const outside = process.env["PATH"]!.split(delimiter).filter((it) => !it.startsWith(ROOT))
     const env = {
       HOME: home,
-      PATH: [dirname(realpathSync(NODES[node])), PROGRAMS, ...outside].join(delimiter),
+      PATH: [dirname(realpathSync(NODE_BINARIES[node])), PROGRAMS, ...outside].join(delimiter),
       NO_COLOR: "1",
       npm_config_registry: registry,
       npm_config_audit: "false",

@@ -3,15 +3,18 @@ import { spawn } from "node:child_process"
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
-import { freePorts } from "../lib/freePorts.ts"
+import { findFreePorts } from "../lib/freePorts.ts"
 import { ROOT, sh } from "./shell.ts"
 
-const here = { cwd: ROOT, env: process.env }
+const repoShell = { cwd: ROOT, env: process.env }
 
 /** Builds the three packages. Returns their archives. */
 export const pack = async (folder: string): Promise<ReadonlyArray<string>> => {
   mkdirSync(folder, { recursive: true })
-  await sh(`npm pack --workspaces --include-workspace-root --pack-destination '${folder}'`, here)
+  await sh(
+    `npm pack --workspaces --include-workspace-root --pack-destination '${folder}'`,
+    repoShell
+  )
   return readdirSync(folder).map((name) => join(folder, name))
 }
 
@@ -25,12 +28,14 @@ export const publish = async (
   archives: ReadonlyArray<string>,
   folder: string
 ): Promise<Registry> => {
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   const address = `127.0.0.1:${port}`
   const config = {
     storage: join(folder, "storage"),
     listen: address,
-    uplinks: { npm: { url: (await sh("npm config get registry", here)).trim(), maxage: "1h" } },
+    uplinks: {
+      npm: { url: (await sh("npm config get registry", repoShell)).trim(), maxage: "1h" }
+    },
     packages: {
       "*quorate": { access: "$all", publish: "$all" },
       "**": { access: "$all", proxy: "npm" }
@@ -52,6 +57,9 @@ export const publish = async (
     await sleep(100)
   }
   for (const archive of archives)
-    await sh(`npm publish '${archive}' --registry ${url} --//${address}/:_authToken=none`, here)
+    await sh(
+      `npm publish '${archive}' --registry ${url} --//${address}/:_authToken=none`,
+      repoShell
+    )
   return { url, stop }
 }

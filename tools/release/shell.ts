@@ -11,7 +11,7 @@ export interface Shell {
 }
 
 /** Ends what hangs. */
-const MS_MAX = 540_000
+const TIMEOUT_MS = 540_000
 
 /**
  * Runs commands of bash, and ends all that they have left running.
@@ -19,7 +19,7 @@ const MS_MAX = 540_000
  * @throws Error with that output, if one of them fails
  */
 export const sh = async (commands: string, shell: Shell): Promise<string> => {
-  const options = { ...shell, detached: true, timeout: MS_MAX }
+  const options = { ...shell, detached: true, timeout: TIMEOUT_MS }
   const child = spawn("bash", ["--norc", "-euo", "pipefail", "-c", commands], options)
   child.stdin.end()
   let output = ""

@@ -1,7 +1,7 @@
 /** `npm run sim:crashes`: kills a node at every step and disk operation, one run for each. */
 import { parseArgs } from "node:util"
-import { crashAt, crashPoints } from "quorate/testing"
-import { naturalOf, parsed, type Usage, usageOf } from "../lib/options.ts"
+import { crashAt, listCrashPoints } from "quorate/testing"
+import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { SCENARIOS } from "./scenarios.ts"
 
 const NAMES = Object.keys(SCENARIOS)
@@ -23,11 +23,11 @@ Exit code: 0; 1 when a run broke a promise, with a line that repeats it; 2 for w
 `
 const FAILURES_SHOWN = 10
 
-const usage: Usage = usageOf("sim:crashes")
-const natural = naturalOf(usage)
+const usage: FailUsage = makeUsage("sim:crashes")
+const parseInteger = makeIntegerParser(usage)
 
 const readOptions = () => {
-  const values = parsed(usage, () =>
+  const values = parseOrExit(usage, () =>
     parseArgs({
       options: {
         scenario: { type: "string" },
@@ -47,10 +47,10 @@ const readOptions = () => {
   return {
     help,
     names: scenario === undefined ? names : [scenario],
-    seed: natural("seed", values.seed, 0, 2 ** 52),
-    again: natural("again", values.again, 0, 1_000_000),
-    every: natural("every", values.every, 1, 1_000_000),
-    first: natural("first", values.first, 0, 1_000_000)
+    seed: parseInteger("seed", values.seed, 0, 2 ** 52),
+    again: parseInteger("again", values.again, 0, 1_000_000),
+    every: parseInteger("every", values.every, 1, 1_000_000),
+    first: parseInteger("first", values.first, 0, 1_000_000)
   }
 }
 
@@ -61,7 +61,7 @@ const main = (): void => {
   let tried = 0
   for (const name of names) {
     const options = SCENARIOS[name]!(seed)
-    const all = crashPoints(options)
+    const all = listCrashPoints(options)
     const points = all.filter((_, i) => i >= first && (i - first) % every === 0)
     tried += points.length
     const startMs = performance.now()

@@ -4,14 +4,14 @@
  */
 import { Proof } from "quorate"
 import type { SimulateOptions } from "quorate/testing"
-import { json } from "./sumProtocol.ts"
+import { jsonCodec } from "./sumProtocol.ts"
 
 type Spec = SimulateOptions["spec"]
 
 const SLOTS = 8
 const LAYERS = 4
 
-interface Told {
+interface Vertex {
   readonly slot: number
   readonly layer: number
   /** Names in hexadecimal. */
@@ -20,7 +20,7 @@ interface Told {
   readonly text: string
 }
 /** A signed message as JSON. */
-interface Kept extends Pick<Told, "slot" | "layer" | "refs"> {
+interface SignedVertex extends Pick<Vertex, "slot" | "layer" | "refs"> {
   readonly author: number
   readonly name: string
   readonly signed: Omit<Proof.SignedMessage, "index" | "lane" | "body" | "signature">
@@ -28,33 +28,36 @@ interface Kept extends Pick<Told, "slot" | "layer" | "refs"> {
 }
 /** By slot and name. */
 export interface Graph {
-  readonly slots: Map<number, Map<string, Kept>>
+  readonly slots: Map<number, Map<string, SignedVertex>>
 }
 
-const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-const bytesOf = (hex: string): Uint8Array => Uint8Array.from(Buffer.from(hex, "hex"))
+const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
+const fromHex = (hex: string): Uint8Array => Uint8Array.from(Buffer.from(hex, "hex"))
 
-const keptOf = ({ slot, layer, refs }: Told, proof: Proof.SignedMessage): Kept => {
+const toSignedVertex = (
+  { slot, layer, refs }: Vertex,
+  proof: Proof.SignedMessage
+): SignedVertex => {
   const { lane, body, signature, index: _, ...signed } = proof
-  const bytes = { lane: hexOf(lane), body: hexOf(body), signature: hexOf(signature) }
+  const bytes = { lane: toHex(lane), body: toHex(body), signature: toHex(signature) }
   const { author } = signed
-  return { slot, layer, refs, author, name: hexOf(Proof.nameOf(proof)), signed, bytes }
+  return { slot, layer, refs, author, name: toHex(Proof.digestOf(proof)), signed, bytes }
 }
-const signedOf = ({ slot, signed, bytes }: Kept): Proof.SignedMessage => ({
+const toSignedMessage = ({ slot, signed, bytes }: SignedVertex): Proof.SignedMessage => ({
   ...signed,
   index: slot,
-  lane: bytesOf(bytes.lane),
-  body: bytesOf(bytes.body),
-  signature: bytesOf(bytes.signature)
+  lane: fromHex(bytes.lane),
+  body: fromHex(bytes.body),
+  signature: fromHex(bytes.signature)
 })
 
 /** The next message of a node in a slot, once a quorum has spoken in the layer below. */
-const next = (
+const nextVertex = (
   slot: number,
-  kept: ReadonlyArray<Kept>,
+  kept: ReadonlyArray<SignedVertex>,
   self: number,
   quorum: number
-): Told | undefined => {
+): Vertex | undefined => {
   const layer = kept.filter(({ author }) => author === self).length
   const below = kept.filter((it) => it.layer === layer - 1)
   const authors = new Set(below.map(({ author }) => author))
@@ -62,7 +65,7 @@ const next = (
   return { slot, layer, refs: below.map(({ name }) => name), text: "" }
 }
 
-const shared = { input: json, output: json }
+const shared = { input: jsonCodec, output: jsonCodec }
 
 export const Graph: Spec = {
   name: "sim.Graph",
@@ -89,31 +92,31 @@ export const Graph: Spec = {
       signed: true,
       handler: {
         lane: "slots",
-        index: (m: Told) => m.slot,
-        round: (m: Told) => m.layer,
-        refs: (m: Told) => m.refs.map(bytesOf),
-        each: ({ message, proof, store }) => store(keptOf(message, proof))
+        index: (m: Vertex) => m.slot,
+        round: (m: Vertex) => m.layer,
+        parents: (m: Vertex) => m.refs.map(fromHex),
+        each: ({ message, proof, persist }) => persist(toSignedVertex(message, proof))
       }
     }
   ],
   stateful: {
     state: (): Graph => ({ slots: new Map() }),
-    record: json,
-    evolve: ({ slots }: Graph, it: Kept) => {
-      const kept = slots.get(it.slot) ?? new Map<string, Kept>()
+    record: jsonCodec,
+    evolve: ({ slots }: Graph, it: SignedVertex) => {
+      const kept = slots.get(it.slot) ?? new Map<string, SignedVertex>()
       if (it.refs.some((name) => !kept.has(name)))
         throw new Error(`node ${it.author} names a message that has not come`)
       slots.set(it.slot, kept.set(it.name, it))
     },
-    named: ({ state, index, name }) => {
-      const kept = (state as Graph).slots.get(index)?.get(hexOf(name))
-      return kept && signedOf(kept)
+    lookup: ({ state, index, name }) => {
+      const kept = (state as Graph).slots.get(index)?.get(toHex(name))
+      return kept && toSignedMessage(kept)
     },
     // The slots never finish, so a node needs their messages for ever.
-    lanes: { slots: { window: SLOTS, rounds: LAYERS, finishBelow: true } },
-    turnEnd: ({ state, self, system, forward }) =>
+    lanes: { slots: { window: SLOTS, rounds: LAYERS, manualWatermark: true } },
+    onTurnEnd: ({ state, self, system, forward }) =>
       [...(state as Graph).slots].flatMap(([slot, kept]) => {
-        const message = next(slot, [...kept.values()], self, system.quorum.needed)
+        const message = nextVertex(slot, [...kept.values()], self, system.quorum.needed)
         return message === undefined ? [] : [forward.tell(message)]
       })
   }

@@ -6,28 +6,28 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { Application, type GroupConfig } from "quorate"
+import { type GroupConfig, StateMachine } from "quorate"
 import {
-  groupOptions,
   linearizable,
+  loadGroupOptions,
   Models,
   operation,
   type Property,
-  programsOf
+  toPrograms
 } from "quorate/testing"
-import { localGroup } from "../../apps/paxos/kv/cli/localGroup.ts"
-import { pbftGroup } from "../../apps/pbft/cli/groupFiles.ts"
+import { makeLocalGroup } from "../../apps/paxos/kv/cli/localGroup.ts"
+import { makePbftGroup } from "../../apps/pbft/cli/groupFiles.ts"
 import { makeWorker } from "../../examples/allreduce/worker.ts"
 import { BenOrNode } from "../../examples/ben-or/benOr.ts"
 import { publish, subscribe } from "../../examples/bus/bus.ts"
 import { BusNode, bus as busApplication } from "../../examples/bus/node.ts"
-import { clientsOf, list } from "../../examples/bus/workload.ts"
+import { listModel, makeBusWorkload } from "../../examples/bus/workload.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { read, write } from "../../examples/register/register.ts"
 import { run as prompt } from "../../examples/storage/commands.ts"
 import { StorageNode } from "../../examples/storage/node.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
-import { matchesLocalTraining, SMALL_MODEL, training } from "./training.ts"
+import { matchesLocalTraining, SMALL_MODEL, trainingClient } from "./training.ts"
 
 /** A protocol and its clients. The group file supplies the nodes and the fault model. */
 type Workload = Omit<SimulatedProtocol, "nodes" | "model" | "calls"> & Partial<SimulatedProtocol>
@@ -38,15 +38,15 @@ interface ShippedGroup {
   readonly generated?: GroupConfig
 }
 
-const promises = { totality: "decisions", quorums: false } as const
-const likeRegister: Property = (run) => linearizable(run.operations, Models.register(""))
+const guarantees = { totality: "decisions", quorums: false } as const
+const isLinearizableRegister: Property = (run) => linearizable(run.operations, Models.register(""))
 
 const worker = makeWorker(SMALL_MODEL)
 
 const allReduce: Workload = {
   spec: worker.spec,
-  promises,
-  programs: programsOf(worker, [training(SMALL_MODEL, 6)]),
+  guarantees,
+  programs: toPrograms(worker, [trainingClient(SMALL_MODEL, 6)]),
   // The coordinator must survive, so that every run has final weights to check.
   without: ["clientDies"],
   property: matchesLocalTraining
@@ -54,11 +54,11 @@ const allReduce: Workload = {
 
 const benOr: Workload = {
   spec: BenOrNode.spec,
-  promises,
+  guarantees,
   calls: { agree: [{ yes: [1, 2] }, { yes: [2, 3, 5] }, { yes: [] }] },
   property: (run) => [
     run.agreement("agree", (reply) => (reply as { yes: boolean }).yes),
-    run.answered("agree", 1)
+    run.replied("agree", 1)
   ]
 }
 
@@ -66,12 +66,12 @@ const bus: Workload = {
   spec: BusNode.spec,
   recoveryBound: RUNS["paxos"]!.recoveryBound!,
   // A request without a payload publishes nothing, so the model does not need to know about it.
-  calls: { submit: [Application.operationOf(busApplication, { topic: "news" })] },
-  promises: { totality: false, quorums: false },
-  programs: programsOf(BusNode, clientsOf({ publish, subscribe })),
+  calls: { submit: [StateMachine.encodeOperation(busApplication, { topic: "news" })] },
+  guarantees: { totality: false, quorums: false },
+  programs: toPrograms(BusNode, makeBusWorkload({ publish, subscribe })),
   // Subscribers wait for a fixed number of events, so the publishers must not die.
   without: ["clientDies"],
-  property: (run) => linearizable(run.operations, list)
+  property: (run) => linearizable(run.operations, listModel)
 }
 
 const writer = (name: string) =>
@@ -80,9 +80,9 @@ const reader = Effect.repeat(operation("read", null, read), { times: 7 })
 
 const register: Workload = {
   spec: RegisterNode.spec,
-  promises,
-  programs: programsOf(RegisterNode, [writer("a"), writer("b"), reader, reader]),
-  property: likeRegister
+  guarantees,
+  programs: toPrograms(RegisterNode, [writer("a"), writer("b"), reader, reader]),
+  property: isLinearizableRegister
 }
 
 /** The storage example supports one writer per key, so each client writes and reads its own key. */
@@ -101,13 +101,13 @@ const storageUser = (key: string) =>
 
 const storage: Workload = {
   spec: StorageNode.spec,
-  promises,
-  programs: programsOf(StorageNode, ["a", "b", "c"].map(storageUser)),
+  guarantees,
+  programs: toPrograms(StorageNode, ["a", "b", "c"].map(storageUser)),
   property: (run) => linearizable(run.operations, Models.map())
 }
 
 /** `pbft keygen` and `pbft demo` write this file with random keys. */
-const pbftFile = pbftGroup(
+const pbftFile = makePbftGroup(
   [1, 2, 3, 4].map((id) => ({ id, address: `127.0.0.1:${7000 + id}`, key: `${id}`.repeat(64) })),
   ["5".repeat(64)]
 )
@@ -128,7 +128,10 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
   "examples/storage/group.json": { workload: storage },
   "examples/tendermint/group.json": { workload: RUNS["tendermint"]! },
   "generated:pbft": { workload: RUNS["pbft"]!, generated: pbftFile },
-  "generated:quorate-kv": { workload: RUNS["paxos"]!, generated: localGroup([7001, 7002, 7003]) }
+  "generated:quorate-kv": {
+    workload: RUNS["paxos"]!,
+    generated: makeLocalGroup([7001, 7002, 7003])
+  }
 }
 
 /**
@@ -136,8 +139,8 @@ export const GROUP_FILES: { readonly [name: string]: ShippedGroup } = {
  * @param name a key of {@link GROUP_FILES}, or with `protocol` the path of any group file
  * @param protocol a key of `RUNS`. Default: the workload that ships with the file
  */
-export const simulationOf = (name: string, protocol?: string): SimulatedProtocol => {
+export const loadSimulation = (name: string, protocol?: string): SimulatedProtocol => {
   const shipped = GROUP_FILES[name]
   const workload = protocol === undefined ? shipped!.workload : RUNS[protocol]!
-  return { calls: {}, ...workload, ...groupOptions(shipped?.generated ?? name) }
+  return { calls: {}, ...workload, ...loadGroupOptions(shipped?.generated ?? name) }
 }

@@ -4,36 +4,36 @@
  */
 import { Effect } from "effect"
 import { Quorum } from "quorate"
-import { type Exhaustive, operation, type Verdict } from "quorate/testing"
-import { booted, prepareAfter } from "../../apps/paxos/election.ts"
-import { NOTHING } from "../../apps/paxos/kv/client.ts"
-import { requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { type ModelChecker, operation, type Verdict } from "quorate/testing"
+import { onStart, prepareAbove } from "../../apps/paxos/election.ts"
+import { REVISION_QUERY } from "../../apps/paxos/kv/client.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../apps/paxos/kv/store.ts"
-import { Paxos, partsOf } from "../../apps/paxos/protocol.ts"
-import { initial } from "../../apps/paxos/state.ts"
+import { makePaxosParts, Paxos } from "../../apps/paxos/protocol.ts"
+import { initialState } from "../../apps/paxos/state.ts"
 
 /** The first ballot of node 1. */
 const BALLOT = 3
 
-const { declarations, handlers } = partsOf(store)
+const { declarations, handlers } = makePaxosParts(store)
 
 export const LeasedLeader = Paxos.protocol(
   {
     ...declarations,
-    state: () => ({ ...initial(), promised: BALLOT }),
-    booted: (context) => {
-      const { self, clock, set, forward, wait } = context
-      if (self !== 1) return self === 2 ? booted(context) : wait
+    state: () => ({ ...initialState(), promised: BALLOT }),
+    onStart: (context) => {
+      const { self, clock, update, forward, wait } = context
+      if (self !== 1) return self === 2 ? onStart(context) : wait
       return [
-        set.leading(BALLOT),
-        set.next(2),
-        set.sent([{ slot: 1, uptimeMs: clock.uptimeMs }]),
+        update.leading(BALLOT),
+        update.next(2),
+        update.sent([{ slot: 1, uptimeMs: clock.uptimeMs }]),
         forward.accept({ ballot: BALLOT, slot: 1 })
       ]
     },
     timers: {
       ...declarations.timers,
-      look: (context) => prepareAfter(context.state.promised, context)
+      look: (context) => prepareAbove(context.state.promised, context)
     }
   },
   handlers
@@ -44,7 +44,7 @@ const client = Effect.gen(function* () {
   const paxos = yield* Paxos
   const { leader } = yield* paxos.status({}, Quorum.first(), { to: [2] })
   if (leader !== 2) return
-  const query = { ...requestOf(NOTHING), leased: true }
+  const query = { ...encodeCommand(REVISION_QUERY), leased: true }
   yield* operation("read", null, paxos.read(query, Quorum.first(), { to: [1] }))
 })
 
@@ -60,7 +60,9 @@ export const LEASE_GROUP = {
   clock: { stepMs: 125, steps: 4 }
 }
 
-export const leadsAlone = ({ operations }: Pick<Exhaustive.Group<any>, "operations">): Verdict =>
+export const checkLeaseExclusive = ({
+  operations
+}: Pick<ModelChecker.GroupState<any>, "operations">): Verdict =>
   operations.some(({ outcome }) => outcome.kind === "answered")
-    ? { holds: false, why: "node 2 leads, and node 1 answers without the others" }
+    ? { holds: false, reason: "node 2 leads, and node 1 answers without the others" }
     : { holds: true }

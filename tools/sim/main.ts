@@ -10,16 +10,16 @@ import {
   type NetworkKind,
   type RecordedRun,
   type Recovery,
-  runJson,
-  runPage,
-  trafficByKind
+  renderRunPage,
+  serializeRun,
+  sumTrafficByKind
 } from "quorate/testing"
-import { naturalOf, parsed, type Usage, usageOf } from "../lib/options.ts"
-import { GROUP_FILES, simulationOf } from "./groupFiles.ts"
-import { exhaustAll } from "./modelCheck.ts"
+import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
+import { GROUP_FILES, loadSimulation } from "./groupFiles.ts"
+import { modelCheckAll } from "./modelCheck.ts"
 import { RUNS } from "./protocols.ts"
 import { REPLICATED_MODES } from "./replicatedSeeds.ts"
-import { runSeeds, type Seeds, type SeedsDone } from "./seeds.ts"
+import { type BatchResult, runSeeds, type SeedBatch } from "./seeds.ts"
 import { SMALL_GROUPS } from "./smallGroups.ts"
 
 const HELP = `Runs a protocol under random schedules in virtual time, and checks every run.
@@ -78,11 +78,11 @@ const NETWORKS: { readonly [name: string]: ReadonlyArray<NetworkKind> } = {
   both: ["envelopes", "links"]
 }
 
-const usage: Usage = usageOf("sim")
-const natural = naturalOf(usage)
+const usage: FailUsage = makeUsage("sim")
+const parseInteger = makeIntegerParser(usage)
 
 const readOptions = () =>
-  parsed(usage, () =>
+  parseOrExit(usage, () =>
     parseArgs({
       options: {
         protocol: { type: "string" },
@@ -106,11 +106,11 @@ const readOptions = () =>
     })
   )
 
-const numbers = (text: string): ReadonlySet<number> =>
-  new Set(text === "" ? [] : text.split(",").map((one) => natural("drop", one, 1, 1_000_000)))
+const parseNumberSet = (text: string): ReadonlySet<number> =>
+  new Set(text === "" ? [] : text.split(",").map((one) => parseInteger("drop", one, 1, 1_000_000)))
 
 /** Runs seeds in this thread or another. */
-type RunSeeds = (seeds: Seeds) => Promise<SeedsDone>
+type RunSeeds = (seeds: SeedBatch) => Promise<BatchResult>
 
 const workers: Array<Worker> = []
 /** Each thread loads some 500 modules. With this it takes half the time, as in vitest.config.ts. */
@@ -134,24 +134,24 @@ class Totals {
   steps = 0
   virtualMs = 0
   runs = 0
-  traffic: SeedsDone["traffic"] = {}
+  traffic: BatchResult["traffic"] = {}
   recorded: RecordedRun | undefined
   /** The number of measured leader failures, and the slowest recovery among them. */
   failovers = 0
   slowest: Recovery | undefined
   private readonly hash = new EventHash()
-  private readonly early = new Map<number, SeedsDone>()
+  private readonly early = new Map<number, BatchResult>()
   private next = 0
 
   /** @param at number of the chunk, from 0 */
-  add(at: number, done: SeedsDone): void {
+  add(at: number, done: BatchResult): void {
     this.early.set(at, done)
     for (let next = this.early.get(this.next); next; next = this.early.get(this.next)) {
       this.early.delete(this.next++)
       for (const hash of next.hashes) this.hash.text(hash)
       for (const recovery of next.recoveries) {
         this.failovers++
-        if (recovery.tookMs > (this.slowest?.tookMs ?? -1)) this.slowest = recovery
+        if (recovery.latencyMs > (this.slowest?.latencyMs ?? -1)) this.slowest = recovery
       }
     }
     for (const what of done.failures) {
@@ -162,7 +162,7 @@ class Totals {
     this.virtualMs += done.virtualMs
     this.runs += done.hashes.length
     this.recorded = done.recorded
-    this.traffic = trafficByKind(rowsOf(this.traffic), rowsOf(done.traffic))
+    this.traffic = sumTrafficByKind(toTrafficRows(this.traffic), toTrafficRows(done.traffic))
   }
 
   get logHash(): string {
@@ -170,16 +170,16 @@ class Totals {
   }
 }
 
-const rowsOf = (traffic: SeedsDone["traffic"]) =>
+const toTrafficRows = (traffic: BatchResult["traffic"]) =>
   Object.entries(traffic).map(([kind, amount]) => ({ kind, ...amount }))
 
 type Values = ReturnType<typeof readOptions>
 
 /** A protocol, a group file, or both. */
-type Target = Pick<Seeds, "protocol" | "group">
+type Target = Pick<SeedBatch, "protocol" | "group">
 
 /** Returns the kinds of faults that `--faults` lists, or `undefined` for "all" and "none". */
-const kindsOf = (faults: string): Seeds["only"] =>
+const parseFaultKinds = (faults: string): SeedBatch["only"] =>
   faults === "all" || faults === "none"
     ? undefined
     : faults
@@ -199,18 +199,18 @@ const simulateAll = async (
 ): Promise<number> => {
   const protocol = target.group ?? target.protocol!
   const { nodes: usual, learners } = RUNS[protocol] ?? {}
-  const nodes = values.nodes === undefined ? usual : natural("nodes", values.nodes, 1, 64)
+  const nodes = values.nodes === undefined ? usual : parseInteger("nodes", values.nodes, 1, 64)
   if (learners !== undefined && nodes !== usual)
     return usage(`--nodes ${nodes}: the learners of ${protocol} need ${usual} nodes`)
-  const first = natural("seed", values.seed, 0, 2 ** 52)
-  const runs = natural("runs", values.runs, 1, 10_000_000)
+  const first = parseInteger("seed", values.seed, 0, 2 ** 52)
+  const runs = parseInteger("runs", values.runs, 1, 10_000_000)
   const same = {
     ...target,
     nodes,
     faults: values.faults === "none" ? "none" : "all",
-    only: kindsOf(values.faults),
+    only: parseFaultKinds(values.faults),
     network,
-    drop: numbers(values.drop),
+    drop: parseNumberSet(values.drop),
     shrink: values.shrink,
     record: values.diagram !== undefined
   } as const
@@ -225,29 +225,29 @@ const simulateAll = async (
       if (performance.now() < printedMs + PROGRESS_MS) continue
       printedMs = performance.now()
       const done = `${totals.runs} of ${runs} runs, ${totals.failures} failures`
-      process.stderr.write(`${nameOf(protocol, network)}: ${done}\n`)
+      process.stderr.write(`${formatRunName(protocol, network)}: ${done}\n`)
     }
   }
   await Promise.all(runners.map(work))
-  print({ protocol, network }, values, totals, Math.round(performance.now() - startMs) / 1000)
+  printTotals({ protocol, network }, values, totals, Math.round(performance.now() - startMs) / 1000)
   if (values.diagram !== undefined) writeRun(values.diagram, totals.recorded!)
   return totals.failures
 }
 
 const writeRun = (file: string, run: RecordedRun): void =>
-  writeFileSync(file, file.endsWith(".json") ? runJson(run) : runPage(run))
+  writeFileSync(file, file.endsWith(".json") ? serializeRun(run) : renderRunPage(run))
 
-interface What {
+interface RunLabel {
   readonly protocol: string
   readonly network: NetworkKind
 }
-const nameOf = (protocol: string, network: NetworkKind): string =>
+const formatRunName = (protocol: string, network: NetworkKind): string =>
   network === "envelopes" ? protocol : `${protocol} over ${network}`
 
-const print = (what: What, values: Values, totals: Totals, seconds: number): void => {
+const printTotals = (what: RunLabel, values: Values, totals: Totals, seconds: number): void => {
   const { protocol, network } = what
   const { runs, failures, decided, steps, logHash, traffic, failovers, slowest } = totals
-  const recovery = slowest && { failovers, longestMs: slowest.tookMs, boundMs: slowest.boundMs }
+  const recovery = slowest && { failovers, longestMs: slowest.latencyMs, boundMs: slowest.boundMs }
   const stepsPerSec = Math.round(steps / Math.max(seconds, 0.001))
   const virtualSeconds = Math.round(totals.virtualMs / 1000)
   const line = {
@@ -265,7 +265,7 @@ const print = (what: What, values: Values, totals: Totals, seconds: number): voi
     return void process.stdout.write(`${JSON.stringify({ ...line, logHash, traffic, recovery })}\n`)
   }
   process.stdout.write(
-    `${nameOf(protocol, network)}: ${runs} runs, ${failures} failures, ` +
+    `${formatRunName(protocol, network)}: ${runs} runs, ${failures} failures, ` +
       `${decided} calls answered, ` +
       `${steps} steps in ${seconds} s (${stepsPerSec}/s), log ${logHash}\n`
   )
@@ -281,12 +281,12 @@ const print = (what: What, values: Values, totals: Totals, seconds: number): voi
   }
 }
 
-const exhaust = async (protocol: string | undefined, seconds: number): Promise<void> => {
+const modelCheck = async (protocol: string | undefined, seconds: number): Promise<void> => {
   const known = Object.keys(SMALL_GROUPS)
   const names = protocol === undefined || protocol === "all" ? known : protocol.split(",")
   const unknown = names.find((name) => !known.includes(name))
   if (unknown !== undefined) return usage(`--protocol ${unknown} is none of ${known.join(", ")}`)
-  if (!(await exhaustAll(names, seconds))) process.exitCode = 1
+  if (!(await modelCheckAll(names, seconds))) process.exitCode = 1
 }
 
 const protocolTargets = (protocol: string | undefined): ReadonlyArray<Target> => {
@@ -304,7 +304,8 @@ const groupTargets = (file: string, { protocol, nodes }: Values): ReadonlyArray<
     protocol === undefined ? Object.hasOwn(GROUP_FILES, groups[0]!) : Object.hasOwn(RUNS, protocol)
   if (!isKnown) return usage(`--group ${file} needs --protocol: ${Object.keys(RUNS).join(", ")}`)
   // An invalid file is reported here, before any thread starts.
-  for (const group of groups) parsed(usage, () => ({ values: simulationOf(group, protocol) }))
+  for (const group of groups)
+    parseOrExit(usage, () => ({ values: loadSimulation(group, protocol) }))
   return groups.map((group) => ({ protocol, group }))
 }
 
@@ -312,13 +313,14 @@ const main = async (): Promise<void> => {
   const values = readOptions()
   if (values.help) return void process.stdout.write(HELP)
   const { protocol, group, faults } = values
-  if (values.exhaust) return exhaust(protocol, natural("seconds", values.seconds, 1, 86_400))
+  if (values.exhaust)
+    return modelCheck(protocol, parseInteger("seconds", values.seconds, 1, 86_400))
   const targets = group === undefined ? protocolTargets(protocol) : groupTargets(group, values)
   const networks = NETWORKS[values.network]
   if (networks === undefined)
     return usage(`--network ${values.network} is none of ${Object.keys(NETWORKS).join(", ")}`)
   const isForEngine =
-    kindsOf(faults) ??
+    parseFaultKinds(faults) ??
     values.nodes ??
     values.diagram ??
     (values.traffic || values.network !== "envelopes")
@@ -332,7 +334,7 @@ const main = async (): Promise<void> => {
   // A thread needs more than a second to load the protocols.
   const { workers: given = Number(values.runs) > 2 * CHUNK ? "auto" : "0" } = values
   const wanted = given === "auto" ? String(availableParallelism()) : given
-  const threads = natural("workers", wanted, 0, 64)
+  const threads = parseInteger("workers", wanted, 0, 64)
   const runners = threads === 0 ? [runSeeds] : Array.from({ length: threads }, startWorker)
   for (const target of targets) {
     for (const network of networks) {

@@ -9,14 +9,14 @@ import {
   FieldDescriptorProto_Type as Type
 } from "@bufbuild/protobuf/wkt"
 import * as Effect from "effect/Effect"
-import type { Application } from "quorate"
+import type { StateMachine } from "quorate"
 import { SumSchema } from "../../gen/pbft/v1/normal_pb.ts"
 
 type Payment = Message<"payments.Payment"> & { amount: number; kind: number; tip: number }
 
 export const REFUND = 1
 
-const schemaOf = (isUpgraded: boolean): DescMessage => {
+const makeSchema = (isUpgraded: boolean): DescMessage => {
   const added = <Item>(item: Item) => (isUpgraded ? [item] : [])
   const file = create(FileDescriptorProtoSchema, {
     name: "payments.proto",
@@ -42,14 +42,14 @@ const schemaOf = (isUpgraded: boolean): DescMessage => {
   return createFileRegistry(file, () => undefined).getMessage("payments.Payment")!
 }
 
-export type Payments = Application.Application<
+export type Payments = StateMachine.StateMachine<
   { sum: number },
   GenMessage<Payment>,
   typeof SumSchema
 >
 
 export const oldPayments: Payments = {
-  operation: schemaOf(false) as GenMessage<Payment>,
+  operation: makeSchema(false) as GenMessage<Payment>,
   result: SumSchema,
   initial: () => ({ sum: 100 }),
   apply: (state, { amount }) => ({ sum: (state.sum += amount) }),
@@ -58,14 +58,14 @@ export const oldPayments: Payments = {
 
 export const newPayments: Payments = {
   ...oldPayments,
-  operation: schemaOf(true) as GenMessage<Payment>,
+  operation: makeSchema(true) as GenMessage<Payment>,
   apply: (state, { amount, kind, tip }) => ({
     sum: (state.sum += kind === REFUND ? -amount : amount + tip)
   })
 }
 
 /** A client that uses the new field and the new enum value without waiting for the upgrade. */
-export const impatientClient = <E, R>(
+export const prematureClient = <E, R>(
   submit: (payment: Partial<Omit<Payment, keyof Message>>) => Effect.Effect<unknown, E, R>
 ) =>
   Effect.forEach([{ tip: 5 }, { kind: REFUND }, { tip: 7 }, { kind: REFUND }], (added) =>

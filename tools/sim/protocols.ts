@@ -1,18 +1,18 @@
 /** The protocols that the simulator's tools and tests run. */
 import type * as Effect from "effect/Effect"
-import { Application, type Protocol, type QuorumRule } from "quorate"
-import { hetpaxosClient, paxos, paxosClient, pbftClient } from "quorate/consensus"
+import { type Protocol, type QuorumRule, StateMachine } from "quorate"
+import { makeHetPaxosClient, makePaxosClient, makePbftClient, paxos } from "quorate/consensus"
 import {
-  choicesOf,
+  encodeCalls,
   type FAULT_KINDS,
   type Property,
-  programsOf,
-  type SimulateOptions
+  type SimulateOptions,
+  toPrograms
 } from "quorate/testing"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos as hetpaxosOf } from "../../apps/hetpaxos/protocol.ts"
 import { compareAndSet, del, get, put } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { CounterNode } from "../../examples/counter/counter.ts"
@@ -21,20 +21,27 @@ import { RaftNode } from "../../examples/raft/raft.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
 import { Graph } from "./dagProtocol.ts"
-import { impatientClient, newPayments, oldPayments, type Payments } from "./payments.ts"
+import { newPayments, oldPayments, type Payments, prematureClient } from "./payments.ts"
 import { RECOVERY_BOUNDS } from "./recoveryBounds.ts"
-import { likeOneStore, storeClients } from "./storeClients.ts"
+import { isLinearizableStore, storeClients } from "./storeClients.ts"
 import { Sum } from "./sumProtocol.ts"
 import { Waiting } from "./waitingProtocol.ts"
 
 export interface SimulatedProtocol
   extends Pick<
       SimulateOptions,
-      "spec" | "model" | "promises" | "leader" | "epochs" | "limits" | "givesUp" | "decommissions"
+      | "spec"
+      | "model"
+      | "guarantees"
+      | "leader"
+      | "epochs"
+      | "limits"
+      | "abandonsChanges"
+      | "decommissions"
     >,
     Pick<
       SimulateOptions,
-      "learners" | "agree" | "allowStalls" | "mayWait" | "programs" | "windows"
+      "learners" | "agree" | "allowStalls" | "allowBlocking" | "programs" | "windows"
     >,
     Pick<SimulateOptions, "previous" | "group" | "f"> {
   readonly nodes: number
@@ -45,7 +52,7 @@ export interface SimulatedProtocol
   /** The bound on failover that `npm run sim` checks. The protocol's page derives it. */
   readonly recoveryBound?: SimulateOptions["recovery"]
   /** What some clients send. Others run `programs`. */
-  readonly calls: Parameters<typeof choicesOf>[1]
+  readonly calls: Parameters<typeof encodeCalls>[1]
   /** The kinds of faults that the clients cannot tolerate. */
   readonly without?: typeof FAULT_KINDS
   /** Checks what clients saw. */
@@ -53,7 +60,7 @@ export interface SimulatedProtocol
 }
 
 /** The protocol with so many open slots at once. So a few calls are enough for many checkpoints. */
-export const withSlots = (spec: SimulateOptions["spec"], window: number): typeof spec => {
+export const withWindow = (spec: SimulateOptions["spec"], window: number): typeof spec => {
   const { lanes = {}, ...stateful } = spec.stateful!
   const slots = { ...lanes["slots"], window }
   return { ...spec, stateful: { ...stateful, lanes: { ...lanes, slots } } }
@@ -63,22 +70,22 @@ const texts = ["a", "b", "c"].map((text) => ({ text }))
 const amounts = [1, 20, -3].map((amount) => ({ amount }))
 const [key, value] = ["k", "v"]
 const commands = [put(key, value), get(key), compareAndSet(key, value, "w"), del(key)].map(
-  requestOf
+  encodeCommand
 )
-const promises = { totality: true, quorums: true }
+const guarantees = { totality: true, quorums: true }
 
 export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
   "reliable-broadcast": {
     spec: Bracha.spec,
     model: "byzantine",
-    promises,
+    guarantees,
     nodes: 4,
     calls: { broadcast: texts }
   },
   counter: {
     spec: CounterNode.spec,
     model: "crash",
-    promises,
+    guarantees,
     nodes: 3,
     windows: { slots: 2 },
     calls: { add: [{ amount: 1 }, { amount: 20 }, { amount: -3 }] }
@@ -87,7 +94,7 @@ export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
     // Node 1 orders the commands.
     spec: Sum,
     model: "crash",
-    promises,
+    guarantees,
     nodes: 3,
     leader: 1,
     startsAtOne: true,
@@ -99,16 +106,16 @@ export const PROTOCOLS: { readonly [name: string]: SimulatedProtocol } = {
     nodes: 3,
     calls: { ask: texts },
     // A node that its client never reached knows nothing of the call.
-    promises: { totality: false, quorums: true }
+    guarantees: { totality: false, quorums: true }
   },
   paxos: {
     spec: ReplicatedStore.spec,
     model: "crash",
-    promises,
+    guarantees,
     nodes: 3,
     windows: { slots: 4 },
     recoveryBound: RECOVERY_BOUNDS.paxos,
-    calls: { submit: commands, read: [{ ...requestOf(get(key)), latest: true }] }
+    calls: { submit: commands, read: [{ ...encodeCommand(get(key)), latest: true }] }
   }
 }
 
@@ -120,7 +127,7 @@ const operations = [
 ] as const
 
 /** So many nodes of each organisation, or of one. */
-const ofEach = (needed: number, organisations: number): QuorumRule => ({
+const perOrganization = (needed: number, organisations: number): QuorumRule => ({
   needed: organisations,
   of: [
     { needed, of: [1, 2, 3] },
@@ -128,48 +135,50 @@ const ofEach = (needed: number, organisations: number): QuorumRule => ({
   ]
 })
 
-const organisations = {
-  learners: { ours: { quorum: ofEach(2, 2) }, theirs: { quorum: ofEach(2, 2) } },
-  agree: [{ learners: ["ours", "theirs"], while: ofEach(3, 1) }]
+const organizations = {
+  learners: { ours: { quorum: perOrganization(2, 2) }, theirs: { quorum: perOrganization(2, 2) } },
+  agree: [{ learners: ["ours", "theirs"], while: perOrganization(3, 1) }]
 }
 const hetpaxos: SimulatedProtocol = {
-  spec: withSlots(hetpaxosOf(log).spec, 8),
+  spec: withWindow(hetpaxosOf(log).spec, 8),
   recoveryBound: RECOVERY_BOUNDS.hetpaxos,
   model: "byzantine",
   nodes: 4,
   // A node that others left behind gets the log at the next checkpoint.
-  promises: { totality: false, quorums: true },
+  guarantees: { totality: false, quorums: true },
   calls: {
     submit: texts.map(({ text: value }) =>
-      Application.operationOf(log, { operation: { case: "append", value } })
+      StateMachine.encodeOperation(log, { operation: { case: "append", value } })
     )
   }
 }
 const threeOf = (...of: ReadonlyArray<number>): QuorumRule => ({ needed: 3, of })
 
 const pbftStore: SimulatedProtocol = {
-  spec: withSlots(pbft(store).spec, 8),
+  spec: withWindow(pbft(store).spec, 8),
   recoveryBound: RECOVERY_BOUNDS.pbft,
   model: "byzantine",
   nodes: 4,
   // A node that others left behind gets the state at the next checkpoint or view change.
-  promises: { totality: false, quorums: true },
-  calls: { submit: operations.map((operation) => Application.operationOf(store, { operation })) },
+  guarantees: { totality: false, quorums: true },
+  calls: {
+    submit: operations.map((operation) => StateMachine.encodeOperation(store, { operation }))
+  },
   // A view change shows certificates, so it needs room.
   limits: { bodyBytesMax: 1_048_576 }
 }
 
-const CHANGES = { epochs: 3, decommissions: true }
+const RECONFIGURATION = { epochs: 3, decommissions: true }
 
 /** A rolling upgrade in which a client uses new fields too early. */
-const upgradeOf = <Self>(
+const makeUpgradeRun = <Self>(
   protocolOf: (application: Payments) => Protocol<Self, never>,
   client: Effect.Effect<unknown, unknown, Self>
 ) => ({
-  spec: withSlots(protocolOf(newPayments).spec, 8),
+  spec: withWindow(protocolOf(newPayments).spec, 8),
   previous: protocolOf(oldPayments).spec,
-  programs: programsOf(protocolOf(newPayments), [client]),
-  calls: { submit: [1, 20].map((amount) => Application.operationOf(oldPayments, { amount })) }
+  programs: toPrograms(protocolOf(newPayments), [client]),
+  calls: { submit: [1, 20].map((amount) => StateMachine.encodeOperation(oldPayments, { amount })) }
 })
 
 /** The runs that `npm run sim` knows. In one of them members join and leave while clients call. */
@@ -177,10 +186,13 @@ export const RUNS: typeof PROTOCOLS = {
   ...PROTOCOLS,
   paxos: {
     ...PROTOCOLS["paxos"]!,
-    programs: programsOf(ReplicatedStore, storeClients),
-    property: likeOneStore,
+    programs: toPrograms(ReplicatedStore, storeClients),
+    property: isLinearizableStore,
     // Nobody records what a rogue client writes, so it only reads.
-    calls: { submit: [requestOf(get(key))], read: [{ ...requestOf(get(key)), latest: true }] }
+    calls: {
+      submit: [encodeCommand(get(key))],
+      read: [{ ...encodeCommand(get(key)), latest: true }]
+    }
   },
   pbft: pbftStore,
   tendermint: {
@@ -188,7 +200,7 @@ export const RUNS: typeof PROTOCOLS = {
     recoveryBound: RECOVERY_BOUNDS.tendermint,
     startsAtOne: true,
     model: "byzantine",
-    promises,
+    guarantees,
     nodes: 4,
     calls: { submit: amounts },
     // Proposals show certificates.
@@ -199,7 +211,7 @@ export const RUNS: typeof PROTOCOLS = {
     recoveryBound: RECOVERY_BOUNDS.raft,
     startsAtOne: true,
     model: "crash",
-    promises: { totality: "decisions", quorums: false },
+    guarantees: { totality: "decisions", quorums: false },
     nodes: 3,
     calls: { add: amounts }
   },
@@ -209,7 +221,7 @@ export const RUNS: typeof PROTOCOLS = {
     startsAtOne: true,
     model: "byzantine",
     // A node that fell behind installs a snapshot at the next checkpoint.
-    promises: { totality: false, quorums: false },
+    guarantees: { totality: false, quorums: false },
     nodes: 4,
     calls: { submit: amounts },
     // Proposals include certificates.
@@ -221,11 +233,11 @@ export const RUNS: typeof PROTOCOLS = {
     learners: { red: { quorum: threeOf(1, 2, 3, 4) }, blue: { quorum: threeOf(1, 2, 3, 4) } },
     agree: [{ learners: ["red", "blue"], while: threeOf(1, 2, 3, 4) }]
   },
-  "hetpaxos-organisations": { ...hetpaxos, ...organisations, nodes: 6, byzantine: 2 },
+  "hetpaxos-organisations": { ...hetpaxos, ...organizations, nodes: 6, byzantine: 2 },
   "two-organisations": {
     ...PROTOCOLS["reliable-broadcast"]!,
     // All nodes of one organisation lie.
-    ...organisations,
+    ...organizations,
     nodes: 6,
     byzantine: [4, 5, 6]
   },
@@ -235,33 +247,37 @@ export const RUNS: typeof PROTOCOLS = {
     nodes: 4,
     calls: { ask: texts },
     // A node answers alone.
-    promises: { totality: false, quorums: false }
+    guarantees: { totality: false, quorums: false }
   },
   "paxos-upgrade": {
     ...PROTOCOLS["paxos"]!,
-    ...upgradeOf(paxos, impatientClient(paxosClient(newPayments).submit)),
+    ...makeUpgradeRun(paxos, prematureClient(makePaxosClient(newPayments).submit)),
     // An old node logs its own rejection of a call, which the other nodes do not repeat.
-    promises: { totality: "decisions", quorums: true }
+    guarantees: { totality: "decisions", quorums: true }
   },
   "pbft-upgrade": {
     ...pbftStore,
-    ...upgradeOf(pbft, impatientClient(pbftClient(newPayments).submit))
+    ...makeUpgradeRun(pbft, prematureClient(makePbftClient(newPayments).submit))
   },
   "hetpaxos-upgrade": {
     ...hetpaxos,
-    ...upgradeOf(hetpaxosOf, impatientClient(hetpaxosClient(newPayments).submit))
+    ...makeUpgradeRun(hetpaxosOf, prematureClient(makeHetPaxosClient(newPayments).submit))
   },
-  "changing-members": { ...PROTOCOLS["reliable-broadcast"]!, ...CHANGES, givesUp: true },
-  "paxos-members": { ...PROTOCOLS["paxos"]!, ...CHANGES, givesUp: true },
+  "changing-members": {
+    ...PROTOCOLS["reliable-broadcast"]!,
+    ...RECONFIGURATION,
+    abandonsChanges: true
+  },
+  "paxos-members": { ...PROTOCOLS["paxos"]!, ...RECONFIGURATION, abandonsChanges: true },
   // A change that some members never hear of, and others begin, can leave too few for a quorum.
-  "pbft-members": { ...pbftStore, ...CHANGES },
-  "hetpaxos-members": { ...hetpaxos, ...CHANGES }
+  "pbft-members": { ...pbftStore, ...RECONFIGURATION },
+  "hetpaxos-members": { ...hetpaxos, ...RECONFIGURATION }
 }
 
 /** A run without faults: three calls of one client. */
-export const calmOf = (name: string, seed: number): SimulateOptions => {
-  const { spec, model, promises, nodes, calls } = PROTOCOLS[name]!
-  const choices = choicesOf(spec, calls)
+export const makeFaultFreeRun = (name: string, seed: number): SimulateOptions => {
+  const { spec, model, guarantees, nodes, calls } = PROTOCOLS[name]!
+  const choices = encodeCalls(spec, calls)
   const calm = {
     faults: "none",
     crash: false,
@@ -269,5 +285,5 @@ export const calmOf = (name: string, seed: number): SimulateOptions => {
     clients: 1,
     callsPerClient: 3
   } as const
-  return { spec, model, promises, nodes, seed, choices, ...calm }
+  return { spec, model, guarantees, nodes, seed, choices, ...calm }
 }

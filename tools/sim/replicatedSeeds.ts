@@ -1,14 +1,14 @@
 /** Runs `npm run sim -- --protocol replicated`: a sample service on the production stack. */
 import { Table } from "quorate"
-import { Refused, replicated } from "quorate/replicated"
-import { checkLinearizability, contradictionText, type Model } from "quorate/testing"
+import { RejectedError, replicated } from "quorate/replicated"
+import { checkLinearizability, formatViolation, type Model } from "quorate/testing"
 import type { Inputs } from "../../apps/replicated/simulation/clients.ts"
 import {
   type ServiceRun,
   type ServiceSimulation,
   simulateService
 } from "../../apps/replicated/simulation/simulateService.ts"
-import type { Seeds, SeedsDone } from "./seeds.ts"
+import type { BatchResult, SeedBatch } from "./seeds.ts"
 
 export const REPLICATED_MODES: { readonly [protocol: string]: ServiceSimulation["mode"] } = {
   replicated: "crash",
@@ -21,7 +21,7 @@ type Sales = ReturnType<typeof initial>
 const commands = {
   add: (state: Sales, amount: number) => (state.total += amount),
   book: (state: Sales, { seat, user }: { seat: string; user: string }) => {
-    if (state.owners.has(seat)) throw new Refused(`${seat} is taken`)
+    if (state.owners.has(seat)) throw new RejectedError(`${seat} is taken`)
     state.owners.set(seat, user)
     return ++state.sold
   }
@@ -53,7 +53,7 @@ const COUNTER: Model<number> = {
   isRead: ({ name }) => name === "read"
 }
 
-const linearizabilityProblem = ({ history }: ServiceRun): string | undefined => {
+const findViolation = ({ history }: ServiceRun): string | undefined => {
   const operations = history.flatMap((operation) => {
     const { name, outcome } = operation
     if (name === "add") return [operation]
@@ -61,12 +61,12 @@ const linearizabilityProblem = ({ history }: ServiceRun): string | undefined => 
     return [{ ...operation, outcome: { ...outcome, output: (outcome.output as Sales).total } }]
   })
   const result = checkLinearizability(operations, COUNTER)
-  return result.kind === "not-linearizable" ? contradictionText(result.contradiction) : undefined
+  return result.kind === "not-linearizable" ? formatViolation(result.contradiction) : undefined
 }
 
-type ReplicatedSeeds = Seeds & { readonly protocol: string }
+type ReplicatedSeeds = SeedBatch & { readonly protocol: string }
 type RunOptions = Pick<ReplicatedSeeds, "protocol" | "faults"> &
-  Partial<Pick<Seeds, "drop" | "trace">>
+  Partial<Pick<SeedBatch, "drop" | "trace">>
 
 /** With faults, every third seed includes a rolling upgrade. */
 export const runReplicated = async (options: RunOptions, seed: number): Promise<ServiceRun> => {
@@ -75,17 +75,17 @@ export const runReplicated = async (options: RunOptions, seed: number): Promise<
   const run = await simulateService({
     seed,
     mode: REPLICATED_MODES[protocol]!,
-    ...(upgrades ? { definition: second, before: first } : { definition: first }),
+    ...(upgrades ? { definition: second, previous: first } : { definition: first }),
     inputs,
     invariant,
     faults,
     drop,
     trace: options.trace ? (line) => void process.stderr.write(`${line}\n`) : undefined
   })
-  return { ...run, failure: run.failure ?? linearizabilityProblem(run) }
+  return { ...run, failure: run.failure ?? findViolation(run) }
 }
 
-export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<SeedsDone> => {
+export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<BatchResult> => {
   const failures: Array<string> = []
   const hashes: Array<string> = []
   let [answered, steps, virtualMs] = [0, 0, 0]
@@ -95,14 +95,14 @@ export const runReplicatedSeeds = async (seeds: ReplicatedSeeds): Promise<SeedsD
     steps += run.events
     virtualMs += run.virtualMs
     hashes.push(run.hash)
-    if (run.failure !== undefined) failures.push(await describe(seeds, seed, run))
+    if (run.failure !== undefined) failures.push(await describeFailure(seeds, seed, run))
   }
   const sums = { answered, steps, virtualMs, hashes, traffic: {} }
   return { failures, ...sums, recoveries: [], recorded: undefined }
 }
 
 /** Returns the violation, the faults that led to it, and the command that reproduces it. */
-const describe = async (
+const describeFailure = async (
   seeds: ReplicatedSeeds,
   seed: number,
   failed: ServiceRun

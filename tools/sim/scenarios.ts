@@ -1,11 +1,11 @@
 /** Runs without faults. `npm run sim:crashes` repeats them with a crash at every step. */
-import { choicesOf, type SimulateOptions } from "quorate/testing"
+import { encodeCalls, type SimulateOptions } from "quorate/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
-import { calmOf, PROTOCOLS } from "./protocols.ts"
+import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"
+import { makeFaultFreeRun, PROTOCOLS } from "./protocols.ts"
 
 /** The smallest limits: a node writes a checkpoint every few calls. */
-const SMALL = {
+const SMALL_LIMITS = {
   bodyBytesMax: 512,
   batchBytesMax: 2048,
   batchBytesTarget: 512,
@@ -16,18 +16,18 @@ const SMALL = {
   logSegmentBytes: 4096
 } as const
 const text = "a".repeat(200)
-const puts = choicesOf(PROTOCOLS["paxos"]!.spec, {
-  submit: [requestOf(put("k", text))]
+const puts = encodeCalls(PROTOCOLS["paxos"]!.spec, {
+  submit: [encodeCommand(put("k", text))]
 })
 /** A key of its own for each, so that the state grows. */
-const manyPuts = choicesOf(PROTOCOLS["paxos"]!.spec, {
-  submit: Array.from({ length: 20 }, (_, i) => requestOf(put(`k${i}`, text)))
+const manyPuts = encodeCalls(PROTOCOLS["paxos"]!.spec, {
+  submit: Array.from({ length: 20 }, (_, i) => encodeCommand(put(`k${i}`, text)))
 })
-const FETCHES = {
+const FETCH_LIMITS = {
   fetchBytesMax: 16_384,
   fetchChunkBytes: 128,
   fetchRangeBytes: 256,
-  fetchAsksMax: 2,
+  fetchRequestsMax: 2,
   fetchBytesPerSecond: 20_000,
   fetchTimeoutMs: 500,
   fetchStallMs: 2_000
@@ -37,33 +37,36 @@ type Scenario = (seed: number) => SimulateOptions
 
 export const SCENARIOS: { readonly [name: string]: Scenario } = {
   ...Object.fromEntries(
-    Object.keys(PROTOCOLS).map((name): [string, Scenario] => [name, (seed) => calmOf(name, seed)])
+    Object.keys(PROTOCOLS).map((name): [string, Scenario] => [
+      name,
+      (seed) => makeFaultFreeRun(name, seed)
+    ])
   ),
   /** Each node writes checkpoints, deletes segments, and boots from what is left. */
   "checkpoints of reliable-broadcast": (seed) => ({
-    ...calmOf("reliable-broadcast", seed),
-    limits: SMALL,
+    ...makeFaultFreeRun("reliable-broadcast", seed),
+    limits: SMALL_LIMITS,
     callsPerClient: 6,
-    choices: choicesOf(PROTOCOLS["reliable-broadcast"]!.spec, { broadcast: [{ text }] })
+    choices: encodeCalls(PROTOCOLS["reliable-broadcast"]!.spec, { broadcast: [{ text }] })
   }),
   "checkpoints of paxos": (seed) => ({
-    ...calmOf("paxos", seed),
-    limits: SMALL,
+    ...makeFaultFreeRun("paxos", seed),
+    limits: SMALL_LIMITS,
     callsPerClient: 8,
     choices: puts
   }),
   /** Nodes have room for two sessions, and four clients come. */
   evictions: (seed) => ({
-    ...calmOf("reliable-broadcast", seed),
+    ...makeFaultFreeRun("reliable-broadcast", seed),
     // Totality is promised of sessions that are open everywhere.
-    promises: { totality: false, quorums: true },
+    guarantees: { totality: false, quorums: true },
     clients: 4,
     callsPerClient: 1,
     limits: { sessionsMax: 2, sessionEvictAgeMs: 50 }
   }),
   /** Node 1 is down while calls come. Another node takes over its slots, and node 1 comes back. */
   "leader change": (seed) => ({
-    ...calmOf("counter", seed),
+    ...makeFaultFreeRun("counter", seed),
     script: ({ world, nodes }) => {
       world.time.after(150, () => nodes[0]!.crash())
       world.time.after(3_500, () => nodes[0]!.boot())
@@ -74,10 +77,10 @@ export const SCENARIOS: { readonly [name: string]: Scenario } = {
    * state. Then node 2 is cut off, so that the group needs node 3.
    */
   "state transfer": (seed) => ({
-    ...calmOf("paxos", seed),
-    limits: { ...SMALL, sentLogBytesMax: 2048 },
+    ...makeFaultFreeRun("paxos", seed),
+    limits: { ...SMALL_LIMITS, sentLogBytesMax: 2048 },
     callsPerClient: 10,
-    habits: { openMax: 1, gapMsMax: 600 },
+    behavior: { openMax: 1, gapMsMax: 600 },
     choices: puts,
     scriptMs: 5_000,
     script: ({ world: { time, network }, nodes }) => {
@@ -90,10 +93,10 @@ export const SCENARIOS: { readonly [name: string]: Scenario } = {
   }),
   /** The same with a state of several messages, which node 3 fetches from both others. */
   "large state": (seed) => ({
-    ...calmOf("paxos", seed),
-    limits: { ...SMALL, ...FETCHES, sentLogBytesMax: 2048 },
+    ...makeFaultFreeRun("paxos", seed),
+    limits: { ...SMALL_LIMITS, ...FETCH_LIMITS, sentLogBytesMax: 2048 },
     callsPerClient: 20,
-    habits: { openMax: 1, gapMsMax: 300 },
+    behavior: { openMax: 1, gapMsMax: 300 },
     choices: manyPuts,
     scriptMs: 6_500,
     script: ({ world: { time, network }, nodes }) => {
@@ -105,5 +108,5 @@ export const SCENARIOS: { readonly [name: string]: Scenario } = {
     }
   }),
   /** A crashed node forgets everything, and takes no part in sessions that it may have known. */
-  "without disks": (seed) => ({ ...calmOf("reliable-broadcast", seed), durable: false })
+  "without disks": (seed) => ({ ...makeFaultFreeRun("reliable-broadcast", seed), durable: false })
 }

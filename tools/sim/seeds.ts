@@ -1,25 +1,25 @@
 /** Runs a protocol with some seeds in a row, in this thread. */
 import {
   checkRun,
-  choicesOf,
+  encodeCalls,
   FAULT_KINDS,
   type Faults,
-  faultText,
+  formatFault,
   type NetworkKind,
   type RecordedRun,
   type Recovery,
   recordRun,
   type SimulateOptions,
   shrink,
-  type Traffic,
-  trafficByKind
+  sumTrafficByKind,
+  type Traffic
 } from "quorate/testing"
-import { simulationOf } from "./groupFiles.ts"
+import { loadSimulation } from "./groupFiles.ts"
 import { RUNS, type SimulatedProtocol } from "./protocols.ts"
 import { REPLICATED_MODES, runReplicatedSeeds } from "./replicatedSeeds.ts"
 
 /** The seeds to run: plain data, because workers get them. */
-export interface Seeds {
+export interface SeedBatch {
   /** With `group`, the default is the protocol that ships with the file. */
   readonly protocol: string | undefined
   /** A key of `GROUP_FILES`, or the path of a group file. */
@@ -39,7 +39,7 @@ export interface Seeds {
   readonly record: boolean
 }
 
-export interface SeedsDone {
+export interface BatchResult {
   /** Failures, each with the line that repeats it. */
   readonly failures: ReadonlyArray<string>
   readonly answered: number
@@ -49,17 +49,17 @@ export interface SeedsDone {
   readonly recoveries: ReadonlyArray<Recovery>
   /** The hash of each run, in order. */
   readonly hashes: ReadonlyArray<string>
-  readonly traffic: ReturnType<typeof trafficByKind>
-  /** If `Seeds.record` asked for it. */
+  readonly traffic: ReturnType<typeof sumTrafficByKind>
+  /** If `SeedBatch.record` asked for it. */
   readonly recorded: RecordedRun | undefined
 }
 
-export const runSeeds = async (seeds: Seeds): Promise<SeedsDone> =>
+export const runSeeds = async (seeds: SeedBatch): Promise<BatchResult> =>
   seeds.protocol !== undefined && seeds.protocol in REPLICATED_MODES
     ? runReplicatedSeeds({ ...seeds, protocol: seeds.protocol })
     : runProtocolSeeds(seeds)
 
-const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
+const runProtocolSeeds = (seeds: SeedBatch): BatchResult => {
   const { first, count } = seeds
   const failures: Array<string> = []
   const hashes: Array<string> = []
@@ -68,31 +68,31 @@ const runProtocolSeeds = (seeds: Seeds): SeedsDone => {
   let [answered, steps, virtualMs] = [0, 0, 0]
   let recorded: RecordedRun | undefined
   const { protocol, group } = seeds
-  const entry = group === undefined ? RUNS[protocol!]! : simulationOf(group, protocol)
+  const entry = group === undefined ? RUNS[protocol!]! : loadSimulation(group, protocol)
   const check = (options: SimulateOptions) => checkRun(options, entry.property)
   for (let seed = first; seed < first + count; seed++) {
-    const options = optionsOf(entry, seeds, seed)
-    const { run, why } = check(options)
-    answered += run.answered
+    const options = buildOptions(entry, seeds, seed)
+    const { run, reason } = check(options)
+    answered += run.completed
     steps += run.steps
     virtualMs += run.virtualMs
     hashes.push(run.hash)
     traffic.push(run.traffic)
     if (run.recovery?.wasLeader === true) recoveries.push(run.recovery)
-    const failed = why === undefined ? undefined : describe(seeds, options, why, check)
+    const failed = reason === undefined ? undefined : describeFailure(seeds, options, reason, check)
     if (failed !== undefined) failures.push(failed.text)
     if (!seeds.record) continue
     const title = `${group ?? protocol}, ${options.nodes} nodes, seed ${seed}`
     const { drop = seeds.drop, text: failure } = failed ?? {}
     recorded = recordRun({ ...options, drop }, { title, failure }, check)
   }
-  const sums = { answered, steps, virtualMs, hashes, traffic: trafficByKind(...traffic) }
+  const sums = { answered, steps, virtualMs, hashes, traffic: sumTrafficByKind(...traffic) }
   return { failures, ...sums, recoveries, recorded }
 }
 
 /** Returns the `faults` option without the kinds that the command or the entry excludes. */
-const faultsOf = (
-  { faults, only = FAULT_KINDS }: Seeds,
+const selectFaults = (
+  { faults, only = FAULT_KINDS }: SeedBatch,
   { without = [] }: SimulatedProtocol
 ): Faults => {
   const excluded = FAULT_KINDS.filter((kind) => !only.includes(kind) || without.includes(kind))
@@ -105,25 +105,29 @@ const faultsOf = (
 }
 
 /** Returns the number of Byzantine nodes, or their ids. */
-const byzantineOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number) => {
+const selectByzantine = (entry: SimulatedProtocol, seeds: SeedBatch, seed: number) => {
   const { model, nodes, f = Math.floor(((seeds.nodes ?? nodes) - 1) / 3), byzantine = f } = entry
   // Byzantine nodes can leave a learner without a quorum, and then its progress is not checked.
   const isSpared = entry.group?.system.learners !== undefined && seed % 2 === 0
   return model === "crash" || seeds.only !== undefined || isSpared ? 0 : byzantine
 }
 
-const optionsOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number): SimulateOptions => {
+const buildOptions = (
+  entry: SimulatedProtocol,
+  seeds: SeedBatch,
+  seed: number
+): SimulateOptions => {
   const { nodes = entry.nodes, network, drop } = seeds
   const { calls, startsAtOne = false, recoveryBound, ...group } = entry
-  const choices = Object.keys(calls).length === 0 ? [] : choicesOf(group.spec, calls)
+  const choices = Object.keys(calls).length === 0 ? [] : encodeCalls(group.spec, calls)
   const trace = seeds.trace && { trace: (line: string) => void process.stderr.write(`${line}\n`) }
   return {
     ...group,
-    byzantine: byzantineOf(entry, seeds, seed),
+    byzantine: selectByzantine(entry, seeds, seed),
     nodes,
     seed,
     choices,
-    faults: faultsOf(seeds, entry),
+    faults: selectFaults(seeds, entry),
     crash: true,
     highIndexes: !startsAtOne,
     recovery: recoveryBound,
@@ -134,8 +138,8 @@ const optionsOf = (entry: SimulatedProtocol, seeds: Seeds, seed: number): Simula
 }
 
 /** Tells the failure, the faults that led to it, and the line that repeats it. */
-const describe = (
-  seeds: Seeds,
+const describeFailure = (
+  seeds: SeedBatch,
   options: SimulateOptions,
   found: string,
   check: Parameters<typeof shrink>[1]
@@ -144,7 +148,7 @@ const describe = (
   const shrunk = seeds.shrink ? shrink(options, check) : undefined
   const drop = shrunk?.drop ?? seeds.drop
   const left = shrunk?.run.faults.flatMap((fault, i) =>
-    drop.has(i + 1) ? [] : [`  at ${fault.atMs} ms: ${faultText(fault)}\n`]
+    drop.has(i + 1) ? [] : [`  at ${fault.atMs} ms: ${formatFault(fault)}\n`]
   )
   const repeat =
     "npm run sim --" +
@@ -154,7 +158,7 @@ const describe = (
     (faults === "all" ? ` --faults ${only?.join() ?? "all"}` : "") +
     (network === "links" ? " --network links" : "") +
     (drop.size > 0 ? ` --drop ${[...drop].sort((a, b) => a - b).join(",")}` : "")
-  const why = shrunk?.why ?? found
+  const why = shrunk?.reason ?? found
   const text = `seed ${options.seed}: ${why}\n${left?.join("") ?? ""}  repeat: ${repeat}\n`
   return { text, drop }
 }

@@ -1,54 +1,56 @@
 /** Groups of which `npm run sim -- --exhaust` tries every order of messages. */
 import type * as Effect from "effect/Effect"
-import { Application } from "quorate"
-import { Exhaustive, linearizable, Models, operation, type Verdict } from "quorate/testing"
+import { StateMachine } from "quorate"
+import { linearizable, ModelChecker, Models, operation, type Verdict } from "quorate/testing"
 import { log } from "../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../apps/hetpaxos/protocol.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../apps/paxos/kv/replicatedStore.ts"
 import { NormalCase } from "../../apps/pbft/normalCase.ts"
 import { pbft } from "../../apps/pbft/protocol.ts"
 import { store } from "../../apps/pbft/store.ts"
 import { SimpleNode } from "../../examples/counter/simple.ts"
 import { FastPaxosNode } from "../../examples/fast-paxos/fastPaxos.ts"
 import { HotStuffNode } from "../../examples/hotstuff/hotstuff.ts"
-import { oneText } from "../../examples/mistakes/singleValue.ts"
+import { checkAgreement } from "../../examples/mistakes/singleValue.ts"
 import { RegisterNode } from "../../examples/register/node.ts"
 import { read, write } from "../../examples/register/register.ts"
 import { Bracha } from "../../examples/reliable-broadcast/bracha.ts"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { TendermintNode } from "../../examples/tendermint/tendermint.ts"
-import { LEASE_GROUP, LeasedLeader, leadsAlone } from "./leasedLeader.ts"
+import { checkLeaseExclusive, LEASE_GROUP, LeasedLeader } from "./leasedLeader.ts"
 
 interface Limits {
-  readonly seconds: number
-  readonly onProgress: (soFar: Exhaustive.Progress) => void
+  readonly cpuSecondsMax: number
+  readonly onProgress: (soFar: ModelChecker.Progress) => void
 }
 interface SmallGroup {
   readonly about: string
-  readonly check: (limits: Limits) => Effect.Effect<Exhaustive.Exhausted, Exhaustive.OrderFound>
+  readonly check: (
+    limits: Limits
+  ) => Effect.Effect<ModelChecker.CheckResult, ModelChecker.CounterexampleError>
 }
 
 const HOLDS: Verdict = { holds: true }
 const [a, b] = [{ text: "a" }, { text: "b" }]
 const puts = ["a", "b"].map((value) =>
-  Application.operationOf(store, { operation: { case: "put", value: { key: "k", value } } })
+  StateMachine.encodeOperation(store, { operation: { case: "put", value: { key: "k", value } } })
 )
 /** A group of PBFT whose primary lies about the first slot. */
-export const PRIMARY_LIES = {
+export const BYZANTINE_PRIMARY = {
   nodes: 4,
   byzantine: [1],
-  mayLie: (phase: string, { slot, view }: { slot?: number; view?: number }): boolean =>
+  byzantineMessages: (phase: string, { slot, view }: { slot?: number; view?: number }): boolean =>
     slot === 1 && view === 0 && ["prePrepare", "prepare", "commit"].includes(phase),
   timers: 0,
   calls: { submit: puts }
 }
 
 /** Node 1 proposes at once, and the second one when its timer fires. */
-export const TWO_PROPOSE = {
+export const TWO_PROPOSERS = {
   nodes: 3,
   calls: { propose: [a, b] },
-  reaches: (call: number): ReadonlyArray<number> => [call + 1],
+  recipients: (call: number): ReadonlyArray<number> => [call + 1],
   timers: [0, 1, 0]
 }
 
@@ -57,7 +59,7 @@ export const TWO_ROUNDS = {
   nodes: 3,
   byzantine: [],
   calls: { submit: [{ amount: 1 }, { amount: 2 }] },
-  reaches: (call: number): ReadonlyArray<number> => [call + 2],
+  recipients: (call: number): ReadonlyArray<number> => [call + 2],
   timers: [0, 0, 1]
 }
 
@@ -71,7 +73,7 @@ export const TWO_LEARNERS = {
   agree: [{ learners: ["red", "blue"], while: { needed: 1, of: [1] } }],
   timers: 0,
   calls: {
-    submit: [Application.operationOf(log, { operation: { case: "append", value: "a" } })]
+    submit: [StateMachine.encodeOperation(log, { operation: { case: "append", value: "a" } })]
   }
 }
 
@@ -79,26 +81,33 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   broadcast: {
     about: "reliable broadcast, 4 nodes: one lies, and so does the client",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         Bracha,
-        { nodes: 4, byzantine: [4], calls: { broadcast: [a, b] }, lyingClient: true, ...limits },
+        {
+          nodes: 4,
+          byzantine: [4],
+          calls: { broadcast: [a, b] },
+          byzantineClient: true,
+          ...limits
+        },
         (group) => group.agreement("broadcast", ({ text }) => text),
         (group) => group.totality("broadcast")
       )
   },
   decree: {
     about: "single-decree Paxos, 3 nodes: two propose",
-    check: (limits) => Exhaustive.check(DecreeNode, { ...TWO_PROPOSE, ...limits }, oneText)
+    check: (limits) =>
+      ModelChecker.check(DecreeNode, { ...TWO_PROPOSERS, ...limits }, checkAgreement)
   },
   "decree-restart": {
     about: "single-decree Paxos, 3 nodes: two propose, and one restarts",
     check: (limits) =>
-      Exhaustive.check(DecreeNode, { ...TWO_PROPOSE, crashes: 1, ...limits }, oneText)
+      ModelChecker.check(DecreeNode, { ...TWO_PROPOSERS, crashes: 1, ...limits }, checkAgreement)
   },
   "fast-paxos": {
     about: "Fast Paxos, 3 nodes: two texts collide, and a node begins a round",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         FastPaxosNode,
         {
           nodes: 3,
@@ -107,17 +116,17 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
             classic: { needed: 2, of: [1, 2, 3] }
           },
           calls: { propose: [a, b] },
-          reaches: (call) => (call === 0 ? [1] : [2, 3]),
+          recipients: (call) => (call === 0 ? [1] : [2, 3]),
           timers: [1, 0, 0],
           ...limits
         },
-        oneText
+        checkAgreement
       )
   },
   counter: {
     about: "a phase of Paxos with a fixed leader, 3 nodes: two calls",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         SimpleNode,
         { nodes: 3, calls: { add: [{ amount: 1 }, { amount: 2 }] }, ...limits },
         () => HOLDS
@@ -126,7 +135,7 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   register: {
     about: "an atomic register, 3 nodes: one client writes, one reads",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         RegisterNode,
         {
           nodes: 3,
@@ -139,23 +148,24 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   tendermint: {
     about: "Tendermint, 3 nodes: two propose, in two rounds",
     check: (limits) =>
-      Exhaustive.check(TendermintNode, { ...TWO_ROUNDS, ...limits }, (group) =>
+      ModelChecker.check(TendermintNode, { ...TWO_ROUNDS, ...limits }, (group) =>
         group.agreement("submit", ({ sum }) => sum)
       )
   },
   "pbft-lies": {
     about: "PBFT, 4 nodes: the primary lies about the first slot, and has two puts",
-    check: (limits) => Exhaustive.check(pbft(store), { ...PRIMARY_LIES, ...limits }, () => HOLDS)
+    check: (limits) =>
+      ModelChecker.check(pbft(store), { ...BYZANTINE_PRIMARY, ...limits }, () => HOLDS)
   },
   "pbft-view": {
     about: "PBFT, 4 nodes: the primary is silent, and two nodes look for it",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         pbft(store),
         {
           nodes: 4,
           byzantine: [1],
-          mayLie: () => false,
+          byzantineMessages: () => false,
           timers: [0, 3, 3, 0],
           calls: { submit: puts.slice(0, 1) },
           ...limits
@@ -167,15 +177,15 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   "pbft-normal": {
     about: "the normal case of PBFT alone, 4 nodes: the primary lies",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         NormalCase,
         {
           nodes: 4,
           byzantine: [1],
-          mayLie: (_, { slot }) => slot === 1,
+          byzantineMessages: (_, { slot }) => slot === 1,
           timers: 0,
           calls: { add: [{ amount: 1 }, { amount: 2 }] },
-          reaches: () => [1],
+          recipients: () => [1],
           ...limits
         },
         () => HOLDS
@@ -184,31 +194,37 @@ export const SMALL_GROUPS: { readonly [name: string]: SmallGroup } = {
   hetpaxos: {
     about: "Heterogeneous Paxos, 2 nodes: two learners, and a second ballot",
     check: (limits) =>
-      Exhaustive.check(hetpaxos(log), { ...TWO_LEARNERS, timers: [1, 0], ...limits }, () => HOLDS)
+      ModelChecker.check(hetpaxos(log), { ...TWO_LEARNERS, timers: [1, 0], ...limits }, () => HOLDS)
   },
   paxos: {
     about: "Multi-Paxos, 3 nodes: the first election, and a put",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         ReplicatedStore,
-        { nodes: 3, timers: [1, 0, 0], calls: { submit: [requestOf(put("k", "a"))] }, ...limits },
+        {
+          nodes: 3,
+          timers: [1, 0, 0],
+          calls: { submit: [encodeCommand(put("k", "a"))] },
+          ...limits
+        },
         () => HOLDS
       )
   },
   "paxos-lease": {
     about: "Multi-Paxos, 3 nodes: a leader has a lease, and another node wants to lead",
-    check: (limits) => Exhaustive.check(LeasedLeader, { ...LEASE_GROUP, ...limits }, leadsAlone)
+    check: (limits) =>
+      ModelChecker.check(LeasedLeader, { ...LEASE_GROUP, ...limits }, checkLeaseExclusive)
   },
   hotstuff: {
     about: "HotStuff, 2 nodes: one leads after the other",
     check: (limits) =>
-      Exhaustive.check(
+      ModelChecker.check(
         HotStuffNode,
         {
           nodes: 2,
           byzantine: [],
           calls: { submit: [{ amount: 1 }, { amount: 2 }] },
-          reaches: (call) => [call + 1],
+          recipients: (call) => [call + 1],
           timers: [0, 2],
           ...limits
         },

@@ -5,20 +5,20 @@ import * as Random from "effect/Random"
 import * as Stream from "effect/Stream"
 import { linearizable, operation, type Property } from "quorate/testing"
 import {
-  BEGINNING,
-  NOTHING,
+  REVISION_QUERY,
   read,
   readAll,
   readLeased,
   readStale,
   submit as submitted,
-  watch
+  watch,
+  ZERO_REVISION
 } from "../../apps/paxos/kv/client.ts"
 import {
   type CommandInit,
-  commandOf,
   compareAndSet,
   get,
+  makeCommand,
   put
 } from "../../apps/paxos/kv/commands.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
@@ -30,22 +30,25 @@ import {
   Result_Outcome,
   ResultSchema
 } from "../../gen/paxos/v1/store_pb.ts"
-import { ORIGIN, storeModel } from "./storeModel.ts"
+import { CLUSTER_ID, storeModel } from "./storeModel.ts"
 
 /** Runs a command, and records it as an operation of the history. */
-export const asked = <E, R>(
+export const recordCommand = <E, R>(
   command: CommandInit,
   by: (message: Command) => Effect.Effect<Result, E, R>,
   name = "submit"
 ) => {
   const message = create(CommandSchema, command)
-  const known = (result: Result) => ({ ...result, origin: result.origin && ORIGIN })
+  const known = (result: Result) => ({ ...result, origin: result.origin && CLUSTER_ID })
   return operation(name, message, Effect.map(by(message), known))
 }
-export const submit = (command: CommandInit) => asked(command, submitted)
+export const submit = (command: CommandInit) => recordCommand(command, submitted)
 
 /** Each of them sees everything that anybody was told before. */
-const READS = [submit, ...[read, readLeased].map((by) => (it: CommandInit) => asked(it, by))]
+const READS = [
+  submit,
+  ...[read, readLeased].map((by) => (it: CommandInit) => recordCommand(it, by))
+]
 /** Like a backup: by pages, with what has changed meanwhile. Answers have room for few items. */
 const readByPages = Effect.gen(function* () {
   const { items, ...revision } = yield* readAll((command) => {
@@ -65,7 +68,7 @@ const readByPages = Effect.gen(function* () {
 })
 
 const KEYS = ["x", "y"] as const
-const everything = commandOf({ case: "range", value: {} })
+const everything = makeCommand({ case: "range", value: {} })
 const OPERATIONS = 16
 
 const client = (name: string) =>
@@ -78,8 +81,8 @@ const client = (name: string) =>
         submit(compareAndSet(key, `a${i - 1}`, `${name}${i}`)),
         reading!(get(key)),
         reading!(everything),
-        asked(everything, () => readByPages),
-        asked(everything, readStale, "readStale")
+        recordCommand(everything, () => readByPages),
+        recordCommand(everything, readStale, "readStale")
       ])
       yield* Effect.ignore(operation)
     }
@@ -92,12 +95,12 @@ const PART_MS_MAX = 500
  * Follows all changes like a program that starts again and again, and knows only the last change
  * that it has handled. An answer has room for one. What it has seen is one answer in the end.
  */
-export const follower = asked(
-  commandOf({ case: "changes", value: {} }),
+export const watcher = recordCommand(
+  makeCommand({ case: "changes", value: {} }),
   () =>
     Effect.gen(function* () {
       const items: Array<Item> = []
-      let seen = BEGINNING
+      let seen = ZERO_REVISION
       const follow = (until?: bigint) =>
         watch({ limit: 1 }, seen).pipe(
           Stream.takeUntil(({ revision }) => revision === until),
@@ -112,7 +115,7 @@ export const follower = asked(
         yield* Effect.sleep(yield* Random.nextIntBetween(0, PART_MS_MAX))
         yield* Effect.timeoutOption(follow(), yield* Random.nextIntBetween(0, PART_MS_MAX))
       }
-      const { revision } = yield* read(NOTHING)
+      const { revision } = yield* read(REVISION_QUERY)
       if (seen.revision < revision) yield* follow(revision)
       const { DONE: outcome } = Result_Outcome
       return create(ResultSchema, { outcome, ...seen, answers: [{ items }] })
@@ -120,16 +123,16 @@ export const follower = asked(
   "readStale"
 )
 
-const ORDERS = 10
-const ORDER_MS_MAX = 600
+const TRANSFERS = 10
+const TRANSFER_MS_MAX = 600
 
 /** Tells nodes to lead, at any time. */
 const operator = Effect.gen(function* () {
   const paxos = yield* Paxos
-  for (let i = 0; i < ORDERS; i++) {
-    yield* Effect.sleep(yield* Random.nextIntBetween(0, ORDER_MS_MAX))
+  for (let i = 0; i < TRANSFERS; i++) {
+    yield* Effect.sleep(yield* Random.nextIntBetween(0, TRANSFER_MS_MAX))
     const { node } = yield* Random.choice(yield* Paxos.nodes)
-    yield* Effect.ignore(paxos.lead(node, {}, { timeoutMs: ORDER_MS_MAX }))
+    yield* Effect.ignore(paxos.lead(node, {}, { timeoutMs: TRANSFER_MS_MAX }))
   }
 })
 
@@ -138,14 +141,14 @@ export const storeClients = [
   client("b"),
   client("c"),
   operator,
-  Effect.ignore(follower)
+  Effect.ignore(watcher)
 ]
 
 /**
  * Clients cannot tell the group from a single store. A stale read may see an older state, but only
  * one that the store has had.
  */
-export const likeOneStore: Property = ({ operations }) =>
+export const isLinearizableStore: Property = ({ operations }) =>
   linearizable(
     operations.map((one) =>
       one.name === "readStale" ? { ...one, name: "submit", beganMs: 0 } : one

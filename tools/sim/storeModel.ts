@@ -26,36 +26,37 @@ interface State {
 }
 
 /** Of each store: the model does not know which call comes first. */
-export const ORIGIN = "0000000000001"
-const originOf = (revision: bigint): string => (revision > 0n ? ORIGIN : "")
+export const CLUSTER_ID = "0000000000001"
+const getClusterId = (revision: bigint): string => (revision > 0n ? CLUSTER_ID : "")
 
-const same = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
+const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
 
-const latest = (changes: Changes): Changes =>
+const latestPerKey = (changes: Changes): Changes =>
   changes
-    .filter(({ key }, i) => !changes.slice(i + 1).some((later) => same(later.key, key)))
+    .filter(({ key }, i) => !changes.slice(i + 1).some((later) => bytesEqual(later.key, key)))
     .filter(({ deleted }) => !deleted)
     .sort((a, b) => Buffer.compare(a.key, b.key))
 
-const within = ({ prefix, start, end }: Range, { key }: Item): boolean =>
-  same(key.subarray(0, prefix.length), prefix) &&
+const isInRange = ({ prefix, start, end }: Range, { key }: Item): boolean =>
+  bytesEqual(key.subarray(0, prefix.length), prefix) &&
   Buffer.compare(key, start) >= 0 &&
   (end.length === 0 || Buffer.compare(key, end) < 0)
 
 /** Items of one revision stay together. */
-const limited = (items: Changes, limit: number) => {
+const applyLimit = (items: Changes, limit: number) => {
   const last = limit === 0 ? undefined : items[limit - 1]
   const taken = items.filter((item, i) => !last || i < limit || item.revision === last.revision)
   return { items: [...taken], more: taken.length < items.length }
 }
 
-const answer = (
+const evaluate = (
   { revision, changes }: Pick<State, "revision" | "changes">,
   { operation: { case: kind, value } }: Operation
 ): MessageInitShape<typeof AnswerSchema> => {
-  if (kind === "get") return { items: latest(changes).filter(({ key }) => same(key, value)) }
+  if (kind === "get")
+    return { items: latestPerKey(changes).filter(({ key }) => bytesEqual(key, value)) }
   if (kind === "range") {
-    const items = latest(changes).filter((item) => within(value, item))
+    const items = latestPerKey(changes).filter((item) => isInRange(value, item))
     return {
       items: items.slice(0, value.limit || undefined),
       more: items.length > value.limit && value.limit > 0
@@ -63,20 +64,23 @@ const answer = (
   }
   if (kind !== "changes") return {}
   const { range, after, origin } = value
-  if (after > 0n && origin !== originOf(revision)) return { forgotten: true }
+  if (after > 0n && origin !== getClusterId(revision)) return { forgotten: true }
   // Nobody can tell whether changes stood where the store was raised before its first one.
   const first = changes[0]?.revision ?? revision + 1n
   if (after < revision && after + 1n < first) return { forgotten: true }
   const later = changes.filter(({ revision }) => revision > after)
-  return limited(range ? later.filter((item) => within(range, item)) : later, range?.limit ?? 0)
+  return applyLimit(
+    range ? later.filter((item) => isInRange(range, item)) : later,
+    range?.limit ?? 0
+  )
 }
 
 const submit = ({ revision: last, changes, seconds, ends }: State, command: Command) => {
-  const items = latest(changes)
+  const items = latestPerKey(changes)
   const held = command.compare.every(({ key, test, origin }) => {
-    const item = items.find((one) => same(one.key, key))
-    if (test.case === "value") return item !== undefined && same(item.value, test.value)
-    return test.value === (item?.revision ?? 0n) && (item === undefined || origin === ORIGIN)
+    const item = items.find((one) => bytesEqual(one.key, key))
+    if (test.case === "value") return item !== undefined && bytesEqual(item.value, test.value)
+    return test.value === (item?.revision ?? 0n) && (item === undefined || origin === CLUSTER_ID)
   })
   const operations = held ? command.operations : command.otherwise
   const raised = operations.flatMap(({ operation: it }) => (it.case === "raise" ? it.value : []))
@@ -92,30 +96,30 @@ const submit = ({ revision: last, changes, seconds, ends }: State, command: Comm
       return create(ItemSchema, { key: value.key, value: value.value, revision, ...ttl })
     }
     return (kind === "delete" ? [value] : kind === "second" ? over.sort(Buffer.compare) : [])
-      .filter((key) => items.some((item) => same(item.key, key)))
+      .filter((key) => items.some((item) => bytesEqual(item.key, key)))
       .map((key) => create(ItemSchema, { key, revision, deleted: true }))
   })
   const now = made.length > 0 ? revision : before
   const output = create(ResultSchema, {
     outcome: held ? Result_Outcome.DONE : Result_Outcome.OTHERWISE,
     revision: now,
-    answers: operations.map((operation) => answer({ revision: before, changes }, operation))
+    answers: operations.map((operation) => evaluate({ revision: before, changes }, operation))
   })
   const renewed = items.filter(({ key }) =>
-    operations.some(({ operation: it }) => it.case === "renew" && same(it.value, key))
+    operations.some(({ operation: it }) => it.case === "renew" && bytesEqual(it.value, key))
   )
   const touched = [...renewed, ...made]
-  const begun = latest(touched).filter(({ ttlSeconds }) => ttlSeconds > 0)
+  const begun = latestPerKey(touched).filter(({ ttlSeconds }) => ttlSeconds > 0)
   const state = {
     revision: now,
     changes: [...changes, ...made],
     seconds: counts ? seconds + 1 : seconds,
     ends: [
-      ...ends.filter((end) => !touched.some(({ key }) => same(key, end.key))),
+      ...ends.filter((end) => !touched.some(({ key }) => bytesEqual(key, end.key))),
       ...begun.map(({ key, ttlSeconds }) => ({ key, second: seconds + 1 + ttlSeconds }))
     ]
   }
-  return { state, output: { ...output, origin: originOf(now) } }
+  return { state, output: { ...output, origin: getClusterId(now) } }
 }
 
 const READS = ["get", "range", "changes"]

@@ -8,7 +8,7 @@ type Spec = SimulateOptions["spec"]
 type Method = Spec["methods"][number]
 
 /** Messages as JSON; sessions travel as text. */
-export const json = {
+export const jsonCodec = {
   encode: (message: object): Uint8Array => new TextEncoder().encode(JSON.stringify(message)),
   decode: (bytes: Uint8Array): object =>
     JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes))
@@ -21,16 +21,16 @@ interface Accept {
   readonly session: string
   readonly index: number
 }
-const nameOf = (session: Uint8Array): string => Buffer.from(session).toString("hex")
-const callOf = ({ session, index }: Accept) => ({
+const formatSession = (session: Uint8Array): string => Buffer.from(session).toString("hex")
+const toCallId = ({ session, index }: Accept) => ({
   session: Uint8Array.from(Buffer.from(session, "hex")),
   index,
   method: "add"
 })
-const keyOf = ({ session, index }: Accept): string => `${session}/${index}`
-const slotOf = (accept: Accept): number => accept.slot
+const toCallKey = ({ session, index }: Accept): string => `${session}/${index}`
+const getSlot = (accept: Accept): number => accept.slot
 
-const method = (
+const makeMethod = (
   name: string,
   call: Method["call"],
   handler: Method["handler"],
@@ -39,8 +39,8 @@ const method = (
   name,
   fullName: `sim.Sum/${name}`,
   call,
-  input: json,
-  output: json,
+  input: jsonCodec,
+  output: jsonCodec,
   forwards,
   replies: call === "phase" ? ["add"] : [],
   handler
@@ -49,43 +49,43 @@ const method = (
 export const Sum: Spec = {
   name: "sim.Sum",
   methods: [
-    method(
+    makeMethod(
       "add",
       "multiparty",
       ({ message, call, state, self, lanes, forward, refuse, wait }) => {
-        const session = nameOf(call.session)
+        const session = formatSession(call.session)
         const accept: Accept = { slot: state.next, by: message.by, session, index: call.index }
-        if (self !== 1 || state.slots.has(keyOf(accept))) return wait
+        if (self !== 1 || state.slots.has(toCallKey(accept))) return wait
         return accept.slot > lanes.slots.last ? refuse.overloaded() : forward.accept(accept)
       },
       ["accept"]
     ),
-    method(
+    makeMethod(
       "accept",
       "phase",
       {
         lane: "slots",
-        index: slotOf,
-        each: ({ message, store, forward }) => [store(message), forward.learn(message)]
+        index: getSlot,
+        each: ({ message, persist, forward }) => [persist(message), forward.learn(message)]
       },
       ["learn"]
     ),
-    method("learn", "phase", {
+    makeMethod("learn", "phase", {
       lane: "slots",
-      index: slotOf,
-      agreed: ({ votes, apply }) => apply(votes.value, { call: callOf(votes.value) })
+      index: getSlot,
+      agreed: ({ votes, apply }) => apply(votes.value, { call: toCallId(votes.value) })
     })
   ],
   stateful: {
     state: () => ({ next: 1, slots: new Set<string>() }),
-    record: json,
+    record: jsonCodec,
     evolve: (state, accept: Accept) => {
       state.next = Math.max(state.next, accept.slot + 1)
-      state.slots.add(keyOf(accept))
+      state.slots.add(toCallKey(accept))
     },
     lanes: { slots: { window: 16 } },
-    application: {
-      command: json,
+    stateMachine: {
+      command: jsonCodec,
       initial: () => ({ total: 0 }),
       apply: (state, { by }: Accept) => ({ total: (state.total += by) })
     }

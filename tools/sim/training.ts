@@ -9,8 +9,11 @@ import { type Progress, train } from "../../examples/allreduce/train.ts"
 export const SMALL_MODEL: Model = { features: 7, classes: 5, learningRate: 1, chunks: 3 }
 
 /** A client program that trains `model` for `steps` steps. */
-export const training = (model: Model, steps: number, report?: (progress: Progress) => void) =>
-  operation("train", { model, steps }, train(model, steps, report))
+export const trainingClient = (
+  model: Model,
+  steps: number,
+  report?: (progress: Progress) => void
+) => operation("train", { model, steps }, train(model, steps, report))
 
 /** Checks that every finished run left the weights of single-process training at every worker. */
 export const matchesLocalTraining: Property = ({ operations }) =>
@@ -22,6 +25,6 @@ export const matchesLocalTraining: Property = ({ operations }) =>
     return results.map(({ worker, weights }) =>
       isDeepStrictEqual(weights, expected)
         ? { holds: true }
-        : { holds: false, why: `worker ${worker} has the weights ${weights}, not ${expected}` }
+        : { holds: false, reason: `worker ${worker} has the weights ${weights}, not ${expected}` }
     )
   })

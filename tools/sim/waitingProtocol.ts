@@ -3,11 +3,11 @@
  * that a node knows from their client alone. Votes wait until their call has come.
  */
 import type { SimulateOptions } from "quorate/testing"
-import { json } from "./sumProtocol.ts"
+import { jsonCodec } from "./sumProtocol.ts"
 
 type Spec = SimulateOptions["spec"]
 
-const shared = { input: json, output: json }
+const shared = { input: jsonCodec, output: jsonCodec }
 
 export const Waiting: Spec = {
   name: "sim.Waiting",
@@ -19,8 +19,8 @@ export const Waiting: Spec = {
       ...shared,
       forwards: ["vote"],
       replies: [],
-      handler: ({ message, call, store, forward }) => [
-        store({ key: call.key }),
+      handler: ({ message, call, persist, forward }) => [
+        persist({ key: call.key }),
         forward.vote(message)
       ]
     },
@@ -32,11 +32,11 @@ export const Waiting: Spec = {
       forwards: [],
       replies: ["ask"],
       handler: {
-        each: ({ message, author, call, state, system, store, reply, wait }) => {
+        each: ({ message, author, call, state, system, persist, reply, wait }) => {
           const { key } = call
           const votes = state.votes.get(key)
           if (votes === undefined) return wait
-          const record = store({ key, author })
+          const record = persist({ key, author })
           const others = votes.size - (votes.has(author) ? 1 : 0)
           return others + 1 < system.quorum.needed ? record : [record, reply(message)]
         }
@@ -45,7 +45,7 @@ export const Waiting: Spec = {
   ],
   stateful: {
     state: () => ({ votes: new Map<string, Set<number>>() }),
-    record: json,
+    record: jsonCodec,
     evolve: (state, { key, author }: { key: string; author?: number }) => {
       const votes = state.votes.get(key) ?? new Set<number>()
       if (author !== undefined) votes.add(author)

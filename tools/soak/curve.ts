@@ -6,7 +6,7 @@ const MIB = 2 ** 20
 const SAMPLES_MIN = 20
 
 /** A character for each value, from the lowest to the highest. */
-export const drawn = (values: ReadonlyArray<number>): string => {
+export const drawSparkline = (values: ReadonlyArray<number>): string => {
   const [least, most] = [Math.min(...values), Math.max(...values)]
   const level = (value: number): number =>
     most === least ? 0 : Math.round(((value - least) / (most - least)) * (BARS.length - 1))
@@ -23,7 +23,7 @@ const median = (values: ReadonlyArray<number>): number => {
  * The rise of the values from first to last, by the median of the slopes of all pairs: a few odd
  * values move it little. @source Sen, J. Amer. Statist. Assoc. 63, 1968
  */
-export const rise = (values: ReadonlyArray<number>): number => {
+export const estimateRise = (values: ReadonlyArray<number>): number => {
   if (values.length < 2) return 0
   const slopes: Array<number> = []
   for (let i = 0; i < values.length; i++) {
@@ -43,20 +43,20 @@ export interface Verdict {
 }
 
 /** Leaves out the first tenth of the curve. Flat: it rises by at most `share`, or `leastMiB`. */
-export const growthOf = (
+export const assessGrowth = (
   name: string,
   values: ReadonlyArray<number>,
   { share, leastMiB }: { readonly share: number; readonly leastMiB: number }
 ): Verdict => {
   const settled = values.slice(Math.floor(values.length / 10))
   const middle = median(settled) / MIB
-  const riseMiB = rise(settled) / MIB
+  const riseMiB = estimateRise(settled) / MIB
   const riseMiBMax = Math.max(share * middle, leastMiB)
   const flat = settled.length < SAMPLES_MIN || riseMiB <= riseMiBMax
-  return { name, curve: drawn(values), medianMiB: middle, riseMiB, riseMiBMax, flat }
+  return { name, curve: drawSparkline(values), medianMiB: middle, riseMiB, riseMiBMax, flat }
 }
 
-export const verdictText = ({ name, curve, medianMiB, riseMiB, riseMiBMax, flat }: Verdict) => {
+export const formatVerdict = ({ name, curve, medianMiB, riseMiB, riseMiBMax, flat }: Verdict) => {
   const rises = `${riseMiB >= 0 ? "+" : ""}${riseMiB.toFixed(1)} MiB`
   const verdict = flat ? "flat" : `RISES, at most ${riseMiBMax.toFixed(1)} may be`
   return `${name.padEnd(14)} ${curve} ${medianMiB.toFixed(1)} MiB, ${rises}: ${verdict}`

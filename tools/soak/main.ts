@@ -2,11 +2,15 @@
 import { parseArgs } from "node:util"
 import { LIMITS } from "../../src/base/limits.ts"
 import { Prng } from "../../src/base/prng.ts"
-import { boundsOf, overfull, worstGroupOf } from "../../src/testing/invariants/checkBounds.ts"
-import { naturalOf, parsed, type Usage, usageOf } from "../lib/options.ts"
-import { growthOf, type Verdict, verdictText } from "./curve.ts"
+import {
+  computeBounds,
+  findExceededBound,
+  toGroupShape
+} from "../../src/testing/invariants/checkBounds.ts"
+import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
+import { assessGrowth, formatVerdict, type Verdict } from "./curve.ts"
 import { type Cluster, startCluster, type Worker } from "./processes.ts"
-import { Ledger, soaked } from "./protocol.ts"
+import { DeliveryTracker, makeSoakProtocol } from "./protocol.ts"
 import type { Failures, Sample } from "./worker.ts"
 
 const HELP = `Makes multiparty calls to nodes that run as processes of their own. A proxy stands
@@ -46,13 +50,13 @@ const HEAP = { share: 0.1, leastMiB: 4 }
 /** Shows only leaks outside the heap: it grows in steps, as the allocator takes more. */
 const RSS = { share: 0.4, leastMiB: 96 }
 
-const usage: Usage = usageOf("soak")
-const natural = naturalOf(usage)
-const oneOf = <T extends string>(name: string, text: string, names: ReadonlyArray<T>): T =>
+const usage: FailUsage = makeUsage("soak")
+const parseInteger = makeIntegerParser(usage)
+const parseChoice = <T extends string>(name: string, text: string, names: ReadonlyArray<T>): T =>
   names.find((it) => it === text) ?? usage(`--${name} ${text} is none of ${names.join(", ")}`)
 
 const readOptions = () => {
-  const values = parsed(usage, () =>
+  const values = parseOrExit(usage, () =>
     parseArgs({
       options: {
         calls: { type: "string", default: "20000" },
@@ -75,27 +79,27 @@ const readOptions = () => {
     process.exit(0)
   }
   return {
-    calls: natural("calls", values.calls, 100, 100_000_000),
-    nodes: natural("nodes", values.nodes, 4, 31),
-    minutes: natural("minutes", values.minutes, 1, 1_000_000),
-    open: natural("open", values.open, 1, 512),
-    interrupt: natural("interrupt", values.interrupt, 0, 100),
-    cutEveryMs: natural("cut-every", values["cut-every"], 0, 3_600_000),
-    seed: natural("seed", values.seed, 1, 1_000_000),
-    transport: oneOf("transport", values.transport, ["link", "unary", "unary-alone"]),
-    links: oneOf("links", values.links, ["plaintext", "encrypted"]),
+    calls: parseInteger("calls", values.calls, 100, 100_000_000),
+    nodes: parseInteger("nodes", values.nodes, 4, 31),
+    minutes: parseInteger("minutes", values.minutes, 1, 1_000_000),
+    open: parseInteger("open", values.open, 1, 512),
+    interrupt: parseInteger("interrupt", values.interrupt, 0, 100),
+    cutEveryMs: parseInteger("cut-every", values["cut-every"], 0, 3_600_000),
+    seed: parseInteger("seed", values.seed, 1, 1_000_000),
+    transport: parseChoice("transport", values.transport, ["link", "unary", "unary-alone"]),
+    links: parseChoice("links", values.links, ["plaintext", "encrypted"]),
     durable: values.durable,
     json: values.json
   }
 }
 type Options = ReturnType<typeof readOptions>
 
-interface Curve {
+interface MemorySeries {
   readonly heap: Array<number>
   readonly rss: Array<number>
 }
 
-interface Ended {
+interface CallCounts {
   readonly made: number
   readonly answered: number
   readonly interrupted: number
@@ -103,7 +107,7 @@ interface Ended {
 }
 
 /** The calls that a node has delivered to its program. */
-interface Delivered {
+interface DeliveryCounts {
   /** Calls that were delivered. */
   readonly once: number
   /** Calls that were delivered again. */
@@ -117,7 +121,7 @@ interface Result {
   readonly answered: number
   readonly interrupted: number
   readonly failed: Failures
-  readonly delivered: ReadonlyArray<Delivered>
+  readonly delivered: ReadonlyArray<DeliveryCounts>
   readonly cuts: number
   readonly seconds: number
   readonly callsPerSec: number
@@ -132,11 +136,11 @@ class Soak {
   private readonly options: Options
   private readonly cluster: Cluster
   private readonly random: Prng
-  private readonly curves = new Map<string, Curve>()
+  private readonly curves = new Map<string, MemorySeries>()
   private readonly tables: { [table: string]: number } = {}
   private readonly dropped: { [reason: string]: number } = {}
   private readonly wrong = new Set<string>()
-  private readonly bounds: ReturnType<typeof boundsOf>
+  private readonly bounds: ReturnType<typeof computeBounds>
   private sampling: Promise<unknown> = Promise.resolve()
   private sampledMs = 0
   private ended = 0
@@ -146,14 +150,14 @@ class Soak {
     this.options = options
     this.cluster = cluster
     this.random = new Prng(options.seed)
-    const { spec } = soaked(new Ledger(0))
-    this.bounds = boundsOf(LIMITS, worstGroupOf(spec, options.nodes))
+    const { spec } = makeSoakProtocol(new DeliveryTracker(0))
+    this.bounds = computeBounds(LIMITS, toGroupShape(spec, options.nodes))
   }
 
   async run(): Promise<Result> {
     const { options, cluster } = this
     const { client } = cluster
-    const over = new Promise<Ended>((resolve) => {
+    const over = new Promise<CallCounts>((resolve) => {
       client.on((message) => {
         if (message.kind === "ended") resolve(message)
         if (message.kind !== "at") return
@@ -211,7 +215,7 @@ class Soak {
     const it = await worker.ask({ kind: "sample" }, "sample")
     if (record) this.record(worker.name, it.heapBytes, it.rssBytes)
     if (worker === this.cluster.client) return it
-    const full = overfull({ ...this.zeros(), ...it.tables }, this.bounds)
+    const full = findExceededBound({ ...this.zeros(), ...it.tables }, this.bounds)
     if (full !== undefined) this.wrong.add(`${worker.name}: ${full}`)
     for (const [table, count] of Object.entries(it.tables)) {
       this.tables[table] = Math.max(count, this.tables[table] ?? 0)
@@ -234,7 +238,7 @@ class Soak {
    * Waits until all nodes have delivered all calls and keep nothing of them, or time is up. A call
    * that was interrupted is delivered by all nodes or by none.
    */
-  private async delivered(ended: Ended): Promise<ReadonlyArray<Delivered>> {
+  private async delivered(ended: CallCounts): Promise<ReadonlyArray<DeliveryCounts>> {
     const { nodes, client } = this.cluster
     const untilMs = performance.now() + DELIVER_MS_MAX
     for (;;) {
@@ -263,7 +267,7 @@ class Soak {
   }
 
   private check(
-    { made: calls, answered, interrupted, failed }: Ended,
+    { made: calls, answered, interrupted, failed }: CallCounts,
     seconds: number,
     delivered: Result["delivered"]
   ): Result {
@@ -279,8 +283,8 @@ class Soak {
       if (again > 0) wrong.add(`node ${i + 1} delivered ${again} calls more than once`)
     }
     const memory = [...this.curves].flatMap(([name, { heap, rss }]) => [
-      growthOf(`${name} heap`, heap, HEAP),
-      growthOf(`${name} rss`, rss, RSS)
+      assessGrowth(`${name} heap`, heap, HEAP),
+      assessGrowth(`${name} rss`, rss, RSS)
     ])
     for (const { name, flat } of memory) if (!flat) wrong.add(`the memory of ${name} rises`)
     const tables = Object.fromEntries(
@@ -305,7 +309,7 @@ class Soak {
   }
 }
 
-const text = (it: Result): string => {
+const formatResult = (it: Result): string => {
   const failed = Object.entries(it.failed).map(([code, count]) => `, ${count} ${code}`)
   const told = Object.entries(it.dropped).map(([reason, count]) => `${reason} ${count}`)
   const tables = Object.entries(it.tables).map(([table, [most, limit]]) => {
@@ -319,7 +323,7 @@ const text = (it: Result): string => {
     `${it.cuts} cuts in ${it.seconds.toFixed(0)} s, ${it.callsPerSec.toFixed(0)} calls/s`,
     `dropped: ${told.join(", ") || "nothing"}`,
     "memory, a sample for each hundredth of the calls, checked after the first tenth:",
-    ...it.memory.map(verdictText),
+    ...it.memory.map(formatVerdict),
     "the most that a node's table held, and its limit:",
     ...tables,
     ...it.wrong.map((what) => `WRONG: ${what}`),
@@ -330,14 +334,14 @@ const text = (it: Result): string => {
 
 const options = readOptions()
 let cluster: Cluster | undefined
-const failed = async (why: string): Promise<void> => {
+const exitWithError = async (why: string): Promise<void> => {
   process.stderr.write(`soak: ${why}\n`)
   await cluster?.stop()
   process.exit(1)
 }
-for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => failed(signal))
-cluster = await startCluster(options, failed)
+for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => exitWithError(signal))
+cluster = await startCluster(options, exitWithError)
 const result = await new Soak(options, cluster).run()
 await cluster.stop()
-process.stdout.write(options.json ? `${JSON.stringify(result)}\n` : text(result))
+process.stdout.write(options.json ? `${JSON.stringify(result)}\n` : formatResult(result))
 process.exitCode = result.wrong.length === 0 ? 0 : 1

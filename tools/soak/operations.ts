@@ -19,8 +19,8 @@ import { readPages, submit } from "../../apps/paxos/kv/client.ts"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { Paxos } from "../../gen/paxos/v1/paxos_quorate.ts"
 import { bundle } from "../lib/bundle.ts"
-import { freeAddresses } from "../lib/freePorts.ts"
-import { naturalOf, parsed, usageOf } from "../lib/options.ts"
+import { findFreeAddresses } from "../lib/freePorts.ts"
+import { makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 
 const HELP = `Starts the key-value store as processes, with TLS, and does what an operator does in a
 year: more members and fewer again, a lost disk, new certificates, an upgrade, a moved address,
@@ -36,9 +36,9 @@ a backup. A client writes all the time. No write may fail, and none may be lost.
 
 Exit code: 0; 1 when a write failed or is lost, or a command failed; 2 for wrong options.
 `
-const usage = usageOf("year")
-const natural = naturalOf(usage)
-const values = parsed(usage, () =>
+const usage = makeUsage("year")
+const parseInteger = makeIntegerParser(usage)
+const values = parseOrExit(usage, () =>
   parseArgs({
     options: {
       writes: { type: "string", default: "200" },
@@ -53,19 +53,19 @@ if (values.help) {
   process.stdout.write(HELP)
   process.exit(0)
 }
-const writesPerSecond = natural("writes", values.writes, 1, 10_000)
-const pauseMs = 1_000 * natural("pause", values.pause, 0, 3_600)
+const writesPerSecond = parseInteger("writes", values.writes, 1, 10_000)
+const pauseMs = 1_000 * parseInteger("pause", values.pause, 0, 3_600)
 
-const jobs = natural("jobs", values.jobs, 1, 100)
+const jobs = parseInteger("jobs", values.jobs, 1, 100)
 
 const folder = mkdtempSync(join(tmpdir(), "quorate-year-"))
 const PROGRAM = join(folder, "quorate-kv.mjs")
 await bundle(fileURLToPath(new URL("../../apps/paxos/kv/cli/main.ts", import.meta.url)), PROGRAM)
-const [first, second, third, fourth, fifth, sixth, seventh] = await freeAddresses(7)
+const [first, second, third, fourth, fifth, sixth, seventh] = await findFreeAddresses(7)
 let commands = 0
 
 /** Runs a command in the folder of the year, as an operator types it. */
-const begin = (line: string): ChildProcess => {
+const spawnCommand = (line: string): ChildProcess => {
   commands++
   if (values.verbose) console.log(`$ ${line}`)
   const [program, ...args] = line.split(" ")
@@ -80,7 +80,7 @@ const begin = (line: string): ChildProcess => {
 }
 
 /** Resolves once the output matches. Rejects if the command ends before. */
-const prints = (child: ChildProcess, pattern: RegExp): Promise<RegExpExecArray> =>
+const waitForOutput = (child: ChildProcess, pattern: RegExp): Promise<RegExpExecArray> =>
   new Promise((resolve, reject) => {
     let output = ""
     const read = (text: Buffer): void => {
@@ -94,7 +94,7 @@ const prints = (child: ChildProcess, pattern: RegExp): Promise<RegExpExecArray> 
   })
 
 const run = async (line: string): Promise<void> => {
-  const child = begin(line)
+  const child = spawnCommand(line)
   let output = ""
   for (const stream of [child.stdout!, child.stderr!]) stream.on("data", (text) => (output += text))
   const [code] = await once(child, "close")
@@ -102,16 +102,16 @@ const run = async (line: string): Promise<void> => {
 }
 
 /** A node that starts answers once it has met the others. Until then no other one may stop. */
-const allAnswer = async (): Promise<void> => {
-  const [code] = await once(begin("quorate-kv status --group group.json"), "exit")
-  if (code !== 0) await allAnswer()
+const waitForAllNodes = async (): Promise<void> => {
+  const [code] = await once(spawnCommand("quorate-kv status --group group.json"), "exit")
+  if (code !== 0) await waitForAllNodes()
 }
 
 // ---------------------------------------------------------------- members
 
 const members = new Map<number, ChildProcess>()
 
-const certify = async (name: string): Promise<void> => {
+const issueCertificate = async (name: string): Promise<void> => {
   const issue = "openssl req -x509 -newkey ed25519 -nodes -days 365 -CA ca.pem -CAkey ca.key"
   const about = "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
   await run(`${issue} -subj /CN=${name} ${about} -keyout ${name}.key -out ${name}.pem`)
@@ -120,9 +120,9 @@ const certify = async (name: string): Promise<void> => {
 const serve = async (id: number, more = "", group = "group.json"): Promise<void> => {
   const tls = `--client-ca ca.pem --cert node-${id}.pem --cert-key node-${id}.key`
   const line = `quorate-kv serve --group ${group} --id ${id} --data data-${id} ${tls}${more}`
-  const child = begin(line)
+  const child = spawnCommand(line)
   members.set(id, child)
-  await prints(child, /node \d+: group /)
+  await waitForOutput(child, /node \d+: group /)
 }
 
 const stop = async (id: number, signal: NodeJS.Signals = "SIGTERM"): Promise<void> => {
@@ -134,29 +134,32 @@ const stop = async (id: number, signal: NodeJS.Signals = "SIGTERM"): Promise<voi
 }
 
 const CHANGED = /the members are|node \d+ is at/
-const ASKS = new RegExp(
+const PROMPT = new RegExp(
   `${CHANGED.source}|waiting for node .* --group (\\S+)|try again after (\\d+) seconds`
 )
 
 /** Changes the members. The command tells when it is time to start a process, or to wait. */
-const change = async (line: string, start?: (group: string) => Promise<void>): Promise<void> => {
-  const child = begin(`quorate-kv members ${line} --group group.json`)
-  const [, group, seconds] = await prints(child, ASKS)
+const changeMembers = async (
+  line: string,
+  start?: (group: string) => Promise<void>
+): Promise<void> => {
+  const child = spawnCommand(`quorate-kv members ${line} --group group.json`)
+  const [, group, seconds] = await waitForOutput(child, PROMPT)
   if (group !== undefined) {
-    await Promise.all([prints(child, CHANGED), start!(group)])
+    await Promise.all([waitForOutput(child, CHANGED), start!(group)])
   } else if (seconds !== undefined) {
     await sleep(1_000 * Number(seconds))
-    await change(line, start)
+    await changeMembers(line, start)
   }
 }
 
 const add = async (id: number, address: string): Promise<void> => {
-  await certify(`node-${id}`)
-  await change(`add ${id}=${address}`, (group) => serve(id, " --init", group))
+  await issueCertificate(`node-${id}`)
+  await changeMembers(`add ${id}=${address}`, (group) => serve(id, " --init", group))
 }
 
 const remove = async (id: number): Promise<void> => {
-  await change(`remove ${id}`)
+  await changeMembers(`remove ${id}`)
   await stop(id)
 }
 
@@ -230,15 +233,15 @@ class Writer {
 
 // ---------------------------------------------------------------- the year
 
-const ids = (): ReadonlyArray<number> => [...members.keys()].sort((a, b) => a - b)
+const listMemberIds = (): ReadonlyArray<number> => [...members.keys()].sort((a, b) => a - b)
 
-const begins = async (): Promise<void> => {
+const bootstrap = async (): Promise<void> => {
   const authority = "openssl req -x509 -newkey ed25519 -nodes -days 3650 -subj /CN=year"
   await run(`${authority} -keyout ca.key -out ca.pem`)
   const nodes = [first, second, third].map((address, i) => ({ id: i + 1, address, tls: true }))
   const group = { group: "year", faults: "crash", durable: true, nodes }
   writeFileSync(join(folder, "group.json"), JSON.stringify(group, undefined, 2))
-  for (const name of ["client", "node-1", "node-2", "node-3"]) await certify(name)
+  for (const name of ["client", "node-1", "node-2", "node-3"]) await issueCertificate(name)
   await Promise.all(nodes.map(({ id }) => serve(id, " --init")))
 }
 
@@ -250,26 +253,29 @@ const JOBS: { readonly [name: string]: () => Promise<void> } = {
   "a lost disk": async () => {
     await stop(2, "SIGKILL")
     rmSync(join(folder, "data-2"), { recursive: true })
-    await certify("node-6")
-    await change(`replace 2 6=${sixth}`, (group) => serve(6, " --init", group))
+    await issueCertificate("node-6")
+    await changeMembers(`replace 2 6=${sixth}`, (group) => serve(6, " --init", group))
   },
   "new certificates": async () => {
-    for (const id of ids()) {
-      await certify(`node-${id}`)
-      const renewed = prints(members.get(id)!, /new connections use the renewed certificate files/)
+    for (const id of listMemberIds()) {
+      await issueCertificate(`node-${id}`)
+      const renewed = waitForOutput(
+        members.get(id)!,
+        /new connections use the renewed certificate files/
+      )
       members.get(id)!.kill("SIGHUP")
       await renewed
     }
   },
   "an upgrade": async () => {
-    for (const id of ids()) {
+    for (const id of listMemberIds()) {
       await stop(id)
       await serve(id)
-      await allAnswer()
+      await waitForAllNodes()
     }
   },
   "a moved address": () =>
-    change(`move 3=${seventh}`, async (group) => {
+    changeMembers(`move 3=${seventh}`, async (group) => {
       await stop(3)
       await serve(3, "", group)
     }),
@@ -288,7 +294,7 @@ interface Row {
   readonly slowest: string
 }
 
-const timed = async (job: string, work: () => Promise<void>, writer: Writer): Promise<Row> => {
+const timeJob = async (job: string, work: () => Promise<void>, writer: Writer): Promise<Row> => {
   const beganMs = performance.now()
   commands = writer.writes = writer.slowestMs = 0
   await work()
@@ -301,10 +307,10 @@ const timed = async (job: string, work: () => Promise<void>, writer: Writer): Pr
 
 const main = async (): Promise<boolean> => {
   const writer = new Writer()
-  const rows = [await timed("the first start", begins, writer)]
+  const rows = [await timeJob("the first start", bootstrap, writer)]
   writer.start()
   for (const [job, work] of Object.entries(JOBS).slice(0, jobs))
-    rows.push(await timed(job, work, writer))
+    rows.push(await timeJob(job, work, writer))
   const lost = await writer.end()
   console.log("| job | commands | seconds | writes meanwhile | slowest |\n|---|---|---|---|---|")
   for (const row of rows) console.log(`| ${Object.values(row).join(" | ")} |`)

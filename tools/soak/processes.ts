@@ -6,14 +6,14 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { NodeGroup } from "quorate/platform-node"
 import type { FaultProxy } from "../lib/faultProxy.ts"
-import { freeAddresses } from "../lib/freePorts.ts"
+import { findFreeAddresses } from "../lib/freePorts.ts"
 import { ProxiedGroup } from "../lib/proxiedGroup.ts"
-import type { Begin, FromWorker, ToWorker } from "./worker.ts"
+import type { FromWorker, StartMessage, ToWorker } from "./worker.ts"
 
 const WORKER = fileURLToPath(new URL("./worker.ts", import.meta.url))
-const ANSWER_MS_MAX = 60_000
+const REPLY_MS_MAX = 60_000
 
-type Answer<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
+type WorkerReply<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
 
 export class Worker {
   readonly name: string
@@ -47,15 +47,15 @@ export class Worker {
     if (this.child.connected) this.child.send(message)
   }
 
-  ask<K extends FromWorker["kind"]>(message: ToWorker, kind: K): Promise<Answer<K>> {
+  ask<K extends FromWorker["kind"]>(message: ToWorker, kind: K): Promise<WorkerReply<K>> {
     return new Promise((resolve) => {
       const late = (): void => this.failed(`${this.name} does not answer "${message.kind}"`)
-      const timer = setTimeout(late, ANSWER_MS_MAX)
+      const timer = setTimeout(late, REPLY_MS_MAX)
       const listener = (answer: FromWorker): void => {
         if (answer.kind !== kind) return
         clearTimeout(timer)
         this.listeners.delete(listener)
-        resolve(answer as Answer<K>)
+        resolve(answer as WorkerReply<K>)
       }
       this.listeners.add(listener)
       this.tell(message)
@@ -98,7 +98,7 @@ export const startCluster = async (
   failed: (why: string) => void
 ): Promise<Cluster> => {
   const folder = await mkdtemp(join(tmpdir(), "quorate-soak-"))
-  const targets = await freeAddresses(count)
+  const targets = await findFreeAddresses(count)
   const keys = targets.map(() => NodeGroup.generateKey())
   const shape = {
     group: "soak",
@@ -119,7 +119,7 @@ export const startCluster = async (
     await group.close()
     await rm(folder, { recursive: true, force: true })
   }
-  const start = async (name: string, begin: Begin): Promise<Worker> => {
+  const start = async (name: string, begin: StartMessage): Promise<Worker> => {
     const worker = new Worker(name, failed)
     workers.push(worker)
     await worker.ask(begin, "ready")
@@ -132,8 +132,8 @@ export const startCluster = async (
       const file = await group.fileOf(`node-${id}`, id)
       const key = join(folder, `node-${id}.pem`)
       await writeFile(key, keys[i]!.privateKey, { mode: 0o600 })
-      const dataFolder = durable ? join(folder, `data-${id}`) : undefined
-      const own = { key: links === "plaintext" ? undefined : key, dataFolder }
+      const dataDir = durable ? join(folder, `data-${id}`) : undefined
+      const own = { key: links === "plaintext" ? undefined : key, dataDir }
       return start(`node ${id}`, { ...begin, file, role: { kind: "node", id, listen, ...own } })
     })
   )

@@ -7,10 +7,10 @@ import {
 export { ReliableBroadcast }
 
 /** The text of calls that are not counted. */
-export const WARM = "warm"
+export const WARMUP_TEXT = "warm"
 
 /** Counts the texts that a node has delivered, with a bit for each number. */
-export class Ledger {
+export class DeliveryTracker {
   delivered = 0
   /** Texts that were delivered again. */
   again = 0
@@ -21,7 +21,7 @@ export class Ledger {
   }
 
   note(text: string): void {
-    if (text === WARM) return
+    if (text === WARMUP_TEXT) return
     const number = Number(text)
     const bit = 1 << (number & 7)
     const at = number >>> 3
@@ -31,7 +31,7 @@ export class Ledger {
   }
 }
 
-export const soaked = (ledger: Ledger) =>
+export const makeSoakProtocol = (ledger: DeliveryTracker) =>
   ReliableBroadcast.protocol(
     { deliver: { message: MessageSchema, to: ({ text }) => ledger.note(text) } },
     {

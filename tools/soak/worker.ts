@@ -1,11 +1,11 @@
 /** A process of a soak: a node, or the client that makes all calls. */
 import { Effect, Layer, Option, Schedule, type Scope } from "effect"
-import { Observe, Quorum } from "quorate"
+import { Quorum, Telemetry } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { Ledger, ReliableBroadcast, soaked, WARM } from "./protocol.ts"
+import { DeliveryTracker, makeSoakProtocol, ReliableBroadcast, WARMUP_TEXT } from "./protocol.ts"
 
-export interface Begin {
+export interface StartMessage {
   readonly kind: "begin"
   readonly calls: number
   /** The group as this process sees it: others are behind proxies. */
@@ -16,7 +16,7 @@ export interface Begin {
         readonly id: number
         readonly listen: string
         readonly key: string | undefined
-        readonly dataFolder: string | undefined
+        readonly dataDir: string | undefined
       }
     | {
         readonly kind: "client"
@@ -27,7 +27,7 @@ export interface Begin {
       }
 }
 /** `enough` makes the client start no more calls. */
-export type ToWorker = Begin | { readonly kind: "sample" } | { readonly kind: "enough" }
+export type ToWorker = StartMessage | { readonly kind: "sample" } | { readonly kind: "enough" }
 
 /** Memory and tables of a process, after a garbage collection. */
 export interface Sample {
@@ -55,32 +55,32 @@ export type FromWorker =
 /** How many calls failed, by code. */
 export type Failures = { readonly [code: string]: number }
 
-const LOOK_MS = 100
+const POLL_MS = 100
 const PERCENT = 100
 /** Longer than any fault of a soak. */
 const CALL_MS = 120_000
-const WARM_MS = 1_000
+const WARMUP_MS = 1_000
 /** An interrupted call ends within this time. */
 const INTERRUPT_MS_MAX = 20
 
-const tell = (message: FromWorker): void => void process.send?.(message)
-const metrics = new Observe.Metrics()
-let ledger = new Ledger(0)
+const sendToParent = (message: FromWorker): void => void process.send?.(message)
+const metrics = new Telemetry.Metrics()
+let ledger = new DeliveryTracker(0)
 let callsMax = 0
-const most: { [table: string]: number } = {}
+const peaks: { [table: string]: number } = {}
 const TABLES = /^quorate_(node|client)_(table_entries|table_bytes|queue_entries)$/
 
-const look = (): void => {
+const updatePeaks = (): void => {
   for (const metric of metrics.read()) {
     if (metric.type === "histogram" || !TABLES.test(metric.name)) continue
     for (const { labels, value } of metric.samples) {
       const name = labels["table"] ?? `queue ${labels["queue"]}`
-      most[name] = Math.max(most[name] ?? 0, value)
+      peaks[name] = Math.max(peaks[name] ?? 0, value)
     }
   }
 }
 
-const droppedNow = (): Sample["dropped"] => {
+const readDropped = (): Sample["dropped"] => {
   const dropped: { [reason: string]: number } = {}
   for (const { name, ...family } of metrics.read()) {
     if (family.type === "histogram" || !/_(dropped|link_ends)_total$/.test(name)) continue
@@ -91,33 +91,33 @@ const droppedNow = (): Sample["dropped"] => {
   return dropped
 }
 
-const sample = (): void => {
-  look()
+const sendSample = (): void => {
+  updatePeaks()
   globalThis.gc?.()
   const { rss, heapUsed, arrayBuffers } = process.memoryUsage()
   const { delivered, again } = ledger
-  tell({
+  sendToParent({
     kind: "sample",
     rssBytes: rss,
     heapBytes: heapUsed + arrayBuffers,
-    tables: { ...most },
-    dropped: droppedNow(),
+    tables: { ...peaks },
+    dropped: readDropped(),
     delivered,
     again
   })
-  for (const table of Object.keys(most)) delete most[table]
+  for (const table of Object.keys(peaks)) delete peaks[table]
 }
 
-const node = ({ file, role }: Begin) => {
+const runNode = ({ file, role }: StartMessage) => {
   if (role.kind !== "node") return Effect.void
-  const { id, listen, key, dataFolder } = role
-  const options = { listen, ...(key && { key }), ...(dataFolder && { dataFolder, init: true }) }
-  const layer = Replica.layer(soaked(ledger)).pipe(
+  const { id, listen, key, dataDir } = role
+  const options = { listen, ...(key && { key }), ...(dataDir && { dataDir, init: true }) }
+  const layer = Replica.layer(makeSoakProtocol(ledger)).pipe(
     Layer.provide(NodeGroup.layerMember(file, id, options))
   )
   return Effect.gen(function* () {
     yield* Layer.build(layer)
-    tell({ kind: "ready" })
+    sendToParent({ kind: "ready" })
     return yield* Effect.never
   })
 }
@@ -125,7 +125,7 @@ const node = ({ file, role }: Begin) => {
 /**
  * Runs one caller for each call that may be open. Each call has a number of its own as its text.
  */
-const client = ({ file, role, calls }: Begin) => {
+const runClient = ({ file, role, calls }: StartMessage) => {
   if (role.kind !== "client") return Effect.void
   const failed: { [code: string]: number } = {}
   let [next, ended, answered, interrupted] = [0, 0, 0, 0]
@@ -143,7 +143,7 @@ const client = ({ file, role, calls }: Begin) => {
         if (Option.isNone(result)) interrupted++
         else if (wrong === undefined) answered++
         else failed[wrong] = (failed[wrong] ?? 0) + 1
-        if (++ended % step === 0) tell({ kind: "at", ended })
+        if (++ended % step === 0) sendToParent({ kind: "at", ended })
       })
     )
   const caller = (rb: ReliableBroadcast["Service"]) =>
@@ -155,12 +155,12 @@ const client = ({ file, role, calls }: Begin) => {
   return Effect.gen(function* () {
     const rb = yield* ReliableBroadcast
     // A node without a disk takes no session that was opened before it started.
-    const warm = rb.broadcast({ text: WARM }, Quorum.all(), { timeoutMs: WARM_MS })
-    yield* Effect.retry(warm, Schedule.spaced(WARM_MS / 10))
-    tell({ kind: "ready" })
+    const warm = rb.broadcast({ text: WARMUP_TEXT }, Quorum.all(), { timeoutMs: WARMUP_MS })
+    yield* Effect.retry(warm, Schedule.spaced(WARMUP_MS / 10))
+    sendToParent({ kind: "ready" })
     const callers = Array.from({ length: role.open }, () => caller(rb))
     yield* Effect.all(callers, { concurrency: "unbounded", discard: true })
-    tell({ kind: "ended", made: next, answered, interrupted, failed })
+    sendToParent({ kind: "ended", made: next, answered, interrupted, failed })
     return yield* Effect.never
   }).pipe(
     Effect.provide(ReliableBroadcast.layer),
@@ -168,14 +168,14 @@ const client = ({ file, role, calls }: Begin) => {
   )
 }
 
-const begin = (message: Begin): void => {
-  ledger = new Ledger(message.calls)
+const start = (message: StartMessage): void => {
+  ledger = new DeliveryTracker(message.calls)
   callsMax = message.calls
-  setInterval(look, LOOK_MS)
+  setInterval(updatePeaks, POLL_MS)
   const own: Effect.Effect<unknown, unknown, Scope.Scope> =
-    message.role.kind === "node" ? node(message) : client(message)
+    message.role.kind === "node" ? runNode(message) : runClient(message)
   const program = Effect.scoped(own)
-  const observed = Effect.provide(program, Observe.layerMetrics(metrics))
+  const observed = Effect.provide(program, Telemetry.layerMetrics(metrics))
   Effect.runPromise(observed).catch((failure: unknown) => {
     process.stderr.write(`${failure instanceof Error ? failure.message : String(failure)}\n`)
     process.exit(1)
@@ -183,8 +183,8 @@ const begin = (message: Begin): void => {
 }
 
 process.on("message", (message: ToWorker) => {
-  if (message.kind === "begin") begin(message)
-  else if (message.kind === "sample") sample()
+  if (message.kind === "begin") start(message)
+  else if (message.kind === "sample") sendSample()
   else callsMax = 0
 })
 // Ends with the process that started it.

@@ -1,29 +1,29 @@
 /** Runs of Heterogeneous Paxos, with the messages of the specification HPaxos. */
-import { choicesOf } from "quorate/testing"
-import { type Ballot, derive, isAbove, isSame, type Node } from "../../apps/hetpaxos/dag.ts"
-import { graphOf } from "../../apps/hetpaxos/groupGraph.ts"
+import { encodeCalls } from "quorate/testing"
+import { type Ballot, derive, isAbove, isSameBallot, type Vertex } from "../../apps/hetpaxos/dag.ts"
+import { buildGraph } from "../../apps/hetpaxos/groupGraph.ts"
 import {
   type Bits,
-  has,
-  isAmong,
+  containsSet,
+  hasBit,
   type LearnerGraph,
-  ranksOf,
-  type Sets
+  type SetFamily,
+  toRanks
 } from "../../apps/hetpaxos/learnerGraph.ts"
 import type { State } from "../../apps/hetpaxos/state.ts"
-import { simulationOf } from "../sim/groupFiles.ts"
-import { type Logged, loggedIn } from "./loggedMessages.ts"
-import type { Specified } from "./main.ts"
+import { loadSimulation } from "../sim/groupFiles.ts"
+import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
+import type { TlaTarget } from "./main.ts"
 
 /** The slot whose messages are checked. */
 const SLOT = 1
 
-const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
-const setOf = (items: Iterable<unknown>): string => `{${[...items].join(", ")}}`
-const listOf = (items: ReadonlyArray<unknown>): string => `<<${items.join(",\n")}>>`
+const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
+const formatSet = (items: Iterable<unknown>): string => `{${[...items].join(", ")}}`
+const formatSequence = (items: ReadonlyArray<unknown>): string => `<<${items.join(",\n")}>>`
 /** Acceptors have the numbers from 1 on, and learners those after them. */
-const numbersOf = (set: Bits, first: number): string =>
-  setOf(ranksOf(set).map((rank) => first + rank))
+const formatIds = (set: Bits, first: number): string =>
+  formatSet(toRanks(set).map((rank) => first + rank))
 
 /** The messages of a slot, and what the program concludes from them. */
 class Slot {
@@ -32,22 +32,22 @@ class Slot {
   readonly ballots: ReadonlyArray<Ballot>
   private readonly graph: LearnerGraph
   private readonly proposals = new Map<string, Ballot>()
-  private readonly nodes = new Map<string, Node>()
+  private readonly nodes = new Map<string, Vertex>()
   /** By name: the number of the event, and those of its past. */
   private readonly past = new Map<string, ReadonlySet<number>>()
   /** By acceptor: the events that it knows. */
   private readonly known = new Map<number, Set<number>>()
   /** By acceptor: its last message. */
-  private readonly last = new Map<number, Node>()
+  private readonly last = new Map<number, Vertex>()
   private readonly decided = new Set<number>()
 
-  constructor(graph: LearnerGraph, logged: ReadonlyArray<Logged>) {
+  constructor(graph: LearnerGraph, logged: ReadonlyArray<LoggedMessage>) {
     this.graph = graph
     const here = logged.filter(({ message }) => message.slot === SLOT)
     for (const { phase, name, message } of here) {
       const { value, ballot: number } = message
       if (phase !== "propose") continue
-      const first = value.case === "batch" ? name : this.proposals.get(hexOf(value.value))!.value
+      const first = value.case === "batch" ? name : this.proposals.get(toHex(value.value))!.value
       this.proposals.set(name, { number, value: first })
     }
     this.ballots = [...this.proposals.values()].sort((a, b) => (isAbove(a, b) ? 1 : -1))
@@ -59,19 +59,19 @@ class Slot {
   }
 
   private numberOf(ballot: Ballot): number {
-    return this.ballots.findIndex((one) => isSame(one, ballot)) + 1
+    return this.ballots.findIndex((one) => isSameBallot(one, ballot)) + 1
   }
 
-  private propose({ name }: Logged): void {
+  private propose({ name }: LoggedMessage): void {
     const bal = this.numberOf(this.proposals.get(name)!)
     this.events.push(`[type |-> "proposal", bal |-> ${bal}]`)
     this.past.set(name, new Set([this.events.length]))
   }
 
-  private tell({ from, name, message }: Logged): void {
+  private tell({ from, name, message }: LoggedMessage): void {
     const { graph, nodes, past } = this
-    const refs: ReadonlyArray<string> = message.refs.map(hexOf)
-    const proposal = hexOf(message.answers)
+    const refs: ReadonlyArray<string> = message.refs.map(toHex)
+    const proposal = toHex(message.answers)
     const answers = this.proposals.get(proposal)
     const node = derive(graph, nodes, { name, author: from - 1, refs, answers })
     if (typeof node === "string") throw new Error(`node ${from} sends a message, but ${node}`)
@@ -83,7 +83,7 @@ class Slot {
     const isLate = answers !== undefined && this.hasSkipped(from, refs, named)
     // The proposal comes last, because their acceptor answers it at once.
     const receives = [...(isLate ? [] : named), ...answered].filter((it) => !known.has(it))
-    const learners = numbersOf(answers ? node.fresh : node.votes, graph.acceptors.length + 1)
+    const learners = formatIds(answers ? node.fresh : node.votes, graph.acceptors.length + 1)
     this.events.push(
       `[type |-> "${answers ? "promise" : "vote"}", acc |-> ${from}, ` +
         `bal |-> ${this.numberOf(node.ballot)}, learners |-> ${learners}, ` +
@@ -112,15 +112,15 @@ class Slot {
     return typeof derive(graph, nodes, { name: "", author: from - 1, refs: before }) !== "string"
   }
 
-  private decide({ message }: Logged): void {
-    const votes: ReadonlyArray<Node> = message.refs.map((ref: Uint8Array) =>
-      this.nodes.get(hexOf(ref))
+  private decide({ message }: LoggedMessage): void {
+    const votes: ReadonlyArray<Vertex> = message.refs.map((ref: Uint8Array) =>
+      this.nodes.get(toHex(ref))
     )
     for (const [l, quorums] of this.graph.quorums.entries()) {
       const ballot = this.ballots.find((ballot) => {
-        const counted = votes.filter((it) => has(it.votes, l) && isSame(it.ballot, ballot))
+        const counted = votes.filter((it) => hasBit(it.votes, l) && isSameBallot(it.ballot, ballot))
         const voters = counted.reduce((set, { author }) => set | (1 << author), 0)
-        return isAmong(quorums, voters)
+        return containsSet(quorums, voters)
       })
       if (ballot === undefined || this.decided.has(l)) continue
       this.decided.add(l)
@@ -133,41 +133,41 @@ class Slot {
 }
 
 /** Removes an acceptor from each quorum. */
-const hasty = (graph: LearnerGraph): LearnerGraph => ({
+const shrinkQuorums = (graph: LearnerGraph): LearnerGraph => ({
   ...graph,
   quorums: graph.quorums.map((sets) => ({ ...sets, needed: sets.needed - 1 }))
 })
 
-export const hpaxos: Specified = {
+export const hpaxos: TlaTarget = {
   bug: "votes before a quorum has promised",
   recorded: (seeds, hasBug) => {
     // This graph cannot be merged, so its acceptors vote for each learner separately.
-    const run = simulationOf("test/support/stallingPayments.json", "hetpaxos")
-    const { spec: plain, calls, ...group } = { ...run, mayWait: true }
+    const run = loadSimulation("test/support/stallingPayments.json", "hetpaxos")
+    const { spec: plain, calls, ...group } = { ...run, allowBlocking: true }
     const stateful = plain.stateful!
     const state: NonNullable<typeof stateful.state> = (node) => {
       const state = stateful.state!(node) as State
-      return { ...state, graph: hasty(state.graph) }
+      return { ...state, graph: shrinkQuorums(state.graph) }
     }
     const spec = hasBug ? { ...plain, stateful: { ...stateful, state } } : plain
     const faults = { byzantine: 0, faults: "all", crash: true } as const
-    const choices = choicesOf(spec, calls)
+    const choices = encodeCalls(spec, calls)
     const slots = seeds.map((seed) => {
-      const { logged, system } = loggedIn({ ...group, ...faults, spec, choices, seed })
-      const graph = graphOf(system)
-      const { events, ballots } = new Slot(hasBug ? hasty(graph) : graph, logged)
+      const { logged, system } = recordMessages({ ...group, ...faults, spec, choices, seed })
+      const graph = buildGraph(system)
+      const { events, ballots } = new Slot(hasBug ? shrinkQuorums(graph) : graph, logged)
       return { graph, events, ballots }
     })
     const { acceptors, quorums, trust } = slots[0]!.graph
     const learner = acceptors.length + 1
     const subsets = Array.from({ length: 2 ** acceptors.length }, (_, set) => set)
-    const listed = (sets: Sets) => subsets.filter((set) => isAmong(sets, set))
+    const listed = (sets: SetFamily) => subsets.filter((set) => containsSet(sets, set))
     const needs = quorums.flatMap((sets, l) =>
-      listed(sets).map((set) => `<<${learner + l}, ${numbersOf(set, 1)}>>`)
+      listed(sets).map((set) => `<<${learner + l}, ${formatIds(set, 1)}>>`)
     )
     const agree = trust.flatMap((row, a) =>
       row.flatMap((sets, b) =>
-        listed(sets).map((set) => `<<${learner + a}, ${learner + b}, ${numbersOf(set, 1)}>>`)
+        listed(sets).map((set) => `<<${learner + a}, ${learner + b}, ${formatIds(set, 1)}>>`)
       )
     )
     const highest = Math.max(...slots.map(({ ballots }) => ballots.length))
@@ -177,15 +177,15 @@ export const hpaxos: Specified = {
       const values = Array.from({ length: highest }, (_, i) =>
         Math.max(0, names.indexOf(ballots[i]?.value ?? ""))
       )
-      return `[values |-> ${listOf(values)}, events |-> ${listOf(events)}]`
+      return `[values |-> ${formatSequence(values)}, events |-> ${formatSequence(events)}]`
     })
     return [
       `Nodes == 1..${acceptors.length}`,
       `Learners == ${learner}..${acceptors.length + quorums.length}`,
-      `Needs == ${setOf(needs)}`,
-      `Agree == ${setOf(agree)}`,
+      `Needs == ${formatSet(needs)}`,
+      `Agree == ${formatSet(agree)}`,
       `HighestBallot == ${highest}`,
-      `Runs == ${listOf(runs)}`
+      `Runs == ${formatSequence(runs)}`
     ].join("\n")
   }
 }

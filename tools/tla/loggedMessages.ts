@@ -1,11 +1,11 @@
-import type { System } from "quorate"
-import { type Decorate, type SimulateOptions, simulate } from "quorate/testing"
-import type { LogEntry } from "../../src/server/types/logRecord.ts"
+import type { QuorumSystem } from "quorate"
+import { type ReplicaDecorator, type SimulateOptions, simulate } from "quorate/testing"
+import type { WalEntry } from "../../src/server/types/logRecord.ts"
 import { methodId } from "../../src/wire/messages/message.ts"
-import { nameOf } from "../../src/wire/messages/signedMessage.ts"
+import { digestMessage } from "../../src/wire/messages/signedMessage.ts"
 
 /** A phase message of a node, or its answer to a client. */
-export interface Logged {
+export interface LoggedMessage {
   readonly from: number
   /** The local name of the phase. Empty: it is an answer, and has neither name nor number. */
   readonly phase: string
@@ -16,12 +16,12 @@ export interface Logged {
 }
 
 /** Runs a simulation. Returns what its nodes logged, in this order, and the quorums of one. */
-export const loggedIn = (options: SimulateOptions) => {
+export const recordMessages = (options: SimulateOptions) => {
   const { methods } = options.spec
   const called = methods.find(({ call }) => call === "multiparty")!
   const answer = { phase: "", name: "", sequence: 0 }
-  let logged: Array<Logged> = []
-  const note = (from: number, entry: LogEntry): void => {
+  let logged: Array<LoggedMessage> = []
+  const note = (from: number, entry: WalEntry): void => {
     if (entry.kind === "final" && entry.code === undefined)
       logged.push({ ...answer, from, message: called.output.decode(entry.body) })
     if (entry.kind !== "phase") return
@@ -30,10 +30,10 @@ export const loggedIn = (options: SimulateOptions) => {
     const lost = logged.findIndex((it) => it.from === from && it.sequence >= sequence)
     if (lost >= 0) logged = logged.filter((it, at) => at < lost || it.from !== from)
     const { name: phase, input } = methods.find((it) => methodId(it.fullName) === entry.method)!
-    const name = Buffer.from(nameOf({ ...entry, author: from })).toString("hex")
+    const name = Buffer.from(digestMessage({ ...entry, author: from })).toString("hex")
     logged.push({ from, sequence, phase, name, message: input.decode(body) })
   }
-  const engine: Decorate["engine"] = (engine, from) => {
+  const engine: ReplicaDecorator["engine"] = (engine, from) => {
     const step: typeof engine.step = (input) => {
       const outputs = engine.step(input)
       for (const output of outputs)
@@ -42,8 +42,8 @@ export const loggedIn = (options: SimulateOptions) => {
     }
     return Object.assign(Object.create(engine) as typeof engine, { step })
   }
-  let quorums: System | undefined
-  const system = (given: System): System => (quorums = given)
+  let quorums: QuorumSystem | undefined
+  const system = (given: QuorumSystem): QuorumSystem => (quorums = given)
   simulate({ ...options, decorate: { engine, system } })
   return { logged, system: quorums! }
 }

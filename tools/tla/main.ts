@@ -8,7 +8,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import { availableParallelism, tmpdir } from "node:os"
 import { basename, delimiter, dirname, join, resolve } from "node:path"
 import { parseArgs } from "node:util"
-import { naturalOf, parsed, type Usage, usageOf } from "../lib/options.ts"
+import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
 import { hpaxos } from "./hpaxos.ts"
 import { paxos } from "./paxos.ts"
 
@@ -30,16 +30,16 @@ Exit code: 0; 1 if it refuses a run without the bug, or none with it; 2 for wron
 `
 
 /** A protocol that has such a specification. */
-export interface Specified {
+export interface TlaTarget {
   /** What nodes do that have a bug. */
   readonly bug: string
   /** Runs the protocol, and returns the definitions of the module Recorded. */
   readonly recorded: (seeds: ReadonlyArray<number>, hasBug: boolean) => string
 }
-const SPECIFIED: { readonly [module: string]: Specified } = { Paxos: paxos, HPaxos: hpaxos }
+const TLA_TARGETS: { readonly [module: string]: TlaTarget } = { Paxos: paxos, HPaxos: hpaxos }
 
 /** TLC has no such modules. The specifications import them, most for proofs, which it skips. */
-const IMPORTED = {
+const STUB_MODULES = {
   TLAPS: "PTL == TRUE\nExpandENABLED == TRUE",
   FiniteSetTheorems: "FS_EmptySet == TRUE\nFS_Singleton == TRUE",
   Functions: "Range(f) == {f[x] : x \\in DOMAIN f}"
@@ -51,9 +51,9 @@ interface Files {
 }
 
 /** Returns the first event that is no step of the specification, and its run. */
-const refusedIn = ({ jar, specification }: Files, Recorded: string) => {
+const findRejectedEvent = ({ jar, specification }: Files, Recorded: string) => {
   const folder = mkdtempSync(join(tmpdir(), "quorate-tla-"))
-  for (const [name, definitions] of Object.entries({ ...IMPORTED, Recorded })) {
+  for (const [name, definitions] of Object.entries({ ...STUB_MODULES, Recorded })) {
     const module = `---- MODULE ${name} ----\nEXTENDS Integers\n${definitions}\n====\n`
     writeFileSync(join(folder, `${name}.tla`), module)
   }
@@ -75,10 +75,10 @@ const refusedIn = ({ jar, specification }: Files, Recorded: string) => {
   throw new Error(`TLC failed:\n${stdout}${stderr}`)
 }
 
-const usage: Usage = usageOf("tla")
+const usage: FailUsage = makeUsage("tla")
 
 const main = (): void => {
-  const { jar, specification, runs, help } = parsed(usage, () =>
+  const { jar, specification, runs, help } = parseOrExit(usage, () =>
     parseArgs({
       options: {
         jar: { type: "string", default: "tla2tools.jar" },
@@ -90,15 +90,15 @@ const main = (): void => {
   )
   if (help) return void process.stdout.write(HELP)
   const name = basename(specification)
-  const specified = SPECIFIED[basename(name, ".tla")]
+  const specified = TLA_TARGETS[basename(name, ".tla")]
   if (specified === undefined)
     return usage(`--specification ${specification} is neither Paxos.tla nor HPaxos.tla`)
   for (const file of [jar, specification])
     if (!existsSync(file)) return usage(`there is no file ${file}`)
-  const count = naturalOf(usage)("runs", runs, 1, 10_000)
+  const count = makeIntegerParser(usage)("runs", runs, 1, 10_000)
   const seeds = Array.from({ length: count }, (_, i) => i + 1)
   const check = (hasBug: boolean) =>
-    refusedIn({ jar, specification }, specified.recorded(seeds, hasBug))
+    findRejectedEvent({ jar, specification }, specified.recorded(seeds, hasBug))
   const refused = check(false)
   const found = check(true)
   const plain = refused ? `${refused} is no step of it` : `all ${count} runs are behaviours of it`

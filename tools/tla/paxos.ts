@@ -1,15 +1,15 @@
 /** Runs of single-decree Paxos, with the messages of Lamport's specification. */
-import { choicesOf } from "quorate/testing"
+import { encodeCalls } from "quorate/testing"
 import { DecreeNode } from "../../examples/single-decree/decree.ts"
 import { wrapHandlers } from "../../src/server/handlers/wrapHandlers.ts"
-import { type Logged, loggedIn } from "./loggedMessages.ts"
-import type { Specified } from "./main.ts"
+import { type LoggedMessage, recordMessages } from "./loggedMessages.ts"
+import type { TlaTarget } from "./main.ts"
 
 const NODES = 3
 const TEXTS = ["a", "b", "c"]
 
 /** Returns a message as the specification writes it. */
-const eventOf = ({ from, phase, message }: Logged): string => {
+const formatEvent = ({ from, phase, message }: LoggedMessage): string => {
   const { ballot, accepted, text } = message
   switch (phase) {
     case "prepare":
@@ -32,18 +32,18 @@ const eventOf = ({ from, phase, message }: Logged): string => {
  * Nodes propose at once, and again soon, so that they outbid each other.
  * @param hasBug nodes accept below their promise
  */
-const impatient = (hasBug: boolean): typeof DecreeNode.spec =>
+const withDuelingProposers = (hasBug: boolean): typeof DecreeNode.spec =>
   wrapHandlers(DecreeNode.spec, (run, of) => (context: any) => {
-    const arm = (name: string, ms: number) => context.arm(name, Math.ceil(ms / 20))
+    const arm = (name: string, ms: number) => context.setTimer(name, Math.ceil(ms / 20))
     const forgets = hasBug && of.kind === "method" && of.method.name === "accept"
     const state = forgets ? { ...context.state, promised: 0 } : context.state
     return run({ ...context, arm, state })
   })
 
-export const paxos: Specified = {
+export const paxos: TlaTarget = {
   bug: "accepts below its promise",
   recorded: (seeds, hasBug) => {
-    const spec = impatient(hasBug)
+    const spec = withDuelingProposers(hasBug)
     const group = {
       spec,
       nodes: NODES,
@@ -51,13 +51,13 @@ export const paxos: Specified = {
       byzantine: 0,
       faults: "all",
       crash: true,
-      promises: { totality: false, quorums: false },
-      choices: choicesOf(spec, { propose: TEXTS.map((text) => ({ text })) })
+      guarantees: { totality: false, quorums: false },
+      choices: encodeCalls(spec, { propose: TEXTS.map((text) => ({ text })) })
     } as const
-    const runs = seeds.map((seed) => loggedIn({ ...group, seed }).logged)
+    const runs = seeds.map((seed) => recordMessages({ ...group, seed }).logged)
     const ballots = runs.flat().map(({ message }) => message.ballot ?? 0)
     // What is sent again changes nothing there.
-    const events = runs.map((run) => [...new Set(run.map(eventOf))].join(",\n"))
+    const events = runs.map((run) => [...new Set(run.map(formatEvent))].join(",\n"))
     return [
       `Nodes == 1..${NODES}`,
       `Texts == {${TEXTS.map((text) => `"${text}"`)}}`,

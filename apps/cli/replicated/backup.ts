@@ -5,31 +5,38 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { Paxos } from "../../../gen/paxos/v1/paxos_pb.ts"
 import type { About } from "../../../gen/replicated/v1/inspection_pb.ts"
-import { hexOf } from "../../../src/base/bytes.ts"
-import { errorText } from "../../../src/base/errorMessage.ts"
+import { toHex } from "../../../src/base/bytes.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { open, type SavedState, writeStream } from "../../../src/platform-node/Backup.ts"
-import { shown } from "../../../src/platform-node/CommandLine.ts"
+import { formatValue } from "../../../src/platform-node/CommandLine.ts"
 import { openDirectory } from "../../../src/platform-node/files/fileDisk.ts"
-import { systemErrorRemedy, systemErrorText } from "../../../src/platform-node/files/systemError.ts"
+import {
+  formatSystemError,
+  getSystemErrorHint
+} from "../../../src/platform-node/files/systemError.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
-import { restoredLog } from "../../../src/replica/recovery.ts"
-import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
+import { buildRestoreWal } from "../../../src/replica/recovery.ts"
+import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
 import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { configOf, type GroupPlan, planOf } from "../../../src/runtime/group/groupDescription.ts"
+import {
+  type GroupPlan,
+  toEpochPlan,
+  toGroupConfig
+} from "../../../src/runtime/group/groupDescription.ts"
 import { isLoopback } from "../../../src/runtime/group/linkPolicy.ts"
 import { randomBytes } from "../../../src/runtime/transport/clocks.ts"
-import { RanCalls } from "../../../src/server/replyCache.ts"
-import { Encoded, encodePieces } from "../../../src/state/stateCodec.ts"
+import { ReplyCache } from "../../../src/server/replyCache.ts"
+import { EncodedValue, encodePieces } from "../../../src/state/stateCodec.ts"
 import { backup as pbftBackup } from "../../pbft/backup.ts"
 import { Pbft } from "../../pbft/protocol.ts"
-import { keepPlace } from "../../replicated/crash/identity.ts"
+import { saveIdentity } from "../../replicated/crash/identity.ts"
 import { makeMachine } from "../../replicated/stateMachine.ts"
-import { type Ended, readOptions, runCommand, Stop } from "../command.ts"
-import { createDataDirectory, makeEpoch } from "../epochDirectory.ts"
-import { SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
+import { CliError, type CommandResult, readOptions, runCommand } from "../command.ts"
+import { createDataDirectory, writeEpoch } from "../epochDirectory.ts"
+import { Inspector, SOURCE_HELP, SOURCE_OPTIONS } from "./source.ts"
 
 /** The header of a backup file. */
-interface Described extends Pick<About, "name" | "version" | "timeMs" | "addresses"> {
+interface BackupHeader extends Pick<About, "name" | "version" | "timeMs" | "addresses"> {
   readonly index: number
   readonly stateBytesMax: number
 }
@@ -53,8 +60,8 @@ Exit codes: 0 written, 1 not written, 2 not understood.
 const TEXT = { type: "string" } as const
 const HELP = { help: { type: "boolean" } } as const
 
-export const backup = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
-  runCommand("backup", async (): Promise<Ended> => {
+export const backup = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
+  runCommand("backup", async (): Promise<CommandResult> => {
     const { values, positionals } = readOptions(() =>
       parseArgs({
         args: [...args],
@@ -66,7 +73,7 @@ export const backup = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     const { group, key } = values
     const file = positionals.at(-1)
     if (file === undefined || positionals.length !== (group === undefined ? 2 : 1))
-      throw new Stop(2, "give HOST:PORT and FILE, or --group, --key and FILE")
+      throw new CliError(2, "give HOST:PORT and FILE, or --group, --key and FILE")
     let bytes = 0
     const counted = async function* (state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>) {
       for await (const piece of state) {
@@ -76,20 +83,20 @@ export const backup = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     }
     const write = (about: object, state: Parameters<typeof counted>[0]): Promise<boolean> =>
       writeStream(file, about, counted(state)).catch((error) => {
-        if (error instanceof Stop) throw error
-        throw new Stop(1, `${file}: ${systemErrorText(error)}; ${systemErrorRemedy(error)}`)
+        if (error instanceof CliError) throw error
+        throw new CliError(1, `${file}: ${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
       })
     let [isFile, what] = [false, ""]
     if (group === undefined) {
       // A stale state must never replace a newer backup.
-      const source = new Source(positionals[0]!, values)
+      const source = new Inspector(positionals[0]!, values)
       isFile = await source.stream({ linearizable: true }, ({ about, state }) => {
-        const described = describe(about)
-        what = whatIn(described)
+        const described = toHeader(about)
+        what = describeBackup(described)
         return write(described, state)
       })
     } else {
-      const { state, ...about } = await agreedState(group, key)
+      const { state, ...about } = await fetchAgreedState(group, key)
       what = `the state after slot ${about.index}`
       isFile = await write(about, [state])
     }
@@ -97,7 +104,14 @@ export const backup = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     return isFile ? { code: 0, stdout: told } : { code: 0, stderr: told }
   })
 
-const describe = ({ name, version, index, timeMs, addresses, stateBytesMax }: About): Described => {
+const toHeader = ({
+  name,
+  version,
+  index,
+  timeMs,
+  addresses,
+  stateBytesMax
+}: About): BackupHeader => {
   return {
     name,
     version,
@@ -109,15 +123,15 @@ const describe = ({ name, version, index, timeMs, addresses, stateBytesMax }: Ab
 }
 
 /** Where instances may lie, a quorum of them agrees on the bytes. */
-const agreedState = (group: string, key: string | undefined): Promise<SavedState> => {
+const fetchAgreedState = (group: string, key: string | undefined): Promise<SavedState> => {
   const client = Pbft.layer.pipe(Layer.provideMerge(NodeGroup.layerFile(group, { key })))
   return Effect.runPromise(Effect.provide(pbftBackup, client)).catch((error) => {
-    throw new Stop(1, `${group}: ${errorText(error)}`)
+    throw new CliError(1, `${group}: ${getErrorMessage(error)}`)
   })
 }
 
-const whatIn = ({ name, index, timeMs }: Described): string =>
-  `the state of ${shown(name)} after command ${index}, ${new Date(timeMs).toISOString()}`
+const describeBackup = ({ name, index, timeMs }: BackupHeader): string =>
+  `the state of ${formatValue(name)} after command ${index}, ${new Date(timeMs).toISOString()}`
 
 const RESTORE_HELP = `quorate restore: makes the data folder with which a service begins anew
 
@@ -137,8 +151,8 @@ place of the old one.
 Exit codes: 0 made, 1 not made, 2 not understood.
 `
 
-export const restore = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
-  runCommand("restore", (): Ended => {
+export const restore = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
+  runCommand("restore", (): CommandResult => {
     const options = { out: TEXT, address: TEXT, "state-bytes-max": TEXT, ...HELP }
     const { values, positionals } = readOptions(() =>
       parseArgs({ args: [...args], options, allowPositionals: true })
@@ -147,33 +161,36 @@ export const restore = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     const [file, another] = positionals
     const { out } = values
     if (file === undefined || another !== undefined || out === undefined)
-      throw new Stop(2, "give FILE and --out")
-    const { about, state } = onFile(file, () => open<Described & { state: Uint8Array }>(file))
-    if ("service" in about)
-      throw new Stop(1, `${file} is of a group whose members may lie: see quorate recover --help`)
-    if (!("addresses" in about))
-      throw new Stop(1, `${file} is of no service: see quorate-kv restore --help`)
-    const { address = about.addresses[0]!, "state-bytes-max": limit } = values
+      throw new CliError(2, "give FILE and --out")
+    const { header, state } = tryFile(file, () => open<BackupHeader & { state: Uint8Array }>(file))
+    if ("service" in header)
+      throw new CliError(
+        1,
+        `${file} is of a group whose members may lie: see quorate recover --help`
+      )
+    if (!("addresses" in header))
+      throw new CliError(1, `${file} is of no service: see quorate-kv restore --help`)
+    const { address = header.addresses[0]!, "state-bytes-max": limit } = values
     if (limit !== undefined && !/^[1-9]\d*$/.test(limit))
-      throw new Stop(2, `invalid --state-bytes-max "${limit}": expected a number of bytes`)
-    const restored = { ...about, stateBytesMax: Number(limit ?? about.stateBytesMax) }
+      throw new CliError(2, `invalid --state-bytes-max "${limit}": expected a number of bytes`)
+    const restored = { ...header, stateBytesMax: Number(limit ?? header.stateBytesMax) }
     try {
       createDataDirectory(out, (staging) =>
-        onFile(file, () => begin(staging, restored, state, address))
+        tryFile(file, () => initDataDir(staging, restored, state, address))
       )
     } catch (error) {
-      if (error instanceof Stop) throw error
-      if (error instanceof GroupInvalid) throw new Stop(1, error.message)
-      throw new Stop(1, `${systemErrorText(error)}; ${systemErrorRemedy(error)}`)
+      if (error instanceof CliError) throw error
+      if (error instanceof GroupConfigError) throw new CliError(1, error.message)
+      throw new CliError(1, `${formatSystemError(error)}; ${getSystemErrorHint(error)}`)
     }
     const next = `Start the instance at ${address} with it, and the others with empty folders.`
-    return { code: 0, stdout: `${out} has ${whatIn(about)}.\n${next}\n` }
+    return { code: 0, stdout: `${out} has ${describeBackup(header)}.\n${next}\n` }
   })
 
 /** The group goes on with this instance alone. The others take their places, as after a loss. */
-const begin = (
+const initDataDir = (
   folder: string,
-  { name, version, index, timeMs, stateBytesMax }: Described,
+  { name, version, index, timeMs, stateBytesMax }: BackupHeader,
   state: Iterable<Uint8Array>,
   address: string
 ): void => {
@@ -186,11 +203,11 @@ const begin = (
     ...(!isLoopback(address) && { links: "plaintext" }),
     nodes: [{ id: 1, address }]
   }
-  const plan = planned({ ...first, epoch: 2 })
+  const plan = toPlan({ ...first, epoch: 2 })
   // The bytes of the state have a place among those of the machine, and nobody need decode them.
-  const base = { state: new Encoded(undefined) }
+  const base = { state: new EncodedValue(undefined) }
   const machine = { ...makeMachine(), base, version, index, timeMs }
-  const around = encodePieces([0, new RanCalls().kept, machine])
+  const around = encodePieces([0, new ReplyCache().data, machine])
   function* pieces(): Generator<Uint8Array, void> {
     for (const piece of around) {
       if (piece === base.state.bytes) yield* state
@@ -198,27 +215,27 @@ const begin = (
     }
   }
   const installed = { service: Paxos.typeName, lane: "slots", index: 1 }
-  const epoch = { id: 1, plan, before: [planned(first)], name: hexOf(randomBytes(NAME_BYTES)) }
-  makeEpoch(join(folder, "1"), epoch, (append) => {
-    for (const record of restoredLog(installed, pieces())) append(record)
+  const epoch = { id: 1, plan, previous: [toPlan(first)], name: toHex(randomBytes(NAME_BYTES)) }
+  writeEpoch(join(folder, "1"), epoch, (append) => {
+    for (const record of buildRestoreWal(installed, pieces())) append(record)
     return [installed]
   })
-  keepPlace(openDirectory(folder), { id: 1, group: configOf(plan), isTaken: true })
+  saveIdentity(openDirectory(folder), { id: 1, group: toGroupConfig(plan), isTaken: true })
 }
 const NAME_BYTES = 6
 
-/** @throws GroupInvalid */
-const planned = (config: GroupConfig): GroupPlan => {
+/** @throws GroupConfigError */
+const toPlan = (config: GroupConfig): GroupPlan => {
   const group = parseGroup(config, "the group")
-  if (group instanceof GroupInvalid) throw group
-  return planOf(group)
+  if (group instanceof GroupConfigError) throw group
+  return toEpochPlan(group)
 }
 
 /** @throws Stop with the file's name if `read` throws */
-const onFile = <A>(file: string, read: () => A): A => {
+const tryFile = <A>(file: string, read: () => A): A => {
   try {
     return read()
   } catch (error) {
-    throw new Stop(1, `${file}: ${systemErrorText(error)}`)
+    throw new CliError(1, `${file}: ${formatSystemError(error)}`)
   }
 }

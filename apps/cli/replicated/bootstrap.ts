@@ -2,9 +2,12 @@
 import { parseArgs } from "node:util"
 import { Code, ConnectError, createClient } from "@connectrpc/connect"
 import { Bootstrap } from "../../../gen/replicated/v1/bootstrap_pb.ts"
-import { mayRequireTls, transportTo } from "../../../src/platform-node/http2/controlTransport.ts"
-import { type Ended, readOptions, runCommand, Stop } from "../command.ts"
-import { checkAddress, dialWith, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
+import {
+  makeRpcTransport,
+  mayRequireTls
+} from "../../../src/platform-node/http2/controlTransport.ts"
+import { CliError, type CommandResult, readOptions, runCommand } from "../command.ts"
+import { checkAddress, resolveDialTls, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
 
 /** Long enough for the replica to check on its peers and retry its announcement. */
 const TIMEOUT_MS = 15_000
@@ -20,7 +23,7 @@ may also be an old one that has lost its disks. Then restore the disks.
 Exit codes: 0 it begins, 1 it does not, 2 not understood.
 `
 
-export const begin = async (args: ReadonlyArray<string>): Promise<Ended> =>
+export const begin = async (args: ReadonlyArray<string>): Promise<CommandResult> =>
   runCommand("begin", () => {
     const options = { ...TLS_OPTIONS, help: { type: "boolean" } } as const
     const { values, positionals } = readOptions(() =>
@@ -28,22 +31,22 @@ export const begin = async (args: ReadonlyArray<string>): Promise<Ended> =>
     )
     if (values.help === true) return { code: 0, stdout: BEGIN_HELP }
     const [address, another] = positionals
-    if (address === undefined || another !== undefined) throw new Stop(2, "give one HOST:PORT")
+    if (address === undefined || another !== undefined) throw new CliError(2, "give one HOST:PORT")
     checkAddress(address)
-    const bootstrap = createClient(Bootstrap, transportTo(address, dialWith(values)))
+    const bootstrap = createClient(Bootstrap, makeRpcTransport(address, resolveDialTls(values)))
     return bootstrap.begin({}, { timeoutMs: TIMEOUT_MS }).then(
-      ({ ok, message }): Ended =>
+      ({ ok, message }): CommandResult =>
         ok
           ? { code: 0, stdout: `the group begins: ${message}\n` }
           : { code: 1, stderr: `quorate begin: ${message}\n` },
       (error) => {
         const what = `no instance waits for its first start at ${address}`
-        return { code: 1, stderr: `quorate begin: ${what}: ${reasonOf(error)}\n` }
+        return { code: 1, stderr: `quorate begin: ${what}: ${describeError(error)}\n` }
       }
     )
   })
 
-const reasonOf = (error: unknown): string => {
+const describeError = (error: unknown): string => {
   const { code, rawMessage } = ConnectError.from(error)
   if (code === Code.Unimplemented) return "a node runs there, so the group has begun"
   if (code === Code.PermissionDenied) return "this key has read-only access"

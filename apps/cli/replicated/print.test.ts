@@ -1,23 +1,29 @@
 import { assert, describe, it } from "vitest"
-import { csv, jsonLines, jsonOf, rowOf, textTable } from "../../../apps/cli/replicated/print.ts"
+import {
+  formatCsv,
+  formatJson,
+  formatJsonLines,
+  formatTable,
+  toRow
+} from "../../../apps/cli/replicated/print.ts"
 
 describe("output of quorate state", () => {
   it("quotes CSV fields that contain separators", () => {
     const rows = [{ text: 'a,"b"\n', none: null }]
-    assert.strictEqual(csv(["text", "none"], rows), 'text,none\r\n"a,""b""\n",\r\n')
+    assert.strictEqual(formatCsv(["text", "none"], rows), 'text,none\r\n"a,""b""\n",\r\n')
   })
 
   it("escapes terminal control characters in JSON and in tables", () => {
     const row = { hidden: "\u009b2J\u202e" }
-    assert.include(jsonOf(row), "\\u009b2J\\u202e")
-    assert.deepEqual(JSON.parse(jsonOf(row)), row)
-    assert.notMatch(textTable(["hidden"], [row]), /[\u009b\u202e]/)
+    assert.include(formatJson(row), "\\u009b2J\\u202e")
+    assert.deepEqual(JSON.parse(formatJson(row)), row)
+    assert.notMatch(formatTable(["hidden"], [row]), /[\u009b\u202e]/)
   })
 
   it("prints one JSON line per entry without losing values that JSON lacks", () => {
     const value = [2n ** 70n, Number.NaN, -Infinity, Uint8Array.of(1, 2), "a\nb"]
     assert.strictEqual(
-      jsonLines([
+      formatJsonLines([
         ["a", value],
         [1, undefined]
       ]),
@@ -27,6 +33,6 @@ describe("output of quorate state", () => {
   })
 
   it("keeps a field named key apart from the key of its entry", () => {
-    assert.deepEqual(rowOf("a", { key: "own" }), { key: "a", key_: "own" })
+    assert.deepEqual(toRow("a", { key: "own" }), { key: "a", key_: "own" })
   })
 })

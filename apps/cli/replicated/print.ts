@@ -1,31 +1,31 @@
 /** Output of `quorate state`, for people and for programs. */
 
-import { shown } from "../../../src/platform-node/CommandLine.ts"
-import type { PlainEntry } from "../../../src/state/stateCodec.ts"
+import { formatValue } from "../../../src/platform-node/CommandLine.ts"
+import type { CollectionEntry } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { isRecord } from "../../replicated/state/patches.ts"
 
 type Row = Readonly<Record<string, unknown>>
 
 /** Returns the row for an entry. A field that is named `key` becomes the column `key_`. */
-export const rowOf = (key: string | number, value: unknown): Row => {
+export const toRow = (key: string | number, value: unknown): Row => {
   if (!isRecord(value)) return { key, value }
   if (!Object.hasOwn(value, "key")) return { key, ...value }
   const { key: own, ...fields } = value
   return { key, key_: own, ...fields }
 }
 
-export const columnsOf = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => [
+export const getColumns = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => [
   ...new Set(rows.flatMap((row) => Object.keys(row)))
 ]
 
 /** Data of users may hold orders for the terminal, which would follow them. */
-const HIDDEN = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_C}\uFEFF]/gu
-const visible = (text: string): string =>
-  text.replaceAll(HIDDEN, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`)
+const CONTROL_CHARS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_C}\uFEFF]/gu
+const escapeControls = (text: string): string =>
+  text.replaceAll(CONTROL_CHARS, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`)
 
 /** Formats plain data as JSON: bytes as base64, tables as objects, bigints and NaN as strings. */
-export const jsonOf = (value: unknown, indent = 0): string => {
+export const formatJson = (value: unknown, indent = 0): string => {
   const plain = (_: string, part: unknown) => {
     if (part instanceof Uint8Array) return Buffer.from(part).toString("base64")
     if (typeof part === "bigint") return String(part)
@@ -33,25 +33,25 @@ export const jsonOf = (value: unknown, indent = 0): string => {
     return part instanceof Table ? Object.fromEntries(part.entries()) : part
   }
   // It escapes line breaks in texts itself. Those that are left part its own lines.
-  return (JSON.stringify(value, plain, indent) ?? "null").split("\n").map(visible).join("\n")
+  return (JSON.stringify(value, plain, indent) ?? "null").split("\n").map(escapeControls).join("\n")
 }
 
 /** Formats entries as JSON Lines. Every line has the same two fields, whatever its value is. */
-export const jsonLines = (entries: ReadonlyArray<PlainEntry>): string =>
-  entries.map(([key, value = null]) => `${jsonOf({ key, value })}\n`).join("")
+export const formatJsonLines = (entries: ReadonlyArray<CollectionEntry>): string =>
+  entries.map(([key, value = null]) => `${formatJson({ key, value })}\n`).join("")
 
-const CHARS_MAX = 40
+const CELL_CHARS_MAX = 40
 
-const cellOf = (value: unknown): string => {
+const formatCell = (value: unknown): string => {
   if (value === undefined || value === null) return ""
-  const text = typeof value === "string" ? visible(shown(value)) : jsonOf(value)
-  return text.length > CHARS_MAX ? `${text.slice(0, CHARS_MAX - 1)}…` : text
+  const text = typeof value === "string" ? escapeControls(formatValue(value)) : formatJson(value)
+  return text.length > CELL_CHARS_MAX ? `${text.slice(0, CELL_CHARS_MAX - 1)}…` : text
 }
 
 /** Numbers stand at the right. */
-export const textTable = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
+export const formatTable = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
   const lines = [columns, ...rows.map((row) => columns.map((column) => row[column]))]
-  const cells = lines.map((line) => line.map(cellOf))
+  const cells = lines.map((line) => line.map(formatCell))
   const widths = columns.map((_, at) =>
     cells.reduce((width, line) => Math.max(width, line[at]!.length), 0)
   )
@@ -63,9 +63,9 @@ export const textTable = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Ro
 }
 
 /** @source RFC 4180 */
-export const csv = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
+export const formatCsv = (columns: ReadonlyArray<string>, rows: ReadonlyArray<Row>): string => {
   const field = (value: unknown): string => {
-    const text = typeof value === "string" ? value : jsonOf(value ?? "").replace(/^""$/, "")
+    const text = typeof value === "string" ? value : formatJson(value ?? "").replace(/^""$/, "")
     return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
   }
   const lines = [columns, ...rows.map((row) => columns.map((column) => row[column]))]

@@ -1,11 +1,11 @@
 /** The command `quorate remove`. */
 import { parseArgs } from "node:util"
-import { errorText } from "../../../src/base/errorMessage.ts"
-import { httpControlPlane } from "../../replicated/crash/controlPlane.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import { makeHttpControlPlane } from "../../replicated/crash/controlPlane.ts"
 import { removeReplicas } from "../../replicated/crash/removeReplicas.ts"
-import { type Ended, readOptions, runCommand, Stop } from "../command.ts"
-import { dialWith, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
-import { Source } from "./source.ts"
+import { CliError, type CommandResult, readOptions, runCommand } from "../command.ts"
+import { resolveDialTls, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
+import { Inspector } from "./source.ts"
 
 const HELP = `quorate remove: takes instances that you have stopped out of their group
 
@@ -19,8 +19,8 @@ again joins the group again.
 Exit codes: 0 removed, 1 not removed, 2 not understood.
 `
 
-export const remove = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
-  runCommand("remove", async (): Promise<Ended> => {
+export const remove = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
+  runCommand("remove", async (): Promise<CommandResult> => {
     const text = { type: "string" } as const
     const options = { ...TLS_OPTIONS, from: text, help: { type: "boolean" } } as const
     const { values, positionals: leaving } = readOptions(() =>
@@ -29,12 +29,12 @@ export const remove = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
     if (values.help === true) return { code: 0, stdout: HELP }
     const { from } = values
     if (from === undefined || leaving.length === 0)
-      throw new Stop(2, "give each HOST:PORT that goes, and one that stays: --from HOST:PORT")
-    const { addresses } = (await new Source(from, values).show([], 0)).about
-    const dial = dialWith(values)
-    const control = httpControlPlane(dial && { dial })
+      throw new CliError(2, "give each HOST:PORT that goes, and one that stays: --from HOST:PORT")
+    const { addresses } = (await new Inspector(from, values).show([], 0)).about
+    const dial = resolveDialTls(values)
+    const control = makeHttpControlPlane(dial && { dial })
     const staying = await removeReplicas(addresses, leaving, control).catch((error) => {
-      throw new Stop(1, errorText(error))
+      throw new CliError(1, getErrorMessage(error))
     })
     return { code: 0, stdout: `the group has ${staying.join(", ")}\n` }
   })

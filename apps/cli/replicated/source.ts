@@ -14,16 +14,19 @@ import {
   type Ran,
   Role
 } from "../../../gen/replicated/v1/inspection_quorate.ts"
-import type { CallFailed } from "../../../src/client/effect/CallError.ts"
+import type { CallError } from "../../../src/client/effect/CallError.ts"
 import { readJson } from "../../../src/platform-node/files/readText.ts"
-import { systemErrorText } from "../../../src/platform-node/files/systemError.ts"
-import { mayRequireTls, transportTo } from "../../../src/platform-node/http2/controlTransport.ts"
-import { networkErrorText } from "../../../src/platform-node/http2/http2Sessions.ts"
+import { formatSystemError } from "../../../src/platform-node/files/systemError.ts"
+import {
+  makeRpcTransport,
+  mayRequireTls
+} from "../../../src/platform-node/http2/controlTransport.ts"
+import { formatNetworkError } from "../../../src/platform-node/http2/http2Sessions.ts"
 import type { DialTls } from "../../../src/platform-node/http2/tls.ts"
 import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
-import type { GroupConfig, GroupInvalid } from "../../../src/runtime/group/Group.ts"
-import { Stop } from "../command.ts"
-import { checkAddress, dialWith, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
+import type { GroupConfig, GroupConfigError } from "../../../src/runtime/group/Group.ts"
+import { CliError } from "../command.ts"
+import { checkAddress, resolveDialTls, TLS_HELP, TLS_OPTIONS } from "../dialReplica.ts"
 
 export const SOURCE_OPTIONS = {
   ...TLS_OPTIONS,
@@ -36,7 +39,7 @@ export const SOURCE_HELP = `${TLS_HELP}      --group FILE --key FILE
 `
 type Values = { readonly [Name in keyof typeof SOURCE_OPTIONS]?: string | undefined }
 
-export interface Shown<State = Uint8Array> {
+export interface StateSnapshot<State = Uint8Array> {
   readonly about: About
   /** The part that was asked for, as plain data. */
   readonly state: State
@@ -54,7 +57,7 @@ interface Selection {
 }
 
 /** Calls to one instance. */
-interface Line {
+interface ReplicaConnection {
   readonly show: (
     question: MessageInitShape<typeof QuestionSchema>,
     options: Cancelable
@@ -66,21 +69,21 @@ interface Cancelable {
   readonly signal: AbortSignal
 }
 
-export class Source {
+export class Inspector {
   readonly address: string
   private readonly tls: DialTls | undefined
-  private readonly lineTo: (address: string) => Line
+  private readonly connect: (address: string) => ReplicaConnection
 
   /** @throws Stop */
   constructor(address: string, values: Values) {
     checkAddress(address)
     const { group, key } = values
     this.address = address
-    this.tls = group === undefined ? dialWith(values) : undefined
-    this.lineTo =
+    this.tls = group === undefined ? resolveDialTls(values) : undefined
+    this.connect =
       group === undefined
-        ? (at) => createClient(Described, transportTo(at, this.tls))
-        : (at) => linkTo(at, group, key)
+        ? (at) => createClient(Described, makeRpcTransport(at, this.tls))
+        : (at) => connectOverLink(at, group, key)
   }
 
   /**
@@ -92,7 +95,7 @@ export class Source {
     path: ReadonlyArray<string> = [],
     entriesMax?: number,
     at = this.address
-  ): Promise<Shown> {
+  ): Promise<StateSnapshot> {
     return this.stream({ path, entriesMax, at }, async ({ about, state }) => {
       const parts: Array<Uint8Array> = []
       for await (const bytes of state) parts.push(bytes)
@@ -107,25 +110,25 @@ export class Source {
    */
   async stream<A>(
     { path = [], entriesMax, at = this.address, linearizable = false }: Selection,
-    use: (shown: Shown<AsyncIterable<Uint8Array>>) => Promise<A>
+    use: (shown: StateSnapshot<AsyncIterable<Uint8Array>>) => Promise<A>
   ): Promise<A> {
     const question = { path: [...path], ...(entriesMax !== undefined && { entriesMax }) }
     const request = new AbortController()
-    const timer = setTimeout(() => request.abort(LATE), ANSWER_MS_MAX)
+    const timer = setTimeout(() => request.abort(TIMEOUT_ERROR), RESPONSE_TIMEOUT_MS)
     const { signal } = request
     const pieces = this.read(at, (line) => line.show(question, { signal }))
     try {
       const { value: first } = await pieces.next().finally(() => clearTimeout(timer))
       const about = first?.about
-      if (about === undefined) throw new Stop(1, `${at} ended before it had shown its state`)
+      if (about === undefined) throw new CliError(1, `${at} ended before it had shown its state`)
       if (about.role === Role.CUT_OFF && linearizable)
-        throw new Stop(
+        throw new CliError(
           1,
           `${at} cannot reach a quorum, so its state may be stale: use another replica`
         )
-      if (!about.isThere) throw new Stop(1, await this.missing(path, at))
+      if (!about.isThere) throw new CliError(1, await this.describeMissing(path, at))
       if (about.role === Role.CUT_OFF && at === this.address) this.warn(about)
-      return await use({ about, state: bytesOf(pieces) })
+      return await use({ about, state: streamBytes(pieces) })
     } finally {
       request.abort()
       await pieces.return()
@@ -144,7 +147,7 @@ export class Source {
   }
   private isWarned = false
 
-  private async missing(path: ReadonlyArray<string>, at: string): Promise<string> {
+  private async describeMissing(path: ReadonlyArray<string>, at: string): Promise<string> {
     const [name] = path
     const { parts } = (await this.show([], 0, at)).about
     if (parts.some((part) => part.name === name))
@@ -155,7 +158,7 @@ export class Source {
     return `there is no part ${name}; there are: ${parts.map((part) => part.name).join(", ")}`
   }
 
-  /** Emits each command that runs from now on. Throws {@link Stop} in the end. */
+  /** Emits each command that runs from now on. Throws {@link CliError} in the end. */
   async *follow(): AsyncGenerator<Ran, void> {
     const request = new AbortController()
     try {
@@ -167,31 +170,31 @@ export class Source {
 
   private async *read<A>(
     at: string,
-    items: (line: Line) => AsyncIterable<A>
+    items: (line: ReplicaConnection) => AsyncIterable<A>
   ): AsyncGenerator<A, void> {
     try {
-      yield* items(this.lineTo(at))
+      yield* items(this.connect(at))
     } catch (error) {
-      throw error instanceof Stop ? error : new Stop(1, `${at}: ${whyOf(error)}`)
+      throw error instanceof CliError ? error : new CliError(1, `${at}: ${describeError(error)}`)
     }
   }
 }
 
-async function* bytesOf(pieces: AsyncIterable<Piece>): AsyncGenerator<Uint8Array, void> {
+async function* streamBytes(pieces: AsyncIterable<Piece>): AsyncGenerator<Uint8Array, void> {
   for await (const { bytes } of pieces) yield bytes
 }
 
-/** An instance that is cut off looks for the others first: see `STALE_MS_MAX`. */
-const ANSWER_MS_MAX = 10_000
-const LATE = new ConnectError("late", Code.DeadlineExceeded)
+/** An instance that is cut off looks for the others first: see `STALENESS_MS_MAX`. */
+const RESPONSE_TIMEOUT_MS = 10_000
+const TIMEOUT_ERROR = new ConnectError("late", Code.DeadlineExceeded)
 
-const whyOf = (error: unknown): string => {
-  if (!(error instanceof ConnectError)) return systemErrorText(error)
+const describeError = (error: unknown): string => {
+  if (!(error instanceof ConnectError)) return formatSystemError(error)
   const { cause, code, rawMessage } = error
   if (code === Code.DeadlineExceeded) return "it does not answer in time"
   if (mayRequireTls(error)) return NO_TLS
   if (rawMessage === "Protocol error") return NOT_HTTP2
-  return cause === undefined ? rawMessage : networkErrorText(cause)
+  return cause === undefined ? rawMessage : formatNetworkError(cause)
 }
 const NOT_HTTP2 = 'it speaks HTTP/1: use an address from "nodes", not that of a web server'
 const NO_TLS =
@@ -199,17 +202,21 @@ const NO_TLS =
   "give --ca, --cert and --cert-key"
 
 /** Where instances may lie, their links prove who asks. */
-const linkTo = (address: string, file: string, key: string | undefined): Line => {
+const connectOverLink = (
+  address: string,
+  file: string,
+  key: string | undefined
+): ReplicaConnection => {
   const { nodes } = readJson(file) as GroupConfig
   const node = nodes.find((one) => one.address === address)?.id
-  if (node === undefined) throw new Stop(1, `${file} has no instance at ${address}`)
+  if (node === undefined) throw new CliError(1, `${file} has no instance at ${address}`)
   const client = Inspection.layer.pipe(Layer.provide(NodeGroup.layerFile(file, { key })))
   const read = <A>(
-    items: (client: InspectionClient) => Stream.Stream<A, CallFailed>
+    items: (client: InspectionClient) => Stream.Stream<A, CallError>
   ): AsyncIterable<A> =>
     Stream.unwrap(Inspection.use((it) => Effect.succeed(items(it)))).pipe(
       Stream.provide(client),
-      (all: Stream.Stream<A, CallFailed | GroupInvalid>) => Stream.toAsyncIterable(all)
+      (all: Stream.Stream<A, CallError | GroupConfigError>) => Stream.toAsyncIterable(all)
     )
   return {
     show: (question) => read((it) => it.show(node, question)),

@@ -1,16 +1,22 @@
 /** The command `quorate state`. */
 import { parseArgs } from "node:util"
 import { type About, Role } from "../../../gen/replicated/v1/inspection_pb.ts"
-import { errorText } from "../../../src/base/errorMessage.ts"
-import { shown } from "../../../src/platform-node/CommandLine.ts"
-import { systemErrorCode, systemErrorText } from "../../../src/platform-node/files/systemError.ts"
-import { environmentSecret, lookingTextOf } from "../../../src/platform-node/keys/sharedSecret.ts"
-import { decodePlain, EntryDecoder } from "../../../src/state/stateCodec.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import { formatValue } from "../../../src/platform-node/CommandLine.ts"
+import {
+  formatSystemError,
+  getSystemErrorCode
+} from "../../../src/platform-node/files/systemError.ts"
+import {
+  formatReadOnlyKey,
+  readSecretFromEnv
+} from "../../../src/platform-node/keys/sharedSecret.ts"
+import { decodeState, EntryDecoder } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { NOT_OWNER } from "../../replicated/inspection.ts"
-import { type Ended, readOptions, runCommand, Stop } from "../command.ts"
-import { columnsOf, csv, jsonLines, jsonOf, rowOf, textTable } from "./print.ts"
-import { SOURCE_HELP, SOURCE_OPTIONS, Source } from "./source.ts"
+import { CliError, type CommandResult, readOptions, runCommand } from "../command.ts"
+import { formatCsv, formatJson, formatJsonLines, formatTable, getColumns, toRow } from "./print.ts"
+import { Inspector, SOURCE_HELP, SOURCE_OPTIONS } from "./source.ts"
 
 const HELP = `quorate state: shows the state of a service, while it runs
 
@@ -46,44 +52,44 @@ const OPTIONS = {
 
 const ENTRIES_SHOWN = 20
 
-export const state = (args: ReadonlyArray<string>): Ended | Promise<Ended> =>
-  runCommand("state", async (): Promise<Ended> => {
+export const state = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
+  runCommand("state", async (): Promise<CommandResult> => {
     const { values, positionals } = readOptions(() =>
       parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true })
     )
     if (values.help === true) return { code: 0, stdout: HELP }
     if (values["make-key"] === true) return makeKey()
     const [address, ...path] = positionals
-    if (address === undefined) throw new Stop(2, "give HOST:PORT")
-    const source = new Source(address, values)
+    if (address === undefined) throw new CliError(2, "give HOST:PORT")
+    const source = new Inspector(address, values)
     if (values.follow === true) return follow(source)
     if (values.jsonl === true) return exportLines(source, path)
     if (values.json === true)
-      return { code: 0, stdout: `${jsonOf(decodePlain((await source.show(path)).state), 2)}\n` }
-    if (path.length === 0) return overview(source)
+      return { code: 0, stdout: `${formatJson(decodeState((await source.show(path)).state), 2)}\n` }
+    if (path.length === 0) return showOverview(source)
     const isWhole = values.all === true || values.csv === true
     const got = await source.show(path, isWhole ? undefined : ENTRIES_SHOWN)
-    const part = decodePlain(got.state)
-    const stderr = aboutOf(got.about)
+    const part = decodeState(got.state)
+    const stderr = formatSummary(got.about)
     if (path.length > 1 || typeof part !== "object" || part === null)
-      return { code: 0, stderr, stdout: `${jsonOf(part, 2)}\n` }
-    const rows = Array.from(entriesOf(part), ([key, value]) => rowOf(key, value))
-    const columns = columnsOf(rows)
-    if (values.csv === true) return { code: 0, stdout: csv(columns, rows) }
+      return { code: 0, stderr, stdout: `${formatJson(part, 2)}\n` }
+    const rows = Array.from(getEntries(part), ([key, value]) => toRow(key, value))
+    const columns = getColumns(rows)
+    if (values.csv === true) return { code: 0, stdout: formatCsv(columns, rows) }
     const left = Number(got.about.size) - rows.length
     const more = left > 0 ? `${left} more: use --all or --jsonl\n` : ""
-    return { code: 0, stderr: more + stderr, stdout: textTable(columns, rows) }
+    return { code: 0, stderr: more + stderr, stdout: formatTable(columns, rows) }
   })
 
-const exportLines = (source: Source, path: ReadonlyArray<string>): Promise<Ended> =>
+const exportLines = (source: Inspector, path: ReadonlyArray<string>): Promise<CommandResult> =>
   source.stream({ path }, async ({ about, state }) => {
     if (about.size === undefined)
-      throw new Stop(1, `${path.join(" ") || "the state"} is not a collection: use --json`)
+      throw new CliError(1, `${path.join(" ") || "the state"} is not a collection: use --json`)
     const decoder = new EntryDecoder()
     for await (const piece of state)
-      if (!(await print(jsonLines(decoder.push(piece))))) return { code: 0 }
-    await print(jsonLines(decoder.end()))
-    return { code: 0, stderr: aboutOf(about) }
+      if (!(await print(formatJsonLines(decoder.push(piece))))) return { code: 0 }
+    await print(formatJsonLines(decoder.end()))
+    return { code: 0, stderr: formatSummary(about) }
   })
 
 /**
@@ -92,21 +98,22 @@ const exportLines = (source: Source, path: ReadonlyArray<string>): Promise<Ended
  */
 const print = async (text: string): Promise<boolean> => {
   const error = await new Promise((written) => process.stdout.write(text, written))
-  if (error && systemErrorCode(error) !== "EPIPE")
-    throw new Stop(1, `failed to write to standard output: ${systemErrorText(error)}`)
+  if (error && getSystemErrorCode(error) !== "EPIPE")
+    throw new CliError(1, `failed to write to standard output: ${formatSystemError(error)}`)
   return !error
 }
 
-const entriesOf = (part: object): Iterable<readonly [string | number, unknown]> =>
+const getEntries = (part: object): Iterable<readonly [string | number, unknown]> =>
   part instanceof Table || Array.isArray(part) ? part.entries() : Object.entries(part)
 
-const makeKey = (): Ended => {
-  const secret = environmentSecret()
-  if (secret === undefined) throw new Stop(1, "set QUORATE_SECRET to the secret of the instances")
+const makeKey = (): CommandResult => {
+  const secret = readSecretFromEnv()
+  if (secret === undefined)
+    throw new CliError(1, "set QUORATE_SECRET to the secret of the instances")
   try {
-    return { code: 0, stdout: `${lookingTextOf(secret)}\n` }
+    return { code: 0, stdout: `${formatReadOnlyKey(secret)}\n` }
   } catch (error) {
-    throw new Stop(1, `QUORATE_SECRET: ${errorText(error)}`)
+    throw new CliError(1, `QUORATE_SECRET: ${getErrorMessage(error)}`)
   }
 }
 
@@ -118,15 +125,15 @@ const ROLES: { readonly [role: number]: string } = {
 }
 
 /** Tells a person what he sees, beside the output. */
-const aboutOf = ({ name, address, index, timeMs }: About): string =>
-  `${shown(name)} at ${address}, after command ${index}, ${new Date(timeMs).toISOString()}\n`
+const formatSummary = ({ name, address, index, timeMs }: About): string =>
+  `${formatValue(name)} at ${address}, after command ${index}, ${new Date(timeMs).toISOString()}\n`
 
-const overview = async (source: Source): Promise<Ended> => {
+const showOverview = async (source: Inspector): Promise<CommandResult> => {
   const { about } = await source.show([], 0)
   const parts = about.parts.map(({ name, size, value }) => ({
     part: name,
     entries: size === undefined ? undefined : Number(size),
-    value: value.length > 0 ? decodePlain(value) : undefined
+    value: value.length > 0 ? decodeState(value) : undefined
   }))
   const instances = await Promise.all(
     about.addresses.map(async (instance) => {
@@ -134,21 +141,23 @@ const overview = async (source: Source): Promise<Ended> => {
         const { role, index } = (await source.show([], 0, instance)).about
         return { instance, is: ROLES[role], command: Number(index) }
       } catch (stop) {
-        const why = stop instanceof Stop ? stop.line : ""
+        const why = stop instanceof CliError ? stop.message : ""
         const is = why.includes(NOT_OWNER) ? "is not yours" : "does not answer"
         return { instance, is, command: "unknown" }
       }
     })
   )
-  const group = textTable(["instance", "is", "command"], instances)
-  const stdout = `${textTable(["part", "entries", "value"], parts)}\n${group}`
-  return { code: 0, stderr: aboutOf(about), stdout }
+  const group = formatTable(["instance", "is", "command"], instances)
+  const stdout = `${formatTable(["part", "entries", "value"], parts)}\n${group}`
+  return { code: 0, stderr: formatSummary(about), stdout }
 }
 
-const follow = async (source: Source): Promise<Ended> => {
+const follow = async (source: Inspector): Promise<CommandResult> => {
   for await (const { index, command, answer } of source.follow()) {
     const what =
-      command === "" ? "(commands are missing)" : `${shown(command)} ${jsonOf(decodePlain(answer))}`
+      command === ""
+        ? "(commands are missing)"
+        : `${formatValue(command)} ${formatJson(decodeState(answer))}`
     if (!(await print(`${index} ${what}\n`))) return { code: 0 }
   }
   return { code: 1, stderr: `quorate state: ${source.address} has ended\n` }

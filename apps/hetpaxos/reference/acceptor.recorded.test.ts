@@ -7,8 +7,8 @@ import { expect, it } from "vitest"
 import { Acceptor, Connection, type Entry } from "../../../apps/hetpaxos/reference/acceptor.ts"
 import { type Config, parseConfig } from "../../../apps/hetpaxos/reference/config.ts"
 import { makeConfigs } from "../../../apps/hetpaxos/reference/keygen.ts"
-import { hashOfValue, readMessage, signerOf } from "../../../apps/hetpaxos/reference/message.ts"
-import { decidedBy } from "../../../apps/hetpaxos/reference/predicates.ts"
+import { findSigner, hashValue, readMessage } from "../../../apps/hetpaxos/reference/message.ts"
+import { getDecidedLearners } from "../../../apps/hetpaxos/reference/predicates.ts"
 import { ConsensusMessageSchema } from "../../../gen/hetpaxosref/messages_pb.ts"
 
 interface Run {
@@ -41,7 +41,7 @@ it.each(NAMES)("finds what the reference found: %s", (name) => {
   const config = configOf(run)
   const { learners, addresses } = config
   const keys = addresses.map(({ key }) => key)
-  const node = new Acceptor({ learners, signerOf: (message) => signerOf(message, keys) })
+  const node = new Acceptor({ learners, findSigner: (message) => findSigner(message, keys) })
   for (const [i, [finding, base64]] of run.messages.entries()) {
     const count = node.known.length
     const body = fromBinary(ConsensusMessageSchema, Buffer.from(base64, "base64"))
@@ -49,8 +49,10 @@ it.each(NAMES)("finds what the reference found: %s", (name) => {
     expect(findingOf(config, node.known[count]), `message ${i}`).toBe(finding)
   }
   if (name === "cluster") {
-    const decisions = node.known.filter((vote) => decidedBy(learners, vote, node.known).length > 0)
+    const decisions = node.known.filter(
+      (vote) => getDecidedLearners(learners, vote, node.known).length > 0
+    )
     const values = new Set(decisions.map(({ ballot }) => ballot.value))
-    expect([...values]).toEqual([hashOfValue("my_proposal_0")])
+    expect([...values]).toEqual([hashValue("my_proposal_0")])
   }
 })

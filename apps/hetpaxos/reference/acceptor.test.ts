@@ -1,23 +1,23 @@
 import { expect, it } from "vitest"
 import { type Acceptor, Connection } from "../../../apps/hetpaxos/reference/acceptor.ts"
-import { hashOfValue, type Message, readMessage } from "../../../apps/hetpaxos/reference/message.ts"
+import { hashValue, type Message, readMessage } from "../../../apps/hetpaxos/reference/message.ts"
 import {
-  decidedBy,
-  type Known,
+  getDecidedLearners,
+  type KnownMessage,
   type Learners
 } from "../../../apps/hetpaxos/reference/predicates.ts"
 import { Prng } from "../../../src/base/prng.ts"
 import {
   A,
-  acceptor,
   B,
   C,
   D,
   EVE,
-  learnersOf,
-  listener,
-  proposal,
-  signed
+  makeAcceptor,
+  makeLearners,
+  makeListener,
+  proposeValue,
+  signAs
 } from "../../../test/support/hetpaxos/referenceNodes.ts"
 
 /** Each node tells the others all that it knows, until nobody has news. */
@@ -40,7 +40,7 @@ const proposeTo = (nodes: ReadonlyArray<Acceptor>, message: Message): void => {
 
 const decisions = (learners: Learners, { known }: Acceptor): ReadonlyArray<string> => {
   const decided = known.flatMap((vote, i) =>
-    decidedBy(learners, vote, known.slice(0, i + 1)).map(
+    getDecidedLearners(learners, vote, known.slice(0, i + 1)).map(
       (learner) => `${learner} ${vote.ballot.atMs / 1_000} ${vote.ballot.value}`
     )
   )
@@ -52,43 +52,43 @@ const kinds = ({ known }: Acceptor) => ({
 })
 
 it("decides with four acceptors, in as many messages as the reference", () => {
-  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
-  proposeTo(nodes, proposal("v", 1))
+  const nodes = [A, B, C, D].map((rank) => makeAcceptor(EVE, rank))
+  proposeTo(nodes, proposeValue("v", 1))
   for (const node of nodes) {
     expect(kinds(node)).toEqual({ promises: 4, votes: 8 })
-    expect(decisions(EVE, node)).toEqual([`Eve 1 ${hashOfValue("v")}`])
+    expect(decisions(EVE, node)).toEqual([`Eve 1 ${hashValue("v")}`])
   }
 })
 
 it("decides without a crashed acceptor, where the reference's learner does not", () => {
-  const nodes = [A, B, C].map((rank) => acceptor(EVE, rank))
-  proposeTo(nodes, proposal("v", 1))
+  const nodes = [A, B, C].map((rank) => makeAcceptor(EVE, rank))
+  proposeTo(nodes, proposeValue("v", 1))
   expect(kinds(nodes[A]!)).toEqual({ promises: 3, votes: 3 })
-  expect(decisions(EVE, nodes[A]!)).toEqual([`Eve 1 ${hashOfValue("v")}`])
+  expect(decisions(EVE, nodes[A]!)).toEqual([`Eve 1 ${hashValue("v")}`])
 })
 
 it("never decides on a second value", () => {
-  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
-  proposeTo(nodes, proposal("v", 1))
-  proposeTo(nodes, proposal("w", 2))
+  const nodes = [A, B, C, D].map((rank) => makeAcceptor(EVE, rank))
+  proposeTo(nodes, proposeValue("v", 1))
+  proposeTo(nodes, proposeValue("w", 2))
   expect(kinds(nodes[A]!)).toEqual({ promises: 4, votes: 8 })
-  proposeTo(nodes, proposal("v", 3))
-  const v = hashOfValue("v")
+  proposeTo(nodes, proposeValue("v", 3))
+  const v = hashValue("v")
   expect(decisions(EVE, nodes[A]!)).toEqual([`Eve 1 ${v}`, `Eve 3 ${v}`])
 })
 
 it("catches an acceptor that contradicts itself, and decides without it", () => {
-  const nodes = [A, B, C].map((rank) => acceptor(EVE, rank))
-  const [v, w] = [proposal("v", 1), proposal("w", 2)]
+  const nodes = [A, B, C].map((rank) => makeAcceptor(EVE, rank))
+  const [v, w] = [proposeValue("v", 1), proposeValue("w", 2)]
   for (const one of [v, w]) {
     proposeTo(nodes, one)
-    proposeTo(nodes, signed(D, [one.hash]))
+    proposeTo(nodes, signAs(D, [one.hash]))
   }
-  proposeTo(nodes, proposal("v", 3))
+  proposeTo(nodes, proposeValue("v", 3))
   const [{ known }] = nodes as [Acceptor]
   expect(known.at(-1)!.caught).toEqual(new Set([D]))
   expect(known.every(({ caught }) => caught.isSubsetOf(new Set([D])))).toBe(true)
-  const decided = [1, 3].map((ballot) => `Eve ${ballot} ${hashOfValue("v")}`)
+  const decided = [1, 3].map((ballot) => `Eve ${ballot} ${hashValue("v")}`)
   expect(decisions(EVE, nodes[A]!)).toEqual(decided)
 })
 
@@ -106,40 +106,42 @@ const otherSignature = (signature: Uint8Array): Uint8Array => {
 }
 
 it("catches a correct acceptor if anybody changes its signature, as the reference does", () => {
-  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
-  proposeTo(nodes, proposal("v", 1))
+  const nodes = [A, B, C, D].map((rank) => makeAcceptor(EVE, rank))
+  proposeTo(nodes, proposeValue("v", 1))
   const { message } = nodes[A]!.known.find(({ signer }) => signer === A)!
   const body = structuredClone(message.body)
   if (body.messageOneof.case !== "signedHashSet") throw new Error("this is a proposal")
   const signature = body.messageOneof.value.signature!
   signature.bytes = otherSignature(signature.bytes)
   proposeTo(nodes, readMessage(body)!)
-  proposeTo(nodes, proposal("v", 2))
+  proposeTo(nodes, proposeValue("v", 2))
   for (const { known } of nodes) expect(known.at(-1)!.caught).toEqual(new Set([A]))
 })
 
 /** Signs messages for anybody, and shows what a node makes of them. */
 const scribe = (learners: Learners) => {
-  const node = listener(learners)
-  const take = (message: Message): Known => {
+  const node = makeListener(learners)
+  const take = (message: Message): KnownMessage => {
     node.receive(message, new Connection())
     const last = node.known.at(-1)!
     expect(last.hash).toBe(message.hash)
     return last
   }
   return {
-    propose: (value: string, ballot: number): Known => take(proposal(value, ballot)),
-    signs: (rank: number, ...named: ReadonlyArray<Known>): Known => {
+    propose: (value: string, ballot: number): KnownMessage => take(proposeValue(value, ballot)),
+    signs: (rank: number, ...named: ReadonlyArray<KnownMessage>): KnownMessage => {
       const refs = named.map(({ hash }) => hash)
-      return take(signed(rank, refs))
+      return take(signAs(rank, refs))
     }
   }
 }
 
 it("keeps a learner from a value while a vote is buried for another learner only", () => {
   // a needs all three, l any two.
-  const { propose, signs } = scribe(learnersOf({ a: "ABC", l: "AB BC AC" }, "ABC"))
-  const [v, w1, w2, w3] = ["v", "w", "w", "w"].map((value, i) => propose(value, i + 1)) as Known[]
+  const { propose, signs } = scribe(makeLearners({ a: "ABC", l: "AB BC AC" }, "ABC"))
+  const [v, w1, w2, w3] = ["v", "w", "w", "w"].map((value, i) =>
+    propose(value, i + 1)
+  ) as KnownMessage[]
   const [a1, b1] = [signs(A, v!), signs(B, v!)]
   const vote = signs(A, a1, b1)
   expect(vote.votesFor).toEqual(new Set(["l"]))
@@ -165,19 +167,19 @@ it("takes messages that the paper refuses and the reference takes", () => {
 })
 
 it("goes on while messages wait for what never comes, and bounds them", () => {
-  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  const nodes = [A, B, C, D].map((rank) => makeAcceptor(EVE, rank))
   const connection = new Connection()
   const names = Array.from({ length: 1_000 }, (_, i) => i.toString(16).padStart(64, "0"))
-  const waiting = signed(D, names)
+  const waiting = signAs(D, names)
   const taken = names.slice(0, 100).map(() => nodes[A]!.receive(waiting, connection))
   expect([taken[0], taken.at(-1)]).toEqual([true, false])
-  proposeTo(nodes, proposal("v", 1))
+  proposeTo(nodes, proposeValue("v", 1))
   expect(decisions(EVE, nodes[A]!)).toHaveLength(1)
 })
 
 it("learns the same from messages in any order", () => {
-  const nodes = [A, B, C, D].map((rank) => acceptor(EVE, rank))
-  for (const [i, value] of ["v", "w", "v"].entries()) proposeTo(nodes, proposal(value, i + 1))
+  const nodes = [A, B, C, D].map((rank) => makeAcceptor(EVE, rank))
+  for (const [i, value] of ["v", "w", "v"].entries()) proposeTo(nodes, proposeValue(value, i + 1))
   const findings = ({ known }: Acceptor) =>
     new Map(
       known.map(({ message: _, past, promises, ...rest }) => [
@@ -186,7 +188,7 @@ it("learns the same from messages in any order", () => {
       ])
     )
   for (let seed = 1; seed <= 2; seed++) {
-    const late = listener(EVE)
+    const late = makeListener(EVE)
     const connection = new Connection()
     late.connections.add(connection)
     const random = new Prng(seed)

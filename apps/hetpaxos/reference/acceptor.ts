@@ -1,11 +1,11 @@
 /** An acceptor among those of the reference, without its network. */
 import type { Message } from "./message.ts"
 import {
-  examine,
-  type Findings,
-  findingsOfProposal,
-  type Known,
-  type Learners
+  deriveFacts,
+  type Facts,
+  type KnownMessage,
+  type Learners,
+  makeProposalFacts
 } from "./predicates.ts"
 
 /**
@@ -41,18 +41,18 @@ export class Connection {
   }
 }
 
-export interface Options {
+export interface AcceptorOptions {
   readonly learners: Learners
   /** Returns the rank of the acceptor that signed a message, or -1. */
-  readonly signerOf: (message: Message) => number
+  readonly findSigner: (message: Message) => number
   /** Absent: the process only listens, as learners and proposers do. */
-  readonly signs?: {
+  readonly signer?: {
     readonly rank: number
     readonly sign: (refs: ReadonlyArray<string>) => Message
   }
 }
 
-export interface Entry extends Known {
+export interface Entry extends KnownMessage {
   readonly message: Message
 }
 
@@ -60,12 +60,12 @@ export class Acceptor {
   /** In causal order: each message comes after those that it names. */
   readonly known: Array<Entry> = []
   readonly connections = new Set<Connection>()
-  private readonly options: Options
+  private readonly options: AcceptorOptions
   private readonly byHash = new Map<string, Entry>()
   /** The next own message names these: the last one, and all that came after it. */
   private readonly recent = new Set<Entry>()
 
-  constructor(options: Options) {
+  constructor(options: AcceptorOptions) {
     this.options = options
   }
 
@@ -76,45 +76,45 @@ export class Acceptor {
    */
   receive(message: Message, from: Connection): boolean {
     let next = this.known.length
-    const hasRoom = this.look(message, from)
+    const hasRoom = this.process(message, from)
     // Others may have waited for what is new.
     for (; next < this.known.length; next++) {
       for (const connection of this.connections) {
-        for (const one of connection.release(this.known[next]!.hash)) this.look(one, connection)
+        for (const one of connection.release(this.known[next]!.hash)) this.process(one, connection)
       }
     }
     return hasRoom
   }
 
-  private look(message: Message, from: Connection): boolean {
+  private process(message: Message, from: Connection): boolean {
     const { hash, ballot, refs } = message
     if (this.byHash.has(hash) || this.known.length >= MESSAGES_MAX) return true
     if (ballot !== undefined) {
-      this.add(message, findingsOfProposal(ballot))
+      this.add(message, makeProposalFacts(ballot))
       return true
     }
     const missing = refs.find((ref) => !this.byHash.has(ref))
     if (missing !== undefined) return from.wait(missing, message)
-    const { learners, signerOf } = this.options
-    const signer = signerOf(message)
+    const { learners, findSigner } = this.options
+    const signer = findSigner(message)
     const named = new Set(refs.map((ref) => this.byHash.get(ref)!))
-    const findings = signer < 0 ? undefined : examine(learners, signer, named)
+    const findings = signer < 0 ? undefined : deriveFacts(learners, signer, named)
     if (findings !== undefined) this.add(message, findings)
     return true
   }
 
-  private add(message: Message, findings: Findings): void {
+  private add(message: Message, findings: Facts): void {
     const entry = { ...findings, hash: message.hash, message }
     this.known.push(entry)
     this.byHash.set(message.hash, entry)
-    const { learners, signs } = this.options
-    if (signs === undefined) return
+    const { learners, signer } = this.options
+    if (signer === undefined) return
     this.recent.add(entry)
     // The acceptor signs what is new as soon as that makes a message.
-    const own = examine(learners, signs.rank, this.recent)
+    const own = deriveFacts(learners, signer.rank, this.recent)
     if (own === undefined) return
     const refs = Array.from(this.recent, ({ hash }) => hash)
     this.recent.clear()
-    this.add(signs.sign(refs), own)
+    this.add(signer.sign(refs), own)
   }
 }

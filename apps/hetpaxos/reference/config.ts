@@ -32,7 +32,7 @@ export const parseConfig = (json: JsonValue): Config => {
     name,
     hostname,
     port,
-    key: publicKeyOf(name, publicKey)
+    key: parsePublicKey(name, publicKey)
   }))
   const ranks = new Map(addresses.map(({ name }, rank) => [name, rank]))
   if (ranks.size < addresses.length) throw new Error("addresses: give each a name of its own")
@@ -73,7 +73,7 @@ export const parseConfig = (json: JsonValue): Config => {
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
 
-const publicKeyOf = (name: string, pem: string): KeyObject => {
+const parsePublicKey = (name: string, pem: string): KeyObject => {
   // The reference takes the last of several certificates.
   const certificate = pem.match(CERTIFICATE)?.at(-1)
   if (certificate === undefined) throw new Error(`publicKey of ${name}: give a certificate in PEM`)

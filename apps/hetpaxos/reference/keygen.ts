@@ -11,7 +11,7 @@ export const makeConfigs = (ports: ReadonlyArray<number>): ReadonlyArray<string>
   const keys = NAMES.map(() => generateKeyPairSync("ec", { namedCurve: "P-256" }))
   const addresses = NAMES.map((name, i) => ({
     name,
-    publicKey: certify(name, keys[i]!),
+    publicKey: makeCertificate(name, keys[i]!),
     port: ports[i]!,
     // The reference listens here, whatever the file says.
     hostname: "[::1]"
@@ -30,7 +30,7 @@ export const makeConfigs = (ports: ReadonlyArray<number>): ReadonlyArray<string>
 }
 
 /** Encodes a value of ASN.1. @source ITU-T X.690, section 8.1 */
-const der = (tag: number, ...parts: ReadonlyArray<Uint8Array | string>): Uint8Array => {
+const encodeDer = (tag: number, ...parts: ReadonlyArray<Uint8Array | string>): Uint8Array => {
   const bytes = parts.map((part) => (typeof part === "string" ? Buffer.from(part) : part))
   const body = Buffer.concat(bytes)
   const { length } = body
@@ -39,31 +39,34 @@ const der = (tag: number, ...parts: ReadonlyArray<Uint8Array | string>): Uint8Ar
   const size = length < 128 ? [length] : long
   return Buffer.concat([Buffer.from([tag, ...size]), body])
 }
-const sequence = (...parts: ReadonlyArray<Uint8Array>): Uint8Array => der(0x30, ...parts)
-const id = (hex: string): Uint8Array => der(0x06, Buffer.from(hex, "hex"))
-const integer = (value: number): Uint8Array => der(0x02, Uint8Array.of(value))
-const time = (text: string): Uint8Array => der(0x17, text)
+const derSequence = (...parts: ReadonlyArray<Uint8Array>): Uint8Array => encodeDer(0x30, ...parts)
+const derOid = (hex: string): Uint8Array => encodeDer(0x06, Buffer.from(hex, "hex"))
+const derInteger = (value: number): Uint8Array => encodeDer(0x02, Uint8Array.of(value))
+const derTime = (text: string): Uint8Array => encodeDer(0x17, text)
 
-const ECDSA_WITH_SHA256 = sequence(id("2a8648ce3d040302"))
-const COMMON_NAME = id("550403")
-const ALTERNATIVE_NAME = id("551d11")
+const ECDSA_WITH_SHA256 = derSequence(derOid("2a8648ce3d040302"))
+const COMMON_NAME = derOid("550403")
+const ALTERNATIVE_NAME = derOid("551d11")
 
 /** Returns a certificate that is signed with its own key. @source RFC 5280, section 4.1 */
-const certify = (name: string, keys: { publicKey: KeyObject; privateKey: KeyObject }): string => {
-  const subject = sequence(der(0x31, sequence(COMMON_NAME, der(0x0c, name))))
-  const names = sequence(der(0x82, "localhost"))
-  const content = sequence(
-    der(0xa0, integer(2)),
-    integer(1),
+const makeCertificate = (
+  name: string,
+  keys: { publicKey: KeyObject; privateKey: KeyObject }
+): string => {
+  const subject = derSequence(encodeDer(0x31, derSequence(COMMON_NAME, encodeDer(0x0c, name))))
+  const names = derSequence(encodeDer(0x82, "localhost"))
+  const content = derSequence(
+    encodeDer(0xa0, derInteger(2)),
+    derInteger(1),
     ECDSA_WITH_SHA256,
     subject,
-    sequence(time("700101000000Z"), time("491231235959Z")),
+    derSequence(derTime("700101000000Z"), derTime("491231235959Z")),
     subject,
     keys.publicKey.export({ type: "spki", format: "der" }),
-    der(0xa3, sequence(sequence(ALTERNATIVE_NAME, der(0x04, names))))
+    encodeDer(0xa3, derSequence(derSequence(ALTERNATIVE_NAME, encodeDer(0x04, names))))
   )
-  const signature = der(0x03, Uint8Array.of(0), sign("sha256", content, keys.privateKey))
-  const base64 = Buffer.from(sequence(content, ECDSA_WITH_SHA256, signature)).toString("base64")
+  const signature = encodeDer(0x03, Uint8Array.of(0), sign("sha256", content, keys.privateKey))
+  const base64 = Buffer.from(derSequence(content, ECDSA_WITH_SHA256, signature)).toString("base64")
   const lines = base64.match(/.{1,64}/g)!.join("\n")
   return `-----BEGIN CERTIFICATE-----\n${lines}\n-----END CERTIFICATE-----\n`
 }

@@ -7,8 +7,8 @@ import { CommandLine } from "quorate/platform-node"
 import { Acceptor, type Entry, MESSAGES_MAX } from "./acceptor.ts"
 import { type Config, parseConfig } from "./config.ts"
 import { makeConfigs } from "./keygen.ts"
-import { hashOfValue, propose, signerOf, signRefs } from "./message.ts"
-import { decidedBy } from "./predicates.ts"
+import { findSigner, hashValue, makeProposal, signRefs } from "./message.ts"
+import { getDecidedLearners } from "./predicates.ts"
 import { Streams } from "./streams.ts"
 
 /** The reference's own program writes these ports. */
@@ -17,7 +17,7 @@ const PORTS = [8700, 8701, 8702, 8703]
 const PROPOSE_MS_MAX = 60_000
 
 /** Tells what a message is, as the reference does in several lines. */
-const describe = ({ addresses }: Config, entry: Entry): string => {
+const formatEntry = ({ addresses }: Config, entry: Entry): string => {
   const { hash, signer, ballot, freshFor, votesFor } = entry
   if (signer === undefined) return `${hash} 1a: ${ballot.value}`
   const kinds = [
@@ -28,26 +28,26 @@ const describe = ({ addresses }: Config, entry: Entry): string => {
 }
 
 /** Prints each message, until it is told to stop. */
-const accept = async (config: Config, streams: Streams): Promise<void> => {
+const runAcceptor = async (config: Config, streams: Streams): Promise<void> => {
   await streams.listen(config.addresses[config.self]!)
   let count = 0
   for await (const entry of streams.messages()) {
-    console.log(describe(config, entry))
+    console.log(formatEntry(config, entry))
     if (++count === MESSAGES_MAX)
       console.error(`it has ${count} messages, and takes no more: start a new cluster`)
   }
 }
 
 /** Prints what each learner decides, and ends when all have decided. */
-const learn = async ({ learners, proposal }: Config, streams: Streams): Promise<void> => {
+const runLearner = async ({ learners, proposal }: Config, streams: Streams): Promise<void> => {
   const decided = new Set<string>()
   for await (const entry of streams.messages()) {
     const { value, atMs } = entry.ballot
-    for (const learner of decidedBy(learners, entry, streams.known)) {
+    for (const learner of getDecidedLearners(learners, entry, streams.known)) {
       if (decided.has(learner)) continue
       decided.add(learner)
       // Only hashes of values are sent.
-      const text = value === hashOfValue(proposal) ? ` (${proposal})` : ""
+      const text = value === hashValue(proposal) ? ` (${proposal})` : ""
       console.log(`${learner} decided ${value}${text}, proposed ${new Date(atMs).toISOString()}`)
     }
     if (decided.size === learners.size) return
@@ -55,40 +55,40 @@ const learn = async ({ learners, proposal }: Config, streams: Streams): Promise<
 }
 
 /** Returns the value of the highest vote, if there is one: often only that can be decided. */
-const lastVoted = (known: ReadonlyArray<Entry>): string | undefined => {
+const findLastVotedValue = (known: ReadonlyArray<Entry>): string | undefined => {
   const votes = known.filter(({ votesFor }) => votesFor.size > 0)
   const [last] = votes.toSorted((a, b) => (a.ballot.key < b.ballot.key ? 1 : -1))
   return last?.ballot.value
 }
 
 /** Proposes until all learners have decided. The reference's proposers never stop. */
-const proposeOften = async (config: Config, streams: Streams): Promise<void> => {
+const runProposer = async (config: Config, streams: Streams): Promise<void> => {
   if (config.proposal === "") throw new Error("proposal: this process needs a value to propose")
-  const end = learn(config, streams).then(() => true)
+  const end = runLearner(config, streams).then(() => true)
   for (let waitMs = 1_000; ; waitMs = Math.min(2 * waitMs, PROPOSE_MS_MAX)) {
     const nowMs = Date.now()
     const seconds = BigInt(Math.floor(nowMs / 1_000))
-    const value = lastVoted(streams.known) ?? hashOfValue(config.proposal)
-    streams.take(propose(seconds, (nowMs % 1_000) * 1e6, value))
+    const value = findLastVotedValue(streams.known) ?? hashValue(config.proposal)
+    streams.receive(makeProposal(seconds, (nowMs % 1_000) * 1e6, value))
     // Proposers that meet must not meet again.
     if (await Promise.race([end, setTimeout(waitMs + randomInt(waitMs), false, { ref: false })]))
       return
   }
 }
 
-const ROLES = { acceptor: accept, learner: learn, proposer: proposeOften }
+const ROLES = { acceptor: runAcceptor, learner: runLearner, proposer: runProposer }
 type Role = keyof typeof ROLES
 
 /** Runs a process of a cluster until its task is done, or until `stop`. */
-export const takePart = async (role: Role, config: Config, stop: AbortController) => {
+export const runRole = async (role: Role, config: Config, stop: AbortController) => {
   const { addresses, learners, privateKey, self } = config
   const keys = addresses.map(({ key }) => key)
   const sign = (refs: ReadonlyArray<string>) => signRefs(refs, privateKey)
   const isAcceptor = role === "acceptor"
   const acceptor = new Acceptor({
     learners,
-    signerOf: (message) => signerOf(message, keys),
-    ...(isAcceptor ? { signs: { rank: self, sign } } : {})
+    findSigner: (message) => findSigner(message, keys),
+    ...(isAcceptor ? { signer: { rank: self, sign } } : {})
   })
   const streams = new Streams(acceptor, stop.signal)
   for (const [rank, address] of addresses.entries())
@@ -116,5 +116,5 @@ export const runReference = async (task = "", subject = ""): Promise<void> => {
   const config = parseConfig(CommandLine.readJson(subject) as JsonValue)
   const stop = new AbortController()
   for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stop.abort())
-  await takePart(task as Role, config, stop)
+  await runRole(task as Role, config, stop)
 }

@@ -4,10 +4,10 @@ import { describe, expect, it } from "vitest"
 import { parseConfig } from "../../../apps/hetpaxos/reference/config.ts"
 import { makeConfigs } from "../../../apps/hetpaxos/reference/keygen.ts"
 import {
-  hashOfValue,
-  propose,
+  findSigner,
+  hashValue,
+  makeProposal,
   readMessage,
-  signerOf,
   signRefs
 } from "../../../apps/hetpaxos/reference/message.ts"
 import { ConsensusMessageSchema } from "../../../gen/hetpaxosref/messages_pb.ts"
@@ -18,20 +18,20 @@ const bytesOf = ({ body }: { body: Parameters<typeof readMessage>[0] }): Uint8Ar
 
 describe("bytes, as the code of the reference made them", () => {
   it("hashes values", () => {
-    expect(hashOfValue("my_proposal_0")).toBe(
+    expect(hashValue("my_proposal_0")).toBe(
       "7e9c1967afbdea89d3bd248dcb6da1bc222d415fbe798ac510fabeb021c8d7b1"
     )
-    expect(hashOfValue("")).toBe("a7ffc6f8bf1ed76651c14756a061d662f580ff4de43b49fa82d80a4b80f8434a")
+    expect(hashValue("")).toBe("a7ffc6f8bf1ed76651c14756a061d662f580ff4de43b49fa82d80a4b80f8434a")
   })
 
   it("encodes and hashes proposals", () => {
-    const first = propose(1_700_000_000n, 0, hashOfValue("my_proposal_0"))
+    const first = makeProposal(1_700_000_000n, 0, hashValue("my_proposal_0"))
     expect(hex(bytesOf(first))).toBe(
       "0a2e0a060880e2cfaa0612240989eabdaf67199c7e11bca16dcb8d24bdd3" +
         "19c58a79be5f412d2221b1d7c821b0befa10"
     )
     expect(first.hash).toBe("bcbafc80b7a801496c3b4ea3970c4ee92ae5965fe9ea9997c073f8a87f5b4843")
-    const second = propose(1_700_000_000n, 123_456_789, hashOfValue("v"))
+    const second = makeProposal(1_700_000_000n, 123_456_789, hashValue("v"))
     expect(hex(bytesOf(second))).toBe(
       "0a330a0b0880e2cfaa0610959aef3a1224098b8000d154afb2a0110cb49c" +
         "7b4ca8ec951936694635aac71e8c21dfef9f03b258a843"
@@ -42,13 +42,13 @@ describe("bytes, as the code of the reference made them", () => {
   it("signs the hashes alone, without the tag of their field", () => {
     const { addresses, privateKey } = parseConfig(JSON.parse(makeConfigs([1, 2, 3, 4])[2]!))
     const keys = addresses.map(({ key }) => key)
-    const { hash } = propose(1_700_000_000n, 0, hashOfValue("my_proposal_0"))
+    const { hash } = makeProposal(1_700_000_000n, 0, hashValue("my_proposal_0"))
     const message = signRefs([hash], privateKey)
     const signed = "0a24094901a8b780fcbabc11e94e0c97a34e3b6c199799eae95f96e52a2143485b7fa8f873c0"
     expect(hex(bytesOf(message))).toContain(signed)
     expect(message.refs).toEqual([hash])
-    expect(signerOf(message, keys)).toBe(2)
-    expect(signerOf(message, keys.slice(0, 2))).toBe(-1)
+    expect(findSigner(message, keys)).toBe(2)
+    expect(findSigner(message, keys.slice(0, 2))).toBe(-1)
   })
 
   it("writes the shortest form of a certificate: the reference takes no other", () => {
@@ -58,7 +58,7 @@ describe("bytes, as the code of the reference made them", () => {
   })
 
   it("drops fields that it does not know before it hashes", () => {
-    const plain = propose(1n, 0, hashOfValue("v"))
+    const plain = makeProposal(1n, 0, hashValue("v"))
     const more = fromBinary(ConsensusMessageSchema, Uint8Array.of(...bytesOf(plain), 0x78, 0x01))
     expect(readMessage(more)!.hash).toBe(plain.hash)
   })
@@ -75,7 +75,7 @@ describe("bytes, as the code of the reference made them", () => {
 
   it("takes no message without content, and no time before 1970", () => {
     expect(readMessage(create(ConsensusMessageSchema))).toBeUndefined()
-    expect(readMessage(propose(1n, 0, hashOfValue("v")).body)).toBeDefined()
+    expect(readMessage(makeProposal(1n, 0, hashValue("v")).body)).toBeDefined()
     for (const [seconds, nanos] of [
       [-1n, 0],
       [0n, -1]

@@ -45,20 +45,24 @@ const encode = <Schema extends DescMessage>(
 
 const digest = (bytes: Uint8Array): string => createHash("sha3-256").update(bytes).digest("hex")
 
-export const hashOfValue = (value: string): string =>
+export const hashValue = (value: string): string =>
   digest(encode(StringValueSchema, create(StringValueSchema, { value })))
 
-const GROUPS = [
+const HASH_WORDS = [
   "bytes0Through7",
   "bytes8Through15",
   "bytes16Through23",
   "bytes24Through31"
 ] as const
-const hex = (number: bigint | number): string => number.toString(16).padStart(16, "0")
-const hexOf = (hash: Hash256): string => GROUPS.map((group) => hex(hash[group])).join("")
-const hash256 = (text: string): Hash256 => {
-  const numbers = GROUPS.map((_, i) => BigInt(`0x${text.slice(16 * i, 16 * i + 16)}`))
-  return create(Hash256Schema, Object.fromEntries(GROUPS.map((group, i) => [group, numbers[i]])))
+const formatWord = (number: bigint | number): string => number.toString(16).padStart(16, "0")
+const formatHash = (hash: Hash256): string =>
+  HASH_WORDS.map((group) => formatWord(hash[group])).join("")
+const parseHash = (text: string): Hash256 => {
+  const numbers = HASH_WORDS.map((_, i) => BigInt(`0x${text.slice(16 * i, 16 * i + 16)}`))
+  return create(
+    Hash256Schema,
+    Object.fromEntries(HASH_WORDS.map((group, i) => [group, numbers[i]]))
+  )
 }
 
 /** The longest ECDSA signature with P-256, in ASN.1. */
@@ -69,9 +73,9 @@ const readBallot = ({ timestamp, valueHash }: BallotMessage): Ballot | undefined
   const { seconds, nanos } = timestamp
   // An acceptor of the reference fails at these, so it never passes them on.
   if (seconds < 0n || nanos < 0) return undefined
-  const value = hexOf(valueHash)
+  const value = formatHash(valueHash)
   const atMs = Number(seconds) * 1_000 + Math.ceil(nanos / 1e6)
-  return { key: hex(seconds) + hex(nanos) + value, atMs, value }
+  return { key: formatWord(seconds) + formatWord(nanos) + value, atMs, value }
 }
 
 /** Returns nothing for what no node can take. */
@@ -84,27 +88,29 @@ export const readMessage = (body: ConsensusMessage): Message | undefined => {
   }
   if (value?.hashSet === undefined) return undefined
   if ((value.signature?.bytes.length ?? 0) > SIGNATURE_BYTES_MAX) return undefined
-  return { hash, refs: value.hashSet.hashes.map(hexOf), body }
+  return { hash, refs: value.hashSet.hashes.map(formatHash), body }
 }
 
-const make = (body: MessageInitShape<typeof ConsensusMessageSchema>): Message =>
+const makeMessage = (body: MessageInitShape<typeof ConsensusMessageSchema>): Message =>
   readMessage(create(ConsensusMessageSchema, body))!
 
 /** @param value its hash */
-export const propose = (seconds: bigint, nanos: number, value: string): Message => {
-  const ballot = { timestamp: { seconds, nanos }, valueHash: hash256(value) }
-  return make({ messageOneof: { case: "ballot", value: ballot } })
+export const makeProposal = (seconds: bigint, nanos: number, value: string): Message => {
+  const ballot = { timestamp: { seconds, nanos }, valueHash: parseHash(value) }
+  return makeMessage({ messageOneof: { case: "ballot", value: ballot } })
 }
 
 /** Signs hashes of messages. Each call makes another signature, and so another message. */
 export const signRefs = (refs: Iterable<string>, key: KeyObject): Message => {
-  const hashSet = create(HashSetSchema, { hashes: Array.from(refs, hash256) })
+  const hashSet = create(HashSetSchema, { hashes: Array.from(refs, parseHash) })
   const bytes = new Uint8Array(sign("sha256", encode(HashSetSchema, hashSet), key))
-  return make({ messageOneof: { case: "signedHashSet", value: { hashSet, signature: { bytes } } } })
+  return makeMessage({
+    messageOneof: { case: "signedHashSet", value: { hashSet, signature: { bytes } } }
+  })
 }
 
 /** Returns the rank of the first key that signed the message, or -1. */
-export const signerOf = ({ body }: Message, keys: ReadonlyArray<KeyObject>): number => {
+export const findSigner = ({ body }: Message, keys: ReadonlyArray<KeyObject>): number => {
   const { case: kind, value } = body.messageOneof
   if (kind !== "signedHashSet" || value.hashSet === undefined) return -1
   const bytes = encode(HashSetSchema, value.hashSet)

@@ -1,17 +1,17 @@
 import { expect, it, onTestFinished } from "vitest"
-import { takePart } from "../../../apps/hetpaxos/reference/main.ts"
-import { hashOfValue } from "../../../apps/hetpaxos/reference/message.ts"
+import { runRole } from "../../../apps/hetpaxos/reference/main.ts"
+import { hashValue } from "../../../apps/hetpaxos/reference/message.ts"
 import { Streams } from "../../../apps/hetpaxos/reference/streams.ts"
 import {
   A,
-  acceptor,
   B,
   C,
-  configOf,
   D,
   EVE,
-  listener,
-  proposal
+  makeAcceptor,
+  makeConfig,
+  makeListener,
+  proposeValue
 } from "../../../test/support/hetpaxos/referenceNodes.ts"
 
 const YEAR_2100 = 4_102_444_800
@@ -20,26 +20,24 @@ const hostname = "127.0.0.1"
 it("decides over streams, whatever a peer proposes from the future", async () => {
   const stop = new AbortController()
   onTestFinished(() => stop.abort())
-  const acceptors = [A, B, C, D].map((rank) => acceptor(EVE, rank))
+  const acceptors = [A, B, C, D].map((rank) => makeAcceptor(EVE, rank))
   const nodes = acceptors.map((one) => new Streams(one, stop.signal))
   const ports = await Promise.all(nodes.map((node) => node.listen({ hostname, port: 0 })))
   for (const [i, node] of nodes.entries())
     for (const port of ports.slice(0, i)) void node.dial({ hostname, port })
 
-  const future = proposal("w", YEAR_2100)
-  const early = new Streams(listener(EVE), stop.signal)
+  const future = proposeValue("w", YEAR_2100)
+  const early = new Streams(makeListener(EVE), stop.signal)
   for (const port of ports) void early.dial({ hostname, port })
-  early.take(future)
+  early.receive(future)
 
   // Both end once Eve has decided.
-  const config = configOf(ports, "v")
-  const learner = takePart("learner", config, new AbortController())
-  await takePart("proposer", config, new AbortController())
+  const config = makeConfig(ports, "v")
+  const learner = runRole("learner", config, new AbortController())
+  await runRole("proposer", config, new AbortController())
   await learner
   for (const { known } of acceptors) {
     const proposals = known.filter(({ signer }) => signer === undefined)
-    expect(new Set(proposals.map(({ ballot }) => ballot.value))).toEqual(
-      new Set([hashOfValue("v")])
-    )
+    expect(new Set(proposals.map(({ ballot }) => ballot.value))).toEqual(new Set([hashValue("v")]))
   }
 })

@@ -9,28 +9,31 @@ import { setTimeout } from "node:timers/promises"
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect"
 import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node"
 import { type ConsensusMessage, Acceptor as Service } from "../../../gen/hetpaxosref/messages_pb.ts"
-import { dialOptionsFor } from "../../../src/platform-node/http2/controlTransport.ts"
+import { makeDialOptions } from "../../../src/platform-node/http2/controlTransport.ts"
 import { type Acceptor, Connection, type Entry, MESSAGES_MAX } from "./acceptor.ts"
 import type { Address } from "./config.ts"
 import { type Message, readMessage } from "./message.ts"
 
 const CONNECTIONS_MAX = 100
 /** A message can name all others, with 38 bytes each. */
-const READ = { readMaxBytes: 38 * MESSAGES_MAX + 200, binaryOptions: { readUnknownFields: false } }
+const READ_OPTIONS = {
+  readMaxBytes: 38 * MESSAGES_MAX + 200,
+  binaryOptions: { readUnknownFields: false }
+}
 /**
  * Peers get this time to see the end of a stream before its connection is cut. Else an acceptor of
  * the reference would keep a thread busy for ever.
  */
-const END_MS = 50
+const CLOSE_GRACE_MS = 50
 /** The time between two attempts to reach an acceptor. */
-const DIAL_MS = 500
+const REDIAL_MS = 500
 /** The longest time that a timer of Node.js takes. */
 const TIMER_MS_MAX = 2 ** 31 - 1
 
-type Place = Pick<Address, "hostname" | "port">
+type HostPort = Pick<Address, "hostname" | "port">
 
 /** Node.js and the reference write IPv6 addresses differently: `::1` and `[::1]`. */
-const hostOf = ({ hostname }: Place): string => hostname.replace(/^\[(.*)\]$/, "$1")
+const getHost = ({ hostname }: HostPort): string => hostname.replace(/^\[(.*)\]$/, "$1")
 
 const waitUntil = async (atMs: number, end: AbortSignal): Promise<void> => {
   while (Date.now() < atMs) {
@@ -41,18 +44,18 @@ const waitUntil = async (atMs: number, end: AbortSignal): Promise<void> => {
 
 export class Streams {
   private readonly acceptor: Acceptor
-  private readonly news = new EventEmitter().setMaxListeners(0)
+  private readonly events = new EventEmitter().setMaxListeners(0)
   private readonly stop: AbortSignal
   /** Cuts connections some time after `#stop` has ended their streams. */
-  private readonly cut: AbortSignal
+  private readonly forceClose: AbortSignal
 
   /** @param stop ends all streams */
   constructor(acceptor: Acceptor, stop: AbortSignal) {
     this.acceptor = acceptor
     this.stop = stop
     const cut = new AbortController()
-    this.cut = cut.signal
-    stop.addEventListener("abort", () => void setTimeout(END_MS).then(() => cut.abort()))
+    this.forceClose = cut.signal
+    stop.addEventListener("abort", () => void setTimeout(CLOSE_GRACE_MS).then(() => cut.abort()))
   }
 
   /** In causal order. */
@@ -61,9 +64,9 @@ export class Streams {
   }
 
   /** Takes a message of this process or of a peer. */
-  take(message: Message, from = new Connection()): boolean {
+  receive(message: Message, from = new Connection()): boolean {
     const hasRoom = this.acceptor.receive(message, from)
-    this.news.emit("news")
+    this.events.emit("news")
     return hasRoom
   }
 
@@ -72,7 +75,7 @@ export class Streams {
     const signal = AbortSignal.any([this.stop, end])
     for (let next = 0; !signal.aborted; ) {
       const entry = this.known[next]
-      if (entry === undefined) await once(this.news, "news", { signal }).catch(() => {})
+      if (entry === undefined) await once(this.events, "news", { signal }).catch(() => {})
       else {
         next++
         yield entry
@@ -81,7 +84,7 @@ export class Streams {
   }
 
   /** Serves the address, and returns its port. */
-  async listen(address: Place): Promise<number> {
+  async listen(address: HostPort): Promise<number> {
     const routes = (router: ConnectRouter): unknown =>
       router.service(Service, {
         streamConsensusMessages: (bodies, { signal }) => {
@@ -89,12 +92,12 @@ export class Streams {
             throw new ConnectError("too many connections", Code.ResourceExhausted)
           const broken = new AbortController()
           // A learner ends its side at once, and goes on reading.
-          this.hear(bodies, signal).catch(() => broken.abort())
-          return this.tell(AbortSignal.any([signal, broken.signal]))
+          this.receiveAll(bodies, signal).catch(() => broken.abort())
+          return this.sendAll(AbortSignal.any([signal, broken.signal]))
         }
       })
-    const server = createServer(connectNodeAdapter({ routes, ...READ }))
-    server.listen(address.port, hostOf(address))
+    const server = createServer(connectNodeAdapter({ routes, ...READ_OPTIONS }))
+    server.listen(address.port, getHost(address))
     await once(server, "listening")
     const sessions = new Set<ServerHttp2Session>()
     server.on("session", (session) => {
@@ -102,38 +105,41 @@ export class Streams {
       session.once("close", () => sessions.delete(session))
     })
     this.stop.addEventListener("abort", () => server.close())
-    this.cut.addEventListener("abort", () => {
+    this.forceClose.addEventListener("abort", () => {
       for (const session of sessions) session.destroy()
     })
     return (server.address() as AddressInfo).port
   }
 
   /** Keeps a stream to an acceptor until all streams end. */
-  async dial(address: Place): Promise<void> {
+  async dial(address: HostPort): Promise<void> {
     // The reference refuses the name that Node.js gives to IPv6 addresses in requests.
     const baseUrl = `http://localhost:${address.port}`
     const transport = createGrpcTransport({
-      ...dialOptionsFor(`${address.hostname}:${address.port}`, undefined, baseUrl),
-      ...READ
+      ...makeDialOptions(`${address.hostname}:${address.port}`, undefined, baseUrl),
+      ...READ_OPTIONS
     })
     const client = createClient(Service, transport)
     while (!this.stop.aborted) {
       const broken = new AbortController()
-      const bodies = client.streamConsensusMessages(this.tell(broken.signal), {
-        signal: this.cut
+      const bodies = client.streamConsensusMessages(this.sendAll(broken.signal), {
+        signal: this.forceClose
       })
-      await this.hear(bodies, this.stop).catch(() => {})
+      await this.receiveAll(bodies, this.stop).catch(() => {})
       broken.abort()
-      await setTimeout(DIAL_MS, undefined, { signal: this.stop }).catch(() => {})
+      await setTimeout(REDIAL_MS, undefined, { signal: this.stop }).catch(() => {})
     }
   }
 
-  private async *tell(end: AbortSignal): AsyncGenerator<ConsensusMessage> {
+  private async *sendAll(end: AbortSignal): AsyncGenerator<ConsensusMessage> {
     for await (const { message } of this.messages(end)) yield message.body
   }
 
   /** Takes all messages of a stream. Fails if it breaks, or if too many of them wait. */
-  private async hear(bodies: AsyncIterable<ConsensusMessage>, end: AbortSignal): Promise<void> {
+  private async receiveAll(
+    bodies: AsyncIterable<ConsensusMessage>,
+    end: AbortSignal
+  ): Promise<void> {
     const connection = new Connection()
     this.acceptor.connections.add(connection)
     try {
@@ -142,7 +148,7 @@ export class Streams {
         if (message === undefined) continue
         // A proposal from the future holds up only the stream that brought it.
         if (message.ballot !== undefined) await waitUntil(message.ballot.atMs, end)
-        if (!this.take(message, connection)) throw new Error("too many messages wait")
+        if (!this.receive(message, connection)) throw new Error("too many messages wait")
       }
     } finally {
       this.acceptor.connections.delete(connection)

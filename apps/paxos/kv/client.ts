@@ -4,7 +4,7 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import type { CallFailed } from "quorate"
+import type { CallError } from "quorate"
 import {
   type Answer,
   type Item,
@@ -13,27 +13,31 @@ import {
   type Result,
   Result_Outcome
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { type CallOptions, clientOf } from "../client.ts"
-import { type CommandInit, charsOf, commandOf } from "./commands.ts"
+import { type CallOptions, makeClient } from "../client.ts"
+import { type CommandInit, makeCommand, toLatin1 } from "./commands.ts"
 import { store } from "./store.ts"
 
-const { submit: run, readEach, readFirst } = clientOf(store)
+const { submit: run, readEach, readFirst } = makeClient(store)
 
 export { readEach }
 
 /** No role allows this client what it asked for. The message has the remedy. */
-export class Denied extends Data.TaggedError("Denied")<{ readonly message: string }> {}
+export class AccessDeniedError extends Data.TaggedError("AccessDeniedError")<{
+  readonly message: string
+}> {}
 
 const isDenied = ({ outcome }: Result): boolean => outcome === Result_Outcome.DENIED
 
-/** Runs a command once. Fails with {@link Denied} if it did not run because of the roles. */
+/**
+ * Runs a command once. Fails with {@link AccessDeniedError} if it did not run because of the roles.
+ */
 export const submit = (command: CommandInit, options?: CallOptions) =>
   Effect.flatMap(run(command, options), (result) =>
-    isDenied(result) ? new Denied({ message: result.denied }) : Effect.succeed(result)
+    isDenied(result) ? new AccessDeniedError({ message: result.denied }) : Effect.succeed(result)
   )
 
 /** A node that lags may not know a new role yet. Then the command gets a place in the order. */
-const unlessDenied = (result: Result, command: CommandInit, options?: CallOptions) =>
+const resubmitIfDenied = (result: Result, command: CommandInit, options?: CallOptions) =>
   isDenied(result) ? submit(command, options) : Effect.succeed(result)
 
 /**
@@ -42,45 +46,45 @@ const unlessDenied = (result: Result, command: CommandInit, options?: CallOption
  */
 export const read = (command: CommandInit, options?: CallOptions) =>
   Effect.flatMap(readEach(command, options), (results) =>
-    unlessDenied(results.find(isDenied) ?? results.reduce(newer), command, options)
+    resubmitIfDenied(results.find(isDenied) ?? results.reduce(pickNewer), command, options)
   )
 
-export const SIZE = commandOf({ case: "size", value: {} })
+export const SIZE_QUERY = makeCommand({ case: "size", value: {} })
 
-const UNANSWERED: ReadonlyArray<string> = [
+const TRANSIENT_CODES: ReadonlyArray<string> = [
   "deadline_exceeded",
   "outcome_unknown",
   "overloaded",
   "unavailable"
 ]
 /** True if the same call may get an answer later. */
-export const isUnanswered = (error: { readonly _tag: string }): error is CallFailed =>
-  error._tag === "CallFailed" && UNANSWERED.includes((error as CallFailed).code)
+export const isTransient = (error: { readonly _tag: string }): error is CallError =>
+  error._tag === "CallError" && TRANSIENT_CODES.includes((error as CallError).code)
 
 /** A leader that was cut off may have a lease, and wait for others. */
-const LEADER_MS = 500
+const LEASE_READ_TIMEOUT_MS = 500
 /** The same from the leader alone while it has a lease, and else from a quorum. See lease.ts. */
 export const readLeased = (command: CommandInit) =>
-  readFirst(command, { timeoutMs: LEADER_MS }, { latest: true, leased: true }).pipe(
-    Effect.flatMap((result) => unlessDenied(result, command)),
-    Effect.catchTag("CallFailed", () => read(command))
+  readFirst(command, { timeoutMs: LEASE_READ_TIMEOUT_MS }, { latest: true, leased: true }).pipe(
+    Effect.flatMap((result) => resubmitIfDenied(result, command)),
+    Effect.catchTag("CallError", () => read(command))
   )
 
-const newer = (a: Result, b: Result): Result => (a.revision < b.revision ? b : a)
+const pickNewer = (a: Result, b: Result): Result => (a.revision < b.revision ? b : a)
 
 /** The same from the first node that answers. It may lack the last changes. */
 export const readStale = (command: CommandInit) =>
-  Effect.flatMap(readFirst(command), (result) => unlessDenied(result, command))
+  Effect.flatMap(readFirst(command), (result) => resubmitIfDenied(result, command))
 
-interface Pages extends Partial<Omit<Range, keyof Message>> {
+interface PagedRange extends Partial<Omit<Range, keyof Message>> {
   /** The most items on all pages together. 0: all. */
   readonly limit: number
 }
 
 /** The items of a range, page by page. A later page is newer if the store changes meanwhile. */
-export const readPages = (range: Pages, by: typeof read | typeof readStale = read) =>
+export const readPages = (range: PagedRange, by: typeof read | typeof readStale = read) =>
   Stream.paginate(range, (rest) =>
-    Effect.map(by(commandOf({ case: "range", value: rest })), (result) => {
+    Effect.map(by(makeCommand({ case: "range", value: rest })), (result) => {
       const { items, more } = result.answers[0]!
       const left = rest.limit - items.length
       if (!more || left === 0) return [[result], Option.none()] as const
@@ -96,7 +100,7 @@ export const readAll = Effect.fnUntraced(function* <E, R>(
 ) {
   const all = new Map<string, Item>()
   const take = (items: ReadonlyArray<Item>) =>
-    Effect.sync(() => items.forEach((item) => all.set(charsOf(item.key), item)))
+    Effect.sync(() => items.forEach((item) => all.set(toLatin1(item.key), item)))
   const { changed, ...revision } = yield* readInOrder(by, take)
   for (const [key, item] of changed) {
     if (item.deleted) all.delete(key)
@@ -107,7 +111,7 @@ export const readAll = Effect.fnUntraced(function* <E, R>(
 
 /**
  * Hands all items to `take`, in the order of their keys. Each answer has the next items, and what
- * has changed meanwhile in those before. Fails with `ChangesForgotten` if the store forgets changes
+ * has changed meanwhile in those before. Fails with `CompactedError` if the store forgets changes
  * between two answers.
  * @returns a revision, and what has changed up to it in items that were handed over
  */
@@ -116,19 +120,19 @@ export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
   take: (items: ReadonlyArray<Item>) => Effect.Effect<void, F>
 ) {
   const changed = new Map<string, Item>()
-  let seen: Revision = yield* by(NOTHING)
+  let seen: Revision = yield* by(REVISION_QUERY)
   // All keys below it have been read. No key is smaller.
   let start = Uint8Array.of(0)
   for (;;) {
     const since = { after: seen.revision, origin: seen.origin }
-    const command = commandOf(
+    const command = makeCommand(
       { case: "changes", value: { range: { end: start }, ...since } },
       { case: "range", value: { start } }
     )
     const result = yield* by(command)
     const [changes, page] = result.answers as [Answer, Answer]
-    if (changes.forgotten) return yield* new ChangesForgotten(seen)
-    for (const item of changes.items) changed.set(charsOf(item.key), item)
+    if (changes.forgotten) return yield* new CompactedError(seen)
+    for (const item of changes.items) changed.set(toLatin1(item.key), item)
     yield* take(page.items)
     const { revision, origin } = result
     if (!changes.more && !page.more) return { revision, origin, changed }
@@ -138,7 +142,7 @@ export const readInOrder = Effect.fnUntraced(function* <E, R, F>(
 })
 
 /** Reads no item, because no key is so small. The answer has the revision of the store. */
-export const NOTHING = commandOf({ case: "range", value: { end: Uint8Array.of(0) } })
+export const REVISION_QUERY = makeCommand({ case: "range", value: { end: Uint8Array.of(0) } })
 
 const keyAfter = (key: Uint8Array) => Buffer.concat([key, Buffer.of(0)])
 
@@ -149,14 +153,14 @@ export interface Revision {
   readonly origin: string
 }
 /** Before the first change of any store. */
-export const BEGINNING: Revision = { revision: 0n, origin: "" }
+export const ZERO_REVISION: Revision = { revision: 0n, origin: "" }
 /** Names a revision as users read and write it. */
-export const revisionText = ({ revision, origin }: Revision): string => `${revision}@${origin}`
+export const formatRevision = ({ revision, origin }: Revision): string => `${revision}@${origin}`
 
 /** The store lacks changes that a watch has not seen. Read the range, and watch again. */
-export class ChangesForgotten extends Data.TaggedError("ChangesForgotten")<Revision> {
+export class CompactedError extends Data.TaggedError("CompactedError")<Revision> {
   override get message(): string {
-    const what = `the store has no changes after revision ${revisionText(this)}`
+    const what = `the store has no changes after revision ${formatRevision(this)}`
     const why = "it has forgotten them, or began anew"
     return `${what}: ${why}; read the range, and watch from there`
   }
@@ -168,14 +172,14 @@ export interface WatchEvent extends Revision {
 }
 
 /** How long a node keeps a question for changes open. Then the client asks again. */
-const ASK_MS = 60_000
+const WATCH_TIMEOUT_MS = 60_000
 /** Some questions fail at once, for example while the nodes restart. */
-const AGAIN_MS = 100
+const RETRY_MS = 100
 /**
  * A node looks at the changes since the client's revision after each slot. So it answers after so
  * many other changes, too, and the client asks again with the new revision.
  */
-const OTHERS_MAX = 1_000n
+const WATCH_PROGRESS_REVISIONS = 1_000n
 
 /**
  * All changes of a range after a revision, in their order, for ever. The client asks all nodes, and
@@ -186,14 +190,15 @@ export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revisio
   Stream.paginate(from, (seen) =>
     Effect.suspend(() => {
       const { revision: after, origin } = seen
-      const command = commandOf({ case: "changes", value: { range, after, origin } })
-      return readFirst({ ...command, until: after + OTHERS_MAX }, { timeoutMs: ASK_MS }).pipe(
-        Effect.flatMap((result) => unlessDenied(result, command))
-      )
+      const command = makeCommand({ case: "changes", value: { range, after, origin } })
+      return readFirst(
+        { ...command, until: after + WATCH_PROGRESS_REVISIONS },
+        { timeoutMs: WATCH_TIMEOUT_MS }
+      ).pipe(Effect.flatMap((result) => resubmitIfDenied(result, command)))
     }).pipe(
       Effect.flatMap(({ revision, origin, answers }) => {
         const { items, more, forgotten } = answers[0]!
-        if (forgotten) return new ChangesForgotten(seen)
+        if (forgotten) return new CompactedError(seen)
         const byRevision = Map.groupBy(items, (item) => item.revision)
         const changes = Array.from(byRevision, ([revision, items]): WatchEvent => {
           return { revision, origin, items }
@@ -201,8 +206,8 @@ export const watch = (range: MessageInitShape<typeof RangeSchema>, from: Revisio
         const last = more ? changes.at(-1)! : { revision, origin }
         return Effect.succeed([changes, Option.some<Revision>(last)] as const)
       }),
-      Effect.catchIf(isUnanswered, () =>
-        Effect.as(Effect.sleep(AGAIN_MS), [[], Option.some(seen)] as const)
+      Effect.catchIf(isTransient, () =>
+        Effect.as(Effect.sleep(RETRY_MS), [[], Option.some(seen)] as const)
       )
     )
   )

@@ -18,35 +18,35 @@ export type Data = string | Uint8Array
 
 const encoder = new TextEncoder()
 /** @throws TypeError for a text with a lone surrogate: UTF-8 has no bytes for half a character */
-export const dataBytes = (data: Data): Uint8Array => {
+export const toBytes = (data: Data): Uint8Array => {
   if (typeof data !== "string") return data
   if (data.isWellFormed()) return encoder.encode(data)
   throw new TypeError(`${JSON.stringify(data)} has half a character; give its bytes`)
 }
 
-export const commandOf = (...operations: ReadonlyArray<OperationInit>) => ({
+export const makeCommand = (...operations: ReadonlyArray<OperationInit>) => ({
   operations: operations.map((operation) => ({ operation }))
 })
 
 export const put = (key: Data, value: Data) =>
-  commandOf({ case: "put", value: { key: dataBytes(key), value: dataBytes(value) } })
+  makeCommand({ case: "put", value: { key: toBytes(key), value: toBytes(value) } })
 
 /** The store deletes the key after this time, unless it is written again or renewed. */
-export const putTemporary = (key: Data, value: Data, ttlSeconds: number) =>
-  commandOf({
+export const putWithTtl = (key: Data, value: Data, ttlSeconds: number) =>
+  makeCommand({
     case: "temporary",
-    value: { key: dataBytes(key), value: dataBytes(value), ttlSeconds }
+    value: { key: toBytes(key), value: toBytes(value), ttlSeconds }
   })
 
-export const renew = (key: Data) => commandOf({ case: "renew", value: dataBytes(key) })
+export const renew = (key: Data) => makeCommand({ case: "renew", value: toBytes(key) })
 
-export const get = (key: Data) => commandOf({ case: "get", value: dataBytes(key) })
+export const get = (key: Data) => makeCommand({ case: "get", value: toBytes(key) })
 
-export const del = (key: Data) => commandOf({ case: "delete", value: dataBytes(key) })
+export const del = (key: Data) => makeCommand({ case: "delete", value: toBytes(key) })
 
 /** Writes `value` if the key has the value `expected`. */
 export const compareAndSet = (key: Data, expected: Data, value: Data) => ({
-  compare: [{ key: dataBytes(key), test: { case: "value", value: dataBytes(expected) } as const }],
+  compare: [{ key: toBytes(key), test: { case: "value", value: toBytes(expected) } as const }],
   ...put(key, value)
 })
 
@@ -58,10 +58,10 @@ export const COMMAND_PARTS_MAX = 128
 export const PREFIX_BYTES_MAX = 128
 const CLIENT_KEY_BYTES = 32
 /** Revisions are exact up to twice this number. */
-const RAISE_MAX = 2n ** 52n
+const REVISION_BUMP_MAX = 2n ** 52n
 
 /** Returns the first mistake. */
-export const wrongWith = (command: Command, reads = false): string | undefined => {
+export const validateCommand = (command: Command, reads = false): string | undefined => {
   const { compare, operations, otherwise } = command
   if (operations.length + otherwise.length === 0) return "the command has no operation"
   const parts = compare.length + operations.length + otherwise.length
@@ -69,18 +69,18 @@ export const wrongWith = (command: Command, reads = false): string | undefined =
     return `${parts} comparisons and operations; at most ${COMMAND_PARTS_MAX}`
   let bytes = 0
   for (const comparison of compare) {
-    const mistake = wrongComparison(comparison)
+    const mistake = validateComparison(comparison)
     if (mistake !== undefined) return mistake
     const { key, test } = comparison
     bytes += key.length + (test.case === "value" ? test.value.length : 0)
   }
   for (const branch of [operations, otherwise]) {
     for (const { operation } of branch) {
-      const mistake = wrongOperation(operation, reads)
+      const mistake = validateOperation(operation, reads)
       if (mistake !== undefined) return mistake
-      bytes += bytesOf(operation)
+      bytes += getOperationBytes(operation)
     }
-    if (writesTwice(branch)) return "two operations write the same key"
+    if (hasDuplicateWrite(branch)) return "two operations write the same key"
     // Each of them may scan the whole change history without finding anything.
     if (branch.length > 1 && branch.filter((it) => it.operation.case === "changes").length > 1)
       return "a branch has several changes operations (limit: 1): use one range that covers all"
@@ -95,15 +95,15 @@ export const wrongWith = (command: Command, reads = false): string | undefined =
 }
 
 /** Without it a revision of a lost store would stand for one of the store that took its place. */
-const NO_ORIGIN = "a revision has no origin"
+const MISSING_CLUSTER_ID = "a revision has no origin"
 
-const wrongComparison = ({ key, test, origin }: Compare): string | undefined => {
-  if (test.case === "revision" && test.value > 0n && origin === "") return NO_ORIGIN
+const validateComparison = ({ key, test, origin }: Compare): string | undefined => {
+  if (test.case === "revision" && test.value > 0n && origin === "") return MISSING_CLUSTER_ID
   if (test.case === undefined) return "a comparison has neither a value nor a revision"
   return key.length === 0 ? "a comparison has no key" : undefined
 }
 
-const wrongOperation = (
+const validateOperation = (
   { case: kind, value }: Operation["operation"],
   reads: boolean
 ): string | undefined => {
@@ -115,19 +115,21 @@ const wrongOperation = (
       return undefined
     case "grant":
     case "revoke":
-      return reads ? WRITES : wrongRole(value)
+      return reads ? NOT_READ_ONLY : validateRole(value)
     case "range":
-      return wrongRange(value)
+      return validateRange(value)
     case "changes":
       return (
-        wrongRange(value.range) ?? (value.after > 0n && value.origin === "" ? NO_ORIGIN : undefined)
+        validateRange(value.range) ??
+        (value.after > 0n && value.origin === "" ? MISSING_CLUSTER_ID : undefined)
       )
     case "get":
       return value.length === 0 ? "a get has no key" : undefined
     default: {
-      if (reads) return WRITES
+      if (reads) return NOT_READ_ONLY
       if (kind === "second") return undefined
-      if (kind === "raise") return value > RAISE_MAX ? `a raise above ${RAISE_MAX}` : undefined
+      if (kind === "raise")
+        return value > REVISION_BUMP_MAX ? `a raise above ${REVISION_BUMP_MAX}` : undefined
       const key = value instanceof Uint8Array ? value : value.key
       if (key.length === 0) return `a ${kind} has no key`
       return kind === "temporary" && value.ttlSeconds === 0 ? "a temporary has no time" : undefined
@@ -135,9 +137,9 @@ const wrongOperation = (
   }
 }
 
-const WRITES = "the query writes; submit the command"
+const NOT_READ_ONLY = "the query writes; submit the command"
 
-const wrongRole = ({ client, prefix }: Role): string | undefined => {
+const validateRole = ({ client, prefix }: Role): string | undefined => {
   if (client.length !== 0 && client.length !== CLIENT_KEY_BYTES)
     return `a public key has ${CLIENT_KEY_BYTES} bytes, and this one ${client.length}`
   return prefix.length > PREFIX_BYTES_MAX
@@ -145,12 +147,12 @@ const wrongRole = ({ client, prefix }: Role): string | undefined => {
     : undefined
 }
 
-const wrongRange = (range: Range | undefined): string | undefined =>
+const validateRange = (range: Range | undefined): string | undefined =>
   range !== undefined && range.end.length > 0 && Buffer.compare(range.start, range.end) >= 0
     ? "a range ends before it starts"
     : undefined
 
-const bytesOf = ({ case: kind, value }: Operation["operation"]): number => {
+const getOperationBytes = ({ case: kind, value }: Operation["operation"]): number => {
   if (typeof value !== "object" || kind === "size" || kind === "roles") return 0
   if (kind === "grant" || kind === "revoke") return value.client.length + value.prefix.length
   if (kind === "put" || kind === "temporary") return value.key.length + value.value.length
@@ -159,21 +161,21 @@ const bytesOf = ({ case: kind, value }: Operation["operation"]): number => {
   return range ? range.prefix.length + range.start.length + range.end.length : 0
 }
 
-const writesTwice = (operations: ReadonlyArray<Operation>): boolean => {
+const hasDuplicateWrite = (operations: ReadonlyArray<Operation>): boolean => {
   if (operations.length < 2) return false
   const written = operations.flatMap(({ operation: { case: kind, value } }) => {
-    if (kind === "put" || kind === "temporary") return charsOf(value.key)
-    return kind === "delete" ? charsOf(value) : []
+    if (kind === "put" || kind === "temporary") return toLatin1(value.key)
+    return kind === "delete" ? toLatin1(value) : []
   })
   return new Set(written).size < written.length
 }
 
 /** A byte becomes a character from U+0000 to U+00FF, so that the order stays the same. */
-export const charsOf = (bytes: Uint8Array): string =>
+export const toLatin1 = (bytes: Uint8Array): string =>
   bytes.length <= SHORT_BYTES
     ? String.fromCharCode.apply(undefined, bytes as unknown as Array<number>)
     : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1")
 /** V8 keeps such arrays on its heap. A Buffer of one would move it out, which takes far longer. */
 const SHORT_BYTES = 64
-/** The opposite of {@link charsOf}. */
-export const bytesOfChars = (chars: string): Uint8Array => Buffer.from(chars, "latin1")
+/** The opposite of {@link toLatin1}. */
+export const fromLatin1 = (chars: string): Uint8Array => Buffer.from(chars, "latin1")

@@ -15,17 +15,17 @@ import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { type Result, Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
-import { isUnanswered, type Revision, readPages, submit, watch } from "./client.ts"
-import { type Data as Bytes, charsOf, dataBytes, del, putTemporary, renew } from "./commands.ts"
+import { isTransient, type Revision, readPages, submit, watch } from "./client.ts"
+import { type Data as Bytes, del, putWithTtl, renew, toBytes, toLatin1 } from "./commands.ts"
 
 /** The store has deleted the key of an owner, or may do so soon. */
-export class KeyLost extends Data.TaggedError("KeyLost")<{ readonly message: string }> {}
+export class KeyLostError extends Data.TaggedError("KeyLostError")<{ readonly message: string }> {}
 
 /** The key cannot be written. */
-export class NotWritten extends Data.TaggedError("NotWritten")<{ readonly result: Result }> {}
+export class KeyWriteError extends Data.TaggedError("KeyWriteError")<{ readonly result: Result }> {}
 
 /** A key, and the revision that wrote it. */
-export interface Owned extends Revision {
+export interface OwnedKey extends Revision {
   readonly key: Uint8Array
 }
 
@@ -33,69 +33,73 @@ export interface Owned extends Revision {
  * An owner renews its key when a quarter of the time has passed. After three quarters without an
  * answer it gives up, so it can end its work before others take its place.
  */
-const RENEWED_AFTER = 1 / 4
-const LOST_AFTER = 3 / 4
+const RENEW_AT_FRACTION = 1 / 4
+const LOST_AT_FRACTION = 3 / 4
 
 /** Some calls fail at once, for example while the nodes restart. */
-const AGAIN_MS = 100
+const RETRY_MS = 100
 /** Calls may not take much longer. */
-const RENEW_MS_MAX = 60_000
+const RENEW_TIMEOUT_MS = 60_000
 /** A key that its owner cannot delete goes by itself. */
-const RELEASE_MS = 2_000
+const RELEASE_TIMEOUT_MS = 2_000
 
 /** This one never jumps. */
 const nowMs = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
 /** A command with this part does nothing if the key was deleted, or written again. */
-export const whileOwned = ({ key, revision, origin }: Owned) => ({
+export const ifOwned = ({ key, revision, origin }: OwnedKey) => ({
   compare: [{ key, test: { case: "revision", value: revision } as const, origin }]
 })
 
 /**
  * Writes a key, renews it until the scope ends, and then deletes it. If its owner dies, the store
  * deletes it after `ttlSeconds`.
- * @returns the key, and an Effect that fails with `KeyLost` when the key may be gone
+ * @returns the key, and an Effect that fails with `KeyLostError` when the key may be gone
  */
-export const own = Effect.fnUntraced(function* (key: Bytes, value: Bytes, ttlSeconds: number) {
+export const acquireKey = Effect.fnUntraced(function* (
+  key: Bytes,
+  value: Bytes,
+  ttlSeconds: number
+) {
   const ttlMs = 1_000 * ttlSeconds
   /** The key lives for `ttlMs` at least from this time on. */
   let aliveMs = 0
   const owned = yield* Effect.acquireRelease(
     Effect.gen(function* () {
       aliveMs = yield* nowMs
-      const result = yield* submit(putTemporary(key, value, ttlSeconds))
-      if (result.outcome !== Result_Outcome.DONE) return yield* new NotWritten({ result })
-      return { key: dataBytes(key), revision: result.revision, origin: result.origin }
+      const result = yield* submit(putWithTtl(key, value, ttlSeconds))
+      if (result.outcome !== Result_Outcome.DONE) return yield* new KeyWriteError({ result })
+      return { key: toBytes(key), revision: result.revision, origin: result.origin }
     }),
     (owned) =>
-      Effect.ignore(submit({ ...whileOwned(owned), ...del(key) }, { timeoutMs: RELEASE_MS }))
+      Effect.ignore(submit({ ...ifOwned(owned), ...del(key) }, { timeoutMs: RELEASE_TIMEOUT_MS }))
   )
-  const again = { ...whileOwned(owned), ...renew(owned.key) }
+  const again = { ...ifOwned(owned), ...renew(owned.key) }
   const renewing = Effect.gen(function* () {
     for (;;) {
-      const dueMs = aliveMs + ttlMs * RENEWED_AFTER
-      yield* Effect.sleep(Math.max(AGAIN_MS, dueMs - (yield* nowMs)))
+      const dueMs = aliveMs + ttlMs * RENEW_AT_FRACTION
+      yield* Effect.sleep(Math.max(RETRY_MS, dueMs - (yield* nowMs)))
       const askedMs = yield* nowMs
-      const leftMs = aliveMs + ttlMs * LOST_AFTER - askedMs
-      if (leftMs < 1) return yield* new KeyLost({ message: "the group does not answer" })
-      const timeoutMs = Math.min(Math.floor(leftMs), RENEW_MS_MAX)
+      const leftMs = aliveMs + ttlMs * LOST_AT_FRACTION - askedMs
+      if (leftMs < 1) return yield* new KeyLostError({ message: "the group does not answer" })
+      const timeoutMs = Math.min(Math.floor(leftMs), RENEW_TIMEOUT_MS)
       const result = yield* submit(again, { timeoutMs }).pipe(
-        Effect.catchIf(isUnanswered, () => Effect.undefined)
+        Effect.catchIf(isTransient, () => Effect.undefined)
       )
       if (result?.outcome === Result_Outcome.OTHERWISE)
-        return yield* new KeyLost({ message: "the store has deleted it" })
+        return yield* new KeyLostError({ message: "the store has deleted it" })
       if (result !== undefined) aliveMs = askedMs
     }
   })
   // Somebody may delete it long before it is renewed. Then the next owner begins at once.
   const watching = watch({ prefix: owned.key }, owned).pipe(
-    Stream.filter(({ items }) => items.some((item) => charsOf(item.key) === charsOf(owned.key))),
+    Stream.filter(({ items }) => items.some((item) => toLatin1(item.key) === toLatin1(owned.key))),
     Stream.take(1),
     Stream.runDrain,
-    Effect.andThen(new KeyLost({ message: "the store has deleted it" })),
+    Effect.andThen(new KeyLostError({ message: "the store has deleted it" })),
     // Who cannot watch hears it when the key is renewed.
     Effect.catchIf(
-      (error) => !(error instanceof KeyLost),
+      (error) => !(error instanceof KeyLostError),
       () => Effect.never
     )
   )
@@ -112,40 +116,40 @@ export interface LockOptions {
 }
 
 /**
- * Waits in line for a lock, and then runs a job. Fails with `KeyLost`, and interrupts the job, when
- * somebody else may have the lock soon. The lock is free once the job has ended.
+ * Waits in line for a lock, and then runs a job. Fails with `KeyLostError`, and interrupts the job,
+ * when somebody else may have the lock soon. The lock is free once the job has ended.
  * @param job gets its ticket, whose revision rises from owner to owner. What the job writes with
- * `whileOwned` is refused once the lock is lost
+ * `ifOwned` is refused once the lock is lost
  */
 export const withLock = <A, E, R>(
   { name, owner, ttlSeconds }: LockOptions,
-  job: (ticket: Owned) => Effect.Effect<A, E, R>
+  job: (ticket: OwnedKey) => Effect.Effect<A, E, R>
 ) =>
   Effect.suspend(() => {
-    const tickets = Buffer.concat([dataBytes(name), dataBytes("/lock-")])
+    const tickets = Buffer.concat([toBytes(name), toBytes("/lock-")])
     let hasBegun = false
     const attempt = Effect.gen(function* () {
       const id = Math.floor((yield* Random.next) * 2 ** 52).toString(16)
-      const key = Buffer.concat([tickets, dataBytes(id.padStart(ID_CHARS, "0"))])
-      const { owned, lost } = yield* own(key, owner, ttlSeconds)
+      const key = Buffer.concat([tickets, toBytes(id.padStart(ID_CHARS, "0"))])
+      const { owned, lost } = yield* acquireKey(key, owner, ttlSeconds)
       const turn = Effect.gen(function* () {
-        yield* waitInLine(tickets, owned)
+        yield* waitForLock(tickets, owned)
         hasBegun = true
         return yield* job(owned)
       })
       return yield* Effect.raceFirst(lost, turn)
     })
     // Whoever has lost a place in line takes another one.
-    const isWaiting = (error: unknown) => error instanceof KeyLost && !hasBegun
+    const isWaiting = (error: unknown) => error instanceof KeyLostError && !hasBegun
     return Effect.retry(Effect.scoped(attempt), { while: isWaiting })
   })
 const ID_CHARS = 13
 
 /** Each one waits for the ticket before its own. So a lock that is free wakes nobody else. */
-const waitInLine = Effect.fnUntraced(function* (tickets: Uint8Array, { key, revision }: Owned) {
+const waitForLock = Effect.fnUntraced(function* (tickets: Uint8Array, { key, revision }: OwnedKey) {
   for (;;) {
     const pages = yield* Stream.runCollect(readPages({ prefix: tickets, limit: 0 })).pipe(
-      Effect.retry({ while: isUnanswered, schedule: Schedule.spaced(AGAIN_MS) })
+      Effect.retry({ while: isTransient, schedule: Schedule.spaced(RETRY_MS) })
     )
     const line = pages
       .flatMap(({ answers }) => answers.flatMap(({ items }) => items))
@@ -153,14 +157,14 @@ const waitInLine = Effect.fnUntraced(function* (tickets: Uint8Array, { key, revi
       .filter((item) => item.key.length === key.length && item.revision <= revision)
       .sort((a, b) => Number(a.revision - b.revision))
     if (line.at(-1)?.revision !== revision)
-      return yield* new KeyLost({ message: "the store has deleted it" })
+      return yield* new KeyLostError({ message: "the store has deleted it" })
     const before = line.at(-2)
     if (before === undefined) return
     yield* watch({ prefix: before.key }, pages[0]!).pipe(
       Stream.take(1),
       Stream.runDrain,
       // Others have changed much meanwhile.
-      Effect.catchTag("ChangesForgotten", () => Effect.void)
+      Effect.catchTag("CompactedError", () => Effect.void)
     )
   }
 })

@@ -8,8 +8,8 @@ import type {
   Operation,
   Range
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { bytesOfChars, charsOf } from "./commands.ts"
-import { rolesBytes, rolesIn } from "./roles.ts"
+import { fromLatin1, toLatin1 } from "./commands.ts"
+import { getRolesBytes, listRoles } from "./roles.ts"
 import type { Change, State } from "./store.ts"
 
 type Answer = MessageInitShape<typeof AnswerSchema>
@@ -27,107 +27,107 @@ export const RANGE_ITEMS_MAX = 1_024
 export const CHANGES_ITEMS_MAX = 4_096
 
 /** What ranges and changes may still add to a result. */
-export interface Room {
+export interface ResultBudget {
   bytes: number
   rangeItems: number
 }
 
 /** The size of what an operation gets, which is never left out. */
-export const gotBytes = (
+export const getRequiredBytes = (
   { items, rules }: ReadOnly<State>,
   { case: kind, value }: Operation["operation"]
 ): number => {
-  if (kind === "roles") return rolesBytes(rules)
+  if (kind === "roles") return getRolesBytes(rules)
   if (kind !== "get") return 0
-  const key = charsOf(value)
+  const key = toLatin1(value)
   const item = items.get(key)
-  return item === undefined ? 0 : sizeOf(key, item.value)
+  return item === undefined ? 0 : getItemBytes(key, item.value)
 }
 
 /** An operation that writes has an empty answer. */
-export const lookUp = (
+export const runQuery = (
   state: ReadOnly<State>,
   { case: kind, value }: Operation["operation"],
-  room: Room
+  room: ResultBudget
 ): Answer => {
   if (kind === "range") {
-    const page = fill(
-      itemsIn(state, value),
+    const page = takePage(
+      scanRange(state, value),
       Math.min(value.limit || Infinity, room.rangeItems),
       room
     )
     room.rangeItems -= page.items.length
     return page
   }
-  if (kind === "changes") return changesAfter(state, value, room)
+  if (kind === "changes") return queryChanges(state, value, room)
   if (kind === "size") {
-    const { items, bytes, seconds, temporary } = state
-    return { size: { keys: items.size, bytes, seconds, temporary: temporary.size } }
+    const { items, bytes, seconds, expiryIndex } = state
+    return { size: { keys: items.size, bytes, seconds, temporary: expiryIndex.size } }
   }
-  if (kind === "roles") return rolesIn(state.rules)
+  if (kind === "roles") return listRoles(state.rules)
   if (kind !== "get") return {}
-  const key = charsOf(value)
+  const key = toLatin1(value)
   const item = state.items.get(key)
-  return item === undefined ? {} : { items: [itemOf({ key, ...item })] }
+  return item === undefined ? {} : { items: [toItem({ key, ...item })] }
 }
 
 /** Items stay together in an answer if one revision wrote them. An item is its last change. */
-type Group = ReadonlyArray<Change>
+type RevisionGroup = ReadonlyArray<Change>
 
-function* itemsIn({ items }: ReadOnly<State>, range: Range): Generator<Group> {
-  const has = within(range)
-  const [, first] = [charsOf(range.prefix), charsOf(range.start)].sort()
+function* scanRange({ items }: ReadOnly<State>, range: Range): Generator<RevisionGroup> {
+  const has = makeRangeFilter(range)
+  const [, first] = [toLatin1(range.prefix), toLatin1(range.start)].sort()
   for (const [key, item] of items.entries(first)) {
     if (!has(key)) return
     yield [{ key, ...item }]
   }
 }
 
-const changesAfter = (state: ReadOnly<State>, wanted: Changes, room: Room): Answer => {
+const queryChanges = (state: ReadOnly<State>, wanted: Changes, room: ResultBudget): Answer => {
   const { range, after, origin } = wanted
-  if (after > 0n && origin !== state.origin) return { forgotten: true }
+  if (after > 0n && origin !== state.clusterId) return { forgotten: true }
   if (after >= state.revision) return {}
   const [[, [oldest]] = ["", []]] = state.changes.entries()
   if (oldest === undefined || after + 1n < oldest.revision) return { forgotten: true }
   const limit = Math.min(range?.limit || Infinity, CHANGES_ITEMS_MAX)
-  return fill(changesFrom(state, Number(after) + 1, range), limit, room)
+  return takePage(scanChanges(state, Number(after) + 1, range), limit, room)
 }
 
-function* changesFrom(
+function* scanChanges(
   { changes }: ReadOnly<State>,
   first: number,
   range: Range | undefined
-): Generator<Group> {
-  const has = range === undefined ? () => true : within(range)
-  for (const [, block] of changes.entries(blockKey(first))) {
+): Generator<RevisionGroup> {
+  const has = range === undefined ? () => true : makeRangeFilter(range)
+  for (const [, block] of changes.entries(getBlockKey(first))) {
     const wanted = block.filter(({ key, revision }) => revision >= first && has(key))
     if (wanted.length > 0) yield* Map.groupBy(wanted, ({ revision }) => revision).values()
   }
 }
 
-const within = (range: Range): ((key: string) => boolean) => {
-  const prefix = charsOf(range.prefix)
-  const start = charsOf(range.start)
-  const end = charsOf(range.end)
+const makeRangeFilter = (range: Range): ((key: string) => boolean) => {
+  const prefix = toLatin1(range.prefix)
+  const start = toLatin1(range.start)
+  const end = toLatin1(range.end)
   return (key) => key.startsWith(prefix) && key >= start && (end === "" || key < end)
 }
 
 /** Takes the first groups, as long as they fit. */
-const fill = (groups: Iterable<Group>, limit: number, room: Room) => {
+const takePage = (groups: Iterable<RevisionGroup>, limit: number, room: ResultBudget) => {
   const items: Array<Item> = []
   for (const group of groups) {
     if (group.length === 0) continue
-    const bytes = group.reduce((sum, { key, value }) => sum + sizeOf(key, value), 0)
+    const bytes = group.reduce((sum, { key, value }) => sum + getItemBytes(key, value), 0)
     if (bytes > room.bytes || items.length >= limit) return { items, more: true }
     room.bytes -= bytes
-    items.push(...group.map(itemOf))
+    items.push(...group.map(toItem))
   }
   return { items }
 }
 
-const itemOf = ({ key, value, revision, ttl = 0 }: Change): Item => ({
-  key: bytesOfChars(key),
-  value: bytesOfChars(value ?? ""),
+const toItem = ({ key, value, revision, ttl = 0 }: Change): Item => ({
+  key: fromLatin1(key),
+  value: fromLatin1(value ?? ""),
   revision: BigInt(revision),
   deleted: value === undefined,
   ttlSeconds: ttl
@@ -135,10 +135,11 @@ const itemOf = ({ key, value, revision, ttl = 0 }: Change): Item => ({
 
 /** An item takes some bytes more than its key and value, here and in messages. */
 const ITEM_BYTES = 32
-export const sizeOf = (key: string, value = ""): number => ITEM_BYTES + key.length + value.length
+export const getItemBytes = (key: string, value = ""): number =>
+  ITEM_BYTES + key.length + value.length
 
 /** The changes of so many revisions are kept together, which is faster than one by one. */
 const BLOCK_REVISIONS = 16
 /** The key of a revision's block. Texts of one length sort like their numbers. */
-export const blockKey = (revision: number): string =>
+export const getBlockKey = (revision: number): string =>
   String(1_000_000_000_000_000 + Math.floor(revision / BLOCK_REVISIONS))

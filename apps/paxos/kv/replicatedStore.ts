@@ -1,5 +1,5 @@
 /** The key-value store as a group replicates it. */
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { paxos } from "../protocol.ts"
 import type { CommandInit } from "./commands.ts"
 import { store } from "./store.ts"
@@ -7,4 +7,4 @@ import { store } from "./store.ts"
 export const ReplicatedStore = paxos(store)
 
 /** The request of a command: see the clients in client.ts. */
-export const requestOf = (command: CommandInit) => Application.operationOf(store, command)
+export const encodeCommand = (command: CommandInit) => StateMachine.encodeOperation(store, command)

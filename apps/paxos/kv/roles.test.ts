@@ -4,19 +4,19 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import {
   type CommandInit,
-  commandOf,
-  dataBytes,
   get,
+  makeCommand,
   type OperationInit,
   put,
-  wrongWith
+  toBytes,
+  validateCommand
 } from "../../../apps/paxos/kv/commands.ts"
-import { apply, initial, read, type State } from "../../../apps/paxos/kv/store.ts"
-import { changingMembers } from "../../../apps/paxos/members.ts"
+import { apply, initialState, read, type State } from "../../../apps/paxos/kv/store.ts"
+import { makeMembership } from "../../../apps/paxos/members.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
-import { plainText } from "../../../src/testing/linearizability/formatValue.ts"
+import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
+import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
 
 const { DENIED, DONE } = Result_Outcome
 const callerOf = (byte: number, operator = false) => ({
@@ -39,15 +39,16 @@ const look = (state: State, by: typeof ANN, command: CommandInit) =>
 const role = (client: typeof ANN, write: boolean, prefix = "") => ({
   client: client.clientKey,
   write,
-  prefix: dataBytes(prefix)
+  prefix: toBytes(prefix)
 })
-const grant = (...to: Parameters<typeof role>) => commandOf({ case: "grant", value: role(...to) })
-const revoke = (...to: Parameters<typeof role>) => commandOf({ case: "revoke", value: role(...to) })
-const roles = commandOf({ case: "roles", value: {} })
+const grant = (...to: Parameters<typeof role>) => makeCommand({ case: "grant", value: role(...to) })
+const revoke = (...to: Parameters<typeof role>) =>
+  makeCommand({ case: "revoke", value: role(...to) })
+const roles = makeCommand({ case: "roles", value: {} })
 
 describe("roles", () => {
   it("are needed once there is one, and are those of a key or of everybody", () => {
-    const state = initial()
+    const state = initialState()
     expect(run(state, ANN, put("a", "1")).outcome).toBe(DONE)
     expect(run(state, OPERATOR, grant(ANN, false, "a")).outcome).toBe(DONE)
     expect(look(state, ANN, get("a")).outcome).toBe(DONE)
@@ -69,12 +70,12 @@ describe("roles", () => {
     run(state, OPERATOR, revoke(NOBODY, true, "b"))
     expect(look(state, ANN, get("a")).outcome).toBe(DENIED)
     expect(
-      look(state, ANN, commandOf({ case: "range", value: { end: Uint8Array.of(0) } }))
-    ).toEqual(look(state, ANN, commandOf({ case: "size", value: {} })))
+      look(state, ANN, makeCommand({ case: "range", value: { end: Uint8Array.of(0) } }))
+    ).toEqual(look(state, ANN, makeCommand({ case: "size", value: {} })))
   })
 
   it("are changed by operators only, and the store remembers by whom", () => {
-    const state = initial()
+    const state = initialState()
     for (const [by, why] of [
       [ANN, /^the client (aa){32} is no operator of the group: list it under "operators"/],
       [NOBODY, /^only operators may do this, .*: write "links": "encrypted" and "operators"/]
@@ -86,7 +87,7 @@ describe("roles", () => {
     run(state, OPERATOR, revoke(BOB, true, "a"))
     run(state, OPERATOR, revoke(ANN, true, "a"))
     // A replica that starts again has them from its checkpoint.
-    const [answer] = look(decodePlain(encodePlain(state)) as State, OPERATOR, roles).answers
+    const [answer] = look(decodeState(encodeState(state)) as State, OPERATOR, roles).answers
     expect(answer!.roles).toEqual([])
     const changes = answer!.roleChanges.map(({ role, revoked, by, timeMs }) => [
       revoked,
@@ -102,7 +103,7 @@ describe("roles", () => {
   })
 
   it("have room for 1,000, and revoking makes room", () => {
-    const state = initial()
+    const state = initialState()
     for (let i = 0; i < 1_000; i++) run(state, OPERATOR, grant(ANN, true, `${i}`))
     expect(run(state, OPERATOR, grant(BOB, true)).denied).toBe(
       "the store has 1000 roles: revoke some"
@@ -115,19 +116,21 @@ describe("roles", () => {
     ["a public key has 32 bytes, and this one 3", { client: new Uint8Array(3) }],
     ["the prefix of a role has 129 bytes; at most 128", { prefix: new Uint8Array(129) }]
   ])("are refused where %s", (mistake, value) => {
-    expect(wrongWith(create(CommandSchema, commandOf({ case: "grant", value })))).toBe(mistake)
+    expect(validateCommand(create(CommandSchema, makeCommand({ case: "grant", value })))).toBe(
+      mistake
+    )
   })
 })
 
 it("a node lets only operators change the members, also where the file names none", async () => {
-  const { changes, operator } = changingMembers()
+  const { changes, operator } = makeMembership()
   const cancelled: Array<number> = []
   const cancel = (epoch: number) => Effect.sync(() => void cancelled.push(epoch))
   operator({ epochs: () => [], cancel } as never)
   const change = changes.spec.methods[0]!.handler as (context: object) => unknown
   const step = { case: "cancel", value: 2 }
   const ask = async (isOperator: boolean | undefined) => {
-    const call = { clientKey: ANN.clientKey, operator: isOperator }
+    const call = { clientKey: ANN.clientKey, isOperator }
     const reply = ({ problem }: { readonly problem: string }) => problem
     const result = change({ message: { step }, call, reply })
     return Effect.isEffect(result) ? Effect.runPromise(result as Effect.Effect<string>) : result
@@ -144,7 +147,7 @@ const KEYS = [[0], [97], [97, 0], [97, 98], [97, 98, 99], [97, 255], [98], [255]
 const key = fc.constantFrom(...KEYS).map((it) => Uint8Array.from(it))
 const maybe = fc.oneof(fc.constant(new Uint8Array()), key)
 const range = fc.record({ prefix: maybe, start: maybe, end: maybe, limit: fc.nat({ max: 3 }) })
-const value = fc.constantFrom("", "x", "y").map(dataBytes)
+const value = fc.constantFrom("", "x", "y").map(toBytes)
 const operation = fc
   .oneof(
     fc.record({ case: fc.constant("put" as const), value: fc.record({ key, value }) }),
@@ -175,7 +178,7 @@ const command = fc
     otherwise: fc.array(operation, { maxLength: 2 })
   })
   .map((it) => create(CommandSchema, it as CommandInit))
-  .filter((it) => wrongWith(it) === undefined)
+  .filter((it) => validateCommand(it) === undefined)
 
 const beginsWith = (bytes: Uint8Array, prefix: Uint8Array): boolean =>
   prefix.every((byte, i) => bytes[i] === byte)
@@ -192,7 +195,7 @@ it("a client learns nothing of keys that it may not read, and changes none witho
     fc.property(own, writes, fc.array(command, { maxLength: 6 }), (own, writes, commands) => {
       const may = (bytes: Uint8Array, write: boolean): boolean =>
         own.some((one) => (one.write || !write) && beginsWith(bytes, one.prefix))
-      const [one, other] = [initial(), initial()]
+      const [one, other] = [initialState(), initialState()]
       for (const [key, value, otherKey, otherValue] of writes) {
         run(one, NOBODY, put(key, value))
         const isHidden = !may(key, false) && !may(otherKey, false)
@@ -203,16 +206,18 @@ it("a client learns nothing of keys that it may not read, and changes none witho
         run(
           state,
           OPERATOR,
-          commandOf(
+          makeCommand(
             ...(grants as Array<OperationInit>),
             ...grant(BOB, true).operations.map((it) => it.operation)
           )
         )
       for (const command of commands) {
         const before = new Map(one.items.entries())
-        expect(plainText(look(one, ANN, command))).toBe(plainText(look(other, ANN, command)))
+        expect(formatCanonical(look(one, ANN, command))).toBe(
+          formatCanonical(look(other, ANN, command))
+        )
         const result = run(one, ANN, command)
-        expect(plainText(result)).toBe(plainText(run(other, ANN, command)))
+        expect(formatCanonical(result)).toBe(formatCanonical(run(other, ANN, command)))
         if (result.outcome !== DENIED) allowed++
         for (const bytes of KEYS.map((it) => Uint8Array.from(it))) {
           const name = Buffer.from(bytes).toString("latin1")

@@ -2,19 +2,19 @@
  * Which clients may read and write which keys. The rules are a part of the store, so all nodes
  * decide alike, and whoever changes them stands in the store too.
  */
-import type { Application, ReadOnly } from "quorate"
+import type { ReadOnly, StateMachine } from "quorate"
 import type {
   Command,
   Operation,
   Range,
   Role as RoleMessage
 } from "../../../gen/paxos/v1/store_pb.ts"
-import { bytesOfChars, charsOf, PREFIX_BYTES_MAX } from "./commands.ts"
+import { fromLatin1, PREFIX_BYTES_MAX, toLatin1 } from "./commands.ts"
 
 /** A store has at most so many roles, and remembers as many changes of them. */
 const ROLES_MAX = 1_000
 
-/** Keys are texts of `charsOf`. */
+/** Keys are texts of `toLatin1`. */
 export interface Role {
   /** Its public key. Empty: any client. */
   readonly client: string
@@ -28,7 +28,7 @@ interface RoleChange {
   readonly timeMs: number
 }
 /** A store has them once somebody was granted a role. Before that each client may do all. */
-export interface Rules {
+export interface AccessRules {
   readonly roles: Array<Role>
   /** The oldest first. */
   readonly changes: Array<RoleChange>
@@ -38,150 +38,156 @@ export interface Rules {
  * Returns who may not do what, and the remedy. It depends on the command and the rules alone, so it
  * tells nobody what the store has.
  */
-export const denied = (
-  rules: ReadOnly<Rules> | undefined,
+export const checkAccess = (
+  rules: ReadOnly<AccessRules> | undefined,
   { compare, operations, otherwise }: Command,
-  by: Application.Caller
+  by: StateMachine.Caller
 ): string | undefined => {
   const all = otherwise.length === 0 ? operations : [...operations, ...otherwise]
-  const changes = all.filter(({ operation }) => ON_ROLES.has(operation.case))
-  if (changes.length > 0 && !by.operator) return noOperator(by.clientKey)
+  const changes = all.filter(({ operation }) => ROLE_OPERATIONS.has(operation.case))
+  if (changes.length > 0 && !by.operator) return formatNotOperator(by.clientKey)
   if (rules === undefined) return undefined
   if (by.operator) {
     const grants = changes.filter(({ operation }) => operation.case === "grant").length
     const isFull = grants > 0 && rules.roles.length + grants > ROLES_MAX
     return isFull ? `the store has ${rules.roles.length} roles: revoke some` : undefined
   }
-  const client = charsOf(by.clientKey)
+  const client = toLatin1(by.clientKey)
   const own = rules.roles.filter((role) => role.client === "" || role.client === client)
-  const spans = [...compare.map(({ key }) => spanOfKey(key)), ...all.flatMap(spanOf)]
+  const spans = [...compare.map(({ key }) => getKeySpan(key)), ...all.flatMap(getSpans)]
   const lacking = spans.find((span) => !own.some((role) => covers(role, span)))
-  if (lacking !== undefined) return lacks(by, lacking)
-  return own.length === 0 ? lacks(by, ALL) : undefined
+  if (lacking !== undefined) return formatDenial(by, lacking)
+  return own.length === 0 ? formatDenial(by, ALL_KEYS) : undefined
 }
 
-const ON_ROLES: ReadonlySet<string | undefined> = new Set(["grant", "revoke", "roles"])
+const ROLE_OPERATIONS: ReadonlySet<string | undefined> = new Set(["grant", "revoke", "roles"])
 
 /** Says that only operators may do something, and how this client becomes one. */
-export const noOperator = (clientKey: Uint8Array): string => {
+export const formatNotOperator = (clientKey: Uint8Array): string => {
   const list = 'list it under "operators" in each group file, and restart the nodes'
-  if (clientKey.length > 0) return `${nameOf(clientKey)} is no operator of the group: ${list}`
+  if (clientKey.length > 0) return `${formatClient(clientKey)} is no operator of the group: ${list}`
   const remedy = 'write "links": "encrypted" and "operators" into each group file'
   return `only operators may do this, and this client has proven no key: ${remedy}`
 }
 
-const lacks = ({ clientKey }: Application.Caller, { write, from, to }: Span): string => {
+const formatDenial = ({ clientKey }: StateMachine.Caller, { write, from, to }: KeySpan): string => {
   const right = write ? "write" : "read"
   const isKey = to === `${from}\0`
-  const what = isKey ? shown(from) : from === FIRST ? "all keys" : `keys from ${shown(from)} on`
+  const what = isKey
+    ? formatKey(from)
+    : from === MIN_KEY
+      ? "all keys"
+      : `keys from ${formatKey(from)} on`
   const remedy = "an operator can allow it with `quorate-kv roles grant`"
-  return `${nameOf(clientKey)} may not ${right} ${what}: ${remedy}`
+  return `${formatClient(clientKey)} may not ${right} ${what}: ${remedy}`
 }
 
-export const nameOf = (clientKey: Uint8Array): string =>
+export const formatClient = (clientKey: Uint8Array): string =>
   clientKey.length === 0
     ? "a client that has proven no key"
     : `the client ${Buffer.from(clientKey).toString("hex")}`
 
-const SHOWN_CHARS_MAX = 60
-const shown = (key: string): string => {
-  const text = Buffer.from(bytesOfChars(key)).toString()
-  return JSON.stringify(text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}…` : text)
+const KEY_DISPLAY_CHARS_MAX = 60
+const formatKey = (key: string): string => {
+  const text = Buffer.from(fromLatin1(key)).toString()
+  return JSON.stringify(
+    text.length > KEY_DISPLAY_CHARS_MAX ? `${text.slice(0, KEY_DISPLAY_CHARS_MAX)}…` : text
+  )
 }
 
 // ---------------------------------------------------------------- the keys of an operation
 
 /** Keys from `from` on and before `to`. An empty `to` excludes no key. */
-interface Span {
+interface KeySpan {
   readonly write: boolean
   readonly from: string
   readonly to: string
 }
 /** No key is smaller. */
-const FIRST = "\0"
-const ALL: Span = { write: false, from: FIRST, to: "" }
+const MIN_KEY = "\0"
+const ALL_KEYS: KeySpan = { write: false, from: MIN_KEY, to: "" }
 
-const spanOfKey = (key: Uint8Array, write = false): Span => {
-  const from = charsOf(key)
+const getKeySpan = (key: Uint8Array, write = false): KeySpan => {
+  const from = toLatin1(key)
   return { write, from, to: `${from}\0` }
 }
 
 /** Returns no span for an operation that concerns no key. */
-const spanOf = ({ operation: { case: kind, value } }: Operation): ReadonlyArray<Span> => {
-  if (kind === "get") return [spanOfKey(value)]
-  if (kind === "delete" || kind === "renew") return [spanOfKey(value, true)]
-  if (kind === "put" || kind === "temporary") return [spanOfKey(value.key, true)]
-  if (kind === "range") return spanOfRange(value)
-  if (kind === "changes" && value.range !== undefined) return spanOfRange(value.range)
-  return [{ ...ALL, write: kind !== "changes" && kind !== "size" }]
+const getSpans = ({ operation: { case: kind, value } }: Operation): ReadonlyArray<KeySpan> => {
+  if (kind === "get") return [getKeySpan(value)]
+  if (kind === "delete" || kind === "renew") return [getKeySpan(value, true)]
+  if (kind === "put" || kind === "temporary") return [getKeySpan(value.key, true)]
+  if (kind === "range") return getRangeSpans(value)
+  if (kind === "changes" && value.range !== undefined) return getRangeSpans(value.range)
+  return [{ ...ALL_KEYS, write: kind !== "changes" && kind !== "size" }]
 }
 
-const spanOfRange = ({ prefix, start, end }: Range): ReadonlyArray<Span> => {
-  const from = [FIRST, charsOf(prefix), charsOf(start)].sort().at(-1)!
-  const ends = [endOf(charsOf(prefix)), charsOf(end)].filter((to) => to !== "").sort()
+const getRangeSpans = ({ prefix, start, end }: Range): ReadonlyArray<KeySpan> => {
+  const from = [MIN_KEY, toLatin1(prefix), toLatin1(start)].sort().at(-1)!
+  const ends = [getPrefixEnd(toLatin1(prefix)), toLatin1(end)].filter((to) => to !== "").sort()
   const [to = ""] = ends
   return to !== "" && to <= from ? [] : [{ write: false, from, to }]
 }
 
 /** The first text after all that begin with the prefix. Empty: there is none. */
-const endOf = (prefix: string): string => {
+const getPrefixEnd = (prefix: string): string => {
   const rest = prefix.replace(/\xff+$/, "")
   const last = rest.length - 1
   return rest === "" ? "" : rest.slice(0, last) + String.fromCharCode(rest.charCodeAt(last) + 1)
 }
 
-const covers = (role: ReadOnly<Role>, { write, from, to }: Span): boolean => {
+const covers = (role: ReadOnly<Role>, { write, from, to }: KeySpan): boolean => {
   if (write && !role.write) return false
-  const end = endOf(role.prefix)
+  const end = getPrefixEnd(role.prefix)
   return from.startsWith(role.prefix) && (end === "" || (to !== "" && to <= end))
 }
 
 // ---------------------------------------------------------------- changes
 
 /** Returns the rules after the operations of an operator. */
-export const changed = (
-  rules: Rules | undefined,
+export const applyRoleChanges = (
+  rules: AccessRules | undefined,
   operations: ReadonlyArray<Operation>,
-  { clientKey, timeMs }: Pick<Application.About, "clientKey" | "timeMs">
-): Rules | undefined => {
+  { clientKey, timeMs }: Pick<StateMachine.OperationContext, "clientKey" | "timeMs">
+): AccessRules | undefined => {
   let { roles, changes } = rules ?? { roles: [], changes: [] }
   for (const { operation } of operations) {
     if (operation.case !== "grant" && operation.case !== "revoke") continue
-    const role = roleOf(operation.value)
+    const role = fromRoleMessage(operation.value)
     const revoked = operation.case === "revoke"
-    const others = roles.filter((one) => !isSame(one, role))
+    const others = roles.filter((one) => !isSameRole(one, role))
     if (revoked === (others.length === roles.length)) continue
     roles = revoked ? others : [...roles, role]
-    const change = { role, revoked, by: charsOf(clientKey), timeMs }
+    const change = { role, revoked, by: toLatin1(clientKey), timeMs }
     changes = [...changes, change].slice(-ROLES_MAX)
   }
   return changes.length === 0 ? undefined : { roles, changes }
 }
 
-const roleOf = ({ client, write, prefix }: RoleMessage): Role => ({
-  client: charsOf(client),
+const fromRoleMessage = ({ client, write, prefix }: RoleMessage): Role => ({
+  client: toLatin1(client),
   write,
-  prefix: charsOf(prefix)
+  prefix: toLatin1(prefix)
 })
-const isSame = (a: Role, b: Role): boolean =>
+const isSameRole = (a: Role, b: Role): boolean =>
   a.client === b.client && a.write === b.write && a.prefix === b.prefix
 
 /** At least what the answer to `roles` takes. */
-export const rolesBytes = (rules: ReadOnly<Rules> | undefined): number =>
+export const getRolesBytes = (rules: ReadOnly<AccessRules> | undefined): number =>
   rules === undefined ? 0 : (rules.roles.length + rules.changes.length) * 2 * PREFIX_BYTES_MAX
 
 /** The answer of the operation `roles`. */
-export const rolesIn = (rules: ReadOnly<Rules> | undefined) => ({
-  roles: rules?.roles.map(messageOf) ?? [],
+export const listRoles = (rules: ReadOnly<AccessRules> | undefined) => ({
+  roles: rules?.roles.map(toRoleMessage) ?? [],
   roleChanges:
     rules?.changes.map(({ role, by, ...change }) => ({
       ...change,
-      role: messageOf(role),
-      by: bytesOfChars(by)
+      role: toRoleMessage(role),
+      by: fromLatin1(by)
     })) ?? []
 })
-const messageOf = ({ client, write, prefix }: ReadOnly<Role>) => ({
-  client: bytesOfChars(client),
+const toRoleMessage = ({ client, write, prefix }: ReadOnly<Role>) => ({
+  client: fromLatin1(client),
   write,
-  prefix: bytesOfChars(prefix)
+  prefix: fromLatin1(prefix)
 })

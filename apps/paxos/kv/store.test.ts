@@ -4,35 +4,35 @@ import { describe, expect, it } from "vitest"
 import {
   COMMAND_BYTES_MAX,
   type CommandInit,
-  charsOf,
-  commandOf,
   compareAndSet,
   del,
   get,
+  makeCommand,
   type OperationInit,
   put,
-  putTemporary,
+  putWithTtl,
   renew,
-  wrongWith
+  toLatin1,
+  validateCommand
 } from "../../../apps/paxos/kv/commands.ts"
 import { CHANGES_ITEMS_MAX, RANGE_ITEMS_MAX } from "../../../apps/paxos/kv/query.ts"
 import {
   apply,
   CHANGES_BYTES_MIN,
-  initial,
-  LOST_MAX,
+  initialState,
+  LOST_REVISIONS_MAX,
   read,
   type State,
   store
 } from "../../../apps/paxos/kv/store.ts"
 import { CommandSchema, Result_Outcome, ResultSchema } from "../../../gen/paxos/v1/store_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
-import { plainText } from "../../../src/testing/linearizability/formatValue.ts"
-import { ORIGIN, storeModel } from "../../../tools/sim/storeModel.ts"
+import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
+import { formatCanonical } from "../../../src/testing/linearizability/formatValue.ts"
+import { CLUSTER_ID, storeModel } from "../../../tools/sim/storeModel.ts"
 
 const { DONE, FULL, TOO_LARGE } = Result_Outcome
-const SIZE = commandOf({ case: "size", value: {} })
+const SIZE = makeCommand({ case: "size", value: {} })
 
 /** It gives the store the origin of the model. */
 const CALL = `${"0".repeat(44)}/1`
@@ -46,7 +46,7 @@ const run = (state: State, command: CommandInit) => {
 }
 
 const second = (value: number) =>
-  create(CommandSchema, commandOf({ case: "second", value: Math.max(0, value) }))
+  create(CommandSchema, makeCommand({ case: "second", value: Math.max(0, value) }))
 
 const bytes = (text: string) => new TextEncoder().encode(text)
 
@@ -58,7 +58,7 @@ describe("the store", () => {
   const maybe = fc.oneof(fc.constant(new Uint8Array()), key)
   const value = fc.uint8Array({ maxLength: 2 })
   const revision = fc.bigInt({ min: 0n, max: 12n })
-  const origin = fc.constantFrom(ORIGIN, ORIGIN, "another")
+  const origin = fc.constantFrom(CLUSTER_ID, CLUSTER_ID, "another")
   const range = fc.record({ prefix: maybe, start: maybe, end: maybe, limit: fc.nat({ max: 3 }) })
   const operation = fc
     .oneof(
@@ -88,10 +88,10 @@ describe("the store", () => {
       otherwise: fc.array(operation, { maxLength: 2 })
     })
     .map((it) => create(CommandSchema, it as CommandInit))
-    .filter((it) => wrongWith(it) === undefined)
+    .filter((it) => validateCommand(it) === undefined)
   const raised = fc
     .bigInt({ min: 0n, max: 24n })
-    .map((value) => create(CommandSchema, commandOf({ case: "raise", value })))
+    .map((value) => create(CommandSchema, makeCommand({ case: "raise", value })))
   /** A replica counts a second. It may know only of the one before. */
   const late = fc.constantFrom(0, 0, 0, 1)
 
@@ -100,7 +100,7 @@ describe("the store", () => {
       fc.property(
         fc.array(fc.oneof({ weight: 4, arbitrary: command }, late, raised), { maxLength: 16 }),
         (commands) => {
-          let state = initial()
+          let state = initialState()
           let model = storeModel.initial
           for (const drawn of commands) {
             const one = typeof drawn === "number" ? second(model.seconds - drawn) : drawn
@@ -108,15 +108,15 @@ describe("the store", () => {
             model = expected.state
             // A node that reads first changes nothing.
             read(state, one, NOBODY)
-            expect(plainText(run(state, one))).toBe(plainText(expected.output))
-            state = decodePlain(encodePlain(state)) as State
+            expect(formatCanonical(run(state, one))).toBe(formatCanonical(expected.output))
+            state = decodeState(encodeState(state)) as State
           }
         }
       )
     )
   })
   it("when it is full, refuses what needs more room, until a key is deleted", () => {
-    const state = initial()
+    const state = initialState()
     const value = "v".repeat(COMMAND_BYTES_MAX / 4)
     const outcome = (one: CommandInit) => run(state, one).outcome
     let keys = 0
@@ -140,32 +140,32 @@ describe("the store", () => {
   })
 
   it("reports keys with a TTL in its size until they expire", () => {
-    const state = initial()
+    const state = initialState()
     const size = () => read(state, create(CommandSchema, SIZE), NOBODY)!.answers![0]!.size
     expect(size()).toMatchObject({ seconds: 0, temporary: 0 })
-    expect(run(state, putTemporary("a", "", 1)).outcome).toBe(DONE)
+    expect(run(state, putWithTtl("a", "", 1)).outcome).toBe(DONE)
     expect(size()).toMatchObject({ seconds: 0, temporary: 1 })
     for (const passed of [0, 1]) run(state, second(passed))
     expect([state.bytes, size()]).toMatchObject([0, { keys: 0, temporary: 0 }])
   })
 
   it("counts on above what a lost store has told", () => {
-    const state = initial()
+    const state = initialState()
     run(state, put("a", "1"))
-    store.recovered!(state, "another")
-    expect([state.revision, state.origin]).toEqual([1 + LOST_MAX, "another"])
-    run(state, commandOf({ case: "raise", value: 2n ** 52n }))
+    store.onRecovered!(state, "another")
+    expect([state.revision, state.clusterId]).toEqual([1 + LOST_REVISIONS_MAX, "another"])
+    run(state, makeCommand({ case: "raise", value: 2n ** 52n }))
     const { revision } = run(state, put("b", "1"))
     expect(revision).toBe(2n ** 52n + 1n)
     const changes = { after: revision - 1n, origin: "another" }
-    const [answer] = run(state, commandOf({ case: "changes", value: changes })).answers
+    const [answer] = run(state, makeCommand({ case: "changes", value: changes })).answers
     expect(answer!.items.map(({ revision }) => revision)).toEqual([revision])
   })
 
   it("deletes as many temporary keys in a second as an answer has room for", () => {
-    const state = initial()
+    const state = initialState()
     run(state, second(0))
-    for (const key of ["a", "b", "c"]) run(state, putTemporary(key.repeat(200_000), "", 1))
+    for (const key of ["a", "b", "c"]) run(state, putWithTtl(key.repeat(200_000), "", 1))
     const left = [1, 2, 3].map((passed) => {
       run(state, second(passed))
       return state.items.size
@@ -174,10 +174,10 @@ describe("the store", () => {
   })
 
   it("limits the items in a result, however small they are", () => {
-    const state = initial()
+    const state = initialState()
     for (let i = 0; i <= CHANGES_ITEMS_MAX; i++) run(state, put(`${i}`, ""))
     const pages = (...operations: ReadonlyArray<OperationInit>) =>
-      run(state, commandOf(...operations)).answers.map(({ items, more }) => [items.length, more])
+      run(state, makeCommand(...operations)).answers.map(({ items, more }) => [items.length, more])
     const range = (limit: number) => ({ case: "range", value: { limit } }) as const
     expect(pages({ case: "changes", value: {} }, range(24), range(0), range(1e9))).toEqual([
       [CHANGES_ITEMS_MAX, true],
@@ -188,13 +188,13 @@ describe("the store", () => {
   })
 
   it("remembers its last changes only, and says which it has forgotten", () => {
-    const state = initial()
+    const state = initialState()
     const changes = (after: number, prefix = "") =>
       run(
         state,
-        commandOf({
+        makeCommand({
           case: "changes",
-          value: { range: { prefix: bytes(prefix) }, after: BigInt(after), origin: ORIGIN }
+          value: { range: { prefix: bytes(prefix) }, after: BigInt(after), origin: CLUSTER_ID }
         })
       ).answers[0]!
     const value = "v".repeat(COMMAND_BYTES_MAX / 4)
@@ -211,15 +211,15 @@ describe("the store", () => {
   })
 
   it("answers with all that it gets, and with as much of a range as still fits a message", () => {
-    const state = initial()
+    const state = initialState()
     for (const key of ["a", "b", "c"]) run(state, put(key, "v".repeat(400_000)))
     const range = { case: "range", value: {} } as const
     const getOf = (key: string) => ({ case: "get", value: bytes(key) }) as const
     const outcomeOf = (...operations: ReadonlyArray<OperationInit>) => {
-      const result = run(state, commandOf(...operations))
+      const result = run(state, makeCommand(...operations))
       expect(toBinary(ResultSchema, result).length).toBeLessThan(LIMITS.bodyBytesMax)
       const answers = result.answers.map(({ items, more }) => [
-        items.map(({ key }) => charsOf(key)).join(),
+        items.map(({ key }) => toLatin1(key)).join(),
         more
       ])
       return result.outcome === DONE ? answers : result.outcome
@@ -239,7 +239,7 @@ describe("the store", () => {
 
 describe("a command is refused if", () => {
   const range = (start: string, end: string) =>
-    commandOf({ case: "range", value: { start: bytes(start), end: bytes(end) } })
+    makeCommand({ case: "range", value: { start: bytes(start), end: bytes(end) } })
   const none = { case: undefined }
   const half = "v".repeat(COMMAND_BYTES_MAX / 2)
   it.each<[mistake: string, command: CommandInit]>([
@@ -252,26 +252,26 @@ describe("a command is refused if", () => {
       "a revision has no origin",
       { ...get("a"), compare: [{ key: bytes("a"), test: { case: "revision", value: 1n } }] }
     ],
-    ["a revision has no origin", commandOf({ case: "changes", value: { after: 1n } })],
+    ["a revision has no origin", makeCommand({ case: "changes", value: { after: 1n } })],
     [
       "a branch has several changes operations (limit: 1): use one range that covers all",
-      commandOf({ case: "changes", value: {} }, { case: "changes", value: {} })
+      makeCommand({ case: "changes", value: {} }, { case: "changes", value: {} })
     ],
-    ["an operation is empty", commandOf(none)],
+    ["an operation is empty", makeCommand(none)],
     ["a put has no key", put("", "a")],
     ["a get has no key", get("")],
-    ["a temporary has no key", putTemporary("", "a", 1)],
-    ["a temporary has no time", putTemporary("a", "b", 0)],
+    ["a temporary has no key", putWithTtl("", "a", 1)],
+    ["a temporary has no time", putWithTtl("a", "b", 0)],
     ["a renew has no key", renew("")],
     [
       "a second stands alone",
-      commandOf({ case: "second", value: 1 }, { case: "delete", value: bytes("a") })
+      makeCommand({ case: "second", value: 1 }, { case: "delete", value: bytes("a") })
     ],
     [
       "a raise stands alone",
-      commandOf({ case: "raise", value: 1n }, { case: "delete", value: bytes("a") })
+      makeCommand({ case: "raise", value: 1n }, { case: "delete", value: bytes("a") })
     ],
-    ["a raise above 4503599627370496", commandOf({ case: "raise", value: 2n ** 53n })],
+    ["a raise above 4503599627370496", makeCommand({ case: "raise", value: 2n ** 53n })],
     ["a delete has no key", { ...get("a"), otherwise: del("").operations }],
     ["a range ends before it starts", range("b", "a")],
     ["a range ends before it starts", range("a", "a")],
@@ -284,11 +284,11 @@ describe("a command is refused if", () => {
       { operations: [...put("a", "b").operations, ...del("a").operations] }
     ]
   ])("%s", (mistake, command) => {
-    expect(wrongWith(create(CommandSchema, command))).toBe(mistake)
+    expect(validateCommand(create(CommandSchema, command))).toBe(mistake)
   })
 
   it("it writes, and is a query", () => {
-    const wrong = (command: CommandInit) => wrongWith(create(CommandSchema, command), true)
+    const wrong = (command: CommandInit) => validateCommand(create(CommandSchema, command), true)
     const writes = "the query writes; submit the command"
     expect([put("a", "b"), { ...get("a"), otherwise: del("a").operations }].map(wrong)).toEqual([
       writes,
@@ -299,10 +299,10 @@ describe("a command is refused if", () => {
 
   it("nothing else is wrong", () => {
     const good = [range("a", "b"), range("a", ""), put("a", ""), put("a", half)]
-    expect(good.map((command) => wrongWith(create(CommandSchema, command)))).toEqual(
+    expect(good.map((command) => validateCommand(create(CommandSchema, command)))).toEqual(
       Array(4).fill(undefined)
     )
     const branches = { operations: put("a", "b").operations, otherwise: del("a").operations }
-    expect(wrongWith(create(CommandSchema, branches))).toBeUndefined()
+    expect(validateCommand(create(CommandSchema, branches))).toBeUndefined()
   })
 })

@@ -13,50 +13,53 @@
  */
 import type { ReadOnly } from "quorate"
 import { COMMAND_BYTES_MAX } from "./commands.ts"
-import { sizeOf } from "./query.ts"
+import { getItemBytes } from "./query.ts"
 import type { Change, State } from "./store.ts"
 
 /** Sorts keys by the second in which they go. Numbers of one length sort like texts. */
-const placeOf = (second: number, key: string): string => `${1e15 + second}${key}`
-const PLACE_CHARS = 16
+const toExpiryKey = (second: number, key: string): string => `${1e15 + second}${key}`
+const EXPIRY_DIGITS = 16
 
 /** Writes an item. A temporary one has its whole time from now on. */
-export const keep = (state: State, { key, value = "", revision, ttl }: Change): void => {
-  leaveOut(state, key)
+export const putItem = (state: State, { key, value = "", revision, ttl }: Change): void => {
+  clearExpiry(state, key)
   if (ttl === undefined) return void state.items.set(key, { value, revision })
   // The store may count its next second at once, so that one is not a whole one.
-  const endsAt = state.seconds + 1 + ttl
-  state.items.set(key, { value, revision, ttl, endsAt })
-  state.temporary.set(placeOf(endsAt, key), 0)
+  const expiresAt = state.seconds + 1 + ttl
+  state.items.set(key, { value, revision, ttl, expiresAt })
+  state.expiryIndex.set(toExpiryKey(expiresAt, key), 0)
 }
 
-export const remove = (state: State, key: string): void => {
-  leaveOut(state, key)
+export const deleteItem = (state: State, key: string): void => {
+  clearExpiry(state, key)
   state.items.delete(key)
 }
 
-const leaveOut = ({ items, temporary }: State, key: string): void => {
-  const endsAt = items.get(key)?.endsAt
-  if (endsAt !== undefined) temporary.delete(placeOf(endsAt, key))
+const clearExpiry = ({ items, expiryIndex }: State, key: string): void => {
+  const endsAt = items.get(key)?.expiresAt
+  if (endsAt !== undefined) expiryIndex.delete(toExpiryKey(endsAt, key))
 }
 
-export const renew = (state: State, key: string): void => {
+export const renewTtl = (state: State, key: string): void => {
   const item = state.items.get(key)
-  if (item?.ttl !== undefined) keep(state, { key, ...item })
+  if (item?.ttl !== undefined) putItem(state, { key, ...item })
 }
 
 /**
  * The keys that go when the store has counted one more second. They are as many as a command may
  * write: an answer must have room for all changes of a revision. The others go a second later.
  */
-export const overdue = ({ seconds, temporary }: ReadOnly<State>): ReadonlyArray<string> => {
+export const getExpiredKeys = ({
+  seconds,
+  expiryIndex
+}: ReadOnly<State>): ReadonlyArray<string> => {
   const keys: Array<string> = []
   let bytes = 0
-  for (const [place] of temporary.entries()) {
-    const key = place.slice(PLACE_CHARS)
-    bytes += sizeOf(key)
+  for (const [place] of expiryIndex.entries()) {
+    const key = place.slice(EXPIRY_DIGITS)
+    bytes += getItemBytes(key)
     const isFull = keys.length > 0 && bytes > COMMAND_BYTES_MAX
-    if (isFull || place >= placeOf(seconds + 2, "")) break
+    if (isFull || place >= toExpiryKey(seconds + 2, "")) break
     keys.push(key)
   }
   return keys

@@ -2,17 +2,17 @@ import { create } from "@bufbuild/protobuf"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { submit } from "../../../apps/paxos/kv/client.ts"
-import { putTemporary } from "../../../apps/paxos/kv/commands.ts"
-import { initial, type State, store } from "../../../apps/paxos/kv/store.ts"
-import { countSeconds } from "../../../apps/paxos/kv/ttlTicker.ts"
+import { putWithTtl } from "../../../apps/paxos/kv/commands.ts"
+import { initialState, type State, store } from "../../../apps/paxos/kv/store.ts"
+import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
 import { CommandSchema } from "../../../gen/quorate/v1/application_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 
-const { apply, read } = Application.hosted(store)
+const { apply, read } = StateMachine.toSpec(store)
 
 /** Three nodes with one store. */
 const nodesOf = (state: State) =>
@@ -28,12 +28,12 @@ const nodesOf = (state: State) =>
     { nodes: 3, faults: "crash" }
   )
 
-it.effect("countSeconds expires a key with a TTL, then stops counting", () =>
+it.effect("runTtlTicker expires a key with a TTL, then stops counting", () =>
   Effect.gen(function* () {
-    const state = initial()
+    const state = initialState()
     const nodes = nodesOf(state)
-    yield* Effect.forkScoped(Effect.provide(countSeconds, nodes))
-    const write = submit(putTemporary("a", "", 5)).pipe(Effect.provide(nodes))
+    yield* Effect.forkScoped(Effect.provide(runTtlTicker, nodes))
+    const write = submit(putWithTtl("a", "", 5)).pipe(Effect.provide(nodes))
     assert.strictEqual((yield* write).outcome, Result_Outcome.DONE)
     yield* TestClock.adjust("5 seconds")
     assert.strictEqual(state.items.size, 1)

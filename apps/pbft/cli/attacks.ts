@@ -9,22 +9,22 @@ import {
   ProposalSchema
 } from "../../../gen/pbft/v1/pbft_quorate.ts"
 
-const withoutFirst = (proposal: Proposal): Proposal => {
+const dropFirstRequest = (proposal: Proposal): Proposal => {
   const { batch } = proposal
   return batch === undefined
     ? proposal
     : { ...proposal, batch: { ...batch, requests: batch.requests.slice(1) } }
 }
 
-const ones = (length: number): Uint8Array => new Uint8Array(length).fill(1)
+const makeOnes = (length: number): Uint8Array => new Uint8Array(length).fill(1)
 
 /** Replaces the content of a result. Other replies, such as a status, pass unchanged. */
-const forgedResult = (body: Uint8Array): Uint8Array => {
+const forgeResult = (body: Uint8Array): Uint8Array => {
   try {
     const result = fromBinary(ResultSchema, body)
     const isResult = Buffer.compare(toBinary(ResultSchema, result), body) === 0
     return isResult
-      ? toBinary(ResultSchema, { ...result, content: ones(result.content.length) })
+      ? toBinary(ResultSchema, { ...result, content: makeOnes(result.content.length) })
       : body
   } catch {
     return body
@@ -39,13 +39,13 @@ export const ATTACKS: { readonly [name: string]: Attack.Attack & { readonly abou
   },
   equivocate: {
     about: "as primary proposes other batches to half of the nodes",
-    ...Attack.equivocate(Pbft, { prePrepare: withoutFirst })
+    ...Attack.equivocate(Pbft, { prePrepare: dropFirstRequest })
   },
   censor: {
     about: "as primary leaves out the first request of each batch",
     toMember: ({ phase, body }) =>
       phase === "prePrepare"
-        ? toBinary(ProposalSchema, withoutFirst(fromBinary(ProposalSchema, body)))
+        ? toBinary(ProposalSchema, dropFirstRequest(fromBinary(ProposalSchema, body)))
         : body
   },
   delay: { about: "sends each message a second late", delayMs: 1_000 },
@@ -54,9 +54,9 @@ export const ATTACKS: { readonly [name: string]: Attack.Attack & { readonly abou
     toMember: ({ phase, body }) => {
       if (phase !== "prepare" && phase !== "commit") return body
       const choice = fromBinary(ChoiceSchema, body)
-      return toBinary(ChoiceSchema, { ...choice, digest: ones(choice.digest.length) })
+      return toBinary(ChoiceSchema, { ...choice, digest: makeOnes(choice.digest.length) })
     },
-    toClient: forgedResult
+    toClient: forgeResult
   },
   flood: { about: "sends each message a hundred times", copies: 100 }
 }

@@ -11,24 +11,24 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { Observe } from "quorate"
+import { Telemetry } from "quorate"
 import { NodeGroup, runMain } from "quorate/platform-node"
-import { runPage } from "quorate/testing"
-import { clientOf } from "../client.ts"
+import { renderRunPage } from "quorate/testing"
+import { makeClient } from "../client.ts"
 import { ledger, TOKENS } from "../ledger.ts"
 import { Pbft } from "../protocol.ts"
-import { keyFile, writeGroup } from "./groupFiles.ts"
+import { getKeyPath, writeGroup } from "./groupFiles.ts"
 
 const MAIN = fileURLToPath(new URL("main.ts", import.meta.url))
 const NODES = [1, 2, 3, 4]
 /** The page shows so much before the kill, and after the first answer that follows it. */
-const SHOWN_MS = 50
+const DIAGRAM_MARGIN_MS = 50
 
 const startMs = Date.now()
-const tell = (what: string): void =>
+const log = (what: string): void =>
   console.log(`${((Date.now() - startMs) / 1000).toFixed(1).padStart(5)} s  ${what}`)
 
-const freeAddress = async (): Promise<string> => {
+const findFreeAddress = async (): Promise<string> => {
   const server = createServer().listen(0, "127.0.0.1")
   await once(server, "listening")
   const { port } = server.address() as { port: number }
@@ -37,19 +37,19 @@ const freeAddress = async (): Promise<string> => {
 }
 
 /** The nodes, as processes that end with this one. */
-class Nodes {
-  readonly folder = mkdtempSync(join(tmpdir(), "quorate-pbft-"))
+class LocalCluster {
+  readonly dir = mkdtempSync(join(tmpdir(), "quorate-pbft-"))
   group = ""
   private readonly running = new Map<number, ChildProcess>()
 
   async open(): Promise<void> {
-    this.group = writeGroup(this.folder, await Promise.all(NODES.map(freeAddress)))
+    this.group = writeGroup(this.dir, await Promise.all(NODES.map(findFreeAddress)))
   }
 
   async start(id: number, attack?: string): Promise<void> {
-    const data = join(this.folder, `data-${id}`)
+    const data = join(this.dir, `data-${id}`)
     const args = ["--group", this.group, "--id", `${id}`, "--data", data, "--init"]
-    const own = ["--key", keyFile(this.folder, id), "--events", this.events(id)]
+    const own = ["--key", getKeyPath(this.dir, id), "--events", this.events(id)]
     const command = attack === undefined ? ["serve"] : ["attack", "--as", attack]
     const child = spawn(
       process.execPath,
@@ -73,24 +73,24 @@ class Nodes {
   }
 
   /** Stops all, and returns what they have recorded. */
-  async close(): Promise<ReadonlyArray<Observe.LoggedEvent>> {
+  async close(): Promise<ReadonlyArray<Telemetry.LoggedEvent>> {
     const ids = [...this.running.keys()]
     await Promise.all(ids.map((id) => this.stop(id, "SIGTERM")))
     const events = ids.flatMap((id) => JSON.parse(readFileSync(this.events(id), "utf8")).events)
-    rmSync(this.folder, { recursive: true, force: true })
+    rmSync(this.dir, { recursive: true, force: true })
     return events
   }
 
   private events(id: number): string {
-    return join(this.folder, `events-${id}.json`)
+    return join(this.dir, `events-${id}.json`)
   }
 }
 
-const bank = clientOf(ledger, { timeoutMs: 60_000 })
-const open = (name: string) => bank.submit({ operation: { case: "open", value: name } })
+const bank = makeClient(ledger, { timeoutMs: 60_000 })
+const openAccount = (name: string) => bank.submit({ operation: { case: "open", value: name } })
 
 /** Moves tokens to and fro for so long, and at least once. Tells how long that took. */
-const pay = Effect.fnUntraced(function* (forMs: number) {
+const runTransfers = Effect.fnUntraced(function* (forMs: number) {
   const untilMs = Date.now() + forMs
   let [count, longestMs] = [0, 0]
   do {
@@ -103,35 +103,35 @@ const pay = Effect.fnUntraced(function* (forMs: number) {
   return `transfers answered: ${count}; the longest took ${longestMs} ms`
 })
 
-const nodes = new Nodes()
-const eventLog = new Observe.EventLog()
+const nodes = new LocalCluster()
+const eventLog = new Telemetry.EventLog()
 
 const program = Effect.gen(function* () {
-  yield* open("ann")
-  yield* open("bob")
-  tell(yield* pay(1_500))
+  yield* openAccount("ann")
+  yield* openAccount("bob")
+  log(yield* runTransfers(1_500))
   yield* Effect.promise(() => nodes.stop(1, "SIGTERM"))
   yield* Effect.promise(() => nodes.start(1))
   const { primary } = yield* Pbft.use((pbft) => pbft.status(3, {}))
-  tell(`node 1 is correct again. Now somebody kills node ${primary}, the primary`)
+  log(`node 1 is correct again. Now somebody kills node ${primary}, the primary`)
   const killedMs = Date.now()
   yield* Effect.promise(() => nodes.stop(primary, "SIGKILL"))
-  tell(yield* pay(0))
+  log(yield* runTransfers(0))
   const answeredMs = Date.now()
   yield* Effect.promise(() => nodes.start(primary))
   const { tokens } = yield* bank.submit({ operation: { case: "total", value: {} } })
-  tell(`${tokens} tokens: ${tokens === TOKENS ? "none was made or lost" : "THAT IS WRONG"}`)
+  log(`${tokens} tokens: ${tokens === TOKENS ? "none was made or lost" : "THAT IS WRONG"}`)
   if (tokens !== TOKENS) process.exitCode = 1
-  return [killedMs - SHOWN_MS, answeredMs + SHOWN_MS] as const
+  return [killedMs - DIAGRAM_MARGIN_MS, answeredMs + DIAGRAM_MARGIN_MS] as const
 })
 
 await nodes.open()
 await Promise.all(NODES.map((id) => nodes.start(id, id === 1 ? "equivocate" : undefined)))
-tell("four nodes run. Node 1, the primary, proposes different batches to different nodes")
+log("four nodes run. Node 1, the primary, proposes different batches to different nodes")
 
 const links = Pbft.layer.pipe(
   Layer.provide(NodeGroup.layerFile(nodes.group)),
-  Layer.provide(Observe.layerEventLog(eventLog))
+  Layer.provide(Telemetry.layerEventLog(eventLog))
 )
 program.pipe(
   Effect.provide(links),
@@ -142,8 +142,11 @@ program.pipe(
         .filter(({ atMs }) => atMs >= fromMs && atMs <= toMs)
         .sort((a, b) => a.atMs - b.atMs)
       const page = join(tmpdir(), "pbft-view-change.html")
-      writeFileSync(page, runPage({ title: "PBFT replaces a primary that was killed", events }))
-      tell(`the view change as a diagram: ${page}`)
+      writeFileSync(
+        page,
+        renderRunPage({ title: "PBFT replaces a primary that was killed", events })
+      )
+      log(`the view change as a diagram: ${page}`)
     })
   ),
   runMain

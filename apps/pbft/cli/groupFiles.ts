@@ -5,7 +5,7 @@ import type { GroupConfig } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 
 /** Returns the contents of the group file. `clients` lists the public keys that may connect. */
-export const pbftGroup = (
+export const makePbftGroup = (
   nodes: GroupConfig["nodes"],
   clients: ReadonlyArray<string>
 ): GroupConfig => ({ group: "pbft", faults: "byzantine", durable: true, clients, nodes })
@@ -22,14 +22,14 @@ export const writeGroup = (folder: string, addresses: ReadonlyArray<string>): st
     return publicKey
   }
   const nodes = addresses.map((address, i) => {
-    return { id: i + 1, address, key: writeKey(keyFile(folder, i + 1)) }
+    return { id: i + 1, address, key: writeKey(getKeyPath(folder, i + 1)) }
   })
   // Clients use this key by default, because it is next to the group file.
   const clients = [writeKey(join(folder, "client.pem"))]
-  const group = pbftGroup(nodes, clients)
+  const group = makePbftGroup(nodes, clients)
   const file = join(folder, "group.json")
   writeFileSync(file, `${JSON.stringify(group, undefined, 2)}\n`, { flag: "wx" })
   return file
 }
 
-export const keyFile = (folder: string, id: number): string => join(folder, `node-${id}.pem`)
+export const getKeyPath = (folder: string, id: number): string => join(folder, `node-${id}.pem`)

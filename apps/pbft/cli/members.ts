@@ -2,8 +2,8 @@
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { ACCESS_FLAGS } from "../../paxos/kv/cli/connect.ts"
-import { MEMBERS, MembersClient, Serve } from "../../paxos/kv/cli/members.ts"
-import { runWords } from "../../paxos/kv/cli/run.ts"
+import { MEMBERS, MembersClient, ServeCommand } from "../../paxos/kv/cli/members.ts"
+import { runArgs } from "../../paxos/kv/cli/run.ts"
 
 const PBFT = Command.make("pbft").pipe(
   Command.withSubcommands([Command.provide(MEMBERS, MembersClient)]),
@@ -12,13 +12,13 @@ const PBFT = Command.make("pbft").pipe(
 
 /** @param args the command line from `members` on */
 export const runMembers = (args: ReadonlyArray<string>) =>
-  runWords(PBFT, args).pipe(
-    Effect.provideService(Serve, "npm run --silent pbft -- serve --key FILE"),
-    Effect.catch(end)
+  runArgs(PBFT, args).pipe(
+    Effect.provideService(ServeCommand, "npm run --silent pbft -- serve --key FILE"),
+    Effect.catch(exitWithError)
   )
-const end = (error: { readonly _tag: string; readonly message: string }) =>
+const exitWithError = (error: { readonly _tag: string; readonly message: string }) =>
   Effect.sync(() => {
-    // `NotDone`: the user has read why.
-    if (error._tag !== "NotDone") console.error(`pbft: ${error.message}`)
-    process.exitCode = error._tag === "WrongUsage" ? 2 : 1
+    // `ReportedError`: the user has read why.
+    if (error._tag !== "ReportedError") console.error(`pbft: ${error.message}`)
+    process.exitCode = error._tag === "UsageError" ? 2 : 1
   })

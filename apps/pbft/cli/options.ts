@@ -30,22 +30,22 @@ export interface Command {
   readonly run: (values: Values) => void | Promise<void>
 }
 /** Such a command reads its own arguments. */
-interface OfWords extends Omit<Command, "run"> {
-  readonly runWords: (args: ReadonlyArray<string>) => void | Promise<void>
+interface RawCommand extends Omit<Command, "run"> {
+  readonly runArgs: (args: ReadonlyArray<string>) => void | Promise<void>
 }
-type Commands = { readonly [name: string]: Command | OfWords }
+type Commands = { readonly [name: string]: Command | RawCommand }
 
 const USAGE = "npm run --silent pbft -- COMMAND"
 
 /** Runs the command that the arguments name. Exits with 2 where they do not fit. */
 export const runCommand = async (about: string, commands: Commands): Promise<void> => {
-  const altered = process.argv.find(CommandLine.isAltered)
-  if (altered !== undefined) return refuse(`${altered} is no UTF-8`)
+  const altered = process.argv.find(CommandLine.hasInvalidUtf8)
+  if (altered !== undefined) return failUsage(`${altered} is no UTF-8`)
   const [name, ...args] = process.argv.slice(2)
-  const command = named(commands, name ?? "")
-  if (name === undefined || name === "--help") return void console.log(help(about, commands))
-  if (command === undefined) return refuse(`there is no command ${name}`)
-  if ("runWords" in command) return command.runWords(process.argv.slice(2))
+  const command = lookup(commands, name ?? "")
+  if (name === undefined || name === "--help") return void console.log(formatHelp(about, commands))
+  if (command === undefined) return failUsage(`there is no command ${name}`)
+  if ("runArgs" in command) return command.runArgs(process.argv.slice(2))
   const allowed = [...command.needs, ...command.takes]
   let values: Values
   try {
@@ -53,10 +53,10 @@ export const runCommand = async (about: string, commands: Commands): Promise<voi
     const options = Object.fromEntries(allowed.map((flag) => [flag, { type: type(flag) }] as const))
     values = parseArgs({ args, options }).values as Values
   } catch (cause) {
-    return refuse((cause as Error).message.split(/\.\s/)[0]!)
+    return failUsage((cause as Error).message.split(/\.\s/)[0]!)
   }
   const missing = command.needs.filter((flag) => values[flag] === undefined)
-  if (missing.length > 0) return refuse(`${name} needs --${missing.join(" and --")}`)
+  if (missing.length > 0) return failUsage(`${name} needs --${missing.join(" and --")}`)
   await command.run(values)
 }
 
@@ -65,14 +65,15 @@ export const fail = (what: string): never => {
   console.error(`pbft: ${what}`)
   return process.exit(2)
 }
-const refuse = (what: string): never => fail(`${what}; see ${USAGE.replace("COMMAND", "--help")}`)
+const failUsage = (what: string): never =>
+  fail(`${what}; see ${USAGE.replace("COMMAND", "--help")}`)
 
 /** Finds what the command line names. */
-export const named = <T>(table: { readonly [name: string]: T }, name: string): T | undefined =>
+export const lookup = <T>(table: { readonly [name: string]: T }, name: string): T | undefined =>
   Object.hasOwn(table, name) ? table[name] : undefined
 
 /** Writes files. If that fails, it ends the program. */
-export const written = <T>(write: () => T, remedy: string): T => {
+export const writeOrExit = <T>(write: () => T, remedy: string): T => {
   try {
     return write()
   } catch (cause) {
@@ -80,7 +81,7 @@ export const written = <T>(write: () => T, remedy: string): T => {
   }
 }
 
-const help = (about: string, commands: Commands): string => {
+const formatHelp = (about: string, commands: Commands): string => {
   const lines = [about, "", `  ${USAGE}`]
   for (const [name, { about: does, needs, takes }] of Object.entries(commands)) {
     const flags = [...needs.map((f) => `--${f}`), ...takes.map((f) => `[--${f}]`)].join(" ")

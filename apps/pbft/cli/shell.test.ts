@@ -1,15 +1,15 @@
 import { PassThrough } from "node:stream"
 import { create } from "@bufbuild/protobuf"
 import { Effect } from "effect"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { CommandSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import { expect, it, vi } from "vitest"
-import { runLines, SESSIONS } from "../../../apps/pbft/cli/shell.ts"
+import { runLines, SHELLS } from "../../../apps/pbft/cli/shell.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 
 const run = async (app: string, ...lines: ReadonlyArray<string | Uint8Array>) => {
-  const { initial, apply, read } = Application.hosted(store)
+  const { initial, apply, read } = StateMachine.toSpec(store)
   const state = initial()
   const submit = ({ content }: { readonly content: Uint8Array }) =>
     apply(state, create(CommandSchema, { content }), { call: undefined, stateBytesMax: 2 ** 20 })!
@@ -21,14 +21,14 @@ const run = async (app: string, ...lines: ReadonlyArray<string | Uint8Array>) =>
   for (const line of lines) input.write(line)
   input.end()
   const log = vi.spyOn(console, "log").mockReturnValue()
-  await Effect.runPromise(runLines(SESSIONS[app]!, input).pipe(Effect.provide(nodes)))
+  await Effect.runPromise(runLines(SHELLS[app]!, input).pipe(Effect.provide(nodes)))
   const printed = log.mock.calls.map(([text]) => text)
   log.mockRestore()
   return printed
 }
 
 it("a value stays as it was typed, or is refused, and is shown as one line", async () => {
-  const usage = `expected: ${SESSIONS["store"]!.usage}`
+  const usage = `expected: ${SHELLS["store"]!.usage}`
   expect(
     await run(
       "store",

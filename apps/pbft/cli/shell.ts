@@ -3,18 +3,18 @@ import * as Effect from "effect/Effect"
 import { CommandLine } from "quorate/platform-node"
 import { LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
 import type { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import { clientOf } from "../client.ts"
+import { makeClient } from "../client.ts"
 import { ledger } from "../ledger.ts"
 import { store } from "../store.ts"
 
 type Run = (parts: ReadonlyArray<string>) => Effect.Effect<string, unknown, Pbft>
-interface Session {
+interface Shell {
   readonly usage: string
   readonly run: Run
 }
 
-const map = clientOf(store)
-const bank = clientOf(ledger)
+const storeClient = makeClient(store)
+const bank = makeClient(ledger)
 const { OK, UNKNOWN_ACCOUNT, NOT_OPENED, NOT_OWNER, OVERDRAFT } = LedgerResult_Outcome
 const REASONS: { readonly [outcome: number]: string } = {
   [UNKNOWN_ACCOUNT]: "there is no such account",
@@ -22,27 +22,31 @@ const REASONS: { readonly [outcome: number]: string } = {
   [NOT_OWNER]: "the account belongs to another key",
   [OVERDRAFT]: "the account has fewer tokens"
 }
-const tokens = Effect.map(({ outcome, tokens }: { outcome: number; tokens: number }) =>
+const formatTokens = Effect.map(({ outcome, tokens }: { outcome: number; tokens: number }) =>
   outcome === OK ? `${tokens} tokens` : `refused: ${REASONS[outcome]}`
 )
 
-export const SESSIONS: { readonly [app: string]: Session } = {
+export const SHELLS: { readonly [app: string]: Shell } = {
   store: {
     usage: "put KEY VALUE, get KEY, del KEY",
     run: ([verb, key = "", value = ""]) => {
       switch (verb) {
         case "put":
-          return map
+          return storeClient
             .submit({ operation: { case: "put", value: { key, value } } })
             .pipe(Effect.as("ok"))
         case "get":
-          return map
+          return storeClient
             .read({ operation: { case: "get", value: key } })
             .pipe(
-              Effect.map(({ value }) => (value === undefined ? "(nil)" : CommandLine.shown(value)))
+              Effect.map(({ value }) =>
+                value === undefined ? "(nil)" : CommandLine.formatValue(value)
+              )
             )
         default:
-          return map.submit({ operation: { case: "delete", value: key } }).pipe(Effect.as("ok"))
+          return storeClient
+            .submit({ operation: { case: "delete", value: key } })
+            .pipe(Effect.as("ok"))
       }
     }
   },
@@ -51,16 +55,16 @@ export const SESSIONS: { readonly [app: string]: Session } = {
     run: ([verb, name = "", to = "", amount = ""]) => {
       switch (verb) {
         case "open":
-          return bank.submit({ operation: { case: "open", value: name } }).pipe(tokens)
+          return bank.submit({ operation: { case: "open", value: name } }).pipe(formatTokens)
         case "balance":
-          return bank.read({ operation: { case: "balance", value: name } }).pipe(tokens)
+          return bank.read({ operation: { case: "balance", value: name } }).pipe(formatTokens)
         case "total":
-          return bank.read({ operation: { case: "total", value: {} } }).pipe(tokens)
+          return bank.read({ operation: { case: "total", value: {} } }).pipe(formatTokens)
         default: {
           if (!/^\d{1,9}$/.test(amount))
             return Effect.succeed(`error: ${amount} is no number of tokens`)
           const value = { from: name, to, tokens: Number(amount) }
-          return bank.submit({ operation: { case: "transfer", value } }).pipe(tokens)
+          return bank.submit({ operation: { case: "transfer", value } }).pipe(formatTokens)
         }
       }
     }
@@ -68,21 +72,21 @@ export const SESSIONS: { readonly [app: string]: Session } = {
 }
 
 /** True if the usage has a command of this name with as many arguments. */
-const fits = (usage: string, [verb, ...args]: ReadonlyArray<string>): boolean =>
+const matchesUsage = (usage: string, [verb, ...args]: ReadonlyArray<string>): boolean =>
   usage.split(", ").some((form) => {
     const [name, ...names] = form.split(" ")
     return name === verb && names.length === args.length
   })
 
 /** Ends with the input. A line that fails prints why, and the next one runs. */
-export const runLines = ({ usage, run }: Session, input: NodeJS.ReadableStream) =>
+export const runLines = ({ usage, run }: Shell, input: NodeJS.ReadableStream) =>
   Effect.gen(function* () {
-    const nextLine = yield* CommandLine.readLines(CommandLine.pipedLines(input))
+    const nextLine = yield* CommandLine.readLines(CommandLine.makeLineSource(input))
     for (let line = yield* nextLine; line !== undefined; line = yield* nextLine) {
       const parts = CommandLine.split(line)
       if (parts?.length === 0) continue
-      if (CommandLine.isAltered(line)) console.log("error: the line is no UTF-8")
-      else if (parts === undefined || !fits(usage, parts)) console.log(`expected: ${usage}`)
+      if (CommandLine.hasInvalidUtf8(line)) console.log("error: the line is no UTF-8")
+      else if (parts === undefined || !matchesUsage(usage, parts)) console.log(`expected: ${usage}`)
       else
         console.log(
           yield* Effect.catch(run(parts), (failure) =>

@@ -5,26 +5,26 @@
  * number would diverge. Each replica therefore checks an order before it helps to commit it, and
  * halts if a quorum commits an order that fails its check.
  *
- * Invariant: {@link mismatch} depends only on the order and the program. A committed order has
+ * Invariant: {@link findMismatch} depends only on the order and the program. A committed order has
  * passed it at a correct replica, so no client can halt correct replicas that run the same code.
  */
 import type { Order } from "../../../gen/replicated/v1/replicated_pb.ts"
-import { errorText } from "../../../src/base/errorMessage.ts"
-import { CallFailed } from "../../../src/client/effect/CallError.ts"
-import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
-import { hasSchema, validateNow } from "../command.ts"
-import { agreed } from "../deterministic.ts"
-import { digestOf } from "../idempotency.ts"
-import { fieldNames, mentions } from "../inputFields.ts"
-import { commandIn, type Program } from "../versions.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
+import { CallError } from "../../../src/client/effect/CallError.ts"
+import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
+import { hasSchema, validateSync } from "../command.ts"
+import { runDeterministic } from "../deterministic.ts"
+import { digestCall } from "../idempotency.ts"
+import { getFieldNames, mentionsField } from "../inputFields.ts"
+import { findCommand, type Program } from "../versions.ts"
 
-type Described = Pick<Order, "name" | "input" | "version" | "fields" | "timeMs">
+type CheckedRequest = Pick<Order, "name" | "input" | "version" | "fields" | "timeMs">
 
 /** Returns what a replica needs to know about the caller's program in order to check an order. */
 export const describeCaller = (program: Program<any>, name: string, input: Uint8Array) => {
-  const command = commandIn(program, name)
-  const fields = [...fieldNames(decodePlain(input))].filter(
-    (field) => command && mentions(command, field)
+  const command = findCommand(program, name)
+  const fields = [...getFieldNames(decodeState(input))].filter(
+    (field) => command && mentionsField(command, field)
   )
   return { version: program.version, fields, timeMs: Date.now() }
 }
@@ -34,30 +34,30 @@ export const describeCaller = (program: Program<any>, name: string, input: Uint8
  * order from a version that this replica lacks passes, because it runs under the group's version,
  * where every replica treats it alike.
  */
-export const mismatch = (program: Program<any>, order: Described): string | undefined => {
+export const findMismatch = (program: Program<any>, order: CheckedRequest): string | undefined => {
   const { name, version } = order
   if (name === "") return undefined
-  if (program.version !== version) return program.before && mismatch(program.before, order)
-  const command = commandIn(program, name)
-  if (command === undefined) return `unknown command ${quoted(name)}`
-  const field = order.fields.find((field) => !mentions(command, field))
-  if (field !== undefined) return `unknown field ${quoted(field)} in the input of "${name}"`
+  if (program.version !== version) return program.previous && findMismatch(program.previous, order)
+  const command = findCommand(program, name)
+  if (command === undefined) return `unknown command ${quote(name)}`
+  const field = order.fields.find((field) => !mentionsField(command, field))
+  if (field !== undefined) return `unknown field ${quote(field)} in the input of "${name}"`
   if (!hasSchema(command)) return undefined
   try {
     // A schema may read the clock, which must not make replicas disagree.
-    agreed(order.timeMs, "", () => validateNow(command, decodePlain(order.input)))
+    runDeterministic(order.timeMs, "", () => validateSync(command, decodeState(order.input)))
     return undefined
   } catch (error) {
-    return `invalid input of "${name}": ${errorText(error).slice(0, TEXT_MAX)}`
+    return `invalid input of "${name}": ${getErrorMessage(error).slice(0, TEXT_MAX)}`
   }
 }
 
 const TEXT_MAX = 200
-const quoted = (text: string): string => JSON.stringify(text.slice(0, TEXT_MAX))
+const quote = (text: string): string => JSON.stringify(text.slice(0, TEXT_MAX))
 
 /** Returns the reason that a replica gave, if the call failed because replicas rejected it. */
-export const rejectionOf = (error: unknown): string | undefined =>
-  error instanceof CallFailed && error.code === "invalid"
+export const getRejection = (error: unknown): string | undefined =>
+  error instanceof CallError && error.code === "invalid"
     ? error.outcomes.find(({ code }) => code === "invalid")?.detail
     : undefined
 
@@ -71,18 +71,18 @@ const SHAPES_MAX = 1_024
  *
  * @param ask sends the order as a read, which replicas check but do not execute
  */
-export const preflight = (ask: (order: Described) => Promise<unknown>) => {
+export const makePreflight = (ask: (order: CheckedRequest) => Promise<unknown>) => {
   const accepted = new Set<string>()
-  return async (order: Described): Promise<string | undefined> => {
-    const shape = digestOf(
+  return async (order: CheckedRequest): Promise<string | undefined> => {
+    const shape = digestCall(
       order.name,
-      encodePlain([...fieldNames(decodePlain(order.input))].sort())
+      encodeState([...getFieldNames(decodeState(order.input))].sort())
     )
     if (accepted.has(shape)) return undefined
     try {
       await ask(order)
     } catch (error) {
-      return rejectionOf(error)
+      return getRejection(error)
     }
     if (accepted.size === SHAPES_MAX) accepted.clear()
     accepted.add(shape)

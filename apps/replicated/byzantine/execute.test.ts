@@ -1,13 +1,13 @@
 /** Commands where instances may lie: each instance runs them all, by the rules of one version. */
 import { create } from "@bufbuild/protobuf"
 import { assert, describe, it, onTestFinished } from "vitest"
-import { everywhere } from "../../../apps/replicated/byzantine/execute.ts"
-import { agreed } from "../../../apps/replicated/deterministic.ts"
-import { digestOf } from "../../../apps/replicated/idempotency.ts"
-import { Refused, replicated } from "../../../apps/replicated/index.ts"
-import { answerOf, type Machine, stateOf } from "../../../apps/replicated/stateMachine.ts"
+import { executeByzantine } from "../../../apps/replicated/byzantine/execute.ts"
+import { runDeterministic } from "../../../apps/replicated/deterministic.ts"
+import { digestCall } from "../../../apps/replicated/idempotency.ts"
+import { RejectedError, replicated } from "../../../apps/replicated/index.ts"
+import { findResult, getState, type Machine } from "../../../apps/replicated/stateMachine.ts"
 import { OrderSchema } from "../../../gen/replicated/v1/replicated_pb.ts"
-import { encodePlain } from "../../../src/state/stateCodec.ts"
+import { encodeState } from "../../../src/state/stateCodec.ts"
 
 const SINCE_MS = Date.UTC(2030, 0)
 const first = replicated({
@@ -15,7 +15,7 @@ const first = replicated({
   state: () => ({ sold: [] as Array<string> }),
   commands: {
     book: ({ sold }, seat: string) => {
-      if (sold.includes(seat)) throw new Refused("taken")
+      if (sold.includes(seat)) throw new RejectedError("taken")
       if (seat === "") throw new TypeError("a text that another version of Node may change")
       return sold.push(seat)
     }
@@ -25,8 +25,8 @@ const nextWith = (migrate: (old: { sold: Array<string> }) => unknown) =>
   replicated({
     name: "seats",
     version: 2,
-    before: first,
-    since: new Date(SINCE_MS),
+    previous: first,
+    activeFrom: new Date(SINCE_MS),
     migrate: { 2: migrate },
     state: () => ({ left: 10 }),
     commands: { book: (state, _: string) => --state.left }
@@ -40,7 +40,7 @@ class Node {
   private readonly machine: Machine<unknown>
   constructor({ program }: { readonly program: object }, machine?: Machine<unknown>) {
     const warn = (message: string) => void this.warnings.push(message)
-    this.application = everywhere<unknown>(program as never, () => {}, warn)
+    this.application = executeByzantine<unknown>(program as never, () => {}, warn)
     this.machine = machine ?? this.application.initial()
   }
   book(seat: string, timeMs: number) {
@@ -48,16 +48,16 @@ class Node {
   }
   /** @param once names the call */
   run(once: string, name: string, argument: unknown, timeMs = 0) {
-    const input = encodePlain(argument)
-    const call = `${once}${digestOf(name, input)}`
+    const input = encodeState(argument)
+    const call = `${once}${digestCall(name, input)}`
     const about = { call: "", clientKey: new Uint8Array(), operator: false, timeMs }
     const version = this.application.version!(timeMs)
     const order = create(OrderSchema, { call, name, input, since: BigInt(this.machine.index) })
     this.application.apply(this.machine, order, { ...about, version, stateBytesMax: 2 ** 20 })
-    return answerOf(this.machine, call)!
+    return findResult(this.machine, call)!
   }
   get state(): unknown {
-    return stateOf(this.machine)
+    return getState(this.machine)
   }
   /** The number of commands that the group remembers. */
   get remembered(): number {
@@ -75,7 +75,7 @@ it("has the same hour in all time zones", () => {
   const hour = () => new Date(0).getHours()
   const hours = ["Asia/Tokyo", "America/New_York"].map((there) => {
     process.env["TZ"] = there
-    return [agreed(0, "", hour), hour()]
+    return [runDeterministic(0, "", hour), hour()]
   })
   assert.deepEqual(hours, [
     [0, 9],
@@ -138,7 +138,7 @@ describe("an update where instances may lie", () => {
     assert.strictEqual(new Node(first).restart(alone).book("1B", 0).answer, 9)
     const broken = { 2: () => assert.fail("no seat map") }
     const stuck = replicated({ ...definition, version: 2, migrate: broken })
-    assert.throws(() => new Node(first).restart(stuck).book("1B", 0), /as "before"/)
+    assert.throws(() => new Node(first).restart(stuck).book("1B", 0), /as "previous"/)
   })
 
   it("stays with the old version if the state cannot be changed", () => {
@@ -159,6 +159,6 @@ it("draws different random numbers for commands whose 32-bit hashes collide", ()
     const { random } = Math
     return random()
   }
-  const [one, other] = ["costarring", "liquid"].map((name) => agreed(0, name, draw))
+  const [one, other] = ["costarring", "liquid"].map((name) => runDeterministic(0, name, draw))
   assert.notStrictEqual(one, other)
 })

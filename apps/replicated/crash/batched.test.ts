@@ -1,10 +1,10 @@
 import { expect, it } from "vitest"
-import { batched } from "../../../apps/replicated/crash/batched.ts"
+import { makeBatcher } from "../../../apps/replicated/crash/batched.ts"
 import { eventually } from "../../../test/support/eventually.ts"
 
 it("sends the parts of a turn in one message, if it has room for them", async () => {
   const sent: Array<ReadonlyArray<number>> = []
-  const add = batched(async (parts: ReadonlyArray<number>) => {
+  const add = makeBatcher(async (parts: ReadonlyArray<number>) => {
     sent.push(parts)
     return parts.map((part) => 2 * part)
   })
@@ -16,7 +16,7 @@ it("sends the parts of a turn in one message, if it has room for them", async ()
 it("waits while enough messages are under way, and goes on if one fails", async () => {
   const sent: Array<ReadonlyArray<number>> = []
   const first = Promise.withResolvers<ReadonlyArray<string>>()
-  const add = batched((parts: ReadonlyArray<number>) => {
+  const add = makeBatcher((parts: ReadonlyArray<number>) => {
     sent.push(parts)
     return sent.length === 1 ? first.promise : Promise.resolve(parts.map(String))
   }, 1)

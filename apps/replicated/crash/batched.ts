@@ -1,7 +1,7 @@
 /** A message has room for so many bytes of parts, or for a single one. */
 const BATCH_BYTES_MAX = 262_144
 
-interface Waiting<Part, Answer> {
+interface QueuedItem<Part, Answer> {
   readonly part: Part
   readonly bytes: number
   readonly settle: (answer: Promise<Answer>) => void
@@ -13,11 +13,11 @@ interface Waiting<Part, Answer> {
  * @param send returns an answer for each part
  * @param underWayMax messages without an answer. What comes meanwhile is the next message
  */
-export const batched = <Part, Answer>(
+export const makeBatcher = <Part, Answer>(
   send: (parts: ReadonlyArray<Part>) => Promise<ReadonlyArray<Answer>>,
   underWayMax = Number.POSITIVE_INFINITY
 ): ((part: Part, bytes: number) => Promise<Answer>) => {
-  const queue: Array<Waiting<Part, Answer>> = []
+  const queue: Array<QueuedItem<Part, Answer>> = []
   let underWay = 0
   const next = (): void => {
     while (underWay < underWayMax && queue.length > 0) {

@@ -6,17 +6,17 @@
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import type { BootstrapHandler, BootstrapOrder, ControlPlane } from "./controlPlane.ts"
+import type { BootstrapHandler, BootstrapMethod, ControlPlane } from "./controlPlane.ts"
 
-const TRIES = 5
+const ANNOUNCE_ATTEMPTS = 5
 const RESUME_POLL_MS = 1_000
 
-export class FirstStart implements BootstrapHandler {
+export class Bootstrapper implements BootstrapHandler {
   /** The group begins. */
-  isOrdered = false
+  isBootstrapped = false
   /** Resolves when it does. Then nobody runs whom one could ask. */
-  readonly ordered: Promise<void>
-  private readonly order: () => void
+  readonly bootstrapped: Promise<void>
+  private readonly markBootstrapped: () => void
   private readonly addresses: ReadonlyArray<string>
   private readonly address: string
   /** The service name and the addresses, on which all replicas must agree. */
@@ -31,21 +31,21 @@ export class FirstStart implements BootstrapHandler {
     this.identity = `service "${group}" at ${this.addresses.join()}`
     this.control = control
     const { promise, resolve } = Promise.withResolvers<void>()
-    this.ordered = promise
-    this.order = () => {
-      this.isOrdered = true
+    this.bootstrapped = promise
+    this.markBootstrapped = () => {
+      this.isBootstrapped = true
       resolve()
       this.wake()
     }
   }
 
-  connected(): void {
+  onProbe(): void {
     // Whoever starts looks for the others. If all of them did so then, they would never rest.
     if (this.address === this.addresses[0]) this.wake()
   }
 
   /** Resolves when the group begins. At the first instance also when another one may have come. */
-  news(): Promise<void> {
+  waitForChange(): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     this.wake = resolve
     return promise
@@ -56,37 +56,37 @@ export class FirstStart implements BootstrapHandler {
    * Lets the group begin if all others wait, too.
    * @returns what is wrong with one of them
    */
-  async begin(): Promise<string | undefined> {
-    const problems = await this.eachOther((address) => this.problemAt(address))
+  async bootstrap(): Promise<string | undefined> {
+    const problems = await this.mapPeers((address) => this.checkPeer(address))
     const problem = problems.find((text) => text !== undefined)
     if (problem !== undefined) return problem
     // Once this instance has left, nobody could tell the others whether it has begun.
-    await this.eachOther((address) => this.go(address, TRIES))
-    this.order()
+    await this.mapPeers((address) => this.announce(address, ANNOUNCE_ATTEMPTS))
+    this.markBootstrapped()
     return undefined
   }
 
-  async handle(order: BootstrapOrder): ReturnType<BootstrapHandler["handle"]> {
-    const problem = order === "begin" ? await this.begin() : undefined
+  async handle(order: BootstrapMethod): ReturnType<BootstrapHandler["handle"]> {
+    const problem = order === "begin" ? await this.bootstrap() : undefined
     if (problem !== undefined) return { isDone: false, told: problem }
-    if (order !== "status") this.order()
+    if (order !== "status") this.markBootstrapped()
     return { isDone: true, told: this.identity }
   }
 
-  private async problemAt(address: string): Promise<string | undefined> {
-    const text = await this.identityAt(address)
+  private async checkPeer(address: string): Promise<string | undefined> {
+    const text = await this.fetchIdentity(address)
     if (text === undefined) {
       const remedy = "start all instances, and delete no disk: one with a state is of an old group"
       return `${address} does not wait for a first start: ${remedy}`
     }
-    return this.conflictWith(address, text)
+    return this.describeConflict(address, text)
   }
 
   /** Describes each peer that is waiting for a different service or address list, only once. */
-  async newConflicts(): Promise<ReadonlyArray<string>> {
-    const conflicts = await this.eachOther(async (address) => {
-      const identity = await this.identityAt(address)
-      const conflict = identity && this.conflictWith(address, identity)
+  async findNewConflicts(): Promise<ReadonlyArray<string>> {
+    const conflicts = await this.mapPeers(async (address) => {
+      const identity = await this.fetchIdentity(address)
+      const conflict = identity && this.describeConflict(address, identity)
       if (conflict === undefined || this.conflicting.has(address)) return undefined
       this.conflicting.add(address)
       return conflict
@@ -94,24 +94,24 @@ export class FirstStart implements BootstrapHandler {
     return conflicts.filter((conflict) => conflict !== undefined)
   }
 
-  private identityAt(address: string): Promise<string | undefined> {
-    return this.control.askWaiting(address, "status").catch(() => undefined)
+  private fetchIdentity(address: string): Promise<string | undefined> {
+    return this.control.callBootstrap(address, "status").catch(() => undefined)
   }
 
-  private conflictWith(address: string, identity: string): string | undefined {
+  private describeConflict(address: string, identity: string): string | undefined {
     if (identity === this.identity) return undefined
     const what = `${address} is waiting for ${identity}, but this replica for ${this.identity}`
     return `configuration mismatch: ${what}; use the same name and "nodes" on every replica`
   }
 
-  private eachOther<A>(ask: (address: string) => Promise<A>): Promise<ReadonlyArray<A>> {
+  private mapPeers<A>(ask: (address: string) => Promise<A>): Promise<ReadonlyArray<A>> {
     return Promise.all(this.addresses.filter((one) => one !== this.address).map(ask))
   }
 
-  private go(address: string, tries: number): Promise<unknown> {
+  private announce(address: string, tries: number): Promise<unknown> {
     return this.control
-      .askWaiting(address, "announce")
-      .catch(() => (tries > 1 ? this.go(address, tries - 1) : undefined))
+      .callBootstrap(address, "announce")
+      .catch(() => (tries > 1 ? this.announce(address, tries - 1) : undefined))
   }
 }
 
@@ -122,12 +122,12 @@ export class FirstStart implements BootstrapHandler {
  * @returns a promise that rejects when the signal aborts
  */
 export const resumeBootstrap = async (
-  firstStart: FirstStart,
+  firstStart: Bootstrapper,
   hasMetPeer: () => boolean,
   signal: AbortSignal
 ): Promise<never> => {
   for (;;) {
     await sleep(RESUME_POLL_MS, undefined, { signal })
-    if (!hasMetPeer()) await firstStart.begin()
+    if (!hasMetPeer()) await firstStart.bootstrap()
   }
 }

@@ -11,9 +11,12 @@ import { Bootstrap, BootstrapReplySchema } from "../../../gen/replicated/v1/boot
 import { Inspection } from "../../../gen/replicated/v1/inspection_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { LiveTls } from "../../../src/platform-node/files/watchTls.ts"
-import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
-import { mayRequireTls, transportTo } from "../../../src/platform-node/http2/controlTransport.ts"
-import { type HostServices, refusal } from "../../../src/runtime/transport/Transport.ts"
+import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
+import {
+  makeRpcTransport,
+  mayRequireTls
+} from "../../../src/platform-node/http2/controlTransport.ts"
+import { type HostServices, makeUnaryError } from "../../../src/runtime/transport/Transport.ts"
 
 /** The timeout of a membership call. */
 export const MEMBERSHIP_TIMEOUT_MS = 1_000
@@ -21,14 +24,14 @@ export const MEMBERSHIP_TIMEOUT_MS = 1_000
 export const BOOTSTRAP_TIMEOUT_MS = 2_000
 
 /** A method of the `Bootstrap` service. */
-export type BootstrapOrder = keyof typeof Bootstrap.method
+export type BootstrapMethod = keyof typeof Bootstrap.method
 
 /** A replica that is waiting for its group to be bootstrapped. */
 export interface BootstrapHandler {
   /** Called when another replica probes this one with a membership call. */
-  readonly connected: () => void
+  readonly onProbe: () => void
   readonly handle: (
-    order: BootstrapOrder
+    order: BootstrapMethod
   ) => Promise<{ readonly isDone: boolean; readonly told: string }>
 }
 
@@ -43,7 +46,7 @@ export interface ControlPlane {
     closed?: (address: string) => void
   ) => Promise<Here>
   /** Sends a bootstrap request. Rejects unless a waiting replica responds in time. */
-  readonly askWaiting: (address: string, order: BootstrapOrder) => Promise<string>
+  readonly callBootstrap: (address: string, order: BootstrapMethod) => Promise<string>
   /** Serves bootstrap requests. Resolves with a function that releases the address. */
   readonly serveBootstrap: (
     address: string,
@@ -51,9 +54,9 @@ export interface ControlPlane {
   ) => Promise<() => Promise<void>>
 }
 
-export const httpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
+export const makeHttpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
   changeMembers: async (address, step, closed) => {
-    const members = createClient(Members, transportTo(address, tls?.dial))
+    const members = createClient(Members, makeRpcTransport(address, tls?.dial))
     try {
       return await members.change({ step }, { timeoutMs: MEMBERSHIP_TIMEOUT_MS })
     } catch (error) {
@@ -61,14 +64,14 @@ export const httpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
       throw error
     }
   },
-  askWaiting: async (address, order) => {
-    const bootstrap = createClient(Bootstrap, transportTo(address, tls?.dial))
+  callBootstrap: async (address, order) => {
+    const bootstrap = createClient(Bootstrap, makeRpcTransport(address, tls?.dial))
     return (await bootstrap[order]({}, { timeoutMs: BOOTSTRAP_TIMEOUT_MS })).message
   },
   serveBootstrap: async (address, handler) => {
     const addressHint = 'name another port, or take any free one with listen: "127.0.0.1:0"'
-    const carrier = makeConnectCarrier(LIMITS, { listen: tls?.listen, addressHint })
-    const listener = await carrier.listen(address, bootstrapHost(handler)).pipe(
+    const carrier = makeConnectTransport(LIMITS, { listen: tls?.listen, addressHint })
+    const listener = await carrier.listen(address, makeBootstrapHost(handler)).pipe(
       Effect.mapError(({ what, remedy }) => new Error(`${address}: ${what}; ${remedy}`)),
       Effect.runPromise
     )
@@ -76,31 +79,33 @@ export const httpControlPlane = (tls: LiveTls | undefined): ControlPlane => ({
   }
 })
 
-const WAITING = {
+const NOT_READY = {
   code: "not_ready",
   detail: "the replica has no state and is waiting to join a group; see quorate begin --help"
 } as const
 
 /** Serves the `Bootstrap` service, and rejects links and all other calls. */
-const bootstrapHost = (handler: BootstrapHandler): HostServices => ({
+const makeBootstrapHost = (handler: BootstrapHandler): HostServices => ({
   services: [Bootstrap, Members, Inspection],
   unary: ({ method }, done) => {
     const rpc = Bootstrap.methods.find(({ name }) => method === `${Bootstrap.typeName}/${name}`)
     if (rpc === undefined) {
-      handler.connected()
-      done(refusal(WAITING.code, WAITING.detail))
+      handler.onProbe()
+      done(makeUnaryError(NOT_READY.code, NOT_READY.detail))
     } else {
-      void handler.handle(rpc.localName as BootstrapOrder).then(({ isDone: ok, told: message }) => {
-        const reply = create(BootstrapReplySchema, { ok, message })
-        done({ body: toBinary(BootstrapReplySchema, reply) })
-      })
+      void handler
+        .handle(rpc.localName as BootstrapMethod)
+        .then(({ isDone: ok, told: message }) => {
+          const reply = create(BootstrapReplySchema, { ok, message })
+          done({ body: toBinary(BootstrapReplySchema, reply) })
+        })
     }
     return () => {}
   },
   accept: (connection) => {
     connection.close()
-    return { packet: () => {}, drained: () => {}, leaving: () => {}, closed: () => {} }
+    return { onPacket: () => {}, onDrain: () => {}, onGoAway: () => {}, onClose: () => {} }
   },
-  greet: () => WAITING,
-  garbage: () => {}
+  exchangeHello: () => NOT_READY,
+  onProtocolError: () => {}
 })

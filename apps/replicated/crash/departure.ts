@@ -8,32 +8,37 @@
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Here } from "../../../gen/paxos/v1/members_pb.ts"
-import { isNodeDataLoss, ReplicaFailed } from "../../../src/runtime/group/errors.ts"
+import { isDataLossError, ReplicaError } from "../../../src/runtime/group/errors.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { epochsOf, type Known } from "../../paxos/members.ts"
+import { type EpochView, mergeEpochs } from "../../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
-import { ask, nextGroup, Overtaken, type Place } from "./identity.ts"
+import {
+  broadcastStep,
+  JoinPreemptedError,
+  makeNextGroup,
+  type ReplicaIdentity
+} from "./identity.ts"
 
 const WITHDRAW_POLL_MS = 200
 /** Long enough for old epochs to end if the group is at `epochsMax`. */
-const WITHDRAW_MS_MAX = 30_000
+const WITHDRAW_TIMEOUT_MS = 30_000
 /** The caller of an aborted start is waiting, and a membership change takes about a second. */
 const ABORTED_WITHDRAW_MS_MAX = 3_000
 const REMOVAL_POLL_MS = 1_000
 
-type Member = Pick<Place, "id" | "group">
+type Member = Pick<ReplicaIdentity, "id" | "group">
 
-const addressOf = ({ id, group }: Member): string =>
+const getAddress = ({ id, group }: Member): string =>
   group.nodes.find((node) => node.id === id)!.address
 
-const peersOf = (member: Member, group = member.group): ReadonlyArray<string> =>
-  group.nodes.map(({ address }) => address).filter((address) => address !== addressOf(member))
+const getPeers = (member: Member, group = member.group): ReadonlyArray<string> =>
+  group.nodes.map(({ address }) => address).filter((address) => address !== getAddress(member))
 
 /** The id alone does not identify a member, because a group can reuse the id of a removed one. */
-const includes = ({ nodes }: GroupConfig, member: Member): boolean =>
-  nodes.some(({ id, address }) => id === member.id && address === addressOf(member))
+const hasMember = ({ nodes }: GroupConfig, member: Member): boolean =>
+  nodes.some(({ id, address }) => id === member.id && address === getAddress(member))
 
-const activeOf = (epochs: ReadonlyArray<Known>): Known | undefined =>
+const findActive = (epochs: ReadonlyArray<EpochView>): EpochView | undefined =>
   epochs.findLast(({ state }) => state === "active")
 
 /**
@@ -50,13 +55,13 @@ export const withdraw = async (
   signal: AbortSignal | undefined
 ): Promise<boolean> => {
   const startMs = performance.now()
-  const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_MS_MAX)
+  const limitMs = () => (signal?.aborted ? ABORTED_WITHDRAW_MS_MAX : WITHDRAW_TIMEOUT_MS)
   for (; performance.now() < startMs + limitMs(); await sleep(WITHDRAW_POLL_MS)) {
-    const answers = await ask(peersOf(member), { case: undefined }, control)
-    const epochs = epochsOf(answers)
-    const active = activeOf(epochs)
+    const answers = await broadcastStep(getPeers(member), { case: undefined }, control)
+    const epochs = mergeEpochs(answers)
+    const active = findActive(epochs)
     if (active === undefined) continue
-    if (active.number <= member.group.epoch! || includes(active.group, member))
+    if (active.number <= member.group.epoch! || hasMember(active.group, member))
       await proposeRemoval(member, active, epochs.at(-1)!, control)
     else if (isActiveAtMajority(active, answers)) return true
   }
@@ -65,26 +70,30 @@ export const withdraw = async (
 
 const proposeRemoval = async (
   member: Member,
-  active: Known,
-  last: Known,
+  active: EpochView,
+  last: EpochView,
   control: ControlPlane
 ): Promise<void> => {
   const staying = active.group.nodes.filter(({ id }) => id !== member.id)
   const isRetry =
     last.state === "announced" && JSON.stringify(last.group.nodes) === JSON.stringify(staying)
   const epoch = isRetry ? last.number : Math.max(last.number, member.group.epoch!) + 1
-  const next = nextGroup(active.group, staying, epoch)
-  const peers = peersOf(member, next)
-  const answers = await ask(peers, { case: "announce", value: JSON.stringify(next) }, control)
+  const next = makeNextGroup(active.group, staying, epoch)
+  const peers = getPeers(member, next)
+  const answers = await broadcastStep(
+    peers,
+    { case: "announce", value: JSON.stringify(next) },
+    control
+  )
   if (2 * answers.filter(({ problem }) => problem === "").length > staying.length)
-    await ask(peers, { case: "activate", value: epoch }, control)
+    await broadcastStep(peers, { case: "activate", value: epoch }, control)
 }
 
-const isActiveAtMajority = ({ number, group }: Known, answers: ReadonlyArray<Here>): boolean =>
-  activeOf(epochsOf(answers, Math.floor(group.nodes.length / 2) + 1))?.number === number
+const isActiveAtMajority = ({ number, group }: EpochView, answers: ReadonlyArray<Here>): boolean =>
+  findActive(mergeEpochs(answers, Math.floor(group.nodes.length / 2) + 1))?.number === number
 
 /** The group has continued without the member in this data directory. */
-export class Removed extends Error {
+export class RemovedError extends Error {
   /** Set if nothing proves that the group has this member's data, which must then be kept. */
   readonly dataLoss: string | undefined
 
@@ -95,11 +104,11 @@ export class Removed extends Error {
 }
 
 /** Whether a start that failed with this error continues under a new member id. */
-export const mayRejoinAfter = (error: unknown): boolean =>
-  error instanceof Overtaken ||
-  error instanceof Removed ||
-  (error instanceof ReplicaFailed && error.removed === true) ||
-  isNodeDataLoss(error)
+export const canRejoinAfter = (error: unknown): boolean =>
+  error instanceof JoinPreemptedError ||
+  error instanceof RemovedError ||
+  (error instanceof ReplicaError && error.removed === true) ||
+  isDataLossError(error)
 
 /**
  * Polls the peers of a restarting replica until the signal aborts. A peer that has already ended
@@ -115,16 +124,18 @@ export const watchForRemoval = async (
 ): Promise<never> => {
   for (; ; await sleep(REMOVAL_POLL_MS, undefined, { signal })) {
     const group = current()
-    const epochs = epochsOf(await ask(peersOf(member, group), { case: undefined }, control))
-    const active = activeOf(epochs)
+    const epochs = mergeEpochs(
+      await broadcastStep(getPeers(member, group), { case: undefined }, control)
+    )
+    const active = findActive(epochs)
     if (active === undefined || active.number <= (group.epoch ?? 1)) continue
-    const wasMember = epochs.some((it) => it.state === "over" && includes(it.group, member))
-    if (wasMember && !includes(active.group, member)) throw new Removed()
+    const wasMember = epochs.some((it) => it.state === "over" && hasMember(it.group, member))
+    if (wasMember && !hasMember(active.group, member)) throw new RemovedError()
     const hasKnownPeer = group.nodes.some(
-      ({ id }) => id !== member.id && includes(active.group, { id, group })
+      ({ id }) => id !== member.id && hasMember(active.group, { id, group })
     )
     // Members that joined later do not know the replica's epoch, and would never reject its links.
     if (!hasKnownPeer && epochs[0]!.number > (group.epoch ?? 1))
-      throw new Removed("every other member was replaced while this replica was down")
+      throw new RemovedError("every other member was replaced while this replica was down")
   }
 }

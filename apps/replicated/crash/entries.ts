@@ -2,8 +2,8 @@
  * Decodes the log entries of a crash-tolerant group. Every replica must apply all of an entry, so
  * an entry is valid only if this replica knows each of its fields.
  */
-import { decodePlain, NotPlain } from "../../../src/state/stateCodec.ts"
-import { type Change, isRecord } from "../state/patches.ts"
+import { decodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
+import { isRecord, type Patch } from "../state/patches.ts"
 import type { Entry } from "../stateMachine.ts"
 
 type Check = (value: unknown) => boolean
@@ -15,40 +15,40 @@ const optional =
   (check: Check): Check =>
   (value) =>
     value === undefined || check(value)
-const listOf =
+const array =
   (check: Check): Check =>
   (value) =>
     Array.isArray(value) && value.every(check)
 
 /** Returns the name of the first field that is unknown, missing or of the wrong type. */
-const invalidField = (value: object, fields: Record<string, Check>): string | undefined =>
+const findInvalidField = (value: object, fields: Record<string, Check>): string | undefined =>
   Object.keys(value).find((name) => !Object.hasOwn(fields, name)) ??
   Object.keys(fields).find((name) => !fields[name]!(Reflect.get(value, name)))
-const recordOf =
+const struct =
   (fields: Record<string, Check>): Check =>
   (value) =>
-    isRecord(value) && invalidField(value, fields) === undefined
+    isRecord(value) && findInvalidField(value, fields) === undefined
 
-const isPath = listOf((key) => isString(key) || isNumber(key))
-const CHANGES = [
-  recordOf({ at: isPath, value: isAnything }),
-  recordOf({ gone: isPath }),
-  recordOf({ list: isPath, from: isNumber, count: isNumber, added: Array.isArray })
+const isPath = array((key) => isString(key) || isNumber(key))
+const PATCH_SHAPES = [
+  struct({ at: isPath, value: isAnything }),
+  struct({ gone: isPath }),
+  struct({ list: isPath, from: isNumber, count: isNumber, added: Array.isArray })
 ]
-const isChanges = listOf((change) => CHANGES.some((check) => check(change)))
+const isPatchList = array((change) => PATCH_SHAPES.some((check) => check(change)))
 
-const ENTRY: Record<keyof Entry, Check> = {
+const ENTRY_FIELDS: Record<keyof Entry, Check> = {
   id: isString,
   after: isString,
   timeMs: isNumber,
   call: isString,
   keyExpiresMs: optional(isNumber),
-  changes: optional(isChanges),
+  changes: optional(isPatchList),
   stateBytes: optional(isNumber),
-  part: optional(recordOf({ place: isNumber, bytes: (value) => value instanceof Uint8Array })),
+  part: optional(struct({ place: isNumber, bytes: (value) => value instanceof Uint8Array })),
   name: optional(isString),
   answer: isAnything,
-  failure: optional(recordOf({ message: isString, statusCode: isNumber })),
+  failure: optional(struct({ message: isString, statusCode: isNumber })),
   begins: optional(isNumber)
 }
 
@@ -56,12 +56,12 @@ const ENTRY: Record<keyof Entry, Check> = {
 export const decodeEntry = (bytes: Uint8Array): Entry | string => {
   let entry: unknown
   try {
-    entry = decodePlain(bytes)
+    entry = decodeState(bytes)
   } catch (error) {
-    if (!(error instanceof NotPlain)) throw error
+    if (!(error instanceof NotSerializableError)) throw error
   }
   if (!isRecord(entry)) return "malformed bytes"
-  const field = invalidField(entry, ENTRY)
+  const field = findInvalidField(entry, ENTRY_FIELDS)
   if (field === undefined) return entry as unknown as Entry
   return `unknown or invalid field ${JSON.stringify(field.slice(0, 100))}`
 }
@@ -71,11 +71,11 @@ export const decodeEntry = (bytes: Uint8Array): Entry | string => {
  *
  * @throws Error if this replica cannot interpret them
  */
-export const decodeChanges = (bytes: Uint8Array): ReadonlyArray<Change> => {
-  const changes = decodePlain(bytes)
-  if (isChanges(changes)) return changes as ReadonlyArray<Change>
-  throw new Error(uninterpretable("unknown kind of change"))
+export const decodePatches = (bytes: Uint8Array): ReadonlyArray<Patch> => {
+  const changes = decodeState(bytes)
+  if (isPatchList(changes)) return changes as ReadonlyArray<Patch>
+  throw new Error(formatUnknownEntry("unknown kind of change"))
 }
 
-export const uninterpretable = (problem: string): string =>
+export const formatUnknownEntry = (problem: string): string =>
   `cannot interpret a committed log entry: ${problem}; upgrade this replica and restart it`

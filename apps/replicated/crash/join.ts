@@ -1,31 +1,36 @@
 /** An instance of a group whose instances may die, and never lie. */
 import { join } from "node:path"
 import * as Context from "effect/Context"
-import { errorText } from "../../../src/base/errorMessage.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { Disk } from "../../../src/base/ports.ts"
-import { causeOf, isNodeDataLoss } from "../../../src/runtime/group/errors.ts"
-import { changingMembers } from "../../paxos/members.ts"
-import { inspectionOf } from "../inspection.ts"
-import { Instance } from "../replica.ts"
-import { type RunningNode, runNode } from "../runReplica.ts"
+import { formatCause, isDataLossError } from "../../../src/runtime/group/errors.ts"
+import { makeMembership } from "../../paxos/members.ts"
+import { makeInspection } from "../inspection.ts"
+import { ServiceReplica } from "../replica.ts"
+import { type RunningReplica, runReplica } from "../runReplica.ts"
 import { CurrentStartup } from "../startup.ts"
-import { gaugesOf, type Program } from "../versions.ts"
-import { FirstStart, resumeBootstrap } from "./bootstrap.ts"
+import { type Program, readGauges } from "../versions.ts"
+import { Bootstrapper, resumeBootstrap } from "./bootstrap.ts"
 import type { ControlPlane } from "./controlPlane.ts"
-import { mayRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
-import { GroupCalls } from "./groupCalls.ts"
-import { enterGroup, keepPlace, type Place, removeFormerMembers } from "./identity.ts"
-import { toldOutcome } from "./outcomes.ts"
-import { protocolsOf } from "./protocol.ts"
+import { canRejoinAfter, watchForRemoval, withdraw } from "./departure.ts"
+import { CrashGroupPort } from "./groupCalls.ts"
+import {
+  activateEpoch,
+  type ReplicaIdentity,
+  removeFormerMembers,
+  saveIdentity
+} from "./identity.ts"
+import { encodeOutcome } from "./outcomes.ts"
+import { makeProtocols } from "./protocol.ts"
 
 export const joinCrashGroup = <State>(
   program: Program<State>,
-  place: Place,
+  place: ReplicaIdentity,
   {
     data,
     control,
     listen,
-    mayBegin,
+    canBootstrap,
     context,
     report
   }: {
@@ -33,47 +38,51 @@ export const joinCrashGroup = <State>(
     readonly control: ControlPlane
     readonly listen: string | undefined
     /** A new group may be bootstrapped without an operator's order. */
-    readonly mayBegin: boolean
+    readonly canBootstrap: boolean
     readonly context: Context.Context<never>
     readonly report: (line: string) => void
   }
-): Promise<RunningNode<State>> => {
+): Promise<RunningReplica<State>> => {
   const { id, group, isTaken } = place
   const stopping = new AbortController()
-  const calls = new GroupCalls(id, group, stopping.signal)
-  const instance = new Instance(program, calls)
-  const protocols = protocolsOf<State>({
+  const calls = new CrashGroupPort(id, group, stopping.signal)
+  const replica = new ServiceReplica(program, calls)
+  const protocols = makeProtocols<State>({
     version: program.version,
-    follow: (machine) => instance.follow(machine),
-    begins: () => calls.begins(),
+    onApplied: (machine) => replica.onApplied(machine),
+    onEpochStart: () => calls.onEpochStart(),
     // Nobody else shows the state to the instance, if no command comes.
-    fetched: () => void instance.catchUp().catch(() => {}),
-    gauges: (machine) => gaugesOf(program, machine),
-    leads: (node) => calls.follow(node),
+    onSnapshotInstalled: () => void replica.catchUp().catch(() => {}),
+    gauges: (machine) => readGauges(program, machine),
+    onLeader: (node) => calls.setLeader(node),
     run: async ({ fence, since, ...order }) =>
-      toldOutcome(await instance.lead({ ...order, fence: Number(fence), since: Number(since) }))
+      encodeOutcome(
+        await replica.executeAsLeader({ ...order, fence: Number(fence), since: Number(since) })
+      )
   })
-  const { changes, operator } = changingMembers()
+  const { changes, operator } = makeMembership()
   const { address } = group.nodes.find((node) => node.id === id)!
-  const inspection = inspectionOf(instance, {
+  const inspection = makeInspection(replica, {
     name: group.group,
     version: program.version,
     address,
     group: () => calls.group ?? group
   })
   const newestGroup = () =>
-    calls.operator?.epochs().findLast(({ state }) => state !== "announced" && state !== "cancelled")
-      ?.group ?? group
+    calls.reconfigurator
+      ?.epochs()
+      .findLast(({ state }) => state !== "announced" && state !== "cancelled")?.group ?? group
   // A founding member was not added by this start: the operator has listed it.
   const isJoining = !isTaken && (group.epoch ?? 1) > 1
-  const hasMetPeer = () => calls.operator?.epochs().some(({ seen }) => seen.length > 0) ?? true
+  const hasMetPeer = () =>
+    calls.reconfigurator?.epochs().some(({ seen }) => seen.length > 0) ?? true
   const watch = (signal: AbortSignal): Promise<never> =>
     isTaken
       ? watchForRemoval(place, newestGroup, control, signal)
-      : resumeBootstrap(new FirstStart(group, address, control), hasMetPeer, signal)
-  if (!isTaken) keepPlace(data, place)
-  return runNode({
-    instance,
+      : resumeBootstrap(new Bootstrapper(group, address, control), hasMetPeer, signal)
+  if (!isTaken) saveIdentity(data, place)
+  return runReplica({
+    replica,
     context,
     report,
     stopping,
@@ -82,46 +91,46 @@ export const joinCrashGroup = <State>(
       group,
       id,
       {
-        dataFolder: join(data.where, `${id}`),
+        dataDir: join(data.path, `${id}`),
         listen,
         // Whoever may connect is trusted. New instances ask for a place without knowing the group.
         plainClients: true,
         init: !isTaken,
         operator: (running) => {
-          calls.operator = running
+          calls.reconfigurator = running
           operator(running)
         }
       }
     ],
-    enter: async () => {
-      if (!isTaken) await enterGroup(place, control, stopping.signal)
+    onListening: async () => {
+      if (!isTaken) await activateEpoch(place, control, stopping.signal)
     },
-    entered: async () => {
+    onCaughtUp: async () => {
       if (isTaken) return
-      keepPlace(data, { ...place, isTaken: true })
+      saveIdentity(data, { ...place, isTaken: true })
       await removeFormerMembers(data, place)
     },
-    watch: isTaken || (mayBegin && !isJoining) ? watch : undefined,
-    failed: async (error) => {
-      if (!isJoining || mayRejoinAfter(error)) return
+    watch: isTaken || (canBootstrap && !isJoining) ? watch : undefined,
+    onStartFailed: async (error) => {
+      if (!isJoining || canRejoinAfter(error)) return
       const startup = Context.get(context, CurrentStartup)
-      report(`withdrawing from the group after a failed start: ${errorText(error)}`)
+      report(`withdrawing from the group after a failed start: ${getErrorMessage(error)}`)
       if (await withdraw(place, control, startup.signal)) return
       const remedy = `start it again, or run: npx quorate remove ${address} --from HOST:PORT`
       report(
         `failed to withdraw from the group: ${address} may count as a failed member; ${remedy}`
       )
     },
-    halting: (failure) => {
-      if (!isNodeDataLoss(failure)) return
+    onHalt: (failure) => {
+      if (!isDataLossError(failure)) return
       // The next start would find local corruption again, but may not reach the peer that knows
       // this log to be stale.
       try {
-        keepPlace(data, { ...place, dataLoss: causeOf(failure) })
+        saveIdentity(data, { ...place, dataLoss: formatCause(failure) })
       } catch (error) {
-        report(`failed to quarantine stale data: ${errorText(error)}; replace the disk`)
+        report(`failed to quarantine stale data: ${getErrorMessage(error)}; replace the disk`)
       }
     },
-    leave: () => calls.handOver()
+    onStopping: () => calls.stepDown()
   })
 }

@@ -4,18 +4,18 @@ import {
   FailureSchema,
   type Outcome as Told
 } from "../../../gen/replicated/v1/replicated_quorate.ts"
-import { errorOf, failureOf } from "../errors.ts"
+import { toError, toFailure } from "../errors.ts"
 import type { Outcome } from "../replica.ts"
 
-export const outcomeOf = (outcome: Told["outcome"]): Outcome => {
+export const decodeOutcome = (outcome: Told["outcome"]): Outcome => {
   if (outcome.case === "index") return { kind: "ran", index: Number(outcome.value) }
   if (outcome.case === "forgotten") return { kind: "forgotten" }
   if (outcome.case !== "failure") return { kind: "elsewhere" }
-  return { kind: "failed", error: errorOf(outcome.value) }
+  return { kind: "failed", error: toError(outcome.value) }
 }
 
-export const toldOutcome = (outcome: Outcome): Told["outcome"] => {
+export const encodeOutcome = (outcome: Outcome): Told["outcome"] => {
   if (outcome.kind === "ran") return { case: "index", value: BigInt(outcome.index) }
   if (outcome.kind !== "failed") return { case: outcome.kind, value: true }
-  return { case: "failure", value: create(FailureSchema, failureOf(outcome.error)) }
+  return { case: "failure", value: create(FailureSchema, toFailure(outcome.error)) }
 }

@@ -7,33 +7,33 @@ import {
   type Outcome,
   PlaceSchema
 } from "../../../gen/replicated/v1/replicated_quorate.ts"
-import type { Application } from "../../../src/runtime/protocol/StateMachine.ts"
-import { Paxos, partsOf } from "../../paxos/protocol.ts"
-import { leaderOf } from "../../paxos/state.ts"
-import { boxOf, type Machine, makeMachine, recover, take } from "../stateMachine.ts"
+import type { StateMachine } from "../../../src/runtime/protocol/StateMachine.ts"
+import { makePaxosParts, Paxos } from "../../paxos/protocol.ts"
+import { getLeader } from "../../paxos/state.ts"
+import { applyEntry, flushPatches, type Machine, makeMachine, recover } from "../stateMachine.ts"
 import type { Gauges } from "../versions.ts"
-import { decodeEntry, uninterpretable } from "./entries.ts"
+import { decodeEntry, formatUnknownEntry } from "./entries.ts"
 
 /** The node tells its instance by these functions. */
-export interface InstancePort<State> {
+export interface ReplicaPort<State> {
   /** The machine has taken an entry, or the group has given this node another one. */
-  readonly follow: (machine: Machine<State>) => void
+  readonly onApplied: (machine: Machine<State>) => void
   /** The node has begun with the first epoch, or with the next one. */
-  readonly begins: () => void
+  readonly onEpochStart: () => void
   /** The node has got a whole state from others. */
-  readonly fetched: () => void
+  readonly onSnapshotInstalled: () => void
   readonly gauges: (machine: Machine<State>) => Gauges
   /** The node that leads, as far as this one knows; 0: none. */
-  readonly leads: (node: number) => void
+  readonly onLeader: (node: number) => void
   readonly run: (order: Order) => Promise<Outcome["outcome"]>
   /** See `Program`. */
   readonly version: number
 }
 
 /** The group's log. An instance submits entries, and reads how far the group is. */
-export const logOf = <State>(
-  follow: InstancePort<State>["follow"]
-): Application<Machine<State>, typeof EntriesSchema, typeof PlaceSchema> => {
+export const makeLogMachine = <State>(
+  follow: ReplicaPort<State>["onApplied"]
+): StateMachine<Machine<State>, typeof EntriesSchema, typeof PlaceSchema> => {
   const told = (machine: Machine<State>) => {
     follow(machine)
     return { index: BigInt(machine.index) }
@@ -42,28 +42,28 @@ export const logOf = <State>(
     operation: EntriesSchema,
     result: PlaceSchema,
     initial: makeMachine,
-    wrong: ({ entries }) => {
+    validate: ({ entries }) => {
       const problem = entries.map(decodeEntry).find((entry) => typeof entry === "string")
       return problem && `invalid log entry: ${problem}`
     },
     apply: (machine, { entries }) => {
       for (const entry of entries.map(decodeEntry)) {
-        if (typeof entry === "string") throw new Error(uninterpretable(entry))
-        take(machine, entry)
+        if (typeof entry === "string") throw new Error(formatUnknownEntry(entry))
+        applyEntry(machine, entry)
       }
       return told(machine)
     },
     read: (machine) => told(machine as Machine<State>),
     // Replicas apply pending changes whenever their own readers look at the state.
-    comparable: (machine) => ({ ...machine, base: boxOf(machine), later: [] }),
+    comparable: (machine) => ({ ...machine, base: flushPatches(machine), pendingPatches: [] }),
     size: ({ stateBytes }) => stateBytes,
-    recovered: recover
+    onRecovered: recover
   }
 }
 
-export const protocolsOf = <State>(port: InstancePort<State>) => {
-  const { declarations, handlers } = partsOf({
-    ...logOf(port.follow),
+export const makeProtocols = <State>(port: ReplicaPort<State>) => {
+  const { declarations, handlers } = makePaxosParts({
+    ...makeLogMachine(port.onApplied),
     gauges: (machine) => port.gauges(machine as Machine<State>)
   })
   // For a while a node also runs the epoch that has ended. It opens epochs in their order.
@@ -73,19 +73,19 @@ export const protocolsOf = <State>(port: InstancePort<State>) => {
     if (!places.has(system)) places.set(system, ++opened)
     return declarations.state()
   }
-  const turnEnd: typeof declarations.turnEnd = (context) => {
+  const onTurnEnd: typeof declarations.onTurnEnd = (context) => {
     const place = places.get(context.system)!
-    if (place > newest) port.begins()
+    if (place > newest) port.onEpochStart()
     newest = Math.max(newest, place)
-    if (place === newest) port.leads(leaderOf(context))
-    return declarations.turnEnd(context)
+    if (place === newest) port.onLeader(getLeader(context))
+    return declarations.onTurnEnd(context)
   }
-  const installed: typeof declarations.installed = (context) => {
-    port.fetched()
-    return declarations.installed(context)
+  const onSnapshotInstalled: typeof declarations.onSnapshotInstalled = (context) => {
+    port.onSnapshotInstalled()
+    return declarations.onSnapshotInstalled(context)
   }
   return [
-    Paxos.protocol({ ...declarations, state, turnEnd, installed }, handlers),
+    Paxos.protocol({ ...declarations, state, onTurnEnd, onSnapshotInstalled }, handlers),
     Instances.protocol({
       version: ({ reply }) => reply({ version: port.version, timeMs: Date.now() }),
       run: ({ message, reply }) =>

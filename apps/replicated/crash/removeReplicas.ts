@@ -1,7 +1,7 @@
 /** Removes stopped replicas from a crash-tolerant group, on behalf of `quorate remove`. */
-import { epochsOf } from "../../paxos/members.ts"
+import { mergeEpochs } from "../../paxos/members.ts"
 import type { ControlPlane } from "./controlPlane.ts"
-import { ask, enterGroup, nextGroup } from "./identity.ts"
+import { activateEpoch, broadcastStep, makeNextGroup } from "./identity.ts"
 
 /**
  * Resolves with the remaining addresses once the group has activated the new membership.
@@ -18,25 +18,29 @@ export const removeReplicas = async (
   if (other !== undefined)
     throw new Error(`${other} is not in the group, which has ${addresses.join(", ")}`)
   for (const address of leaving)
-    if ((await ask([address], { case: undefined }, control)).length > 0)
+    if ((await broadcastStep([address], { case: undefined }, control)).length > 0)
       throw new Error(`${address} runs, and would join the group again: stop it first`)
 
-  const here = await ask(staying, { case: undefined }, control)
+  const here = await broadcastStep(staying, { case: undefined }, control)
   if (2 * here.length <= addresses.length)
     throw new Error(
       `${here.length} of ${addresses.length} instances run, and more than half must agree: ` +
         "start others, or see quorate recover --help"
     )
-  const epochs = epochsOf(here)
+  const epochs = mergeEpochs(here)
   const newest = epochs.findLast(({ state }) => state === "active")
   if (newest === undefined) throw new Error("the group changes just now: try again")
   const nodes = newest.group.nodes.filter(({ address }) => staying.includes(address))
-  const group = nextGroup(newest.group, nodes, epochs.at(-1)!.number + 1)
-  const told = await ask(staying, { case: "announce", value: JSON.stringify(group) }, control)
+  const group = makeNextGroup(newest.group, nodes, epochs.at(-1)!.number + 1)
+  const told = await broadcastStep(
+    staying,
+    { case: "announce", value: JSON.stringify(group) },
+    control
+  )
   const problems = told.flatMap(({ problem }) => (problem === "" ? [] : [problem]))
   if (2 * (told.length - problems.length) <= staying.length)
     throw new Error(problems[0] ?? "too few instances answer: try again")
   // No member has the id 0, so no replica joins.
-  await enterGroup({ id: 0, group }, control)
+  await activateEpoch({ id: 0, group }, control)
   return staying
 }

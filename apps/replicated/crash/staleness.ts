@@ -3,34 +3,34 @@
  * next leader, so only the time since it last heard more than half of the group can tell it.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import { type Instance, STALE_MS_MAX } from "../replica.ts"
+import { type ServiceReplica, STALENESS_MS_MAX } from "../replica.ts"
 
-const PULSE_MS = 500
+const PROBE_INTERVAL_MS = 500
 
-export class Pulse {
+export class StalenessTracker {
   /** The instance has all that the group had decided at this time. */
-  private heardMs = performance.now()
+  private syncedAtMs = performance.now()
 
-  constructor(instance: Pick<Instance<unknown>, "catchUp">, over: AbortSignal) {
-    void this.beat(instance, over)
+  constructor(instance: Pick<ServiceReplica<unknown>, "catchUp">, over: AbortSignal) {
+    void this.probe(instance, over)
   }
 
-  get staleMs(): number {
-    return Math.floor(performance.now() - this.heardMs)
+  get stalenessMs(): number {
+    return Math.floor(performance.now() - this.syncedAtMs)
   }
-  readonly isStale = (): boolean => this.staleMs > STALE_MS_MAX
+  readonly isStale = (): boolean => this.stalenessMs > STALENESS_MS_MAX
 
-  private async beat(
-    instance: Pick<Instance<unknown>, "catchUp">,
+  private async probe(
+    instance: Pick<ServiceReplica<unknown>, "catchUp">,
     over: AbortSignal
   ): Promise<void> {
     while (!over.aborted) {
       const askedMs = performance.now()
       await instance.catchUp().then(
-        () => (this.heardMs = askedMs),
+        () => (this.syncedAtMs = askedMs),
         () => {}
       )
-      await sleep(PULSE_MS, undefined, { signal: over, ref: false }).catch(() => {})
+      await sleep(PROBE_INTERVAL_MS, undefined, { signal: over, ref: false }).catch(() => {})
     }
   }
 }

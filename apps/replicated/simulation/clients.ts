@@ -4,11 +4,11 @@
  */
 import type { Prng } from "../../../src/base/prng.ts"
 import type { Operation, Outcome } from "../../../src/testing/linearizability/operation.ts"
-import { OutcomeUnknown, Refused } from "../errors.ts"
+import { OutcomeUnknownError, RejectedError } from "../errors.ts"
 import type { CallOptions } from "../replica.ts"
 import type { Cluster } from "./cluster.ts"
-import { type Observer, textOf } from "./observer.ts"
-import type { Running } from "./replica.ts"
+import { formatValue, type Observer } from "./observer.ts"
+import type { ReplicaProcess } from "./replica.ts"
 
 /** Returns one of the items, chosen by the run's seed. */
 export type Draw = <const Item>(...items: ReadonlyArray<Item>) => Item
@@ -29,7 +29,7 @@ const RETRY_FOR_MS = 30_000
 interface Call {
   readonly name: string
   readonly input: unknown
-  readonly once: string | undefined
+  readonly idempotencyKey: string | undefined
   /** The highest index that had been observed when the call began. */
   readonly after: number
 }
@@ -54,7 +54,7 @@ export class Clients {
   }
 
   /** Makes calls at random intervals until `isOver` returns true. */
-  async background(isOver: () => boolean): Promise<void> {
+  async runBackground(isOver: () => boolean): Promise<void> {
     const intervalMsMax = this.random.pick([60, 200, 600])
     for (let calls = 0; calls < BACKGROUND_CALLS_MAX && !isOver(); calls++) {
       this.callAny()
@@ -76,7 +76,7 @@ export class Clients {
   }
 
   /** Returns true if a linearizable read succeeds at this replica. */
-  async readAt(running: Running): Promise<boolean> {
+  async readAt(running: ReplicaProcess): Promise<boolean> {
     return (await this.call(READ, undefined, running)).kind === "answered"
   }
 
@@ -90,7 +90,7 @@ export class Clients {
     )
   }
 
-  private async call(name: string, input: unknown, only?: Running): Promise<Outcome> {
+  private async call(name: string, input: unknown, only?: ReplicaProcess): Promise<Outcome> {
     const { cluster, history, random } = this
     const { scheduler } = cluster
     const client = history.length
@@ -99,21 +99,21 @@ export class Clients {
     history.push({ ...begun, endedMs: Number.POSITIVE_INFINITY, outcome })
     this.inFlight++
     const after = this.observer.newest
-    const once = random.chance(KEYED_PER_MILLE) ? `call ${client}` : undefined
+    const idempotencyKey = random.chance(KEYED_PER_MILLE) ? `call ${client}` : undefined
     const deadlineMs = scheduler.wallMs + RETRY_FOR_MS
     for (let attempts = 1; scheduler.wallMs < deadlineMs; attempts++) {
       const replicas = only === undefined ? cluster.running : [only]
       const result =
         replicas.length === 0
           ? RETRY
-          : await this.attempt({ name, input, once, after }, random.pick(replicas))
+          : await this.attempt({ name, input, idempotencyKey, after }, random.pick(replicas))
       if (result !== RETRY) {
         // A rejection is not recorded, so an earlier attempt can still execute after it.
         outcome = result.kind === "failed" && attempts > 1 ? { ...result, kind: "unknown" } : result
         break
       }
       await scheduler.sleep(RETRY_DELAY_MS)
-      if (once === undefined && replicas.length > 0) break
+      if (idempotencyKey === undefined && replicas.length > 0) break
     }
     history[client] = { ...begun, endedMs: scheduler.nowMs, outcome }
     this.inFlight--
@@ -121,8 +121,8 @@ export class Clients {
   }
 
   private async attempt(
-    { name, input, once, after }: Call,
-    running: Running
+    { name, input, idempotencyKey, after }: Call,
+    running: ReplicaProcess
   ): Promise<Outcome | typeof RETRY> {
     const { node, process, exited } = running
     const { observer, cluster } = this
@@ -135,7 +135,7 @@ export class Clients {
         if (process.isAlive) observer.read(index, after, running)
         return state
       }
-      const answer = await command(input, { once })
+      const answer = await command(input, { idempotencyKey })
       if (process.isAlive) observer.acknowledge(name, answer, after, running)
       return answer
     }
@@ -143,13 +143,13 @@ export class Clients {
       const output = await Promise.race([process.run(invoke), exited])
       return process.isAlive ? { kind: "answered", output } : RETRY
     } catch (error) {
-      if (!process.isAlive || error instanceof OutcomeUnknown) return RETRY
-      if (error instanceof Refused)
+      if (!process.isAlive || error instanceof OutcomeUnknownError) return RETRY
+      if (error instanceof RejectedError)
         return error.statusCode === 503 ? RETRY : { kind: "failed", error: String(error) }
       // A replica that halts rejects its open calls with the reason. The supervisor handles that.
       await cluster.scheduler.sleep(0)
       if (process.isAlive)
-        cluster.scheduler.fail(`${name}(${textOf(input)}) throws ${String(error)}`)
+        cluster.scheduler.fail(`${name}(${formatValue(input)}) throws ${String(error)}`)
       return RETRY
     }
   }

@@ -4,22 +4,22 @@
  * In crash mode, replicas join by themselves and leave through `quorate remove`. In Byzantine mode,
  * the operator distributes the next group file, and every new member has a new id and key.
  */
-import { hexOf } from "../../../src/base/bytes.ts"
-import { errorText } from "../../../src/base/errorMessage.ts"
+import { toHex } from "../../../src/base/bytes.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import { EpochStore } from "../../../src/runtime/server/epochStore.ts"
 import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
-import { epochsOf } from "../../paxos/members.ts"
-import { ask } from "../crash/identity.ts"
+import { mergeEpochs } from "../../paxos/members.ts"
+import { broadcastStep } from "../crash/identity.ts"
 import { removeReplicas } from "../crash/removeReplicas.ts"
 import type { StartOptions } from "../replicated.ts"
 import { SimNetwork } from "./network.ts"
 import {
   type AnyService,
   type Release,
-  type Running,
-  SimReplica,
-  type Surroundings
+  type ReplicaProcess,
+  type SimEnvironment,
+  SimReplica
 } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 
@@ -32,7 +32,8 @@ const SPARE_MACHINES = 2
 const LIVENESS_TIMEOUT_MS = 120_000
 const REMOVE_RETRY_MS = 500
 
-interface ClusterOptions extends Pick<Surroundings, "scheduler" | "member" | "guard" | "started"> {
+interface ClusterOptions
+  extends Pick<SimEnvironment, "scheduler" | "member" | "guard" | "onStarted"> {
   readonly mode: Mode
   /** The version that the cluster starts with. */
   readonly service: AnyService
@@ -59,7 +60,7 @@ export class Cluster {
     this.scheduler = scheduler
     this.network = new SimNetwork(scheduler)
     this.groupName = service.definition.name
-    const surroundings: Surroundings = {
+    const surroundings: SimEnvironment = {
       ...options,
       network: this.network,
       keys: this.keys,
@@ -77,7 +78,7 @@ export class Cluster {
   get spares(): ReadonlyArray<SimReplica> {
     return this.machines.filter((replica) => !this.members.includes(replica))
   }
-  get running(): ReadonlyArray<Running> {
+  get running(): ReadonlyArray<ReplicaProcess> {
     return this.members.flatMap(({ running }) => running ?? [])
   }
 
@@ -134,15 +135,15 @@ export class Cluster {
         () => this.tryToRemove(replica)
       )
     this.epoch++
-    await this.settled()
+    await this.waitUntilSettled()
   }
 
   /** Waits until every member runs exactly one epoch, which has the intended members. */
-  settled(): Promise<void> {
-    const wanted = listOf(this.members.map(({ address }) => address))
+  waitUntilSettled(): Promise<void> {
+    const wanted = formatAddresses(this.members.map(({ address }) => address))
     const problem = (): string | undefined => {
       for (const replica of this.members) {
-        const epochs = this.epochsAt(replica)
+        const epochs = this.describeEpochs(replica)
         if (epochs !== wanted)
           return `${replica.name} runs the epochs ${epochs}, not only ${wanted}`
       }
@@ -155,19 +156,19 @@ export class Cluster {
   }
 
   /** Returns the addresses in each epoch that the replica's disk lists as running. */
-  private epochsAt({ files, logDirectory }: SimReplica): string {
+  private describeEpochs({ files, logDirectory }: SimReplica): string {
     const disk = files.inspect(logDirectory, this.scheduler.driver)
     const store = EpochStore.open(disk, this.groupName)
     if (!(store instanceof EpochStore)) return `(${store.what})`
-    return store.live.map(({ group }) => listOf(group.addresses.values())).join(" ")
+    return store.live.map(({ group }) => formatAddresses(group.addresses.values())).join(" ")
   }
 
   private async tryToRemove({ address }: SimReplica): Promise<boolean> {
     const { scheduler, network } = this
     const control = network.controlPlane({ process: scheduler.driver, address: "operator" })
     const staying = this.members.map((member) => member.address)
-    const answers = await ask(staying, { case: undefined }, control)
-    const active = epochsOf(answers).findLast(({ state }) => state === "active")
+    const answers = await broadcastStep(staying, { case: undefined }, control)
+    const active = mergeEpochs(answers).findLast(({ state }) => state === "active")
     const addresses = active?.group.nodes.map((node) => node.address) ?? [...staying, address]
     // An earlier attempt may have taken effect although it reported an error.
     if (!addresses.includes(address)) return true
@@ -175,7 +176,7 @@ export class Cluster {
       await removeReplicas(addresses, [address], control)
       return true
     } catch (error) {
-      scheduler.trace(`quorate remove: ${errorText(error)}`)
+      scheduler.trace(`quorate remove: ${getErrorMessage(error)}`)
       await scheduler.sleep(REMOVE_RETRY_MS)
       return false
     }
@@ -188,23 +189,24 @@ export class Cluster {
     this.epoch++
   }
 
-  private optionsFor(replica: SimReplica): Omit<StartOptions, "data"> {
+  private optionsFor(replica: SimReplica): Omit<StartOptions, "dataDir"> {
     const id = this.ids.get(replica)
-    if (this.mode === "byzantine") return { group: "group.json", self: id, key: keyFileOf(id!) }
+    if (this.mode === "byzantine") return { group: "group.json", id, key: getKeyPath(id!) }
     const nodes = [...new Set([...this.members, replica])].map(({ address }) => address)
-    return { nodes, self: nodes.indexOf(replica.address) + 1 }
+    return { nodes, id: nodes.indexOf(replica.address) + 1 }
   }
 
   private groupFile(): unknown {
     const nodes = this.members.map((replica) => {
       const id = this.ids.get(replica)!
-      const { publicKey } = this.keys.signer(keyFileOf(id))
-      return { id, address: replica.address, key: hexOf(publicKey) }
+      const { publicKey } = this.keys.signer(getKeyPath(id))
+      return { id, address: replica.address, key: toHex(publicKey) }
     })
     const { groupName: group, epoch } = this
     return { group, epoch, faults: "byzantine", durable: true, links: "encrypted", nodes }
   }
 }
 
-const keyFileOf = (id: number): string => `node-${id}.pem`
-const listOf = (addresses: Iterable<string>): string => `[${[...addresses].sort().join(", ")}]`
+const getKeyPath = (id: number): string => `node-${id}.pem`
+const formatAddresses = (addresses: Iterable<string>): string =>
+  `[${[...addresses].sort().join(", ")}]`

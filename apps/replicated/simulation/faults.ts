@@ -9,7 +9,7 @@
  * one member is without its data at any time.
  */
 import { Prng } from "../../../src/base/prng.ts"
-import { duesOf } from "../scheduled.ts"
+import { getDueCommands } from "../scheduled.ts"
 import type { Clients } from "./clients.ts"
 import { type Cluster, type Mode, SIZE_MIN } from "./cluster.ts"
 import type { Observer } from "./observer.ts"
@@ -37,12 +37,12 @@ const DUE_MS_MAX = 7 * 86_400_000
 /** An outage that skips to a given time ends this much earlier, so that the cluster is running. */
 const LEAD_MS = 3_000
 
-const durationMs = (random: Prng): number => random.below(random.pick([100, 1_000, 4_000]))
-const namesOf = (replicas: ReadonlyArray<SimReplica>): string =>
+const drawDurationMs = (random: Prng): number => random.below(random.pick([100, 1_000, 4_000]))
+const formatNames = (replicas: ReadonlyArray<SimReplica>): string =>
   replicas.map(({ name }) => name).join(", ")
 
 const healLater = async ({ cluster, random }: FaultContext, heal: Release): Promise<void> => {
-  await cluster.scheduler.sleep(durationMs(random))
+  await cluster.scheduler.sleep(drawDurationMs(random))
   heal()
 }
 
@@ -116,14 +116,16 @@ const TRANSIENT = {
       senders.some(({ address }) => address === from) &&
       receivers.some(({ address }) => address === to)
     await clients.burst()
-    log(`${isOneWay ? "one-way " : ""}partition: ${namesOf(senders)} | ${namesOf(receivers)}`)
+    log(
+      `${isOneWay ? "one-way " : ""}partition: ${formatNames(senders)} | ${formatNames(receivers)}`
+    )
     const blocks = (from: string, to: string) =>
       crosses(from, to) || (!isOneWay && crosses(to, from))
     await healLater(context, cluster.network.partition(blocks))
   },
 
   diskStall: async ({ cluster, random, log }) => {
-    const [replica, ms] = [random.pick(cluster.members), durationMs(random)]
+    const [replica, ms] = [random.pick(cluster.members), drawDurationMs(random)]
     log(`the disk of ${replica.name} stalls for ${ms} ms`)
     replica.files.stalledUntilMs = cluster.scheduler.nowMs + ms
     await cluster.scheduler.sleep(ms)
@@ -158,7 +160,7 @@ const OPERATIONS = {
     replica.mayFail = cluster.mode === "byzantine"
     log(`a bit flips at ${replica.name}: ${replica.files.corrupt() ?? "its disk is empty"}`)
     // The scrubber may repair the damage before the next start finds it.
-    await cluster.scheduler.sleep(durationMs(random))
+    await cluster.scheduler.sleep(drawDurationMs(random))
     log(`${replica.name} loses power`)
     replica.cutPower()()
     await cluster.eventually(
@@ -190,7 +192,9 @@ const OPERATIONS = {
       () => clients.probe()
     )
     const [running] = cluster.running
-    const [due] = running ? duesOf(running.service.program.timed ?? {}, running.node.state) : []
+    const [due] = running
+      ? getDueCommands(running.service.program.scheduled ?? {}, running.node.state)
+      : []
     if (due !== undefined)
       await advanceTo(context, Math.min(due.atMs, cluster.scheduler.wallMs + DUE_MS_MAX))
   },
@@ -210,7 +214,7 @@ const OPERATIONS = {
       await scheduler.until(() => replica.running !== undefined, UPGRADE_WAIT_MS)
     }
     for (const replica of machines) replica.service = current
-    if (cluster.mode === "byzantine") await advanceTo(context, current.program.sinceMs!)
+    if (cluster.mode === "byzantine") await advanceTo(context, current.program.activeFromMs!)
     await cluster.eventually(
       () => "no command succeeds after the upgrade",
       () => clients.probe()

@@ -8,10 +8,10 @@
  * Invariant: a byte whose sync has completed changes only through `corrupt` or `wipe`.
  */
 import { assert } from "../../../src/base/assert.ts"
-import { joinPieces, NO_BYTES } from "../../../src/base/bytes.ts"
+import { concatAll, NO_BYTES } from "../../../src/base/bytes.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { LockedDisk } from "../../../src/platform-node/hostPorts.ts"
-import { segmentNumber } from "../../../src/replica/wal/format.ts"
+import { parseSegmentName } from "../../../src/replica/wal/format.ts"
 import type { SimProcess } from "./scheduler.ts"
 
 /** Files are immutable, so that a copy of a directory can share them. */
@@ -24,21 +24,25 @@ interface File {
 }
 type Directory = Map<string, File | Directory>
 
-const durable = (bytes: Uint8Array): File => ({ bytes, synced: bytes.length, lastAppendAt: 0 })
-const EMPTY = durable(NO_BYTES)
+const makeSyncedFile = (bytes: Uint8Array): File => ({
+  bytes,
+  synced: bytes.length,
+  lastAppendAt: 0
+})
+const EMPTY = makeSyncedFile(NO_BYTES)
 
-const copyOf = (directory: Directory, change: (file: File) => File): Directory =>
+const copyDirectory = (directory: Directory, change: (file: File) => File): Directory =>
   new Map(
     Array.from(directory, ([name, entry]) => [
       name,
-      entry instanceof Map ? copyOf(entry, change) : change(entry)
+      entry instanceof Map ? copyDirectory(entry, change) : change(entry)
     ])
   )
 
 /** Yields every entry below a directory, children before their parent. */
-function* entriesOf(parent: Directory, path = ""): Generator<[Directory, string, string]> {
+function* walk(parent: Directory, path = ""): Generator<[Directory, string, string]> {
   for (const [name, entry] of parent) {
-    if (entry instanceof Map) yield* entriesOf(entry, `${path}/${name}`)
+    if (entry instanceof Map) yield* walk(entry, `${path}/${name}`)
     yield [parent, name, `${path}/${name}`]
   }
 }
@@ -62,11 +66,11 @@ export class SimFileSystem {
    * runs to the end of that call, but only on its own copy of the files.
    */
   unmount(): void {
-    this.root = copyOf(this.root, (file) => file)
+    this.root = copyDirectory(this.root, (file) => file)
   }
 
   cutPower(): void {
-    this.root = copyOf(this.root, (file) => this.torn(file))
+    this.root = copyDirectory(this.root, (file) => this.tear(file))
     this.stalledUntilMs = 0
   }
 
@@ -79,10 +83,10 @@ export class SimFileSystem {
    * cannot distinguish its corruption from a torn write.
    */
   corrupt(): string | undefined {
-    const candidates = [...entriesOf(this.root)].flatMap(([parent, name, path]) => {
+    const candidates = [...walk(this.root)].flatMap(([parent, name, path]) => {
       const file = parent.get(name)!
       if (file instanceof Map) return []
-      const length = segmentNumber(name) === undefined ? file.synced : file.lastAppendAt
+      const length = parseSegmentName(name) === undefined ? file.synced : file.lastAppendAt
       return length === 0 ? [] : [{ parent, name, path, file, length }]
     })
     if (candidates.length === 0) return undefined
@@ -95,16 +99,16 @@ export class SimFileSystem {
 
   /** Returns a function that opens directories for `process`, and creates missing directories. */
   mount(process: SimProcess): (path: string) => LockedDisk {
-    return this.opener(this.root, process, () => process.isAlive && this.beforeWrite())
+    return this.makeOpener(this.root, process, () => process.isAlive && this.beforeWrite())
   }
 
   /** Opens a copy of a directory, so that a check can read it without affecting the replica. */
   inspect(path: string, process: SimProcess): LockedDisk {
-    const copy = copyOf(this.root, (file) => file)
-    return this.opener(copy, process, () => {})(path)
+    const copy = copyDirectory(this.root, (file) => file)
+    return this.makeOpener(copy, process, () => {})(path)
   }
 
-  private opener(root: Directory, process: SimProcess, beforeWrite: () => void) {
+  private makeOpener(root: Directory, process: SimProcess, beforeWrite: () => void) {
     const later = (action: () => void): void => {
       const stallMs = Math.max(0, this.stalledUntilMs - process.scheduler.nowMs)
       process.after(stallMs + this.random.below(1_000 * this.syncMsMax) / 1_000, action)
@@ -114,11 +118,11 @@ export class SimFileSystem {
       path
         .split(/[/\\]/)
         .filter((name) => name !== "")
-        .reduce((parent, name) => parent.folder(name), top)
+        .reduce((parent, name) => parent.openDirectory(name), top)
   }
 
   /** Of the unsynced bytes, a power cut keeps none, a prefix, or all but a range of zeros. */
-  private torn(file: File): File {
+  private tear(file: File): File {
     const { random } = this
     const { bytes, synced } = file
     if (synced === bytes.length) return file
@@ -142,7 +146,7 @@ interface Device {
 type Done = (failure: undefined) => void
 
 class SimDirectory implements LockedDisk {
-  readonly where: string
+  readonly path: string
   private readonly entries: Directory
   private readonly device: Device
   private isWriting = false
@@ -150,7 +154,7 @@ class SimDirectory implements LockedDisk {
 
   constructor(entries: Directory, where: string, device: Device) {
     this.entries = entries
-    this.where = where
+    this.path = where
     this.device = device
   }
 
@@ -167,7 +171,7 @@ class SimDirectory implements LockedDisk {
   }
   readAsync(name: string, from: number, into: Uint8Array, done: (read: number | Error) => void) {
     this.device.later(() =>
-      done(this.entries.has(name) ? this.readInto(name, from, into) : missing(name))
+      done(this.entries.has(name) ? this.readInto(name, from, into) : notFoundError(name))
     )
   }
 
@@ -176,14 +180,14 @@ class SimDirectory implements LockedDisk {
     this.set(name, { ...file, synced: file.bytes.length })
   }
   create(name: string, bytes: Uint8Array): void {
-    const file = durable(new Uint8Array(bytes))
+    const file = makeSyncedFile(new Uint8Array(bytes))
     this.set(`${name}.making`, file)
     this.set(name, file)
     this.entries.delete(`${name}.making`)
   }
   truncate(name: string, length: number): void {
     const { bytes, lastAppendAt } = this.file(name)
-    const file = durable(bytes.subarray(0, length))
+    const file = makeSyncedFile(bytes.subarray(0, length))
     this.set(name, { ...file, lastAppendAt: lastAppendAt < length ? lastAppendAt : 0 })
   }
 
@@ -191,11 +195,14 @@ class SimDirectory implements LockedDisk {
     assert(!this.isWriting, "one write is in flight at a time")
     this.isWriting = true
     const before = this.entries.has(name) ? this.file(name) : EMPTY
-    this.set(name, { ...before, bytes: joinPieces([before.bytes, ...chunks]) })
+    this.set(name, { ...before, bytes: concatAll([before.bytes, ...chunks]) })
     this.device.later(() => {
       // The file may have been deleted or moved in the meantime.
       if (this.entries.has(name))
-        this.set(name, { ...durable(this.file(name).bytes), lastAppendAt: before.bytes.length })
+        this.set(name, {
+          ...makeSyncedFile(this.file(name).bytes),
+          lastAppendAt: before.bytes.length
+        })
       this.isWriting = false
       this.released?.()
       done(undefined)
@@ -209,16 +216,16 @@ class SimDirectory implements LockedDisk {
       done(undefined)
     })
   }
-  folder(name: string): SimDirectory {
+  openDirectory(name: string): SimDirectory {
     if (!this.entries.has(name)) this.set(name, new Map())
     const entries = this.entries.get(name)
-    assert(entries instanceof Map, `${this.where}/${name} is a directory`)
-    return new SimDirectory(entries, `${this.where}/${name}`, this.device)
+    assert(entries instanceof Map, `${this.path}/${name} is a directory`)
+    return new SimDirectory(entries, `${this.path}/${name}`, this.device)
   }
-  removeFolder(name: string, done: Done): void {
+  removeDirectory(name: string, done: Done): void {
     this.device.later(() => {
       const directory = this.entries.get(name)
-      for (const [parent, child] of directory instanceof Map ? [...entriesOf(directory)] : []) {
+      for (const [parent, child] of directory instanceof Map ? [...walk(directory)] : []) {
         this.device.beforeWrite()
         parent.delete(child)
       }
@@ -227,10 +234,10 @@ class SimDirectory implements LockedDisk {
   }
   moveInto(folder: string, names: ReadonlyArray<string>): void {
     const into = this.entries.get(folder)
-    if (!(into instanceof Map)) throw missing(folder)
+    if (!(into instanceof Map)) throw notFoundError(folder)
     for (const name of names) {
       const entry = this.entries.get(name)
-      if (entry === undefined) throw missing(name)
+      if (entry === undefined) throw notFoundError(name)
       let target = name
       while (into.has(target)) target += ".later"
       this.device.beforeWrite()
@@ -250,10 +257,10 @@ class SimDirectory implements LockedDisk {
   }
   private file(name: string): File {
     const file = this.entries.get(name)
-    if (file === undefined || file instanceof Map) throw missing(name)
+    if (file === undefined || file instanceof Map) throw notFoundError(name)
     return file
   }
 }
 
-const missing = (name: string): Error =>
+const notFoundError = (name: string): Error =>
   Object.assign(new Error(`${name}: no such file or directory`), { dataLoss: true })

@@ -8,12 +8,12 @@
 import crypto from "node:crypto"
 import { syncBuiltinESMExports } from "node:module"
 import timers from "node:timers/promises"
-import { hexOf } from "../../../src/base/bytes.ts"
+import { toHex } from "../../../src/base/bytes.ts"
 import { currentProcess, type SimProcess } from "./scheduler.ts"
 
 /** The virtual duration of one turn of the event loop. */
 const TURN_MS = 0.02
-const WORDS = 2 ** 32
+const RANDOM_RANGE = 2 ** 32
 
 class SimTimer {
   isCancelled = false
@@ -35,7 +35,7 @@ class SimTimer {
 }
 
 /** Node.js raises every delay to at least one millisecond. */
-const delayOf = (ms: number | undefined): number => Math.max(1, ms || 0)
+const clampDelay = (ms: number | undefined): number => Math.max(1, ms || 0)
 
 const sleep = (process: SimProcess, ms: number, value: unknown, signal?: AbortSignal) =>
   new Promise((resolve, reject) => {
@@ -45,14 +45,14 @@ const sleep = (process: SimProcess, ms: number, value: unknown, signal?: AbortSi
     }
     if (signal?.aborted) return abort()
     signal?.addEventListener("abort", abort, { once: true })
-    process.after(delayOf(ms), () => {
+    process.after(clampDelay(ms), () => {
       signal?.removeEventListener("abort", abort)
       resolve(value)
     })
   })
 
 type Restore = () => void
-type Simulated = (process: SimProcess, args: Array<any>, original: () => unknown) => unknown
+type Replacement = (process: SimProcess, args: Array<any>, original: () => unknown) => unknown
 
 const define = (owner: object, key: string, descriptor: PropertyDescriptor): Restore => {
   const before = Object.getOwnPropertyDescriptor(owner, key)
@@ -66,7 +66,7 @@ const define = (owner: object, key: string, descriptor: PropertyDescriptor): Res
 const intercept = <Owner extends object>(
   owner: Owner,
   key: keyof Owner & string,
-  simulated: Simulated
+  simulated: Replacement
 ): Restore => {
   const value = new Proxy(owner[key] as () => unknown, {
     apply: (target, self, args) => {
@@ -78,7 +78,7 @@ const intercept = <Owner extends object>(
   return define(owner, key, { value, writable: true })
 }
 
-const cancel: Simulated = (_, [timer], original) => {
+const cancel: Replacement = (_, [timer], original) => {
   if (timer instanceof SimTimer) timer.isCancelled = true
   else original()
 }
@@ -87,10 +87,10 @@ const install = (): ReadonlyArray<Restore> => {
   const { timeOrigin } = performance
   return [
     intercept(globalThis, "setTimeout", (process, [action, ms, ...args]) => {
-      return new SimTimer(process, delayOf(ms), () => action(...args))
+      return new SimTimer(process, clampDelay(ms), () => action(...args))
     }),
     intercept(globalThis, "setInterval", (process, [action, ms, ...args]) => {
-      return new SimTimer(process, delayOf(ms), () => action(...args), true)
+      return new SimTimer(process, clampDelay(ms), () => action(...args), true)
     }),
     intercept(globalThis, "setImmediate", (process, [action, ...args]) => {
       return new SimTimer(process, TURN_MS, () => action(...args))
@@ -104,7 +104,7 @@ const install = (): ReadonlyArray<Restore> => {
     intercept(AbortSignal, "timeout", (process, [ms]) => {
       const controller = new AbortController()
       const reason = () => new DOMException("The operation timed out", "TimeoutError")
-      process.after(delayOf(ms), () => controller.abort(reason()))
+      process.after(clampDelay(ms), () => controller.abort(reason()))
       return controller.signal
     }),
 
@@ -112,9 +112,9 @@ const install = (): ReadonlyArray<Restore> => {
     intercept(performance, "now", (process) => process.uptimeMs),
     define(performance, "timeOrigin", { get: () => currentProcess()?.timeOrigin ?? timeOrigin }),
 
-    intercept(Math, "random", ({ random }) => random.below(WORDS) / WORDS),
+    intercept(Math, "random", ({ random }) => random.below(RANDOM_RANGE) / RANDOM_RANGE),
     intercept(crypto, "randomUUID", ({ random }) =>
-      hexOf(random.bytes(16)).replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-")
+      toHex(random.bytes(16)).replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-")
     ),
     intercept(globalThis.crypto, "getRandomValues", ({ random }, [array]) => {
       const { buffer, byteOffset, byteLength } = array as Uint8Array

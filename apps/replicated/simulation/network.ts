@@ -13,7 +13,7 @@ import { Members } from "../../../gen/paxos/v1/members_pb.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../../src/base/ports.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { FetchResult } from "../../../src/replica/transfer/download.ts"
-import type { Carrier, HostServices } from "../../../src/runtime/transport/Transport.ts"
+import type { HostServices, Transport } from "../../../src/runtime/transport/Transport.ts"
 import {
   BOOTSTRAP_TIMEOUT_MS,
   type BootstrapHandler,
@@ -72,20 +72,20 @@ export class SimNetwork {
     for (const socket of this.sockets) if (socket.local.process === process) socket.reset()
   }
 
-  carrier(local: Endpoint): Carrier["Service"] {
+  transport(local: Endpoint): Transport["Service"] {
     return {
       dial: (address, events) => this.dial(local, address, events),
       listen: (_, host) =>
         Effect.sync(() => {
-          const refuse = this.listen({ ...local, host })
+          const stopAccepting = this.listen({ ...local, host })
           const close = Effect.sync(() => {
-            refuse()
+            stopAccepting()
             for (const socket of this.sockets) if (socket.host === host) socket.close()
           })
-          return { refuse, close }
+          return { stopAccepting, close }
         }),
       fetches: (address, { fetchTimeoutMs }) => ({
-        ask: (call, done) =>
+        request: (call, done) =>
           void this.request<FetchResult>(local, address, fetchTimeoutMs, ({ host }, respond) => {
             const range = host?.fetch?.(call)
             respond(range === undefined || "code" in range ? undefined : structuredClone(range))
@@ -101,14 +101,14 @@ export class SimNetwork {
     return {
       changeMembers: (address, step) =>
         this.request(local, address, MEMBERSHIP_TIMEOUT_MS, ({ host, bootstrap }, respond) => {
-          bootstrap?.connected()
+          bootstrap?.onProbe()
           if (host === undefined) return respond(undefined)
           const body = toBinary(input, create(input, { step }))
           host.unary({ method, body, deadlineMs: MEMBERSHIP_TIMEOUT_MS, ids: undefined }, (reply) =>
             respond(reply.code === undefined ? fromBinary(output, reply.body) : undefined)
           )
         }),
-      askWaiting: (address, order) =>
+      callBootstrap: (address, order) =>
         this.request(local, address, BOOTSTRAP_TIMEOUT_MS, ({ bootstrap }, respond) => {
           if (bootstrap === undefined) return respond(undefined)
           void bootstrap.handle(order).then(({ told }) => respond(told))
@@ -228,7 +228,7 @@ class Socket implements Connection {
     const copy = { frame: new Uint8Array(frame), ...(tag && { tag: new Uint8Array(tag) }) }
     this.transmit(() => this.peer?.receive(copy))
   }
-  trust(): void {}
+  markAuthenticated(): void {}
   close(): void {
     if (!this.open.has(this) || !this.local.process.isAlive) return
     this.transmit(() => this.peer?.end("closed by the other side"))
@@ -243,13 +243,13 @@ class Socket implements Connection {
     this.end("connection reset")
   }
   end(reason: string): void {
-    if (this.open.delete(this)) this.local.process.after(0, () => this.events?.closed(reason))
+    if (this.open.delete(this)) this.local.process.after(0, () => this.events?.onClose(reason))
   }
 
   private receive(packet: Packet): void {
     const { process } = this.local
     if (!this.open.has(this)) return
-    if (process.isAlive) process.dispatch(() => this.events?.packet(packet))
+    if (process.isAlive) process.dispatch(() => this.events?.onPacket(packet))
     else this.reset()
   }
 }

@@ -13,11 +13,12 @@
  */
 import { once } from "node:events"
 import { Table } from "../../../src/state/Table.ts"
-import type { AnyService, Running } from "./replica.ts"
+import type { AnyService, ReplicaProcess } from "./replica.ts"
 import type { Scheduler } from "./scheduler.ts"
 
-export const textOf = (value: unknown): string => JSON.stringify(value, plainOf) ?? "undefined"
-const plainOf = (_: string, part: unknown): unknown => {
+export const formatValue = (value: unknown): string =>
+  JSON.stringify(value, replaceForJson) ?? "undefined"
+const replaceForJson = (_: string, part: unknown): unknown => {
   if (part instanceof Table) return Object.fromEntries(part.entries())
   return typeof part === "bigint" ? `${part}n` : part
 }
@@ -26,7 +27,7 @@ interface Observation {
   readonly text: string
   readonly by: string
 }
-interface Acknowledged {
+interface Acknowledgment {
   readonly text: string
   /** The command's index is above `after` and at most `upTo`. */
   readonly after: number
@@ -50,8 +51,8 @@ export class Observer {
   private readonly commands = new Map<number, string>()
   private readonly states = new Map<string, Observation>()
   /** The indexes that each process has emitted, and the last index that a reset has covered. */
-  private readonly feeds = new Map<Running, { seen: Set<number>; resetAt: number }>()
-  private readonly acknowledged: Array<Acknowledged> = []
+  private readonly feeds = new Map<ReplicaProcess, { seen: Set<number>; resetAt: number }>()
+  private readonly acknowledged: Array<Acknowledgment> = []
   private checkedIndex = -1
 
   constructor(scheduler: Scheduler, current: AnyService, invariant?: (state: any) => unknown) {
@@ -63,20 +64,20 @@ export class Observer {
   }
 
   /** Follows a replica until its process ends. */
-  watch(running: Running): void {
+  watch(running: ReplicaProcess): void {
     this.followChanges(running).catch(running.halt)
     this.followStates(running).catch(running.halt)
-    if (this.runsJobs) this.followFences(running).catch(running.halt)
+    if (this.runsJobs) this.followFencingTokens(running).catch(running.halt)
   }
 
   /** Records a command's result. `after` is {@link newest} from before the first attempt. */
-  acknowledge(command: string, answer: unknown, after: number, { node }: Running): void {
-    this.acknowledged.push({ text: changeText(command, answer), after, upTo: node.index })
+  acknowledge(command: string, answer: unknown, after: number, { node }: ReplicaProcess): void {
+    this.acknowledged.push({ text: formatChange(command, answer), after, upTo: node.index })
     this.newest = Math.max(this.newest, node.index)
   }
 
   /** Checks a read that returned the state at `index`. */
-  read(index: number, after: number, { process }: Running): void {
+  read(index: number, after: number, { process }: ReplicaProcess): void {
     if (index < after)
       this.scheduler.fail(
         `stale read: ${process.name} returned index ${index} after index ${after} was observed`
@@ -88,7 +89,7 @@ export class Observer {
    * Checks the final history, once all replicas have caught up.
    * @param callsOf returns how often a command may have executed
    */
-  finish(replicas: ReadonlyArray<Running>, callsOf: (command: string) => number): void {
+  finish(replicas: ReadonlyArray<ReplicaProcess>, callsOf: (command: string) => number): void {
     const { scheduler, commands, events } = this
     for (const running of replicas) {
       this.observeState(running)
@@ -110,7 +111,7 @@ export class Observer {
         scheduler.fail(`${command} executed ${length} times for ${callsOf(command)} calls`)
   }
 
-  private async followChanges(running: Running): Promise<void> {
+  private async followChanges(running: ReplicaProcess): Promise<void> {
     const feed = { seen: new Set<number>(), resetAt: 0 }
     this.feeds.set(running, feed)
     for await (const change of running.node.changes(0)) {
@@ -119,19 +120,25 @@ export class Observer {
       if ("command" in change) {
         feed.seen.add(index)
         this.commands.set(index, change.command)
-        this.observe(this.events, index, index, changeText(change.command, change.answer), running)
+        this.observe(
+          this.events,
+          index,
+          index,
+          formatChange(change.command, change.answer),
+          running
+        )
       } else feed.resetAt = index
     }
   }
 
-  private async followStates(running: Running): Promise<void> {
+  private async followStates(running: ReplicaProcess): Promise<void> {
     for await (const _ of running.node.states()) {
       if (!running.process.isAlive) return
       this.observeState(running)
     }
   }
 
-  private followFences(running: Running): Promise<void> {
+  private followFencingTokens(running: ReplicaProcess): Promise<void> {
     const { node, process } = running
     const text = `the fencing token of ${process.name}, started at ${process.timeOrigin}`
     return node.whileLeader(async (signal, fence) => {
@@ -140,19 +147,19 @@ export class Observer {
     })
   }
 
-  private observeState(running: Running): void {
+  private observeState(running: ReplicaProcess): void {
     const { state, index } = running.node
     const isCurrent = running.service === this.current
     if (!isCurrent || index >= this.migratedAt)
-      this.observe(this.states, `${isCurrent} ${index}`, index, textOf(state), running)
+      this.observe(this.states, `${isCurrent} ${index}`, index, formatValue(state), running)
     // An invariant may have a memory, so it sees the states in order and only once.
     if (!isCurrent || index <= this.checkedIndex) return
     this.checkedIndex = index
     try {
       if (this.invariant?.(state) === false)
-        this.scheduler.fail(`the invariant is false for ${textOf(state)}`)
+        this.scheduler.fail(`the invariant is false for ${formatValue(state)}`)
     } catch (error) {
-      this.scheduler.fail(`the invariant throws ${String(error)} for ${textOf(state)}`)
+      this.scheduler.fail(`the invariant throws ${String(error)} for ${formatValue(state)}`)
     }
   }
 
@@ -161,7 +168,7 @@ export class Observer {
     key: Key,
     index: number,
     text: string,
-    { process }: Running
+    { process }: ReplicaProcess
   ): void {
     const by = this.scheduler.stamp(process.name)
     const first = known.get(key) ?? { text, by }
@@ -174,4 +181,5 @@ export class Observer {
   }
 }
 
-const changeText = (command: string, answer: unknown): string => `${command} → ${textOf(answer)}`
+const formatChange = (command: string, answer: unknown): string =>
+  `${command} → ${formatValue(answer)}`

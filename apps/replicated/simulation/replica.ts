@@ -4,18 +4,23 @@
  * The supervisor restarts the replica whenever no fault and no operator holds it down. A replica
  * that halts, or whose `start()` is rejected, fails the run unless the operator expects that.
  */
-import { errorText } from "../../../src/base/errorMessage.ts"
+import { getErrorMessage } from "../../../src/base/errorMessage.ts"
 import type { Crypto } from "../../../src/base/ports.ts"
 import { nodeSha256 } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import type { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import type { Platform } from "../platform.ts"
-import type { InternalStartOptions, Node, Replicated, StartOptions } from "../replicated.ts"
+import type {
+  InternalStartOptions,
+  Replica,
+  ReplicatedService,
+  StartOptions
+} from "../replicated.ts"
 import type { CommandGuard } from "../versions.ts"
 import { SimFileSystem } from "./fileSystem.ts"
 import type { SimNetwork } from "./network.ts"
 import { type Scheduler, SimProcess } from "./scheduler.ts"
 
-export type AnyService = Replicated<any, any>
+export type AnyService = ReplicatedService<any, any>
 
 const RESTART_DELAY_MS = 1_000
 const CLOCK_SKEW_MS_MAX = 200
@@ -23,24 +28,24 @@ const CLOCK_SKEW_MS_MAX = 200
 const START_TIMEOUT_MS_MIN = 30_000
 
 /** What all machines of a run have in common. */
-export interface Surroundings {
+export interface SimEnvironment {
   readonly scheduler: Scheduler
   readonly network: SimNetwork
   readonly keys: SimKeys
   readonly suite: Crypto
   readonly member: NonNullable<Platform["member"]>
   readonly guard: CommandGuard
-  readonly optionsFor: (replica: SimReplica) => Omit<StartOptions, "data">
+  readonly optionsFor: (replica: SimReplica) => Omit<StartOptions, "dataDir">
   readonly groupFile: () => unknown
   /** Called in the replica's process when `start()` resolves. */
-  readonly started: (running: Running) => void
+  readonly onStarted: (running: ReplicaProcess) => void
 }
 
 /** One process of a replica, from the moment that its `start()` resolved. */
-export interface Running {
+export interface ReplicaProcess {
   readonly service: AnyService
   readonly process: SimProcess
-  readonly node: Node<any, any>
+  readonly node: Replica<any, any>
   readonly exited: Promise<void>
   /** Reports an error after which the process exits. */
   readonly halt: (error: unknown) => void
@@ -55,38 +60,38 @@ export class SimReplica {
   readonly files: SimFileSystem
   /** The version that the next process runs. */
   service: AnyService
-  running: Running | undefined
+  running: ReplicaProcess | undefined
   /** True while the operator expects the replica to fail, for example because it is outdated. */
   mayFail = false
   /** The number of processes that have ended with an error. */
   failures = 0
   /** The directory of the current member's write-ahead log. */
   logDirectory = ""
-  private readonly surroundings: Surroundings
+  private readonly environment: SimEnvironment
   private readonly skewMs: number
   private process: SimProcess | undefined
   private exit = (): void => {}
   private holds = 0
 
-  constructor(number: number, service: AnyService, surroundings: Surroundings) {
+  constructor(number: number, service: AnyService, surroundings: SimEnvironment) {
     const { random } = surroundings.scheduler
     this.name = `replica ${number}`
     this.address = `127.0.0.1:${7100 + number}`
     this.files = new SimFileSystem(random.fork())
     this.skewMs = random.below(2 * CLOCK_SKEW_MS_MAX) - CLOCK_SKEW_MS_MAX
     this.service = service
-    this.surroundings = surroundings
+    this.environment = surroundings
   }
 
   /** Kills the process. Its unsynced writes stay in the page cache. */
   kill(): Release {
     const { process } = this
-    if (process !== undefined) this.surroundings.network.reset(process)
+    if (process !== undefined) this.environment.network.reset(process)
     return this.end()
   }
 
   cutPower(): Release {
-    this.surroundings.network.powerOff(this.address)
+    this.environment.network.powerOff(this.address)
     this.files.cutPower()
     return this.end()
   }
@@ -102,7 +107,7 @@ export class SimReplica {
   }
 
   resetConnections(): void {
-    if (this.process !== undefined) this.surroundings.network.reset(this.process)
+    if (this.process !== undefined) this.environment.network.reset(this.process)
   }
 
   private end(): Release {
@@ -118,14 +123,14 @@ export class SimReplica {
     this.holds++
     return () => {
       this.holds--
-      this.surroundings.scheduler.driver.after(0, () => {
+      this.environment.scheduler.driver.after(0, () => {
         if (this.holds === 0 && this.process === undefined) this.boot()
       })
     }
   }
 
   private boot(): void {
-    const { scheduler, network, optionsFor, started } = this.surroundings
+    const { scheduler, network, optionsFor, onStarted } = this.environment
     const { name, service } = this
     const process = new SimProcess(scheduler, name, this.skewMs)
     const { promise: exited, resolve } = Promise.withResolvers<void>()
@@ -136,7 +141,7 @@ export class SimReplica {
 
     const ended = (what: string, error: unknown, isExpected: boolean): void => {
       if (!process.isAlive) return
-      const text = `${name} ${what}: ${errorText(error)}`
+      const text = `${name} ${what}: ${getErrorMessage(error)}`
       if (!isExpected) return scheduler.fail(text)
       scheduler.trace(text)
       this.failures++
@@ -145,9 +150,9 @@ export class SimReplica {
     const halt = (error: unknown): void => ended("halted", error, this.mayFail)
     const options: InternalStartOptions = {
       ...optionsFor(this),
-      data: "/data",
-      report: (line) => scheduler.trace(`${name}: ${line}`),
-      platform: this.platformOf(process)
+      dataDir: "/data",
+      onWarning: (line) => scheduler.trace(`${name}: ${line}`),
+      platform: this.makePlatform(process)
     }
     process.dispatch(() =>
       service.start(options).then(
@@ -156,7 +161,7 @@ export class SimReplica {
           scheduler.trace(`${name} is ready`)
           node.stopped.catch(halt)
           this.running = { service, process, node, exited, halt }
-          started(this.running)
+          onStarted(this.running)
         },
         (error) =>
           ended("failed to start", error, this.mayFail || process.uptimeMs > START_TIMEOUT_MS_MIN)
@@ -164,22 +169,22 @@ export class SimReplica {
     )
   }
 
-  private platformOf(process: SimProcess): Platform {
-    const { network, keys, suite, member, guard, groupFile } = this.surroundings
+  private makePlatform(process: SimProcess): Platform {
+    const { network, keys, suite, member, guard, groupFile } = this.environment
     const endpoint = { process, address: this.address }
     const open = this.files.mount(process)
     return {
-      makeCarrier: () => ({
-        ...network.carrier(endpoint),
+      makeTransport: () => ({
+        ...network.transport(endpoint),
         suite,
         sha256: nodeSha256,
         makeKey: () => keys.signer(`client ${process.random.below(2 ** 32)}`)
       }),
       controlPlane: () => network.controlPlane(endpoint),
       openDirectory: open,
-      openDisk: ({ folder }) => {
-        if (process.isAlive) this.logDirectory = folder
-        return open(folder)
+      openDisk: ({ directory }) => {
+        if (process.isAlive) this.logDirectory = directory
+        return open(directory)
       },
       readJson: groupFile,
       readKey: (path) => keys.signer(path),

@@ -11,17 +11,17 @@
  */
 import type { Limits } from "../../../src/base/limits.ts"
 import type { Prng } from "../../../src/base/prng.ts"
-import { NodeCore, type NodeCoreOptions } from "../../../src/replica/replicaCore.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../../../src/replica/replicaCore.ts"
 import type { Operation } from "../../../src/testing/linearizability/operation.ts"
 import { drawSkipped, skipAhead } from "../../../src/testing/simulator/run/highIndexes.ts"
-import { Refused } from "../errors.ts"
+import { RejectedError } from "../errors.ts"
 import { type Definition, replicated } from "../replicated.ts"
 import type { CommandGuard } from "../versions.ts"
 import { Clients, type Inputs, PROBE } from "./clients.ts"
 import { Cluster, type Mode } from "./cluster.ts"
 import { injectFaults, planFaults } from "./faults.ts"
 import { withSimulatedGlobals } from "./globals.ts"
-import { Observer, textOf } from "./observer.ts"
+import { formatValue, Observer } from "./observer.ts"
 import type { AnyService } from "./replica.ts"
 import { Scheduler } from "./scheduler.ts"
 
@@ -30,7 +30,7 @@ export interface ServiceSimulation {
   readonly mode: Mode
   readonly definition: Definition<any, any>
   /** The version that the cluster starts with. The run upgrades it to `definition`. */
-  readonly before?: Definition<any, any> | undefined
+  readonly previous?: Definition<any, any> | undefined
   readonly inputs: Inputs
   readonly invariant?: ((state: any) => unknown) | undefined
   readonly faults: "all" | "none"
@@ -60,10 +60,10 @@ const SWITCH_AFTER_MS = 30 * 86_400_000
 const LOAD_MS_MIN = 1_000
 
 export const simulateService = async (options: ServiceSimulation): Promise<ServiceRun> => {
-  const { seed, mode, definition, before, drop } = options
+  const { seed, mode, definition, previous: before, drop } = options
   const scheduler = new Scheduler(seed, options.trace)
   const { random } = scheduler
-  const { previous, current } = versionsOf(options, scheduler)
+  const { previous, current } = makeVersions(options, scheduler)
   const observer = new Observer(scheduler, current, options.invariant)
   if (before !== undefined) observer.migratedAt = Number.POSITIVE_INFINITY
   const cluster = new Cluster({
@@ -72,17 +72,17 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
     service: previous,
     member: {
       limits: drawLimits(random.fork()),
-      makeCore: skipping(drawSkipped({ seed, highIndexes: true }))
+      makeCore: makeSkippingCore(drawSkipped({ seed, highIndexes: true }))
     },
     guard: options.guard?.((violation) => scheduler.fail(violation)) ?? ((_, run) => run()),
-    started: (running) => observer.watch(running)
+    onStarted: (running) => observer.watch(running)
   })
   const clients = new Clients(cluster, observer, options.inputs)
   const plan = planFaults(random.fork(), {
     mode,
     hasFaults: options.faults === "all",
     hasUpgrade: before !== undefined,
-    needsTime: definition.timed !== undefined
+    needsTime: definition.scheduled !== undefined
   })
   const schedule: Array<string> = []
   const log = (line: string): void => {
@@ -96,7 +96,7 @@ export const simulateService = async (options: ServiceSimulation): Promise<Servi
     // In the other runs, transient faults also hit the bootstrap.
     if (random.chance(800)) await cluster.ready()
     let isOver = false
-    void clients.background(() => isOver)
+    void clients.runBackground(() => isOver)
     const faults = plan.filter((_, i) => !drop?.has(i + 1))
     await injectFaults(faults, { cluster, clients, observer, previous, current, log })
     await cluster.ready()
@@ -126,7 +126,7 @@ const checkRecovery = async (
     () => "no command succeeds",
     () => clients.probe()
   )
-  await cluster.settled()
+  await cluster.waitUntilSettled()
   await cluster.eventually(
     () => "a call is still in flight",
     () => clients.inFlight === 0
@@ -145,28 +145,31 @@ const checkRecovery = async (
       return indexes().every((index, _, [first]) => index === first && index >= observer.newest)
     }
   )
-  const { timed = {} } = cluster.running[0]!.service.definition
+  const { scheduled = {} } = cluster.running[0]!.service.definition
   observer.finish(cluster.running, (command) =>
-    command in timed
+    command in scheduled
       ? Number.POSITIVE_INFINITY
       : clients.history.filter(({ name, outcome }) => name === command && outcome.kind !== "failed")
           .length
   )
 }
 
-const versionsOf = ({ mode, definition, before }: ServiceSimulation, scheduler: Scheduler) => {
+const makeVersions = (
+  { mode, definition, previous: before }: ServiceSimulation,
+  scheduler: Scheduler
+) => {
   if (before === undefined) {
-    const service = instrumented(definition, scheduler)
+    const service = instrument(definition, scheduler)
     return { previous: service, current: service }
   }
-  const previous = instrumented(before, scheduler)
-  const since = new Date(scheduler.wallMs + SWITCH_AFTER_MS)
-  const switching = mode === "byzantine" && { before: previous, since }
-  return { previous, current: instrumented({ ...definition, ...switching }, scheduler) }
+  const previous = instrument(before, scheduler)
+  const activeFrom = new Date(scheduler.wallMs + SWITCH_AFTER_MS)
+  const switching = mode === "byzantine" && { previous, activeFrom }
+  return { previous, current: instrument({ ...definition, ...switching }, scheduler) }
 }
 
-/** Adds the probe, and fails the run if a command throws anything but `Refused`. */
-const instrumented = (definition: Definition<any, any>, scheduler: Scheduler): AnyService => {
+/** Adds the probe, and fails the run if a command throws anything but `RejectedError`. */
+const instrument = (definition: Definition<any, any>, scheduler: Scheduler): AnyService => {
   const commands = Object.entries<(state: unknown, input: unknown) => unknown>(
     definition.commands
   ).map(([name, command]) => {
@@ -174,8 +177,8 @@ const instrumented = (definition: Definition<any, any>, scheduler: Scheduler): A
       try {
         return command(state, input)
       } catch (error) {
-        if (!(error instanceof Refused))
-          scheduler.fail(`${name}(${textOf(input)}) throws ${String(error)}`)
+        if (!(error instanceof RejectedError))
+          scheduler.fail(`${name}(${formatValue(input)}) throws ${String(error)}`)
         throw error
       }
     }
@@ -196,8 +199,8 @@ const drawLimits = (random: Prng): Partial<Limits> => ({
 })
 
 /** Starts every engine as if it had already applied `skipped` slots. */
-const skipping = (skipped: number) => (options: NodeCoreOptions) =>
-  new NodeCore({
+const makeSkippingCore = (skipped: number) => (options: ReplicaCoreOptions) =>
+  new ReplicaCore({
     ...options,
     makeEngine: (make) => {
       const engine = make()

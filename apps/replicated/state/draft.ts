@@ -5,10 +5,17 @@
  * Objects of a state have no prototype. So a user with the name `constructor` is one like others.
  */
 import { bytesEqual } from "../../../src/base/bytes.ts"
-import { decodePlain, encodePlain, NotPlain } from "../../../src/state/stateCodec.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 import { hasBytes, isInState, markInState, markWithBytes } from "./frozen.ts"
-import { GONE, hasPart, LargeObject, objectWith, type Plain, partOf } from "./largeObject.ts"
+import {
+  applyWrites,
+  DELETED,
+  type FrozenRecord,
+  getProperty,
+  hasProperty,
+  LargeObject
+} from "./largeObject.ts"
 
 /** Deeper data is refused, and thus every cycle. */
 const DEPTH_MAX = 100
@@ -18,26 +25,26 @@ const DEPTH_MAX = 100
  * fails, also if the entry rests as bytes, of which each reader gets a value of his own. Bytes in
  * an entry cannot be frozen, so there a command gets a copy.
  */
-const entryOf = (table: Table<unknown>, key: string, value: unknown): unknown => {
+const protectEntry = (table: Table<unknown>, key: string, value: unknown): unknown => {
   if (typeof value !== "object" || value === null) return value
-  if (isInState(value)) return hasBytes(value) ? freeze(decodePlain(encodePlain(value))) : value
-  return table.rests(key) ? freeze(value) : value
+  if (isInState(value)) return hasBytes(value) ? freeze(decodeState(encodeState(value))) : value
+  return table.isPacked(key) ? freeze(value) : value
 }
 
 interface Draft {
   readonly base: object
   /** Returns what the command has made of it; unused for an {@link ObjectDraft}. */
-  readonly now: () => object
+  readonly current: () => object
   /** A draft may stand in several places in the end. */
-  next?: object | undefined
-  readonly end?: () => void
+  finalized?: object | undefined
+  readonly revoke?: () => void
 }
 /** The lists, bytes and tables of one command, by the object that the command sees. */
 class Drafts extends Map<object, Draft> {
   /** The command has ended. */
-  isOver = false
+  isRevoked = false
 
-  of(value: object): Draft | undefined {
+  find(value: object): Draft | undefined {
     return this.get(value) ?? (Reflect.get(value, DRAFT) as Draft | undefined)
   }
 }
@@ -52,26 +59,30 @@ export interface Box<State> {
   readonly state: State
 }
 /** Errors name the state, and not its box. */
-const IN_BOX: Path = []
+const BOX_PATH: Path = []
 
 /** Puts a state into a box, as {@link freeze} returns it. */
-export const boxed = <State>(state: State): Box<State> =>
-  settle({ state }, new Drafts(), IN_BOX) as Box<State>
+export const makeBox = <State>(state: State): Box<State> =>
+  finalize({ state }, new Drafts(), BOX_PATH) as Box<State>
 
-/** Runs a command as {@link run} does, on the state in a box. */
-export const runIn = <State, Answer>(
+/** Runs a command as {@link runOnDraft} does, on the state in a box. */
+export const runInBox = <State, Answer>(
   before: Box<State>,
   command: (draft: State, box: { state: State }) => Answer
 ): { readonly box: Box<State>; readonly answer: Answer } => {
-  const { state: box, answer } = run(before, (draft) => command(draft.state, draft), IN_BOX)
+  const { state: box, answer } = runOnDraft(
+    before,
+    (draft) => command(draft.state, draft),
+    BOX_PATH
+  )
   return { box, answer }
 }
 
 /**
  * Runs a command on a draft. The old state stays as it is, also if the command throws.
- * @throws NotPlain if the new state or the answer is no plain data
+ * @throws NotSerializableError if the new state or the answer is no plain data
  */
-export const run = <State, Answer>(
+export const runOnDraft = <State, Answer>(
   state: State,
   command: (draft: State) => Answer,
   path: Path = ["state"]
@@ -79,78 +90,78 @@ export const run = <State, Answer>(
   const drafts = new Drafts()
   origins.clear()
   try {
-    const draft = draftOf(freeze(state) as object, drafts)
+    const draft = createDraft(freeze(state) as object, drafts)
     const answer = command(draft as State)
     if (answer instanceof Promise) {
       // The command fails as soon as it looks at the draft again.
       answer.catch(() => {})
-      throw new NotPlain("the answer is a promise: a command cannot be async")
+      throw new NotSerializableError("the answer is a promise: a command cannot be async")
     }
     return {
-      state: plainOf(settle(draft, drafts, path)) as State,
-      answer: plainOf(settle(answer, drafts, ["answer"])) as Answer
+      state: materialize(finalize(draft, drafts, path)) as State,
+      answer: materialize(finalize(answer, drafts, ["answer"])) as Answer
     }
   } finally {
-    drafts.isOver = true
-    for (const { end } of drafts.values()) end?.()
+    drafts.isRevoked = true
+    for (const { revoke } of drafts.values()) revoke?.()
   }
 }
 
 /**
  * Returns plain data as states hold it.
- * @throws NotPlain for other data, such as classes, functions and maps
+ * @throws NotSerializableError for other data, such as classes, functions and maps
  */
 export const freeze = <Value>(value: Value, name = "state"): Value =>
-  plainOf(settle(value, new Drafts(), [name])) as Value
+  materialize(finalize(value, new Drafts(), [name])) as Value
 
 /** @param place where it stands */
-const draftOf = (base: object, drafts: Drafts, place?: Place): object => {
+const createDraft = (base: object, drafts: Drafts, place?: ParentRef): object => {
   if (!(base instanceof Table || base instanceof Uint8Array || Array.isArray(base)))
-    return new Proxy(Object.create(null), new ObjectDraft(base as Plain, drafts, place))
-  place?.of.use(place.key)
+    return new Proxy(Object.create(null), new ObjectDraft(base as FrozenRecord, drafts, place))
+  place?.draft.markDirty(place.key)
   if (base instanceof Table) {
     const now = base.copy()
-    now.get = (key) => entryOf(now, key, Table.prototype.get.call(now, key))
+    now.get = (key) => protectEntry(now, key, Table.prototype.get.call(now, key))
     now.entries = function* (range) {
       for (const [key, value] of Table.prototype.entries.call(now, range))
-        yield [key, entryOf(now, key, value)]
+        yield [key, protectEntry(now, key, value)]
     }
-    const end = (): void => {
+    const revoke = (): void => {
       Reflect.deleteProperty(now, "get")
       Reflect.deleteProperty(now, "entries")
       now.freeze()
     }
-    drafts.set(now, { base, now: () => now, end })
+    drafts.set(now, { base, current: () => now, revoke })
     return now
   }
   if (base instanceof Uint8Array) {
     const now = new Uint8Array(base)
-    drafts.set(now, { base, now: () => now, end: () => {} })
+    drafts.set(now, { base, current: () => now, revoke: () => {} })
     return now
   }
-  return draftOfList(base, drafts)
+  return createArrayDraft(base, drafts)
 }
 
 /** The object itself, for lists, tables and readers. */
-export const plainOf = (value: unknown): unknown => {
+export const materialize = (value: unknown): unknown => {
   if (!(value instanceof LargeObject)) return value
-  const made = value.plain
+  const made = value.materialized
   if (hasBytes(value)) markWithBytes(made)
   return made
 }
 
-const draftOfList = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
+const createArrayDraft = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
   const now = [...base]
   const { proxy, revoke } = Proxy.revocable(now, {
     get: (target, key) => {
       const value = Reflect.get(target, key)
       if (!isInState(value)) return value
-      const draft = draftOf(value, drafts)
+      const draft = createDraft(value, drafts)
       Reflect.set(target, key, draft)
       return draft
     }
   })
-  drafts.set(proxy, { base, now: () => now, end: revoke })
+  drafts.set(proxy, { base, current: () => now, revoke })
   return proxy
 }
 
@@ -159,72 +170,72 @@ const draftOfList = (base: ReadonlyArray<unknown>, drafts: Drafts): object => {
  * of many. A loop over all entries makes one of these for each, so they are small.
  */
 class ObjectDraft implements Draft, ProxyHandler<object> {
-  readonly base: Plain | LargeObject
-  next: object | undefined
+  readonly base: FrozenRecord | LargeObject
+  finalized: object | undefined
   private readonly drafts: Drafts
-  private readonly place: Place | undefined
+  private readonly parent: ParentRef | undefined
   /** False: the command has only read it, and all that is in it. */
-  private isUsed = false
-  /** Values of the command, or {@link GONE}. */
+  private isDirty = false
+  /** Values of the command, or {@link DELETED}. */
   private written: Map<PropertyKey, unknown> | undefined
   /** Keys that were gone for a while. One that comes again is the last. */
   private moved: Set<PropertyKey> | undefined
   /** The drafts of entries that the command has looked into. */
-  private inner: Map<PropertyKey, object> | undefined
+  private children: Map<PropertyKey, object> | undefined
   /** The keys of those that it may have changed. */
-  private used: Set<PropertyKey> | undefined
+  private dirtyKeys: Set<PropertyKey> | undefined
 
-  constructor(base: Plain | LargeObject, drafts: Drafts, place: Place | undefined) {
+  constructor(base: FrozenRecord | LargeObject, drafts: Drafts, place: ParentRef | undefined) {
     this.base = base
     this.drafts = drafts
-    this.place = place
+    this.parent = place
   }
 
   /** @param inner the key of a draft in it. Lists, bytes and tables do not tell who writes. */
-  use(inner?: PropertyKey): void {
-    this.used ??= new Set()
-    if (inner !== undefined) this.used.add(inner)
-    if (this.isUsed) return
-    this.isUsed = true
-    this.place?.of.use(this.place.key)
+  markDirty(inner?: PropertyKey): void {
+    this.dirtyKeys ??= new Set()
+    if (inner !== undefined) this.dirtyKeys.add(inner)
+    if (this.isDirty) return
+    this.isDirty = true
+    this.parent?.draft.markDirty(this.parent.key)
   }
-  now(): object {
+  current(): object {
     return this.base
   }
 
   get(_: object, key: PropertyKey): unknown {
     if (key === DRAFT) return this
-    if (this.drafts.isOver) throw new TypeError("the command has ended, and with it what it got")
-    const known = this.inner?.get(key)
+    if (this.drafts.isRevoked) throw new TypeError("the command has ended, and with it what it got")
+    const known = this.children?.get(key)
     if (known !== undefined) return known
     const isWritten = this.written?.has(key) === true
-    const value = isWritten ? this.written!.get(key) : partOf(this.base, key)
-    if (value === GONE) return undefined
+    const value = isWritten ? this.written!.get(key) : getProperty(this.base, key)
+    if (value === DELETED) return undefined
     if (typeof value !== "object" || value === null || !isInState(value)) return value
-    const draft = draftOf(value, this.drafts, { of: this, key })
-    this.inner ??= new Map()
-    this.inner.set(key, draft)
+    const draft = createDraft(value, this.drafts, { draft: this, key })
+    this.children ??= new Map()
+    this.children.set(key, draft)
     return draft
   }
   set(_: object, key: PropertyKey, value: unknown): true {
-    if (this.drafts.isOver)
+    if (this.drafts.isRevoked)
       throw new TypeError("the command has ended, and changes nothing any more")
-    this.use()
+    this.markDirty()
     this.written ??= new Map()
-    if (this.written.get(key) === GONE) {
+    if (this.written.get(key) === DELETED) {
       this.written.delete(key)
       this.moved ??= new Set()
       this.moved.add(key)
     }
-    this.inner?.delete(key)
+    this.children?.delete(key)
     this.written.set(key, value)
     return true
   }
   has(_: object, key: PropertyKey): boolean {
-    return this.written?.has(key) ? this.written.get(key) !== GONE : hasPart(this.base, key)
+    return this.written?.has(key) ? this.written.get(key) !== DELETED : hasProperty(this.base, key)
   }
   ownKeys(): Array<string | symbol> {
-    const keys = Reflect.ownKeys(plainOf(this.base) as object)
+    const keys = Reflect.ownKeys(materialize(this.base) as object)
     if (this.written === undefined) return keys
     const stay = keys.filter((key) => this.moved?.has(key) !== true)
     // An object has its keys in an order of its own.
@@ -240,39 +251,39 @@ class ObjectDraft implements Draft, ProxyHandler<object> {
     return this.set(of, key, get ? get() : value)
   }
   deleteProperty(of: object, key: PropertyKey): boolean {
-    return this.set(of, key, GONE)
+    return this.set(of, key, DELETED)
   }
   preventExtensions(): boolean {
     return false
   }
 
   /** Returns the object that it has become. Nobody looks at entries that nobody has used. */
-  settled(inner: (item: unknown, at: string) => unknown): object {
+  finalize(inner: (item: unknown, at: string) => unknown): object {
     const { base, moved = NO_KEYS } = this
-    if (!this.isUsed) return base
+    if (!this.isDirty) return base
     const written = new Map(this.written)
-    for (const key of this.used ?? []) {
-      const draft = this.inner?.get(key)
+    for (const key of this.dirtyKeys ?? []) {
+      const draft = this.children?.get(key)
       if (draft !== undefined) written.set(key, draft)
     }
     const changed: Array<readonly [string, unknown]> = []
     for (const [key, value] of written) {
       // Plain data has no symbols.
       if (typeof key !== "string") continue
-      const next = value === GONE ? GONE : inner(value, `.${key}`)
-      const before = hasPart(base, key) ? partOf(base, key) : GONE
-      if (moved.has(key)) changed.push([key, GONE])
+      const next = value === DELETED ? DELETED : inner(value, `.${key}`)
+      const before = hasProperty(base, key) ? getProperty(base, key) : DELETED
+      if (moved.has(key)) changed.push([key, DELETED])
       else if (Object.is(next, before)) continue
       changed.push([key, next])
     }
     if (changed.length === 0) return base
-    const next = objectWith(base, changed)
+    const next = applyWrites(base, changed)
     origins.set(next, { base, keys: [...new Set(changed.map(([key]) => key))], moved })
     return next
   }
 }
-interface Place {
-  readonly of: ObjectDraft
+interface ParentRef {
+  readonly draft: ObjectDraft
   readonly key: PropertyKey
 }
 const NO_KEYS: ReadonlySet<PropertyKey> = new Set()
@@ -292,48 +303,55 @@ const origins = new Map<
 >()
 
 /** Returns the keys that differ if `after` was made of `before`. So nobody looks at the others. */
-export const keysChanged = (before: object, after: object): ReadonlyArray<string> | undefined => {
+export const getChangedKeys = (
+  before: object,
+  after: object
+): ReadonlyArray<string> | undefined => {
   const origin = origins.get(after)
   return origin?.base === before ? origin.keys : undefined
 }
 
 /** Returns the keys that a command has deleted and written again, if `after` comes of `before`. */
-export const keysMoved = (before: object, after: object): ReadonlySet<PropertyKey> | undefined => {
+export const getReinsertedKeys = (
+  before: object,
+  after: object
+): ReadonlySet<PropertyKey> | undefined => {
   const origin = origins.get(after)
   return origin?.base === before ? origin.moved : undefined
 }
 
 type Path = ReadonlyArray<string>
-const refuse = (path: Path, what: string): never => {
-  throw new NotPlain(`${path.join("").replace(/^\./, "")} is ${what}`)
+const throwNotSerializable = (path: Path, what: string): never => {
+  throw new NotSerializableError(`${path.join("").replace(/^\./, "")} is ${what}`)
 }
 
-const settle = (value: unknown, drafts: Drafts, path: Path): unknown => {
+const finalize = (value: unknown, drafts: Drafts, path: Path): unknown => {
   if (typeof value === "function" || typeof value === "symbol")
-    return refuse(path, `a ${typeof value}`)
+    return throwNotSerializable(path, `a ${typeof value}`)
   if (typeof value !== "object" || value === null || isInState(value)) return value
-  if (path.length > DEPTH_MAX) return refuse(path.slice(0, 3), `more than ${DEPTH_MAX} levels deep`)
-  const draft = drafts.of(value)
-  if (draft?.next !== undefined) return draft.next
+  if (path.length > DEPTH_MAX)
+    return throwNotSerializable(path.slice(0, 3), `more than ${DEPTH_MAX} levels deep`)
+  const draft = drafts.find(value)
+  if (draft?.finalized !== undefined) return draft.finalized
   let holdsBytes = value instanceof Uint8Array || (draft !== undefined && hasBytes(draft.base))
   const inner = (item: unknown, at: string) => {
-    const part = settle(item, drafts, [...path, at])
+    const part = finalize(item, drafts, [...path, at])
     holdsBytes ||= typeof part === "object" && part !== null && hasBytes(part)
     return part
   }
   let next: object
-  if (draft instanceof ObjectDraft) next = draft.settled(inner)
+  if (draft instanceof ObjectDraft) next = draft.finalize(inner)
   else {
-    next = settledParts(draft?.now() ?? value, inner, path)
-    if (draft !== undefined && isSame(draft.base, next)) next = draft.base
+    next = finalizeChildren(draft?.current() ?? value, inner, path)
+    if (draft !== undefined && isShallowEqual(draft.base, next)) next = draft.base
   }
   if (holdsBytes) markWithBytes(next)
   else markInState(next)
-  if (draft !== undefined) draft.next = next
+  if (draft !== undefined) draft.finalized = next
   return next
 }
 
-const settledParts = (
+const finalizeChildren = (
   value: object,
   inner: (item: unknown, at: string) => unknown,
   path: Path
@@ -341,16 +359,16 @@ const settledParts = (
   // A `Buffer` would share its memory with the copy that `slice` makes.
   if (value instanceof Uint8Array) return new Uint8Array(value)
   if (value instanceof Table) {
-    for (const [place] of value.comparedWith(value.base ?? new Table())) {
+    for (const [place] of value.diff(value.base ?? new Table())) {
       // An entry that rests has been in a state before, so it is plain.
-      const entry = place?.awake
-      if (entry !== undefined) entry.value = plainOf(inner(entry.value, `.get(${entry.key})`))
+      const entry = place?.decoded
+      if (entry !== undefined) entry.value = materialize(inner(entry.value, `.get(${entry.key})`))
     }
     return value.freeze()
   }
   if (Array.isArray(value)) {
     // `map` would skip holes.
-    const list = Array.from(value, (item, i) => plainOf(inner(item, `[${i}]`)))
+    const list = Array.from(value, (item, i) => materialize(inner(item, `[${i}]`)))
     markInState(list)
     return Object.freeze(list)
   }
@@ -358,13 +376,16 @@ const settledParts = (
   if (prototype !== null && prototype !== Object.prototype) {
     const made = value as { readonly constructor?: { readonly name?: unknown } }
     const name = String(made.constructor?.name)
-    return refuse(path, `of class ${name}: keep objects, lists, texts, numbers or bytes`)
+    return throwNotSerializable(
+      path,
+      `of class ${name}: keep objects, lists, texts, numbers or bytes`
+    )
   }
   const entries = Object.entries(value).map(([key, item]) => [key, inner(item, `.${key}`)] as const)
-  return objectWith({}, entries)
+  return applyWrites({}, entries)
 }
 
-const isSame = (a: object, b: object): boolean => {
+const isShallowEqual = (a: object, b: object): boolean => {
   if (a instanceof Uint8Array) return bytesEqual(a, b as Uint8Array)
   if (a instanceof Table) return a.isCopyOf(b as Table<unknown>)
   const [one, other] = [a, b] as ReadonlyArray<ReadonlyArray<unknown>>

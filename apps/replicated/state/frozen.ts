@@ -5,14 +5,14 @@
  */
 
 /** Returns the object itself, so that a class can add a private field to it. */
-class Itself {
+class Passthrough {
   constructor(it: object) {
     // biome-ignore lint/correctness/noConstructorReturn: that is what this class is for
     return it
   }
 }
 
-class Marked extends Itself {
+class Marked extends Passthrough {
   /** Bytes stand in it, at any depth. */
   #hasBytes = false
 

@@ -1,8 +1,8 @@
 import fc from "fast-check"
 import { describe, expect, it, vi } from "vitest"
-import { freeze, keysChanged, run } from "../../../apps/replicated/state/draft.ts"
-import { changesBetween, withChanges } from "../../../apps/replicated/state/patches.ts"
-import { decodePlain, encodePlain, NotPlain } from "../../../src/state/stateCodec.ts"
+import { freeze, getChangedKeys, runOnDraft } from "../../../apps/replicated/state/draft.ts"
+import { applyPatches, diffStates } from "../../../apps/replicated/state/patches.ts"
+import { decodeState, encodeState, NotSerializableError } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
 
 const KEYS = ["a", "b", "constructor", "__proto__", "toString"]
@@ -17,7 +17,7 @@ const value = fc.letrec((tie) => ({
     .map((all) => all.reduce((table, [at, item]) => table.set(at, item), new Table<unknown>()))
 }))
 
-const received = <Value>(value: Value) => decodePlain(encodePlain(value)) as Value
+const received = <Value>(value: Value) => decodeState(encodeState(value)) as Value
 
 /** Writes at a place that the path finds, whatever is there. */
 const write = fc.record({
@@ -69,15 +69,17 @@ describe("changes", () => {
       fc.property(state, some, fc.array(write, { maxLength: 6 }), (small, of, writes) => {
         const first = of === "large" ? { ...many, ...small } : small
         const before = freeze(of === "parts" ? { many: { ...first, ...many }, ...first } : first)
-        const bytes = encodePlain(before)
-        const { state: after } = run(before, (draft) => writes.forEach((one) => act(draft, one)))
-        expect(encodePlain(before)).toEqual(bytes)
-        const changes = changesBetween(before, after)
+        const bytes = encodeState(before)
+        const { state: after } = runOnDraft(before, (draft) =>
+          writes.forEach((one) => act(draft, one))
+        )
+        expect(encodeState(before)).toEqual(bytes)
+        const changes = diffStates(before, after)
         const sent = received(changes)
         // Also the order of keys is that of the draft.
-        expect(encodePlain(withChanges(before, sent))).toEqual(encodePlain(after))
-        expect(encodePlain(withChanges(received(before), sent))).toEqual(
-          encodePlain(withChanges(before, changes))
+        expect(encodeState(applyPatches(before, sent))).toEqual(encodeState(after))
+        expect(encodeState(applyPatches(received(before), sent))).toEqual(
+          encodeState(applyPatches(before, changes))
         )
       }),
       { numRuns: 200 }
@@ -90,12 +92,12 @@ describe("changes", () => {
         const before = freeze({ ...(isLarge && many), a: 1, b: 2, toString: 3 })
         let state = before
         const all = writes.map((one) => {
-          const { state: after } = run(state, (draft) => act(draft, { ...one, path: [] }))
-          const changes = received(changesBetween(state, after))
-          state = withChanges(state, changes)
+          const { state: after } = runOnDraft(state, (draft) => act(draft, { ...one, path: [] }))
+          const changes = received(diffStates(state, after))
+          state = applyPatches(state, changes)
           return changes
         })
-        expect(encodePlain(withChanges(before, all.flat()))).toEqual(encodePlain(state))
+        expect(encodeState(applyPatches(before, all.flat()))).toEqual(encodeState(state))
       }),
       { numRuns: 200 }
     )
@@ -106,10 +108,10 @@ describe("changes", () => {
     for (const path of [["list"], ["inner"], []]) {
       for (const name of ["constructor", "__proto__"]) {
         const at = [...path, name, "prototype", "isAdmin"]
-        expect(() => withChanges(before, [{ at, value: true }])).toThrow("another state")
+        expect(() => applyPatches(before, [{ at, value: true }])).toThrow("another state")
       }
     }
-    expect(() => withChanges(before, [{ at: ["list", "length"], value: 1e9 }])).toThrow("another")
+    expect(() => applyPatches(before, [{ at: ["list", "length"], value: 1e9 }])).toThrow("another")
     expect(Reflect.get({}, "isAdmin")).toBeUndefined()
   })
 
@@ -120,14 +122,14 @@ describe("changes", () => {
       people: new Table<string>().set("x", "1").set("y", "2"),
       same: { big: "x".repeat(100) }
     })
-    const { state } = run(before, (draft) => {
+    const { state } = runOnDraft(before, (draft) => {
       draft.owners["b"] = "bob"
       delete draft.owners["a"]
       draft.log.push(4)
       draft.people.set("x", "3")
       draft.same.big = "x".repeat(100)
     })
-    expect(changesBetween(before, state)).toEqual([
+    expect(diffStates(before, state)).toEqual([
       { at: ["owners", "b"], value: "bob" },
       { gone: ["owners", "a"] },
       { list: ["log"], from: 3, count: 0, added: [4] },
@@ -139,12 +141,14 @@ describe("changes", () => {
   it("apply at others where the command could run: deep values, and lists of any length", () => {
     const nested = (depth: number): unknown => (depth === 0 ? "end" : [nested(depth - 1)])
     const before = freeze({ notes: [] as Array<unknown>, numbers: Array.from({ length: 200_000 }) })
-    const { state } = run(before, (draft) => {
+    const { state } = runOnDraft(before, (draft) => {
       draft.notes.push(nested(97))
       draft.numbers = draft.numbers.map((_, i) => i)
     })
-    expect(withChanges(before, received(changesBetween(before, state)))).toEqual(state)
-    expect(() => run(before, (draft) => void draft.notes.push(nested(99)))).toThrow(/levels deep/)
+    expect(applyPatches(before, received(diffStates(before, state)))).toEqual(state)
+    expect(() => runOnDraft(before, (draft) => void draft.notes.push(nested(99)))).toThrow(
+      /levels deep/
+    )
   })
 
   it("of a large object cost what has changed, and keep no earlier state", () => {
@@ -152,9 +156,9 @@ describe("changes", () => {
     const owners = Object.fromEntries(Array.from({ length: count }, (_, i) => [`seat ${i}`, "ann"]))
     const first = freeze({ owners })
     const sell = (state: typeof first, seat: number) =>
-      run(state, (draft) => void (draft.owners[`seat ${seat}`] = "bob")).state
+      runOnDraft(state, (draft) => void (draft.owners[`seat ${seat}`] = "bob")).state
     const second = sell(first, 1)
-    expect(keysChanged(first, second)).toEqual(["owners"])
+    expect(getChangedKeys(first, second)).toEqual(["owners"])
     const startMs = performance.now()
     let last = second
     for (let seat = 0; seat < 500; seat++) last = sell(last, seat)
@@ -163,15 +167,15 @@ describe("changes", () => {
     expect(Object.values(last.owners).filter((owner) => owner === "bob")).toHaveLength(500)
     expect(second.owners["seat 2"]).toBe("ann")
     // What a state was made of is known until the next command. Else each state would stay.
-    expect(keysChanged(first, second)).toBeUndefined()
+    expect(getChangedKeys(first, second)).toBeUndefined()
   })
 
   it("of a table whose entries rest have only those that differ", () => {
     const all = new Table<{ n: number }>()
     for (let n = 0; n < 10_000; n++) all.set(`${n}`, { n })
     const before = freeze({ all: received(all) })
-    const { state } = run(before, (draft) => void draft.all.set("7", { n: 0 }))
-    expect(changesBetween(before, state)).toEqual([{ at: ["all", "7"], value: { n: 0 } }])
+    const { state } = runOnDraft(before, (draft) => void draft.all.set("7", { n: 0 }))
+    expect(diffStates(before, state)).toEqual([{ at: ["all", "7"], value: { n: 0 } }])
   })
 
   it("of a large table cost what has changed", () => {
@@ -180,10 +184,10 @@ describe("changes", () => {
     const before = freeze({ table })
     // Whoever asks for the pages looks at the whole table.
     const whole = vi.spyOn(Table.prototype, "pages", "get")
-    const { state } = run(before, (draft) => draft.table.set("k5", -1).delete("k70000"))
-    const changes = changesBetween(before, state)
+    const { state } = runOnDraft(before, (draft) => draft.table.set("k5", -1).delete("k70000"))
+    const changes = diffStates(before, state)
     expect(changes).toEqual([{ at: ["table", "k5"], value: -1 }, { gone: ["table", "k70000"] }])
-    expect(changesBetween(withChanges(before, changes), state)).toEqual([])
+    expect(diffStates(applyPatches(before, changes), state)).toEqual([])
     expect(whole).not.toHaveBeenCalled()
     whole.mockRestore()
     const shared = state.table.pages.filter((page) => before.table.pages.includes(page))
@@ -195,7 +199,7 @@ describe("a draft", () => {
   const before = freeze({ owners: {} as Record<string, string>, list: [{ n: 1 }] })
 
   it("knows only keys that somebody has set", () => {
-    run(before, ({ owners }) => {
+    runOnDraft(before, ({ owners }) => {
       for (const name of KEYS.slice(2)) expect(owners[name]).toBeUndefined()
       Reflect.set(owners, "__proto__", "ann")
       expect(Object.keys(owners)).toEqual(["__proto__"])
@@ -206,7 +210,7 @@ describe("a draft", () => {
     const bytes = Buffer.from([1, 2])
     const photos = new Table<{ photo: Uint8Array }>().set("a", { photo: bytes })
     const state = freeze({ bytes, table: new Table<Uint8Array>().set("a", bytes), photos })
-    run(state, (draft) => {
+    runOnDraft(state, (draft) => {
       draft.bytes[0] = 7
       draft.table.get("a")![0] = 7
       draft.photos.get("a")!.photo[0] = 7
@@ -226,13 +230,13 @@ describe("a draft", () => {
       await null
       return ++draft.n
     }
-    expect(() => run(freeze({ n: 1 }), add)).toThrow(/a command cannot be async/)
+    expect(() => runOnDraft(freeze({ n: 1 }), add)).toThrow(/a command cannot be async/)
     await new Promise((resolve) => setImmediate(resolve))
   })
 
   it("lets a command that throws change nothing", () => {
     const command = () =>
-      run(before, (draft) => {
+      runOnDraft(before, (draft) => {
         draft.list[0]!.n = 2
         throw new Error("no")
       })
@@ -241,7 +245,7 @@ describe("a draft", () => {
   })
 
   it("ends with its command, and states cannot be written", () => {
-    const kept = run(before, (draft) => void Object.assign(globalThis, { kept: draft }))
+    const kept = runOnDraft(before, (draft) => void Object.assign(globalThis, { kept: draft }))
     expect(kept.state).toBe(before)
     const { kept: draft } = globalThis as unknown as { kept: typeof before }
     expect(() => draft.list).toThrow(TypeError)
@@ -256,8 +260,8 @@ describe("a draft", () => {
     ["answer", () => new Map(), "of class Map"],
     ["state.list", (draft: any) => (draft.list[2] = draft), "levels deep"]
   ])("refuses what is no plain data, and names it: %s", (where, command, what) => {
-    const go = () => run(before, command)
-    expect(go).toThrow(NotPlain)
+    const go = () => runOnDraft(before, command)
+    expect(go).toThrow(NotSerializableError)
     expect(go).toThrow(where)
     expect(go).toThrow(what)
   })

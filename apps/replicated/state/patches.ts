@@ -3,14 +3,14 @@
  * that nodes with different versions of the command, or different clocks, end with the same state.
  */
 import { bytesEqual } from "../../../src/base/bytes.ts"
-import { type Place, Table } from "../../../src/state/Table.ts"
-import { freeze, keysChanged, keysMoved, plainOf, run } from "./draft.ts"
-import { hasPart, partOf } from "./largeObject.ts"
+import { type Cursor, Table } from "../../../src/state/Table.ts"
+import { freeze, getChangedKeys, getReinsertedKeys, materialize, runOnDraft } from "./draft.ts"
+import { getProperty, hasProperty } from "./largeObject.ts"
 
 /** Names a place in the state: keys of objects and tables, and indexes of arrays. */
 type Path = ReadonlyArray<string | number>
 
-export type Change =
+export type Patch =
   /** The place has this value now. */
   | { readonly at: Path; readonly value: unknown }
   /** The key is gone. */
@@ -24,43 +24,43 @@ export type Change =
     }
 
 /** Finds what differs between two states. They must be frozen: what they share is not looked at. */
-export const changesBetween = (before: unknown, after: unknown): ReadonlyArray<Change> => [
-  ...between(before, after, [])
+export const diffStates = (before: unknown, after: unknown): ReadonlyArray<Patch> => [
+  ...diff(before, after, [])
 ]
 
-function* between(before: unknown, after: unknown, at: Path): Generator<Change> {
+function* diff(before: unknown, after: unknown, at: Path): Generator<Patch> {
   if (Object.is(before, after)) return
-  if (before instanceof Table && after instanceof Table) return yield* inTable(before, after, at)
-  if (Array.isArray(before) && Array.isArray(after)) return yield* inList(before, after, at)
+  if (before instanceof Table && after instanceof Table) return yield* diffTables(before, after, at)
+  if (Array.isArray(before) && Array.isArray(after)) return yield* diffArrays(before, after, at)
   if (isRecord(before) && isRecord(after)) {
-    const moved = movedIn(before, after)
+    const moved = getMovedKeys(before, after)
     const keys =
-      keysChanged(before, after) ??
-      new Set([after, before].flatMap((one) => Object.keys(plainOf(one) as object)))
+      getChangedKeys(before, after) ??
+      new Set([after, before].flatMap((one) => Object.keys(materialize(one) as object)))
     for (const key of keys) {
       const place = [...at, key]
-      if (!hasPart(after, key)) yield { gone: place }
-      else if (hasPart(before, key) && !moved.has(key))
-        yield* between(partOf(before, key), partOf(after, key), place)
+      if (!hasProperty(after, key)) yield { gone: place }
+      else if (hasProperty(before, key) && !moved.has(key))
+        yield* diff(getProperty(before, key), getProperty(after, key), place)
       else {
         // A key that was gone for a while stands last, as in any object.
-        if (hasPart(before, key)) yield { gone: place }
-        yield { at: place, value: plainOf(partOf(after, key)) }
+        if (hasProperty(before, key)) yield { gone: place }
+        yield { at: place, value: materialize(getProperty(after, key)) }
       }
     }
     return
   }
   if (before instanceof Uint8Array && after instanceof Uint8Array && bytesEqual(before, after))
     return
-  yield { at, value: plainOf(after) }
+  yield { at, value: materialize(after) }
 }
 
 /** The keys of both that stand behind others now. */
-const movedIn = (before: object, after: object): ReadonlySet<PropertyKey> => {
-  const known = keysMoved(before, after)
+const getMovedKeys = (before: object, after: object): ReadonlySet<PropertyKey> => {
+  const known = getReinsertedKeys(before, after)
   if (known !== undefined) return known
-  const [old, now] = [before, after].map((one) => Object.keys(plainOf(one) as object))
-  const stay = old!.filter((key) => hasPart(after, key))
+  const [old, now] = [before, after].map((one) => Object.keys(materialize(one) as object))
+  const stay = old!.filter((key) => hasProperty(after, key))
   const from = stay.findIndex((key, i) => key !== now![i])
   return new Set(from < 0 ? [] : now!.slice(from))
 }
@@ -73,11 +73,11 @@ export const isRecord = (value: unknown): value is Record<string, unknown> =>
   !(value instanceof Uint8Array)
 
 /** Most lists change at their end, or in one item. */
-function* inList(
+function* diffArrays(
   before: ReadonlyArray<unknown>,
   after: ReadonlyArray<unknown>,
   at: Path
-): Generator<Change> {
+): Generator<Patch> {
   const shorter = Math.min(before.length, after.length)
   let from = 0
   while (from < shorter && Object.is(before[from], after[from])) from++
@@ -85,50 +85,50 @@ function* inList(
   while (same < shorter - from && Object.is(before.at(-1 - same), after.at(-1 - same))) same++
   const count = before.length - same - from
   const added = after.slice(from, after.length - same)
-  if (count === 1 && added.length === 1)
-    return yield* between(before[from], added[0], [...at, from])
+  if (count === 1 && added.length === 1) return yield* diff(before[from], added[0], [...at, from])
   yield { list: at, from, count, added }
 }
 
-function* inTable(before: Table<unknown>, after: Table<unknown>, at: Path): Generator<Change> {
-  for (const [is, was] of after.comparedWith(before)) {
+function* diffTables(before: Table<unknown>, after: Table<unknown>, at: Path): Generator<Patch> {
+  for (const [is, was] of after.diff(before)) {
     if (is === undefined) yield { gone: [...at, was!.key] }
-    else if (was === undefined || !isSame(was, is)) yield { at: [...at, is.key], value: is.value }
+    else if (was === undefined || !isSameEntry(was, is))
+      yield { at: [...at, is.key], value: is.value }
   }
 }
 /** An entry that rests gives a new value each time, so its bytes are compared. */
-const isSame = (one: Place<unknown>, other: Place<unknown>): boolean =>
+const isSameEntry = (one: Cursor<unknown>, other: Cursor<unknown>): boolean =>
   one.bytes !== undefined && other.bytes !== undefined
     ? bytesEqual(one.bytes, other.bytes)
     : Object.is(one.value, other.value)
 
-const ITEMS_AT_ONCE = 10_000
+const SPLICE_ITEMS_MAX = 10_000
 
 /**
  * Returns the state with the changes.
  * @throws if they belong to another state
  */
-export const withChanges = <State extends object>(
+export const applyPatches = <State extends object>(
   state: State,
-  changes: ReadonlyArray<Change>
+  changes: ReadonlyArray<Patch>
 ): State =>
-  run(
+  runOnDraft(
     state,
     (draft) => {
       for (const change of changes) {
         if ("list" in change) {
-          const list = find(draft, change.list) as Array<unknown>
+          const list = resolvePath(draft, change.list) as Array<unknown>
           // Later changes must not write into the log.
           const added = change.added.map((item) => freeze(item))
           list.splice(change.from, change.count)
           // No call takes a hundred thousand arguments.
-          for (let i = 0; i < added.length; i += ITEMS_AT_ONCE)
-            list.splice(change.from + i, 0, ...added.slice(i, i + ITEMS_AT_ONCE))
+          for (let i = 0; i < added.length; i += SPLICE_ITEMS_MAX)
+            list.splice(change.from + i, 0, ...added.slice(i, i + SPLICE_ITEMS_MAX))
           continue
         }
         const path = [...("gone" in change ? change.gone : change.at)]
         const key = path.pop()!
-        const place = find(draft, path)
+        const place = resolvePath(draft, path)
         if (Array.isArray(place) && !(Number(key) < place.length))
           throw new Error("the changes belong to another state")
         if (place instanceof Table) {
@@ -142,7 +142,7 @@ export const withChanges = <State extends object>(
   ).state
 
 /** A path comes from the log. It must not lead to what all objects inherit, such as a class. */
-const find = (from: object, path: Path): object => {
+const resolvePath = (from: object, path: Path): object => {
   let place = from
   for (const key of path) {
     if (!Object.hasOwn(place, key)) throw new Error("the changes belong to another state")

@@ -1,7 +1,7 @@
 import { Table } from "quorate"
 import { assert, describe, it } from "vitest"
-import { run } from "../../../apps/replicated/state/draft.ts"
-import { sortedBy } from "../../../apps/replicated/state/secondaryIndex.ts"
+import { runOnDraft } from "../../../apps/replicated/state/draft.ts"
+import { indexBy } from "../../../apps/replicated/state/secondaryIndex.ts"
 import { Prng } from "../../../src/base/prng.ts"
 
 interface Job {
@@ -11,8 +11,8 @@ interface Job {
 }
 type Entries = Iterable<readonly [key: string, job: Job]>
 
-const byTime = sortedBy((job: Job) => (job.waits ? job.dueMs : undefined))
-const ofUser = sortedBy((job: Job) => [job.user, -job.dueMs])
+const byTime = indexBy((job: Job) => (job.waits ? job.dueMs : undefined))
+const ofUser = indexBy((job: Job) => [job.user, -job.dueMs])
 
 const keysOf = (entries: Entries) => Array.from(entries, ([key]) => key)
 
@@ -35,9 +35,9 @@ const check = (jobs: Table<Job>, prng: Prng): void => {
 
 it("finds what sorting all entries finds, also in commands that fail", () => {
   const prng = new Prng(7)
-  let state = run({ jobs: new Table<Job>() }, () => {}).state
+  let state = runOnDraft({ jobs: new Table<Job>() }, () => {}).state
   for (let step = 0; step < 120; step++) {
-    const { state: next } = run(state, ({ jobs }) => {
+    const { state: next } = runOnDraft(state, ({ jobs }) => {
       let job: Job | undefined
       for (let left = step === 100 ? 9_000 : prng.below(4); left >= 0; left--) {
         const key = String(prng.below(step < 100 ? 60 : 20_000))
@@ -76,7 +76,7 @@ it("sorts numbers by value, texts by character, and lists by their parts", () =>
   ]
   const table = new Table<{ readonly by: number | string }>()
   for (const [i, by] of all.toReversed().entries()) table.set(`${i}`, { by })
-  const sorted = sortedBy((entry: { readonly by: number | string }) => [entry.by, "next"])
+  const sorted = indexBy((entry: { readonly by: number | string }) => [entry.by, "next"])
   assert.deepStrictEqual(
     Array.from(sorted(table), ([, { by }]) => by),
     all
@@ -88,10 +88,10 @@ it("sorts numbers by value, texts by character, and lists by their parts", () =>
 })
 
 it("lets a command delete what it goes through", () => {
-  const { state } = run({ jobs: new Table<Job>() }, ({ jobs }) => {
+  const { state } = runOnDraft({ jobs: new Table<Job>() }, ({ jobs }) => {
     for (let i = 0; i < 300; i++) jobs.set(`${i}`, { user: "a", dueMs: i, waits: true })
   })
-  const { answer } = run(state, ({ jobs }) => {
+  const { answer } = runOnDraft(state, ({ jobs }) => {
     for (const [key] of byTime(jobs, { to: 250 })) jobs.delete(key)
     for (const [key] of jobs.entries()) jobs.delete(key)
     return [jobs.size, keysOf(byTime(jobs)).length]
@@ -100,7 +100,7 @@ it("lets a command delete what it goes through", () => {
   assert.strictEqual(keysOf(byTime(state.jobs)).length, 300)
 })
 
-describe("sortedBy", () => {
+describe("indexBy", () => {
   const jobs = new Table<Job>()
   for (const user of ["a", "b", "c"])
     for (const dueMs of [1, 2]) jobs.set(`${user}${dueMs}`, { user, dueMs, waits: true })

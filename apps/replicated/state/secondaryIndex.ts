@@ -4,17 +4,17 @@
  * looks only at what has changed. So it needs no `migrate`, and the log does not grow.
  */
 import { Table } from "../../../src/state/Table.ts"
-import { changesBetween } from "./patches.ts"
+import { diffStates } from "./patches.ts"
 
 /** Where an entry stands. Numbers come before texts, and lists are compared part by part. */
-export type SortKey = number | string | ReadonlyArray<number | string>
+export type IndexKey = number | string | ReadonlyArray<number | string>
 
-export interface SortRange<Value> {
+export interface IndexRange<Value> {
   /** Both ends belong to the range. A list stands for all that begin with it. */
-  readonly from?: SortKey | undefined
-  readonly to?: SortKey | undefined
+  readonly from?: IndexKey | undefined
+  readonly to?: IndexKey | undefined
   /** Selects the entries whose sort key begins with this one. `from` and `to` narrow it further. */
-  readonly only?: SortKey | undefined
+  readonly only?: IndexKey | undefined
   /**
    * A cursor, such as the last entry of the previous page: iteration resumes after it. A cursor
    * only narrows the range, so it is safe to accept one from a client. Pass the value as it was
@@ -29,14 +29,14 @@ export interface SortRange<Value> {
 }
 
 /** The entries of a range, in order. The table may change meanwhile. */
-export type Sorted<Value> = (
+export type Index<Value> = (
   table: Pick<Table<Value>, "size" | "get" | "has" | "entries">,
-  range?: SortRange<Value>
+  range?: IndexRange<Value>
 ) => Generator<readonly [key: string, value: Value], void>
 
-interface Order<Value> {
+interface IndexCache<Value> {
   /** The table as it was then. */
-  readonly of: Table<Value>
+  readonly table: Table<Value>
   /** The keys of its entries, in order. */
   readonly keys: Table<string>
 }
@@ -45,21 +45,21 @@ interface Order<Value> {
  * Sorts the entries of tables, such as jobs by their time:
  *
  * ```ts
- * const byTime = sortedBy((job: Job) => job.dueMs)
+ * const byTime = indexBy((job: Job) => job.dueMs)
  * const [next] = byTime(state.jobs, { to: Date.now() })
  * ```
  * @param sortKey depends on the entry alone. Where it returns `undefined`, the entry is left out
  */
-export const sortedBy = <Value>(
-  sortKey: (value: Value, key: string) => SortKey | undefined
-): Sorted<Value> => {
-  const none: Order<Value> = { of: new Table(), keys: new Table() }
+export const indexBy = <Value>(
+  sortKey: (value: Value, key: string) => IndexKey | undefined
+): Index<Value> => {
+  const none: IndexCache<Value> = { table: new Table(), keys: new Table() }
   /** Commands run ahead of the state that everybody reads, so each of the two has its own. */
   const last = { read: none, commands: none }
   /** Two entries may have one sort key, so their own keys come behind it. */
   const placeOf = (key: string, value: Value): string | undefined => {
     const by = sortKey(value, key)
-    return by === undefined ? undefined : encoded(by) + END + key
+    return by === undefined ? undefined : encodeKey(by) + SEPARATOR + key
   }
   const placeIn = (table: Table<Value>, key: string): string | undefined =>
     table.has(key) ? placeOf(key, table.get(key)!) : undefined
@@ -68,8 +68,8 @@ export const sortedBy = <Value>(
     // A command sees a copy of the state's table, and may go on to write into its own entries.
     if (table.base !== undefined)
       return keysAfter(keysOf(table.base, "commands"), table.base, table)
-    const keys = keysAfter(last[by].keys, last[by].of, table)
-    if (table.isFrozen) last[by] = { of: table, keys }
+    const keys = keysAfter(last[by].keys, last[by].table, table)
+    if (table.isFrozen) last[by] = { table, keys }
     return keys
   }
   /** Returns the keys for `after` from those for `before`. */
@@ -81,7 +81,7 @@ export const sortedBy = <Value>(
     if (after.isCopyOf(before)) return keys
     if (before.size === 0) return sortAll(after)
     const next = keys.copy()
-    for (const change of changesBetween(before, after)) {
+    for (const change of diffStates(before, after)) {
       const [key] = ("gone" in change ? change.gone : "at" in change ? change.at : []) as [string]
       const [was, is] = [placeIn(before, key), placeIn(after, key)]
       if (was === is) continue
@@ -99,7 +99,8 @@ export const sortedBy = <Value>(
     }
     entries.sort((a, b) => (a.key < b.key ? -1 : 1))
     const keys = new Table<string>()
-    for (let at = 0; at < entries.length; at += PAGE) keys.push(entries.slice(at, at + PAGE))
+    for (let at = 0; at < entries.length; at += PAGE_ENTRIES)
+      keys.appendPage(entries.slice(at, at + PAGE_ENTRIES))
     return keys
   }
   return function* (given, { only, from, to, after, reverse, limit } = {}) {
@@ -109,8 +110,10 @@ export const sortedBy = <Value>(
     if (after !== undefined && seen === undefined)
       throw new RangeError(`invalid cursor: entry ${JSON.stringify(after[0])} has no sort key`)
     // The range is the intersection of all bounds, so that none of them can widen another.
-    const lower = [only, from].flatMap((key) => (key === undefined ? [] : encoded(key)))
-    const upper = [only, to].flatMap((key) => (key === undefined ? [] : encoded(key) + BEHIND))
+    const lower = [only, from].flatMap((key) => (key === undefined ? [] : encodeKey(key)))
+    const upper = [only, to].flatMap((key) =>
+      key === undefined ? [] : encodeKey(key) + PREFIX_END
+    )
     if (seen !== undefined) (reverse === true ? upper : lower).push(seen)
     const ends = { from: lower.sort().at(-1), to: upper.sort()[0] }
     let left = limit ?? Number.POSITIVE_INFINITY
@@ -124,26 +127,28 @@ export const sortedBy = <Value>(
 }
 
 /** Entries of a new page. */
-const PAGE = 64
+const PAGE_ENTRIES = 64
 
 // A table sorts texts, so lists and numbers become texts that sort as they do.
 /** Ends each part: "ann" comes before "anna". */
-const END = "\u0001"
+const SEPARATOR = "\u0001"
 /** Comes after all that begin with the same parts. */
-const BEHIND = "\u0002"
+const PREFIX_END = "\u0002"
 
-const encoded = (key: SortKey): string =>
-  typeof key === "object" ? key.map(encodedPart).join(END) : encodedPart(key)
+const encodeKey = (key: IndexKey): string =>
+  typeof key === "object" ? key.map(encodePart).join(SEPARATOR) : encodePart(key)
 
-const encodedPart = (part: number | string): string =>
-  typeof part === "string" ? `t${part.replace(/\p{Cc}/gu, escaped)}` : `n${encodedNumber(part)}`
+const encodePart = (part: number | string): string =>
+  typeof part === "string"
+    ? `t${part.replace(/\p{Cc}/gu, escapeControl)}`
+    : `n${encodeNumber(part)}`
 
 /** A text cannot pose as two parts. */
-const escaped = (control: string): string =>
-  control > BEHIND ? control : BEHIND + String.fromCharCode(control.charCodeAt(0) + 3)
+const escapeControl = (control: string): string =>
+  control > PREFIX_END ? control : PREFIX_END + String.fromCharCode(control.charCodeAt(0) + 3)
 
 const float = new DataView(new ArrayBuffer(8))
-const encodedNumber = (value: number): string => {
+const encodeNumber = (value: number): string => {
   // -0 and 0 are one number.
   float.setFloat64(0, value + 0)
   const bits = float.getBigUint64(0)

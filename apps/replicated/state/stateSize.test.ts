@@ -1,14 +1,14 @@
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { replicated } from "../../../apps/replicated/index.ts"
-import { boxed, runIn } from "../../../apps/replicated/state/draft.ts"
-import { changesBetween } from "../../../apps/replicated/state/patches.ts"
-import { checkedSizeAfter, sizeOf } from "../../../apps/replicated/state/stateSize.ts"
-import { decodePlain, encodePlain } from "../../../src/state/stateCodec.ts"
+import { makeBox, runInBox } from "../../../apps/replicated/state/draft.ts"
+import { diffStates } from "../../../apps/replicated/state/patches.ts"
+import { checkNewSize, measure } from "../../../apps/replicated/state/stateSize.ts"
+import { decodeState, encodeState } from "../../../src/state/stateCodec.ts"
 import { Table } from "../../../src/state/Table.ts"
-import { MemoryGroup, MODES, statusOf } from "../../../test/support/memoryGroup.ts"
+import { awaitStatus, MemoryGroup, MODES } from "../../../test/support/memoryGroup.ts"
 
-describe("checkedSizeAfter", () => {
+describe("checkNewSize", () => {
   const initial = () => ({
     table: new Table<unknown>(),
     list: [] as Array<unknown>,
@@ -41,16 +41,16 @@ describe("checkedSizeAfter", () => {
   it("equals a full measurement, and is at least the encoded length, after any commands", () => {
     fc.assert(
       fc.property(fc.array(fc.array(edit, { maxLength: 4 }), { minLength: 5 }), (commands) => {
-        let state = boxed(initial())
-        let bytes = sizeOf(state.state)
+        let state = makeBox(initial())
+        let bytes = measure(state.state)
         for (const edits of commands) {
-          const { box } = runIn(state, (draft) => {
+          const { box } = runInBox(state, (draft) => {
             for (const [apply, key, value] of edits) apply(draft, key, value)
           })
-          bytes = checkedSizeAfter({ state, bytes }, box, changesBetween(state, box), Infinity)
+          bytes = checkNewSize({ state, bytes }, box, diffStates(state, box), Infinity)
           state = box
-          const encoded = encodePlain(state.state)
-          expect(bytes).toBe(sizeOf(decodePlain(encoded)))
+          const encoded = encodeState(state.state)
+          expect(bytes).toBe(measure(decodeState(encoded)))
           expect(bytes).toBeGreaterThanOrEqual(encoded.length)
         }
       })
@@ -69,8 +69,8 @@ const definition = {
 const files = replicated(definition)
 
 describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
-  const write = (group: MemoryGroup<any>, name: string, bytes: number, once?: string) =>
-    statusOf(group.call(2, "write", [name, bytes], { once }))
+  const write = (group: MemoryGroup<any>, name: string, bytes: number, idempotencyKey?: string) =>
+    awaitStatus(group.call(2, "write", [name, bytes], { idempotencyKey }))
 
   it("rejects concurrent writes beyond the limit, even after a restart and failover", async () => {
     const group = new MemoryGroup(mode, files, 1_000)
@@ -106,8 +106,8 @@ describe.each(MODES)("stateBytesMax in %s mode", (mode) => {
     const group = new MemoryGroup(mode, files, 1_000)
     await write(group, "a", 1)
     const migrate = { 2: (old: object) => ({ ...old, padding: "x".repeat(1_000) }) }
-    const since = new Date(0)
-    const next = replicated({ ...definition, version: 2, migrate, before: files, since })
+    const activeFrom = new Date(0)
+    const next = replicated({ ...definition, version: 2, migrate, previous: files, activeFrom })
     for (const id of [1, 2, 3]) group.restart(id, next)
     await write(group, "b", 1)
     expect(group.replica(1).machine.version).toBe(1)

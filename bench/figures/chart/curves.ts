@@ -1,5 +1,5 @@
 /** Turns runs into the points of curves. */
-import { type Interval, intervalOf } from "./statistics.ts"
+import { computeInterval, type Interval } from "./statistics.ts"
 
 /** A field of the runs, as an axis shows it. */
 export interface Axis {
@@ -12,7 +12,7 @@ export interface Axis {
 
 /** A part of a picture, with axes of its own. */
 export interface Panel {
-  /** Flat records, such as the results of `Load.measure` with fields of your own beside them. */
+  /** Flat records, such as the results of `Benchmark.run` with fields of your own beside them. */
   readonly runs: ReadonlyArray<object>
   /** A field with numbers gives lines, true to scale. A field with names gives bars. */
   readonly x: string | Axis
@@ -28,7 +28,7 @@ export interface Panel {
 }
 
 const MS = 1e-3
-const KNOWN: { readonly [field: string]: Omit<Axis, "field"> } = {
+const KNOWN_AXES: { readonly [field: string]: Omit<Axis, "field"> } = {
   opsPerSec: { label: "throughput (op/s)" },
   meanUs: { label: "mean latency (ms)", scale: MS },
   p50Us: { label: "median latency (ms)", scale: MS },
@@ -42,10 +42,10 @@ const KNOWN: { readonly [field: string]: Omit<Axis, "field"> } = {
   ratePerSec: { label: "offered load (op/s)" }
 }
 
-/** Fields of `Load.measure` and `Simulation.measure` get their usual labels, others their name. */
-export const axisOf = (axis: string | Axis): Required<Axis> => ({
+/** Fields of `Benchmark.run` and `Simulation.measure` get their usual labels, others their name. */
+export const resolveAxis = (axis: string | Axis): Required<Axis> => ({
   scale: 1,
-  ...(typeof axis === "string" ? { field: axis, label: axis, ...KNOWN[axis] } : axis)
+  ...(typeof axis === "string" ? { field: axis, label: axis, ...KNOWN_AXES[axis] } : axis)
 })
 
 export interface Point {
@@ -54,34 +54,34 @@ export interface Point {
 }
 
 /** @throws RangeError if a run lacks the field */
-const cellOf = (run: object, field: string): string => {
+const getField = (run: object, field: string): string => {
   if (Object.hasOwn(run, field)) return `${(run as Record<string, unknown>)[field]}`
   throw new RangeError(`a run has no field "${field}": take one of ${Object.keys(run).join(", ")}`)
 }
 
-const groupsOf = (runs: ReadonlyArray<object>, field: string | undefined) => {
+const groupRuns = (runs: ReadonlyArray<object>, field: string | undefined) => {
   const groups = new Map<string, Array<object>>()
   for (const run of runs) {
-    const key = field === undefined ? "" : cellOf(run, field)
+    const key = field === undefined ? "" : getField(run, field)
     if (groups.get(key)?.push(run) === undefined) groups.set(key, [run])
   }
   return groups
 }
 
 /** Returns the points by curve, both in the order of their first runs. Numbers may be texts. */
-export const curvesOf = (panel: Panel): ReadonlyMap<string, ReadonlyArray<Point>> => {
-  const [x, y] = [axisOf(panel.x), axisOf(panel.y)]
-  const hasNames = panel.runs.some((run) => Number.isNaN(Number(cellOf(run, x.field))))
+export const computeCurves = (panel: Panel): ReadonlyMap<string, ReadonlyArray<Point>> => {
+  const [x, y] = [resolveAxis(panel.x), resolveAxis(panel.y)]
+  const hasNames = panel.runs.some((run) => Number.isNaN(Number(getField(run, x.field))))
   const intervalIn = (runs: ReadonlyArray<object>, { field, scale }: Required<Axis>) =>
-    intervalOf(runs.map((run) => Number(cellOf(run, field)) * scale))
+    computeInterval(runs.map((run) => Number(getField(run, field)) * scale))
   const pointOf = (runs: ReadonlyArray<object>): Point => ({
-    x: hasNames ? cellOf(runs[0]!, x.field) : intervalIn(runs, x).median,
+    x: hasNames ? getField(runs[0]!, x.field) : intervalIn(runs, x).median,
     y: intervalIn(runs, y)
   })
   return new Map(
-    Array.from(groupsOf(panel.runs, panel.curves), ([name, runs]) => [
+    Array.from(groupRuns(panel.runs, panel.curves), ([name, runs]) => [
       name,
-      Array.from(groupsOf(runs, panel.points ?? x.field).values(), pointOf)
+      Array.from(groupRuns(runs, panel.points ?? x.field).values(), pointOf)
     ])
   )
 }

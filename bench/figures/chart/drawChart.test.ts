@@ -1,7 +1,7 @@
 /** Pictures of runs. test/docs/evaluationPage.test.ts draws those of the evaluation. */
 
 import { expect, it } from "vitest"
-import { curvesOf } from "./curves.ts"
+import { computeCurves } from "./curves.ts"
 import { drawChart } from "./drawChart.ts"
 
 const textsOf = (svg: string) => Array.from(svg.matchAll(/>([^<>]+)<\/text>/g), ([, text]) => text)
@@ -14,7 +14,7 @@ it("runs with the same x make one point, with their median and its interval", ()
     { name: "a", nodes: 4, p50Us },
     { name: "b", nodes: "4", p50Us: `${2 * p50Us}` }
   ])
-  expect([...curvesOf({ runs, x: "nodes", y: "p50Us", curves: "name" })]).toMatchObject([
+  expect([...computeCurves({ runs, x: "nodes", y: "p50Us", curves: "name" })]).toMatchObject([
     ["a", [{ x: 4, y: { median: 2, low: 1, high: 3 } }]],
     ["b", [{ x: 4, y: { median: 4, low: 2, high: 6 } }]]
   ])
@@ -22,7 +22,7 @@ it("runs with the same x make one point, with their median and its interval", ()
 
 it("latency against throughput has a point for each load", () => {
   const runs = [90, 100, 110].map((opsPerSec) => ({ inflight: 8, opsPerSec, p50Us: 1000 }))
-  const curves = curvesOf({ runs, x: "opsPerSec", y: "p50Us", points: "inflight" })
+  const curves = computeCurves({ runs, x: "opsPerSec", y: "p50Us", points: "inflight" })
   expect(curves.get("")).toMatchObject([{ x: 100 }])
 })
 

@@ -1,12 +1,12 @@
 /** Draws runs as a picture for print. */
 import { init, type SeriesOption } from "echarts"
-import { axisOf, curvesOf, type Panel, type Point } from "./curves.ts"
+import { computeCurves, type Panel, type Point, resolveAxis } from "./curves.ts"
 
 const WIDTH = 400
 const HEIGHT = 290
 const LEGEND_HEIGHT = 32
 /** A letter is about so wide. No browser measures it here. */
-const LETTER = 6.6
+const CHAR_WIDTH = 6.6
 
 /** Curves differ without colours too. The colours are those of Okabe and Ito, 2008. */
 const STYLES = [
@@ -33,20 +33,22 @@ const BARS = { barGap: "10%", barCategoryGap: "25%" } as const
  * @throws RangeError if a run lacks a field that a panel names
  */
 export const drawChart = (panels: ReadonlyArray<Panel>, columns = panels.length): string => {
-  const curves = panels.map(curvesOf)
+  const curves = panels.map(computeCurves)
   const names = [...new Set(curves.flatMap((each) => [...each.keys()]))]
   const shown = names.filter((name) => name !== "")
   const top = shown.length > 0 ? LEGEND_HEIGHT : 0
-  const legendWidth = shown.reduce((sum, name) => sum + 64 + LETTER * name.length, 0)
+  const legendWidth = shown.reduce((sum, name) => sum + 64 + CHAR_WIDTH * name.length, 0)
   const width = Math.max(WIDTH, Math.ceil(legendWidth / columns))
   const rowOf = (index: number): number => Math.floor(index / columns)
   const plots = panels.map((panel, index) => {
     const isAlike = (other: Panel, at: number) =>
       rowOf(at) === rowOf(index) &&
-      axisOf(other.y).field === axisOf(panel.y).field &&
-      !isWide([at, index].map((it) => Math.min(...pointsOf(curves[it]!).map(({ y }) => y.median))))
+      resolveAxis(other.y).field === resolveAxis(panel.y).field &&
+      !needsLogScale(
+        [at, index].map((it) => Math.min(...listPoints(curves[it]!).map(({ y }) => y.median)))
+      )
     const alike = curves.filter((_, at) => isAlike(panels[at]!, at))
-    return plotOf(panel, curves[index]!, alike.flatMap(pointsOf), names)
+    return buildPlot(panel, curves[index]!, alike.flatMap(listPoints), names)
   })
   const [first] = plots
   // Names at the side take room from all panels of a picture.
@@ -94,8 +96,8 @@ export const drawChart = (panels: ReadonlyArray<Panel>, columns = panels.length)
   }
 }
 
-type Curves = ReturnType<typeof curvesOf>
-const pointsOf = (curves: Curves): ReadonlyArray<Point> => [...curves.values()].flat()
+type Curves = ReturnType<typeof computeCurves>
+const listPoints = (curves: Curves): ReadonlyArray<Point> => [...curves.values()].flat()
 
 interface Plot {
   readonly xAxis: object
@@ -112,15 +114,15 @@ interface Plot {
  * @param scaled all points that the y-axis has to hold
  * @param names of all curves of the picture
  */
-const plotOf = (
+const buildPlot = (
   panel: Panel,
   curves: Curves,
   scaled: ReadonlyArray<Point>,
   names: ReadonlyArray<string>
 ): Plot => {
-  const xs = [...new Set(pointsOf(curves).map(({ x }) => x))]
+  const xs = [...new Set(listPoints(curves).map(({ x }) => x))]
   const ys = scaled.flatMap(({ y }) => [y.low, y.high])
-  const [x, y] = [axisOf(panel.x).label, axisOf(panel.y).label]
+  const [x, y] = [resolveAxis(panel.x).label, resolveAxis(panel.y).label]
   const numbers = xs.filter((value) => typeof value === "number")
   const isList = numbers.length === 0 && curves.size === 1 && xs.length > 5
   const isBars = numbers.length === 0 && !isList
@@ -131,7 +133,7 @@ const plotOf = (
     const shape = isBars
       ? { type: "bar", itemStyle: { opacity }, ...BARS }
       : { type: isList ? "scatter" : "line", symbol, symbolSize: 8, lineStyle: { type } }
-    const renderItem = whisker(isList, isBars ? { curve, count: curves.size } : undefined)
+    const renderItem = drawWhisker(isList, isBars ? { curve, count: curves.size } : undefined)
     const interval = { type: "custom", renderItem, z: 3 }
     return [
       { name, color, data, ...shape, encode: { [across]: 0, [along]: 1 } },
@@ -141,58 +143,73 @@ const plotOf = (
   const categories = { type: "category", data: xs, axisLabel: { interval: 0, fontSize: 11 } }
   if (isList) {
     const yAxis = { ...categories, inverse: true, splitLine: { show: true } }
-    const side = Math.ceil(LETTER * Math.max(...xs.map((name) => `${name}`.length)))
-    return { xAxis: scaleOf(y, ys, isWide(ys)), yAxis, series, side, height: 80 + 22 * xs.length }
+    const side = Math.ceil(CHAR_WIDTH * Math.max(...xs.map((name) => `${name}`.length)))
+    return {
+      xAxis: makeValueAxis(y, ys, needsLogScale(ys)),
+      yAxis,
+      series,
+      side,
+      height: 80 + 22 * xs.length
+    }
   }
-  const yAxis = scaleOf(y, ys, !isBars && isWide(ys))
+  const yAxis = makeValueAxis(y, ys, !isBars && needsLogScale(ys))
   if (isBars) return { xAxis: { ...categories, name: x, nameLocation: "middle" }, yAxis, series }
   const isMeasured = panel.points !== undefined
-  const xAxis = isMeasured ? scaleOf(x, numbers, isWide(numbers)) : markedAt(x, numbers)
+  const xAxis = isMeasured
+    ? makeValueAxis(x, numbers, needsLogScale(numbers))
+    : makeTickAxis(x, numbers)
   return { xAxis, yAxis, series }
 }
 
 /** Small and large values are only both legible on a logarithmic scale. */
-const isWide = (values: ReadonlyArray<number>): boolean =>
+const needsLogScale = (values: ReadonlyArray<number>): boolean =>
   Math.min(...values) > 0 && Math.max(...values) > 10 * Math.min(...values)
 
-const named = (label: string, isLogarithmic: boolean) => ({
+const makeAxisLabel = (label: string, isLogarithmic: boolean) => ({
   name: isLogarithmic ? `${label}, log scale` : label,
   type: isLogarithmic ? "log" : "value",
   nameLocation: "middle"
 })
 
 /** 1, 2, 5, 10, 20 … over all powers of ten that anybody measures. */
-const ROUND = Array.from({ length: 24 }, (_, i) =>
+const ROUND_NUMBERS = Array.from({ length: 24 }, (_, i) =>
   [1, 2, 5].map((it) => Number(`${it}e${i - 9}`))
 ).flat()
 
 /** An axis that holds the values. A linear one begins at 0. */
-const scaleOf = (label: string, values: ReadonlyArray<number>, isLogarithmic: boolean): object => {
+const makeValueAxis = (
+  label: string,
+  values: ReadonlyArray<number>,
+  isLogarithmic: boolean
+): object => {
   const [least, most] = [Math.min(...values), Math.max(...values)]
   const axis = {
-    ...named(label, isLogarithmic),
+    ...makeAxisLabel(label, isLogarithmic),
     axisLine: { show: false },
     axisTick: { show: false }
   }
   if (!(most > 0)) return axis
   if (!isLogarithmic) {
-    const interval = ROUND.find((step) => 6 * step >= most)!
+    const interval = ROUND_NUMBERS.find((step) => 6 * step >= most)!
     return { ...axis, min: 0, max: interval * Math.ceil(most / interval), interval }
   }
-  const [min, max] = [ROUND.findLast((it) => it <= least)!, ROUND.find((it) => it >= most)!]
-  const all = ROUND.filter((it) => it >= min && it <= max)
+  const [min, max] = [
+    ROUND_NUMBERS.findLast((it) => it <= least)!,
+    ROUND_NUMBERS.find((it) => it >= most)!
+  ]
+  const all = ROUND_NUMBERS.filter((it) => it >= min && it <= max)
   const customValues = all.length > 7 ? all.filter((it) => Math.log10(it) % 1 === 0) : all
   const marks = { axisLabel: { customValues }, axisTick: { show: false, customValues } }
   return { ...axis, min, max, ...marks }
 }
 
 /** An axis with a mark at each of the numbers. They stand true to scale, so slopes have meaning. */
-const markedAt = (label: string, numbers: ReadonlyArray<number>): object => {
+const makeTickAxis = (label: string, numbers: ReadonlyArray<number>): object => {
   const [least, most] = [Math.min(...numbers), Math.max(...numbers)]
   const room = (most - least) / 12 || 1
   return {
-    ...named(label, isWide(numbers)),
-    ...(isWide(numbers)
+    ...makeAxisLabel(label, needsLogScale(numbers)),
+    ...(needsLogScale(numbers)
       ? { min: least / 1.3, max: most * 1.3 }
       : { min: least - room, max: most + room }),
     axisLabel: { customValues: numbers },
@@ -202,10 +219,13 @@ const markedAt = (label: string, numbers: ReadonlyArray<number>): object => {
   }
 }
 
-type Draw = NonNullable<Extract<SeriesOption, { type?: "custom" }>["renderItem"]>
+type RenderItem = NonNullable<Extract<SeriesOption, { type?: "custom" }>["renderItem"]>
 /** Draws an interval. @param bar which of the bars beside each other it belongs to */
-const whisker =
-  (isLying: boolean, bar: { readonly curve: number; readonly count: number } | undefined): Draw =>
+const drawWhisker =
+  (
+    isLying: boolean,
+    bar: { readonly curve: number; readonly count: number } | undefined
+  ): RenderItem =>
   (_, api) => {
     const turned = ([across, along]: ReadonlyArray<number>) =>
       (isLying ? [along, across] : [across, along]) as [number, number]

@@ -8,14 +8,14 @@ export interface Interval {
 }
 
 /** Few values cannot make it so sure. Their interval is the whole range. */
-export const SURE = 0.95
+export const CONFIDENCE = 0.95
 
 /**
  * Each value is below the true median with a chance of a half, so the number of those below is
  * binomial. From the second to the ninth of ten values, for example, is an interval of 97.9 %.
  * @source David, Nagaraja, Order Statistics, 2003, section 7.1
  */
-export const intervalOf = (values: ReadonlyArray<number>): Interval => {
+export const computeInterval = (values: ReadonlyArray<number>): Interval => {
   const sorted = values.toSorted((a, b) => a - b)
   const { length } = sorted
   const median = (sorted[(length - 1) >> 1]! + sorted[length >> 1]!) / 2
@@ -24,7 +24,7 @@ export const intervalOf = (values: ReadonlyArray<number>): Interval => {
   let unsure = chance
   for (let leftOut = 0; ; leftOut++) {
     chance *= (length - leftOut) / (leftOut + 1)
-    if (unsure + chance > 1 - SURE)
+    if (unsure + chance > 1 - CONFIDENCE)
       return { median, low: sorted[leftOut]!, high: sorted.at(-1 - leftOut)!, sure: 1 - unsure }
     unsure += chance
   }

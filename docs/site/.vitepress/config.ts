@@ -2,12 +2,12 @@ import { globSync } from "node:fs"
 import { join, posix } from "node:path"
 import { type DefaultTheme, defineConfig, type Plugin } from "vitepress"
 import manifest from "../../../package.json" with { type: "json" }
-import { declarations } from "../declarations.ts"
-import { PAGES, ROOT, read } from "../folders.ts"
-import { routeOf } from "../pages.ts"
+import { collectDeclarations } from "../declarations.ts"
+import { PAGES, ROOT, readRepoFile } from "../folders.ts"
+import { toRoute } from "../pages.ts"
 import { FROM_PAPERS, PROTOCOLS } from "../playground/examples.ts"
 
-const apiPages = (): Array<DefaultTheme.SidebarItem> =>
+const listApiPages = (): Array<DefaultTheme.SidebarItem> =>
   globSync("**/*.md", { cwd: join(PAGES, "reference/api") })
     .filter((path) => path !== "index.md")
     .map((path) => ({
@@ -19,7 +19,7 @@ const apiPages = (): Array<DefaultTheme.SidebarItem> =>
     .sort((a, b) => (a.key < b.key ? -1 : 1))
 
 /** docs/README.md has a heading for each part, and below it a list of its pages. */
-const sidebar = read("docs/README.md")
+const sidebar = readRepoFile("docs/README.md")
   .split("\n## ")
   .slice(1)
   .map((part, i) => ({
@@ -27,19 +27,20 @@ const sidebar = read("docs/README.md")
     collapsed: i > 0,
     items: Array.from(part.matchAll(/^- \[(.+?)\]\((.+?)\)/gm), ([, text, target]) => ({
       text: text!,
-      link: `/${routeOf(posix.join("docs", target!))}`,
-      ...(text === "API" && { collapsed: true, items: apiPages() })
+      link: `/${toRoute(posix.join("docs", target!))}`,
+      ...(text === "API" && { collapsed: true, items: listApiPages() })
     }))
   })) satisfies DefaultTheme.Sidebar
 
 /** These modules need Node. The worker of the playground has another one in their place. */
-const NEED_NODE = /\/(run\/files|model-checker\/serve|time\/cpuMs)\.ts$|^\.\/(files|serve)\.ts$/
+const NODE_ONLY_MODULES =
+  /\/(run\/files|model-checker\/serve|time\/cpuMs)\.ts$|^\.\/(files|serve)\.ts$/
 
-const library = (): Plugin => ({
+const makeBrowserPlugin = (): Plugin => ({
   name: "quorate in a browser",
   enforce: "pre",
   resolveId: (name, importer = "") => {
-    if (NEED_NODE.test(name) && importer.includes("/src/testing/"))
+    if (NODE_ONLY_MODULES.test(name) && importer.includes("/src/testing/"))
       return join(ROOT, "docs/site/playground/worker/platform.ts")
     const entry = manifest.exports[name.replace(/^quorate/, ".") as "."]
     return name.startsWith("quorate") ? join(ROOT, entry["quorate-source"]) : undefined
@@ -55,9 +56,9 @@ const playground: Plugin = {
     if (/protoplugin\/dist\/\w+\/transpile\.js$/.test(id)) return "export const transpile = 0"
     if (id !== "\0virtual:playground") return undefined
     const paths = [...PROTOCOLS, ...FROM_PAPERS].flatMap(({ files }) => files)
-    const sources = Object.fromEntries(paths.map((path) => [path, read(path)]))
+    const sources = Object.fromEntries(paths.map((path) => [path, readRepoFile(path)]))
     return `export const SOURCES = ${JSON.stringify(sources)}
-      export const DECLARATIONS = ${JSON.stringify(declarations())}`
+      export const DECLARATIONS = ${JSON.stringify(collectDeclarations())}`
   }
 }
 
@@ -107,8 +108,8 @@ export default defineConfig({
     footer: { message: `Version ${manifest.version}. MIT license.` }
   },
   vite: {
-    plugins: [library(), playground],
-    worker: { format: "es", plugins: () => [library()] },
+    plugins: [makeBrowserPlugin(), playground],
+    worker: { format: "es", plugins: () => [makeBrowserPlugin()] },
     // The editor is large, and only the playground loads it.
     build: { chunkSizeWarningLimit: 8_000, reportCompressedSize: false }
   }

@@ -28,7 +28,7 @@ let projects = 0
 const { typescriptDefaults: defaults } = typescript
 
 /** Something is wrong with the text of a file. */
-export class WrongText extends Error {
+export class SourceError extends Error {
   readonly file: string
 
   constructor(file: string, what: string) {
@@ -44,7 +44,7 @@ export class Editor {
   private folder = ""
   private models = new Map<string, Model>()
   /** For each .proto file, what it generates, or why it does not. */
-  private generated = new Map<string, Files | WrongText>()
+  private generated = new Map<string, Files | SourceError>()
 
   constructor(parent: HTMLElement, { files, paths }: Declarations, onChange: () => void) {
     this.onChange = onChange
@@ -112,11 +112,11 @@ export class Editor {
 
   /**
    * Returns all files as CommonJS. Wrong types do not stop it, as they stop no test in a project.
-   * @throws WrongText
+   * @throws SourceError
    */
   async compile(): Promise<Files> {
     const generated = [...this.generated.values()].flatMap((files) => {
-      if (files instanceof WrongText) throw files
+      if (files instanceof SourceError) throw files
       return Object.keys(files)
     })
     const own = [...this.models].filter(([name]) => name.endsWith(".ts"))
@@ -126,7 +126,7 @@ export class Editor {
       const [wrong] = await worker.getSyntacticDiagnostics(this.folder + name)
       if (wrong === undefined) continue
       const { lineNumber } = model.getPositionAt(wrong.start ?? 0)
-      throw new WrongText(name, `${wrong.messageText} (line ${lineNumber})`)
+      throw new SourceError(name, `${wrong.messageText} (line ${lineNumber})`)
     }
     const compiled = [...own.map(([name]) => name), ...generated].map(async (name) => {
       const { outputFiles } = await worker.getEmitOutput(this.folder + name)
@@ -145,13 +145,13 @@ export class Editor {
     try {
       this.generated.set(name, generate(name, model.getValue()))
       const files = [...this.generated.values()].flatMap((it) =>
-        it instanceof WrongText ? [] : Object.entries(it)
+        it instanceof SourceError ? [] : Object.entries(it)
       )
       const own = files.map(([name, content]) => ({ filePath: this.folder + name, content }))
       defaults.setExtraLibs([...this.libraries, ...own])
     } catch (error) {
       const { message } = error as Error
-      this.generated.set(name, new WrongText(name, message))
+      this.generated.set(name, new SourceError(name, message))
       const line = Number(/(?:line |\.proto:)(\d+)/.exec(message)?.[1] ?? 1)
       const place = new monaco.Range(line, 1, line, Number.MAX_SAFE_INTEGER)
       markers.push({ ...place, message, severity: monaco.MarkerSeverity.Error })

@@ -15,14 +15,14 @@ export interface Example {
   readonly solution: string
 }
 
-const inFolder = (folder: string, ...names: ReadonlyArray<string>): ReadonlyArray<string> =>
+const toExamplePaths = (folder: string, ...names: ReadonlyArray<string>): ReadonlyArray<string> =>
   names.map((name) => `examples/${folder}/${name}`)
 
 const broadcast = (...tests: ReadonlyArray<string>) =>
-  inFolder("reliable-broadcast", "bracha.ts", "proto/rb/v1/broadcast.proto", ...tests)
+  toExamplePaths("reliable-broadcast", "bracha.ts", "proto/rb/v1/broadcast.proto", ...tests)
 
 const fromPaper = (protocol: string, ...others: ReadonlyArray<string>) =>
-  inFolder("mistakes", protocol, "proto/mistakes/v1/mistakes.proto", ...others)
+  toExamplePaths("mistakes", protocol, "proto/mistakes/v1/mistakes.proto", ...others)
 
 /** The playground has these in their right form, too. */
 export const PROTOCOLS: ReadonlyArray<Example> = [
@@ -41,7 +41,7 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
   {
     name: "paxos",
     title: "Paxos",
-    files: inFolder(
+    files: toExamplePaths(
       "single-decree",
       "decree.ts",
       "proto/decree/v1/decree.proto",
@@ -56,7 +56,7 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
   {
     name: "register",
     title: "Atomic register (ABD)",
-    files: inFolder(
+    files: toExamplePaths(
       "register",
       "register.ts",
       "proto/register/v1/register.proto",
@@ -69,14 +69,14 @@ export const PROTOCOLS: ReadonlyArray<Example> = [
   {
     name: "ben-or",
     title: "Ben-Or",
-    files: inFolder("ben-or", "benOr.ts", "proto/benor/v1/benor.proto", "benOr.test.ts"),
+    files: toExamplePaths("ben-or", "benOr.ts", "proto/benor/v1/benor.proto", "benOr.test.ts"),
     mistake: [["if (!votes.for(yes).agreed(system.quorum))", "if (votes.for(yes).count === 0)"]],
     solution: "A node answers upon one proposal. Others may not have heard it, and toss coins."
   },
   {
     name: "multi-paxos",
     title: "Multi-Paxos",
-    files: inFolder(
+    files: toExamplePaths(
       "counter",
       "counter.ts",
       "proto/counter/v1/counter.proto",
@@ -148,8 +148,8 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
     mistake: [
       ["state: (): {", "volatile: (): {"],
       ["    evolve: (state, { committed }) => void (state.committed = committed),\n", ""],
-      ["store,", "set,"],
-      ["store(outcome)", "set.committed(outcome.committed)"]
+      ["persist,", "update,"],
+      ["persist(outcome)", "update.committed(outcome.committed)"]
     ],
     solution: "The coordinator does not log its decision, so it decides again after a restart."
   },
@@ -200,7 +200,7 @@ export const FROM_PAPERS: ReadonlyArray<Example> = [
 ]
 
 /** Returns the files of an example, as they are named in a project of their own. */
-export const filesOf = (
+export const getExampleFiles = (
   { name, files, mistake }: Example,
   form: "right" | "wrong",
   read: (path: string) => string

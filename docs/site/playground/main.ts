@@ -1,36 +1,36 @@
 /** The playground: files at the left, and at the right what the simulator makes of them. */
 import { DECLARATIONS, SOURCES } from "virtual:playground"
-import { Editor, WrongText } from "./editor.ts"
-import { type Example, type Files, FROM_PAPERS, filesOf, PROTOCOLS } from "./examples.ts"
-import { packed, unpacked } from "./link.ts"
-import type { Choices, News, Task } from "./worker/main.ts"
+import { Editor, SourceError } from "./editor.ts"
+import { type Example, type Files, FROM_PAPERS, getExampleFiles, PROTOCOLS } from "./examples.ts"
+import { decodeFiles, encodeFiles } from "./link.ts"
+import type { Overrides, Task, WorkerEvent } from "./worker/main.ts"
 
-const WRONG = "-mistake"
+const BUGGY_SUFFIX = "-mistake"
 /** By the name in the address. */
-const STARTS = new Map<string, readonly [Example, "right" | "wrong"]>([
+const EXAMPLES_BY_NAME = new Map<string, readonly [Example, "right" | "wrong"]>([
   ...PROTOCOLS.map((it) => [it.name, [it, "right"]] as const),
-  ...PROTOCOLS.map((it) => [it.name + WRONG, [it, "wrong"]] as const),
+  ...PROTOCOLS.map((it) => [it.name + BUGGY_SUFFIX, [it, "wrong"]] as const),
   ...FROM_PAPERS.map((it) => [it.name, [it, "wrong"]] as const)
 ])
 
-const NO_LINKS = { cut: false, mute: false, delay: false, link: false }
+const NO_LINK_FAULTS = { cut: false, mute: false, delay: false, link: false }
 const NO_CRASHES = { crash: false, clientDies: false }
-const NO_OTHERS = {
+const NO_OTHER_FAULTS = {
   diskFails: false,
   diskStalls: false,
   diskLost: false,
   diskOlder: false,
   clockJumps: false
 }
-const FAULTS: { readonly [name: string]: Choices["faults"] } = {
+const FAULTS: { readonly [name: string]: Overrides["faults"] } = {
   all: "all",
-  network: { ...NO_OTHERS, ...NO_CRASHES },
-  crashes: { ...NO_OTHERS, ...NO_LINKS },
+  network: { ...NO_OTHER_FAULTS, ...NO_CRASHES },
+  crashes: { ...NO_OTHER_FAULTS, ...NO_LINK_FAULTS },
   none: "none"
 }
 
 /** The playground tells the failure itself, so the diagram can have the room. */
-const DIAGRAM = `<style>
+const DIAGRAM_STYLE = `<style>
   header #failure, footer { display: none }
   @media (max-width: 1100px) {
     main { flex-direction: column }
@@ -39,7 +39,7 @@ const DIAGRAM = `<style>
 </style>`
 
 /** The page of a situation has links to the next ones. No server is behind them here. */
-const LINKS = `<script>
+const LINK_SCRIPT = `<script>
   onclick = (event) => {
     const link = event.target.closest("a")
     if (link === null) return
@@ -82,7 +82,7 @@ export class Playground {
   }
 
   private listExamples(): void {
-    const groups = Map.groupBy(STARTS, ([, [, form]]) =>
+    const groups = Map.groupBy(EXAMPLES_BY_NAME, ([, [, form]]) =>
       form === "right" ? "Protocols" : "Find the mistake"
     )
     for (const [label, starts] of groups) {
@@ -128,8 +128,8 @@ export class Playground {
   private async openAddress(): Promise<void> {
     const { searchParams, hash } = new URL(location.href)
     const name = searchParams.get("example") ?? ""
-    const files = hash === "" ? undefined : await unpacked(hash.slice(1))
-    this.openExample(STARTS.has(name) ? name : PROTOCOLS[0]!.name)
+    const files = hash === "" ? undefined : await decodeFiles(hash.slice(1))
+    this.openExample(EXAMPLES_BY_NAME.has(name) ? name : PROTOCOLS[0]!.name)
     if (files !== undefined) {
       this.open(files, "These are the files of your link. Read them before you run them.")
       void this.changed()
@@ -137,8 +137,9 @@ export class Playground {
   }
 
   private openExample(name: string): void {
-    const [example, form] = STARTS.get(name)!
-    const filesIn = (form: "right" | "wrong") => filesOf(example, form, (path) => SOURCES[path]!)
+    const [example, form] = EXAMPLES_BY_NAME.get(name)!
+    const filesIn = (form: "right" | "wrong") =>
+      getExampleFiles(example, form, (path) => SOURCES[path]!)
     this.changes++
     history.replaceState(history.state, "", `?example=${name}`)
     this.part("example").value = name
@@ -186,7 +187,7 @@ export class Playground {
   private async changed(): Promise<void> {
     this.offerChecks()
     const change = ++this.changes
-    const hash = await packed(this.editor.files)
+    const hash = await encodeFiles(this.editor.files)
     if (change === this.changes) history.replaceState(history.state, "", `#${hash}`)
   }
 
@@ -194,12 +195,12 @@ export class Playground {
     const text = Object.values(this.editor.files).join()
     const isRandom = text.includes("Simulation.check")
     this.part("random").disabled = this.part("choices").disabled = !isRandom
-    this.part("search").disabled = !text.includes("Exhaustive.check")
+    this.part("search").disabled = !text.includes("ModelChecker.check")
     this.part("search").classList.toggle("first", !isRandom)
     this.part("step").disabled = this.part("share").disabled = false
   }
 
-  private get choices(): Choices {
+  private get choices(): Overrides {
     const given = [...new FormData(this.part<HTMLFormElement>("tasks"))].flatMap(([name, text]) =>
       text === "" ? [] : [[name, name === "faults" ? FAULTS[`${text}`] : Number(text)]]
     )
@@ -219,7 +220,7 @@ export class Playground {
       if (this.worker === worker) this.give({ kind, program, choices: this.choices })
     } catch (error) {
       if (this.worker !== worker) return
-      if (error instanceof WrongText) this.showFile(error.file)
+      if (error instanceof SourceError) this.showFile(error.file)
       this.say("error", (error as Error).message)
     }
   }
@@ -235,7 +236,7 @@ export class Playground {
     this.worker = undefined
   }
 
-  private hear(news: News): void {
+  private hear(news: WorkerEvent): void {
     switch (news.kind) {
       case "progress":
         return this.say("busy", news.text, news.share)
@@ -243,7 +244,7 @@ export class Playground {
       case "error":
         return this.say(news.kind, news.text)
       case "failed":
-        this.showPage(news.page?.replace("</head>", `${DIAGRAM}</head>`))
+        this.showPage(news.page?.replace("</head>", `${DIAGRAM_STYLE}</head>`))
         this.say("failed", news.text)
         this.part("replay").hidden = news.page === undefined
         return
@@ -253,7 +254,7 @@ export class Playground {
   }
 
   private showSituation(page: string): void {
-    this.showPage(page.replace(" autofocus>", " data-next>") + LINKS)
+    this.showPage(page.replace(" autofocus>", " data-next>") + LINK_SCRIPT)
     const parsed = new DOMParser().parseFromString(page, "text/html")
     const steps = parsed.querySelectorAll("nav li").length
     const note = parsed.querySelector("header p")?.textContent ?? ""

@@ -1,7 +1,12 @@
 /** Options that cannot work fail the generation: file, line, method, what is wrong, what to do. */
 import type { CodeGeneratorRequest } from "@bufbuild/protobuf/wkt"
 import { assert, describe, it } from "@effect/vitest"
-import { compileProtos, printedBy, quorate, requestFor } from "../../../test/support/generate.ts"
+import {
+  compileProtos,
+  makeRequest,
+  runGenerator,
+  runQuoratePlugin
+} from "../../../test/support/generate.ts"
 
 const HEAD = `syntax = "proto3";
 package PACKAGE;
@@ -189,13 +194,13 @@ const set = compileProtos(
 
 const refusal = (request: CodeGeneratorRequest): string => {
   try {
-    quorate(request)
+    runQuoratePlugin(request)
     return "not refused"
   } catch (error) {
     return (error as Error).message
   }
 }
-const request = (...paths: ReadonlyArray<string>) => requestFor(set, paths, "target=ts")
+const request = (...paths: ReadonlyArray<string>) => makeRequest(set, paths, "target=ts")
 
 describe("refused", () => {
   for (const [i, { why, expected }] of CASES.entries()) {
@@ -209,12 +214,12 @@ describe("refused", () => {
     assert.equal(refusal(request(path(0), path(3))), lines.join("\n"))
   })
   it("the CommonJS style, which quorate has not", () => {
-    const asked = requestFor(set, [path(0)], "target=js,js_import_style=legacy_commonjs")
+    const asked = makeRequest(set, [path(0)], "target=js,js_import_style=legacy_commonjs")
     const line = "quorate supports ES modules only; remove the option js_import_style"
     assert.equal(refusal(asked), line)
   })
   it("by the program: it answers with the lines, and does not crash", () => {
-    const { error, file } = printedBy("protoc-gen-quorate", request(path(0)))
+    const { error, file } = runGenerator("protoc-gen-quorate", request(path(0)))
     assert.equal(error, `${path(0)}:${CASES[0]!.expected[0]}`)
     assert.deepEqual(file, [])
   })
@@ -223,7 +228,7 @@ describe("refused", () => {
 describe("not refused", () => {
   for (const [i, methods] of FINE.entries()) {
     it(methods.join("").replaceAll(/\s+/g, " "), () => {
-      const printed = quorate(request(path(CASES.length + i)))
+      const printed = runQuoratePlugin(request(path(CASES.length + i)))
       assert.equal(Object.keys(printed).length, 1)
     })
   }
@@ -236,7 +241,7 @@ describe("not refused", () => {
       rpc("Timed", "PHASE", ["none"])
     ]
     const own = compileProtos({ [file]: text(0, methods).replace("package p0", "package q") })
-    const [printed] = Object.values(quorate(requestFor(own, [file], "target=ts")))
+    const [printed] = Object.values(runQuoratePlugin(makeRequest(own, [file], "target=ts")))
     assert.include(printed, 'readonly timed: Service.Phase<M, never, "a" | "b">;')
   })
 })

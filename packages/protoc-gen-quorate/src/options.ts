@@ -38,53 +38,53 @@ export interface Method {
   readonly streams: boolean
 }
 
-type Named = DescMethod | DescService | DescMessage | DescEnum
+type NamedDesc = DescMethod | DescService | DescMessage | DescEnum
 
 /** Collects all problems, so that one run reports them together. */
-export class Problems {
+export class Diagnostics {
   readonly lines: Array<string> = []
 
   /** Adds a line such as `b/b.proto:7: S.A <what>`. */
-  add(desc: Named, what: string): void {
+  add(desc: NamedDesc, what: string): void {
     const file = desc.kind === "rpc" ? desc.parent.file : desc.file
     const name = desc.kind === "rpc" ? `${desc.parent.name}.${desc.name}` : desc.name
-    this.lines.push(`${file.proto.name}:${lineOf(desc, file)}: ${name} ${what}`)
+    this.lines.push(`${file.proto.name}:${getSourceLine(desc, file)}: ${name} ${what}`)
   }
 }
 
 /** The path in SourceCodeInfo: field numbers of descriptor.proto, and positions in lists. */
-const pathOf = (desc: Named): ReadonlyArray<number> => {
+const getSourcePath = (desc: NamedDesc): ReadonlyArray<number> => {
   switch (desc.kind) {
     case "rpc":
-      return [...pathOf(desc.parent), 2, desc.parent.methods.indexOf(desc)]
+      return [...getSourcePath(desc.parent), 2, desc.parent.methods.indexOf(desc)]
     case "service":
       return [6, desc.file.services.indexOf(desc)]
     case "message":
       return desc.parent === undefined
         ? [4, desc.file.messages.indexOf(desc)]
-        : [...pathOf(desc.parent), 3, desc.parent.nestedMessages.indexOf(desc)]
+        : [...getSourcePath(desc.parent), 3, desc.parent.nestedMessages.indexOf(desc)]
     case "enum":
       return desc.parent === undefined
         ? [5, desc.file.enums.indexOf(desc)]
-        : [...pathOf(desc.parent), 4, desc.parent.nestedEnums.indexOf(desc)]
+        : [...getSourcePath(desc.parent), 4, desc.parent.nestedEnums.indexOf(desc)]
   }
 }
 
-const lineOf = (desc: Named, file: DescFile): number | "?" => {
-  const path = pathOf(desc).join()
+const getSourceLine = (desc: NamedDesc, file: DescFile): number | "?" => {
+  const path = getSourcePath(desc).join()
   const location = file.proto.sourceCodeInfo?.location.find((l) => l.path.join() === path)
   const line = location?.span[0]
   return line === undefined ? "?" : line + 1
 }
 
 /** False for a service without quorate options: it is left to other plugins. */
-export const isOurs = (service: DescService): boolean =>
+export const hasQuorateOptions = (service: DescService): boolean =>
   service.methods.some((method) => OPTIONS.some((option) => hasOption(method, option)))
 
 /** The methods of a service; valid only if nothing was added to `problems`. */
-export const readService = (service: DescService, problems: Problems): ReadonlyArray<Method> => {
+export const readService = (service: DescService, problems: Diagnostics): ReadonlyArray<Method> => {
   checkNames(service, problems)
-  const kinds = new Map(service.methods.map((m) => [m, kindOf(m, problems)]))
+  const kinds = new Map(service.methods.map((m) => [m, readKind(m, problems)]))
   const phases = service.methods.filter((m) => kinds.get(m) === "phase")
   const methods = service.methods.map((desc): Method => {
     const kind = kinds.get(desc)!
@@ -99,12 +99,20 @@ export const readService = (service: DescService, problems: Problems): ReadonlyA
       problems.add(desc, `${what}; add one, or make it QUORUM`)
     }
     const streams = desc.methodKind !== "unary"
-    return { kind, desc, forwards: forwardsOf(desc, kind, phases, problems), replies: [], streams }
+    return {
+      kind,
+      desc,
+      forwards: readForwards(desc, kind, phases, problems),
+      replies: [],
+      streams
+    }
   })
-  return methods.map((m) => (m.kind === "phase" ? { ...m, replies: repliesOf(m, methods) } : m))
+  return methods.map((m) =>
+    m.kind === "phase" ? { ...m, replies: findOriginCalls(m, methods) } : m
+  )
 }
 
-const kindOf = (method: DescMethod, problems: Problems): Kind => {
+const readKind = (method: DescMethod, problems: Diagnostics): Kind => {
   const number = getOption(method, call)
   const kind = KINDS[number]
   if (kind === undefined) {
@@ -120,7 +128,7 @@ const kindOf = (method: DescMethod, problems: Problems): Kind => {
   return kind
 }
 
-const checkSigned = (method: DescMethod, kind: Kind, problems: Problems): void => {
+const checkSigned = (method: DescMethod, kind: Kind, problems: Diagnostics): void => {
   if (!getOption(method, signed) || kind === "phase") return
   if (kind !== "multiparty") {
     const what = `is ${kind.toUpperCase()} and signed`
@@ -129,14 +137,14 @@ const checkSigned = (method: DescMethod, kind: Kind, problems: Problems): void =
   checkMaps(method, "a signature covers bytes", problems)
 }
 
-const checkPhase = (phase: DescMethod, problems: Problems): void => {
+const checkPhase = (phase: DescMethod, problems: Diagnostics): void => {
   if (phase.name === NONE) {
     problems.add(phase, `is a PHASE method, but "none" means "forwards to no phase"; rename it`)
   }
   checkMaps(phase, "members compare bytes", problems)
 }
 
-const checkMaps = (method: DescMethod, why: string, problems: Problems): void => {
+const checkMaps = (method: DescMethod, why: string, problems: Diagnostics): void => {
   const map = findMap(method.input, new Set())
   if (map === undefined) return
   const path = [method.input.name, ...map.map((field) => field.name)].join(".")
@@ -163,11 +171,11 @@ const findMap = (
   return undefined
 }
 
-const forwardsOf = (
+const readForwards = (
   method: DescMethod,
   kind: Kind,
   phases: ReadonlyArray<DescMethod>,
-  problems: Problems
+  problems: Diagnostics
 ): ReadonlyArray<string> => {
   const names = getOption(method, forwards)
   if (kind !== "multiparty" && kind !== "phase") {
@@ -198,13 +206,16 @@ const forwardsOf = (
 }
 
 /** The calls that lead to a phase; all calls if none does, because then a timer starts it. */
-const repliesOf = (phase: Method, methods: ReadonlyArray<Method>): ReadonlyArray<string> => {
+const findOriginCalls = (phase: Method, methods: ReadonlyArray<Method>): ReadonlyArray<string> => {
   const calls = methods.filter((m) => m.kind === "multiparty")
-  const own = calls.filter((start) => reachable(start, methods).has(phase.desc.localName))
+  const own = calls.filter((start) => findReachablePhases(start, methods).has(phase.desc.localName))
   return (own.length === 0 ? calls : own).map((m) => m.desc.localName)
 }
 
-const reachable = (start: Method, methods: ReadonlyArray<Method>): ReadonlySet<string> => {
+const findReachablePhases = (
+  start: Method,
+  methods: ReadonlyArray<Method>
+): ReadonlySet<string> => {
   const seen = new Set<string>()
   const open = [...start.forwards]
   for (let name = open.pop(); name !== undefined; name = open.pop()) {
@@ -216,10 +227,10 @@ const reachable = (start: Method, methods: ReadonlyArray<Method>): ReadonlySet<s
 }
 
 /** Finds names that the generated code would declare twice. */
-const checkNames = (service: DescService, problems: Problems): void => {
+const checkNames = (service: DescService, problems: Diagnostics): void => {
   const printed = [`${service.name}Client`, `${service.name}Methods`]
   for (const type of nestedTypes(service.file)) {
-    if (type.kind === "extension" || !printed.includes(generatedName(type))) continue
+    if (type.kind === "extension" || !printed.includes(getGeneratedName(type))) continue
     problems.add(
       type,
       `has the name of an interface generated for service ${service.name}; rename it`
@@ -233,7 +244,7 @@ const checkNames = (service: DescService, problems: Problems): void => {
   }
 }
 
-const generatedName = (type: { readonly typeName: string; readonly file: DescFile }): string => {
+const getGeneratedName = (type: { readonly typeName: string; readonly file: DescFile }): string => {
   const pkg = type.file.proto.package
   const local = pkg === "" ? type.typeName : type.typeName.slice(pkg.length + 1)
   return local.replaceAll(".", "_")

@@ -6,7 +6,12 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { dirname, join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
-import { compileProtos, es, quorate, requestFor } from "../../../test/support/generate.ts"
+import {
+  compileProtos,
+  makeRequest,
+  runEsPlugin,
+  runQuoratePlugin
+} from "../../../test/support/generate.ts"
 
 const golden = new URL("../../../test/support/golden", import.meta.url).pathname
 const protos = join(golden, "proto")
@@ -37,17 +42,17 @@ const TARGETS = [
 describe("golden output", () => {
   for (const { target, ours, theirs } of TARGETS) {
     it(`${target}: what protoc-gen-quorate prints is what is checked in`, () => {
-      const printed = quorate(requestFor(set, files, `${ours},${MAPPED}`))
+      const printed = runQuoratePlugin(makeRequest(set, files, `${ours},${MAPPED}`))
       check(target, printed)
       const services = files.filter((path) => !path.endsWith("types.proto")).length
       assert.equal(Object.keys(printed).length, target === "ts" ? services : 2 * services)
     })
     it(`${target}: the messages beside it are those of protoc-gen-es`, () => {
       const options = [ours, MAPPED, theirs].filter((option) => option !== "").join()
-      check(target, es(requestFor(set, files, options)))
+      check(target, runEsPlugin(makeRequest(set, files, options)))
     })
   }
   it("a file without a service of ours prints nothing", () => {
-    assert.deepEqual(quorate(requestFor(set, ["quorate/v1/link.proto"], "target=ts")), {})
+    assert.deepEqual(runQuoratePlugin(makeRequest(set, ["quorate/v1/link.proto"], "target=ts")), {})
   })
 })

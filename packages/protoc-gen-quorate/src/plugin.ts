@@ -7,37 +7,41 @@ import {
   type Plugin,
   type Schema
 } from "@bufbuild/protoplugin"
-import { isOurs, Problems, readService } from "./options.ts"
+import { Diagnostics, hasQuorateOptions, readService } from "./options.ts"
 import { printDts, printJs, printMessages, printTs, type Service } from "./print.ts"
 
 const VERSION = "0.2.0"
 
 /** A mistake in the proto file: reported to the user, not as a crash of the plugin. */
-class Refused extends Error {}
+class InvalidProtoError extends Error {}
 
-const read = (schema: Schema): ReadonlyMap<Schema["files"][number], ReadonlyArray<Service>> => {
+const readServices = (
+  schema: Schema
+): ReadonlyMap<Schema["files"][number], ReadonlyArray<Service>> => {
   if (schema.options.jsImportStyle !== "module") {
-    throw new Refused("quorate supports ES modules only; remove the option js_import_style")
+    throw new InvalidProtoError(
+      "quorate supports ES modules only; remove the option js_import_style"
+    )
   }
-  const problems = new Problems()
+  const problems = new Diagnostics()
   const files = new Map(
     schema.files.map((file) => [
       file,
       file.services
-        .filter(isOurs)
+        .filter(hasQuorateOptions)
         .map((desc): Service => ({ desc, methods: readService(desc, problems) }))
     ])
   )
-  if (problems.lines.length > 0) throw new Refused(problems.lines.join("\n"))
+  if (problems.lines.length > 0) throw new InvalidProtoError(problems.lines.join("\n"))
   return files
 }
 
 const EXTENSIONS = { none: "", js: ".js", ts: ".ts" } as const
 
-const each =
+const makeEmitter =
   (suffix: string, print: (f: GeneratedFile, service: Service) => void) =>
   (schema: Schema): void => {
-    for (const [file, services] of read(schema)) {
+    for (const [file, services] of readServices(schema)) {
       if (services.length === 0) continue
       const f = schema.generateFile(`${file.name}_quorate${suffix}`)
       printMessages(f, file, EXTENSIONS[schema.options.importExtension])
@@ -48,9 +52,9 @@ const each =
 const generator = createEcmaScriptPlugin({
   name: "protoc-gen-quorate",
   version: `v${VERSION}`,
-  generateTs: each(".ts", printTs),
-  generateJs: each(".js", printJs),
-  generateDts: each(".d.ts", printDts)
+  generateTs: makeEmitter(".ts", printTs),
+  generateJs: makeEmitter(".js", printJs),
+  generateDts: makeEmitter(".d.ts", printDts)
 })
 
 export const plugin: Plugin = {
@@ -59,7 +63,7 @@ export const plugin: Plugin = {
     try {
       return generator.run(request)
     } catch (error) {
-      if (!(error instanceof Refused)) throw error
+      if (!(error instanceof InvalidProtoError)) throw error
       return create(CodeGeneratorResponseSchema, { error: error.message })
     }
   }

@@ -1,4 +1,4 @@
-/** Prints the code of a service: types, and one call of `Service.make`. */
+/** Prints the code of a service: types, and one call of `Service.emitMakeCall`. */
 import type { DescFile, DescMethod, DescService } from "@bufbuild/protobuf"
 import { type GeneratedFile, type Printable, safeIdentifier } from "@bufbuild/protoplugin"
 import type { Kind, Method } from "./options.ts"
@@ -15,10 +15,10 @@ export const printMessages = (f: GeneratedFile, file: DescFile, extension: strin
 }
 
 export const printTs = (f: GeneratedFile, service: Service): void => {
-  const { self, types } = names(service)
+  const { self, types } = getTypeNames(service)
   f.print()
   f.print(f.jsDoc(service.desc))
-  f.print(f.export("class", self), " extends ", make(f, service, types), " {}")
+  f.print(f.export("class", self), " extends ", emitMakeCall(f, service, types), " {}")
   f.print()
   printTypes(f, service)
 }
@@ -26,11 +26,16 @@ export const printTs = (f: GeneratedFile, service: Service): void => {
 export const printJs = (f: GeneratedFile, service: Service): void => {
   f.print()
   f.print(f.jsDoc(service.desc))
-  f.print(f.export("class", names(service).self), " extends ", make(f, service, ""), " {}")
+  f.print(
+    f.export("class", getTypeNames(service).self),
+    " extends ",
+    emitMakeCall(f, service, ""),
+    " {}"
+  )
 }
 
 export const printDts = (f: GeneratedFile, service: Service): void => {
-  const { self, types } = names(service)
+  const { self, types } = getTypeNames(service)
   const type = [f.import("Service", "quorate", true), ".Class", types]
   f.print()
   f.print("declare const ", self, "_base: ", ...type, ";")
@@ -41,19 +46,19 @@ export const printDts = (f: GeneratedFile, service: Service): void => {
   printTypes(f, service)
 }
 
-const names = ({ desc }: Service) => {
+const getTypeNames = ({ desc }: Service) => {
   const self = safeIdentifier(desc.name)
   return { self, types: `<${self}, ${desc.name}Methods, ${desc.name}Client>` }
 }
 
-const make = (f: GeneratedFile, service: Service, types: string): Array<Printable> => [
+const emitMakeCall = (f: GeneratedFile, service: Service, types: string): Array<Printable> => [
   f.import("Service", "quorate"),
   `.make${types}()(`,
   f.importSchema(service.desc),
   ")"
 ]
 
-const CALLS: { readonly [K in Exclude<Kind, "phase">]: string } = {
+const CALL_TYPES: { readonly [K in Exclude<Kind, "phase">]: string } = {
   multiparty: "MultipartyCall",
   quorum: "QuorumCall",
   rpc: "RpcCall",
@@ -61,51 +66,60 @@ const CALLS: { readonly [K in Exclude<Kind, "phase">]: string } = {
   multicast: "Multicast"
 }
 
-const STREAMS: { readonly [K in Kind]?: string } = { quorum: "QuorumStream", rpc: "RpcStream" }
+const STREAM_TYPES: { readonly [K in Kind]?: string } = { quorum: "QuorumStream", rpc: "RpcStream" }
 
 const printTypes = (f: GeneratedFile, { desc, methods }: Service): void => {
   f.print(f.jsDoc(`The client of ${desc.name}.`))
   f.print(f.export("interface", `${desc.name}Client`), " {")
   for (const { kind, desc: method, streams } of methods) {
     if (kind === "phase") continue
-    const call = (streams ? STREAMS[kind] : undefined) ?? CALLS[kind]
+    const call = (streams ? STREAM_TYPES[kind] : undefined) ?? CALL_TYPES[kind]
     f.print(f.jsDoc(method, "  "))
-    f.print("  readonly ", method.localName, ": ", ...typed(f, call, messages(f, kind, method)))
+    f.print(
+      "  readonly ",
+      method.localName,
+      ": ",
+      ...emitGenericType(f, call, emitMessageTypes(f, kind, method))
+    )
   }
   f.print("}")
   f.print()
   f.print(f.jsDoc(`The methods that nodes of ${desc.name} handle.`))
   f.print(f.export("interface", `${desc.name}Methods`), " {")
   for (const method of methods) {
-    f.print("  readonly ", method.desc.localName, ": ", ...methodType(f, method))
+    f.print("  readonly ", method.desc.localName, ": ", ...emitMethodType(f, method))
   }
   f.print("}")
 }
 
-const methodType = (f: GeneratedFile, method: Method): Array<Printable> => {
+const emitMethodType = (f: GeneratedFile, method: Method): Array<Printable> => {
   const { kind, desc, streams } = method
-  const types = messages(f, kind, desc)
+  const types = emitMessageTypes(f, kind, desc)
   switch (kind) {
     case "multiparty":
-      return typed(f, "Multiparty", [...types, union(method.forwards)])
+      return emitGenericType(f, "Multiparty", [...types, formatUnion(method.forwards)])
     case "phase":
-      return typed(f, "Phase", [...types, union(method.forwards), union(method.replies)])
+      return emitGenericType(f, "Phase", [
+        ...types,
+        formatUnion(method.forwards),
+        formatUnion(method.replies)
+      ])
     case "rpc":
     case "quorum":
-      return typed(f, streams ? "Streaming" : "Unary", types)
+      return emitGenericType(f, streams ? "Streaming" : "Unary", types)
     default:
-      return typed(f, "OneWay", types)
+      return emitGenericType(f, "OneWay", types)
   }
 }
 
 /** Input and, where the call has a reply, output. */
-const messages = (f: GeneratedFile, kind: Kind, method: DescMethod): Array<Printable> => {
+const emitMessageTypes = (f: GeneratedFile, kind: Kind, method: DescMethod): Array<Printable> => {
   const input = f.importShape(method.input)
   const answered = kind === "multiparty" || kind === "quorum" || kind === "rpc"
   return answered ? [input, f.importShape(method.output)] : [input]
 }
 
-const typed = (
+const emitGenericType = (
   f: GeneratedFile,
   type: string,
   args: ReadonlyArray<Printable>
@@ -116,5 +130,5 @@ const typed = (
   ">;"
 ]
 
-const union = (names: ReadonlyArray<string>): string =>
+const formatUnion = (names: ReadonlyArray<string>): string =>
   names.length === 0 ? "never" : names.map((name) => JSON.stringify(name)).join(" | ")

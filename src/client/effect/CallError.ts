@@ -1,9 +1,9 @@
 import * as Data from "effect/Data"
 import type { ErrorCode } from "../../base/errorCode.ts"
-import { effectText, tookEffect } from "../callOutcome.ts"
+import { describeEffect, tookEffect } from "../callOutcome.ts"
 import type { NodeOutcome } from "../callTypes.ts"
 
-/** Most nodes that {@link CallFailed.message} shows. `outcomes` has all of them. */
+/** Most nodes that {@link CallError.message} shows. `outcomes` has all of them. */
 const NODES_SHOWN_MAX = 16
 const DETAIL_SHOWN_MAX = 200
 
@@ -13,7 +13,7 @@ const DETAIL_SHOWN_MAX = 200
  * are open), `outcome_unknown` (the nodes have evicted the session, and the call may have taken
  * effect), `cancelled` (the client is closed), `invalid` or `internal`.
  */
-export class CallFailed extends Data.TaggedError("CallFailed")<{
+export class CallError extends Data.TaggedError("CallError")<{
   readonly code: ErrorCode
   /** "package.Service/Method" */
   readonly method: string
@@ -33,23 +33,25 @@ export class CallFailed extends Data.TaggedError("CallFailed")<{
   }
 
   override get message(): string {
-    const detail = this.detail === undefined ? "" : ` (${line(this.detail)})`
-    const nodes = this.outcomes.slice(0, NODES_SHOWN_MAX).map(show)
+    const detail = this.detail === undefined ? "" : ` (${toSingleLine(this.detail)})`
+    const nodes = this.outcomes.slice(0, NODES_SHOWN_MAX).map(formatOutcome)
     const more = this.outcomes.length - nodes.length
     if (more > 0) nodes.push(`and ${more} more`)
     const list = nodes.length === 0 ? "no node was called" : nodes.join("; ")
-    const effect = effectText(this.outcomes)
+    const effect = describeEffect(this.outcomes)
     return `[${this.code}] ${this.method}: ${this.got} of ${this.needed}${detail}${effect}; ${list}`
   }
 }
 
-const show = ({ node, outcome, code, detail }: NodeOutcome): string => {
-  const why = [code, detail === undefined ? undefined : line(detail)].filter((w) => w !== undefined)
+const formatOutcome = ({ node, outcome, code, detail }: NodeOutcome): string => {
+  const why = [code, detail === undefined ? undefined : toSingleLine(detail)].filter(
+    (w) => w !== undefined
+  )
   return `node ${node} ${outcome}${why.length === 0 ? "" : ` (${why.join(": ")})`}`
 }
 
 /** Puts a peer's text into one line of limited length. */
-const line = (text: string): string => {
+const toSingleLine = (text: string): string => {
   const cut = text.length > DETAIL_SHOWN_MAX ? `${text.slice(0, DETAIL_SHOWN_MAX)}…` : text
   return cut.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]+/g, " ")
 }

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest"
 import type { NodeOutcome } from "../callTypes.ts"
-import { CallFailed } from "./CallError.ts"
+import { CallError } from "./CallError.ts"
 import * as Configuration from "./Configuration.ts"
 
 const { union, intersect, except, equals, withoutFailed } = Configuration
@@ -27,14 +27,14 @@ describe("a configuration", () => {
     expect(nodes).toEqual([2, 1])
   })
 
-  const failed = (code: CallFailed["code"]) => {
+  const failed = (code: CallError["code"]) => {
     const outcomes: ReadonlyArray<NodeOutcome> = [
       { node: 1, outcome: "replied", ran: "yes" },
       { node: 2, outcome: "failed", code: "internal", ran: "maybe" },
       { node: 3, outcome: "pending", ran: "maybe" },
       { node: 4, outcome: "disagreed", ran: "yes" }
     ]
-    return new CallFailed({ code, method: "a.B/C", needed: 3, got: 1, outcomes })
+    return new CallError({ code, method: "a.B/C", needed: 3, got: 1, outcomes })
   }
   it("leaves out failed nodes, and silent ones if the call waited for them to the end", () => {
     expect(withoutFailed([5, 4, 3, 2, 1], failed("unavailable"))).toEqual([5, 4, 3, 1])

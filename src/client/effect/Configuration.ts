@@ -5,30 +5,32 @@
  * but a call to it fails with `invalid`.
  */
 import type { NodeId } from "../../base/NodeId.ts"
-import type { CallFailed } from "./CallError.ts"
+import type { CallError } from "./CallError.ts"
 
-type Nodes = ReadonlyArray<NodeId>
+type MemberIds = ReadonlyArray<NodeId>
 
 /** The nodes of either. */
-export const union = (nodes: Nodes, others: Nodes): Nodes => [...new Set([...nodes, ...others])]
+export const union = (nodes: MemberIds, others: MemberIds): MemberIds => [
+  ...new Set([...nodes, ...others])
+]
 
 /** The nodes of both. */
-export const intersect = (nodes: Nodes, others: Nodes): Nodes =>
+export const intersect = (nodes: MemberIds, others: MemberIds): MemberIds =>
   union(nodes, []).filter((node) => others.includes(node))
 
 /** The nodes that are not among the others. */
-export const except = (nodes: Nodes, others: Nodes): Nodes =>
+export const except = (nodes: MemberIds, others: MemberIds): MemberIds =>
   union(nodes, []).filter((node) => !others.includes(node))
 
 /** True if both have the same nodes, in whatever order. */
-export const equals = (nodes: Nodes, others: Nodes): boolean =>
+export const equals = (nodes: MemberIds, others: MemberIds): boolean =>
   except(nodes, others).length === 0 && except(others, nodes).length === 0
 
 /**
  * Leaves out the nodes at which a call failed. If the call failed at its deadline, leaves out the
  * silent ones too.
  */
-export const withoutFailed = (nodes: Nodes, { code, outcomes }: CallFailed): Nodes => {
+export const withoutFailed = (nodes: MemberIds, { code, outcomes }: CallError): MemberIds => {
   const isOut = (outcome: string): boolean =>
     outcome === "failed" || (outcome === "pending" && code === "deadline_exceeded")
   return except(

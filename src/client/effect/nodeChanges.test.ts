@@ -4,7 +4,7 @@ import { TestClock } from "effect/testing"
 import { TestClient } from "../../../test/support/testClient.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { all } from "../../quorum/Policy.ts"
-import { nodeChanges } from "./nodeChanges.ts"
+import { watchNodes } from "./nodeChanges.ts"
 
 /** The nodes reply to a call in this order, a few milliseconds apart. */
 const answerIn = (client: TestClient, order: ReadonlyArray<number>): void => {
@@ -74,7 +74,7 @@ describe("the nodes of a client", () => {
       const client = new TestClient().up(1, 2, 3)
       const seen: Array<string> = []
       const busy = yield* Deferred.make<void>()
-      const watching = yield* nodeChanges(client.port).pipe(
+      const watching = yield* watchNodes(client.port).pipe(
         Stream.runForEach((nodes) => {
           seen.push(nodes.map(({ node }) => node).join(""))
           return Deferred.await(busy)

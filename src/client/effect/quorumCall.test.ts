@@ -3,8 +3,8 @@ import { Effect, Exit, Fiber, Stream } from "effect"
 import {
   bytes,
   decode,
-  EMPTY,
-  nodesOf,
+  EMPTY_SIZE,
+  getRecipients,
   TestClient,
   type TestClientOptions
 } from "../../../test/support/testClient.ts"
@@ -19,11 +19,11 @@ import {
   threshold
 } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import { CallFailed } from "./CallError.ts"
-import { type QuorumCallSpec, quorumCall, replies } from "./quorumCall.ts"
+import { CallError } from "./CallError.ts"
+import { type QuorumCallSpec, quorumCall, streamReplies } from "./quorumCall.ts"
 
 const NAME = "test.v1.Test/Call"
-type RepliesSpec<R> = Parameters<typeof replies<R>>[1]
+type RepliesSpec<R> = Parameters<typeof streamReplies<R>>[1]
 
 const specOf = (client: TestClient): RepliesSpec<number> => ({
   name: NAME,
@@ -55,7 +55,7 @@ const serve = (client: TestClient, behaviour: Behaviour): void => {
 }
 
 /** Runs a call until its deadline, with nodes that behave as given. */
-const run = <A>(call: (client: TestClient) => Effect.Effect<A, CallFailed>, behaviour: Behaviour) =>
+const run = <A>(call: (client: TestClient) => Effect.Effect<A, CallError>, behaviour: Behaviour) =>
   Effect.gen(function* () {
     const client = upOf({ nodes: 3 })
     const fiber = yield* Effect.forkChild(call(client), { startImmediately: true })
@@ -63,7 +63,7 @@ const run = <A>(call: (client: TestClient) => Effect.Effect<A, CallFailed>, beha
     client.take()
     client.pass(1_000)
     const exit = yield* Fiber.await(fiber)
-    expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY)
+    expect({ ...client.core.size(), sessions: 0 }).toEqual(EMPTY_SIZE)
     return yield* exit
   })
 
@@ -109,8 +109,8 @@ describe("a quorum call", () => {
         const [one] = client.asked()
         client.reply(one!, 1)
         yield* Fiber.interrupt(fiber)
-        expect(nodesOf(client.cancels())).toEqual([2, 3])
-        expect(client.core.size()).toMatchObject({ ...EMPTY, sessions: 3 })
+        expect(getRecipients(client.cancels())).toEqual([2, 3])
+        expect(client.core.size()).toMatchObject({ ...EMPTY_SIZE, sessions: 3 })
       })
   )
 
@@ -134,7 +134,7 @@ describe("a quorum call", () => {
     })
   )
 
-  it.effect("fails with CallFailed, whose message is one line with the code first", () =>
+  it.effect("fails with CallError, whose message is one line with the code first", () =>
     Effect.gen(function* () {
       const client = upOf({ nodes: 5 })
       client.down(5, "connection\nrefused")
@@ -146,9 +146,9 @@ describe("a quorum call", () => {
       client.fail(three!, "overloaded")
       client.pass(1_000)
       const failed = yield* Fiber.join(fiber)
-      expect(failed).toBeInstanceOf(CallFailed)
+      expect(failed).toBeInstanceOf(CallError)
       expect(failed).toMatchObject({
-        _tag: "CallFailed",
+        _tag: "CallError",
         code: "deadline_exceeded",
         method: NAME,
         needed: 3,
@@ -173,12 +173,12 @@ describe("a quorum call", () => {
       detail: "x".repeat(1_000)
     }))
     const more = { code: "unavailable", method: NAME, needed: 1, got: 0 } as const
-    const { message } = new CallFailed({ ...more, outcomes })
+    const { message } = new CallError({ ...more, outcomes })
     expect(message).toContain("node 16 failed")
     expect(message).not.toContain("node 17")
     expect(message).toMatch(/; and 4 more$/)
     expect(message.length).toBeLessThan(16 * 250)
-    expect(new CallFailed({ ...more, outcomes: [] }).message).toContain("no node was called")
+    expect(new CallError({ ...more, outcomes: [] }).message).toContain("no node was called")
   })
 })
 
@@ -187,7 +187,7 @@ describe("the replies of a call", () => {
     Effect.gen(function* () {
       const client = upOf({ nodes: 4 })
       const seen: Array<Vote<number>> = []
-      const stream = Stream.runForEach(replies(client.port, specOf(client)), (vote) =>
+      const stream = Stream.runForEach(streamReplies(client.port, specOf(client)), (vote) =>
         Effect.sync(() => seen.push(vote))
       )
       const fiber = yield* Effect.forkChild(stream, { startImmediately: true })
@@ -199,7 +199,7 @@ describe("the replies of a call", () => {
       client.fail(asked[1]!, "invalid")
       yield* Fiber.join(fiber)
       expect(seen.map(({ from }) => from)).toEqual([3, 1, 4])
-      expect(client.core.size()).toMatchObject({ ...EMPTY, sessions: 4 })
+      expect(client.core.size()).toMatchObject({ ...EMPTY_SIZE, sessions: 4 })
     })
   )
 
@@ -207,7 +207,7 @@ describe("the replies of a call", () => {
     Effect.gen(function* () {
       const client = upOf({ nodes: 3 })
       const seen: Array<number> = []
-      const stream = Stream.runForEach(replies(client.port, specOf(client)), ({ message }) =>
+      const stream = Stream.runForEach(streamReplies(client.port, specOf(client)), ({ message }) =>
         Effect.sync(() => seen.push(message))
       )
       const fiber = yield* Effect.forkChild(Effect.flip(stream), { startImmediately: true })
@@ -222,22 +222,22 @@ describe("the replies of a call", () => {
   it.effect("cancel the call if only some are taken", () =>
     Effect.gen(function* () {
       const client = upOf({ nodes: 3 })
-      const stream = Stream.take(replies(client.port, specOf(client)), 1)
+      const stream = Stream.take(streamReplies(client.port, specOf(client)), 1)
       const fiber = yield* Effect.forkChild(Stream.runCollect(stream), { startImmediately: true })
       client.reply(client.asked()[2]!, 5)
       expect(yield* Fiber.join(fiber)).toEqual([{ from: 3, message: 5 }])
-      expect(nodesOf(client.cancels())).toEqual([1, 2])
+      expect(getRecipients(client.cancels())).toEqual([1, 2])
     })
   )
 
   it.effect("cancel the call if they are interrupted", () =>
     Effect.gen(function* () {
       const client = upOf({ nodes: 3 })
-      const stream = Stream.runDrain(replies(client.port, specOf(client)))
+      const stream = Stream.runDrain(streamReplies(client.port, specOf(client)))
       const fiber = yield* Effect.forkChild(stream, { startImmediately: true })
       client.asked()
       yield* Fiber.interrupt(fiber)
-      expect(nodesOf(client.cancels())).toEqual([1, 2, 3])
+      expect(getRecipients(client.cancels())).toEqual([1, 2, 3])
       expect(client.core.size()).toMatchObject({ calls: 0, timers: 0 })
     })
   )
@@ -246,7 +246,7 @@ describe("the replies of a call", () => {
     Effect.gen(function* () {
       const client = upOf({ nodes: 3 })
       const spec = { ...specOf(client), body: () => undefined }
-      expect(yield* Stream.runCollect(replies(client.port, spec))).toEqual([])
+      expect(yield* Stream.runCollect(streamReplies(client.port, spec))).toEqual([])
     })
   )
 })
@@ -255,7 +255,7 @@ describe("the replies of a call", () => {
 describe("as in Gorums", () => {
   const ok = (count: number) => (node: number) => (node <= count ? node * 10 : "internal")
   const values = Stream.map(({ message }: Vote<number>) => message)
-  const stream = (client: TestClient) => values(replies(client.port, specOf(client)))
+  const stream = (client: TestClient) => values(streamReplies(client.port, specOf(client)))
   const sum = (count: number): Policy<number, number> =>
     fold(
       0,
@@ -379,7 +379,7 @@ describe("as in Gorums", () => {
         client.pass(10)
         expect((yield* Fiber.join(fiber)).code).toBe("deadline_exceeded")
       }
-      expect(client.core.size()).toEqual({ ...EMPTY, sessions: 1 })
+      expect(client.core.size()).toEqual({ ...EMPTY_SIZE, sessions: 1 })
     })
   )
 
@@ -389,7 +389,7 @@ describe("as in Gorums", () => {
       const call = callOf<unknown>(client, first(), { call: "multicast" })
       for (let i = 0; i < 1_000; i++) yield* call
       expect(client.take()).toHaveLength(3_000)
-      expect(client.core.size()).toEqual(EMPTY)
+      expect(client.core.size()).toEqual(EMPTY_SIZE)
     })
   )
 })

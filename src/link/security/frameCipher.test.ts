@@ -3,11 +3,11 @@
 import { describe, expect, it } from "vitest"
 import { TAG_BYTES } from "../../base/ports.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
-import { Sealing } from "./frameCipher.ts"
+import { FrameCipher } from "./frameCipher.ts"
 
 const key = nodeCrypto.random(32)
-const sealer = (k = key) => new Sealing(nodeCrypto.cipher(k))
-const opener = (k = key) => new Sealing(nodeCrypto.cipher(k))
+const sealer = (k = key) => new FrameCipher(nodeCrypto.cipher(k))
+const opener = (k = key) => new FrameCipher(nodeCrypto.cipher(k))
 
 describe("encrypted packets", () => {
   it.each([0, 1, 100, 16_384, 100_000])("of %d bytes open to the same bytes", (length) => {

@@ -1,18 +1,18 @@
 /** Attacks on the handshake, by a man in the middle and by hosts with false keys: all fail. */
 import { describe, expect, it } from "vitest"
 import {
-  accepting,
   alice,
-  at,
   bob,
-  dialing,
   eve,
-  recorded,
-  shake,
-  type Tamper
+  makeAcceptor,
+  makeDialer,
+  recordHandshake,
+  runHandshake,
+  type Tamper,
+  tamperAt
 } from "../../../test/support/handshakes.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
-import type { Crypto, Exchange, Signer } from "../../base/ports.ts"
+import type { Crypto, KeyExchange, Signer } from "../../base/ports.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
 import { LINK_VERSION } from "../../wire/channelHello.ts"
 import {
@@ -24,7 +24,7 @@ import {
   type LinkHello
 } from "../../wire/linkHello.ts"
 import type { Handshake, HandshakeStep } from "./handshake.ts"
-import { type LinkRole, linkKeys, proofPreimage, sessionOf } from "./linkKeys.ts"
+import { deriveLinkKeys, hashTranscript, type LinkRole, proofPreimage } from "./linkKeys.ts"
 
 const bytesOf = (hex: string): Uint8Array => new Uint8Array(Buffer.from(hex, "hex"))
 
@@ -33,7 +33,7 @@ const rewritten = (hello: Uint8Array | undefined, change: Partial<LinkHello>): U
   encodeLinkHello({ ...decodeLinkHello(hello!)!, ...change })
 
 const rewriting = (place: number, change: Partial<LinkHello>): Tamper =>
-  at(place, (parts) => ({ ...parts, hello: rewritten(parts.hello, change) }))
+  tamperAt(place, (parts) => ({ ...parts, hello: rewritten(parts.hello, change) }))
 
 const codeOf = (step: HandshakeStep): string | undefined =>
   "refused" in step ? step.refused.code : undefined
@@ -41,31 +41,31 @@ const codeOf = (step: HandshakeStep): string | undefined =>
 const NOBODY = { dialer: undefined, acceptor: undefined, refused: ["unauthenticated"] }
 
 describe("a recorded handshake", () => {
-  const parts = recorded(dialing(), accepting())
+  const parts = recordHandshake(makeDialer(), makeAcceptor())
 
   it("fails at the proof when it is replayed to the acceptor", () => {
-    const acceptor = accepting()
-    expect(codeOf(acceptor.take(parts[0]!))).toBeUndefined()
-    expect(codeOf(acceptor.take(parts[2]!))).toBe("unauthenticated")
+    const acceptor = makeAcceptor()
+    expect(codeOf(acceptor.receive(parts[0]!))).toBeUndefined()
+    expect(codeOf(acceptor.receive(parts[2]!))).toBe("unauthenticated")
   })
 
   it("is no answer when it is replayed to the dialer", () => {
-    const dialer = dialing()
+    const dialer = makeDialer()
     dialer.start()
-    expect(codeOf(dialer.take(parts[1]!))).toBe("unauthenticated")
+    expect(codeOf(dialer.receive(parts[1]!))).toBe("unauthenticated")
   })
 
   it("has proofs that are valid on no other link", () => {
-    const other = recorded(dialing(), accepting())
+    const other = recordHandshake(makeDialer(), makeAcceptor())
     expect(
-      shake(
-        dialing(),
-        accepting(),
-        at(1, () => other[1]!)
+      runHandshake(
+        makeDialer(),
+        makeAcceptor(),
+        tamperAt(1, () => other[1]!)
       )
     ).toEqual(NOBODY)
-    const swapped = at(2, () => parts[2]!)
-    expect(shake(dialing(), accepting(), swapped).acceptor).toBeUndefined()
+    const swapped = tamperAt(2, () => parts[2]!)
+    expect(runHandshake(makeDialer(), makeAcceptor(), swapped).acceptor).toBeUndefined()
   })
 })
 
@@ -73,12 +73,12 @@ describe("downgrades", () => {
   it("of the version fail, because the offer is signed", () => {
     const next = LINK_VERSION + 1
     const both = { versions: [next, LINK_VERSION] }
-    const sides = () => [dialing(both), accepting(both)] as const
-    expect(shake(...sides()).dialer?.version).toBe(next)
+    const sides = () => [makeDialer(both), makeAcceptor(both)] as const
+    expect(runHandshake(...sides()).dialer?.version).toBe(next)
     const stripped = { version: LINK_VERSION, versions: [] }
-    expect(shake(...sides(), rewriting(0, stripped))).toEqual(NOBODY)
-    expect(shake(...sides(), rewriting(1, { version: LINK_VERSION }))).toEqual(NOBODY)
-    const unknown = shake(...sides(), rewriting(1, { version: next + 1 }))
+    expect(runHandshake(...sides(), rewriting(0, stripped))).toEqual(NOBODY)
+    expect(runHandshake(...sides(), rewriting(1, { version: LINK_VERSION }))).toEqual(NOBODY)
+    const unknown = runHandshake(...sides(), rewriting(1, { version: next + 1 }))
     expect(unknown.refused).toEqual(["unsupported_version"])
   })
 
@@ -93,20 +93,20 @@ describe("downgrades", () => {
         versions: []
       })
       expect(
-        shake(
-          dialing(),
-          accepting(),
-          at(place, () => ({ hello: none }))
+        runHandshake(
+          makeDialer(),
+          makeAcceptor(),
+          tamperAt(place, () => ({ hello: none }))
         )
       ).toEqual(NOBODY)
       // An acceptor of plaintext links has one more unknown client. The dialer has no link.
-      const lax = accepting({ strengths: ["plaintext", "encrypted"] })
-      const { dialer, acceptor } = shake(
-        dialing(),
+      const lax = makeAcceptor({ securityLevels: ["plaintext", "encrypted"] })
+      const { dialer, acceptor } = runHandshake(
+        makeDialer(),
         lax,
-        at(place, () => ({ hello: none }))
+        tamperAt(place, () => ({ hello: none }))
       )
-      expect({ dialer, proven: acceptor?.proven }).toEqual({ dialer: undefined, proven: undefined })
+      expect({ dialer, proven: acceptor?.auth }).toEqual({ dialer: undefined, proven: undefined })
     }
   })
 })
@@ -116,124 +116,124 @@ const forged = (options: {
   readonly role: LinkRole
   readonly hellos: { readonly dialer: Uint8Array; readonly acceptor: Uint8Array }
   readonly claimed: Uint8Array
-  readonly exchange: Exchange
+  readonly exchange: KeyExchange
   readonly signer: Signer
 }): Uint8Array => {
   const { role, hellos, claimed, exchange, signer } = options
   const peer = decodeLinkHello(role === "dialer" ? hellos.acceptor : hellos.dialer)!
-  const session = sessionOf(hellos)
-  const secret = exchange.agree(peer.ephemeralKey) ?? new Uint8Array(32)
+  const session = hashTranscript(hellos)
+  const secret = exchange.deriveSecret(peer.ephemeralKey) ?? new Uint8Array(32)
   const preimage = proofPreimage(session, role, claimed)
-  const mac = nodeCrypto.hmac(linkKeys(nodeCrypto, session, secret)[role].proof, preimage)
+  const mac = nodeCrypto.hmac(deriveLinkKeys(nodeCrypto, session, secret)[role].proof, preimage)
   return encodeLinkProof({ signature: signer.sign(preimage), mac })
 }
 
 describe("an attacker without the key of the host that it claims to be", () => {
   it("is refused by the acceptor, although it made the exchange", () => {
-    const exchange = nodeCrypto.makeExchange()
-    const mine = { suite: { ...nodeCrypto, makeExchange: () => exchange }, signer: eve }
+    const exchange = nodeCrypto.makeKeyExchange()
+    const mine = { suite: { ...nodeCrypto, makeKeyExchange: () => exchange }, signer: eve }
     for (const [signer, claimed] of [
       [eve, alice.publicKey],
       [eve, eve.publicKey]
     ] as const) {
-      const hello = rewritten(dialing(mine).start()!.hello, { hostKey: claimed })
-      const acceptor = accepting()
-      const step = acceptor.take({ hello })
+      const hello = rewritten(makeDialer(mine).start()!.hello, { hostKey: claimed })
+      const acceptor = makeAcceptor()
+      const step = acceptor.receive({ hello })
       const answer = "send" in step ? step.send! : {}
       const hellos = { dialer: hello, acceptor: answer.hello! }
       const proof = forged({ role: "dialer", hellos, claimed, exchange, signer })
-      const end = acceptor.take({ proof })
+      const end = acceptor.receive({ proof })
       // The same code opens a link with Eve's own key, so the forgery is well made.
       expect(codeOf(end)).toBe(claimed === eve.publicKey ? undefined : "unauthenticated")
     }
   })
 
   it("is refused by the dialer when it stands between two correct hosts", () => {
-    const exchange = nodeCrypto.makeExchange()
-    const dialer = dialing()
+    const exchange = nodeCrypto.makeKeyExchange()
+    const dialer = makeDialer()
     const { hello } = dialer.start()!
-    const answered = accepting().take({ hello: hello! }) as { readonly send: HandshakeParts }
+    const answered = makeAcceptor().receive({ hello: hello! }) as { readonly send: HandshakeParts }
     const theirs = rewritten(answered.send.hello, { ephemeralKey: exchange.publicKey })
     const hellos = { dialer: hello!, acceptor: theirs }
     const claimed = bob.publicKey
     const proof = forged({ role: "acceptor", hellos, claimed, exchange, signer: eve })
-    expect(codeOf(dialer.take({ hello: theirs, proof }))).toBe("unauthenticated")
+    expect(codeOf(dialer.receive({ hello: theirs, proof }))).toBe("unauthenticated")
     const own = decodeLinkProof(proof)!
     const bobs = decodeLinkProof(answered.send.proof!)!
     const mixed = encodeLinkProof({ signature: bobs.signature, mac: own.mac })
-    const again = dialing()
+    const again = makeDialer()
     again.start()
-    expect(codeOf(again.take({ hello: theirs, proof: mixed }))).toBe("unauthenticated")
+    expect(codeOf(again.receive({ hello: theirs, proof: mixed }))).toBe("unauthenticated")
   })
 })
 
 describe("identity misbinding", () => {
   it("cannot put another key on a correct host's exchange towards the acceptor", () => {
-    const dialer = dialing()
+    const dialer = makeDialer()
     const renamed = rewritten(dialer.start()!.hello, { hostKey: eve.publicKey })
-    const acceptor = accepting()
-    const step = acceptor.take({ hello: renamed }) as { readonly send: HandshakeParts }
+    const acceptor = makeAcceptor()
+    const step = acceptor.receive({ hello: renamed }) as { readonly send: HandshakeParts }
     // Eve signs, and has no part in the secret between Alice and Bob.
     const proof = forged({
       role: "dialer",
       hellos: { dialer: renamed, acceptor: step.send.hello! },
       claimed: eve.publicKey,
-      exchange: nodeCrypto.makeExchange(),
+      exchange: nodeCrypto.makeKeyExchange(),
       signer: eve
     })
-    expect(codeOf(acceptor.take({ proof }))).toBe("unauthenticated")
-    expect(codeOf(dialer.take(step.send))).toBe("unauthenticated")
+    expect(codeOf(acceptor.receive({ proof }))).toBe("unauthenticated")
+    expect(codeOf(dialer.receive(step.send))).toBe("unauthenticated")
   })
 
   it("cannot do so towards a dialer that accepts any host", () => {
-    const dialer = dialing({ expected: undefined! })
+    const dialer = makeDialer({ expectedKey: undefined! })
     const { hello } = dialer.start()!
-    const { send } = accepting().take({ hello: hello! }) as { readonly send: HandshakeParts }
+    const { send } = makeAcceptor().receive({ hello: hello! }) as { readonly send: HandshakeParts }
     const renamed = rewritten(send.hello, { hostKey: eve.publicKey })
     const proof = forged({
       role: "acceptor",
       hellos: { dialer: hello!, acceptor: renamed },
       claimed: eve.publicKey,
-      exchange: nodeCrypto.makeExchange(),
+      exchange: nodeCrypto.makeKeyExchange(),
       signer: eve
     })
-    expect(codeOf(dialer.take({ hello: renamed, proof }))).toBe("unauthenticated")
+    expect(codeOf(dialer.receive({ hello: renamed, proof }))).toBe("unauthenticated")
   })
 })
 
 describe("a host's own messages, sent back", () => {
   it("are no answer", () => {
-    const dialer = dialing({ expected: alice.publicKey })
+    const dialer = makeDialer({ expectedKey: alice.publicKey })
     const own = dialer.start()!
-    const [, answer] = recorded(dialing(), accepting())
+    const [, answer] = recordHandshake(makeDialer(), makeAcceptor())
     const echo = { hello: own.hello!, proof: answer!.proof! }
-    expect(codeOf(dialer.take(echo))).toBe("unauthenticated")
+    expect(codeOf(dialer.receive(echo))).toBe("unauthenticated")
   })
 
   it("are no proof of a dialer when they are an acceptor's", () => {
-    const parts = recorded(dialing(), accepting())
-    const swapped = at(2, () => ({ proof: parts[1]!.proof! }))
-    expect(shake(dialing(), accepting(), swapped).acceptor).toBeUndefined()
-    const reflected = shake(dialing(), accepting(), (part, place) =>
+    const parts = recordHandshake(makeDialer(), makeAcceptor())
+    const swapped = tamperAt(2, () => ({ proof: parts[1]!.proof! }))
+    expect(runHandshake(makeDialer(), makeAcceptor(), swapped).acceptor).toBeUndefined()
+    const reflected = runHandshake(makeDialer(), makeAcceptor(), (part, place) =>
       place === 1 ? { ...part, proof: parts[2]!.proof! } : part
     )
     expect(reflected).toEqual(NOBODY)
   })
 
   it("are no proof in the other role on the same link", () => {
-    const acceptor = accepting()
-    const step = acceptor.take(dialing().start()!) as { readonly send: HandshakeParts }
-    expect(codeOf(acceptor.take({ proof: step.send.proof! }))).toBe("unauthenticated")
+    const acceptor = makeAcceptor()
+    const step = acceptor.receive(makeDialer().start()!) as { readonly send: HandshakeParts }
+    expect(codeOf(acceptor.receive({ proof: step.send.proof! }))).toBe("unauthenticated")
   })
 
   it("open no link between two dialers, or two acceptors", () => {
-    const dialer = dialing()
-    const other: Handshake = dialing({ signer: bob, expected: alice.publicKey })
+    const dialer = makeDialer()
+    const other: Handshake = makeDialer({ signer: bob, expectedKey: alice.publicKey })
     dialer.start()
-    expect(codeOf(dialer.take(other.start()!))).toBe("malformed")
-    const acceptor = accepting()
-    const { send } = acceptor.take(other.start()!) as { readonly send: HandshakeParts }
-    expect(codeOf(accepting().take(send))).toBe("malformed")
+    expect(codeOf(dialer.receive(other.start()!))).toBe("malformed")
+    const acceptor = makeAcceptor()
+    const { send } = acceptor.receive(other.start()!) as { readonly send: HandshakeParts }
+    expect(codeOf(makeAcceptor().receive(send))).toBe("malformed")
   })
 })
 
@@ -253,64 +253,78 @@ const SMALL_KEYS = ["00".repeat(32), `01${"00".repeat(31)}`, `ec${"ff".repeat(30
 describe("invalid keys", () => {
   it.each(SMALL_EXCHANGES)("%s gives no secret", (hex) => {
     const ephemeralKey = bytesOf(hex)
-    expect(nodeCrypto.makeExchange().agree(ephemeralKey)).toBeUndefined()
+    expect(nodeCrypto.makeKeyExchange().deriveSecret(ephemeralKey)).toBeUndefined()
     for (const place of [0, 1]) {
-      expect(shake(dialing(), accepting(), rewriting(place, { ephemeralKey }))).toEqual(NOBODY)
+      expect(
+        runHandshake(makeDialer(), makeAcceptor(), rewriting(place, { ephemeralKey }))
+      ).toEqual(NOBODY)
     }
   })
 
   it("of another length give no secret", () => {
     for (const length of [0, 31, 33]) {
-      expect(nodeCrypto.makeExchange().agree(new Uint8Array(length).fill(9))).toBeUndefined()
+      expect(
+        nodeCrypto.makeKeyExchange().deriveSecret(new Uint8Array(length).fill(9))
+      ).toBeUndefined()
     }
   })
 
   /** Eve dials Bob with her own key, and with the given exchange and suite. */
-  const asEve = (exchange: Exchange, suite: Crypto, claimed = eve.publicKey) => {
-    const mine = { suite: { ...nodeCrypto, makeExchange: () => exchange }, signer: eve }
-    const hello = rewritten(dialing(mine).start()!.hello, { hostKey: claimed })
-    const acceptor = accepting({ suite })
-    const step = acceptor.take({ hello })
+  const asEve = (exchange: KeyExchange, suite: Crypto, claimed = eve.publicKey) => {
+    const mine = { suite: { ...nodeCrypto, makeKeyExchange: () => exchange }, signer: eve }
+    const hello = rewritten(makeDialer(mine).start()!.hello, { hostKey: claimed })
+    const acceptor = makeAcceptor({ suite })
+    const step = acceptor.receive({ hello })
     if ("refused" in step) return step.refused.code
     const hellos = { dialer: hello, acceptor: step.send!.hello! }
     return codeOf(
-      acceptor.take({ proof: forged({ role: "dialer", hellos, claimed, exchange, signer: eve }) })
+      acceptor.receive({
+        proof: forged({ role: "dialer", hellos, claimed, exchange, signer: eve })
+      })
     )
   }
 
   it("a secret of zeros is refused, whatever the crypto port returns", () => {
-    const zeros = (exchange: Exchange) => ({ ...exchange, agree: () => new Uint8Array(32) })
-    const [mine, bobs] = [nodeCrypto.makeExchange(), nodeCrypto.makeExchange()]
-    expect(asEve(mine, { ...nodeCrypto, makeExchange: () => bobs })).toBeUndefined()
-    const lax = { ...nodeCrypto, makeExchange: () => zeros(bobs) }
+    const zeros = (exchange: KeyExchange) => ({
+      ...exchange,
+      deriveSecret: () => new Uint8Array(32)
+    })
+    const [mine, bobs] = [nodeCrypto.makeKeyExchange(), nodeCrypto.makeKeyExchange()]
+    expect(asEve(mine, { ...nodeCrypto, makeKeyExchange: () => bobs })).toBeUndefined()
+    const lax = { ...nodeCrypto, makeKeyExchange: () => zeros(bobs) }
     expect(asEve(zeros(mine), lax)).toBe("unauthenticated")
   })
 
   it("a host refuses its own ephemeral key", () => {
-    const exchange = nodeCrypto.makeExchange()
-    expect(asEve(exchange, { ...nodeCrypto, makeExchange: () => exchange })).toBe("unauthenticated")
+    const exchange = nodeCrypto.makeKeyExchange()
+    expect(asEve(exchange, { ...nodeCrypto, makeKeyExchange: () => exchange })).toBe(
+      "unauthenticated"
+    )
   })
 
   it("a host key of small order proves nothing, even if a library accepts the signature", () => {
-    const lax = { ...nodeCrypto, verifyNow: () => true }
-    expect(asEve(nodeCrypto.makeExchange(), lax)).toBeUndefined()
+    const lax = { ...nodeCrypto, verifySync: () => true }
+    expect(asEve(nodeCrypto.makeKeyExchange(), lax)).toBeUndefined()
     for (const claimed of SMALL_KEYS.map(bytesOf)) {
-      expect(asEve(nodeCrypto.makeExchange(), lax, claimed)).toBe("unauthenticated")
+      expect(asEve(nodeCrypto.makeKeyExchange(), lax, claimed)).toBe("unauthenticated")
     }
   })
 
   it.each(SMALL_KEYS)("a signature for host key %s is refused", (hex) => {
     const hostKey = bytesOf(hex)
-    const anyone = dialing({ expected: undefined! })
-    expect(shake(dialing(), accepting(), rewriting(0, { hostKey }))).toEqual(NOBODY)
-    expect(shake(anyone, accepting(), rewriting(1, { hostKey }))).toEqual(NOBODY)
+    const anyone = makeDialer({ expectedKey: undefined! })
+    expect(runHandshake(makeDialer(), makeAcceptor(), rewriting(0, { hostKey }))).toEqual(NOBODY)
+    expect(runHandshake(anyone, makeAcceptor(), rewriting(1, { hostKey }))).toEqual(NOBODY)
   })
 })
 
 describe("frames after the handshake", () => {
   it("open only in their place", () => {
-    const [first, second] = [shake(dialing(), accepting()), shake(dialing(), accepting())]
-    const [a, b] = [first.dialer!.proven!, first.acceptor!.proven!]
+    const [first, second] = [
+      runHandshake(makeDialer(), makeAcceptor()),
+      runHandshake(makeDialer(), makeAcceptor())
+    ]
+    const [a, b] = [first.dialer!.auth!, first.acceptor!.auth!]
     const frame = Uint8Array.of(1, 2, 3)
     const sealed = a.sealer.seal(3, frame)
     // Changed, injected, repeated, sent back, of another link.
@@ -319,7 +333,7 @@ describe("frames after the handshake", () => {
     expect(b.opener.open(3, { frame, tag: NO_BYTES })).toBeUndefined()
     expect(b.opener.open(4, sealed)).toBeUndefined()
     expect(a.opener.open(3, sealed)).toBeUndefined()
-    expect(second.acceptor!.proven!.opener.open(3, sealed)).toBeUndefined()
+    expect(second.acceptor!.auth!.opener.open(3, sealed)).toBeUndefined()
     expect(b.opener.open(3, sealed)).toEqual(frame)
   })
 })

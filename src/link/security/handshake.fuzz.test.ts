@@ -1,7 +1,13 @@
 /** Changed, shortened and random bytes in a handshake open no link and throw nothing. */
 import { describe, expect, it } from "vitest"
-import { accepting, at, dialing, recorded, shake } from "../../../test/support/handshakes.ts"
-import { seedsOf } from "../../../test/support/seeds.ts"
+import {
+  makeAcceptor,
+  makeDialer,
+  recordHandshake,
+  runHandshake,
+  tamperAt
+} from "../../../test/support/handshakes.ts"
+import { scaleSeeds } from "../../../test/support/seeds.ts"
 import { Prng } from "../../base/prng.ts"
 import { decodeLinkHello, decodeLinkProof, type HandshakeParts } from "../../wire/linkHello.ts"
 
@@ -22,14 +28,14 @@ describe("any change on the way", () => {
   it("of one byte ends the handshake", () => {
     const random = new Prng(1)
     for (const [place, name] of PLACES) {
-      const length = one(recorded(dialing(), accepting())[place]!, name)!.length
+      const length = one(recordHandshake(makeDialer(), makeAcceptor())[place]!, name)!.length
       for (let i = 0; i < length; i++) {
-        const changed = at(place, (parts) => {
+        const changed = tamperAt(place, (parts) => {
           const bytes = one(parts, name)!.slice()
           bytes[i]! ^= 1 + random.below(255)
           return withPart(parts, name, bytes)
         })
-        const { dialer, acceptor, refused } = shake(dialing(), accepting(), changed)
+        const { dialer, acceptor, refused } = runHandshake(makeDialer(), makeAcceptor(), changed)
         expect(refused).toHaveLength(1)
         expect(acceptor).toBeUndefined()
         if (place < 2) expect(dialer).toBeUndefined()
@@ -38,10 +44,10 @@ describe("any change on the way", () => {
   })
 
   it("of the length or presence of a message ends the handshake", () => {
-    for (let seed = 0; seed < seedsOf(50); seed++) {
+    for (let seed = 0; seed < scaleSeeds(50); seed++) {
       const random = new Prng(seed)
       const [place, name] = random.pick(PLACES)
-      const wild = at(place, (parts) => {
+      const wild = tamperAt(place, (parts) => {
         const bytes = one(parts, name)!
         const cut = bytes.slice(0, random.below(bytes.length))
         const other = random.bytes(random.below(1500))
@@ -58,7 +64,7 @@ describe("any change on the way", () => {
             return {}
         }
       })
-      const { acceptor, refused } = shake(dialing(), accepting(), wild)
+      const { acceptor, refused } = runHandshake(makeDialer(), makeAcceptor(), wild)
       expect({ seed, acceptor, refusals: refused.length }).toMatchObject({
         seed,
         acceptor: undefined,
@@ -68,7 +74,7 @@ describe("any change on the way", () => {
   })
 
   it("to random bytes gives no hello and no proof, and throws nothing", () => {
-    for (let seed = 0; seed < seedsOf(500); seed++) {
+    for (let seed = 0; seed < scaleSeeds(500); seed++) {
       const bytes = new Prng(seed).bytes(seed % 300)
       if (seed % 3 === 0 && bytes.length > 2) bytes.set([0x08, 0x01, 0x10].slice(0, 3))
       expect([decodeLinkHello(bytes), decodeLinkProof(bytes)]).toEqual([undefined, undefined])

@@ -1,29 +1,29 @@
 /** The handshake of two correct hosts, and the reasons to refuse one. */
 import { describe, expect, it } from "vitest"
 import {
-  accepting,
   alice,
   bob,
-  dialing,
   eve,
-  recorded,
-  shake
+  makeAcceptor,
+  makeDialer,
+  recordHandshake,
+  runHandshake
 } from "../../../test/support/handshakes.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
 import { LINK_VERSION } from "../../wire/channelHello.ts"
-import type { LinkStrength } from "../../wire/linkHello.ts"
-import type { Handshake, HandshakeStep, LinkSession, Proven } from "./handshake.ts"
+import type { SecurityLevel } from "../../wire/linkHello.ts"
+import type { Handshake, HandshakeStep, LinkAuth, LinkSession } from "./handshake.ts"
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
-const proven = (session: LinkSession | undefined): Proven => session!.proven!
+const proven = (session: LinkSession | undefined): LinkAuth => session!.auth!
 
 describe("two hosts", () => {
   it("open an encrypted link", () => {
-    const strength = "encrypted"
-    const { dialer, acceptor, refused } = shake(dialing(), accepting())
+    const security = "encrypted"
+    const { dialer, acceptor, refused } = runHandshake(makeDialer(), makeAcceptor())
     expect(refused).toEqual([])
-    expect(dialer).toMatchObject({ version: LINK_VERSION, strength })
-    expect(acceptor).toMatchObject({ version: LINK_VERSION, strength })
+    expect(dialer).toMatchObject({ version: LINK_VERSION, security })
+    expect(acceptor).toMatchObject({ version: LINK_VERSION, security })
     expect(proven(dialer).peerKey).toEqual(bob.publicKey)
     expect(proven(acceptor).peerKey).toEqual(alice.publicKey)
     expect(proven(dialer).session).toEqual(proven(acceptor).session)
@@ -36,27 +36,27 @@ describe("two hosts", () => {
 
   it("open a plaintext link without keys if both accept it", () => {
     const sides = [
-      dialing({ strength: "plaintext" }),
-      accepting({ strengths: ["plaintext"] })
+      makeDialer({ security: "plaintext" }),
+      makeAcceptor({ securityLevels: ["plaintext"] })
     ] as const
-    const { dialer, acceptor, refused } = shake(...sides)
+    const { dialer, acceptor, refused } = runHandshake(...sides)
     expect({ dialer, acceptor, refused }).toEqual({
-      dialer: { version: LINK_VERSION, strength: "plaintext" },
-      acceptor: { version: LINK_VERSION, strength: "plaintext" },
+      dialer: { version: LINK_VERSION, security: "plaintext" },
+      acceptor: { version: LINK_VERSION, security: "plaintext" },
       refused: []
     })
   })
 
   it("get a new session each time", () => {
     const sessions = Array.from({ length: 8 }, () =>
-      String(proven(shake(dialing(), accepting()).dialer).session)
+      String(proven(runHandshake(makeDialer(), makeAcceptor()).dialer).session)
     )
     expect(new Set(sessions).size).toBe(8)
   })
 
   it("speak the acceptor's preferred version among those of the dialer", () => {
     const version = (offered: ReadonlyArray<number>, spoken: ReadonlyArray<number>) =>
-      shake(dialing({ versions: offered }), accepting({ versions: spoken }))
+      runHandshake(makeDialer({ versions: offered }), makeAcceptor({ versions: spoken }))
     expect(version([5, 4], [4, 3]).dialer?.version).toBe(4)
     expect(version([4, 5], [5, 4]).acceptor?.version).toBe(5)
     expect(version([4], [5])).toMatchObject({
@@ -68,22 +68,28 @@ describe("two hosts", () => {
 
 describe("the dialer", () => {
   it("accepts only the host that it expects", () => {
-    const { dialer, refused } = shake(dialing(), accepting({ signer: eve }))
+    const { dialer, refused } = runHandshake(makeDialer(), makeAcceptor({ signer: eve }))
     expect({ dialer, refused }).toEqual({ dialer: undefined, refused: ["unauthenticated"] })
   })
 
   it("accepts any host if it expects none, and learns its key", () => {
-    const { dialer } = shake(dialing({ expected: undefined! }), accepting({ signer: eve }))
+    const { dialer } = runHandshake(
+      makeDialer({ expectedKey: undefined! }),
+      makeAcceptor({ signer: eve })
+    )
     expect(proven(dialer).peerKey).toEqual(eve.publicKey)
   })
 })
 
 describe("the acceptor", () => {
-  const strengths: ReadonlyArray<LinkStrength> = ["plaintext", "encrypted"]
-  it.each(strengths)("accepts only its own strengths when asked for %s", (strength) => {
+  const strengths: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
+  it.each(strengths)("accepts only its own strengths when asked for %s", (security) => {
     for (const own of strengths) {
-      const { refused } = shake(dialing({ strength }), accepting({ strengths: [own] }))
-      expect(refused).toEqual(own === strength ? [] : ["unauthenticated"])
+      const { refused } = runHandshake(
+        makeDialer({ security }),
+        makeAcceptor({ securityLevels: [own] })
+      )
+      expect(refused).toEqual(own === security ? [] : ["unauthenticated"])
     }
   })
 
@@ -91,13 +97,13 @@ describe("the acceptor", () => {
     const order: Array<string> = []
     const suite = {
       ...nodeCrypto,
-      makeExchange: () => {
+      makeKeyExchange: () => {
         order.push("cryptography")
-        return nodeCrypto.makeExchange()
+        return nodeCrypto.makeKeyExchange()
       }
     }
     const acceptor = (listed: boolean): Handshake =>
-      accepting({
+      makeAcceptor({
         suite,
         allow: (key) => {
           expect(key).toEqual(alice.publicKey)
@@ -105,26 +111,26 @@ describe("the acceptor", () => {
           return listed ? undefined : { code: "unauthenticated", detail: "not listed" }
         }
       })
-    expect(shake(dialing(), acceptor(false)).refused).toEqual(["unauthenticated"])
+    expect(runHandshake(makeDialer(), acceptor(false)).refused).toEqual(["unauthenticated"])
     expect(order.splice(0)).toEqual(["list"])
-    expect(shake(dialing(), acceptor(true)).refused).toEqual([])
+    expect(runHandshake(makeDialer(), acceptor(true)).refused).toEqual([])
     expect(order).toEqual(["list", "cryptography"])
   })
 })
 
 describe("a handshake that is over", () => {
   it("stays refused, whatever comes", () => {
-    const [hello] = recorded(dialing(), accepting())
-    const acceptor = accepting({ strengths: ["plaintext"] })
-    const first = acceptor.take(hello!) as Extract<HandshakeStep, { refused: unknown }>
+    const [hello] = recordHandshake(makeDialer(), makeAcceptor())
+    const acceptor = makeAcceptor({ securityLevels: ["plaintext"] })
+    const first = acceptor.receive(hello!) as Extract<HandshakeStep, { refused: unknown }>
     expect(first.refused.code).toBe("unauthenticated")
-    expect(acceptor.take(dialing({ strength: "plaintext" }).start()!)).toEqual(first)
+    expect(acceptor.receive(makeDialer({ security: "plaintext" }).start()!)).toEqual(first)
   })
 
   it("is not repeated", () => {
-    const acceptor = accepting()
-    const parts = recorded(dialing(), acceptor)
-    expect(acceptor.take(parts[2]!)).toMatchObject({ refused: { code: "malformed" } })
-    expect(acceptor.take(parts[0]!)).toMatchObject({ refused: { code: "malformed" } })
+    const acceptor = makeAcceptor()
+    const parts = recordHandshake(makeDialer(), acceptor)
+    expect(acceptor.receive(parts[2]!)).toMatchObject({ refused: { code: "malformed" } })
+    expect(acceptor.receive(parts[0]!)).toMatchObject({ refused: { code: "malformed" } })
   })
 })

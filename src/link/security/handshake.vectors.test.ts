@@ -8,15 +8,15 @@ import {
   type KeyObject
 } from "node:crypto"
 import { describe, expect, it } from "vitest"
-import { accepting, dialing } from "../../../test/support/handshakes.ts"
-import { vectorsOf } from "../../../test/support/vectors.ts"
-import type { Crypto, Exchange } from "../../base/ports.ts"
+import { makeAcceptor, makeDialer } from "../../../test/support/handshakes.ts"
+import { readTestVectors } from "../../../test/support/vectors.ts"
+import type { Crypto, KeyExchange } from "../../base/ports.ts"
 import { nodeCrypto } from "../../platform-node/keys/nodeCrypto.ts"
-import { rawOf, readSigner } from "../../platform-node/keys/nodeKeys.ts"
-import { sealedPass } from "../../replica/transfer/fetchCipher.ts"
+import { exportRawKey, parseSigner } from "../../platform-node/keys/nodeKeys.ts"
+import { makeSealedCredential } from "../../replica/transfer/fetchCipher.ts"
 import { LINK_VERSION } from "../../wire/channelHello.ts"
 import type { HandshakeStep } from "./handshake.ts"
-import { hkdf, linkKeys, proofPreimage, sessionOf } from "./linkKeys.ts"
+import { deriveLinkKeys, hashTranscript, hkdf, proofPreimage } from "./linkKeys.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"))
@@ -27,7 +27,7 @@ const X25519 = "302e020100300506032b656e04220420"
 const keyOf = (prefix: string, raw: string): KeyObject =>
   createPrivateKey({ key: Buffer.from(prefix + raw, "hex"), format: "der", type: "pkcs8" })
 const signerOf = (raw: string) =>
-  readSigner(keyOf(ED25519, raw).export({ type: "pkcs8", format: "pem" }).toString())!
+  parseSigner(keyOf(ED25519, raw).export({ type: "pkcs8", format: "pem" }).toString())!
 
 const RAW = {
   dialer: {
@@ -45,9 +45,9 @@ const RAW = {
 /** The crypto port with fixed keys and nonces. */
 const fixed = ({ ephemeral, nonce }: { readonly ephemeral: string; readonly nonce: number }) => {
   const privateKey = keyOf(X25519, ephemeral)
-  const exchange: Exchange = {
-    publicKey: rawOf(createPublicKey(privateKey)),
-    agree: (theirs) => {
+  const exchange: KeyExchange = {
+    publicKey: exportRawKey(createPublicKey(privateKey)),
+    deriveSecret: (theirs) => {
       const x = Buffer.from(theirs).toString("base64url")
       const publicKey = createPublicKey({ key: { kty: "OKP", crv: "X25519", x }, format: "jwk" })
       return new Uint8Array(diffieHellman({ privateKey, publicKey }))
@@ -56,7 +56,7 @@ const fixed = ({ ephemeral, nonce }: { readonly ephemeral: string; readonly nonc
   const suite: Crypto = {
     ...nodeCrypto,
     random: (length) => new Uint8Array(length).fill(nonce),
-    makeExchange: () => exchange
+    makeKeyExchange: () => exchange
   }
   return { exchange, suite }
 }
@@ -64,33 +64,38 @@ const fixed = ({ ephemeral, nonce }: { readonly ephemeral: string; readonly nonc
 const VERSIONS = { versions: [LINK_VERSION] }
 const [d, a] = [fixed(RAW.dialer), fixed(RAW.acceptor)]
 const [alice, bob] = [signerOf(RAW.dialer.host), signerOf(RAW.acceptor.host)]
-const dialer = dialing({ ...VERSIONS, suite: d.suite, signer: alice, expected: bob.publicKey })
-const acceptor = accepting({ ...VERSIONS, suite: a.suite, signer: bob })
+const dialer = makeDialer({
+  ...VERSIONS,
+  suite: d.suite,
+  signer: alice,
+  expectedKey: bob.publicKey
+})
+const acceptor = makeAcceptor({ ...VERSIONS, suite: a.suite, signer: bob })
 type Sent = Exclude<HandshakeStep, { readonly refused: unknown }>
 
 const first = dialer.start()!
-const second = acceptor.take(first) as Sent
-const third = dialer.take(second.send!) as Sent
-const last = acceptor.take(third.send!) as Sent
+const second = acceptor.receive(first) as Sent
+const third = dialer.receive(second.send!) as Sent
+const last = acceptor.receive(third.send!) as Sent
 
-const session = sessionOf({
+const session = hashTranscript({
   dialer: first.hello!,
   acceptor: second.send!.hello!
 })
-const secret = d.exchange.agree(a.exchange.publicKey)!
-const keys = linkKeys(nodeCrypto, session, secret)
+const secret = d.exchange.deriveSecret(a.exchange.publicKey)!
+const keys = deriveLinkKeys(nodeCrypto, session, secret)
 const FRAME = bytesOf("0803")
 const RANGE = { digest: new Uint8Array(32).fill(0xd4), list: false, offset: 8, length: 4 }
-const fetching = sealedPass(
+const fetching = makeSealedCredential(
   { ...nodeCrypto, random: (length) => new Uint8Array(length).fill(0xc3) },
   keys.exporter,
   new Uint8Array(16).fill(0x70)
 )
-const sealed = third.session!.proven!.sealer.seal(3, FRAME)
+const sealed = third.session!.auth!.sealer.seal(3, FRAME)
 
 describe("the vectors of the protocol page", () => {
   it("are the output of this code", () => {
-    expect(vectorsOf("16.")).toEqual({
+    expect(readTestVectors("16.")).toEqual({
       "dialer's private host key": RAW.dialer.host,
       "dialer's private ephemeral key": RAW.dialer.ephemeral,
       "acceptor's private host key": RAW.acceptor.host,
@@ -119,13 +124,13 @@ describe("the vectors of the protocol page", () => {
   it("have the secret that RFC 7748, 6.1, has", () => {
     const expected = "4a5d9d5ba4ce2de1728e3bf480350f25e07e21c947d19e3376f09b3c1e161742"
     expect(hex(secret)).toBe(expected)
-    expect(hex(a.exchange.agree(d.exchange.publicKey)!)).toBe(expected)
+    expect(hex(a.exchange.deriveSecret(d.exchange.publicKey)!)).toBe(expected)
   })
 
   it("belong to a handshake that both sides complete", () => {
-    expect(last.session?.proven?.peerKey).toEqual(alice.publicKey)
-    expect(third.session?.proven?.session).toEqual(session)
-    expect(last.session?.proven?.session).toEqual(session)
+    expect(last.session?.auth?.peerKey).toEqual(alice.publicKey)
+    expect(third.session?.auth?.session).toEqual(session)
+    expect(last.session?.auth?.session).toEqual(session)
   })
 })
 

@@ -1,14 +1,14 @@
 /** The name, the keys and the signed bytes of a link: docs/PROTOCOL.md 16. */
-import { asciiBytes, bigEndian, joinBytes, NO_BYTES } from "../../base/bytes.ts"
+import { concatBytes, encodeAscii, NO_BYTES, toBigEndian } from "../../base/bytes.ts"
 import type { Crypto } from "../../base/ports.ts"
 import { sha256 } from "../../base/sha256.ts"
 
 export type LinkRole = "dialer" | "acceptor"
 
 /** No tag is a prefix of another one, nor of those in src/wire/signedBytes.ts. */
-const TRANSCRIPT = asciiBytes("quorate-link/1")
-const PROOF = asciiBytes("quorate-link-proof/1")
-const KEYS = asciiBytes("quorate-link-keys/1")
+const TRANSCRIPT = encodeAscii("quorate-link/1")
+const PROOF = encodeAscii("quorate-link-proof/1")
+const KEYS = encodeAscii("quorate-link-keys/1")
 
 const HASH_BYTES = 32
 const ROLE_BYTE = { dialer: 1, acceptor: 2 } as const
@@ -20,15 +20,15 @@ export interface Transcript {
 }
 
 /** 32 bytes that name a link. No other link has the same hellos. */
-export const sessionOf = ({ dialer, acceptor }: Transcript): Uint8Array =>
-  sha256(joinBytes(TRANSCRIPT, sized(dialer), sized(acceptor)))
+export const hashTranscript = ({ dialer, acceptor }: Transcript): Uint8Array =>
+  sha256(concatBytes(TRANSCRIPT, prefixLength(dialer), prefixLength(acceptor)))
 
 /** The bytes that a side signs, to prove that it has this host key. */
 export const proofPreimage = (
   session: Uint8Array,
   role: LinkRole,
   hostKey: Uint8Array
-): Uint8Array => joinBytes(PROOF, Uint8Array.of(ROLE_BYTE[role]), session, hostKey)
+): Uint8Array => concatBytes(PROOF, Uint8Array.of(ROLE_BYTE[role]), session, hostKey)
 
 /** The keys of one side, 32 bytes each: for its proof, and for the frames that it sends. */
 export interface SideKeys {
@@ -41,7 +41,11 @@ export interface LinkKeys extends Readonly<Record<LinkRole, SideKeys>> {
   readonly exporter: Uint8Array
 }
 
-export const linkKeys = (suite: Crypto, session: Uint8Array, secret: Uint8Array): LinkKeys => {
+export const deriveLinkKeys = (
+  suite: Crypto,
+  session: Uint8Array,
+  secret: Uint8Array
+): LinkKeys => {
   const bytes = hkdf(suite, { secret, salt: session, info: KEYS, length: 5 * HASH_BYTES })
   const key = (i: number): Uint8Array => bytes.slice(i * HASH_BYTES, (i + 1) * HASH_BYTES)
   return {
@@ -65,9 +69,10 @@ export const hkdf = (
   const key = hmac(options.salt, options.secret)
   const blocks: Array<Uint8Array> = []
   for (let i = 1; (i - 1) * HASH_BYTES < options.length; i++) {
-    blocks.push(hmac(key, joinBytes(blocks.at(-1) ?? NO_BYTES, options.info, Uint8Array.of(i))))
+    blocks.push(hmac(key, concatBytes(blocks.at(-1) ?? NO_BYTES, options.info, Uint8Array.of(i))))
   }
-  return joinBytes(...blocks).slice(0, options.length)
+  return concatBytes(...blocks).slice(0, options.length)
 }
 
-const sized = (bytes: Uint8Array): Uint8Array => joinBytes(bigEndian(bytes.length, 2), bytes)
+const prefixLength = (bytes: Uint8Array): Uint8Array =>
+  concatBytes(toBigEndian(bytes.length, 2), bytes)

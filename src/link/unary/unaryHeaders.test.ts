@@ -1,11 +1,11 @@
 /** Frames as calls and back: docs/PROTOCOL.md 18, byte for byte. */
 import { describe, expect, it } from "vitest"
-import { vectorsOf } from "../../../test/support/vectors.ts"
+import { readTestVectors } from "../../../test/support/vectors.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { decodeFrame, encodeFrame } from "../../wire/frame.ts"
-import { sessionKey } from "../../wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage } from "../../wire/messages/message.ts"
-import { callOf, LINK_HEADER, packetOf, routeOf } from "./unaryHeaders.ts"
+import { decodeLinkCall, encodeLinkCall, LINK_HEADER, parseRoute } from "./unaryHeaders.ts"
 
 const NAME = "kv.v1.Store/Get"
 const route = { link: "ab".repeat(16), group: "demo", from: 1, to: 2 }
@@ -34,11 +34,11 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 
 describe("a phase message as a call", () => {
   it("is the example of the protocol page", () => {
-    const vectors = vectorsOf("18.")
+    const vectors = readTestVectors("18.")
     const frame = frameOf(messageWith())
     expect(hex(frame)).toBe(vectors["frame of the phase message"])
     const packet = { frame }
-    const call = callOf(packet, options)
+    const call = encodeLinkCall(packet, options)
     expect(call.method).toBe(NAME)
     expect(hex(call.body)).toBe("0a0161")
     expect(call.headers).toEqual({
@@ -53,36 +53,36 @@ describe("a phase message as a call", () => {
       "quorate-index": "7",
       "quorate-round": "2"
     })
-    expect(packetOf(call, LIMITS)).toEqual({ sequence: 3, packet })
+    expect(decodeLinkCall(call, LIMITS)).toEqual({ sequence: 3, packet })
   })
 
   it("keeps all fields", () => {
     const full = messageWith({
-      lane: sessionKey(1_764_000_000_000, new Uint8Array(16).fill(0xab)),
+      lane: makeSessionKey(1_764_000_000_000, new Uint8Array(16).fill(0xab)),
       ackedBelow: 4,
       author: 9,
       signature: new Uint8Array(64).fill(7),
       trace: new Uint8Array(25).fill(3)
     })
     const frame = frameOf(full, 5_000_000)
-    const call = callOf({ frame }, options)
+    const call = encodeLinkCall({ frame }, options)
     expect(Object.keys(call.headers).length).toBe(Object.keys(LINK_HEADER).length - 1)
-    expect(packetOf(call, LIMITS)!.packet.frame).toEqual(frame)
+    expect(decodeLinkCall(call, LIMITS)!.packet.frame).toEqual(frame)
     expect(decodeFrame(frame)).toMatchObject({ credit: 5_000_000 })
   })
 
   it("is sent as a whole frame if its method is unknown, or its packet is encrypted", () => {
     const frame = frameOf(messageWith({ method: 7 }))
-    expect(callOf({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Tell" })
+    expect(encodeLinkCall({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Tell" })
     const packet = { frame: frameOf(messageWith()), tag: new Uint8Array(16) }
-    const call = callOf(packet, options)
+    const call = encodeLinkCall(packet, options)
     expect(call.method).toBe("quorate.v1.Peer/Tell")
-    expect(packetOf(call, LIMITS)).toEqual({ sequence: 3, packet })
+    expect(decodeLinkCall(call, LIMITS)).toEqual({ sequence: 3, packet })
   })
 })
 
 describe("a malformed call", () => {
-  const call = callOf({ frame: frameOf(messageWith()) }, options)
+  const call = encodeLinkCall({ frame: frameOf(messageWith()) }, options)
   it.each([
     ["sequence", "0"],
     ["sequence", "1.5"],
@@ -99,14 +99,14 @@ describe("a malformed call", () => {
   ] as const)("is refused: %s %s", (name, value) => {
     const headers: Record<string, unknown> = { ...call.headers, [LINK_HEADER[name]]: value }
     if (value === undefined) delete headers[LINK_HEADER[name]]
-    expect(packetOf({ ...call, headers }, LIMITS)).toBeUndefined()
+    expect(decodeLinkCall({ ...call, headers }, LIMITS)).toBeUndefined()
   })
 
   it("names no link", () => {
-    expect(routeOf({ ...call.headers, "quorate-group": "demo" })).toEqual(route)
+    expect(parseRoute({ ...call.headers, "quorate-group": "demo" })).toEqual(route)
     for (const header of ["quorate-link", "quorate-from", "quorate-to"]) {
       for (const value of [undefined, "", "0", "zz".repeat(16), ["1", "2"]]) {
-        expect(routeOf({ ...call.headers, [header]: value })).toBeUndefined()
+        expect(parseRoute({ ...call.headers, [header]: value })).toBeUndefined()
       }
     }
   })

@@ -1,13 +1,13 @@
 /** Links of unary calls keep order, and are dialled again when they break. */
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { accepting, dialing } from "../../../test/support/handshakes.ts"
-import { phaseMessage, retransmit, sequences } from "../../../test/support/link.ts"
+import { makeAcceptor, makeDialer } from "../../../test/support/handshakes.ts"
+import { phaseMessage, receivedSequences, retransmit } from "../../../test/support/link.ts"
 import { PHASE, UnaryNet, type UnaryNetOptions } from "../../../test/support/unaryNet.ts"
 import { recordMarks } from "../../base/coverageMark.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { Prng } from "../../base/prng.ts"
-import type { LinkStrength } from "../../wire/linkHello.ts"
+import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { type Message, methodId } from "../../wire/messages/message.ts"
 import type { Channel } from "../link.ts"
 import type { LinkCall } from "./unaryHeaders.ts"
@@ -22,8 +22,8 @@ const open = (options: UnaryNetOptions = {}, seed = 7): UnaryNet => {
   net.settle()
   return net
 }
-const proven = (strength: LinkStrength): UnaryNetOptions =>
-  strength === "plaintext" ? {} : { dialer: () => dialing({ strength }), acceptor: accepting }
+const proven = (security: SecurityLevel): UnaryNetOptions =>
+  security === "plaintext" ? {} : { dialer: () => makeDialer({ security }), acceptor: makeAcceptor }
 const kinds = (net: UnaryNet): ReadonlyArray<string> =>
   net.made.map(({ headers }) => `${headers["quorate-from"]} ${headers["quorate-call"]}`)
 
@@ -40,7 +40,7 @@ describe.each(["plaintext", "encrypted"] as const)("a %s link", (strength) => {
     net.made.splice(0)
     net.dialer.channel!.send(wordOf(1, 2000))
     net.pass(500)
-    expect(sequences(net.acceptor)).toEqual([1])
+    expect(receivedSequences(net.acceptor)).toEqual([1])
     expect(net.made.length, "the answer acknowledges").toBe(1)
     const [call] = net.made
     if (strength === "encrypted") expect(call!.method).toBe("quorate.v1.Peer/Tell")
@@ -69,7 +69,7 @@ describe.each(["plaintext", "encrypted"] as const)("a %s link", (strength) => {
  * Both sides send while calls arrive in any order, some twice, some never, or after their caller
  * has given up. The messages of each channel are numbered from 1.
  */
-const runSchedule = (seed: number, strength: LinkStrength): void => {
+const runSchedule = (seed: number, strength: SecurityLevel): void => {
   const prng = new Prng(seed)
   const net = new UnaryNet(prng, proven(strength))
   const latest = new Map<Channel, number>()
@@ -139,7 +139,7 @@ describe("a link of calls", () => {
     net.turn()
     expect(net.made.length).toBe(LIMITS.unaryInFlight)
     net.settle()
-    expect(sequences(net.acceptor)).toEqual(upTo(200))
+    expect(receivedSequences(net.acceptor)).toEqual(upTo(200))
   })
 
   it("answers a call only when all earlier frames have arrived", () => {
@@ -148,9 +148,9 @@ describe("a link of calls", () => {
     net.turn()
     net.move(2)
     net.move(1)
-    expect([net.moving.length, sequences(net.acceptor)]).toEqual([1, []])
+    expect([net.moving.length, receivedSequences(net.acceptor)]).toEqual([1, []])
     net.move(0)
-    expect([net.moving.length, sequences(net.acceptor)]).toEqual([3, [1, 2, 3]])
+    expect([net.moving.length, receivedSequences(net.acceptor)]).toEqual([3, [1, 2, 3]])
   })
 
   it("keeps at most linkQueueBytesMax of calls that wait for an earlier one", () => {
@@ -161,7 +161,7 @@ describe("a link of calls", () => {
     const codes = new Set<string | undefined>()
     const body = new Uint8Array(1_000_000)
     for (const { call } of net.moving.slice(1)) {
-      link.take({ ...call, body }, ({ code }) => codes.add(code))
+      link.handleCall({ ...call, body }, ({ code }) => codes.add(code))
     }
     expect([...codes]).toEqual(["overloaded"])
   })
@@ -174,7 +174,7 @@ describe("a link of calls", () => {
     const link = [...net.acceptor.unary.values()][0]!
     const told: Array<string> = []
     const take = (call: LinkCall, name: string): void =>
-      link.take(call, ({ code = "done" }) => told.push(`${name} ${code}`))
+      link.handleCall(call, ({ code = "done" }) => told.push(`${name} ${code}`))
     take(second!, "second")
     take(second!, "second again")
     take(first!, "first")
@@ -187,7 +187,7 @@ describe("a link of calls", () => {
       "first again done",
       "second at last done"
     ])
-    expect(sequences(net.acceptor)).toEqual([1, 2])
+    expect(receivedSequences(net.acceptor)).toEqual([1, 2])
   })
 
   it("closes when a call fails, is dialled again, and the other side learns of it soon", () => {
@@ -207,14 +207,14 @@ describe("a link of calls", () => {
     net.dialer.channel!.send(wordOf(1))
     net.dialer.links.close({ code: "not_ready", detail: "the node stops" })
     net.settle()
-    expect(sequences(net.acceptor)).toEqual([1])
+    expect(receivedSequences(net.acceptor)).toEqual([1])
     expect(net.acceptor.ends.map(({ text }) => text)).toEqual(["not_ready: the node stops"])
     net.settle()
     expect(net.hosts.map(({ unary }) => unary.size)).toEqual([0, 0])
   })
 
   it("has the reason of a refused handshake in an answer", () => {
-    const net = open({ dialer: () => dialing({ strength: "encrypted" }) })
+    const net = open({ dialer: () => makeDialer({ security: "encrypted" }) })
     expect(kinds(net)).toEqual(["1 shake"])
     expect(net.broke.some((text) => text.startsWith("unauthenticated"))).toBe(true)
   })
@@ -234,7 +234,7 @@ describe("a link of calls", () => {
     net.turn()
     const { call } = net.moving[0]!
     const take = (headers: Record<string, string>): void =>
-      link.take({ ...call, headers: { ...call.headers, ...headers } }, ({ code }) =>
+      link.handleCall({ ...call, headers: { ...call.headers, ...headers } }, ({ code }) =>
         replies.push(code)
       )
     take({ "quorate-frame": "1000" })
@@ -243,7 +243,7 @@ describe("a link of calls", () => {
     }
     expect(replies).toEqual(["overloaded", ...Array(6).fill("malformed")])
     net.settle()
-    expect(sequences(net.acceptor)).toEqual([1])
+    expect(receivedSequences(net.acceptor)).toEqual([1])
   })
 
   it("closes when an encrypted call is modified in transit", () => {
@@ -254,8 +254,8 @@ describe("a link of calls", () => {
     const link = [...net.acceptor.unary.values()][0]!
     const body = call.body.slice()
     body[body.length >> 1]! ^= 1
-    link.take({ ...call, body }, () => {})
-    expect(sequences(net.acceptor)).toEqual([])
+    link.handleCall({ ...call, body }, () => {})
+    expect(receivedSequences(net.acceptor)).toEqual([])
     expect(net.acceptor.ends.map(({ goodbye }) => goodbye?.code)).toEqual(["altered"])
   })
 })

@@ -21,10 +21,10 @@ import {
 } from "../../wire/frame.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 import {
-  callOf,
+  decodeLinkCall,
+  encodeLinkCall,
   LINK_HEADER,
   type LinkCall,
-  packetOf,
   type ReceivedCall,
   type UnaryRoute
 } from "./unaryHeaders.ts"
@@ -44,34 +44,34 @@ export interface UnaryLinkOptions {
   readonly remote: string
   /** `from` is this side. */
   readonly route: UnaryRoute
-  readonly dialled: boolean
+  readonly isDialer: boolean
   readonly methodName: (method: MethodId) => string | undefined
   /** Makes a call, and calls `done` once, later. */
   readonly call: (call: LinkCall, done: (reply: LinkReply) => void) => void
   /** The handshake is done. */
-  readonly settled?: () => void
+  readonly onHandshakeDone?: () => void
   /** The connection makes no new calls, and ends when the present ones are answered. */
-  readonly closing?: () => void
+  readonly onClosing?: () => void
   /** Runs a function after the present turn. */
-  readonly later: (run: () => void) => void
+  readonly defer: (run: () => void) => void
   /** Called once. */
-  readonly ended: () => void
+  readonly onEnd: () => void
 }
 
-type Answer = (reply: LinkReply) => void
+type Responder = (reply: LinkReply) => void
 
 /** A call that arrived before its turn. */
-interface Waiting {
+interface BufferedCall {
   readonly packet: Packet
-  readonly isShake: boolean
-  readonly answer: Answer
+  readonly isHandshake: boolean
+  readonly respond: Responder
 }
 
 /** Frames in flight before the handshake is done. */
 const EARLY_FRAMES_MAX = 8
 
 /** Each phase message is a call of its own, and never in fragments. */
-export const unaryLimits = (limits: Limits): Limits => ({
+export const toUnaryLimits = (limits: Limits): Limits => ({
   ...limits,
   batchEnvelopesTarget: 1,
   fragmentBytes: limits.bodyBytesMax,
@@ -93,11 +93,11 @@ export class UnaryLink implements Connection {
   private inFlight = 0
   /** The sequence of the last frame that was delivered, and the calls that wait behind a gap. */
   private received = 0
-  private readonly waiting = new Map<number, Waiting>()
+  private readonly waiting = new Map<number, BufferedCall>()
   private waitingBytes = 0
   /** Of an acceptor: packets for its next answers, and the call of the handshake that waits. */
-  private readonly answers = new Fifo<Packet>()
-  private shake: Answer | undefined
+  private readonly replyPackets = new Fifo<Packet>()
+  private pendingHandshake: Responder | undefined
 
   constructor(options: UnaryLinkOptions) {
     this.options = options
@@ -119,58 +119,58 @@ export class UnaryLink implements Connection {
   send(packet: Packet): void {
     if (this.state !== "open") return
     this.sent++
-    if (!this.options.dialled && (this.sent === 1 || !this.trusted)) {
-      this.answers.push(packet)
-      this.answerShake()
+    if (!this.options.isDialer && (this.sent === 1 || !this.trusted)) {
+      this.replyPackets.push(packet)
+      this.replyToHandshake()
     } else {
       this.queue.push({ sequence: this.sent, packet })
       this.makeCalls()
     }
   }
 
-  trust(): void {
+  markAuthenticated(): void {
     this.trusted = true
-    this.options.settled?.()
-    this.answerShake()
+    this.options.onHandshakeDone?.()
+    this.replyToHandshake()
   }
 
   close(): void {
     if (this.state !== "open") return
     this.state = "closing"
-    this.options.closing?.()
-    this.refuseWaiting()
-    this.options.later(() => this.endIfIdle())
+    this.options.onClosing?.()
+    this.rejectWaiting()
+    this.options.defer(() => this.endIfIdle())
   }
 
-  /** Handles a call of the peer. `answer` is called once. */
-  take(call: ReceivedCall, answer: Answer): void {
-    const found = packetOf(call, this.limits)
+  /** Handles a call of the peer. `respond` is called once. */
+  handleCall(call: ReceivedCall, respond: Responder): void {
+    const found = decodeLinkCall(call, this.limits)
     if (found === undefined) {
-      return answer(failed("malformed", "its headers and body do not make a frame"))
+      return respond(makeErrorReply("malformed", "its headers and body do not make a frame"))
     }
     const { sequence, packet } = found
     // A proxy may repeat a call that was answered.
-    if (sequence <= this.received) return answer(DONE)
-    if (this.state !== "open") return answer(OVER)
+    if (sequence <= this.received) return respond(OK_REPLY)
+    if (this.state !== "open") return respond(CLOSED_REPLY)
     const ahead = this.trusted ? this.limits.unaryInFlight : EARLY_FRAMES_MAX
     if (sequence > this.received + ahead) {
       const what = `frame ${sequence} where ${this.received + 1} is due`
-      return answer(failed("overloaded", `${what}: at most ${ahead} may be in flight`))
+      return respond(makeErrorReply("overloaded", `${what}: at most ${ahead} may be in flight`))
     }
     const before = this.waiting.get(sequence)
     if (before !== undefined) {
       mark("unary link: twice")
-      this.forget(sequence, before)
-      before.answer(failed("replaced", "the same call came again"))
+      this.unbufferCall(sequence, before)
+      before.respond(makeErrorReply("replaced", "the same call came again"))
     }
     const { linkQueueBytesMax } = this.limits
     if (this.waitingBytes + packet.frame.length > linkQueueBytesMax) {
       const what = `more than ${linkQueueBytesMax} bytes wait for an earlier frame`
-      return answer(failed("overloaded", what))
+      return respond(makeErrorReply("overloaded", what))
     }
     if (sequence !== this.received + 1) mark("unary link: out of order")
-    const isShake = call.headers[LINK_HEADER.call] === "shake"
-    this.keep(sequence, { packet, isShake, answer })
+    const isHandshake = call.headers[LINK_HEADER.call] === "shake"
+    this.bufferCall(sequence, { packet, isHandshake, respond })
     this.deliver()
   }
 
@@ -189,17 +189,17 @@ export class UnaryLink implements Connection {
       if (next === undefined) return
       const { sequence, packet } = next
       const { route, methodName } = this.options
-      const call = callOf(packet, { route, limits: this.limits, sequence, methodName })
+      const call = encodeLinkCall(packet, { route, limits: this.limits, sequence, methodName })
       const isShake = call.headers[LINK_HEADER.call] === "shake"
       this.inFlight++
-      this.options.call(call, (reply) => this.answered(sequence, isShake, reply))
+      this.options.call(call, (reply) => this.handleReply(sequence, isShake, reply))
     }
   }
 
-  private answered(sequence: number, isShake: boolean, reply: LinkReply): void {
+  private handleReply(sequence: number, isShake: boolean, reply: LinkReply): void {
     if (this.state === "over") return
     if (reply.code !== undefined) {
-      if (isShake && reply.lost !== true) this.refused(reply.code, reply.detail ?? "")
+      if (isShake && reply.lost !== true) this.handleRejection(reply.code, reply.detail ?? "")
       return this.end(`a call failed: ${reply.detail ?? reply.code}`)
     }
     const wasFull = this.full
@@ -207,27 +207,27 @@ export class UnaryLink implements Connection {
     const packet = isShake && reply.body.length > 0 ? decodePacket(reply.body) : undefined
     // The answer to the first call of the handshake holds the peer's first frame, and so on.
     if (this.state === "open" && packet !== undefined && sequence > this.received) {
-      this.keep(sequence, { packet, isShake: false, answer: () => {} })
+      this.bufferCall(sequence, { packet, isHandshake: false, respond: () => {} })
       this.deliver()
     }
     this.makeCalls()
-    if (wasFull && !this.full && this.state === "open") this.events?.drained()
+    if (wasFull && !this.full && this.state === "open") this.events?.onDrain()
     this.endIfIdle()
   }
 
   /** The peer refused the link. Its core expects a goodbye, as on a stream. */
-  private refused(code: ErrorCode, detail: string): void {
+  private handleRejection(code: ErrorCode, detail: string): void {
     if (this.state !== "open") return
     const content = { kind: "goodbye", channel: LINK_CHANNEL, goodbye: { code, detail } } as const
     const frame = encodeFrame({ sequence: this.received + 1, credit: 0, content })
-    this.events?.packet({ frame })
+    this.events?.onPacket({ frame })
   }
 
-  private keep(sequence: number, it: Waiting): void {
+  private bufferCall(sequence: number, it: BufferedCall): void {
     this.waiting.set(sequence, it)
     this.waitingBytes += it.packet.frame.length
   }
-  private forget(sequence: number, it: Waiting): void {
+  private unbufferCall(sequence: number, it: BufferedCall): void {
     this.waiting.delete(sequence)
     this.waitingBytes -= it.packet.frame.length
   }
@@ -237,30 +237,30 @@ export class UnaryLink implements Connection {
     for (;;) {
       const next = this.waiting.get(this.received + 1)
       if (next === undefined || this.state !== "open") return
-      this.forget(++this.received, next)
-      if (next.isShake && !this.options.dialled) this.shake = next.answer
-      this.events?.packet(next.packet)
-      if (this.shake === next.answer) this.answerShake()
-      else if (!next.isShake || this.options.dialled) next.answer(DONE)
+      this.unbufferCall(++this.received, next)
+      if (next.isHandshake && !this.options.isDialer) this.pendingHandshake = next.respond
+      this.events?.onPacket(next.packet)
+      if (this.pendingHandshake === next.respond) this.replyToHandshake()
+      else if (!next.isHandshake || this.options.isDialer) next.respond(OK_REPLY)
     }
   }
 
-  private answerShake(): void {
-    const { shake } = this
-    if (shake === undefined) return
-    const packet = this.answers.shift()
+  private replyToHandshake(): void {
+    const { pendingHandshake } = this
+    if (pendingHandshake === undefined) return
+    const packet = this.replyPackets.shift()
     // The first call needs a frame in its answer, the last one does not.
     if (packet === undefined && (this.sent === 0 || !this.trusted)) return
-    this.shake = undefined
-    shake(packet === undefined ? DONE : { body: encodePacket(packet) })
+    this.pendingHandshake = undefined
+    pendingHandshake(packet === undefined ? OK_REPLY : { body: encodePacket(packet) })
   }
 
-  private refuseWaiting(): void {
-    this.shake?.(OVER)
-    this.shake = undefined
+  private rejectWaiting(): void {
+    this.pendingHandshake?.(CLOSED_REPLY)
+    this.pendingHandshake = undefined
     for (const [sequence, it] of this.waiting) {
-      this.forget(sequence, it)
-      it.answer(OVER)
+      this.unbufferCall(sequence, it)
+      it.respond(CLOSED_REPLY)
     }
   }
 
@@ -272,12 +272,16 @@ export class UnaryLink implements Connection {
   private end(why: string): void {
     this.state = "over"
     this.queue.clear()
-    this.refuseWaiting()
-    this.options.ended()
-    this.events?.closed(why)
+    this.rejectWaiting()
+    this.options.onEnd()
+    this.events?.onClose(why)
   }
 }
 
-const DONE: LinkReply = { body: NO_BYTES }
-const failed = (code: ErrorCode, detail: string): LinkReply => ({ body: NO_BYTES, code, detail })
-const OVER = failed("not_ready", "this link is over: dial again")
+const OK_REPLY: LinkReply = { body: NO_BYTES }
+const makeErrorReply = (code: ErrorCode, detail: string): LinkReply => ({
+  body: NO_BYTES,
+  code,
+  detail
+})
+const CLOSED_REPLY = makeErrorReply("not_ready", "this link is over: dial again")

@@ -11,21 +11,21 @@
 import { networkInterfaces } from "node:os"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import { hexOf } from "../../base/bytes.ts"
+import { toHex } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Connection, ConnectionEvents, Signer } from "../../base/ports.ts"
 import { AddressBook, type Announcement } from "../../link/addressBook.ts"
-import { type GroupInvalid, groupInvalid } from "../../runtime/group/errors.ts"
+import { type GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
 import { type Group, isAddress } from "../../runtime/group/Group.ts"
-import { linkTarget } from "../../runtime/group/hostIdentity.ts"
-import type { Print } from "../../runtime/telemetry/operatorLog.ts"
-import { Reporter } from "../../runtime/telemetry/rateLimitedLog.ts"
-import { makeClock, randomBelow } from "../../runtime/transport/clocks.ts"
-import type { Carrier, FetchChannel } from "../../runtime/transport/Transport.ts"
+import { getLinkTarget } from "../../runtime/group/hostIdentity.ts"
+import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
+import { RateLimitedLogger } from "../../runtime/telemetry/rateLimitedLog.ts"
+import { makeClock, randomInt } from "../../runtime/transport/clocks.ts"
+import type { FetchChannel, Transport } from "../../runtime/transport/Transport.ts"
 import { announcementPreimage } from "../../wire/signedBytes.ts"
-import { hostAndPort } from "../http2/http2Sessions.ts"
-import { isSecure } from "../http2/tls.ts"
+import { splitHostPort } from "../http2/http2Sessions.ts"
+import { isTlsAddress } from "../http2/tls.ts"
 import { Prober } from "./prober.ts"
 
 /** A source of addresses for the members of a group: see `multicastDns` and `dnsSrv`. */
@@ -33,17 +33,17 @@ export interface Discovery {
   /** Starts the source. The source stops, and must report nothing more, when the scope closes. */
   readonly open: (
     listener: DiscoveryListener
-  ) => Effect.Effect<DiscoverySession, GroupInvalid, Scope.Scope>
+  ) => Effect.Effect<DiscoverySession, GroupConfigError, Scope.Scope>
 }
 
 /** Receives what a {@link Discovery} finds. Malformed, repeated and stale reports are harmless. */
 export interface DiscoveryListener {
   /** Reports an announcement from a source that anyone can write to. */
-  readonly announced: (announcement: Announcement) => void
+  readonly onAnnounced: (announcement: Announcement) => void
   /** Reports a `host:port` from a source that only the operator can write to. */
-  readonly listed: (address: string) => void
+  readonly onListed: (address: string) => void
   /** Logs a warning. The next lookup is the retry. */
-  readonly failed: (message: string) => void
+  readonly onWarning: (message: string) => void
 }
 
 export interface DiscoverySession {
@@ -53,7 +53,7 @@ export interface DiscoverySession {
   readonly announce?: (current: () => ReadonlyArray<Announcement>) => void
 }
 
-export interface DiscoveringOptions {
+export interface DiscoveryOptions {
   readonly discovery: Discovery
   readonly group: Group["Service"]
   /** The group file, for errors. */
@@ -62,7 +62,7 @@ export interface DiscoveringOptions {
   readonly signer: Signer
   /** The id of this node; absent for a client. */
   readonly self?: NodeId | undefined
-  readonly print: Print
+  readonly print: LogPrinter
 }
 
 /** The interval between lookups doubles from the first value to the second. */
@@ -74,9 +74,9 @@ const NOT_FOUND =
 
 /** Returns a carrier that dials each member at its discovered address, until the scope closes. */
 export const withDiscovery = Effect.fnUntraced(function* (
-  carrier: Carrier["Service"],
-  options: DiscoveringOptions
-): Effect.fn.Return<Carrier["Service"], GroupInvalid, Scope.Scope> {
+  carrier: Transport["Service"],
+  options: DiscoveryOptions
+): Effect.fn.Return<Transport["Service"], GroupConfigError, Scope.Scope> {
   const { discovery, group, where, signer } = options
   yield* checkGroup(group, where)
   const resolver = yield* Effect.acquireRelease(
@@ -84,7 +84,7 @@ export const withDiscovery = Effect.fnUntraced(function* (
     (it) => Effect.sync(() => it.close())
   )
   const session = yield* discovery.open(resolver.listener)
-  yield* keepLookingUp(session)
+  yield* scheduleLookups(session)
   return {
     ...carrier,
     dial: (target, events, key) => resolver.dial(target, events, key!),
@@ -92,35 +92,38 @@ export const withDiscovery = Effect.fnUntraced(function* (
       resolver.fetches(target, key!, (found) => carrier.fetches(found, limits)),
     listen: (address, host) =>
       Effect.tap(carrier.listen(address, host), () =>
-        Effect.sync(() => session.announce?.(() => announcementsOf(group.name, address, signer)))
+        Effect.sync(() => session.announce?.(() => makeAnnouncements(group.name, address, signer)))
       )
   }
 })
 
-const checkGroup = (group: Group["Service"], where: string): Effect.Effect<void, GroupInvalid> => {
+const checkGroup = (
+  group: Group["Service"],
+  where: string
+): Effect.Effect<void, GroupConfigError> => {
   if (group.links === "plaintext") {
     const what = "discovery requires encrypted links, because any host could pose as a member"
     const remedy =
       group.keys.size === 0
         ? "create keys with npx quorate keygen --from FILE --out DIR"
         : 'set "links" to "encrypted"'
-    return groupInvalid(where, what, remedy)
+    return makeConfigError(where, what, remedy)
   }
   if (group.transport === "unary")
-    return groupInvalid(
+    return makeConfigError(
       where,
       'discovery does not support transport "unary"',
       'use "link" or "tcp"'
     )
-  if (new Set([...group.addresses.values()].map(isSecure)).size > 1) {
+  if (new Set([...group.addresses.values()].map(isTlsAddress)).size > 1) {
     const what = "discovery cannot tell whether an address needs TLS, because the nodes differ"
-    return groupInvalid(where, what, 'set "tls" for all nodes or for none')
+    return makeConfigError(where, what, 'set "tls" for all nodes or for none')
   }
   return Effect.void
 }
 
 /** Uses real time, like the links do, even if the context has a test clock. */
-const keepLookingUp = (session: DiscoverySession): Effect.Effect<void, never, Scope.Scope> => {
+const scheduleLookups = (session: DiscoverySession): Effect.Effect<void, never, Scope.Scope> => {
   let timer: ReturnType<typeof setTimeout> | undefined
   const lookup = (waitMs: number): void => {
     timer = setTimeout(lookup, waitMs, Math.min(2 * waitMs, LOOKUP_MS_MAX))
@@ -135,27 +138,27 @@ const keepLookingUp = (session: DiscoverySession): Effect.Effect<void, never, Sc
 /** Redirects connections to the addresses in the address book. */
 class Resolver {
   readonly listener: DiscoveryListener
-  private readonly carrier: Carrier["Service"]
+  private readonly transport: Transport["Service"]
   private readonly prober: Prober
   private readonly book: AddressBook
   /** The open connections, each with the key of its member in hexadecimal. */
   private readonly connections = new Map<ConnectionEvents, string>()
 
-  constructor(carrier: Carrier["Service"], { group, signer, self, print }: DiscoveringOptions) {
+  constructor(transport: Transport["Service"], { group, signer, self, print }: DiscoveryOptions) {
     const clock = makeClock()
-    const reporter = new Reporter((line, about) => print("Warn", line, about), clock.nowMs)
-    const failed = (message: string) => reporter.log(message, { reason: "discovery" })
-    const scheme = schemeOf(linkTarget(group, group.system.members[0]!).address)
-    const ids = new Map([...group.keys].map(([id, key]) => [hexOf(key), id]))
-    this.carrier = carrier
-    this.prober = new Prober({ carrier, signer, clock, limits: LIMITS, failed })
+    const reporter = new RateLimitedLogger((line, about) => print("Warn", line, about), clock.nowMs)
+    const onWarning = (message: string) => reporter.log(message, { reason: "discovery" })
+    const scheme = getScheme(getLinkTarget(group, group.system.members[0]!).address)
+    const ids = new Map([...group.keys].map(([id, key]) => [toHex(key), id]))
+    this.transport = transport
+    this.prober = new Prober({ transport, signer, clock, limits: LIMITS, onWarning })
     this.book = new AddressBook({
       group: group.name,
       clock,
-      random: randomBelow,
-      verify: carrier.suite!.verifyNow,
+      random: randomInt,
+      verify: transport.suite!.verifySync,
       probe: (address, done) => this.prober.probe(scheme + address, done),
-      moved: (key, address) => {
+      onAddressChange: (key, address) => {
         this.disconnect(key, `the node has moved to ${address}`)
         if (self === undefined) return
         const peer = ids.get(key)
@@ -165,22 +168,28 @@ class Resolver {
     })
     for (const key of group.keys.values()) this.book.track(key)
     this.listener = {
-      announced: (it) => void (isAddress(it.address) && this.book.onAnnounced(it)),
-      listed: (address) => void (isAddress(address) && this.book.onListed(address)),
-      failed
+      onAnnounced: (it) => void (isAddress(it.address) && this.book.onAnnounced(it)),
+      onListed: (address) => void (isAddress(address) && this.book.onListed(address)),
+      onWarning
     }
   }
 
   dial(target: string, events: ConnectionEvents, key: Uint8Array): Connection {
     const found = this.resolve(target, key)
     if (found === undefined) {
-      setImmediate(events.closed, NOT_FOUND)
-      return { remote: target, backlogBytes: 0, send: () => {}, trust: () => {}, close: () => {} }
+      setImmediate(events.onClose, NOT_FOUND)
+      return {
+        remote: target,
+        backlogBytes: 0,
+        send: () => {},
+        markAuthenticated: () => {},
+        close: () => {}
+      }
     }
-    this.connections.set(events, hexOf(key))
-    return this.carrier.dial(found, {
+    this.connections.set(events, toHex(key))
+    return this.transport.dial(found, {
       ...events,
-      closed: (reason) => void (this.connections.delete(events) && events.closed(reason))
+      onClose: (reason) => void (this.connections.delete(events) && events.onClose(reason))
     })
   }
 
@@ -188,14 +197,14 @@ class Resolver {
   fetches(target: string, key: Uint8Array, open: (found: string) => FetchChannel): FetchChannel {
     let last: { readonly found: string; readonly channel: FetchChannel } | undefined
     return {
-      ask: (call, done) => {
+      request: (call, done) => {
         const found = this.resolve(target, key)
         if (found === undefined) return void setImmediate(done, { kind: "unreachable" })
         if (found !== last?.found) {
           last?.channel.close()
           last = { found, channel: open(found) }
         }
-        last.channel.ask(call, done)
+        last.channel.request(call, done)
       },
       close: () => last?.channel.close()
     }
@@ -207,10 +216,10 @@ class Resolver {
 
   /** Members of later epochs become known here. Their configured address is one more hint. */
   private resolve(target: string, key: Uint8Array): string | undefined {
-    const scheme = schemeOf(target)
+    const scheme = getScheme(target)
     this.book.track(key)
     this.book.onListed(target.slice(scheme.length))
-    const address = this.book.addressOf(key)
+    const address = this.book.getAddress(key)
     return address === undefined ? undefined : scheme + address
   }
 
@@ -219,24 +228,24 @@ class Resolver {
     for (const [events, member] of [...this.connections]) {
       if (member !== key) continue
       this.connections.delete(events)
-      events.closed(reason)
+      events.onClose(reason)
     }
   }
 }
 
 /** Returns `https://`, `tcp://` or the empty string. */
-const schemeOf = (target: string): string => target.slice(0, target.lastIndexOf("/") + 1)
+const getScheme = (target: string): string => target.slice(0, target.lastIndexOf("/") + 1)
 
-const announcementsOf = (group: string, listen: string, signer: Signer): Array<Announcement> =>
-  reachableAt(listen).map((address) => ({
+const makeAnnouncements = (group: string, listen: string, signer: Signer): Array<Announcement> =>
+  expandWildcard(listen).map((address) => ({
     address,
     key: signer.publicKey,
     signature: signer.sign(announcementPreimage(group, address))
   }))
 
 /** Expands a wildcard address to the machine's current IPv4 addresses. */
-const reachableAt = (listen: string): ReadonlyArray<string> => {
-  const { host, port } = hostAndPort(listen)
+const expandWildcard = (listen: string): ReadonlyArray<string> => {
+  const { host, port } = splitHostPort(listen)
   if (host !== "0.0.0.0" && host !== "::") return [listen]
   const external = Object.values(networkInterfaces())
     .flatMap((addresses) => addresses ?? [])

@@ -5,8 +5,8 @@
  */
 import { Resolver } from "node:dns/promises"
 import * as Effect from "effect/Effect"
-import { errorText } from "../../base/errorMessage.ts"
-import { groupInvalid } from "../../runtime/group/errors.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import { makeConfigError } from "../../runtime/group/errors.ts"
 import type { Discovery } from "./discovery.ts"
 
 export interface DnsSrvOptions {
@@ -25,11 +25,12 @@ export interface DnsSrvOptions {
  * NodeGroup.layerFile("group.json", { discovery: NodeGroup.dnsSrv("_kv._tcp.example.org") })
  */
 export const dnsSrv = (service: string, { servers }: DnsSrvOptions = {}): Discovery => ({
-  open: Effect.fnUntraced(function* ({ listed, failed }) {
+  open: Effect.fnUntraced(function* ({ onListed, onWarning }) {
     const resolver = new Resolver({ timeout: 2_000, tries: 2 })
     yield* Effect.try({
       try: () => servers && resolver.setServers(servers),
-      catch: (error) => groupInvalid(service, errorText(error), 'give IP addresses in "servers"')
+      catch: (error) =>
+        makeConfigError(service, getErrorMessage(error), 'give IP addresses in "servers"')
     })
     let state: "idle" | "resolving" | "closed" = "idle"
     yield* Effect.addFinalizer(() =>
@@ -49,10 +50,12 @@ export const dnsSrv = (service: string, { servers }: DnsSrvOptions = {}): Discov
       resolver.resolveSrv(service).then(
         (records) =>
           finish(() => {
-            for (const { name, port } of records) listed(`${name}:${port}`)
+            for (const { name, port } of records) onListed(`${name}:${port}`)
           }),
         (error) =>
-          finish(() => failed(`SRV lookup failed: ${errorText(error)}; check the DNS records`))
+          finish(() =>
+            onWarning(`SRV lookup failed: ${getErrorMessage(error)}; check the DNS records`)
+          )
       )
     }
     return { lookup }

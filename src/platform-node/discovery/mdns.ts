@@ -7,27 +7,28 @@
  */
 import { createSocket } from "node:dgram"
 import * as Effect from "effect/Effect"
-import { errorText } from "../../base/errorMessage.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Announcement } from "../../link/addressBook.ts"
-import { groupInvalid } from "../../runtime/group/errors.ts"
+import { makeConfigError } from "../../runtime/group/errors.ts"
 import type { Discovery } from "./discovery.ts"
-import { announcementsIn, limitPackets, responseOf, SERVICE } from "./mdnsRecords.ts"
+import { decodeAnnouncements, encodeAnnouncement, limitPackets, SERVICE } from "./mdnsRecords.ts"
 
 /** The shortest interval between two responses of a node, however many queries arrive. */
 const RESPONSE_INTERVAL_MS = 250
 
 /**
  * Finds members on the local IPv4 network with multicast DNS. A node also announces itself, signed
- * with its key. The layer fails with `GroupInvalid` if UDP port 5353 cannot be opened.
+ * with its key. The layer fails with `GroupConfigError` if UDP port 5353 cannot be opened.
  *
  * @example
  * NodeGroup.layerFile("group.json", { discovery: NodeGroup.multicastDns() })
  */
 export const multicastDns = (): Discovery => ({
-  open: Effect.fnUntraced(function* ({ announced, failed }) {
+  open: Effect.fnUntraced(function* ({ onAnnounced, onWarning }) {
     const socket = yield* openSocket
     const sent = (error: Error | null): void => {
-      if (error) failed(`multicast failed: ${errorText(error)}; add a route to 224.0.0.251`)
+      if (error)
+        onWarning(`multicast failed: ${getErrorMessage(error)}; add a route to 224.0.0.251`)
     }
     let own = (): ReadonlyArray<Announcement> => []
     let pause: ReturnType<typeof setTimeout> | undefined
@@ -35,13 +36,13 @@ export const multicastDns = (): Discovery => ({
     const respond = (): void => {
       isResponseDue = pause !== undefined
       if (isResponseDue) return
-      for (const announcement of own()) socket.respond(responseOf(announcement), sent)
+      for (const announcement of own()) socket.respond(encodeAnnouncement(announcement), sent)
       pause = setTimeout(() => {
         pause = undefined
         if (isResponseDue) respond()
       }, RESPONSE_INTERVAL_MS)
     }
-    socket.on("response", (response) => announcementsIn(response).forEach(announced))
+    socket.on("response", (response) => decodeAnnouncements(response).forEach(onAnnounced))
     socket.on("query", ({ questions = [] }) => {
       if (questions.some(({ name }) => name.toLowerCase() === SERVICE)) respond()
     })
@@ -78,6 +79,8 @@ const openSocket = Effect.gen(function* () {
     socket.once("ready", () => resume(Effect.void))
     // This listener stays, because an error without a listener would end the process.
     socket.on("error", (error) => resume(Effect.fail(error)))
-  }).pipe(Effect.mapError((error) => groupInvalid("multicast DNS", errorText(error), remedy)))
+  }).pipe(
+    Effect.mapError((error) => makeConfigError("multicast DNS", getErrorMessage(error), remedy))
+  )
   return socket
 })

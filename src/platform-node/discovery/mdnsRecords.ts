@@ -7,10 +7,10 @@
 import type { Socket } from "node:dgram"
 import { isIPv4 } from "node:net"
 import type { ResponseOutgoingPacket, ResponsePacket } from "multicast-dns"
-import { bytesOfHex, hexOf } from "../../base/bytes.ts"
+import { fromHex, toHex } from "../../base/bytes.ts"
 import type { Announcement } from "../../link/addressBook.ts"
 import { KEY_BYTES } from "../../wire/signedBytes.ts"
-import { hostAndPort } from "../http2/http2Sessions.ts"
+import { splitHostPort } from "../http2/http2Sessions.ts"
 
 export const SERVICE = "_quorate._tcp.local"
 const TTL_SECONDS = 120
@@ -38,13 +38,17 @@ export const limitPackets = (socket: Socket): void => {
 }
 
 /** Encodes an announcement. Quorate reads only the TXT record; the others are for DNS-SD tools. */
-export const responseOf = ({ address, key, signature }: Announcement): ResponseOutgoingPacket => {
-  const { host, port } = hostAndPort(address)
+export const encodeAnnouncement = ({
+  address,
+  key,
+  signature
+}: Announcement): ResponseOutgoingPacket => {
+  const { host, port } = splitHostPort(address)
   // The signature makes the label unique, so that no conflict resolution is needed.
-  const label = `quorate-${hexOf(signature.subarray(0, 8))}`
+  const label = `quorate-${toHex(signature.subarray(0, 8))}`
   const name = `${label}.${SERVICE}`
   const target = isIPv4(host) ? `${label}.local` : host
-  const text = [`address=${address}`, `key=${hexOf(key)}`, `signature=${hexOf(signature)}`]
+  const text = [`address=${address}`, `key=${toHex(key)}`, `signature=${toHex(signature)}`]
   const ttl = TTL_SECONDS
   return {
     answers: [{ type: "PTR", name: SERVICE, ttl, data: name }],
@@ -57,7 +61,7 @@ export const responseOf = ({ address, key, signature }: Announcement): ResponseO
 }
 
 /** Decodes the announcements in a response, and skips all other and all malformed records. */
-export const announcementsIn = ({
+export const decodeAnnouncements = ({
   answers = [],
   additionals = []
 }: Pick<Partial<ResponsePacket>, "answers" | "additionals">): Array<Announcement> =>
@@ -66,7 +70,7 @@ export const announcementsIn = ({
     const entries = [record.data].flat().map(String)
     const field = (name: string): string =>
       entries.find((entry) => entry.startsWith(`${name}=`))?.slice(name.length + 1) ?? ""
-    const [key, signature] = [bytesOfHex(field("key")), bytesOfHex(field("signature"))]
+    const [key, signature] = [fromHex(field("key")), fromHex(field("signature"))]
     if (key?.length !== KEY_BYTES || signature?.length !== SIGNATURE_BYTES) return []
     return [{ address: field("address"), key, signature }]
   })

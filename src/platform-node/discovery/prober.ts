@@ -7,21 +7,21 @@
 import type { Limits } from "../../base/limits.ts"
 import type { Clock, Signer } from "../../base/ports.ts"
 import { LinkDriver } from "../../link/link.ts"
-import { isHealthy } from "../../link/linkPool.ts"
-import { dialerHandshake } from "../../link/security/handshake.ts"
-import type { Carrier } from "../../runtime/transport/Transport.ts"
+import { isGraceful } from "../../link/linkPool.ts"
+import { makeDialerHandshake } from "../../link/security/handshake.ts"
+import type { Transport } from "../../runtime/transport/Transport.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 
 export interface ProberOptions {
-  readonly carrier: Carrier["Service"]
+  readonly transport: Transport["Service"]
   readonly signer: Signer
   readonly clock: Clock
   readonly limits: Limits
   /** Receives a warning when a host rejects the handshake, for example for an unlisted key. */
-  readonly failed: (message: string) => void
+  readonly onWarning: (message: string) => void
 }
 
-const OVER: Goodbye = { code: "cancelled", detail: "the discovery probe is over" }
+const PROBE_DONE: Goodbye = { code: "cancelled", detail: "the discovery probe is over" }
 
 export class Prober {
   private readonly options: ProberOptions
@@ -35,32 +35,32 @@ export class Prober {
   /** Calls `done` with the key that the host has proven, if any, unless the prober closes first. */
   probe(target: string, done: (key: Uint8Array | undefined) => void): void {
     if (this.isClosed) return
-    const { carrier, signer, clock, limits, failed } = this.options
-    const timer = setTimeout(() => link.close(OVER), limits.helloTimeoutMs)
+    const { transport, signer, clock, limits, onWarning } = this.options
+    const timer = setTimeout(() => link.close(PROBE_DONE), limits.helloTimeoutMs)
     const link: LinkDriver = new LinkDriver({
       limits,
       remote: target,
-      handshake: dialerHandshake({ strength: "encrypted", signer, suite: carrier.suite! }),
+      handshake: makeDialerHandshake({ security: "encrypted", signer, suite: transport.suite! }),
       nowMs: clock.nowMs,
-      opened: () => link.core.close(OVER),
-      offered: () => OVER,
-      leaving: () => {},
-      wake: () => queueMicrotask(() => link.flush()),
-      closed: ({ goodbye, text }) => {
+      onOpen: () => link.core.close(PROBE_DONE),
+      onChannelOffer: () => PROBE_DONE,
+      onGoAway: () => {},
+      scheduleFlush: () => queueMicrotask(() => link.flush()),
+      onClose: ({ goodbye, text }) => {
         clearTimeout(timer)
         this.inFlight.delete(link)
         if (this.isClosed) return
-        if (goodbye !== undefined && !isHealthy(goodbye))
-          failed(`discovery probe failed: ${target}: ${text}`)
-        done(link.core.session?.proven?.peerKey)
+        if (goodbye !== undefined && !isGraceful(goodbye))
+          onWarning(`discovery probe failed: ${target}: ${text}`)
+        done(link.core.session?.auth?.peerKey)
       }
     })
     this.inFlight.add(link)
-    link.begin(carrier.dial(target, link.events))
+    link.begin(transport.dial(target, link.events))
   }
 
   close(): void {
     this.isClosed = true
-    for (const link of [...this.inFlight]) link.close(OVER)
+    for (const link of [...this.inFlight]) link.close(PROBE_DONE)
   }
 }

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { expect, it, onTestFinished, vi } from "vitest"
-import { lockFolder } from "../../../src/platform-node/files/directoryLock.ts"
+import { lockDirectory } from "../../../src/platform-node/files/directoryLock.ts"
 
 it("tells whoever runs a Node.js without SQLite to take a newer one", () => {
   const folder = mkdtempSync(join(tmpdir(), "quorate-lock-"))
@@ -12,5 +12,5 @@ it("tells whoever runs a Node.js without SQLite to take a newer one", () => {
     modules.mockRestore()
     rmSync(folder, { recursive: true })
   })
-  expect(lockFolder(folder)).toMatchObject({ remedy: "use Node 22.19 or newer" })
+  expect(lockDirectory(folder)).toMatchObject({ remedy: "use Node 22.19 or newer" })
 })

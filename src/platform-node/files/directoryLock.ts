@@ -8,47 +8,47 @@
 import * as fs from "node:fs"
 import { join } from "node:path"
 import type { DatabaseSync } from "node:sqlite"
-import type { StoreInvalid } from "../../replica/wal/wal.ts"
-import { systemErrorCode, systemErrorText } from "./systemError.ts"
+import type { StorageProblem } from "../../replica/wal/wal.ts"
+import { formatSystemError, getSystemErrorCode } from "./systemError.ts"
 
-const LOCK = "lock"
+const LOCK_FILE = "lock"
 /** True if a file of this name is the lock. */
-export const isLock = (name: string): boolean => name === LOCK
+export const isLockFile = (name: string): boolean => name === LOCK_FILE
 
 /** Two processes that start at once may each see the other for a moment. */
-const WAIT_MS = 200
+const LOCK_TIMEOUT_MS = 200
 /** Result codes of SQLite: another connection has a lock; the file is no database. */
-const BUSY = 5
-const NO_DATABASE = 26
+const SQLITE_BUSY = 5
+const SQLITE_NOTADB = 26
 
 /**
  * Locks `folder`. Returns a function that unlocks it, or a refusal that names the owner.
  * @throws what the system says if the file cannot be made or written
  */
-export const lockFolder = (folder: string): (() => void) | StoreInvalid => {
-  const path = join(folder, LOCK)
+export const lockDirectory = (folder: string): (() => void) | StorageProblem => {
+  const path = join(folder, LOCK_FILE)
   // Never open the file but with SQLite: closing it would release the lock of this process.
   try {
     fs.writeFileSync(path, "", { flag: "wx", mode: 0o600 })
   } catch (thrown) {
-    if (systemErrorCode(thrown) !== "EEXIST") throw thrown
+    if (getSystemErrorCode(thrown) !== "EEXIST") throw thrown
   }
-  const module = sqlite()
+  const module = loadSqlite()
   if (module === undefined) {
     const what = "it cannot be locked, because this Node.js has no SQLite"
     return { where: folder, what, remedy: "use Node 22.19 or newer" }
   }
   let database: DatabaseSync | undefined
   try {
-    database = new module.DatabaseSync(path, { timeout: WAIT_MS })
+    database = new module.DatabaseSync(path, { timeout: LOCK_TIMEOUT_MS })
     database.exec("PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE")
     const locked = database
     return () => locked.close()
   } catch (thrown) {
     database?.close()
     const { errcode } = thrown as { errcode?: number }
-    if (errcode === BUSY) return inUse(folder, path)
-    if (errcode === NO_DATABASE) {
+    if (errcode === SQLITE_BUSY) return makeInUseError(folder, path)
+    if (errcode === SQLITE_NOTADB) {
       const remedy = "delete that file, and no other, while no process uses the folder"
       return { where: path, what: "this file should be empty", remedy }
     }
@@ -56,14 +56,14 @@ export const lockFolder = (folder: string): (() => void) | StoreInvalid => {
     fs.accessSync(folder, fs.constants.W_OK)
     return {
       where: folder,
-      what: `it cannot be locked: ${systemErrorText(thrown)}`,
+      what: `it cannot be locked: ${formatSystemError(thrown)}`,
       remedy: "keep it on a file system that has locks, such as a local disk"
     }
   }
 }
 
 /** Node.js 22 prints a warning when it loads the module, because its functions may still change. */
-const sqlite = (): typeof import("node:sqlite") | undefined => {
+const loadSqlite = (): typeof import("node:sqlite") | undefined => {
   const { emitWarning } = process
   process.emitWarning = () => {}
   try {
@@ -73,8 +73,8 @@ const sqlite = (): typeof import("node:sqlite") | undefined => {
   }
 }
 
-const inUse = (folder: string, path: string): StoreInvalid => {
-  const owner = ownerOf(path)
+const makeInUseError = (folder: string, path: string): StorageProblem => {
+  const owner = findLockOwner(path)
   const elsewhere = "another process has it open, perhaps in another container or on another host"
   return {
     where: folder,
@@ -87,7 +87,7 @@ const inUse = (folder: string, path: string): StoreInvalid => {
 }
 
 /** Linux lists the owners of locks, but not those in other containers. */
-const ownerOf = (path: string): number | undefined => {
+const findLockOwner = (path: string): number | undefined => {
   try {
     const { ino } = fs.statSync(path)
     const locks = fs.readFileSync("/proc/locks", "utf8").split("\n")

@@ -18,9 +18,9 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { afterAll, afterEach, describe, expect, it, vi } from "vitest"
 import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
-import { LogCore, type StoreInvalid } from "../../../src/replica/wal/wal.ts"
-import { openPaths } from "../../../test/support/openPaths.ts"
-import { opened, replayed } from "../../../test/support/wal.ts"
+import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
+import { findExposedPaths } from "../../../test/support/openPaths.ts"
+import { getReplayed, openWal } from "../../../test/support/wal.ts"
 
 const LOG = "log-0000000001"
 const root = mkdtempSync(join(tmpdir(), "quorate-disk-"))
@@ -34,14 +34,14 @@ afterEach(() => {
 })
 afterAll(() => rmSync(root, { recursive: true }))
 
-const diskAt = (folder: string, init = true, inMemory = false): FileDisk => {
-  const disk = openFileDisk({ folder, init, inMemory })
+const diskAt = (directory: string, init = true, inMemory = false): FileDisk => {
+  const disk = openFileDisk({ directory, init, inMemory })
   if (!(disk instanceof FileDisk)) throw new Error(`refused: ${disk.what}`)
   disks.push(disk)
   return disk
 }
-const refusedAt = (folder: string, init = true): StoreInvalid => {
-  const disk = openFileDisk({ folder, init })
+const refusedAt = (directory: string, init = true): StorageProblem => {
+  const disk = openFileDisk({ directory, init })
   if (disk instanceof FileDisk) throw new Error("opened")
   for (const line of [disk.where, disk.what, disk.remedy]) expect(line).toMatch(/^[^\n]+$/)
   return disk
@@ -85,11 +85,11 @@ describe("a folder of files", () => {
     const disk = diskAt(freshFolder())
     disk.create("made", Uint8Array.of(65))
     await append(disk, "log", "x")
-    const inner = disk.folder("inner")
+    const inner = disk.openDirectory("inner")
     await append(inner, "log", "x")
     inner.close()
     expect(disk.list()).toEqual(["inner", "log", "made"])
-    expect(openPaths(disk.where)).toEqual([])
+    expect(findExposedPaths(disk.path)).toEqual([])
   })
   it("that exists is closed to other users, and stays open to its group", () => {
     const folder = freshFolder()
@@ -101,14 +101,14 @@ describe("a folder of files", () => {
   it("fails with texts for the operator", () => {
     const disk = diskAt(freshFolder())
     expect(() => disk.read("none")).toThrow(/^no such file or directory \(ENOENT\)$/)
-    mkdirSync(join(disk.where, "folder"))
+    mkdirSync(join(disk.path, "folder"))
     expect(() => disk.read("folder")).toThrow(/^illegal operation on a directory \(EISDIR\)$/)
     expect(() => disk.truncate("none", 0)).toThrow(/ENOENT/)
   })
   it("an append that cannot open its file calls back with the reason", async () => {
     const disk = diskAt(freshFolder())
-    mkdirSync(join(disk.where, "a"))
-    const reason = `${disk.where}/a: illegal operation on a directory (EISDIR)`
+    mkdirSync(join(disk.path, "a"))
+    const reason = `${disk.path}/a: illegal operation on a directory (EISDIR)`
     expect(await append(disk, "a", "x")).toBe(reason)
   })
   it("syncs an append before it calls back, and the folder of a new file", async () => {
@@ -152,7 +152,7 @@ describe("a folder of files", () => {
     const remove = () => new Promise<string | undefined>((ended) => disk.remove("a", ended))
     expect([await remove(), disk.list(), calls]).toEqual([undefined, [], ["fsync"]])
     expect(await remove()).toBe(undefined)
-    mkdirSync(join(disk.where, "b"))
+    mkdirSync(join(disk.path, "b"))
     const failure = await new Promise<string | undefined>((ended) => disk.remove("b", ended))
     expect(failure).toMatch(/^.*\/b: .*\((EISDIR|EPERM)\)$/)
   })
@@ -161,7 +161,7 @@ describe("a folder of files", () => {
     await append(disk, "a", "kept")
     const failure = Object.assign(new Error("EIO: i/o error, writev"), { code: "EIO" })
     patch("writev", (fd, chunks, done) => writevSync(fd, chunks) && done(failure))
-    expect(await append(disk, "a", "lost")).toBe(`${disk.where}/a: i/o error (EIO)`)
+    expect(await append(disk, "a", "lost")).toBe(`${disk.path}/a: i/o error (EIO)`)
     expect(text(disk, "a")).toBe("kept")
     vi.restoreAllMocks()
     const full = new Error("ENOSPC: no space left on device, write")
@@ -243,7 +243,7 @@ describe("a folder belongs to one process", () => {
     const disk = diskAt(folder)
     writeFileSync(join(folder, "log-0000000001.making"), "")
     expect(disk.list()).toEqual(["log-0000000001.making"])
-    opened(disk, { init: true })
+    openWal(disk, { init: true })
     disk.close()
   })
   it("refuses a second opening in this process until the first is closed", () => {
@@ -297,7 +297,7 @@ describe("a process that is killed", () => {
       if (child.signalCode === null && child.exitCode === null) await once(child, "exit")
       expect([child.signalCode, acknowledged >= from + until]).toEqual(["SIGKILL", true])
       const disk = diskAt(folder, false)
-      const records = replayed(opened(disk))
+      const records = getReplayed(openWal(disk))
       disk.close()
       expect(records.length).toBeGreaterThanOrEqual(acknowledged)
       for (const [at, record] of records.entries()) {
@@ -329,6 +329,6 @@ describe("a process that is killed", () => {
     expect(output).toBe(`${refused.where}: ${refused.what}; ${refused.remedy}\n`)
     child.kill("SIGKILL")
     await once(child, "exit")
-    expect(opened(diskAt(folder)) instanceof LogCore).toBe(true)
+    expect(openWal(diskAt(folder)) instanceof Wal).toBe(true)
   })
 })

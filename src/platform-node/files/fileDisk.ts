@@ -2,13 +2,13 @@
 import * as fs from "node:fs"
 import { dirname, join, resolve } from "node:path"
 import { assert } from "../../base/assert.ts"
-import { bytesIn } from "../../base/bytes.ts"
+import { sumLengths } from "../../base/bytes.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
-import { type StoreInvalid, storeAbsent, storeMissing } from "../../replica/wal/wal.ts"
-import { isLock, lockFolder } from "./directoryLock.ts"
-import { systemErrorCode, systemErrorRemedy, systemErrorText } from "./systemError.ts"
+import { checkDataDir, describeMissingStore, type StorageProblem } from "../../replica/wal/wal.ts"
+import { isLockFile, lockDirectory } from "./directoryLock.ts"
+import { formatSystemError, getSystemErrorCode, getSystemErrorHint } from "./systemError.ts"
 
-type Done = (failure: DiskFailure | undefined) => void
+type DiskCallback = (failure: DiskFailure | undefined) => void
 
 /** An open file. `size`: its durable bytes. */
 interface Handle {
@@ -18,7 +18,7 @@ interface Handle {
 }
 
 export interface FileDiskOptions {
-  readonly folder: string
+  readonly directory: string
   /** Creates the directory and its parents if they are missing. */
   readonly init: boolean
   /** Nothing waits for a disk, so the main thread writes by itself. Default: what is the case. */
@@ -29,41 +29,41 @@ export interface FileDiskOptions {
  * Opens the folder and locks it until `close`. Returns a text for the operator if the folder cannot
  * be used.
  */
-export const openFileDisk = (options: FileDiskOptions): FileDisk | StoreInvalid => {
-  const folder = resolve(options.folder)
+export const openFileDisk = (options: FileDiskOptions): FileDisk | StorageProblem => {
+  const folder = resolve(options.directory)
   try {
     const stat = fs.statSync(folder, { throwIfNoEntry: false })
     if (stat === undefined) {
-      if (!options.init) return storeMissing(folder)
-      makeFolder(folder)
-    } else if (!stat.isDirectory()) return notAFolder(folder)
+      if (!options.init) return describeMissingStore(folder)
+      createDirectory(folder)
+    } else if (!stat.isDirectory()) return makeNotDirectoryError(folder)
     // Nothing changes in a folder that is not ours.
-    const absent = storeAbsent(folder, namesIn(folder), options.init)
+    const absent = checkDataDir(folder, listFiles(folder), options.init)
     if (absent !== undefined) return absent
-    const lock = lockFolder(folder)
+    const lock = lockDirectory(folder)
     if (typeof lock !== "function") return lock
-    if (stat !== undefined) closeToOthers(folder, stat)
+    if (stat !== undefined) revokeWorldAccess(folder, stat)
     return new FileDisk(folder, lock, options.inMemory ?? fs.statfsSync(folder).type === TMPFS)
   } catch (thrown) {
-    if (systemErrorCode(thrown) === "ENOTDIR") return notAFolder(folder)
-    return { where: folder, what: systemErrorText(thrown), remedy: systemErrorRemedy(thrown) }
+    if (getSystemErrorCode(thrown) === "ENOTDIR") return makeNotDirectoryError(folder)
+    return { where: folder, what: formatSystemError(thrown), remedy: getSystemErrorHint(thrown) }
   }
 }
 
 /** Opens a directory without locking it, and creates the directory if it is missing. */
 export const openDirectory = (path: string): Disk => {
-  if (!fs.existsSync(path)) makeFolder(path)
+  if (!fs.existsSync(path)) createDirectory(path)
   return new FileDisk(path, () => {}, false)
 }
 
 /** The files hold all that users have stored. */
-const PRIVATE_FILE = 0o600
+const PRIVATE_FILE_MODE = 0o600
 
 /**
  * Takes away what a folder lets every user of the machine do, as after a copy of it was put back.
  * Its group keeps its access: Kubernetes gives volumes to a group.
  */
-const closeToOthers = (folder: string, { mode }: fs.Stats): void => {
+const revokeWorldAccess = (folder: string, { mode }: fs.Stats): void => {
   if (process.platform === "win32" || (mode & 0o007) === 0) return
   try {
     fs.chmodSync(folder, mode & 0o7770)
@@ -75,41 +75,41 @@ const closeToOthers = (folder: string, { mode }: fs.Stats): void => {
 /** The type of a file system in memory (Linux, statfs(2)). */
 const TMPFS = 0x01021994
 
-const notAFolder = (folder: string): StoreInvalid => ({
+const makeNotDirectoryError = (folder: string): StorageProblem => ({
   where: folder,
   what: "a file stands where the data folder should be",
   remedy: "name a folder, or move the file away"
 })
 
 export class FileDisk implements Disk {
-  readonly where: string
+  readonly path: string
   private readonly unlock: () => void
   private readonly inMemory: boolean
   /** The file of the latest `append`. */
   private handle: Handle | undefined
   private writing = false
   private closed = false
-  private readonly freed: Array<() => void> = []
+  private readonly releaseCallbacks: Array<() => void> = []
 
   /** Use {@link openFileDisk}. */
   constructor(folder: string, release: () => void, inMemory: boolean) {
-    this.where = folder
+    this.path = folder
     this.unlock = release
     this.inMemory = inMemory
   }
 
   list(): ReadonlyArray<string> {
-    return this.withSystemErrors(() => namesIn(this.where))
+    return this.withSystemErrors(() => listFiles(this.path))
   }
 
   read(name: string): Uint8Array {
-    const buffer = this.withSystemErrors(() => fs.readFileSync(join(this.where, name)))
+    const buffer = this.withSystemErrors(() => fs.readFileSync(join(this.path, name)))
     return new Uint8Array(buffer.buffer, buffer.byteOffset, buffer.length)
   }
 
   readInto(name: string, from: number, into: Uint8Array): number {
     return this.withSystemErrors(() => {
-      const fd = fs.openSync(join(this.where, name), "r")
+      const fd = fs.openSync(join(this.path, name), "r")
       try {
         let length = 0
         for (let read = -1; read !== 0 && length < into.length; length += read)
@@ -127,10 +127,10 @@ export class FileDisk implements Disk {
     into: Uint8Array,
     done: (result: number | Error) => void
   ): void {
-    fs.open(join(this.where, name), "r", (unopened, fd) => {
-      if (unopened !== null) return done(diskError(unopened))
+    fs.open(join(this.path, name), "r", (unopened, fd) => {
+      if (unopened !== null) return done(toDiskError(unopened))
       fs.read(fd, into, 0, into.length, from, (unread, length) =>
-        fs.close(fd, () => done(unread === null ? length : diskError(unread)))
+        fs.close(fd, () => done(unread === null ? length : toDiskError(unread)))
       )
     })
   }
@@ -141,9 +141,9 @@ export class FileDisk implements Disk {
 
   create(name: string, bytes: Uint8Array): void {
     this.withSystemErrors(() => {
-      const path = join(this.where, name)
+      const path = join(this.path, name)
       const making = `${path}.making`
-      const fd = fs.openSync(making, "w", PRIVATE_FILE)
+      const fd = fs.openSync(making, "w", PRIVATE_FILE_MODE)
       try {
         fs.writeFileSync(fd, bytes)
         fs.fsyncSync(fd)
@@ -151,7 +151,7 @@ export class FileDisk implements Disk {
         fs.closeSync(fd)
       }
       fs.renameSync(making, path)
-      syncFolder(this.where)
+      syncDirectory(this.path)
     })
   }
 
@@ -165,74 +165,74 @@ export class FileDisk implements Disk {
   /** Opens an existing file for `change`, then syncs the file and the directory. */
   private changeDurably(name: string, change: (fd: number) => void): void {
     this.withSystemErrors(() => {
-      const fd = fs.openSync(join(this.where, name), "r+")
+      const fd = fs.openSync(join(this.path, name), "r+")
       try {
         change(fd)
         fs.fsyncSync(fd)
       } finally {
         fs.closeSync(fd)
       }
-      syncFolder(this.where)
+      syncDirectory(this.path)
     })
   }
 
-  append(name: string, chunks: ReadonlyArray<Uint8Array>, done: Done): void {
+  append(name: string, chunks: ReadonlyArray<Uint8Array>, done: DiskCallback): void {
     assert(!this.writing, "one write is under way at a time")
     if (this.closed) {
-      setImmediate(done, `${this.where} is closed`)
+      setImmediate(done, `${this.path} is closed`)
       return
     }
     this.writing = true
-    const ended: Done = (failure) => {
+    const ended: DiskCallback = (failure) => {
       this.writing = false
-      if (this.closed) this.free()
-      done(failure === undefined ? undefined : `${join(this.where, name)}: ${failure}`)
+      if (this.closed) this.release()
+      done(failure === undefined ? undefined : `${join(this.path, name)}: ${failure}`)
     }
-    const write = this.inMemory ? writeHere : writeAndSync
+    const write = this.inMemory ? writeBlocking : writeAndSync
     if (this.handle?.name === name) write(this.handle, chunks, ended)
-    else this.openThen(name, ended, (handle) => write(handle, chunks, ended))
+    else this.openSegment(name, ended, (handle) => write(handle, chunks, ended))
   }
 
-  remove(name: string, done: Done): void {
-    fs.unlink(join(this.where, name), (failure) => {
+  remove(name: string, done: DiskCallback): void {
+    fs.unlink(join(this.path, name), (failure) => {
       const ended = (unsynced: NodeJS.ErrnoException | null): void =>
         done(
-          unsynced === null ? undefined : `${join(this.where, name)}: ${systemErrorText(unsynced)}`
+          unsynced === null ? undefined : `${join(this.path, name)}: ${formatSystemError(unsynced)}`
         )
       if (failure !== null && failure.code !== "ENOENT") return ended(failure)
-      syncFolderSoon(this.where, ended)
+      syncDirectoryAsync(this.path, ended)
     })
   }
 
-  folder(name: string): FileDisk {
-    const path = join(this.where, name)
+  openDirectory(name: string): FileDisk {
+    const path = join(this.path, name)
     return this.withSystemErrors(() => {
-      if (fs.statSync(path, { throwIfNoEntry: false }) === undefined) makeFolder(path)
+      if (fs.statSync(path, { throwIfNoEntry: false }) === undefined) createDirectory(path)
       // The lock of this folder covers the new one.
       return new FileDisk(path, () => {}, this.inMemory)
     })
   }
 
-  removeFolder(name: string, done: Done): void {
-    const path = join(this.where, name)
+  removeDirectory(name: string, done: DiskCallback): void {
+    const path = join(this.path, name)
     fs.rm(path, { recursive: true, force: true }, (failure) => {
-      if (failure !== null) return done(`${path}: ${systemErrorText(failure)}`)
-      syncFolderSoon(this.where, (unsynced) =>
-        done(unsynced === null ? undefined : `${path}: ${systemErrorText(unsynced)}`)
+      if (failure !== null) return done(`${path}: ${formatSystemError(failure)}`)
+      syncDirectoryAsync(this.path, (unsynced) =>
+        done(unsynced === null ? undefined : `${path}: ${formatSystemError(unsynced)}`)
       )
     })
   }
 
   moveInto(folder: string, names: ReadonlyArray<string>): void {
-    const into = join(this.where, folder)
+    const into = join(this.path, folder)
     this.withSystemErrors(() => {
       for (const name of names) {
         let target = join(into, name)
         while (fs.existsSync(target)) target += ".later"
-        fs.renameSync(join(this.where, name), target)
+        fs.renameSync(join(this.path, name), target)
       }
-      syncFolder(into)
-      syncFolder(this.where)
+      syncDirectory(into)
+      syncDirectory(this.path)
     })
   }
 
@@ -241,33 +241,33 @@ export class FileDisk implements Disk {
    * @param freed called after that: now another process can open the folder
    */
   close(freed = () => {}): void {
-    if (this.writing) this.freed.push(freed)
-    if (!this.closed && !this.writing) this.free()
+    if (this.writing) this.releaseCallbacks.push(freed)
+    if (!this.closed && !this.writing) this.release()
     this.closed = true
     if (!this.writing) freed()
   }
 
-  private free(): void {
+  private release(): void {
     if (this.handle !== undefined) fs.closeSync(this.handle.fd)
     this.handle = undefined
     this.unlock()
-    for (const freed of this.freed) freed()
+    for (const freed of this.releaseCallbacks) freed()
   }
 
   /** Opens a segment. Syncs the folder before the first write, so that a crash keeps the name. */
-  private openThen(name: string, ended: Done, opened: (handle: Handle) => void): void {
+  private openSegment(name: string, ended: DiskCallback, opened: (handle: Handle) => void): void {
     const before = this.handle
     this.handle = undefined
     if (before !== undefined) fs.close(before.fd, () => {})
-    fs.open(join(this.where, name), APPEND_DURABLY, PRIVATE_FILE, (unopened, fd) => {
-      if (unopened !== null) return ended(systemErrorText(unopened))
+    fs.open(join(this.path, name), APPEND_DURABLY, PRIVATE_FILE_MODE, (unopened, fd) => {
+      if (unopened !== null) return ended(formatSystemError(unopened))
       const failed = (failure: unknown): void => {
         fs.close(fd, () => {})
-        ended(systemErrorText(failure))
+        ended(formatSystemError(failure))
       }
       fs.fstat(fd, (unread, stat) => {
         if (unread !== null) return failed(unread)
-        syncFolderSoon(this.where, (unsynced) => {
+        syncDirectoryAsync(this.path, (unsynced) => {
           if (unsynced !== null) return failed(unsynced)
           this.handle = { name, fd, size: stat.size }
           opened(this.handle)
@@ -281,22 +281,22 @@ export class FileDisk implements Disk {
     try {
       return work()
     } catch (thrown) {
-      throw diskError(thrown)
+      throw toDiskError(thrown)
     }
   }
 }
 
 /** Converts a system error into the Error that {@link Disk.read} describes. */
-const diskError = (thrown: unknown): Error =>
-  Object.assign(new Error(systemErrorText(thrown)), {
-    remedy: systemErrorRemedy(thrown),
-    dataLoss: ["EIO", "ENOENT"].includes(systemErrorCode(thrown))
+const toDiskError = (thrown: unknown): Error =>
+  Object.assign(new Error(formatSystemError(thrown)), {
+    remedy: getSystemErrorHint(thrown),
+    dataLoss: ["EIO", "ENOENT"].includes(getSystemErrorCode(thrown))
   })
 
-const namesIn = (folder: string): ReadonlyArray<string> =>
+const listFiles = (folder: string): ReadonlyArray<string> =>
   fs
     .readdirSync(folder)
-    .filter((name) => !isLock(name))
+    .filter((name) => !isLockFile(name))
     .sort()
 
 /**
@@ -307,36 +307,44 @@ const DSYNC = process.platform === "linux" ? fs.constants.O_DSYNC : 0
 const APPEND_DURABLY = fs.constants.O_APPEND | fs.constants.O_CREAT | fs.constants.O_WRONLY | DSYNC
 
 /** The kernel may still show bytes that it could not store. The next start must not read them. */
-const undo = ({ fd, size }: Handle, failure: unknown): string => {
+const rollBackWrite = ({ fd, size }: Handle, failure: unknown): string => {
   try {
     fs.ftruncateSync(fd, size)
   } catch {}
-  return systemErrorText(failure)
+  return formatSystemError(failure)
 }
 
-const writeHere = (handle: Handle, chunks: ReadonlyArray<Uint8Array>, ended: Done): void => {
+const writeBlocking = (
+  handle: Handle,
+  chunks: ReadonlyArray<Uint8Array>,
+  ended: DiskCallback
+): void => {
   let failure: string | undefined
   try {
     for (let left = chunks; left.length > 0; ) {
       const written = fs.writevSync(handle.fd, left)
-      left = without(left, written)
+      left = skipBytes(left, written)
       if (written === 0 && left.length > 0) throw new Error("the disk takes no bytes")
     }
-    handle.size += bytesIn(chunks)
+    handle.size += sumLengths(chunks)
   } catch (thrown) {
-    failure = undo(handle, thrown)
+    failure = rollBackWrite(handle, thrown)
   }
   ended(failure)
 }
 
-const writeAndSync = (handle: Handle, chunks: ReadonlyArray<Uint8Array>, ended: Done): void => {
-  const failed = (failure: unknown): void => ended(undo(handle, failure))
-  const bytes = bytesIn(chunks)
+const writeAndSync = (
+  handle: Handle,
+  chunks: ReadonlyArray<Uint8Array>,
+  ended: DiskCallback
+): void => {
+  const failed = (failure: unknown): void => ended(rollBackWrite(handle, failure))
+  const bytes = sumLengths(chunks)
   const write = (left: ReadonlyArray<Uint8Array>, leftBytes: number): void =>
     fs.writev(handle.fd, left, (failure, written) => {
       if (failure !== null) return failed(failure)
       if (written === 0) return failed(new Error("the disk takes no bytes"))
-      if (written < leftBytes) return write(without(left, written), leftBytes - written)
+      if (written < leftBytes) return write(skipBytes(left, written), leftBytes - written)
       const synced = (unsynced: NodeJS.ErrnoException | null): void => {
         if (unsynced !== null) return failed(unsynced)
         handle.size += bytes
@@ -349,7 +357,7 @@ const writeAndSync = (handle: Handle, chunks: ReadonlyArray<Uint8Array>, ended: 
 }
 
 /** Returns `chunks` without their first `written` bytes. */
-const without = (chunks: ReadonlyArray<Uint8Array>, written: number): Array<Uint8Array> => {
+const skipBytes = (chunks: ReadonlyArray<Uint8Array>, written: number): Array<Uint8Array> => {
   const left: Array<Uint8Array> = []
   for (const chunk of chunks) {
     if (written < chunk.length) left.push(chunk.subarray(written))
@@ -358,7 +366,7 @@ const without = (chunks: ReadonlyArray<Uint8Array>, written: number): Array<Uint
   return left
 }
 
-export const syncFolder = (folder: string): void => {
+export const syncDirectory = (folder: string): void => {
   if (process.platform === "win32") return // Windows cannot sync folders; NTFS journals names.
   const fd = fs.openSync(folder, "r")
   try {
@@ -368,8 +376,8 @@ export const syncFolder = (folder: string): void => {
   }
 }
 
-/** {@link syncFolder} off the main thread. */
-const syncFolderSoon = (folder: string, ended: fs.NoParamCallback): void => {
+/** {@link syncDirectory} off the main thread. */
+const syncDirectoryAsync = (folder: string, ended: fs.NoParamCallback): void => {
   if (process.platform === "win32") return ended(null)
   fs.open(folder, "r", (unopened, fd) => {
     if (unopened !== null) return ended(unopened)
@@ -378,15 +386,15 @@ const syncFolderSoon = (folder: string, ended: fs.NoParamCallback): void => {
 }
 
 /** Durably creates a directory and its missing parents, accessible only to the current user. */
-export const makeFolder = (folder: string): void => {
+export const createDirectory = (folder: string): void => {
   const parent = dirname(folder)
   // The `recursive` option would not sync the parents, and never returns for a path below /proc.
-  if (parent !== folder && !fs.existsSync(parent)) makeFolder(parent)
+  if (parent !== folder && !fs.existsSync(parent)) createDirectory(parent)
   try {
     fs.mkdirSync(folder, { mode: 0o700 })
   } catch (thrown) {
     // Nodes that start together on one machine race to create the parents that they share.
-    if (systemErrorCode(thrown) !== "EEXIST" || !fs.statSync(folder).isDirectory()) throw thrown
+    if (getSystemErrorCode(thrown) !== "EEXIST" || !fs.statSync(folder).isDirectory()) throw thrown
   }
-  syncFolder(parent)
+  syncDirectory(parent)
 }

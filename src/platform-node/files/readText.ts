@@ -2,42 +2,42 @@
 import { readFileSync, type Stats, statSync } from "node:fs"
 import { resolve } from "node:path"
 import * as Effect from "effect/Effect"
-import { errorText } from "../../base/errorMessage.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Signer } from "../../base/ports.ts"
-import { GroupInvalid, groupInvalid } from "../../runtime/group/errors.ts"
-import { readSigner } from "../keys/nodeKeys.ts"
-import { systemErrorRemedy, systemErrorText } from "./systemError.ts"
+import { GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
+import { parseSigner } from "../keys/nodeKeys.ts"
+import { formatSystemError, getSystemErrorHint } from "./systemError.ts"
 
 /**
  * Leaves out the byte order mark that some editors write first.
- * @throws GroupInvalid if the file cannot be read. `wrongPath`: the remedy for a wrong path
+ * @throws GroupConfigError if the file cannot be read. `wrongPath`: the remedy for a wrong path
  */
 export const readText = (path: string, wrongPath: string): string => {
   try {
     return new TextDecoder().decode(readFileSync(path))
   } catch (error) {
-    const what = `it cannot be read: ${systemErrorText(error)}`
-    throw groupInvalid(resolve(path), what, systemErrorRemedy(error, wrongPath))
+    const what = `it cannot be read: ${formatSystemError(error)}`
+    throw makeConfigError(resolve(path), what, getSystemErrorHint(error, wrongPath))
   }
 }
 
-/** Reads a private key from a file. @throws GroupInvalid */
+/** Reads a private key from a file. @throws GroupConfigError */
 export const readKeyFile = (path: string): Signer => {
-  const signer = readSigner(readText(path, "name the file of a private key"))
+  const signer = parseSigner(readText(path, "name the file of a private key"))
   if (signer === undefined) {
     const remedy = "make one with npx quorate keygen"
-    throw groupInvalid(resolve(path), "it holds no ed25519 private key in PEM", remedy)
+    throw makeConfigError(resolve(path), "it holds no ed25519 private key in PEM", remedy)
   }
-  checkPrivate(path)
+  checkKeyPermissions(path)
   return signer
 }
 
-/** @throws GroupInvalid if other users can read the file of a private key */
-export const checkPrivate = (path: string): void => {
+/** @throws GroupConfigError if other users can read the file of a private key */
+export const checkKeyPermissions = (path: string): void => {
   const stat = statSync(path)
-  if (process.platform === "win32" || !isShared(stat)) return
-  const what = `other users of this machine can read this private key (mode ${modeText(stat)})`
-  throw groupInvalid(resolve(path), what, `run chmod ${stat.uid === 0 ? 640 : 600} on it`)
+  if (process.platform === "win32" || !isTooPermissive(stat)) return
+  const what = `other users of this machine can read this private key (mode ${formatMode(stat)})`
+  throw makeConfigError(resolve(path), what, `run chmod ${stat.uid === 0 ? 640 : 600} on it`)
 }
 
 /**
@@ -45,18 +45,18 @@ export const checkPrivate = (path: string): void => {
  * keys in that way, for example from a Secret in Kubernetes.
  * @source PostgreSQL has the same rule for its keys: check_ssl_key_file_permissions
  */
-export const isShared = ({ mode, uid }: Pick<Stats, "mode" | "uid">): boolean =>
+export const isTooPermissive = ({ mode, uid }: Pick<Stats, "mode" | "uid">): boolean =>
   (mode & (uid === 0 ? 0o037 : 0o077)) !== 0
 
-const modeText = ({ mode }: Stats): string => (mode & 0o777).toString(8)
+const formatMode = ({ mode }: Stats): string => (mode & 0o777).toString(8)
 
-/** Runs `read`. A {@link GroupInvalid} that it throws is the Effect's failure. */
-export const checked = <A>(read: () => A): Effect.Effect<A, GroupInvalid> =>
+/** Runs `read`. A {@link GroupConfigError} that it throws is the Effect's failure. */
+export const tryConfig = <A>(read: () => A): Effect.Effect<A, GroupConfigError> =>
   Effect.suspend(() => {
     try {
       return Effect.succeed(read())
     } catch (error) {
-      if (error instanceof GroupInvalid) return Effect.fail(error)
+      if (error instanceof GroupConfigError) return Effect.fail(error)
       throw error
     }
   })
@@ -65,16 +65,16 @@ export const checked = <A>(read: () => A): Effect.Effect<A, GroupInvalid> =>
  * True if a text may have lost bytes: Node.js writes U+FFFD where they are no UTF-8. Refuse such an
  * argument or line. Otherwise the program uses another text than the one that was typed.
  */
-export const isAltered = (text: string): boolean => text.includes("\uFFFD")
+export const hasInvalidUtf8 = (text: string): boolean => text.includes("\uFFFD")
 
-/** Reads a file of JSON, such as that of a group. @throws GroupInvalid */
+/** Reads a file of JSON, such as that of a group. @throws GroupConfigError */
 export const readJson = (path: string): unknown => {
   const text = readText(path, "name the group's file")
-  if (isAltered(text)) throw groupInvalid(path, "it is no UTF-8", "save it as UTF-8")
+  if (hasInvalidUtf8(text)) throw makeConfigError(path, "it is no UTF-8", "save it as UTF-8")
   try {
     return JSON.parse(text)
   } catch (error) {
-    const what = `it is no JSON: ${errorText(error)}`
-    throw groupInvalid(path, what.replaceAll(/\s+/g, " "), "correct it")
+    const what = `it is no JSON: ${getErrorMessage(error)}`
+    throw makeConfigError(path, what.replaceAll(/\s+/g, " "), "correct it")
   }
 }

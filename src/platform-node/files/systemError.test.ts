@@ -2,9 +2,9 @@
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "vitest"
 import {
-  listenRemedy,
-  systemErrorRemedy,
-  systemErrorText
+  formatSystemError,
+  getListenHint,
+  getSystemErrorHint
 } from "../../../src/platform-node/files/systemError.ts"
 
 const failure = (code: string): Error =>
@@ -12,14 +12,14 @@ const failure = (code: string): Error =>
 
 describe("a failed system call", () => {
   it("has a text with its code and without its arguments", () => {
-    expect(systemErrorText(failure("ENOSPC"))).toBe("it went wrong (ENOSPC)")
+    expect(formatSystemError(failure("ENOSPC"))).toBe("it went wrong (ENOSPC)")
     let thrown: unknown
     try {
       readFileSync("/")
     } catch (error) {
       thrown = error
     }
-    expect(systemErrorText(thrown)).toBe("illegal operation on a directory (EISDIR)")
+    expect(formatSystemError(thrown)).toBe("illegal operation on a directory (EISDIR)")
   })
 
   it.each([
@@ -33,7 +33,7 @@ describe("a failed system call", () => {
     ["EISDIR", "name the group's file"],
     ["EODD", "remove the cause"]
   ])("%s has a remedy of its own", (code, remedy) => {
-    expect(systemErrorRemedy(failure(code), "name the group's file")).toBe(remedy)
+    expect(getSystemErrorHint(failure(code), "name the group's file")).toBe(remedy)
   })
 
   it.each([
@@ -45,6 +45,6 @@ describe("a failed system call", () => {
     ["EACCES", "give this user the right to use ports below 1024, or give another port"],
     ["EMFILE", "allow this process more open files (ulimit -n)"]
   ])("%s of a server that cannot listen, too", (code, remedy) => {
-    expect(listenRemedy(failure(code), "give another port")).toBe(remedy)
+    expect(getListenHint(failure(code), "give another port")).toBe(remedy)
   })
 })

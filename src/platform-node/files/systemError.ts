@@ -1,31 +1,31 @@
 /** Explains errors of system calls: the cause, and what an operator can do about it. */
 
 /** Text of an error that Node.js threw, such as `no space left on device (ENOSPC)`. */
-export const systemErrorText = (thrown: unknown): string => {
+export const formatSystemError = (thrown: unknown): string => {
   if (!(thrown instanceof Error)) return String(thrown)
   const parts = /^(E[A-Z0-9]+): (.*?)(, \w+.*)?$/.exec(thrown.message)
   return parts === null ? thrown.message : `${parts[2]} (${parts[1]})`
 }
 
 /** The code of a failed system call, or "". */
-export const systemErrorCode = (thrown: unknown): string =>
+export const getSystemErrorCode = (thrown: unknown): string =>
   thrown instanceof Error && "code" in thrown ? String(thrown.code) : ""
 
 /** Returns the remedy for an error of a file or folder. `wrongPath`: where the path is at fault. */
-export const systemErrorRemedy = (thrown: unknown, wrongPath = "check the path"): string => {
-  const code = systemErrorCode(thrown)
-  return WRONG_PATH.includes(code) ? wrongPath : (REMEDIES[code] ?? "remove the cause")
+export const getSystemErrorHint = (thrown: unknown, wrongPath = "check the path"): string => {
+  const code = getSystemErrorCode(thrown)
+  return PATH_ERROR_CODES.includes(code) ? wrongPath : (HINTS[code] ?? "remove the cause")
 }
 
-const WRONG_PATH = ["ENOENT", "ENOTDIR", "EISDIR", "EEXIST", "ENAMETOOLONG", "ELOOP"]
+const PATH_ERROR_CODES = ["ENOENT", "ENOTDIR", "EISDIR", "EEXIST", "ENAMETOOLONG", "ELOOP"]
 
-const RIGHTS = "give this user the right to read and write there"
-const REMEDIES: { readonly [code: string]: string } = {
+const PERMISSION_HINT = "give this user the right to read and write there"
+const HINTS: { readonly [code: string]: string } = {
   ENOSPC: "make room on that disk, but delete nothing in a data folder",
   EDQUOT: "make room, or raise the quota of this user; delete nothing in a data folder",
   EROFS: "mount that disk for writing",
-  EACCES: RIGHTS,
-  EPERM: RIGHTS,
+  EACCES: PERMISSION_HINT,
+  EPERM: PERMISSION_HINT,
   EMFILE: "allow this process more open files (ulimit -n)",
   ENFILE: "allow the system more open files",
   EIO: "check the disk: it may be broken",
@@ -35,8 +35,8 @@ const REMEDIES: { readonly [code: string]: string } = {
 }
 
 /** Returns the remedy for a server that cannot listen. `change`: how to choose another address. */
-export const listenRemedy = (thrown: unknown, change: string): string => {
-  switch (systemErrorCode(thrown)) {
+export const getListenHint = (thrown: unknown, change: string): string => {
+  switch (getSystemErrorCode(thrown)) {
     case "EADDRINUSE":
       return `stop what uses the address, or ${change}`
     case "EADDRNOTAVAIL":
@@ -47,6 +47,6 @@ export const listenRemedy = (thrown: unknown, change: string): string => {
     case "EAI_AGAIN":
       return `check the host name and the name service, or ${change}`
     default:
-      return systemErrorRemedy(thrown, change)
+      return getSystemErrorHint(thrown, change)
   }
 }

@@ -2,10 +2,10 @@
 import { createPrivateKey, X509Certificate } from "node:crypto"
 import { resolve } from "node:path"
 import { createSecureContext, type SecureContextOptions } from "node:tls"
-import { errorText } from "../../base/errorMessage.ts"
-import { groupInvalid } from "../../runtime/group/errors.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import { makeConfigError } from "../../runtime/group/errors.ts"
 import type { DialTls, ListenTls } from "../http2/tls.ts"
-import { checkPrivate, readText } from "./readText.ts"
+import { checkKeyPermissions, readText } from "./readText.ts"
 
 /** PEM files for dialling nodes whose addresses have `"tls": true`. */
 export interface DialTlsFiles {
@@ -33,52 +33,54 @@ export interface TlsFiles {
   readonly listen?: ListenTlsFiles | undefined
 }
 
-/** The text of each file. @throws GroupInvalid if one cannot be read */
-export const readTexts = ({ dial, listen }: TlsFiles): ReadonlyArray<string> =>
+/** The text of each file. @throws GroupConfigError if one cannot be read */
+export const readPemFiles = ({ dial, listen }: TlsFiles): ReadonlyArray<string> =>
   [dial?.ca, dial?.cert, dial?.key, listen?.cert, listen?.key, listen?.clientCa].flatMap((path) =>
     path === undefined ? [] : [readPem(path)]
   )
 
 /** What stands in the files. */
-export interface Tls {
+export interface TlsConfig {
   readonly dial?: DialTls
   readonly listen?: ListenTls
   /** When the certificate of each file expires, in milliseconds since 1970. */
-  readonly ends: ReadonlyMap<string, number>
+  readonly expiries: ReadonlyMap<string, number>
 }
 
-/** @throws GroupInvalid if a file cannot be used now */
-export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): Tls => {
-  const ends = new Map<string, number>()
+/** @throws GroupConfigError if a file cannot be used now */
+export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): TlsConfig => {
+  const expiries = new Map<string, number>()
   const authorities = (path: string): string => {
     const pem = readPem(path)
     // Until the last one expires, there are certificates that it makes valid.
-    const endMs = Math.max(...certificates(path, pem).map(({ validTo }) => Date.parse(validTo)))
-    ends.set(resolve(path), unexpired(path, endMs, nowMs))
-    checkUse(path, { ca: pem })
+    const endMs = Math.max(
+      ...parseCertificates(path, pem).map(({ validTo }) => Date.parse(validTo))
+    )
+    expiries.set(resolve(path), checkNotExpired(path, endMs, nowMs))
+    checkSecureContext(path, { ca: pem })
     return pem
   }
   const pair = (certPath: string, keyPath: string) => {
     const [cert, key] = [readPem(certPath), readPem(keyPath)]
-    const [own] = certificates(certPath, cert)
-    checkPair(own!, key, { certPath, keyPath })
-    checkPrivate(keyPath)
+    const [own] = parseCertificates(certPath, cert)
+    checkKeyPair(own!, key, { certPath, keyPath })
+    checkKeyPermissions(keyPath)
     if (Date.parse(own!.validFrom) > nowMs) {
       const what = `it is not valid before ${own!.validFrom}`
-      throw groupInvalid(resolve(certPath), what, "compare the clocks")
+      throw makeConfigError(resolve(certPath), what, "compare the clocks")
     }
-    ends.set(resolve(certPath), unexpired(certPath, Date.parse(own!.validTo), nowMs))
-    checkUse(certPath, { cert, key })
+    expiries.set(resolve(certPath), checkNotExpired(certPath, Date.parse(own!.validTo), nowMs))
+    checkSecureContext(certPath, { cert, key })
     return { cert, key }
   }
   if (listen !== undefined && (listen.cert === undefined || listen.key === undefined)) {
     // Types do not keep a program from passing on what its user left out.
     const missing = listen.cert === undefined ? "cert" : "key"
-    throw groupInvalid("listenTls", `it has no "${missing}"`, 'give "cert" and "key"')
+    throw makeConfigError("listenTls", `it has no "${missing}"`, 'give "cert" and "key"')
   }
   if ((dial?.cert === undefined) !== (dial?.key === undefined)) {
     const [there, missing] = dial?.cert === undefined ? ["key", "cert"] : ["cert", "key"]
-    throw groupInvalid("tls", `it has "${there}" and no "${missing}"`, "give both, or none")
+    throw makeConfigError("tls", `it has "${there}" and no "${missing}"`, "give both, or none")
   }
   return {
     ...(dial && {
@@ -94,7 +96,7 @@ export const readTls = ({ dial, listen }: TlsFiles, nowMs: number): Tls => {
         ...(listen.clientCa !== undefined && { clientCa: authorities(listen.clientCa) })
       }
     }),
-    ends
+    expiries
   }
 }
 
@@ -102,17 +104,21 @@ const readPem = (path: string): string => readText(path, "name a file in PEM")
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 
-const certificates = (path: string, pem: string): ReadonlyArray<X509Certificate> => {
+const parseCertificates = (path: string, pem: string): ReadonlyArray<X509Certificate> => {
   try {
     const found = pem.match(CERTIFICATE)?.map((text) => new X509Certificate(text))
     if (found !== undefined) return found
   } catch {
     // Refused below, like a file without a certificate.
   }
-  throw groupInvalid(resolve(path), "it holds no certificate in PEM", "name the certificate's file")
+  throw makeConfigError(
+    resolve(path),
+    "it holds no certificate in PEM",
+    "name the certificate's file"
+  )
 }
 
-const checkPair = (
+const checkKeyPair = (
   own: X509Certificate,
   key: string,
   { certPath, keyPath }: { readonly certPath: string; readonly keyPath: string }
@@ -121,25 +127,29 @@ const checkPair = (
   try {
     matches = own.checkPrivateKey(createPrivateKey(key))
   } catch {
-    throw groupInvalid(resolve(keyPath), "it holds no private key in PEM", "name the key's file")
+    throw makeConfigError(resolve(keyPath), "it holds no private key in PEM", "name the key's file")
   }
   if (matches) return
   const what = `it is not the key of the certificate in ${resolve(certPath)}`
-  throw groupInvalid(resolve(keyPath), what, "name the two files of one certificate")
+  throw makeConfigError(resolve(keyPath), what, "name the two files of one certificate")
 }
 
 /** A weak key, for example, is only refused by TLS itself. A listener would throw then. */
-const checkUse = (path: string, contents: SecureContextOptions): void => {
+const checkSecureContext = (path: string, contents: SecureContextOptions): void => {
   try {
     createSecureContext(contents)
   } catch (error) {
-    throw groupInvalid(resolve(path), `TLS cannot use it: ${errorText(error)}`, "issue another")
+    throw makeConfigError(
+      resolve(path),
+      `TLS cannot use it: ${getErrorMessage(error)}`,
+      "issue another"
+    )
   }
 }
 
-const unexpired = (path: string, endMs: number, nowMs: number): number => {
+const checkNotExpired = (path: string, endMs: number, nowMs: number): number => {
   if (endMs > nowMs) return endMs
-  throw groupInvalid(resolve(path), `it expired on ${dateText(endMs)}`, "renew it")
+  throw makeConfigError(resolve(path), `it expired on ${formatDate(endMs)}`, "renew it")
 }
 
-export const dateText = (atMs: number): string => new Date(atMs).toUTCString()
+export const formatDate = (atMs: number): string => new Date(atMs).toUTCString()

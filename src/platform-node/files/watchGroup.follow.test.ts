@@ -5,9 +5,9 @@ import { Effect } from "effect"
 import { afterEach, beforeEach, expect, it, vi } from "vitest"
 import { readJson } from "../../../src/platform-node/files/readText.ts"
 import { followGroup } from "../../../src/platform-node/files/watchGroup.ts"
-import type { EpochHere, Operator } from "../../../src/runtime/server/Reconfigurator.ts"
+import type { EpochInfo, Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
 import { eventually } from "../../../test/support/eventually.ts"
-import { temporaryFolder } from "../../../test/support/processes.ts"
+import { makeTempDir } from "../../../test/support/processes.ts"
 
 /** No member comes any more that has not come yet. */
 beforeEach(() => void vi.spyOn(performance, "now").mockReturnValue(1e9))
@@ -22,12 +22,12 @@ const [ONE, TWO] = [groupOf(1, 1, 2, 3, 4), groupOf(2, 1, 2, 3, 5)]
 /** Lets node 1 look at its file some times. Returns true if it begins with the next members. */
 const begins = async (
   file: ReturnType<typeof groupOf>,
-  linked: ReadonlyArray<number>
+  connected: ReadonlyArray<number>
 ): Promise<boolean> => {
-  const path = join(temporaryFolder(), "group.json")
+  const path = join(makeTempDir(), "group.json")
   writeFileSync(path, JSON.stringify(file))
-  const members = { linked, seen: linked, starting: [] }
-  const epochs: ReadonlyArray<EpochHere> = [
+  const members = { connected, seen: connected, starting: [] }
+  const epochs: ReadonlyArray<EpochInfo> = [
     { epoch: 1, state: "active", group: ONE, ...members },
     { epoch: 2, state: "announced", group: TWO, ...members }
   ]
@@ -40,7 +40,7 @@ const begins = async (
     },
     announce: () => Effect.void,
     activate: () => Effect.sync(() => void (isActivated = true))
-  } as Partial<Operator> as Operator
+  } as Partial<Reconfigurator> as Reconfigurator
   const over = new AbortController()
   const following = followGroup(
     () => readJson(path),

@@ -1,14 +1,14 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { TestClock } from "effect/testing"
-import { FILE_MS, watchGroup } from "../../../src/platform-node/files/watchGroup.ts"
-import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
-import { type GroupValue, parseGroup } from "../../../src/runtime/group/Group.ts"
+import { CLIENT_POLL_MS, watchGroup } from "../../../src/platform-node/files/watchGroup.ts"
+import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
+import { type ParsedGroup, parseGroup } from "../../../src/runtime/group/Group.ts"
 
 const RAISE = "raise it by one with each change of members"
 const nodes = (port: number, size = 3) =>
   Array.from({ length: size }, (_, i) => ({ id: i + 1, address: `127.0.0.1:${port + i}` }))
-const file = (change: object = {}): GroupValue | GroupInvalid =>
+const file = (change: object = {}): ParsedGroup | GroupConfigError =>
   parseGroup({ group: "a", faults: "crash", durable: true, nodes: nodes(1), ...change }, "a.json")
 
 it.effect("a client follows its group file, and warns once of a version that it cannot use", () =>
@@ -16,13 +16,13 @@ it.effect("a client follows its group file, and warns once of a version that it 
     let now = file()
     const seen: Array<string> = []
     const read = Effect.suspend(() =>
-      now instanceof GroupInvalid ? Effect.fail(now) : Effect.succeed(now)
+      now instanceof GroupConfigError ? Effect.fail(now) : Effect.succeed(now)
     )
-    const changed = ({ epoch, addresses }: GroupValue) =>
+    const changed = ({ epoch, addresses }: ParsedGroup) =>
       void seen.push(`${epoch}: ${[...addresses.values()].join()}`)
     const logger = Logger.make(({ message }) => void seen.push(String(message)))
     yield* Effect.forkChild(
-      watchGroup(now as GroupValue, "a.json", read, changed).pipe(
+      watchGroup(now as ParsedGroup, "a.json", read, changed).pipe(
         Effect.provide(Logger.layer([logger]))
       ),
       { startImmediately: true }
@@ -38,7 +38,7 @@ it.effect("a client follows its group file, and warns once of a version that it 
     ]
     for (const version of versions) {
       now = file(version)
-      yield* TestClock.adjust(3 * FILE_MS)
+      yield* TestClock.adjust(3 * CLIENT_POLL_MS)
     }
     assert.deepEqual(seen, [
       "1: 127.0.0.1:11,127.0.0.1:12,127.0.0.1:13",

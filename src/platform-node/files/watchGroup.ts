@@ -2,40 +2,41 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Effect from "effect/Effect"
 import { bytesEqual } from "../../base/bytes.ts"
-import { errorText } from "../../base/errorMessage.ts"
-import { GroupInvalid, groupInvalid } from "../../runtime/group/errors.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import { GroupConfigError, makeConfigError } from "../../runtime/group/errors.ts"
 import type { Group, GroupConfig } from "../../runtime/group/Group.ts"
-import { planOf } from "../../runtime/group/groupDescription.ts"
-import type { EpochHere, Operator } from "../../runtime/server/Reconfigurator.ts"
+import { toEpochPlan } from "../../runtime/group/groupDescription.ts"
+import type { EpochInfo, Reconfigurator } from "../../runtime/server/Reconfigurator.ts"
 
 /** A client that watches its group file reads it again after so long. */
-export const FILE_MS = 2_000
+export const CLIENT_POLL_MS = 2_000
 
-type Parsed = Group["Service"]
+type WatchedGroup = Group["Service"]
 
 /**
- * Reads the file every `FILE_MS`, and calls `changed` with each new version: other addresses,
- * or a later epoch. Warns once of a version that cannot be used, and keeps the one before. Editors
- * and containers replace files in ways that no watcher notices everywhere, so this one polls.
+ * Reads the file every `CLIENT_POLL_MS`, and calls `changed` with each new version: other
+ * addresses, or a later epoch. Warns once of a version that cannot be used, and keeps the one
+ * before. Editors and containers replace files in ways that no watcher notices everywhere, so this
+ * one polls.
  */
 export const watchGroup = Effect.fnUntraced(function* (
-  first: Parsed,
+  first: WatchedGroup,
   path: string,
-  read: Effect.Effect<Parsed, GroupInvalid>,
-  changed: (group: Parsed) => void
+  read: Effect.Effect<WatchedGroup, GroupConfigError>,
+  changed: (group: WatchedGroup) => void
 ) {
   let last = first
   let warned = ""
   for (;;) {
-    yield* Effect.sleep(FILE_MS)
+    yield* Effect.sleep(CLIENT_POLL_MS)
     const next = yield* Effect.catch(read, Effect.succeed)
-    const problem = next instanceof GroupInvalid ? next : otherGroup(last, next, path)
+    const problem = next instanceof GroupConfigError ? next : validateSuccessor(last, next, path)
     if (problem !== undefined) {
       if (problem.message !== warned) yield* Effect.logWarning(problem.message)
       warned = problem.message
-    } else if (!(next instanceof GroupInvalid)) {
+    } else if (!(next instanceof GroupConfigError)) {
       warned = ""
-      if (bytesEqual(planOf(next).description, planOf(last).description)) continue
+      if (bytesEqual(toEpochPlan(next).description, toEpochPlan(last).description)) continue
       last = next
       changed(next)
     }
@@ -43,21 +44,25 @@ export const watchGroup = Effect.fnUntraced(function* (
 })
 
 /** Tells why a file is no newer version of the group. */
-const otherGroup = (last: Parsed, next: Parsed, path: string): GroupInvalid | undefined => {
+const validateSuccessor = (
+  last: WatchedGroup,
+  next: WatchedGroup,
+  path: string
+): GroupConfigError | undefined => {
   if (next.name !== last.name) {
     const what = `it describes group "${next.name}" now, and the client belongs to "${last.name}"`
-    return groupInvalid(path, what, "put the old file back, or start the client again")
+    return makeConfigError(path, what, "put the old file back, or start the client again")
   }
   if (next.epoch > last.epoch) return undefined
   if (next.epoch === last.epoch && bytesEqual(next.digest, last.digest)) return undefined
   const what = `its members changed, and "epoch" is ${next.epoch} after ${last.epoch}`
-  return groupInvalid(path, what, "raise it by one with each change of members")
+  return makeConfigError(path, what, "raise it by one with each change of members")
 }
 
 /** A node looks for the next version of its group file after so long. */
-const LOOK_MS = 1_000
+const MEMBER_POLL_MS = 1_000
 /** A change begins without a member that stays and is not there after this time. */
-const MISSING_MS = 10_000
+const MISSING_MEMBER_MS = 10_000
 
 /**
  * Announces the next epoch as soon as the file has it, and activates it once its members are
@@ -67,14 +72,14 @@ const MISSING_MS = 10_000
  */
 export const followGroup = async (
   readFile: () => unknown,
-  operator: Operator,
+  operator: Reconfigurator,
   over: AbortSignal,
   warn: (message: string) => void
 ): Promise<void> => {
   let announcedMs = 0
   let warned = ""
   while (!over.aborted) {
-    await sleep(LOOK_MS, undefined, { ref: false })
+    await sleep(MEMBER_POLL_MS, undefined, { ref: false })
     const epochs = operator.epochs()
     const last = epochs.at(-1)
     if (last === undefined || over.aborted) return
@@ -86,10 +91,10 @@ export const followGroup = async (
       // This fails if somebody has announced other members under the same number.
       await Effect.runPromise(operator.announce(next))
       if (!isWaiting) announcedMs = performance.now()
-      else if (mayBegin(epochs, last, performance.now() > announcedMs + MISSING_MS))
+      else if (canActivate(epochs, last, performance.now() > announcedMs + MISSING_MEMBER_MS))
         await Effect.runPromise(Effect.ignore(operator.activate(epoch)))
     } catch (error) {
-      const message = errorText(error)
+      const message = getErrorMessage(error)
       if (message !== warned) warn(message)
       warned = message
     }
@@ -100,14 +105,14 @@ export const followGroup = async (
  * A member that stays may be dead. One at a new address must be there: otherwise the group would
  * give up a healthy member for an address at which nobody is.
  */
-const mayBegin = (
-  epochs: ReadonlyArray<EpochHere>,
-  { linked, group }: EpochHere,
+const canActivate = (
+  epochs: ReadonlyArray<EpochInfo>,
+  { connected, group }: EpochInfo,
   isLate: boolean
 ): boolean => {
-  const isWhole = linked.length + 1 >= group.nodes.length
+  const isWhole = connected.length + 1 >= group.nodes.length
   const before = epochs.findLast(({ state }) => state === "active")?.group.nodes ?? []
   const isThere = ({ id, address }: GroupConfig["nodes"][number]) =>
-    linked.includes(id) || before.some((node) => node.id === id && node.address === address)
+    connected.includes(id) || before.some((node) => node.id === id && node.address === address)
   return isWhole || (isLate && group.nodes.every(isThere))
 }

@@ -3,7 +3,7 @@ import { chmodSync, writeFileSync } from "node:fs"
 import { assert, it } from "@effect/vitest"
 import { Clock, Effect } from "effect"
 import { TestClock } from "effect/testing"
-import { LOOK_MS, openTls } from "../../../src/platform-node/files/watchTls.ts"
+import { openTls, TLS_RELOAD_MS } from "../../../src/platform-node/files/watchTls.ts"
 import { CurrentMetrics } from "../../../src/runtime/telemetry/Telemetry.ts"
 import { Metrics } from "../../../src/telemetry/metrics.ts"
 import { type Certificate, makeAuthority } from "../../../test/support/certificates.ts"
@@ -21,7 +21,8 @@ const opened = Effect.fnUntraced(function* ({ cert, key }: Certificate, isNode: 
   const startMs = Date.now()
   const days = {
     ...clock,
-    currentTimeMillisUnsafe: () => startMs + (clock.currentTimeMillisUnsafe() / LOOK_MS) * DAY_MS
+    currentTimeMillisUnsafe: () =>
+      startMs + (clock.currentTimeMillisUnsafe() / TLS_RELOAD_MS) * DAY_MS
   }
   const metrics = new Metrics()
   const files = { dial: { cert, key }, listen: { cert, key } }
@@ -31,7 +32,7 @@ const opened = Effect.fnUntraced(function* ({ cert, key }: Certificate, isNode: 
   )
   return { tls, lines, metrics }
 })
-const pass = (days: number) => TestClock.adjust(days * LOOK_MS)
+const pass = (days: number) => TestClock.adjust(days * TLS_RELOAD_MS)
 
 it.effect("a node warns 30 and 7 days before its certificate expires, and when it has", () =>
   Effect.gen(function* () {

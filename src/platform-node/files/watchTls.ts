@@ -8,17 +8,17 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Queue from "effect/Queue"
-import { GroupInvalid } from "../../runtime/group/errors.ts"
-import type { Print } from "../../runtime/telemetry/operatorLog.ts"
-import { Reporter } from "../../runtime/telemetry/rateLimitedLog.ts"
+import { GroupConfigError } from "../../runtime/group/errors.ts"
+import type { LogPrinter } from "../../runtime/telemetry/operatorLog.ts"
+import { RateLimitedLogger } from "../../runtime/telemetry/rateLimitedLog.ts"
 import { CurrentMetrics } from "../../runtime/telemetry/Telemetry.ts"
-import { gauge, type Metric } from "../../telemetry/metrics.ts"
+import { type Metric, makeGauge } from "../../telemetry/metrics.ts"
 import type { DialTls, ListenTls } from "../http2/tls.ts"
-import { checked } from "./readText.ts"
-import { dateText, readTexts, readTls, type Tls, type TlsFiles } from "./tlsFiles.ts"
+import { tryConfig } from "./readText.ts"
+import { formatDate, readPemFiles, readTls, type TlsConfig, type TlsFiles } from "./tlsFiles.ts"
 
 /** The files are read again after so long. */
-export const LOOK_MS = 60_000
+export const TLS_RELOAD_MS = 60_000
 /** A certificate that expires in so many days is reported: once for each number. */
 const WARN_DAYS = [30, 7, 0]
 const DAY_MS = 86_400_000
@@ -27,7 +27,7 @@ const DAY_MS = 86_400_000
 export interface TlsOwner {
   /** Stands before each line for the operator. */
   readonly name: string
-  readonly print: Print
+  readonly print: LogPrinter
   /**
    * True for nodes, which run for long: SIGHUP makes them read the files at once. False for
    * clients, which may end with their terminal, and whose output belongs to the program.
@@ -46,10 +46,10 @@ export const openTls = Effect.fnUntraced(function* (files: TlsFiles, owner: TlsO
   const clock = yield* Clock.Clock
   const nowMs = (): number => clock.currentTimeMillisUnsafe()
   let texts: ReadonlyArray<string> | undefined
-  let last: Tls = { ends: new Map() }
+  let last: TlsConfig = { expiries: new Map() }
   /** Returns `last` itself where no file has changed: to check a certificate takes milliseconds. */
-  const read = checked(() => {
-    const found = readTexts(files)
+  const read = tryConfig(() => {
+    const found = readPemFiles(files)
     if (isDeepStrictEqual(found, texts)) return last
     const tls = readTls(files, nowMs())
     texts = found
@@ -60,38 +60,38 @@ export const openTls = Effect.fnUntraced(function* (files: TlsFiles, owner: TlsO
   const print = (level: "Info" | "Warn", text: string): void =>
     owner.print(level, `${name}: ${text}`, { reason: "certificate" })
   const live: LiveTls = {
-    ...((last.dial || isNode) && { dial: { ...last.dial, ...(isNode && reporting(owner)) } }),
+    ...((last.dial || isNode) && { dial: { ...last.dial, ...(isNode && makeTlsReporter(owner)) } }),
     ...(last.listen && { listen: { ...last.listen } })
   }
   const asked = yield* Queue.sliding<void>(1)
-  if (isNode) yield* onHangup(() => Queue.offerUnsafe(asked, undefined))
-  if (last.ends.size === 0) return live
+  if (isNode) yield* listenForSighup(() => Queue.offerUnsafe(asked, undefined))
+  if (last.expiries.size === 0) return live
   const metrics = yield* CurrentMetrics
   yield* Effect.acquireRelease(
-    Effect.sync(() => metrics?.add(() => [expiryOf(last)])),
+    Effect.sync(() => metrics?.add(() => [makeExpiryGauge(last)])),
     (leave) => Effect.sync(() => leave?.())
   )
 
   const warned = new Map<string, number>()
   const warn = (): void => {
-    for (const [file, endMs] of last.ends) {
+    for (const [file, endMs] of last.expiries) {
       const leftMs = endMs - nowMs()
       const due = WARN_DAYS.filter((days) => leftMs <= days * DAY_MS).length
       const expires = leftMs > 0 ? "expires" : "expired"
       if (due > (warned.get(file) ?? 0))
-        print("Warn", `${file}: it ${expires} on ${dateText(endMs)}; renew it`)
+        print("Warn", `${file}: it ${expires} on ${formatDate(endMs)}; renew it`)
       warned.set(file, due)
     }
   }
   const follow = Effect.gen(function* () {
     let [problem, times] = ["", 0]
     for (;;) {
-      const isAsked = Option.isSome(yield* Effect.timeoutOption(Queue.take(asked), LOOK_MS))
+      const isAsked = Option.isSome(yield* Effect.timeoutOption(Queue.take(asked), TLS_RELOAD_MS))
       const next = yield* Effect.catch(read, Effect.succeed)
-      const failure = next instanceof GroupInvalid ? next.message : ""
+      const failure = next instanceof GroupConfigError ? next.message : ""
       times = failure === problem ? times + 1 : 1
       problem = failure
-      if (next instanceof GroupInvalid) {
+      if (next instanceof GroupConfigError) {
         // At the first look, perhaps only one of two files has been written.
         if (isAsked || times === 2) print("Warn", problem)
       } else if (next !== last) {
@@ -110,51 +110,51 @@ export const openTls = Effect.fnUntraced(function* (files: TlsFiles, owner: TlsO
 })
 
 /** Tells the operator of a node which listeners it could not use, and why. */
-export const reporting = ({
+export const makeTlsReporter = ({
   name,
   print
-}: Pick<TlsOwner, "name" | "print">): Pick<DialTls, "failed"> => {
-  const reporter = new Reporter(
+}: Pick<TlsOwner, "name" | "print">): Pick<DialTls, "onError"> => {
+  const reporter = new RateLimitedLogger(
     (line, about) => print("Warn", `${name}: ${line}`, about),
     () => performance.now()
   )
   return {
-    failed: (address, why) =>
+    onError: (address, why) =>
       reporter.log(`no TLS with ${address}: ${why}`, { reason: "certificate", remote: address })
   }
 }
 
 /** What SIGHUP calls. All nodes share a listener, because Node.js warns of more than ten. */
-const reloads = new Set<() => void>()
+const reloadCallbacks = new Set<() => void>()
 let hadTerminal = false
-const hungUp = (): void => {
+const handleSighup = (): void => {
   if (hadTerminal && !isatty(0)) process.kill(process.pid, "SIGTERM")
-  else for (const reload of reloads) reload()
+  else for (const reload of reloadCallbacks) reload()
 }
 
 /**
  * Calls `reload` at each SIGHUP, which then no longer ends the process. It still does where it
  * comes from a terminal that was closed.
  */
-const onHangup = (reload: () => void) =>
+const listenForSighup = (reload: () => void) =>
   Effect.acquireRelease(
     Effect.sync(() => {
-      if (reloads.size === 0) {
+      if (reloadCallbacks.size === 0) {
         hadTerminal = isatty(0)
-        process.on("SIGHUP", hungUp)
+        process.on("SIGHUP", handleSighup)
       }
-      reloads.add(reload)
+      reloadCallbacks.add(reload)
     }),
     () =>
       Effect.sync(() => {
-        reloads.delete(reload)
-        if (reloads.size === 0) process.off("SIGHUP", hungUp)
+        reloadCallbacks.delete(reload)
+        if (reloadCallbacks.size === 0) process.off("SIGHUP", handleSighup)
       })
   )
 
-const expiryOf = ({ ends }: Tls): Metric =>
-  gauge(
+const makeExpiryGauge = ({ expiries }: TlsConfig): Metric =>
+  makeGauge(
     "quorate_certificate_expiry_timestamp_seconds",
     "When the certificate in a file expires, in seconds since 1970.",
-    [...ends].map(([file, endMs]) => ({ labels: { file }, value: endMs / 1000 }))
+    [...expiries].map(([file, endMs]) => ({ labels: { file }, value: endMs / 1000 }))
   )

@@ -8,22 +8,22 @@ import { LIMITS } from "../../base/limits.ts"
 import { encodeMetadata } from "../../base/metadata.ts"
 import type { CallPort } from "../../client/callTypes.ts"
 import { readStreams } from "../../runtime/client/streamCalls.ts"
-import type { Calls, UnaryReply } from "../../runtime/transport/Transport.ts"
-import { readTraceparent } from "../../wire/traceContext.ts"
-import { connectCode, HEADER } from "./connectCode.ts"
+import type { UnaryHandler, UnaryReply } from "../../runtime/transport/Transport.ts"
+import { parseTraceparent } from "../../wire/traceContext.ts"
+import { HEADER, toConnectCode } from "./connectCode.ts"
 
 /** Plain clients get the exact code in a header. */
-export const connectError = (code: ErrorCode, detail = code as string): ConnectError =>
-  new ConnectError(detail, codeFromString(connectCode(code).name), { [HEADER.code]: code })
+export const toConnectError = (code: ErrorCode, detail = code as string): ConnectError =>
+  new ConnectError(detail, codeFromString(toConnectCode(code).name), { [HEADER.code]: code })
 
-export const unaryRoute =
-  (method: DescMethod, calls: Calls) =>
+export const makeUnaryRoute =
+  (method: DescMethod, calls: UnaryHandler) =>
   async (request: never, context: HandlerContext): Promise<unknown> => {
     const reply = await new Promise<UnaryReply>((resolve, reject) => {
       const { signal } = context
       const body = toBinary(method.input, request)
       const deadlineMs = Math.max(0, Math.floor(context.timeoutMs() ?? 0))
-      const cancel = calls.unary({ ...callOf(method, context), body, deadlineMs }, resolve)
+      const cancel = calls.unary({ ...toUnaryCall(method, context), body, deadlineMs }, resolve)
       const stop = (): void => {
         cancel()
         reject(signal.reason)
@@ -31,39 +31,42 @@ export const unaryRoute =
       if (signal.aborted) stop()
       else signal.addEventListener("abort", stop, { once: true })
     })
-    if (reply.code !== undefined) throw connectError(reply.code, reply.detail)
+    if (reply.code !== undefined) throw toConnectError(reply.code, reply.detail)
     return fromBinary(method.output, reply.body)
   }
 
 /** The place of this node in a call that goes to no other. */
-const HERE = 0
+const LOCAL_NODE = 0
 
 /** Reads the stream of this node as Quorate's clients do, and passes its items on. */
-export const streamRoute =
-  (method: DescMethod, calls: Calls) =>
+export const makeStreamRoute =
+  (method: DescMethod, calls: UnaryHandler) =>
   (request: never, context: HandlerContext): AsyncIterable<unknown> => {
-    const call = callOf(method, context)
+    const call = toUnaryCall(method, context)
     const body = toBinary(method.input, request)
-    const items = readStreams(portOf(calls, call), {
+    const items = readStreams(makeCallPort(calls, call), {
       name: call.method,
-      method: HERE,
+      method: LOCAL_NODE,
       call: "rpc",
-      targets: [HERE],
+      targets: [LOCAL_NODE],
       body: () => body,
       decode: (item) => fromBinary(method.output, item),
       deadlineMs: LIMITS.callTimeoutMs
     })
     const messages = items.pipe(
       Stream.map(({ message }) => message),
-      Stream.mapError(({ code, detail }) => connectError(code, detail))
+      Stream.mapError(({ code, detail }) => toConnectError(code, detail))
     )
-    return until(context.signal, Stream.toAsyncIterable(messages))
+    return untilAborted(context.signal, Stream.toAsyncIterable(messages))
   }
 
-const portOf = (calls: Calls, call: ReturnType<typeof callOf>): Pick<CallPort, "start"> => ({
+const makeCallPort = (
+  calls: UnaryHandler,
+  call: ReturnType<typeof toUnaryCall>
+): Pick<CallPort, "start"> => ({
   start: ({ body, deadlineMs, decode, done }) =>
     calls.unary(
-      { ...call, body: body(HERE)!, deadlineMs },
+      { ...call, body: body(LOCAL_NODE)!, deadlineMs },
       ({ code, detail = "", body: reply }) => {
         // A reader takes the first reply as the answer.
         if (code === undefined) done({ ok: true, answer: decode(reply) as never })
@@ -73,7 +76,7 @@ const portOf = (calls: Calls, call: ReturnType<typeof callOf>): Pick<CallPort, "
 })
 
 /** Ends the items when the client goes. A write to it may never end, so nobody else would. */
-const until = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIterable<A> => ({
+const untilAborted = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIterable<A> => ({
   [Symbol.asyncIterator]: () => {
     const iterator = items[Symbol.asyncIterator]()
     const end = (): void => void iterator.return?.()
@@ -84,23 +87,26 @@ const until = <A>(signal: AbortSignal, items: AsyncIterable<A>): AsyncIterable<A
 })
 
 /** The caller's address: see `UnaryCall`. */
-export const ADDRESS = createContextKey("")
+export const CALLER_ADDRESS = createContextKey("")
 
-const callOf = ({ parent, name }: DescMethod, { requestHeader, values }: HandlerContext) => ({
+const toUnaryCall = ({ parent, name }: DescMethod, { requestHeader, values }: HandlerContext) => ({
   method: `${parent.typeName}/${name}`,
-  address: values.get(ADDRESS),
+  address: values.get(CALLER_ADDRESS),
   ids: undefined,
-  trace: readTraceparent(requestHeader.get("traceparent")),
-  metadata: metadataOf(requestHeader)
+  trace: parseTraceparent(requestHeader.get("traceparent")),
+  metadata: extractMetadata(requestHeader)
 })
 
 /** Headers that belong to HTTP, Connect, gRPC or a trace. */
-const OF_TRANSPORT = /^(:|accept|connect-|connection$|content-|grpc-|host$|te$|trace|user-agent$)/
+const TRANSPORT_HEADER =
+  /^(:|accept|connect-|connection$|content-|grpc-|host$|te$|trace|user-agent$)/
 /** All members get the metadata of some calls, and one of them may be faulty. */
-const SECRET = /^(authorization|cookie|proxy-authorization)$/
+const CREDENTIAL_HEADER = /^(authorization|cookie|proxy-authorization)$/
 /** A plain client's own headers are the metadata of its call, if they all fit. */
-const metadataOf = (headers: Headers): Uint8Array | undefined => {
-  const own = [...headers].filter(([name]) => !OF_TRANSPORT.test(name) && !SECRET.test(name))
+const extractMetadata = (headers: Headers): Uint8Array | undefined => {
+  const own = [...headers].filter(
+    ([name]) => !TRANSPORT_HEADER.test(name) && !CREDENTIAL_HEADER.test(name)
+  )
   const metadata = encodeMetadata(Object.fromEntries(own))
   const fits = metadata.length > 0 && metadata.length <= LIMITS.metadataBytesMax
   return fits ? metadata : undefined

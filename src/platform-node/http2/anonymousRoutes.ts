@@ -15,15 +15,20 @@ import { Health } from "../../../gen/grpc/health/v1/health_pb.ts"
 import { ServerReflection } from "../../../gen/grpc/reflection/v1/reflection_pb.ts"
 import { Peer } from "../../../gen/quorate/v1/link_pb.ts"
 import type { Limits } from "../../base/limits.ts"
-import type { Calls, HostServices } from "../../runtime/transport/Transport.ts"
-import { ADDRESS, connectError, streamRoute, unaryRoute } from "./anonymousCalls.ts"
+import type { HostServices, UnaryHandler } from "../../runtime/transport/Transport.ts"
+import {
+  CALLER_ADDRESS,
+  makeStreamRoute,
+  makeUnaryRoute,
+  toConnectError
+} from "./anonymousCalls.ts"
 import { LINK_CONTENT_TYPE } from "./frameStream.ts"
-import { healthService } from "./health.ts"
+import { makeHealthService } from "./health.ts"
 import { Reflection } from "./reflection.ts"
 
 type Routes = ReturnType<typeof connectNodeAdapter>
 
-export class PlainClients {
+export class AnonymousServer {
   private readonly host: HostServices
   private readonly limits: Limits
   private readonly stopping = new AbortController()
@@ -31,7 +36,7 @@ export class PlainClients {
   private streams = 0
   private services: HostServices["services"] | undefined
   private routes: Routes | undefined
-  private readonly calls: Calls
+  private readonly calls: UnaryHandler
   private readonly addressOf: (stream: ServerHttp2Stream) => string
 
   /** @param addressOf names the caller's address: see `UnaryCall` */
@@ -41,7 +46,7 @@ export class PlainClients {
     {
       calls = host,
       addressOf = () => ""
-    }: { calls?: Calls; addressOf?: (stream: ServerHttp2Stream) => string } = {}
+    }: { calls?: UnaryHandler; addressOf?: (stream: ServerHttp2Stream) => string } = {}
   ) {
     this.calls = calls
     this.host = host
@@ -51,7 +56,7 @@ export class PlainClients {
 
   serve(request: Http2ServerRequest, response: Http2ServerResponse): void {
     const [path] = request.url.split("?", 1)
-    if (LASTING.has(path!) && !this.admits(response.stream)) {
+    if (LONG_LIVED_PATHS.has(path!) && !this.tryAdmitStream(response.stream)) {
       response.writeHead(constants.HTTP_STATUS_TOO_MANY_REQUESTS).end()
       return
     }
@@ -70,7 +75,7 @@ export class PlainClients {
   }
 
   /** Returns false if too many streams are open: as many as clients may have links. */
-  private admits(stream: ServerHttp2Stream): boolean {
+  private tryAdmitStream(stream: ServerHttp2Stream): boolean {
     if (stream.destroyed || this.streams >= this.limits.clientLinksMax) return false
     this.streams++
     stream.once("close", () => this.streams--)
@@ -85,25 +90,32 @@ export class PlainClients {
         router.service(Peer, {
           link: (_, { requestHeader }) => {
             const type = requestHeader.get("content-type")
-            throw connectError("malformed", `a link is ${LINK_CONTENT_TYPE}, and this is ${type}`)
+            throw toConnectError("malformed", `a link is ${LINK_CONTENT_TYPE}, and this is ${type}`)
           }
         })
         for (const service of host.services) {
           const methods: { [name: string]: unknown } = {}
           for (const method of service.methods) {
-            const route = method.methodKind === "unary" ? unaryRoute : streamRoute
+            const route = method.methodKind === "unary" ? makeUnaryRoute : makeStreamRoute
             methods[method.localName] = route(method, this.calls)
           }
           router.service(service, methods as Partial<ServiceImpl<DescService>>)
         }
-        router.service(Health, healthService(host, limits), {
+        router.service(Health, makeHealthService(host, limits), {
           shutdownSignal: this.stopping.signal
         })
-        const reflection = new Reflection([...(host.described ?? []), Health, ServerReflection])
-        for (const method of REFLECTION) router.rpc(method, (it) => reflection.answers(it))
+        const reflection = new Reflection([
+          ...(host.reflectedServices ?? []),
+          Health,
+          ServerReflection
+        ])
+        for (const method of REFLECTION) router.rpc(method, (it) => reflection.serve(it))
       },
       contextValues: (request) =>
-        createContextValues().set(ADDRESS, this.addressOf((request as Http2ServerRequest).stream)),
+        createContextValues().set(
+          CALLER_ADDRESS,
+          this.addressOf((request as Http2ServerRequest).stream)
+        ),
       readMaxBytes: limits.batchBytesMax + 16,
       writeMaxBytes: limits.batchBytesMax + 16,
       acceptCompression: [],
@@ -134,6 +146,6 @@ const REFLECTION = [ServerReflection.typeName, "grpc.reflection.v1alpha.ServerRe
   (typeName) => ({ ...serverReflectionInfo, parent: { ...ServerReflection, typeName } })
 )
 /** Paths of the methods whose streams last. */
-const LASTING = new Set(
+const LONG_LIVED_PATHS = new Set(
   [Health.method.watch, ...REFLECTION].map(({ parent, name }) => `/${parent.typeName}/${name}`)
 )

@@ -10,14 +10,20 @@ import { TLSSocket } from "node:tls"
 import type { Limits } from "../../base/limits.ts"
 import { dialSocket } from "./dialer.ts"
 import {
-  hostAndPort,
-  isBreak,
-  leavingText,
-  networkErrorText,
-  sessionOptions,
+  formatGoaway,
+  formatNetworkError,
+  isNetworkError,
+  makeSessionOptions,
+  splitHostPort,
   widenWindow
 } from "./http2Sessions.ts"
-import { type DialTls, dialFailureText, isSecure, NO_HTTP2, unbegunText } from "./tls.ts"
+import {
+  type DialTls,
+  describeEarlyClose,
+  describeTlsFailure,
+  isTlsAddress,
+  NO_HTTP2
+} from "./tls.ts"
 
 /** Far below the 2^30 stream ids that HTTP/2 gives a client. */
 const SESSION_STREAMS_MAX = 1_000_000
@@ -30,9 +36,9 @@ export interface ClientSessionsOptions {
   /** Closes a session after so many milliseconds without a byte. Absent: never. */
   readonly idleMs?: number
   /** Called when the other side takes no new streams on a session. Open streams go on. */
-  readonly leaving?: (why: string) => void
+  readonly onGoaway?: (why: string) => void
   /** Called when no session is left. */
-  readonly closed?: () => void
+  readonly onClosed?: () => void
 }
 
 export class ClientSessions {
@@ -41,7 +47,7 @@ export class ClientSessions {
   private newest: ClientHttp2Session | undefined
   private newestStreams = 0
   /** Why the newest session ended, if its streams do not know. */
-  why: string | undefined
+  closeReason: string | undefined
 
   constructor(options: ClientSessionsOptions) {
     this.options = options
@@ -78,18 +84,18 @@ export class ClientSessions {
   }
 
   private dial(): ClientHttp2Session {
-    const { address, limits, tls, idleMs, leaving, closed } = this.options
-    const { host, port } = hostAndPort(address)
-    const secure = isSecure(address)
+    const { address, limits, tls, idleMs, onGoaway, onClosed } = this.options
+    const { host, port } = splitHostPort(address)
+    const secure = isTlsAddress(address)
     const socket = dialSocket(address, secure ? (tls ?? {}) : undefined)
     const session = connect(secure ? address : `http://${address}`, {
-      ...sessionOptions(limits),
+      ...makeSessionOptions(limits),
       createConnection: () => socket
     })
     this.open.set(session, socket)
-    this.why = undefined
+    this.closeReason = undefined
     session.once("connect", () => {
-      this.why = unbegunText(secure)
+      this.closeReason = describeEarlyClose(secure)
       if (socket instanceof TLSSocket && socket.alpnProtocol !== "h2") {
         session.destroy(new Error(NO_HTTP2))
       } else widenWindow(session, limits)
@@ -100,21 +106,22 @@ export class ClientSessions {
       socket.destroy()
     }, limits.helloTimeoutMs)
     session.once("remoteSettings", () => {
-      this.why = undefined
+      this.closeReason = undefined
       clearTimeout(late)
     })
     if (idleMs !== undefined) session.setTimeout(idleMs, () => this.end(session, socket))
-    session.once("goaway", (code) => leaving?.(leavingText(code)))
+    session.once("goaway", (code) => onGoaway?.(formatGoaway(code)))
     session.on("error", (error) => {
       // Before HTTP/2 begins, a reset means what any other end of the connection does.
-      const failure = dialFailureText(error, tls)
-      if (this.why === undefined || !isBreak(error)) this.why = failure ?? networkErrorText(error)
-      if (failure !== undefined) tls?.failed?.(`${host}:${port}`, failure)
+      const failure = describeTlsFailure(error, tls)
+      if (this.closeReason === undefined || !isNetworkError(error))
+        this.closeReason = failure ?? formatNetworkError(error)
+      if (failure !== undefined) tls?.onError?.(`${host}:${port}`, failure)
     })
     session.once("close", () => {
       clearTimeout(late)
       this.open.delete(session)
-      if (this.open.size === 0) closed?.()
+      if (this.open.size === 0) onClosed?.()
     })
     return session
   }

@@ -1,5 +1,5 @@
 /** Error codes and ids of calls outside links, in the terms of the Connect protocol. */
-import { bytesOfHex, hexOf, joinBytes } from "../../base/bytes.ts"
+import { concatBytes, fromHex, toHex } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { UnaryReply } from "../../runtime/transport/Transport.ts"
 import { isSignature } from "../../wire/merkleBatch.ts"
@@ -10,31 +10,31 @@ interface ConnectCode {
   readonly name: string
   readonly httpStatus: number
 }
-const as = (name: string, httpStatus: number): ConnectCode => ({ name, httpStatus })
+const defineCode = (name: string, httpStatus: number): ConnectCode => ({ name, httpStatus })
 
 /** @source https://connectrpc.com/docs/protocol, "Error Codes" */
-const INVALID_ARGUMENT = as("invalid_argument", 400)
-const FAILED_PRECONDITION = as("failed_precondition", 400)
-const RESOURCE_EXHAUSTED = as("resource_exhausted", 429)
-const UNAVAILABLE = as("unavailable", 503)
-const INTERNAL = as("internal", 500)
-const UNAUTHENTICATED = as("unauthenticated", 401)
+const INVALID_ARGUMENT = defineCode("invalid_argument", 400)
+const FAILED_PRECONDITION = defineCode("failed_precondition", 400)
+const RESOURCE_EXHAUSTED = defineCode("resource_exhausted", 429)
+const UNAVAILABLE = defineCode("unavailable", 503)
+const INTERNAL = defineCode("internal", 500)
+const UNAUTHENTICATED = defineCode("unauthenticated", 401)
 
 const CODES: { readonly [K in ErrorCode]: ConnectCode } = {
   invalid: INVALID_ARGUMENT,
-  not_found: as("not_found", 404),
-  conflict: as("aborted", 409),
+  not_found: defineCode("not_found", 404),
+  conflict: defineCode("aborted", 409),
   unavailable: UNAVAILABLE,
   internal: INTERNAL,
   poisoned: INTERNAL,
   already_acknowledged: FAILED_PRECONDITION,
   session_expired: FAILED_PRECONDITION,
-  unknown_method: as("unimplemented", 501),
+  unknown_method: defineCode("unimplemented", 501),
   malformed: INVALID_ARGUMENT,
   too_large: RESOURCE_EXHAUSTED,
-  deadline_exceeded: as("deadline_exceeded", 504),
-  cancelled: as("canceled", 499),
-  outcome_unknown: as("unknown", 500),
+  deadline_exceeded: defineCode("deadline_exceeded", 504),
+  cancelled: defineCode("canceled", 499),
+  outcome_unknown: defineCode("unknown", 500),
   overloaded: RESOURCE_EXHAUSTED,
   too_early: UNAVAILABLE,
   redirect: UNAVAILABLE,
@@ -53,7 +53,7 @@ const CODES: { readonly [K in ErrorCode]: ConnectCode } = {
   bad_signature: UNAUTHENTICATED
 }
 
-export const connectCode = (code: ErrorCode): ConnectCode => CODES[code]
+export const toConnectCode = (code: ErrorCode): ConnectCode => CODES[code]
 
 /** Headers of calls that bring their ids, and of their replies. */
 export const HEADER = {
@@ -78,13 +78,13 @@ export const HEADER = {
 } as const
 
 /** The headers of a reply. */
-export const replyHeaders = ({
+export const encodeReplyHeaders = ({
   code,
   node,
   expiryWatermarkMs,
   metadata
 }: UnaryReply): Record<string, string> => ({
-  ...metadataHeader(metadata),
+  ...encodeMetadataHeader(metadata),
   ...(code === undefined ? {} : { [HEADER.code]: code }),
   ...(node === undefined ? {} : { [HEADER.node]: String(node) }),
   ...(expiryWatermarkMs === undefined
@@ -92,21 +92,21 @@ export const replyHeaders = ({
     : { [HEADER.expiryWatermark]: String(expiryWatermarkMs) })
 })
 
-export const metadataHeader = (metadata: Uint8Array | undefined): Record<string, string> =>
+export const encodeMetadataHeader = (metadata: Uint8Array | undefined): Record<string, string> =>
   metadata === undefined ? {} : { [HEADER.metadata]: Buffer.from(metadata).toString("base64url") }
 
-export const metadataIn = (headers: {
+export const decodeMetadataHeader = (headers: {
   readonly [name: string]: unknown
 }): { readonly metadata?: Uint8Array } => {
   const header = headers[HEADER.metadata]
   return typeof header === "string" ? { metadata: Buffer.from(header, "base64url") } : {}
 }
 
-export const proofHeader = ({ clientKey, nonce, signature }: RequestProof): string =>
-  hexOf(joinBytes(clientKey, nonce, signature))
+export const encodeProofHeader = ({ clientKey, nonce, signature }: RequestProof): string =>
+  toHex(concatBytes(clientKey, nonce, signature))
 
-export const proofOf = (header: string): RequestProof | undefined => {
-  const bytes = /^[0-9a-f]*$/.test(header) ? bytesOfHex(header) : undefined
+export const decodeProofHeader = (header: string): RequestProof | undefined => {
+  const bytes = /^[0-9a-f]*$/.test(header) ? fromHex(header) : undefined
   const signature = bytes?.slice(KEY_BYTES + NONCE_BYTES)
   if (bytes === undefined || signature === undefined || !isSignature(signature)) return undefined
   return {

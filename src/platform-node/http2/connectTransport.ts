@@ -21,41 +21,41 @@ import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents } from "../../base/ports.ts"
 import { Admission } from "../../link/admission.ts"
 import type {
-  Calls,
-  Carrier,
   HostServices,
   Listener,
-  NotListening
+  ListenFailure,
+  Transport,
+  UnaryHandler
 } from "../../runtime/transport/Transport.ts"
-import { listenRemedy } from "../files/systemError.ts"
+import { getListenHint } from "../files/systemError.ts"
 import { nodeCrypto, nodeSha256 } from "../keys/nodeCrypto.ts"
 import { makeSigner } from "../keys/nodeKeys.ts"
-import type { PlainClients } from "./anonymousRoutes.ts"
+import type { AnonymousServer } from "./anonymousRoutes.ts"
 import { ClientSessions } from "./clientSessions.ts"
 import { FetchServer, openFetchChannel } from "./fetches.ts"
 import { FETCH_PATH } from "./fetchMessage.ts"
 import { FrameStream, LINK_CONTENT_TYPE, LINK_PATH } from "./frameStream.ts"
 import {
-  boundSession,
-  hostAndPort,
-  isBreak,
-  networkErrorText,
-  sessionOptions
+  applySessionLimits,
+  formatNetworkError,
+  isNetworkError,
+  makeSessionOptions,
+  splitHostPort
 } from "./http2Sessions.ts"
 import { isMemberCall, UnaryLinks } from "./memberCallServer.ts"
-import { ArrivingRequests } from "./partialRequests.ts"
-import { dialTcp, isTcp, splitServer } from "./tcpLinks.ts"
+import { PartialRequests } from "./partialRequests.ts"
+import { dialTcp, isTcp, makeMuxServer } from "./tcpLinks.ts"
 import {
   type DialTls,
-  keepRenewed,
+  isPathAllowed,
   type ListenTls,
-  mayAsk,
-  onHandshakeFailure,
-  serverOptions
+  makeTlsServerOptions,
+  reloadCertificates,
+  reportHandshakeFailures
 } from "./tls.ts"
-import { bringsIds, GREET_PATH, isCallOf, serveGreeting, serveWithIds } from "./unaryServer.ts"
+import { HELLO_PATH, hasCallIds, isCallTo, serveHello, serveWithIds } from "./unaryServer.ts"
 
-export interface CarrierOptions {
+export interface TransportOptions {
   /**
    * True where all connections come from one address, as behind a proxy. The limits per address
    * then do not apply, only those for all connections together.
@@ -69,10 +69,10 @@ export interface CarrierOptions {
   readonly addressHint?: string | undefined
 }
 
-export const makeConnectCarrier = (
+export const makeConnectTransport = (
   limits: Limits = LIMITS,
-  options: CarrierOptions = {}
-): Carrier["Service"] => {
+  options: TransportOptions = {}
+): Transport["Service"] => {
   const unary = new UnaryLinks(limits, options.dial)
   return {
     dial: (address, events) =>
@@ -83,7 +83,7 @@ export const makeConnectCarrier = (
     listen: (address, host) =>
       Effect.callback((resume) => {
         const server = new NodeServer(host, limits, { ...options, unary })
-        server.listen(address, options.addressHint ?? OTHER_ADDRESS, (failure) =>
+        server.listen(address, options.addressHint ?? DEFAULT_ADDRESS_HINT, (failure) =>
           resume(failure === undefined ? Effect.succeed(server) : Effect.fail(failure))
         )
       }),
@@ -104,7 +104,7 @@ const dial = (
     address,
     limits,
     tls,
-    leaving: (why) => frames.leave(why)
+    onGoaway: (why) => frames.notifyDraining(why)
   })
   const stream = sessions.request({
     ":method": "POST",
@@ -116,27 +116,27 @@ const dial = (
     server: false,
     remote: address,
     limits,
-    why: () => sessions.why,
-    garbage: () => {}
+    getCloseReason: () => sessions.closeReason,
+    onProtocolError: () => {}
   })
   stream.once("response", (headers) => {
     const type = headers["content-type"]
     if (headers[":status"] === 200 && type === LINK_CONTENT_TYPE) return
-    frames.fail(statusText(Number(headers[":status"])))
+    frames.fail(formatHttpStatus(Number(headers[":status"])))
   })
   frames.events = {
     ...events,
-    closed: (reason) => {
+    onClose: (reason) => {
       sessions.close()
-      events.closed(reason)
+      events.onClose(reason)
     }
   }
   return frames
 }
 
 /** Text for the operator about an HTTP status in place of a link. */
-const statusText = (status: number): string => {
-  if (status === TOO_MANY)
+const formatHttpStatus = (status: number): string => {
+  if (status === TOO_MANY_REQUESTS)
     return "the node takes no more links of this address for now: behind a proxy set sharedAddress"
   const proxy = status === 502 || status === 503 || status === 504
   return proxy
@@ -145,7 +145,7 @@ const statusText = (status: number): string => {
 }
 
 /** Ends the remedy of an address at which a host cannot listen. */
-const OTHER_ADDRESS = "change it in the group file of every member"
+const DEFAULT_ADDRESS_HINT = "change it in the group file of every member"
 
 /** Serves a host's address: links, calls of Quorate's clients, and calls of plain clients. */
 class NodeServer implements Listener {
@@ -155,47 +155,47 @@ class NodeServer implements Listener {
   private readonly admission: Admission
   private readonly sessions = new Set<ServerHttp2Session>()
   private readonly sockets = new Set<Socket>()
-  private readonly arriving: ArrivingRequests
+  private readonly partialRequests: PartialRequests
   private readonly fetches: FetchServer
   private readonly unary: UnaryLinks
   private readonly tls: ListenTls | undefined
-  private refusing = false
-  private plainClients: Promise<PlainClients> | undefined
+  private isDraining = false
+  private anonymousServer: Promise<AnonymousServer> | undefined
 
   constructor(
     host: HostServices,
     limits: Limits,
-    { listen: tls, sharedAddress, unary }: CarrierOptions & { readonly unary: UnaryLinks }
+    { listen: tls, sharedAddress, unary }: TransportOptions & { readonly unary: UnaryLinks }
   ) {
     this.unary = unary
     this.tls = tls
     this.host = host
     this.limits = limits
     this.admission = new Admission(limits, sharedAddress)
-    this.arriving = new ArrivingRequests(limits)
+    this.partialRequests = new PartialRequests(limits)
     this.fetches = new FetchServer(host, limits)
     const serve = (request: Http2ServerRequest, response: Http2ServerResponse): void =>
       this.serve(request, response)
     const options = {
-      ...sessionOptions(limits),
+      ...makeSessionOptions(limits),
       // A single read can hold thousands. The library itself ends such a session in the middle.
-      streamResetBurst: 4 * limits.wastedPerSecond,
-      streamResetRate: limits.wastedPerSecond
+      streamResetBurst: 4 * limits.resetsPerSecond,
+      streamResetRate: limits.resetsPerSecond
     }
     let http: Http2Server
     if (tls === undefined) {
       http = createServer(options, serve)
-      const link = (socket: Socket): void => this.tcpLink(socket)
-      this.server = splitServer(http, limits, link, (socket) => {
-        host.garbage(nameOf(socket), SILENT)
+      const link = (socket: Socket): void => this.serveTcpLink(socket)
+      this.server = makeMuxServer(http, limits, link, (socket) => {
+        host.onProtocolError(formatRemote(socket), NO_REQUEST_MESSAGE)
         socket.destroy()
       })
     } else {
-      const secure = serverOptions(tls, limits.helloTimeoutMs)
+      const secure = makeTlsServerOptions(tls, limits.helloTimeoutMs)
       const server = createSecureServer({ ...options, ...secure }, serve)
       this.server = http = server
-      keepRenewed(server, tls, limits.helloTimeoutMs)
-      onHandshakeFailure(http, host.garbage)
+      reloadCertificates(server, tls, limits.helloTimeoutMs)
+      reportHandshakeFailures(http, host.onProtocolError)
     }
     // By default Node.js throws here, and the process ends, if the client has reset the request.
     http.on("checkContinue", (request: Http2ServerRequest, response: Http2ServerResponse) => {
@@ -203,32 +203,34 @@ class NodeServer implements Listener {
       if (!destroyed && !closed) response.writeContinue()
       serve(request, response)
     })
-    this.server.on("connection", (socket: Socket) => this.connected(socket))
-    http.on("session", (session) => this.opened(session))
+    this.server.on("connection", (socket: Socket) => this.handleConnection(socket))
+    http.on("session", (session) => this.handleSession(session))
   }
 
-  listen(address: string, hint: string, done: (failure: NotListening | undefined) => void): void {
+  listen(address: string, hint: string, done: (failure: ListenFailure | undefined) => void): void {
     const { server } = this
     const refused = (error: Error): void =>
-      done({ what: networkErrorText(error), remedy: listenRemedy(error, hint) })
+      done({ what: formatNetworkError(error), remedy: getListenHint(error, hint) })
     server.once("error", refused)
-    server.listen(hostAndPort(address), () => {
+    server.listen(splitHostPort(address), () => {
       server.off("error", refused)
-      server.on("error", (error) => this.host.garbage("the listener", networkErrorText(error)))
+      server.on("error", (error) =>
+        this.host.onProtocolError("the listener", formatNetworkError(error))
+      )
       done(undefined)
     })
   }
 
-  refuse(): void {
-    this.refusing = true
-    void this.plainClients?.then((clients) => clients.stop())
+  stopAccepting(): void {
+    this.isDraining = true
+    void this.anonymousServer?.then((clients) => clients.stop())
     this.server.close()
     // Sends GOAWAY. Open streams go on; new ones need another node.
     for (const session of this.sessions) session.close()
   }
 
   readonly close: Effect.Effect<void> = Effect.callback((resume) => {
-    this.refuse()
+    this.stopAccepting()
     const { sockets } = this
     const timer = setTimeout(() => {
       // Destroying the session would not do: one that is closing waits for its peer.
@@ -243,62 +245,62 @@ class NodeServer implements Listener {
     done()
   })
 
-  private connected(socket: Socket): void {
+  private handleConnection(socket: Socket): void {
     // A socket that has closed already has no address.
     if (socket.remoteAddress === undefined) return void socket.destroy()
-    const remote = nameOf(socket)
+    const remote = formatRemote(socket)
     const makeRoom = (): void => {
-      this.host.garbage(remote, "it had no link, and others needed the room")
+      this.host.onProtocolError(remote, "it had no link, and others needed the room")
       socket.destroy()
     }
-    const refused = this.admission.connected(remote, makeRoom, performance.now())
+    const refused = this.admission.admitConnection(remote, makeRoom, performance.now())
     if (refused !== undefined) {
       socket.destroy()
-      return this.host.garbage(remote, refused)
+      return this.host.onProtocolError(remote, refused)
     }
     this.sockets.add(socket)
     socket.once("close", () => {
       this.sockets.delete(socket)
-      this.admission.disconnected(remote)
+      this.admission.releaseConnection(remote)
     })
   }
 
-  private opened(session: ServerHttp2Session): void {
-    const remote = nameOf(session.socket)
+  private handleSession(session: ServerHttp2Session): void {
+    const remote = formatRemote(session.socket)
     this.sessions.add(session)
     session.once("close", () => this.sessions.delete(session))
     session.on("error", (error) => {
-      if (!isBreak(error)) this.host.garbage(remote, networkErrorText(error))
+      if (!isNetworkError(error)) this.host.onProtocolError(remote, formatNetworkError(error))
     })
-    boundSession(session, this.limits)
-    this.mustBegin(session, remote)
+    applySessionLimits(session, this.limits)
+    this.limitFirstStreamWait(session, remote)
     this.limitResets(session, remote)
-    if (this.refusing) session.close()
+    if (this.isDraining) session.close()
   }
 
   /** Serves no more requests of a session that resets one after the other before the answer. */
   private limitResets(session: ServerHttp2Session, remote: string): void {
     let served = true
-    const address = this.admission.nameOf(remote)
+    const address = this.admission.getAddressKey(remote)
     const gaveUp = (): void => {
       // All streams of a connection end with it.
       if (session.closed || session.destroyed) return
-      if (this.admission.wasted(address, performance.now()) === 0 || !served) return
+      if (this.admission.recordReset(address, performance.now()) === 0 || !served) return
       served = false
-      this.host.garbage(remote, "it gave up too many requests")
+      this.host.onProtocolError(remote, "it gave up too many requests")
       session.goaway(constants.NGHTTP2_ENHANCE_YOUR_CALM)
       setImmediate(() => session.destroy())
     }
     session.on("stream", (stream) => {
-      this.admission.used(remote)
+      this.admission.touch(remote)
       stream.once("close", () => stream.aborted && gaveUp())
     })
   }
 
   /** Drops a session that opens no stream in time: it only holds a connection. */
-  private mustBegin(session: ServerHttp2Session, remote: string): void {
+  private limitFirstStreamWait(session: ServerHttp2Session, remote: string): void {
     const timer = setTimeout(() => {
-      this.host.garbage(remote, SILENT)
+      this.host.onProtocolError(remote, NO_REQUEST_MESSAGE)
       session.destroy()
     }, this.limits.helloTimeoutMs)
     session.once("stream", () => clearTimeout(timer))
@@ -306,22 +308,28 @@ class NodeServer implements Listener {
   }
 
   /** Serves a plain client. Few nodes have any, so the first one makes the node load Connect. */
-  private async plain(request: Http2ServerRequest, response: Http2ServerResponse): Promise<void> {
-    const { host, limits, calls, addressOf } = this
-    this.plainClients ??= import("./anonymousRoutes.ts").then(
-      ({ PlainClients }) => new PlainClients(host, limits, { calls, addressOf })
+  private async serveAnonymous(
+    request: Http2ServerRequest,
+    response: Http2ServerResponse
+  ): Promise<void> {
+    const { host, limits, calls, getQuotaAddress } = this
+    this.anonymousServer ??= import("./anonymousRoutes.ts").then(
+      ({ AnonymousServer }) =>
+        new AnonymousServer(host, limits, { calls, addressOf: getQuotaAddress })
     )
-    const clients = await this.plainClients
+    const clients = await this.anonymousServer
     clients.serve(request, response)
   }
 
   /** Lets a client wait for its refusals if it gets too many: most ask again at once. */
-  private readonly calls: Calls = {
+  private readonly calls: UnaryHandler = {
     unary: (call, done) => {
       let timer: ReturnType<typeof setTimeout> | undefined
       const cancel = this.host.unary(call, (reply) => {
-        const isRefused = reply.code !== undefined && REFUSED.has(reply.code)
-        const waitMs = isRefused ? this.admission.wasted(call.address ?? "", performance.now()) : 0
+        const isRefused = reply.code !== undefined && REJECTION_CODES.has(reply.code)
+        const waitMs = isRefused
+          ? this.admission.recordReset(call.address ?? "", performance.now())
+          : 0
         if (waitMs === 0) done(reply)
         else timer = setTimeout(done, waitMs, reply)
       })
@@ -333,97 +341,103 @@ class NodeServer implements Listener {
   }
 
   /** Names the address of a client without a link, for quotas. */
-  private readonly addressOf = ({ session }: ServerHttp2Stream): string =>
-    this.admission.nameOf(nameOf(session?.socket))
+  private readonly getQuotaAddress = ({ session }: ServerHttp2Stream): string =>
+    this.admission.getAddressKey(formatRemote(session?.socket))
 
   private serve(request: Http2ServerRequest, response: Http2ServerResponse): void {
     const { stream, headers } = request
     // The connection may have ended while the request waited: nobody can be answered then.
     if (stream.destroyed || stream.closed) return
-    if (!mayAsk(this.tls, stream.session?.socket, request.url))
+    if (!isPathAllowed(this.tls, stream.session?.socket, request.url))
       return stream.respond({ ":status": constants.HTTP_STATUS_FORBIDDEN }, { endStream: true })
-    if (isLink(request) && !this.refusing) return this.link(stream)
+    if (isLinkRequest(request) && !this.isDraining) return this.serveHttp2Link(stream)
     // Calls of open links are still served. Each link limits what its own calls take.
-    if (isMemberCall(headers)) return this.memberCall(stream, headers)
-    if (this.refusing) return stream.respond({ ":status": 503 }, { endStream: true })
-    this.arriving.add(stream)
-    if (isCallOf(FETCH_PATH, headers)) this.fetches.serve(stream)
-    else if (isCallOf(GREET_PATH, headers)) serveGreeting(stream, this.host)
-    else if (bringsIds(headers)) {
-      const address = this.addressOf(stream)
+    if (isMemberCall(headers)) return this.serveMemberCall(stream, headers)
+    if (this.isDraining) return stream.respond({ ":status": 503 }, { endStream: true })
+    this.partialRequests.add(stream)
+    if (isCallTo(FETCH_PATH, headers)) this.fetches.serve(stream)
+    else if (isCallTo(HELLO_PATH, headers)) serveHello(stream, this.host)
+    else if (hasCallIds(headers)) {
+      const address = this.getQuotaAddress(stream)
       serveWithIds(stream, headers, { calls: this.calls, limits: this.limits, address })
     } else {
       // Not at once. Some clients send thousands of requests, and give them up in the same packets.
-      setImmediate(() => stream.destroyed || stream.closed || void this.plain(request, response))
+      setImmediate(
+        () => stream.destroyed || stream.closed || void this.serveAnonymous(request, response)
+      )
     }
   }
 
-  private memberCall(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): void {
-    const remote = nameOf(stream.session?.socket)
+  private serveMemberCall(stream: ServerHttp2Stream, headers: IncomingHttpHeaders): void {
+    const remote = formatRemote(stream.session?.socket)
     this.unary.serve(stream, headers, {
       host: this.host,
       remote,
-      refusing: this.refusing,
-      begin: () => this.begun(remote, stream.session),
-      settled: (done) => this.admission.settled(remote, done, performance.now())
+      isDraining: this.isDraining,
+      admit: () => this.admitHandshake(remote, stream.session),
+      onHandshakeEnd: (done) => this.admission.finishHandshake(remote, done, performance.now())
     })
   }
 
-  private link(stream: ServerHttp2Stream): void {
+  private serveHttp2Link(stream: ServerHttp2Stream): void {
     const socket = stream.session?.socket
-    if (!this.admits(socket, stream.session))
-      return stream.respond({ ":status": TOO_MANY }, { endStream: true })
+    if (!this.tryAdmitLink(socket, stream.session))
+      return stream.respond({ ":status": TOO_MANY_REQUESTS }, { endStream: true })
     stream.respond({ ":status": constants.HTTP_STATUS_OK, "content-type": LINK_CONTENT_TYPE })
     this.accept(stream, socket)
   }
 
-  private tcpLink(socket: Socket): void {
-    if (this.refusing || !this.admits(socket)) socket.destroy()
+  private serveTcpLink(socket: Socket): void {
+    if (this.isDraining || !this.tryAdmitLink(socket)) socket.destroy()
     else this.accept(socket, socket)
   }
 
   /** Returns true if the address may begin another link. */
-  private admits(socket: Socket | undefined, session?: Http2Session): boolean {
-    const refused = this.begun(nameOf(socket), session)
-    if (refused !== undefined) this.host.garbage(nameOf(socket), refused)
+  private tryAdmitLink(socket: Socket | undefined, session?: Http2Session): boolean {
+    const refused = this.admitHandshake(formatRemote(socket), session)
+    if (refused !== undefined) this.host.onProtocolError(formatRemote(socket), refused)
     return refused === undefined
   }
 
   /** Returns why the address may not begin another link now. */
-  private begun(remote: string, session: Http2Session | undefined): string | undefined {
-    const tooFast = this.admission.shakes(remote, performance.now())
+  private admitHandshake(remote: string, session: Http2Session | undefined): string | undefined {
+    const tooFast = this.admission.recordHandshake(remote, performance.now())
     // Open streams go on: some may be links of others, behind a proxy.
     if (tooFast !== undefined) session?.close()
-    return tooFast ?? this.admission.begun(remote)
+    return tooFast ?? this.admission.admitStream(remote)
   }
 
   private accept(stream: ServerHttp2Stream | Socket, socket: Socket | undefined): void {
-    const remote = nameOf(socket)
+    const remote = formatRemote(socket)
     const frames = new FrameStream(stream, {
       server: stream !== socket,
       remote,
       limits: this.limits,
-      settled: (done) => {
-        this.admission.settled(remote, done, performance.now())
+      onHandshakeEnd: (done) => {
+        this.admission.finishHandshake(remote, done, performance.now())
         if (!done) return
-        this.admission.linked(remote, 1)
-        stream.once("close", () => this.admission.linked(remote, -1))
+        this.admission.updateLinkCount(remote, 1)
+        stream.once("close", () => this.admission.updateLinkCount(remote, -1))
       },
-      garbage: (what) => this.host.garbage(remote, what)
+      onProtocolError: (what) => this.host.onProtocolError(remote, what)
     })
     frames.events = this.host.accept(frames)
   }
 }
 
 /** The node refuses such a call before any handler sees it. */
-const REFUSED: ReadonlySet<ErrorCode> = new Set(["overloaded", "too_early", "session_expired"])
+const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set([
+  "overloaded",
+  "too_early",
+  "session_expired"
+])
 
-const SILENT = "nothing was asked in time"
+const NO_REQUEST_MESSAGE = "nothing was asked in time"
 
-const nameOf = (socket: Socket | undefined): string =>
+const formatRemote = (socket: Socket | undefined): string =>
   `${socket?.remoteAddress}:${socket?.remotePort}`
 
-const TOO_MANY = constants.HTTP_STATUS_TOO_MANY_REQUESTS
+const TOO_MANY_REQUESTS = constants.HTTP_STATUS_TOO_MANY_REQUESTS
 
-const isLink = ({ url, method, headers }: Http2ServerRequest): boolean =>
+const isLinkRequest = ({ url, method, headers }: Http2ServerRequest): boolean =>
   url === LINK_PATH && method === "POST" && headers["content-type"] === LINK_CONTENT_TYPE

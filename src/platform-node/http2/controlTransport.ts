@@ -8,8 +8,8 @@ import { Code, ConnectError, type Interceptor, type Transport } from "@connectrp
 import { type ConnectTransportOptions, createConnectTransport } from "@connectrpc/connect-node"
 import { LIMITS } from "../../base/limits.ts"
 import { ClientSessions } from "./clientSessions.ts"
-import { isBreak, networkErrorText } from "./http2Sessions.ts"
-import { type DialTls, dialFailureText, unbegunText } from "./tls.ts"
+import { formatNetworkError, isNetworkError } from "./http2Sessions.ts"
+import { type DialTls, describeEarlyClose, describeTlsFailure } from "./tls.ts"
 
 type Http2Options = Extract<ConnectTransportOptions, { httpVersion: "2" }>
 
@@ -19,7 +19,7 @@ type Http2Options = Extract<ConnectTransportOptions, { httpVersion: "2" }>
  *
  * @param baseUrl the URL in requests, if the server expects a host name other than its address
  */
-export const dialOptionsFor = (
+export const makeDialOptions = (
   address: string,
   tls: DialTls | undefined,
   baseUrl = `${tls === undefined ? "http" : "https"}://${address}`
@@ -34,7 +34,9 @@ export const dialOptionsFor = (
     const release = () => --inFlight === 0 && sessions.close()
     request.signal.addEventListener("abort", release, { once: true })
     return next(request).catch((error) => {
-      const why = request.signal.aborted ? undefined : connectionFailure(error, sessions, tls)
+      const why = request.signal.aborted
+        ? undefined
+        : describeConnectionFailure(error, sessions, tls)
       throw why === undefined ? error : new ConnectError(why, Code.Unavailable)
     })
   }
@@ -51,21 +53,21 @@ export const dialOptionsFor = (
 }
 
 /** Creates a Connect transport to the node at `host:port`. */
-export const transportTo = (address: string, tls: DialTls | undefined): Transport =>
-  createConnectTransport({ ...dialOptionsFor(address, tls), httpVersion: "2" })
+export const makeRpcTransport = (address: string, tls: DialTls | undefined): Transport =>
+  createConnectTransport({ ...makeDialOptions(address, tls), httpVersion: "2" })
 
 /** Returns true if the server closed a plaintext connection, as a TLS server does. */
 export const mayRequireTls = (error: unknown): boolean =>
-  error instanceof ConnectError && error.rawMessage === unbegunText(false)
+  error instanceof ConnectError && error.rawMessage === describeEarlyClose(false)
 
 /** Returns `undefined` if the error came from the server and not from the connection. */
-const connectionFailure = (
+const describeConnectionFailure = (
   { cause }: Error,
-  { why }: ClientSessions,
+  { closeReason }: ClientSessions,
   tls: DialTls | undefined
 ): string | undefined => {
   // A stream that ends with its session wraps the session's error.
   const root = (cause as Error | undefined)?.cause ?? cause
-  if (root === undefined || (why !== undefined && isBreak(root))) return why
-  return dialFailureText(root, tls) ?? networkErrorText(root)
+  if (root === undefined || (closeReason !== undefined && isNetworkError(root))) return closeReason
+  return describeTlsFailure(root, tls) ?? formatNetworkError(root)
 }

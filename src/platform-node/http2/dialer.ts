@@ -9,16 +9,16 @@
  */
 import { connect, type Socket } from "node:net"
 import { connect as connectTls } from "node:tls"
-import { hostAndPort } from "./http2Sessions.ts"
-import { type DialTls, dialOptions } from "./tls.ts"
+import { splitHostPort } from "./http2Sessions.ts"
+import { type DialTls, makeTlsDialOptions } from "./tls.ts"
 
 /** Opens a socket to `host:port`, with TLS if `tls` is given. */
 export const dialSocket = (address: string, tls?: DialTls): Socket => {
-  const { host, port } = hostAndPort(address)
+  const { host, port } = splitHostPort(address)
   const socket =
     tls === undefined
       ? connect({ host, port, noDelay: true })
-      : connectTls(dialOptions(host, port, tls))
+      : connectTls(makeTlsDialOptions(host, port, tls))
   // The socket's owner reports errors. This listener covers the time after the owner has let go.
   return socket.on("error", () => {})
 }

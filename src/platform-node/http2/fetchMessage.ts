@@ -7,14 +7,14 @@ import {
 } from "../../../gen/quorate/v1/link_pb.ts"
 import { NODE_ID_MAX } from "../../base/NodeId.ts"
 import { FETCH_SEAL_BYTES } from "../../replica/transfer/fetchCipher.ts"
-import type { FetchAnswer } from "../../replica/transfer/offers.ts"
+import type { RangeReply } from "../../replica/transfer/offers.ts"
 import type { FetchCall } from "../../runtime/transport/Transport.ts"
 
 export const FETCH_PATH = "/quorate.v1.Peer/Fetch"
 /** A request has two digests, a token and a few numbers. */
 export const FETCH_REQUEST_BYTES_MAX = 256
 /** The largest overhead of a reply. */
-export const FETCH_REPLY_AROUND_BYTES = 32 + FETCH_SEAL_BYTES
+export const FETCH_REPLY_OVERHEAD_BYTES = 32 + FETCH_SEAL_BYTES
 
 const { GIVEN, NOT_OFFERED, LATER } = FetchReply_Outcome
 const OUTCOME = { given: GIVEN, not_offered: NOT_OFFERED, later: LATER }
@@ -37,11 +37,11 @@ export const decodeFetchCall = (bytes: Uint8Array): FetchCall | undefined => {
   }
 }
 
-export const encodeFetchAnswer = ({ kind, ...answer }: FetchAnswer): Uint8Array =>
+export const encodeFetchReply = ({ kind, ...answer }: RangeReply): Uint8Array =>
   toBinary(FetchReplySchema, create(FetchReplySchema, { outcome: OUTCOME[kind], ...answer }))
 
 /** `undefined`: these bytes are no reply. */
-export const decodeFetchAnswer = (body: Uint8Array): FetchAnswer | undefined => {
+export const decodeFetchReply = (body: Uint8Array): RangeReply | undefined => {
   try {
     const { outcome, bytes, waitMs } = fromBinary(FetchReplySchema, body)
     if (outcome === GIVEN) return { kind: "given", bytes }

@@ -3,26 +3,26 @@ import { constants, type ServerHttp2Stream } from "node:http2"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FetchResult } from "../../replica/transfer/download.ts"
-import { type FetchAnswer, rangeBytesMax } from "../../replica/transfer/offers.ts"
+import { getRangeBytesMax, type RangeReply } from "../../replica/transfer/offers.ts"
 import {
   type FetchCall,
   type FetchChannel,
   type HostServices,
-  refusal
+  makeUnaryError
 } from "../../runtime/transport/Transport.ts"
 import { ClientSessions } from "./clientSessions.ts"
 import {
-  decodeFetchAnswer,
   decodeFetchCall,
-  encodeFetchAnswer,
+  decodeFetchReply,
   encodeFetchCall,
+  encodeFetchReply,
   FETCH_PATH,
-  FETCH_REPLY_AROUND_BYTES,
+  FETCH_REPLY_OVERHEAD_BYTES,
   FETCH_REQUEST_BYTES_MAX
 } from "./fetchMessage.ts"
 import type { DialTls } from "./tls.ts"
-import { answerOf, headersOf } from "./unaryClient.ts"
-import { answering, receive } from "./unaryServer.ts"
+import { makeRequestHeaders, readReply } from "./unaryClient.ts"
+import { makeResponder, readRequest } from "./unaryServer.ts"
 
 export const openFetchChannel = (
   address: string,
@@ -31,19 +31,19 @@ export const openFetchChannel = (
 ): FetchChannel => {
   const { fetchTimeoutMs } = limits
   const sessions = new ClientSessions({ address, limits, tls, idleMs: fetchTimeoutMs })
-  const ask = (call: FetchCall, done: (result: FetchResult) => void): void => {
+  const request = (call: FetchCall, done: (result: FetchResult) => void): void => {
     let result: FetchResult = { kind: "unreachable" }
-    const stream = sessions.request(headersOf(FETCH_PATH, fetchTimeoutMs))
+    const stream = sessions.request(makeRequestHeaders(FETCH_PATH, fetchTimeoutMs))
     stream.setTimeout(fetchTimeoutMs, () => stream.close(constants.NGHTTP2_CANCEL))
     stream.once("close", () => done(result))
-    answerOf(stream, rangeBytesMax(limits) + FETCH_REPLY_AROUND_BYTES, (answer) => {
+    readReply(stream, getRangeBytesMax(limits) + FETCH_REPLY_OVERHEAD_BYTES, (answer) => {
       // An error comes from a proxy, or from a node that stops: another attempt may succeed.
-      const given = answer.code === undefined ? decodeFetchAnswer(answer.body) : undefined
+      const given = answer.code === undefined ? decodeFetchReply(answer.body) : undefined
       if (given !== undefined) result = given
     })
     stream.end(encodeFetchCall(call))
   }
-  return { ask, close: () => sessions.close() }
+  return { request, close: () => sessions.close() }
 }
 
 /** A member that has not taken its earlier replies waits for so long. */
@@ -62,23 +62,27 @@ export class FetchServer {
   }
 
   serve(stream: ServerHttp2Stream): void {
-    const answer = answering(stream)
+    const answer = makeResponder(stream)
     stream.setTimeout(this.limits.fetchTimeoutMs, () => stream.close())
-    receive(stream, FETCH_REQUEST_BYTES_MAX, answer, (body) => {
+    readRequest(stream, FETCH_REQUEST_BYTES_MAX, answer, (body) => {
       const call = decodeFetchCall(body)
-      if (call === undefined) return answer(refusal("malformed", "this is no FetchRequest"))
+      if (call === undefined) return answer(makeUnaryError("malformed", "this is no FetchRequest"))
       const given = this.host.fetch?.(call)
-      if (given === undefined) return answer(refusal("not_found", "nothing is fetched here"))
-      if ("code" in given) return answer(refusal(given.code, given.detail))
-      answer({ body: encodeFetchAnswer(this.bounded(call.node, given, stream)) })
+      if (given === undefined) return answer(makeUnaryError("not_found", "nothing is fetched here"))
+      if ("code" in given) return answer(makeUnaryError(given.code, given.detail))
+      answer({ body: encodeFetchReply(this.applyBackpressure(call.node, given, stream)) })
     })
   }
 
   /** Makes a member wait that has not taken its earlier replies: these fill this host's memory. */
-  private bounded(node: NodeId, given: FetchAnswer, stream: ServerHttp2Stream): FetchAnswer {
+  private applyBackpressure(
+    node: NodeId,
+    given: RangeReply,
+    stream: ServerHttp2Stream
+  ): RangeReply {
     if (given.kind !== "given") return given
     const sending = this.sending.get(node) ?? 0
-    if (sending >= 2 * this.limits.fetchAsksMax) return { kind: "later", waitMs: BUSY_WAIT_MS }
+    if (sending >= 2 * this.limits.fetchRequestsMax) return { kind: "later", waitMs: BUSY_WAIT_MS }
     this.sending.set(node, sending + 1)
     stream.once("close", () => this.sending.set(node, this.sending.get(node)! - 1))
     return given

@@ -11,7 +11,7 @@ import type { Http2Stream } from "node:http2"
 import { constants } from "node:http2"
 import type { Socket } from "node:net"
 import type { Duplex } from "node:stream"
-import { Gathered } from "../../base/byteAccumulator.ts"
+import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
 import {
@@ -20,7 +20,7 @@ import {
   PACKET_FRAME_FIELD,
   PACKET_TAG_FIELD
 } from "../../wire/frame.ts"
-import { errorCodeText, isBreak, networkErrorText } from "./http2Sessions.ts"
+import { formatHttp2Code, formatNetworkError, isNetworkError } from "./http2Sessions.ts"
 
 export const LINK_PATH = "/quorate.v1.Peer/Link"
 export const LINK_CONTENT_TYPE = "application/connect+proto"
@@ -38,11 +38,11 @@ export interface FrameStreamOptions {
   readonly remote: string
   readonly limits: Limits
   /** Returns why the session ended, if it knows better than the stream. */
-  readonly why?: () => string | undefined
+  readonly getCloseReason?: () => string | undefined
   /** Called once: `true` after the handshake, `false` if the stream ends without one. */
-  readonly settled?: (done: boolean) => void
+  readonly onHandshakeEnd?: (done: boolean) => void
   /** Called when the other side does not speak the protocol of links. */
-  readonly garbage: (what: string) => void
+  readonly onProtocolError: (what: string) => void
 }
 
 type Stream = (Http2Stream & Duplex) | Socket
@@ -55,11 +55,11 @@ export class FrameStream implements Connection {
   private readonly options: FrameStreamOptions
   private readonly reader: MessageReader
   private closing = false
-  private left = false
-  private over = false
+  private isDraining = false
+  private isEnded = false
   private isSettled = false
-  /** The first reason for the end, which `closed` gets. */
-  private why: string | undefined
+  /** The first reason for the end, which `onClose` gets. */
+  private closeReason: string | undefined
 
   constructor(stream: Stream, options: FrameStreamOptions) {
     this.stream = stream
@@ -67,19 +67,19 @@ export class FrameStream implements Connection {
     this.remote = options.remote
     const reader = new MessageReader({
       bytesMax: options.limits.handshakeFrameBytesMax + PACKET_EXTRA_BYTES_MAX,
-      message: (flags, bytes) => this.onMessage(flags, bytes),
-      tooLarge: (bytes) => this.fail(`a message of ${bytes} bytes`)
+      onMessage: (flags, bytes) => this.onMessage(flags, bytes),
+      onTooLarge: (bytes) => this.fail(`a message of ${bytes} bytes`)
     })
     this.reader = reader
-    stream.on("data", (chunk: Uint8Array) => reader.take(chunk))
-    const ended = (text: string): void => this.end(options.why?.() ?? text)
+    stream.on("data", (chunk: Uint8Array) => reader.push(chunk))
+    const ended = (text: string): void => this.end(options.getCloseReason?.() ?? text)
     stream.on("end", () => ended("the other side ended the stream"))
     stream.on("error", (error: Error) => {
-      const text = networkErrorText(error)
-      if (isBreak(error)) ended(text)
+      const text = formatNetworkError(error)
+      if (isNetworkError(error)) ended(text)
       else this.end(text)
     })
-    stream.on("close", () => ended(closeText(stream)))
+    stream.on("close", () => ended(describeClose(stream)))
   }
 
   get backlogBytes(): number {
@@ -87,7 +87,7 @@ export class FrameStream implements Connection {
   }
 
   send(packet: Packet): void {
-    if (this.closing || this.over) return
+    if (this.closing || this.isEnded) return
     const { stream, onWritten } = this
     const { frame, tag } = packet
     if (frame.length <= COPIED_BYTES_MAX) return void stream.write(encodeMessage(packet), onWritten)
@@ -99,7 +99,7 @@ export class FrameStream implements Connection {
     stream.uncork()
   }
 
-  trust(): void {
+  markAuthenticated(): void {
     this.settle(true)
     this.reader.bytesMax = this.options.limits.batchBytesMax + PACKET_EXTRA_BYTES_MAX
   }
@@ -120,52 +120,53 @@ export class FrameStream implements Connection {
   }
 
   private setReason(reason: string): void {
-    this.why ??= reason
+    this.closeReason ??= reason
   }
 
   /** Tells the link that the session takes no new streams. */
-  leave(why: string): void {
-    if (this.left || this.over) return
-    this.left = true
-    this.events?.leaving(why)
+  notifyDraining(why: string): void {
+    if (this.isDraining || this.isEnded) return
+    this.isDraining = true
+    this.events?.onGoAway(why)
   }
 
   /** Ends at once, because the other side does not speak the protocol of links. */
   fail(what: string): void {
-    if (this.over) return
+    if (this.isEnded) return
     this.setReason(what)
-    this.options.garbage(what)
+    this.options.onProtocolError(what)
     reset(this.stream, constants.NGHTTP2_PROTOCOL_ERROR)
     this.end(what)
   }
 
   private readonly onWritten = (): void => {
-    if (this.stream.writableLength > 0 || this.closing || this.over) return
-    this.events?.drained()
+    if (this.stream.writableLength > 0 || this.closing || this.isEnded) return
+    this.events?.onDrain()
   }
 
   private onMessage(flags: number, bytes: Uint8Array): void {
-    if (this.over) return
-    if (flags === FLAG_END && !this.options.server) return this.setReason(endText(bytes))
+    if (this.isEnded) return
+    if (flags === FLAG_END && !this.options.server)
+      return this.setReason(describeEndOfStream(bytes))
     if (flags !== 0) return this.fail(`a message with flags ${flags}`)
     const packet = decodePacket(bytes)
     if (packet === undefined) this.fail("a message that is no Packet")
-    else this.events?.packet(packet)
+    else this.events?.onPacket(packet)
   }
 
   private settle(done: boolean): void {
     if (this.isSettled) return
     this.isSettled = true
-    this.options.settled?.(done)
+    this.options.onHandshakeEnd?.(done)
   }
 
   private end(reason: string): void {
-    if (this.over) return
-    this.over = true
+    if (this.isEnded) return
+    this.isEnded = true
     this.settle(false)
     this.setReason(reason)
     this.close()
-    this.events?.closed(this.why ?? reason)
+    this.events?.onClose(this.closeReason ?? reason)
   }
 }
 
@@ -175,9 +176,9 @@ const reset = (stream: Stream, code: number): void => {
   else stream.destroy()
 }
 
-const closeText = (stream: Stream): string =>
+const describeClose = (stream: Stream): string =>
   "rstCode" in stream && stream.rstCode !== constants.NGHTTP2_NO_ERROR
-    ? `the stream was reset (${errorCodeText(stream.rstCode)})`
+    ? `the stream was reset (${formatHttp2Code(stream.rstCode)})`
     : "the stream was closed"
 
 /**
@@ -188,7 +189,7 @@ const COPIED_BYTES_MAX = 4_000
 
 /** Encodes a packet with its prefix into one array, or only what stands before its frame. */
 const encodeMessage = ({ frame, tag }: Packet, only?: "head"): Uint8Array => {
-  const lengthBytes = varintBytes(frame.length)
+  const lengthBytes = getVarintSize(frame.length)
   const tagBytes = tag === undefined ? 0 : 2 + tag.length
   const length = 1 + lengthBytes + frame.length + tagBytes
   const bytes = Buffer.allocUnsafe(PREFIX_BYTES + (only ? 1 + lengthBytes : length))
@@ -213,13 +214,13 @@ const encodeMessage = ({ frame, tag }: Packet, only?: "head"): Uint8Array => {
   return bytes
 }
 
-const varintBytes = (value: number): number => {
+const getVarintSize = (value: number): number => {
   let bytes = 1
   for (let rest = value; rest >= 0x80; rest >>>= 7) bytes++
   return bytes
 }
 
-const endText = (bytes: Uint8Array): string => {
+const describeEndOfStream = (bytes: Uint8Array): string => {
   try {
     const end: unknown = JSON.parse(Buffer.from(bytes).toString("utf8"))
     const { error } = end as { error?: { code?: unknown; message?: unknown } }
@@ -235,8 +236,8 @@ type Prefix = readonly [number, number, number, number, number]
 interface MessageReaderOptions {
   /** The limit at first. {@link MessageReader.bytesMax} may be raised later. */
   readonly bytesMax: number
-  readonly message: (flags: number, bytes: Uint8Array) => void
-  readonly tooLarge: (bytes: number) => void
+  readonly onMessage: (flags: number, bytes: Uint8Array) => void
+  readonly onTooLarge: (bytes: number) => void
 }
 
 /**
@@ -250,22 +251,22 @@ class MessageReader {
   private readonly prefix = new Uint8Array(PREFIX_BYTES)
   private prefixBytes = 0
   /** The bytes so far of a message that has `length` bytes. */
-  private readonly bytes = new Gathered(4)
+  private readonly bytes = new ByteAccumulator(4)
   private length = 0
-  private dead = false
+  private hasFailed = false
 
   constructor(options: MessageReaderOptions) {
     this.options = options
     this.bytesMax = options.bytesMax
   }
 
-  take(chunk: Uint8Array): void {
-    for (let at = 0; !this.dead; ) {
+  push(chunk: Uint8Array): void {
+    for (let at = 0; !this.hasFailed; ) {
       if (this.prefixBytes < PREFIX_BYTES) {
         while (this.prefixBytes < PREFIX_BYTES && at < chunk.length) {
           this.prefix[this.prefixBytes++] = chunk[at++]!
         }
-        if (this.prefixBytes < PREFIX_BYTES || !this.begin()) return
+        if (this.prefixBytes < PREFIX_BYTES || !this.readPrefix()) return
       }
       const part = Math.min(this.length - this.bytes.length, chunk.length - at)
       const arrived = new Uint8Array(chunk.buffer, chunk.byteOffset + at, part)
@@ -274,17 +275,17 @@ class MessageReader {
       if (!isKept) this.bytes.add(arrived, this.length)
       if (!isKept && this.bytes.length < this.length) return
       this.prefixBytes = 0
-      this.options.message(this.prefix[0]!, isKept ? arrived : this.bytes.take())
+      this.options.onMessage(this.prefix[0]!, isKept ? arrived : this.bytes.take())
     }
   }
 
-  private begin(): boolean {
+  private readPrefix(): boolean {
     const [flags, a, b, c, d] = this.prefix as unknown as Prefix
     this.length = a * 2 ** 24 + b * 2 ** 16 + c * 2 ** 8 + d
     const bytesMax = flags === FLAG_END ? END_BYTES_MAX : this.bytesMax
     if (this.length <= bytesMax) return true
-    this.dead = true
-    this.options.tooLarge(this.length)
+    this.hasFailed = true
+    this.options.onTooLarge(this.length)
     return false
   }
 }

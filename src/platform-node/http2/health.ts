@@ -14,12 +14,12 @@ import type { HostServices } from "../../runtime/transport/Transport.ts"
  *
  * @source https://github.com/grpc/grpc/blob/master/doc/health-checking.md
  */
-export const healthService = (
+export const makeHealthService = (
   host: HostServices,
   { keepAliveMs, healthMs }: Limits
 ): Pick<ServiceImpl<typeof Health>, "check" | "watch"> => ({
   check: ({ service }) => {
-    const status = statusOf(host, service)
+    const status = getServingStatus(host, service)
     if (status !== Status.SERVICE_UNKNOWN) return { status }
     throw new ConnectError(`no service "${service}" runs here`, Code.NotFound)
   },
@@ -28,7 +28,7 @@ export const healthService = (
   watch: async function* ({ service }, { signal }) {
     let told: Status | undefined
     for (let silentMs = 0; ; silentMs += healthMs) {
-      const status = statusOf(host, service)
+      const status = getServingStatus(host, service)
       if (status !== told || silentMs >= keepAliveMs) {
         yield { status }
         told = status
@@ -39,7 +39,7 @@ export const healthService = (
   }
 })
 
-const statusOf = ({ isReady }: HostServices, service: string): Status => {
+const getServingStatus = ({ isReady }: HostServices, service: string): Status => {
   if (service === Health.typeName) return Status.SERVING
   const ready = isReady?.(service)
   if (ready === undefined) return Status.SERVICE_UNKNOWN

@@ -1,8 +1,8 @@
 /** Options and error texts of HTTP/2 sessions, for hosts and clients. */
 import type { Http2Session } from "node:http2"
-import { errorText } from "../../base/errorMessage.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
-import { dialFailureText } from "./tls.ts"
+import { describeTlsFailure } from "./tls.ts"
 
 /** Open streams of a session. Further calls on the unary transport wait at the client. */
 const STREAMS_MAX = 1024
@@ -13,7 +13,7 @@ const HEADER_BYTES_MAX = 16_384
  * The window of a stream is as large as a link's queue. So the credit of channels controls the
  * flow, which keeps groups apart, and not HTTP/2. `maxSessionMemory` is in MB.
  */
-export const sessionOptions = ({ linkQueueBytesMax }: Limits) => ({
+export const makeSessionOptions = ({ linkQueueBytesMax }: Limits) => ({
   settings: {
     initialWindowSize: linkQueueBytesMax,
     enablePush: false,
@@ -24,7 +24,7 @@ export const sessionOptions = ({ linkQueueBytesMax }: Limits) => ({
 })
 
 /** Sets the limits of a server's session, and closes it when it is idle. */
-export const boundSession = (session: Http2Session, limits: Limits): void => {
+export const applySessionLimits = (session: Http2Session, limits: Limits): void => {
   widenWindow(session, limits)
   // Open streams go on.
   session.setTimeout(limits.connectionIdleMsMax, () => session.close())
@@ -36,33 +36,39 @@ export const widenWindow = (session: Http2Session, { linkQueueBytesMax }: Limits
 }
 
 /** Splits `host:port`. The host may be in brackets, and the prefix `https://` is dropped. */
-export const hostAndPort = (address: string): { readonly host: string; readonly port: number } => {
+export const splitHostPort = (
+  address: string
+): { readonly host: string; readonly port: number } => {
   const colon = address.lastIndexOf(":")
   const host = address.slice(address.lastIndexOf("/") + 1, colon).replace(/^\[(.*)\]$/, "$1")
   return { host, port: Number(address.slice(colon + 1)) }
 }
 
 /** Text of a GOAWAY. Nodes send it when they stop; proxies also to limit a session's length. */
-export const leavingText = (code: number): string =>
+export const formatGoaway = (code: number): string =>
   code === 0
     ? "the other side takes no new streams"
-    : `the other side ends the session (${errorCodeText(code)})`
+    : `the other side ends the session (${formatHttp2Code(code)})`
 
 /** Short text of an error. If a stream ended with its session, the text is the session's error. */
-export const networkErrorText = (error: unknown): string => {
+export const formatNetworkError = (error: unknown): string => {
   const code = error instanceof Error && "code" in error ? String(error.code) : ""
   if (code === "ERR_HTTP2_STREAM_CANCEL" && error instanceof Error && error.cause !== undefined) {
-    return networkErrorText(error.cause)
+    return formatNetworkError(error.cause)
   }
-  const text = errorText(error)
-  return TEXTS[code] ?? dialFailureText(error) ?? (text === BAD_MAGIC ? NO_PREFACE : text)
+  const text = getErrorMessage(error)
+  return (
+    NETWORK_ERROR_MESSAGES[code] ??
+    describeTlsFailure(error) ??
+    (text === BAD_MAGIC ? NO_PREFACE : text)
+  )
 }
 /** True for errors of the network, which say nothing about the other side. */
-export const isBreak = (error: unknown): boolean =>
-  error instanceof Error && "code" in error && String(error.code) in TEXTS
+export const isNetworkError = (error: unknown): boolean =>
+  error instanceof Error && "code" in error && String(error.code) in NETWORK_ERROR_MESSAGES
 
 /** The name of a code of RST_STREAM or GOAWAY. */
-export const errorCodeText = (code: number): string => CODES[code] ?? String(code)
+export const formatHttp2Code = (code: number): string => CODES[code] ?? String(code)
 
 /** @source RFC 9113, 7 */
 const CODES = [
@@ -87,7 +93,7 @@ const BAD_MAGIC = "Received bad client magic byte string"
 const NO_PREFACE =
   'it spoke no HTTP/2; if that was TLS, leave "tls" out of its group file, or give listenTls here'
 
-const TEXTS: { readonly [code: string]: string } = {
+const NETWORK_ERROR_MESSAGES: { readonly [code: string]: string } = {
   ECONNREFUSED: "connection refused",
   ECONNRESET: "connection reset",
   ETIMEDOUT: "connection timed out",

@@ -4,12 +4,12 @@ import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Limits } from "../../base/limits.ts"
 import { LINK_HEADER, type LinkCall } from "../../link/unary/unaryHeaders.ts"
 import type { LinkReply } from "../../link/unary/unaryLink.ts"
-import { refusal } from "../../runtime/transport/Transport.ts"
+import { makeUnaryError } from "../../runtime/transport/Transport.ts"
 import { ClientSessions } from "./clientSessions.ts"
 import { HEADER } from "./connectCode.ts"
-import { networkErrorText } from "./http2Sessions.ts"
+import { formatNetworkError } from "./http2Sessions.ts"
 import type { DialTls } from "./tls.ts"
-import { answerOf, headersOf } from "./unaryClient.ts"
+import { makeRequestHeaders, readReply } from "./unaryClient.ts"
 
 export class LinkCaller {
   private readonly limits: Limits
@@ -40,7 +40,7 @@ export class LinkCaller {
       done(reply)
     }
     const give = (code: ErrorCode, up: string): void => {
-      end(failed(code, up))
+      end(makeLostReply(code, up))
       stream?.close(constants.NGHTTP2_CANCEL)
     }
     const timer = setTimeout(
@@ -52,8 +52,8 @@ export class LinkCaller {
     const again = call.headers[LINK_HEADER.call] !== "shake"
     const missed = (why: string): void => {
       if (over) return
-      if (!again) return end(failed("unavailable", why))
-      stream = this.attempt(call, end, (last) => end(failed("unavailable", last)))
+      if (!again) return end(makeLostReply("unavailable", why))
+      stream = this.attempt(call, end, (last) => end(makeLostReply("unavailable", last)))
     }
     stream = this.attempt(call, end, missed)
   }
@@ -72,7 +72,10 @@ export class LinkCaller {
   ): ClientHttp2Stream {
     const { unaryTimeoutMs, handshakeFrameBytesMax } = this.limits
     const { sessions } = this
-    const stream = sessions.request({ ...headersOf(`/${method}`, unaryTimeoutMs), ...headers })
+    const stream = sessions.request({
+      ...makeRequestHeaders(`/${method}`, unaryTimeoutMs),
+      ...headers
+    })
     let over = false
     const miss = (why: string): void => {
       if (!over) missed(why)
@@ -82,20 +85,22 @@ export class LinkCaller {
     stream.once("response", (it) => {
       ofNode = it[":status"] === 200 || it[HEADER.code] !== undefined
     })
-    answerOf(stream, 2 * handshakeFrameBytesMax, (reply) => {
+    readReply(stream, 2 * handshakeFrameBytesMax, (reply) => {
       if (over) return
       if (!ofNode) return miss(reply.detail ?? "")
       over = true
       answered(reply)
     })
-    stream.once("error", (error) => miss(networkErrorText(error)))
-    stream.once("close", () => miss(sessions.why ?? "the call was closed without an answer"))
+    stream.once("error", (error) => miss(formatNetworkError(error)))
+    stream.once("close", () =>
+      miss(sessions.closeReason ?? "the call was closed without an answer")
+    )
     stream.end(body)
     return stream
   }
 }
 
-const failed = (code: ErrorCode, detail: string): LinkReply => ({
-  ...refusal(code, detail),
+const makeLostReply = (code: ErrorCode, detail: string): LinkReply => ({
+  ...makeUnaryError(code, detail),
   lost: true
 })

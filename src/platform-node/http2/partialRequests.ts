@@ -5,7 +5,7 @@ import type { Limits } from "../../base/limits.ts"
  * Requests outside links that have not arrived whole. Ordinary ones take milliseconds. So if there
  * are too many, or too many bytes of them, the one that began first is reset.
  */
-export class ArrivingRequests {
+export class PartialRequests {
   private readonly limits: Pick<Limits, "requestsArrivingMax" | "requestsArrivingBytesMax">
   /** The bytes that have arrived, by request. The one that began first comes first. */
   private readonly requests = new Map<ServerHttp2Stream, number>()
@@ -17,28 +17,28 @@ export class ArrivingRequests {
 
   add(stream: ServerHttp2Stream): void {
     if (stream.endAfterHeaders) return
-    if (this.requests.size >= this.limits.requestsArrivingMax) this.resetFirst()
+    if (this.requests.size >= this.limits.requestsArrivingMax) this.resetOldest()
     this.requests.set(stream, 0)
     for (const event of ["end", "close"]) stream.once(event, () => this.delete(stream))
     // Some may have come together with the headers.
-    this.arrived(stream, stream.readableLength)
+    this.recordBytes(stream, stream.readableLength)
     // A listener for the data would take it from whoever reads the request.
     const push = stream.push.bind(stream)
     stream.push = (chunk: Uint8Array | null, encoding) => {
-      if (chunk !== null) this.arrived(stream, chunk.length)
+      if (chunk !== null) this.recordBytes(stream, chunk.length)
       return push(chunk, encoding)
     }
   }
 
-  private arrived(stream: ServerHttp2Stream, bytes: number): void {
+  private recordBytes(stream: ServerHttp2Stream, bytes: number): void {
     const before = this.requests.get(stream)
     if (before === undefined) return
     this.requests.set(stream, before + bytes)
     this.bytes += bytes
-    while (this.bytes > this.limits.requestsArrivingBytesMax) this.resetFirst()
+    while (this.bytes > this.limits.requestsArrivingBytesMax) this.resetOldest()
   }
 
-  private resetFirst(): void {
+  private resetOldest(): void {
     const [first] = this.requests.keys()
     this.delete(first!)
     first!.close(constants.NGHTTP2_ENHANCE_YOUR_CALM)

@@ -15,7 +15,7 @@ import type {
   ServerReflectionResponseSchema
 } from "../../../gen/grpc/reflection/v1/reflection_pb.ts"
 
-type Answer = NonNullable<
+type ReflectionResponse = NonNullable<
   MessageInitShape<typeof ServerReflectionResponseSchema>["messageResponse"]
 >
 
@@ -28,49 +28,51 @@ export class Reflection {
   constructor(services: ReadonlyArray<DescService>) {
     this.services = services
     for (const { file } of services)
-      for (const it of withImports(file)) this.files.set(it.proto.name, it)
+      for (const it of collectImports(file)) this.files.set(it.proto.name, it)
     this.types = createRegistry(...this.files.values())
   }
 
-  async *answers(requests: AsyncIterable<ServerReflectionRequest>) {
+  async *serve(requests: AsyncIterable<ServerReflectionRequest>) {
     for await (const request of requests) {
       const messageResponse = this.find(request.messageRequest)
       yield { validHost: request.host, originalRequest: request, messageResponse }
     }
   }
 
-  private find(asked: ServerReflectionRequest["messageRequest"]): Answer {
+  private find(asked: ServerReflectionRequest["messageRequest"]): ReflectionResponse {
     switch (asked.case) {
       case "listServices": {
         const service = this.services.map(({ typeName }) => ({ name: typeName }))
         return { case: "listServicesResponse", value: { service } }
       }
       case "fileByFilename":
-        return filesOf(this.files.get(asked.value), asked.value)
+        return makeFileResponse(this.files.get(asked.value), asked.value)
       case "fileContainingSymbol":
-        return filesOf(this.fileOf(asked.value), asked.value)
+        return makeFileResponse(this.findFile(asked.value), asked.value)
       case "fileContainingExtension": {
         const { containingType, extensionNumber } = asked.value
-        const found = this.extensions(containingType).find((it) => it.number === extensionNumber)
-        return filesOf(found?.file, `extension ${extensionNumber} of ${containingType}`)
+        const found = this.listExtensions(containingType).find(
+          (it) => it.number === extensionNumber
+        )
+        return makeFileResponse(found?.file, `extension ${extensionNumber} of ${containingType}`)
       }
       case "allExtensionNumbersOfType": {
-        if (this.types.getMessage(asked.value) === undefined) return unknown(asked.value)
-        const extensionNumber = this.extensions(asked.value).map((it) => it.number)
+        if (this.types.getMessage(asked.value) === undefined) return makeNotFound(asked.value)
+        const extensionNumber = this.listExtensions(asked.value).map((it) => it.number)
         const value = { baseTypeName: asked.value, extensionNumber }
         return { case: "allExtensionNumbersResponse", value }
       }
       case undefined:
-        return failed(Code.InvalidArgument, "the request asks for nothing")
+        return makeErrorResponse(Code.InvalidArgument, "the request asks for nothing")
     }
   }
 
   /** The file of a type, or of a part of one, such as a method. */
-  private fileOf(symbol: string): DescFile | undefined {
+  private findFile(symbol: string): DescFile | undefined {
     const parent = symbol.slice(0, Math.max(0, symbol.lastIndexOf(".")))
     return (this.types.get(symbol) ?? this.types.get(parent))?.file
   }
-  private extensions(message: string): ReadonlyArray<DescExtension> {
+  private listExtensions(message: string): ReadonlyArray<DescExtension> {
     return [...this.types].filter(
       (type): type is DescExtension =>
         type.kind === "extension" && type.extendee.typeName === message
@@ -79,28 +81,30 @@ export class Reflection {
 }
 
 /** The file, and all that it imports. */
-const withImports = (file: DescFile, found = new Set<DescFile>()): ReadonlySet<DescFile> => {
+const collectImports = (file: DescFile, found = new Set<DescFile>()): ReadonlySet<DescFile> => {
   if (found.has(file)) return found
   found.add(file)
-  for (const imported of file.dependencies) withImports(imported, found)
+  for (const imported of file.dependencies) collectImports(imported, found)
   return found
 }
 
 /** Encoding a descriptor takes milliseconds, and an unauthenticated client can ask repeatedly. */
-const encoded = new WeakMap<DescFile, Uint8Array>()
-const bytesOf = (file: DescFile): Uint8Array => {
-  if (!encoded.has(file)) encoded.set(file, toBinary(FileDescriptorProtoSchema, file.proto))
-  return encoded.get(file)!
+const descriptorCache = new WeakMap<DescFile, Uint8Array>()
+const encodeDescriptor = (file: DescFile): Uint8Array => {
+  if (!descriptorCache.has(file))
+    descriptorCache.set(file, toBinary(FileDescriptorProtoSchema, file.proto))
+  return descriptorCache.get(file)!
 }
 
-const filesOf = (file: DescFile | undefined, asked: string): Answer => {
-  if (file === undefined) return unknown(asked)
-  const fileDescriptorProto = [...withImports(file)].map(bytesOf)
+const makeFileResponse = (file: DescFile | undefined, asked: string): ReflectionResponse => {
+  if (file === undefined) return makeNotFound(asked)
+  const fileDescriptorProto = [...collectImports(file)].map(encodeDescriptor)
   return { case: "fileDescriptorResponse", value: { fileDescriptorProto } }
 }
 
-const unknown = (asked: string): Answer => failed(Code.NotFound, `${asked} is unknown here`)
-const failed = (errorCode: Code, errorMessage: string): Answer => ({
+const makeNotFound = (asked: string): ReflectionResponse =>
+  makeErrorResponse(Code.NotFound, `${asked} is unknown here`)
+const makeErrorResponse = (errorCode: Code, errorMessage: string): ReflectionResponse => ({
   case: "errorResponse",
   value: { errorCode, errorMessage }
 })

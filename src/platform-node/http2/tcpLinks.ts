@@ -6,7 +6,7 @@ import type { Http2Server } from "node:http2"
 import { createServer, type Server, type Socket } from "node:net"
 import type { Limits } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents } from "../../base/ports.ts"
-import type { Carrier } from "../../runtime/transport/Transport.ts"
+import type { Transport } from "../../runtime/transport/Transport.ts"
 import { dialSocket } from "./dialer.ts"
 import { FrameStream } from "./frameStream.ts"
 
@@ -18,7 +18,7 @@ const TCP = "tcp://"
 export const isTcp = (address: string): boolean => address.startsWith(TCP)
 
 /** A carrier for one who reaches the nodes through proxies, whatever their group file says. */
-export const overHttp2 = (carrier: Carrier["Service"]): Carrier["Service"] => ({
+export const forceHttp2 = (carrier: Transport["Service"]): Transport["Service"] => ({
   ...carrier,
   dial: (address, events) => carrier.dial(address.replace(TCP, ""), events)
 })
@@ -30,29 +30,30 @@ export const dialTcp = (address: string, events: ConnectionEvents, limits: Limit
     server: false,
     remote: address,
     limits,
-    garbage: () => {}
+    onProtocolError: () => {}
   })
   frames.events = events
   socket.once("connect", () => {
     frames.events = {
       ...events,
-      packet: (packet) => {
+      onPacket: (packet) => {
         frames.events = events
-        events.packet(packet)
+        events.onPacket(packet)
       },
-      closed: (reason) => events.closed(`${reason} ${UNBEGUN}`)
+      onClose: (reason) => events.onClose(`${reason} ${EARLY_CLOSE_HINT}`)
     }
   })
   return frames
 }
 /** Ends the reason where a connection ended without a packet of the other side. */
-const UNBEGUN = 'before the link began: a proxy there needs "transport": "link" in the group file'
+const EARLY_CLOSE_HINT =
+  'before the link began: a proxy there needs "transport": "link" in the group file'
 
 /**
  * Makes a server that hands its connections to `http`, except those that begin a link.
  * @param silent gets connections that send nothing in time
  */
-export const splitServer = (
+export const makeMuxServer = (
   http: Http2Server,
   { helloTimeoutMs }: Limits,
   link: (socket: Socket) => void,

@@ -16,9 +16,9 @@ export interface DialTls {
   /** The name that the listener's certificate must contain; default: the host of the address. */
   readonly serverName?: string
   /** In place of certificates: both sides prove that they have this key. */
-  readonly shared?: SharedKey
+  readonly shared?: PreSharedKey
   /** Called when TLS with a listener fails, such as for its certificate. */
-  readonly failed?: (address: string, why: string) => void
+  readonly onError?: (address: string, why: string) => void
 }
 /** TLS for listening: a certificate with its key, or shared keys. */
 export interface ListenTls {
@@ -27,11 +27,11 @@ export interface ListenTls {
   /** Mutual TLS: a dialer must show a certificate of these authorities. */
   readonly clientCa?: string
   /** A dialer must prove that it has one of these keys. */
-  readonly shared?: ReadonlyArray<SharedKey>
+  readonly shared?: ReadonlyArray<PreSharedKey>
 }
 
 /** A pre-shared key of TLS 1.3. Each connection has new keys beside it, for forward secrecy. */
-export interface SharedKey {
+export interface PreSharedKey {
   /** Tells a listener which key it is. It can be read on the way. */
   readonly name: string
   readonly key: Uint8Array
@@ -40,25 +40,25 @@ export interface SharedKey {
 }
 
 /** On the socket of whoever has proved a key: the beginning of the paths that he may ask. */
-const ALLOWED = Symbol("allowed")
+const ALLOWED_PATH = Symbol("allowed")
 
 /** True if the key at the other end of this socket is good for this request. */
-export const mayAsk = (
+export const isPathAllowed = (
   tls: ListenTls | undefined,
   socket: object | undefined,
   path: string | undefined
 ): boolean => {
   if (tls?.shared === undefined) return true
   // Absent where somebody resumes an older session: then nobody knows his key.
-  const allowed = (socket as { readonly [ALLOWED]?: string } | undefined)?.[ALLOWED]
+  const allowed = (socket as { readonly [ALLOWED_PATH]?: string } | undefined)?.[ALLOWED_PATH]
   return allowed !== undefined && path?.startsWith(allowed) === true
 }
 
 /** Node.js proves a pre-shared key with this suite alone. */
-const SHARED_SUITE = "TLS_AES_128_GCM_SHA256"
+const PSK_CIPHER_SUITE = "TLS_AES_128_GCM_SHA256"
 
 /** True for an address of a group that is dialled with TLS. */
-export const isSecure = (address: string): boolean => address.startsWith("https://")
+export const isTlsAddress = (address: string): boolean => address.startsWith("https://")
 
 /**
  * TLS 1.3 only. All its suites are safe and have forward secrecy, so there is nothing to configure,
@@ -68,7 +68,7 @@ export const isSecure = (address: string): boolean => address.startsWith("https:
 const MIN_VERSION = "TLSv1.3"
 const ALPN = "h2"
 
-export const dialOptions = (host: string, port: number, tls: DialTls): ConnectionOptions => {
+export const makeTlsDialOptions = (host: string, port: number, tls: DialTls): ConnectionOptions => {
   const { serverName, ca, cert, key, shared } = tls
   // An IP address is no server name (RFC 6066). Node.js still checks the certificate for it.
   const servername = serverName ?? (isIP(host) === 0 ? host : undefined)
@@ -81,7 +81,7 @@ export const dialOptions = (host: string, port: number, tls: DialTls): Connectio
     ...(ca !== undefined && { ca }),
     ...(cert !== undefined && { cert, key }),
     ...(shared !== undefined && {
-      ciphers: SHARED_SUITE,
+      ciphers: PSK_CIPHER_SUITE,
       pskCallback: () => ({ psk: shared.key, identity: shared.name }),
       // A listener may ignore the key, and show a certificate instead. Nobody's will do.
       ca: [],
@@ -90,16 +90,16 @@ export const dialOptions = (host: string, port: number, tls: DialTls): Connectio
   }
 }
 
-export const serverOptions = (
+export const makeTlsServerOptions = (
   { cert, key, clientCa, shared }: ListenTls,
   timeoutMs: number
 ): SecureServerOptions => ({
   ...(cert !== undefined && { cert, key }),
   ...(shared !== undefined && {
-    ciphers: SHARED_SUITE,
+    ciphers: PSK_CIPHER_SUITE,
     pskCallback: (socket: object, name: string) => {
       const { key = null, path = "" } = shared.find((one) => one.name === name) ?? {}
-      if (key !== null) Object.assign(socket, { [ALLOWED]: path })
+      if (key !== null) Object.assign(socket, { [ALLOWED_PATH]: path })
       return key
     }
   }),
@@ -111,46 +111,51 @@ export const serverOptions = (
 })
 
 /** Lets each new connection use what `tls` holds by then. Open connections go on. */
-export const keepRenewed = (server: Server, tls: ListenTls, timeoutMs: number): void => {
+export const reloadCertificates = (server: Server, tls: ListenTls, timeoutMs: number): void => {
   let used = { ...tls }
   // Before the listener of Node.js, which begins TLS.
   server.prependListener("connection", () => {
     if (used.cert === tls.cert && used.key === tls.key && used.clientCa === tls.clientCa) return
     used = { ...tls }
-    server.setSecureContext(serverOptions(tls, timeoutMs))
+    server.setSecureContext(makeTlsServerOptions(tls, timeoutMs))
   })
 }
 
 /** Reports failed handshakes, except those that the dialer drops silently, as health checks do. */
-export const onHandshakeFailure = (
+export const reportHandshakeFailures = (
   server: Http2Server,
   told: (remote: string, what: string) => void
 ): void => {
   server.on("tlsClientError", (error: Error, socket: TLSSocket & { readonly _parent?: Socket }) => {
     // If Node.js refused a client's certificate, the reason is here, and `error` is a reset.
     const refused: unknown = socket.authorizationError
-    const code = typeof refused === "string" ? refused : codeOf(error)
+    const code = typeof refused === "string" ? refused : getErrorCode(error)
     if (code === "ECONNRESET" || code === "EPIPE") return
     // Node.js has closed the socket by then. Only the one below TLS still knows the address.
     const { remoteAddress, remotePort } = socket._parent ?? socket
-    told(`${remoteAddress}:${remotePort}`, LISTENER[code] ?? plain(error.message))
+    told(
+      `${remoteAddress}:${remotePort}`,
+      LISTENER_MESSAGES[code] ?? parseOpenSslReason(error.message)
+    )
   })
   server.on("unknownProtocol", (socket: TLSSocket) => {
     told(
       `${socket.remoteAddress}:${socket.remotePort}`,
-      LISTENER["ERR_SSL_NO_APPLICATION_PROTOCOL"]!
+      LISTENER_MESSAGES["ERR_SSL_NO_APPLICATION_PROTOCOL"]!
     )
   })
 }
 
 /** Text for the dialer's operator: what is wrong, and what to do. `undefined`: no error of TLS. */
-export const dialFailureText = (error: unknown, tls?: DialTls): string | undefined => {
-  if (codeOf(error) !== "ERR_TLS_CERT_ALTNAME_INVALID") {
-    const code = codeOf(error)
+export const describeTlsFailure = (error: unknown, tls?: DialTls): string | undefined => {
+  if (getErrorCode(error) !== "ERR_TLS_CERT_ALTNAME_INVALID") {
+    const code = getErrorCode(error)
     // Node.js reports the other side's refusal as EPROTO if it still writes.
-    const isTls = code in DIALLER || code === "EPROTO" || code.startsWith("ERR_SSL_")
-    if (isTls && tls?.shared !== undefined) return OTHER_SECRET
-    return isTls ? (DIALLER[code] ?? `TLS: ${plain((error as Error).message)}`) : undefined
+    const isTls = code in DIALER_MESSAGES || code === "EPROTO" || code.startsWith("ERR_SSL_")
+    if (isTls && tls?.shared !== undefined) return SECRET_MISMATCH
+    return isTls
+      ? (DIALER_MESSAGES[code] ?? `TLS: ${parseOpenSslReason((error as Error).message)}`)
+      : undefined
   }
   const { host, cert } = error as { host?: string; cert?: { subjectaltname?: string } }
   // The other side chose these names, so they may be long.
@@ -159,22 +164,22 @@ export const dialFailureText = (error: unknown, tls?: DialTls): string | undefin
 }
 
 /** Text for a connection that ended before HTTP/2 began. */
-export const unbegunText = (secure: boolean): string =>
+export const describeEarlyClose = (secure: boolean): string =>
   secure
     ? "it ended the connection after TLS: it may not accept this side's certificate"
     : 'it ended the connection before HTTP/2 began: it may want TLS ("tls": true in the group file)'
 
 export const NO_HTTP2 = 'it speaks TLS and no HTTP/2: let it offer "h2" (ALPN)'
 
-const codeOf = (error: unknown): string =>
+const getErrorCode = (error: unknown): string =>
   error instanceof Error && "code" in error ? String(error.code) : ""
 
 /** Takes the reason from an error of OpenSSL: `405D…:error:0A00010B:SSL routines:f:REASON:…`. */
-const plain = (message: string): string =>
+const parseOpenSslReason = (message: string): string =>
   /:SSL routines:[^:]*:([^:]+):/.exec(message)?.[1] ?? message.trim()
 
-const OTHER_SECRET = "it has another secret, or none; give both the same"
-const UNKNOWN = "no authority that this side knows issued its certificate"
+const SECRET_MISMATCH = "it has another secret, or none; give both the same"
+const UNKNOWN_ISSUER = "no authority that this side knows issued its certificate"
 const UNKNOWN_CA = [
   "DEPTH_ZERO_SELF_SIGNED_CERT",
   "SELF_SIGNED_CERT_IN_CHAIN",
@@ -184,21 +189,24 @@ const UNKNOWN_CA = [
   "CERT_SIGNATURE_FAILURE"
 ]
 const NO_TLS = ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"]
-const OLD = ["ERR_SSL_TLSV1_ALERT_PROTOCOL_VERSION", "ERR_SSL_UNSUPPORTED_PROTOCOL"]
-const REFUSED = [
+const OLD_TLS_VERSION = ["ERR_SSL_TLSV1_ALERT_PROTOCOL_VERSION", "ERR_SSL_UNSUPPORTED_PROTOCOL"]
+const CERT_REJECTED = [
   "ERR_SSL_SSLV3_ALERT_BAD_CERTIFICATE",
   "ERR_SSL_SSLV3_ALERT_CERTIFICATE_UNKNOWN",
   "ERR_SSL_TLSV1_ALERT_UNKNOWN_CA",
   "ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR"
 ]
-const all = (codes: ReadonlyArray<string>, text: string) =>
+const mapCodes = (codes: ReadonlyArray<string>, text: string) =>
   Object.fromEntries(codes.map((code) => [code, text]))
 
-const DIALLER: { readonly [code: string]: string } = {
-  ...all(UNKNOWN_CA, `${UNKNOWN}; give this side that authority (tls.ca, --ca)`),
-  ...all(NO_TLS, 'it speaks no TLS; leave out "tls" on this side, or give it a certificate'),
-  ...all(OLD, "it speaks no TLS 1.3; allow it there"),
-  ...all(REFUSED, "it refuses this side's certificate; have it issued by an authority it knows"),
+const DIALER_MESSAGES: { readonly [code: string]: string } = {
+  ...mapCodes(UNKNOWN_CA, `${UNKNOWN_ISSUER}; give this side that authority (tls.ca, --ca)`),
+  ...mapCodes(NO_TLS, 'it speaks no TLS; leave out "tls" on this side, or give it a certificate'),
+  ...mapCodes(OLD_TLS_VERSION, "it speaks no TLS 1.3; allow it there"),
+  ...mapCodes(
+    CERT_REJECTED,
+    "it refuses this side's certificate; have it issued by an authority it knows"
+  ),
   CERT_HAS_EXPIRED: "its certificate has expired; renew it there",
   CERT_NOT_YET_VALID: "its certificate is not valid yet; compare the clocks",
   ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED:
@@ -206,15 +214,15 @@ const DIALLER: { readonly [code: string]: string } = {
   ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED: "this side's certificate has expired; renew it",
   ERR_SSL_TLSV1_ALERT_NO_APPLICATION_PROTOCOL: NO_HTTP2
 }
-const LISTENER: { readonly [code: string]: string } = {
-  ...all(
+const LISTENER_MESSAGES: { readonly [code: string]: string } = {
+  ...mapCodes(
     UNKNOWN_CA,
-    `TLS: ${UNKNOWN}; name that authority (clientCa, --client-ca), or issue another`
+    `TLS: ${UNKNOWN_ISSUER}; name that authority (clientCa, --client-ca), or issue another`
   ),
-  ...all(NO_TLS, 'it spoke no TLS; is "tls": true missing in its group file?'),
-  ...all(OLD, "it speaks no TLS 1.3; allow it there"),
-  ...all(
-    REFUSED,
+  ...mapCodes(NO_TLS, 'it spoke no TLS; is "tls": true missing in its group file?'),
+  ...mapCodes(OLD_TLS_VERSION, "it speaks no TLS 1.3; allow it there"),
+  ...mapCodes(
+    CERT_REJECTED,
     "it refuses this node's certificate; give it the authority's file (tls.ca, --ca)"
   ),
   CERT_HAS_EXPIRED: "TLS: its certificate has expired; renew it there",

@@ -10,43 +10,48 @@ import {
 } from "node:http2"
 import { NO_BYTES } from "../../base/bytes.ts"
 import { ERROR_CODES, type ErrorCode } from "../../base/errorCode.ts"
-import type { NodeChannel, NodeChannelOptions } from "../../runtime/transport/Transport.ts"
+import type { ClientChannel, ClientChannelOptions } from "../../runtime/transport/Transport.ts"
 import { decodeHello, encodeHello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import { type LaneKey, laneBytes } from "../../wire/messages/laneKey.ts"
+import { encodeLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { Cancel, ClientMessage, OneWay, Reply, Request } from "../../wire/messages/message.ts"
-import { traceparent } from "../../wire/traceContext.ts"
+import { formatTraceparent } from "../../wire/traceContext.ts"
 import { ClientSessions } from "./clientSessions.ts"
-import { HEADER, metadataHeader, metadataIn, proofHeader } from "./connectCode.ts"
-import { networkErrorText } from "./http2Sessions.ts"
+import {
+  decodeMetadataHeader,
+  encodeMetadataHeader,
+  encodeProofHeader,
+  HEADER
+} from "./connectCode.ts"
+import { formatNetworkError } from "./http2Sessions.ts"
 import type { DialTls } from "./tls.ts"
-import { CONTENT_TYPE, counter, GREET_PATH, readBody } from "./unaryServer.ts"
+import { CONTENT_TYPE, HELLO_PATH, parseIntegerHeader, readBody } from "./unaryServer.ts"
 
-export const openUnaryChannel = (options: NodeChannelOptions, tls?: DialTls): NodeChannel =>
+export const openUnaryChannel = (options: ClientChannelOptions, tls?: DialTls): ClientChannel =>
   new UnaryChannel(options, tls)
 
 /** The largest body of an error. */
 const ERROR_BYTES_MAX = 65_536
 
-interface Open {
+interface PendingCall {
   readonly stream: ClientHttp2Stream
   /** When the call is dropped, by `performance.now`, which does not jump. */
   readonly dueMs: number
 }
 
-class UnaryChannel implements NodeChannel {
-  private readonly options: NodeChannelOptions
+class UnaryChannel implements ClientChannel {
+  private readonly options: ClientChannelOptions
   private readonly sessions: ClientSessions
   private ready = false
   private backoffMs: number
   private timer: ReturnType<typeof setTimeout> | undefined
   private closed = false
   /** The first reason for which the channel is down. */
-  private why: string | undefined
-  private refusal: Goodbye | undefined
-  private readonly open = new Map<string, Open>()
+  private downReason: string | undefined
+  private rejection: Goodbye | undefined
+  private readonly pending = new Map<string, PendingCall>()
 
-  constructor(options: NodeChannelOptions, tls: DialTls | undefined) {
+  constructor(options: ClientChannelOptions, tls: DialTls | undefined) {
     const { address, limits } = options
     this.options = options
     this.backoffMs = limits.redialMsMin
@@ -54,13 +59,13 @@ class UnaryChannel implements NodeChannel {
       address,
       limits,
       tls,
-      leaving: (why) => {
+      onGoaway: (why) => {
         this.ready = false
-        this.why ??= why
+        this.downReason ??= why
       },
-      closed: () => this.lost()
+      onClosed: () => this.handleDisconnect()
     })
-    this.greet()
+    this.sendHello()
   }
 
   get isOpen(): boolean {
@@ -71,9 +76,9 @@ class UnaryChannel implements NodeChannel {
     if (!this.isOpen) return false
     switch (message.kind) {
       case "request":
-        return this.request(message)
+        return this.sendRequest(message)
       case "oneWay":
-        return this.oneWay(message)
+        return this.sendOneWay(message)
       case "cancel":
         return this.cancel(message)
     }
@@ -81,7 +86,7 @@ class UnaryChannel implements NodeChannel {
 
   tick(): void {
     const now = performance.now()
-    for (const { stream, dueMs } of this.open.values()) {
+    for (const { stream, dueMs } of this.pending.values()) {
       if (dueMs <= now) stream.close(constants.NGHTTP2_CANCEL)
     }
   }
@@ -90,30 +95,30 @@ class UnaryChannel implements NodeChannel {
     this.closed = true
     this.ready = false
     clearTimeout(this.timer)
-    for (const { stream } of this.open.values()) stream.close(constants.NGHTTP2_CANCEL)
+    for (const { stream } of this.pending.values()) stream.close(constants.NGHTTP2_CANCEL)
     this.sessions.close()
   }
 
-  private greet(): void {
+  private sendHello(): void {
     const { hello, limits } = this.options
-    this.why = undefined
-    this.refusal = undefined
-    const stream = this.sessions.request(headersOf(GREET_PATH, limits.helloTimeoutMs))
+    this.downReason = undefined
+    this.rejection = undefined
+    const stream = this.sessions.request(makeRequestHeaders(HELLO_PATH, limits.helloTimeoutMs))
     stream.setTimeout(limits.helloTimeoutMs, () => {
-      this.why ??= `the node did not answer within ${limits.helloTimeoutMs} ms`
+      this.downReason ??= `the node did not answer within ${limits.helloTimeoutMs} ms`
       stream.close(constants.NGHTTP2_CANCEL)
     })
     stream.once("error", (error) => {
-      this.why ??= networkErrorText(error)
+      this.downReason ??= formatNetworkError(error)
     })
     stream.once("close", () => {
       if (!this.ready) this.sessions.close()
     })
-    answerOf(stream, ERROR_BYTES_MAX, (answer) => this.greeted(answer))
+    readReply(stream, ERROR_BYTES_MAX, (answer) => this.handleHello(answer))
     stream.end(encodeHello(hello))
   }
 
-  private greeted(answer: Answer): void {
+  private handleHello(answer: ReplyContent): void {
     if (this.closed) return
     const theirs = answer.code === undefined ? decodeHello(answer.body) : undefined
     const refusal =
@@ -123,78 +128,81 @@ class UnaryChannel implements NodeChannel {
     if (theirs !== undefined && refusal === undefined) {
       this.ready = true
       this.backoffMs = this.options.limits.redialMsMin
-      this.options.up(theirs)
+      this.options.onUp(theirs)
     } else if (refusal !== undefined) {
-      this.refusal = refusal
-      this.why ??= `${refusal.code}: ${refusal.detail}`
+      this.rejection = refusal
+      this.downReason ??= `${refusal.code}: ${refusal.detail}`
     }
   }
 
-  private lost(): void {
+  private handleDisconnect(): void {
     this.ready = false
     if (this.closed) return
-    this.options.down(this.why ?? this.sessions.why ?? "the connection ended", this.refusal)
+    this.options.onDown(
+      this.downReason ?? this.sessions.closeReason ?? "the connection ended",
+      this.rejection
+    )
     const { redialMsMax } = this.options.limits
     const waitMs = this.backoffMs * (0.5 + Math.random() / 2)
     this.backoffMs = Math.min(2 * this.backoffMs, redialMsMax)
-    this.timer = setTimeout(() => this.greet(), waitMs)
+    this.timer = setTimeout(() => this.sendHello(), waitMs)
   }
 
-  private request(message: Request): boolean {
+  private sendRequest(message: Request): boolean {
     const { session, index, ackedBelow, deadlineMs } = message
-    const path = this.path(message.method)
+    const path = this.getPath(message.method)
     if (path === undefined) return false
     const stream = this.sessions.request({
-      ...headersOf(path, deadlineMs),
+      ...makeRequestHeaders(path, deadlineMs),
       [HEADER.call]: "request",
-      [HEADER.lane]: Buffer.from(laneBytes(session)).toString("hex"),
+      [HEADER.lane]: Buffer.from(encodeLane(session)).toString("hex"),
       [HEADER.index]: String(index),
       [HEADER.acknowledged]: String(ackedBelow),
-      ...(message.proof && { [HEADER.proof]: proofHeader(message.proof) }),
-      ...(message.trace && { traceparent: traceparent(message.trace) }),
-      ...metadataHeader(message.metadata)
+      ...(message.proof && { [HEADER.proof]: encodeProofHeader(message.proof) }),
+      ...(message.trace && { traceparent: formatTraceparent(message.trace) }),
+      ...encodeMetadataHeader(message.metadata)
     })
-    const key = keyOf(session, index)
+    const key = toCallKey(session, index)
     const { callTimeoutMsMax, bodyBytesMax } = this.options.limits
     const dueMs = performance.now() + (deadlineMs || callTimeoutMsMax)
-    this.open.set(key, { stream, dueMs })
+    this.pending.set(key, { stream, dueMs })
     stream.once("close", () => {
-      if (this.open.get(key)?.stream === stream) this.open.delete(key)
+      if (this.pending.get(key)?.stream === stream) this.pending.delete(key)
     })
     stream.end(message.body)
-    answerOf(stream, bodyBytesMax, (answer) => {
-      this.options.reply({ kind: "reply", session, index, ...answer })
+    readReply(stream, bodyBytesMax, (answer) => {
+      this.options.onReply({ kind: "reply", session, index, ...answer })
     })
     return true
   }
 
-  private oneWay(message: OneWay): boolean {
-    const path = this.path(message.method)
+  private sendOneWay(message: OneWay): boolean {
+    const path = this.getPath(message.method)
     if (path === undefined) return false
     const stream = this.sessions.request({
-      ...headersOf(path, 0),
+      ...makeRequestHeaders(path, 0),
       [HEADER.call]: "oneWay",
-      ...metadataHeader(message.metadata)
+      ...encodeMetadataHeader(message.metadata)
     })
     stream.end(message.body)
-    answerOf(stream, ERROR_BYTES_MAX, () => {})
+    readReply(stream, ERROR_BYTES_MAX, () => {})
     return true
   }
 
   private cancel({ session, index }: Cancel): boolean {
-    this.open.get(keyOf(session, index))?.stream.close(constants.NGHTTP2_CANCEL)
+    this.pending.get(toCallKey(session, index))?.stream.close(constants.NGHTTP2_CANCEL)
     return true
   }
 
-  private path(method: number): string | undefined {
+  private getPath(method: number): string | undefined {
     const name = this.options.methodName(method)
     return name === undefined ? undefined : `/${name}`
   }
 }
 
-const keyOf = (session: LaneKey, index: number): string => `${session}${index}`
+const toCallKey = (session: LaneKey, index: number): string => `${session}${index}`
 
-export const headersOf = (path: string, deadlineMs: number) => ({
+export const makeRequestHeaders = (path: string, deadlineMs: number) => ({
   ":method": "POST",
   ":path": path,
   "content-type": CONTENT_TYPE,
@@ -203,13 +211,13 @@ export const headersOf = (path: string, deadlineMs: number) => ({
 })
 
 type ResponseHeaders = IncomingHttpHeaders & IncomingHttpStatusHeader
-type Answer = Omit<Reply, "kind" | "session" | "index">
+type ReplyContent = Omit<Reply, "kind" | "session" | "index">
 
 /** Calls `done` with the answer: once, or never if the stream was cancelled or lost its session. */
-export const answerOf = (
+export const readReply = (
   stream: ClientHttp2Stream,
   bytesMax: number,
-  done: (answer: Answer) => void
+  done: (answer: ReplyContent) => void
 ): void => {
   let headers: ResponseHeaders = {}
   stream.once("response", (it) => {
@@ -220,27 +228,27 @@ export const answerOf = (
     if (body === undefined) {
       stream.close(constants.NGHTTP2_CANCEL)
       done({ body: NO_BYTES, code: "too_large", detail: `a reply of more than ${bytesMax} bytes` })
-    } else if (headers[":status"] === 200) done({ body, ...metadataIn(headers) })
-    else if (headers[":status"] !== undefined) done(failure(headers, body))
+    } else if (headers[":status"] === 200) done({ body, ...decodeMetadataHeader(headers) })
+    else if (headers[":status"] !== undefined) done(decodeErrorReply(headers, body))
   })
 }
 
-const failure = (headers: ResponseHeaders, body: Uint8Array): Answer => {
+const decodeErrorReply = (headers: ResponseHeaders, body: Uint8Array): ReplyContent => {
   const text = String(headers[HEADER.code] ?? "")
   // An answer without a code is of a proxy, or of a node that has not read the call: retry it.
   const code: ErrorCode = Object.hasOwn(ERROR_CODES, text) ? (text as ErrorCode) : "not_ready"
-  const node = counter(headers[HEADER.node])
-  const expiryWatermarkMs = counter(headers[HEADER.expiryWatermark])
+  const node = parseIntegerHeader(headers[HEADER.node])
+  const expiryWatermarkMs = parseIntegerHeader(headers[HEADER.expiryWatermark])
   return {
     body: NO_BYTES,
     code,
-    detail: messageOf(body) ?? `HTTP status ${headers[":status"]}`,
+    detail: parseErrorMessage(body) ?? `HTTP status ${headers[":status"]}`,
     ...(node === undefined ? {} : { node }),
     ...(expiryWatermarkMs === undefined ? {} : { expiryWatermarkMs })
   }
 }
 
-const messageOf = (body: Uint8Array): string | undefined => {
+const parseErrorMessage = (body: Uint8Array): string | undefined => {
   try {
     const { message } = JSON.parse(Buffer.from(body).toString("utf8")) as { message?: unknown }
     return typeof message === "string" ? message : undefined

@@ -8,25 +8,31 @@ import {
   type IncomingHttpHeaders,
   type ServerHttp2Stream
 } from "node:http2"
-import { Gathered } from "../../base/byteAccumulator.ts"
+import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import type { Limits } from "../../base/limits.ts"
 import {
-  type Calls,
   type HostServices,
-  refusal,
+  makeUnaryError,
+  type UnaryHandler,
   type UnaryIds,
   type UnaryReply
 } from "../../runtime/transport/Transport.ts"
 import { decodeHello, encodeHello } from "../../wire/channelHello.ts"
-import { isSession, laneOfBytes } from "../../wire/messages/laneKey.ts"
-import { readTraceparent } from "../../wire/traceContext.ts"
-import { connectCode, HEADER, metadataIn, proofOf, replyHeaders } from "./connectCode.ts"
+import { decodeLane, isSession } from "../../wire/messages/laneKey.ts"
+import { parseTraceparent } from "../../wire/traceContext.ts"
+import {
+  decodeMetadataHeader,
+  decodeProofHeader,
+  encodeReplyHeaders,
+  HEADER,
+  toConnectCode
+} from "./connectCode.ts"
 
 export const CONTENT_TYPE = "application/proto"
-export const GREET_PATH = "/quorate.v1.Peer/Greet"
+export const HELLO_PATH = "/quorate.v1.Peer/Greet"
 
 /** Returns a function that answers a call. It sends the first answer only. */
-export const answering = (stream: ServerHttp2Stream): ((reply: UnaryReply) => void) => {
+export const makeResponder = (stream: ServerHttp2Stream): ((reply: UnaryReply) => void) => {
   let answered = false
   stream.on("error", () => {})
   return (reply) => {
@@ -37,7 +43,7 @@ export const answering = (stream: ServerHttp2Stream): ((reply: UnaryReply) => vo
 }
 
 /** Calls `take` with the whole body of a call, or refuses a body that is too large. */
-export const receive = (
+export const readRequest = (
   stream: ServerHttp2Stream,
   bytesMax: number,
   answer: (reply: UnaryReply) => void,
@@ -45,11 +51,11 @@ export const receive = (
 ): void =>
   readBody(stream, bytesMax, (body) => {
     if (body !== undefined) take(body)
-    else answer(refusal("too_large", `a body of more than ${bytesMax} bytes`))
+    else answer(makeUnaryError("too_large", `a body of more than ${bytesMax} bytes`))
   })
 
 /** True for a call of a Quorate client, which brings its ids. */
-export const bringsIds = (headers: IncomingHttpHeaders): boolean =>
+export const hasCallIds = (headers: IncomingHttpHeaders): boolean =>
   headers[HEADER.call] !== undefined && headers["content-type"] === CONTENT_TYPE
 
 export const serveWithIds = (
@@ -59,16 +65,16 @@ export const serveWithIds = (
     calls,
     limits,
     address
-  }: { readonly calls: Calls; readonly limits: Limits; readonly address?: string }
+  }: { readonly calls: UnaryHandler; readonly limits: Limits; readonly address?: string }
 ): void => {
-  const answer = answering(stream)
-  const ids = idsOf(headers)
+  const answer = makeResponder(stream)
+  const ids = parseCallIds(headers)
   if (ids === undefined) return answer(MALFORMED)
-  receive(stream, limits.bodyBytesMax, answer, (body) => {
+  readRequest(stream, limits.bodyBytesMax, answer, (body) => {
     const method = String(headers[":path"]).slice(1)
-    const deadlineMs = counter(headers["connect-timeout-ms"]) ?? 0
-    const trace = readTraceparent(headers["traceparent"])
-    const call = { method, body, address, deadlineMs, ids, trace, ...metadataIn(headers) }
+    const deadlineMs = parseIntegerHeader(headers["connect-timeout-ms"]) ?? 0
+    const trace = parseTraceparent(headers["traceparent"])
+    const call = { method, body, address, deadlineMs, ids, trace, ...decodeMetadataHeader(headers) }
     const { session } = stream
     const end = calls.unary(call, answer)
     stream.once("close", () => end(session?.destroyed === true ? "broke" : "cancelled"))
@@ -76,40 +82,41 @@ export const serveWithIds = (
 }
 
 /** True for a call of the method at `path`, in the encoding that hosts and clients use. */
-export const isCallOf = (path: string, headers: IncomingHttpHeaders): boolean =>
+export const isCallTo = (path: string, headers: IncomingHttpHeaders): boolean =>
   headers[":path"] === path && headers["content-type"] === CONTENT_TYPE
 
 /** Serves the first call of a client: the node and the client check each other's hello. */
-export const serveGreeting = (stream: ServerHttp2Stream, host: HostServices): void => {
-  const answer = answering(stream)
-  receive(stream, GREETING_BYTES_MAX, answer, (body) => {
+export const serveHello = (stream: ServerHttp2Stream, host: HostServices): void => {
+  const answer = makeResponder(stream)
+  readRequest(stream, HELLO_BYTES_MAX, answer, (body) => {
     const theirs = decodeHello(body)
-    const ours = theirs && host.greet(theirs)
-    if (ours === undefined) answer(refusal("malformed", "this is no hello"))
-    else answer("code" in ours ? refusal(ours.code, ours.detail) : { body: encodeHello(ours) })
+    const ours = theirs && host.exchangeHello(theirs)
+    if (ours === undefined) answer(makeUnaryError("malformed", "this is no hello"))
+    else
+      answer("code" in ours ? makeUnaryError(ours.code, ours.detail) : { body: encodeHello(ours) })
   })
 }
-const GREETING_BYTES_MAX = 4096
+const HELLO_BYTES_MAX = 4096
 
-const MALFORMED = refusal(
+const MALFORMED = makeUnaryError(
   "malformed",
   `the headers ${Object.values(HEADER).slice(0, 5).join(", ")} do not fit together`
 )
 
-const idsOf = (headers: IncomingHttpHeaders): UnaryIds | "oneWay" | undefined => {
+const parseCallIds = (headers: IncomingHttpHeaders): UnaryIds | "oneWay" | undefined => {
   if (headers[HEADER.call] === "oneWay") return "oneWay"
-  const session = laneOfBytes(Buffer.from(String(headers[HEADER.lane]), "hex"))
-  const index = counter(headers[HEADER.index])
-  const ackedBelow = counter(headers[HEADER.acknowledged])
+  const session = decodeLane(Buffer.from(String(headers[HEADER.lane]), "hex"))
+  const index = parseIntegerHeader(headers[HEADER.index])
+  const ackedBelow = parseIntegerHeader(headers[HEADER.acknowledged])
   if (headers[HEADER.call] !== "request" || !isSession(session)) return undefined
   if (index === undefined || index < 1 || ackedBelow === undefined) return undefined
   if (headers[HEADER.proof] === undefined) return { session, index, ackedBelow }
-  const proof = proofOf(String(headers[HEADER.proof]))
+  const proof = decodeProofHeader(String(headers[HEADER.proof]))
   return proof && { session, index, ackedBelow, proof }
 }
 
 /** Reads a safe integer from a header. */
-export const counter = (header: unknown): number | undefined => {
+export const parseIntegerHeader = (header: unknown): number | undefined => {
   if (typeof header !== "string" || !/^[0-9]{1,16}$/.test(header)) return undefined
   const value = Number(header)
   return Number.isSafeInteger(value) ? value : undefined
@@ -125,7 +132,7 @@ export const readBody = (
   bytesMax: number,
   done: (body: Uint8Array | undefined) => void
 ): void => {
-  const body = new Gathered()
+  const body = new ByteAccumulator()
   let isTooLarge = false
   stream.on("data", (chunk: Uint8Array) => {
     if (isTooLarge) return
@@ -140,12 +147,12 @@ export const readBody = (
 }
 
 const respond = (stream: ServerHttp2Stream, reply: UnaryReply): void => {
-  const extra = replyHeaders(reply)
+  const extra = encodeReplyHeaders(reply)
   if (reply.code === undefined) {
     stream.respond({ ":status": 200, "content-type": CONTENT_TYPE, ...extra })
     stream.end(reply.body)
   } else {
-    const { name, httpStatus } = connectCode(reply.code)
+    const { name, httpStatus } = toConnectCode(reply.code)
     stream.respond({ ":status": httpStatus, "content-type": "application/json", ...extra })
     stream.end(JSON.stringify({ code: name, message: reply.detail ?? reply.code }))
   }

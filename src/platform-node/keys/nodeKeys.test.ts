@@ -6,7 +6,7 @@ import {
   generateKey,
   makeSigner,
   nodeVerifier,
-  readSigner,
+  parseSigner,
   verify
 } from "../../../src/platform-node/keys/nodeKeys.ts"
 
@@ -54,11 +54,11 @@ describe("ed25519 of node:crypto", () => {
   it("reads what it generated, and nothing else", () => {
     const { privateKey, publicKey } = generateKey()
     expect(publicKey).toMatch(/^[0-9a-f]{64}$/)
-    const key = Buffer.from(readSigner(privateKey)!.publicKey).toString("hex")
+    const key = Buffer.from(parseSigner(privateKey)!.publicKey).toString("hex")
     expect(key).toBe(publicKey)
     const other = generateKeyPairSync("x25519").privateKey
     for (const pem of ["", "key", other.export({ type: "pkcs8", format: "pem" }).toString()]) {
-      expect(readSigner(pem)).toBeUndefined()
+      expect(parseSigner(pem)).toBeUndefined()
     }
   })
 })

@@ -7,7 +7,7 @@ import {
   sign,
   verify as verifyOne
 } from "node:crypto"
-import { hexOf } from "../../base/bytes.ts"
+import { toHex } from "../../base/bytes.ts"
 import type { Signer, Verifier, VerifyJob } from "../../base/ports.ts"
 import { SIGNATURE_BYTES } from "../../wire/merkleBatch.ts"
 
@@ -26,60 +26,60 @@ export const generateKey = (): GeneratedKey => {
   const { privateKey, publicKey } = generateKeyPairSync("ed25519")
   return {
     privateKey: privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
-    publicKey: hexOf(rawOf(publicKey))
+    publicKey: toHex(exportRawKey(publicKey))
   }
 }
 
 /** Makes a key for a client that signs its requests, and forgets the key when it ends. */
-export const makeSigner = (): Signer => signerOf(generateKeyPairSync("ed25519").privateKey)
+export const makeSigner = (): Signer => toSigner(generateKeyPairSync("ed25519").privateKey)
 
 /** Reads a private key. `undefined`: the text is no ed25519 key in PEM. */
-export const readSigner = (pem: string): Signer | undefined => {
+export const parseSigner = (pem: string): Signer | undefined => {
   try {
     const key = createPrivateKey(pem)
-    return key.asymmetricKeyType === "ed25519" ? signerOf(key) : undefined
+    return key.asymmetricKeyType === "ed25519" ? toSigner(key) : undefined
   } catch {
     return undefined
   }
 }
 
-const signerOf = (key: KeyObject): Signer => ({
-  publicKey: rawOf(createPublicKey(key)),
+const toSigner = (key: KeyObject): Signer => ({
+  publicKey: exportRawKey(createPublicKey(key)),
   sign: (message) => new Uint8Array(sign(null, message, key))
 })
 
 /** True if `key` (32 bytes) signed the message. Blocks the thread for about 0.1 ms. */
 export const verify = (key: Uint8Array, message: Uint8Array, signature: Uint8Array): boolean => {
-  const known = keyOf(key)
+  const known = importPublicKey(key)
   if (known === undefined || signature.length !== SIGNATURE_BYTES) return false
   return verifyOne(null, message, known, signature)
 }
 
 /** To wake another thread takes as long as to verify a signature, so few are verified here. */
-const HERE_MAX = 4
+const INLINE_VERIFY_MAX = 4
 
 export const nodeVerifier: Verifier = {
   verify: (jobs, done) => {
-    if (jobs.length <= HERE_MAX)
+    if (jobs.length <= INLINE_VERIFY_MAX)
       return done(jobs.map(({ key, message, signature }) => verify(key, message, signature)))
     const one = ({ key, message, signature }: VerifyJob, ended: (valid: boolean) => void): void => {
-      const known = keyOf(key)
+      const known = importPublicKey(key)
       if (known === undefined) return setImmediate(ended, false) && undefined
       verifyOne(null, message, known, signature, (failure, valid) =>
         ended(failure === null && valid)
       )
     }
-    inTurns(jobs, one, done)
+    runRoundRobin(jobs, one, done)
   }
 }
 
 /** Limits the signatures in the thread pool. It also syncs files, and logs must not wait long. */
-const IN_FLIGHT = 32
+const IN_FLIGHT_MAX = 32
 let inFlight = 0
 /** Each starts its next item, and returns true if it has more. Batches take turns. */
 const batches: Array<() => boolean> = []
 
-const inTurns = <T, R>(
+const runRoundRobin = <T, R>(
   items: ReadonlyArray<T>,
   one: (item: T, ended: (result: R) => void) => void,
   done: (results: ReadonlyArray<R>) => void
@@ -91,16 +91,16 @@ const inTurns = <T, R>(
     one(items[i]!, (result) => {
       results[i] = result
       inFlight--
-      begin()
+      fillThreadPool()
       if (--left === 0) done(results)
     })
     return next < items.length
   })
-  begin()
+  fillThreadPool()
 }
 
-const begin = (): void => {
-  while (inFlight < IN_FLIGHT) {
+const fillThreadPool = (): void => {
+  while (inFlight < IN_FLIGHT_MAX) {
     const batch = batches.shift()
     if (batch === undefined) return
     inFlight++
@@ -110,21 +110,21 @@ const begin = (): void => {
 
 const RAW = { kty: "OKP", crv: "Ed25519" } as const
 /** Returns the 32 bytes of a public key. */
-export const rawOf = (publicKey: KeyObject): Uint8Array =>
+export const exportRawKey = (publicKey: KeyObject): Uint8Array =>
   new Uint8Array(Buffer.from(publicKey.export({ format: "jwk" }).x!, "base64url"))
 
 /** Public keys that are cached, 200 bytes each. */
 const KEYS_MAX = 4096
-const keys = new Map<string, KeyObject>()
+const keyCache = new Map<string, KeyObject>()
 
-const keyOf = (raw: Uint8Array): KeyObject | undefined => {
+const importPublicKey = (raw: Uint8Array): KeyObject | undefined => {
   const x = Buffer.from(raw).toString("base64url")
-  const before = keys.get(x)
+  const before = keyCache.get(x)
   if (before !== undefined) return before
   try {
     const key = createPublicKey({ key: { ...RAW, x }, format: "jwk" })
-    if (keys.size >= KEYS_MAX) keys.delete(keys.keys().next().value!)
-    keys.set(x, key)
+    if (keyCache.size >= KEYS_MAX) keyCache.delete(keyCache.keys().next().value!)
+    keyCache.set(x, key)
     return key
   } catch {
     return undefined

@@ -1,48 +1,51 @@
 /** A text that all instances of a service have, and the keys that TLS 1.3 makes of it. */
 import { createHash, createHmac, scryptSync } from "node:crypto"
-import type { SharedKey } from "../http2/tls.ts"
+import type { PreSharedKey } from "../http2/tls.ts"
 
 const CHARS_MIN = 16
 
 /** The secret of the environment, for whoever was given none. An empty variable counts as none. */
-export const environmentSecret = (environment = process.env): string | undefined =>
+export const readSecretFromEnv = (environment = process.env): string | undefined =>
   environment["QUORATE_SECRET"] || undefined
 
 /**
  * @param secret several are parted by commas: this host proves the first one, and accepts all
  * @throws TypeError if one is too short, or may only look
  */
-export const keysOf = (secret: string): readonly [SharedKey, ...Array<SharedKey>] => {
-  const [first, ...others] = secret.split(",").map((one) => keyOf(one.trim()))
+export const deriveKeys = (secret: string): readonly [PreSharedKey, ...Array<PreSharedKey>] => {
+  const [first, ...others] = secret.split(",").map((one) => deriveKey(one.trim()))
   return [first!, ...others]
 }
 
-const keyOf = (text: string): SharedKey => {
-  if (text.startsWith(LOOKS)) throw new TypeError("this key may only look: give the secret itself")
+const deriveKey = (text: string): PreSharedKey => {
+  if (text.startsWith(READ_ONLY_PREFIX))
+    throw new TypeError("this key may only look: give the secret itself")
   if (text.length < CHARS_MIN) {
     const remedy = "to make one, run: openssl rand -hex 32"
     throw new TypeError(`the secret needs at least ${CHARS_MIN} characters; ${remedy}`)
   }
   // Whoever records a connection can try texts. This makes each try cost him 0.1 s.
-  return named(scryptSync(text, "quorate/replicated", 32))
+  return toPreSharedKey(scryptSync(text, "quorate/replicated", 32))
 }
 
-const named = (key: Uint8Array): SharedKey => ({
+const toPreSharedKey = (key: Uint8Array): PreSharedKey => ({
   name: createHash("sha256").update(key).digest("hex").slice(0, 16),
   key
 })
 
 /** Begins the text of a key that may only look. */
-const LOOKS = "look-"
+const READ_ONLY_PREFIX = "look-"
 
 /** Returns the key that may only look. It is made of the other one, and tells nothing about it. */
-export const lookingKeyOf = ({ key }: SharedKey): SharedKey =>
-  named(createHmac("sha256", key).update("may only look").digest())
+export const deriveReadOnlyKey = ({ key }: PreSharedKey): PreSharedKey =>
+  toPreSharedKey(createHmac("sha256", key).update("may only look").digest())
 
 /** Returns the text that somebody gets who may look, and change nothing. @throws TypeError */
-export const lookingTextOf = (secret: string): string =>
-  LOOKS + Buffer.from(lookingKeyOf(keysOf(secret)[0]).key).toString("hex")
+export const formatReadOnlyKey = (secret: string): string =>
+  READ_ONLY_PREFIX + Buffer.from(deriveReadOnlyKey(deriveKeys(secret)[0]).key).toString("hex")
 
-/** Returns the key of whoever only asks instances. @throws TypeError as {@link keysOf} does */
-export const askingKeyOf = (text: string): SharedKey =>
-  text.startsWith(LOOKS) ? named(Buffer.from(text.slice(LOOKS.length), "hex")) : keysOf(text)[0]
+/** Returns the key of whoever only asks instances. @throws TypeError as {@link deriveKeys} does */
+export const parseClientKey = (text: string): PreSharedKey =>
+  text.startsWith(READ_ONLY_PREFIX)
+    ? toPreSharedKey(Buffer.from(text.slice(READ_ONLY_PREFIX.length), "hex"))
+    : deriveKeys(text)[0]

@@ -1,30 +1,34 @@
 /** A node signs the messages of a turn, and verifies those of others in order. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { NodeCore } from "../../../src/replica/replicaCore.ts"
+import { ReplicaCore } from "../../../src/replica/replicaCore.ts"
 import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
-import { laneBytes, laneOfBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { decodeLane, encodeLane, makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
 import {
-  certificateOf,
+  makeCertificate,
   type Proof,
-  signedMessage
+  toSignedMessage
 } from "../../../src/wire/messages/signedMessage.ts"
-import { proofJobs, requestPreimage, sessionDigest } from "../../../src/wire/signedBytes.ts"
-import { echo } from "../../../test/support/engineHelpers.ts"
-import { json, protocolOf, request, session } from "../../../test/support/engines.ts"
 import {
-  allSigned,
+  computeSessionDigest,
+  makeProofJobs,
+  requestPreimage
+} from "../../../src/wire/signedBytes.ts"
+import { echo } from "../../../test/support/engineHelpers.ts"
+import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../../test/support/engines.ts"
+import {
   DIGEST,
-  keyOf,
-  keyringOf,
+  getSigner,
   MEMBERS,
-  provingHost,
-  signedBy
+  makeKeyring,
+  makeSigningHost,
+  signAs,
+  withAllSigned
 } from "../../../test/support/proofs.ts"
 
 const heard: Array<string> = []
-const listening = protocolOf(
+const listening = makeProtocol(
   "rb",
   {
     broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
@@ -66,7 +70,7 @@ const listening = protocolOf(
   { lanes: { slots: { window: 4 } } }
 )
 const spec = (() => {
-  const signed = allSigned(listening, "broadcast", "open", "show")
+  const signed = withAllSigned(listening, "broadcast", "open", "show")
   const proofs = (message: object) => (message as { proofs: ReadonlyArray<Proof> }).proofs
   const methods = signed.methods.map((m) => (m.name === "show" ? { ...m, proofs } : m))
   return { ...signed, methods }
@@ -75,21 +79,21 @@ const slot = (sequence: number, method: string, message: object): PhaseMessage =
   echo(sequence, {
     lane: "slots",
     method: methodId(`rb/${method}`),
-    body: json.encode(message),
+    body: jsonCodec.encode(message),
     ackedBelow: 0
   })
 /** Opened after the time in which an earlier run may have sent messages. */
 const OPENED_MS = 63_000
-const call = request("rb", "broadcast", { text: "a" }, { session: session(1, OPENED_MS) })
+const call = makeRequest("rb", "broadcast", { text: "a" }, { session: makeSession(1, OPENED_MS) })
 const proving = () => {
   heard.length = 0
-  return provingHost(spec)
+  return makeSigningHost(spec)
 }
 
 describe("signing", () => {
   it("the messages of a turn have one signature, and leave in order", () => {
     const { host, take } = proving()
-    for (const index of [1, 2]) host.fromClient(7, { ...call, index })
+    for (const index of [1, 2]) host.handleClientMessage(7, { ...call, index })
     host.receive(2, { kind: "retransmit", sequence: 1 })
     host.drain()
     const sent = take().flatMap((it) => (typeof it === "string" || it.to !== 2 ? [] : [it.message]))
@@ -100,13 +104,13 @@ describe("signing", () => {
 
   it("the signature is valid, and covers the same bytes after a restart", () => {
     const { host, take } = proving()
-    host.fromClient(7, call)
+    host.handleClientMessage(7, call)
     host.drain()
     const sent = take().flatMap((it) => (typeof it === "string" ? [] : [it.message]))
     const wire = encodeMessage(sent[0]!)
     const envelope = decodeMessage(wire, 0, wire.length) as PhaseMessage
     const { signature, ...plain } = envelope
-    expect(signedBy(1, plain).signature).toEqual(signature)
+    expect(signAs(1, plain).signature).toEqual(signature)
     expect(new Set(sent).size).toBe(1)
   })
 })
@@ -114,7 +118,7 @@ describe("signing", () => {
 describe("verifying", () => {
   it("keeps the order of a sender, and delays no other", () => {
     const { host, work, later } = proving()
-    host.receive(2, signedBy(2, slot(1, "slot", { text: "a" })))
+    host.receive(2, signAs(2, slot(1, "slot", { text: "a" })))
     host.receive(2, slot(2, "open", {}))
     host.receive(3, slot(1, "open", {}))
     host.drain()
@@ -127,9 +131,9 @@ describe("verifying", () => {
 
   it("verifies the messages of each sender as one batch per turn", () => {
     const { host, work, later } = proving()
-    host.receive(2, signedBy(2, slot(1, "slot", { text: "a" })))
+    host.receive(2, signAs(2, slot(1, "slot", { text: "a" })))
     host.receive(2, slot(2, "open", {}))
-    for (const from of [3, 4]) host.receive(from, signedBy(from, slot(1, "slot", { text: "a" })))
+    for (const from of [3, 4]) host.receive(from, signAs(from, slot(1, "slot", { text: "a" })))
     host.drain()
     expect(later.length).toBe(3)
     later.splice(1, 1)[0]!()
@@ -147,7 +151,7 @@ describe("verifying", () => {
     const votes = MEMBERS.flatMap((author) => ({ ...message, author, signature }))
     const before = process.memoryUsage().arrayBuffers
     const jobs = Array.from({ length: 100 }, () =>
-      proofJobs(keyringOf(1), { kind: "certificate", ...certificateOf(votes) })
+      makeProofJobs(makeKeyring(1), { kind: "certificate", ...makeCertificate(votes) })
     )
     expect(jobs.flat().length).toBe(400)
     expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(10_000_000)
@@ -155,7 +159,7 @@ describe("verifying", () => {
 
   it("messages of a closed link are dropped, and asked for again", () => {
     const { host, work } = proving()
-    host.receive(2, signedBy(2, slot(1, "slot", { text: "a" })))
+    host.receive(2, signAs(2, slot(1, "slot", { text: "a" })))
     host.drain()
     host.peerDown(2)
     work()
@@ -167,16 +171,16 @@ describe("verifying", () => {
     const message = slot(1, "slot", { text: "a" })
     const others: ReadonlyArray<PhaseMessage> = [
       message,
-      signedBy(3, message),
-      signedBy(2, message, { index: 2 }),
-      signedBy(2, message, { round: 1 }),
-      signedBy(2, message, { lane: "other" }),
-      signedBy(2, message, { method: 1 }),
-      signedBy(2, message, { body: json.encode({ text: "b" }) }),
-      signedBy(2, message, { author: 3 }),
-      signedBy(2, message, {}, new Uint8Array(32)),
-      { ...signedBy(2, message), author: 3 },
-      { ...signedBy(2, message), author: 77 }
+      signAs(3, message),
+      signAs(2, message, { index: 2 }),
+      signAs(2, message, { round: 1 }),
+      signAs(2, message, { lane: "other" }),
+      signAs(2, message, { method: 1 }),
+      signAs(2, message, { body: jsonCodec.encode({ text: "b" }) }),
+      signAs(2, message, { author: 3 }),
+      signAs(2, message, {}, new Uint8Array(32)),
+      { ...signAs(2, message), author: 3 },
+      { ...signAs(2, message), author: 77 }
     ]
     for (const forged of others) {
       const { host, take, work } = proving()
@@ -191,15 +195,15 @@ describe("verifying", () => {
 
   it("finds the proofs in a message, and drops it if one is invalid", () => {
     const envelope = slot(1, "slot", { text: "a" })
-    const by = (author: number) => ({ ...signedBy(author, envelope), author })
+    const by = (author: number) => ({ ...signAs(author, envelope), author })
     const good: ReadonlyArray<Proof> = [
-      { kind: "message", ...signedMessage(by(3)) },
-      { kind: "certificate", ...certificateOf([by(2), by(3), by(4)]) }
+      { kind: "message", ...toSignedMessage(by(3)) },
+      { kind: "certificate", ...makeCertificate([by(2), by(3), by(4)]) }
     ]
     const bad: ReadonlyArray<Proof> = [
-      { kind: "message", ...signedMessage({ ...by(3), author: 4 }) },
-      { kind: "certificate", ...certificateOf([by(2), by(2)]) },
-      { kind: "certificate", ...certificateOf([by(2), { ...by(3), author: 9 }]) }
+      { kind: "message", ...toSignedMessage({ ...by(3), author: 4 }) },
+      { kind: "certificate", ...makeCertificate([by(2), by(2)]) },
+      { kind: "certificate", ...makeCertificate([by(2), { ...by(3), author: 9 }]) }
     ]
     const shown = (proofs: ReadonlyArray<Proof>) => {
       const { host, work } = proving()
@@ -214,11 +218,11 @@ describe("verifying", () => {
   })
 
   it("P8: does not verify a message with too many signatures", () => {
-    const phaseMessage = { ...signedBy(3, slot(1, "slot", { text: "a" })), author: 3 }
+    const phaseMessage = { ...signAs(3, slot(1, "slot", { text: "a" })), author: 3 }
     const { host, later } = proving()
     const proofs = Array.from({ length: LIMITS.signaturesPerMessageMax + 1 }, () => ({
       kind: "message",
-      ...signedMessage(phaseMessage)
+      ...toSignedMessage(phaseMessage)
     }))
     host.receive(2, slot(1, "show", { proofs }))
     host.drain()
@@ -228,18 +232,21 @@ describe("verifying", () => {
 })
 
 describe("a signed request", () => {
-  const signedCalls = allSigned(listening, "echo", "slot", "open", "show")
-  const key = keyOf(100)
+  const signedCalls = withAllSigned(listening, "echo", "slot", "open", "show")
+  const key = getSigner(100)
   const nonce = new Uint8Array(16).fill(3)
-  const own = sessionKey(OPENED_MS, sessionDigest(key.publicKey, DIGEST, nonce, OPENED_MS))
+  const own = makeSessionKey(
+    OPENED_MS,
+    computeSessionDigest(key.publicKey, DIGEST, nonce, OPENED_MS)
+  )
   const asked = (more: Partial<Request> = {}, signer = key): Request => {
     const it = { ...call, session: own, ...more }
     const signature = signer.sign(requestPreimage({ digest: DIGEST, epoch: 0 }, it))
     return { ...it, proof: { clientKey: key.publicKey, nonce, signature } }
   }
   const answerTo = (message: Request) => {
-    const { host, take, work } = provingHost(signedCalls)
-    host.fromClient(7, message)
+    const { host, take, work } = makeSigningHost(signedCalls)
+    host.handleClientMessage(7, message)
     host.drain()
     work()
     host.drain()
@@ -254,20 +261,20 @@ describe("a signed request", () => {
     const { proof, ...bare } = asked()
     const others = [
       bare,
-      asked({}, keyOf(101)),
-      asked({ session: session(1, OPENED_MS) }),
+      asked({}, getSigner(101)),
+      asked({ session: makeSession(1, OPENED_MS) }),
       { ...asked(), index: 2 },
-      { ...asked(), body: json.encode({ text: "b" }) },
+      { ...asked(), body: jsonCodec.encode({ text: "b" }) },
       { ...bare, proof: { ...proof!, nonce: new Uint8Array(16) } }
     ]
     for (const other of others) expect(answerTo(other)).toEqual(["bad_signature to client 7"])
-    expect(laneOfBytes(laneBytes(own))).toBe(own)
+    expect(decodeLane(encodeLane(own))).toBe(own)
   })
 })
 
 describe("a node without keys", () => {
   it("does not start a protocol that needs them", () => {
-    expect(() => new NodeCore({ self: 1, protocols: [spec] } as never)).toThrow(
+    expect(() => new ReplicaCore({ self: 1, protocols: [spec] } as never)).toThrow(
       "rb/echo needs signatures, and this node has no keys"
     )
   })

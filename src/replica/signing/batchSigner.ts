@@ -1,8 +1,8 @@
 /** Signs the phase messages that a node sends in one turn, with one signature. */
 import type { NodeId } from "../../base/NodeId.ts"
-import { ProtocolInvalid } from "../../server/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
 import type { MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
-import { signatureTree } from "../../wire/merkleBatch.ts"
+import { buildMerkleBatch } from "../../wire/merkleBatch.ts"
 import {
   type MethodId,
   methodId,
@@ -12,7 +12,7 @@ import {
 import { type Keyring, phasePreimage } from "../../wire/signedBytes.ts"
 
 /** Messages under one signature. With more of them each signature is longer. */
-export const TOGETHER_MAX = 4
+export const SIGNING_BATCH_SIZE = 4
 
 export interface Outgoing {
   readonly to: NodeId
@@ -20,48 +20,48 @@ export interface Outgoing {
   readonly message: PeerMessage
 }
 
-export interface SigningOptions {
+export interface BatchSignerOptions {
   readonly self: NodeId
   readonly keyring: Keyring
   readonly methods: ReadonlyMap<MethodId, MethodSpec>
   readonly send: (message: Outgoing) => void
 }
 
-export class Signing {
-  private readonly options: SigningOptions
-  private due: Array<Outgoing> = []
+export class BatchSigner {
+  private readonly options: BatchSignerOptions
+  private pending: Array<Outgoing> = []
 
-  constructor(options: SigningOptions) {
+  constructor(options: BatchSignerOptions) {
     this.options = options
   }
 
   /** Keeps a message until `flush`. */
-  take(outgoing: Outgoing): void {
-    this.due.push(outgoing)
+  enqueue(outgoing: Outgoing): void {
+    this.pending.push(outgoing)
   }
 
   /** Signs the messages that wait, and sends them in order. */
   flush(): void {
-    const { due } = this
-    if (due.length === 0) return
-    this.due = []
+    const { pending } = this
+    if (pending.length === 0) return
+    this.pending = []
     const unsigned = new Set<PhaseMessage>()
-    for (const { message } of due) if (this.isUnsigned(message)) unsigned.add(message)
+    for (const { message } of pending) if (this.isUnsigned(message)) unsigned.add(message)
     this.sign([...unsigned])
-    for (const outgoing of due) this.options.send(outgoing)
+    for (const outgoing of pending) this.options.send(outgoing)
   }
 
   /** Signs at once, for a proof that goes out in the same step as the message. */
-  now(message: PhaseMessage): Uint8Array {
+  signNow(message: PhaseMessage): Uint8Array {
     if (message.signature === undefined) this.sign([message])
     return message.signature!
   }
 
   private sign(messages: ReadonlyArray<PhaseMessage>): void {
     const { keyring, self } = this.options
-    for (let from = 0; from < messages.length; from += TOGETHER_MAX) {
-      const some = messages.slice(from, from + TOGETHER_MAX)
-      const tree = signatureTree(
+    for (let from = 0; from < messages.length; from += SIGNING_BATCH_SIZE) {
+      const some = messages.slice(from, from + SIGNING_BATCH_SIZE)
+      const tree = buildMerkleBatch(
         some.map((message) => phasePreimage(keyring.scope, { ...message, author: self }))
       )
       for (const [i, signature] of tree.signatures(keyring.signer.sign(tree.root)).entries()) {
@@ -78,14 +78,14 @@ export class Signing {
   }
 }
 
-export const methodsOf = (
+export const indexMethods = (
   protocols: ReadonlyArray<ProtocolSpec>
 ): ReadonlyMap<MethodId, MethodSpec> =>
   new Map(protocols.flatMap((p) => p.methods.map((m) => [methodId(m.fullName), m] as const)))
 
-export const refuseSigned = (methods: ReadonlyMap<MethodId, MethodSpec>): void => {
+export const requireUnsigned = (methods: ReadonlyMap<MethodId, MethodSpec>): void => {
   for (const { fullName, signed, proofs } of methods.values()) {
     if (signed !== true && proofs === undefined) continue
-    throw new ProtocolInvalid(`${fullName} needs signatures, and this node has no keys`)
+    throw new ProtocolDefinitionError(`${fullName} needs signatures, and this node has no keys`)
   }
 }

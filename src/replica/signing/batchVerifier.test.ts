@@ -2,19 +2,19 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { VerifyJob } from "../../../src/base/ports.ts"
-import { Verifying } from "../../../src/replica/signing/batchVerifier.ts"
+import { BatchVerifier } from "../../../src/replica/signing/batchVerifier.ts"
 import type { Input } from "../../../src/server/types/input.ts"
 import { methodId, type Request } from "../../../src/wire/messages/message.ts"
-import { signedMessage } from "../../../src/wire/messages/signedMessage.ts"
+import { toSignedMessage } from "../../../src/wire/messages/signedMessage.ts"
 import { echo } from "../../../test/support/engineHelpers.ts"
-import { json, protocolOf, request, session } from "../../../test/support/engines.ts"
-import { keyringOf, MEMBERS, signedBy } from "../../../test/support/proofs.ts"
+import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../../test/support/engines.ts"
+import { MEMBERS, makeKeyring, signAs } from "../../../test/support/proofs.ts"
 
 const KIB = 1024
 const limits = { ...LIMITS, peerInFlightBytesMax: 16 * KIB, unverifiedBytesMax: 16 * KIB }
 
-const spec = protocolOf("v", { ask: ["multiparty", ({ wait }) => wait] })
-const shown = signedMessage({ ...signedBy(2, echo(1)), author: 2 })
+const spec = makeProtocol("v", { ask: ["multiparty", ({ wait }) => wait] })
+const shown = toSignedMessage({ ...signAs(2, echo(1)), author: 2 })
 const methods = new Map(
   spec.methods.map((method) => [
     methodId(method.fullName),
@@ -28,16 +28,16 @@ const verifying = () => {
   const verify = (jobs: ReadonlyArray<VerifyJob>, done: (valid: Array<boolean>) => void): void => {
     waiting.push(() => done(jobs.map(() => true)))
   }
-  const queue = new Verifying({
+  const queue = new BatchVerifier({
     limits,
     methods,
-    keyring: { ...keyringOf(1), verifier: { verify } },
-    hand: (input) => handed.push(input)
+    keyring: { ...makeKeyring(1), verifier: { verify } },
+    deliver: (input) => handed.push(input)
   })
   const ask = (route: number, bytes: number, index = 1): boolean => {
-    const body = json.encode({ text: "x".repeat(bytes) })
-    const call: Request = request("v", "ask", {}, { session: session(route), index, body })
-    return queue.take(-route, { kind: "request", atMs: 0, route, request: call, client: "" })
+    const body = jsonCodec.encode({ text: "x".repeat(bytes) })
+    const call: Request = makeRequest("v", "ask", {}, { session: makeSession(route), index, body })
+    return queue.enqueue(-route, { kind: "request", atMs: 0, route, request: call, client: "" })
   }
   const work = (): void => {
     queue.flush()
@@ -75,7 +75,7 @@ describe("P8: unverified messages", () => {
     let received = 0
     while (ask(1, KIB)) received++
     expect(received).toBe(7)
-    queue.forget(-1)
+    queue.dropSender(-1)
     expect(queue.waiting).toBe(0)
     expect(ask(2, 7 * KIB)).toBe(true)
   })
@@ -85,7 +85,7 @@ describe("P8: unverified messages", () => {
     for (let route = 1; route <= 100; route++) ask(route, KIB)
     for (const from of MEMBERS) {
       const message = echo(1, { method: methodId("v/ask") })
-      expect(queue.take(from, { kind: "message", atMs: 0, from, message })).toBe(true)
+      expect(queue.enqueue(from, { kind: "message", atMs: 0, from, message })).toBe(true)
     }
   })
 })

@@ -7,78 +7,83 @@ import { Fifo } from "../../base/fifo.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { VerifyJob } from "../../base/ports.ts"
 import type { Input, Route } from "../../server/types/input.ts"
-import { proofsIn } from "../../server/types/nestedProofs.ts"
+import { collectProofs } from "../../server/types/nestedProofs.ts"
 import type { MethodSpec } from "../../server/types/protocol.ts"
-import { rootOf } from "../../wire/merkleBatch.ts"
-import { laneBytes } from "../../wire/messages/laneKey.ts"
+import { toRootJob } from "../../wire/merkleBatch.ts"
+import { encodeLane } from "../../wire/messages/laneKey.ts"
 import { type ClientMessage, type MethodId, payloadBytes } from "../../wire/messages/message.ts"
-import { type GroupKeys, type Keyring, phaseJob, proofJobs } from "../../wire/signedBytes.ts"
-import { isSameJob, OpenedSessions, VerifiedSignatures } from "./verifiedCache.ts"
+import {
+  type GroupKeys,
+  type Keyring,
+  makePhaseJob,
+  makeProofJobs
+} from "../../wire/signedBytes.ts"
+import { isSameJob, SessionOwnerCache, VerifiedCache } from "./verifiedCache.ts"
 
 /** Inputs that may bear signatures. */
 export type Incoming = Extract<Input, { kind: "message" | "request" | "oneWay" | "cancel" }>
 
-interface Waiting {
+interface PendingMessage {
   readonly input: Incoming
   readonly bytes: number
   /** Signatures that are not verified yet. */
   left: number
   forged: boolean
 }
-interface Due {
-  readonly waiting: Waiting
+interface PendingJob {
+  readonly waiting: PendingMessage
   readonly job: VerifyJob
 }
 interface Sender {
-  readonly queue: Fifo<Waiting>
+  readonly queue: Fifo<PendingMessage>
   bytes: number
   /** Signatures for the next batch. */
-  due: Array<Due>
+  due: Array<PendingJob>
 }
 
 /** Memory for a message in addition to its body. */
 const EXTRA_BYTES = 64
-const NONE: ReadonlyArray<VerifyJob> = []
+const NO_JOBS: ReadonlyArray<VerifyJob> = []
 
-export interface VerifyingOptions {
+export interface BatchVerifierOptions {
   readonly limits: Limits
   readonly keyring: Keyring
   readonly methods: ReadonlyMap<MethodId, MethodSpec>
   /** Gets each message in order. One whose signature is not valid is marked `forged`. */
-  readonly hand: (input: Incoming) => void
+  readonly deliver: (input: Incoming) => void
 }
 
-export class Verifying {
+export class BatchVerifier {
   /** Messages that wait. */
   waiting = 0
-  private readonly options: VerifyingOptions
+  private readonly options: BatchVerifierOptions
   private readonly senders = new Map<number, Sender>()
-  private readonly verified: VerifiedSignatures
+  private readonly verified: VerifiedCache
   private readonly keys: GroupKeys
   /** Bytes that wait, of all clients. */
   private clientsBytes = 0
 
-  constructor(options: VerifyingOptions) {
+  constructor(options: BatchVerifierOptions) {
     this.options = options
-    this.verified = new VerifiedSignatures(options.limits.verifiedBytesMax)
+    this.verified = new VerifiedCache(options.limits.verifiedBytesMax)
     const { scope, keys } = options.keyring
-    this.keys = { scope, keys, opens: new OpenedSessions(scope).opens }
+    this.keys = { scope, keys, ownsSession: new SessionOwnerCache(scope).ownsSession }
   }
 
   /**
    * @param from a member's id, or the negative of a client's route
    * @returns false when there is no room for the message
    */
-  take(from: number, input: Incoming): boolean {
-    const jobs = this.jobs(input)?.filter((job) => !this.verified.has(job))
+  enqueue(from: number, input: Incoming): boolean {
+    const jobs = this.collectJobs(input)?.filter((job) => !this.verified.has(job))
     const forged = jobs === undefined
     let sender = this.senders.get(from)
     if (sender === undefined && (forged || jobs.length === 0)) {
-      this.options.hand(forged ? asForged(input) : input)
+      this.options.deliver(forged ? markForged(input) : input)
       return true
     }
-    const bytes = bytesOf(input)
-    if (!this.fits(from, sender?.bytes ?? 0, bytes)) return false
+    const bytes = estimateBytes(input)
+    if (!this.hasCapacity(from, sender?.bytes ?? 0, bytes)) return false
     if (sender === undefined) {
       sender = { queue: new Fifo(), bytes: 0, due: [] }
       this.senders.set(from, sender)
@@ -87,12 +92,12 @@ export class Verifying {
     sender.queue.push(waiting)
     this.charge(from, sender, bytes)
     this.waiting++
-    for (const job of jobs ?? NONE) sender.due.push({ waiting, job })
+    for (const job of jobs ?? NO_JOBS) sender.due.push({ waiting, job })
     return true
   }
 
   /** Drops the waiting messages of a sender whose connection has ended. */
-  forget(from: number): void {
+  dropSender(from: number): void {
     const sender = this.senders.get(from)
     if (sender === undefined) return
     this.waiting -= sender.queue.length
@@ -104,7 +109,7 @@ export class Verifying {
   flush(): void {
     for (const [from, sender] of this.senders) {
       if (sender.due.length === 0) continue
-      const roots = byRoot(sender.due)
+      const roots = groupByRoot(sender.due)
       sender.due = []
       const jobs = roots.map(({ root }) => root)
       this.options.keyring.verifier.verify(jobs, (valid) => {
@@ -126,7 +131,7 @@ export class Verifying {
    * @source Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches,
    * IEEE/ACM Transactions on Networking, 1998
    */
-  private fits(from: number, held: number, bytes: number): boolean {
+  private hasCapacity(from: number, held: number, bytes: number): boolean {
     const { peerInFlightBytesMax, unverifiedBytesMax } = this.options.limits
     if (held > 0 && held + bytes > 2 * peerInFlightBytesMax) return false
     return from > 0 || held + bytes <= unverifiedBytesMax - this.clientsBytes
@@ -143,18 +148,18 @@ export class Verifying {
       queue.shift()
       this.charge(from, sender, -next.bytes)
       this.waiting--
-      this.options.hand(next.forged ? asForged(next.input) : next.input)
+      this.options.deliver(next.forged ? markForged(next.input) : next.input)
     }
     if (queue.length === 0) this.senders.delete(from)
   }
 
   /** Returns the signatures to verify, or `undefined` if the message is certainly forged. */
-  private jobs(input: Incoming): ReadonlyArray<VerifyJob> | undefined {
-    if (input.kind === "cancel") return NONE
+  private collectJobs(input: Incoming): ReadonlyArray<VerifyJob> | undefined {
+    if (input.kind === "cancel") return NO_JOBS
     const message = input.kind === "request" ? input.request : input.message
     const method = "method" in message ? this.options.methods.get(message.method) : undefined
-    if (method === undefined || !("body" in message)) return NONE
-    const own = method.signed === true ? this.ownJobs(input) : NONE
+    if (method === undefined || !("body" in message)) return NO_JOBS
+    const own = method.signed === true ? this.ownJobs(input) : NO_JOBS
     const nested = own && this.nestedJobs(method, message.body)
     return nested && (own.length === 0 ? nested : [...own, ...nested])
   }
@@ -164,37 +169,42 @@ export class Verifying {
     const { keys } = this
     if (input.kind === "message" && input.message.kind === "phase") {
       const { author = input.from, signature } = input.message
-      const job = signature && phaseJob(keys, { ...input.message, author, signature })
+      const job = signature && makePhaseJob(keys, { ...input.message, author, signature })
       return job && [job]
     }
     if (input.kind !== "request" || input.request.proof === undefined) return undefined
     const { proof, ...request } = input.request
-    const session = laneBytes(request.session)
-    return proofJobs(keys, { ...request, session, ...proof })
+    const session = encodeLane(request.session)
+    return makeProofJobs(keys, { ...request, session, ...proof })
   }
 
   /** The signatures of proofs in the message. */
   private nestedJobs(method: MethodSpec, body: Uint8Array): ReadonlyArray<VerifyJob> | undefined {
-    if (method.proofs === undefined) return NONE
+    if (method.proofs === undefined) return NO_JOBS
     let message: object
     try {
       message = method.input.decode(body)
     } catch {
       // The engine counts it as malformed.
-      return NONE
+      return NO_JOBS
     }
     const { limits, methods } = this.options
-    const found = proofsIn((id) => methods.get(id), method, message, limits.signaturesPerMessageMax)
-    const jobs = found?.map((proof) => proofJobs(this.keys, proof))
+    const found = collectProofs(
+      (id) => methods.get(id),
+      method,
+      message,
+      limits.signaturesPerMessageMax
+    )
+    const jobs = found?.map((proof) => makeProofJobs(this.keys, proof))
     return jobs?.every((some) => some !== undefined) === true ? jobs.flat() : undefined
   }
 }
 
 /** Messages of one tree follow one another, and need one verification. */
-const byRoot = (due: ReadonlyArray<Due>) => {
-  const roots: Array<{ readonly root: VerifyJob; readonly due: Array<Due> }> = []
+const groupByRoot = (due: ReadonlyArray<PendingJob>) => {
+  const roots: Array<{ readonly root: VerifyJob; readonly due: Array<PendingJob> }> = []
   for (const one of due) {
-    const root = rootOf(one.job)
+    const root = toRootJob(one.job)
     const last = roots.at(-1)
     if (last !== undefined && isSameJob(last.root, root)) last.due.push(one)
     else roots.push({ root, due: [one] })
@@ -202,7 +212,7 @@ const byRoot = (due: ReadonlyArray<Due>) => {
   return roots
 }
 
-export const incomingOf = (
+export const toIncoming = (
   atMs: number,
   route: Route,
   message: ClientMessage,
@@ -220,14 +230,14 @@ export const incomingOf = (
   }
 }
 
-const asForged = (input: Incoming): Incoming => {
+const markForged = (input: Incoming): Incoming => {
   if (input.kind === "cancel") return input
   return input.kind === "request"
     ? { ...input, request: { ...input.request, forged: true } }
     : ({ ...input, message: { ...input.message, forged: true } } as Incoming)
 }
 
-const bytesOf = (input: Incoming): number => {
+const estimateBytes = (input: Incoming): number => {
   if (input.kind === "cancel") return EXTRA_BYTES
   const message = input.kind === "request" ? input.request : input.message
   return EXTRA_BYTES + payloadBytes(message)

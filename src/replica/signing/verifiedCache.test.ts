@@ -1,5 +1,5 @@
 import { expect, it } from "vitest"
-import { VerifiedSignatures } from "../../../src/replica/signing/verifiedCache.ts"
+import { VerifiedCache } from "../../../src/replica/signing/verifiedCache.ts"
 
 const job = (n: number, length = 10) => ({
   key: new Uint8Array(32).fill(1),
@@ -8,7 +8,7 @@ const job = (n: number, length = 10) => ({
 })
 
 it("a signature is known for its key and message only", () => {
-  const known = new VerifiedSignatures(11_000)
+  const known = new VerifiedCache(11_000)
   known.add(job(1))
   expect(known.has(job(1))).toBe(true)
   const others = [
@@ -20,7 +20,7 @@ it("a signature is known for its key and message only", () => {
 })
 
 it("the older half of the signatures is forgotten beyond a number of bytes", () => {
-  const known = new VerifiedSignatures(13_000)
+  const known = new VerifiedCache(13_000)
   for (let n = 1; n <= 9; n++) known.add(job(n, 1_000))
   const has = [1, 4, 5, 8, 9].map((n) => known.has(job(n, 1_000)))
   expect(has).toEqual([false, false, true, true, true])

@@ -1,27 +1,27 @@
 /** Blobs are fetched from several peers, some of which send wrong bytes, are slow or disconnect. */
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
-import type { FetchAsk } from "../../../src/replica/transfer/download.ts"
-import { blobOf } from "../../../src/state/blob.ts"
+import type { PeerFetch } from "../../../src/replica/transfer/download.ts"
+import { makeBlob } from "../../../src/state/blob.ts"
 import {
-  blobWith,
-  FetchTest,
-  HABITS,
-  type Habit,
-  TINY
+  FetchHarness,
+  PEER_BEHAVIORS,
+  type PeerBehavior,
+  randomBlob,
+  TINY_LIMITS
 } from "../../../test/support/fetchHarness.ts"
 
-const { correct, wrong, short, silent, busy, empty, away } = HABITS
-const blob = blobWith(5_050)
+const { correct, wrong, short, silent, busy, empty, away } = PEER_BEHAVIORS
+const blob = randomBlob(5_050)
 
-const fetched = (habits: ReadonlyArray<Habit>, ms = 5_000): FetchTest => {
-  const test = new FetchTest()
+const fetched = (habits: ReadonlyArray<PeerBehavior>, ms = 5_000): FetchHarness => {
+  const test = new FetchHarness()
   test.start(blob, test.peers(blob, habits))
   test.run(ms)
   return test
 }
 const done = [["a", blob.bytes]]
-const reasonOf = ({ ended }: FetchTest): unknown => ended[0]?.[1]
+const reasonOf = ({ ended }: FetchHarness): unknown => ended[0]?.[1]
 
 describe("a fetch", () => {
   it("asks all peers that offer the blob, and returns it", () => {
@@ -29,13 +29,13 @@ describe("a fetch", () => {
     expect(test.ended).toEqual(done)
     for (const peer of [1, 2, 3]) expect(test.gave.get(peer)).toBeGreaterThan(1_200)
     expect(test.core.size).toEqual({ fetches: 0, bytes: 5_050, asks: 0 })
-    test.run(TINY.fetchIdleMs)
+    test.run(TINY_LIMITS.fetchIdleMs)
     expect(test.core.size).toEqual({ fetches: 0, bytes: 0, asks: 0 })
   })
 
   it("asks for each chunk once if all peers answer", () => {
     // With this timeout, no request is overdue.
-    const test = new FetchTest({ fetchTimeoutMs: 1_000 })
+    const test = new FetchHarness({ fetchTimeoutMs: 1_000 })
     test.start(blob, test.peers(blob, [correct, correct, correct]))
     test.run(5_000)
     const { asks, core } = test
@@ -46,8 +46,8 @@ describe("a fetch", () => {
 
   it("handles blobs of no bytes and of one byte", () => {
     for (const length of [0, 1, 100, 101]) {
-      const small = blobWith(length)
-      const test = new FetchTest()
+      const small = randomBlob(length)
+      const test = new FetchHarness()
       test.start(small, test.peers(small, [correct]))
       test.run(100)
       expect(test.ended).toEqual([["a", small.bytes]])
@@ -55,22 +55,22 @@ describe("a fetch", () => {
   })
 
   it("has a limit of open requests at each peer", () => {
-    const test = new FetchTest()
+    const test = new FetchHarness()
     test.delays.set(1, 50)
     test.start(blob, test.peers(blob, [correct]))
     for (let i = 0; i < 100; i++) {
       test.run(1)
-      expect(test.core.size.asks).toBeLessThanOrEqual(TINY.fetchAsksMax)
+      expect(test.core.size.asks).toBeLessThanOrEqual(TINY_LIMITS.fetchRequestsMax)
     }
   })
 
   it("keeps its rate, for all fetches together", () => {
-    const test = new FetchTest({ fetchBytesPerSecond: 10_000 })
+    const test = new FetchHarness({ fetchBytesPerSecond: 10_000 })
     for (const [key, seed] of [
       ["a", 1],
       ["b", 2]
     ] as const) {
-      const one = blobWith(9_000, seed)
+      const one = randomBlob(9_000, seed)
       test.start(one, test.peers(one, [correct, correct]), key)
     }
     test.run(2_000)
@@ -82,7 +82,7 @@ describe("a fetch", () => {
   })
 
   it("shares the work among peers where its rate allows one request at a time", () => {
-    const test = new FetchTest({ fetchBytesPerSecond: 4_000 })
+    const test = new FetchHarness({ fetchBytesPerSecond: 4_000 })
     test.start(blob, test.peers(blob, [correct, correct]))
     test.run(5_000)
     for (const peer of [1, 2]) expect(test.gave.get(peer)).toBeGreaterThan(1_500)
@@ -101,16 +101,16 @@ describe("a peer that sends wrong bytes", () => {
   })
 
   it("about a chunk costs only that chunk", () => {
-    const late: Habit = (ask, given) => (ask.offset > 2_000 ? wrong(ask, given) : given)
+    const late: PeerBehavior = (ask, given) => (ask.offset > 2_000 ? wrong(ask, given) : given)
     const test = fetched([late, correct])
     expect(test.ended).toEqual(done)
     expect(test.core.counters).toMatchObject({ wrong: 1, chunks: 51 })
     const wasted = test.asks.filter(({ list }) => !list).length - 51
-    expect(wasted).toBeLessThanOrEqual(TINY.fetchAsksMax)
+    expect(wasted).toBeLessThanOrEqual(TINY_LIMITS.fetchRequestsMax)
   })
 
   it("is not trusted when it offers the blob again", () => {
-    const test = new FetchTest()
+    const test = new FetchHarness()
     test.start(blob, test.peers(blob, [wrong, correct]))
     test.run(30)
     test.start(blob, [1])
@@ -129,22 +129,22 @@ describe("a peer that is slow", () => {
   it("delays only its own ranges, gets one request at a time, and is dropped", () => {
     const test = fetched([silent, correct], 600)
     expect(test.ended).toEqual(done)
-    const mute: Habit = (ask, given) => (ask.list ? given : undefined)
+    const mute: PeerBehavior = (ask, given) => (ask.list ? given : undefined)
     const other = fetched([mute, correct], 3_000)
     expect(other.ended).toEqual(done)
     expect(other.asks.filter(({ peer, list }) => peer === 1 && !list).length).toBeLessThanOrEqual(
-      TINY.fetchAsksMax + 2
+      TINY_LIMITS.fetchRequestsMax + 2
     )
   })
 
-  it.each<[string, Habit]>([
+  it.each<[string, PeerBehavior]>([
     ["answers nothing", silent],
     ["answers only the request for the list", (ask, given) => (ask.list ? given : undefined)]
   ])("does not make the fetch wait for a timeout if it %s", (_, habit) => {
-    const small = blobWith(250)
-    const test = new FetchTest()
+    const small = randomBlob(250)
+    const test = new FetchHarness()
     test.start(small, test.peers(small, [habit, correct]))
-    test.run(TINY.fetchTimeoutMs - 1)
+    test.run(TINY_LIMITS.fetchTimeoutMs - 1)
     expect(test.ended).toEqual([["a", small.bytes]])
   })
 
@@ -154,12 +154,12 @@ describe("a peer that is slow", () => {
     const why = "no good answer for too long: node 1 did not answer in time, node 2 was asked"
     expect(reasonOf(test)).toBe(why)
     // The last one may only have been busy.
-    const late: Habit = (_ask, given, nowMs) => (nowMs < 1_000 ? undefined : given)
+    const late: PeerBehavior = (_ask, given, nowMs) => (nowMs < 1_000 ? undefined : given)
     expect(fetched([late]).ended).toEqual(done)
   })
 
   it("has its late answer ignored", () => {
-    const test = new FetchTest()
+    const test = new FetchHarness()
     test.delays.set(1, 300)
     test.start(blob, test.peers(blob, [correct]))
     test.run(320)
@@ -169,8 +169,8 @@ describe("a peer that is slow", () => {
 
 describe("a peer that disconnects", () => {
   it("is asked again, and its earlier chunks are kept", () => {
-    const test = new FetchTest()
-    const leaving: Habit = (_ask, given, nowMs) =>
+    const test = new FetchHarness()
+    const leaving: PeerBehavior = (_ask, given, nowMs) =>
       nowMs > 60 && nowMs < 1_500 ? { kind: "unreachable" } : given
     test.start(blob, test.peers(blob, [leaving]))
     test.run(1_000)
@@ -198,8 +198,8 @@ describe("a peer that disconnects", () => {
   })
 
   it("is asked again when it offers the blob again", () => {
-    const test = new FetchTest()
-    const later: Habit = (ask, given, nowMs) => (nowMs < 50 ? empty() : correct(ask, given))
+    const test = new FetchHarness()
+    const later: PeerBehavior = (ask, given, nowMs) => (nowMs < 50 ? empty() : correct(ask, given))
     test.start(blob, test.peers(blob, [later, silent]))
     test.run(100)
     test.start(blob, [1])
@@ -209,9 +209,9 @@ describe("a peer that disconnects", () => {
 })
 
 describe("a fetch that has ended", () => {
-  const half = (): FetchTest => {
-    const test = new FetchTest()
-    const some: Habit = (ask, given) => (ask.offset < 2_500 ? given : undefined)
+  const half = (): FetchHarness => {
+    const test = new FetchHarness()
+    const some: PeerBehavior = (ask, given) => (ask.offset < 2_500 ? given : undefined)
     test.start(blob, test.peers(blob, [some]))
     test.run(2_500)
     expect(test.ended).toHaveLength(1)
@@ -230,7 +230,7 @@ describe("a fetch that has ended", () => {
     const test = half()
     const moved = new Uint8Array(5_150)
     moved.set(blob.bytes, 100)
-    const next = blobOf(moved, TINY.fetchChunkBytes)
+    const next = makeBlob(moved, TINY_LIMITS.fetchChunkBytes)
     test.start(next, test.peers(next, [correct], 2))
     test.run(1_000)
     expect(test.ended[1]).toEqual(["a", moved])
@@ -239,7 +239,10 @@ describe("a fetch that has ended", () => {
 
   it("leaves its chunks to a newer state, which costs only what changed", () => {
     const test = fetched([correct], 1_000)
-    const changed = blobOf(blob.bytes.with(2_222, 255).with(4_444, 255), TINY.fetchChunkBytes)
+    const changed = makeBlob(
+      blob.bytes.with(2_222, 255).with(4_444, 255),
+      TINY_LIMITS.fetchChunkBytes
+    )
     test.start(changed, test.peers(changed, [correct], 2))
     test.run(100)
     expect(test.ended[1]).toEqual(["a", changed.bytes])
@@ -249,13 +252,13 @@ describe("a fetch that has ended", () => {
   it("is forgotten after a while", () => {
     const test = half()
     expect(test.core.size).toMatchObject({ fetches: 0, bytes: 5_050 })
-    test.run(TINY.fetchIdleMs)
+    test.run(TINY_LIMITS.fetchIdleMs)
     expect(test.core.size.bytes).toBe(0)
   })
 
   it("is dropped without a result for another digest", () => {
-    const test = new FetchTest()
-    const next = blobWith(700, 2)
+    const test = new FetchHarness()
+    const next = randomBlob(700, 2)
     test.start(blob, test.peers(blob, [correct]))
     test.run(40)
     test.start(next, test.peers(next, [correct], 2))
@@ -264,7 +267,7 @@ describe("a fetch that has ended", () => {
   })
 
   it("fails at once if the list does not fit the length", () => {
-    const test = new FetchTest()
+    const test = new FetchHarness()
     const [peer] = test.peers(blob, [correct])
     for (const [i, length] of [5_049, 100, 9_999].entries()) {
       test.core.start("a", { digest: blob.digest, length, from: [peer!] }, test.nowMs)
@@ -276,20 +279,20 @@ describe("a fetch that has ended", () => {
 })
 
 it("returns the right bytes or none, whatever peers do, and within its bounds", () => {
-  const kinds: ReadonlyArray<Habit> = [correct, wrong, short, silent, busy, empty, away]
+  const kinds: ReadonlyArray<PeerBehavior> = [correct, wrong, short, silent, busy, empty, away]
   let whole = 0
   for (let seed = 1; seed <= 150; seed++) {
     const random = new Prng(seed)
-    const test = new FetchTest({}, seed)
+    const test = new FetchHarness({}, seed)
     // Each peer changes its behaviour at times.
-    const habits = Array.from({ length: 1 + random.below(4) }, (): Habit => {
+    const habits = Array.from({ length: 1 + random.below(4) }, (): PeerBehavior => {
       let now = random.pick(kinds)
-      return (ask: FetchAsk, given, nowMs) => {
+      return (ask: PeerFetch, given, nowMs) => {
         if (random.chance(100)) now = random.pick(kinds)
         return now(ask, given, nowMs)
       }
     })
-    const one = blobWith(1 + random.below(5_000), seed)
+    const one = randomBlob(1 + random.below(5_000), seed)
     const from = test.peers(one, habits)
     for (let tries = 0; tries < 20 && !test.ended.some(([, end]) => typeof end !== "string"); ) {
       if (test.ended.length === tries++) test.start(one, from)
@@ -306,8 +309,8 @@ it("returns the right bytes or none, whatever peers do, and within its bounds", 
 
 describe("a request", () => {
   it("asks for several chunks, and each is checked alone", () => {
-    const test = new FetchTest({ fetchRangeBytes: 1_000 })
-    const last: Habit = (ask, given) =>
+    const test = new FetchHarness({ fetchRangeBytes: 1_000 })
+    const last: PeerBehavior = (ask, given) =>
       given.kind === "given" && !ask.list ? { ...given, bytes: given.bytes.with(-1, 255) } : given
     test.start(blob, test.peers(blob, [last, correct]))
     test.run(1_000)

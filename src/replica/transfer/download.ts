@@ -10,15 +10,15 @@ import { bytesEqual } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { RateLimiter } from "../../base/rateLimiter.ts"
-import { listBytesMax, type Sha256 } from "../../state/blob.ts"
-import { type FetchAnswer, type FetchRange, fetchRate, rangeBytesMax } from "./offers.ts"
-import { PartialBlob, type Parts, type Source, type Span } from "./partialBlob.ts"
+import { getManifestBytesMax, type Sha256 } from "../../state/blob.ts"
+import { type FetchRange, getRangeBytesMax, makeFetchLimiter, type RangeReply } from "./offers.ts"
+import { type BlobParts, PartialBlob, type Source, type Span } from "./partialBlob.ts"
 
-export interface FetchAsk extends FetchRange {
+export interface PeerFetch extends FetchRange {
   readonly id: number
   readonly peer: NodeId
 }
-export interface Wanted {
+export interface FetchTarget {
   readonly digest: Uint8Array
   /** At most `fetchBytesMax`. */
   readonly length: number
@@ -26,13 +26,13 @@ export interface Wanted {
   readonly from: ReadonlyArray<NodeId>
 }
 /** `unreachable`: the request failed. */
-export type FetchResult = FetchAnswer | { readonly kind: "unreachable" }
+export type FetchResult = RangeReply | { readonly kind: "unreachable" }
 
 export interface FetchPorts {
   /** Sends a request. Its result comes later, never within the call. */
-  readonly ask: (ask: FetchAsk) => void
+  readonly request: (ask: PeerFetch) => void
   /** Called once per fetch, with the blob of this digest or the reason for the failure. */
-  readonly ended: (key: string, digest: Uint8Array, result: Uint8Array | string) => void
+  readonly onEnd: (key: string, digest: Uint8Array, result: Uint8Array | string) => void
   readonly sha256: Sha256
 }
 
@@ -42,9 +42,9 @@ const DOUBLINGS_MAX = 10
 /** A request is overdue after this fraction of `fetchTimeoutMs`, which is 250 ms by default. */
 const OVERDUE_FRACTION = 1 / 20
 /** The chunk list is small, so it is expected within this fraction of `fetchTimeoutMs`. */
-const LIST_FRACTION = 1 / 5
+const MANIFEST_FRACTION = 1 / 5
 
-interface Asked {
+interface PendingRequest {
   readonly blob: PartialBlob
   readonly source: Source
   /** `undefined`: the list of the blob's chunks. */
@@ -52,28 +52,28 @@ interface Asked {
   readonly sentMs: number
 }
 
-export class Download {
+export class Downloader {
   readonly counters = { chunks: 0, reused: 0, wrong: 0, slow: 0, late: 0 }
   private readonly limits: Limits
   private readonly ports: FetchPorts
   private readonly blobs = new Map<string, PartialBlob>()
   /** The parts of the last fetch under each key. The next blob often has chunks in common. */
-  private readonly earlier = new Map<string, { readonly parts: Parts; atMs: number }>()
-  private readonly asked = new Map<number, Asked>()
+  private readonly earlier = new Map<string, { readonly parts: BlobParts; atMs: number }>()
+  private readonly pending = new Map<number, PendingRequest>()
   private readonly rate: RateLimiter
   private lastId = 0
 
   constructor(limits: Limits, ports: FetchPorts) {
     this.limits = limits
     this.ports = ports
-    this.rate = fetchRate(limits)
+    this.rate = makeFetchLimiter(limits)
   }
 
   /**
    * Begins a fetch, or adds sources to it. A fetch of another digest under the same key is dropped
-   * without a call of `ended`.
+   * without a call of `onEnd`.
    */
-  start(key: string, wanted: Wanted, nowMs: number): void {
+  start(key: string, wanted: FetchTarget, nowMs: number): void {
     let blob = this.blobs.get(key)
     if (blob === undefined || !bytesEqual(blob.digest, wanted.digest)) {
       if (blob !== undefined) this.end(blob, nowMs)
@@ -81,12 +81,12 @@ export class Download {
       this.earlier.delete(key)
       this.blobs.set(key, blob)
     }
-    blob.offered(wanted.from)
+    blob.addSources(wanted.from)
     this.advance(blob, nowMs)
   }
 
-  answered(id: number, result: FetchResult, nowMs: number): void {
-    const asked = this.asked.get(id)
+  handleResult(id: number, result: FetchResult, nowMs: number): void {
+    const asked = this.pending.get(id)
     if (asked === undefined) {
       this.counters.late++
       return
@@ -95,9 +95,9 @@ export class Download {
     this.forget(id, asked)
     if (this.accept(asked, result, nowMs)) {
       source.timeouts = 0
-      source.breaks = 0
+      source.disconnects = 0
       blob.progressMs = nowMs
-    } else this.putBack(asked)
+    } else this.requeue(asked)
     this.advance(blob, nowMs)
   }
 
@@ -109,24 +109,25 @@ export class Download {
   failIfStuck(key: string, nowMs: number): void {
     const blob = this.blobs.get(key)
     if (blob === undefined) return
-    const patienceMs = this.limits.fetchTimeoutMs * (blob.parts === undefined ? LIST_FRACTION : 1)
+    const patienceMs =
+      this.limits.fetchTimeoutMs * (blob.parts === undefined ? MANIFEST_FRACTION : 1)
     if (nowMs - blob.progressMs < patienceMs) return
     this.end(blob, nowMs)
-    this.ports.ended(key, blob.digest, whyNot(blob, true))
+    this.ports.onEnd(key, blob.digest, describeFailure(blob, true))
   }
 
   /** Keeps the parts of ended fetches for as long again. */
-  keep(nowMs: number): void {
+  retainParts(nowMs: number): void {
     for (const kept of this.earlier.values()) kept.atMs = nowMs
   }
 
   /** Call it every `tickMs`. */
   tick(nowMs: number): void {
     const late = new Map<Source, PartialBlob>()
-    for (const [id, asked] of this.asked) {
+    for (const [id, asked] of this.pending) {
       if (nowMs - asked.sentMs < this.limits.fetchTimeoutMs) continue
       this.forget(id, asked)
-      this.putBack(asked)
+      this.requeue(asked)
       late.set(asked.source, asked.blob)
     }
     for (const [source, { sources }] of late) {
@@ -144,19 +145,23 @@ export class Download {
 
   get size(): { readonly fetches: number; readonly bytes: number; readonly asks: number } {
     const parts = [...this.earlier.values()].map((kept) => kept.parts)
-    for (const { kept } of this.blobs.values()) parts.push(...kept)
+    for (const { reusableParts } of this.blobs.values()) parts.push(...reusableParts)
     const bytes = parts.reduce((sum, part) => sum + part.bytes.length, 0)
-    return { fetches: this.blobs.size, bytes, asks: this.asked.size }
+    return { fetches: this.blobs.size, bytes, asks: this.pending.size }
   }
 
   /** Returns whether the result has brought a good part. */
-  private accept({ blob, source, span }: Asked, result: FetchResult, nowMs: number): boolean {
+  private accept(
+    { blob, source, span }: PendingRequest,
+    result: FetchResult,
+    nowMs: number
+  ): boolean {
     switch (result.kind) {
       case "given": {
-        if (span === undefined && this.acceptList(blob, result.bytes, nowMs)) return true
+        if (span === undefined && this.acceptManifest(blob, result.bytes, nowMs)) return true
         if (span !== undefined && blob.accept(span, result.bytes, this.ports.sha256)) {
           this.counters.chunks += span.end - span.first
-          for (const [id, hedged] of this.asked) if (hedged.span === span) this.forget(id, hedged)
+          for (const [id, hedged] of this.pending) if (hedged.span === span) this.forget(id, hedged)
           return true
         }
         this.drop(source, "wrong")
@@ -170,15 +175,15 @@ export class Download {
         return false
       case "unreachable": {
         const { redialMsMin, redialMsMax } = this.limits
-        const doubled = redialMsMin * 2 ** Math.min(source.breaks++, DOUBLINGS_MAX)
+        const doubled = redialMsMin * 2 ** Math.min(source.disconnects++, DOUBLINGS_MAX)
         source.notBeforeMs = nowMs + Math.min(doubled, redialMsMax)
         return false
       }
     }
   }
 
-  private acceptList(blob: PartialBlob, list: Uint8Array, nowMs: number): boolean {
-    if (blob.parts !== undefined) return bytesEqual(blob.parts.list, list)
+  private acceptManifest(blob: PartialBlob, list: Uint8Array, nowMs: number): boolean {
+    if (blob.parts !== undefined) return bytesEqual(blob.parts.manifest, list)
     if (!bytesEqual(this.ports.sha256(list), blob.digest)) return false
     if (blob.begin(list, this.limits.fetchRangeBytes)) {
       this.counters.reused += blob.reused
@@ -187,20 +192,20 @@ export class Download {
     // The digest covers this list, so its maker is at fault and not the peer that sent it.
     this.end(blob, nowMs)
     const why = `the digest names no list of ${blob.length} bytes`
-    this.ports.ended(blob.key, blob.digest, why)
+    this.ports.onEnd(blob.key, blob.digest, why)
     return true
   }
 
   /** Makes a range available to other peers, unless another request for it is in flight. */
-  private putBack({ blob, span }: Pick<Asked, "blob" | "span">): void {
-    if (span === undefined || [...this.asked.values()].some((it) => it.span === span)) return
-    blob.putBack(span)
+  private requeue({ blob, span }: Pick<PendingRequest, "blob" | "span">): void {
+    if (span === undefined || [...this.pending.values()].some((it) => it.span === span)) return
+    blob.requeue(span)
   }
 
   /** Returns a range whose newest request is overdue. */
-  private overdue(blob: PartialBlob, nowMs: number): Span | undefined {
+  private findOverdueSpan(blob: PartialBlob, nowMs: number): Span | undefined {
     const limitMs = nowMs - OVERDUE_FRACTION * this.limits.fetchTimeoutMs
-    const asks = [...this.asked.values()].filter((asked) => asked.blob === blob)
+    const asks = [...this.pending.values()].filter((asked) => asked.blob === blob)
     const recent = new Set(asks.filter(({ sentMs }) => sentMs > limitMs).map(({ span }) => span))
     return asks.find(({ span }) => span !== undefined && !recent.has(span))?.span
   }
@@ -208,10 +213,10 @@ export class Download {
   private drop(source: Source, why: "wrong" | "slow"): void {
     source.dropped = why
     this.counters[why]++
-    for (const [id, asked] of this.asked) {
+    for (const [id, asked] of this.pending) {
       if (asked.source !== source) continue
       this.forget(id, asked)
-      this.putBack(asked)
+      this.requeue(asked)
     }
   }
 
@@ -222,43 +227,44 @@ export class Download {
     const stalled = nowMs - blob.progressMs >= this.limits.fetchStallMs
     if (blob.isComplete || sources.length === 0 || stalled) {
       this.end(blob, nowMs)
-      const result = blob.isComplete ? blob.parts!.bytes : whyNot(blob, stalled)
-      return this.ports.ended(blob.key, blob.digest, result)
+      const result = blob.isComplete ? blob.parts!.bytes : describeFailure(blob, stalled)
+      return this.ports.onEnd(blob.key, blob.digest, result)
     }
     for (let asking = true; asking; ) {
       asking = false
       // One request per source and round, so that all sources share the work.
       for (const source of sources) {
-        if (source.notBeforeMs <= nowMs && this.askOne(blob, source, nowMs)) asking = true
+        if (source.notBeforeMs <= nowMs && this.requestNext(blob, source, nowMs)) asking = true
       }
     }
   }
 
-  private askOne(blob: PartialBlob, source: Source, nowMs: number): boolean {
-    const { fetchAsksMax, fetchChunkBytes, fetchRangeBytes } = this.limits
+  private requestNext(blob: PartialBlob, source: Source, nowMs: number): boolean {
+    const { fetchRequestsMax, fetchChunkBytes, fetchRangeBytes } = this.limits
     if (blob.parts === undefined) {
       // The list is small, so every source is asked for it.
-      if (source.asks > 0) return false
-      if (!this.rate.allows(listBytesMax(blob.length, fetchChunkBytes), nowMs)) return false
+      if (source.inFlight > 0) return false
+      if (!this.rate.tryTake(getManifestBytesMax(blob.length, fetchChunkBytes), nowMs)) return false
       // `blob.length` may be wrong, and no fault of this source: ask for the whole list.
-      const length = rangeBytesMax(this.limits)
-      this.ask(blob, source, undefined, { list: true, offset: 0, length }, nowMs)
+      const length = getRangeBytesMax(this.limits)
+      this.sendRequest(blob, source, undefined, { list: true, offset: 0, length }, nowMs)
       return true
     }
-    if (source.asks >= (source.timeouts > 0 ? 1 : fetchAsksMax)) return false
+    if (source.inFlight >= (source.timeouts > 0 ? 1 : fetchRequestsMax)) return false
     const span =
-      blob.take(fetchRangeBytes) ?? (source.asks === 0 ? this.overdue(blob, nowMs) : undefined)
+      blob.take(fetchRangeBytes) ??
+      (source.inFlight === 0 ? this.findOverdueSpan(blob, nowMs) : undefined)
     if (span === undefined) return false
-    const range = blob.rangeOf(span)
-    if (!this.rate.allows(range.length, nowMs)) {
-      this.putBack({ blob, span })
+    const range = blob.toByteRange(span)
+    if (!this.rate.tryTake(range.length, nowMs)) {
+      this.requeue({ blob, span })
       return false
     }
-    this.ask(blob, source, span, { list: false, ...range }, nowMs)
+    this.sendRequest(blob, source, span, { list: false, ...range }, nowMs)
     return true
   }
 
-  private ask(
+  private sendRequest(
     blob: PartialBlob,
     source: Source,
     span: Span | undefined,
@@ -266,35 +272,35 @@ export class Download {
     nowMs: number
   ): void {
     const id = ++this.lastId
-    source.asks++
+    source.inFlight++
     // The next request goes to another source, also where the rate allows one at a time.
     blob.sources.delete(source.peer)
     blob.sources.set(source.peer, source)
-    this.asked.set(id, { blob, source, span, sentMs: nowMs })
-    this.ports.ask({ id, peer: source.peer, digest: blob.digest, ...range })
+    this.pending.set(id, { blob, source, span, sentMs: nowMs })
+    this.ports.request({ id, peer: source.peer, digest: blob.digest, ...range })
   }
 
-  private forget(id: number, { source }: Asked): void {
-    this.asked.delete(id)
-    source.asks--
+  private forget(id: number, { source }: PendingRequest): void {
+    this.pending.delete(id)
+    source.inFlight--
   }
 
   private end(blob: PartialBlob, nowMs: number): void {
     this.blobs.delete(blob.key)
-    for (const [id, asked] of this.asked) if (asked.blob === blob) this.asked.delete(id)
-    const [parts] = blob.kept
+    for (const [id, asked] of this.pending) if (asked.blob === blob) this.pending.delete(id)
+    const [parts] = blob.reusableParts
     if (parts !== undefined) this.earlier.set(blob.key, { parts, atMs: nowMs })
   }
 }
 
-const whyNot = ({ sources }: PartialBlob, stalled: boolean): string => {
+const describeFailure = ({ sources }: PartialBlob, stalled: boolean): string => {
   const texts = [...sources.values()].map(
-    ({ peer, dropped }) => `node ${peer} ${TEXT[dropped ?? "none"]}`
+    ({ peer, dropped }) => `node ${peer} ${DROP_REASONS[dropped ?? "none"]}`
   )
   const why = stalled ? "no good answer for too long" : "no peer is left to ask"
   return `${why}: ${texts.join(", ")}`
 }
-const TEXT = {
+const DROP_REASONS = {
   wrong: "sent other bytes than the digest names",
   slow: "did not answer in time",
   not_offered: "no longer offers it",

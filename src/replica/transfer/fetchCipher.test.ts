@@ -3,8 +3,8 @@ import { describe, expect, it } from "vitest"
 import { nodeCrypto } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import {
   FETCH_SEAL_BYTES,
-  openPass,
-  sealedPass
+  makePlaintextCredential,
+  makeSealedCredential
 } from "../../../src/replica/transfer/fetchCipher.ts"
 import type { FetchRange } from "../../../src/replica/transfer/offers.ts"
 
@@ -12,7 +12,7 @@ const exporter = nodeCrypto.random(32)
 const token = nodeCrypto.random(16)
 const range: FetchRange = { digest: nodeCrypto.random(32), list: false, offset: 0, length: 1000 }
 const bytes = nodeCrypto.random(1000)
-const pass = (secret = exporter, told = token) => sealedPass(nodeCrypto, secret, told)
+const pass = (secret = exporter, told = token) => makeSealedCredential(nodeCrypto, secret, told)
 
 describe("a range beside a proven link", () => {
   it("is opened by the other host only", () => {
@@ -59,7 +59,7 @@ describe("a range beside a proven link", () => {
 
 describe("a range beside a plaintext link", () => {
   it("is sent as it is, with the token itself", () => {
-    const open = openPass(token)
+    const open = makePlaintextCredential(token)
     expect(open.token).toBe(token)
     expect(open.seal(range, bytes)).toBe(bytes)
     expect(open.open(range, bytes)).toBe(bytes)

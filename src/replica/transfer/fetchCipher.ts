@@ -2,17 +2,17 @@
  * Proves who fetches, and protects what is fetched. Fetches have connections of their own, without
  * a handshake, so they use a secret that the two hosts know from their link.
  */
-import { asciiBytes, bigEndian, joinBytes } from "../../base/bytes.ts"
+import { concatBytes, encodeAscii, toBigEndian } from "../../base/bytes.ts"
 import { CIPHER_KEY_BYTES, type Crypto, NONCE_BYTES, TAG_BYTES } from "../../base/ports.ts"
 import { hkdf } from "../../link/security/linkKeys.ts"
 import type { FetchRange } from "./offers.ts"
 
-const INFO = asciiBytes("quorate-fetch/1")
+const INFO = encodeAscii("quorate-fetch/1")
 /** The most that sealing adds to a range. */
 export const FETCH_SEAL_BYTES = NONCE_BYTES + TAG_BYTES
 
 /** For the fetches of one host from another one, for as long as their channel is open. */
-export interface FetchPass {
+export interface FetchCredential {
   /** The request shows it. */
   readonly token: Uint8Array
   readonly seal: (range: FetchRange, bytes: Uint8Array) => Uint8Array
@@ -21,7 +21,7 @@ export interface FetchPass {
 }
 
 /** For plaintext links. */
-export const openPass = (token: Uint8Array): FetchPass => ({
+export const makePlaintextCredential = (token: Uint8Array): FetchCredential => ({
   token,
   seal: (_, bytes) => bytes,
   open: (_, bytes) => bytes
@@ -31,17 +31,21 @@ export const openPass = (token: Uint8Array): FetchPass => ({
  * @param exporter the secret of the link
  * @param token the `fetchToken` in the hello of the host that serves
  */
-export const sealedPass = (suite: Crypto, exporter: Uint8Array, token: Uint8Array): FetchPass => {
+export const makeSealedCredential = (
+  suite: Crypto,
+  exporter: Uint8Array,
+  token: Uint8Array
+): FetchCredential => {
   const length = CIPHER_KEY_BYTES + token.length
   const keys = hkdf(suite, { secret: exporter, salt: token, info: INFO, length })
   const key = keys.subarray(0, CIPHER_KEY_BYTES)
-  const cipher = (range: FetchRange) => suite.cipher(suite.hmac(key, rangeBytes(range)))
+  const cipher = (range: FetchRange) => suite.cipher(suite.hmac(key, encodeRange(range)))
   return {
     token: keys.subarray(CIPHER_KEY_BYTES),
     seal: (range, bytes) => {
       const nonce = suite.random(NONCE_BYTES)
       const { frame, tag } = cipher(range).encrypt(nonce, bytes)
-      return joinBytes(nonce, frame, tag)
+      return concatBytes(nonce, frame, tag)
     },
     open: (range, bytes) => {
       const end = bytes.length - TAG_BYTES
@@ -52,5 +56,5 @@ export const sealedPass = (suite: Crypto, exporter: Uint8Array, token: Uint8Arra
   }
 }
 
-const rangeBytes = ({ digest, list, offset, length }: FetchRange): Uint8Array =>
-  joinBytes(digest, bigEndian(list ? 1 : 0, 1), bigEndian(offset, 8), bigEndian(length, 4))
+const encodeRange = ({ digest, list, offset, length }: FetchRange): Uint8Array =>
+  concatBytes(digest, toBigEndian(list ? 1 : 0, 1), toBigEndian(offset, 8), toBigEndian(length, 4))

@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Offers } from "../../../src/replica/transfer/offers.ts"
-import { type Blob, blobOf } from "../../../src/state/blob.ts"
+import { type Blob, makeBlob } from "../../../src/state/blob.ts"
 
 const limits = {
   ...LIMITS,
@@ -14,11 +14,11 @@ const limits = {
   fetchTimeoutMs: 100,
   fetchBytesPerSecond: 1_000
 }
-const blob = (fill: number): Blob => blobOf(new Uint8Array(250).fill(fill), 100)
+const blob = (fill: number): Blob => makeBlob(new Uint8Array(250).fill(fill), 100)
 const ask = (store: Offers, { digest }: Blob, nowMs: number, peer = 2) =>
-  store.ask(peer, { digest, list: false, offset: 200, length: 100 }, nowMs)
+  store.serve(peer, { digest, list: false, offset: 200, length: 100 }, nowMs)
 const has = (store: Offers, of: Blob): boolean =>
-  store.ask(9, { digest: of.digest, list: false, offset: 0, length: 0 }, 0).kind === "given"
+  store.serve(9, { digest: of.digest, list: false, offset: 0, length: 0 }, 0).kind === "given"
 
 describe("offers", () => {
   it("give ranges of a blob and of its list", () => {
@@ -29,9 +29,9 @@ describe("offers", () => {
     const given = ask(store, offered, 0)
     expect(given).toEqual({ kind: "given", bytes: new Uint8Array(50).fill(1) })
     expect(given.kind === "given" && given.bytes.buffer).toBe(offered.bytes.buffer)
-    const { digest, list } = offered
-    const all = store.ask(2, { digest, list: true, offset: 0, length: 300 }, 0)
-    expect(all).toEqual({ kind: "given", bytes: list })
+    const { digest, manifest } = offered
+    const all = store.serve(2, { digest, list: true, offset: 0, length: 300 }, 0)
+    expect(all).toEqual({ kind: "given", bytes: manifest })
   })
 
   it("give no range that is too long or behind the end", () => {
@@ -44,7 +44,7 @@ describe("offers", () => {
       { ...range, offset: 251 },
       { ...range, digest: digest.subarray(1) }
     ]) {
-      expect(store.ask(2, wrong, 0)).toEqual({ kind: "not_offered" })
+      expect(store.serve(2, wrong, 0)).toEqual({ kind: "not_offered" })
     }
   })
 
@@ -101,11 +101,11 @@ describe("offers", () => {
     store.offer(1, blob(1), 0)
     const range = { digest, list: false, offset: 0, length: 100 }
     const kinds = (peer: number, nowMs: number) =>
-      Array.from({ length: 5 }, () => store.ask(peer, range, nowMs).kind)
+      Array.from({ length: 5 }, () => store.serve(peer, range, nowMs).kind)
     const burst = ["given", "given", "later", "later", "later"]
     expect(kinds(2, 0)).toEqual(burst)
     expect(kinds(3, 0)).toEqual(burst)
-    expect(store.ask(2, range, 10)).toEqual({ kind: "later", waitMs: 90 })
-    expect(store.ask(2, range, 100).kind).toBe("given")
+    expect(store.serve(2, range, 10)).toEqual({ kind: "later", waitMs: 90 })
+    expect(store.serve(2, range, 100).kind).toBe("given")
   })
 })

@@ -3,11 +3,11 @@
  * while. Each peer has its own rate. Nothing here is durable.
  */
 
-import { bigEndian, hexOf, joinPieces } from "../../base/bytes.ts"
+import { concatAll, toBigEndian, toHex } from "../../base/bytes.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { RateLimiter } from "../../base/rateLimiter.ts"
-import { type Blob, DIGEST_BYTES, listBytesMax } from "../../state/blob.ts"
+import { type Blob, DIGEST_BYTES, getManifestBytesMax } from "../../state/blob.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 
 export interface FetchRange {
@@ -18,45 +18,48 @@ export interface FetchRange {
   /** The answer is shorter where the blob ends. */
   readonly length: number
 }
-export type FetchAnswer =
+export type RangeReply =
   | { readonly kind: "given"; readonly bytes: Uint8Array }
   | { readonly kind: "not_offered" }
   /** The peer has used up its rate. */
   | { readonly kind: "later"; readonly waitMs: number }
 
 /** The longest range: of chunks, or the list of the largest blob. */
-export const rangeBytesMax = (limits: Limits): number =>
-  Math.max(limits.fetchRangeBytes, listBytesMax(limits.fetchBytesMax, limits.fetchChunkBytes))
+export const getRangeBytesMax = (limits: Limits): number =>
+  Math.max(
+    limits.fetchRangeBytes,
+    getManifestBytesMax(limits.fetchBytesMax, limits.fetchChunkBytes)
+  )
 
-export const fetchRate = ({ fetchBytesPerSecond }: Limits): RateLimiter =>
+export const makeFetchLimiter = ({ fetchBytesPerSecond }: Limits): RateLimiter =>
   new RateLimiter({ bytesPerSecond: fetchBytesPerSecond, burstMs: 100 })
 
 interface Offer {
   readonly blob: Blob
   /** When it was last offered or asked for. */
   usedMs: number
-  asked: boolean
+  wasRequested: boolean
   /** Peers that have all of it. */
   readonly fetchedBy: Set<NodeId>
 }
 
 /** A state that a member keeps for others. */
-export interface Offered {
+export interface OfferInfo {
   readonly protocol: MethodId
   readonly digest: Uint8Array
   readonly length: number
 }
-const OFFERED_BYTES = 4 + DIGEST_BYTES + 8
+const OFFER_INFO_BYTES = 4 + DIGEST_BYTES + 8
 
-const encodeOffered = ({ protocol, digest, length }: Offered): Uint8Array =>
-  joinPieces([bigEndian(protocol, 4), digest, bigEndian(length, 8)])
+const encodeOffer = ({ protocol, digest, length }: OfferInfo): Uint8Array =>
+  concatAll([toBigEndian(protocol, 4), digest, toBigEndian(length, 8)])
 
 /** `undefined`: these bytes are no answer to a request without a digest. */
-export const decodeOffered = (bytes: Uint8Array): ReadonlyArray<Offered> | undefined => {
-  if (bytes.length % OFFERED_BYTES !== 0) return undefined
+export const decodeOffers = (bytes: Uint8Array): ReadonlyArray<OfferInfo> | undefined => {
+  if (bytes.length % OFFER_INFO_BYTES !== 0) return undefined
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
-  return Array.from({ length: bytes.length / OFFERED_BYTES }, (_, i) => {
-    const at = i * OFFERED_BYTES
+  return Array.from({ length: bytes.length / OFFER_INFO_BYTES }, (_, i) => {
+    const at = i * OFFER_INFO_BYTES
     return {
       protocol: view.getUint32(at),
       digest: bytes.slice(at + 4, at + 4 + DIGEST_BYTES),
@@ -65,7 +68,7 @@ export const decodeOffered = (bytes: Uint8Array): ReadonlyArray<Offered> | undef
   })
 }
 
-const NOT_OFFERED: FetchAnswer = { kind: "not_offered" }
+const NOT_OFFERED: RangeReply = { kind: "not_offered" }
 
 export class Offers {
   readonly counters = { given: 0, givenBytes: 0, later: 0 }
@@ -76,7 +79,7 @@ export class Offers {
   private readonly newest = new Map<MethodId, string>()
   private readonly rates = new Map<NodeId, RateLimiter>()
   /** When each peer has last asked for anything, if it has asked for the newest offers. */
-  private readonly askedMs = new Map<NodeId, number>()
+  private readonly lastRequestMs = new Map<NodeId, number>()
 
   constructor(limits: Limits) {
     this.limits = limits
@@ -84,7 +87,7 @@ export class Offers {
 
   /** The newest offer always has room: members that lag are told of that one. */
   offer(protocol: MethodId, blob: Blob, nowMs: number): void {
-    const key = hexOf(blob.digest)
+    const key = toHex(blob.digest)
     this.newest.set(protocol, key)
     const before = this.offers.get(key)
     if (before !== undefined) {
@@ -92,33 +95,35 @@ export class Offers {
       return
     }
     this.expire(nowMs)
-    while (!this.hasRoom(blob)) this.makeRoom(nowMs)
-    this.offers.set(key, { blob, usedMs: nowMs, asked: false, fetchedBy: new Set() })
+    while (!this.hasCapacity(blob)) this.evictOne(nowMs)
+    this.offers.set(key, { blob, usedMs: nowMs, wasRequested: false, fetchedBy: new Set() })
   }
 
-  ask(peer: NodeId, range: FetchRange, nowMs: number): FetchAnswer {
+  serve(peer: NodeId, range: FetchRange, nowMs: number): RangeReply {
     const { digest, list, offset, length } = range
     if (digest.length === 0) {
-      this.askedMs.set(peer, nowMs)
-      return { kind: "given", bytes: this.newestOffers() }
+      this.lastRequestMs.set(peer, nowMs)
+      return { kind: "given", bytes: this.encodeNewestOffers() }
     }
-    if (this.askedMs.has(peer)) this.askedMs.set(peer, nowMs)
-    const offer = digest.length === DIGEST_BYTES ? this.offers.get(hexOf(digest)) : undefined
+    if (this.lastRequestMs.has(peer)) this.lastRequestMs.set(peer, nowMs)
+    const offer = digest.length === DIGEST_BYTES ? this.offers.get(toHex(digest)) : undefined
     if (offer === undefined) return NOT_OFFERED
     const { blob } = offer
-    const isInside = offset <= (list ? blob.list : blob).length
-    if (!isInside || length > rangeBytesMax(this.limits)) return NOT_OFFERED
+    const isInside = offset <= (list ? blob.manifest : blob).length
+    if (!isInside || length > getRangeBytesMax(this.limits)) return NOT_OFFERED
     offer.usedMs = nowMs
-    offer.asked = true
+    offer.wasRequested = true
     if (!list && offset === blob.length) offer.fetchedBy.add(peer)
     let rate = this.rates.get(peer)
-    if (rate === undefined) this.rates.set(peer, (rate = fetchRate(this.limits)))
+    if (rate === undefined) this.rates.set(peer, (rate = makeFetchLimiter(this.limits)))
     // Check the rate first, so that a flood of requests does not make the node copy ranges.
     if (rate.waitMs(nowMs) > 0) {
       this.counters.later++
       return { kind: "later", waitMs: Math.ceil(rate.waitMs(nowMs)) }
     }
-    const bytes = list ? blob.list.subarray(offset, offset + length) : blob.slice(offset, length)
+    const bytes = list
+      ? blob.manifest.subarray(offset, offset + length)
+      : blob.slice(offset, length)
     rate.take(bytes.length, nowMs)
     this.counters.given++
     this.counters.givenBytes += bytes.length
@@ -130,7 +135,7 @@ export class Offers {
    * more. Perhaps it has got the state in the epoch before.
    */
   hasFetched(peer: NodeId, nowMs: number): boolean | undefined {
-    const askedMs = this.askedMs.get(peer)
+    const askedMs = this.lastRequestMs.get(peer)
     if (askedMs === undefined) return undefined
     const newest = [...this.newest.values()].map((key) => this.offers.get(key))
     if (newest.length > 0 && newest.every((offer) => offer?.fetchedBy.has(peer))) return true
@@ -160,7 +165,7 @@ export class Offers {
     return { offers: this.offers.size, bytes }
   }
 
-  private hasRoom(next: Blob): boolean {
+  private hasCapacity(next: Blob): boolean {
     const { fetchOffersMax, fetchSmallBytes, fetchRangeBytes } = this.limits
     if (this.offers.size < fetchOffersMax) return true
     const blobs = [next, ...[...this.offers.values()].map(({ blob }) => blob)]
@@ -168,14 +173,14 @@ export class Offers {
     return sizes.reduce((sum, size) => sum + size, 0) <= fetchSmallBytes
   }
 
-  private newestOffers(): Uint8Array {
+  private encodeNewestOffers(): Uint8Array {
     const offered = [...this.newest].flatMap(([protocol, key]) => {
       const blob = this.offers.get(key)?.blob
       if (blob === undefined) return []
       const { digest, length } = blob
-      return encodeOffered({ protocol, digest, length })
+      return encodeOffer({ protocol, digest, length })
     })
-    return joinPieces(offered)
+    return concatAll(offered)
   }
 
   private isNewest(key: string): boolean {
@@ -183,10 +188,11 @@ export class Offers {
   }
 
   /** Deletes the oldest offer that nobody needs now, or else the oldest. */
-  private makeRoom(nowMs: number): void {
+  private evictOne(nowMs: number): void {
     const all = [...this.offers]
     const idle = all.filter(
-      ([, { asked, usedMs }]) => !asked || nowMs - usedMs >= this.limits.fetchTimeoutMs
+      ([, { wasRequested, usedMs }]) =>
+        !wasRequested || nowMs - usedMs >= this.limits.fetchTimeoutMs
     )
     const [key] = idle.find(([digest]) => !this.isNewest(digest)) ?? idle[0] ?? all[0]!
     this.offers.delete(key)

@@ -1,24 +1,24 @@
 /** A blob that is being fetched: its sources, and the chunks that have arrived. */
 
-import { bytesEqual, hexOf } from "../../base/bytes.ts"
+import { bytesEqual, toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { chunkDigest, chunkEnds, type Sha256 } from "../../state/blob.ts"
+import { getChunkDigest, parseChunkEnds, type Sha256 } from "../../state/blob.ts"
 
 /** A peer that offers the blob. */
 export interface Source {
   readonly peer: NodeId
   /** Requests without an answer. */
-  asks: number
+  inFlight: number
   /** Failures since the last good answer. */
   timeouts: number
-  breaks: number
+  disconnects: number
   notBeforeMs: number
   /** Why no more requests go to this peer. */
   dropped: "wrong" | "slow" | "not_offered" | undefined
 }
 
-export interface Parts {
-  readonly list: Uint8Array
+export interface BlobParts {
+  readonly manifest: Uint8Array
   /** The end of each chunk. */
   readonly ends: ReadonlyArray<number>
   readonly bytes: Uint8Array
@@ -37,23 +37,23 @@ export class PartialBlob {
   readonly digest: Uint8Array
   readonly length: number
   readonly sources = new Map<NodeId, Source>()
-  parts: Parts | undefined
+  parts: BlobParts | undefined
   /** When the last good part arrived. */
   progressMs: number
   /** Chunks that an earlier fetch had brought. */
   reused = 0
   /** The parts of the last fetch under this key. Some chunks may be the same. */
-  private earlier: Parts | undefined
+  private earlier: BlobParts | undefined
   /** The first chunk that was never requested. */
   private next = 0
   /** Spans whose request failed. */
-  private readonly again: Array<Span> = []
+  private readonly retries: Array<Span> = []
   private left = 0
 
   constructor(
     key: string,
     wanted: { readonly digest: Uint8Array; readonly length: number },
-    earlier: Parts | undefined,
+    earlier: BlobParts | undefined,
     nowMs: number
   ) {
     this.key = key
@@ -64,18 +64,18 @@ export class PartialBlob {
   }
 
   /** A peer that sent wrong bytes stays out. One that ended its offer may offer the blob again. */
-  offered(peers: ReadonlyArray<NodeId>): void {
+  addSources(peers: ReadonlyArray<NodeId>): void {
     for (const peer of peers) {
       const before = this.sources.get(peer)
       if (before !== undefined && (before.dropped === undefined || before.dropped === "wrong"))
         continue
-      const fresh = { asks: 0, timeouts: 0, breaks: 0, notBeforeMs: 0, dropped: undefined }
+      const fresh = { inFlight: 0, timeouts: 0, disconnects: 0, notBeforeMs: 0, dropped: undefined }
       this.sources.set(peer, { peer, ...fresh })
     }
   }
 
   /** The parts that the next fetch may reuse. */
-  get kept(): ReadonlyArray<Parts> {
+  get reusableParts(): ReadonlyArray<BlobParts> {
     return [this.parts, this.earlier].filter((parts) => parts !== undefined)
   }
 
@@ -85,11 +85,11 @@ export class PartialBlob {
 
   /** @param list has the right digest. Returns false when it does not fit the blob's length. */
   begin(list: Uint8Array, chunkBytesMax: number): boolean {
-    const ends = chunkEnds(list, this.length, chunkBytesMax)
+    const ends = parseChunkEnds(list, this.length, chunkBytesMax)
     if (ends === undefined) return false
     this.left = ends.length
     const arrived = new Uint8Array(this.left)
-    this.parts = { list: list.slice(), ends, bytes: new Uint8Array(this.length), arrived }
+    this.parts = { manifest: list.slice(), ends, bytes: new Uint8Array(this.length), arrived }
     this.reuse(this.parts)
     return true
   }
@@ -97,11 +97,11 @@ export class PartialBlob {
   /** Returns false when a chunk does not have the digest that the list names. */
   accept(span: Span, bytes: Uint8Array, hash: Sha256): boolean {
     const parts = this.parts!
-    const { offset, length } = this.rangeOf(span)
+    const { offset, length } = this.toByteRange(span)
     if (bytes.length !== length) return false
     for (let chunk = span.first; chunk < span.end; chunk++) {
-      const part = bytes.subarray(startOf(parts, chunk) - offset, parts.ends[chunk]! - offset)
-      if (!bytesEqual(hash(part), chunkDigest(parts.list, chunk))) return false
+      const part = bytes.subarray(getChunkStart(parts, chunk) - offset, parts.ends[chunk]! - offset)
+      if (!bytesEqual(hash(part), getChunkDigest(parts.manifest, chunk))) return false
     }
     this.put(span, bytes)
     return true
@@ -109,50 +109,51 @@ export class PartialBlob {
 
   /** The next chunks to request: neighbours, with at most `bytesMax` together. */
   take(bytesMax: number): Span | undefined {
-    const again = this.again.pop()
+    const again = this.retries.pop()
     if (again !== undefined) return again
     const { arrived, ends } = this.parts!
     while (arrived[this.next] === 1) this.next++
     const first = this.next
-    const most = startOf(this.parts!, first) + bytesMax
+    const most = getChunkStart(this.parts!, first) + bytesMax
     while (arrived[this.next] === 0 && ends[this.next]! <= most) this.next++
     return first < this.next ? { first, end: this.next } : undefined
   }
 
   /** The request for these chunks has failed. */
-  putBack(span: Span): void {
-    this.again.push(span)
+  requeue(span: Span): void {
+    this.retries.push(span)
   }
 
-  rangeOf({ first, end }: Span): { readonly offset: number; readonly length: number } {
-    const offset = startOf(this.parts!, first)
+  toByteRange({ first, end }: Span): { readonly offset: number; readonly length: number } {
+    const offset = getChunkStart(this.parts!, first)
     return { offset, length: this.parts!.ends[end - 1]! - offset }
   }
 
   private put({ first, end }: Span, bytes: Uint8Array): void {
     const parts = this.parts!
-    parts.bytes.set(bytes, startOf(parts, first))
+    parts.bytes.set(bytes, getChunkStart(parts, first))
     parts.arrived.fill(1, first, end)
     this.left -= end - first
   }
 
   /** Copies the chunks that the last fetch has in common with this one. */
-  private reuse({ list, arrived }: Parts): void {
+  private reuse({ manifest, arrived }: BlobParts): void {
     const { earlier } = this
     this.earlier = undefined
     if (earlier === undefined) return
     const had = new Map<string, number>()
     for (const [chunk, isArrived] of earlier.arrived.entries()) {
-      if (isArrived === 1) had.set(hexOf(chunkDigest(earlier.list, chunk)), chunk)
+      if (isArrived === 1) had.set(toHex(getChunkDigest(earlier.manifest, chunk)), chunk)
     }
     for (const chunk of arrived.keys()) {
-      const at = had.get(hexOf(chunkDigest(list, chunk)))
+      const at = had.get(toHex(getChunkDigest(manifest, chunk)))
       if (at === undefined) continue
-      const bytes = earlier.bytes.subarray(startOf(earlier, at), earlier.ends[at])
+      const bytes = earlier.bytes.subarray(getChunkStart(earlier, at), earlier.ends[at])
       this.put({ first: chunk, end: chunk + 1 }, bytes)
       this.reused++
     }
   }
 }
 
-const startOf = ({ ends }: Parts, chunk: number): number => (chunk === 0 ? 0 : ends[chunk - 1]!)
+const getChunkStart = ({ ends }: BlobParts, chunk: number): number =>
+  chunk === 0 ? 0 : ends[chunk - 1]!

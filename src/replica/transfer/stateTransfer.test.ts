@@ -1,38 +1,38 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
-import type { FetchAsk } from "../../../src/replica/transfer/download.ts"
+import type { PeerFetch } from "../../../src/replica/transfer/download.ts"
 import { StateTransfer } from "../../../src/replica/transfer/stateTransfer.ts"
 import type { Input } from "../../../src/server/types/input.ts"
-import { type Blob, blobOf } from "../../../src/state/blob.ts"
+import { type Blob, makeBlob } from "../../../src/state/blob.ts"
 
-const blob = blobOf(new Uint8Array(9), LIMITS.fetchChunkBytes)
+const blob = makeBlob(new Uint8Array(9), LIMITS.fetchChunkBytes)
 const wanted = { kind: "fetch", protocol: 7, digest: blob.digest, length: 9, from: [2] } as const
 
-const make = (ask?: (ask: FetchAsk) => void) => {
+const make = (request?: (ask: PeerFetch) => void) => {
   const inputs: Array<Input> = []
   const time = { atMs: 0 }
   const transfer = new StateTransfer({
     protocols: [7],
     limits: LIMITS,
     clock: { nowMs: () => time.atMs },
-    ask,
+    request,
     sha256: undefined,
-    hand: (input) => inputs.push(input)
+    deliver: (input) => inputs.push(input)
   })
   return { fetches: transfer, inputs, time }
 }
 
 it("a fetch asks again when time has passed", () => {
-  const asks: Array<FetchAsk> = []
+  const asks: Array<PeerFetch> = []
   const { fetches: transfer, inputs, time } = make((ask) => asks.push(ask))
   transfer.start(wanted)
   expect(asks).toHaveLength(1)
   time.atMs += LIMITS.fetchTimeoutMs
   transfer.tick()
   expect(asks).toHaveLength(2)
-  transfer.answered(asks[1]!.id, { kind: "given", bytes: blob.list })
-  transfer.answered(asks[2]!.id, { kind: "given", bytes: blob.bytes })
+  transfer.handleResult(asks[1]!.id, { kind: "given", bytes: blob.manifest })
+  transfer.handleResult(asks[2]!.id, { kind: "given", bytes: blob.bytes })
   const { protocol, digest } = wanted
   const { atMs } = time
   expect(inputs).toEqual([{ kind: "fetched", atMs, protocol, digest, result: blob.bytes }])
@@ -42,10 +42,10 @@ it.each([
   ["no source has sent the chunk list for a second", false, 1_000],
   ["no range has arrived for a full timeout", true, LIMITS.fetchTimeoutMs]
 ])("a fetch yields to a waiting fetch once %s", (_, hasList, patienceMs) => {
-  const asks: Array<FetchAsk> = []
+  const asks: Array<PeerFetch> = []
   const { fetches: transfer, inputs, time } = make((ask) => asks.push(ask))
   transfer.start(wanted)
-  if (hasList) transfer.answered(asks[0]!.id, { kind: "given", bytes: blob.list })
+  if (hasList) transfer.handleResult(asks[0]!.id, { kind: "given", bytes: blob.manifest })
   time.atMs += patienceMs - 1
   transfer.failIfStuck(wanted.protocol)
   expect(inputs).toEqual([])
@@ -61,7 +61,7 @@ it("an offer that nobody fetches ends, once there is a newer one", () => {
   time.atMs += LIMITS.fetchIdleMs
   transfer.tick()
   expect(transfer.size.offers).toBe(1)
-  transfer.offer(1, blobOf(new Uint8Array(3), LIMITS.fetchChunkBytes))
+  transfer.offer(1, makeBlob(new Uint8Array(3), LIMITS.fetchChunkBytes))
   time.atMs += LIMITS.fetchIdleMs
   transfer.tick()
   expect(transfer.size).toEqual({ offers: 1, offered: 3, fetched: 0 })
@@ -75,24 +75,24 @@ describe("a new member", () => {
       fetches.offer(7, one)
       return fetches
     })
-    const asks: Array<FetchAsk> = []
+    const asks: Array<PeerFetch> = []
     /** Members that send nothing of what they offer. */
     const silent = new Set<NodeId>()
     const joining = make((ask) => asks.push(ask))
     const look = (times = blobs.length): void => {
       for (let i = 0; i < times; i++) {
         joining.time.atMs += 1_000
-        joining.fetches.fetchAhead(blobs.map((_, rank) => rank + 1))
+        joining.fetches.prefetch(blobs.map((_, rank) => rank + 1))
         for (let ask = asks.shift(); ask !== undefined; ask = asks.shift()) {
           if (silent.has(ask.peer) && ask.digest.length > 0) continue
-          joining.fetches.answered(ask.id, others[ask.peer - 1]!.serve(9, ask))
+          joining.fetches.handleResult(ask.id, others[ask.peer - 1]!.serve(9, ask))
         }
       }
     }
     return { ...joining, others, look, silent }
   }
   const large = (last: number) =>
-    blobOf(new Uint8Array(100_000).map((_, i) => (i * i) >>> 8).fill(last, -9), 32_768)
+    makeBlob(new Uint8Array(100_000).map((_, i) => (i * i) >>> 8).fill(last, -9), 32_768)
 
   it("fetches what each of the others offers before the epoch begins, and tells it so", () => {
     const { fetches, others, look, inputs } = among(large(1), large(2))
@@ -127,17 +127,17 @@ describe("a new member", () => {
 
   it("ignores what was offered before, once it fetches what the group has decided", () => {
     const member = make().fetches
-    member.offer(7, blobOf(new Uint8Array(5), LIMITS.fetchChunkBytes))
-    const asks: Array<FetchAsk> = []
+    member.offer(7, makeBlob(new Uint8Array(5), LIMITS.fetchChunkBytes))
+    const asks: Array<PeerFetch> = []
     const { fetches, inputs } = make((ask) => asks.push(ask))
-    fetches.fetchAhead([1])
+    fetches.prefetch([1])
     const late = asks.pop()!
     const offered = member.serve(9, late)
     member.offer(7, blob)
     fetches.start({ ...wanted, from: [1] })
-    fetches.answered(late.id, offered)
+    fetches.handleResult(late.id, offered)
     for (let ask = asks.shift(); ask !== undefined; ask = asks.shift())
-      fetches.answered(ask.id, member.serve(9, ask))
+      fetches.handleResult(ask.id, member.serve(9, ask))
     expect(inputs).toMatchObject([{ digest: blob.digest, result: blob.bytes }])
   })
 

@@ -8,9 +8,9 @@ import type { Input } from "../../server/types/input.ts"
 import type { Output } from "../../server/types/output.ts"
 import type { Blob, Sha256 } from "../../state/blob.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
-import { Download, type FetchAsk, type FetchResult } from "./download.ts"
-import { type FetchAnswer, type FetchRange, Offers } from "./offers.ts"
-import { FetchAhead } from "./prefetch.ts"
+import { Downloader, type FetchResult, type PeerFetch } from "./download.ts"
+import { type FetchRange, Offers, type RangeReply } from "./offers.ts"
+import { Prefetcher } from "./prefetch.ts"
 
 export interface StateTransferOptions {
   /** Those that have an application. */
@@ -18,17 +18,17 @@ export interface StateTransferOptions {
   readonly limits: Limits
   readonly clock: Clock
   /** Sends a request to a peer. Absent: this host fetches nothing. */
-  readonly ask: ((ask: FetchAsk) => void) | undefined
+  readonly request: ((ask: PeerFetch) => void) | undefined
   /** Absent: a portable one. */
   readonly sha256: Sha256 | undefined
-  readonly hand: (input: Input) => void
+  readonly deliver: (input: Input) => void
 }
 
 export class StateTransfer {
   private readonly options: StateTransferOptions
   private readonly offers: Offers
-  private readonly download: Download
-  private readonly ahead: FetchAhead
+  private readonly downloader: Downloader
+  private readonly prefetcher: Prefetcher
   /** Protocols that fetch the state which their group has decided. */
   private readonly wanted = new Set<MethodId>()
 
@@ -37,17 +37,17 @@ export class StateTransfer {
     this.options = options
     this.offers = new Offers(limits)
     const ports = {
-      ask: (ask: FetchAsk): void => options.ask?.(ask),
-      ended: (key: string, digest: Uint8Array, result: Uint8Array | string): void =>
-        this.ended(Number(key), digest, result),
+      request: (ask: PeerFetch): void => options.request?.(ask),
+      onEnd: (key: string, digest: Uint8Array, result: Uint8Array | string): void =>
+        this.onFetchEnd(Number(key), digest, result),
       sha256: options.sha256 ?? sha256
     }
-    this.download = new Download(limits, ports)
-    this.ahead = new FetchAhead(limits, {
+    this.downloader = new Downloader(limits, ports)
+    this.prefetcher = new Prefetcher(limits, {
       protocols: options.protocols,
-      ask: ports.ask,
+      request: ports.request,
       start: (protocol, wanted) =>
-        this.download.start(String(protocol), wanted, options.clock.nowMs())
+        this.downloader.start(String(protocol), wanted, options.clock.nowMs())
     })
   }
 
@@ -57,27 +57,27 @@ export class StateTransfer {
 
   start({ protocol, ...wanted }: Extract<Output, { kind: "fetch" }>): void {
     // It may take the place of one of these fetches.
-    this.ahead.stop()
+    this.prefetcher.stop()
     this.wanted.add(protocol)
-    if (this.options.ask === undefined)
-      return this.ended(protocol, wanted.digest, "this host fetches nothing")
-    this.download.start(String(protocol), wanted, this.options.clock.nowMs())
+    if (this.options.request === undefined)
+      return this.onFetchEnd(protocol, wanted.digest, "this host fetches nothing")
+    this.downloader.start(String(protocol), wanted, this.options.clock.nowMs())
   }
 
-  /** See {@link Download.failIfStuck}. */
+  /** See {@link Downloader.failIfStuck}. */
   failIfStuck(protocol: MethodId): void {
-    this.download.failIfStuck(String(protocol), this.options.clock.nowMs())
+    this.downloader.failIfStuck(String(protocol), this.options.clock.nowMs())
   }
 
   /**
    * Fetches what the members offer before the epoch begins. Call it every `tickMs`.
    * @param members that are connected, with rising ids
    */
-  fetchAhead(members: ReadonlyArray<NodeId>): void {
+  prefetch(members: ReadonlyArray<NodeId>): void {
     if (this.wanted.size > 0) return
     const nowMs = this.options.clock.nowMs()
-    this.download.keep(nowMs)
-    this.ahead.tick(members, nowMs)
+    this.downloader.retainParts(nowMs)
+    this.prefetcher.tick(members, nowMs)
   }
   /** See {@link Offers.hasFetched}. */
   hasFetched(member: NodeId): boolean | undefined {
@@ -92,33 +92,33 @@ export class StateTransfer {
     this.offers.release()
   }
 
-  answered(id: number, result: FetchResult): void {
-    if (id < 0) return this.ahead.answered(id, result)
-    this.download.answered(id, result, this.options.clock.nowMs())
+  handleResult(id: number, result: FetchResult): void {
+    if (id < 0) return this.prefetcher.handleResult(id, result)
+    this.downloader.handleResult(id, result, this.options.clock.nowMs())
   }
 
   /** @param peer has proven who it is */
-  serve(peer: NodeId, range: FetchRange): FetchAnswer {
-    return this.offers.ask(peer, range, this.options.clock.nowMs())
+  serve(peer: NodeId, range: FetchRange): RangeReply {
+    return this.offers.serve(peer, range, this.options.clock.nowMs())
   }
 
   tick(): void {
     const nowMs = this.options.clock.nowMs()
     this.offers.expire(nowMs)
-    this.download.tick(nowMs)
+    this.downloader.tick(nowMs)
   }
 
   get size(): { readonly offers: number; readonly offered: number; readonly fetched: number } {
     const { offers, bytes } = this.offers.size
-    return { offers, offered: bytes, fetched: this.download.size.bytes }
+    return { offers, offered: bytes, fetched: this.downloader.size.bytes }
   }
-  get counters(): Download["counters"] & Offers["counters"] {
-    return { ...this.download.counters, ...this.offers.counters }
+  get counters(): Downloader["counters"] & Offers["counters"] {
+    return { ...this.downloader.counters, ...this.offers.counters }
   }
 
-  private ended(protocol: MethodId, digest: Uint8Array, result: Uint8Array | string): void {
-    if (!this.wanted.delete(protocol)) return this.ahead.ended(digest, result)
+  private onFetchEnd(protocol: MethodId, digest: Uint8Array, result: Uint8Array | string): void {
+    if (!this.wanted.delete(protocol)) return this.prefetcher.onFetchEnd(digest, result)
     const atMs = this.options.clock.nowMs()
-    this.options.hand({ kind: "fetched", atMs, protocol, digest, result })
+    this.options.deliver({ kind: "fetched", atMs, protocol, digest, result })
   }
 }

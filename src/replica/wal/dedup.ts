@@ -2,31 +2,31 @@
  * Lets the log hold a command once. In Paxos a leader sends its proposal, each node stores it, and
  * a moment later it is decided: three entries with the same bytes. The later ones only name them.
  */
-import { bytesEqual, joinBytes } from "../../base/bytes.ts"
-import type { CallName, Item } from "../../server/types/batch.ts"
-import type { Decided, LogEntry, Stored } from "../../server/types/logRecord.ts"
+import { bytesEqual, concatBytes } from "../../base/bytes.ts"
+import type { EncodedCommand, ParsedCallId } from "../../server/types/batch.ts"
+import type { DecidedEntry, PersistedEntry, WalEntry } from "../../server/types/logRecord.ts"
 
 /** An entry that names bytes of an earlier one. The engine never sees it. */
-export type Repeat = StoredSent | DecidedStored
+export type BackReference = StoredSent | DecidedStored
 
 /** A stored record that ends with the body of the last phase message. */
-interface StoredSent extends Pick<Stored, "protocol"> {
+interface StoredSent extends Pick<PersistedEntry, "protocol"> {
   readonly kind: "storedSent"
   /** The bytes before that body. */
   readonly head: Uint8Array
 }
 
 /** A decision whose commands lie in a stored record. */
-interface DecidedStored extends Omit<Decided, "kind" | "items"> {
+interface DecidedStored extends Omit<DecidedEntry, "kind" | "items"> {
   readonly kind: "decidedStored"
   /** 1: the last stored record. */
   readonly back: number
-  readonly places: ReadonlyArray<Place>
+  readonly places: ReadonlyArray<LogOffset>
 }
-export interface Place {
+export interface LogOffset {
   readonly start: number
   readonly length: number
-  readonly call?: CallName
+  readonly call?: ParsedCallId
 }
 
 /** Shorter bodies, such as votes, are never named. Like the next, this is part of the format. */
@@ -35,31 +35,31 @@ const BODY_BYTES_MIN = 65
 const STORED_MAX = 16
 
 /** The bodies that the next entry may name. The writer of a log has one, and so has each reader. */
-export class Repeats {
+export class Dedup {
   private sent: Uint8Array | undefined
   private stored: Array<Uint8Array> = []
 
   /** Returns what the log holds for the next entry. */
-  shorten(entry: LogEntry): LogEntry | Repeat {
+  compress(entry: WalEntry): WalEntry | BackReference {
     const repeat =
       entry.kind === "stored"
-        ? this.storedSent(entry)
+        ? this.compressStored(entry)
         : entry.kind === "decided"
-          ? this.decidedStored(entry)
+          ? this.compressDecided(entry)
           : undefined
-    this.note(entry)
+    this.remember(entry)
     return repeat ?? entry
   }
 
   /** The opposite. Returns `undefined` if the entry names bytes that the log does not have. */
-  restore(read: LogEntry | Repeat): LogEntry | undefined {
+  restore(read: WalEntry | BackReference): WalEntry | undefined {
     const entry =
       read.kind === "storedSent"
-        ? this.storedOf(read)
+        ? this.restoreStored(read)
         : read.kind === "decidedStored"
-          ? this.decidedOf(read)
+          ? this.restoreDecided(read)
           : read
-    if (entry !== undefined) this.note(entry)
+    if (entry !== undefined) this.remember(entry)
     return entry
   }
 
@@ -69,14 +69,14 @@ export class Repeats {
     this.stored = []
   }
 
-  private note(entry: LogEntry): void {
+  private remember(entry: WalEntry): void {
     if (entry.kind === "phase" && entry.body.length >= BODY_BYTES_MIN) this.sent = entry.body
     if (entry.kind !== "stored" || entry.body.length < BODY_BYTES_MIN) return
     this.stored.push(entry.body)
     if (this.stored.length > STORED_MAX) this.stored.shift()
   }
 
-  private storedSent({ protocol, body }: Stored): StoredSent | undefined {
+  private compressStored({ protocol, body }: PersistedEntry): StoredSent | undefined {
     const { sent } = this
     if (sent === undefined || sent.length > body.length) return undefined
     const start = body.length - sent.length
@@ -84,29 +84,40 @@ export class Repeats {
     return { kind: "storedSent", protocol, head: body.subarray(0, start) }
   }
 
-  private storedOf({ protocol, head }: StoredSent): Stored | undefined {
-    return this.sent && { kind: "stored", protocol, body: joinBytes(head, this.sent) }
+  private restoreStored({ protocol, head }: StoredSent): PersistedEntry | undefined {
+    return this.sent && { kind: "stored", protocol, body: concatBytes(head, this.sent) }
   }
 
   /** Commands that were decoded from a stored record still lie in its memory. */
-  private decidedStored({ protocol, lane, index, items }: Decided): DecidedStored | undefined {
+  private compressDecided({
+    protocol,
+    lane,
+    index,
+    items
+  }: DecidedEntry): DecidedStored | undefined {
     const [first] = items
     if (first === undefined) return undefined
-    const at = this.stored.findLastIndex((body) => startIn(body, first.command) >= 0)
+    const at = this.stored.findLastIndex((body) => findViewOffset(body, first.command) >= 0)
     if (at < 0) return undefined
-    const places = items.map(({ command, call }): Place => {
-      const [start, length] = [startIn(this.stored[at]!, command), command.length]
+    const places = items.map(({ command, call }): LogOffset => {
+      const [start, length] = [findViewOffset(this.stored[at]!, command), command.length]
       return call === undefined ? { start, length } : { start, length, call }
     })
     if (places.some(({ start }) => start < 0)) return undefined
     return { kind: "decidedStored", protocol, lane, index, back: this.stored.length - at, places }
   }
 
-  private decidedOf({ protocol, lane, index, back, places }: DecidedStored): Decided | undefined {
+  private restoreDecided({
+    protocol,
+    lane,
+    index,
+    back,
+    places
+  }: DecidedStored): DecidedEntry | undefined {
     const body = this.stored.at(-back)
     if (body === undefined) return undefined
     if (places.some(({ start, length }) => start + length > body.length)) return undefined
-    const items = places.map(({ start, length, call }): Item => {
+    const items = places.map(({ start, length, call }): EncodedCommand => {
       const command = body.subarray(start, start + length)
       return call === undefined ? { command } : { command, call }
     })
@@ -115,7 +126,7 @@ export class Repeats {
 }
 
 /** Returns where `part` begins, if it is a view of a part of `whole`. Else a negative number. */
-const startIn = (whole: Uint8Array, part: Uint8Array): number => {
+const findViewOffset = (whole: Uint8Array, part: Uint8Array): number => {
   const start = part.byteOffset - whole.byteOffset
   return part.buffer === whole.buffer && start + part.length <= whole.length ? start : -1
 }

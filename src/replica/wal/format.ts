@@ -30,12 +30,12 @@
  * no forged one.
  */
 import { assert } from "../../base/assert.ts"
-import { Gathered } from "../../base/byteAccumulator.ts"
+import { ByteAccumulator } from "../../base/byteAccumulator.ts"
 import { crc32c } from "../../base/crc32c.ts"
 import { STORE_ID_BYTES } from "../../wire/channelHello.ts"
 
 /** The format version in every segment header. A log with any other version is rejected. */
-export const LOG_VERSION = 1
+export const WAL_VERSION = 1
 /** Enough for the longest name of a group, 64 characters, and the largest node id: 85. */
 const OWNER_BYTES = 96
 const OWNER_AT = 44
@@ -53,44 +53,46 @@ const SEGMENT_MAGIC = Uint8Array.of(0xf7, 0x51, 0x55, 0x4f, 0x52, 0x4c, 0x4f, 0x
  */
 const BLOCK_MAGIC = Uint8Array.of(0xf7, 0x51, 0x55, 0x4f, 0x52, 0x42, 0x4c, 0x4b) // ÷QUORBLK
 
-const put4 = (into: Uint8Array, at: number, value: number): void => {
+const putUint32 = (into: Uint8Array, at: number, value: number): void => {
   into[at] = value >>> 24
   into[at + 1] = value >>> 16
   into[at + 2] = value >>> 8
   into[at + 3] = value
 }
-const get4 = (from: Uint8Array, at: number): number =>
+const getUint32 = (from: Uint8Array, at: number): number =>
   ((from[at]! << 24) | (from[at + 1]! << 16) | (from[at + 2]! << 8) | from[at + 3]!) >>> 0
-const put8 = (into: Uint8Array, at: number, value: number): void => {
-  put4(into, at, Math.floor(value / 2 ** 32))
-  put4(into, at + 4, value % 2 ** 32)
+const putUint64 = (into: Uint8Array, at: number, value: number): void => {
+  putUint32(into, at, Math.floor(value / 2 ** 32))
+  putUint32(into, at + 4, value % 2 ** 32)
 }
-const get8 = (from: Uint8Array, at: number): number => get4(from, at) * 2 ** 32 + get4(from, at + 4)
+const getUint64 = (from: Uint8Array, at: number): number =>
+  getUint32(from, at) * 2 ** 32 + getUint32(from, at + 4)
 
-const magicAt = (bytes: Uint8Array, at: number, magic: Uint8Array): boolean => {
+const hasMagicAt = (bytes: Uint8Array, at: number, magic: Uint8Array): boolean => {
   if (at + magic.length > bytes.length) return false
   for (let i = 0; i < magic.length; i++) if (bytes[at + i] !== magic[i]) return false
   return true
 }
 
 /** For each byte: its place in the block magic, from 1. No byte is there twice. */
-const MAGIC_PLACE = new Uint8Array(256)
-for (const [at, byte] of BLOCK_MAGIC.entries()) MAGIC_PLACE[byte] = at + 1
+const MAGIC_POSITION = new Uint8Array(256)
+for (const [at, byte] of BLOCK_MAGIC.entries()) MAGIC_POSITION[byte] = at + 1
 
 /** Returns where the block magic begins, at `from` or later, or -1. */
-const magicNext = (bytes: Uint8Array, from: number): number => {
+const findBlockMagic = (bytes: Uint8Array, from: number): number => {
   // Wherever it begins, one of these bytes lies in it.
   for (let at = from + BLOCK_MAGIC.length - 1; at < bytes.length; at += BLOCK_MAGIC.length) {
-    const place = MAGIC_PLACE[bytes[at]!]!
+    const place = MAGIC_POSITION[bytes[at]!]!
     const start = at + 1 - place
-    if (place > 0 && magicAt(bytes, start, BLOCK_MAGIC)) return start
+    if (place > 0 && hasMagicAt(bytes, start, BLOCK_MAGIC)) return start
   }
   return -1
 }
 
-export const segmentName = (number: number): string => `log-${String(number).padStart(10, "0")}`
+export const formatSegmentName = (number: number): string =>
+  `log-${String(number).padStart(10, "0")}`
 /** Returns `undefined` unless the name is that of a segment. */
-export const segmentNumber = (name: string): number | undefined =>
+export const parseSegmentName = (name: string): number | undefined =>
   /^log-\d{10}$/.test(name) ? Number(name.slice(4)) : undefined
 
 export interface SegmentHeader {
@@ -109,13 +111,13 @@ export const encodeSegmentHeader = (header: SegmentHeader): Uint8Array => {
   assert(header.number < 2 ** 32, "a segment number fits in 32 bits")
   const bytes = new Uint8Array(SEGMENT_HEADER_BYTES)
   bytes.set(SEGMENT_MAGIC, 0)
-  put4(bytes, 8, LOG_VERSION)
+  putUint32(bytes, 8, WAL_VERSION)
   bytes.set(header.storeId, 12)
-  put4(bytes, 28, header.number)
-  put4(bytes, 32, header.start)
-  put8(bytes, 36, header.sequence)
+  putUint32(bytes, 28, header.number)
+  putUint32(bytes, 32, header.start)
+  putUint64(bytes, 36, header.sequence)
   putOwner(bytes, header.owner)
-  put4(bytes, HEADER_CRC_AT, crc32c(bytes, 0, HEADER_CRC_AT))
+  putUint32(bytes, HEADER_CRC_AT, crc32c(bytes, 0, HEADER_CRC_AT))
   return bytes
 }
 
@@ -131,27 +133,27 @@ const getOwner = (from: Uint8Array): string => {
 
 /** Returns the version number of a newer format, or `undefined` for an unreadable header. */
 export const decodeSegmentHeader = (bytes: Uint8Array): SegmentHeader | number | undefined => {
-  if (bytes.length < SEGMENT_HEADER_BYTES || !magicAt(bytes, 0, SEGMENT_MAGIC)) return undefined
+  if (bytes.length < SEGMENT_HEADER_BYTES || !hasMagicAt(bytes, 0, SEGMENT_MAGIC)) return undefined
   // Every format keeps this checksum, so that a corrupt version is not mistaken for a newer one.
-  if (get4(bytes, HEADER_CRC_AT) !== crc32c(bytes, 0, HEADER_CRC_AT)) return undefined
-  const version = get4(bytes, 8)
-  if (version !== LOG_VERSION) return version
+  if (getUint32(bytes, HEADER_CRC_AT) !== crc32c(bytes, 0, HEADER_CRC_AT)) return undefined
+  const version = getUint32(bytes, 8)
+  if (version !== WAL_VERSION) return version
   return {
     storeId: new Uint8Array(bytes.subarray(12, 28)),
     owner: getOwner(bytes),
-    number: get4(bytes, 28),
-    start: get4(bytes, 32),
-    sequence: get8(bytes, 36)
+    number: getUint32(bytes, 28),
+    start: getUint32(bytes, 32),
+    sequence: getUint64(bytes, 36)
   }
 }
 
 /** Returns true if a crash in the middle of a write of the header can have left these bytes. */
-export const tornSegmentHeader = (bytes: Uint8Array): boolean =>
+export const isTornSegmentHeader = (bytes: Uint8Array): boolean =>
   bytes.length < SEGMENT_HEADER_BYTES ||
-  (bytes.length === SEGMENT_HEADER_BYTES && get4(bytes, HEADER_CRC_AT) === 0)
+  (bytes.length === SEGMENT_HEADER_BYTES && getUint32(bytes, HEADER_CRC_AT) === 0)
 
 /** The value from which the checksums of a store's blocks start. */
-export const blockSeed = (storeId: Uint8Array): number => crc32c(storeId, 0, storeId.length)
+export const computeBlockSeed = (storeId: Uint8Array): number => crc32c(storeId, 0, storeId.length)
 
 /** A record as it goes into a block. `splits` are the offsets at which its later pieces begin. */
 export interface SplitRecord {
@@ -164,26 +166,26 @@ export interface SplitRecord {
 export const splitRecord = (record: Uint8Array): SplitRecord => {
   const splits: Array<number> = []
   let start = 0
-  let magic = magicNext(record, 0)
+  let magic = findBlockMagic(record, 0)
   for (;;) {
     const split = Math.min(magic < 0 ? record.length : magic + 4, start + PIECE_BYTES_MAX)
     if (split >= record.length) break
     splits.push(split)
     start = split
-    if (magic >= 0 && split >= magic + 4) magic = magicNext(record, magic + 8)
+    if (magic >= 0 && split >= magic + 4) magic = findBlockMagic(record, magic + 8)
   }
   return { record, splits, bytes: record.length + PIECE_HEADER_BYTES * (splits.length + 1) }
 }
 
-const MORE = 0x80
-const OF_CHECKPOINT = 0x40
+const MORE_FLAG = 0x80
+const CHECKPOINT_FLAG = 0x40
 
 const putPiece = (into: Uint8Array, at: number, piece: Uint8Array, first: number): number => {
-  into.set(piece, putHead(into, at, piece.length, first))
+  into.set(piece, putPieceHeader(into, at, piece.length, first))
   return at + PIECE_HEADER_BYTES + piece.length
 }
-const putHead = (into: Uint8Array, at: number, length: number, first: number): number => {
-  put4(into, at, length)
+const putPieceHeader = (into: Uint8Array, at: number, length: number, first: number): number => {
+  putUint32(into, at, length)
   into[at] = first
   into[at + 4] = 0
   return at + PIECE_HEADER_BYTES
@@ -204,7 +206,7 @@ export const encodeBlock = (
   seed: number,
   ofCheckpoint = false
 ): ReadonlyArray<Uint8Array> => {
-  const last = ofCheckpoint ? OF_CHECKPOINT : 0
+  const last = ofCheckpoint ? CHECKPOINT_FLAG : 0
   let [length, copied] = [0, 0]
   for (const split of records) {
     length += split.bytes
@@ -217,14 +219,14 @@ export const encodeBlock = (
   for (const split of records) {
     const { record, splits } = split
     if (isChunk(split)) {
-      at = putHead(bytes, at, record.length, last)
+      at = putPieceHeader(bytes, at, record.length, last)
       chunks.push(bytes.subarray(from, at), record)
       from = at
       continue
     }
     let start = 0
     for (const end of splits) {
-      at = putPiece(bytes, at, record.subarray(start, end), last | MORE)
+      at = putPiece(bytes, at, record.subarray(start, end), last | MORE_FLAG)
       start = end
     }
     at = putPiece(bytes, at, start === 0 ? record : record.subarray(start), last)
@@ -235,10 +237,10 @@ export const encodeBlock = (
   let crc = crc32c(first!, BLOCK_HEADER_BYTES, first!.length, seed)
   for (const chunk of others) crc = crc32c(chunk, 0, chunk.length, crc)
   bytes.set(BLOCK_MAGIC, 0)
-  put8(bytes, 8, sequence)
-  put4(bytes, 16, length)
-  put4(bytes, 20, crc)
-  put4(bytes, 24, crc32c(bytes, 0, 24, seed))
+  putUint64(bytes, 8, sequence)
+  putUint32(bytes, 16, length)
+  putUint32(bytes, 20, crc)
+  putUint32(bytes, 24, crc32c(bytes, 0, 24, seed))
   return chunks
 }
 
@@ -251,19 +253,20 @@ export interface BlockHeader {
 }
 
 /** Returns the header of the block at `at`, or `undefined` if its checksum is wrong. */
-export const blockHeaderAt = (
+export const decodeBlockHeader = (
   bytes: Uint8Array,
   at: number,
   seed: number
 ): BlockHeader | undefined => {
-  if (at + BLOCK_HEADER_BYTES > bytes.length || !magicAt(bytes, at, BLOCK_MAGIC)) return undefined
-  if (get4(bytes, at + 24) !== crc32c(bytes, at, at + 24, seed)) return undefined
-  const end = at + BLOCK_HEADER_BYTES + get4(bytes, at + 16)
-  return { sequence: get8(bytes, at + 8), end, checksum: get4(bytes, at + 20) }
+  if (at + BLOCK_HEADER_BYTES > bytes.length || !hasMagicAt(bytes, at, BLOCK_MAGIC))
+    return undefined
+  if (getUint32(bytes, at + 24) !== crc32c(bytes, at, at + 24, seed)) return undefined
+  const end = at + BLOCK_HEADER_BYTES + getUint32(bytes, at + 16)
+  return { sequence: getUint64(bytes, at + 8), end, checksum: getUint32(bytes, at + 20) }
 }
 
 /** Returns true if the payload of the block at `at` has the right checksum. */
-export const blockWhole = (
+export const isBlockIntact = (
   bytes: Uint8Array,
   at: number,
   header: BlockHeader,
@@ -273,32 +276,32 @@ export const blockWhole = (
   header.checksum === crc32c(bytes, at + BLOCK_HEADER_BYTES, header.end, seed)
 
 /** Returns true if the whole block at `at` has parts of a large checkpoint. */
-export const isOfCheckpoint = (bytes: Uint8Array, at: number): boolean =>
-  (bytes[at + BLOCK_HEADER_BYTES]! & OF_CHECKPOINT) !== 0
+export const isCheckpointBlock = (bytes: Uint8Array, at: number): boolean =>
+  (bytes[at + BLOCK_HEADER_BYTES]! & CHECKPOINT_FLAG) !== 0
 
 /** Returns where the next whole block header begins, at `from` or later, or -1. */
-export const blockHeaderNext = (bytes: Uint8Array, from: number, seed: number): number => {
-  for (let at = magicNext(bytes, from); at >= 0; at = magicNext(bytes, at + 1)) {
-    if (blockHeaderAt(bytes, at, seed) !== undefined) return at
+export const findBlockHeader = (bytes: Uint8Array, from: number, seed: number): number => {
+  for (let at = findBlockMagic(bytes, from); at >= 0; at = findBlockMagic(bytes, at + 1)) {
+    if (decodeBlockHeader(bytes, at, seed) !== undefined) return at
   }
   return -1
 }
 
 /** Hands every record of a block to `each`, which may not keep the bytes. */
-export const blockRecords = (
+export const forEachRecord = (
   bytes: Uint8Array,
   at: number,
   end: number,
   each: (record: Uint8Array) => void
 ): void => {
-  const record = new Gathered()
+  const record = new ByteAccumulator()
   let from = at + BLOCK_HEADER_BYTES
   while (from < end) {
     const start = from + PIECE_HEADER_BYTES
-    from = start + (get4(bytes, from) & PIECE_BYTES_MAX)
+    from = start + (getUint32(bytes, from) & PIECE_BYTES_MAX)
     assert(from <= end, "pieces end with their block")
     const piece = bytes.subarray(start, from)
-    const isLast = (bytes[start - PIECE_HEADER_BYTES]! & MORE) === 0
+    const isLast = (bytes[start - PIECE_HEADER_BYTES]! & MORE_FLAG) === 0
     if (!isLast || record.length > 0) record.add(piece, end - at)
     if (isLast) each(record.length > 0 ? record.take() : piece)
   }

@@ -9,16 +9,16 @@
  * Invariant: a reader receives either the durable value that was written, or an error. Files are
  * replaced atomically, so a checksum mismatch always means corruption, and never a torn write.
  */
-import { bytesEqual, joinBytes } from "../../base/bytes.ts"
+import { bytesEqual, concatBytes } from "../../base/bytes.ts"
 import { crc32c } from "../../base/crc32c.ts"
 import type { Disk } from "../../base/ports.ts"
 import { encoder, utf8Decode } from "../../base/utf8.ts"
-import { readFailed, type StoreInvalid } from "./scan.ts"
+import { describeReadError, type StorageProblem } from "./scan.ts"
 
 /** The format version of every metadata file. A file with any other version is rejected. */
 const FORMAT = 1
 
-const prefixFor = (body: Uint8Array): Uint8Array => {
+const encodeChecksumPrefix = (body: Uint8Array): Uint8Array => {
   const checksum = crc32c(body, 0, body.length).toString(16).padStart(8, "0")
   return encoder.encode(`{"crc32c":"${checksum}",`)
 }
@@ -27,25 +27,28 @@ const PREFIX_BYTES = '{"crc32c":"00000000",'.length
 /** Returns the contents of a metadata file for `value`. */
 export const encodeMetadataFile = (value: object): Uint8Array => {
   const body = encoder.encode(JSON.stringify({ format: FORMAT, ...value }).slice(1))
-  return joinBytes(prefixFor(body), body)
+  return concatBytes(encodeChecksumPrefix(body), body)
 }
 
 /** Syncs, reads and verifies a metadata file. If the file is missing, `value` is `undefined`. */
 export const readMetadataFile = <A extends object>(
   disk: Disk,
   name: string
-): { readonly value: A | undefined } | StoreInvalid => {
-  const where = `${disk.where}/${name}`
+): { readonly value: A | undefined } | StorageProblem => {
+  const where = `${disk.path}/${name}`
   let bytes: Uint8Array
   try {
     if (!disk.list().includes(name)) return { value: undefined }
     disk.sync(name)
     bytes = disk.read(name)
   } catch (thrown) {
-    return readFailed(where, thrown)
+    return describeReadError(where, thrown)
   }
   const body = bytes.subarray(PREFIX_BYTES)
-  if (body.length === 0 || !bytesEqual(bytes.subarray(0, PREFIX_BYTES), prefixFor(body))) {
+  if (
+    body.length === 0 ||
+    !bytesEqual(bytes.subarray(0, PREFIX_BYTES), encodeChecksumPrefix(body))
+  ) {
     const remedy = "delete nothing, and replace this node with a new member"
     return { where, what: "the file is corrupt: checksum mismatch", remedy, dataLoss: true }
   }

@@ -2,17 +2,17 @@ import fc from "fast-check"
 import { describe, expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { Repeats } from "../../../src/replica/wal/dedup.ts"
+import { Dedup } from "../../../src/replica/wal/dedup.ts"
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../../../src/replica/wal/recordCodec.ts"
-import type { LogEntry, LogRecord } from "../../../src/server/types/logRecord.ts"
+import type { WalEntry, WalRecord } from "../../../src/server/types/logRecord.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
-import { laneOfBytes, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
+import { decodeLane, SESSION_BYTES } from "../../../src/wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../../src/wire/messages/message.ts"
-import { entry, envelope, mutate } from "../../../test/support/wire.ts"
+import { arbEntry, arbEnvelope, mutate } from "../../../test/support/wire.ts"
 
-const record = fc.record({ entries: fc.array(entry, { maxLength: 5 }) })
-const { trace: _, ...message }: PhaseMessage = fc.sample(envelope, { seed: 5, numRuns: 1 })[0]!
-const bodyOf = (e: LogEntry): Uint8Array =>
+const record = fc.record({ entries: fc.array(arbEntry, { maxLength: 5 }) })
+const { trace: _, ...message }: PhaseMessage = fc.sample(arbEnvelope, { seed: 5, numRuns: 1 })[0]!
+const bodyOf = (e: WalEntry): Uint8Array =>
   e.kind === "decided"
     ? (e.items[0]?.command ?? NO_BYTES)
     : e.kind === "epoch"
@@ -20,7 +20,7 @@ const bodyOf = (e: LogEntry): Uint8Array =>
       : "body" in e
         ? e.body
         : NO_BYTES
-const withoutWire = ({ entries }: LogRecord): LogRecord => ({
+const withoutWire = ({ entries }: WalRecord): WalRecord => ({
   entries: entries.map((e) => {
     if (e.kind !== "phase") return e
     const { wire: _, ...plain } = e
@@ -90,7 +90,7 @@ describe("the record codec", () => {
       index: 1,
       items: [{ command: new Uint8Array(0) }]
     }
-    const bytes = encodeRecord({ entries: [decided as LogEntry] })
+    const bytes = encodeRecord({ entries: [decided as WalEntry] })
     expect(decodeRecord(bytes)).toEqual({ entries: [decided] })
     bytes[bytes.length - 1] = 2
     const rest = new Uint8Array(3) // what a call of no session and no method is
@@ -98,7 +98,7 @@ describe("the record codec", () => {
   })
 
   it("refuses a record that ends in the middle of an entry", () => {
-    const entries: ReadonlyArray<LogEntry> = fc.sample(entry, { seed: 6, numRuns: 12 })
+    const entries: ReadonlyArray<WalEntry> = fc.sample(arbEntry, { seed: 6, numRuns: 12 })
     const whole = new Set(
       entries.map((_, i) => encodeRecord({ entries: entries.slice(0, i) }).length)
     )
@@ -112,17 +112,17 @@ describe("the record codec", () => {
 
 describe("an entry with bytes that the log has already", () => {
   const body = Uint8Array.from({ length: 3000 }, (_, i) => i)
-  const call = { session: laneOfBytes(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
-  const stored: LogEntry = { kind: "stored", protocol: 1, body }
-  const decided = (...commands: ReadonlyArray<Uint8Array>): LogEntry => {
+  const call = { session: decodeLane(new Uint8Array(SESSION_BYTES)), index: 3, method: "put" }
+  const stored: WalEntry = { kind: "stored", protocol: 1, body }
+  const decided = (...commands: ReadonlyArray<Uint8Array>): WalEntry => {
     const items = commands.map((command) => ({ command, call }))
     return { kind: "decided", protocol: 1, lane: "slots", index: 9, items }
   }
   const own = decided(body.subarray(10, 1500), body.subarray(1500, 2990))
   /** Writes each entry as a record, and reads all again. */
-  const through = (entries: ReadonlyArray<LogEntry>, written = new Repeats()) => {
+  const through = (entries: ReadonlyArray<WalEntry>, written = new Dedup()) => {
     const records = entries.map((entry) => encodeRecord({ entries: [entry] }, written))
-    const read = new Repeats()
+    const read = new Dedup()
     return { records, entries: records.flatMap((one) => decodeRecord(one, read)?.entries) }
   }
 
@@ -134,7 +134,7 @@ describe("an entry with bytes that the log has already", () => {
   })
 
   it("finds the record although others came between, but only the last 16", () => {
-    const between = (count: number): Array<LogEntry> =>
+    const between = (count: number): Array<WalEntry> =>
       Array.from({ length: count }, () => ({ ...stored, body: body.slice() }))
     for (const count of [15, 16]) {
       const { records, entries } = through([stored, ...between(count), own])
@@ -159,7 +159,7 @@ describe("an entry with bytes that the log has already", () => {
   })
 
   it("names nothing from before a checkpoint", () => {
-    const written = new Repeats()
+    const written = new Dedup()
     through([stored], written)
     written.clear()
     expect(through([own], written).entries).toEqual([own])

@@ -4,16 +4,21 @@
  */
 import { assert } from "../../base/assert.ts"
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
-import { joinPieces, NO_BYTES } from "../../base/bytes.ts"
-import { type ErrorCode, errorCodeNumber, errorCodeOf } from "../../base/errorCode.ts"
+import { concatAll, NO_BYTES } from "../../base/bytes.ts"
+import { type ErrorCode, fromErrorNumber, toErrorNumber } from "../../base/errorCode.ts"
 import { isNodeId, type NodeId } from "../../base/NodeId.ts"
-import type { Batch, CallName, Item } from "../../server/types/batch.ts"
-import type { Decided, Installed, LogEntry, LogRecord } from "../../server/types/logRecord.ts"
-import { decodeMessage, laneAt, phaseMessageWire } from "../../wire/envelope.ts"
+import type { Batch, EncodedCommand, ParsedCallId } from "../../server/types/batch.ts"
+import type {
+  DecidedEntry,
+  InstalledEntry,
+  WalEntry,
+  WalRecord
+} from "../../server/types/logRecord.ts"
+import { decodeMessage, encodePhaseMessage, readLane } from "../../wire/envelope.ts"
 import { EPOCH_STATES, type EpochState } from "../../wire/messages/epochState.ts"
 import { isSession, type LaneKey, SESSION_BYTES } from "../../wire/messages/laneKey.ts"
 import type { PhaseMessage } from "../../wire/messages/message.ts"
-import { type Place, type Repeat, Repeats } from "./dedup.ts"
+import { type BackReference, Dedup, type LogOffset } from "./dedup.ts"
 
 /** First byte of every record. */
 export const RECORD_VERSION = 1
@@ -62,12 +67,16 @@ const lane: Field<LaneKey> = {
     const fits = value.length >= 1 && value.length <= SESSION_BYTES
     assert(fits, "a lane is a session or a short name")
     to.reserve(SMALL_BYTES_MAX)
-    to.latin(value)
+    to.latin1(value)
   },
-  read: laneAt
+  read: readLane
 }
 
-const checked = <T>(field: Field<T>, holds: (value: T) => boolean, promise: string): Field<T> => ({
+const withCheck = <T>(
+  field: Field<T>,
+  holds: (value: T) => boolean,
+  promise: string
+): Field<T> => ({
   write: (to, value) => {
     assert(holds(value), promise)
     field.write(to, value)
@@ -78,18 +87,22 @@ const checked = <T>(field: Field<T>, holds: (value: T) => boolean, promise: stri
     return value
   }
 })
-const index = checked(uint, (value) => value >= 1, "an index is at least 1")
-const session = checked(lane, isSession, "a session has the name of a session")
-const node = checked(uint, isNodeId, "a member has a node id")
+const index = withCheck(uint, (value) => value >= 1, "an index is at least 1")
+const session = withCheck(lane, isSession, "a session has the name of a session")
+const node = withCheck(uint, isNodeId, "a member has a node id")
 /** Empty if the member has not shown a store yet. */
-const storeId = checked(text, (value) => /^[ -~]{0,256}$/.test(value), "a store id is short ASCII")
+const storeId = withCheck(
+  text,
+  (value) => /^[ -~]{0,256}$/.test(value),
+  "a store id is short ASCII"
+)
 
 /** 0 means that the call succeeded. */
 const code: Field<ErrorCode | undefined> = {
-  write: (to, value) => uint.write(to, value === undefined ? 0 : errorCodeNumber(value)),
+  write: (to, value) => uint.write(to, value === undefined ? 0 : toErrorNumber(value)),
   read: (from) => {
     const number = from.uint()
-    return number === 0 ? undefined : (errorCodeOf(number) ?? refuse(from))
+    return number === 0 ? undefined : (fromErrorNumber(number) ?? failRead(from))
   }
 }
 const detail: Field<string | undefined> = {
@@ -98,9 +111,9 @@ const detail: Field<string | undefined> = {
 }
 const epochState: Field<EpochState> = {
   write: (to, value) => uint.write(to, EPOCH_STATES.indexOf(value) + 1),
-  read: (from) => EPOCH_STATES[from.uint() - 1] ?? refuse(from)
+  read: (from) => EPOCH_STATES[from.uint() - 1] ?? failRead(from)
 }
-const refuse = (from: Reader): never => from.fail() as never
+const failRead = (from: Reader): never => from.fail() as never
 
 /** The number of items, then the items. */
 const list = <T>({ write, read }: Field<T>): Field<ReadonlyArray<T>> => ({
@@ -128,11 +141,11 @@ const rising: Field<ReadonlyArray<number>> = {
   read: (from) => {
     let number = 0
     const numbers = distances.read(from).map((step) => (number += step))
-    return number <= Number.MAX_SAFE_INTEGER ? numbers : refuse(from)
+    return number <= Number.MAX_SAFE_INTEGER ? numbers : failRead(from)
   }
 }
 /** The call that a command answers, if there is one. */
-const called: Field<{ readonly call?: CallName }> = {
+const optionalCall: Field<{ readonly call?: ParsedCallId }> = {
   write: (to, { call }) => {
     uint.write(to, call === undefined ? 0 : 1)
     if (call === undefined) return
@@ -143,29 +156,29 @@ const called: Field<{ readonly call?: CallName }> = {
   read: (from) => {
     const calls = from.uint()
     if (calls === 0) return {}
-    if (calls > 1) return refuse(from)
+    if (calls > 1) return failRead(from)
     const call = { session: session.read(from), index: index.read(from), method: text.read(from) }
     return { call }
   }
 }
-const items: Field<Batch> = list<Item>({
+const items: Field<Batch> = list<EncodedCommand>({
   write: (to, item) => {
     block.write(to, item.command)
-    called.write(to, item)
+    optionalCall.write(to, item)
   },
-  read: (from) => ({ command: block.read(from), ...called.read(from) })
+  read: (from) => ({ command: block.read(from), ...optionalCall.read(from) })
 })
-const places: Field<ReadonlyArray<Place>> = list<Place>({
+const commandOffsets: Field<ReadonlyArray<LogOffset>> = list<LogOffset>({
   write: (to, place) => {
     uint.write(to, place.start)
     uint.write(to, place.length)
-    called.write(to, place)
+    optionalCall.write(to, place)
   },
-  read: (from) => ({ start: from.uint(), length: from.uint(), ...called.read(from) })
+  read: (from) => ({ start: from.uint(), length: from.uint(), ...optionalCall.read(from) })
 })
 
 type Fields<E> = { readonly [K in Exclude<keyof E, "kind" | "snapshot">]-?: Field<E[K]> }
-type OtherEntry = Exclude<LogEntry, PhaseMessage> | Repeat
+type OtherEntry = Exclude<WalEntry, PhaseMessage> | BackReference
 type Entries = {
   readonly [K in OtherEntry["kind"]]: readonly [
     number: number,
@@ -180,7 +193,7 @@ const ENTRIES: Entries = {
   decided: [4, { protocol, lane, index: uint, items }],
   checkpoint: [5, { firstSent: uint, lastSent: uint }],
   session: [6, { session, ackedBelow: uint, unfinished: rising }],
-  lane: [7, { lane, firstUnfinished: uint, ahead: rising }],
+  lane: [7, { lane, lowWatermark: uint, ahead: rising }],
   state: [8, { protocol, body: block }],
   lowWaterMark: [9, { lane, index }],
   delivered: [10, { protocol, lane, index, call: text, body: block }],
@@ -195,7 +208,7 @@ const ENTRIES: Entries = {
   recovered: [19, { name: text }],
   snapshotDue: [20, { protocol, index }],
   storedSent: [21, { protocol, head: block }],
-  decidedStored: [22, { protocol, lane, index: uint, back: index, places }]
+  decidedStored: [22, { protocol, lane, index: uint, back: index, places: commandOffsets }]
 }
 
 interface Layout {
@@ -215,26 +228,26 @@ const scratch = new Writer(4096, SHARED_BYTES_MAX)
  * The caller may keep the bytes.
  * @param repeats what the log has already. Without it, each entry has all of its bytes
  */
-export const encodeRecord = ({ entries }: LogRecord, repeats?: Repeats): Uint8Array => {
-  begin(scratch)
-  for (const entry of entries) writeEntry(scratch, repeats?.shorten(entry) ?? entry)
+export const encodeRecord = ({ entries }: WalRecord, repeats?: Dedup): Uint8Array => {
+  beginRecord(scratch)
+  for (const entry of entries) writeEntry(scratch, repeats?.compress(entry) ?? entry)
   return scratch.take()
 }
 
 /**
  * Encodes a large record as several, one after the other, each of about `partBytes`. A restart that
  * replays them in this order comes to the same.
- * @throws NotPlain if a state is no plain data
+ * @throws NotSerializableError if a state is no plain data
  */
-export function* encodeParts({ entries }: LogRecord, partBytes: number): Generator<Uint8Array> {
+export function* encodeParts({ entries }: WalRecord, partBytes: number): Generator<Uint8Array> {
   const writer = new Writer(4096, SHARED_BYTES_MAX)
-  begin(writer)
+  beginRecord(writer)
   for (const entry of entries) {
-    const smaller = entry.kind === "installed" ? partsOf(entry, partBytes) : [entry]
+    const smaller = entry.kind === "installed" ? splitSnapshotEntry(entry, partBytes) : [entry]
     for (const one of smaller) {
       if (writer.length >= partBytes) {
         yield writer.take()
-        begin(writer)
+        beginRecord(writer)
       }
       writeEntry(writer, one)
     }
@@ -243,7 +256,7 @@ export function* encodeParts({ entries }: LogRecord, partBytes: number): Generat
 }
 
 /** A small state stays in one entry. */
-function* partsOf(entry: Installed, partBytes: number): Generator<LogEntry> {
+function* splitSnapshotEntry(entry: InstalledEntry, partBytes: number): Generator<WalEntry> {
   const { snapshot, kind, protocol, lane, index } = entry
   if (snapshot === undefined) return yield entry
   let first: Array<Uint8Array> = []
@@ -255,16 +268,16 @@ function* partsOf(entry: Installed, partBytes: number): Generator<LogEntry> {
     for (const body of first) yield { kind: "part", protocol, place: place++, body }
     first = []
   }
-  yield { kind, protocol, lane, index, body: place > 0 ? NO_BYTES : joinPieces(first) }
+  yield { kind, protocol, lane, index, body: place > 0 ? NO_BYTES : concatAll(first) }
 }
 
-const begin = (to: Writer): void => {
+const beginRecord = (to: Writer): void => {
   to.clear()
   to.reserve(1)
   to.byte(RECORD_VERSION)
 }
 
-const writeEntry = (to: Writer, entry: LogEntry | Repeat): void => {
+const writeEntry = (to: Writer, entry: WalEntry | BackReference): void => {
   if (entry.kind === "phase") return writePhaseMessage(to, entry)
   const { number, fields } = byKind.get(entry.kind)!
   uint.write(to, number)
@@ -278,7 +291,7 @@ const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
   // 0: all members receive it. Otherwise the number of receivers plus 1.
   uint.write(to, message.to === undefined ? 0 : message.to.length + 1)
   for (const receiver of message.to ?? []) node.write(to, receiver)
-  block.write(to, phaseMessageWire(message))
+  block.write(to, encodePhaseMessage(message))
 }
 
 /**
@@ -288,13 +301,13 @@ const writePhaseMessage = (to: Writer, message: PhaseMessage): void => {
  */
 export const decodeRecord = (
   bytes: Uint8Array,
-  repeats: Pick<Repeats, "restore"> = new Repeats()
-): LogRecord | undefined => {
+  repeats: Pick<Dedup, "restore"> = new Dedup()
+): WalRecord | undefined => {
   const reader = new Reader()
   reader.set(bytes, 0, bytes.length)
   if (reader.byte() !== RECORD_VERSION) return undefined
-  const entries: Array<LogEntry> = []
-  while (reader.more) {
+  const entries: Array<WalEntry> = []
+  while (reader.hasMore) {
     const number = reader.uint()
     const read = number === PHASE ? readPhaseMessage(reader) : readEntry(reader, number)
     const entry = read && repeats.restore(read)
@@ -305,15 +318,17 @@ export const decodeRecord = (
 }
 
 /** Returns the positions that a record decides, without needing the records that it refers to. */
-export const decisionsIn = (bytes: Uint8Array): ReadonlyArray<Pick<Decided, "lane" | "index">> => {
-  const restore = (read: LogEntry | Repeat): LogEntry => {
+export const decodeDecisions = (
+  bytes: Uint8Array
+): ReadonlyArray<Pick<DecidedEntry, "lane" | "index">> => {
+  const restore = (read: WalEntry | BackReference): WalEntry => {
     if (read.kind === "decidedStored") return { ...read, kind: "decided", items: [] }
     return read.kind === "storedSent" ? { ...read, kind: "stored", body: read.head } : read
   }
   return decodeRecord(bytes, { restore })?.entries.filter((it) => it.kind === "decided") ?? []
 }
 
-const readEntry = (from: Reader, number: number): LogEntry | Repeat | undefined => {
+const readEntry = (from: Reader, number: number): WalEntry | BackReference | undefined => {
   const layout = byNumber.get(number)
   if (layout === undefined) return undefined
   const entry: Record<string, unknown> = { kind: layout.kind }
@@ -321,7 +336,7 @@ const readEntry = (from: Reader, number: number): LogEntry | Repeat | undefined 
     const value = field.read(from)
     if (value !== undefined) entry[name] = value
   }
-  return entry as unknown as LogEntry | Repeat
+  return entry as unknown as WalEntry | BackReference
 }
 
 const readPhaseMessage = (from: Reader): PhaseMessage | undefined => {

@@ -1,14 +1,14 @@
 import { describe, expect, it } from "vitest"
-import { salvageLog } from "../../../src/replica/wal/salvage.ts"
+import { salvageWal } from "../../../src/replica/wal/salvage.ts"
 import {
-  changed,
+  changeFile,
   type Files,
+  getReplayed,
   OWNER,
-  opened,
-  replayed,
+  openWal,
+  openWithoutReplay,
   SteppedDisk,
-  unread,
-  written
+  writeWalFiles
 } from "../../../test/support/wal.ts"
 import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
 
@@ -16,12 +16,12 @@ import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
 const BLOCK = 34
 const SEGMENT = HEADER + 2 * BLOCK
 const flipped = (files: Files, name: string, at: number, bit = 4): SteppedDisk =>
-  new SteppedDisk(changed(files, name, (file) => file.with(at, file[at]! ^ bit)))
+  new SteppedDisk(changeFile(files, name, (file) => file.with(at, file[at]! ^ bit)))
 
 /** Returns a log whose checkpoint, 101 to 103, is interleaved with the records 1 to 5. */
 const withCheckpoint = (): Files => {
   const disk = new SteppedDisk()
-  const log = opened(disk, { init: true, segment: 1_000 })
+  const log = openWal(disk, { init: true, segment: 1_000 })
   log.append(Uint8Array.of(0))
   disk.settle()
   log.checkpoint([101, 102, 103].map((part) => Uint8Array.of(part)))
@@ -34,25 +34,25 @@ const withCheckpoint = (): Files => {
   return disk.snapshot()
 }
 
-describe("salvageLog", () => {
+describe("salvageWal", () => {
   const RECORDS = [[1], [2], [3], [4], [5], [6]]
-  const files = written(RECORDS, SEGMENT)
+  const files = writeWalFiles(RECORDS, SEGMENT)
 
   it("does not apply to an intact log", () => {
-    expect(salvageLog(new SteppedDisk(files), OWNER)).toBeUndefined()
+    expect(salvageWal(new SteppedDisk(files), OWNER)).toBeUndefined()
   })
 
   it("keeps exactly the records before a flipped bit, and lists the intact ones after it", () => {
     for (const [segment, name] of [...files.keys()].entries()) {
       // Corruption of the last write is handled as a torn write.
       for (let at = 0; at < (segment === 2 ? SEGMENT - BLOCK : SEGMENT); at++) {
-        const { prefix, readDiscarded } = salvageLog(flipped(files, name, at), OWNER)!
+        const { prefix, readDiscarded } = salvageWal(flipped(files, name, at), OWNER)!
         if (segment === 0 && at < HEADER) {
           expect(prefix).toBeUndefined()
           continue
         }
         const kept = 2 * segment + (at < HEADER + BLOCK ? 0 : 1)
-        expect(replayed(opened(prefix!))).toEqual(RECORDS.slice(0, kept))
+        expect(getReplayed(openWal(prefix!))).toEqual(RECORDS.slice(0, kept))
         const discarded: Array<Array<number>> = []
         readDiscarded((record) => discarded.push([...record]))
         expect(discarded).toEqual(RECORDS.slice(at < HEADER ? kept : kept + 1))
@@ -61,28 +61,28 @@ describe("salvageLog", () => {
   })
 
   it("stops at the earliest of several corruptions", () => {
-    const header = changed(files, "log-0000000003", (file) => file.fill(0, 0, 1))
-    const { prefix, corruption } = salvageLog(
+    const header = changeFile(files, "log-0000000003", (file) => file.fill(0, 0, 1))
+    const { prefix, corruption } = salvageWal(
       flipped(header, "log-0000000001", SEGMENT - 1),
       OWNER
     )!
     expect(corruption.corruptAt).toEqual({ segment: 1, offset: HEADER + BLOCK })
-    expect(replayed(opened(prefix!))).toEqual([[1]])
+    expect(getReplayed(openWal(prefix!))).toEqual([[1]])
   })
 
   it("never returns part of a checkpoint", () => {
     const whole = withCheckpoint()
-    const all = replayed(opened(new SteppedDisk(whole)))
+    const all = getReplayed(openWal(new SteppedDisk(whole)))
     expect(all.flat()).toEqual([101, 102, 103, 1, 2, 3, 4, 5])
     const outcomes = new Set<string>()
     for (const [name, { length }] of whole) {
       for (let at = 0; at < length; at++) {
         // This bit is the flag that marks a block as part of a checkpoint.
-        const salvaged = salvageLog(flipped(whole, name, at, 0x40), OWNER)
+        const salvaged = salvageWal(flipped(whole, name, at, 0x40), OWNER)
         if (salvaged === undefined) continue
         outcomes.add(salvaged.prefix === undefined ? "nothing" : "prefix")
         if (salvaged.prefix === undefined) continue
-        const records = replayed(opened(salvaged.prefix))
+        const records = getReplayed(openWal(salvaged.prefix))
         expect(records).toEqual(all.slice(0, Math.max(3, records.length)))
       }
     }
@@ -90,13 +90,13 @@ describe("salvageLog", () => {
   })
 })
 
-describe("LogCore.replay", () => {
+describe("Wal.replay", () => {
   it("never skips a checkpoint part whose flag is corrupt", () => {
     const whole = withCheckpoint()
     const [name] = whole.keys()
     const disk = flipped(whole, name!, HEADER + 28, 0x40)
     const records: Array<number> = []
-    const log = unread(disk)
+    const log = openWithoutReplay(disk)
     const invalid = "what" in log ? log : log.replay((record) => records.push(...record))
     expect([invalid?.dataLoss, records]).toEqual([true, []])
   })

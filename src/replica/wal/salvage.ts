@@ -13,21 +13,21 @@
  */
 
 import type { Disk } from "../../base/ports.ts"
-import { lastOf } from "../../base/runToEnd.ts"
+import { runToEnd } from "../../base/runToEnd.ts"
 import {
-  blockHeaderAt,
-  blockHeaderNext,
-  blockRecords,
-  blockSeed,
-  blockWhole,
-  segmentName,
-  segmentNumber
+  computeBlockSeed,
+  decodeBlockHeader,
+  findBlockHeader,
+  forEachRecord,
+  formatSegmentName,
+  isBlockIntact,
+  parseSegmentName
 } from "./format.ts"
-import { findStore, type LogPosition, readStore, type StoreInvalid } from "./scan.ts"
+import { findStore, readStore, type StorageProblem, type WalPosition } from "./scan.ts"
 
-export interface Salvaged {
+export interface SalvageResult {
   /** The corruption at which the salvaged log ends. */
-  readonly corruption: StoreInvalid
+  readonly corruption: StorageProblem
   /** A view of the disk with the intact prefix. It is absent if the log has no usable prefix. */
   readonly prefix: Disk | undefined
   /** Passes the intact records after the corruption to `each`, to describe what is missing. */
@@ -35,16 +35,16 @@ export interface Salvaged {
 }
 
 /** Salvages the log of `owner`. Returns `undefined` unless the log is corrupt. */
-export const salvageLog = (disk: Disk, owner: string): Salvaged | undefined => {
+export const salvageWal = (disk: Disk, owner: string): SalvageResult | undefined => {
   let result = verify(disk, owner)
   if (result instanceof Uint8Array || result?.corruptAt === undefined) return undefined
   // Segment headers are verified first, so a prefix may reveal corruption at an earlier position.
   for (let corruption = result; ; corruption = result) {
     const end = corruption.corruptAt!
-    const prefix = endingAt(disk, end)
+    const prefix = makePrefixView(disk, end)
     result = verify(prefix, owner)
     if (result instanceof Uint8Array) {
-      const seed = blockSeed(result)
+      const seed = computeBlockSeed(result)
       return { corruption, prefix, readDiscarded: (each) => readFrom(disk, end, seed, each) }
     }
     if (result?.corruptAt === undefined || !isWithin(prefix, result.corruptAt, end))
@@ -53,24 +53,24 @@ export const salvageLog = (disk: Disk, owner: string): Salvaged | undefined => {
 }
 
 /** Whether `at` is in the prefix. Otherwise, the prefix is invalid because it is too short. */
-const isWithin = (prefix: Disk, at: LogPosition, end: LogPosition): boolean =>
-  prefix.list().includes(segmentName(at.segment)) &&
+const isWithin = (prefix: Disk, at: WalPosition, end: WalPosition): boolean =>
+  prefix.list().includes(formatSegmentName(at.segment)) &&
   (at.segment < end.segment || at.offset < end.offset)
 
 /** Returns the store id of a valid log, the problem with an invalid one, or nothing for no log. */
-const verify = (disk: Disk, owner: string): Uint8Array | StoreInvalid | undefined => {
+const verify = (disk: Disk, owner: string): Uint8Array | StorageProblem | undefined => {
   const store = findStore(disk, owner)
   if (typeof store === "string") return undefined
   if ("what" in store) return store
-  const scan = lastOf(readStore(disk, store, () => {}))
+  const scan = runToEnd(readStore(disk, store, () => {}))
   return "what" in scan ? scan : store.storeId
 }
 
 /** Returns a view of `disk` in which the log ends at `end`. */
-const endingAt = (disk: Disk, end: LogPosition): Disk => {
-  const last = segmentName(end.segment)
+const makePrefixView = (disk: Disk, end: WalPosition): Disk => {
+  const last = formatSegmentName(end.segment)
   const isHidden = (name: string): boolean =>
-    name === last ? end.offset === 0 : (segmentNumber(name) ?? 0) > end.segment
+    name === last ? end.offset === 0 : (parseSegmentName(name) ?? 0) > end.segment
   const readInto: Disk["readInto"] = (name, from, into) => {
     const length = name === last ? Math.max(0, end.offset - from) : into.length
     return disk.readInto(name, from, into.subarray(0, length))
@@ -86,12 +86,12 @@ const endingAt = (disk: Disk, end: LogPosition): Disk => {
 
 const readFrom = (
   disk: Disk,
-  from: LogPosition,
+  from: WalPosition,
   seed: number,
   each: (record: Uint8Array) => void
 ): void => {
   for (const name of disk.list()) {
-    const segment = segmentNumber(name) ?? 0
+    const segment = parseSegmentName(name) ?? 0
     if (segment < from.segment) continue
     let bytes: Uint8Array
     try {
@@ -100,10 +100,10 @@ const readFrom = (
       // The caller reports a lower bound, which remains true without an unreadable segment.
       continue
     }
-    let at = blockHeaderNext(bytes, segment === from.segment ? from.offset : 0, seed)
-    for (; at >= 0; at = blockHeaderNext(bytes, at + 1, seed)) {
-      const header = blockHeaderAt(bytes, at, seed)!
-      if (blockWhole(bytes, at, header, seed)) blockRecords(bytes, at, header.end, each)
+    let at = findBlockHeader(bytes, segment === from.segment ? from.offset : 0, seed)
+    for (; at >= 0; at = findBlockHeader(bytes, at + 1, seed)) {
+      const header = decodeBlockHeader(bytes, at, seed)!
+      if (isBlockIntact(bytes, at, header, seed)) forEachRecord(bytes, at, header.end, each)
     }
   }
 }

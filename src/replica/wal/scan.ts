@@ -6,53 +6,53 @@
  * The log is read once: its records are handed over while it is checked. A node acts on them only
  * when all of it has been read.
  */
-import { errorText, isDataLoss, remedyOf } from "../../base/errorMessage.ts"
+import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
 import {
   BLOCK_HEADER_BYTES,
-  blockHeaderAt,
-  blockHeaderNext,
-  blockRecords,
-  blockSeed,
-  blockWhole,
+  computeBlockSeed,
+  decodeBlockHeader,
   decodeSegmentHeader,
-  isOfCheckpoint,
-  LOG_VERSION,
+  findBlockHeader,
+  forEachRecord,
+  formatSegmentName,
+  isBlockIntact,
+  isCheckpointBlock,
+  isTornSegmentHeader,
+  parseSegmentName,
   SEGMENT_HEADER_BYTES,
   type SegmentHeader,
-  segmentName,
-  segmentNumber,
-  tornSegmentHeader
+  WAL_VERSION
 } from "./format.ts"
 
 /** Tells an operator why a store was not opened. Each text is one line. */
-export interface StoreInvalid {
+export interface StorageProblem {
   readonly where: string
   readonly what: string
   readonly remedy: string
   /** True if data that was durable is corrupt or missing, so the node may have forgotten votes. */
   readonly dataLoss?: boolean
   /** The start of the corrupt or unreadable part of a log. */
-  readonly corruptAt?: LogPosition
+  readonly corruptAt?: WalPosition
 }
 
 /** A byte offset in a segment. */
-export interface LogPosition {
+export interface WalPosition {
   readonly segment: number
   readonly offset: number
 }
 
 /** Stops the reading of a store. */
-class Refused extends Error {
-  readonly why: StoreInvalid
+class ScanError extends Error {
+  readonly why: StorageProblem
 
-  constructor(why: StoreInvalid) {
+  constructor(why: StorageProblem) {
     super(why.what)
     this.why = why
   }
 }
-const whyOf = (thrown: unknown): StoreInvalid => {
-  if (thrown instanceof Refused) return thrown.why
+const unwrapScanError = (thrown: unknown): StorageProblem => {
+  if (thrown instanceof ScanError) return thrown.why
   throw thrown
 }
 
@@ -64,7 +64,7 @@ interface Segment {
 }
 
 /** A store of which only the headers were read. */
-export interface Store {
+export interface WalStore {
   readonly storeId: Uint8Array
   /** Without a gap. The log begins with the first one. */
   readonly segments: ReadonlyArray<Segment>
@@ -73,7 +73,7 @@ export interface Store {
 }
 
 /** What is in a store. */
-export interface Scan {
+export interface ScanResult {
   /**
    * By the number of each segment, where its last whole block ends. 0: its header is torn, and is
    * written again.
@@ -89,81 +89,81 @@ export interface Scan {
   readonly newBytes: number
 }
 
-const RESTORE =
+const RESTORE_HINT =
   "delete nothing; restore this folder exactly as it last was (an older copy lacks messages that " +
   "this node has sent), or replace this node by a member with a new id"
-const INIT = "start with init only if this member has never run"
+const INIT_HINT = "start with init only if this member has never run"
 
 /** The folder is missing or holds no segment, and `init` is not set. */
-export const storeMissing = (where: string): StoreInvalid => ({
+export const describeMissingStore = (where: string): StorageProblem => ({
   where,
   what: "the folder is empty or missing",
-  remedy: `check that the disk is mounted and the path is right; ${INIT}`,
+  remedy: `check that the disk is mounted and the path is right; ${INIT_HINT}`,
   dataLoss: true
 })
 
 /** A crash came before the header of the first segment was durable. */
-export const storeUnfinished = (where: string): StoreInvalid => ({
+export const describeUnfinishedStore = (where: string): StorageProblem => ({
   where,
   what: "a crash interrupted the making of the store; it holds nothing",
-  remedy: INIT,
+  remedy: INIT_HINT,
   dataLoss: true
 })
 
 /** `init` is set, and the folder has files that no store writes. */
-export const storeForeign = (where: string, name: string): StoreInvalid => ({
+export const describeForeignFile = (where: string, name: string): StorageProblem => ({
   where,
   what: `it holds no store, but another file: ${name}`,
   remedy: "name a folder of the node's own, empty or not yet made"
 })
 
-const wrongOwner = (where: string, found: string, ours: string): StoreInvalid => ({
+const describeWrongOwner = (where: string, found: string, ours: string): StorageProblem => ({
   where,
   what: `this is the store of ${found}, not of ${ours}`,
   remedy: `name the data folder of ${ours}`
 })
 
-const newer = (where: string, version: number): StoreInvalid => ({
+const describeWrongVersion = (where: string, version: number): StorageProblem => ({
   where,
-  what: `unsupported log format version ${version} (expected ${LOG_VERSION})`,
+  what: `unsupported log format version ${version} (expected ${WAL_VERSION})`,
   remedy: "start the node with the version of Quorate that wrote this log"
 })
 
-export const undecodable = (recordNumber: number): StoreInvalid => ({
+export const describeBadRecord = (recordNumber: number): StorageProblem => ({
   where: `log record ${recordNumber}`,
   what: "its checksum holds, but it is no record of this version",
   remedy: "start the version of Quorate that wrote it"
 })
 
-const damaged = (disk: Disk, name: string, offset: number, what: string): Refused =>
-  new Refused({
-    where: `${disk.where}/${name} at byte ${offset}`,
+const makeCorruptionError = (disk: Disk, name: string, offset: number, what: string): ScanError =>
+  new ScanError({
+    where: `${disk.path}/${name} at byte ${offset}`,
     what: `the log is damaged: ${what}`,
-    remedy: RESTORE,
+    remedy: RESTORE_HINT,
     dataLoss: true,
-    corruptAt: { segment: segmentNumber(name)!, offset }
+    corruptAt: { segment: parseSegmentName(name)!, offset }
   })
 
 /** @throws Refused if the disk cannot read the file */
-const onDisk = <A>(disk: Disk, name: string, offset: number, read: () => A): A => {
+const guardRead = <A>(disk: Disk, name: string, offset: number, read: () => A): A => {
   try {
     return read()
   } catch (thrown) {
-    const why = readFailed(`${disk.where}/${name}`, thrown)
-    const corruptAt = { segment: segmentNumber(name)!, offset }
-    throw new Refused(why.dataLoss === true ? { ...why, corruptAt } : why)
+    const why = describeReadError(`${disk.path}/${name}`, thrown)
+    const corruptAt = { segment: parseSegmentName(name)!, offset }
+    throw new ScanError(why.dataLoss === true ? { ...why, corruptAt } : why)
   }
 }
 
-export const diskRefused = (where: string, thrown: unknown): StoreInvalid => ({
+export const describeDiskError = (where: string, thrown: unknown): StorageProblem => ({
   where,
-  what: errorText(thrown),
-  remedy: remedyOf(thrown, "check the disk")
+  what: getErrorMessage(thrown),
+  remedy: getErrorHint(thrown, "check the disk")
 })
 
 /** Describes a failed read. Unlike a failed write, it can mean that durable data is lost. */
-export const readFailed = (where: string, thrown: unknown): StoreInvalid => ({
-  ...diskRefused(where, thrown),
+export const describeReadError = (where: string, thrown: unknown): StorageProblem => ({
+  ...describeDiskError(where, thrown),
   dataLoss: isDataLoss(thrown)
 })
 
@@ -171,30 +171,31 @@ export const readFailed = (where: string, thrown: unknown): StoreInvalid => ({
 export const QUARANTINE = "quarantine"
 
 /** Files of this store, of an interrupted `create`, of other epochs, and what was moved aside. */
-const OF_STORE = /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside|quarantine)$/
-export const isOfStore = (name: string): boolean => OF_STORE.test(name)
+const STORE_FILE_PATTERN =
+  /^(log-\d{10}(\.making)?|epochs(\.making)?|epoch-\d+|set-aside|quarantine)$/
+export const isStoreFile = (name: string): boolean => STORE_FILE_PATTERN.test(name)
 /** A new file system has this folder. */
-const isForeign = (name: string): boolean => !isOfStore(name) && name !== "lost+found"
+const isForeign = (name: string): boolean => !isStoreFile(name) && name !== "lost+found"
 
 /** Returns the name of a file in the folder that no store writes, if there is one. */
-export const foreignFile = (disk: Disk): string | StoreInvalid | undefined => {
+export const findForeignFile = (disk: Disk): string | StorageProblem | undefined => {
   try {
     return disk.list().find(isForeign)
   } catch (thrown) {
-    return diskRefused(disk.where, thrown)
+    return describeDiskError(disk.path, thrown)
   }
 }
 
 /** Refuses a folder in which no store is, and none may be made. `names`: its files. */
-export const storeAbsent = (
+export const checkDataDir = (
   where: string,
   names: ReadonlyArray<string>,
   init: boolean
-): StoreInvalid | undefined => {
-  if (names.some(isOfStore)) return undefined
-  if (!init) return storeMissing(where)
+): StorageProblem | undefined => {
+  if (names.some(isStoreFile)) return undefined
+  if (!init) return describeMissingStore(where)
   const foreign = names.find(isForeign)
-  return foreign === undefined ? undefined : storeForeign(where, foreign)
+  return foreign === undefined ? undefined : describeForeignFile(where, foreign)
 }
 
 /**
@@ -205,50 +206,51 @@ export const storeAbsent = (
 export const findStore = (
   disk: Disk,
   owner: string
-): Store | StoreInvalid | "missing" | "unfinished" => {
+): WalStore | StorageProblem | "missing" | "unfinished" => {
   let names: ReadonlyArray<string>
   try {
     names = disk.list()
   } catch (thrown) {
-    return diskRefused(disk.where, thrown)
+    return describeDiskError(disk.path, thrown)
   }
-  const numbers = names.map(segmentNumber).filter((number) => number !== undefined)
+  const numbers = names.map(parseSegmentName).filter((number) => number !== undefined)
   numbers.sort((a, b) => a - b)
   if (numbers.length === 0) return "missing"
   try {
-    return storeOf(disk, owner, numbers)
+    return readSegmentHeaders(disk, owner, numbers)
   } catch (thrown) {
-    return whyOf(thrown)
+    return unwrapScanError(thrown)
   }
 }
 
-const storeOf = (
+const readSegmentHeaders = (
   disk: Disk,
   owner: string,
   numbers: ReadonlyArray<number>
-): Store | "unfinished" => {
-  const start = startOf(disk, numbers)
+): WalStore | "unfinished" => {
+  const start = findStartSegment(disk, numbers)
   const live = numbers.filter((number) => number >= start)
   const segments: Array<Segment> = []
   let storeId: Uint8Array | undefined
   for (const [at, number] of live.entries()) {
-    const name = segmentName(start + at)
-    if (number !== start + at) throw damaged(disk, name, 0, "this segment is missing")
+    const name = formatSegmentName(start + at)
+    if (number !== start + at) throw makeCorruptionError(disk, name, 0, "this segment is missing")
     const last = number === live.at(-1)
-    const [header, bytes] = headerOf(disk, name)
+    const [header, bytes] = readSegmentHeader(disk, name)
     segments.push({ name, number, header })
     if (header === undefined) {
       // The first segment is synced before its first block, and a later one together with it.
-      if (number === 1 && last && tornSegmentHeader(bytes)) return "unfinished"
-      if (!last || storeId === undefined) throw unreadable(disk, name)
+      if (number === 1 && last && isTornSegmentHeader(bytes)) return "unfinished"
+      if (!last || storeId === undefined) throw makeHeaderError(disk, name)
       continue
     }
-    if (header.owner !== owner) throw new Refused(wrongOwner(disk.where, header.owner, owner))
-    const wrong = headerMismatch(header, number, last ? number : start, storeId)
-    if (wrong !== undefined) throw damaged(disk, name, 0, wrong)
+    if (header.owner !== owner)
+      throw new ScanError(describeWrongOwner(disk.path, header.owner, owner))
+    const wrong = checkSegmentHeader(header, number, last ? number : start, storeId)
+    if (wrong !== undefined) throw makeCorruptionError(disk, name, 0, wrong)
     storeId = header.storeId
   }
-  const leftovers = numbers.filter((number) => number < start).map(segmentName)
+  const leftovers = numbers.filter((number) => number < start).map(formatSegmentName)
   return { storeId: storeId!, segments, leftovers }
 }
 
@@ -256,42 +258,43 @@ const storeOf = (
  * Returns the number of the segment at which the log begins. The newest segment names it that has a
  * whole first block: this may be the end of a checkpoint. Crashes may have left some without.
  */
-const startOf = (disk: Disk, numbers: ReadonlyArray<number>): number => {
-  const file = new Window(disk)
+const findStartSegment = (disk: Disk, numbers: ReadonlyArray<number>): number => {
+  const file = new ReadWindow(disk)
   for (const number of numbers.toReversed()) {
-    const name = segmentName(number)
-    const [header] = headerOf(disk, name)
+    const name = formatSegmentName(number)
+    const [header] = readSegmentHeader(disk, name)
     if (header === undefined) continue
     if (number === 1) return header.start
-    const seed = blockSeed(header.storeId)
-    const first = blockHeaderAt(file.at(name, SEGMENT_HEADER_BYTES), 0, seed)
+    const seed = computeBlockSeed(header.storeId)
+    const first = decodeBlockHeader(file.at(name, SEGMENT_HEADER_BYTES), 0, seed)
     if (first === undefined) continue
     const block = file.at(name, SEGMENT_HEADER_BYTES, first.end)
-    if (blockWhole(block, 0, first, seed)) return header.start
+    if (isBlockIntact(block, 0, first, seed)) return header.start
   }
   return numbers[0]!
 }
 
 /** Also returns the bytes, and one more if there is one. */
-const headerOf = (
+const readSegmentHeader = (
   disk: Disk,
   name: string
 ): readonly [header: SegmentHeader | undefined, bytes: Uint8Array] => {
   const into = new Uint8Array(SEGMENT_HEADER_BYTES + 1)
   const bytes = into.subarray(
     0,
-    onDisk(disk, name, 0, () => disk.readInto(name, 0, into))
+    guardRead(disk, name, 0, () => disk.readInto(name, 0, into))
   )
   const header = decodeSegmentHeader(bytes)
-  if (typeof header === "number") throw new Refused(newer(`${disk.where}/${name}`, header))
+  if (typeof header === "number")
+    throw new ScanError(describeWrongVersion(`${disk.path}/${name}`, header))
   return [header, bytes]
 }
 
-const unreadable = (disk: Disk, name: string): Refused =>
-  damaged(disk, name, 0, "its header does not read")
+const makeHeaderError = (disk: Disk, name: string): ScanError =>
+  makeCorruptionError(disk, name, 0, "its header does not read")
 
 /** @param startMax the last segment with which the log may begin as the header says */
-const headerMismatch = (
+const checkSegmentHeader = (
   header: SegmentHeader,
   number: number,
   startMax: number,
@@ -310,12 +313,12 @@ const headerMismatch = (
 /** Bytes of a file that are read at once, unless a block has more. */
 const WINDOW_BYTES = 1_048_576
 /** Tests open thousands of short logs. To clear a whole window for each took them a minute. */
-const FIRST_BYTES = 4_096
+const INITIAL_WINDOW_BYTES = 4_096
 
 /** Reads files piece by piece into the same memory, so that a long log takes no more of it. */
-class Window {
+class ReadWindow {
   private readonly disk: Disk
-  private memory = new Uint8Array(FIRST_BYTES)
+  private memory = new Uint8Array(INITIAL_WINDOW_BYTES)
   private name = ""
   private from = 0
   private length = 0
@@ -331,9 +334,9 @@ class Window {
   at(name: string, at: number, least = BLOCK_HEADER_BYTES + 1): Uint8Array {
     const isHere = name === this.name && at >= this.from && at + least <= this.from + this.length
     if (!isHere) {
-      const wanted = Math.max(least, this.length < FIRST_BYTES ? 0 : WINDOW_BYTES)
+      const wanted = Math.max(least, this.length < INITIAL_WINDOW_BYTES ? 0 : WINDOW_BYTES)
       if (wanted > this.memory.length) this.memory = new Uint8Array(wanted)
-      this.length = onDisk(this.disk, name, at, () => this.disk.readInto(name, at, this.memory))
+      this.length = guardRead(this.disk, name, at, () => this.disk.readInto(name, at, this.memory))
       this.name = name
       this.from = at
     }
@@ -348,18 +351,18 @@ class Window {
  */
 export function* readStore(
   disk: Disk,
-  store: Store,
+  store: WalStore,
   each: (record: Uint8Array) => void
-): Generator<number, Scan | StoreInvalid> {
+): Generator<number, ScanResult | StorageProblem> {
   try {
     return yield* new StoreReader(disk, store, each).read()
   } catch (thrown) {
-    return whyOf(thrown)
+    return unwrapScanError(thrown)
   }
 }
 
 /** The whole blocks of a segment. */
-interface Blocks {
+interface SegmentScan {
   readonly count: number
   /** Size of the first one. */
   readonly firstBytes: number
@@ -376,20 +379,20 @@ class StoreReader {
   private readonly segments: ReadonlyArray<Segment>
   private readonly each: (record: Uint8Array) => void
   private readonly seed: number
-  private readonly file: Window
+  private readonly file: ReadWindow
   /** Sequence number of the last part of the checkpoint that was handed over. */
   private lastPart = 0
   private done = 0
 
-  constructor(disk: Disk, { storeId, segments }: Store, each: (record: Uint8Array) => void) {
+  constructor(disk: Disk, { storeId, segments }: WalStore, each: (record: Uint8Array) => void) {
     this.disk = disk
     this.segments = segments
     this.each = each
-    this.seed = blockSeed(storeId)
-    this.file = new Window(disk)
+    this.seed = computeBlockSeed(storeId)
+    this.file = new ReadWindow(disk)
   }
 
-  *read(): Generator<number, Scan> {
+  *read(): Generator<number, ScanResult> {
     const { disk, segments, seed } = this
     const { number: start, header: first } = segments[0]!
     const parts = yield* this.readParts()
@@ -399,8 +402,8 @@ class StoreReader {
     const ends = new Map<number, number>()
     for (const [i, { name, number, header }] of segments.entries()) {
       if (header === undefined) {
-        const bytes = onDisk(disk, name, 0, () => disk.read(name))
-        if (blockBehind(bytes, 0, seed, blocks) >= 0) throw unreadable(disk, name)
+        const bytes = guardRead(disk, name, 0, () => disk.read(name))
+        if (findLaterBlock(bytes, 0, seed, blocks) >= 0) throw makeHeaderError(disk, name)
         ends.set(number, 0)
         lastSize = bytes.length
         break
@@ -408,7 +411,7 @@ class StoreReader {
       const { sequence } = header
       if (sequence !== blocks + 1) {
         const before = `the segment before ends with block ${blocks}`
-        throw damaged(disk, name, 0, `it begins with block ${sequence}, ${before}`)
+        throw makeCorruptionError(disk, name, 0, `it begins with block ${sequence}, ${before}`)
       }
       const part = parts[i]!
       // A large state fills whole segments, and nothing else is in them.
@@ -422,7 +425,7 @@ class StoreReader {
       lastSize = read.size
       if (i > 0 || start === 1) continue
       if (read.count === 0)
-        throw damaged(disk, name, SEGMENT_HEADER_BYTES, "its checkpoint does not read")
+        throw makeCorruptionError(disk, name, SEGMENT_HEADER_BYTES, "its checkpoint does not read")
       if (parts.length > 0) continue
       checkpointBytes = read.firstBytes
       newBytes -= read.firstBytes
@@ -431,11 +434,11 @@ class StoreReader {
   }
 
   /** Hands over a checkpoint that stands in several segments, between other records. */
-  private *readParts(): Generator<number, ReadonlyArray<Blocks>> {
+  private *readParts(): Generator<number, ReadonlyArray<SegmentScan>> {
     const { segments } = this
     const start = segments[0]!.number
     const last = start === 1 ? 0 : segments.findIndex(({ header }) => header?.start === start)
-    const parts: Array<Blocks> = []
+    const parts: Array<SegmentScan> = []
     for (let i = 0; last > 0 && i <= last; i++)
       parts.push(yield* this.readBlocks(i, true, i < last ? undefined : 1))
     return parts
@@ -446,7 +449,11 @@ class StoreReader {
    * only the others. The first pass verifies every block, because a corrupt flag could otherwise
    * hide a part of the checkpoint. The second pass skips the parts.
    */
-  private *readBlocks(i: number, ofParts: boolean, most = Infinity): Generator<number, Blocks> {
+  private *readBlocks(
+    i: number,
+    ofParts: boolean,
+    most = Infinity
+  ): Generator<number, SegmentScan> {
     const { disk, file, seed, segments } = this
     const { name, header: segment } = segments[i]!
     const last = i === segments.length - 1
@@ -455,38 +462,38 @@ class StoreReader {
       const beginning = file.at(name, at)
       if (beginning.length === 0) break
       const sequence = segment!.sequence + count
-      const header = blockHeaderAt(beginning, 0, seed)
+      const header = decodeBlockHeader(beginning, 0, seed)
       if (header !== undefined && header.sequence !== sequence) {
         const what = `block ${header.sequence} stands where block ${sequence} should`
-        throw damaged(disk, name, at, what)
+        throw makeCorruptionError(disk, name, at, what)
       }
-      const isPart = isOfCheckpoint(beginning, 0)
+      const isPart = isCheckpointBlock(beginning, 0)
       const isLeft = !ofParts && isPart && sequence <= this.lastPart
       const block = header === undefined || isLeft ? beginning : file.at(name, at, header.end)
-      if (header !== undefined && (isLeft || blockWhole(block, 0, header, seed))) {
+      if (header !== undefined && (isLeft || isBlockIntact(block, 0, header, seed))) {
         count += 1
         if (count === 1) firstBytes = header.end
         if (isPart) partBytes += header.end
-        if (isPart === ofParts) blockRecords(block, 0, header.end, this.each)
+        if (isPart === ofParts) forEachRecord(block, 0, header.end, this.each)
         if (ofParts && isPart) this.lastPart = sequence
         at += header.end
         this.done = Math.max(this.done, i / segments.length)
         yield this.done
         continue
       }
-      if (!last) throw damaged(disk, name, at, `block ${sequence} does not read`)
+      if (!last) throw makeCorruptionError(disk, name, at, `block ${sequence} does not read`)
       // One write runs at a time. So a block with another one behind it was durable once.
-      const bytes = onDisk(disk, name, at, () => disk.read(name))
+      const bytes = guardRead(disk, name, at, () => disk.read(name))
       const next = at + (header?.end ?? 0)
       const behind =
         header === undefined
-          ? blockBehind(bytes, at, seed, sequence - 1)
+          ? findLaterBlock(bytes, at, seed, sequence - 1)
           : next < bytes.length
             ? next
             : -1
       if (behind < 0) return { count, firstBytes, partBytes, end: at, size: bytes.length }
       const what = `block ${sequence} does not read, and more was written at byte ${behind}`
-      throw damaged(disk, name, at, what)
+      throw makeCorruptionError(disk, name, at, what)
     }
     return { count, firstBytes, partBytes, end: at, size: at }
   }
@@ -497,11 +504,11 @@ class StoreReader {
  * @param blocks the number of the last block before them
  * @returns the offset of that block, or -1
  */
-const blockBehind = (bytes: Uint8Array, from: number, seed: number, blocks: number): number => {
+const findLaterBlock = (bytes: Uint8Array, from: number, seed: number, blocks: number): number => {
   for (let at = from; ; at += BLOCK_HEADER_BYTES) {
-    at = blockHeaderNext(bytes, at, seed)
+    at = findBlockHeader(bytes, at, seed)
     if (at < 0) return -1
-    const header = blockHeaderAt(bytes, at, seed)!
-    if (header.sequence > blocks + 1 || blockWhole(bytes, at, header, seed)) return at
+    const header = decodeBlockHeader(bytes, at, seed)!
+    if (header.sequence > blocks + 1 || isBlockIntact(bytes, at, header, seed)) return at
   }
 }

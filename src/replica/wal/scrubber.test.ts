@@ -1,11 +1,17 @@
 import { describe, expect, it } from "vitest"
 import type { Disk } from "../../../src/base/ports.ts"
-import { LogScrubber, SCRUB_READ_BYTES } from "../../../src/replica/wal/scrubber.ts"
-import { type Files, opened, replayed, SteppedDisk, written } from "../../../test/support/wal.ts"
+import { SCRUB_READ_BYTES, WalScrubber } from "../../../src/replica/wal/scrubber.ts"
+import {
+  type Files,
+  getReplayed,
+  openWal,
+  SteppedDisk,
+  writeWalFiles
+} from "../../../test/support/wal.ts"
 import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
 
 const PAUSE_MS = 60_000
-const TWO_SEGMENTS = written([[1], [2, 2], [3], [4, 4]], HEADER + 80)
+const TWO_SEGMENTS = writeWalFiles([[1], [2, 2], [3], [4, 4]], HEADER + 80)
 const FIRST = "log-0000000001"
 
 class ObservedDisk extends SteppedDisk {
@@ -25,10 +31,10 @@ class ObservedDisk extends SteppedDisk {
 /** Opens an intact log with a scrubber whose first pass is due. */
 const scrubbing = (files: Files) => {
   const disk = new ObservedDisk(files)
-  const log = opened(disk)
+  const log = openWal(disk)
   const warnings: Array<string> = []
   const warn = (line: string) => warnings.push(line)
-  const scrubber = new LogScrubber({ log, disk, pauseMs: PAUSE_MS, warn })
+  const scrubber = new WalScrubber({ log, disk, pauseMs: PAUSE_MS, warn })
   scrubber.tick(0)
   let nowMs = PAUSE_MS
   const tick = (): void => {
@@ -44,7 +50,7 @@ const scrubbing = (files: Files) => {
   return { disk, log, scrubber, warnings, tick, run }
 }
 
-describe("LogScrubber", () => {
+describe("WalScrubber", () => {
   it("detects a flipped bit at every byte, including the last write", () => {
     expect(TWO_SEGMENTS.size).toBe(2)
     for (const [name, { length }] of TWO_SEGMENTS) {
@@ -74,11 +80,11 @@ describe("LogScrubber", () => {
     log.flush()
     disk.settle()
     expect(log.checkpointDue).toBe(false)
-    expect(replayed(opened(disk))).toEqual([[100]])
+    expect(getReplayed(openWal(disk))).toEqual([[100]])
   })
 
   it("reads one chunk per second, pauses between passes and verifies large blocks", () => {
-    const { disk, log, warnings, run } = scrubbing(written([]))
+    const { disk, log, warnings, run } = scrubbing(writeWalFiles([]))
     log.append(new Uint8Array(SCRUB_READ_BYTES * 1.5).fill(7))
     disk.settle()
     run(1)

@@ -11,23 +11,23 @@
  * - At most one read of {@link SCRUB_READ_BYTES} is in flight, and one starts per second at most.
  */
 import { crc32c } from "../../base/crc32c.ts"
-import { errorText, isDataLoss } from "../../base/errorMessage.ts"
+import { getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import type { Disk } from "../../base/ports.ts"
 import {
   BLOCK_HEADER_BYTES,
-  blockHeaderAt,
-  blockSeed,
+  computeBlockSeed,
+  decodeBlockHeader,
   decodeSegmentHeader,
-  SEGMENT_HEADER_BYTES,
-  segmentName
+  formatSegmentName,
+  SEGMENT_HEADER_BYTES
 } from "./format.ts"
-import type { LogCore } from "./wal.ts"
+import type { Wal } from "./wal.ts"
 
 export const SCRUB_READ_BYTES = 524_288
 const READ_INTERVAL_MS = 1_000
 
 interface ScrubberOptions {
-  readonly log: LogCore
+  readonly log: Wal
   readonly disk: Disk
   /** The pause before each pass over the log. */
   readonly pauseMs: number
@@ -36,19 +36,19 @@ interface ScrubberOptions {
 }
 
 /** A request to read a segment from an offset. */
-interface Read {
+interface ReadRequest {
   readonly segment: number
   readonly offset: number
 }
 /** Yields the reads that it needs, and is resumed with their results. */
-type Reading<A> = Generator<Read, A, Uint8Array | Error>
+type ReadSteps<A> = Generator<ReadRequest, A, Uint8Array | Error>
 
 /** Scrubs one log. The scrubber sets no timers, so its owner calls {@link tick}. */
-export class LogScrubber {
+export class WalScrubber {
   private readonly options: ScrubberOptions
   /** The current pass. It is absent between passes, so that its buffer can be collected. */
-  private pass: { readonly steps: Reading<void>; readonly buffer: Uint8Array } | undefined
-  private nextRead: Read | undefined
+  private pass: { readonly steps: ReadSteps<void>; readonly buffer: Uint8Array } | undefined
+  private nextRead: ReadRequest | undefined
   /** The earliest time for the next read. It is absent until a tick starts the pause. */
   private dueMs: number | undefined
   private isReading = false
@@ -71,7 +71,7 @@ export class LogScrubber {
     const { steps, buffer } = this.pass
     const { segment, offset } = this.nextRead
     this.isReading = true
-    this.options.disk.readAsync(segmentName(segment), offset, buffer, (result) => {
+    this.options.disk.readAsync(formatSegmentName(segment), offset, buffer, (result) => {
       this.isReading = false
       if (this.isStopped) return
       this.advance(steps.next(typeof result === "number" ? buffer.subarray(0, result) : result))
@@ -83,7 +83,7 @@ export class LogScrubber {
     this.isStopped = true
   }
 
-  private advance({ done, value }: IteratorResult<Read, void>): void {
+  private advance({ done, value }: IteratorResult<ReadRequest, void>): void {
     this.nextRead = done === true ? undefined : value
     if (done !== true) return
     this.pass = undefined
@@ -91,27 +91,33 @@ export class LogScrubber {
   }
 
   /** Verifies the bytes that are durable when the pass starts, so that every pass ends. */
-  private *scrubLog(): Reading<void> {
+  private *scrubLog(): ReadSteps<void> {
     const { log, disk, warn } = this.options
     for (const [segment, size] of [...log.segmentSizes]) {
       if (size === 0 || !log.segmentSizes.has(segment)) continue
-      const problem = yield* findCorruption(segment, size, blockSeed(log.storeId))
+      const problem = yield* findCorruption(segment, size, computeBlockSeed(log.storeId))
       // A checkpoint may have deleted the segment during the reads.
       if (problem === undefined || !log.segmentSizes.has(segment)) continue
       log.replaceSegment(segment)
       const repair = "replacing the segment with a checkpoint; check the disk"
-      warn(`log corruption detected: ${disk.where}/${segmentName(segment)}: ${problem}; ${repair}`)
+      warn(
+        `log corruption detected: ${disk.path}/${formatSegmentName(segment)}: ${problem}; ${repair}`
+      )
     }
   }
 }
 
 /** Describes the first corruption in the first `size` bytes of a segment, if there is any. */
-function* findCorruption(segment: number, size: number, seed: number): Reading<string | undefined> {
+function* findCorruption(
+  segment: number,
+  size: number,
+  seed: number
+): ReadSteps<string | undefined> {
   let chunk: Uint8Array = new Uint8Array(0)
   let chunkOffset = 0
   let failure: Error | undefined
   /** Returns the bytes from `offset` on: at least `least`, unless the file ends or a read fails. */
-  function* bytesAt(offset: number, least: number): Reading<Uint8Array> {
+  function* bytesAt(offset: number, least: number): ReadSteps<Uint8Array> {
     if (offset + least > chunkOffset + chunk.length) {
       const result = yield { segment, offset }
       failure = result instanceof Error ? result : undefined
@@ -123,13 +129,13 @@ function* findCorruption(segment: number, size: number, seed: number): Reading<s
   const problemAt = (offset: number): string | undefined => {
     if (failure === undefined) return `invalid data at byte ${offset}`
     // An error such as running out of file descriptors says nothing about the data.
-    return isDataLoss(failure) ? `${errorText(failure)} at byte ${offset}` : undefined
+    return isDataLoss(failure) ? `${getErrorMessage(failure)} at byte ${offset}` : undefined
   }
 
   const header = decodeSegmentHeader(yield* bytesAt(0, SEGMENT_HEADER_BYTES))
   if (typeof header !== "object" || header.number !== segment) return problemAt(0)
   for (let start = SEGMENT_HEADER_BYTES, { sequence } = header; start < size; sequence++) {
-    const block = blockHeaderAt(yield* bytesAt(start, BLOCK_HEADER_BYTES), 0, seed)
+    const block = decodeBlockHeader(yield* bytesAt(start, BLOCK_HEADER_BYTES), 0, seed)
     if (block?.sequence !== sequence) return problemAt(start)
     const end = start + block.end
     let checksum = seed

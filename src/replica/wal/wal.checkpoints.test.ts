@@ -2,15 +2,15 @@
 import { describe, expect, it } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { Disk, DiskFailure } from "../../../src/base/ports.ts"
-import { LogCore } from "../../../src/replica/wal/wal.ts"
-import { someOf } from "../../../test/support/seeds.ts"
+import { Wal } from "../../../src/replica/wal/wal.ts"
+import { sampleCases } from "../../../test/support/seeds.ts"
 import {
-  changed,
+  changeFile,
   type Files,
-  open,
-  opened,
-  replayed,
-  SteppedDisk
+  getReplayed,
+  openWal,
+  SteppedDisk,
+  tryOpenWal
 } from "../../../test/support/wal.ts"
 import { MODEL_HEADER as HEADER } from "../../../test/support/walModel.ts"
 
@@ -40,8 +40,8 @@ class CrashingDisk extends SteppedDisk {
 }
 
 /** Records 1 … 6, a checkpoint 100 of 1 … 6, then 7 and 8; another, 101, then 9. */
-const twoCheckpoints = (disk: CrashingDisk): LogCore => {
-  const log = opened(disk, { init: true, segment: SEGMENT })
+const twoCheckpoints = (disk: CrashingDisk): Wal => {
+  const log = openWal(disk, { init: true, segment: SEGMENT })
   for (const value of [1, 2, 3, 4, 5, 6]) {
     log.append(bytes(value, value))
     disk.settle()
@@ -64,9 +64,9 @@ const reaches = (records: ReadonlyArray<ReadonlyArray<number>>): number =>
 /** Returns a log with one record, and the list of its failures. */
 const watched = () => {
   const disk = new SteppedDisk()
-  const log = opened(disk, { init: true })
+  const log = openWal(disk, { init: true })
   const failures: Array<string> = []
-  log.listen({ durable: () => {}, failed: (failure) => failures.push(failure) })
+  log.listen({ onDurable: () => {}, onFailure: (failure) => failures.push(failure) })
   log.append(bytes(1))
   disk.settle()
   return { disk, log, failures }
@@ -78,31 +78,34 @@ describe("a log with a checkpoint", () => {
     const log = twoCheckpoints(disk)
     expect(disk.list()).toEqual(["log-0000000004"])
     expect(log.bytes).toBe(disk.read("log-0000000004").length)
-    const again = opened(new SteppedDisk(disk.snapshot()))
-    expect(replayed(again)).toEqual([[101], [9, 9]])
+    const again = openWal(new SteppedDisk(disk.snapshot()))
+    expect(getReplayed(again)).toEqual([[101], [9, 9]])
     expect(again.bytes).toBe(log.bytes)
   })
 
   it("loses no durable record in a crash at any point", () => {
     const disk = new CrashingDisk()
-    const log = opened(disk, { init: true, segment: SEGMENT })
+    const log = openWal(disk, { init: true, segment: SEGMENT })
     let durable = 0
-    log.listen({ durable: () => {}, failed: () => {} })
+    log.listen({ onDurable: () => {}, onFailure: () => {} })
     const files = { before: 0 }
     const seen = new Set<string>()
     const check = (): void => {
       for (const crash of disk.crashes.slice(files.before)) {
         const left = new SteppedDisk(crash)
-        const booted = open(left, { segment: SEGMENT })
-        if (!(booted instanceof LogCore)) throw new Error(`refused: ${booted.what}`)
-        const records = replayed(booted)
+        const booted = tryOpenWal(left, { segment: SEGMENT })
+        if (!(booted instanceof Wal)) throw new Error(`refused: ${booted.what}`)
+        const records = getReplayed(booted)
         expect(reaches(records)).toBeGreaterThanOrEqual(durable)
         const values = records.map(([value]) => value!)
         seen.add(values.join(" "))
         booted.append(bytes(50, 50))
         left.settle()
         const numbers = left.list()
-        expect(replayed(opened(new SteppedDisk(left.snapshot())))).toEqual([...records, [50, 50]])
+        expect(getReplayed(openWal(new SteppedDisk(left.snapshot())))).toEqual([
+          ...records,
+          [50, 50]
+        ])
         const checkpointed = values[0] === 100 || values[0] === 101
         if (checkpointed) expect(numbers[0]).not.toBe("log-0000000001")
       }
@@ -146,20 +149,20 @@ describe("a log with a checkpoint", () => {
     expect(torn.length).toBeGreaterThan(HEADER)
     for (const first of torn.filter((_, i) => i % 7 === 0)) {
       const between = new CrashingDisk(first)
-      const log = opened(between, { segment: SEGMENT })
+      const log = openWal(between, { segment: SEGMENT })
       log.checkpoint([bytes(200)])
       log.flush()
       between.settle()
       for (const second of between.crashes) {
-        const again = open(new SteppedDisk(second), { segment: SEGMENT })
-        if (!(again instanceof LogCore)) throw new Error(`refused: ${again.where} ${again.what}`)
+        const again = tryOpenWal(new SteppedDisk(second), { segment: SEGMENT })
+        if (!(again instanceof Wal)) throw new Error(`refused: ${again.where} ${again.what}`)
       }
     }
   })
 
   it("is written in parts between other records, and loses none in a crash at any point", () => {
     const disk = new CrashingDisk()
-    const log = opened(disk, { init: true, segment: SEGMENT })
+    const log = openWal(disk, { init: true, segment: SEGMENT })
     let durable = 0
     let checked = 0
     const seen = new Set<string>()
@@ -171,10 +174,10 @@ describe("a log with a checkpoint", () => {
       return [...ROW.slice(0, covered), ...values.slice(parts.length)]
     }
     const check = (): void => {
-      for (const [i, crash] of someOf(disk.crashes.slice(checked)).entries()) {
+      for (const [i, crash] of sampleCases(disk.crashes.slice(checked)).entries()) {
         const left = new CrashingDisk(crash)
-        const booted = opened(left, { segment: SEGMENT })
-        const values = replayed(booted).map(([value]) => value!)
+        const booted = openWal(left, { segment: SEGMENT })
+        const values = getReplayed(booted).map(([value]) => value!)
         seen.add(values.join(" "))
         const records = recordsIn(values)
         expect(records).toEqual(ROW.slice(0, records.length))
@@ -187,18 +190,18 @@ describe("a log with a checkpoint", () => {
           booted.flush()
         }
         left.settle()
-        expect(replayed(opened(left, { segment: SEGMENT }))).toEqual([[200], [201], [50]])
+        expect(getReplayed(openWal(left, { segment: SEGMENT }))).toEqual([[200], [201], [50]])
         expect(left.list().every((name) => name > [...crash.keys()][0]!)).toBe(true)
         // Another crash, in the checkpoint after the restart.
         for (const again of i % 29 === 0 ? left.crashes : []) {
-          const found = replayed(opened(new SteppedDisk(again))).map(([value]) => value)
+          const found = getReplayed(openWal(new SteppedDisk(again))).map(([value]) => value)
           const before = found.at(-1) === 50 ? [...values, 50] : values
           if (found[0] !== 200) expect(found).toEqual(before)
         }
       }
       checked = disk.crashes.length
     }
-    log.listen({ durable: () => (durable = log.durable), failed: () => {} })
+    log.listen({ onDurable: () => (durable = log.durable), onFailure: () => {} })
     for (const value of ROW) {
       if (value === 5) log.checkpoint([100, 101, 102].map((part) => bytes(part, part)))
       if (value === 9) log.checkpoint([110, 111, 112].map((part) => bytes(part, part)))
@@ -232,7 +235,7 @@ describe("a log with a checkpoint", () => {
     log.flush()
     disk.settle()
     expect(failures).toEqual(["a state cannot be logged: $.run is a function"])
-    expect(replayed(opened(disk))).toEqual([[1]])
+    expect(getReplayed(openWal(disk))).toEqual([[1]])
   })
 
   it("deletes the older segments after a crash that kept them", () => {
@@ -242,7 +245,7 @@ describe("a log with a checkpoint", () => {
       (files) => files.has("log-0000000003") && opensWith(files, 100) && files.size > 2
     )!
     const left = new SteppedDisk(both)
-    const marks = recordMarks(() => opened(left))
+    const marks = recordMarks(() => openWal(left))
     expect(marks.get("log: leftovers")).toBe(1)
     left.settle()
     expect(left.list()[0]).toBe("log-0000000003")
@@ -255,19 +258,19 @@ describe("a log with a checkpoint", () => {
     const [name] = files.keys() as unknown as [string]
     const last = [...files.keys()].at(-1)!
     for (let at = 0; at < HEADER + 34; at++) {
-      const hurt = changed(files, last, (file) => file.fill(file[at]! ^ 1, at, at + 1))
-      expect(open(new SteppedDisk(hurt)) instanceof LogCore, `byte ${at}`).toBe(false)
+      const hurt = changeFile(files, last, (file) => file.fill(file[at]! ^ 1, at, at + 1))
+      expect(tryOpenWal(new SteppedDisk(hurt)) instanceof Wal, `byte ${at}`).toBe(false)
     }
     for (let cut = 0; cut < HEADER + 34; cut++) {
-      const hurt = changed(files, last, (file) => file.slice(0, cut))
-      expect(open(new SteppedDisk(hurt), { init: true }) instanceof LogCore).toBe(false)
+      const hurt = changeFile(files, last, (file) => file.slice(0, cut))
+      expect(tryOpenWal(new SteppedDisk(hurt), { init: true }) instanceof Wal).toBe(false)
     }
     expect(name).toBe(last)
   })
 
   it("is due for the next after a segment, and after half the size of the last", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true, segment: 1000 })
+    const log = openWal(disk, { init: true, segment: 1000 })
     log.append(new Uint8Array(700))
     disk.settle()
     expect(log.checkpointDue).toBe(false)
@@ -287,14 +290,14 @@ describe("a log with a checkpoint", () => {
 
   it("is due at once where one is wanted and none exists", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
-    expect([log.wantCheckpoint(), log.checkpointDue]).toEqual([false, true])
+    const log = openWal(disk, { init: true })
+    expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, true])
     log.checkpoint([new Uint8Array(10)])
     log.flush()
-    expect([log.wantCheckpoint(), log.checkpointDue]).toEqual([false, false])
+    expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([false, false])
     disk.settle()
-    expect([log.wantCheckpoint(), log.checkpointDue]).toEqual([true, false])
-    expect(reopened(disk).wantCheckpoint()).toBe(true)
+    expect([log.ensureCheckpoint(), log.checkpointDue]).toEqual([true, false])
+    expect(reopened(disk).ensureCheckpoint()).toBe(true)
   })
 
   it.each([100, 400, 900, 5_000])(
@@ -302,11 +305,11 @@ describe("a log with a checkpoint", () => {
     (checkpointBytes) => {
       const disk = new SteppedDisk()
       const limits = { segment: 100, max: 1000 }
-      const log = opened(disk, { init: true, ...limits })
+      const log = openWal(disk, { init: true, ...limits })
       log.checkpoint([new Uint8Array(checkpointBytes)])
       log.flush()
       disk.settle()
-      for (const later of [log, opened(new SteppedDisk(disk.snapshot()), limits)]) {
+      for (const later of [log, openWal(new SteppedDisk(disk.snapshot()), limits)]) {
         while (!later.checkpointDue) {
           expect(later.full).toBe(false)
           later.queue(new Uint8Array(20))
@@ -326,7 +329,7 @@ describe("a log with a checkpoint", () => {
   })
 })
 
-const reopened = (disk: SteppedDisk): LogCore =>
-  opened(new SteppedDisk(disk.snapshot()), { segment: 1000 })
+const reopened = (disk: SteppedDisk): Wal =>
+  openWal(new SteppedDisk(disk.snapshot()), { segment: 1000 })
 const opensWith = (files: Files, checkpoint: number): boolean =>
-  replayed(opened(new SteppedDisk(files)))[0]?.[0] === checkpoint
+  getReplayed(openWal(new SteppedDisk(files)))[0]?.[0] === checkpoint

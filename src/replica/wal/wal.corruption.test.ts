@@ -2,19 +2,19 @@
 import { describe, expect, it } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { LogCore } from "../../../src/replica/wal/wal.ts"
+import { Wal } from "../../../src/replica/wal/wal.ts"
 import {
-  changed,
+  changeFile,
   type Files,
+  getReplayed,
   OWNER,
-  open,
-  opened,
-  replayed,
+  openWal,
   STORE_ID,
   SteppedDisk,
-  written
+  tryOpenWal,
+  writeWalFiles
 } from "../../../test/support/wal.ts"
-import { MODEL_HEADER as HEADER, modelBlock, modelOpen } from "../../../test/support/walModel.ts"
+import { MODEL_HEADER as HEADER, modelBlock, modelRecover } from "../../../test/support/walModel.ts"
 
 const RECORDS = [
   [1, 1],
@@ -24,7 +24,7 @@ const RECORDS = [
   [5, 5, 5, 5]
 ]
 /** Header and three blocks of 35, 36 and 36 bytes; header and two blocks, of 35 and 37. */
-const TWO = written(RECORDS, HEADER + 116)
+const TWO = writeWalFiles(RECORDS, HEADER + 116)
 const LAST = "log-0000000002"
 const LAST_BLOCK = HEADER + 35
 const LAST_BYTES = LAST_BLOCK + 37
@@ -32,19 +32,19 @@ const LAST_BYTES = LAST_BLOCK + 37
 /** Opens, appends [9], opens again: what is there at the end. `undefined` when refused. */
 const bootTwice = (files: Files): Array<Array<number>> | undefined => {
   const disk = new SteppedDisk(files)
-  const log = open(disk, { segment: HEADER + 116 })
-  if (!(log instanceof LogCore)) {
+  const log = tryOpenWal(disk, { segment: HEADER + 116 })
+  if (!(log instanceof Wal)) {
     expect(disk.snapshot()).toEqual(new Map(files))
     expect(disk.truncated).toEqual([])
     expect(log.dataLoss, log.what).toBe(true)
     return undefined
   }
-  const records = replayed(log)
+  const records = getReplayed(log)
   log.append(Uint8Array.of(9))
   disk.settle()
-  const again = opened(disk)
-  expect(again.repaired).toBe(undefined)
-  expect(replayed(again)).toEqual([...records, [9]])
+  const again = openWal(disk)
+  expect(again.repairWarning).toBe(undefined)
+  expect(getReplayed(again)).toEqual([...records, [9]])
   return records
 }
 
@@ -57,13 +57,13 @@ describe("a torn write", () => {
   })
   it("may end at any byte of the last block, and its repair is reported", () => {
     for (let cut = LAST_BLOCK; cut < LAST_BYTES; cut++) {
-      const files = changed(TWO, LAST, (file) => file.slice(0, cut))
+      const files = changeFile(TWO, LAST, (file) => file.slice(0, cut))
       expect(bootTwice(files)).toEqual(RECORDS.slice(0, 4))
       const marks = recordMarks(() => {
-        const { repaired } = opened(new SteppedDisk(files))
-        if (cut === LAST_BLOCK) expect(repaired).toBe(undefined)
+        const { repairWarning } = openWal(new SteppedDisk(files))
+        if (cut === LAST_BLOCK) expect(repairWarning).toBe(undefined)
         else
-          expect(repaired).toContain(
+          expect(repairWarning).toContain(
             `${LAST}: cut ${cut - LAST_BLOCK} bytes at byte ${LAST_BLOCK},`
           )
       })
@@ -71,33 +71,33 @@ describe("a torn write", () => {
     }
   })
   it("may end at any byte of a new segment's header and first block", () => {
-    const four = written(RECORDS.slice(0, 4), HEADER + 116)
+    const four = writeWalFiles(RECORDS.slice(0, 4), HEADER + 116)
     for (let cut = 0; cut < LAST_BLOCK; cut++) {
       for (const zeros of [0, 1, (LAST_BLOCK - cut) >> 1, LAST_BLOCK - cut]) {
-        const files = changed(four, LAST, (file) =>
+        const files = changeFile(four, LAST, (file) =>
           Uint8Array.from([...file.slice(0, cut), ...new Array(zeros).fill(0)])
         )
         expect(bootTwice(files)).toEqual(RECORDS.slice(0, 3))
       }
     }
-    const empty = changed(four, LAST, () => new Uint8Array(0))
-    expect(opened(new SteppedDisk(empty)).repaired).toBe(undefined)
-    const header = changed(four, LAST, (file) => file.slice(0, HEADER - 1))
+    const empty = changeFile(four, LAST, () => new Uint8Array(0))
+    expect(openWal(new SteppedDisk(empty)).repairWarning).toBe(undefined)
+    const header = changeFile(four, LAST, (file) => file.slice(0, HEADER - 1))
     const marks = recordMarks(() =>
-      expect(opened(new SteppedDisk(header)).repaired).toContain(`cut ${HEADER - 1} bytes`)
+      expect(openWal(new SteppedDisk(header)).repairWarning).toContain(`cut ${HEADER - 1} bytes`)
     )
     expect(marks.get("log: torn segment header")).toBe(1)
   })
   it("may leave zeros anywhere in the last block, and behind a whole log", () => {
     for (let start = LAST_BLOCK; start < LAST_BYTES; start++) {
       for (let end = start + 1; end <= LAST_BYTES; end++) {
-        const files = changed(TWO, LAST, (file) => file.fill(0, start, end))
+        const files = changeFile(TWO, LAST, (file) => file.fill(0, start, end))
         const untouched = files.get(LAST)!.every((byte, at) => byte === TWO.get(LAST)![at])
         expect(bootTwice(files)).toEqual(untouched ? RECORDS : RECORDS.slice(0, 4))
       }
     }
     for (const zeros of [1, 27, 28, 4096]) {
-      const files = changed(TWO, LAST, (file) =>
+      const files = changeFile(TWO, LAST, (file) =>
         Uint8Array.from([...file, ...new Array(zeros).fill(0)])
       )
       expect(bootTwice(files)).toEqual(RECORDS)
@@ -105,25 +105,27 @@ describe("a torn write", () => {
   })
   it("is found although its record holds a forged later block", () => {
     const forged = [6, 7].flatMap((sequence) => modelBlock([...STORE_ID], sequence, [[66]]))
-    const files = written([...RECORDS, forged])
+    const files = writeWalFiles([...RECORDS, forged])
     const name = "log-0000000001"
     const start = HEADER + RECORDS.reduce((sum, record) => sum + 28 + 5 + record.length, 0)
-    expect(replayed(opened(new SteppedDisk(files)))).toEqual([...RECORDS, forged])
+    expect(getReplayed(openWal(new SteppedDisk(files)))).toEqual([...RECORDS, forged])
     for (let end = start + 1; end <= start + 28; end++) {
-      expect(bootTwice(changed(files, name, (file) => file.fill(0, start, end)))).toEqual(RECORDS)
+      expect(bootTwice(changeFile(files, name, (file) => file.fill(0, start, end)))).toEqual(
+        RECORDS
+      )
     }
     for (let cut = start; cut < files.get(name)!.length; cut++) {
-      expect(bootTwice(changed(files, name, (file) => file.slice(0, cut)))).toEqual(RECORDS)
+      expect(bootTwice(changeFile(files, name, (file) => file.slice(0, cut)))).toEqual(RECORDS)
     }
   })
   it("never comes back behind the next block once it was cut off", () => {
-    const disk = new SteppedDisk(changed(TWO, LAST, (file) => file.slice(0, LAST_BYTES - 1)))
-    const log = opened(disk)
+    const disk = new SteppedDisk(changeFile(TWO, LAST, (file) => file.slice(0, LAST_BYTES - 1)))
+    const log = openWal(disk)
     expect(disk.read(LAST).length).toBe(LAST_BLOCK)
     log.append(Uint8Array.of())
     disk.settle()
     expect(disk.read(LAST).length).toBe(LAST_BLOCK + 33)
-    expect(replayed(opened(disk))).toEqual([...RECORDS.slice(0, 4), []])
+    expect(getReplayed(openWal(disk))).toEqual([...RECORDS.slice(0, 4), []])
   })
 })
 
@@ -132,7 +134,7 @@ describe("damage", () => {
     for (const [name, bytes] of TWO) {
       for (let at = 0; at < bytes.length; at++) {
         for (const bits of [0x01, 0x80, 0xff]) {
-          const files = changed(TWO, name, (file) => file.fill(file[at]! ^ bits, at, at + 1))
+          const files = changeFile(TWO, name, (file) => file.fill(file[at]! ^ bits, at, at + 1))
           const records = bootTwice(files)
           if (name === LAST && at >= LAST_BLOCK) expect(records).toEqual(RECORDS.slice(0, 4))
           else expect(records).toBe(undefined)
@@ -143,12 +145,12 @@ describe("damage", () => {
   it("at the end of an earlier segment is refused", () => {
     const name = "log-0000000001"
     for (let cut = 0; cut < TWO.get(name)!.length; cut++) {
-      expect(bootTwice(changed(TWO, name, (file) => file.slice(0, cut)))).toBe(undefined)
+      expect(bootTwice(changeFile(TWO, name, (file) => file.slice(0, cut)))).toBe(undefined)
     }
   })
   it("is reported with the file, the byte, and a remedy that loses no message", () => {
-    const files = changed(TWO, LAST, (file) => file.fill(0xaa, HEADER, HEADER + 1))
-    expect(open(new SteppedDisk(files))).toEqual({
+    const files = changeFile(TWO, LAST, (file) => file.fill(0xaa, HEADER, HEADER + 1))
+    expect(tryOpenWal(new SteppedDisk(files))).toEqual({
       where: `memory/${LAST} at byte ${HEADER}`,
       what: `the log is damaged: block 4 does not read, and more was written at byte ${LAST_BLOCK}`,
       remedy:
@@ -159,7 +161,7 @@ describe("damage", () => {
     })
   })
   it("is refused in a block with bytes behind it, which prove that it was durable", () => {
-    const files = changed(TWO, LAST, (file) => {
+    const files = changeFile(TWO, LAST, (file) => {
       file.fill(0xaa, LAST_BYTES - 1)
       return Uint8Array.from([...file, 0])
     })
@@ -168,11 +170,11 @@ describe("damage", () => {
   it("is refused if a block is there twice, or missing between whole ones", () => {
     const block = (file: Uint8Array) => [...file.slice(LAST_BLOCK)]
     expect(
-      bootTwice(changed(TWO, LAST, (file) => Uint8Array.from([...file, ...block(file)])))
+      bootTwice(changeFile(TWO, LAST, (file) => Uint8Array.from([...file, ...block(file)])))
     ).toBe(undefined)
     expect(
       bootTwice(
-        changed(TWO, LAST, (file) => Uint8Array.from([...file.slice(0, HEADER), ...block(file)]))
+        changeFile(TWO, LAST, (file) => Uint8Array.from([...file.slice(0, HEADER), ...block(file)]))
       )
     ).toBe(undefined)
   })
@@ -205,7 +207,7 @@ describe("random damage", () => {
     const outcomes = new Map<string, number>()
     for (let round = 0; round < 700; round++) {
       const disk = new SteppedDisk()
-      const log = opened(disk, { init: true, segment: HEADER + 156 })
+      const log = openWal(disk, { init: true, segment: HEADER + 156 })
       const records = Array.from({ length: 1 + random.below(8) }, () => [
         ...random.bytes(random.below(30))
       ])
@@ -216,7 +218,7 @@ describe("random damage", () => {
       disk.settle()
       const files = disk.snapshot()
       for (let times = 1 + random.below(3); times > 0; times--) hurt(random, files)
-      const model = modelOpen(
+      const model = modelRecover(
         [...files.values()].map((file) => [...file]),
         OWNER
       )
@@ -239,8 +241,8 @@ describe("random damage", () => {
       const file = random.chance(500)
         ? Uint8Array.from([...TWO.get(LAST)!.slice(0, HEADER), ...garbage])
         : garbage
-      open(new SteppedDisk(new Map([["log-0000000001", file]])))
-      bootTwice(changed(TWO, LAST, (whole) => Uint8Array.from([...whole, ...garbage])))
+      tryOpenWal(new SteppedDisk(new Map([["log-0000000001", file]])))
+      bootTwice(changeFile(TWO, LAST, (whole) => Uint8Array.from([...whole, ...garbage])))
     }
   })
 })

@@ -3,19 +3,19 @@ import { recordMarks } from "../../../src/base/coverageMark.ts"
 import { crc32c } from "../../../src/base/crc32c.ts"
 import type { Disk } from "../../../src/base/ports.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { LogCore, type StoreInvalid } from "../../../src/replica/wal/wal.ts"
+import { type StorageProblem, Wal } from "../../../src/replica/wal/wal.ts"
 import { SimDisk } from "../../../src/testing/simulator/replica/simDisk.ts"
 import { VirtualTime } from "../../../src/testing/simulator/time/virtualTime.ts"
 import {
-  changed,
+  changeFile,
+  getReplayed,
   OWNER,
-  open,
-  opened,
-  replayed,
+  openWal,
+  openWithoutReplay,
   STORE_ID,
   SteppedDisk,
-  unread,
-  written
+  tryOpenWal,
+  writeWalFiles
 } from "../../../test/support/wal.ts"
 import {
   MODEL_HEADER as HEADER,
@@ -26,8 +26,8 @@ import {
 
 const MAGIC = [...Buffer.from("\xf7QUORBLK", "latin1")]
 const recordOf = (...bytes: Array<number>): Uint8Array => Uint8Array.from(bytes)
-const invalid = (log: LogCore | StoreInvalid): StoreInvalid => {
-  if (log instanceof LogCore) throw new Error("opened")
+const invalid = (log: Wal | StorageProblem): StorageProblem => {
+  if (log instanceof Wal) throw new Error("opened")
   for (const line of [log.where, log.what, log.remedy]) expect(line).toMatch(/^[^\n]+$/)
   return log
 }
@@ -60,7 +60,7 @@ describe("the bytes on disk", () => {
     const random = new Prng(2)
     for (let round = 0; round < 40; round++) {
       const disk = new SteppedDisk()
-      const log = opened(disk, { init: true })
+      const log = openWal(disk, { init: true })
       const records = Array.from({ length: 1 + random.below(6) }, () => {
         const parts = Array.from({ length: random.below(5) }, () =>
           random.chance(400)
@@ -78,7 +78,7 @@ describe("the bytes on disk", () => {
       ]
       if (others.length > 0) model.push(...modelBlock([...STORE_ID], 2, others))
       expect([...disk.read("log-0000000001")]).toEqual(model)
-      expect(replayed(opened(new SteppedDisk(disk.snapshot())))).toEqual(records)
+      expect(getReplayed(openWal(new SteppedDisk(disk.snapshot())))).toEqual(records)
     }
   })
   it("hold a record that is larger than a piece", () => {
@@ -86,32 +86,32 @@ describe("the bytes on disk", () => {
     record.fill(7)
     record.set(MAGIC, 2 ** 24 - 2)
     const disk = new SteppedDisk()
-    opened(disk, { init: true, segment: 2 ** 25 }).append(record)
+    openWal(disk, { init: true, segment: 2 ** 25 }).append(record)
     disk.settle()
-    const log = opened(disk)
-    expect(Buffer.compare(Uint8Array.from(replayed(log)[0]!), record)).toBe(0)
+    const log = openWal(disk)
+    expect(Buffer.compare(Uint8Array.from(getReplayed(log)[0]!), record)).toBe(0)
     expect(log.bytes).toBe(HEADER + 28 + record.length + 3 * 5)
   })
   it("hold the block magic only where a block begins", () => {
-    const files = written([MAGIC, [...MAGIC, ...MAGIC], [1, ...MAGIC, 2]])
+    const files = writeWalFiles([MAGIC, [...MAGIC, ...MAGIC], [1, ...MAGIC, 2]])
     const text = Buffer.from(files.get("log-0000000001")!).toString("latin1")
     expect(text.split("\xf7QUORBLK").length - 1).toBe(3)
   })
   it("fill segments up to their limit; a larger record has one of its own", () => {
     const records = Array.from({ length: 30 }, (_, at) => new Array(at === 11 ? 300 : at).fill(at))
-    const files = written(records, HEADER + 156)
+    const files = writeWalFiles(records, HEADER + 156)
     expect([...files.keys()]).toContain("log-0000000005")
     for (const [name, bytes] of files) {
       if (bytes.length <= HEADER + 156) continue
       expect([name, bytes.length]).toEqual([name, HEADER + 28 + 5 + 300])
     }
-    const log = opened(new SteppedDisk(files))
-    expect(replayed(log)).toEqual(records)
+    const log = openWal(new SteppedDisk(files))
+    expect(getReplayed(log)).toEqual(records)
     expect(log.bytes).toBe([...files.values()].reduce((sum, bytes) => sum + bytes.length, 0))
   })
   it("are read once, into memory that does not grow with the log", () => {
     const records = Array.from({ length: 60 }, (_, at) => new Array(200_000).fill(at))
-    const files = written(records, 2 ** 21)
+    const files = writeWalFiles(records, 2 ** 21)
     let bytes = 0
     class CountingDisk extends SteppedDisk {
       override readInto(...[name, from, into]: Parameters<Disk["readInto"]>): number {
@@ -120,7 +120,7 @@ describe("the bytes on disk", () => {
         return read
       }
     }
-    const log = unread(new CountingDisk(files)) as LogCore
+    const log = openWithoutReplay(new CountingDisk(files)) as Wal
     const memory = new Set<ArrayBufferLike>()
     expect(log.replay((record) => memory.add(record.buffer))).toBe(undefined)
     expect(memory.size).toBe(1)
@@ -132,9 +132,9 @@ describe("the bytes on disk", () => {
 describe("group commit", () => {
   it("writes 100 records that come during a write with the next one", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
+    const log = openWal(disk, { init: true })
     const told: Array<number> = []
-    log.listen({ durable: () => told.push(log.durable), failed: () => told.push(-1) })
+    log.listen({ onDurable: () => told.push(log.durable), onFailure: () => told.push(-1) })
     expect(log.append(recordOf(0))).toBe(1)
     for (let at = 1; at <= 100; at++) expect(log.append(recordOf(at))).toBe(at + 1)
     expect([disk.appends, log.appended, log.durable]).toEqual([1, 101, 0])
@@ -146,7 +146,7 @@ describe("group commit", () => {
   })
   it("writes a record that can wait with the next one, or once somebody wants it", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
+    const log = openWal(disk, { init: true })
     const queue = (byte: number, canWait: boolean): void => {
       log.queue(recordOf(byte), canWait)
       log.flush()
@@ -158,7 +158,7 @@ describe("group commit", () => {
     queue(3, true)
     disk.settle()
     expect([disk.appends, log.durable]).toEqual([1, 2])
-    log.want()
+    log.requestSync()
     log.flush()
     disk.settle()
     expect([disk.appends, log.durable]).toEqual([2, 3])
@@ -166,9 +166,9 @@ describe("group commit", () => {
 
   it("starts the next write before it calls the listener for the last", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
+    const log = openWal(disk, { init: true })
     const atDurable: Array<number> = []
-    log.listen({ durable: () => atDurable.push(disk.appends), failed: () => {} })
+    log.listen({ onDurable: () => atDurable.push(disk.appends), onFailure: () => {} })
     log.append(recordOf(1))
     log.append(recordOf(2))
     disk.settle()
@@ -176,28 +176,34 @@ describe("group commit", () => {
   })
   it("takes appends from the listener", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
-    log.listen({ durable: () => log.appended < 5 && log.append(recordOf(9)), failed: () => {} })
+    const log = openWal(disk, { init: true })
+    log.listen({
+      onDurable: () => log.appended < 5 && log.append(recordOf(9)),
+      onFailure: () => {}
+    })
     log.append(recordOf(1))
     disk.settle()
     expect([log.appended, log.durable, disk.appends]).toEqual([5, 5, 5])
-    expect(replayed(opened(disk)).length).toBe(5)
+    expect(getReplayed(openWal(disk)).length).toBe(5)
   })
   it("puts no more into one write than a segment holds, and keeps the order", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true, segment: HEADER + 256 })
+    const log = openWal(disk, { init: true, segment: HEADER + 256 })
     for (let at = 0; at < 40; at++) log.append(new Uint8Array(20).fill(at))
     disk.settle()
     expect(log.durable).toBe(40)
     for (const bytes of disk.snapshot().values())
       expect(bytes.length).toBeLessThanOrEqual(HEADER + 256)
-    expect(replayed(opened(disk)).map(([at]) => at)).toEqual([...Array(40).keys()])
+    expect(getReplayed(openWal(disk)).map(([at]) => at)).toEqual([...Array(40).keys()])
   })
   it("never repeats a failed write, and reports it once", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
+    const log = openWal(disk, { init: true })
     const told: Array<string> = []
-    log.listen({ durable: () => told.push("durable"), failed: (failure) => told.push(failure) })
+    log.listen({
+      onDurable: () => told.push("durable"),
+      onFailure: (failure) => told.push(failure)
+    })
     log.append(recordOf(1))
     disk.settle()
     disk.failure = "no space left on device"
@@ -212,46 +218,48 @@ describe("group commit", () => {
   })
   it("is full after logBytesMax of new records, and still takes more", () => {
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true, max: HEADER + 156 })
+    const log = openWal(disk, { init: true, max: HEADER + 156 })
     log.append(new Uint8Array(50))
     expect([log.full, log.bytes]).toEqual([false, HEADER + 83])
     log.append(new Uint8Array(100))
     expect([log.full, log.bytes]).toEqual([true, HEADER + 83 + 105])
     disk.settle()
     expect(log.bytes).toBe(HEADER + 83 + 105 + 28)
-    expect(opened(disk, { max: HEADER + 156 }).full).toBe(true)
+    expect(openWal(disk, { max: HEADER + 156 }).full).toBe(true)
   })
 })
 
 describe("opening", () => {
   it("refuses a missing or empty folder without init", () => {
-    const refused = invalid(open(new SteppedDisk()))
+    const refused = invalid(tryOpenWal(new SteppedDisk()))
     expect(refused.what).toBe("the folder is empty or missing")
     expect(refused.remedy).toContain("init only if this member has never run")
     const disk = new SteppedDisk()
-    const log = opened(disk, { init: true })
-    expect([log.made, log.storeId, log.repaired]).toEqual([true, STORE_ID, undefined])
+    const log = openWal(disk, { init: true })
+    expect([log.wasCreated, log.storeId, log.repairWarning]).toEqual([true, STORE_ID, undefined])
   })
   it("with init opens an existing store, and keeps its id", () => {
-    const log = opened(new SteppedDisk(written([[1]])), {
+    const log = openWal(new SteppedDisk(writeWalFiles([[1]])), {
       init: true,
       storeId: new Uint8Array(16)
     })
-    expect([log.made, log.storeId]).toEqual([false, STORE_ID])
-    expect(replayed(log)).toEqual([[1]])
+    expect([log.wasCreated, log.storeId]).toEqual([false, STORE_ID])
+    expect(getReplayed(log)).toEqual([[1]])
   })
   it("ignores files that are not its own", () => {
-    const files = written([[1]])
+    const files = writeWalFiles([[1]])
     for (const name of ["lost+found", "notes.txt", "log-0000000002.making", "log-3"]) {
       files.set(name, recordOf(1))
     }
-    expect(replayed(opened(new SteppedDisk(files)))).toEqual([[1]])
+    expect(getReplayed(openWal(new SteppedDisk(files)))).toEqual([[1]])
   })
   it("refuses the store of another node or group, and leaves it as it is", () => {
-    const torn = changed(written([[1], [2]]), "log-0000000001", (file) => file.slice(0, -1))
+    const torn = changeFile(writeWalFiles([[1], [2]]), "log-0000000001", (file) =>
+      file.slice(0, -1)
+    )
     for (const ours of ['node 2 of group "reg"', 'node 3 of group "other"']) {
       const disk = new SteppedDisk(torn)
-      expect(invalid(open(disk, { owner: ours, init: true }))).toEqual({
+      expect(invalid(tryOpenWal(disk, { owner: ours, init: true }))).toEqual({
         where: "memory",
         what: `this is the store of node 3 of group "reg", not of ${ours}`,
         remedy: `name the data folder of ${ours}`
@@ -260,8 +268,8 @@ describe("opening", () => {
     }
     const disk = new SteppedDisk()
     const widest = `node 65535 of group "${"g".repeat(64)}"`
-    opened(disk, { init: true, owner: widest })
-    expect(invalid(open(disk)).what).toBe(`this is the store of ${widest}, not of ${OWNER}`)
+    openWal(disk, { init: true, owner: widest })
+    expect(invalid(tryOpenWal(disk)).what).toBe(`this is the store of ${widest}, not of ${OWNER}`)
   })
   it("with init creates no store among foreign files, and names one", () => {
     for (const name of ["notes.txt", "log-3", "lock-1"]) {
@@ -271,7 +279,7 @@ describe("opening", () => {
           [name, recordOf(1)]
         ])
       )
-      expect(invalid(open(disk, { init: true }))).toEqual({
+      expect(invalid(tryOpenWal(disk, { init: true }))).toEqual({
         where: "memory",
         what: `it holds no store, but another file: ${name}`,
         remedy: "name a folder of the node's own, empty or not yet made"
@@ -279,30 +287,37 @@ describe("opening", () => {
       expect(disk.list()).toEqual([name, "zebra"])
     }
     const own = ["log-0000000001.making", "lost+found"].map((name) => [name, recordOf(1)] as const)
-    expect(opened(new SteppedDisk(new Map(own)), { init: true }).made).toBe(true)
+    expect(openWal(new SteppedDisk(new Map(own)), { init: true }).wasCreated).toBe(true)
   })
   it("with init creates a store again after a crash interrupted that", () => {
-    const header = written([]).get("log-0000000001")!
+    const header = writeWalFiles([]).get("log-0000000001")!
     for (let cut = 0; cut < header.length; cut++) {
       const zeros = header.slice().fill(0, cut)
       for (const torn of [header.slice(0, cut), zeros].slice(0, cut < HEADER - 3 ? 2 : 1)) {
         const disk = new SteppedDisk(new Map([["log-0000000001", torn]]))
-        expect(invalid(open(disk)).what).toContain("a crash interrupted the making of the store")
-        let log: LogCore | undefined
-        const hits = recordMarks(() => (log = opened(disk, { init: true })))
-        expect([log!.made, hits.get("log: making a store was interrupted")]).toEqual([true, 1])
+        expect(invalid(tryOpenWal(disk)).what).toContain(
+          "a crash interrupted the making of the store"
+        )
+        let log: Wal | undefined
+        const hits = recordMarks(() => (log = openWal(disk, { init: true })))
+        expect([log!.wasCreated, hits.get("log: making a store was interrupted")]).toEqual([
+          true,
+          1
+        ])
         log!.append(recordOf(5))
         disk.settle()
-        expect(replayed(opened(disk))).toEqual([[5]])
+        expect(getReplayed(openWal(disk))).toEqual([[5]])
       }
     }
   })
   it("never creates a store where later segments or records exist", () => {
-    const two = written([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
-    const emptied = changed(two, "log-0000000001", () => new Uint8Array(0))
-    expect(invalid(open(new SteppedDisk(emptied), { init: true })).what).toContain("damaged")
-    const one = changed(written([[1]]), "log-0000000001", (file) => file.fill(0, 0, HEADER))
-    expect(invalid(open(new SteppedDisk(one), { init: true })).what).toContain("damaged")
+    const two = writeWalFiles([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
+    const emptied = changeFile(two, "log-0000000001", () => new Uint8Array(0))
+    expect(invalid(tryOpenWal(new SteppedDisk(emptied), { init: true })).what).toContain("damaged")
+    const one = changeFile(writeWalFiles([[1]]), "log-0000000001", (file) =>
+      file.fill(0, 0, HEADER)
+    )
+    expect(invalid(tryOpenWal(new SteppedDisk(one), { init: true })).what).toContain("damaged")
   })
   it("resumes a log whose first segment begins with a single-block checkpoint", () => {
     const id = [...STORE_ID]
@@ -311,9 +326,9 @@ describe("opening", () => {
     const disk = new SteppedDisk(
       new Map([first, second].map((file, i) => [`log-000000000${3 + i}`, Uint8Array.from(file)]))
     )
-    const log = opened(disk)
-    expect(log.wantCheckpoint()).toBe(true)
-    expect(replayed(log)).toEqual([[100], [1], [2]])
+    const log = openWal(disk)
+    expect(log.ensureCheckpoint()).toBe(true)
+    expect(getReplayed(log)).toEqual([[100], [1], [2]])
     log.append(recordOf(3))
     log.checkpoint([recordOf(101), recordOf(102)])
     log.append(recordOf(4))
@@ -321,17 +336,17 @@ describe("opening", () => {
       log.flush()
       disk.settle()
     }
-    expect(replayed(opened(disk))).toEqual([[101], [102], [4]])
+    expect(getReplayed(openWal(disk))).toEqual([[101], [102], [4]])
   })
   it("refuses a newer format, also in a later segment", () => {
-    const files = written([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
+    const files = writeWalFiles([new Array(90).fill(1), new Array(90).fill(2)], HEADER + 106)
     for (const name of files.keys()) {
-      const later = changed(files, name, (file) => {
+      const later = changeFile(files, name, (file) => {
         file[11] = 2
         new DataView(file.buffer).setUint32(HEADER - 4, crc32c(file, 0, HEADER - 4))
         return file
       })
-      expect(invalid(open(new SteppedDisk(later)))).toEqual({
+      expect(invalid(tryOpenWal(new SteppedDisk(later)))).toEqual({
         where: `memory/${name}`,
         what: "unsupported log format version 2 (expected 1)",
         remedy: "start the node with the version of Quorate that wrote this log"
@@ -339,7 +354,7 @@ describe("opening", () => {
     }
   })
   it("refuses segments that are missing, renamed, or of another store", () => {
-    const three = written(
+    const three = writeWalFiles(
       [1, 2, 3].map((at) => new Array(90).fill(at)),
       HEADER + 106
     )
@@ -349,28 +364,28 @@ describe("opening", () => {
       new SteppedDisk(
         new Map(all.flatMap((f, at) => (f === undefined ? [] : [[`log-000000000${at + 1}`, f]])))
       )
-    expect(invalid(open(files(undefined, two, last))).what).toContain("segment is missing")
-    expect(invalid(open(files(one, undefined, last))).what).toContain("segment is missing")
-    expect(invalid(open(files(one, last, two))).what).toContain("under another name")
-    expect(invalid(open(files(one, two, two))).what).toContain("under another name")
+    expect(invalid(tryOpenWal(files(undefined, two, last))).what).toContain("segment is missing")
+    expect(invalid(tryOpenWal(files(one, undefined, last))).what).toContain("segment is missing")
+    expect(invalid(tryOpenWal(files(one, last, two))).what).toContain("under another name")
+    expect(invalid(tryOpenWal(files(one, two, two))).what).toContain("under another name")
     const foreign = Uint8Array.from([
       ...modelHeader(new Array(16).fill(9), OWNER, 2, 2),
       ...modelBlock(new Array(16).fill(9), 2, [[1]])
     ])
-    expect(invalid(open(files(one, foreign))).what).toContain("another store")
+    expect(invalid(tryOpenWal(files(one, foreign))).what).toContain("another store")
     const gap = Uint8Array.from(modelHeader([...STORE_ID], OWNER, 2, 3))
-    expect(invalid(open(files(one, gap))).what).toContain("begins with block 3")
+    expect(invalid(tryOpenWal(files(one, gap))).what).toContain("begins with block 3")
   })
   it("reports the error of the disk, and the file", () => {
     const broken = (what: "list" | "read" | "sync" | "truncate" | "create") => {
-      const torn = changed(written([[1]]), "log-0000000001", (file) => file.slice(0, -1))
+      const torn = changeFile(writeWalFiles([[1]]), "log-0000000001", (file) => file.slice(0, -1))
       const disk = new SteppedDisk(what === "create" ? undefined : torn)
       Object.assign(disk, {
         [what]: () => {
           throw new Error("input/output error (EIO)")
         }
       })
-      return invalid(open(disk, { init: true }))
+      return invalid(tryOpenWal(disk, { init: true }))
     }
     expect(broken("list").where).toBe("memory")
     for (const what of ["read", "sync", "truncate", "create"] as const) {
@@ -383,14 +398,14 @@ describe("opening", () => {
       const timing = { syncMsMax: 1, slowPerMille: 0, slowMsMax: 0 }
       const disk = new SimDisk(new VirtualTime(), new Prng(seed), timing)
       disk.stall(1_000)
-      opened(disk.mount(), { init: true }).append(recordOf(7))
+      openWal(disk.mount(), { init: true }).append(recordOf(7))
       expect(disk.unsyncedBytes).toBeGreaterThan(0)
       // The next process finds the record in the page cache, and loses power during the replay.
       const exposed: Array<Array<number>> = []
-      const log = unread(disk.mount()) as LogCore
-      log.replaying((record) => exposed.push([...record])).next()
+      const log = openWithoutReplay(disk.mount()) as Wal
+      log.replaySteps((record) => exposed.push([...record])).next()
       disk.crash()
-      expect([exposed, replayed(opened(disk.mount()))]).toEqual([[[7]], [[7]]])
+      expect([exposed, getReplayed(openWal(disk.mount()))]).toEqual([[[7]], [[7]]])
     }
   })
 })

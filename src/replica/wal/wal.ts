@@ -9,39 +9,39 @@
  * durable, the log begins where it began before.
  */
 import { assert } from "../../base/assert.ts"
-import { bytesIn } from "../../base/bytes.ts"
+import { sumLengths } from "../../base/bytes.ts"
 import { mark } from "../../base/coverageMark.ts"
-import { errorText } from "../../base/errorMessage.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
-import { lastOf } from "../../base/runToEnd.ts"
+import { runToEnd } from "../../base/runToEnd.ts"
 import { STORE_ID_BYTES } from "../../wire/channelHello.ts"
 import {
   BLOCK_HEADER_BYTES,
-  blockSeed,
+  computeBlockSeed,
   encodeBlock,
   encodeSegmentHeader,
+  formatSegmentName,
   SEGMENT_HEADER_BYTES,
   type SplitRecord,
-  segmentName,
   splitRecord
 } from "./format.ts"
 import {
-  diskRefused,
+  describeDiskError,
+  describeForeignFile,
+  describeMissingStore,
+  describeUnfinishedStore,
+  findForeignFile,
   findStore,
-  foreignFile,
   readStore,
-  type Scan,
-  type Store,
-  type StoreInvalid,
-  storeForeign,
-  storeMissing,
-  storeUnfinished
+  type ScanResult,
+  type StorageProblem,
+  type WalStore
 } from "./scan.ts"
 
-export { type StoreInvalid, storeAbsent, storeMissing } from "./scan.ts"
+export { checkDataDir, describeMissingStore, type StorageProblem } from "./scan.ts"
 
-export interface LogOptions {
+export interface WalOptions {
   readonly disk: Disk
   readonly limits: Pick<Limits, "logBytesMax" | "logSegmentBytes">
   /** Creates a missing store. Only for a member that has never run. */
@@ -54,11 +54,11 @@ export interface LogOptions {
    */
   readonly owner: string
   /** Called when a write begins. The returned function is called once that is durable. */
-  readonly watch?: (() => () => void) | undefined
+  readonly onWriteStart?: (() => () => void) | undefined
 }
 
 /** Parts of a state, which are encoded when their turn comes. */
-class Parts {
+class PartIterator {
   private readonly all: Iterator<Uint8Array>
   private next: IteratorResult<Uint8Array> | undefined
 
@@ -75,7 +75,7 @@ class Parts {
 
 /** The checkpoint under way. */
 interface Checkpoint {
-  readonly parts: Parts
+  readonly parts: PartIterator
   /** Number of queued records that come before it. */
   before: number
   /** Number of the segment with its first part; 0: none is written. */
@@ -83,14 +83,14 @@ interface Checkpoint {
   bytes: number
 }
 
-export interface LogListener {
+export interface WalListener {
   /**
-   * {@link LogCore.durable} has grown, or a part of a state is durable. Call {@link LogCore.flush}
+   * {@link Wal.durable} has grown, or a part of a state is durable. Call {@link Wal.flush}
    * for the next one, when other work had its turn.
    */
-  readonly durable: () => void
+  readonly onDurable: () => void
   /** A write or its sync failed. Called once, because nothing becomes durable any more. */
-  readonly failed: (failure: DiskFailure) => void
+  readonly onFailure: (failure: DiskFailure) => void
 }
 
 /**
@@ -99,22 +99,22 @@ export interface LogListener {
  */
 const PACE_BYTES_MAX = 2 ** 20
 
-export class LogCore {
+export class Wal {
   readonly storeId: Uint8Array
   /** `open` has created the store. */
-  readonly made: boolean
+  readonly wasCreated: boolean
 
   private readonly disk: Disk
-  private readonly limits: LogOptions["limits"]
+  private readonly limits: WalOptions["limits"]
   private readonly owner: string
-  private readonly watch: LogOptions["watch"]
+  private readonly onWriteStart: WalOptions["onWriteStart"]
   private readonly seed: number
   /** What `open` found, until it is replayed. */
-  private found: Store | undefined
-  private cut: string | undefined
+  private found: WalStore | undefined
+  private truncationWarning: string | undefined
   /** Segments to delete, because a newer checkpoint is durable; the oldest first. */
-  private readonly old: Array<{ readonly name: string; readonly bytes: number }> = []
-  private listener: LogListener | undefined
+  private readonly obsoleteSegments: Array<{ readonly name: string; readonly bytes: number }> = []
+  private listener: WalListener | undefined
   private failed: DiskFailure | undefined
 
   /** Number of the newest segment, and its size when the write under way has ended. */
@@ -126,12 +126,12 @@ export class LogCore {
   private readonly sizes = new Map<number, number>()
   /** Sequence number of the next block. */
   private block = 1
-  private waiting: Array<SplitRecord | Parts> = []
+  private waiting: Array<SplitRecord | PartIterator> = []
   /** Bytes of the newest checkpoint. */
   private checkpointBytes = 0
   /** Bytes appended since that checkpoint. */
   private newBytes = 0
-  private underWay: Checkpoint | undefined
+  private activeCheckpoint: Checkpoint | undefined
   /** Size of the last write of records; 0: a part of the checkpoint came after it. */
   private recordBytes = 0
   /** A checkpoint is due, however little the log has grown. */
@@ -144,17 +144,17 @@ export class LogCore {
   private lastAppended = 0
   private lastDurable = 0
   /** Somebody waits for the records up to here. */
-  private wantedTo = 0
-  private allBytes = 0
+  private syncTarget = 0
+  private totalBytes = 0
 
-  private constructor(options: LogOptions, store: Store, made: boolean) {
+  private constructor(options: WalOptions, store: WalStore, made: boolean) {
     this.storeId = store.storeId
-    this.made = made
+    this.wasCreated = made
     this.disk = options.disk
     this.limits = options.limits
     this.owner = options.owner
-    this.watch = options.watch
-    this.seed = blockSeed(store.storeId)
+    this.onWriteStart = options.onWriteStart
+    this.seed = computeBlockSeed(store.storeId)
     this.found = store
   }
 
@@ -162,20 +162,21 @@ export class LogCore {
    * Opens the store in the folder of `disk`, or makes it. {@link replay} reads and checks what is
    * in it, and comes before the first append.
    */
-  static open(options: LogOptions): LogCore | StoreInvalid {
+  static open(options: WalOptions): Wal | StorageProblem {
     const { disk, init, owner } = options
     assert(options.storeId.length === STORE_ID_BYTES, "a storeId has 16 bytes")
     const store = findStore(disk, owner)
     if (store !== "missing" && store !== "unfinished")
-      return "what" in store ? store : new LogCore(options, store, false)
-    if (!init) return (store === "missing" ? storeMissing : storeUnfinished)(disk.where)
+      return "what" in store ? store : new Wal(options, store, false)
+    if (!init)
+      return (store === "missing" ? describeMissingStore : describeUnfinishedStore)(disk.path)
     if (store === "unfinished") mark("log: making a store was interrupted")
-    const made = make(options)
+    const made = createStore(options)
     if ("what" in made) return made
-    const log = new LogCore(options, made, true)
+    const log = new Wal(options, made, true)
     const end = SEGMENT_HEADER_BYTES
     const ends = new Map([[1, end]])
-    log.goOn(made, { ends, lastSize: end, blocks: 0, checkpointBytes: 0, newBytes: end })
+    log.resumeFromScan(made, { ends, lastSize: end, blocks: 0, checkpointBytes: 0, newBytes: end })
     return log
   }
 
@@ -186,11 +187,11 @@ export class LogCore {
    * @returns why the store is refused: it is damaged, and stays as it is. Then the records mean
    * nothing
    */
-  replay(each: (record: Uint8Array) => void): StoreInvalid | undefined {
-    return lastOf(this.replaying(each))
+  replay(each: (record: Uint8Array) => void): StorageProblem | undefined {
+    return runToEnd(this.replaySteps(each))
   }
   /** The same in steps. Yields how much of the reading is done, up to 1. */
-  *replaying(each: (record: Uint8Array) => void): Generator<number, StoreInvalid | undefined> {
+  *replaySteps(each: (record: Uint8Array) => void): Generator<number, StorageProblem | undefined> {
     const { disk, found } = this
     assert(this.lastAppended === 0, "replay comes before append")
     // A new store has no records.
@@ -200,7 +201,7 @@ export class LogCore {
     try {
       disk.sync(name)
     } catch (thrown) {
-      return diskRefused(`${disk.where}/${name}`, thrown)
+      return describeDiskError(`${disk.path}/${name}`, thrown)
     }
     const scan = yield* readStore(disk, found, each)
     if ("what" in scan) return scan
@@ -209,20 +210,20 @@ export class LogCore {
       try {
         disk.truncate(name, end)
       } catch (thrown) {
-        return diskRefused(`${disk.where}/${name}`, thrown)
+        return describeDiskError(`${disk.path}/${name}`, thrown)
       }
       mark(end === 0 ? "log: torn segment header" : "log: torn write")
-      this.cut =
-        `log tail truncated: ${disk.where}/${name}: cut ${scan.lastSize - end} bytes at byte ` +
+      this.truncationWarning =
+        `log tail truncated: ${disk.path}/${name}: cut ${scan.lastSize - end} bytes at byte ` +
         `${end}, which a crash left incomplete or the disk corrupted; unless the node crashed, ` +
         "check the disk"
     }
-    this.goOn(found, scan)
+    this.resumeFromScan(found, scan)
     return undefined
   }
 
   /** Writes behind what was read. */
-  private goOn({ segments, leftovers }: Store, scan: Scan): void {
+  private resumeFromScan({ segments, leftovers }: WalStore, scan: ScanResult): void {
     this.found = undefined
     this.start = segments[0]!.number
     this.segment = segments.at(-1)!.number
@@ -230,22 +231,22 @@ export class LogCore {
     for (const [number, end] of scan.ends) {
       this.sizes.set(number, end)
       this.segmentBytes = end
-      this.allBytes += end
+      this.totalBytes += end
     }
     this.checkpointBytes = scan.checkpointBytes
     this.newBytes = scan.newBytes
     if (leftovers.length > 0) mark("log: leftovers")
-    for (const name of leftovers) this.old.push({ name, bytes: 0 })
+    for (const name of leftovers) this.obsoleteSegments.push({ name, bytes: 0 })
     this.deleteOld()
   }
 
   /** The warning for the operator if {@link replay} has truncated an invalid last write. */
-  get repaired(): string | undefined {
-    return this.cut
+  get repairWarning(): string | undefined {
+    return this.truncationWarning
   }
 
   /** Call it at most once. */
-  listen(listener: LogListener): void {
+  listen(listener: WalListener): void {
     assert(this.listener === undefined, "a log has one listener")
     this.listener = listener
   }
@@ -263,33 +264,33 @@ export class LogCore {
    */
   flush(): void {
     if (this.writing || this.failed !== undefined) return
-    if (this.isPartDue) this.writePart(this.underWay!)
+    if (this.isPartDue) this.writePart(this.activeCheckpoint!)
     else if (this.isWriteDue) this.write()
   }
 
   private get isWriteDue(): boolean {
-    return this.waiting.length > 0 && this.wantedTo > this.lastDurable
+    return this.waiting.length > 0 && this.syncTarget > this.lastDurable
   }
 
   /** Somebody waits for the records up to this number, by default for all. */
-  want(sequence = this.lastAppended): void {
-    if (sequence > this.wantedTo) this.wantedTo = sequence
+  requestSync(sequence = this.lastAppended): void {
+    if (sequence > this.syncTarget) this.syncTarget = sequence
   }
 
   /**
    * Queues `record`, which must not change any more. After a failure it is only counted.
-   * @param canWait it is written together with the next record that cannot, or once {@link want}
-   * is called: that saves a write
+   * @param canWait it is written together with the next record that cannot, or once
+   * {@link requestSync} is called: that saves a write
    * @returns its sequence number, from 1 on since `open`. It is durable when {@link durable} has
    * reached this number.
    */
   queue(record: Uint8Array, canWait = false): number {
     assert(this.found === undefined, "replay comes before append")
     this.lastAppended += 1
-    if (!canWait) this.want()
+    if (!canWait) this.requestSync()
     if (this.failed !== undefined) return this.lastAppended
     const split = splitRecord(record)
-    this.allBytes += split.bytes
+    this.totalBytes += split.bytes
     this.newBytes += split.bytes
     this.waiting.push(split)
     return this.lastAppended
@@ -302,8 +303,8 @@ export class LogCore {
    */
   queueParts(parts: Iterable<Uint8Array>): number {
     this.lastAppended += 1
-    this.want()
-    if (this.failed === undefined) this.waiting.push(new Parts(parts))
+    this.requestSync()
+    if (this.failed === undefined) this.waiting.push(new PartIterator(parts))
     return this.lastAppended
   }
 
@@ -312,18 +313,23 @@ export class LogCore {
    * the segments before them are deleted.
    */
   checkpoint(parts: Iterable<Uint8Array>): void {
-    assert(this.underWay === undefined, "one checkpoint is under way at a time")
+    assert(this.activeCheckpoint === undefined, "one checkpoint is under way at a time")
     this.checkpointWanted = false
     this.newBytes = 0
     // They come before it.
-    this.want()
-    this.underWay = { parts: new Parts(parts), before: this.waiting.length, start: 0, bytes: 0 }
+    this.requestSync()
+    this.activeCheckpoint = {
+      parts: new PartIterator(parts),
+      before: this.waiting.length,
+      start: 0,
+      bytes: 0
+    }
   }
 
   /** Makes a checkpoint due if the log has none. Returns true once it begins with one. */
-  wantCheckpoint(): boolean {
+  ensureCheckpoint(): boolean {
     const isMissing = this.checkpointBytes === 0
-    this.checkpointWanted = isMissing && this.underWay === undefined
+    this.checkpointWanted = isMissing && this.activeCheckpoint === undefined
     return !isMissing
   }
 
@@ -345,14 +351,14 @@ export class LogCore {
   get checkpointDue(): boolean {
     const { logSegmentBytes, logBytesMax } = this.limits
     const enough = Math.min(Math.max(logSegmentBytes, this.checkpointBytes / 2), logBytesMax / 2)
-    const busy = this.checkpointing || this.old.length > 0
+    const busy = this.checkpointing || this.obsoleteSegments.length > 0
     const isCorrupt = this.corruptSegment >= this.start
     const isDue = this.checkpointWanted || isCorrupt || this.newBytes >= enough
     return !busy && this.failed === undefined && isDue
   }
   /** A checkpoint is queued or being written. */
   get checkpointing(): boolean {
-    return this.underWay !== undefined
+    return this.activeCheckpoint !== undefined
   }
 
   /** Sequence number of the newest record since `open`; 0 before the first. */
@@ -365,7 +371,7 @@ export class LogCore {
   }
   /** Size of the log on disk, with the records that wait to be written. */
   get bytes(): number {
-    return this.allBytes
+    return this.totalBytes
   }
   /** Size of the last checkpoint: about that of the applications' states. */
   get stateBytes(): number {
@@ -388,35 +394,35 @@ export class LogCore {
    * Then the others and the checkpoint take turns.
    */
   private get isPartDue(): boolean {
-    if (this.underWay === undefined || this.underWay.before > 0) return false
-    return this.underWay.start === 0 || this.recordBytes > 0 || this.waiting.length === 0
+    if (this.activeCheckpoint === undefined || this.activeCheckpoint.before > 0) return false
+    return this.activeCheckpoint.start === 0 || this.recordBytes > 0 || this.waiting.length === 0
   }
 
   /** Writes the next records, or a part of one. */
   private write(): void {
     const [first] = this.waiting
-    if (first instanceof Parts) {
+    if (first instanceof PartIterator) {
       const next = this.takePart(first)
       if (next === undefined) return
-      this.allBytes += next.split.bytes
+      this.totalBytes += next.split.bytes
       this.newBytes += next.split.bytes
-      if (next.isLast) this.took(1)
+      if (next.isLast) this.dequeue(1)
       return this.appendBlock([next.split], next.isLast ? 1 : 0)
     }
-    const records = this.take()
-    this.took(records.length)
+    const records = this.peekRecords()
+    this.dequeue(records.length)
     this.recordBytes = records.reduce((sum, { bytes }) => sum + bytes, 0)
     this.appendBlock(records, records.length)
   }
 
   /** Takes at least one record, and as many as fit a segment. */
-  private take(): ReadonlyArray<SplitRecord> {
+  private peekRecords(): ReadonlyArray<SplitRecord> {
     const room = this.limits.logSegmentBytes - SEGMENT_HEADER_BYTES - BLOCK_HEADER_BYTES
-    const most = this.underWay?.before || this.waiting.length
+    const most = this.activeCheckpoint?.before || this.waiting.length
     const records: Array<SplitRecord> = []
     let bytes = 0
     for (const next of this.waiting) {
-      if (next instanceof Parts || records.length === most) break
+      if (next instanceof PartIterator || records.length === most) break
       bytes += next.bytes
       if (records.length > 0 && bytes > room) break
       records.push(next)
@@ -424,20 +430,21 @@ export class LogCore {
     return records
   }
 
-  private took(count: number): void {
+  private dequeue(count: number): void {
     if (count === this.waiting.length) this.waiting = []
     else this.waiting.splice(0, count)
-    if (this.underWay !== undefined && this.underWay.before > 0) this.underWay.before -= count
+    if (this.activeCheckpoint !== undefined && this.activeCheckpoint.before > 0)
+      this.activeCheckpoint.before -= count
   }
 
   private takePart(
-    parts: Parts
+    parts: PartIterator
   ): { readonly split: SplitRecord; readonly isLast: boolean } | undefined {
     try {
       const { part, isLast } = parts.take()
       return { split: splitRecord(part), isLast }
     } catch (thrown) {
-      this.fail(`a state cannot be logged: ${errorText(thrown)}`)
+      this.fail(`a state cannot be logged: ${getErrorMessage(thrown)}`)
       return undefined
     }
   }
@@ -455,7 +462,7 @@ export class LogCore {
       isLast = next.isLast
     }
     this.recordBytes = 0
-    this.allBytes += bytes
+    this.totalBytes += bytes
     checkpoint.bytes += bytes
     if (isFirst || isLast) this.beginSegment()
     if (isFirst) checkpoint.start = this.segment
@@ -477,28 +484,32 @@ export class LogCore {
     { ofCheckpoint = false, isLast = false } = {}
   ): void {
     const chunks = [...encodeBlock(records, this.block, this.seed, ofCheckpoint)]
-    const length = bytesIn(chunks)
+    const length = sumLengths(chunks)
     const roomless = this.segmentBytes + length > this.limits.logSegmentBytes
     if (roomless && this.segmentBytes > SEGMENT_HEADER_BYTES) this.beginSegment()
     if (this.segmentBytes === 0) {
       const { storeId, owner, segment: number, start, block: sequence } = this
       chunks.unshift(encodeSegmentHeader({ storeId, owner, number, start, sequence }))
     }
-    const bytes = bytesIn(chunks)
-    for (const record of records) this.allBytes -= record.bytes
-    this.allBytes += bytes
+    const bytes = sumLengths(chunks)
+    for (const record of records) this.totalBytes -= record.bytes
+    this.totalBytes += bytes
     this.segmentBytes += bytes
     this.block += 1
     this.writing = true
-    const name = segmentName(this.segment)
-    const ended = this.watch?.()
+    const name = formatSegmentName(this.segment)
+    const ended = this.onWriteStart?.()
     this.disk.append(name, chunks, (failure) => {
       ended?.()
-      this.written(failure, count, isLast)
+      this.finishWrite(failure, count, isLast)
     })
   }
 
-  private written(failure: DiskFailure | undefined, count: number, isCheckpoint: boolean): void {
+  private finishWrite(
+    failure: DiskFailure | undefined,
+    count: number,
+    isCheckpoint: boolean
+  ): void {
     assert(this.writing, "a write ends once")
     if (failure !== undefined) return this.fail(failure)
     this.lastDurable += count
@@ -507,9 +518,9 @@ export class LogCore {
     if (isCheckpoint) this.dropOldSegments()
     // Start the next write first, so that the disk and the listener work at the same time. A part
     // of a state waits for the next turn, because somebody has to encode it.
-    const isNext = this.isWriteDue && !(this.waiting[0] instanceof Parts)
+    const isNext = this.isWriteDue && !(this.waiting[0] instanceof PartIterator)
     if (isNext && !this.isPartDue) this.write()
-    this.listener?.durable()
+    this.listener?.onDurable()
   }
 
   private fail(failure: DiskFailure): void {
@@ -517,48 +528,48 @@ export class LogCore {
     // Do not try again: after a failed sync a second one may succeed although data is lost.
     this.failed = failure
     this.waiting = []
-    this.listener?.failed(failure)
+    this.listener?.onFailure(failure)
   }
 
   /** A checkpoint is durable, so the segments before it can go. */
   private dropOldSegments(): void {
-    this.checkpointBytes = this.underWay!.bytes
-    this.underWay = undefined
+    this.checkpointBytes = this.activeCheckpoint!.bytes
+    this.activeCheckpoint = undefined
     for (const [number, bytes] of this.sizes) {
       if (number >= this.start) continue
       this.sizes.delete(number)
-      this.old.push({ name: segmentName(number), bytes })
+      this.obsoleteSegments.push({ name: formatSegmentName(number), bytes })
     }
     this.deleteOld()
   }
 
   /** Deletes one segment after the other. After a crash the next boot deletes the rest. */
   private deleteOld(): void {
-    const next = this.old[0]
+    const next = this.obsoleteSegments[0]
     if (next === undefined || this.deleting) return
     this.deleting = true
     this.disk.remove(next.name, (failure) => {
       this.deleting = false
       if (failure !== undefined) return this.fail(failure)
-      this.old.shift()
-      this.allBytes -= next.bytes
+      this.obsoleteSegments.shift()
+      this.totalBytes -= next.bytes
       this.deleteOld()
     })
   }
 }
 
-const make = (options: LogOptions): Store | StoreInvalid => {
+const createStore = (options: WalOptions): WalStore | StorageProblem => {
   const { disk, owner } = options
-  const foreign = foreignFile(disk)
-  if (typeof foreign === "string") return storeForeign(disk.where, foreign)
+  const foreign = findForeignFile(disk)
+  if (typeof foreign === "string") return describeForeignFile(disk.path, foreign)
   if (foreign !== undefined) return foreign
   const storeId = options.storeId.slice()
-  const name = segmentName(1)
+  const name = formatSegmentName(1)
   const header = { storeId, owner, number: 1, start: 1, sequence: 1 }
   try {
     disk.create(name, encodeSegmentHeader(header))
   } catch (thrown) {
-    return diskRefused(`${disk.where}/${name}`, thrown)
+    return describeDiskError(`${disk.path}/${name}`, thrown)
   }
   return { storeId, segments: [{ name, number: 1, header }], leftovers: [] }
 }

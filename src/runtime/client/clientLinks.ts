@@ -4,8 +4,8 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type { CallPort } from "../../client/callTypes.ts"
 import { Group } from "../group/Group.ts"
-import { observers } from "../telemetry/attachObservers.ts"
-import { Carrier } from "../transport/Transport.ts"
+import { currentObservers } from "../telemetry/attachObservers.ts"
+import { Transport } from "../transport/Transport.ts"
 import { GroupClient } from "./groupClient.ts"
 
 export class ClientLinks extends Context.Service<
@@ -19,12 +19,12 @@ export class ClientLinks extends Context.Service<
    * Dials every node of the group, again and again if a node is away. So a client may start before
    * the nodes.
    */
-  static readonly layer: Layer.Layer<ClientLinks, never, Group | Carrier> = Layer.effect(
+  static readonly layer: Layer.Layer<ClientLinks, never, Group | Transport> = Layer.effect(
     ClientLinks,
     Effect.gen(function* () {
       const group = yield* Group
-      const carrier = yield* Carrier
-      const on = yield* observers
+      const carrier = yield* Transport
+      const on = yield* currentObservers
       const client = yield* Effect.acquireRelease(
         Effect.sync(() => new GroupClient({ group, carrier, observers: on })),
         (it) => Effect.sync(() => it.close())

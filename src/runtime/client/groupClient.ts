@@ -2,70 +2,76 @@
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
 import type { CallTable } from "../../client/callTable.ts"
-import type { CallPort, CallSpec, NodeState } from "../../client/callTypes.ts"
-import { ClientEpochs, inEpoch } from "../../client/clientEpochs.ts"
+import type { CallPort, CallSpec, PeerStatus } from "../../client/callTypes.ts"
+import { adaptToEpoch, ClientEpochs } from "../../client/clientEpochs.ts"
 import { LinkPool } from "../../link/linkPool.ts"
-import type { System } from "../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { MethodId } from "../../wire/messages/message.ts"
 import { KEY_BYTES } from "../../wire/signedBytes.ts"
 import type { Group } from "../group/Group.ts"
-import { type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
-import { dialsMember, linkTarget } from "../group/hostIdentity.ts"
-import { viewedBy } from "../group/learnerViews.ts"
-import { NOBODY, type Observers } from "../telemetry/attachObservers.ts"
-import { makeClock, randomBelow, randomBytes } from "../transport/clocks.ts"
-import type { Carrier } from "../transport/Transport.ts"
+import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupDescription.ts"
+import { getLinkTarget, makeDialHandshake } from "../group/hostIdentity.ts"
+import { withLearnerView } from "../group/learnerViews.ts"
+import { NO_OBSERVERS, type Observers } from "../telemetry/attachObservers.ts"
+import { makeClock, randomBytes, randomInt } from "../transport/clocks.ts"
+import type { Transport } from "../transport/Transport.ts"
 import { Ticker } from "../transport/ticker.ts"
-import { Turn } from "../transport/turn.ts"
-import { CLIENT_ENDS, LinkChannel } from "./linkChannel.ts"
-import { type ClientParts, EpochCalls, type OpenChannel } from "./memberConnections.ts"
+import { TurnScheduler } from "../transport/turn.ts"
+import { CLIENT_CLOSING, LinkChannel } from "./linkChannel.ts"
+import { type ChannelOpener, type ClientDeps, EpochClient } from "./memberConnections.ts"
 
 export interface GroupClientOptions {
   readonly group: Group["Service"]
-  readonly carrier: Carrier["Service"]
+  readonly carrier: Transport["Service"]
   readonly limits?: Limits
   readonly observers?: Observers
   /** False: the client stays in the group's epoch, and does not follow to later ones. */
-  readonly follows?: boolean
+  readonly followsEpochs?: boolean
   /** The key of the host, for links that it has already. Default: a new key. */
   readonly signer?: Signer | undefined
   /** Names a client that proves no key, and signs nothing. Default: the key of `signer`. */
   readonly publicKey?: Uint8Array | undefined
   /** Opens the channels to the nodes. Default: links that this client dials, or unary calls. */
-  readonly open?: OpenChannel
+  readonly open?: ChannelOpener
 }
 
 export class GroupClient implements CallPort {
-  private readonly turn = new Turn(() => {
+  private readonly turn = new TurnScheduler(() => {
     for (const calls of this.live.values()) calls.flush()
     this.links.flush()
-    this.ticker.look()
+    this.ticker.checkIdle()
   })
   private readonly links: LinkPool
-  private readonly parts: ClientParts
+  private readonly parts: ClientDeps
   private readonly epochs: ClientEpochs
   /** The newest epoch, and older ones that still have calls, by number. */
-  private readonly live = new Map<number, EpochCalls>()
+  private readonly live = new Map<number, EpochClient>()
   /** The called methods whose requests are signed. */
   private readonly signed = new Set<MethodId>()
   /** "package.Service/Method" of each called method. */
   private readonly names = new Map<MethodId, string>()
   private readonly ticker: Ticker
   /** Later epochs are in the view of the same learner. */
-  private readonly view = (next: Group["Service"]) => viewedBy(next, this.system.learner)
+  private readonly view = (next: Group["Service"]) => withLearnerView(next, this.system.learner)
 
   constructor(options: GroupClientOptions) {
-    const { group, carrier, limits = LIMITS, observers = NOBODY, follows = true } = options
+    const {
+      group,
+      carrier,
+      limits = LIMITS,
+      observers = NO_OBSERVERS,
+      followsEpochs = true
+    } = options
     const named = options.publicKey
     const signer = named === undefined ? (options.signer ?? carrier.makeKey?.()) : undefined
     const clock = makeClock()
     this.links = new LinkPool({
       limits,
       clock,
-      random: randomBelow,
+      random: randomInt,
       dial: (address, events, { key }) => carrier.dial(address, events, key),
-      wake: this.turn.wake,
-      broke: () => {}
+      scheduleFlush: this.turn.wake,
+      onLinkEnd: () => {}
     })
     const publicKey = named ?? signer?.publicKey ?? randomBytes(KEY_BYTES)
     this.parts = {
@@ -76,29 +82,31 @@ export class GroupClient implements CallPort {
       signer,
       publicKey,
       wake: this.turn.wake,
-      open: options.open ?? dialling(this.links, carrier, signer),
+      open: options.open ?? makeDialingOpener(this.links, carrier, signer),
       isSigned: (method) => this.signed.has(method),
       methodName: (method) => this.names.get(method)
     }
-    this.epochs = new ClientEpochs(planOf(group), {
+    this.epochs = new ClientEpochs(toEpochPlan(group), {
       clock,
       // The unary transport works in the first epoch only: its calls do not name their epoch.
       read: (text) =>
-        follows && carrier.unary === undefined ? readPlan(text, group.name, this.view) : undefined,
-      // Every plan comes from `planOf` or `read`, so it is a GroupPlan.
+        followsEpochs && carrier.unary === undefined
+          ? decodePlan(text, group.name, this.view)
+          : undefined,
+      // Every plan comes from `toEpochPlan` or `read`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
-      close: (number) => this.letGo(number)
+      close: (number) => this.closeEpoch(number)
     })
     this.ticker = new Ticker(
       limits,
       () => this.tick(),
-      () => this.rests
+      () => this.isIdle
     )
     this.ticker.start()
   }
 
   /** The quorum system of the newest epoch. */
-  get system(): System {
+  get system(): QuorumSystem {
     return this.epochs.newest.system
   }
   /** The call table of the newest epoch. */
@@ -109,10 +117,10 @@ export class GroupClient implements CallPort {
   /** Takes a later version of the group: other addresses, or the next epoch. */
   follow(group: Group["Service"]): void {
     this.live.get(group.epoch)?.redial(group)
-    if (this.parts.carrier.unary === undefined) this.epochs.moveTo(planOf(this.view(group)))
+    if (this.parts.carrier.unary === undefined) this.epochs.moveTo(toEpochPlan(this.view(group)))
   }
 
-  nodes(): ReadonlyArray<NodeState> {
+  nodes(): ReadonlyArray<PeerStatus> {
     return this.core.nodes()
   }
 
@@ -130,7 +138,7 @@ export class GroupClient implements CallPort {
     if (spec.name !== undefined) this.names.set(spec.method, spec.name)
     if (spec.signed === true) this.signed.add(spec.method)
     const { system } = this
-    return this.epochs.start((plan) => inEpoch(spec, system, plan))
+    return this.epochs.start((plan) => adaptToEpoch(spec, system, plan))
   }
 
   /** Fails open calls with `cancelled`, and closes all links. */
@@ -138,30 +146,34 @@ export class GroupClient implements CallPort {
     this.ticker.stop()
     for (const [number, { core }] of this.live) {
       core.close()
-      this.letGo(number)
+      this.closeEpoch(number)
     }
-    this.links.close(CLIENT_ENDS)
+    this.links.close(CLIENT_CLOSING)
   }
 
   private open({ number, group }: GroupPlan): CallTable {
-    const calls = new EpochCalls(
+    const calls = new EpochClient(
       group,
       this.parts,
       (node, reply) => this.epochs.onReply(number, node, reply),
-      (node, next) => this.epochs.ended(number, node, next)
+      (node, next) => this.epochs.handleEpochEnded(number, node, next)
     )
     this.live.set(number, calls)
     return calls.core
   }
-  private letGo(number: number): void {
+  private closeEpoch(number: number): void {
     this.live.get(number)?.close()
     this.live.delete(number)
   }
 
   /** Calls have timers of their own. Ticks open channels again, and close old epochs. */
-  private get rests(): boolean {
+  private get isIdle(): boolean {
     const [calls, other] = this.live.values()
-    return other === undefined && calls?.isLinked === true && this.parts.carrier.unary === undefined
+    return (
+      other === undefined &&
+      calls?.isFullyConnected === true &&
+      this.parts.carrier.unary === undefined
+    )
   }
 
   private tick(): void {
@@ -172,11 +184,15 @@ export class GroupClient implements CallPort {
 }
 
 /** Opens channels on links that the client dials, or makes unary calls if the carrier does so. */
-const dialling =
-  (links: LinkPool, carrier: Carrier["Service"], signer: Signer | undefined): OpenChannel =>
+const makeDialingOpener =
+  (links: LinkPool, carrier: Transport["Service"], signer: Signer | undefined): ChannelOpener =>
   (group, node, options) => {
     if (carrier.unary !== undefined) return carrier.unary(options)
-    const handshake = () => dialsMember(group, node, { signer, suite: carrier.suite })
-    const target = { ...linkTarget(group, node), handshake }
-    return new LinkChannel({ ...options, group, keep: (port) => links.keepChannel(target, port) })
+    const handshake = () => makeDialHandshake(group, node, { signer, suite: carrier.suite })
+    const target = { ...getLinkTarget(group, node), handshake }
+    return new LinkChannel({
+      ...options,
+      group,
+      keep: (port) => links.openPersistentChannel(target, port)
+    })
   }

@@ -1,26 +1,26 @@
 /** A client's channel to one node over a link. */
 import type { Channel } from "../../link/link.ts"
-import type { LastingChannelPort } from "../../link/linkPool.ts"
+import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { ClientMessage, Message, Reply } from "../../wire/messages/message.ts"
 import type { Group } from "../group/Group.ts"
 import { checkIdentity } from "../group/hostIdentity.ts"
-import type { NodeChannel, NodeChannelOptions } from "../transport/Transport.ts"
+import type { ClientChannel, ClientChannelOptions } from "../transport/Transport.ts"
 
 /** A channel that is opened again whenever it ends. */
-export interface KeptChannel {
+export interface ReconnectingChannel {
   readonly tick?: () => void
   readonly close: (goodbye: Goodbye) => void
 }
-interface LinkChannelOptions extends NodeChannelOptions {
+interface LinkChannelOptions extends ClientChannelOptions {
   readonly group: Group["Service"]
-  readonly keep: (port: LastingChannelPort) => KeptChannel
+  readonly keep: (port: PersistentChannelPort) => ReconnectingChannel
 }
 
-export const CLIENT_ENDS: Goodbye = { code: "cancelled", detail: "the client ends" }
+export const CLIENT_CLOSING: Goodbye = { code: "cancelled", detail: "the client ends" }
 
-export class LinkChannel implements NodeChannel {
-  private readonly kept: KeptChannel
+export class LinkChannel implements ClientChannel {
+  private readonly kept: ReconnectingChannel
   private channel: Channel | undefined
 
   constructor(options: LinkChannelOptions) {
@@ -29,20 +29,20 @@ export class LinkChannel implements NodeChannel {
       hello: () => hello,
       check: (theirs, { session }) =>
         options.check(theirs) ?? checkIdentity(group, theirs, session),
-      opened: (channel, theirs) => {
+      onOpen: (channel, theirs) => {
         this.channel = channel
-        options.up(theirs)
+        options.onUp(theirs)
       },
       receive: (channel, message: Message) => {
-        options.reply(message as Reply)
+        options.onReply(message as Reply)
         channel.release()
       },
-      closed: (channel, end) => {
+      onClose: (channel, end) => {
         if (this.channel !== channel && this.channel !== undefined) return
         this.channel = undefined
-        options.down(end.text, end.goodbye)
+        options.onDown(end.text, end.goodbye)
       },
-      failed: (end) => options.down(end.text, end.goodbye)
+      onDialFailed: (end) => options.onDown(end.text, end.goodbye)
     })
   }
   get isOpen(): boolean {
@@ -57,6 +57,6 @@ export class LinkChannel implements NodeChannel {
     this.kept.tick?.()
   }
   close(): void {
-    this.kept.close(CLIENT_ENDS)
+    this.kept.close(CLIENT_CLOSING)
   }
 }

@@ -1,27 +1,27 @@
 /** Channels on links that the hosts have already. */
 import type { Clock } from "../../base/ports.ts"
 import type { Channel } from "../../link/link.ts"
-import type { LastingChannelPort } from "../../link/linkPool.ts"
+import type { PersistentChannelPort } from "../../link/linkPool.ts"
 import { Backoff, type BackoffOptions } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
-import { randomBelow } from "../transport/clocks.ts"
-import { type KeptChannel, LinkChannel } from "./linkChannel.ts"
-import type { OpenChannel } from "./memberConnections.ts"
+import { randomInt } from "../transport/clocks.ts"
+import { LinkChannel, type ReconnectingChannel } from "./linkChannel.ts"
+import type { ChannelOpener } from "./memberConnections.ts"
 
 /** Opens channels beside another one, the main channel, and follows that to new links. */
-export const openBeside =
-  (clock: Clock, mainOf: () => Channel | undefined): OpenChannel =>
+export const makeSiblingOpener =
+  (clock: Clock, mainOf: () => Channel | undefined): ChannelOpener =>
   (group, _, options) => {
-    const backoff = { limits: options.limits, clock, random: randomBelow }
-    const keep = (port: LastingChannelPort) => new ChannelBeside(mainOf, port, backoff)
+    const backoff = { limits: options.limits, clock, random: randomInt }
+    const keep = (port: PersistentChannelPort) => new SiblingChannel(mainOf, port, backoff)
     return new LinkChannel({ ...options, group, keep })
   }
 
-const MOVED: Goodbye = { code: "replaced", detail: "the hosts have a newer link" }
+const LINK_REPLACED: Goodbye = { code: "replaced", detail: "the hosts have a newer link" }
 
-class ChannelBeside implements KeptChannel {
-  private readonly mainOf: () => Channel | undefined
-  private readonly port: LastingChannelPort
+class SiblingChannel implements ReconnectingChannel {
+  private readonly getMain: () => Channel | undefined
+  private readonly port: PersistentChannelPort
   private readonly options: BackoffOptions
   private readonly backoff: Backoff
   private main: Channel | undefined
@@ -29,37 +29,37 @@ class ChannelBeside implements KeptChannel {
 
   constructor(
     mainOf: () => Channel | undefined,
-    port: LastingChannelPort,
+    port: PersistentChannelPort,
     options: BackoffOptions
   ) {
-    this.mainOf = mainOf
+    this.getMain = mainOf
     this.options = options
     this.backoff = new Backoff(options)
     this.port = {
       ...port,
-      opened: (channel, theirs) => {
+      onOpen: (channel, theirs) => {
         this.backoff.reset()
-        port.opened(channel, theirs)
+        port.onOpen(channel, theirs)
       },
-      closed: (channel, end) => {
+      onClose: (channel, end) => {
         if (this.channel === channel) {
           this.channel = undefined
           this.backoff.next(end.goodbye)
         }
-        port.closed(channel, end)
+        port.onClose(channel, end)
       }
     }
     this.tick()
   }
 
   tick(): void {
-    const main = this.mainOf()
+    const main = this.getMain()
     if (main === undefined) return
     if (main !== this.main) {
       this.main = main
-      this.channel?.close(MOVED)
+      this.channel?.close(LINK_REPLACED)
     } else if (this.channel !== undefined || this.options.clock.nowMs() < this.backoff.dueMs) return
-    const channel = main.openBeside(this.port)
+    const channel = main.openSibling(this.port)
     if (!channel.isClosed) this.channel = channel
   }
 

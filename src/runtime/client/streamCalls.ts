@@ -12,21 +12,21 @@ import {
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, NodeOutcome } from "../../client/callTypes.ts"
-import { CallFailed } from "../../client/effect/CallError.ts"
+import { CallError } from "../../client/effect/CallError.ts"
 import { type QuorumCallSpec, quorumCall } from "../../client/effect/quorumCall.ts"
 import { first } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import { ITEM_BYTES } from "../../replica/streamBuffer.ts"
-import { STREAM_NAME_BYTES } from "../protocol/streamMethod.ts"
+import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
+import { STREAM_ID_BYTES } from "../protocol/streamMethod.ts"
 import { randomBytes } from "../transport/clocks.ts"
 
 /** In one answer of a correct node. */
-const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_BYTES
+const ITEMS_MAX = 1 + LIMITS.streamBytesMax / ITEM_OVERHEAD_BYTES
 
 /** `deadlineMs`: how long a node may be out of reach. */
-export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "each">
+export type StreamSpec<R> = Omit<QuorumCallSpec<R, never>, "policy" | "onReply">
 type Port = Pick<CallPort, "start">
-type Take<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
+type ItemSink<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
 
 /**
  * Emits the items of all targets: those of each node in order, none lost and none twice. Ends when
@@ -36,28 +36,28 @@ type Take<R> = (items: ReadonlyArray<Vote<R>>) => Effect.Effect<unknown>
 export const readStreams = <R>(
   port: Port,
   spec: StreamSpec<R>
-): Stream.Stream<Vote<R>, CallFailed> =>
-  Stream.callback<ReadonlyArray<Vote<R>>, CallFailed>(
+): Stream.Stream<Vote<R>, CallError> =>
+  Stream.callback<ReadonlyArray<Vote<R>>, CallError>(
     Effect.fnUntraced(function* (queue) {
-      const take: Take<R> = (items) => Queue.offer(queue, items)
-      const readers = spec.targets.map((node) => new NodeReader(port, spec, node).read(take))
-      const ends = yield* Effect.all(readers.map(errorOf), { concurrency: "unbounded" })
-      if (ends.some((error) => error !== undefined)) return yield* failed(spec, ends)
+      const take: ItemSink<R> = (items) => Queue.offer(queue, items)
+      const readers = spec.targets.map((node) => new StreamReader(port, spec, node).read(take))
+      const ends = yield* Effect.all(readers.map(captureError), { concurrency: "unbounded" })
+      if (ends.some((error) => error !== undefined)) return yield* mergeErrors(spec, ends)
       yield* Queue.end(queue)
     }),
     { bufferSize: 1 }
   ).pipe(Stream.flattenIterable)
 
 /** Reads the stream of one node. */
-class NodeReader<R> {
+class StreamReader<R> {
   private readonly port: Port
   private readonly spec: StreamSpec<R>
   private readonly node: NodeId
   private readonly targets: ReadonlyArray<NodeId>
-  private readonly name = randomBytes(STREAM_NAME_BYTES)
+  private readonly name = randomBytes(STREAM_ID_BYTES)
   private received = 0
   /** The node has answered, so it has made the stream. */
-  private isMade = false
+  private isStarted = false
 
   constructor(port: Port, spec: StreamSpec<R>, node: NodeId) {
     this.port = port
@@ -66,41 +66,42 @@ class NodeReader<R> {
     this.targets = [node]
   }
 
-  read(take: Take<R>): Effect.Effect<void, CallFailed> {
+  read(take: ItemSink<R>): Effect.Effect<void, CallError> {
     // Also while `take` waits for the program.
-    const keep = () => setInterval(() => this.tell(Purpose.KEEP), LIMITS.streamIdleMsMax / 3)
+    const keep = () => setInterval(() => this.sendControl(Purpose.KEEP), LIMITS.streamIdleMsMax / 3)
     return Effect.acquireUseRelease(
       Effect.sync(keep),
       () => this.readAll(take),
       (timer, exit) =>
         Effect.sync(() => {
           clearInterval(timer)
-          if (Exit.isFailure(exit)) this.tell(Purpose.END)
+          if (Exit.isFailure(exit)) this.sendControl(Purpose.END)
         })
     )
   }
 
-  private readAll(take: Take<R>): Effect.Effect<void, CallFailed> {
-    const ask = quorumCall(this.port, this.call(Purpose.ITEMS))
+  private readAll(take: ItemSink<R>): Effect.Effect<void, CallError> {
+    const ask = quorumCall(this.port, this.makeSpec(Purpose.ITEMS))
     // The node has forgotten the session of the call, but perhaps not the stream.
-    const mayAskAgain = ({ code }: CallFailed): boolean => this.isMade && code === "outcome_unknown"
+    const mayAskAgain = ({ code }: CallError): boolean =>
+      this.isStarted && code === "outcome_unknown"
     const next = Effect.catchIf(ask, mayAskAgain, () => ask)
     return Effect.flatMap(next, ({ items, ended }) => {
-      this.isMade = true
+      this.isStarted = true
       this.received += items.length
       const taken = items.length === 0 ? Effect.void : take(items)
       return ended ? Effect.asVoid(taken) : Effect.andThen(taken, this.readAll(take))
     })
   }
 
-  private tell(purpose: Purpose): void {
-    this.port.start({ ...this.call(purpose), done: () => {} })
+  private sendControl(purpose: Purpose): void {
+    this.port.start({ ...this.makeSpec(purpose), done: () => {} })
   }
 
-  private call(purpose: Purpose) {
+  private makeSpec(purpose: Purpose) {
     const { body, decode, deadlineMs, ...spec } = this.spec
     const from = this.node
-    const makes = purpose === Purpose.ITEMS && !this.isMade
+    const makes = purpose === Purpose.ITEMS && !this.isStarted
     const [stream, received] = [this.name, BigInt(this.received)]
     const request = makes ? { request: body(from)! } : {}
     const read = create(ReadStreamSchema, { stream, received, purpose, ...request })
@@ -113,7 +114,7 @@ class NodeReader<R> {
       waits: true,
       deadlineMs: Math.min(deadlineMs + LIMITS.streamWaitMs, LIMITS.callTimeoutMsMax),
       policy: FIRST,
-      decode: (bytes: Uint8Array): Answer<R> => {
+      decode: (bytes: Uint8Array): StreamBatch<R> => {
         const { items, ended } = fromBinary(StreamItemsSchema, bytes)
         // A faulty node may send half a million empty ones.
         if (items.length > ITEMS_MAX) throw new Error(`${items.length} items; at most ${ITEMS_MAX}`)
@@ -123,20 +124,20 @@ class NodeReader<R> {
   }
 }
 
-interface Answer<R> {
+interface StreamBatch<R> {
   readonly items: ReadonlyArray<Vote<R>>
   readonly ended: boolean
 }
-const FIRST = first<Answer<any>>()
+const FIRST = first<StreamBatch<any>>()
 
-const errorOf = <E>(effect: Effect.Effect<void, E>): Effect.Effect<E | undefined> =>
+const captureError = <E>(effect: Effect.Effect<void, E>): Effect.Effect<E | undefined> =>
   Effect.match(effect, { onSuccess: () => undefined, onFailure: (error) => error })
 
 /** @param ends by target: why it has failed; `undefined`: it has ended */
-const failed = (
+const mergeErrors = (
   { name: method, targets }: Pick<StreamSpec<unknown>, "name" | "targets">,
-  ends: ReadonlyArray<CallFailed | undefined>
-): CallFailed => {
+  ends: ReadonlyArray<CallError | undefined>
+): CallError => {
   if (targets.length === 1) return ends[0]!
   const codes = new Set(ends.flatMap((error) => error?.code ?? []))
   const outcomes = ends.flatMap(
@@ -145,5 +146,5 @@ const failed = (
   )
   const [code] = codes.size === 1 ? codes : (["unavailable"] as const)
   const got = ends.filter((error) => error === undefined).length
-  return new CallFailed({ code: code!, method, needed: targets.length, got, outcomes })
+  return new CallError({ code: code!, method, needed: targets.length, got, outcomes })
 }

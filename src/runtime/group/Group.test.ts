@@ -1,16 +1,20 @@
 import { createHash } from "node:crypto"
 import { Effect } from "effect"
 import { assert, it } from "vitest"
-import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
+import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
 import { Group, type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
 import {
-  callerOf,
-  linksNotice,
-  listenProblem,
-  mayLink,
-  servesPlainClients
+  allowsAnonymous,
+  canConnect,
+  checkListenAddress,
+  getCaller,
+  getPlaintextWarning
 } from "../../../src/runtime/group/linkPolicy.ts"
-import { broughtClients, ITSELF, PLAIN_CLIENTS } from "../../../src/server/sessions.ts"
+import {
+  ANONYMOUS_CLIENTS,
+  LOCAL_CLIENT,
+  nameProxiedClients
+} from "../../../src/server/sessions.ts"
 
 const config: GroupConfig = {
   group: "demo",
@@ -24,13 +28,13 @@ const config: GroupConfig = {
 }
 const parsed = (value: unknown) => {
   const group = parseGroup(value, "g.json")
-  assert.notInstanceOf(group, GroupInvalid)
+  assert.notInstanceOf(group, GroupConfigError)
   return group as Group["Service"]
 }
 const refusal = (value: unknown): string => {
   const group = parseGroup(value, "g.json")
-  assert.instanceOf(group, GroupInvalid)
-  return (group as GroupInvalid).message
+  assert.instanceOf(group, GroupConfigError)
+  return (group as GroupConfigError).message
 }
 
 it("parses a valid group: members in order, f as large as possible", () => {
@@ -300,7 +304,7 @@ it("has them whether nodes are dialled with TLS or not", () => {
 
 it("lets a node listen for other machines only with keys or explicit plaintext links", () => {
   const problem = (listen: string, more: object, keyed = false) =>
-    listenProblem(parsed(linked(near, keyed, more)), listen)
+    checkListenAddress(parsed(linked(near, keyed, more)), listen)
   assert.match(problem("0.0.0.0:1", {})!.what, /^0\.0\.0\.0:1 is reached from other machines, /)
   assert.isUndefined(problem("127.0.0.1:9", {}))
   assert.isUndefined(problem("0.0.0.0:1", { links: "plaintext" }))
@@ -324,7 +328,7 @@ it("admits only members and listed clients unless the file opens the group", () 
   const none = parsed(linked(far, true, { clients: [] }))
   const [listed, member] = [new Uint8Array(32).fill(0xaa), closed.keys.get(2)!]
   const rights = (group: Group["Service"]) =>
-    [listed, other, member].map((one) => mayLink(group, one))
+    [listed, other, member].map((one) => canConnect(group, one))
   assert.deepEqual(rights(open), [true, true, true])
   assert.deepEqual(rights(closed), [true, false, true])
   assert.deepEqual(rights(none), [false, false, true])
@@ -342,28 +346,29 @@ it("takes a list of operators, which may link, and gives no rights to plain clie
   const [key, other] = ["a".repeat(64), "b".repeat(64)]
   const open = parsed(linked(far, true))
   const group = parsed(linked(far, true, { clients: [], operators: [key] }))
-  assert.isTrue(mayLink(group, new Uint8Array(32).fill(0xaa)))
+  assert.isTrue(canConnect(group, new Uint8Array(32).fill(0xaa)))
   const own = group.keys.get(1)!
   const ownHex = Buffer.from(own).toString("hex")
-  const names = [key, other, ownHex, ITSELF, PLAIN_CLIENTS, broughtClients(ownHex)]
-  const operators = (it: Group["Service"]) => names.map((name) => callerOf(it, name, own).operator)
+  const names = [key, other, ownHex, LOCAL_CLIENT, ANONYMOUS_CLIENTS, nameProxiedClients(ownHex)]
+  const operators = (it: Group["Service"]) =>
+    names.map((name) => getCaller(it, name, own).isOperator)
   assert.deepEqual(operators(group), [true, false, true, true, false, false])
   // A member may be the one that lies.
   const lying = { ...group, faults: "byzantine" } as const
   assert.deepEqual(operators(lying), [true, false, false, false, false, false])
   assert.deepEqual(operators(open), Array(6).fill(undefined))
-  assert.deepEqual(callerOf(group, key).key, new Uint8Array(32).fill(0xaa))
-  for (const name of [PLAIN_CLIENTS, broughtClients(ownHex)])
-    assert.strictEqual(callerOf(group, name).key.length, 0)
+  assert.deepEqual(getCaller(group, key).key, new Uint8Array(32).fill(0xaa))
+  for (const name of [ANONYMOUS_CLIENTS, nameProxiedClients(ownHex)])
+    assert.strictEqual(getCaller(group, name).key.length, 0)
 
   const plaintext = parsed(linked(near, false))
-  assert.deepEqual(callerOf(plaintext, key), { key: new Uint8Array(), operator: true })
+  assert.deepEqual(getCaller(plaintext, key), { key: new Uint8Array(), isOperator: true })
   const why = /"operators": on plaintext links no client proves its key; write "links": "enc/
   assert.match(refusal(linked(near, false, { operators: [key] })), why)
 })
 
 it("serves plain clients only if its file says so, or on one machine with plaintext links", () => {
-  const serves = (...args: Parameters<typeof linked>) => servesPlainClients(parsed(linked(...args)))
+  const serves = (...args: Parameters<typeof linked>) => allowsAnonymous(parsed(linked(...args)))
   assert.isTrue(serves(near, false))
   assert.isFalse(serves(near, false, { plainClients: false }))
   assert.isFalse(serves(near, true))
@@ -388,11 +393,12 @@ it("has the same digest with other links and clients, which each host decides it
 })
 
 it("has a notice for plaintext links", () => {
-  const notice = (...args: Parameters<typeof linked>) => linksNotice(parsed(linked(...args)))
+  const notice = (...args: Parameters<typeof linked>) =>
+    getPlaintextWarning(parsed(linked(...args)))
   assert.match(notice(near, false)!, /^links are plaintext: any process of this machine can /)
   assert.match(notice(far, true, { links: "plaintext" })!, /: whoever reaches an address of the /)
   assert.isUndefined(notice(far, true))
   const { nodes, ...plain } = linked(far, true, { links: "plaintext" })
   const tls = { ...plain, nodes: nodes.map((node) => ({ ...node, tls: true })) }
-  assert.match(linksNotice(parsed(tls))!, /^TLS protects the links /)
+  assert.match(getPlaintextWarning(parsed(tls))!, /^TLS protects the links /)
 })

@@ -5,17 +5,17 @@ import * as Layer from "effect/Layer"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { Agreement, Learner } from "../../quorum/learners.ts"
-import type { QuorumRules, System } from "../../quorum/QuorumSystem.ts"
-import type { LinkStrength } from "../../wire/linkHello.ts"
-import { GroupInvalid } from "./errors.ts"
-import { type Addresses, nodesOf } from "./nodeLists.ts"
+import type { QuorumRules, QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { SecurityLevel } from "../../wire/linkHello.ts"
+import { GroupConfigError } from "./errors.ts"
+import { type Addresses, parseAddresses } from "./nodeLists.ts"
 import { parseGroup } from "./parseGroup.ts"
 
-export { GroupInvalid } from "./errors.ts"
+export { GroupConfigError } from "./errors.ts"
 export type { Addresses } from "./nodeLists.ts"
 export { isAddress, parseGroup } from "./parseGroup.ts"
 
-export type Transport = "link" | "tcp" | "unary"
+export type TransportKind = "link" | "tcp" | "unary"
 
 /** The contents of a group file. */
 export interface GroupConfig {
@@ -30,7 +30,7 @@ export interface GroupConfig {
   readonly quorums?: QuorumRules
   /**
    * Parties that trust different nodes, in place of `f`. A client takes the view of the first
-   * learner unless it names another. Nodes take the merged view: see `System.merged`.
+   * learner unless it names another. Nodes take the merged view: see `QuorumSystem.merged`.
    */
   readonly learners?: { readonly [name: string]: Learner }
   /** Which learners agree, and while which nodes are correct. Each learner is in at least one. */
@@ -47,13 +47,13 @@ export interface GroupConfig {
    * else can read or change a message. Default: `encrypted`. Only a group that has no keys and runs
    * entirely on this machine defaults to `plaintext`.
    */
-  readonly links?: LinkStrength
+  readonly links?: SecurityLevel
   /**
    * How members reach each other. `link` (default): one long-lived stream over HTTP/2. `tcp`: the
    * same without HTTP/2, which takes less CPU; for networks without proxies and TLS. `unary`:
    * ordinary Connect calls, for networks that let nothing else pass; the same in every file.
    */
-  readonly transport?: Transport
+  readonly transport?: TransportKind
   /**
    * How votes travel. 0 (default): each node tells all others. The number of nodes: one of them
    * gathers the votes and tells the others, in one step more and with far fewer messages. Less:
@@ -95,49 +95,51 @@ export interface GroupConfig {
 }
 
 /** What {@link Group} has, from a {@link GroupConfig}. */
-export interface GroupValue {
+export interface ParsedGroup {
   readonly name: string
   readonly epoch: number
-  readonly system: System
+  readonly system: QuorumSystem
   /** `host:port` of each member, with the prefix `https://` where it is dialled with TLS. */
   readonly addresses: ReadonlyMap<NodeId, string>
   readonly faults: FaultModel
   readonly durable: boolean
   /** Ed25519 public keys, 32 bytes each: of all members, or of none. */
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
-  readonly links: LinkStrength
+  readonly links: SecurityLevel
   /** False: `links` is the default, not a value of the file. */
-  readonly linksGiven: boolean
-  readonly transport: Transport
+  readonly hasExplicitSecurity: boolean
+  readonly transport: TransportKind
   readonly voteFanOut: number
   readonly stateBytesMax: number
   /** The keys of the listed clients, in hexadecimal, or `"any"` if the group is open. */
   readonly clients: ReadonlySet<string> | "any"
-  /** `undefined`: the file does not say it. See `servesPlainClients`. */
+  /** `undefined`: the file does not say it. See `allowsAnonymous`. */
   readonly plainClients: boolean | undefined
   /** Keys of the operators, in hexadecimal; `undefined`: the file names none. */
   readonly operators: ReadonlySet<string> | undefined
   /** SHA-256 of all that members must agree on: not of addresses, links, clients and operators. */
   readonly digest: Uint8Array
   /** Calls `changed` with each later version of the group. Absent: nobody watches its file. */
-  readonly watch?: (changed: (group: GroupValue) => void) => Effect.Effect<never>
+  readonly watch?: (changed: (group: ParsedGroup) => void) => Effect.Effect<never>
 }
 
 /** The group in the context of a client or a node: see {@link Group.layer}. */
-export class Group extends Context.Service<Group, GroupValue>()("quorate/Group") {
+export class Group extends Context.Service<Group, ParsedGroup>()("quorate/Group") {
   /** The `nodes` of a {@link GroupConfig} from a list, a map or a text of addresses. */
-  static readonly nodes = (addresses: Addresses): GroupConfig["nodes"] => nodesOf(addresses)
+  static readonly nodes = (addresses: Addresses): GroupConfig["nodes"] => parseAddresses(addresses)
 
   /** Fails with one line that names the mistake and its remedy. `where`: the file's name in it. */
   static readonly layer = (
     config: GroupConfig,
     where = "group"
-  ): Layer.Layer<Group, GroupInvalid> =>
+  ): Layer.Layer<Group, GroupConfigError> =>
     Layer.effect(
       Group,
       Effect.suspend(() => {
         const group = parseGroup(config, where)
-        return group instanceof GroupInvalid ? Effect.fail(group) : Effect.succeed(Group.of(group))
+        return group instanceof GroupConfigError
+          ? Effect.fail(group)
+          : Effect.succeed(Group.of(group))
       })
     )
 }

@@ -4,25 +4,26 @@
  */
 import * as Data from "effect/Data"
 
-interface Line {
+interface ErrorFields {
   readonly where: string
   readonly what: string
   readonly remedy: string
 }
 /** Describes a problem without its remedy, for a caller that knows a better remedy. */
-export const causeOf = ({ where, what }: Line): string => `${where}: ${what}`
-export const line = (problem: Line): string => `${causeOf(problem)}; ${problem.remedy}`
+export const formatCause = ({ where, what }: ErrorFields): string => `${where}: ${what}`
+export const formatProblem = (problem: ErrorFields): string =>
+  `${formatCause(problem)}; ${problem.remedy}`
 
 /** A group file or value that cannot be used. */
-export class GroupInvalid extends Data.TaggedError("GroupInvalid")<Line> {
+export class GroupConfigError extends Data.TaggedError("GroupConfigError")<ErrorFields> {
   override get message(): string {
-    return line(this)
+    return formatProblem(this)
   }
 }
-export const groupInvalid = (where: string, what: string, remedy: string): GroupInvalid =>
-  new GroupInvalid({ where, what, remedy })
+export const makeConfigError = (where: string, what: string, remedy: string): GroupConfigError =>
+  new GroupConfigError({ where, what, remedy })
 
-interface NodeLine extends Line {
+interface ReplicaErrorFields extends ErrorFields {
   /**
    * True if the node's data is corrupt, missing or stale. The node may have forgotten votes that it
    * sent, so it must be replaced instead of restarted.
@@ -33,32 +34,32 @@ interface NodeLine extends Line {
 }
 
 /** A node that cannot start, or had to stop. */
-export class ReplicaFailed extends Data.TaggedError("ReplicaFailed")<NodeLine> {
+export class ReplicaError extends Data.TaggedError("ReplicaError")<ReplicaErrorFields> {
   override get message(): string {
-    return line(this)
+    return formatProblem(this)
   }
 }
 
 /** A data folder that cannot be used as it is. Nothing in it was changed. */
-export class StoreInvalid extends Data.TaggedError("StoreInvalid")<NodeLine> {
+export class StorageError extends Data.TaggedError("StorageError")<ReplicaErrorFields> {
   override get message(): string {
-    return line(this)
+    return formatProblem(this)
   }
 }
 
 /** Whether a node failed because its data is corrupt, missing or stale. */
-export const isNodeDataLoss = (error: unknown): error is ReplicaFailed | StoreInvalid =>
-  (error instanceof ReplicaFailed || error instanceof StoreInvalid) && error.dataLoss === true
+export const isDataLossError = (error: unknown): error is ReplicaError | StorageError =>
+  (error instanceof ReplicaError || error instanceof StorageError) && error.dataLoss === true
 
 /** An endpoint for metrics that cannot listen. */
-export class MetricsFailed extends Data.TaggedError("MetricsFailed")<Line> {
+export class MetricsError extends Data.TaggedError("MetricsError")<ErrorFields> {
   override get message(): string {
-    return line(this)
+    return formatProblem(this)
   }
 }
 
 /** A value as JSON, in at most 60 characters. */
-export const shown = (value: unknown): string => {
+export const formatValue = (value: unknown): string => {
   let text: string
   try {
     text = JSON.stringify(value) ?? String(value)

@@ -1,9 +1,9 @@
 /** Encodes an epoch's group file, for members and clients that do not have it. */
-import { bytesEqual, hexOf } from "../../base/bytes.ts"
+import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { faultsMax } from "../../quorum/FaultModel.ts"
 import type { EpochPlan } from "../../wire/messages/epochState.ts"
-import { GroupInvalid } from "./errors.ts"
+import { GroupConfigError } from "./errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "./Group.ts"
 
 export interface GroupPlan extends EpochPlan {
@@ -11,14 +11,14 @@ export interface GroupPlan extends EpochPlan {
 }
 
 /** Equal groups get the same bytes, whatever the order in their files. */
-export const planOf = (group: Group["Service"]): GroupPlan => {
+export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
   const {
     name,
     epoch,
     faults,
     durable,
     links,
-    linksGiven,
+    hasExplicitSecurity,
     transport,
     voteFanOut,
     stateBytesMax,
@@ -37,7 +37,7 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
     ...(learners && { learners: learners.named, agree: learners.agree }),
     ...(learners?.allowStalls && { allowStalls: true }),
     ...(Object.keys(system.rules).length > 0 && { quorums: system.rules }),
-    ...(linksGiven && { links }),
+    ...(hasExplicitSecurity && { links }),
     transport,
     ...(voteFanOut > 0 && { voteFanOut }),
     ...(stateBytesMax !== LIMITS.stateBytesMax && { stateBytesMax }),
@@ -49,9 +49,9 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
       const key = group.keys.get(id)
       return {
         id,
-        address: address.replace(TLS, ""),
-        tls: TLS.test(address),
-        ...(key && { key: hexOf(key) })
+        address: address.replace(HTTPS_PREFIX, ""),
+        tls: HTTPS_PREFIX.test(address),
+        ...(key && { key: toHex(key) })
       }
     })
   })
@@ -59,7 +59,7 @@ export const planOf = (group: Group["Service"]): GroupPlan => {
 }
 
 /** Returns the group file of an epoch, as people write it. */
-export const configOf = ({ system, description }: EpochPlan): GroupConfig => {
+export const toGroupConfig = ({ system, description }: EpochPlan): GroupConfig => {
   const { f, transport, nodes, ...config } = JSON.parse(new TextDecoder().decode(description))
   const isDefault = f > 0 && f === faultsMax(config.faults, system.size)
   const plain = nodes.map(({ tls, ...node }: GroupConfig["nodes"][number]) => {
@@ -73,13 +73,13 @@ export const configOf = ({ system, description }: EpochPlan): GroupConfig => {
   }
 }
 
-const TLS = /^https:\/\//
+const HTTPS_PREFIX = /^https:\/\//
 
 /**
  * Decodes the description of an epoch. `undefined`: the bytes describe no epoch of this group.
  * @param view returns the group in the view of the client or node that reads it
  */
-export const readPlan = (
+export const decodePlan = (
   description: Uint8Array,
   name: string,
   view = (group: Group["Service"]) => group
@@ -92,8 +92,8 @@ export const readPlan = (
     return undefined
   }
   const group = parseGroup(value, `an epoch of group "${name}"`)
-  if (group instanceof GroupInvalid || group.name !== name) return undefined
-  const plan = planOf(view(group))
+  if (group instanceof GroupConfigError || group.name !== name) return undefined
+  const plan = toEpochPlan(view(group))
   // Descriptions are compared as bytes, so each epoch may have one encoding only.
   return bytesEqual(plan.description, description) ? plan : undefined
 }

@@ -1,9 +1,12 @@
 /** The limits that a group file sets for all of its members, in production and in the simulator. */
 import type { Limits } from "../../base/limits.ts"
-import type { GroupValue } from "./Group.ts"
+import type { ParsedGroup } from "./Group.ts"
 
 /** Returns `limits` with the values that the group file sets. */
-export const limitsIn = ({ voteFanOut, stateBytesMax }: GroupValue, limits: Limits): Limits => ({
+export const applyGroupLimits = (
+  { voteFanOut, stateBytesMax }: ParsedGroup,
+  limits: Limits
+): Limits => ({
   ...limits,
   voteFanOut,
   ...(stateBytesMax !== limits.stateBytesMax && {

@@ -1,23 +1,23 @@
 /** Channels take a host only for the node or client whose key it has proven. */
 import { describe, expect, it } from "vitest"
-import { hexOf, NO_BYTES } from "../../../src/base/bytes.ts"
+import { NO_BYTES, toHex } from "../../../src/base/bytes.ts"
 import type { LinkSession } from "../../../src/link/security/handshake.ts"
 import { nodeCrypto } from "../../../src/platform-node/keys/nodeCrypto.ts"
 import { makeSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
 import {
-  acceptsLinks,
   checkIdentity,
-  dialsMember,
-  unlinkedProblem
+  checkUnaryAccess,
+  makeAcceptHandshake,
+  makeDialHandshake
 } from "../../../src/runtime/group/hostIdentity.ts"
-import type { Linked } from "../../../src/runtime/group/linkPolicy.ts"
+import type { AccessConfig } from "../../../src/runtime/group/linkPolicy.ts"
 import { type Hello, LINK_VERSION } from "../../../src/wire/channelHello.ts"
-import type { LinkStrength } from "../../../src/wire/linkHello.ts"
-import { plainClientsKey } from "../../../src/wire/signedBytes.ts"
-import { alice, bob, dialing, eve, shake } from "../../../test/support/handshakes.ts"
+import type { SecurityLevel } from "../../../src/wire/linkHello.ts"
+import { deriveAnonymousKey } from "../../../src/wire/signedBytes.ts"
+import { alice, bob, eve, makeDialer, runHandshake } from "../../../test/support/handshakes.ts"
 
 /** Alice is node 1, Bob is node 2, and Eve is no member. */
-const group = (links: LinkStrength, clients?: ReadonlyArray<Uint8Array>): Linked => ({
+const group = (links: SecurityLevel, clients?: ReadonlyArray<Uint8Array>): AccessConfig => ({
   addresses: new Map([
     [1, "127.0.0.1:7001"],
     [2, "127.0.0.1:7002"]
@@ -28,7 +28,7 @@ const group = (links: LinkStrength, clients?: ReadonlyArray<Uint8Array>): Linked
   ]),
   faults: "crash",
   links,
-  clients: clients === undefined ? "any" : new Set(clients.map(hexOf)),
+  clients: clients === undefined ? "any" : new Set(clients.map(toHex)),
   plainClients: undefined,
   operators: undefined
 })
@@ -45,15 +45,15 @@ const hello = (node: number, clientKey = NO_BYTES): Hello => ({
   clockMs: 0
 })
 /** The session of a link to a host that proved this key. */
-const session = (strength: LinkStrength, peerKey?: Uint8Array): LinkSession => ({
+const session = (security: SecurityLevel, peerKey?: Uint8Array): LinkSession => ({
   version: LINK_VERSION,
-  strength,
-  ...(peerKey && { proven: { peerKey } as never })
+  security,
+  ...(peerKey && { auth: { peerKey } as never })
 })
 const code = (...args: Parameters<typeof checkIdentity>) => checkIdentity(...args)?.code
 
 describe("a channel on a link that is not plaintext", () => {
-  const ours: Linked = group("encrypted")
+  const ours: AccessConfig = group("encrypted")
   it("is of the node whose key was proven, and of no other", () => {
     const linked = session("encrypted", bob.publicKey)
     expect(code(ours, hello(2), linked)).toBeUndefined()
@@ -77,7 +77,7 @@ describe("a channel on a link that is not plaintext", () => {
   })
 
   it("needs a link that is as strong as its group asks, or stronger", () => {
-    const strengths: ReadonlyArray<LinkStrength> = ["plaintext", "encrypted"]
+    const strengths: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
     const taken = strengths.map((links) =>
       strengths.map((strength) => {
         const key = strength === "plaintext" ? undefined : bob.publicKey
@@ -93,13 +93,13 @@ describe("a channel on a link that is not plaintext", () => {
 
   it("is of a plain client without a key if a member brings it, and the group serves them", () => {
     const open = { ...ours, plainClients: true }
-    const brought = (by: typeof bob, its: Linked = open) =>
-      code(its, hello(0, plainClientsKey(by.publicKey)), session("encrypted", by.publicKey))
+    const brought = (by: typeof bob, its: AccessConfig = open) =>
+      code(its, hello(0, deriveAnonymousKey(by.publicKey)), session("encrypted", by.publicKey))
     expect(brought(bob)).toBeUndefined()
     expect(brought(makeSigner())).toBe("unauthenticated")
     expect(brought(bob, ours)).toBe("unauthenticated")
     // A faulty member could else call in the sessions of a client whose key it knows.
-    for (const other of [eve.publicKey, plainClientsKey(alice.publicKey)])
+    for (const other of [eve.publicKey, deriveAnonymousKey(alice.publicKey)])
       expect(code(open, hello(0, other), session("encrypted", bob.publicKey))).toBe(
         "unauthenticated"
       )
@@ -109,49 +109,51 @@ describe("a channel on a link that is not plaintext", () => {
 describe("the handshakes of a group", () => {
   const identity = (signer: typeof alice) => ({ signer, suite: nodeCrypto })
   const dial = (ours: ReturnType<typeof group>, signer = alice, node = 2) =>
-    dialsMember(ours, node, identity(signer))
+    makeDialHandshake(ours, node, identity(signer))
 
   it("encrypt every frame, whichever version the dialer offers", () => {
     const ours = group("encrypted")
     const offer = (versions: ReadonlyArray<number>) =>
-      shake(dialing({ versions }), acceptsLinks([ours], identity(bob)))
+      runHandshake(makeDialer({ versions }), makeAcceptHandshake([ours], identity(bob)))
     expect(offer([2, 3])).toMatchObject({ acceptor: undefined, refused: ["unsupported_version"] })
     const { acceptor } = offer([2, LINK_VERSION])
-    expect(acceptor).toMatchObject({ version: 1, proven: { peerKey: alice.publicKey } })
-    const { frame } = acceptor!.proven!.sealer.seal(1, Buffer.from("top secret"))
+    expect(acceptor).toMatchObject({ version: 1, auth: { peerKey: alice.publicKey } })
+    const { frame } = acceptor!.auth!.sealer.seal(1, Buffer.from("top secret"))
     expect(Buffer.from(frame).includes("top secret")).toBe(false)
   })
 
   it("fail if another host is at the node's address", () => {
-    const ours: Linked = group("encrypted")
-    const wrong = shake(dial(ours, alice, 1), acceptsLinks([ours], identity(bob)))
+    const ours: AccessConfig = group("encrypted")
+    const wrong = runHandshake(dial(ours, alice, 1), makeAcceptHandshake([ours], identity(bob)))
     expect(wrong).toMatchObject({ dialer: undefined, refused: ["unauthenticated"] })
   })
 
   it("are for members and those who may call", () => {
     const closed = group("encrypted", [eve.publicKey])
     const refused = (signer: typeof alice) =>
-      shake(dial(closed, signer), acceptsLinks([closed], identity(bob))).refused
+      runHandshake(dial(closed, signer), makeAcceptHandshake([closed], identity(bob))).refused
     expect([alice, eve, makeSigner()].map(refused)).toEqual([[], [], ["unauthenticated"]])
   })
 
   it("accept what any group on the host accepts; channels check the rest", () => {
     const [open, closed] = [group("plaintext"), group("encrypted", [])]
-    const accepts = () => acceptsLinks([open, closed], identity(bob))
-    const { acceptor } = shake(dialsMember(open, 2, {}), accepts())
+    const accepts = () => makeAcceptHandshake([open, closed], identity(bob))
+    const { acceptor } = runHandshake(makeDialHandshake(open, 2, {}), accepts())
     expect(code(closed, hello(1), acceptor)).toBe("unauthenticated")
-    expect(shake(dial(closed), accepts()).acceptor?.strength).toBe("encrypted")
+    expect(runHandshake(dial(closed), accepts()).acceptor?.security).toBe("encrypted")
   })
 
   it("need no keys where links are plaintext", () => {
     const ours = group("plaintext")
-    expect(shake(dialsMember(ours, 2, {}), acceptsLinks([ours], {})).refused).toEqual([])
+    expect(
+      runHandshake(makeDialHandshake(ours, 2, {}), makeAcceptHandshake([ours], {})).refused
+    ).toEqual([])
   })
 })
 
 describe("calls outside links", () => {
   it("are accepted with plaintext links, and from plain clients if the group serves them", () => {
-    const serving = (links: LinkStrength, plainClients: boolean): Linked => ({
+    const serving = (links: SecurityLevel, plainClients: boolean): AccessConfig => ({
       ...group(links),
       plainClients
     })
@@ -161,8 +163,8 @@ describe("calls outside links", () => {
     ])
     expect(
       taken.map((it) => [
-        unlinkedProblem(it, false) === undefined,
-        unlinkedProblem(it, true) === undefined
+        checkUnaryAccess(it, false) === undefined,
+        checkUnaryAccess(it, true) === undefined
       ])
     ).toEqual([
       [true, true],

@@ -1,6 +1,6 @@
 /** A group with learners has a view for each. It decides what a client or a node trusts. */
 import type { NodeId } from "../../base/NodeId.ts"
-import { learnerOf } from "../../quorum/learners.ts"
+import { findLearner } from "../../quorum/learners.ts"
 import type { Group } from "./Group.ts"
 
 type Parsed = Group["Service"]
@@ -9,16 +9,16 @@ const hasLearner = ({ system }: Parsed, learner: string): boolean =>
   Object.hasOwn(system.learners?.named ?? {}, learner)
 
 /** Returns the group in the view of a learner; as it is, if the group has no such learner. */
-export const viewedBy = (group: Parsed, learner: string | undefined): Parsed => {
+export const withLearnerView = (group: Parsed, learner: string | undefined): Parsed => {
   if (learner === undefined || !hasLearner(group, learner)) return group
-  return { ...group, system: group.system.viewOf(learner) }
+  return { ...group, system: group.system.forLearner(learner) }
 }
 
 /**
  * Returns the merged view if the group has one. Otherwise returns the view of the member's learner,
  * which defaults to the first learner whose quorum contains the member.
  */
-export const viewedAt = (
+export const withMemberView = (
   group: Parsed,
   { id, learner }: { readonly id: NodeId; readonly learner?: string | undefined }
 ): Parsed => {
@@ -27,11 +27,11 @@ export const viewedAt = (
   const merged = group.system.merged()
   if (merged !== undefined) return { ...group, system: merged }
   const isKnown = learner !== undefined && hasLearner(group, learner)
-  return viewedBy(group, isKnown ? learner : learnerOf(learners, id))
+  return withLearnerView(group, isKnown ? learner : findLearner(learners, id))
 }
 
 /** Tells why a client or a node cannot take the view of a learner. */
-export const learnerProblem = (
+export const validateLearner = (
   group: Parsed,
   learner: string | undefined
 ): { readonly what: string; readonly remedy: string } | undefined => {

@@ -1,30 +1,33 @@
 /**
  * Decides who may connect to a group, and where a node may listen.
  *
- * Invariant: a group is closed unless its file opens it. {@link mayLink} decides for every caller
- * that proves a key, and {@link servesPlainClients} for every caller that does not.
+ * Invariant: a group is closed unless its file opens it. {@link canConnect} decides for every
+ * caller that proves a key, and {@link allowsAnonymous} for every caller that does not.
  */
-import { bytesEqual, bytesOfHex, hexOf, NO_BYTES } from "../../base/bytes.ts"
-import { ANYBODY, type Caller, ITSELF } from "../../server/sessions.ts"
+import { bytesEqual, fromHex, NO_BYTES, toHex } from "../../base/bytes.ts"
+import { type Caller, LOCAL_CLIENT, UNAUTHENTICATED } from "../../server/sessions.ts"
 import type { Group } from "./Group.ts"
 
 const LOOPBACK = /^(https:\/\/)?(localhost|127(\.[0-9]{1,3}){3}|\[::1\]):[0-9]+$/i
 /** True where only processes of this machine reach the address. */
 export const isLoopback = (address: string): boolean => LOOPBACK.test(address)
 
-export type Linked = Pick<
+export type AccessConfig = Pick<
   Group["Service"],
   "addresses" | "clients" | "faults" | "keys" | "links" | "operators" | "plainClients"
 >
 
 /** True where a host that proved this key may link and call: it is listed, or a member. */
-export const mayLink = ({ clients, operators, keys }: Linked, hostKey: Uint8Array): boolean => {
-  const hex = hexOf(hostKey)
+export const canConnect = (
+  { clients, operators, keys }: AccessConfig,
+  hostKey: Uint8Array
+): boolean => {
+  const hex = toHex(hostKey)
   if (clients === "any" || clients.has(hex)) return true
   return operators?.has(hex) === true || isMember(keys, hostKey)
 }
 
-export const isMember = (keys: Linked["keys"], hostKey: Uint8Array): boolean =>
+export const isMember = (keys: AccessConfig["keys"], hostKey: Uint8Array): boolean =>
   [...keys.values()].some((key) => bytesEqual(key, hostKey))
 
 /**
@@ -33,32 +36,37 @@ export const isMember = (keys: Linked["keys"], hostKey: Uint8Array): boolean =>
  * brings their calls.
  * @param own the key of the node itself
  */
-export const callerOf = (
-  { links, operators, keys, faults }: Linked,
+export const getCaller = (
+  { links, operators, keys, faults }: AccessConfig,
   name: string,
   own: Uint8Array = NO_BYTES
 ): Caller => {
-  if (links === "plaintext") return ANYBODY
-  const key = name === ITSELF ? own : (bytesOfHex(name) ?? NO_BYTES)
-  const hex = hexOf(key)
+  if (links === "plaintext") return UNAUTHENTICATED
+  const key = name === LOCAL_CLIENT ? own : (fromHex(name) ?? NO_BYTES)
+  const hex = toHex(key)
   const trusted = faults === "crash" && isMember(keys, key)
-  return { key, operator: operators && (operators.has(hex) || trusted) }
+  return { key, isOperator: operators && (operators.has(hex) || trusted) }
 }
 
 /**
  * Standard gRPC and Connect clients prove no key, so a closed group never serves them. An open
  * group that other machines can reach serves them only if its file says so.
  */
-export const servesPlainClients = ({ clients, plainClients, links, addresses }: Linked): boolean =>
+export const allowsAnonymous = ({
+  clients,
+  plainClients,
+  links,
+  addresses
+}: AccessConfig): boolean =>
   clients === "any" &&
   (plainClients ?? (links === "plaintext" && [...addresses.values()].every(isLoopback)))
 
 /** Refuses to listen off this machine with plaintext links that the file does not ask for. */
-export const listenProblem = (
-  { links, linksGiven }: Pick<Group["Service"], "links" | "linksGiven">,
+export const checkListenAddress = (
+  { links, hasExplicitSecurity }: Pick<Group["Service"], "links" | "hasExplicitSecurity">,
   listen: string | undefined
 ): { readonly what: string; readonly remedy: string } | undefined => {
-  if (links !== "plaintext" || linksGiven || listen === undefined || isLoopback(listen))
+  if (links !== "plaintext" || hasExplicitSecurity || listen === undefined || isLoopback(listen))
     return undefined
   const what = `${listen} is reached from other machines, and links are plaintext by default only`
   return { what, remedy: 'write "links": "encrypted" in the group file, or "plaintext"' }
@@ -68,8 +76,8 @@ export const listenProblem = (
  * A warning for the operator when a node with plaintext links starts.
  * @param isSecure they all have TLS
  */
-export const linksNotice = (
-  { addresses, links }: Linked,
+export const getPlaintextWarning = (
+  { addresses, links }: AccessConfig,
   isSecure = [...addresses.values()].every((address) => address.startsWith("https://"))
 ): string | undefined => {
   if (links !== "plaintext") return undefined

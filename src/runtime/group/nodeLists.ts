@@ -12,27 +12,27 @@ export type Addresses =
   | string
   | undefined
 
-interface Node {
+interface MemberAddress {
   readonly id: NodeId
   readonly address: string
 }
 
-export const nodesOf = (addresses: Addresses): ReadonlyArray<Node> => {
+export const parseAddresses = (addresses: Addresses): ReadonlyArray<MemberAddress> => {
   if (addresses === undefined) return []
   if (typeof addresses === "string") {
     const entries = addresses.split(",").map((entry) => entry.trim())
-    return entries.filter((entry) => entry !== "").map((entry, i) => nodeOf(entry, i + 1))
+    return entries.filter((entry) => entry !== "").map((entry, i) => parseEntry(entry, i + 1))
   }
   if (Array.isArray(addresses)) return addresses.map((address, i) => ({ id: i + 1, address }))
   const entries = addresses instanceof Map ? [...addresses] : Object.entries(addresses)
-  return entries.map(([id, address]) => ({ id: idOf(id), address }))
+  return entries.map(([id, address]) => ({ id: parseId(id), address }))
 }
 
-const nodeOf = (entry: string, otherwise: NodeId): Node => {
+const parseEntry = (entry: string, otherwise: NodeId): MemberAddress => {
   const [, id, address] = /^([^=]*)=(.*)$/.exec(entry) ?? []
   if (address === undefined) return { id: otherwise, address: entry }
-  return { id: idOf(id), address: address.trim() }
+  return { id: parseId(id), address: address.trim() }
 }
 
 /** What is no number stays as it is, so that the error shows it. */
-const idOf = (id: unknown): NodeId => (Number.isNaN(Number(id)) ? (id as NodeId) : Number(id))
+const parseId = (id: unknown): NodeId => (Number.isNaN(Number(id)) ? (id as NodeId) : Number(id))

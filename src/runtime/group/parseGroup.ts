@@ -1,16 +1,16 @@
 /** Parses group files. The first mistake ends the parse with one line: where, what, remedy. */
-import { bytesOfHex, hexOf } from "../../base/bytes.ts"
+import { fromHex, toHex } from "../../base/bytes.ts"
 import { isSmallOrder } from "../../base/ed25519.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { isNodeId, NODE_ID_MAX, type NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
 import { type FaultModel, faultsMax, isFaultModel, membersMin } from "../../quorum/FaultModel.ts"
-import { makeSystem, type System } from "../../quorum/QuorumSystem.ts"
-import type { LinkStrength } from "../../wire/linkHello.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import type { SecurityLevel } from "../../wire/linkHello.ts"
 import { KEY_BYTES } from "../../wire/signedBytes.ts"
-import { GroupInvalid, groupInvalid, shown } from "./errors.ts"
-import { type Fields, fieldsOf } from "./fields.ts"
-import type { Group, Transport } from "./Group.ts"
+import { formatValue, GroupConfigError, makeConfigError } from "./errors.ts"
+import { type Fields, parseFields } from "./fields.ts"
+import type { Group, TransportKind } from "./Group.ts"
 import { isLoopback } from "./linkPolicy.ts"
 import { parseLearners } from "./parseLearners.ts"
 import { parseQuorums } from "./parseQuorums.ts"
@@ -18,11 +18,11 @@ import { parseQuorums } from "./parseQuorums.ts"
 type Parsed = Group["Service"]
 
 /** Checks any value, such as a parsed JSON file. `where`: the file, for the error. */
-export const parseGroup = (value: unknown, where: string): Parsed | GroupInvalid => {
+export const parseGroup = (value: unknown, where: string): Parsed | GroupConfigError => {
   try {
-    return groupOf(value, where)
+    return parseOrThrow(value, where)
   } catch (error) {
-    if (error instanceof GroupInvalid) return error
+    if (error instanceof GroupConfigError) return error
     throw error
   }
 }
@@ -50,9 +50,9 @@ const GROUP_KEYS = [
 const NODE_KEYS = ["id", "address", "tls", "key"]
 const STATE_BYTES_MIN = 1_048_576
 /** 2 GiB. All of it is in the memory of each node. */
-const STATE_BYTES_MOST = 2_147_483_648
+const STATE_BYTES_MAX = 2_147_483_648
 /** Per key: the name of its type, and the values to write. */
-const TYPES: { readonly [key: string]: readonly [string, string] } = {
+const FIELD_TYPES: { readonly [key: string]: readonly [string, string] } = {
   group: ["group name", '1 to 64 letters, digits, ".", "_" or "-"'],
   epoch: ["epoch", `a whole number from 1 to ${EPOCH_MAX}`],
   faults: ["fault model", '"crash" (members may stop) or "byzantine" (they may do anything)'],
@@ -60,7 +60,7 @@ const TYPES: { readonly [key: string]: readonly [string, string] } = {
   links: ["strength", '"plaintext" or "encrypted"'],
   transport: ["transport", '"link", "tcp" or "unary"'],
   voteFanOut: ["fan-out", `a whole number from 0 to ${LIMITS.membersMax}`],
-  stateBytesMax: ["size", `a number of bytes from ${STATE_BYTES_MIN} to ${STATE_BYTES_MOST}`],
+  stateBytesMax: ["size", `a number of bytes from ${STATE_BYTES_MIN} to ${STATE_BYTES_MAX}`],
   plainClients: ["boolean", "true or false"],
   clients: ["list", `up to ${LIMITS.clientsListedMax} public keys, or "any"`],
   operators: ["list", `up to ${LIMITS.clientsListedMax} public keys`],
@@ -71,7 +71,7 @@ const TYPES: { readonly [key: string]: readonly [string, string] } = {
 }
 
 /** The value of a key, where it has the right type. An absent one is `otherwise`, or an error. */
-const field = <A>(
+const parseField = <A>(
   fields: Fields,
   key: string,
   where: string,
@@ -79,11 +79,15 @@ const field = <A>(
   otherwise?: A
 ): A => {
   const value = fields[key] === undefined ? otherwise : fields[key]
-  const [type, values] = TYPES[key]!
+  const [type, values] = FIELD_TYPES[key]!
   if (value === undefined)
-    throw groupInvalid(where, `"${key}" is missing`, `write "${key}": ${values}`)
+    throw makeConfigError(where, `"${key}" is missing`, `write "${key}": ${values}`)
   if (hasType(value)) return value
-  throw groupInvalid(`${where}: "${key}"`, `${shown(value)} is no ${type}`, `write ${values}`)
+  throw makeConfigError(
+    `${where}: "${key}"`,
+    `${formatValue(value)} is no ${type}`,
+    `write ${values}`
+  )
 }
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
@@ -91,15 +95,15 @@ const isName = (value: unknown): value is string => typeof value === "string" &&
 const isEpoch = (value: unknown): value is number =>
   Number.isInteger(value) && (value as number) >= 1 && (value as number) <= EPOCH_MAX
 const isBoolean = (value: unknown): value is boolean => typeof value === "boolean"
-const isTransport = (value: unknown): value is Transport =>
+const isTransportKind = (value: unknown): value is TransportKind =>
   value === "link" || value === "tcp" || value === "unary"
 const isFanOut = (value: unknown): value is number =>
   Number.isInteger(value) && (value as number) >= 0 && (value as number) <= LIMITS.membersMax
 const isStateSize = (value: unknown): value is number =>
   Number.isInteger(value) &&
   (value as number) >= STATE_BYTES_MIN &&
-  (value as number) <= STATE_BYTES_MOST
-const isStrength = (value: unknown): value is LinkStrength =>
+  (value as number) <= STATE_BYTES_MAX
+const isSecurityLevel = (value: unknown): value is SecurityLevel =>
   value === "plaintext" || value === "encrypted"
 const isList = (value: unknown): value is ReadonlyArray<unknown> => Array.isArray(value)
 
@@ -113,28 +117,32 @@ export const isAddress = (value: unknown): value is string => {
   return port >= 1 && port <= 65_535 && URL.canParse(`http://${value}`)
 }
 
-const groupOf = (value: unknown, where: string): Parsed => {
-  const config = fieldsOf(value, where, GROUP_KEYS)
-  const name = field(config, "group", where, isName)
-  const epoch = field(config, "epoch", where, isEpoch, 1)
-  const faults = field(config, "faults", where, isFaultModel)
-  const durable = field(config, "durable", where, isBoolean)
-  const transport = field(config, "transport", where, isTransport, "link")
-  const voteFanOut = field(config, "voteFanOut", where, isFanOut, 0)
+const parseOrThrow = (value: unknown, where: string): Parsed => {
+  const config = parseFields(value, where, GROUP_KEYS)
+  const name = parseField(config, "group", where, isName)
+  const epoch = parseField(config, "epoch", where, isEpoch, 1)
+  const faults = parseField(config, "faults", where, isFaultModel)
+  const durable = parseField(config, "durable", where, isBoolean)
+  const transport = parseField(config, "transport", where, isTransportKind, "link")
+  const voteFanOut = parseField(config, "voteFanOut", where, isFanOut, 0)
   const { stateBytesMax: usual } = LIMITS
-  const stateBytesMax = field(config, "stateBytesMax", where, isStateSize, usual)
-  const { addresses, keys } = nodesOf(field(config, "nodes", where, isList), where)
+  const stateBytesMax = parseField(config, "stateBytesMax", where, isStateSize, usual)
+  const { addresses, keys } = parseNodes(parseField(config, "nodes", where, isList), where)
   if (transport === "tcp" && [...addresses.values()].some((it) => it.startsWith("https://"))) {
     const remedy = 'write "links": "encrypted" in place of "tls", or "transport": "link"'
-    throw groupInvalid(where, '"transport" is "tcp", which has no TLS, and a node has it', remedy)
+    throw makeConfigError(
+      where,
+      '"transport" is "tcp", which has no TLS, and a node has it',
+      remedy
+    )
   }
-  const system = systemOf([...addresses.keys()], faults, config, where)
-  const linksGiven = config["links"] !== undefined
-  const links = linksOf(config, addresses, keys, where)
-  const clients = clientsOf(config, links, where)
-  const operators = keysIn(config, "operators", links, where)
-  const plainClients = plainClientsOf(config, clients, where)
-  const digest = digestOf({ name, epoch, faults, durable, system, keys, stateBytesMax })
+  const system = parseQuorumSystem([...addresses.keys()], faults, config, where)
+  const hasExplicitSecurity = config["links"] !== undefined
+  const links = parseSecurity(config, addresses, keys, where)
+  const clients = parseClients(config, links, where)
+  const operators = parseKeyList(config, "operators", links, where)
+  const plainClients = parseAllowAnonymous(config, clients, where)
+  const digest = computeGroupDigest({ name, epoch, faults, durable, system, keys, stateBytesMax })
   return {
     name,
     epoch,
@@ -144,7 +152,7 @@ const groupOf = (value: unknown, where: string): Parsed => {
     durable,
     keys,
     links,
-    linksGiven,
+    hasExplicitSecurity,
     transport,
     voteFanOut,
     stateBytesMax,
@@ -155,13 +163,13 @@ const groupOf = (value: unknown, where: string): Parsed => {
   }
 }
 
-const nodesOf = (
+const parseNodes = (
   nodes: ReadonlyArray<unknown>,
   where: string
 ): Pick<Parsed, "addresses" | "keys"> => {
   if (nodes.length === 0 || nodes.length > LIMITS.membersMax) {
     const what = `"nodes" lists ${nodes.length} members`
-    throw groupInvalid(where, what, `list 1 to ${LIMITS.membersMax}`)
+    throw makeConfigError(where, what, `list 1 to ${LIMITS.membersMax}`)
   }
   const addresses = new Map<NodeId, string>()
   const keys = new Map<NodeId, Uint8Array>()
@@ -170,129 +178,135 @@ const nodesOf = (
     const here = `${where}: nodes[${i}]`
     const once = (what: string, same = what): void => {
       if (seen.has(same))
-        throw groupInvalid(here, `${what} is used twice`, "give each node its own")
+        throw makeConfigError(here, `${what} is used twice`, "give each node its own")
       seen.add(same)
     }
-    const node = fieldsOf(entry, here, NODE_KEYS)
-    const id = field(node, "id", here, isNodeId)
-    const address = field(node, "address", here, isAddress)
-    const tls = field(node, "tls", here, isBoolean, false)
+    const node = parseFields(entry, here, NODE_KEYS)
+    const id = parseField(node, "id", here, isNodeId)
+    const address = parseField(node, "address", here, isAddress)
+    const tls = parseField(node, "tls", here, isBoolean, false)
     once(`node id ${id}`)
     once(`address ${address}`, address.toLowerCase().replace(/^localhost:/, "127.0.0.1:"))
     addresses.set(id, tls ? `https://${address}` : address)
     if (node["key"] === undefined) continue
-    const key = keyOf(node["key"], here)
-    once(`key ${hexOf(key)}`)
+    const key = parseKey(node["key"], here)
+    once(`key ${toHex(key)}`)
     keys.set(id, key)
   }
   const keyless = [...addresses.keys()].find((id) => !keys.has(id))
   if (keys.size === 0 || keyless === undefined) return { addresses, keys }
   const what = `node ${keyless} has no key, and others have`
-  throw groupInvalid(where, what, "give all nodes a key, or none")
+  throw makeConfigError(where, what, "give all nodes a key, or none")
 }
 
 /** A public key of 64 hexadecimal digits. */
-const keyOf = (key: unknown, where: string): Uint8Array => {
-  const bytes = typeof key === "string" ? bytesOfHex(key.toLowerCase()) : undefined
+const parseKey = (key: unknown, where: string): Uint8Array => {
+  const bytes = typeof key === "string" ? fromHex(key.toLowerCase()) : undefined
   if (bytes?.length !== KEY_BYTES) {
-    throw groupInvalid(where, `${shown(key)} is no key`, "write 64 hexadecimal digits")
+    throw makeConfigError(where, `${formatValue(key)} is no key`, "write 64 hexadecimal digits")
   }
   if (!isSmallOrder(bytes)) return bytes
   const remedy = "make one with npx quorate keygen"
-  throw groupInvalid(where, `anybody can sign for the key ${shown(key)}`, remedy)
+  throw makeConfigError(where, `anybody can sign for the key ${formatValue(key)}`, remedy)
 }
 
 /** Without `f`, a group that survives no fault is an error: `"f": 0` asks for one. */
-const systemOf = (
+const parseQuorumSystem = (
   members: ReadonlyArray<NodeId>,
   faults: FaultModel,
   config: Fields,
   where: string
-): System => {
+): QuorumSystem => {
   const { f } = config
   const quorums = parseQuorums(config["quorums"], members, where)
   const learners = parseLearners(config, members, where)
   if (learners !== undefined) {
     const twice = Object.keys(learners.named).find((name) => Object.hasOwn(quorums, name))
-    if (twice === undefined) return makeSystem(members, faults, 0, quorums, learners)
+    if (twice === undefined) return makeQuorumSystem(members, faults, 0, quorums, learners)
     const what = `"${twice}" is also a learner, and both have a quorum of this name`
-    throw groupInvalid(`${where}: "quorums"`, what, "rename one")
+    throw makeConfigError(`${where}: "quorums"`, what, "rename one")
   }
   const most = faultsMax(faults, members.length)
   const wanted = f === undefined ? Math.max(1, most) : f
   if (typeof wanted !== "number" || !Number.isSafeInteger(wanted) || wanted < 0) {
     const remedy = `write a whole number from 0 to ${most}, or leave it out for ${most}`
-    throw groupInvalid(`${where}: "f"`, `${shown(f)} is no number of faulty members`, remedy)
+    throw makeConfigError(
+      `${where}: "f"`,
+      `${formatValue(f)} is no number of faulty members`,
+      remedy
+    )
   }
-  if (wanted <= most) return makeSystem(members, faults, wanted, quorums)
+  if (wanted <= most) return makeQuorumSystem(members, faults, wanted, quorums)
   const survive = wanted === 1 ? "a fault" : `${wanted} faults`
   const what = `${members.length} nodes are too few to survive ${survive} in a ${faults} group`
   const remedy = `list at least ${membersMin(faults, wanted)} nodes, or write "f": ${most}`
-  throw groupInvalid(where, what, remedy)
+  throw makeConfigError(where, what, remedy)
 }
 
 /** Links default to plaintext only in a group that has no keys and stays on this machine. */
-const linksOf = (
+const parseSecurity = (
   config: Fields,
   addresses: Parsed["addresses"],
   keys: Parsed["keys"],
   where: string
-): LinkStrength => {
+): SecurityLevel => {
   const remote = [...addresses].find(([, address]) => !isLoopback(address))
   const byDefault = remote === undefined && keys.size === 0 ? "plaintext" : "encrypted"
-  const links = field(config, "links", where, isStrength, byDefault)
+  const links = parseField(config, "links", where, isSecurityLevel, byDefault)
   if (links === "plaintext" || keys.size > 0) return links
   const remedy = "make keys with npx quorate keygen --from FILE --out DIR"
   if (config["links"] !== undefined) {
-    throw groupInvalid(`${where}: "links"`, `${links} links need a key of each node`, remedy)
+    throw makeConfigError(`${where}: "links"`, `${links} links need a key of each node`, remedy)
   }
   const what = `node ${remote![0]}'s address ${remote![1]} is not on this machine`
-  throw groupInvalid(where, `${what}, and nodes have no keys`, remedy)
+  throw makeConfigError(where, `${what}, and nodes have no keys`, remedy)
 }
 
 /** A group that can authenticate clients is closed unless its file opens it. */
-const clientsOf = (config: Fields, links: LinkStrength, where: string): Parsed["clients"] => {
+const parseClients = (config: Fields, links: SecurityLevel, where: string): Parsed["clients"] => {
   if (config["clients"] === "any") return "any"
-  return keysIn(config, "clients", links, where) ?? (links === "plaintext" ? "any" : new Set())
+  return (
+    parseKeyList(config, "clients", links, where) ?? (links === "plaintext" ? "any" : new Set())
+  )
 }
 
 /** Public keys of clients, in hexadecimal. */
-const keysIn = (
+const parseKeyList = (
   config: Fields,
   list: "clients" | "operators",
-  links: LinkStrength,
+  links: SecurityLevel,
   where: string
 ): ReadonlySet<string> | undefined => {
   if (config[list] === undefined) return undefined
   const isShort = (value: unknown): value is ReadonlyArray<unknown> =>
     isList(value) && value.length <= LIMITS.clientsListedMax
-  const keys = field(config, list, where, isShort)
+  const keys = parseField(config, list, where, isShort)
   if (links === "plaintext") {
     const what = "on plaintext links no client proves its key"
     const remedy = 'write "links": "encrypted", or leave the list out'
-    throw groupInvalid(`${where}: "${list}"`, what, remedy)
+    throw makeConfigError(`${where}: "${list}"`, what, remedy)
   }
-  return new Set(keys.map((key, i) => hexOf(keyOf(key, `${where}: ${list}[${i}]`))))
+  return new Set(keys.map((key, i) => toHex(parseKey(key, `${where}: ${list}[${i}]`))))
 }
 
-const plainClientsOf = (
+const parseAllowAnonymous = (
   config: Fields,
   clients: Parsed["clients"],
   where: string
 ): boolean | undefined => {
   if (config["plainClients"] === undefined) return undefined
-  const plainClients = field(config, "plainClients", where, isBoolean)
+  const plainClients = parseField(config, "plainClients", where, isBoolean)
   if (!plainClients || clients === "any") return plainClients
   const what = '"plainClients" admits callers without a key, but the group is closed'
-  throw groupInvalid(where, what, 'write "clients": "any" to open it, or remove "plainClients"')
+  throw makeConfigError(where, what, 'write "clients": "any" to open it, or remove "plainClients"')
 }
 
-type Digested = Pick<
+type DigestFields = Pick<
   Parsed,
   "name" | "epoch" | "faults" | "durable" | "system" | "keys" | "stateBytesMax"
 >
 
-const digestOf = (group: Digested): Uint8Array => {
+const computeGroupDigest = (group: DigestFields): Uint8Array => {
   const { name, epoch, faults, durable, system, keys, stateBytesMax } = group
   const { members } = system
   const text = JSON.stringify([
@@ -303,7 +317,7 @@ const digestOf = (group: Digested): Uint8Array => {
     system.faults,
     durable,
     members,
-    keys.size === 0 ? [] : members.map((node) => hexOf(keys.get(node)!)),
+    keys.size === 0 ? [] : members.map((node) => toHex(keys.get(node)!)),
     system.rules,
     system.learners ?? null,
     stateBytesMax

@@ -1,8 +1,8 @@
 import { assert, it } from "vitest"
-import { GroupInvalid } from "../../../src/runtime/group/errors.ts"
+import { GroupConfigError } from "../../../src/runtime/group/errors.ts"
 import { type Group, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { planOf, readPlan } from "../../../src/runtime/group/groupDescription.ts"
-import { viewedAt, viewedBy } from "../../../src/runtime/group/learnerViews.ts"
+import { decodePlan, toEpochPlan } from "../../../src/runtime/group/groupDescription.ts"
+import { withLearnerView, withMemberView } from "../../../src/runtime/group/learnerViews.ts"
 import { RED_AND_BLUE } from "../../../test/support/learners.ts"
 
 const config = RED_AND_BLUE
@@ -11,7 +11,7 @@ const NONE = { learners: undefined, agree: undefined }
 
 const parsed = (value: unknown): Group["Service"] => {
   const group = parseGroup(value, "g.json")
-  if (group instanceof GroupInvalid) throw group
+  if (group instanceof GroupConfigError) throw group
   return group
 }
 
@@ -19,7 +19,7 @@ it("a group file may have learners, each with its own quorums", () => {
   const { system } = parsed(config)
   assert.deepEqual(system.learners?.named, { red, blue })
   assert.equal(system.learner, "red")
-  const { named } = system.viewOf("blue")
+  const { named } = system.forLearner("blue")
   assert.deepEqual([named("red").name, named("blue").name], ["red", "blue"])
 })
 
@@ -36,30 +36,35 @@ it("all that the file says about learners is in the digest, and their order", ()
 
 it("members and clients that lack the file get the learners too", () => {
   const group = parsed(config)
-  const read = readPlan(planOf(group).description, "payments")!.group
+  const read = decodePlan(toEpochPlan(group).description, "payments")!.group
   assert.deepEqual(read.system.learners, group.system.learners)
   assert.deepEqual(read.digest, group.digest)
 })
 
 it("a member takes the view of the first learner whose quorum has it, or of its own", () => {
   const group = parsed(config)
-  const view = (id: number, learner?: string) => viewedAt(group, { id, learner }).system.learner
+  const view = (id: number, learner?: string) =>
+    withMemberView(group, { id, learner }).system.learner
   assert.deepEqual([view(1), view(4), view(5)], ["red", "red", "blue"])
   assert.deepEqual([view(1, "blue"), view(5, "red"), view(5, "gone")], ["blue", "red", "blue"])
-  assert.isUndefined(viewedAt(parsed({ ...config, ...NONE }), { id: 1 }).system.learner)
+  assert.isUndefined(withMemberView(parsed({ ...config, ...NONE }), { id: 1 }).system.learner)
 })
 
 it("gives members the merged view if the group has one, even if they name a learner", () => {
   const group = parsed({ ...config, agree: config.agree.slice(-1) })
   assert.isDefined(group.system.merged())
   for (const member of [{ id: 1 }, { id: 5, learner: "red" }])
-    assert.strictEqual(viewedAt(group, member).system, group.system.merged())
+    assert.strictEqual(withMemberView(group, member).system, group.system.merged())
 })
 
 it("later epochs are in the same view, as long as they have its learner", () => {
-  const blues = (group: Group["Service"]) => viewedBy(group, "blue")
+  const blues = (group: Group["Service"]) => withLearnerView(group, "blue")
   const next = (change: object) =>
-    readPlan(planOf(parsed({ ...config, epoch: 2, ...change })).description, "payments", blues)!
+    decodePlan(
+      toEpochPlan(parsed({ ...config, epoch: 2, ...change })).description,
+      "payments",
+      blues
+    )!
   assert.equal(next({}).system.learner, "blue")
   const green = { learners: { green: { quorum: { needed: 4, of: [1, 2, 3, 4, 5] } } } }
   const agree = [{ learners: ["green"], while: green.learners.green.quorum }]
@@ -144,7 +149,7 @@ const wrong: ReadonlyArray<readonly [string, object, RegExp]> = [
 ]
 it.each(wrong)("refuses %s with one line", (_, change, message) => {
   const group = parseGroup({ ...config, ...change }, "g.json")
-  assert.instanceOf(group, GroupInvalid)
-  assert.match((group as GroupInvalid).message, message)
-  assert.notInclude((group as GroupInvalid).message, "\n")
+  assert.instanceOf(group, GroupConfigError)
+  assert.match((group as GroupConfigError).message, message)
+  assert.notInclude((group as GroupConfigError).message, "\n")
 })

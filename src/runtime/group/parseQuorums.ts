@@ -2,16 +2,16 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { QuorumRules } from "../../quorum/QuorumSystem.ts"
 import type { QuorumRule } from "../../quorum/quorumRule.ts"
-import { groupInvalid, shown } from "./errors.ts"
+import { formatValue, makeConfigError } from "./errors.ts"
 import { isObject } from "./fields.ts"
 
 const QUORUMS_MAX = 64
 const PARTS_MAX = 1_024
 const DEPTH_MAX = 8
-const RULE = '{ "needed": 2, "of": [1, 2, 3] }'
-const PART = 'list node ids, or further { "needed": …, "of": … }'
+const RULE_EXAMPLE = '{ "needed": 2, "of": [1, 2, 3] }'
+const PART_HINT = 'list node ids, or further { "needed": …, "of": … }'
 
-/** @throws GroupInvalid */
+/** @throws GroupConfigError */
 export const parseQuorums = (
   value: unknown,
   members: ReadonlyArray<NodeId>,
@@ -20,38 +20,38 @@ export const parseQuorums = (
   if (value === undefined) return {}
   const here = `${where}: "quorums"`
   if (!isObject(value))
-    throw groupInvalid(here, "the value is no object", `write { "NAME": ${RULE} }`)
+    throw makeConfigError(here, "the value is no object", `write { "NAME": ${RULE_EXAMPLE} }`)
   const entries = Object.entries(value)
   if (entries.length > QUORUMS_MAX)
-    throw groupInvalid(here, `${entries.length} quorums`, `name at most ${QUORUMS_MAX}`)
-  const ruleOf = ruleParser(members, here)
+    throw makeConfigError(here, `${entries.length} quorums`, `name at most ${QUORUMS_MAX}`)
+  const ruleOf = makeRuleParser(members, here)
   // One order, so that equal files are equal groups.
   const sorted = entries.sort(([a], [b]) => (a < b ? -1 : 1))
   return Object.fromEntries(sorted.map(([name, rule]) => [name, ruleOf(rule, `${here}.${name}`)]))
 }
 
 /** Returns a function that checks rules. They stand in `here`, which limits their size together. */
-export const ruleParser = (members: ReadonlyArray<NodeId>, here: string) => {
+export const makeRuleParser = (members: ReadonlyArray<NodeId>, here: string) => {
   let parts = 0
   const ruleOf = (rule: unknown, at: string, depth = 1): QuorumRule => {
     const { needed, of, ...more } = isObject(rule) ? rule : {}
     if (!Array.isArray(of) || Object.keys(more).length > 0)
-      throw groupInvalid(at, "this is no quorum", `write ${RULE}`)
+      throw makeConfigError(at, "this is no quorum", `write ${RULE_EXAMPLE}`)
     parts += of.length
     if (parts > PARTS_MAX || depth > DEPTH_MAX) {
       const most = `at most ${PARTS_MAX} parts, ${DEPTH_MAX} deep`
-      throw groupInvalid(here, "the quorums are too large", `write ${most}`)
+      throw makeConfigError(here, "the quorums are too large", `write ${most}`)
     }
     if (!Number.isSafeInteger(needed) || Number(needed) < 1 || Number(needed) > of.length) {
       const remedy = `write a whole number from 1 to ${Math.max(1, of.length)}, the parts of "of"`
-      throw groupInvalid(at, `"needed" is ${shown(needed)}`, remedy)
+      throw makeConfigError(at, `"needed" is ${formatValue(needed)}`, remedy)
     }
     const partOf = (part: unknown, i: number) => {
       const inner = `${at}.of[${i}]`
       if (isObject(part)) return ruleOf(part, inner, depth + 1)
       const node = members.find((id) => id === part)
       if (node !== undefined) return node
-      throw groupInvalid(inner, `${shown(part)} is no node of the group`, PART)
+      throw makeConfigError(inner, `${formatValue(part)} is no node of the group`, PART_HINT)
     }
     return { needed: Number(needed), of: of.map(partOf) }
   }

@@ -3,9 +3,9 @@ import type { FailCode } from "../../base/errorCode.ts"
 
 /**
  * The one error an entry handler's Effect may fail with. It is the call's final answer at this node
- * and travels: the client finds `code` and `detail` in `CallFailed.outcomes`.
+ * and travels: the client finds `code` and `detail` in `CallError.outcomes`.
  */
-export class Failed extends Data.TaggedError("Failed")<{
+export class HandlerError extends Data.TaggedError("HandlerError")<{
   readonly code: FailCode
   readonly detail: string
 }> {

@@ -10,11 +10,11 @@ import * as Layer from "effect/Layer"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { CallFailed } from "../../client/effect/CallError.ts"
+import { CallError } from "../../client/effect/CallError.ts"
 import type { Directive, Step } from "../../server/types/directive.ts"
 import type { HandlerFunction, MethodSpec, ProtocolSpec } from "../../server/types/protocol.ts"
 import type { Class, Protocol } from "../Service.ts"
-import { Failed } from "./HandlerError.ts"
+import { HandlerError } from "./HandlerError.ts"
 import type { Input } from "./method.ts"
 
 export type { Metadata } from "../../base/metadata.ts"
@@ -34,13 +34,13 @@ export interface ClientCall<Request = any> extends Call<Request> {
   readonly to: ReadonlyArray<NodeId>
   readonly timeoutMs: number
   /** Gets the outcome at each node as it comes, until the call has its answer. */
-  readonly observe?: ((outcome: Outcome) => void) | undefined
+  readonly onOutcome?: ((outcome: Outcome) => void) | undefined
 }
 export type Outcome =
   | { readonly node: NodeId; readonly reply: any; readonly metadata: Metadata }
   | { readonly node: NodeId; readonly code: ErrorCode; readonly detail?: string | undefined }
 /** A call at a node. */
-export interface NodeCall<Request = any> extends Call<Request> {
+export interface ServerCall<Request = any> extends Call<Request> {
   /** The client's key, as `call.client` in a handler. Empty: unknown. */
   readonly client: string
 }
@@ -50,24 +50,24 @@ export interface Interceptor<R = never> {
   <C extends Call, A, E>(
     call: C,
     next: (call: C) => Effect.Effect<A, E>
-  ): Effect.Effect<A, E | Failed, R>
+  ): Effect.Effect<A, E | HandlerError, R>
 }
 export interface ClientInterceptor<R = never> {
   <A>(
     call: ClientCall,
-    next: (call: ClientCall) => Effect.Effect<A, CallFailed>
-  ): Effect.Effect<A, CallFailed | Failed, R>
+    next: (call: ClientCall) => Effect.Effect<A, CallError>
+  ): Effect.Effect<A, CallError | HandlerError, R>
 }
 /** `next` succeeds with the handler's directives: see {@link mapReply}. */
-export interface NodeInterceptor<R = never> {
+export interface ServerInterceptor<R = never> {
   (
-    call: NodeCall,
-    next: (call: NodeCall) => Effect.Effect<Step, Failed>
-  ): Effect.Effect<Step, Failed, R>
+    call: ServerCall,
+    next: (call: ServerCall) => Effect.Effect<Step, HandlerError>
+  ): Effect.Effect<Step, HandlerError, R>
 }
 
 /** Makes an interceptor for one method of a service. Other calls pass. */
-export const on = <Self, M, C, K extends keyof M & string>(
+export const forMethod = <Self, M, C, K extends keyof M & string>(
   service: Class<Self, M, C>,
   method: K,
   one: (
@@ -104,9 +104,12 @@ const compose = (
 
 // ---------------------------------------------------------------- clients
 
-const Current = Context.Reference<ReadonlyArray<ClientInterceptor>>("quorate/Interceptors", {
-  defaultValue: () => []
-})
+const CurrentInterceptors = Context.Reference<ReadonlyArray<ClientInterceptor>>(
+  "quorate/Interceptors",
+  {
+    defaultValue: () => []
+  }
+)
 
 /**
  * Puts interceptors around all calls of a program, the first outermost, and within those that are
@@ -122,7 +125,9 @@ export const layer = <R = never>(
           (call, next) =>
             Effect.provideContext(one(call, next), context)
       )
-      return Effect.map(Current, (before) => Context.make(Current, [...before, ...provided]))
+      return Effect.map(CurrentInterceptors, (before) =>
+        Context.make(CurrentInterceptors, [...before, ...provided])
+      )
     })
   ) as Layer.Layer<never, never, R>
 
@@ -130,29 +135,30 @@ export const layer = <R = never>(
 export const around =
   (...interceptors: ReadonlyArray<ClientInterceptor>) =>
   <A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-    Effect.flatMap(Current, (before) =>
-      Effect.provideService(effect, Current, [...before, ...interceptors])
+    Effect.flatMap(CurrentInterceptors, (before) =>
+      Effect.provideService(effect, CurrentInterceptors, [...before, ...interceptors])
     )
 
-let latest: { readonly context: object; readonly found: ReadonlyArray<ClientInterceptor> }
+let cachedLookup: { readonly context: object; readonly found: ReadonlyArray<ClientInterceptor> }
 /** Caches the latest context: the next call mostly has the same one. */
-export const interceptorsOf = (fiber: Fiber.Fiber<any, any>): typeof latest.found => {
+export const getInterceptors = (fiber: Fiber.Fiber<any, any>): typeof cachedLookup.found => {
   const { context } = fiber
-  if (latest?.context !== context) latest = { context, found: fiber.getRef(Current) }
-  return latest.found
+  if (cachedLookup?.context !== context)
+    cachedLookup = { context, found: fiber.getRef(CurrentInterceptors) }
+  return cachedLookup.found
 }
 
 export const interceptCall = (
   interceptors: ReadonlyArray<ClientInterceptor>,
   call: ClientCall,
-  last: (call: ClientCall) => Effect.Effect<unknown, CallFailed>
-): Effect.Effect<unknown, CallFailed> =>
-  Effect.mapError(compose(interceptors, last)(call), (error: CallFailed | Failed) =>
-    error instanceof Failed ? rejected(call.method, error) : error
+  last: (call: ClientCall) => Effect.Effect<unknown, CallError>
+): Effect.Effect<unknown, CallError> =>
+  Effect.mapError(compose(interceptors, last)(call), (error: CallError | HandlerError) =>
+    error instanceof HandlerError ? toCallError(call.method, error) : error
   )
 
-const rejected = (method: string, { code, detail }: Failed): CallFailed =>
-  new CallFailed({ code, method, needed: 0, got: 0, outcomes: [], detail })
+const toCallError = (method: string, { code, detail }: HandlerError): CallError =>
+  new CallError({ code, method, needed: 0, got: 0, outcomes: [], detail })
 
 // ---------------------------------------------------------------- nodes
 
@@ -162,7 +168,7 @@ const rejected = (method: string, { code, detail }: Failed): CallFailed =>
  */
 export const protocol = <Self, R, R2 = never>(
   inner: Protocol<Self, R>,
-  ...interceptors: ReadonlyArray<NodeInterceptor<R2>>
+  ...interceptors: ReadonlyArray<ServerInterceptor<R2>>
 ): Protocol<Self, R | R2> => {
   let spec: ProtocolSpec | undefined
   return {
@@ -171,30 +177,30 @@ export const protocol = <Self, R, R2 = never>(
     get spec(): ProtocolSpec {
       spec ??= {
         ...inner.spec,
-        methods: inner.spec.methods.map((method) => intercepted(inner, method, interceptors))
+        methods: inner.spec.methods.map((method) => interceptMethod(inner, method, interceptors))
       }
       return spec
     }
   }
 }
 
-const intercepted = (
+const interceptMethod = (
   { descriptor }: Protocol<any, any>,
   method: MethodSpec,
-  [first, ...others]: ReadonlyArray<NodeInterceptor<any>>
+  [first, ...others]: ReadonlyArray<ServerInterceptor<any>>
 ): MethodSpec => {
   const { methodKind } = descriptor.method[method.name]!
   if (first === undefined || method.call === "phase" || methodKind !== "unary") return method
   const inner = method.handler as HandlerFunction
   const handler: HandlerFunction = (context) => {
     const { message, metadata, call } = context
-    const last: Next = ({ request, metadata }: NodeCall) => {
+    const last: Next = ({ request, metadata }: ServerCall) => {
       const result = inner({ ...context, message: request, metadata })
       return Effect.isEffect(result) ? (result as Effect.Effect<Step>) : Effect.succeed(result)
     }
     const client: string = call?.client ?? ""
     const made = { method: method.fullName, request: message, metadata, client }
-    // The engine must see the very Effect that may come from `Order.perClient`.
+    // The engine must see the very Effect that may come from `Sequential.perClient`.
     return first(made, compose(others, last))
   }
   return { ...method, handler }

@@ -3,20 +3,28 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { generateKey, readSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { generateKey, parseSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { Group } from "../../../src/runtime/group/Group.ts"
 import { parseGroup } from "../../../src/runtime/group/Group.ts"
-import { certifies } from "../../../src/runtime/protocol/certificateCheck.ts"
+import { isQuorumCertificate } from "../../../src/runtime/protocol/certificateCheck.ts"
 import { type Certificate, verifyCertificate } from "../../../src/runtime/protocol/Proof.ts"
-import { garbled } from "../../../src/testing/simulator/replica/forgedMessages.ts"
+import { garble } from "../../../src/testing/simulator/replica/forgedMessages.ts"
 import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
-import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { methodId, type PhaseMessage, type Request } from "../../../src/wire/messages/message.ts"
-import { certificateOf, messagesIn, type Signed } from "../../../src/wire/messages/signedMessage.ts"
-import { phasePreimage, requestPreimage, sessionDigest } from "../../../src/wire/signedBytes.ts"
-import { DIGEST, keyOf, provingHost, signedBy } from "../../../test/support/proofs.ts"
-import { type Committed, PREPARE, proving } from "../../../test/support/signedProtocol.ts"
+import {
+  makeCertificate,
+  type SignedFields,
+  unpackProof
+} from "../../../src/wire/messages/signedMessage.ts"
+import {
+  computeSessionDigest,
+  phasePreimage,
+  requestPreimage
+} from "../../../src/wire/signedBytes.ts"
+import { DIGEST, getSigner, makeSigningHost, signAs } from "../../../test/support/proofs.ts"
+import { type Committed, makeProofProtocol, PREPARE } from "../../../test/support/signedProtocol.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 const bytesOf = (text: string): Uint8Array => new Uint8Array(Buffer.from(text))
@@ -39,16 +47,16 @@ describe("a certificate for a third party", () => {
   ) as Group["Service"]
   const scope = { digest: group.digest, epoch: 0 }
   const signed = new Set<string>()
-  const envelope = (author: number, index: number, text: string): Signed => {
+  const envelope = (author: number, index: number, text: string): SignedFields => {
     const fields = { lane: "slots", index, method, round: 0, author, body: bytesOf(text) }
     const message = phasePreimage(scope, fields)
     signed.add(hex(message))
-    return { ...fields, signature: readSigner(pairs[author - 1]!.privateKey)!.sign(message) }
+    return { ...fields, signature: parseSigner(pairs[author - 1]!.privateKey)!.sign(message) }
   }
   const certificates = [
-    certificateOf([1, 2, 3].map((author) => envelope(author, 7, "a"))),
-    certificateOf([envelope(2, 7, "a"), envelope(3, 7, "a"), envelope(4, 7, "b")]),
-    certificateOf([1, 2, 4].map((author) => envelope(author, 8, "b")))
+    makeCertificate([1, 2, 3].map((author) => envelope(author, 7, "a"))),
+    makeCertificate([envelope(2, 7, "a"), envelope(3, 7, "a"), envelope(4, 7, "b")]),
+    makeCertificate([1, 2, 4].map((author) => envelope(author, 8, "b")))
   ]
   const wire = (certificate: Certificate): Uint8Array =>
     toBinary(CertificateSchema, create(CertificateSchema, certificate as never))
@@ -62,10 +70,10 @@ describe("a certificate for a third party", () => {
     }
     const verdict = verifyCertificate(group, certificate, { verify, method: PREPARE })
     if (!verdict.holds) return verdict.why.replaceAll(/\d+/g, "N")
-    for (const it of messagesIn(certificate)!) {
+    for (const it of unpackProof(certificate)!) {
       expect(signed.has(hex(phasePreimage(scope, it)))).toBe(true)
     }
-    expect(new Set(messagesIn(certificate)!.map(({ body }) => hex(body))).size).toBe(1)
+    expect(new Set(unpackProof(certificate)!.map(({ body }) => hex(body))).size).toBe(1)
     expect(new Set(verdict.authors).size).toBeGreaterThanOrEqual(3)
     return "holds"
   }
@@ -93,7 +101,7 @@ describe("a certificate for a third party", () => {
     const random = new Prng(15)
     const seen = new Set<string>()
     for (let i = 0; i < 1_200; i++) {
-      seen.add(verdictOn(garbled(random, wire(random.pick(certificates)))))
+      seen.add(verdictOn(garble(random, wire(random.pick(certificates)))))
       seen.add(verdictOn(wire(patched(random))))
       seen.add(verdictOn(random.bytes(random.below(64))))
     }
@@ -107,8 +115,8 @@ describe("a certificate for a third party", () => {
 })
 
 describe("a certificate with different votes", () => {
-  const system = makeSystem([1, 2, 3, 4], "byzantine")
-  const vote = (author: number, text: string): Signed => ({
+  const system = makeQuorumSystem([1, 2, 3, 4], "byzantine")
+  const vote = (author: number, text: string): SignedFields => ({
     lane: "slots",
     index: 7,
     method,
@@ -117,32 +125,35 @@ describe("a certificate with different votes", () => {
     body: bytesOf(text),
     signature: new Uint8Array(64)
   })
-  const certificate = certificateOf([vote(3, "a 3"), vote(1, "b 1"), vote(2, "b 2")])
+  const certificate = makeCertificate([vote(3, "a 3"), vote(1, "b 1"), vote(2, "b 2")])
   const first = (body: Uint8Array): string => String.fromCharCode(body[0]!)
 
   it("proves nothing: a faulty member could show its own value for those of others", () => {
-    expect(certifies(system, certificate, system.quorum)).toBe(false)
-    expect(certifies(system, certificate, system.quorum, first)).toBe(false)
+    expect(isQuorumCertificate(system, certificate, system.quorum)).toBe(false)
+    expect(isQuorumCertificate(system, certificate, system.quorum, first)).toBe(false)
   })
 
   it("proves the value that its reader compares", () => {
-    const one = certificateOf([vote(3, "b 3"), vote(1, "b 1"), vote(2, "b 2")])
-    expect(certifies(system, one, system.quorum)).toBe(false)
-    expect(certifies(system, one, system.quorum, first)).toBe(true)
+    const one = makeCertificate([vote(3, "b 3"), vote(1, "b 1"), vote(2, "b 2")])
+    expect(isQuorumCertificate(system, one, system.quorum)).toBe(false)
+    expect(isQuorumCertificate(system, one, system.quorum, first)).toBe(true)
     const throwing = (): never => {
       throw new Error("no message")
     }
-    expect(certifies(system, one, system.quorum, throwing)).toBe(false)
+    expect(isQuorumCertificate(system, one, system.quorum, throwing)).toBe(false)
   })
 })
 
 describe("a node", () => {
   const OPENED_MS = 63_000
-  const client = keyOf(100)
+  const client = getSigner(100)
   const nonce = new Uint8Array(16).fill(3)
-  const lane = sessionKey(OPENED_MS, sessionDigest(client.publicKey, DIGEST, nonce, OPENED_MS))
+  const lane = makeSessionKey(
+    OPENED_MS,
+    computeSessionDigest(client.publicKey, DIGEST, nonce, OPENED_MS)
+  )
   const scope = { digest: DIGEST, epoch: 0 }
-  const { spec } = proving()
+  const { spec } = makeProofProtocol()
   const [submit, propose, prepare, commit] = spec.methods.map((it) => ({
     input: it.input,
     id: methodId(it.fullName)
@@ -160,7 +171,7 @@ describe("a node", () => {
   const asked: Request = { ...request, proof: { clientKey: client.publicKey, nonce, signature } }
   const { kind: _, ...shown } = { ...request, ...asked.proof!, session: undefined }
   const at = { kind: "phase", lane, index: 1, round: 0, ackedBelow: 1, sequence: 1 } as const
-  const proposal: PhaseMessage = signedBy(2, {
+  const proposal: PhaseMessage = signAs(2, {
     ...at,
     method: propose!.id,
     body: propose!.input.encode({
@@ -169,13 +180,13 @@ describe("a node", () => {
   })
   const digest = request.body
   const prepared = [2, 3, 4].map((author) => ({
-    ...signedBy(author, { ...at, method, body: prepare!.input.encode({ digest }) }),
+    ...signAs(author, { ...at, method, body: prepare!.input.encode({ digest }) }),
     author
   }))
   const committing: PhaseMessage = {
     ...at,
     method: commit!.id,
-    body: commit!.input.encode({ digest, prepared: certificateOf(prepared) })
+    body: commit!.input.encode({ digest, prepared: makeCertificate(prepared) })
   }
   // Node 1 also shows its own.
   const truths = new Set(
@@ -184,7 +195,7 @@ describe("a node", () => {
 
   const tried = (committed: Array<Committed>, act: (host: Hosted) => void) => {
     committed.length = 0
-    const hosted = provingHost(proving(committed).spec)
+    const hosted = makeSigningHost(makeProofProtocol(committed).spec)
     act(hosted)
     for (let i = 0; i < 3; i++) {
       hosted.host.drain()
@@ -193,11 +204,11 @@ describe("a node", () => {
     hosted.host.drain()
     return hosted
   }
-  type Hosted = ReturnType<typeof provingHost>
+  type Hosted = ReturnType<typeof makeSigningHost>
   /** Gives a message of node 2 or a client to the node. Malformed bytes close the link. */
   const receive = ({ host }: Hosted, bytes: Uint8Array): void => {
     const message = decodeMessage(bytes, 0, bytes.length)
-    if (message?.kind === "request") host.fromClient(7, message)
+    if (message?.kind === "request") host.handleClientMessage(7, message)
     else if (message?.kind === "phase") host.receive(2, message)
   }
 
@@ -210,11 +221,11 @@ describe("a node", () => {
       const which = random.below(3)
       const { host, take } = tried(committed, (hosted) => {
         for (const [j, wire] of wires.entries()) {
-          receive(hosted, j === which ? garbled(random, wire) : wire)
+          receive(hosted, j === which ? garble(random, wire) : wire)
         }
       })
       for (const { certificate } of committed) {
-        const messages = messagesIn(certificate)!
+        const messages = unpackProof(certificate)!
         expect(messages.every((it) => truths.has(hex(phasePreimage(scope, it))))).toBe(true)
       }
       count += committed.length

@@ -3,26 +3,26 @@ import type { DescService } from "@bufbuild/protobuf"
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { VerifyJob } from "../../base/ports.ts"
-import type { Quorum, System } from "../../quorum/QuorumSystem.ts"
+import type { Quorum, QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import type { CallId } from "../../server/types/directive.ts"
-import { rootOf } from "../../wire/merkleBatch.ts"
-import { laneOfBytes } from "../../wire/messages/laneKey.ts"
+import { toRootJob } from "../../wire/merkleBatch.ts"
+import { decodeLane } from "../../wire/messages/laneKey.ts"
 import { type MethodId, methodId } from "../../wire/messages/message.ts"
 import {
   type Certificate,
-  nameOf as digestOf,
-  messagesIn,
+  digestMessage,
   type SignedMessage,
-  type SignedRequest
+  type SignedRequest,
+  unpackProof
 } from "../../wire/messages/signedMessage.ts"
-import { evidenceJobs, proofJobs } from "../../wire/signedBytes.ts"
+import { makeEvidenceJobs, makeProofJobs } from "../../wire/signedBytes.ts"
 import type { Group } from "../group/Group.ts"
-import { certifies, votesAgree } from "./certificateCheck.ts"
-import { codecOf } from "./codec.ts"
+import { isQuorumCertificate, votesAgree } from "./certificateCheck.ts"
+import { getCodec } from "./codec.ts"
 import type { Input, KeyOf } from "./method.ts"
-import { methodsOf } from "./methodOptions.ts"
+import { getMethods } from "./methodOptions.ts"
 
 export type {
   Certificate,
@@ -37,7 +37,7 @@ export interface ServiceOf<M> {
 }
 
 /** What a proof says. */
-export interface Proven<Message> {
+export interface SignedContent<Message> {
   readonly message: Message
   /** Of the lane that the phase belongs to. */
   readonly index: number
@@ -53,7 +53,7 @@ export const read = <M, K extends KeyOf<M, "phase"> & string>(
   service: ServiceOf<M>,
   phase: K,
   proof: SignedMessage | Certificate
-): Proven<Input<M, K>> | undefined => {
+): SignedContent<Input<M, K>> | undefined => {
   const message = decode(service.descriptor, phase, proof)
   const { index, round } = proof
   return message && { message: message as Input<M, K>, index, round }
@@ -63,11 +63,11 @@ export const read = <M, K extends KeyOf<M, "phase"> & string>(
  * The name of a signed message, by which others can refer to it: SHA-256 (32 bytes) of its place
  * and body. Nobody can give one message two names, because the signature is no part of it.
  */
-export const nameOf = ({ lane, ...message }: Omit<SignedMessage, "signature">): Uint8Array =>
-  digestOf({ ...message, lane: laneOfBytes(lane) })
+export const digestOf = ({ lane, ...message }: Omit<SignedMessage, "signature">): Uint8Array =>
+  digestMessage({ ...message, lane: decodeLane(lane) })
 
 /** What a certificate says: `message` is the first vote. */
-export interface Agreed<Message> extends Proven<Message> {
+export interface CertifiedContent<Message> extends SignedContent<Message> {
   /** In member order. They differ only if `agreeOn` allows it. */
   readonly votes: ReadonlyArray<Vote<Message>>
 }
@@ -80,11 +80,11 @@ export const agreed = <M, K extends KeyOf<M, "phase"> & string>(
   service: ServiceOf<M>,
   phase: K,
   certificate: Certificate,
-  system: System,
+  system: QuorumSystem,
   quorum: Quorum,
   agreeOn?: (body: Uint8Array) => VoteValue
-): Agreed<Input<M, K>> | undefined => {
-  if (!certifies(system, certificate, quorum, agreeOn)) return undefined
+): CertifiedContent<Input<M, K>> | undefined => {
+  if (!isQuorumCertificate(system, certificate, quorum, agreeOn)) return undefined
   const first = read(service, phase, certificate)
   if (first === undefined) return undefined
   const votes: Array<Vote<Input<M, K>>> = []
@@ -100,7 +100,7 @@ export const agreed = <M, K extends KeyOf<M, "phase"> & string>(
  * For handlers: decodes a client's signed request of the given method, with the name of its call.
  * `undefined`: it is of another method, or means nothing.
  */
-export const request = <M, K extends KeyOf<M, "multiparty"> & string>(
+export const readRequest = <M, K extends KeyOf<M, "multiparty"> & string>(
   service: ServiceOf<M>,
   method: K,
   signed: SignedRequest
@@ -115,10 +115,10 @@ const decode = (
   name: string,
   { method, body }: { readonly method: MethodId; readonly body: Uint8Array }
 ): object | undefined => {
-  const info = methodsOf(descriptor).find((it) => it.name === name)
+  const info = getMethods(descriptor).find((it) => it.name === name)
   if (info?.id !== method) return undefined
   try {
-    return codecOf(info.desc.input).decode(body)
+    return getCodec(info.desc.input).decode(body)
   } catch {
     // Its author signed bytes that do not decode.
     return undefined
@@ -133,7 +133,7 @@ export interface CertificateOptions {
   /** The phase that the votes must belong to: "package.Service/Method". */
   readonly method: string
   /** The quorum that the authors must be; default: `system.quorum`. */
-  readonly quorum?: (system: System) => Quorum
+  readonly quorum?: (system: QuorumSystem) => Quorum
   /** The `agreeOn` of the phase, for an encoded message; default: all bytes must be equal. */
   readonly agreeOn?: (body: Uint8Array) => VoteValue
 }
@@ -152,17 +152,17 @@ export const verifyCertificate = (
   { verify, method, quorum = (system) => system.quorum, agreeOn }: CertificateOptions
 ): CertificateVerdict => {
   const { digest, keys, system } = group
-  if (keys.size === 0) return no("the group file has no keys")
-  if (certificate.method !== methodId(method)) return no(`its phase is not ${method}`)
+  if (keys.size === 0) return makeRejection("the group file has no keys")
+  if (certificate.method !== methodId(method)) return makeRejection(`its phase is not ${method}`)
   const scope = { digest, epoch: 0 }
-  const jobs = proofJobs({ scope, keys }, { kind: "certificate", ...certificate })
-  if (jobs === undefined) return no("an author is no member, or votes twice")
+  const jobs = makeProofJobs({ scope, keys }, { kind: "certificate", ...certificate })
+  if (jobs === undefined) return makeRejection("an author is no member, or votes twice")
   const bad = jobs.findIndex((job) => !isValid(job, verify))
   const authors = certificate.votes.map(({ author }) => author)
-  if (bad >= 0) return no(`node ${authors[bad]} did not sign it`)
-  if (!votesAgree(certificate, agreeOn)) return no("its votes are for different values")
-  if (!certifies(system, certificate, quorum(system), agreeOn)) {
-    return no(`nodes ${authors.join(", ")} are no quorum`)
+  if (bad >= 0) return makeRejection(`node ${authors[bad]} did not sign it`)
+  if (!votesAgree(certificate, agreeOn)) return makeRejection("its votes are for different values")
+  if (!isQuorumCertificate(system, certificate, quorum(system), agreeOn)) {
+    return makeRejection(`nodes ${authors.join(", ")} are no quorum`)
   }
   return { holds: true, authors }
 }
@@ -191,29 +191,33 @@ export const verifyEvidence = (
   const { digest, keys } = group
   const [first, second] = messages
   const { author } = first
-  if (!samePlace(first, second))
-    return no("the two messages differ in author, lane, index, phase or round")
-  const [one, other] = messages.flatMap((signed) => messagesIn(signed) ?? [])
-  if (one === undefined || other === undefined) return no("its index is out of range")
+  if (!isSamePosition(first, second))
+    return makeRejection("the two messages differ in author, lane, index, phase or round")
+  const [one, other] = messages.flatMap((signed) => unpackProof(signed) ?? [])
+  if (one === undefined || other === undefined) return makeRejection("its index is out of range")
   const { body, signature, ...place } = one
   const signatures = [signature, other.signature] as const
   const evidence = { ...place, first: body, second: other.body, signatures }
-  const jobs = evidenceJobs({ scope: { digest, epoch: 0 }, keys }, evidence)
-  if (jobs === undefined) return no(`both messages are equal, or node ${author} has no key`)
+  const jobs = makeEvidenceJobs({ scope: { digest, epoch: 0 }, keys }, evidence)
+  if (jobs === undefined)
+    return makeRejection(`both messages are equal, or node ${author} has no key`)
   const holds = jobs.every((job) => isValid(job, verify))
-  return holds ? { holds, author } : no(`node ${author} did not sign both`)
+  return holds ? { holds, author } : makeRejection(`node ${author} did not sign both`)
 }
 
 const isValid = (job: VerifyJob, verify: Verify): boolean => {
-  const { key, message, signature } = rootOf(job)
+  const { key, message, signature } = toRootJob(job)
   return verify(key, message, signature)
 }
 
-const samePlace = (a: SignedMessage, b: SignedMessage): boolean =>
+const isSamePosition = (a: SignedMessage, b: SignedMessage): boolean =>
   a.author === b.author &&
   a.index === b.index &&
   a.method === b.method &&
   a.round === b.round &&
   bytesEqual(a.lane, b.lane)
 
-const no = (why: string): { readonly holds: false; readonly why: string } => ({ holds: false, why })
+const makeRejection = (why: string): { readonly holds: false; readonly why: string } => ({
+  holds: false,
+  why
+})

@@ -12,23 +12,23 @@ import {
   type Result
 } from "../../../gen/quorate/v1/application_pb.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
-import { errorText } from "../../base/errorMessage.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallId } from "../../server/types/directive.ts"
 import type { Gauges } from "../../server/types/protocol.ts"
-import { Rejection } from "../../server/types/rejection.ts"
-import { exceedsStateLimit, stateFullText } from "../../state/stateLimit.ts"
+import { OperationRejectedError } from "../../server/types/rejection.ts"
+import { exceedsStateLimit, formatStateFull } from "../../state/stateLimit.ts"
 import { isMadeOfTables } from "../../state/Table.ts"
-import { firstOf } from "./batchPrefix.ts"
-import { codecOf } from "./codec.ts"
+import { takePrefix } from "./batchPrefix.ts"
+import { getCodec } from "./codec.ts"
 import type { ClientCall } from "./context.ts"
-import { fieldIdsOf, findUnknown } from "./knownFields.ts"
+import { findUnknown, listFieldIds } from "./knownFields.ts"
 import type { ReadOnly } from "./stateful.ts"
 
-export { Rejection }
+export { OperationRejectedError }
 
 /** `Op`, `Res`: the messages of operations and results. */
-export interface Application<State, Op extends DescMessage, Res extends DescMessage> {
+export interface StateMachine<State, Op extends DescMessage, Res extends DescMessage> {
   /**
    * The message type of operations. An operation with a field or enum value that this type does not
    * define is rejected. Never remove a field, because a restarted node executes its log again.
@@ -51,7 +51,7 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
    * Tells what is wrong with an operation, which then fails with that text, and does not
    * run. It depends on the operation alone. `reads`: the operation must change nothing.
    */
-  readonly wrong?: (operation: MessageShape<Op>, reads: boolean) => string | undefined
+  readonly validate?: (operation: MessageShape<Op>, reads: boolean) => string | undefined
   /**
    * Tells which version of the rules holds at a time, if they ever change: 1, 2, 3 … The nodes of a
    * Byzantine group run an operation only if a quorum has the same version for its time. So update
@@ -62,9 +62,14 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
    * Executes a committed operation and changes the state in place. It must be deterministic, and a
    * throw halts the node. Unless {@link tentative} is set, it sees an operation only once a power
    * failure can no longer undo it. A restarted node executes its log again, so side effects can
-   * repeat. To fail only the call, throw a {@link Rejection} before changing the state.
+   * repeat. To fail only the call, throw a {@link OperationRejectedError} before changing the
+   * state.
    */
-  readonly apply: (state: State, operation: MessageShape<Op>, about: About) => MessageInitShape<Res>
+  readonly apply: (
+    state: State,
+    operation: MessageShape<Op>,
+    about: OperationContext
+  ) => MessageInitShape<Res>
   /**
    * Answers an operation that changes nothing. `undefined`: it cannot be answered yet, and runs
    * again when the state has changed.
@@ -88,14 +93,14 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
   readonly gauges?: (state: ReadOnly<State>) => Gauges
   /**
    * Returns the size of the state in bytes. The node exports the size as a metric, and logs a
-   * warning at 80% of {@link About.stateBytesMax}. It must be deterministic, and should take
-   * constant time.
+   * warning at 80% of {@link OperationContext.stateBytesMax}. It must be deterministic, and should
+   * take constant time.
    */
   readonly size?: (state: ReadOnly<State>) => number
   /**
    * Returns the bytes that an operation would add to {@link size}, or at most 0 if it adds nothing.
-   * An operation that would grow the state beyond {@link About.stateBytesMax} fails with the code
-   * `invalid` at every replica, and `apply` is not called. It must be deterministic.
+   * An operation that would grow the state beyond {@link OperationContext.stateBytesMax} fails with
+   * the code `formatInvalid` at every replica, and `apply` is not called. It must be deterministic.
    *
    * @defaultValue none, in which case `apply` itself must enforce the limit
    */
@@ -106,16 +111,16 @@ export interface Application<State, Op extends DescMessage, Res extends DescMess
    * place.
    * @param name a new one each time, in hexadecimal
    */
-  readonly recovered?: (state: State, name: string) => void
+  readonly onRecovered?: (state: State, name: string) => void
 }
 
 /** The part of an application that looks at operations before they run. */
-export type Checked<Op extends DescMessage> = Pick<
-  Application<never, Op, never>,
-  "operation" | "wrong"
+export type OperationValidator<Op extends DescMessage> = Pick<
+  StateMachine<never, Op, never>,
+  "operation" | "validate"
 >
 /** The part that tells when its rules change. */
-export type Versioned = Pick<Application<never, never, never>, "version">
+export type VersionSchedule = Pick<StateMachine<never, never, never>, "version">
 
 /** Who has made a call. */
 export interface Caller {
@@ -132,7 +137,7 @@ export interface Caller {
 }
 
 /** All that a node knows of an operation. It is the same at every node. */
-export interface About extends Caller {
+export interface OperationContext extends Caller {
   /** Names the call, for ever. */
   readonly call: string
   /**
@@ -147,9 +152,10 @@ export interface About extends Caller {
 }
 
 /** The version of the rules at a time. 0: they never change. */
-export const versionAt = ({ version }: Versioned, timeMs: number): number => version?.(timeMs) ?? 0
+export const getVersionAt = ({ version }: VersionSchedule, timeMs: number): number =>
+  version?.(timeMs) ?? 0
 
-class AboutCommand implements About {
+class CommandContext implements OperationContext {
   readonly clientKey: Uint8Array
   readonly operator: boolean
   readonly timeMs: number
@@ -177,23 +183,23 @@ class AboutCommand implements About {
 
 /**
  * Converts an application to the form in which a protocol declares it. The protocol must commit
- * only operations that a correct node has checked with {@link wrongWith}, because a node halts if
- * it cannot interpret a committed operation.
+ * only operations that a correct node has checked with {@link validateOperation}, because a node
+ * halts if it cannot interpret a committed operation.
  *
  * @throws TypeError if `tentative` is set for a state that cannot be rolled back, or if `growth` is
  * defined without `size`
  */
-export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
-  application: Application<State, Op, Res>
+export const toSpec = <State, Op extends DescMessage, Res extends DescMessage>(
+  application: StateMachine<State, Op, Res>
 ) => {
-  const { operation, result, initial, apply, read, gauges, size, recovered, comparable } =
+  const { operation, result, initial, apply, read, gauges, size, onRecovered, comparable } =
     application
   const { tentative = false, growth } = application
   if (growth !== undefined && size === undefined)
     throw new TypeError('"growth" requires "size", which returns the size of the state in bytes')
   if (tentative && !isMadeOfTables(initial()))
     throw new TypeError('"tentative" requires a state that is a Table or an object of Tables')
-  const { encode } = codecOf(result)
+  const { encode } = getCodec(result)
   return {
     command: CommandSchema,
     initial,
@@ -209,29 +215,29 @@ export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
         readonly stateBytesMax: number
       }
     ) => {
-      if (command.rejection !== "") throw new Rejection(command.rejection)
+      if (command.rejection !== "") throw new OperationRejectedError(command.rejection)
       const decoded = decode(operation, command.content)
-      if (typeof decoded === "string") throw new Error(uninterpretable(decoded))
+      if (typeof decoded === "string") throw new Error(formatUninterpretable(decoded))
       if (growth !== undefined) {
         const before = state as ReadOnly<State>
         const [bytes, added] = [size!(before), growth(before, decoded)]
         if (exceedsStateLimit(bytes, added, stateBytesMax))
-          throw new Rejection(stateFullText(bytes + added, stateBytesMax))
+          throw new OperationRejectedError(formatStateFull(bytes + added, stateBytesMax))
       }
-      const about = new AboutCommand(command, call, stateBytesMax)
+      const about = new CommandContext(command, call, stateBytesMax)
       return { content: encode(apply(state, decoded, about)) }
     },
     read: (state: ReadOnly<State>, { content, clientKey = NO_BYTES, operator = false }: Query) => {
       const decoded = decode(operation, content)
-      if (typeof decoded === "string") throw new Rejection(invalid(decoded))
+      if (typeof decoded === "string") throw new OperationRejectedError(formatInvalid(decoded))
       const found = read(state, decoded, { clientKey, operator })
       return found && { content: encode(found) }
     },
     gauges,
     ...(size && { size }),
     ...(comparable && { comparable }),
-    membersChange: true,
-    ...(recovered && { recovered })
+    reconfigurable: true,
+    ...(onRecovered && { onRecovered })
   }
 }
 
@@ -239,48 +245,49 @@ export const hosted = <State, Op extends DescMessage, Res extends DescMessage>(
 export interface Query extends Pick<Operation, "content">, Partial<Caller> {}
 
 /** Makes a query of a call. It tells who asks, as the client's link has proven. */
-export const queryOf = ({ content }: Pick<Operation, "content">, call: Called): Query => ({
+export const toQuery = ({ content }: Pick<Operation, "content">, call: CallerFields): Query => ({
   content,
-  ...callerOf(call)
+  ...toCaller(call)
 })
 
-type Called = Pick<ClientCall, "clientKey" | "operator">
+type CallerFields = Pick<ClientCall, "clientKey" | "isOperator">
 /** Where links prove no key, an operator is nobody in particular. */
-const callerOf = ({ clientKey, operator }: Called): Caller => ({
+const toCaller = ({ clientKey, isOperator }: CallerFields): Caller => ({
   clientKey,
-  operator: operator === true && clientKey.length > 0
+  operator: isOperator === true && clientKey.length > 0
 })
 
 /**
  * Returns the reason to reject an operation: it is malformed, it contains a field or enum value
- * that this node does not know, or the application's `wrong` objects to it.
+ * that this node does not know, or the application's `validate` objects to it.
  */
-export const wrongWith = <Op extends DescMessage>(
-  { operation, wrong }: Checked<Op>,
+export const validateOperation = <Op extends DescMessage>(
+  { operation, validate }: OperationValidator<Op>,
   { content }: Pick<Operation, "content">,
   reads = false
 ): string | undefined => {
   const decoded = decode(operation, content)
-  return typeof decoded === "string" ? invalid(decoded) : wrong?.(decoded, reads)
+  return typeof decoded === "string" ? formatInvalid(decoded) : validate?.(decoded, reads)
 }
 
 /** Returns IDs of the fields and enum values that this node knows, for other nodes to compare. */
-export const fieldsOf = <Op extends DescMessage>({ operation }: Checked<Op>): Array<number> =>
-  fieldIdsOf(operation)
+export const getFieldIds = <Op extends DescMessage>({
+  operation
+}: OperationValidator<Op>): Array<number> => listFieldIds(operation)
 
 /**
  * Returns the reason to reject an operation that uses a field which another node does not know.
  *
- * @param lacking for each node, the IDs from {@link fieldsOf} that it lacks
+ * @param lacking for each node, the IDs from {@link getFieldIds} that it lacks
  */
-export const unknownTo = <Op extends DescMessage>(
-  { operation }: Checked<Op>,
+export const checkPeerSupport = <Op extends DescMessage>(
+  { operation }: OperationValidator<Op>,
   { content }: Pick<Operation, "content">,
   lacking: ReadonlyMap<NodeId, ReadonlySet<number>>
 ): string | undefined => {
   for (const [node, ids] of lacking) {
     const unknown = findUnknown(operation, content, ids)
-    if (unknown !== undefined) return invalid(`${unknown} on node ${node}`)
+    if (unknown !== undefined) return formatInvalid(`${unknown} on node ${node}`)
   }
   return undefined
 }
@@ -291,66 +298,66 @@ const decode = <Op extends DescMessage>(
   content: Uint8Array
 ): MessageShape<Op> | string => {
   try {
-    return findUnknown(schema, content) ?? (codecOf(schema).decode(content) as MessageShape<Op>)
+    return findUnknown(schema, content) ?? (getCodec(schema).decode(content) as MessageShape<Op>)
   } catch (error) {
-    return `malformed bytes (${errorText(error)})`
+    return `malformed bytes (${getErrorMessage(error)})`
   }
 }
 
-const invalid = (problem: string): string =>
+const formatInvalid = (problem: string): string =>
   `invalid operation: ${problem}; upgrade every replica before using a new field`
 
-const uninterpretable = (problem: string): string =>
+const formatUninterpretable = (problem: string): string =>
   `cannot interpret a committed operation: ${problem}; upgrade this replica and restart it`
 
 /** The error with which a replica halts if its state differs from the state of other nodes. */
-export const diverged = (slot: number, others: ReadonlyArray<NodeId>): string =>
+export const formatDivergence = (slot: number, others: ReadonlyArray<NodeId>): string =>
   `replica state diverged: its digest after slot ${slot} differs from that of nodes ` +
   `[${others.join(", ")}]; make the state machine deterministic and identical on every replica, ` +
   "then replace the replicas whose state is wrong"
 
 /** At least the bytes that the operation takes in a batch. */
-const bytesOf = ({ content }: Pick<Operation, "content">): number => content.length + 128
+const getBatchedSize = ({ content }: Pick<Operation, "content">): number => content.length + 128
 
 /** True if the operation fits a batch of so many bytes. A leader could propose nothing after it. */
-export const fits = (operation: Pick<Operation, "content">, bytes: number): boolean =>
-  bytesOf(operation) <= bytes
+export const fitsBatch = (operation: Pick<Operation, "content">, bytes: number): boolean =>
+  getBatchedSize(operation) <= bytes
 
 /**
  * Makes an encoded `quorate.v1.Batch` of the first of these calls, as many as there is room for.
  * @param reject returns a reason if the replicas should reject an operation instead of executing it
  * @returns `last`: the number of the last one
  */
-export const fill = (
+export const takeBatch = (
   calls: Iterable<{
     readonly number: number
-    readonly call: CallId & Called
+    readonly call: CallId & CallerFields
     readonly message: Pick<Operation, "content">
   }>,
   room: { readonly bytes: number; readonly most: number },
   timeMs: number,
   reject?: (operation: Pick<Operation, "content">) => string | undefined
 ) => {
-  const first = firstOf(
+  const first = takePrefix(
     calls,
     room,
-    ({ message }) => bytesOf(message) + (reject?.(message)?.length ?? 0)
+    ({ message }) => getBatchedSize(message) + (reject?.(message)?.length ?? 0)
   )
   const entries = first.map(({ call, message }) => {
     const rejection = reject?.(message)
     // The client's own bytes may set what only the group decides.
     const command =
       rejection === undefined
-        ? { content: message.content, timeMs, ...callerOf(call) }
+        ? { content: message.content, timeMs, ...toCaller(call) }
         : { rejection }
-    return { call, command: codecOf(CommandSchema).encode(command) }
+    return { call, command: getCodec(CommandSchema).encode(command) }
   })
-  return { batch: codecOf(BatchSchema).encode({ entries }), last: first.at(-1)?.number ?? 0 }
+  return { batch: getCodec(BatchSchema).encode({ entries }), last: first.at(-1)?.number ?? 0 }
 }
 
 /** A leader fills so many slots at once, or more if they take longer than `SLOT_MS`. */
-const AT_ONCE = 2
-const AT_ONCE_MAX = 8
+const PIPELINE_DEPTH = 2
+const PIPELINE_DEPTH_MAX = 8
 const SLOT_MS = 20
 
 /**
@@ -360,21 +367,21 @@ const SLOT_MS = 20
  * @param underWay slots that were proposed, and have not run
  * @param proposedMs the time of the last proposal
  */
-export const isDue = (underWay: number, proposedMs: number, nowMs: number): boolean =>
-  underWay < AT_ONCE || (underWay < AT_ONCE_MAX && nowMs >= proposedMs + SLOT_MS)
+export const shouldPropose = (underWay: number, proposedMs: number, nowMs: number): boolean =>
+  underWay < PIPELINE_DEPTH || (underWay < PIPELINE_DEPTH_MAX && nowMs >= proposedMs + SLOT_MS)
 
 /** Returns what the directive `apply` takes for a batch. */
-export const entriesOf = (batch: Uint8Array) =>
-  (codecOf(BatchSchema).decode(batch) as Batch).entries
+export const decodeBatch = (batch: Uint8Array) =>
+  (getCodec(BatchSchema).decode(batch) as Batch).entries
 
 /** Makes the message that a client sends. */
-export const operationOf = <Op extends DescMessage>(
-  { operation }: Pick<Application<never, Op, never>, "operation">,
+export const encodeOperation = <Op extends DescMessage>(
+  { operation }: Pick<StateMachine<never, Op, never>, "operation">,
   init: MessageInitShape<Op>
-) => ({ content: codecOf(operation).encode(init) })
+) => ({ content: getCodec(operation).encode(init) })
 
 /** Decodes the message that a client gets. */
-export const resultOf = <Res extends DescMessage>(
-  { result }: Pick<Application<never, never, Res>, "result">,
+export const decodeResult = <Res extends DescMessage>(
+  { result }: Pick<StateMachine<never, never, Res>, "result">,
   { content }: Pick<Result, "content">
-): MessageShape<Res> => codecOf(result).decode(content) as MessageShape<Res>
+): MessageShape<Res> => getCodec(result).decode(content) as MessageShape<Res>

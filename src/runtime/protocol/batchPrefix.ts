@@ -2,7 +2,7 @@
  * Returns the first of the calls: at most `most`, and of at most `bytes` together. The very first
  * may have more.
  */
-export const firstOf = <Call>(
+export const takePrefix = <Call>(
   calls: Iterable<Call>,
   { bytes, most }: { readonly bytes: number; readonly most: number },
   bytesOf: (call: Call) => number

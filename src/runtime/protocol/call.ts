@@ -4,12 +4,12 @@ import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { CallFailed } from "../../client/effect/CallError.ts"
+import type { CallError } from "../../client/effect/CallError.ts"
 import type { Correctable } from "../../quorum/correctable.ts"
 import type { FaultModel } from "../../quorum/FaultModel.ts"
 import type { Policy } from "../../quorum/Policy.ts"
 import type { Vote } from "../../quorum/Vote.ts"
-import type { Failed } from "./HandlerError.ts"
+import type { HandlerError } from "./HandlerError.ts"
 import type { Init, KeyOf, Multiparty, OneWay, Streaming, Unary } from "./method.ts"
 
 export interface CallOptions {
@@ -43,7 +43,7 @@ export interface HedgedCallOptions extends CallOptions {
 /** `Answer`: that of the call's default policy. */
 interface Streams<I extends Message, O extends Message, Answer> {
   /** Emits each node's reply as it comes; ends when every node has replied or failed. */
-  readonly replies: (request: Init<I>, options?: CallOptions) => Stream.Stream<Vote<O>, CallFailed>
+  readonly replies: (request: Init<I>, options?: CallOptions) => Stream.Stream<Vote<O>, CallError>
   /**
    * Makes the same call, and emits answers that improve: what the policy would say to the replies
    * so far, also tentative ones. Each has more nodes behind it than the one before. The last one is
@@ -53,7 +53,7 @@ interface Streams<I extends Message, O extends Message, Answer> {
     request: Init<I>,
     policy?: Policy<O, A>,
     options?: HedgedCallOptions
-  ) => Stream.Stream<Correctable<A>, CallFailed>
+  ) => Stream.Stream<Correctable<A>, CallError>
 }
 /**
  * Calls all nodes, which run phases among themselves. Succeeds with the policy's answer; default:
@@ -65,7 +65,7 @@ export interface MultipartyCall<I extends Message, O extends Message> extends St
     request: Init<I>,
     policy?: Policy<O, A>,
     options?: HedgedCallOptions
-  ): Effect.Effect<A, CallFailed>
+  ): Effect.Effect<A, CallError>
 }
 /**
  * Calls all nodes, each of which replies on its own. Succeeds with the policy's answer; default:
@@ -77,13 +77,13 @@ export interface QuorumCall<I extends Message, O extends Message>
     request: Init<I>,
     policy?: Policy<O, A>,
     options?: HedgedCallOptions
-  ): Effect.Effect<A, CallFailed>
+  ): Effect.Effect<A, CallError>
   /** Sends each node a request of its own; `undefined`: that node is not called. */
   readonly perNode: <A = ReadonlyArray<Vote<O>>>(
     request: (node: NodeId) => Init<I> | undefined,
     policy?: Policy<O, A>,
     options?: HedgedCallOptions
-  ) => Effect.Effect<A, CallFailed>
+  ) => Effect.Effect<A, CallError>
 }
 /** Calls one node and succeeds with its reply. */
 export interface RpcCall<I extends Message, O extends Message> {
@@ -91,7 +91,7 @@ export interface RpcCall<I extends Message, O extends Message> {
     node: NodeId,
     request: Init<I>,
     options?: Pick<CallOptions, "timeoutMs" | "metadata">
-  ): Effect.Effect<O, CallFailed>
+  ): Effect.Effect<O, CallError>
 }
 /**
  * The options of a call that returns a stream. `timeoutMs`: how long a node may be out of reach
@@ -107,7 +107,7 @@ export interface RpcStream<I extends Message, O extends Message> {
     node: NodeId,
     request: Init<I>,
     options?: Pick<StreamOptions, "timeoutMs" | "metadata">
-  ): Stream.Stream<O, CallFailed>
+  ): Stream.Stream<O, CallError>
 }
 /**
  * Calls all nodes, and emits the items of their streams: those of each node in order, none lost and
@@ -115,36 +115,33 @@ export interface RpcStream<I extends Message, O extends Message> {
  * outcome at every node. A slow reader slows the nodes down.
  */
 export interface QuorumStream<I extends Message, O extends Message> {
-  (request: Init<I>, options?: StreamOptions): Stream.Stream<Vote<O>, CallFailed>
+  (request: Init<I>, options?: StreamOptions): Stream.Stream<Vote<O>, CallError>
 }
 /**
  * Sends a message to one node, without a reply. Succeeds once the link has taken it, and waits up
  * to 5 s for a link that is down. Best effort: not retried.
  */
 export interface Unicast<I extends Message> {
-  (node: NodeId, message: Init<I>): Effect.Effect<void, CallFailed>
+  (node: NodeId, message: Init<I>): Effect.Effect<void, CallError>
 }
 /**
  * Sends a message to the nodes, without replies. Succeeds once all links have taken it, and waits
  * up to 5 s for links that are down. Best effort: not retried.
  */
 export interface Multicast<I extends Message> {
-  (
-    message: Init<I>,
-    options?: Pick<CallOptions, "to" | "metadata">
-  ): Effect.Effect<void, CallFailed>
+  (message: Init<I>, options?: Pick<CallOptions, "to" | "metadata">): Effect.Effect<void, CallError>
 }
 
 /** A mocked node's reply to a request; `undefined`: no reply. */
 export type MockReply<I extends Message, O extends Message> = (
   request: I,
   node: NodeId
-) => Init<O> | Failed | undefined
+) => Init<O> | HandlerError | undefined
 /** A mocked node's stream. */
 export type MockStream<I extends Message, O extends Message> = (
   request: I,
   node: NodeId
-) => Stream.Stream<Init<O>, Failed>
+) => Stream.Stream<Init<O>, HandlerError>
 type MockMethod<Method> =
   Method extends Multiparty<infer I extends Message, infer O extends Message, any>
     ? MockReply<I, O>

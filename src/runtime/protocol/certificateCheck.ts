@@ -1,6 +1,6 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import { NodeSet } from "../../base/nodeSet.ts"
-import type { Quorum, System } from "../../quorum/QuorumSystem.ts"
+import type { Quorum, QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { type VoteValue, valuesEqual } from "../../quorum/tally.ts"
 import type { Certificate } from "../../wire/messages/signedMessage.ts"
 
@@ -8,8 +8,8 @@ import type { Certificate } from "../../wire/messages/signedMessage.ts"
  * True where the authors of a certificate are the given quorum and voted for its body.
  * @param agreeOn for phases whose votes for one value may differ in their bytes
  */
-export const certifies = (
-  system: System,
+export const isQuorumCertificate = (
+  system: QuorumSystem,
   certificate: Certificate,
   quorum: Quorum,
   agreeOn?: (body: Uint8Array) => VoteValue

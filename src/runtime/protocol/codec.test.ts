@@ -17,8 +17,8 @@ import { file_pbft_v1_pbft } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { file_quorate_v1_application } from "../../../gen/quorate/v1/application_pb.ts"
 import { file_quorate_v1_proof } from "../../../gen/quorate/v1/proof_pb.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { codecOf, compileCodec } from "../../../src/runtime/protocol/codec.ts"
-import { counterCheckOf, isCounter } from "../../../src/runtime/protocol/counters.ts"
+import { compileCodec, getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { isCounter, makeCounterCheck } from "../../../src/runtime/protocol/counters.ts"
 
 const schemas = [
   file_hetpaxosref_messages,
@@ -110,9 +110,9 @@ describe("compiled codecs", () => {
       for (let i = 0; i < 100; i++) {
         const fields = drawn(schema, random)
         const bytes = toBinary(schema, create(schema, fields))
-        expect(codecOf(schema).encode(fields)).toEqual(bytes)
-        expect(codecOf(schema).encode(create(schema, fields))).toEqual(bytes)
-        expect(codecOf(schema).decode(bytes)).toEqual(fromBinary(schema, bytes))
+        expect(getCodec(schema).encode(fields)).toEqual(bytes)
+        expect(getCodec(schema).encode(create(schema, fields))).toEqual(bytes)
+        expect(getCodec(schema).decode(bytes)).toEqual(fromBinary(schema, bytes))
       }
     }
   })
@@ -120,7 +120,7 @@ describe("compiled codecs", () => {
   it("accept and refuse the same bytes as the library", () => {
     const random = new Prng(2)
     for (const schema of schemas) {
-      const checkCounters = counterCheckOf(schema)
+      const checkCounters = makeCounterCheck(schema)
       for (let i = 0; i < 300; i++) {
         const whole = toBinary(schema, create(schema, drawn(schema, random)))
         const bytes = random.chance(300) ? stretched(whole, random) : whole
@@ -135,7 +135,7 @@ describe("compiled codecs", () => {
           checkCounters?.(message)
           return message
         })
-        expect(read(() => codecOf(schema).decode(cut))).toEqual(expected)
+        expect(read(() => getCodec(schema).decode(cut))).toEqual(expected)
       }
     }
   })
@@ -147,14 +147,14 @@ describe("compiled codecs", () => {
   })
 
   it("leave a wrong value to the library, which names the field", () => {
-    expect(() => codecOf(ProposalSchema).encode({ slot: "one" })).toThrow(/Proposal\.slot/)
+    expect(() => getCodec(ProposalSchema).encode({ slot: "one" })).toThrow(/Proposal\.slot/)
   })
 
   it("are not needed: where no code may be made, the library does it all", () => {
     const program = `
-      const { codecOf } = await import("./src/runtime/protocol/codec.ts")
+      const { getCodec } = await import("./src/runtime/protocol/codec.ts")
       const { ProposalSchema } = await import("./gen/paxos/v1/paxos_pb.ts")
-      const { decode, encode } = codecOf(ProposalSchema)
+      const { decode, encode } = getCodec(ProposalSchema)
       console.log(decode(encode({ slot: 7 })).slot)`
     const flags = ["--disallow-code-generation-from-strings", "--conditions=quorate-source"]
     const { stdout } = spawnSync(process.execPath, [...flags, "--input-type=module", "-e", program])

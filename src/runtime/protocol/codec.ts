@@ -11,7 +11,7 @@ import {
 import { Reader, SHARED_BYTES_MAX, Writer } from "../../base/binary.ts"
 import { NO_BYTES } from "../../base/bytes.ts"
 import type { Codec } from "../../server/types/protocol.ts"
-import { counterCheckOf, isCount, isCounter } from "./counters.ts"
+import { isCount, isCounter, makeCounterCheck } from "./counters.ts"
 import { hasMap, sortMaps } from "./sortMaps.ts"
 
 // Votes are compared as decoded: unknown fields must neither count nor travel on.
@@ -21,11 +21,11 @@ const WRITE = { writeUnknownFields: false }
 const codecs = new WeakMap<DescMessage, Codec>()
 
 /** Returns a type's codec. `encode` is deterministic, and also accepts plain fields. */
-export const codecOf = (schema: DescMessage): Codec => {
+export const getCodec = (schema: DescMessage): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {
     const fast = compileCodec(schema)
-    const library = libraryCodecOf(schema)
+    const library = makeLibraryCodec(schema)
     codec = {
       decode: (bytes) => fast?.decode(bytes) ?? library.decode(bytes),
       encode: hasMap(schema)
@@ -38,8 +38,8 @@ export const codecOf = (schema: DescMessage): Codec => {
 }
 
 /** Wraps `@bufbuild/protobuf`, which would accept any double as a counter. */
-const libraryCodecOf = (schema: DescMessage): Codec => {
-  const checkCounters = counterCheckOf(schema)
+const makeLibraryCodec = (schema: DescMessage): Codec => {
+  const checkCounters = makeCounterCheck(schema)
   return {
     decode: (bytes) => {
       const message = fromBinary(schema, bytes, READ)
@@ -95,11 +95,11 @@ const IMPLICIT = 2
 const LIKELY_BYTES = 64
 const READER = new Reader()
 /** The generated code throws it where the library must decide. */
-const UNUSUAL = new Error("a value that only the library knows")
+const NEEDS_FALLBACK = new Error("a value that only the library knows")
 
 const compiled = new WeakMap<DescMessage, Compiled | undefined>()
 /** `undefined` while a message is encoded: a getter of its fields may encode another one. */
-let free: Writer | undefined = new Writer(1024, SHARED_BYTES_MAX)
+let idleWriter: Writer | undefined = new Writer(1024, SHARED_BYTES_MAX)
 
 /** Returns `undefined` for types with fields that few protocols use. */
 export const compileCodec = (schema: DescMessage): FastCodec | undefined => {
@@ -114,17 +114,17 @@ export const compileCodec = (schema: DescMessage): FastCodec | undefined => {
       return READER.ok ? message : undefined
     },
     encode: (message) => {
-      const writer = free ?? new Writer(1024)
-      free = undefined
+      const writer = idleWriter ?? new Writer(1024)
+      idleWriter = undefined
       try {
         write(writer, message)
         return writer.take()
       } catch (thrown) {
         writer.clear()
-        if (thrown === UNUSUAL) return undefined
+        if (thrown === NEEDS_FALLBACK) return undefined
         throw thrown
       } finally {
-        free = writer
+        idleWriter = writer
       }
     }
   }
@@ -145,18 +145,18 @@ const build = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compile
   const writes: Array<string> = []
   for (const field of schema.fields.toSorted((a, b) => a.number - b.number)) {
     if (field.message !== undefined) {
-      const inner = isPlain(field.message) ? compile(field.message, within) : undefined
+      const inner = isCompilable(field.message) ? compile(field.message, within) : undefined
       if (inner === undefined) return undefined
       nested.push(inner)
     }
-    const value = codeOf(field, nested.length - 1)
+    const value = getFieldCode(field, nested.length - 1)
     if (value === undefined) return undefined
     reads.push(readField(field, value))
     writes.push(writeField(field, value))
   }
   const known = [0, ...schema.fields.map(({ number }) => number)]
   const read = `
-    const m = { $typeName: ${text(schema.typeName)}, ${blankFields(schema)} }
+    const m = { $typeName: ${quote(schema.typeName)}, ${emitDefaults(schema)} }
     while (from.at < end) {
       const tag = from.tag()
       switch (tag) {
@@ -169,15 +169,15 @@ const build = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compile
     if (from.at !== end) from.fail()
     return m`
   const write = `
-    if (m.$typeName !== undefined && m.$typeName !== ${text(schema.typeName)}) throw unusual
+    if (m.$typeName !== undefined && m.$typeName !== ${quote(schema.typeName)}) throw unusual
     let v
     ${writes.join("\n")}`
   const tools = {
     nested,
     known: new Set(known),
     none: NO_BYTES,
-    unusual: UNUSUAL,
-    int32: int32Of,
+    unusual: NEEDS_FALLBACK,
+    int32: readInt32,
     unzigzag,
     double,
     putDouble,
@@ -196,33 +196,33 @@ const build = (schema: DescMessage, within: ReadonlyArray<DescMessage>): Compile
 }
 
 /** The library has other values for some types of Google. */
-const isPlain = ({ typeName }: DescMessage): boolean =>
+const isCompilable = ({ typeName }: DescMessage): boolean =>
   !typeName.startsWith("google.protobuf.") || typeName === "google.protobuf.Empty"
 
-const text = (name: string): string => JSON.stringify(name)
+const quote = (name: string): string => JSON.stringify(name)
 
 /** The fields that every message of the type has. */
-const blankFields = ({ members }: DescMessage): string =>
+const emitDefaults = ({ members }: DescMessage): string =>
   members
     .map((member) => {
-      const name = text(member.localName)
+      const name = quote(member.localName)
       if (member.kind === "oneof") return `${name}: { case: undefined },`
       if (member.fieldKind === "list") return `${name}: [],`
-      const zero = member.presence === IMPLICIT ? codeOf(member, 0)?.zero : undefined
+      const zero = member.presence === IMPLICIT ? getFieldCode(member, 0)?.zero : undefined
       return zero === undefined ? "" : `${name}: ${zero},`
     })
     .join(" ")
 
-const tagOf = ({ number }: DescField, wireType: number): number => number * 8 + wireType
+const computeTag = ({ number }: DescField, wireType: number): number => number * 8 + wireType
 
-const readField = (field: DescField, { wireType, read }: Value): string => {
-  const name = text(field.localName)
-  const of = `case ${tagOf(field, wireType)}:`
+const readField = (field: DescField, { wireType, read }: FieldCode): string => {
+  const name = quote(field.localName)
+  const of = `case ${computeTag(field, wireType)}:`
   if (field.fieldKind === "list") {
     const one = `${of} m[${name}].push(${read}); break`
     if (wireType === 2) return one
     return `${one}
-      case ${tagOf(field, 2)}:
+      case ${computeTag(field, 2)}:
         for (const to = from.blockLength(from.end) + from.at; from.at < to; )
           m[${name}].push(${read})
         break`
@@ -232,14 +232,14 @@ const readField = (field: DescField, { wireType, read }: Value): string => {
     field.message === undefined ? "" : `if (${before}) from.fail();`
   if (field.oneof === undefined)
     return `${of} ${twice(`m[${name}] !== undefined`)} m[${name}] = ${read}; break`
-  const group = `m[${text(field.oneof.localName)}]`
+  const group = `m[${quote(field.oneof.localName)}]`
   return `${of} ${twice(`${group}.case === ${name}`)}
     ${group} = { case: ${name}, value: ${read} }; break`
 }
 
-const writeField = (field: DescField, value: Value): string => {
+const writeField = (field: DescField, value: FieldCode): string => {
   const { wireType, unusual, room, write } = value
-  const name = text(field.localName)
+  const name = quote(field.localName)
   const check = `if (${unusual}) throw unusual;`
   const one = `${check} to.reserve(${room} + 5); ${writeTag(field, wireType)} ${write}`
   if (field.fieldKind === "list") {
@@ -247,16 +247,16 @@ const writeField = (field: DescField, value: Value): string => {
     const all = isPacked
       ? `if (list.length > 0) {
           to.reserve(10); ${writeTag(field, 2)}
-          const at = to.open(${LIKELY_BYTES})
+          const at = to.beginBlock(${LIKELY_BYTES})
           for (v of list) { ${check} to.reserve(${room} + 4); ${write} }
-          to.reserve(4); to.close(at, ${LIKELY_BYTES})
+          to.reserve(4); to.endBlock(at, ${LIKELY_BYTES})
         }`
       : `for (v of list) { ${one} }`
     return `{ const list = m[${name}]
       if (list !== undefined) { if (!Array.isArray(list)) throw unusual; ${all} } }`
   }
   if (field.oneof !== undefined) {
-    const group = `m[${text(field.oneof.localName)}]`
+    const group = `m[${quote(field.oneof.localName)}]`
     return `v = ${group}
       if (v !== undefined && v.case === ${name}) { v = v.value; ${one} }`
   }
@@ -273,25 +273,25 @@ const writeField = (field: DescField, value: Value): string => {
 
 const writeTag = (field: DescField, wireType: number): string => {
   const bytes: Array<string> = []
-  let tag = tagOf(field, wireType)
+  let tag = computeTag(field, wireType)
   for (; tag > 0x7f; tag = Math.floor(tag / 128)) bytes.push(`to.byte(${(tag % 128) + 128});`)
   return `${bytes.join(" ")} to.byte(${tag});`
 }
 
 // ---------------------------------------------------------------- functions of the generated code
 
-const int32Of = (from: Reader): number => {
+const readInt32 = (from: Reader): number => {
   const value = from.uint()
   return value <= 0x7fff_ffff ? value : from.fail()
 }
 const unzigzag = (value: number): number => (value >>> 1) ^ -(value & 1)
-const eight = new DataView(new ArrayBuffer(8))
-const eightBytes = new Uint8Array(eight.buffer)
+const doubleView = new DataView(new ArrayBuffer(8))
+const doubleBytes = new Uint8Array(doubleView.buffer)
 const double = (from: Reader): number => {
   if (from.end - from.at < 8) return from.fail()
-  for (let i = 0; i < 8; i++) eightBytes[i] = from.bytes[from.at + i]!
+  for (let i = 0; i < 8; i++) doubleBytes[i] = from.bytes[from.at + i]!
   from.at += 8
-  return eight.getFloat64(0, true)
+  return doubleView.getFloat64(0, true)
 }
 const count = (from: Reader): number => {
   const value = double(from)
@@ -300,14 +300,14 @@ const count = (from: Reader): number => {
   return value <= 0x7fff_ffff ? value | 0 : value
 }
 const putDouble = (to: Writer, value: number): void => {
-  eight.setFloat64(0, value, true)
-  to.raw(eightBytes)
+  doubleView.setFloat64(0, value, true)
+  to.raw(doubleBytes)
 }
 
 // ---------------------------------------------------------------- values
 
 /** The code for one value of a field. */
-interface Value {
+interface FieldCode {
   readonly wireType: 0 | 1 | 2 | 5
   /** The field has this value in a new message. `undefined`: it is absent. */
   readonly zero: string | undefined
@@ -321,7 +321,7 @@ interface Value {
 
 const NUMBER = { wireType: 0, zero: "0", write: "to.uint(v)", room: "8" } as const
 
-const codeOf = (field: DescField, inner: number): Value | undefined => {
+const getFieldCode = (field: DescField, inner: number): FieldCode | undefined => {
   if (field.fieldKind === "map") return undefined
   if (field.message !== undefined) {
     if ("delimitedEncoding" in field && field.delimitedEncoding) return undefined
@@ -330,8 +330,8 @@ const codeOf = (field: DescField, inner: number): Value | undefined => {
       zero: undefined,
       read: `nested[${inner}].read(from, from.blockLength(from.end) + from.at)`,
       unusual: "typeof v !== 'object' || v === null",
-      write: `const at = to.open(${LIKELY_BYTES}); nested[${inner}].write(to, v)
-        to.reserve(4); to.close(at, ${LIKELY_BYTES})`,
+      write: `const at = to.beginBlock(${LIKELY_BYTES}); nested[${inner}].write(to, v)
+        to.reserve(4); to.endBlock(at, ${LIKELY_BYTES})`,
       room: "4"
     }
   }
@@ -341,26 +341,26 @@ const codeOf = (field: DescField, inner: number): Value | undefined => {
   return "longAsString" in field && field.longAsString ? undefined : SCALARS[field.scalar]
 }
 
-const int32: Value = {
+const int32: FieldCode = {
   ...NUMBER,
   read: "int32(from)",
   unusual: "(v | 0) !== v || v < 0"
 }
-const uint64: Value = {
+const uint64: FieldCode = {
   ...NUMBER,
   zero: "0n",
   read: "BigInt(from.uint())",
   unusual: "typeof v !== 'bigint' || v < 0n || v > 9007199254740991n",
   write: "to.uint(Number(v))"
 }
-const counter: Value = {
+const counter: FieldCode = {
   ...NUMBER,
   wireType: 1,
   read: "count(from)",
   unusual: "!isCount(v)",
   write: "putDouble(to, v)"
 }
-const SCALARS: { readonly [type in ScalarType]?: Value } = {
+const SCALARS: { readonly [type in ScalarType]?: FieldCode } = {
   [ScalarType.INT32]: int32,
   [ScalarType.UINT32]: { ...NUMBER, read: "from.uint32()", unusual: "v >>> 0 !== v" },
   [ScalarType.SINT32]: {

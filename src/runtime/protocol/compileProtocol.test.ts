@@ -14,10 +14,14 @@ import {
   RecordSchema
 } from "../../../examples/single-decree/gen/decree/v1/decree_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { type AnyHandlers, compile } from "../../../src/runtime/protocol/compileProtocol.ts"
-import { methodsOf } from "../../../src/runtime/protocol/methodOptions.ts"
-import { ProtocolInvalid, Registry, type Running } from "../../../src/server/handlers/registry.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { type AnyHandlers, compileProtocol } from "../../../src/runtime/protocol/compileProtocol.ts"
+import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
+import {
+  type EngineAccess,
+  ProtocolDefinitionError,
+  Registry
+} from "../../../src/server/handlers/registry.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
 import { compileProtos } from "../../../test/support/generate.ts"
 import { Kv as kv, PutReplySchema } from "../../../test/support/golden/ts/kv/v1/kv_pb.ts"
@@ -28,8 +32,13 @@ import {
 } from "../../../test/support/golden/ts/slots/v1/slots_pb.ts"
 
 const wait = () => []
-const node = { self: 1, system: makeSystem([1], "crash"), limits: LIMITS, isEffect: () => false }
-const running = {} as Running
+const node = {
+  self: 1,
+  system: makeQuorumSystem([1], "crash"),
+  limits: LIMITS,
+  isEffect: () => false
+}
+const running = {} as EngineAccess
 const all = (service: DescService, others: AnyHandlers = {}): AnyHandlers => ({
   ...Object.fromEntries(service.methods.map((method) => [method.localName, wait])),
   ...others
@@ -39,19 +48,23 @@ const refused = (body: () => unknown): string => {
     body()
     return "not refused"
   } catch (error) {
-    assert.instanceOf(error, ProtocolInvalid)
+    assert.instanceOf(error, ProtocolDefinitionError)
     return error.message
   }
 }
 
 describe("records that are cases of a oneof", () => {
   const changes = (evolve: object) =>
-    compile(decree, all(decree, { prepare: lane, promise: lane, accept: lane, accepted: lane }), {
-      state: () => ({ promised: 0, accepted: undefined }),
-      record: RecordSchema,
-      lanes: { decree: { rounds: "latest" } },
-      evolve: evolve as {}
-    })
+    compileProtocol(
+      decree,
+      all(decree, { prepare: lane, promise: lane, accept: lane, accepted: lane }),
+      {
+        state: () => ({ promised: 0, accepted: undefined }),
+        record: RecordSchema,
+        lanes: { decree: { rounds: "latest" } },
+        evolve: evolve as {}
+      }
+    )
   const lane = { lane: "decree", index: () => 1, each: wait }
 
   it("change the state by a function of their name, or replace the field of that name", () => {
@@ -74,7 +87,7 @@ describe("records that are cases of a oneof", () => {
 
 describe("methods", () => {
   it("have the kinds, forwards and replies of their options", () => {
-    const read = methodsOf(kv).map((m) => [m.name, m.call, m.forwards.join(), m.replies.join()])
+    const read = getMethods(kv).map((m) => [m.name, m.call, m.forwards.join(), m.replies.join()])
     assert.deepEqual(read, [
       ["put", "multiparty", "accept,learn", ""],
       ["get", "multiparty", "accept", ""],
@@ -88,7 +101,7 @@ describe("methods", () => {
     ])
   })
   it("have the ids that messages carry", () => {
-    const [broadcast] = methodsOf(rb)
+    const [broadcast] = getMethods(rb)
     assert.equal(broadcast!.fullName, "rb.v1.ReliableBroadcast/Broadcast")
     assert.equal(broadcast!.id, methodId("rb.v1.ReliableBroadcast/Broadcast"))
   })
@@ -102,13 +115,13 @@ service S { ${methods} }`
       createFileRegistry(compileProtos({ "p/p.proto": text(methods) })).getService("p.S")!
     const streams = "rpc A(stream M) returns (M) { option (quorate.v1.call) = PHASE; }"
     assert.equal(
-      refused(() => methodsOf(service(streams))),
+      refused(() => getMethods(service(streams))),
       "p.S.A streams; only replies of RPC and QUORUM methods may"
     )
     const forward = `rpc A(M) returns (M) {
       option (quorate.v1.call) = PHASE; option (quorate.v1.forwards) = "B"; }`
     assert.equal(
-      refused(() => methodsOf(service(forward))),
+      refused(() => getMethods(service(forward))),
       "p.S.A forwards to B, which is no PHASE method"
     )
   })
@@ -116,7 +129,7 @@ service S { ${methods} }`
 
 describe("compile", () => {
   it("keeps each method's handler, names and codecs", () => {
-    const spec = compile(rb, all(rb), undefined)
+    const spec = compileProtocol(rb, all(rb), undefined)
     assert.equal(spec.name, "rb.v1.ReliableBroadcast")
     assert.deepEqual(Object.keys(spec), ["name", "methods"])
     const [broadcast, echo] = spec.methods
@@ -126,43 +139,43 @@ describe("compile", () => {
     assert.equal((broadcast!.input.decode(body) as { text?: string }).text, "a")
   })
   it("turns the schemas of a stateful protocol into codecs", () => {
-    const { stateful } = compile(slots, all(slots, { accept: lane, learn: lane }), {
+    const { stateful } = compileProtocol(slots, all(slots, { accept: lane, learn: lane }), {
       record: NoteSchema,
       lanes: { slots: { window: 4 } },
-      application: { command: CommandSchema, initial: () => 0, apply: () => undefined }
+      stateMachine: { command: CommandSchema, initial: () => 0, apply: () => undefined }
     })
-    assert.sameMembers(Object.keys(stateful!), ["record", "lanes", "application"])
+    assert.sameMembers(Object.keys(stateful!), ["record", "lanes", "stateMachine"])
     assert.deepInclude(stateful!.record!.decode(stateful!.record!.encode({ next: 3 })), { next: 3 })
-    const command = stateful!.application!.command
+    const command = stateful!.stateMachine!.command
     assert.deepInclude(command.decode(command.encode({ text: "x" })), { text: "x" })
   })
   it("refuses a method without a handler, and a handler without a method", () => {
     const { ready: _, ...rest } = all(rb)
     assert.equal(
-      refused(() => compile(rb, rest, undefined)),
+      refused(() => compileProtocol(rb, rest, undefined)),
       "rb.v1.ReliableBroadcast/Ready has no handler; " +
         'write "ready: …" among the handlers of its protocol'
     )
     assert.equal(
-      refused(() => compile(rb, all(rb, { redy: wait }), undefined)),
+      refused(() => compileProtocol(rb, all(rb, { redy: wait }), undefined)),
       '"redy" is not a method of rb.v1.ReliableBroadcast; its methods: broadcast, echo, ready'
     )
   })
   it("refuses votes where calls come", () => {
     assert.equal(
-      refused(() => compile(rb, all(rb, { broadcast: { agreed: wait } }), undefined)),
+      refused(() => compileProtocol(rb, all(rb, { broadcast: { agreed: wait } }), undefined)),
       "rb.v1.ReliableBroadcast/Broadcast is no PHASE method; write a function as its handler"
     )
   })
   it("refuses a phase without a lane where there are lanes, and an application without", () => {
     const lanes = { slots: { window: 4 }, views: { window: 1 } }
     assert.equal(
-      refused(() => compile(slots, all(slots, { accept: lane }), { lanes })),
+      refused(() => compileProtocol(slots, all(slots, { accept: lane }), { lanes })),
       "slots.v1.Slots/Learn names no lane; lanes: slots, views"
     )
-    const application = { command: CommandSchema, initial: () => 0, apply: () => undefined }
+    const stateMachine = { command: CommandSchema, initial: () => 0, apply: () => undefined }
     assert.equal(
-      refused(() => compile(slots, all(slots), { application })),
+      refused(() => compileProtocol(slots, all(slots), { stateMachine })),
       "slots.v1.Slots has an application but no lane to run it in; declare one"
     )
   })
@@ -170,7 +183,7 @@ describe("compile", () => {
 const lane = { lane: "slots", index: () => 1, each: wait }
 
 describe("codec", () => {
-  const spec = compile(kv, all(kv), undefined)
+  const spec = compileProtocol(kv, all(kv), undefined)
   const accept = spec.methods.find(({ name }) => name === "accept")!.input
   it("drops unknown fields, because votes are compared as decoded", () => {
     const known = accept.encode({ slot: 1 })

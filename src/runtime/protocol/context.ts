@@ -1,7 +1,7 @@
 /** The contexts that handlers are given: one type per kind of handler. */
 import type { Metadata } from "../../base/metadata.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Quorum, System } from "../../quorum/QuorumSystem.ts"
+import type { Quorum, QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { Vote } from "../../quorum/Vote.ts"
 import type { Directives } from "../../server/handlers/directives.ts"
@@ -23,7 +23,7 @@ import type { ForwardKey, Input, InputInit, KeyOf, OutputInit, ReplyKey } from "
  * Names a client's call, the same on every node. A message that is about a call carries it in a
  * field of type `quorate.v1.CallId`.
  */
-export declare abstract class CallName implements CallId {
+export declare abstract class CallIdentity implements CallId {
   get session(): Uint8Array
   readonly index: number
   readonly method: string
@@ -40,7 +40,7 @@ export interface ReplyOptions {
   readonly call?: CallId | undefined
 }
 /** A handler in a protocol lane runs for no call, so it names the call to answer. */
-export interface ReplyTo {
+export interface LaneReplyOptions {
   readonly call: CallId
 }
 
@@ -55,7 +55,7 @@ export type Forward<M, K extends keyof M> = {
   ) => Directive
 }
 /** Sends this node's final reply to a call. */
-export interface SendReply<Message> {
+export interface ReplySender<Message> {
   (message: Message, options?: ReplyOptions): Directive
   /**
    * Sends a tentative reply: the call stays open, and the final reply replaces this one. Only
@@ -64,21 +64,21 @@ export interface SendReply<Message> {
   readonly tentative: (message: Message, options?: ReplyOptions) => Directive
 }
 /** Sends this node's final reply to the call that `options` names. */
-export interface SendLaneReply<Message> {
-  (message: Message, options: ReplyTo): Directive
-  readonly tentative: (message: Message, options: ReplyTo) => Directive
+export interface LaneReplySender<Message> {
+  (message: Message, options: LaneReplyOptions): Directive
+  readonly tentative: (message: Message, options: LaneReplyOptions) => Directive
 }
 type IsUnion<T, U = T> = T extends unknown ? ([U] extends [T] ? false : true) : never
 /** Replies to the call; one function per call where several calls share the phase. */
 export type Reply<M, K extends keyof M> =
   IsUnion<ReplyKey<M, K>> extends true
-    ? { readonly [C in ReplyKey<M, K>]: SendReply<OutputInit<M, C>> }
-    : SendReply<OutputInit<M, ReplyKey<M, K>>>
+    ? { readonly [C in ReplyKey<M, K>]: ReplySender<OutputInit<M, C>> }
+    : ReplySender<OutputInit<M, ReplyKey<M, K>>>
 /** {@link Reply} in a protocol lane. */
 export type LaneReply<M, K extends keyof M> =
   IsUnion<ReplyKey<M, K>> extends true
-    ? { readonly [C in ReplyKey<M, K>]: SendLaneReply<OutputInit<M, C>> }
-    : SendLaneReply<OutputInit<M, ReplyKey<M, K>>>
+    ? { readonly [C in ReplyKey<M, K>]: LaneReplySender<OutputInit<M, C>> }
+    : LaneReplySender<OutputInit<M, ReplyKey<M, K>>>
 
 /** Marks a phase without `agreeOn`: its votes agree on the whole message. */
 export interface WholeMessage {
@@ -98,18 +98,18 @@ export declare abstract class Votes<V, P> {
   get message(): V
   get author(): NodeId
   /** True where this node itself voted for that value. */
-  get mine(): boolean
+  get includesSelf(): boolean
   /** Number of members that voted for that value. */
   get count(): number
   /** True where the members that voted for that value are such a quorum. */
   readonly agreed: (quorum: Quorum) => boolean
   /** The votes for another value than that of the newest vote. */
-  get for(): (value: [WholeMessage] extends [P] ? V : P) => VotesFor
+  get for(): (value: [WholeMessage] extends [P] ? V : P) => ValueVotes
   /**
    * The highest round that such a quorum has reached in this phase: each of its members has sent a
    * message in that round or in a higher one. 0: none. For lanes with `rounds: "latest"`.
    */
-  get reached(): (quorum: Quorum) => number
+  get highestRound(): (quorum: Quorum) => number
   /** The votes for that value, in member order. */
   get matching(): ReadonlyArray<Vote<V>>
   /**
@@ -121,20 +121,20 @@ export declare abstract class Votes<V, P> {
   get all(): ReadonlyArray<Vote<V>>
 }
 
-export interface VotesFor {
+export interface ValueVotes {
   readonly count: number
   readonly agreed: (quorum: Quorum) => boolean
   /**
    * True where these members, with all that have not voted, are such a quorum: they may agree yet,
    * or have agreed unseen.
    */
-  readonly mayAgree: (quorum: Quorum) => boolean
+  readonly canAgree: (quorum: Quorum) => boolean
   /** See {@link Votes.certificate}. `undefined`: nobody has sent this value. */
   readonly certificate: Certificate | undefined
 }
 
 /** Times in milliseconds. They differ from node to node, so an application must not use them. */
-export interface NodeClock {
+export interface HandlerClock {
   /** The time of the group, since 1970, as this node knows it. */
   readonly nowMs: number
   /** Since this node started, by its own clock alone. It never goes back. For leases. */
@@ -142,10 +142,10 @@ export interface NodeClock {
 }
 
 export interface BaseContext
-  extends Pick<Directives, "wait" | "ignore" | "report" | "count" | "admit"> {
+  extends Pick<Directives, "wait" | "ignore" | "report" | "countVotes" | "admit"> {
   readonly self: NodeId
-  readonly system: System
-  readonly clock: NodeClock
+  readonly system: QuorumSystem
+  readonly clock: HandlerClock
   /**
    * A random number of this node, at least 0 and below 1. The same label gives the same number in
    * one call or index, and in all hooks and timers, until the node restarts. Nobody else can
@@ -156,7 +156,7 @@ export interface BaseContext
   readonly bodyBytesMax: number
 }
 /** A call at a node that its client called directly. */
-export interface ClientCall extends CallName {
+export interface ClientCall extends CallIdentity {
   /** The client has its answers to all calls of this session with a lower index. */
   readonly acknowledgedBelow: number
   /**
@@ -173,28 +173,28 @@ export interface ClientCall extends CallName {
    * or because it is a member. Everybody may where links are plaintext, because nobody can prove
    * who calls. `undefined`: on other links the group file has no `operators`.
    */
-  readonly operator: boolean | undefined
+  readonly isOperator: boolean | undefined
 }
 
 /**
  * The calls that this node has accepted and not answered, in the order in which they came. A call
  * that a handler refused is none of them.
  */
-export interface OpenCalls<M> {
+export interface PendingCalls<M> {
   readonly count: number
   /** How many have been open since the node started, and are no more. */
-  readonly ended: number
-  readonly oldest: OpenCall<M> | undefined
+  readonly endedCount: number
+  readonly oldest: PendingCall<M> | undefined
   /** Those that came after the call with this number, oldest first; after 0: all. */
-  readonly after: (number: number) => Iterable<OpenCall<M>>
+  readonly after: (number: number) => Iterable<PendingCall<M>>
   /**
    * True if this node has got the call from its client, and may have answered or refused it. A
    * faulty member may propose calls of clients that it invented: see `admit`.
    */
-  readonly knows: (call: Pick<CallId, "session" | "index">) => boolean
+  readonly hasSeen: (call: Pick<CallId, "session" | "index">) => boolean
 }
-export interface OpenCall<M> {
-  /** 1, 2, 3 … in the order of arrival. A restart begins anew: `set` it, never `store` it. */
+export interface PendingCall<M> {
+  /** 1, 2, 3 … in the order of arrival. A restart begins anew: `update` it, never `persist` it. */
   readonly number: number
   readonly call: ClientCall
   readonly message: Input<M, KeyOf<M, "multiparty">>
@@ -250,7 +250,7 @@ export interface VotesContext<M, K extends keyof M, P> extends BaseContext {
   readonly seen: <Phase extends KeyOf<M, "phase">>(
     phase: Phase,
     round?: number
-  ) => Seen<Input<M, Phase>>
+  ) => SeenMessages<Input<M, Phase>>
   readonly forward: Forward<M, K>
 }
 /** The context of a phase that acts upon each message. */
@@ -260,27 +260,28 @@ export interface MessageContext<M, K extends keyof M, P> extends VotesContext<M,
   /** The message with its author's signature, to show to other nodes. Signed phases only. */
   readonly proof: SignedMessage
 }
-export interface Seen<V> {
+export interface SeenMessages<V> {
   /** The message of the first member that has sent one: for phases with one author. */
   readonly message: V | undefined
   readonly heard: (quorum: Quorum) => boolean
-  readonly for: (value: V | VoteValue) => VotesFor
+  readonly for: (value: V | VoteValue) => ValueVotes
 }
 /**
  * The call that a phase belongs to. Without `method` where several calls share the phase: a node
  * that knows the call from other members only cannot tell which method it was.
  */
 export type PhaseCall<M, K extends keyof M> =
-  IsUnion<ReplyKey<M, K>> extends true ? Omit<CallName, "method"> : CallName
+  IsUnion<ReplyKey<M, K>> extends true ? Omit<CallIdentity, "method"> : CallIdentity
 /** Additions to the context of a phase that belongs to a call. */
-export interface InCall<M, K extends keyof M> extends Pick<Directives, "fail"> {
+export interface CallPhaseContext<M, K extends keyof M> extends Pick<Directives, "fail"> {
   /** Of the message, from 0. */
   readonly round: number
   readonly call: PhaseCall<M, K>
   readonly reply: Reply<M, K>
 }
 /** Additions to the context of a phase that belongs to a protocol lane. */
-export interface InLane<M, K extends keyof M, Command> extends Pick<Directives, "reject"> {
+export interface LanePhaseContext<M, K extends keyof M, Command>
+  extends Pick<Directives, "reject"> {
   readonly index: number
   readonly round: number
   readonly reply: LaneReply<M, K>
@@ -305,7 +306,7 @@ export interface HasDelivery<Message> {
   readonly deliver: (message: Message) => Directive
 }
 /** The types that `apply` and `deliver` take. */
-export interface ToApplication<Command, Message> {
+export interface StateMachineInputs<Command, Message> {
   readonly command: Command
   readonly message: Message
 }

@@ -1,8 +1,8 @@
 /** Tests counter fields in both codecs, and the check for 32-bit lane indexes. */
 import { create, createFileRegistry, toBinary } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
-import { codecOf, compileCodec } from "../../../src/runtime/protocol/codec.ts"
-import { compile } from "../../../src/runtime/protocol/compileProtocol.ts"
+import { compileCodec, getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { compileProtocol } from "../../../src/runtime/protocol/compileProtocol.ts"
 import type { LaneSpec } from "../../../src/server/types/protocol.ts"
 import { compileProtos } from "../../../test/support/generate.ts"
 
@@ -55,13 +55,13 @@ describe("counter fields", () => {
   })
 
   it.each(places)("preserve integers up to 2^53 - 1 in %s", (_, schema, init) => {
-    const { encode, decode } = codecOf(schema)
+    const { encode, decode } = getCodec(schema)
     for (const value of [0, 1, 2 ** 31 - 1, 2 ** 31, 2 ** 32, 2 ** 53 - 1])
       expect(decode(encode(init(value)))).toEqual(create(schema, init(value)))
   })
 
   it.each(places)("reject every other value in %s, in both directions", (_, schema, init) => {
-    const { encode, decode } = codecOf(schema)
+    const { encode, decode } = getCodec(schema)
     const error = /invalid field t\.Compiled\.\w+: expected an integer in \[0, 2\^53\), got/
     for (const value of [2 ** 53, -1, -0, 1.5, Number.NaN, Number.POSITIVE_INFINITY]) {
       const bytes = toBinary(schema, create(schema, init(value)))
@@ -71,13 +71,13 @@ describe("counter fields", () => {
   })
 
   it("do not restrict a double without the option", () => {
-    const { encode, decode } = codecOf(WithMap)
+    const { encode, decode } = getCodec(WithMap)
     const fields = { byName: { a: { timeMs: -1.5 } } }
     expect(decode(encode(fields))).toMatchObject(fields)
   })
 
   it("must be doubles", () => {
-    expect(() => codecOf(registry.getMessage("t.Mistyped")!)).toThrow(
+    expect(() => getCodec(registry.getMessage("t.Mistyped")!)).toThrow(
       "invalid counter field t.Mistyped.slot: expected a double"
     )
   })
@@ -88,7 +88,7 @@ describe("the index of a lane", () => {
   const compiling =
     (index: Index, slots: LaneSpec = { window: 8 }) =>
     () =>
-      compile(
+      compileProtocol(
         registry.getService("t.Log")!,
         { accept: { lane: "slots", index, each: () => [] } },
         { lanes: { slots } }
@@ -121,6 +121,6 @@ describe("the index of a lane", () => {
   it("may have 32 bits only if the lane's window never moves", () => {
     const standing = { window: 8, rounds: "latest" } as const
     expect(compiling((m) => m.part, standing)).not.toThrow()
-    expect(compiling((m) => m.part, { ...standing, finishBelow: true })).toThrow("32-bit field")
+    expect(compiling((m) => m.part, { ...standing, manualWatermark: true })).toThrow("32-bit field")
   })
 })

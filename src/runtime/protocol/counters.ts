@@ -19,26 +19,26 @@ import {
 } from "@bufbuild/protobuf"
 import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect"
 import { counter } from "../../../gen/quorate/v1/options_pb.ts"
-import { ProtocolInvalid } from "../../server/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
 
 /** Whether a counter may hold the value. Negative zero would give zero a second encoding. */
 export const isCount = (value: unknown): boolean =>
   Number.isSafeInteger(value) && ((value as number) > 0 || Object.is(value, 0))
 
 /** Returns the line of a .proto file that declares the field as a counter. */
-export const counterDeclaration = ({ name, number }: DescField): string =>
+export const formatCounterField = ({ name, number }: DescField): string =>
   `double ${name} = ${number} [(quorate.v1.counter) = true];`
 
 /**
  * Whether the field has the option `(quorate.v1.counter)`.
  *
- * @throws ProtocolInvalid if the field has the option but is not a `double`
+ * @throws ProtocolDefinitionError if the field has the option but is not a `double`
  */
 export const isCounter = (field: DescField): boolean => {
   if (!getOption(field, counter)) return false
   if (field.scalar === ScalarType.DOUBLE) return true
-  throw new ProtocolInvalid(
-    `invalid counter ${field}: expected a double; declare it as "${counterDeclaration(field)}"`
+  throw new ProtocolDefinitionError(
+    `invalid counter ${field}: expected a double; declare it as "${formatCounterField(field)}"`
   )
 }
 
@@ -46,12 +46,12 @@ export const isCounter = (field: DescField): boolean => {
  * Returns a function that throws a RangeError for a message with an invalid counter, or `undefined`
  * if messages of this type contain no counters.
  */
-export const counterCheckOf = (schema: DescMessage): ((message: Message) => void) | undefined => {
-  const counters = new Set(fieldsWithin(schema).filter(isCounter))
+export const makeCounterCheck = (schema: DescMessage): ((message: Message) => void) | undefined => {
+  const counters = new Set(listNestedFields(schema).filter(isCounter))
   if (counters.size === 0) return undefined
   const check = (message: ReflectMessage): void => {
     for (const field of message.fields) {
-      for (const value of valuesOf(message, field)) {
+      for (const value of getFieldValues(message, field)) {
         if (isReflectMessage(value)) check(value)
         else if (counters.has(field) && !isCount(value))
           throw new RangeError(`invalid ${field}: expected an integer in [0, 2^53), got ${value}`)
@@ -62,13 +62,13 @@ export const counterCheckOf = (schema: DescMessage): ((message: Message) => void
 }
 
 /** Returns the fields of a message type and of every type that it contains. */
-const fieldsWithin = (schema: DescMessage): ReadonlyArray<DescField> => {
+const listNestedFields = (schema: DescMessage): ReadonlyArray<DescField> => {
   const types = new Set([schema])
   for (const { fields } of types) for (const { message } of fields) if (message) types.add(message)
   return [...types].flatMap(({ fields }) => fields)
 }
 
-const valuesOf = (message: ReflectMessage, field: DescField): Iterable<unknown> => {
+const getFieldValues = (message: ReflectMessage, field: DescField): Iterable<unknown> => {
   if (!message.isSet(field)) return []
   if (field.fieldKind === "list") return message.get(field)
   return field.fieldKind === "map" ? message.get(field).values() : [message.get(field)]
@@ -86,19 +86,19 @@ const BIGINTS: ReadonlyArray<unknown> = [INT64, UINT64, SINT64, FIXED64, SFIXED6
  * field. Types cannot tell the two apart, so this calls `index` with messages that differ in one
  * field at a time.
  */
-export const narrowIndexOf = (
+export const findNarrowIndex = (
   schema: DescMessage,
   index: (message: object) => number
 ): DescField | undefined => {
   const indexAt = (path: Path, value: number): number | undefined => {
     try {
-      return index(create(schema, initAt(path, value)))
+      return index(create(schema, makeInitAt(path, value)))
     } catch {
       // The function needs a field that this message lacks.
       return undefined
     }
   }
-  const sources = numericPaths(schema, [])
+  const sources = listNumericPaths(schema, [])
     .filter((path) => !Object.is(indexAt(path, 1), indexAt(path, 2 ** 30)))
     .map((path) => path.at(-1)!)
   return sources.every(({ scalar }) => NARROW.includes(scalar)) ? sources[0] : undefined
@@ -107,19 +107,19 @@ export const narrowIndexOf = (
 /** The fields that lead from a message to a number inside it. */
 type Path = ReadonlyArray<DescField>
 
-const numericPaths = (schema: DescMessage, above: Path): ReadonlyArray<Path> =>
+const listNumericPaths = (schema: DescMessage, above: Path): ReadonlyArray<Path> =>
   schema.fields.flatMap((field) => {
     if (field.fieldKind === "map" || above.includes(field)) return []
     const path = [...above, field]
-    if (field.message !== undefined) return numericPaths(field.message, path)
+    if (field.message !== undefined) return listNumericPaths(field.message, path)
     return [...NARROW, ...BIGINTS, DOUBLE].includes(field.scalar) ? [path] : []
   })
 
 /** Returns the fields of a message that has `value` at the end of the path, and nothing else. */
-const initAt = ([field, ...rest]: Path, value: number): Record<string, unknown> => {
+const makeInitAt = ([field, ...rest]: Path, value: number): Record<string, unknown> => {
   const { fieldKind, localName, oneof, scalar } = field!
   const number = BIGINTS.includes(scalar) ? BigInt(value) : value
-  const inner = rest.length > 0 ? initAt(rest, value) : number
+  const inner = rest.length > 0 ? makeInitAt(rest, value) : number
   if (oneof !== undefined) return { [oneof.localName]: { case: localName, value: inner } }
   return { [localName]: fieldKind === "list" ? [inner] : inner }
 }

@@ -8,15 +8,15 @@ const KINDS: { readonly [typeName: string]: Proof["kind"] } = {
   "quorate.v1.SignedRequest": "request"
 }
 
-type Find = (message: any, found: Array<Proof>) => void
-const NOTHING: Find = () => {}
+type ProofFinder = (message: any, found: Array<Proof>) => void
+const NOTHING: ProofFinder = () => {}
 
 /** The search for one type, made from its descriptor; `undefined`: it has no field for a proof. */
-export const proofsOf = (
+export const makeProofFinder = (
   schema: DescMessage
 ): ((message: object) => ReadonlyArray<Proof>) | undefined => {
-  if (!holdsProofs(schema, new Set())) return undefined
-  const find = finderOf(schema, new Map())
+  if (!canContainProofs(schema, new Set())) return undefined
+  const find = makeMessageFinder(schema, new Map())
   return (message) => {
     const found: Array<Proof> = []
     find(message, found)
@@ -24,31 +24,38 @@ export const proofsOf = (
   }
 }
 
-const holdsProofs = (schema: DescMessage, seen: Set<DescMessage>): boolean => {
+const canContainProofs = (schema: DescMessage, seen: Set<DescMessage>): boolean => {
   if (KINDS[schema.typeName] !== undefined) return true
   if (seen.has(schema)) return false
   seen.add(schema)
-  return schema.fields.some(({ message }) => message !== undefined && holdsProofs(message, seen))
+  return schema.fields.some(
+    ({ message }) => message !== undefined && canContainProofs(message, seen)
+  )
 }
 
-const finderOf = (schema: DescMessage, known: Map<DescMessage, Find>): Find => {
+const makeMessageFinder = (
+  schema: DescMessage,
+  known: Map<DescMessage, ProofFinder>
+): ProofFinder => {
   const before = known.get(schema)
   if (before !== undefined) return before
   const kind = KINDS[schema.typeName]
   if (kind !== undefined) return (message, found) => void found.push({ ...message, kind })
-  let finders: ReadonlyArray<Find> = []
-  const find: Find = (message, found) => {
+  let finders: ReadonlyArray<ProofFinder> = []
+  const find: ProofFinder = (message, found) => {
     for (const one of finders) one(message, found)
   }
   // Known before its fields are searched: a message may contain its own type.
   known.set(schema, find)
-  finders = schema.fields.map((field) => inField(field, known)).filter((it) => it !== NOTHING)
+  finders = schema.fields
+    .map((field) => makeFieldFinder(field, known))
+    .filter((it) => it !== NOTHING)
   return find
 }
 
-const inField = (field: DescField, known: Map<DescMessage, Find>): Find => {
-  if (field.message === undefined || !holdsProofs(field.message, new Set())) return NOTHING
-  const find = finderOf(field.message, known)
+const makeFieldFinder = (field: DescField, known: Map<DescMessage, ProofFinder>): ProofFinder => {
+  if (field.message === undefined || !canContainProofs(field.message, new Set())) return NOTHING
+  const find = makeMessageFinder(field.message, known)
   const { localName, oneof } = field
   switch (field.fieldKind) {
     case "list":
@@ -62,11 +69,13 @@ const inField = (field: DescField, known: Map<DescMessage, Find>): Find => {
     default:
       return (message, found) => {
         const choice = oneof === undefined ? undefined : message[oneof.localName]
-        const value = choice === undefined ? message[localName] : chosen(choice, localName)
+        const value = choice === undefined ? message[localName] : getOneofValue(choice, localName)
         if (value !== undefined) find(value, found)
       }
   }
 }
 
-const chosen = (choice: { readonly case?: string; readonly value?: unknown }, name: string) =>
-  choice.case === name ? choice.value : undefined
+const getOneofValue = (
+  choice: { readonly case?: string; readonly value?: unknown },
+  name: string
+) => (choice.case === name ? choice.value : undefined)

@@ -1,14 +1,14 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf"
 import fc from "fast-check"
 import { describe, expect, it } from "vitest"
-import { codecOf } from "../../../src/runtime/protocol/codec.ts"
-import { fieldIdsOf, findUnknown } from "../../../src/runtime/protocol/knownFields.ts"
-import { nodeSchema } from "../../../test/support/schemas.ts"
+import { getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { findUnknown, listFieldIds } from "../../../src/runtime/protocol/knownFields.ts"
+import { makeNodeSchema } from "../../../test/support/schemas.ts"
 
-const current = nodeSchema()
-const old = nodeSchema("text", "right", "BLUE")
-const { encode } = codecOf(current)
-const lacking = new Set(fieldIdsOf(current)).difference(new Set(fieldIdsOf(old)))
+const current = makeNodeSchema()
+const old = makeNodeSchema("text", "right", "BLUE")
+const { encode } = getCodec(current)
+const lacking = new Set(listFieldIds(current)).difference(new Set(listFieldIds(old)))
 
 const FIELD = "unknown field 1 in test.Node"
 const VALUE = "unknown value -1 of test.Color"

@@ -10,17 +10,17 @@
  */
 import { type DescEnum, type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf"
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire"
-import { asciiBytes } from "../../base/bytes.ts"
+import { encodeAscii } from "../../base/bytes.ts"
 import { crc32c } from "../../base/crc32c.ts"
-import { errorText } from "../../base/errorMessage.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
 
 /** Returns the ID of every field and enum value that a message of this type can contain. */
-export const fieldIdsOf = (schema: DescMessage): Array<number> => {
+export const listFieldIds = (schema: DescMessage): Array<number> => {
   const types = new Set<DescMessage | DescEnum>([schema])
   const ids: Array<number> = []
   for (const type of types) {
     for (const { number } of type.kind === "enum" ? type.values : type.fields)
-      ids.push(fieldId(type, number))
+      ids.push(computeFieldId(type, number))
     for (const field of type.kind === "enum" ? [] : type.fields) {
       const nested = field.message ?? field.enum
       if (nested !== undefined) types.add(nested)
@@ -29,8 +29,8 @@ export const fieldIdsOf = (schema: DescMessage): Array<number> => {
   return ids
 }
 
-const fieldId = ({ typeName }: DescMessage | DescEnum, number: number): number => {
-  const name = asciiBytes(`${typeName} ${number}`)
+const computeFieldId = ({ typeName }: DescMessage | DescEnum, number: number): number => {
+  const name = encodeAscii(`${typeName} ${number}`)
   return crc32c(name, 0, name.length) >>> 0
 }
 
@@ -49,11 +49,13 @@ export const findUnknown = (
     new Scanner(bytes, excluded).message(schema, bytes.length, 1)
     return undefined
   } catch (error) {
-    return error instanceof Unknown ? error.message : `malformed bytes (${errorText(error)})`
+    return error instanceof UnknownFieldError
+      ? error.message
+      : `malformed bytes (${getErrorMessage(error)})`
   }
 }
 
-class Unknown extends Error {}
+class UnknownFieldError extends Error {}
 
 /** The same limit as in `@bufbuild/protobuf`. */
 const DEPTH_MAX = 100
@@ -75,8 +77,8 @@ class Scanner {
       const [number, wireType] = reader.tag()
       if (end === "group" && wireType === WireType.EndGroup) return
       const field = schema.fields.find((candidate) => candidate.number === number)
-      if (field === undefined || this.excluded?.has(fieldId(schema, number)))
-        throw new Unknown(`unknown field ${number} in ${schema.typeName}`)
+      if (field === undefined || this.excluded?.has(computeFieldId(schema, number)))
+        throw new UnknownFieldError(`unknown field ${number} in ${schema.typeName}`)
       if (field.fieldKind === "map") this.mapEntry(field, wireType, depth)
       else if (isPacked(field, wireType)) this.packed(field, depth)
       else this.value(field, wireType, depth)
@@ -87,7 +89,8 @@ class Scanner {
     expectWireType(field, wireType, WireType.LengthDelimited)
     for (const end = this.blockEnd(); this.isBefore(end); ) {
       const [number, inner] = this.reader.tag()
-      if (number === 1) this.reader.skip(expectWireType(field, inner, scalarWireType(field.mapKey)))
+      if (number === 1)
+        this.reader.skip(expectWireType(field, inner, getScalarWireType(field.mapKey)))
       else if (number === 2) this.value(field, inner, depth)
       else throw new RangeError(`field ${number} in a map entry`)
     }
@@ -95,18 +98,21 @@ class Scanner {
 
   private packed(field: DescField, depth: number): void {
     const end = this.blockEnd()
-    while (this.isBefore(end)) this.value(field, wireTypeOf(field), depth)
+    while (this.isBefore(end)) this.value(field, getWireType(field), depth)
   }
 
   private value(field: DescField, wireType: WireType, depth: number): void {
-    expectWireType(field, wireType, wireTypeOf(field))
+    expectWireType(field, wireType, getWireType(field))
     if (field.message !== undefined) {
       const end = wireType === WireType.StartGroup ? "group" : this.blockEnd()
       this.message(field.message, end, depth + 1)
     } else if (field.enum !== undefined) {
       const number = this.reader.int32()
-      if (field.enum.value[number] === undefined || this.excluded?.has(fieldId(field.enum, number)))
-        throw new Unknown(`unknown value ${number} of ${field.enum.typeName}`)
+      if (
+        field.enum.value[number] === undefined ||
+        this.excluded?.has(computeFieldId(field.enum, number))
+      )
+        throw new UnknownFieldError(`unknown value ${number} of ${field.enum.typeName}`)
     } else this.reader.skip(wireType)
   }
 
@@ -123,23 +129,25 @@ class Scanner {
 /** The decoder ignores wire types, so it would misread a field whose type has changed. */
 const expectWireType = (field: DescField, actual: WireType, expected: WireType): WireType => {
   if (actual === expected) return actual
-  throw new Unknown(`unexpected type of field ${field.number} in ${field.parent.typeName}`)
+  throw new UnknownFieldError(
+    `unexpected type of field ${field.number} in ${field.parent.typeName}`
+  )
 }
 
 const isPacked = (field: DescField, wireType: WireType): boolean =>
   field.fieldKind === "list" &&
   field.message === undefined &&
   wireType === WireType.LengthDelimited &&
-  wireTypeOf(field) !== WireType.LengthDelimited
+  getWireType(field) !== WireType.LengthDelimited
 
 /** Returns the wire type of a singular field, a list item or a map value. */
-const wireTypeOf = (field: DescField): WireType => {
-  if (field.message === undefined) return scalarWireType(field.scalar ?? ScalarType.INT32)
+const getWireType = (field: DescField): WireType => {
+  if (field.message === undefined) return getScalarWireType(field.scalar ?? ScalarType.INT32)
   const isGroup = "delimitedEncoding" in field && field.delimitedEncoding
   return isGroup ? WireType.StartGroup : WireType.LengthDelimited
 }
 
-const scalarWireType = (scalar: ScalarType): WireType => {
+const getScalarWireType = (scalar: ScalarType): WireType => {
   switch (scalar) {
     case ScalarType.STRING:
     case ScalarType.BYTES:

@@ -1,9 +1,9 @@
 /** The option `on_cancel`: nodes end a call that its client has cancelled. */
 import { createFileRegistry } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
-import { methodsOf } from "../../../src/runtime/protocol/methodOptions.ts"
+import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { bracha, Nodes, request, session } from "../../../test/support/engines.ts"
+import { bracha, EngineGroup, makeRequest, makeSession } from "../../../test/support/engines.ts"
 import { compileProtos } from "../../../test/support/generate.ts"
 
 const abandoning: ProtocolSpec = {
@@ -12,13 +12,13 @@ const abandoning: ProtocolSpec = {
     method.name === "broadcast" ? { ...method, abandon: true } : method
   )
 }
-const broadcast = (more = {}) => request("rb", "broadcast", { text: "a" }, more)
-const open = (nodes: Nodes, id: number) => nodes.engines.get(id)!.size()["instances"]
-const cancel = { kind: "cancel", route: 1, session: session(1), index: 1 } as const
+const broadcast = (more = {}) => makeRequest("rb", "broadcast", { text: "a" }, more)
+const open = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["instances"]
+const cancel = { kind: "cancel", route: 1, session: makeSession(1), index: 1 } as const
 
 describe("on_cancel", () => {
   it("CONTINUE: nodes finish a cancelled call", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, broadcast())
     for (const id of nodes.ids) nodes.input(id, cancel)
     nodes.settle()
@@ -28,7 +28,7 @@ describe("on_cancel", () => {
   })
 
   it("ABANDON: nodes that get the cancel end the call, and send no more messages of it", () => {
-    const nodes = new Nodes(abandoning, 4, "byzantine")
+    const nodes = new EngineGroup(abandoning, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, broadcast())
     for (const id of [1, 2]) nodes.input(id, cancel)
     expect(nodes.logged(1)).toEqual(["phase", "final"])
@@ -46,7 +46,7 @@ describe("on_cancel", () => {
   })
 
   it("ABANDON: nodes end a call after its deadline, which a later attempt may extend", () => {
-    const nodes = new Nodes(abandoning, 4, "byzantine")
+    const nodes = new EngineGroup(abandoning, 4, "byzantine")
     for (const id of [1, 2]) nodes.call(id, broadcast({ deadlineMs: 100 }))
     nodes.call(3, broadcast())
     nodes.atMs += 60
@@ -59,7 +59,7 @@ describe("on_cancel", () => {
   })
 
   it("ABANDON: an answered call stays answered", () => {
-    const nodes = new Nodes(abandoning, 1, "byzantine")
+    const nodes = new EngineGroup(abandoning, 1, "byzantine")
     nodes.call(1, broadcast({ deadlineMs: 10 }))
     nodes.input(1, cancel)
     nodes.atMs += 60
@@ -81,8 +81,8 @@ describe("the option", () => {
     return createFileRegistry(compileProtos({ "p.proto": text })).getService("p.S")!
   }
   it("is read off the descriptor, and refused where a call has no phases", () => {
-    expect(methodsOf(service("MULTIPARTY")).map(({ abandon }) => abandon)).toEqual([true, false])
-    expect(() => methodsOf(service("QUORUM"))).toThrow(
+    expect(getMethods(service("MULTIPARTY")).map(({ abandon }) => abandon)).toEqual([true, false])
+    expect(() => getMethods(service("QUORUM"))).toThrow(
       "p.S.A sets on_cancel; only MULTIPARTY methods may"
     )
   })

@@ -10,7 +10,7 @@ import {
   on_cancel,
   signed
 } from "../../../gen/quorate/v1/options_pb.ts"
-import { ProtocolInvalid } from "../../server/handlers/registry.ts"
+import { ProtocolDefinitionError } from "../../server/handlers/registry.ts"
 import type { CallKind } from "../../wire/messages/message.ts"
 import { type MethodId, methodId } from "../../wire/messages/message.ts"
 
@@ -48,25 +48,25 @@ const KINDS: { readonly [number: number]: CallKind } = {
 /** The value of the option `forwards` for no phase at all. */
 const NONE = "none"
 
-const known = new WeakMap<DescService, ReadonlyArray<MethodInfo>>()
+const methodCache = new WeakMap<DescService, ReadonlyArray<MethodInfo>>()
 
-/** @throws ProtocolInvalid for options that protoc-gen-quorate would have refused */
-export const methodsOf = (service: DescService): ReadonlyArray<MethodInfo> => {
-  const before = known.get(service)
+/** @throws ProtocolDefinitionError for options that protoc-gen-quorate would have refused */
+export const getMethods = (service: DescService): ReadonlyArray<MethodInfo> => {
+  const before = methodCache.get(service)
   if (before !== undefined) return before
-  const methods = read(service)
-  known.set(service, methods)
+  const methods = parseMethods(service)
+  methodCache.set(service, methods)
   return methods
 }
 
-const read = (service: DescService): ReadonlyArray<MethodInfo> => {
-  const phases = service.methods.filter((m) => kindOf(m) === "phase")
-  const targets = new Map(service.methods.map((m) => [m, forwardsOf(m, phases)]))
-  const calls = service.methods.filter((m) => kindOf(m) === "multiparty")
-  const reach = new Map(calls.map((m) => [m, reachable(m, targets)]))
+const parseMethods = (service: DescService): ReadonlyArray<MethodInfo> => {
+  const phases = service.methods.filter((m) => parseKind(m) === "phase")
+  const targets = new Map(service.methods.map((m) => [m, parseForwards(m, phases)]))
+  const calls = service.methods.filter((m) => parseKind(m) === "multiparty")
+  const reach = new Map(calls.map((m) => [m, findReachable(m, targets)]))
   return service.methods.map((desc) => {
     const fullName = `${service.typeName}/${desc.name}`
-    const kind = kindOf(desc)
+    const kind = parseKind(desc)
     return {
       desc,
       name: desc.localName,
@@ -74,56 +74,57 @@ const read = (service: DescService): ReadonlyArray<MethodInfo> => {
       id: methodId(fullName),
       call: kind,
       forwards: targets.get(desc)!.map((m) => m.localName),
-      replies: kind === "phase" ? repliesOf(desc, calls, reach) : [],
-      abandon: abandonOf(desc, kind),
-      signed: signedOf(desc, kind),
+      replies: kind === "phase" ? findReplyTargets(desc, calls, reach) : [],
+      abandon: parseAbandon(desc, kind),
+      signed: parseSigned(desc, kind),
       readOnly: desc.idempotency === MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS,
       streams: desc.methodKind !== "unary"
     }
   })
 }
 
-const invalid = (method: DescMethod, what: string): ProtocolInvalid =>
-  new ProtocolInvalid(`${method.parent.typeName}.${method.name} ${what}`)
+const makeMethodError = (method: DescMethod, what: string): ProtocolDefinitionError =>
+  new ProtocolDefinitionError(`${method.parent.typeName}.${method.name} ${what}`)
 
-const kindOf = (method: DescMethod): CallKind => {
+const parseKind = (method: DescMethod): CallKind => {
   const kind = KINDS[getOption(method, call)]
-  if (kind === undefined) throw invalid(method, "has an unknown call kind; update quorate")
+  if (kind === undefined) throw makeMethodError(method, "has an unknown call kind; update quorate")
   const mayStream = kind === "rpc" || kind === "quorum"
   if (method.methodKind === "unary" || (mayStream && method.methodKind === "server_streaming"))
     return kind
-  throw invalid(method, "streams; only replies of RPC and QUORUM methods may")
+  throw makeMethodError(method, "streams; only replies of RPC and QUORUM methods may")
 }
 
-const abandonOf = (method: DescMethod, kind: CallKind): boolean => {
+const parseAbandon = (method: DescMethod, kind: CallKind): boolean => {
   const abandons = getOption(method, on_cancel) === OnCancel.ABANDON
   if (!abandons || kind === "multiparty") return abandons
-  throw invalid(method, "sets on_cancel; only MULTIPARTY methods may")
+  throw makeMethodError(method, "sets on_cancel; only MULTIPARTY methods may")
 }
 
-const signedOf = (method: DescMethod, kind: CallKind): boolean => {
+const parseSigned = (method: DescMethod, kind: CallKind): boolean => {
   const isSigned = getOption(method, signed)
   if (!isSigned || kind === "phase" || kind === "multiparty") return isSigned
-  throw invalid(method, "is signed; only MULTIPARTY and PHASE methods may be")
+  throw makeMethodError(method, "is signed; only MULTIPARTY and PHASE methods may be")
 }
 
-const forwardsOf = (
+const parseForwards = (
   method: DescMethod,
   phases: ReadonlyArray<DescMethod>
 ): ReadonlyArray<DescMethod> => {
-  const kind = kindOf(method)
+  const kind = parseKind(method)
   if (kind !== "multiparty" && kind !== "phase") return []
   const names: ReadonlyArray<string> = getOption(method, forwards)
   if (names.length === 0) return phases
   if (names.length === 1 && names[0] === NONE) return []
   return names.map((name) => {
     const phase = phases.find((p) => p.name === name)
-    if (phase === undefined) throw invalid(method, `forwards to ${name}, which is no PHASE method`)
+    if (phase === undefined)
+      throw makeMethodError(method, `forwards to ${name}, which is no PHASE method`)
     return phase
   })
 }
 
-const reachable = (
+const findReachable = (
   start: DescMethod,
   targets: ReadonlyMap<DescMethod, ReadonlyArray<DescMethod>>
 ): ReadonlySet<DescMethod> => {
@@ -138,7 +139,7 @@ const reachable = (
 }
 
 /** The calls that lead to a phase; all calls if none does, because then a timer starts it. */
-const repliesOf = (
+const findReplyTargets = (
   phase: DescMethod,
   calls: ReadonlyArray<DescMethod>,
   reach: ReadonlyMap<DescMethod, ReadonlySet<DescMethod>>

@@ -1,15 +1,15 @@
 import { create, equals, type Message } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
-import { codecOf } from "../../../src/runtime/protocol/codec.ts"
-import { nodeSchema } from "../../../test/support/schemas.ts"
+import { getCodec } from "../../../src/runtime/protocol/codec.ts"
+import { makeNodeSchema } from "../../../test/support/schemas.ts"
 
-const schema = nodeSchema()
-const { encode, decode } = codecOf(schema)
+const schema = makeNodeSchema()
+const { encode, decode } = getCodec(schema)
 
 const nodes = (keys: ReadonlyArray<string>) =>
   Object.fromEntries(keys.map((key) => [key, { text: key }]))
 
-describe("codecOf", () => {
+describe("getCodec", () => {
   it.each<[string, (keys: ReadonlyArray<string>) => Record<string, unknown>]>([
     ["at the top level", (keys) => ({ text: "t", nodes: nodes(keys), json: {} })],
     ["in a nested message", (keys) => ({ child: { nodes: nodes(keys) } })],

@@ -7,7 +7,7 @@
  */
 import type { DescMessage } from "@bufbuild/protobuf"
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire"
-import { joinPieces } from "../../base/bytes.ts"
+import { concatAll } from "../../base/bytes.ts"
 
 /** Whether a message of this type can contain a map, at any depth. */
 export const hasMap = (schema: DescMessage, seen = new Set<DescMessage>()): boolean => {
@@ -30,18 +30,18 @@ export const sortMaps = (schema: DescMessage, bytes: Uint8Array): Uint8Array => 
     const value =
       wireType === WireType.LengthDelimited ? reader.bytes() : reader.skip(wireType, number)
     const { fieldKind, message } = schema.fields.find((field) => field.number === number)!
-    if (message !== undefined) sortMaps(message, fieldKind === "map" ? entryValue(value) : value)
+    if (message !== undefined) sortMaps(message, fieldKind === "map" ? getEntryValue(value) : value)
     if (fieldKind !== "map") continue
     if (!maps.has(number)) maps.set(number, { start, entries: [] })
     maps.get(number)!.entries.push(bytes.subarray(start, reader.pos))
   }
   for (const { start, entries } of maps.values())
-    bytes.set(joinPieces(entries.sort(compareBytes)), start)
+    bytes.set(concatAll(entries.sort(compareBytes)), start)
   return bytes
 }
 
 /** Returns the encoded message that follows the key of a map entry. */
-const entryValue = (entry: Uint8Array): Uint8Array => {
+const getEntryValue = (entry: Uint8Array): Uint8Array => {
   const reader = new BinaryReader(entry)
   reader.skip(reader.tag()[1])
   reader.tag()

@@ -8,7 +8,7 @@ import type { Directive, ReadOptions, Step } from "../../server/types/directive.
 import type * as Spec from "../../server/types/protocol.ts"
 import type { Snapshot } from "../../server/types/snapshot.ts"
 import type { Table } from "../../state/Table.ts"
-import type { BaseContext, CallName, ForwardOptions, OpenCalls } from "./context.ts"
+import type { BaseContext, CallIdentity, ForwardOptions, PendingCalls } from "./context.ts"
 import type { InputInit, KeyOf, OutputInit } from "./method.ts"
 
 /** The first argument of `protocol`, for a protocol that keeps more than votes. */
@@ -24,7 +24,7 @@ export interface Stateful<
   Q,
   Del extends DescMessage,
   Vol = never
-> extends Spec.Declared<
+> extends Spec.Declarations<
     Rec,
     State,
     ReadOnly<Combined<NoInfer<State>, NoInfer<Vol>>>,
@@ -49,13 +49,13 @@ export interface Stateful<
    * A node that starts applies its stored records again. A throw halts the node.
    */
   readonly evolve?: Evolve<NoInfer<State>, NoInfer<Rec>>
-  readonly application?: Application<M, L, Cmd, App, R, Q>
+  readonly stateMachine?: StateMachine<M, L, Cmd, App, R, Q>
   readonly deliver?: Deliver<Del>
 }
 
 export interface Deliver<Del extends DescMessage>
   extends Spec.DeliverSpec<Del, MessageShape<NoInfer<Del>>, Delivery> {}
-export interface Delivery extends Spec.Delivery<CallName> {}
+export interface Delivery extends Spec.Delivery<CallIdentity> {}
 
 /** The context of hooks and timers, which have no message and no call. */
 export type HookContext<
@@ -87,8 +87,8 @@ export type HookForward<M, L extends string> = [L] extends [never]
       ) => Directive
     }
 
-export interface Application<M, L extends string, Cmd extends DescMessage, App, R, Q>
-  extends Spec.StateMachine<
+export interface StateMachine<M, L extends string, Cmd extends DescMessage, App, R, Q>
+  extends Spec.StateMachineOptions<
     Cmd,
     App,
     ReadOnly<NoInfer<App>>,
@@ -99,7 +99,8 @@ export interface Application<M, L extends string, Cmd extends DescMessage, App, 
   /**
    * Runs one command and returns the reply to its call. May change `state` in place. Must be
    * deterministic. A call runs once, also if it is decided at two indexes: the second time its
-   * client gets the same reply. A throw halts the node, unless it is an `Application.Rejection`.
+   * client gets the same reply. A throw halts the node, unless it is an
+   * `StateMachine.OperationRejectedError`.
    *
    * May return an Effect instead. Effects run one at a time, each once its decision is durable;
    * voting goes on meanwhile. The Effect leaves `state` alone and succeeds with a function that
@@ -113,7 +114,7 @@ export interface Application<M, L extends string, Cmd extends DescMessage, App, 
 }
 /** The reply to the command's call; `undefined` where it has none. */
 type CallReply<M> = OutputInit<M, KeyOf<M, "multiparty">> | undefined
-export interface ApplyContext extends Spec.ApplyContext<CallName> {}
+export interface ApplyContext extends Spec.ApplyContext<CallIdentity> {}
 
 /** Additions of a stateful protocol to all contexts. */
 export type StatefulContext<
@@ -129,7 +130,7 @@ export type StatefulContext<
   ([Vol] extends [never] ? {} : HasVolatile<Vol>) &
   ([L] extends [never] ? {} : HasLanes<M, L>) &
   ([T] extends [never] ? {} : HasTimers<T>) &
-  ([Cmd] extends [never] ? {} : HasApplication<Q>)
+  ([Cmd] extends [never] ? {} : HasStateMachine<Q>)
 /** The durable and the volatile fields, which handlers read through one object. */
 type Combined<State, Vol> = [Vol] extends [never]
   ? State
@@ -166,38 +167,38 @@ type InitsOf<Rec extends DescMessage> = CasesIn<Exclude<MessageInitShape<Rec>, M
 
 /** Texts of compiler errors. */
 type Undeclared = "declare `record: …Schema` first"
-type NotOne = "write one function for each case: { name: (state, value) => … }"
-type NoCases = "write a function: (state, record) => …"
+type ExpectedCases = "write one function for each case: { name: (state, value) => … }"
+type ExpectedFunction = "write a function: (state, record) => …"
 
 // Inference of `State` ends at a conditional type. So this is a union, and its parts name what does
 // not fit.
 /** The type of {@link Stateful.evolve}. */
 export type Evolve<State, Rec extends DescMessage> =
-  | ((state: State, record: Whole<Rec>) => void)
-  | Changes<State, Rec>
-export type Changes<State, Rec extends DescMessage> = {
+  | ((state: State, record: WholeRecord<Rec>) => void)
+  | CaseReducers<State, Rec>
+export type CaseReducers<State, Rec extends DescMessage> = {
   readonly [Name in CasesOf<Rec>["case"]]?:
     | ((state: State, value: ValueOf<Rec, Name>) => void)
     | undefined
-} & { readonly [Name in Lacking<State, Rec>]: unknown }
-type Whole<Rec extends DescMessage> = [Rec] extends [never]
+} & { readonly [Name in CasesWithoutField<State, Rec>]: unknown }
+type WholeRecord<Rec extends DescMessage> = [Rec] extends [never]
   ? Undeclared
   : [CasesOf<Rec>] extends [never]
     ? MessageShape<Rec>
-    : NotOne
+    : ExpectedCases
 type ValueOf<Rec extends DescMessage, Name> = Extract<
   CasesOf<Rec>,
   { readonly case: Name }
 >["value"]
 /** The cases that need a function, because no field of the state takes their value. */
-type Lacking<State, Rec extends DescMessage> = [CasesOf<Rec>] extends [never]
-  ? NoCases
-  : Exclude<CasesOf<Rec>, Replacing<State>>["case"]
-type Replacing<State> = {
+type CasesWithoutField<State, Rec extends DescMessage> = [CasesOf<Rec>] extends [never]
+  ? ExpectedFunction
+  : Exclude<CasesOf<Rec>, FieldCases<State>>["case"]
+type FieldCases<State> = {
   [Name in keyof State & string]: { readonly case: Name; readonly value: State[Name] }
 }[keyof State & string]
 
-type Recording<Rec extends DescMessage> = [Rec] extends [never]
+type PersistDirective<Rec extends DescMessage> = [Rec] extends [never]
   ? (record: Undeclared) => Directive
   : [InitsOf<Rec>] extends [never]
     ? (record: MessageInitShape<Rec>) => Directive
@@ -207,31 +208,31 @@ export interface HasState<State, Rec extends DescMessage, L extends string> {
   readonly state: ReadOnly<State>
   readonly lanes: { readonly [Name in L]: LaneView }
   /**
-   * Applies a record to the state and logs it: `store(record)`, or `store.NAME(value)` where a
+   * Applies a record to the state and logs it: `persist(record)`, or `persist.NAME(value)` where a
    * record is one of several cases. The messages of this step leave the node once the
    * record is durable. A group with `"durable": false` logs nothing.
    */
-  readonly store: Recording<Rec>
+  readonly persist: PersistDirective<Rec>
 }
 export interface HasVolatile<Vol> {
   /**
-   * Replaces a field of the volatile state: `set.FIELD(value)`. Nothing is logged, and a restart
+   * Replaces a field of the volatile state: `update.FIELD(value)`. Nothing is logged, and a restart
    * resets the field to its initial value.
    */
-  readonly set: { readonly [Field in keyof Vol]-?: (value: ReadOnly<Vol[Field]>) => Directive }
+  readonly update: { readonly [Field in keyof Vol]-?: (value: ReadOnly<Vol[Field]>) => Directive }
 }
 export interface HasLanes<M, L extends string> {
-  readonly calls: OpenCalls<M>
+  readonly calls: PendingCalls<M>
   /**
-   * Finishes the instances below `index`, in a lane with `finishBelow: true`: the node deletes
+   * Finishes the instances below `index`, in a lane with `manualWatermark: true`: the node deletes
    * them. Return it in the step that stores their replacement, such as a checkpoint.
    */
-  readonly finishBelow: (lane: L, index: number) => Directive
+  readonly setLowWatermark: (lane: L, index: number) => Directive
 }
-export interface HasApplication<Q>
+export interface HasStateMachine<Q>
   extends Pick<Directives, "install" | "offer" | "fetch" | "halt"> {
   /**
-   * Replies with `application.read(state, query)`, once `options.index` is applied; default: now.
+   * Replies with `stateMachine.read(state, query)`, once `options.index` is applied; default: now.
    * In lanes and hooks `options.call` names the call.
    */
   readonly read: (query: Q, options?: ReadOptions) => Directive
@@ -243,12 +244,12 @@ export interface HasApplication<Q>
    */
   readonly recentSnapshot: (least: number) => Snapshot | undefined
   /** Returns the last state that the node has offered. `undefined`: none, or no member needs it. */
-  readonly offered: () => Snapshot | undefined
+  readonly offeredSnapshot: () => Snapshot | undefined
 }
 export interface HasTimers<T extends string> {
   /**
    * Fires `timer` once, in `ms` milliseconds, with plain data as its argument. Arming it again
    * replaces both. A timer that fires too late can see so from its argument.
    */
-  readonly arm: (timer: T, ms: number, argument?: unknown) => Directive
+  readonly setTimer: (timer: T, ms: number, argument?: unknown) => Directive
 }

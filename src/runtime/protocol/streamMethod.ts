@@ -9,38 +9,40 @@ import {
   StreamItemsSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
-import { ITEM_BYTES } from "../../replica/streamBuffer.ts"
+import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
 import type { Codec, HandlerFunction, MethodSpec } from "../../server/types/protocol.ts"
 import { HandlerStreams } from "../server/handlerStreams.ts"
-import { codecOf } from "./codec.ts"
-import type { Failed } from "./HandlerError.ts"
+import { getCodec } from "./codec.ts"
+import type { HandlerError } from "./HandlerError.ts"
 
 /** The request of a call that reads a stream, with the method's own request decoded. */
-interface Read extends Omit<ReadStream, "request"> {
+interface DecodedRead extends Omit<ReadStream, "request"> {
   readonly request: object | undefined
 }
-type Handled = Stream.Stream<object, Failed> | Effect.Effect<Stream.Stream<object, Failed>, Failed>
+type StreamResult =
+  | Stream.Stream<object, HandlerError>
+  | Effect.Effect<Stream.Stream<object, HandlerError>, HandlerError>
 
 /** Lets the engine run the method like any other that answers a call. */
-export const streamMethod = (
+export const makeStreamMethod = (
   { input, output }: DescMethod,
   handler: HandlerFunction
 ): Pick<MethodSpec, "input" | "output" | "handler" | "waits"> => ({
   waits: true,
-  input: readCodec(codecOf(input)),
-  output: codecOf(StreamItemsSchema),
+  input: makeReadCodec(getCodec(input)),
+  output: getCodec(StreamItemsSchema),
   handler: (context: any) => {
-    const { stream, received, purpose, request }: Read = context.message
+    const { stream, received, purpose, request }: DecodedRead = context.message
     const { client } = context.call
     const start =
       request &&
-      ((): Stream.Stream<object, Failed> => {
-        const made = handler({ ...context, message: request }) as Handled
+      ((): Stream.Stream<object, HandlerError> => {
+        const made = handler({ ...context, message: request }) as StreamResult
         return Stream.isStream(made) ? made : Stream.unwrap(made)
       })
-    const encode = encodeItem(codecOf(output))
+    const encode = encodeItem(getCodec(output))
     const answer = Effect.flatMap(HandlerStreams, (streams) => {
-      if (purpose === ReadStream_Purpose.KEEP) return Effect.succeed(streams.keep(stream))
+      if (purpose === ReadStream_Purpose.KEEP) return Effect.succeed(streams.keepAlive(stream))
       if (purpose === ReadStream_Purpose.END) return Effect.succeed(streams.end(stream))
       return streams.read({ stream, client, received: Number(received), start, encode })
     })
@@ -50,22 +52,22 @@ export const streamMethod = (
   }
 })
 
-const readCodec = (request: Codec): Codec => ({
+const makeReadCodec = (request: Codec): Codec => ({
   decode: (bytes) => {
     const read = fromBinary(ReadStreamSchema, bytes)
-    if (read.stream.length !== STREAM_NAME_BYTES) throw new Error("this names no stream")
+    if (read.stream.length !== STREAM_ID_BYTES) throw new Error("this names no stream")
     return { ...read, request: read.request && request.decode(read.request) }
   },
   encode: (read) => toBinary(ReadStreamSchema, create(ReadStreamSchema, read))
 })
 
-export const STREAM_NAME_BYTES = 16
+export const STREAM_ID_BYTES = 16
 
 const encodeItem =
   (codec: Codec) =>
   (item: object): Uint8Array => {
     const bytes = codec.encode(item)
-    const most = LIMITS.bodyBytesMax - ITEM_BYTES
+    const most = LIMITS.bodyBytesMax - ITEM_OVERHEAD_BYTES
     if (bytes.length <= most) return bytes
     throw new Error(`an item of a stream has ${bytes.length} bytes; at most ${most}`)
   }

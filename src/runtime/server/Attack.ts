@@ -2,14 +2,14 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { NodePorts } from "../../replica/ports.ts"
-import { NodeCore, type NodeCoreOptions } from "../../replica/replicaCore.ts"
+import type { ReplicaPorts } from "../../replica/ports.ts"
+import { ReplicaCore, type ReplicaCoreOptions } from "../../replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { type MethodId, methodId } from "../../wire/messages/message.ts"
 import { phasePreimage } from "../../wire/signedBytes.ts"
-import { codecOf } from "../protocol/codec.ts"
+import { getCodec } from "../protocol/codec.ts"
 import type { Input, InputInit, KeyOf } from "../protocol/method.ts"
-import { methodsOf } from "../protocol/methodOptions.ts"
+import { getMethods } from "../protocol/methodOptions.ts"
 import type { ServiceOf } from "../protocol/Proof.ts"
 import { Member } from "./Member.ts"
 
@@ -27,7 +27,7 @@ export interface Attack {
   /** Sends each phase message so often. Default: 1 */
   readonly copies?: number
   /** The node is correct while this function returns false. Default: it attacks from its start. */
-  readonly hasBegun?: () => boolean
+  readonly isActive?: () => boolean
 }
 export interface AttackedMessage {
   readonly to: NodeId
@@ -45,17 +45,17 @@ export interface AttackedMessage {
 }
 
 /** The lies that a node has told in one place, by phase. */
-export type Told<M> = { readonly [K in KeyOf<M, "phase">]?: Input<M, K> }
+export type SentMutations<M> = { readonly [K in KeyOf<M, "phase">]?: Input<M, K> }
 /** The fields in which a lie differs from the message. `undefined`: the node tells the truth. */
-export type Lies<M> = {
+export type Mutators<M> = {
   readonly [K in KeyOf<M, "phase">]?: (
     message: Input<M, K>,
-    told: Told<M>
+    told: SentMutations<M>
   ) => InputInit<M, K> | undefined
 }
 
 /** Places whose lies a node remembers. */
-const PLACES_MAX = 1_024
+const POSITIONS_MAX = 1_024
 
 /**
  * A node that tells some members one thing and the others another. `lies` has a function for each
@@ -76,9 +76,9 @@ const PLACES_MAX = 1_024
  */
 export const equivocate = <M>(
   { descriptor }: ServiceOf<M>,
-  lies: Lies<M>
+  lies: Mutators<M>
 ): Required<Pick<Attack, "toMember">> => {
-  const codecs = new Map(methodsOf(descriptor).map((it) => [it.name, codecOf(it.desc.input)]))
+  const codecs = new Map(getMethods(descriptor).map((it) => [it.name, getCodec(it.desc.input)]))
   const lieAbout = lies as { readonly [phase: string]: (message: any, told: any) => any }
   return {
     toMember: ({ phase, body, rank, lane, index, round, memory }) => {
@@ -93,7 +93,7 @@ export const equivocate = <M>(
       if (lie === undefined) return body
       const bytes = codec.encode({ ...truth, ...lie })
       memory.set(place, { ...told, [phase]: codec.decode(bytes) })
-      if (memory.size > PLACES_MAX) memory.delete(memory.keys().next().value!)
+      if (memory.size > POSITIONS_MAX) memory.delete(memory.keys().next().value!)
       return bytes
     }
   }
@@ -106,32 +106,32 @@ export const equivocate = <M>(
 export const layer = (attack: Attack): Layer.Layer<Member, never, Member> =>
   Layer.effect(
     Member,
-    Effect.map(Member, (member) => Member.of({ ...member, makeCore: attacked(attack) }))
+    Effect.map(Member, (member) => Member.of({ ...member, makeCore: makeAttackingCore(attack) }))
   )
 
-const attacked =
+const makeAttackingCore =
   (attack: Attack) =>
-  (options: NodeCoreOptions): NodeCore => {
+  (options: ReplicaCoreOptions): ReplicaCore => {
     const later = (delayMs: number, then: () => void): void => void setTimeout(then, delayMs)
-    return new NodeCore({ ...options, ports: attackedPorts(attack, options, later) })
+    return new ReplicaCore({ ...options, ports: makeAttackPorts(attack, options, later) })
   }
 
 /** Names of phases by their ids on the wire. */
-const phaseNames = (protocols: ReadonlyArray<ProtocolSpec>): ReadonlyMap<MethodId, string> =>
+const getPhaseNames = (protocols: ReadonlyArray<ProtocolSpec>): ReadonlyMap<MethodId, string> =>
   new Map(protocols.flatMap((it) => it.methods.map((m) => [methodId(m.fullName), m.name])))
 
 /** The ports of a node that attacks. `later` runs a function after a delay. */
-export const attackedPorts = (
-  { toMember, toClient, delayMs = 0, copies = 1, hasBegun = () => true }: Attack,
-  { ports, self, system, keyring, protocols }: NodeCoreOptions,
+export const makeAttackPorts = (
+  { toMember, toClient, delayMs = 0, copies = 1, isActive = () => true }: Attack,
+  { ports, self, system, keyring, protocols }: ReplicaCoreOptions,
   later: (delayMs: number, then: () => void) => void
-): NodePorts => {
-  const names = phaseNames(protocols)
+): ReplicaPorts => {
+  const names = getPhaseNames(protocols)
   const memory = new Map<string, object>()
   return {
     ...ports,
     sendToPeer: (to, message) => {
-      if (message.kind !== "phase" || !hasBegun()) return ports.sendToPeer(to, message)
+      if (message.kind !== "phase" || !isActive()) return ports.sendToPeer(to, message)
       const { body: truth, lane, index, round } = message
       const about = { to, phase: names.get(message.method)!, rank: system.rank(to) }
       const body = toMember
@@ -157,7 +157,7 @@ export const attackedPorts = (
       else later(delayMs, send)
     },
     sendToClient: (route, reply) => {
-      const body = toClient === undefined || !hasBegun() ? reply.body : toClient(reply.body)
+      const body = toClient === undefined || !isActive() ? reply.body : toClient(reply.body)
       if (body !== undefined) ports.sendToClient(route, { ...reply, body })
     }
   }

@@ -2,11 +2,11 @@ import * as Context from "effect/Context"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Disk, Signer, Verifier } from "../../base/ports.ts"
-import type { NodeCore, NodeCoreOptions } from "../../replica/replicaCore.ts"
+import type { ReplicaCore, ReplicaCoreOptions } from "../../replica/replicaCore.ts"
 import type { Sha256 } from "../../state/blob.ts"
-import type { ReplicaFailed } from "../group/errors.ts"
-import type { Penalties } from "./penaltyOptions.ts"
-import type { Operator } from "./Reconfigurator.ts"
+import type { ReplicaError } from "../group/errors.ts"
+import type { PenaltyConfig } from "./penaltyOptions.ts"
+import type { Reconfigurator } from "./Reconfigurator.ts"
 
 /** The member of the group that this process runs, with its disk, keys and options. */
 export class Member extends Context.Service<
@@ -31,7 +31,7 @@ export class Member extends Context.Service<
     /** Verifies the signatures of others; signed methods need it. */
     readonly verifier?: Verifier
     /** What the node does about members that send too much or break rules. */
-    readonly penalties?: Penalties | undefined
+    readonly penalties?: PenaltyConfig | undefined
     /** Default: an implementation in JavaScript, which is twenty times as slow as Node's. */
     readonly sha256?: Sha256
     /**
@@ -40,13 +40,13 @@ export class Member extends Context.Service<
      */
     readonly development?: boolean
     /** Called once the node listens, with the functions that change the group's members. */
-    readonly operator?: ((operator: Operator) => void) | undefined
+    readonly operator?: ((operator: Reconfigurator) => void) | undefined
     /** Limits of this node, in place of the usual ones. */
     readonly limits?: Partial<Limits> | undefined
     /** Makes the core of the node. Tests make one that is Byzantine. */
-    readonly makeCore?: (options: NodeCoreOptions) => NodeCore
+    readonly makeCore?: (options: ReplicaCoreOptions) => ReplicaCore
     /** Called when the node has halted: its disk failed, or its application threw. */
-    readonly halted?: (failure: ReplicaFailed) => void
+    readonly halted?: (failure: ReplicaError) => void
     /**
      * Receives the warnings that every product must show, in addition to the logger: equivocation,
      * penalties, leader changes, events of the `report` directive, a truncated or corrupt log, and
@@ -54,6 +54,6 @@ export class Member extends Context.Service<
      */
     readonly warn?: (line: string) => void
     /** Called when the last epoch of the node has ended, so that it takes part in nothing. */
-    readonly left?: (failure: ReplicaFailed) => void
+    readonly left?: (failure: ReplicaError) => void
   }
 >()("quorate/Member") {}

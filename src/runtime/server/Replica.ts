@@ -3,27 +3,27 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import { LIMITS } from "../../base/limits.ts"
-import { ReplicaFailed } from "../group/errors.ts"
+import { ReplicaError } from "../group/errors.ts"
 import { Group } from "../group/Group.ts"
-import { learnerProblem, viewedAt } from "../group/learnerViews.ts"
-import { linksNotice } from "../group/linkPolicy.ts"
+import { validateLearner, withMemberView } from "../group/learnerViews.ts"
+import { getPlaintextWarning } from "../group/linkPolicy.ts"
 import type { Protocol } from "../Service.ts"
-import { observers, preciseMs } from "../telemetry/attachObservers.ts"
-import { makePrint, type Print } from "../telemetry/operatorLog.ts"
-import { Carrier } from "../transport/Transport.ts"
-import { type NodeParts, type NodeRun, protocolFailed } from "./epochRuntime.ts"
+import { currentObservers, preciseMs } from "../telemetry/attachObservers.ts"
+import { type LogPrinter, makeLogPrinter } from "../telemetry/operatorLog.ts"
+import { Transport } from "../transport/Transport.ts"
+import { type EpochRuntime, type ReplicaDeps, toReplicaError } from "./epochRuntime.ts"
 import { EpochStore } from "./epochStore.ts"
 import { Member } from "./Member.ts"
 import { ReplicaEpochs } from "./replicaEpochs.ts"
 import { makeSharedHost, SharedHost } from "./SharedHost.ts"
-import { memberProblem, type Role } from "./validateMember.ts"
+import { type ReplicaSetup, validateMember } from "./validateMember.ts"
 
-export { ReplicaFailed } from "../group/errors.ts"
+export { ReplicaError } from "../group/errors.ts"
 
 type RequirementsOf<P> = P extends Protocol<any, infer R> ? R : never
 type ServiceOf<P> = P extends Protocol<infer Self, any> ? Self : never
 /** What the handlers need beside the clients of the node's own services. */
-type Needs<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
+type ExternalRequirements<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
 
 /**
  * Runs the node that `Member` names, with these protocols, until the scope ends. Then the node
@@ -35,41 +35,41 @@ type Needs<P> = Exclude<RequirementsOf<P>, ServiceOf<P>>
  */
 export const layer = <const P extends ReadonlyArray<Protocol<any, any>>>(
   ...protocols: P
-): Layer.Layer<never, ReplicaFailed, Needs<P[number]> | Group | Member | Carrier> =>
-  Layer.effectDiscard(start(protocols)) as Layer.Layer<never, ReplicaFailed, any>
+): Layer.Layer<never, ReplicaError, ExternalRequirements<P[number]> | Group | Member | Transport> =>
+  Layer.effectDiscard(start(protocols)) as Layer.Layer<never, ReplicaError, any>
 
 const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any, any>>) {
-  const [given, member, carrier] = [yield* Group, yield* Member, yield* Carrier]
-  const group = viewedAt(given, member)
+  const [given, member, carrier] = [yield* Group, yield* Member, yield* Transport]
+  const group = withMemberView(given, member)
   const context = yield* Effect.context<never>()
-  const print = makePrint(context, { group: group.name, node: member.id })
+  const print = makeLogPrinter(context, { group: group.name, node: member.id })
   const role = { protocols, member, carrier }
   yield* checkProtocols(role, group)
-  const unknown = learnerProblem(group, member.learner)
+  const unknown = validateLearner(group, member.learner)
   if (unknown !== undefined) {
-    return yield* new ReplicaFailed({ where: `node ${member.id}`, ...unknown })
+    return yield* new ReplicaError({ where: `node ${member.id}`, ...unknown })
   }
-  const invalid = memberProblem(role, group)
+  const invalid = validateMember(role, group)
   if (invalid !== undefined) return yield* invalid
   const store = yield* openStore(member, group)
-  const parts: NodeParts = {
+  const parts: ReplicaDeps = {
     ...role,
     context,
-    observers: yield* observers,
+    observers: yield* currentObservers,
     limits: { ...LIMITS, ...member.limits },
-    sharedHost: yield* sharedHostOf(role, homeOf(group, store), print),
+    sharedHost: yield* acquireHost(role, getListenGroup(group, store), print),
     print
   }
   const epochs = new ReplicaEpochs(parts, group, store)
   yield* Effect.addFinalizer(() => stop(parts, epochs))
-  yield* open(epochs, parts, group)
+  yield* openEpochs(epochs, parts, group)
   yield* epochs.start
   // Before the line is printed: a program that waits for it may then operate the node.
   member.operator?.(epochs)
   for (const run of epochs.runs.values()) {
-    print("Info", startLine(run, parts), { reason: "listening" })
+    print("Info", formatStartMessage(run, parts), { reason: "listening" })
   }
-  const notice = linksNotice(group, carrier.isSecure)
+  const notice = getPlaintextWarning(group, carrier.isSecure)
   if (notice !== undefined) {
     print("Info", `node ${member.id}: ${notice}`, { reason: "plaintext" })
   }
@@ -84,26 +84,29 @@ const start = Effect.fnUntraced(function* (protocols: ReadonlyArray<Protocol<any
 const openStore = (
   member: Member["Service"],
   group: Group["Service"]
-): Effect.Effect<EpochStore | undefined, ReplicaFailed> =>
+): Effect.Effect<EpochStore | undefined, ReplicaError> =>
   Effect.suspend(() => {
     if (member.disk === undefined || !group.durable) return Effect.undefined
-    const store = EpochStore.open(member.disk, group.name, (one) => viewedAt(one, member))
-    return "what" in store ? new ReplicaFailed(store) : Effect.succeed(store)
+    const store = EpochStore.open(member.disk, group.name, (one) => withMemberView(one, member))
+    return "what" in store ? new ReplicaError(store) : Effect.succeed(store)
   })
 
 /** The group with the node's address: the newest one, if the epoch of the file has ended. */
-const homeOf = (group: Group["Service"], store: EpochStore | undefined): Group["Service"] => {
+const getListenGroup = (
+  group: Group["Service"],
+  store: EpochStore | undefined
+): Group["Service"] => {
   const newest = store?.live.at(-1)?.group
   return newest === undefined || group.epoch > store!.ended ? group : newest
 }
 
 /** Reads the logs. In between the process does other work: it answers probes, for example. */
-const open = (
+const openEpochs = (
   epochs: ReplicaEpochs,
-  { observers: { metrics }, member }: NodeParts,
+  { observers: { metrics }, member }: ReplicaDeps,
   { name, addresses }: Group["Service"]
-): Effect.Effect<void, ReplicaFailed> => {
-  const steps = epochs.opening()
+): Effect.Effect<void, ReplicaError> => {
+  const steps = epochs.openAll()
   let read = 0
   const isOpen = Effect.suspend(() => {
     try {
@@ -114,7 +117,7 @@ const open = (
       }
       return Effect.succeed(false)
     } catch (error) {
-      if (!(error instanceof ReplicaFailed)) throw error
+      if (!(error instanceof ReplicaError)) throw error
       return error
     }
   })
@@ -122,12 +125,12 @@ const open = (
     metrics?.add(() => [], {
       name: `node ${member.id} of group ${name}`,
       isReady: () => false,
-      starting: () => `reads its log: ${Math.floor(100 * read)} %`,
+      startupStatus: () => `reads its log: ${Math.floor(100 * read)} %`,
       config: { nodes: Object.fromEntries(addresses) }
     })
   )
   const work = Effect.gen(function* () {
-    while (!(yield* isOpen)) yield* pause(0)
+    while (!(yield* isOpen)) yield* sleepRealTime(0)
   })
   return Effect.acquireUseRelease(
     begin,
@@ -140,23 +143,23 @@ const STEP_MS = 50
 
 /** Compiles the protocols, and fails with the author's first mistake. */
 const checkProtocols = (
-  { protocols, member }: Role,
+  { protocols, member }: ReplicaSetup,
   group: Group["Service"]
-): Effect.Effect<void, ReplicaFailed> =>
+): Effect.Effect<void, ReplicaError> =>
   Effect.suspend(() => {
     try {
       for (const protocol of protocols) void protocol.spec
       return Effect.void
     } catch (error) {
-      return protocolFailed(error, `node ${member.id} of group "${group.name}"`)
+      return toReplicaError(error, `node ${member.id} of group "${group.name}"`)
     }
   })
 
 /** The host in the context, or a new one for this node alone. */
-const sharedHostOf = Effect.fnUntraced(function* (
-  { member, carrier }: Role,
+const acquireHost = Effect.fnUntraced(function* (
+  { member, carrier }: ReplicaSetup,
   group: Group["Service"],
-  print: Print
+  print: LogPrinter
 ) {
   const shared = yield* Effect.serviceOption(SharedHost)
   // A shared host stops with its own scope: it may have nodes of other groups.
@@ -166,11 +169,11 @@ const sharedHostOf = Effect.fnUntraced(function* (
   return yield* makeSharedHost({ carrier, signer, address, name: `node ${member.id}`, print })
 })
 
-const startLine = ({ group, log, disk }: NodeRun, parts: NodeParts): string => {
+const formatStartMessage = ({ group, log, disk }: EpochRuntime, parts: ReplicaDeps): string => {
   const { id } = parts.member
   const { address } = parts.sharedHost
-  const made = log?.made === true ? " (made)" : ""
-  const store = log === undefined ? "none" : `${disk?.where}${made}`
+  const made = log?.wasCreated === true ? " (made)" : ""
+  const store = log === undefined ? "none" : `${disk?.path}${made}`
   const name = group.epoch === 1 ? group.name : `${group.name}, epoch ${group.epoch}`
   return `node ${id}: group ${name}, address ${address}, store ${store}`
 }
@@ -178,22 +181,22 @@ const startLine = ({ group, log, disk }: NodeRun, parts: NodeParts): string => {
 const POLL_MS = 5
 
 /** Waits in real time, also where the context has a test clock. */
-const pause = (ms: number): Effect.Effect<void> =>
+const sleepRealTime = (ms: number): Effect.Effect<void> =>
   Effect.callback((resume) => {
     const timer = setTimeout(() => resume(Effect.void), ms)
     return Effect.sync(() => clearTimeout(timer))
   })
 
-const stop = Effect.fnUntraced(function* ({ sharedHost }: NodeParts, epochs: ReplicaEpochs) {
+const stop = Effect.fnUntraced(function* ({ sharedHost }: ReplicaDeps, epochs: ReplicaEpochs) {
   sharedHost.refuse()
-  epochs.refuse()
+  epochs.stopAccepting()
   const runs = [...epochs.runs.values()]
   yield* Effect.all(runs.map((run) => run.stopHandlers))
-  const writing = () => runs.some((run) => run.writing)
+  const writing = () => runs.some((run) => run.hasPendingWrites)
   for (let left = LIMITS.shutdownMs / 2; left > 0 && writing(); left -= POLL_MS) {
-    yield* pause(POLL_MS)
+    yield* sleepRealTime(POLL_MS)
   }
   // One more turn sends the messages whose records have just become durable.
-  yield* pause(0)
+  yield* sleepRealTime(0)
   epochs.stop()
 })

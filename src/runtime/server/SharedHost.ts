@@ -8,15 +8,15 @@ import type * as Scope from "effect/Scope"
 import { LIMITS } from "../../base/limits.ts"
 import type { Signer } from "../../base/ports.ts"
 import { STOPPING } from "../../replica/endpoint.ts"
-import type { Carrier, Listener, NotListening } from "../transport/Transport.ts"
-import { CallRouter, type NodeServices } from "./callRouter.ts"
+import type { Listener, ListenFailure, Transport } from "../transport/Transport.ts"
+import { CallRouter, type ReplicaServices } from "./callRouter.ts"
 import { Host, type HostOptions } from "./host.ts"
 
 export class SharedHost extends Context.Service<
   SharedHost,
   {
     readonly host: Host
-    readonly carrier: Carrier["Service"]
+    readonly carrier: Transport["Service"]
     /** The host's private key; absent: plaintext links only. */
     readonly signer?: Signer | undefined
     /** `host:port` at which the host listens. */
@@ -24,7 +24,7 @@ export class SharedHost extends Context.Service<
     /**
      * Serves the node at the host's address. Succeeds with a function that ends this.
      */
-    readonly open: (node: NodeServices) => Effect.Effect<() => void, NotListening>
+    readonly open: (node: ReplicaServices) => Effect.Effect<() => void, ListenFailure>
     /** Refuses new connections, links and channels from now on. */
     readonly refuse: () => void
   }
@@ -48,8 +48,8 @@ export const makeSharedHost = Effect.fnUntraced(function* (
     })
   )
   const refuse = (): void => {
-    host.refuse(STOPPING)
-    listener?.refuse()
+    host.stopAccepting(STOPPING)
+    listener?.stopAccepting()
   }
   yield* Effect.addFinalizer(() =>
     Effect.suspend(() => {
@@ -58,7 +58,7 @@ export const makeSharedHost = Effect.fnUntraced(function* (
       return listener?.close ?? Effect.void
     })
   )
-  const open = (node: NodeServices): Effect.Effect<() => void, NotListening> =>
+  const open = (node: ReplicaServices): Effect.Effect<() => void, ListenFailure> =>
     Effect.suspend(() => {
       const leave = router.add(node)
       return Effect.as(listening, leave).pipe(Effect.onError(() => Effect.sync(leave)))

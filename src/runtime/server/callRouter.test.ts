@@ -1,7 +1,7 @@
 /** The choice of a node, among several at one address, for a call outside links. */
 import type { DescService } from "@bufbuild/protobuf"
 import { assert, describe, it } from "vitest"
-import { CallRouter, type NodeServices } from "../../../src/runtime/server/callRouter.ts"
+import { CallRouter, type ReplicaServices } from "../../../src/runtime/server/callRouter.ts"
 import type { Host } from "../../../src/runtime/server/host.ts"
 import type { FetchCall, UnaryCall } from "../../../src/runtime/transport/Transport.ts"
 import { Kv, ReliableBroadcast } from "../../../test/support/services.ts"
@@ -17,16 +17,16 @@ const nodesAt = (
   const all = new CallRouter({} as Host)
   const taken: Array<string> = []
   for (const [name, epoch, answers] of nodes) {
-    const node: Partial<NodeServices> = {
+    const node: Partial<ReplicaServices> = {
       group: { name, epoch, digest: Uint8Array.of(epoch) },
       services: [ReliableBroadcast.descriptor],
-      ...(answers !== undefined && { answers: () => answers }),
+      ...(answers !== undefined && { acceptsCalls: () => answers }),
       unary: () => {
         taken.push(`${name} ${epoch}`)
         return () => {}
       }
     }
-    all.add(node as NodeServices)
+    all.add(node as ReplicaServices)
   }
   const refused: Array<string> = []
   const make = (it: UnaryCall) => all.unary(it, ({ detail }) => refused.push(detail!))
@@ -66,7 +66,7 @@ it("a fetch goes to the epoch that it names by its digest, and to no other", () 
   for (const epoch of [1, 2]) {
     const group = { name: "rb", epoch, digest: Uint8Array.of(epoch) }
     const fetch = () => ({ kind: "later", waitMs: epoch })
-    all.add({ group, services: [], fetch } as Partial<NodeServices> as NodeServices)
+    all.add({ group, services: [], fetch } as Partial<ReplicaServices> as ReplicaServices)
   }
   const fetched = (digest: number) => all.fetch({ groupDigest: Uint8Array.of(digest) } as FetchCall)
   assert.deepEqual(fetched(2), { kind: "later", waitMs: 2 })
@@ -80,7 +80,7 @@ describe("a host", () => {
     for (const [name, epoch, service, isReady] of nodes) {
       const group = { name, epoch, digest: Uint8Array.of(epoch) }
       const node = { group, services: [service], isReady: () => isReady }
-      all.add(node as Partial<NodeServices> as NodeServices)
+      all.add(node as Partial<ReplicaServices> as ReplicaServices)
     }
     return ["", RB.typeName, KV.typeName].map((service) => all.isReady(service))
   }

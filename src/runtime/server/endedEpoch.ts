@@ -10,20 +10,20 @@ import {
   STORE_ID_BYTES
 } from "../../wire/channelHello.ts"
 
-interface Ended {
+interface EndedEpoch {
   readonly group: string
   readonly self: NodeId
   readonly digest: Uint8Array
   /** Describes the epoch that takes calls at this host now, if there is one. */
   readonly next: () => Uint8Array | undefined
   /** Present: the group went on from this index, without the other members. */
-  readonly wentOnAfter?: number | undefined
+  readonly recoveryIndex?: number | undefined
   /** Called when another member of such an epoch is back, with the last index that it has run. */
-  readonly isBack: (member: NodeId, applied: number) => void
+  readonly onMemberReturn: (member: NodeId, applied: number) => void
 }
 
-export const endedPort = (ended: Ended): ChannelPort => {
-  const { group, self, digest, next, wentOnAfter, isBack } = ended
+export const makeEndedEpochPort = (ended: EndedEpoch): ChannelPort => {
+  const { group, self, digest, next, recoveryIndex, onMemberReturn } = ended
   const hello: Hello = {
     version: LINK_VERSION,
     group,
@@ -41,14 +41,15 @@ export const endedPort = (ended: Ended): ChannelPort => {
     check: (theirs) => {
       if (!bytesEqual(theirs.groupDigest, digest)) return checkHello(hello, theirs)
       const nextEpoch = next()
-      const from = `the group went on at node ${self} from index ${wentOnAfter}, by quorate recover`
-      const recovered = wentOnAfter !== undefined
+      const from =
+        `the group went on at node ${self} ` + `from index ${recoveryIndex}, by quorate recover`
+      const recovered = recoveryIndex !== undefined
       const detail = recovered ? from : `the epoch has ended at node ${self}`
-      if (recovered && theirs.node !== 0) isBack(theirs.node, theirs.applied ?? 0)
+      if (recovered && theirs.node !== 0) onMemberReturn(theirs.node, theirs.applied ?? 0)
       return { code: "epoch_gone", detail, recovered, ...(nextEpoch && { nextEpoch }) }
     },
-    opened: () => {},
+    onOpen: () => {},
     receive: () => {},
-    closed: () => {}
+    onClose: () => {}
   }
 }

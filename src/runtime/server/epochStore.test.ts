@@ -2,13 +2,13 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, describe, it } from "vitest"
-import { hexOf } from "../../../src/base/bytes.ts"
+import { toHex } from "../../../src/base/bytes.ts"
 import { FileDisk, openFileDisk } from "../../../src/platform-node/files/fileDisk.ts"
 import { type Group, type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
-import { planOf, readPlan } from "../../../src/runtime/group/groupDescription.ts"
+import { decodePlan, toEpochPlan } from "../../../src/runtime/group/groupDescription.ts"
 import { EpochStore } from "../../../src/runtime/server/epochStore.ts"
 import { eventually } from "../../../test/support/eventually.ts"
-import { temporaryFolder } from "../../../test/support/processes.ts"
+import { makeTempDir } from "../../../test/support/processes.ts"
 
 const config = (epoch: number, ...ids: ReadonlyArray<number>): GroupConfig => ({
   group: "demo",
@@ -22,13 +22,13 @@ const groupOf = (value: unknown): Group["Service"] => {
   if (!("system" in group)) throw group
   return group
 }
-const ONE = planOf(groupOf(config(1, 1, 2, 3)))
-const TWO = planOf(groupOf(config(2, 2, 3, 4)))
+const ONE = toEpochPlan(groupOf(config(1, 1, 2, 3)))
+const TWO = toEpochPlan(groupOf(config(2, 2, 3, 4)))
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
 const bytes = (it: string) => new TextEncoder().encode(it)
 
-const diskAt = (folder: string): FileDisk => {
-  const disk = openFileDisk({ folder, init: true })
+const diskAt = (directory: string): FileDisk => {
+  const disk = openFileDisk({ directory, init: true })
   assert.instanceOf(disk, FileDisk)
   return disk as FileDisk
 }
@@ -41,7 +41,7 @@ const storeAt = (disk: FileDisk): EpochStore => {
 describe("the description of an epoch", () => {
   it("is the same for equal group files", () => {
     const other = { ...config(1, 3, 1, 2), transport: "link", f: 1 }
-    assert.equal(text(planOf(groupOf(other)).description), text(ONE.description))
+    assert.equal(text(toEpochPlan(groupOf(other)).description), text(ONE.description))
   })
 
   it("reads back as the same group: addresses, TLS, keys, links and clients", () => {
@@ -54,22 +54,22 @@ describe("the description of an epoch", () => {
     }))
     const full = { ...config(7), links: "encrypted", clients: [key("b"), key("a")], nodes }
     const group = groupOf(full)
-    const read = readPlan(planOf(group).description, "demo")!.group
-    assert.equal(hexOf(read.digest), hexOf(group.digest))
+    const read = decodePlan(toEpochPlan(group).description, "demo")!.group
+    assert.equal(toHex(read.digest), toHex(group.digest))
     assert.deepEqual([...read.addresses], [...group.addresses])
     assert.deepEqual(read.clients, group.clients)
     assert.equal(read.links, "encrypted")
     for (const clients of ["any", undefined] as const) {
-      const { description } = planOf(groupOf({ ...full, clients }))
-      assert.deepEqual(readPlan(description, "demo")!.group.clients, clients ?? new Set())
+      const { description } = toEpochPlan(groupOf({ ...full, clients }))
+      assert.deepEqual(decodePlan(description, "demo")!.group.clients, clients ?? new Set())
     }
     assert.equal(read.epoch, 7)
   })
 
   it("is refused for another group, and in another encoding", () => {
     const description = text(TWO.description)
-    assert.equal(readPlan(TWO.description, "demo")?.number, 2)
-    assert.isUndefined(readPlan(TWO.description, "other"))
+    assert.equal(decodePlan(TWO.description, "demo")?.number, 2)
+    assert.isUndefined(decodePlan(TWO.description, "other"))
     for (const wrong of [
       "",
       "{",
@@ -77,21 +77,21 @@ describe("the description of an epoch", () => {
       `${description} `,
       description.replace('"epoch":2', '"epoch":0')
     ]) {
-      assert.isUndefined(readPlan(bytes(wrong), "demo"), wrong)
+      assert.isUndefined(decodePlan(bytes(wrong), "demo"), wrong)
     }
-    assert.isUndefined(readPlan(Uint8Array.of(0xff), "demo"))
-    assert.isUndefined(readPlan(new Uint8Array(2_000_000), "demo"))
+    assert.isUndefined(decodePlan(Uint8Array.of(0xff), "demo"))
+    assert.isUndefined(decodePlan(new Uint8Array(2_000_000), "demo"))
   })
 })
 
 describe("a data folder", () => {
   it("keeps the first epoch where it always was, and others in folders of their own", () => {
-    const folder = join(temporaryFolder(), "data")
+    const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
     const store = storeAt(disk)
     assert.deepEqual([store.ended, store.live], [0, []])
-    assert.equal(store.diskOf(1).where, folder)
-    assert.equal(store.diskOf(2).where, join(folder, "epoch-2"))
+    assert.equal(store.getDisk(1).path, folder)
+    assert.equal(store.getDisk(2).path, join(folder, "epoch-2"))
     store.add(TWO)
     store.add(ONE)
     const later = storeAt(disk)
@@ -103,13 +103,13 @@ describe("a data folder", () => {
   })
 
   it("lists an epoch as ended, durably, before it deletes the store", async () => {
-    const folder = join(temporaryFolder(), "data")
+    const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
     const store = storeAt(disk)
     store.add(ONE)
     store.add(TWO)
     disk.create("log-0000000001", bytes("words"))
-    store.diskOf(2).create("log-0000000001", bytes("words"))
+    store.getDisk(2).create("log-0000000001", bytes("words"))
     // A crash after the file was written, before the store is deleted.
     const [removed, { remove }] = [[] as Array<string>, disk]
     Object.assign(disk, { remove: (name: string) => void removed.push(name) })
@@ -132,18 +132,18 @@ describe("a data folder", () => {
   })
 
   it("moves the stores that it sets aside, also after a crash, and replaces none", async () => {
-    const folder = join(temporaryFolder(), "data")
+    const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
     const store = storeAt(disk)
     const log = "log-0000000001"
     store.add(ONE)
     store.add(TWO)
     disk.create(log, bytes("one"))
-    store.diskOf(2).create(log, bytes("two"))
+    store.getDisk(2).create(log, bytes("two"))
     // A crash after the lists were written, before the store is moved.
     const { moveInto } = disk
     Object.assign(disk, { moveInto: () => {} })
-    const aside = store.setAside(ONE, () => {})
+    const aside = store.quarantine(ONE, () => {})
     Object.assign(disk, { moveInto })
     assert.isTrue(existsSync(join(folder, log)))
     assert.deepEqual([storeAt(disk).ended, readFileSync(join(aside, log), "utf8")], [1, "one"])
@@ -153,43 +153,43 @@ describe("a data folder", () => {
     assert.equal(readFileSync(join(aside, log), "utf8"), "one")
     assert.equal(readFileSync(join(aside, `${log}.later`), "utf8"), "late")
 
-    assert.isUndefined(await new Promise((done) => later.setAside(TWO, done)))
+    assert.isUndefined(await new Promise((done) => later.quarantine(TWO, done)))
     assert.deepEqual(disk.list(), ["epochs", "set-aside"])
-    const copy = storeAt(disk.folder("set-aside"))
+    const copy = storeAt(disk.openDirectory("set-aside"))
     assert.deepEqual(
-      copy.live.map(({ number }) => text(copy.diskOf(number).read(log))),
+      copy.live.map(({ number }) => text(copy.getDisk(number).read(log))),
       ["one", "two"]
     )
     disk.close()
   })
 
   it("discards the store of a cancelled epoch only for a rival with the same number", async () => {
-    const disk = diskAt(join(temporaryFolder(), "data"))
+    const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
-    store.diskOf(2).create("log-1", bytes("two"))
+    store.getDisk(2).create("log-1", bytes("two"))
     store.cancel(TWO)
-    store.discardRival(TWO, () => {})
-    assert.deepEqual(store.diskOf(2).list(), ["log-1"])
+    store.discardConflicting(TWO, () => {})
+    assert.deepEqual(store.getDisk(2).list(), ["log-1"])
 
-    const rival = planOf(groupOf(config(2, 2, 3, 5)))
-    const deleted = new Promise((done) => store.discardRival(rival, done))
-    assert.deepEqual(store.diskOf(2).list(), [])
+    const rival = toEpochPlan(groupOf(config(2, 2, 3, 5)))
+    const deleted = new Promise((done) => store.discardConflicting(rival, done))
+    assert.deepEqual(store.getDisk(2).list(), [])
     assert.isUndefined(await deleted)
     assert.deepEqual([storeAt(disk).cancelled, disk.list()], [[], ["epoch-2", "epochs"]])
     disk.close()
   })
 
   it("deletes a discarded store that a crash has left behind", async () => {
-    const disk = diskAt(join(temporaryFolder(), "data"))
+    const disk = diskAt(join(makeTempDir(), "data"))
     storeAt(disk).add(TWO)
-    disk.folder!("discarded-epoch-2")
+    disk.openDirectory!("discarded-epoch-2")
     storeAt(disk)
     await eventually(() => assert.deepEqual(disk.list(), ["epochs"]))
     disk.close()
   })
 
   it("is refused if its list is damaged, or of another group", () => {
-    const folder = join(temporaryFolder(), "data")
+    const folder = join(makeTempDir(), "data")
     const disk = diskAt(folder)
     storeAt(disk).add(TWO)
     const good = readFileSync(join(folder, "epochs"), "utf8")

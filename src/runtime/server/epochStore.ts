@@ -6,28 +6,28 @@
  * The folder `set-aside` has the stores of epochs that others have ended without this node. It is
  * built like a data folder, so `quorate recover` reads it.
  */
-import { bytesEqual, bytesOfHex, hexOf } from "../../base/bytes.ts"
-import { errorText, isDataLoss, remedyOf } from "../../base/errorMessage.ts"
+import { bytesEqual, fromHex, toHex } from "../../base/bytes.ts"
+import { getErrorHint, getErrorMessage, isDataLoss } from "../../base/errorMessage.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { Disk, DiskFailure } from "../../base/ports.ts"
 import { encodeMetadataFile, readMetadataFile } from "../../replica/wal/metadataFile.ts"
-import type { StoreInvalid } from "../../replica/wal/wal.ts"
-import { type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
+import type { StorageProblem } from "../../replica/wal/wal.ts"
+import { decodePlan, type GroupPlan, toEpochPlan } from "../group/groupDescription.ts"
 
-/** The third argument of {@link readPlan}. */
-type View = Parameters<typeof readPlan>[2]
-type Done = (failure: DiskFailure | undefined) => void
+/** The third argument of {@link decodePlan}. */
+type View = Parameters<typeof decodePlan>[2]
+type DiskCallback = (failure: DiskFailure | undefined) => void
 
 const FILE = "epochs"
 /** It lies in the data folder, which may be a disk of its own: a file cannot leave that. */
-export const SET_ASIDE = "set-aside"
+export const QUARANTINE_DIR = "set-aside"
 /**
  * Number of ended epochs whose digests are kept. Whoever knows only one of them is told where the
  * group is now.
  */
-export const ENDED_MAX = 64
+export const ENDED_EPOCHS_MAX = 64
 
-interface Kept {
+interface EpochManifest {
   /** The highest number of an ended epoch; 0: none has ended. */
   readonly ended: number
   /** Group digests of ended epochs, newest last. */
@@ -38,15 +38,15 @@ interface Kept {
   readonly live: ReadonlyArray<GroupPlan>
   /** Cancelled epochs. Their stores stay until an earlier epoch has ended. */
   readonly cancelled: ReadonlyArray<GroupPlan>
-  readonly recovered?: WentOn | undefined
+  readonly recovered?: RecoveryPoint | undefined
 }
 
 /** The name prefix of a directory that is being deleted. */
-const DISCARDED = "discarded-"
+const DISCARDED_PREFIX = "discarded-"
 
-const NO_EPOCHS: Kept = { ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] }
+const NO_EPOCHS: EpochManifest = { ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] }
 
-/** {@link Kept} as it is stored, with digests in hex and each epoch as its group file. */
+/** {@link EpochManifest} as it is stored, with digests in hex and each epoch as its group file. */
 interface EpochsFile {
   readonly ended: number
   readonly digests: ReadonlyArray<string>
@@ -57,7 +57,7 @@ interface EpochsFile {
 }
 
 /** The group has lost members, and went on without them: see src/replica/recovery.ts. */
-export interface WentOn {
+export interface RecoveryPoint {
   /** The last index that the group had run, as far as it knew. */
   readonly index: number
   /** Group digests of the epochs that it left. */
@@ -67,216 +67,216 @@ export interface WentOn {
 export class EpochStore {
   private readonly disk: Disk
   private readonly group: string
-  private kept: Kept
+  private manifest: EpochManifest
 
-  private constructor(disk: Disk, group: string, kept: Kept) {
+  private constructor(disk: Disk, group: string, kept: EpochManifest) {
     this.disk = disk
     this.group = group
-    this.kept = kept
+    this.manifest = kept
   }
 
   /** Reads the file, and deletes the stores of ended epochs that a crash has left behind. */
-  static open(disk: Disk, group: string, view?: View): EpochStore | StoreInvalid {
-    const where = `${disk.where}/${FILE}`
+  static open(disk: Disk, group: string, view?: View): EpochStore | StorageProblem {
+    const where = `${disk.path}/${FILE}`
     const file = readMetadataFile<EpochsFile>(disk, FILE)
     if ("what" in file) return file
     if (file.value === undefined) return new EpochStore(disk, group, NO_EPOCHS)
     try {
-      const kept = keptOf(file.value, group, view)
+      const kept = parseManifest(file.value, group, view)
       if (kept === undefined) {
         const what = `it does not say which epochs of group "${group}" this node is in`
         return { where, what, remedy: "check that the data directory belongs to this group" }
       }
       const store = new EpochStore(disk, group, kept)
-      for (const number of store.leftovers()) store.remove(number, () => {})
+      for (const number of store.findLeftovers()) store.remove(number, () => {})
       for (const name of disk.list())
-        if (name.startsWith(DISCARDED)) disk.removeFolder!(name, () => {})
+        if (name.startsWith(DISCARDED_PREFIX)) disk.removeDirectory!(name, () => {})
       return store
     } catch (thrown) {
-      const remedy = remedyOf(thrown, "check the disk")
-      return { where, what: errorText(thrown), remedy, dataLoss: isDataLoss(thrown) }
+      const remedy = getErrorHint(thrown, "check the disk")
+      return { where, what: getErrorMessage(thrown), remedy, dataLoss: isDataLoss(thrown) }
     }
   }
 
   get ended(): number {
-    return this.kept.ended
+    return this.manifest.ended
   }
   get digests(): ReadonlyArray<Uint8Array> {
-    return this.kept.digests
+    return this.manifest.digests
   }
   get live(): ReadonlyArray<GroupPlan> {
-    return this.kept.live
+    return this.manifest.live
   }
   get cancelled(): ReadonlyArray<GroupPlan> {
-    return this.kept.cancelled
+    return this.manifest.cancelled
   }
-  get recovered(): WentOn | undefined {
-    return this.kept.recovered
+  get recovered(): RecoveryPoint | undefined {
+    return this.manifest.recovered
   }
   /** True where the disk has folders, which later epochs need. */
-  get keepsSeveral(): boolean {
-    return this.disk.folder !== undefined
+  get supportsEpochs(): boolean {
+    return this.disk.openDirectory !== undefined
   }
 
   /** Returns true if this key belonged to a member of an epoch that has ended. */
   wasMember(key: Uint8Array): boolean {
-    return this.kept.formerKeys.includes(hexOf(key))
+    return this.manifest.formerKeys.includes(toHex(key))
   }
 
   /** The disk of an epoch's store. @throws Error with a text for the operator */
-  diskOf(number: number): Disk {
-    return number === 1 ? this.disk : this.disk.folder!(folderOf(number))
+  getDisk(number: number): Disk {
+    return number === 1 ? this.disk : this.disk.openDirectory!(getEpochDir(number))
   }
 
   /**
    * Deletes any store that has the number of this epoch but does not belong to it. Call it before
    * opening an epoch at runtime. Such a store is unused, because its epoch never began here.
-   * @throws Error, as `diskOf`
+   * @throws Error, as `getDisk`
    */
-  discardRival(plan: GroupPlan, done: Done): void {
-    const { live, cancelled } = this.kept
+  discardConflicting(plan: GroupPlan, done: DiskCallback): void {
+    const { live, cancelled } = this.manifest
     const listed = [...live, ...cancelled].find(({ number }) => number === plan.number)
     if (listed !== undefined && bytesEqual(listed.group.digest, plan.group.digest)) return
-    if (listed !== undefined) this.write({ ...this.kept, ...this.without(plan) })
-    const name = folderOf(plan.number)
+    if (listed !== undefined) this.write({ ...this.manifest, ...this.without(plan) })
+    const name = getEpochDir(plan.number)
     if (!this.disk.list().includes(name)) return
     // Deletion is asynchronous, so the store first moves out of the way.
-    const discarded = DISCARDED + name
-    this.disk.folder!(discarded)
+    const discarded = DISCARDED_PREFIX + name
+    this.disk.openDirectory!(discarded)
     this.disk.moveInto!(discarded, [name])
-    this.disk.removeFolder!(discarded, done)
+    this.disk.removeDirectory!(discarded, done)
   }
 
-  /** Lists an epoch as running, before its node sends anything. @throws Error, as `diskOf` */
+  /** Lists an epoch as running, before its node sends anything. @throws Error, as `getDisk` */
   add(plan: GroupPlan): void {
     const { live, cancelled } = this.without(plan)
     this.write({
-      ...this.kept,
+      ...this.manifest,
       cancelled,
       live: [...live, plan].sort((a, b) => a.number - b.number)
     })
   }
 
-  /** Lists an epoch as cancelled, and keeps its store. @throws Error, as `diskOf` */
+  /** Lists an epoch as cancelled, and keeps its store. @throws Error, as `getDisk` */
   cancel(plan: GroupPlan): void {
     const { live, cancelled } = this.without(plan)
-    this.write({ ...this.kept, live, cancelled: [...cancelled, plan] })
+    this.write({ ...this.manifest, live, cancelled: [...cancelled, plan] })
   }
 
   /**
    * Lists an epoch as ended, then deletes its store. `done` is called for each file of the first
-   * epoch, and once for a later one. @throws Error, as `diskOf`
+   * epoch, and once for a later one. @throws Error, as `getDisk`
    */
-  end(plan: GroupPlan, done: Done): void {
-    const { ended, digests, formerKeys, live } = this.kept
-    const keys = new Set([...plan.group.keys.values()].map(hexOf))
+  end(plan: GroupPlan, done: DiskCallback): void {
+    const { ended, digests, formerKeys, live } = this.manifest
+    const keys = new Set([...plan.group.keys.values()].map(toHex))
     const older = formerKeys.filter((key) => !keys.has(key))
     // A cancelled epoch can end before an earlier one.
     const isFirst = live.every(({ number }) => number >= plan.number)
     this.write({
       ...this.without(plan),
       ended: isFirst ? Math.max(ended, plan.number) : ended,
-      digests: [...digests, plan.group.digest].slice(-ENDED_MAX),
+      digests: [...digests, plan.group.digest].slice(-ENDED_EPOCHS_MAX),
       formerKeys: [...older, ...keys].slice(-LIMITS.membersMax)
     })
     this.remove(plan.number, done)
   }
 
   /**
-   * Lists an epoch as ended, then moves its store into the folder {@link SET_ASIDE}.
-   * @returns the path of that folder. @throws Error, as `diskOf`
+   * Lists an epoch as ended, then moves its store into the folder {@link QUARANTINE_DIR}.
+   * @returns the path of that folder. @throws Error, as `getDisk`
    */
-  setAside(plan: GroupPlan, done: Done): string {
-    const aside = this.disk.folder!(SET_ASIDE)
+  quarantine(plan: GroupPlan, done: DiskCallback): string {
+    const aside = this.disk.openDirectory!(QUARANTINE_DIR)
     // The list there tells after a crash that the store is to be moved, and not deleted.
-    openedAside(aside, plan.group.name).add(plan)
+    openQuarantine(aside, plan.group.name).add(plan)
     this.end(plan, done)
-    return aside.where
+    return aside.path
   }
 
   /** Notes that the group goes on after this index without the epochs that have ended here. */
-  goesOnAfter(index: number): void {
-    this.write({ ...this.kept, recovered: { index, digests: this.kept.digests } })
+  recordRecovery(index: number): void {
+    this.write({ ...this.manifest, recovered: { index, digests: this.manifest.digests } })
   }
 
-  private without({ number }: GroupPlan): Pick<Kept, "live" | "cancelled"> {
-    const { live, cancelled } = this.kept
+  private without({ number }: GroupPlan): Pick<EpochManifest, "live" | "cancelled"> {
+    const { live, cancelled } = this.manifest
     const others = (plans: ReadonlyArray<GroupPlan>) => plans.filter((it) => it.number !== number)
     return { live: others(live), cancelled: others(cancelled) }
   }
 
-  private write(kept: Kept): void {
+  private write(kept: EpochManifest): void {
     const { ended, digests, formerKeys, live, cancelled, recovered } = kept
     const file: EpochsFile = {
       ended,
-      digests: digests.map(hexOf),
+      digests: digests.map(toHex),
       formerKeys,
-      live: live.map(fileOf),
-      cancelled: cancelled.map(fileOf),
+      live: live.map(toGroupJson),
+      cancelled: cancelled.map(toGroupJson),
       ...(recovered && {
-        recovered: { index: recovered.index, digests: recovered.digests.map(hexOf) }
+        recovered: { index: recovered.index, digests: recovered.digests.map(toHex) }
       })
     }
     this.disk.create(FILE, encodeMetadataFile(file))
-    this.kept = kept
+    this.manifest = kept
   }
 
   /** Numbers of ended epochs whose stores still exist. */
-  private leftovers(): ReadonlyArray<number> {
-    const lives = new Set(this.kept.live.map(({ number }) => number))
+  private findLeftovers(): ReadonlyArray<number> {
+    const lives = new Set(this.manifest.live.map(({ number }) => number))
     const numbers = this.disk.list().map((name) => {
       if (name.startsWith("log-")) return 1
       return Number(/^epoch-(\d+)$/.exec(name)?.[1] ?? 0)
     })
-    const gone = numbers.filter((it) => it > 0 && it <= this.kept.ended && !lives.has(it))
+    const gone = numbers.filter((it) => it > 0 && it <= this.manifest.ended && !lives.has(it))
     return [...new Set(gone)]
   }
 
-  private remove(number: number, done: Done): void {
+  private remove(number: number, done: DiskCallback): void {
     // A node has no store of an epoch without it.
-    if (number > 1 && !this.disk.list().includes(folderOf(number))) return
-    if (this.isSetAside(number)) return this.move(number, done)
-    if (number > 1) return this.disk.removeFolder!(folderOf(number), done)
+    if (number > 1 && !this.disk.list().includes(getEpochDir(number))) return
+    if (this.isQuarantined(number)) return this.move(number, done)
+    if (number > 1) return this.disk.removeDirectory!(getEpochDir(number), done)
     const files = this.disk.list().filter((name) => name.startsWith("log-"))
     for (const name of files) this.disk.remove(name, done)
   }
 
-  private isSetAside(number: number): boolean {
-    if (!this.disk.list().includes(SET_ASIDE)) return false
-    const { live } = openedAside(this.disk.folder!(SET_ASIDE), this.group)
+  private isQuarantined(number: number): boolean {
+    if (!this.disk.list().includes(QUARANTINE_DIR)) return false
+    const { live } = openQuarantine(this.disk.openDirectory!(QUARANTINE_DIR), this.group)
     return live.some((plan) => plan.number === number)
   }
 
-  private move(number: number, done: Done): void {
+  private move(number: number, done: DiskCallback): void {
     const isOfEpoch = (name: string): boolean =>
-      number === 1 ? name.startsWith("log-") : name === folderOf(number)
+      number === 1 ? name.startsWith("log-") : name === getEpochDir(number)
     try {
-      this.disk.moveInto!(SET_ASIDE, this.disk.list().filter(isOfEpoch))
+      this.disk.moveInto!(QUARANTINE_DIR, this.disk.list().filter(isOfEpoch))
       done(undefined)
     } catch (thrown) {
-      done(`${this.disk.where}/${SET_ASIDE}: ${errorText(thrown)}`)
+      done(`${this.disk.path}/${QUARANTINE_DIR}: ${getErrorMessage(thrown)}`)
     }
   }
 }
 
 /** @throws Error with a text for the operator */
-const openedAside = (disk: Disk, group: string): EpochStore => {
+const openQuarantine = (disk: Disk, group: string): EpochStore => {
   const store = EpochStore.open(disk, group)
   if (store instanceof EpochStore) return store
   throw Object.assign(new Error(`${store.where}: ${store.what}`), store)
 }
 
-const fileOf = ({ group }: GroupPlan): unknown =>
-  JSON.parse(new TextDecoder().decode(planOf(group).description))
-const folderOf = (number: number): string => `epoch-${number}`
+const toGroupJson = ({ group }: GroupPlan): unknown =>
+  JSON.parse(new TextDecoder().decode(toEpochPlan(group).description))
+const getEpochDir = (number: number): string => `epoch-${number}`
 
 /** Returns `undefined` if the file lists an epoch that is not valid for `group`. */
-const keptOf = (file: EpochsFile, group: string, view?: View): Kept | undefined => {
+const parseManifest = (file: EpochsFile, group: string, view?: View): EpochManifest | undefined => {
   const plan = (config: unknown) =>
-    readPlan(new TextEncoder().encode(JSON.stringify(config)), group, view)
+    decodePlan(new TextEncoder().encode(JSON.stringify(config)), group, view)
   const [live, cancelled] = [file.live.map(plan), file.cancelled.map(plan)]
-  if (!isWhole(live) || !isWhole(cancelled)) return undefined
-  const digestsOf = (hexes: ReadonlyArray<string>) => hexes.map((hex) => bytesOfHex(hex)!)
+  if (!isEveryDefined(live) || !isEveryDefined(cancelled)) return undefined
+  const digestsOf = (hexes: ReadonlyArray<string>) => hexes.map((hex) => fromHex(hex)!)
   const recovered = file.recovered && {
     index: file.recovered.index,
     digests: digestsOf(file.recovered.digests)
@@ -285,5 +285,5 @@ const keptOf = (file: EpochsFile, group: string, view?: View): Kept | undefined 
   return { ended, digests: digestsOf(file.digests), formerKeys, live, cancelled, recovered }
 }
 
-const isWhole = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>
+const isEveryDefined = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>
   !items.includes(undefined)

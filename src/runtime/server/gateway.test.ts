@@ -4,8 +4,8 @@ import { expect, it } from "vitest"
 import { NO_BYTES } from "../../../src/base/bytes.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Gateway, type GatewayOptions } from "../../../src/runtime/server/gateway.ts"
-import { bracha, protocolOf, session } from "../../../test/support/engines.ts"
-import { helloOf } from "../../../test/support/link.ts"
+import { bracha, makeProtocol, makeSession } from "../../../test/support/engines.ts"
+import { makeHello } from "../../../test/support/link.ts"
 
 it("a plain client with many open calls has sessions apart from those of others", () => {
   const apart: Array<boolean> = []
@@ -22,7 +22,7 @@ it("a plain client with many open calls has sessions apart from those of others"
     epoch: 1,
     system: { members: [1] }
   }
-  const protocol = protocolOf("p", { ask: ["rpc", ({ wait }) => wait] })
+  const protocol = makeProtocol("p", { ask: ["rpc", ({ wait }) => wait] })
   const gateway = new Gateway({
     client,
     group,
@@ -46,7 +46,7 @@ it("names the address of a caller for its quotas, for calls of all kinds", () =>
   const named: Array<string> = []
   const name = (...call: ReadonlyArray<unknown>) => named.push(String(call.at(-1)))
   const gateway = new Gateway({
-    node: { openRoute: () => 1, fromRoute: name, oneWay: name },
+    node: { openRoute: () => 1, handleClientMessage: name, handleOneWay: name },
     client: { start: ({ caller }: { readonly caller: string }) => name(caller) },
     group: {
       links: "plaintext",
@@ -60,7 +60,7 @@ it("names the address of a caller for its quotas, for calls of all kinds", () =>
     limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
-  const ids = { session: session(1), index: 1, ackedBelow: 1 }
+  const ids = { session: makeSession(1), index: 1, ackedBelow: 1 }
   const call = { method: "rb/broadcast", address: "10.0.0.1", body: NO_BYTES, deadlineMs: 0 }
   for (const how of [ids, "oneWay", undefined] as const)
     gateway.call({ ...call, ids: how }, () => {})
@@ -74,7 +74,7 @@ it("cancels the call of a client that stops waiting, not of one whose connection
     node: {
       openRoute: () => 1,
       closeRoute: () => sent.push("closed"),
-      fromRoute: (_: number, { kind }: { readonly kind: string }) => sent.push(kind)
+      handleClientMessage: (_: number, { kind }: { readonly kind: string }) => sent.push(kind)
     },
     group: {
       links: "plaintext",
@@ -88,7 +88,7 @@ it("cancels the call of a client that stops waiting, not of one whose connection
     limits: LIMITS,
     protocols: [bracha]
   } as unknown as GatewayOptions)
-  const ids = { session: session(1), index: 1, ackedBelow: 1 }
+  const ids = { session: makeSession(1), index: 1, ackedBelow: 1 }
   const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0, ids }
   gateway.call(call, () => {})("broke")
   gateway.call(call, () => {})("cancelled")
@@ -117,10 +117,13 @@ it("refuses signed calls of plain clients: a node signs for nobody else", () => 
 
 it("rejects an unauthenticated greeting without describing the next epoch", () => {
   const gateway = new Gateway({
-    node: { starting: { code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) } },
+    node: { notReadyReason: { code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) } },
     group: { links: "encrypted", clients: new Set(), epoch: 1 },
     self: 1,
     protocols: []
   } as unknown as GatewayOptions)
-  expect(gateway.greet(helloOf(0))).toEqual({ code: "unauthenticated", detail: expect.any(String) })
+  expect(gateway.exchangeHello(makeHello(0))).toEqual({
+    code: "unauthenticated",
+    detail: expect.any(String)
+  })
 })

@@ -4,9 +4,9 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
-import { errorText } from "../../base/errorMessage.ts"
-import { type EffectNews, type HandlerResult, RELEASED } from "../../server/types/protocol.ts"
-import { Failed } from "../protocol/HandlerError.ts"
+import { getErrorMessage } from "../../base/errorMessage.ts"
+import { type EffectOutcome, type HandlerResult, RELEASED } from "../../server/types/protocol.ts"
+import { HandlerError } from "../protocol/HandlerError.ts"
 import { Release } from "../protocol/Sequential.ts"
 import { HandlerStreams, OpenStreams } from "./handlerStreams.ts"
 
@@ -23,14 +23,14 @@ export class HandlerFibers {
   }
 
   /** Calls `tell` with the result, unless the Effect is interrupted. */
-  start(token: number, effect: unknown, tell: (news: EffectNews) => void): void {
+  start(token: number, effect: unknown, tell: (news: EffectOutcome) => void): void {
     if (this.stopped) return
     const run = Effect.runForkWith(Context.add(this.context, Release, () => tell(RELEASED)))
     const fiber = run(effect as Effect.Effect<HandlerResult, unknown>)
     this.fibers.set(token, fiber)
     fiber.addObserver((exit) => {
       if (!this.fibers.delete(token)) return
-      tell(endOf(exit))
+      tell(toEffectResult(exit))
     })
     // The Effect's first steps ran within `run`, and may have stopped the node.
     if (this.stopped) this.interrupt(token)
@@ -55,9 +55,9 @@ export class HandlerFibers {
   }
 }
 
-const endOf = (exit: Exit.Exit<unknown, unknown>): EffectNews => {
+const toEffectResult = (exit: Exit.Exit<unknown, unknown>): EffectOutcome => {
   if (Exit.isSuccess(exit)) return exit.value as HandlerResult
   const error = Cause.squash(exit.cause)
-  if (error instanceof Failed) return { kind: "fail", code: error.code, detail: error.detail }
-  return { failure: errorText(error) }
+  if (error instanceof HandlerError) return { kind: "fail", code: error.code, detail: error.detail }
+  return { failure: getErrorMessage(error) }
 }

@@ -22,7 +22,7 @@ it("ends the stream of a client that has gone, and of no other", async () => {
   expect(await Promise.all(answers)).toEqual(Array(2).fill({ items: [], ended: false }))
   // A busy client tells that it is still there.
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
-  streams.keep(nameOf(2))
+  streams.keepAlive(nameOf(2))
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax / 2)
   expect(streams.count).toBe(1)
   vi.advanceTimersByTime(LIMITS.streamIdleMsMax)

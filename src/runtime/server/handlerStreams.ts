@@ -8,21 +8,21 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
-import { hexOf } from "../../base/bytes.ts"
-import { mayHold } from "../../base/fairShare.ts"
+import { toHex } from "../../base/bytes.ts"
+import { withinFairShare } from "../../base/fairShare.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { StreamBuffer } from "../../replica/streamBuffer.ts"
-import { Failed } from "../protocol/HandlerError.ts"
+import { HandlerError } from "../protocol/HandlerError.ts"
 
 /** The next items, encoded. `ended`: they are the last ones. */
-export interface Items {
+export interface StreamBatch {
   readonly items: ReadonlyArray<Uint8Array>
   readonly ended: boolean
 }
-const NOTHING: Items = { items: [], ended: false }
+const EMPTY_BATCH: StreamBatch = { items: [], ended: false }
 
 /** A call that reads a stream. */
-export interface Reading {
+export interface StreamRead {
   /** The name of the stream. */
   readonly stream: Uint8Array
   /** The key of the client that calls. */
@@ -30,55 +30,55 @@ export interface Reading {
   /** The client has the items up to this number. */
   readonly received: number
   /** Makes the stream. Absent: an earlier call has made it. */
-  readonly start: (() => Stream.Stream<object, Failed>) | undefined
+  readonly start: (() => Stream.Stream<object, HandlerError>) | undefined
   readonly encode: (item: object) => Uint8Array
 }
 
-const nothing = (): void => {}
+const noop = (): void => {}
 
 /** A stream that runs, and the call that waits for its items, if any. */
 class OpenStream {
   readonly client: string
-  private readonly encode: Reading["encode"]
+  private readonly encode: StreamRead["encode"]
   private readonly buffer = new StreamBuffer(LIMITS.streamBytesMax)
   private readonly close: () => void
-  private fiber: Fiber.Fiber<void, Failed> | undefined
+  private fiber: Fiber.Fiber<void, HandlerError> | undefined
   /** How the handler's stream has ended. */
-  private exit: Exit.Exit<void, Failed> | undefined
+  private exit: Exit.Exit<void, HandlerError> | undefined
   /** Answers the call that waits. */
-  private answer = nothing
+  private wakeReader = noop
   /** Lets the handler's stream go on, which waits for room. */
-  private goOn = nothing
+  private resumeWriter = noop
   private idle: ReturnType<typeof setTimeout> | undefined
 
-  constructor({ client, encode }: Reading, close: () => void) {
+  constructor({ client, encode }: StreamRead, close: () => void) {
     this.client = client
     this.encode = encode
     this.close = close
   }
 
-  run(items: Stream.Stream<object, Failed>, context: Context.Context<never>): void {
+  run(items: Stream.Stream<object, HandlerError>, context: Context.Context<never>): void {
     const written = Stream.runForEachArray(items, (some) => this.write(some, 0))
     this.fiber = Effect.runForkWith(context)(written)
     this.fiber.addObserver((exit) => {
       this.exit ??= exit
-      this.answer()
+      this.wakeReader()
     })
   }
 
   /** The client is there. */
-  keep(): void {
+  keepAlive(): void {
     clearTimeout(this.idle)
     this.idle = setTimeout(this.close, LIMITS.streamIdleMsMax)
   }
 
   /** Waits for the items after number `received`, but not for long. */
-  read(received: number): Effect.Effect<Items, Failed> {
+  read(received: number): Effect.Effect<StreamBatch, HandlerError> {
     return Effect.callback((resume) => {
       // The client has given up an older call.
-      this.answer()
-      if (!this.buffer.acknowledge(received)) return resume(LOST)
-      this.goOn()
+      this.wakeReader()
+      if (!this.buffer.acknowledge(received)) return resume(STREAM_LOST)
+      this.resumeWriter()
       const answer = (): void => {
         stop()
         resume(this.next())
@@ -86,9 +86,9 @@ class OpenStream {
       const timer = setTimeout(answer, LIMITS.streamWaitMs)
       const stop = (): void => {
         clearTimeout(timer)
-        if (this.answer === answer) this.answer = nothing
+        if (this.wakeReader === answer) this.wakeReader = noop
       }
-      this.answer = answer
+      this.wakeReader = answer
       if (this.buffer.size > 0 || this.exit !== undefined) answer()
       return Effect.sync(stop)
     })
@@ -97,18 +97,18 @@ class OpenStream {
   /** The client reads no more. */
   end(): void {
     this.exit ??= Exit.void
-    this.answer()
+    this.wakeReader()
     this.stop()
   }
 
   /** Interrupts the handler's stream, and returns its fiber. */
-  stop(): Fiber.Fiber<void, Failed> | undefined {
+  stop(): Fiber.Fiber<void, HandlerError> | undefined {
     clearTimeout(this.idle)
     this.fiber?.interruptUnsafe()
     return this.fiber
   }
 
-  private next(): Effect.Effect<Items, Failed> {
+  private next(): Effect.Effect<StreamBatch, HandlerError> {
     const items = this.buffer.next()
     const exit = items.length < this.buffer.size ? undefined : this.exit
     const isFailure = exit !== undefined && Exit.isFailure(exit)
@@ -123,27 +123,27 @@ class OpenStream {
   private write(items: ReadonlyArray<object>, from: number): Effect.Effect<void> {
     return Effect.suspend(() => {
       let i = from
-      while (i < items.length && !this.buffer.full) this.buffer.add(this.encode(items[i++]!))
-      this.answer()
+      while (i < items.length && !this.buffer.isFull) this.buffer.add(this.encode(items[i++]!))
+      this.wakeReader()
       if (i === items.length) return Effect.void
-      return Effect.andThen(this.room, this.write(items, i))
+      return Effect.andThen(this.awaitCapacity, this.write(items, i))
     })
   }
 
-  private readonly room = Effect.callback<void>((resume) => {
-    this.goOn = () => {
-      if (!this.buffer.full) resume(Effect.void)
+  private readonly awaitCapacity = Effect.callback<void>((resume) => {
+    this.resumeWriter = () => {
+      if (!this.buffer.isFull) resume(Effect.void)
     }
     // The client may have read since there was no room.
-    this.goOn()
+    this.resumeWriter()
     return Effect.sync(() => {
-      this.goOn = nothing
+      this.resumeWriter = noop
     })
   })
 }
 
-const LOST = Effect.fail(
-  new Failed({
+const STREAM_LOST = Effect.fail(
+  new HandlerError({
     code: "unavailable",
     detail: "this node no longer has the stream: it has restarted, or nobody read for too long"
   })
@@ -159,40 +159,40 @@ export class OpenStreams {
   }
 
   /** Waits for the next items. Returns `"full"` if there is no room for another stream. */
-  read(reading: Reading): Effect.Effect<Items | "full", Failed> {
-    return Effect.withFiber((fiber): Effect.Effect<Items | "full", Failed> => {
+  read(reading: StreamRead): Effect.Effect<StreamBatch | "full", HandlerError> {
+    return Effect.withFiber((fiber): Effect.Effect<StreamBatch | "full", HandlerError> => {
       const { stream, client, received, start } = reading
-      const name = hexOf(stream)
+      const name = toHex(stream)
       let open = this.open.get(name)
       if (open === undefined) {
-        if (start === undefined) return LOST
+        if (start === undefined) return STREAM_LOST
         if (this.stopped || this.isFullFor(client)) return Effect.succeed("full")
         open = new OpenStream(reading, () => this.end(stream))
         this.open.set(name, open)
         open.run(Stream.suspend(start), fiber.context)
       }
-      open.keep()
+      open.keepAlive()
       return open.read(received)
     })
   }
 
   private isFullFor(client: string): boolean {
     const own = () => [...this.open.values()].filter((open) => open.client === client).length
-    return !mayHold(this.open.size, LIMITS.streamsMax, own)
+    return !withinFairShare(this.open.size, LIMITS.streamsMax, own)
   }
 
   /** The client is busy with the items that it has. */
-  keep(stream: Uint8Array): Items {
-    this.open.get(hexOf(stream))?.keep()
-    return NOTHING
+  keepAlive(stream: Uint8Array): StreamBatch {
+    this.open.get(toHex(stream))?.keepAlive()
+    return EMPTY_BATCH
   }
 
-  end(stream: Uint8Array): Items {
-    const name = hexOf(stream)
+  end(stream: Uint8Array): StreamBatch {
+    const name = toHex(stream)
     const open = this.open.get(name)
     this.open.delete(name)
     open?.end()
-    return NOTHING
+    return EMPTY_BATCH
   }
 
   /** Interrupts all streams, and waits until they have ended. */

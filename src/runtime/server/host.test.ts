@@ -3,7 +3,7 @@ import { assert, describe, it, onTestFinished, vi } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { STOPPING } from "../../../src/replica/endpoint.ts"
 import type { Group } from "../../../src/runtime/group/Group.ts"
-import { Host, type Hosted } from "../../../src/runtime/server/host.ts"
+import { Host, type HostedReplica } from "../../../src/runtime/server/host.ts"
 import { makeMemoryNetwork } from "../../../src/runtime/transport/memoryTransport.ts"
 import { eventually } from "../../../test/support/eventually.ts"
 
@@ -14,17 +14,17 @@ const hostOf = (): Host => {
 }
 
 /** A node that takes `turns` turns for its work. */
-const hosted = (host: Host, log: Array<string>, name: string, turns: number): Hosted => {
+const hosted = (host: Host, log: Array<string>, name: string, turns: number): HostedReplica => {
   let left = turns
-  const node: Hosted = {
+  const node: HostedReplica = {
     group: { name } as Group["Service"],
-    transport: { dial: () => assert.fail("nobody dials") },
+    dialer: { dial: () => assert.fail("nobody dials") },
     drain: () => {
       log.push(name)
       if (--left > 0) host.wake(node)
     },
     tick: () => {},
-    rests: false
+    isIdle: false
   }
   host.join(node)
   return node
@@ -52,18 +52,18 @@ describe("a host", () => {
     onTestFinished(() => void vi.useRealTimers())
     const host = hostOf()
     const log: Array<string> = []
-    const node = Object.assign(hosted(host, log, "node", 1), { rests: true })
-    const other = { tick: vi.fn(), rests: false }
-    host.every(other)
+    const node = Object.assign(hosted(host, log, "node", 1), { isIdle: true })
+    const other = { tick: vi.fn(), isIdle: false }
+    host.addTickable(other)
     const ticksIn = (ms: number): number => {
       other.tick.mockClear()
       vi.advanceTimersByTime(ms)
       return other.tick.mock.calls.length
     }
     assert.strictEqual(ticksIn(1_000), 20)
-    other.rests = true
+    other.isIdle = true
     assert.strictEqual(ticksIn(10_000), 10)
-    other.rests = false
+    other.isIdle = false
     host.wake(node)
     await eventually(() => assert.lengthOf(log, 1))
     assert.strictEqual(ticksIn(1_000), 20)

@@ -5,42 +5,42 @@
 
 import { assert } from "../../base/assert.ts"
 import type { Limits } from "../../base/limits.ts"
-import type { Connection, ConnectionEvents, Signer, UnaryEnds } from "../../base/ports.ts"
+import type { Connection, ConnectionEvents, Signer, UnaryEndpoints } from "../../base/ports.ts"
 import type { LinkEnd } from "../../link/link.ts"
-import { isHealthy, LinkPool } from "../../link/linkPool.ts"
+import { isGraceful, LinkPool } from "../../link/linkPool.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"
-import { acceptsLinks, type Identity } from "../group/hostIdentity.ts"
-import type { About, Print } from "../telemetry/operatorLog.ts"
-import { Reporter } from "../telemetry/rateLimitedLog.ts"
-import { makeClock, randomBelow } from "../transport/clocks.ts"
-import type { Carrier } from "../transport/Transport.ts"
+import { type Identity, makeAcceptHandshake } from "../group/hostIdentity.ts"
+import type { LogAnnotations, LogPrinter } from "../telemetry/operatorLog.ts"
+import { RateLimitedLogger } from "../telemetry/rateLimitedLog.ts"
+import { makeClock, randomInt } from "../transport/clocks.ts"
+import type { Transport } from "../transport/Transport.ts"
 import { Ticker } from "../transport/ticker.ts"
-import { Turn } from "../transport/turn.ts"
-import type { MemberTransport } from "./memberTransport.ts"
+import { TurnScheduler } from "../transport/turn.ts"
+import type { PeerDialer } from "./memberTransport.ts"
 
 export interface HostOptions {
   readonly limits: Limits
-  readonly carrier: Carrier["Service"]
+  readonly carrier: Transport["Service"]
   /** The host's private key; absent: plaintext links only. */
   readonly signer?: Signer | undefined
   /** Stands before each line for the operator. */
   readonly name: string
-  readonly print: Print
+  readonly print: LogPrinter
 }
 
-interface Ticked {
+interface Tickable {
   /** Called every `tickMs`, or less often while all of the host rests. */
   readonly tick: () => void
   /** Nothing waits for the next tick. */
-  readonly rests: boolean
+  readonly isIdle: boolean
 }
 
 /** A node on a host, as the host sees it. */
-export interface Hosted extends Ticked {
+export interface HostedReplica extends Tickable {
   readonly group: Group["Service"]
   /** Dials the members of a group with transport "unary". */
-  readonly transport: Pick<MemberTransport, "dial">
+  readonly dialer: Pick<PeerDialer, "dial">
   /** Handles waiting inputs, up to the node's share of a turn. Wakes the node if more are left. */
   readonly drain: () => void
 }
@@ -48,15 +48,15 @@ export interface Hosted extends Ticked {
 export class Host {
   readonly links: LinkPool
   readonly identity: Identity
-  readonly reporter: Reporter
+  readonly reporter: RateLimitedLogger
   /** Prints a warning without the rate limit of {@link reporter}. */
-  readonly warn: (line: string, about: About) => void
+  readonly warn: (line: string, about: LogAnnotations) => void
   readonly counters = { linksRefused: 0, linksCut: 0, garbage: 0 }
-  private readonly nodes = new Set<Hosted>()
-  private readonly ticks = new Set<Ticked>()
+  private readonly nodes = new Set<HostedReplica>()
+  private readonly ticks = new Set<Tickable>()
   /** The nodes to drain in the next turn. */
-  private woken = new Set<Hosted>()
-  private readonly turn = new Turn(() => this.work())
+  private woken = new Set<HostedReplica>()
+  private readonly turn = new TurnScheduler(() => this.runTurn())
   private readonly ticker: Ticker
 
   constructor({ limits, carrier, signer, name, print }: HostOptions) {
@@ -64,22 +64,23 @@ export class Host {
     this.ticker = new Ticker(
       limits,
       () => this.tick(),
-      () => this.rests
+      () => this.isIdle
     )
     this.identity = { signer, suite: carrier.suite }
     this.warn = (line, about) => print("Warn", `${name}: ${line}`, about)
-    this.reporter = new Reporter(this.warn, clock.nowMs)
+    this.reporter = new RateLimitedLogger(this.warn, clock.nowMs)
     this.links = new LinkPool({
       limits,
       clock,
-      random: randomBelow,
+      random: randomInt,
       dial: (address, events, { key, unary }) =>
         unary === undefined
           ? carrier.dial(address, events, key)
-          : this.dialOfGroup(unary)(address, events, unary),
-      accepting: () => acceptsLinks(this.groups, this.identity, (key) => this.links.admits(key)),
-      wake: this.turn.wake,
-      broke: (remote, end, wasOpen) => this.linkEnded(remote, end, wasOpen)
+          : this.getGroupDialer(unary)(address, events, unary),
+      makeAcceptHandshake: () =>
+        makeAcceptHandshake(this.groups, this.identity, (key) => this.links.admits(key)),
+      scheduleFlush: this.turn.wake,
+      onLinkEnd: (remote, end, wasOpen) => this.onLinkEnd(remote, end, wasOpen)
     })
   }
 
@@ -92,27 +93,27 @@ export class Host {
   }
 
   /** Adds a node. The host ticks while it has any. */
-  join(node: Hosted): void {
+  join(node: HostedReplica): void {
     this.nodes.add(node)
     this.ticker.start()
   }
-  leave(node: Hosted): void {
+  leave(node: HostedReplica): void {
     this.nodes.delete(node)
     this.woken.delete(node)
     if (this.nodes.size === 0) this.ticker.stop()
   }
 
   /** Lets something tick beside the nodes. Returns a function that ends this. */
-  every(ticked: Ticked): () => void {
+  addTickable(ticked: Tickable): () => void {
     this.ticks.add(ticked)
     return () => void this.ticks.delete(ticked)
   }
-  private get rests(): boolean {
-    return [...this.nodes, ...this.ticks].every(({ rests }) => rests)
+  private get isIdle(): boolean {
+    return [...this.nodes, ...this.ticks].every(({ isIdle }) => isIdle)
   }
 
   /** Drains the node in the next turn, never within this call. */
-  wake(node: Hosted): void {
+  wake(node: HostedReplica): void {
     this.woken.add(node)
     this.turn.wake()
   }
@@ -122,16 +123,16 @@ export class Host {
   }
 
   /** Reports a connection that was dropped because of what came in on it. */
-  garbage(remote: string, what: string): void {
+  onProtocolError(remote: string, what: string): void {
     this.counters.garbage++
     const about = { reason: "garbage", remote }
     this.reporter.log(`dropped a connection from ${remote}: ${what}`, about, `garbage: ${what}`)
   }
 
   /** Reports a link or channel that ended, unless its end is part of normal operation. */
-  linkEnded(remote: string, end: LinkEnd, wasOpen: boolean): void {
+  onLinkEnd(remote: string, end: LinkEnd, wasOpen: boolean): void {
     const { goodbye } = end
-    if (goodbye === undefined || isHealthy(goodbye) || goodbye.code === "epoch_gone") return
+    if (goodbye === undefined || isGraceful(goodbye) || goodbye.code === "epoch_gone") return
     if (wasOpen) this.counters.linksCut++
     else this.counters.linksRefused++
     const by = end.by === "peer" ? "refused by" : "refused"
@@ -140,26 +141,26 @@ export class Host {
   }
 
   /** Refuses new links and channels from now on. */
-  refuse(goodbye: Goodbye): void {
-    this.links.refuse(goodbye)
+  stopAccepting(goodbye: Goodbye): void {
+    this.links.stopAccepting(goodbye)
   }
   /** Ends all links. The peers get `goodbye` as the reason. */
   close(goodbye: Goodbye): void {
     this.links.close(goodbye)
   }
 
-  private dialOfGroup({ group: name }: UnaryEnds): MemberTransport["dial"] {
+  private getGroupDialer({ group: name }: UnaryEndpoints): PeerDialer["dial"] {
     const node = [...this.nodes].find(({ group }) => group.name === name)
     assert(node !== undefined, "only nodes that have joined dial")
-    return node.transport.dial
+    return node.dialer.dial
   }
 
-  private work(): void {
+  private runTurn(): void {
     const woken = this.woken
     this.woken = new Set()
     for (const node of woken) node.drain()
     this.links.flush()
-    this.ticker.look()
+    this.ticker.checkIdle()
   }
 
   private tick(): void {

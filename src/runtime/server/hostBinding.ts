@@ -2,62 +2,62 @@
 import * as Effect from "effect/Effect"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel } from "../../link/link.ts"
-import type { LastingChannelPort } from "../../link/linkPool.ts"
-import { type Dialled, dials } from "../../replica/dialOrder.ts"
+import type { PersistentChannelPort } from "../../link/linkPool.ts"
+import { type DialTarget, shouldDial } from "../../replica/dialOrder.ts"
 import {
-  GroupNode,
-  type GroupNodeOptions,
-  type GroupNodePorts,
+  type EndpointOptions,
+  type EndpointPorts,
+  ReplicaEndpoint,
   STOPPING
 } from "../../replica/endpoint.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { Group } from "../group/Group.ts"
-import { checkAdmitted, checkIdentity, dialsMember } from "../group/hostIdentity.ts"
-import { Incidents } from "../telemetry/incidents.ts"
-import { callText } from "../telemetry/rateLimitedLog.ts"
+import { checkAdmitted, checkIdentity, makeDialHandshake } from "../group/hostIdentity.ts"
+import { IncidentReporter } from "../telemetry/incidents.ts"
+import { formatCall } from "../telemetry/rateLimitedLog.ts"
 import { makeClock, randomBytes } from "../transport/clocks.ts"
-import type { Carrier } from "../transport/Transport.ts"
+import type { Transport } from "../transport/Transport.ts"
 import type { Host } from "./host.ts"
-import { MemberFetches } from "./memberFetches.ts"
-import { MemberTransport } from "./memberTransport.ts"
+import { PeerFetcher } from "./memberFetches.ts"
+import { PeerDialer } from "./memberTransport.ts"
 
-export interface HostedNodeOptions
-  extends Omit<GroupNodeOptions<Channel>, "group" | "system" | "epoch" | "isEffect" | "ports"> {
+export interface HostBindingOptions
+  extends Omit<EndpointOptions<Channel>, "group" | "system" | "epoch" | "isEffect" | "ports"> {
   readonly host: Host
   readonly group: Group["Service"]
-  readonly carrier: Carrier["Service"]
+  readonly carrier: Transport["Service"]
   /** Receives the log lines of incidents, in addition to the host's logger. */
   readonly warn?: ((line: string) => void) | undefined
   /** The host implements the others. */
-  readonly ports: Pick<GroupNodePorts, "run" | "interrupt" | "halt" | "epoch" | "epochEnded">
+  readonly ports: Pick<EndpointPorts, "run" | "interrupt" | "halt" | "epoch" | "onEpochEnded">
 }
 
 /** The longest delay that `setTimeout` takes. A node that wakes too early sets another timer. */
 const DELAY_MS_MAX = 2 ** 31 - 1
 
-export class HostedNode {
-  readonly node: GroupNode<Channel>
-  readonly fetches: MemberFetches
-  readonly transport: MemberTransport
-  readonly incidents: Incidents
+export class HostBinding {
+  readonly node: ReplicaEndpoint<Channel>
+  readonly fetches: PeerFetcher
+  readonly dialer: PeerDialer
+  readonly incidents: IncidentReporter
   readonly group: Group["Service"]
-  private readonly options: HostedNodeOptions
+  private readonly options: HostBindingOptions
   private readonly clock = makeClock()
   private ignored = 0
   /** Withdraws the node's channels from the host's links. */
-  private readonly leaves: Array<() => void> = []
+  private readonly cleanups: Array<() => void> = []
   /** Members that dial this node, and their addresses. */
-  private readonly callers = new Map<NodeId, string>()
+  private readonly inboundPeers = new Map<NodeId, string>()
   /** Each ends the questions to one of them that has not dialled. */
-  private readonly asked = new Map<NodeId, () => void>()
-  private alarm: ReturnType<typeof setTimeout> | undefined
+  private readonly probes = new Map<NodeId, () => void>()
+  private wakeTimer: ReturnType<typeof setTimeout> | undefined
 
-  /** @throws ProtocolInvalid */
-  constructor(options: HostedNodeOptions) {
+  /** @throws ProtocolDefinitionError */
+  constructor(options: HostBindingOptions) {
     this.options = options
     const { group, self, host, warn } = options
     this.group = group
-    this.incidents = new Incidents({
+    this.incidents = new IncidentReporter({
       members: group.system.members,
       nowMs: this.clock.nowMs,
       print: (line, about) => {
@@ -65,15 +65,15 @@ export class HostedNode {
         warn?.(line)
       }
     })
-    this.transport = new MemberTransport(options)
-    this.fetches = new MemberFetches(options, () => this.node)
-    this.node = new GroupNode<Channel>({
+    this.dialer = new PeerDialer(options)
+    this.fetches = new PeerFetcher(options, () => this.node)
+    this.node = new ReplicaEndpoint<Channel>({
       ...options,
       system: group.system,
       epoch: group.epoch,
       isEffect: Effect.isEffect,
       checkLink: (theirs, { session, unary }) =>
-        this.transport.check(theirs, unary) ?? checkIdentity(group, theirs, session),
+        this.dialer.check(theirs, unary) ?? checkIdentity(group, theirs, session),
       ports: this.ports()
     })
   }
@@ -83,12 +83,12 @@ export class HostedNode {
     const { group, options } = this
     const { host, self } = options
     host.join(this)
-    this.leaves.push(host.links.offer(group, this.port(), (key) => checkAdmitted(group, key)))
+    this.cleanups.push(host.links.offer(group, this.port(), (key) => checkAdmitted(group, key)))
     for (const [node, address] of group.addresses) {
       if (node === self) continue
-      if (dials(group.keys, self, node)) this.leaves.push(this.dial(node, address))
+      if (shouldDial(group.keys, self, node)) this.cleanups.push(this.dial(node, address))
       // Only such groups have a next epoch.
-      else if (group.durable && group.transport !== "unary") this.callers.set(node, address)
+      else if (group.durable && group.transport !== "unary") this.inboundPeers.set(node, address)
     }
     host.wake(this)
   }
@@ -97,9 +97,9 @@ export class HostedNode {
   private dial(node: NodeId, address: string): () => void {
     const { group, options } = this
     const { links, identity } = options.host
-    const handshake = () => dialsMember(group, node, identity)
-    const target = { ...this.transport.to(node, address), handshake }
-    const keep = links.keepChannel(target, this.port({ node, address }))
+    const handshake = () => makeDialHandshake(group, node, identity)
+    const target = { ...this.dialer.getTarget(node, address), handshake }
+    const keep = links.openPersistentChannel(target, this.port({ node, address }))
     return () => keep.close(STOPPING)
   }
 
@@ -107,23 +107,23 @@ export class HostedNode {
    * Asks members that should dial this node, and have not done so, whether the epoch has ended
    * there. Such a member dials nobody of this epoch, so this node would never hear of the end.
    */
-  private askCallers(): void {
-    for (const [node, address] of this.callers) {
+  private probeInboundPeers(): void {
+    for (const [node, address] of this.inboundPeers) {
       const isLinked = this.node.channelTo(node) !== undefined
-      if (!isLinked && !this.asked.has(node)) this.asked.set(node, this.dial(node, address))
+      if (!isLinked && !this.probes.has(node)) this.probes.set(node, this.dial(node, address))
       if (!isLinked) continue
-      this.asked.get(node)?.()
-      this.asked.delete(node)
+      this.probes.get(node)?.()
+      this.probes.delete(node)
     }
   }
 
   /** Closes the node's channels and leaves the host. The node sends nothing from now on. */
   stop(why?: Goodbye): void {
-    clearTimeout(this.alarm)
+    clearTimeout(this.wakeTimer)
     this.node.core.stop()
     this.fetches.stop()
-    for (const leave of [...this.leaves.splice(0), ...this.asked.values()]) leave()
-    this.asked.clear()
+    for (const leave of [...this.cleanups.splice(0), ...this.probes.values()]) leave()
+    this.probes.clear()
     this.node.stop(why)
     this.options.host.leave(this)
   }
@@ -132,13 +132,13 @@ export class HostedNode {
     this.node.drain()
   }
   tick(): void {
-    this.askCallers()
+    this.probeInboundPeers()
     this.node.core.tick()
   }
 
   /** Only calls show that a unary link is broken, and ticks make them. */
-  get rests(): boolean {
-    return this.node.core.rests && this.group.transport !== "unary"
+  get isIdle(): boolean {
+    return this.node.core.isIdle && this.group.transport !== "unary"
   }
 
   /** Counters for the operator. Those of links include all groups of the host. */
@@ -146,34 +146,34 @@ export class HostedNode {
     return { ...this.options.host.counters, ignored: this.ignored }
   }
 
-  private port(dialled?: Dialled): LastingChannelPort {
-    return { ...this.node.port(dialled), failed: () => {} }
+  private port(dialled?: DialTarget): PersistentChannelPort {
+    return { ...this.node.makePort(dialled), onDialFailed: () => {} }
   }
 
-  private ports(): GroupNodePorts {
+  private ports(): EndpointPorts {
     const { group, self, host, ports } = this.options
     return {
       ...ports,
       clock: this.clock,
       randomBytes,
-      ask: this.fetches.ask,
+      ask: this.fetches.request,
       report: (what, detail, about = {}) => {
         const event = what === "equivocation" ? what : about.event
         if (event !== undefined)
-          this.incidents.report(event, detail, { peer: about.peer, call: callText(about) })
+          this.incidents.report(event, detail, { peer: about.peer, call: formatCall(about) })
         else if (what === "ignored") this.ignored++
         else host.reporter.report(what, detail, { ...about, group: group.name, node: self })
       },
       wake: () => host.wake(this),
       wakeAt: (atMs) => this.wakeAt(atMs),
-      ended: (remote, end, wasOpen) => host.linkEnded(remote, end, wasOpen)
+      onChannelClosed: (remote, end, wasOpen) => host.onLinkEnd(remote, end, wasOpen)
     }
   }
 
   private wakeAt(atMs: number): void {
-    clearTimeout(this.alarm)
+    clearTimeout(this.wakeTimer)
     // Node.js warns of a negative delay, which a time that has passed would be.
     const delayMs = Math.max(0, Math.min(atMs - this.clock.nowMs(), DELAY_MS_MAX))
-    this.alarm = setTimeout(() => this.node.core.timeUp(), delayMs)
+    this.wakeTimer = setTimeout(() => this.node.core.handleTimer(), delayMs)
   }
 }

@@ -5,28 +5,28 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallPort, CallSpec } from "../../client/callTypes.ts"
 import type { Channel } from "../../link/link.ts"
-import type { GroupNode } from "../../replica/endpoint.ts"
-import type { ITSELF, PLAIN_CLIENTS } from "../../server/sessions.ts"
+import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
+import type { ANONYMOUS_CLIENTS, LOCAL_CLIENT } from "../../server/sessions.ts"
 import type { ClientMessage } from "../../wire/messages/message.ts"
 import { GroupClient, type GroupClientOptions } from "../client/groupClient.ts"
-import { openBeside } from "../client/sharedChannel.ts"
+import { makeSiblingOpener } from "../client/sharedChannel.ts"
 import { makeClock } from "../transport/clocks.ts"
-import type { NodeChannel, NodeChannelOptions } from "../transport/Transport.ts"
+import type { ClientChannel, ClientChannelOptions } from "../transport/Transport.ts"
 
-export interface NodeClientOptions extends GroupClientOptions {
-  readonly node: GroupNode<Channel>
+export interface ReplicaClientOptions extends GroupClientOptions {
+  readonly node: ReplicaEndpoint<Channel>
   readonly self: NodeId
   /** For quotas at the node itself. So no plain client takes the room of the node's handlers. */
-  readonly name: typeof ITSELF | typeof PLAIN_CLIENTS
+  readonly name: typeof LOCAL_CLIENT | typeof ANONYMOUS_CLIENTS
 }
 
-export class NodeClient implements CallPort {
-  private readonly options: NodeClientOptions
+export class ReplicaClient implements CallPort {
+  private readonly options: ReplicaClientOptions
   /** Made with the first call. */
   private client: GroupClient | undefined
   private closed = false
 
-  constructor(options: NodeClientOptions) {
+  constructor(options: ReplicaClientOptions) {
     this.options = options
   }
 
@@ -35,10 +35,10 @@ export class NodeClient implements CallPort {
   }
 
   start<R, A>(spec: CallSpec<R, A> & { readonly name?: string }): () => void {
-    return this.opened().start(spec)
+    return this.getClient().start(spec)
   }
   nodes(): ReturnType<CallPort["nodes"]> {
-    return this.opened().nodes()
+    return this.getClient().nodes()
   }
 
   /** Fails open calls, and every later one, with `cancelled`. */
@@ -47,7 +47,7 @@ export class NodeClient implements CallPort {
     this.client?.close()
   }
 
-  private opened(): GroupClient {
+  private getClient(): GroupClient {
     return (this.client ??= this.open())
   }
 
@@ -55,13 +55,13 @@ export class NodeClient implements CallPort {
     const { group, node, self, name, signer } = this.options
     const client = new GroupClient({
       ...this.options,
-      follows: false,
+      followsEpochs: false,
       // On other links than plaintext ones a channel must show the key of its host.
       signer: group.links === "plaintext" ? undefined : signer,
       open: (_, member, options) =>
         member === self
           ? new LocalChannel(node, name, options)
-          : openBeside(makeClock(), () => node.channelTo(member))(group, member, options)
+          : makeSiblingOpener(makeClock(), () => node.channelTo(member))(group, member, options)
     })
     if (this.closed) client.close()
     return client
@@ -69,13 +69,13 @@ export class NodeClient implements CallPort {
 }
 
 /** The channel of a node to itself. */
-class LocalChannel implements NodeChannel {
-  private readonly node: GroupNode<Channel>
+class LocalChannel implements ClientChannel {
+  private readonly node: ReplicaEndpoint<Channel>
   private readonly name: string
-  private readonly options: NodeChannelOptions
+  private readonly options: ClientChannelOptions
   private route = 0
 
-  constructor(node: GroupNode<Channel>, name: string, options: NodeChannelOptions) {
+  constructor(node: ReplicaEndpoint<Channel>, name: string, options: ClientChannelOptions) {
     this.node = node
     this.name = name
     this.options = options
@@ -86,14 +86,14 @@ class LocalChannel implements NodeChannel {
   }
   send(message: ClientMessage): boolean {
     if (!this.isOpen) return false
-    this.node.fromRoute(this.route, message, this.name)
+    this.node.handleClientMessage(this.route, message, this.name)
     return true
   }
   /** Opens once the node takes clients. */
   tick(): void {
-    if (this.isOpen || this.node.starting !== undefined) return
-    this.route = this.node.openRoute({ send: this.options.reply })
-    this.options.up(this.node.hello())
+    if (this.isOpen || this.node.notReadyReason !== undefined) return
+    this.route = this.node.openRoute({ send: this.options.onReply })
+    this.options.onUp(this.node.makeHello())
   }
   close(): void {
     this.node.closeRoute(this.route)

@@ -2,40 +2,44 @@
  * Fetches states and blobs from the hosts of other members, and serves theirs:
  * src/replica/transfer. That runs outside links, so each request shows a pass of the link.
  */
-import { secretsEqual } from "../../base/bytes.ts"
+import { timingSafeEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { Channel } from "../../link/link.ts"
-import type { GroupNode } from "../../replica/endpoint.ts"
-import type { FetchAsk, FetchResult } from "../../replica/transfer/download.ts"
-import { type FetchPass, openPass, sealedPass } from "../../replica/transfer/fetchCipher.ts"
-import type { FetchAnswer } from "../../replica/transfer/offers.ts"
+import type { ReplicaEndpoint } from "../../replica/endpoint.ts"
+import type { FetchResult, PeerFetch } from "../../replica/transfer/download.ts"
+import {
+  type FetchCredential,
+  makePlaintextCredential,
+  makeSealedCredential
+} from "../../replica/transfer/fetchCipher.ts"
+import type { RangeReply } from "../../replica/transfer/offers.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { FetchCall, FetchChannel } from "../transport/Transport.ts"
-import type { HostedNodeOptions } from "./hostBinding.ts"
+import type { HostBindingOptions } from "./hostBinding.ts"
 
 const UNREACHABLE: FetchResult = { kind: "unreachable" }
 
-export class MemberFetches {
-  private readonly options: HostedNodeOptions
-  private readonly nodeOf: () => GroupNode<Channel>
+export class PeerFetcher {
+  private readonly options: HostBindingOptions
+  private readonly getNode: () => ReplicaEndpoint<Channel>
   private readonly channels = new Map<NodeId, FetchChannel>()
   private stopped = false
 
-  constructor(options: HostedNodeOptions, nodeOf: () => GroupNode<Channel>) {
+  constructor(options: HostBindingOptions, nodeOf: () => ReplicaEndpoint<Channel>) {
     this.options = options
-    this.nodeOf = nodeOf
+    this.getNode = nodeOf
   }
 
-  readonly ask = ({ id, peer, ...range }: FetchAsk): void => {
+  readonly request = ({ id, peer, ...range }: PeerFetch): void => {
     if (this.stopped) return
     const { group, self } = this.options
     const answered = (id: number, result: FetchResult): void =>
-      this.nodeOf().core.fetches.answered(id, result)
-    const pass = this.passOf(peer, "theirs")
+      this.getNode().core.transfer.handleResult(id, result)
+    const pass = this.getCredential(peer, "theirs")
     // `answered` must not run within this call.
     if (pass === undefined) return void setImmediate(answered, id, UNREACHABLE)
     const call = { groupDigest: group.digest, node: self, token: pass.token, ...range }
-    this.channelTo(peer).ask(call, (result) => {
+    this.channelTo(peer).request(call, (result) => {
       if (result.kind !== "given") return answered(id, result)
       const bytes = pass.open(range, result.bytes)
       // Bytes that were changed on the way are no fault of the member.
@@ -43,11 +47,11 @@ export class MemberFetches {
     })
   }
 
-  readonly serve = ({ node, token, ...range }: FetchCall): FetchAnswer | Goodbye => {
-    const pass = this.passOf(node, "ours")
-    if (pass === undefined || !secretsEqual(pass.token, token))
+  readonly serve = ({ node, token, ...range }: FetchCall): RangeReply | Goodbye => {
+    const pass = this.getCredential(node, "ours")
+    if (pass === undefined || !timingSafeEqual(pass.token, token))
       return { code: "unauthenticated", detail: `node ${node} was given another token` }
-    const answer = this.nodeOf().core.fetches.serve(node, range)
+    const answer = this.getNode().core.transfer.serve(node, range)
     if (answer.kind !== "given") return answer
     return { kind: "given", bytes: pass.seal(range, answer.bytes) }
   }
@@ -58,14 +62,16 @@ export class MemberFetches {
   }
 
   /** @param host whose hello has the token: the host that serves */
-  private passOf(member: NodeId, host: "ours" | "theirs"): FetchPass | undefined {
+  private getCredential(member: NodeId, host: "ours" | "theirs"): FetchCredential | undefined {
     const { carrier } = this.options
     // The hellos of the members' link carried the tokens.
-    const link = this.nodeOf().channelTo(member)
+    const link = this.getNode().channelTo(member)
     const token = link?.[host]?.fetchToken
     if (token === undefined) return undefined
-    const proven = link!.session?.proven
-    return proven ? sealedPass(carrier.suite!, proven.exporter, token) : openPass(token)
+    const proven = link!.session?.auth
+    return proven
+      ? makeSealedCredential(carrier.suite!, proven.exporter, token)
+      : makePlaintextCredential(token)
   }
 
   private channelTo(peer: NodeId): FetchChannel {

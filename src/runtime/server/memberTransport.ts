@@ -1,19 +1,19 @@
 /** Dials the members of a group by its transport: a stream, or unary calls. */
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Connection, ConnectionEvents, UnaryEnds } from "../../base/ports.ts"
-import type { Target } from "../../link/linkPool.ts"
+import type { Connection, ConnectionEvents, UnaryEndpoints } from "../../base/ports.ts"
+import type { LinkTarget } from "../../link/linkPool.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import { type MethodId, methodId } from "../../wire/messages/message.ts"
-import { linkTarget } from "../group/hostIdentity.ts"
+import { getLinkTarget } from "../group/hostIdentity.ts"
 import type { UnaryPeer } from "../transport/Transport.ts"
-import type { HostedNodeOptions } from "./hostBinding.ts"
+import type { HostBindingOptions } from "./hostBinding.ts"
 
-export class MemberTransport {
-  private readonly options: HostedNodeOptions
+export class PeerDialer {
+  private readonly options: HostBindingOptions
   private readonly names = new Map<MethodId, string>()
 
-  constructor(options: HostedNodeOptions) {
+  constructor(options: HostBindingOptions) {
     this.options = options
     for (const { methods } of options.protocols) {
       for (const { fullName } of methods) this.names.set(methodId(fullName), fullName)
@@ -21,49 +21,59 @@ export class MemberTransport {
   }
 
   /** Where to dial a member. A link by unary calls is for one group: its calls name both nodes. */
-  to(node: NodeId, address: string): Omit<Target, "handshake"> {
+  getTarget(node: NodeId, address: string): Omit<LinkTarget, "handshake"> {
     const { group, self } = this.options
-    if (group.transport !== "unary") return linkTarget(group, node)
+    if (group.transport !== "unary") return getLinkTarget(group, node)
     const unary = { group: group.name, from: self, to: node }
     return { name: `${address} unary ${group.name}`, address, unary }
   }
 
-  readonly dial = (address: string, events: ConnectionEvents, ends?: UnaryEnds): Connection => {
+  readonly dial = (
+    address: string,
+    events: ConnectionEvents,
+    ends?: UnaryEndpoints
+  ): Connection => {
     const { carrier } = this.options
     if (ends === undefined) return carrier.dial(address, events)
     return carrier.dialUnary!({ ...ends, address, methodName: this.methodName }, events)
   }
 
   /** The address of a member that dials this node by unary calls, or why this node refuses it. */
-  peer(ends: UnaryEnds): UnaryPeer | Goodbye {
+  resolvePeer(ends: UnaryEndpoints): UnaryPeer | Goodbye {
     const { group, self } = this.options
     if (ends.group !== group.name || ends.from !== self) {
       const what = `this is node ${self} of group "${group.name}"`
-      return wrong(`${what}, not node ${ends.from} of "${ends.group}": check the group files`)
+      return rejectWrongGroup(
+        `${what}, not node ${ends.from} of "${ends.group}": check the group files`
+      )
     }
-    if (group.transport !== "unary") return this.otherTransport(ends.to, "unary")
+    if (group.transport !== "unary") return this.rejectTransport(ends.to, "unary")
     const address = ends.to === self ? undefined : group.addresses.get(ends.to)
     if (address !== undefined) return { ...ends, address, methodName: this.methodName }
-    return wrong(`node ${ends.to} is no other member of group "${group.name}": check its id`)
+    return rejectWrongGroup(
+      `node ${ends.to} is no other member of group "${group.name}": check its id`
+    )
   }
 
   /** Refuses a channel over another transport than the group's, or of a node that others name. */
-  check(theirs: Hello, unary: UnaryEnds | undefined): Goodbye | undefined {
+  check(theirs: Hello, unary: UnaryEndpoints | undefined): Goodbye | undefined {
     const { group } = this.options
     if (theirs.node === 0) return undefined
     const isUnary = unary !== undefined
     if (isUnary !== (group.transport === "unary"))
-      return this.otherTransport(theirs.node, isUnary ? "unary" : "link")
+      return this.rejectTransport(theirs.node, isUnary ? "unary" : "link")
     if (unary === undefined || unary.to === theirs.node) return undefined
-    return wrong(`node ${theirs.node} uses the link of node ${unary.to}: dial for each node`)
+    return rejectWrongGroup(
+      `node ${theirs.node} uses the link of node ${unary.to}: dial for each node`
+    )
   }
 
-  private otherTransport(node: NodeId, transport: string): Goodbye {
+  private rejectTransport(node: NodeId, transport: string): Goodbye {
     const what = `node ${node} uses transport "${transport}", not "${this.options.group.transport}"`
-    return wrong(`${what}: write the same "transport" in every group file`)
+    return rejectWrongGroup(`${what}: write the same "transport" in every group file`)
   }
 
   private readonly methodName = (method: MethodId): string | undefined => this.names.get(method)
 }
 
-const wrong = (detail: string): Goodbye => ({ code: "wrong_group", detail })
+const rejectWrongGroup = (detail: string): Goodbye => ({ code: "wrong_group", detail })

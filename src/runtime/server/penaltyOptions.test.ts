@@ -1,9 +1,12 @@
 /** The options for penalties. */
 import { describe, expect, it } from "vitest"
-import { type Penalties, penaltiesProblem } from "../../../src/runtime/server/penaltyOptions.ts"
+import {
+  type PenaltyConfig,
+  validatePenalties
+} from "../../../src/runtime/server/penaltyOptions.ts"
 
 const problem = (penalties: object): string | undefined => {
-  const found = penaltiesProblem(penalties as Penalties)
+  const found = validatePenalties(penalties as PenaltyConfig)
   return found && `${found.what}; ${found.remedy}`
 }
 

@@ -2,20 +2,20 @@
 
 import type { PenaltyOptions, PenaltyPolicy } from "../../replica/penalties.ts"
 import type { Evidence as Kept } from "../../wire/messages/signedMessage.ts"
-import { signedMessage } from "../../wire/messages/signedMessage.ts"
+import { toSignedMessage } from "../../wire/messages/signedMessage.ts"
 import type { Evidence } from "../protocol/Proof.ts"
 
 /** docs/reference/options.md explains the values. */
-export interface Penalties extends Partial<PenaltyPolicy> {
+export interface PenaltyConfig extends Partial<PenaltyPolicy> {
   /** Called for each member that sent two values where it may send one. It must not throw. */
   readonly onEvidence?: (evidence: Evidence) => void
 }
 
 /** Describes an invalid option and its remedy. */
-export const penaltiesProblem = ({
+export const validatePenalties = ({
   onSpam,
   onFault
-}: Penalties): { readonly what: string; readonly remedy: string } | undefined => {
+}: PenaltyConfig): { readonly what: string; readonly remedy: string } | undefined => {
   const wrong = [
     ["onSpam", onSpam, ["report", "throttle", "disconnect"]],
     ["onFault", onFault, ["report", "disconnect"]]
@@ -29,12 +29,12 @@ export const penaltiesProblem = ({
 }
 
 /** @param proven true where links prove the keys of their hosts */
-export const penaltyOptions = (
-  { onEvidence, ...same }: Penalties,
+export const toPenaltyOptions = (
+  { onEvidence, ...same }: PenaltyConfig,
   proven: boolean
 ): PenaltyOptions => ({
   ...same,
-  unproven: !proven,
+  unauthenticated: !proven,
   ...(onEvidence && { onEvidence: (kept) => onEvidence(toEvidence(kept)) })
 })
 
@@ -43,8 +43,8 @@ const toEvidence = ({ first, second, signatures, ...place }: Kept): Evidence => 
   author: place.author,
   proven: signatures !== undefined,
   messages: [
-    signedMessage({ ...place, body: first, signature: signatures?.[0] ?? NONE }),
-    signedMessage({ ...place, body: second, signature: signatures?.[1] ?? NONE })
+    toSignedMessage({ ...place, body: first, signature: signatures?.[0] ?? NO_SIGNATURE }),
+    toSignedMessage({ ...place, body: second, signature: signatures?.[1] ?? NO_SIGNATURE })
   ]
 })
-const NONE = new Uint8Array(0)
+const NO_SIGNATURE = new Uint8Array(0)

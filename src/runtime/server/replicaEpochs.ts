@@ -1,36 +1,41 @@
 /** Runs the epochs of a group at one node, as src/replica/epochs.ts decides. */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { bytesEqual, hexOf } from "../../base/bytes.ts"
-import { errorText, remedyOf } from "../../base/errorMessage.ts"
+import { bytesEqual, toHex } from "../../base/bytes.ts"
+import { getErrorHint, getErrorMessage } from "../../base/errorMessage.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { NodeSet } from "../../base/nodeSet.ts"
-import { lastOf } from "../../base/runToEnd.ts"
-import { quorumsOf } from "../../quorum/QuorumSystem.ts"
+import { runToEnd } from "../../base/runToEnd.ts"
+import { listQuorums } from "../../quorum/QuorumSystem.ts"
 import { type EpochPorts, Epochs } from "../../replica/epochs.ts"
 import { inheritsState } from "../../server/types/protocol.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
 import type { EpochPlan, EpochStatus } from "../../wire/messages/epochState.ts"
-import { GroupInvalid, isNodeDataLoss, ReplicaFailed } from "../group/errors.ts"
+import { GroupConfigError, isDataLossError, ReplicaError } from "../group/errors.ts"
 import { type Group, type GroupConfig, parseGroup } from "../group/Group.ts"
-import { configOf, type GroupPlan, planOf, readPlan } from "../group/groupDescription.ts"
+import {
+  decodePlan,
+  type GroupPlan,
+  toEpochPlan,
+  toGroupConfig
+} from "../group/groupDescription.ts"
 import { checkAdmitted } from "../group/hostIdentity.ts"
-import { viewedAt } from "../group/learnerViews.ts"
-import { listenProblem } from "../group/linkPolicy.ts"
-import { groupProblem } from "../group/requirements.ts"
+import { withMemberView } from "../group/learnerViews.ts"
+import { checkListenAddress } from "../group/linkPolicy.ts"
+import { validateGroup } from "../group/requirements.ts"
 import { makeClock } from "../transport/clocks.ts"
-import { endedPort } from "./endedEpoch.ts"
-import { type NodeParts, NodeRun } from "./epochRuntime.ts"
-import { ENDED_MAX, type EpochStore } from "./epochStore.ts"
-import { PartedMembers } from "./excludedMembers.ts"
-import type { EpochHere, Operator } from "./Reconfigurator.ts"
-import { memberProblem } from "./validateMember.ts"
+import { makeEndedEpochPort } from "./endedEpoch.ts"
+import { EpochRuntime, type ReplicaDeps } from "./epochRuntime.ts"
+import { ENDED_EPOCHS_MAX, type EpochStore } from "./epochStore.ts"
+import { ExcludedMembers } from "./excludedMembers.ts"
+import type { EpochInfo, Reconfigurator } from "./Reconfigurator.ts"
+import { validateMember } from "./validateMember.ts"
 
 /** Call `opening` first. */
-export class ReplicaEpochs implements Operator {
+export class ReplicaEpochs implements Reconfigurator {
   /** The running epochs, by number. */
-  readonly runs = new Map<number, NodeRun>()
-  private readonly parts: NodeParts
+  readonly runs = new Map<number, EpochRuntime>()
+  private readonly parts: ReplicaDeps
   /** The group as the group file describes it. */
   private readonly group: Group["Service"]
   /** `undefined` where the node has no disk. */
@@ -42,31 +47,31 @@ export class ReplicaEpochs implements Operator {
   /** Epochs that `opening` has yet to open. */
   private readonly unopened: Array<GroupPlan> = []
   private stopTicks: () => void = () => {}
-  private readonly view = (group: Group["Service"]) => viewedAt(group, this.parts.member)
+  private readonly view = (group: Group["Service"]) => withMemberView(group, this.parts.member)
   /** Each ends the refusals for one ended epoch; oldest first. */
   private readonly ended: Array<() => void> = []
-  private readonly partedMembers: PartedMembers
+  private readonly excludedMembers: ExcludedMembers
   /** What members tell of epochs that have ended there. */
-  private readonly told = new Map<number, Goodbye>()
+  private readonly endNotices = new Map<number, Goodbye>()
 
-  constructor(parts: NodeParts, group: Group["Service"], store: EpochStore | undefined) {
+  constructor(parts: ReplicaDeps, group: Group["Service"], store: EpochStore | undefined) {
     this.parts = parts
     this.group = group
     this.store = store
     this.self = parts.member.id
     this.where = `node ${this.self} of group "${group.name}"`
-    this.partedMembers = new PartedMembers(store?.recovered, (line) => this.parted(line))
+    this.excludedMembers = new ExcludedMembers(store?.recovered, (line) => this.warnExcluded(line))
     const ports: EpochPorts = {
       clock: makeClock(),
-      inherits: inheritsState(parts.protocols.map(({ spec }) => spec)),
+      inheritsState: inheritsState(parts.protocols.map(({ spec }) => spec)),
       // An epoch that has this node at another address has none until it runs there.
-      nodeOf: (number) => this.runs.get(number)?.node,
-      read: (description) => this.planIn(description),
-      // Every plan in `core` comes from `announce` below or from `read`, so it is a GroupPlan.
+      getEndpoint: (number) => this.runs.get(number)?.node,
+      parsePlan: (description) => this.resolvePlan(description),
+      // Every plan in `core` comes from `announce` below or from `parsePlan`, so it is a GroupPlan.
       open: (plan) => this.open(plan as GroupPlan),
-      rest: (plan) => this.rest(plan as GroupPlan),
+      suspend: (plan) => this.suspend(plan as GroupPlan),
       drop: (number) => this.drop(number),
-      setAside: (number, next) => this.setAside(number, next),
+      quarantine: (number, next) => this.quarantine(number, next),
       report: (what) => this.report(what)
     }
     this.core = new Epochs(this.self, parts.limits, ports, store?.ended ?? 0, store?.cancelled)
@@ -75,9 +80,9 @@ export class ReplicaEpochs implements Operator {
   /**
    * Opens the epochs of the data folder and of the group file, in steps. Yields how much of the log
    * of an epoch has been read, from 0 to 1.
-   * @throws ReplicaFailed where an epoch cannot start
+   * @throws ReplicaError where an epoch cannot start
    */
-  *opening(): Generator<number, void> {
+  *openAll(): Generator<number, void> {
     for (const plan of this.plans()) {
       if (this.store?.live.some(({ number }) => number === plan.number)) this.core.add(plan)
       else this.core.announce(plan)
@@ -87,18 +92,18 @@ export class ReplicaEpochs implements Operator {
   }
 
   /** Connects all epochs to their members and clients. */
-  readonly start: Effect.Effect<void, ReplicaFailed> = Effect.gen(
+  readonly start: Effect.Effect<void, ReplicaError> = Effect.gen(
     function* (this: ReplicaEpochs) {
-      for (const digest of this.store?.digests ?? []) this.refuseEnded(digest)
+      for (const digest of this.store?.digests ?? []) this.rejectEnded(digest)
       for (const run of this.runs.values()) yield* run.listen
       const { host } = this.parts.sharedHost
-      this.stopTicks = host.every(this.core)
+      this.stopTicks = host.addTickable(this.core)
     }.bind(this)
   )
 
   /** Refuses new calls and channels from now on. */
-  refuse(): void {
-    for (const run of this.runs.values()) run.refuse()
+  stopAccepting(): void {
+    for (const run of this.runs.values()) run.stopAccepting()
   }
   /** Ends all epochs. Their channels get `why` as the reason. */
   stop(why?: Goodbye): void {
@@ -107,13 +112,13 @@ export class ReplicaEpochs implements Operator {
     for (const run of this.runs.values()) run.end(why)
   }
 
-  readonly announce = (config: GroupConfig): Effect.Effect<void, GroupInvalid | ReplicaFailed> =>
+  readonly announce = (config: GroupConfig): Effect.Effect<void, GroupConfigError | ReplicaError> =>
     Effect.gen(
       function* (this: ReplicaEpochs) {
         const group = parseGroup(config, "the next epoch")
-        if (group instanceof GroupInvalid) return yield* group
-        const plan = planOf(this.view(group))
-        const problem = this.problemOf(plan)
+        if (group instanceof GroupConfigError) return yield* group
+        const plan = toEpochPlan(this.view(group))
+        const problem = this.validatePlan(plan)
         if (problem !== undefined) return yield* problem
         if (this.core.plans.some(({ number }) => number === plan.number)) return
         this.core.announce(plan)
@@ -121,66 +126,66 @@ export class ReplicaEpochs implements Operator {
       }.bind(this)
     )
 
-  readonly activate = (epoch: number): Effect.Effect<void, ReplicaFailed> =>
+  readonly activate = (epoch: number): Effect.Effect<void, ReplicaError> =>
     Effect.suspend(() => {
       if (!this.core.plans.some(({ number }) => number === epoch))
-        return this.failed(epoch, "it is not announced", "announce it first")
+        return this.makeError(epoch, "it is not announced", "announce it first")
       this.core.activate(epoch)
       return Effect.void
     })
 
-  readonly cancel = (epoch: number): Effect.Effect<void, ReplicaFailed> =>
+  readonly cancel = (epoch: number): Effect.Effect<void, ReplicaError> =>
     Effect.suspend(() => {
       const plan = this.core.plans.find(({ number }) => number === epoch)
       if (plan === undefined) return Effect.void
-      if (this.core.takesEffect(plan))
-        return this.failed(epoch, "it takes effect already", "change the members once more")
+      if (this.core.isTakingOver(plan))
+        return this.makeError(epoch, "it takes effect already", "change the members once more")
       if (this.core.numbers.every((number) => number >= epoch))
-        return this.failed(epoch, "this node is in no earlier one", "stop the node")
+        return this.makeError(epoch, "this node is in no earlier one", "stop the node")
       this.core.cancel(epoch)
       return Effect.void
     })
 
   readonly clients = (): Context.Context<never> | undefined =>
-    [...this.runs.values()].findLast(({ node }) => node.starting === undefined)?.context
+    [...this.runs.values()].findLast(({ node }) => node.notReadyReason === undefined)?.context
 
-  readonly epochs = (): ReadonlyArray<EpochHere> => {
-    const { plans, cancelled } = this.core
-    const here = (plan: EpochPlan, state: EpochHere["state"]): EpochHere => {
+  readonly epochs = (): ReadonlyArray<EpochInfo> => {
+    const { plans, canceled } = this.core
+    const here = (plan: EpochPlan, state: EpochInfo["state"]): EpochInfo => {
       const { number: epoch, system } = plan
       const node = this.runs.get(epoch)?.node
-      const linked = system.members.filter((member) => node?.channelTo(member) !== undefined)
-      const seen = node?.seen ?? []
-      const starting = linked.filter((it) => this.core.stateOf(epoch, it) === "announced")
-      return { epoch, state, linked, seen, starting, group: configOf(plan) }
+      const connected = system.members.filter((member) => node?.channelTo(member) !== undefined)
+      const seen = node?.knownMembers ?? []
+      const starting = connected.filter((it) => this.core.getState(epoch, it) === "announced")
+      return { epoch, state, connected, seen, starting, group: toGroupConfig(plan) }
     }
     return [
-      ...plans.map((plan) => here(plan, this.core.stateOf(plan.number) ?? "announced")),
-      ...cancelled.map((plan) => here(plan, "cancelled"))
+      ...plans.map((plan) => here(plan, this.core.getState(plan.number) ?? "announced")),
+      ...canceled.map((plan) => here(plan, "cancelled"))
     ].sort((a, b) => a.epoch - b.epoch)
   }
 
   /** Every tick of an old epoch reads the description of the next one, which is usually known. */
-  private planIn(description: Uint8Array): EpochPlan | undefined {
+  private resolvePlan(description: Uint8Array): EpochPlan | undefined {
     const known = this.core.plans.find((plan) => bytesEqual(plan.description, description))
-    return known ?? readPlan(description, this.group.name, this.view)
+    return known ?? decodePlan(description, this.group.name, this.view)
   }
 
-  private failed(epoch: number, what: string, remedy: string): ReplicaFailed {
-    return new ReplicaFailed({ where: `${this.where}, epoch ${epoch}`, what, remedy })
+  private makeError(epoch: number, what: string, remedy: string): ReplicaError {
+    return new ReplicaError({ where: `${this.where}, epoch ${epoch}`, what, remedy })
   }
 
-  private problemOf(plan: GroupPlan): ReplicaFailed | undefined {
+  private validatePlan(plan: GroupPlan): ReplicaError | undefined {
     const { number, group, description } = plan
     const { parts, group: ours, store } = this
-    const fail = (what: string, remedy: string) => this.failed(number, what, remedy)
+    const fail = (what: string, remedy: string) => this.makeError(number, what, remedy)
     if (group.name !== ours.name) {
       return fail(`the file is of group "${group.name}"`, "announce a file of this group")
     }
     if (number <= (store?.ended ?? 0)) {
       return fail("it has ended here", "give the next epoch a higher number")
     }
-    const known = [...this.core.plans, ...this.core.cancelled]
+    const known = [...this.core.plans, ...this.core.canceled]
     const before = known.find((it) => it.number === number)
     const last = Math.max(...known.map((it) => it.number))
     const another = `give the next change another number: "epoch": ${last + 1}`
@@ -191,7 +196,7 @@ export class ReplicaEpochs implements Operator {
       return fail("it is cancelled, or another change took its place", another)
     const specs = parts.protocols.map(({ spec }) => spec)
     const inherits = inheritsState(specs)
-    if (before === undefined && !this.core.hasRoomFor(plan)) {
+    if (before === undefined && !this.core.canAnnounce(plan)) {
       const { callTimeoutMs, epochLingerMs } = parts.limits
       const seconds = (inherits ? callTimeoutMs : epochLingerMs) / 1_000
       return fail(`${this.core.plans.length} epochs run here`, `try again after ${seconds} seconds`)
@@ -200,18 +205,18 @@ export class ReplicaEpochs implements Operator {
       const hasLanes = Object.keys(stateful?.lanes ?? {}).length > 0
       const hasPhases = methods.some(({ call }) => call === "phase")
       const isFixed = hasLanes || (inherits && hasPhases)
-      return isFixed && stateful?.application?.membersChange !== true
+      return isFixed && stateful?.stateMachine?.reconfigurable !== true
     })
     if (fixed !== undefined) {
-      const what = `the state of ${fixed.name} stays with its members: it has no "membersChange"`
+      const what = `the state of ${fixed.name} stays with its members: it has no "reconfigurable"`
       return fail(what, "start a new group under another name")
     }
-    const newcomers = this.newcomers(group)
-    if (inherits && quorumsOf(group.system).some((quorum) => quorum.has(newcomers))) {
+    const newcomers = this.findNewMembers(group)
+    if (inherits && listQuorums(group.system).some((quorum) => quorum.has(newcomers))) {
       const what = `${newcomers.count} of ${group.system.size} members are new, and lack the state`
       return fail(what, "replace fewer members at once")
     }
-    if (!ours.durable || !group.durable || store?.keepsSeveral !== true) {
+    if (!ours.durable || !group.durable || store?.supportsEpochs !== true) {
       return fail(
         "a group that keeps nothing has one epoch",
         'write "durable": true from the first'
@@ -226,24 +231,24 @@ export class ReplicaEpochs implements Operator {
     }
     if (group.system.rank(this.self) < 0) {
       // A member that leaves must not close its epoch for a group in which no node can start.
-      const problem = groupProblem(specs, group.system)
+      const problem = validateGroup(specs, group.system)
       return problem && fail(problem.what, problem.remedy)
     }
     const key = group.keys.get(this.self)
     const { signer } = parts.member
     if (key !== undefined && signer !== undefined && !bytesEqual(key, signer.publicKey)) {
-      const what = `it has key ${hexOf(key)} for this node, whose key is another`
-      return fail(what, `write "key": "${hexOf(signer.publicKey)}"`)
+      const what = `it has key ${toHex(key)} for this node, whose key is another`
+      return fail(what, `write "key": "${toHex(signer.publicKey)}"`)
     }
-    const open = listenProblem(group, parts.sharedHost.address)
+    const open = checkListenAddress(group, parts.sharedHost.address)
     return open === undefined
-      ? memberProblem(parts, group)
-      : new ReplicaFailed({ where: this.where, ...open })
+      ? validateMember(parts, group)
+      : new ReplicaError({ where: this.where, ...open })
   }
 
   /** The members that the newest epoch does not have, among those that take effect. */
-  private newcomers({ system }: Group["Service"]): NodeSet {
-    const newest = this.core.plans.findLast((plan) => this.core.takesEffect(plan))
+  private findNewMembers({ system }: Group["Service"]): NodeSet {
+    const newest = this.core.plans.findLast((plan) => this.core.isTakingOver(plan))
     const before = newest?.system ?? system
     const added = system.members.filter((member) => before.rank(member) < 0)
     return NodeSet.of(system.size, added.map(system.rank))
@@ -252,7 +257,7 @@ export class ReplicaEpochs implements Operator {
   /** The epochs to start with: those of the data folder, and that of the group file. */
   private plans(): ReadonlyArray<GroupPlan> {
     const { group, store } = this
-    const file = planOf(group)
+    const file = toEpochPlan(group)
     const { live = [], cancelled = [], ended = 0 } = store ?? {}
     const last = Math.max(ended, ...[...live, ...cancelled].map(({ number }) => number))
     if (file.number > last) return [...live, file]
@@ -261,7 +266,7 @@ export class ReplicaEpochs implements Operator {
     // The file may have newer addresses.
     const same = ({ group: kept }: GroupPlan) => bytesEqual(kept.digest, group.digest)
     if (live.length > 0) return live.map((plan) => (same(plan) ? file : plan))
-    throw new ReplicaFailed({
+    throw new ReplicaError({
       where: this.where,
       what: `epoch ${file.number} has ended here, and the data folder holds no later one`,
       remedy: "start it with the newest group file, or not at all where that has no such node"
@@ -281,16 +286,16 @@ export class ReplicaEpochs implements Operator {
   private open(plan: GroupPlan): void {
     if (this.starting) return void this.unopened.push(plan)
     try {
-      this.store?.discardRival(plan, (failure) => failure && this.report(failure))
-      lastOf(this.run(plan))
+      this.store?.discardConflicting(plan, (failure) => failure && this.report(failure))
+      runToEnd(this.run(plan))
       const run = this.runs.get(plan.number)
       if (run !== undefined) Effect.runSync(run.listen)
     } catch (error) {
-      this.halt(errorText(error), undefined, isNodeDataLoss(error))
+      this.halt(getErrorMessage(error), undefined, isDataLossError(error))
     }
   }
 
-  /** @throws ReplicaFailed */
+  /** @throws ReplicaError */
   private *run(plan: GroupPlan): Generator<number, void> {
     const run = yield* this.make(plan)
     if (!this.isElsewhere(plan)) return void this.runs.set(plan.number, run)
@@ -299,28 +304,28 @@ export class ReplicaEpochs implements Operator {
     run.end()
   }
 
-  private *make(plan: GroupPlan): Generator<number, NodeRun> {
+  private *make(plan: GroupPlan): Generator<number, EpochRuntime> {
     const { parts, store } = this
     const { number, group } = plan
     const known = store?.live.some((live) => live.number === number) === true
     // An epoch that begins while the node runs, or that follows a listed one, has no store yet.
     const init = !this.starting || (!known && (parts.member.init || this.runs.size > 0))
-    const run = yield* NodeRun.opening({
+    const run = yield* EpochRuntime.open({
       parts,
       group,
       init,
-      disk: store === undefined ? parts.member.disk : this.diskOf(number, store),
-      state: () => this.core.stateOf(number),
+      disk: store === undefined ? parts.member.disk : this.getDisk(number, store),
+      state: () => this.core.getState(number),
       ports: {
         halt: (reason, remedy, dataLoss) => this.halt(reason, remedy, dataLoss),
-        epoch: (of, status) => this.heard(number, of, status),
-        epochEnded: (member, goodbye) => {
+        epoch: (of, status) => this.handleStatus(number, of, status),
+        onEpochEnded: (member, goodbye) => {
           const { nextEpoch } = goodbye
-          const known = this.told.get(number)
+          const known = this.endNotices.get(number)
           // One that has only heard of the end knows less about it.
           if (known === undefined || (nextEpoch !== undefined && known.recovered !== true))
-            this.told.set(number, goodbye)
-          this.core.endedAt(number, member, nextEpoch)
+            this.endNotices.set(number, goodbye)
+          this.core.handleEnded(number, member, nextEpoch)
         }
       }
     })
@@ -329,14 +334,14 @@ export class ReplicaEpochs implements Operator {
   }
 
   /** Ends an epoch that was cancelled, and keeps its store. */
-  private rest(plan: GroupPlan): void {
+  private suspend(plan: GroupPlan): void {
     const { number } = plan
     const run = this.runs.get(number)
     const { store } = this
     try {
       store?.cancel(plan)
     } catch (thrown) {
-      return this.halt(errorText(thrown))
+      return this.halt(getErrorMessage(thrown))
     }
     this.runs.delete(number)
     run?.end({ code: "not_ready", detail: `epoch ${number} is cancelled here` })
@@ -344,13 +349,13 @@ export class ReplicaEpochs implements Operator {
     this.report(`epoch ${number} is cancelled here`)
   }
 
-  private heard(number: number, of: NodeId, status: EpochStatus): void {
-    this.core.heard(number, of, status)
+  private handleStatus(number: number, of: NodeId, status: EpochStatus): void {
+    this.core.handleStatus(number, of, status)
     if (of === this.self) this.report(`epoch ${number} is ${status.state} here`)
   }
 
-  private diskOf(number: number, store: EpochStore) {
-    return this.withDisk(() => store.diskOf(number))
+  private getDisk(number: number, store: EpochStore) {
+    return this.withDisk(() => store.getDisk(number))
   }
 
   /**
@@ -359,7 +364,7 @@ export class ReplicaEpochs implements Operator {
    */
   private listAsRunning(plan: GroupPlan): void {
     const { store } = this
-    if (store?.keepsSeveral === true) this.withDisk(() => store.add(plan))
+    if (store?.supportsEpochs === true) this.withDisk(() => store.add(plan))
   }
 
   /** Ends an epoch for good. The list says so durably before its store is deleted. */
@@ -369,29 +374,31 @@ export class ReplicaEpochs implements Operator {
     const ended = this.finish(number, (plan) => store?.end(plan, failed))
     if (ended === undefined) return
     this.report(
-      this.runs.size > 0 ? `epoch ${number} has ended` : `epoch ${number} has ended: ${NO_OTHER}`
+      this.runs.size > 0
+        ? `epoch ${number} has ended`
+        : `epoch ${number} has ended: ${NO_OTHER_EPOCH}`
     )
-    this.left(`epoch ${number} has ended, and ${NO_OTHER}`)
+    this.notifyLeft(`epoch ${number} has ended, and ${NO_OTHER_EPOCH}`)
   }
 
   /** Ends an epoch for good, and keeps its store. */
-  private setAside(number: number, next: Uint8Array | undefined): void {
+  private quarantine(number: number, next: Uint8Array | undefined): void {
     const { store } = this
     const failed = (failure: string | undefined) => failure && this.report(failure)
     let folder = ""
     const ended = this.finish(
       number,
       (plan) => {
-        folder = store?.setAside(plan, failed) ?? ""
+        folder = store?.quarantine(plan, failed) ?? ""
       },
       next
     )
     if (ended === undefined) return
-    const why = this.told.get(number)?.detail ?? "others have ended it"
+    const why = this.endNotices.get(number)?.detail ?? "others have ended it"
     const what = `epoch ${number} is over: ${why}. This node was at index ${ended.node.applied}`
     const line = `${what}; its data are set aside in ${folder}, and "quorate recover" reads them`
-    this.parted(line)
-    this.left(line)
+    this.warnExcluded(line)
+    this.notifyLeft(line)
   }
 
   private report(what: string): void {
@@ -402,7 +409,7 @@ export class ReplicaEpochs implements Operator {
 
   private halt(reason: string, remedy = "remove the cause", dataLoss = false): void {
     const { print, member, sharedHost } = this.parts
-    const failure = new ReplicaFailed({
+    const failure = new ReplicaError({
       where: this.where,
       what: `halted: ${reason}`,
       remedy: `${remedy}, then start the node again`,
@@ -414,17 +421,17 @@ export class ReplicaEpochs implements Operator {
     else member.halted?.(failure)
   }
 
-  private parted(line: string): void {
+  private warnExcluded(line: string): void {
     this.report(line)
     this.parts.member.warn?.(line)
   }
 
   /** Tells the program that this node takes part in nothing any more. */
-  private left(what: string): void {
+  private notifyLeft(what: string): void {
     const remedy = "to let it join the group again, keep its data folder, and start it once more"
     if (this.runs.size > 0) return
-    const removed = [...this.told.values()].every(({ recovered }) => recovered !== true)
-    this.parts.member.left?.(new ReplicaFailed({ where: this.where, what, remedy, removed }))
+    const removed = [...this.endNotices.values()].every(({ recovered }) => recovered !== true)
+    this.parts.member.left?.(new ReplicaError({ where: this.where, what, remedy, removed }))
   }
 
   /** @param close deletes the epoch's store, or moves it. @returns what has run here */
@@ -432,22 +439,22 @@ export class ReplicaEpochs implements Operator {
     number: number,
     close: (plan: GroupPlan) => void,
     next?: Uint8Array
-  ): NodeRun | undefined {
+  ): EpochRuntime | undefined {
     const { store } = this
     const run = this.runs.get(number)
     const kept = [...(store?.live ?? []), ...(store?.cancelled ?? [])]
-    const plan = run ? planOf(run.group) : kept.find((it) => it.number === number)
+    const plan = run ? toEpochPlan(run.group) : kept.find((it) => it.number === number)
     try {
       if (plan !== undefined) close(plan)
     } catch (thrown) {
-      this.halt(errorText(thrown))
+      this.halt(getErrorMessage(thrown))
       return undefined
     }
-    if (plan !== undefined) this.refuseEnded(plan.group.digest, next)
+    if (plan !== undefined) this.rejectEnded(plan.group.digest, next)
     if (run === undefined) return undefined
     this.runs.delete(number)
     const { detail = `epoch ${number} has ended here`, recovered = false } =
-      this.told.get(number) ?? {}
+      this.endNotices.get(number) ?? {}
     run.end({ code: "epoch_gone", detail, recovered, ...(next && { nextEpoch: next }) })
     Effect.runFork(run.stopHandlers)
     return run
@@ -457,15 +464,15 @@ export class ReplicaEpochs implements Operator {
    * Tells members and clients that still open channels of an ended epoch that it has ended.
    * @param later describes the epoch that follows at others, where this node has none
    */
-  private refuseEnded(digest: Uint8Array, later?: Uint8Array): void {
+  private rejectEnded(digest: Uint8Array, later?: Uint8Array): void {
     const { group, parts } = this
-    const port = endedPort({
+    const port = makeEndedEpochPort({
       group: group.name,
       self: this.self,
       digest,
       next: () => this.core.newest?.description ?? later,
-      wentOnAfter: this.partedMembers.wentOnAfter(digest),
-      isBack: (member, applied) => this.partedMembers.isBack(member, applied)
+      recoveryIndex: this.excludedMembers.recoveryIndex(digest),
+      onMemberReturn: (member, applied) => this.excludedMembers.reportReturn(member, applied)
     })
     // A removed member must still be able to learn that its epoch has ended.
     const checkHost = (key: Uint8Array | undefined): Goodbye | undefined =>
@@ -474,19 +481,19 @@ export class ReplicaEpochs implements Operator {
         : checkAdmitted((this.core.newest as GroupPlan | undefined)?.group ?? group, key)
     const { links } = parts.sharedHost.host
     this.ended.push(links.offer({ name: group.name, digest }, port, checkHost))
-    if (this.ended.length > ENDED_MAX) this.ended.shift()?.()
+    if (this.ended.length > ENDED_EPOCHS_MAX) this.ended.shift()?.()
   }
 
-  /** @throws ReplicaFailed in place of a plain Error */
+  /** @throws ReplicaError in place of a plain Error */
   private withDisk<A>(work: () => A): A {
     try {
       return work()
     } catch (thrown) {
-      const what = errorText(thrown)
-      const remedy = remedyOf(thrown, "check the disk")
-      throw new ReplicaFailed({ where: this.where, what, remedy })
+      const what = getErrorMessage(thrown)
+      const remedy = getErrorHint(thrown, "check the disk")
+      throw new ReplicaError({ where: this.where, what, remedy })
     }
   }
 }
 
-const NO_OTHER = "this node is a member of no other, and may be stopped"
+const NO_OTHER_EPOCH = "this node is a member of no other, and may be stopped"

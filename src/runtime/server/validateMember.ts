@@ -1,26 +1,26 @@
 /** Why a node cannot be a member of a group: what the group needs, and what the node was given. */
-import { apart } from "../../quorum/QuorumSystem.ts"
-import { ReplicaFailed } from "../group/errors.ts"
+import { checkIntersection } from "../../quorum/QuorumSystem.ts"
+import { ReplicaError } from "../group/errors.ts"
 import type { Group } from "../group/Group.ts"
-import { groupProblem, RAISE_NEEDED } from "../group/requirements.ts"
+import { INTERSECTION_HINT, validateGroup } from "../group/requirements.ts"
 import type { Protocol } from "../Service.ts"
-import type { Carrier } from "../transport/Transport.ts"
+import type { Transport } from "../transport/Transport.ts"
 import type { Member } from "./Member.ts"
 
 /** The protocols that a node is to run, as which member, over which carrier. */
-export interface Role {
+export interface ReplicaSetup {
   readonly protocols: ReadonlyArray<Protocol<any, any>>
   readonly member: Member["Service"]
-  readonly carrier: Carrier["Service"]
+  readonly carrier: Transport["Service"]
 }
 
 /** Returns why the node cannot start in this group, if it cannot. */
-export const memberProblem = (
-  { protocols, member, carrier }: Role,
+export const validateMember = (
+  { protocols, member, carrier }: ReplicaSetup,
   group: Group["Service"]
-): ReplicaFailed | undefined => {
+): ReplicaError | undefined => {
   const fail = (what: string, remedy: string) =>
-    new ReplicaFailed({ where: `node ${member.id} of group "${group.name}"`, what, remedy })
+    new ReplicaError({ where: `node ${member.id} of group "${group.name}"`, what, remedy })
   if (group.system.rank(member.id) < 0) {
     const members = group.system.members.join(", ")
     return fail("the group has no such node", `start one of its nodes: ${members}`)
@@ -42,7 +42,7 @@ export const memberProblem = (
     return fail(what, 'leave "epoch" out, or write "durable": true and "transport": "link"')
   }
   if (group.durable && member.disk === undefined) {
-    return fail("the group is durable, and this node has no data folder", "give it a dataFolder")
+    return fail("the group is durable, and this node has no data folder", "give it a dataDir")
   }
   const proven = protocols
     .flatMap(({ spec }) => spec.methods)
@@ -68,10 +68,10 @@ export const memberProblem = (
   }
   const { system } = group
   const broken = Object.keys(system.learners?.named ?? {})
-    .map((name) => apart(system.viewOf(name), [name, name]))
+    .map((name) => checkIntersection(system.forLearner(name), [name, name]))
     .find((what) => what !== undefined)
-  if (broken !== undefined) return fail(broken, RAISE_NEEDED)
+  if (broken !== undefined) return fail(broken, INTERSECTION_HINT)
   const specs = protocols.map(({ spec }) => spec)
-  const problem = groupProblem(specs, system)
+  const problem = validateGroup(specs, system)
   return problem && fail(problem.what, problem.remedy)
 }

@@ -14,10 +14,10 @@ export {
   type EventKind,
   EventLog,
   type LoggedEvent,
-  type Who
+  type ParticipantId
 } from "../../telemetry/eventLog.ts"
 export type { Metric } from "../../telemetry/metrics.ts"
-export { type RecordedRun, runJson } from "../../telemetry/recordedRun.ts"
+export { type RecordedRun, serializeRun } from "../../telemetry/recordedRun.ts"
 export { Metrics }
 
 /** The event log of nodes and clients; default: none. */
@@ -58,7 +58,7 @@ export const events = (eventLog: EventLog): Stream.Stream<LoggedEvent> =>
   Stream.callback<LoggedEvent>(
     (queue) =>
       Effect.acquireRelease(
-        Effect.sync(() => eventLog.listen((event) => Queue.offerUnsafe(queue, event))),
+        Effect.sync(() => eventLog.subscribe((event) => Queue.offerUnsafe(queue, event))),
         (stop) => Effect.sync(stop)
       ),
     { bufferSize: WAITING_MAX, strategy: "sliding" }

@@ -4,25 +4,29 @@ import type * as Tracer from "effect/Tracer"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallTable } from "../../client/callTable.ts"
-import type { CallWatch } from "../../client/callTypes.ts"
-import { NodeObservers } from "../../replica/observers.ts"
+import type { CallObserver } from "../../client/callTypes.ts"
+import { ReplicaObservers } from "../../replica/observers.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { ClientMetrics } from "../../telemetry/clientMetrics.ts"
 import type { EventLog } from "../../telemetry/eventLog.ts"
-import { ClientEvents, clientName, NodeEvents } from "../../telemetry/eventRecorders.ts"
+import {
+  ClientEventRecorder,
+  formatClientName,
+  ReplicaEventRecorder
+} from "../../telemetry/eventRecorders.ts"
 import type { Metrics } from "../../telemetry/metrics.ts"
 import { recordHandlers } from "../../telemetry/recordHandlers.ts"
 import {
-  type CountedHost,
-  type CountedParts,
-  hostMetrics,
-  NodeMetrics,
-  stateMetrics
+  collectHostMetrics,
+  collectStateMetrics,
+  type HostStats,
+  ReplicaMetrics,
+  type ReplicaStats
 } from "../../telemetry/replicaMetrics.ts"
-import { NodeTraces } from "../../telemetry/replicaTraces.ts"
+import { ReplicaTracer } from "../../telemetry/replicaTraces.ts"
 import type { Group } from "../group/Group.ts"
-import { configOf, planOf } from "../group/groupDescription.ts"
-import { makeTracePort, pluggedIn } from "./spans.ts"
+import { toEpochPlan, toGroupConfig } from "../group/groupDescription.ts"
+import { getExportingTracer, makeTracePort } from "./spans.ts"
 import { CurrentEventLog, CurrentMetrics, SampleRate } from "./Telemetry.ts"
 
 /** The observers that the context provides. */
@@ -32,18 +36,18 @@ export interface Observers {
   readonly tracer: Tracer.Tracer | undefined
   readonly sampleRate: number
 }
-export const NOBODY: Observers = {
+export const NO_OBSERVERS: Observers = {
   events: undefined,
   metrics: undefined,
   tracer: undefined,
   sampleRate: 0
 }
 
-export const observers: Effect.Effect<Observers> = Effect.gen(function* () {
+export const currentObservers: Effect.Effect<Observers> = Effect.gen(function* () {
   return {
     events: yield* CurrentEventLog,
     metrics: yield* CurrentMetrics,
-    tracer: pluggedIn(yield* Effect.tracer),
+    tracer: getExportingTracer(yield* Effect.tracer),
     sampleRate: yield* SampleRate
   }
 })
@@ -57,11 +61,11 @@ export const preciseMs = (): number => steady.now()
 export interface ObservedNode {
   /** The protocols to run: they record their handlers where there is an event log. */
   readonly protocols: ReadonlyArray<ProtocolSpec>
-  readonly watch: NodeObservers | undefined
+  readonly watch: ReplicaObservers | undefined
   /** Adds the metrics of a running host. Returns a function that ends its observation. */
-  readonly begin: (host: ObservedHost, parts: CountedParts) => () => void
+  readonly begin: (host: ObservedHost, parts: ReplicaStats) => () => void
 }
-type ObservedHost = CountedHost & { readonly group: Group["Service"] }
+type ObservedHost = HostStats & { readonly group: Group["Service"] }
 
 export const observeNode = (
   { events: eventLog, metrics, tracer }: Observers,
@@ -74,29 +78,30 @@ export const observeNode = (
 ): ObservedNode => {
   const { group, self, protocols, limits } = node
   const { name, epoch } = group
-  const counts = metrics && new NodeMetrics({ protocols, nowMs: preciseMs })
+  const counts = metrics && new ReplicaMetrics({ protocols, nowMs: preciseMs })
   const events =
-    eventLog && new NodeEvents({ events: eventLog, at: self, nowMs: wallMs, protocols })
-  const traces = tracer && new NodeTraces({ limits, protocols, port: makeTracePort(tracer, self) })
+    eventLog && new ReplicaEventRecorder({ events: eventLog, at: self, nowMs: wallMs, protocols })
+  const traces =
+    tracer && new ReplicaTracer({ limits, protocols, port: makeTracePort(tracer, self) })
   const labels = { group: name, node: String(self), ...(epoch > 1 && { epoch: String(epoch) }) }
   return {
     protocols: events ? protocols.map((spec) => recordHandlers(spec, events)) : protocols,
     watch:
       counts || events || traces
-        ? new NodeObservers({ events, metrics: counts, traces })
+        ? new ReplicaObservers({ events, metrics: counts, traces })
         : undefined,
     begin: (host, parts) => {
       const leave = metrics?.add(
         () => [
           ...counts!.metrics(labels),
-          ...hostMetrics(host, labels),
-          ...stateMetrics(host, parts, labels)
+          ...collectHostMetrics(host, labels),
+          ...collectStateMetrics(host, parts, labels)
         ],
         {
           name: `node ${self} of group ${name}`,
           isReady: () => host.node.isReady,
           config: {
-            ...configOf(planOf(host.group)),
+            ...toGroupConfig(toEpochPlan(host.group)),
             nodes: Object.fromEntries(host.group.addresses)
           }
         }
@@ -110,8 +115,8 @@ export const observeNode = (
 }
 
 export interface ObservedClient {
-  readonly events: ClientEvents | undefined
-  readonly watch: CallWatch | undefined
+  readonly events: ClientEventRecorder | undefined
+  readonly watch: CallObserver | undefined
   /** Adds the metrics of a call table. Returns a function that removes them. */
   readonly begin: (calls: CallTable) => () => void
 }
@@ -122,18 +127,19 @@ export const observeClient = (
   client: { readonly group: string; readonly key: string }
 ): ObservedClient => {
   const events =
-    eventLog && new ClientEvents({ events: eventLog, at: clientName(client.key), nowMs: wallMs })
+    eventLog &&
+    new ClientEventRecorder({ events: eventLog, at: formatClientName(client.key), nowMs: wallMs })
   const counts = metrics && new ClientMetrics(preciseMs)
   const labels = { group: client.group }
   return {
     events,
-    watch: counts && events ? both(counts, events) : (counts ?? events),
+    watch: counts && events ? combineObservers(counts, events) : (counts ?? events),
     begin: (calls) => metrics?.add(() => counts!.metrics(calls, labels)) ?? (() => {})
   }
 }
 
 /** The call table keeps the start time that the metrics return. */
-const both = (metrics: ClientMetrics, events: ClientEvents): CallWatch => ({
+const combineObservers = (metrics: ClientMetrics, events: ClientEventRecorder): CallObserver => ({
   started: (id, spec) => {
     events.started(id, spec)
     return metrics.started()

@@ -2,11 +2,11 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
-import { PLAIN } from "./operatorLog.ts"
+import { TEXT_LOGGER } from "./operatorLog.ts"
 
 const LOGGERS = new Map<string | undefined, Logger.Logger<unknown, void>>([
   ["json", Logger.consoleJson],
-  ["text", PLAIN]
+  ["text", TEXT_LOGGER]
 ])
 
 /**
@@ -29,7 +29,10 @@ export const layerEnvironment = (env: NodeJS.ProcessEnv): Layer.Layer<never> => 
 }
 
 /** The line that tells why a program ends, in the form of its log. */
-export const lastLine = (message: string, { QUORATE_LOG: log }: NodeJS.ProcessEnv): string => {
+export const formatFatalError = (
+  message: string,
+  { QUORATE_LOG: log }: NodeJS.ProcessEnv
+): string => {
   const timestamp = new Date().toISOString()
   return log === "json" ? JSON.stringify({ message, level: "ERROR", timestamp }) : message
 }

@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest"
-import { Incidents } from "../../../src/runtime/telemetry/incidents.ts"
+import { IncidentReporter } from "../../../src/runtime/telemetry/incidents.ts"
 
 const open = () => {
   const clock = { nowMs: 0 }
   const lines: Array<string> = []
   const print = (line: string): void => void lines.push(line)
-  const incidents = new Incidents({ members: [1, 2], print, nowMs: () => clock.nowMs })
+  const incidents = new IncidentReporter({ members: [1, 2], print, nowMs: () => clock.nowMs })
   const countOf = (event: string, peer?: number) =>
     incidents.counts.find((it) => it.event === event && it.peer === peer)?.count
   return { clock, lines, incidents, countOf }

@@ -2,17 +2,17 @@
  * Makes attacks and failovers visible without configuration.
  *
  * Equivocation, penalties, leader changes and the events of the `report` directive all pass through
- * {@link Incidents.report}, so every product logs and counts them in the same way. An attacker can
- * cause any number of them. Every event is counted, but its log lines are rate limited, and each
- * event has its own limit so that one kind of noise cannot hide another event.
+ * {@link IncidentReporter.report}, so every product logs and counts them in the same way. An
+ * attacker can cause any number of them. Every event is counted, but its log lines are rate
+ * limited, and each event has its own limit so that one kind of noise cannot hide another event.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { EventCount } from "../../telemetry/replicaMetrics.ts"
-import type { About } from "./operatorLog.ts"
-import { Reporter } from "./rateLimitedLog.ts"
+import type { LogAnnotations } from "./operatorLog.ts"
+import { RateLimitedLogger } from "./rateLimitedLog.ts"
 
 /** These series start at 0 for every member, so that Prometheus sees their first increase. */
-const BUILT_IN = [
+const BUILT_IN_EVENTS = [
   "equivocation",
   "peer throttled",
   "peer disconnected",
@@ -23,29 +23,29 @@ const BUILT_IN = [
 const EVENTS_MAX = 64
 const EVENT_LENGTH_MAX = 100
 
-interface Tracked {
-  readonly reporter: Reporter
+interface IncidentCounts {
+  readonly reporter: RateLimitedLogger
   readonly counts: Map<NodeId | undefined, number>
 }
 
 export interface IncidentsOptions {
   readonly members: ReadonlyArray<NodeId>
-  readonly print: (line: string, about: About) => void
+  readonly print: (line: string, about: LogAnnotations) => void
   readonly nowMs: () => number
 }
 
-export class Incidents {
+export class IncidentReporter {
   private readonly options: IncidentsOptions
-  private readonly events = new Map<string, Tracked>()
+  private readonly events = new Map<string, IncidentCounts>()
 
   constructor(options: IncidentsOptions) {
     this.options = options
-    for (const event of BUILT_IN)
+    for (const event of BUILT_IN_EVENTS)
       for (const member of options.members) this.track(event).counts.set(member, 0)
   }
 
   /** Counts an event, and logs it at most once a minute for each peer. */
-  report(event: string, detail: string, about: Pick<About, "peer" | "call"> = {}): void {
+  report(event: string, detail: string, about: Pick<LogAnnotations, "peer" | "call"> = {}): void {
     const name = event.slice(0, EVENT_LENGTH_MAX)
     const reason = this.events.has(name) || this.events.size < EVENTS_MAX ? name : "other"
     const { reporter, counts } = this.track(reason)
@@ -60,11 +60,11 @@ export class Incidents {
     )
   }
 
-  private track(event: string): Tracked {
+  private track(event: string): IncidentCounts {
     const { print, nowMs } = this.options
     let tracked = this.events.get(event)
     if (tracked === undefined) {
-      tracked = { reporter: new Reporter(print, nowMs), counts: new Map() }
+      tracked = { reporter: new RateLimitedLogger(print, nowMs), counts: new Map() }
       this.events.set(event, tracked)
     }
     return tracked

@@ -2,9 +2,9 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Console, Context, Effect, Logger, References } from "effect"
 import { vi } from "vitest"
-import { makePrint } from "../../../src/runtime/telemetry/operatorLog.ts"
-import { Reporter } from "../../../src/runtime/telemetry/rateLimitedLog.ts"
-import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { makeLogPrinter } from "../../../src/runtime/telemetry/operatorLog.ts"
+import { RateLimitedLogger } from "../../../src/runtime/telemetry/rateLimitedLog.ts"
+import { makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 
 const LABELS = { group: "demo", node: 3 }
 
@@ -23,7 +23,7 @@ describe("lines for the operator", () => {
         log: (line: string) => out.push(afterTime(line)),
         error: (line: string) => err.push(afterTime(line))
       }
-      const print = makePrint(Context.make(Console.Console, console), LABELS)
+      const print = makeLogPrinter(Context.make(Console.Console, console), LABELS)
       print("Info", "node 3: it listens", { reason: "listening" })
       print("Warn", "node 3: something is wrong", { reason: "garbage" })
       print("Error", "node 3: it halts", { reason: "halted" })
@@ -36,7 +36,7 @@ describe("lines for the operator", () => {
     Effect.sync(() => {
       const err: Array<string> = []
       const console = { ...globalThis.console, error: (line: string) => err.push(afterTime(line)) }
-      const print = makePrint(Context.make(Console.Console, console), LABELS)
+      const print = makeLogPrinter(Context.make(Console.Console, console), LABELS)
       const waiting = vi.spyOn(process.stderr, "writableLength", "get")
       for (const chars of [1_000_000, 2_000_000, 0]) {
         waiting.mockReturnValue(chars)
@@ -54,12 +54,12 @@ describe("lines for the operator", () => {
         const annotations = fiber.getRef(References.CurrentLogAnnotations)
         entries.push({ message, logLevel, ...annotations })
       })
-      const print = makePrint(Context.make(Logger.CurrentLoggers, new Set([logger])), LABELS)
-      const reporter = new Reporter(
+      const print = makeLogPrinter(Context.make(Logger.CurrentLoggers, new Set([logger])), LABELS)
+      const reporter = new RateLimitedLogger(
         (line, about) => print("Warn", line, about),
         () => 1_000
       )
-      const session = sessionKey(0x0102, new Uint8Array(16).fill(0xab))
+      const session = makeSessionKey(0x0102, new Uint8Array(16).fill(0xab))
       reporter.report("equivocation", "node 2 sent two values", {
         peer: 2,
         lane: session,

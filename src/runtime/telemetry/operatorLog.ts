@@ -7,10 +7,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import type { NodeId } from "../../base/NodeId.ts"
-import { isStuck, outliveReaders } from "./stdio.ts"
+import { ignoreStdioErrors, isStdioBlocked } from "./stdio.ts"
 
 /** Annotations of a line, for programs that read it. */
-export interface About {
+export interface LogAnnotations {
   /** An error code or another value of a closed list. */
   readonly reason: string
   /** The node's group, where several nodes share a printer. */
@@ -22,43 +22,43 @@ export interface About {
   /** "session/index" of a call, or "lane/index" of a slot. */
   readonly call?: string | undefined
 }
-export type Level = "Info" | "Warn" | "Error"
-export type Print = (level: Level, text: string, about: About) => void
+export type LogLevel = "Info" | "Warn" | "Error"
+export type LogPrinter = (level: LogLevel, text: string, about: LogAnnotations) => void
 
-const lineOf = (date: Date, level: string, text: string): string =>
+const formatLine = (date: Date, level: string, text: string): string =>
   `${date.toISOString()} ${level.toUpperCase()} ${text}`
 
 /** The last lines of all nodes of this process, also where nobody prints them. */
 export const recentLines: Array<string> = []
 const RECENT_MAX = 500
 /** Keeps a line for who looks for a cause later, without printing it. */
-export const remember = (level: Level, text: string): void => {
-  recentLines.push(lineOf(new Date(), level, text))
+export const recordLine = (level: LogLevel, text: string): void => {
+  recentLines.push(formatLine(new Date(), level, text))
   if (recentLines.length > RECENT_MAX) recentLines.shift()
 }
 
 /** Time, level and text. */
-export const PLAIN = Logger.make<unknown, void>(({ date, message, logLevel, fiber }) => {
+export const TEXT_LOGGER = Logger.make<unknown, void>(({ date, message, logLevel, fiber }) => {
   const text = Array.isArray(message) ? message.join(" ") : String(message)
-  const line = lineOf(date, logLevel, text)
+  const line = formatLine(date, logLevel, text)
   const console = fiber.getRef(Console.Console)
   if (logLevel === "Info") console.log(line)
   else console.error(line)
 })
 
 /** @param labels annotations of every line: group, node */
-export const makePrint = (
+export const makeLogPrinter = (
   context: Context.Context<never>,
   labels: { readonly [label: string]: unknown }
-): Print => {
+): LogPrinter => {
   const ownLoggers = context.mapUnsafe.has(Logger.CurrentLoggers.key)
   const run = Effect.runForkWith(
-    ownLoggers ? context : Context.add(context, Logger.CurrentLoggers, new Set([PLAIN]))
+    ownLoggers ? context : Context.add(context, Logger.CurrentLoggers, new Set([TEXT_LOGGER]))
   )
-  outliveReaders()
+  ignoreStdioErrors()
   return (level, text, about) => {
-    remember(level, text)
-    if (isStuck()) return
+    recordLine(level, text)
+    if (isStdioBlocked()) return
     const known = Object.entries(about).filter(([, value]) => value !== undefined)
     const all = { ...labels, ...Object.fromEntries(known) }
     run(Effect.annotateLogs(Effect.logWithLevel(level)(text), all))

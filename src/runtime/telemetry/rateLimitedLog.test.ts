@@ -1,5 +1,5 @@
 import { assert, describe, it } from "vitest"
-import { Reporter } from "../../../src/runtime/telemetry/rateLimitedLog.ts"
+import { RateLimitedLogger } from "../../../src/runtime/telemetry/rateLimitedLog.ts"
 
 const ABOUT = { reason: "test" }
 
@@ -9,7 +9,7 @@ const reporter = () => {
   return {
     clock,
     lines,
-    it: new Reporter(
+    it: new RateLimitedLogger(
       (line) => lines.push(line),
       () => clock.ms
     )

@@ -1,31 +1,31 @@
-import type { Report, ReportAbout } from "../../server/types/output.ts"
-import { laneText } from "../../wire/messages/laneKey.ts"
-import type { About } from "./operatorLog.ts"
+import type { ReportKind, ReportSubject } from "../../server/types/output.ts"
+import { formatLane } from "../../wire/messages/laneKey.ts"
+import type { LogAnnotations } from "./operatorLog.ts"
 
 /** Limits the lines for the operator: a faulty peer could cause any number. */
 const LINES_MAX = 10
 const WINDOW_MS = 10_000
 /** Shortest time between two lines with one cause. */
-const AGAIN_MS = 60_000
+const REPEAT_INTERVAL_MS = 60_000
 /** Causes that are remembered; the oldest is forgotten first. */
-const KNOWN_MAX = 64
+const CAUSES_MAX = 64
 
 /** A line that was printed. */
-interface Known {
+interface PrintedLine {
   readonly printedMs: number
   /** Lines with this cause since then. */
   repeats: number
 }
 
-export class Reporter {
-  private readonly print: (line: string, about: About) => void
+export class RateLimitedLogger {
+  private readonly print: (line: string, about: LogAnnotations) => void
   private readonly nowMs: () => number
-  private readonly known = new Map<string, Known>()
+  private readonly known = new Map<string, PrintedLine>()
   private sinceMs = 0
   private shown = 0
   private hidden = 0
 
-  constructor(print: (line: string, about: About) => void, nowMs: () => number) {
+  constructor(print: (line: string, about: LogAnnotations) => void, nowMs: () => number) {
     this.print = print
     this.nowMs = nowMs
   }
@@ -34,10 +34,10 @@ export class Reporter {
    * Prints a line: at most one a minute for each `cause`, and 10 in 10 s in all. Counts the others,
    * and adds their number to the next line.
    */
-  log(text: string, about: About, cause = text): void {
+  log(text: string, about: LogAnnotations, cause = text): void {
     const now = this.nowMs()
     const known = this.known.get(cause)
-    if (known !== undefined && now < known.printedMs + AGAIN_MS) {
+    if (known !== undefined && now < known.printedMs + REPEAT_INTERVAL_MS) {
       known.repeats++
       return
     }
@@ -51,22 +51,27 @@ export class Reporter {
     }
     this.shown++
     this.remember(cause, now)
-    const again = known === undefined || known.repeats === 0 ? "" : ` (${repeated(known, now)})`
+    const again =
+      known === undefined || known.repeats === 0 ? "" : ` (${formatRepeats(known, now)})`
     const more = this.hidden === 0 ? "" : ` (${this.hidden} more lines were not printed)`
     this.hidden = 0
-    this.print(oneLine(text) + again + more, about)
+    this.print(toSingleLine(text) + again + more, about)
   }
 
   /** Prints a report of the engine. */
-  report(what: Report, detail: string, about: ReportAbout & Pick<About, "group" | "node">): void {
+  report(
+    what: ReportKind,
+    detail: string,
+    about: ReportSubject & Pick<LogAnnotations, "group" | "node">
+  ): void {
     const { peer, group, node } = about
-    this.log(`${what}: ${detail}`, { reason: what, group, node, peer, call: callText(about) })
+    this.log(`${what}: ${detail}`, { reason: what, group, node, peer, call: formatCall(about) })
   }
 
   private remember(cause: string, printedMs: number): void {
     this.known.delete(cause)
     for (const oldest of this.known.keys()) {
-      if (this.known.size < KNOWN_MAX) break
+      if (this.known.size < CAUSES_MAX) break
       this.known.delete(oldest)
     }
     this.known.set(cause, { printedMs, repeats: 0 })
@@ -74,10 +79,10 @@ export class Reporter {
 }
 
 /** Returns the annotation `call` of a report that concerns an instance. */
-export const callText = ({ lane, index = 0 }: ReportAbout): string | undefined =>
-  lane === undefined ? undefined : `${laneText(lane)}/${index}`
+export const formatCall = ({ lane, index = 0 }: ReportSubject): string | undefined =>
+  lane === undefined ? undefined : `${formatLane(lane)}/${index}`
 
-const repeated = ({ printedMs, repeats }: Known, now: number): string => {
+const formatRepeats = ({ printedMs, repeats }: PrintedLine, now: number): string => {
   const times = repeats === 1 ? "once more" : `${repeats} times more`
   return `${times} in the last ${Math.round((now - printedMs) / 1000)} s`
 }
@@ -85,7 +90,7 @@ const repeated = ({ printedMs, repeats }: Known, now: number): string => {
 const TEXT_MAX = 400
 
 /** Replaces line breaks and other control characters: a peer's text must not fake a line. */
-export const oneLine = (text: string): string =>
+export const toSingleLine = (text: string): string =>
   (text.length > TEXT_MAX ? `${text.slice(0, TEXT_MAX)}…` : text).replaceAll(
     // biome-ignore lint/complexity/useRegexLiterals: kept escaped, so that the source shows them
     new RegExp("[\\u0000-\\u001f\\u007f-\\u009f\\u2028\\u2029]+", "g"),

@@ -6,19 +6,24 @@ import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Tracer from "effect/Tracer"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { NodeSpan, Traced, TraceEvent, TracePort } from "../../telemetry/replicaTraces.ts"
-import { laneText } from "../../wire/messages/laneKey.ts"
-import { spanIdOf, traceContext, traceIdOf } from "../../wire/traceContext.ts"
+import type {
+  CallTrace,
+  ReplicaSpan,
+  TraceEvent,
+  TracePort
+} from "../../telemetry/replicaTraces.ts"
+import { formatLane } from "../../wire/messages/laneKey.ts"
+import { encodeTraceContext, getSpanId, getTraceId } from "../../wire/traceContext.ts"
 import { SampleRate } from "./Telemetry.ts"
 
 const EMPTY = Context.empty()
-const wallMs = (): number => BEGAN_MS + steady.now()
+const wallMs = (): number => TIME_ORIGIN_MS + steady.now()
 /** Read once: the global is a slow accessor. */
 const steady = globalThis.performance
-const BEGAN_MS = steady.timeOrigin
-const nanosOf = (ms: number): bigint => BigInt(Math.round(ms * 1000)) * 1000n
+const TIME_ORIGIN_MS = steady.timeOrigin
+const toNanos = (ms: number): bigint => BigInt(Math.round(ms * 1000)) * 1000n
 
-interface Begin {
+interface SpanOptions {
   readonly name: string
   readonly kind: Tracer.SpanKind
   readonly parent: Tracer.AnySpan | undefined
@@ -26,7 +31,10 @@ interface Begin {
   readonly links?: ReadonlyArray<Tracer.SpanLink>
 }
 
-const begin = (tracer: Tracer.Tracer, { name, kind, parent, startMs, links = [] }: Begin) =>
+const startSpan = (
+  tracer: Tracer.Tracer,
+  { name, kind, parent, startMs, links = [] }: SpanOptions
+) =>
   tracer.span({
     name,
     kind,
@@ -35,7 +43,7 @@ const begin = (tracer: Tracer.Tracer, { name, kind, parent, startMs, links = [] 
     sampled: true,
     parent: Option.fromUndefinedOr(parent),
     root: parent === undefined,
-    startTime: nanosOf(startMs)
+    startTime: toNanos(startMs)
   })
 
 /** A span of another process. Its ids become text only when somebody reads them. */
@@ -49,15 +57,15 @@ class RemoteSpan implements Tracer.ExternalSpan {
     this.context = context
   }
   get traceId(): string {
-    return traceIdOf(this.context)
+    return getTraceId(this.context)
   }
   get spanId(): string {
-    return spanIdOf(this.context)
+    return getSpanId(this.context)
   }
 }
 
 /** @source https://opentelemetry.io/docs/specs/semconv/rpc: the names of attributes */
-const describe = (span: Tracer.Span, method: string): void => {
+const setRpcAttributes = (span: Tracer.Span, method: string): void => {
   const slash = method.lastIndexOf("/")
   span.attribute("rpc.system", "quorate")
   span.attribute("rpc.service", method.slice(0, Math.max(0, slash)))
@@ -65,7 +73,7 @@ const describe = (span: Tracer.Span, method: string): void => {
 }
 
 /** Returns the tracer of an exporter; `undefined` where the program has none. */
-export const pluggedIn = (tracer: Tracer.Tracer | undefined): Tracer.Tracer | undefined =>
+export const getExportingTracer = (tracer: Tracer.Tracer | undefined): Tracer.Tracer | undefined =>
   tracer === Tracer.nativeTracer ? undefined : tracer
 
 // ------------------------------------------------------------ clients
@@ -77,19 +85,19 @@ export interface CallSpan {
 }
 
 /** @param parent absent: the trace begins here */
-export const beginCall = (
+export const startCallSpan = (
   tracer: Tracer.Tracer,
   name: string,
   kind: "client" | "server",
   parent: Tracer.AnySpan | undefined
 ): CallSpan | undefined => {
-  const span = begin(tracer, { name, kind, parent, startMs: wallMs() })
-  const context = traceContext(span)
-  describe(span, name)
+  const span = startSpan(tracer, { name, kind, parent, startMs: wallMs() })
+  const context = encodeTraceContext(span)
+  setRpcAttributes(span, name)
   return (
     context && {
       context,
-      end: (exit) => span.end(nanosOf(wallMs()), exit)
+      end: (exit) => span.end(toNanos(wallMs()), exit)
     }
   )
 }
@@ -97,18 +105,19 @@ export const beginCall = (
 /** Samples a call once, where it begins: as its caller's span is, else at {@link SampleRate}. */
 export const traceCall = (fiber: Fiber.Fiber<any, any>, name: string): CallSpan | undefined => {
   const { tracer: current, tracerEnabled, span: parent } = fiber.cache
-  const tracer = pluggedIn(current)
+  const tracer = getExportingTracer(current)
   if (tracer === undefined || !tracerEnabled) return undefined
-  const taken = parent === undefined ? Math.random() < rateOf(fiber) : parent.sampled === true
-  return taken ? beginCall(tracer, name, "client", parent) : undefined
+  const taken =
+    parent === undefined ? Math.random() < getSampleRate(fiber) : parent.sampled === true
+  return taken ? startCallSpan(tracer, name, "client", parent) : undefined
 }
 
-let rated: { readonly context: object; readonly rate: number } | undefined
+let cachedRate: { readonly context: object; readonly rate: number } | undefined
 /** Caches the latest context: the next call mostly has the same one. */
-const rateOf = (fiber: Fiber.Fiber<any, any>): number => {
+const getSampleRate = (fiber: Fiber.Fiber<any, any>): number => {
   const { context } = fiber
-  if (rated?.context !== context) rated = { context, rate: fiber.getRef(SampleRate) }
-  return rated.rate
+  if (cachedRate?.context !== context) cachedRate = { context, rate: fiber.getRef(SampleRate) }
+  return cachedRate.rate
 }
 
 /** Samples a plain client's call: as its `traceparent` says, else at `sampleRate`. */
@@ -119,8 +128,8 @@ export const traceIncoming = (
   trace: Uint8Array | undefined
 ): CallSpan | undefined => {
   if (tracer === undefined) return undefined
-  if (trace !== undefined) return beginCall(tracer, name, "server", new RemoteSpan(trace))
-  return Math.random() < sampleRate ? beginCall(tracer, name, "server", undefined) : undefined
+  if (trace !== undefined) return startCallSpan(tracer, name, "server", new RemoteSpan(trace))
+  return Math.random() < sampleRate ? startCallSpan(tracer, name, "server", undefined) : undefined
 }
 
 // ------------------------------------------------------------ nodes
@@ -129,49 +138,49 @@ export const makeTracePort = (tracer: Tracer.Tracer, node: NodeId): TracePort =>
   nowMs: wallMs,
   begin: (parent, { method, startMs }) => {
     const from = new RemoteSpan(parent)
-    const span = begin(tracer, { name: method, kind: "server", parent: from, startMs })
+    const span = startSpan(tracer, { name: method, kind: "server", parent: from, startMs })
     span.attribute("rpc.system", "quorate")
     span.attribute("quorate.node", node)
-    return nodeSpan(tracer, span, parent, node)
+    return makeReplicaSpan(tracer, span, parent, node)
   }
 })
 
-const nodeSpan = (
+const makeReplicaSpan = (
   tracer: Tracer.Tracer,
   span: Tracer.Span,
   parent: Uint8Array,
   node: NodeId
-): NodeSpan => ({
+): ReplicaSpan => ({
   // An exporter's span without W3C ids is skipped: its children continue the parent's context.
-  context: () => traceContext(span) ?? parent,
-  within: (effect) =>
+  context: () => encodeTraceContext(span) ?? parent,
+  withParent: (effect) =>
     Effect.provideService(effect as Effect.Effect<unknown>, Tracer.ParentSpan, span),
   end: (traced) => {
     const { code, endMs } = traced
-    if (traced.hasPhases) phaseSpans(tracer, span, traced, node)
-    span.end(nanosOf(endMs), code === undefined ? Exit.void : Exit.fail(code))
+    if (traced.hasPhases) emitPhaseSpans(tracer, span, traced, node)
+    span.end(toNanos(endMs), code === undefined ? Exit.void : Exit.fail(code))
   }
 })
 
-const phaseSpans = (
+const emitPhaseSpans = (
   tracer: Tracer.Tracer,
   span: Tracer.Span,
-  traced: Traced,
+  traced: CallTrace,
   node: NodeId
 ): void => {
   const { lane, index, missed, events, endMs } = traced
-  span.attribute("quorate.instance", `${laneText(lane)}/${index}`)
+  span.attribute("quorate.instance", `${formatLane(lane)}/${index}`)
   if (missed > 0) span.attribute("quorate.events_missed", missed)
   for (const { kind, atMs, method } of events) {
-    if (method === undefined) span.event(kind, nanosOf(atMs))
+    if (method === undefined) span.event(kind, toNanos(atMs))
   }
-  for (const messages of phasesOf(events)) phaseSpan(tracer, span, messages, endMs, node)
+  for (const messages of groupByPhase(events)) emitPhaseSpan(tracer, span, messages, endMs, node)
 }
 
 type MessageEvent = TraceEvent & { readonly method: string }
 
 /** The phase messages by phase, instance and round. */
-const phasesOf = (events: Traced["events"]): ReadonlyArray<ReadonlyArray<MessageEvent>> => {
+const groupByPhase = (events: CallTrace["events"]): ReadonlyArray<ReadonlyArray<MessageEvent>> => {
   const phases = new Map<string, Array<MessageEvent>>()
   for (const event of events) {
     const { method, lane, index, round } = event
@@ -185,7 +194,7 @@ const phasesOf = (events: Traced["events"]): ReadonlyArray<ReadonlyArray<Message
 }
 
 /** Lasts from the phase's first message to the last one before the node had finished. */
-const phaseSpan = (
+const emitPhaseSpan = (
   tracer: Tracer.Tracer,
   parent: Tracer.Span,
   messages: ReadonlyArray<MessageEvent>,
@@ -198,16 +207,16 @@ const phaseSpan = (
       ? []
       : [{ span: new RemoteSpan(trace), attributes: { "quorate.from": from } }]
   )
-  const span = begin(tracer, { name: method, kind: "internal", parent, startMs, links })
+  const span = startSpan(tracer, { name: method, kind: "internal", parent, startMs, links })
   span.attribute("quorate.node", node)
   span.attribute("quorate.round", round)
-  span.attribute("quorate.instance", `${laneText(lane)}/${index}`)
+  span.attribute("quorate.instance", `${formatLane(lane)}/${index}`)
   span.attribute("quorate.messages", messages.length)
   let endMs = startMs
   for (const { kind, atMs, from } of messages) {
     if (atMs <= doneMs) endMs = atMs
-    if (kind === "logged") span.event("logged", nanosOf(atMs))
-    else span.event("vote", nanosOf(atMs), { "quorate.from": from })
+    if (kind === "logged") span.event("logged", toNanos(atMs))
+    else span.event("vote", toNanos(atMs), { "quorate.from": from })
   }
-  span.end(nanosOf(endMs), Exit.void)
+  span.end(toNanos(endMs), Exit.void)
 }

@@ -5,20 +5,20 @@
  */
 
 /** Characters that wait for a reader. Further lines for the operator are dropped. */
-const WAITING_MAX = 1_048_576
+const BUFFERED_CHARS_MAX = 1_048_576
 
 const ignore = (): void => {}
 
 /** Lets the process go on when nobody reads what it prints. A program may still listen itself. */
-export const outliveReaders = (): void => {
+export const ignoreStdioErrors = (): void => {
   for (const output of [process.stdout, process.stderr]) {
     if (!output.listeners("error").includes(ignore)) output.on("error", ignore)
   }
 }
 
-export const isStuck = (): boolean =>
-  process.stdout.writableLength + process.stderr.writableLength > WAITING_MAX
+export const isStdioBlocked = (): boolean =>
+  process.stdout.writableLength + process.stderr.writableLength > BUFFERED_CHARS_MAX
 
 /** Calls `done` once all that was printed has left the process, or failed to. */
-export const flushed = (done: () => void): void =>
+export const flushStdio = (done: () => void): void =>
   void process.stdout.write("", () => process.stderr.write("", done))

@@ -9,9 +9,15 @@ import { NO_BYTES } from "../../base/bytes.ts"
 import type { ErrorCode } from "../../base/errorCode.ts"
 import type { Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Connection, ConnectionEvents, Crypto, Signer, UnaryEnds } from "../../base/ports.ts"
+import type {
+  Connection,
+  ConnectionEvents,
+  Crypto,
+  Signer,
+  UnaryEndpoints
+} from "../../base/ports.ts"
 import type { FetchResult } from "../../replica/transfer/download.ts"
-import type { FetchAnswer, FetchRange } from "../../replica/transfer/offers.ts"
+import type { FetchRange, RangeReply } from "../../replica/transfer/offers.ts"
 import type { Sha256 } from "../../state/blob.ts"
 import type { Hello } from "../../wire/channelHello.ts"
 import type { Goodbye } from "../../wire/goodbye.ts"
@@ -51,10 +57,10 @@ export interface UnaryReply {
   readonly expiryWatermarkMs?: number
 }
 
-export interface Refusal extends UnaryReply {
+export interface UnaryError extends UnaryReply {
   readonly code: ErrorCode
 }
-export const refusal = (code: ErrorCode, detail: string): Refusal => ({
+export const makeUnaryError = (code: ErrorCode, detail: string): UnaryError => ({
   body: NO_BYTES,
   code,
   detail
@@ -71,19 +77,19 @@ export interface FetchCall extends FetchRange {
 /** Fetches ranges from one host. It connects with the first request. */
 export interface FetchChannel {
   /** Calls `done` once, not within this call. */
-  readonly ask: (call: FetchCall, done: (result: FetchResult) => void) => void
+  readonly request: (call: FetchCall, done: (result: FetchResult) => void) => void
   readonly close: () => void
 }
 
 /** The other end of a link of unary calls between members. */
-export interface UnaryPeer extends UnaryEnds {
+export interface UnaryPeer extends UnaryEndpoints {
   readonly address: string
   /** "package.Service/Method" of a method id. */
   readonly methodName: (method: MethodId) => string | undefined
 }
 
 /** Serves calls that come outside links. */
-export interface Calls {
+export interface UnaryHandler {
   /**
    * Calls `done` once. Returns a function that ends this; `done` then never runs. A call whose
    * connection broke goes on, because its client repeats it.
@@ -95,42 +101,42 @@ export interface Calls {
 }
 
 /** The services of a host at its address. */
-export interface HostServices extends Calls {
+export interface HostServices extends UnaryHandler {
   readonly accept: (connection: Connection) => ConnectionEvents
   /** The services whose methods plain clients may call. */
   readonly services: ReadonlyArray<DescService>
   /** Those that reflection describes. Absent: none. */
-  readonly described?: ReadonlyArray<DescService>
+  readonly reflectedServices?: ReadonlyArray<DescService>
   /**
    * Returns whether a service can answer calls here, and `undefined` if it does not run here. The
    * service `""` stands for all. Absent: nothing is ready.
    */
   readonly isReady?: (service: string) => boolean | undefined
   /** Returns the node's hello, or why it refuses this client. */
-  readonly greet: (theirs: Hello) => Hello | Goodbye
+  readonly exchangeHello: (theirs: Hello) => Hello | Goodbye
   /** Returns where to call a member that dials by unary calls, or why the node refuses it. */
-  readonly peer?: (ends: UnaryEnds) => UnaryPeer | Goodbye
+  readonly peer?: (ends: UnaryEndpoints) => UnaryPeer | Goodbye
   /** Returns a range, or why the node refuses the caller. Absent: it offers nothing. */
-  readonly fetch?: (call: FetchCall) => FetchAnswer | Goodbye
+  readonly fetch?: (call: FetchCall) => RangeReply | Goodbye
   /** Called when a connection is dropped because of what came in on it. */
-  readonly garbage: (remote: string, what: string) => void
+  readonly onProtocolError: (remote: string, what: string) => void
 }
 
 export interface Listener {
   /** Refuses new connections and calls from now on. */
-  readonly refuse: () => void
+  readonly stopAccepting: () => void
   /** Ends all connections, within `shutdownMs`. */
   readonly close: Effect.Effect<void>
 }
 
 /** Tells the operator why a host cannot listen, and what to do. */
-export interface NotListening {
+export interface ListenFailure {
   readonly what: string
   readonly remedy: string
 }
 
 /** A client's channel to one node, over a link or by unary calls. */
-export interface NodeChannel {
+export interface ClientChannel {
   readonly isOpen: boolean
   /** Returns false if the channel is down, or the method is unknown. */
   readonly send: (message: ClientMessage) => boolean
@@ -138,7 +144,7 @@ export interface NodeChannel {
   readonly tick: () => void
   readonly close: () => void
 }
-export interface NodeChannelOptions {
+export interface ClientChannelOptions {
   readonly address: string
   readonly hello: Hello
   readonly limits: Limits
@@ -146,17 +152,17 @@ export interface NodeChannelOptions {
   readonly check: (theirs: Hello) => Goodbye | undefined
   /** "package.Service/Method" of a method id; `undefined`: this client has not called it. */
   readonly methodName: (method: number) => string | undefined
-  readonly up: (theirs: Hello) => void
+  readonly onUp: (theirs: Hello) => void
   /** @param goodbye the reason, if one side refused the other */
-  readonly down: (why: string, goodbye?: Goodbye) => void
-  readonly reply: (reply: Reply) => void
+  readonly onDown: (why: string, goodbye?: Goodbye) => void
+  readonly onReply: (reply: Reply) => void
 }
 
-export class Carrier extends Context.Service<
-  Carrier,
+export class Transport extends Context.Service<
+  Transport,
   {
     /**
-     * Opens a connection, to an address as `linkTarget` makes it. A failure ends it, with the
+     * Opens a connection, to an address as `getLinkTarget` makes it. A failure ends it, with the
      * reason in `closed`.
      * @param key the public key of the member to reach, by which discovery finds its address
      */
@@ -166,9 +172,9 @@ export class Carrier extends Context.Service<
     /** The same by unary calls, to a member. Absent: this carrier has no unary calls. */
     readonly dialUnary?: (peer: UnaryPeer, events: ConnectionEvents) => Connection
     /** Serves `host` at `address`. */
-    readonly listen: (address: string, host: HostServices) => Effect.Effect<Listener, NotListening>
+    readonly listen: (address: string, host: HostServices) => Effect.Effect<Listener, ListenFailure>
     /** Opens a client's channel by unary calls. Absent: clients use links. */
-    readonly unary?: (options: NodeChannelOptions) => NodeChannel
+    readonly unary?: (options: ClientChannelOptions) => ClientChannel
     /** Opens a channel to fetch ranges from a host. `key` has the same meaning as in `dial`. */
     readonly fetches: (address: string, limits: Limits, key?: Uint8Array) => FetchChannel
     /** Makes an ed25519 key for a client. Absent: clients of this carrier sign nothing. */
@@ -178,4 +184,4 @@ export class Carrier extends Context.Service<
     /** Cryptography for authenticated and encrypted links. Absent: all links are plaintext. */
     readonly suite?: Crypto
   }
->()("quorate/Carrier") {}
+>()("quorate/Transport") {}

@@ -5,7 +5,7 @@ export const randomBytes = (length: number): Uint8Array =>
   globalThis.crypto.getRandomValues(new Uint8Array(length))
 
 /** Returns a whole number from 0 to `most` - 1. */
-export const randomBelow = (most: number): number => Math.floor(Math.random() * most)
+export const randomInt = (most: number): number => Math.floor(Math.random() * most)
 
 /**
  * The time of day when the process started, and what has passed since. So nothing stands still or

@@ -2,32 +2,32 @@
 import * as Effect from "effect/Effect"
 import { LIMITS } from "../../base/limits.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../base/ports.ts"
-import type { Carrier, FetchChannel, HostServices, Listener, NotListening } from "./Transport.ts"
+import type { FetchChannel, HostServices, Listener, ListenFailure, Transport } from "./Transport.ts"
 
 export interface MemoryNetwork {
-  readonly carrier: Carrier["Service"]
+  readonly carrier: Transport["Service"]
   /** Breaks every connection to the host that listens at `address`. */
   readonly cut: (address: string) => void
-  /** Tells everybody who dialled the host at `address` that it is `leaving`. Connections stay. */
+  /** Tells everybody who dialled the host at `address` that it is `onGoAway`. Connections stay. */
   readonly leave: (address: string, why: string) => void
   /** Number of open connections. */
   readonly connections: () => number
 }
 
 /** One end of a connection. Packets wait in `incoming` for the next turn of the event loop. */
-class End implements Connection {
+class MemoryConnection implements Connection {
   readonly remote: string
   readonly address: string
-  other: End | undefined
+  other: MemoryConnection | undefined
   events: ConnectionEvents | undefined
   backlogBytes = 0
   readonly incoming: Array<Packet> = []
   /** The reason for the end, once there is one. It is told after the packets in `incoming`. */
-  ending: string | undefined
+  closeReason: string | undefined
   private readonly network: Network
   private frameBytesMax = LIMITS.handshakeFrameBytesMax
-  private left = false
-  private over = false
+  private isDraining = false
+  private isClosed = false
 
   constructor(network: Network, remote: string, address: string) {
     this.network = network
@@ -35,27 +35,27 @@ class End implements Connection {
     this.address = address
   }
   send(packet: Packet): void {
-    if (this.over || this.other === undefined || this.other.ending !== undefined) return
+    if (this.isClosed || this.other === undefined || this.other.closeReason !== undefined) return
     this.backlogBytes += packet.frame.length
     this.other.incoming.push(packet)
-    this.network.busy(this.other)
+    this.network.scheduleDelivery(this.other)
   }
-  trust(): void {
+  markAuthenticated(): void {
     this.frameBytesMax = LIMITS.batchBytesMax
   }
   leave(why: string): void {
-    if (this.left || this.over) return
-    this.left = true
-    this.events?.leaving(why)
+    if (this.isDraining || this.isClosed) return
+    this.isDraining = true
+    this.events?.onGoAway(why)
   }
   close(): void {
     this.end("closed by this side")
     this.other?.end("closed by the other side")
   }
   end(reason: string): void {
-    if (this.ending !== undefined) return
-    this.ending = reason
-    this.network.busy(this)
+    if (this.closeReason !== undefined) return
+    this.closeReason = reason
+    this.network.scheduleDelivery(this)
   }
   deliver(): void {
     const packets = this.incoming.splice(0)
@@ -65,28 +65,28 @@ class End implements Connection {
         this.other?.end("connection reset")
         break
       }
-      this.events?.packet(packet)
+      this.events?.onPacket(packet)
     }
-    if (packets.length > 0) this.other?.taken()
-    if (this.ending === undefined || this.over) return
-    this.over = true
-    this.network.forget(this)
-    this.events?.closed(this.ending)
+    if (packets.length > 0) this.other?.updateBacklog()
+    if (this.closeReason === undefined || this.isClosed) return
+    this.isClosed = true
+    this.network.remove(this)
+    this.events?.onClose(this.closeReason)
   }
-  private taken(): void {
+  private updateBacklog(): void {
     this.backlogBytes = this.other!.incoming.reduce((sum, { frame }) => sum + frame.length, 0)
-    if (this.backlogBytes === 0 && !this.over) this.events?.drained()
+    if (this.backlogBytes === 0 && !this.isClosed) this.events?.onDrain()
   }
 }
 
 class Network {
   private readonly hosts = new Map<string, HostServices>()
-  private readonly ends = new Set<End>()
-  private readonly waiting = new Set<End>()
+  private readonly ends = new Set<MemoryConnection>()
+  private readonly waiting = new Set<MemoryConnection>()
   private scheduled = false
 
   /** Delivers what waits at `end` in the next turn, never within the call that sent it. */
-  busy(end: End): void {
+  scheduleDelivery(end: MemoryConnection): void {
     this.waiting.add(end)
     if (this.scheduled) return
     this.scheduled = true
@@ -97,11 +97,11 @@ class Network {
       for (const waiting of ends) waiting.deliver()
     })
   }
-  forget(end: End): void {
+  remove(end: MemoryConnection): void {
     this.ends.delete(end)
   }
   dial(address: string, events: ConnectionEvents): Connection {
-    const near = new End(this, address, address)
+    const near = new MemoryConnection(this, address, address)
     near.events = events
     this.ends.add(near)
     const host = this.hosts.get(address)
@@ -109,25 +109,25 @@ class Network {
       near.end("connection refused")
       return near
     }
-    const far = new End(this, "memory", address)
+    const far = new MemoryConnection(this, "memory", address)
     this.ends.add(far)
     near.other = far
     far.other = near
     far.events = host.accept(far)
     return near
   }
-  listen(address: string, host: HostServices): Listener | NotListening {
+  listen(address: string, host: HostServices): Listener | ListenFailure {
     if (this.hosts.has(address)) {
       return { what: "the address is in use", remedy: "give each host an address of its own" }
     }
     this.hosts.set(address, host)
-    const refuse = () => {
+    const stopAccepting = () => {
       if (this.hosts.get(address) === host) this.hosts.delete(address)
     }
     return {
-      refuse,
+      stopAccepting,
       close: Effect.sync(() => {
-        refuse()
+        stopAccepting()
         this.cut(address)
       })
     }
@@ -135,7 +135,7 @@ class Network {
   /** Fetches need no connection. Each answer comes in a later turn. */
   fetches(address: string): FetchChannel {
     return {
-      ask: (call, done) => {
+      request: (call, done) => {
         setImmediate(() => {
           const given = this.hosts.get(address)?.fetch?.(call)
           done(given === undefined || "code" in given ? { kind: "unreachable" } : given)

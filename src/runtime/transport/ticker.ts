@@ -1,4 +1,4 @@
-import { type Limits, restTickMs } from "../../base/limits.ts"
+import { idleTickMs, type Limits } from "../../base/limits.ts"
 
 /**
  * Ticks every `tickMs`, but far less often while its owner rests. A process that wakes twenty times
@@ -7,39 +7,40 @@ import { type Limits, restTickMs } from "../../base/limits.ts"
 export class Ticker {
   private readonly limits: Limits
   private readonly tick: () => void
-  private readonly rests: () => boolean
+  private readonly isOwnerIdle: () => boolean
   private timer: ReturnType<typeof setInterval> | undefined
-  private isResting = false
+  private isSlowed = false
 
   /** @param rests nothing waits for the next tick */
   constructor(limits: Limits, tick: () => void, rests: () => boolean) {
     this.limits = limits
     this.tick = tick
-    this.rests = rests
+    this.isOwnerIdle = rests
   }
 
   start(): void {
-    if (this.timer === undefined) this.arm(false)
+    if (this.timer === undefined) this.schedule(false)
   }
   stop(): void {
     clearInterval(this.timer)
     this.timer = undefined
-    this.isResting = false
+    this.isSlowed = false
   }
 
   /** Call it after each turn, which may have ended the rest. */
-  look(): void {
-    if (this.isResting && !this.rests()) this.arm(false)
+  checkIdle(): void {
+    if (this.isSlowed && !this.isOwnerIdle()) this.schedule(false)
   }
 
   private readonly fire = (): void => {
     this.tick()
-    if (this.timer !== undefined && this.rests() !== this.isResting) this.arm(!this.isResting)
+    if (this.timer !== undefined && this.isOwnerIdle() !== this.isSlowed)
+      this.schedule(!this.isSlowed)
   }
 
-  private arm(isResting: boolean): void {
+  private schedule(isResting: boolean): void {
     clearInterval(this.timer)
-    this.isResting = isResting
-    this.timer = setInterval(this.fire, isResting ? restTickMs(this.limits) : this.limits.tickMs)
+    this.isSlowed = isResting
+    this.timer = setInterval(this.fire, isResting ? idleTickMs(this.limits) : this.limits.tickMs)
   }
 }

@@ -5,7 +5,7 @@ const BUSY_MS = 0.05
  * Runs a host's work soon after something woke it. So the messages that came in together are
  * handled together, and each link sends its answers as one batch.
  */
-export class Turn {
+export class TurnScheduler {
   private readonly work: () => void
   private scheduled = false
   /** Until then the event loop is probably still in the round of the last turn. */

@@ -1,9 +1,9 @@
 import type {
-  Acts,
-  ActsByQuorum,
   AnyHandler,
   HandlerFunction,
-  KeyedHandler
+  PhaseSpec,
+  Rules,
+  RulesByQuorum
 } from "../types/protocol.ts"
 
 /**
@@ -15,11 +15,11 @@ export interface Rule {
   readonly quorum: string
   readonly run: HandlerFunction
 }
-const UPON = ["each", "agreed", "heard"] as const
+const TRIGGERS = ["each", "agreed", "heard"] as const
 
-export const rulesOf = (handler: AnyHandler): ReadonlyArray<Rule> => {
-  const keyed: KeyedHandler = typeof handler === "function" ? { each: handler } : handler
-  return UPON.flatMap((upon) => {
+export const getRules = (handler: AnyHandler): ReadonlyArray<Rule> => {
+  const keyed: PhaseSpec = typeof handler === "function" ? { each: handler } : handler
+  return TRIGGERS.flatMap((upon) => {
     const acts = keyed[upon] ?? []
     const byQuorum = isByQuorum(acts) ? acts : { quorum: acts }
     return Object.entries(byQuorum).flatMap(([quorum, some]) =>
@@ -28,7 +28,7 @@ export const rulesOf = (handler: AnyHandler): ReadonlyArray<Rule> => {
   })
 }
 
-const isByQuorum = (acts: ActsByQuorum): acts is Exclude<ActsByQuorum, Acts> =>
+const isByQuorum = (acts: RulesByQuorum): acts is Exclude<RulesByQuorum, Rules> =>
   typeof acts !== "function" && !Array.isArray(acts)
 
 /** @param wrap also gets the place of the function in the handler, such as "agreed oneCorrect" */
@@ -36,7 +36,7 @@ export const wrapRules = (
   handler: AnyHandler,
   wrap: (run: HandlerFunction, rule: string) => HandlerFunction
 ): AnyHandler => {
-  const wrapped = <T extends ActsByQuorum>(acts: T, rule: string): T =>
+  const wrapped = <T extends RulesByQuorum>(acts: T, rule: string): T =>
     (typeof acts === "function"
       ? wrap(acts, rule)
       : Array.isArray(acts)
@@ -45,7 +45,7 @@ export const wrapRules = (
             Object.entries(acts).map(([name, some]) => [name, wrapped(some, `${rule} ${name}`)])
           )) as T
   if (typeof handler === "function") return wrapped(handler, "each")
-  const present = UPON.filter((upon) => handler[upon] !== undefined)
+  const present = TRIGGERS.filter((upon) => handler[upon] !== undefined)
   return {
     ...handler,
     ...Object.fromEntries(present.map((upon) => [upon, wrapped(handler[upon]!, upon)]))

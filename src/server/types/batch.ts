@@ -2,32 +2,32 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import {
   COUNT_MAX,
+  decodeLane,
+  encodeLane,
+  formatLane,
   type LaneKey,
-  laneBytes,
-  laneOfBytes,
-  laneText,
   SESSION_BYTES
 } from "../../wire/messages/laneKey.ts"
 import type { CallId } from "./directive.ts"
 
 /** One command of an index, and the call that its result answers. */
-export interface Item {
+export interface EncodedCommand {
   readonly command: Uint8Array
-  readonly call?: CallName
+  readonly call?: ParsedCallId
 }
 /** The commands decided at one index. Without items it only closes a hole. */
-export type Batch = ReadonlyArray<Item>
+export type Batch = ReadonlyArray<EncodedCommand>
 
 /** A valid {@link CallId} of a peer's message. */
-export interface CallName {
+export interface ParsedCallId {
   readonly session: LaneKey
   readonly index: number
   readonly method: string
 }
 
-export const callName = (call: CallId | undefined): CallName | undefined =>
+export const parseCallId = (call: CallId | undefined): ParsedCallId | undefined =>
   isCallId(call)
-    ? { session: laneOfBytes(call.session), index: call.index, method: call.method }
+    ? { session: decodeLane(call.session), index: call.index, method: call.method }
     : undefined
 
 const isCallId = (call: CallId | undefined): call is CallId =>
@@ -38,17 +38,17 @@ const isCallId = (call: CallId | undefined): call is CallId =>
   call.index < COUNT_MAX &&
   typeof call.method === "string"
 
-export const sameBatch = (a: Batch, b: Batch): boolean =>
-  a === b || (a.length === b.length && a.every((item, at) => sameItem(item, b[at]!)))
+export const batchesEqual = (a: Batch, b: Batch): boolean =>
+  a === b || (a.length === b.length && a.every((item, at) => itemsEqual(item, b[at]!)))
 
-const sameItem = (a: Item, b: Item): boolean =>
+const itemsEqual = (a: EncodedCommand, b: EncodedCommand): boolean =>
   bytesEqual(a.command, b.command) &&
   a.call?.index === b.call?.index &&
   a.call?.method === b.call?.method &&
   a.call?.session === b.call?.session
 
 /** Local name of the called method. Empty where the phase can answer several and none is known. */
-export const calledAs = (
+export const getCalledMethod = (
   at: {
     readonly call: { readonly method: { readonly spec: { readonly name: string } } } | undefined
   },
@@ -67,10 +67,10 @@ export class CallView implements CallId {
     this.method = method
   }
   get session(): Uint8Array {
-    return laneBytes(this.lane)
+    return encodeLane(this.lane)
   }
   /** The same string on every node. */
   get key(): string {
-    return `${laneText(this.lane)}/${this.index}`
+    return `${formatLane(this.lane)}/${this.index}`
   }
 }

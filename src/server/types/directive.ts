@@ -6,7 +6,7 @@ import type {
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
-import type { FetchedState, Snapshot } from "./snapshot.ts"
+import type { Snapshot, SnapshotMetadata } from "./snapshot.ts"
 
 /**
  * Names a client's call across nodes. A message that carries a call to another node (a proposal)
@@ -34,7 +34,7 @@ export interface ApplyOptions {
   readonly tentative?: boolean
   /**
    * Takes a snapshot of the state after this index, offers it to members that `fetch`, and runs the
-   * hook `snapshotTaken`. Nodes that do so at the same index can agree on its digest.
+   * hook `onSnapshotTaken`. Nodes that do so at the same index can agree on its digest.
    */
   readonly snapshot?: boolean
 }
@@ -47,7 +47,7 @@ export interface ReadOptions {
   readonly call?: CallId
   readonly index?: number
 }
-export interface Fetch extends FetchedState {
+export interface FetchOptions extends SnapshotMetadata {
   /** Members that offer the state. */
   readonly from: NodeId | ReadonlyArray<NodeId>
 }
@@ -120,11 +120,11 @@ export type Directive =
   | ({ readonly kind: "read"; readonly query: unknown } & ReadOptions)
   | { readonly kind: "install"; readonly index: number; readonly bytes: Uint8Array }
   | { readonly kind: "offer"; readonly snapshot: Snapshot }
-  | ({ readonly kind: "fetch" } & Fetch)
+  | ({ readonly kind: "fetch" } & FetchOptions)
   /** Gives `message` to the node's own program, in no common order, and ends the instance. */
   | { readonly kind: "deliver"; readonly message: object }
-  /** Finishes the instances below `index`, in a lane with `finishBelow: true`. Logged. */
-  | { readonly kind: "finishBelow"; readonly lane: string; readonly index: number }
+  /** Finishes the instances below `index`, in a lane with `manualWatermark: true`. Logged. */
+  | { readonly kind: "setLowWatermark"; readonly lane: string; readonly index: number }
   | {
       readonly kind: "arm"
       readonly timer: string

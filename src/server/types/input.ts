@@ -3,15 +3,15 @@ import type { NodeId } from "../../base/NodeId.ts"
 import type { EpochStatus } from "../../wire/messages/epochState.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { MethodId, OneWay, PeerMessage, Request } from "../../wire/messages/message.ts"
-import type { LogRecord } from "./logRecord.ts"
-import type { EffectNews } from "./protocol.ts"
+import type { WalRecord } from "./logRecord.ts"
+import type { EffectOutcome } from "./protocol.ts"
 
 /** Number of a client's link, over which its replies go. A process never uses it twice. */
 export type Route = number
 
 export type Input =
   /** A record of the log at boot, the oldest first, before any other input. */
-  | { readonly kind: "replay"; readonly record: LogRecord }
+  | { readonly kind: "replay"; readonly record: WalRecord }
   /** Ends the boot. `expiryWatermarkMs` is 0 in a durable group, whose log has it. */
   | {
       readonly kind: "booted"
@@ -65,7 +65,7 @@ export type Input =
       readonly kind: "ran"
       readonly atMs: number
       readonly token: number
-      readonly result: EffectNews
+      readonly result: EffectOutcome
     }
   /** The state that an output `fetch` asked for, or a reason for the failure. */
   | {

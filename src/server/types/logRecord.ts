@@ -8,7 +8,7 @@ import type { Batch } from "./batch.ts"
 import type { Snapshot } from "./snapshot.ts"
 
 /** A call's final reply or failure at this node. */
-export interface Final {
+export interface FinalEntry {
   readonly kind: "final"
   readonly session: LaneKey
   readonly index: number
@@ -17,14 +17,14 @@ export interface Final {
   readonly body: Uint8Array
 }
 /** A record that a handler stored. A restart gives it to `evolve` again. */
-export interface Stored {
+export interface PersistedEntry {
   readonly kind: "stored"
   /** {@link MethodId} of "package.Service". */
   readonly protocol: MethodId
   readonly body: Uint8Array
 }
 /** The application's state after `index`: fetched, or, in a checkpoint, the node's own. */
-export interface Installed {
+export interface InstalledEntry {
   readonly kind: "installed"
   readonly protocol: MethodId
   readonly lane: LaneKey
@@ -35,7 +35,7 @@ export interface Installed {
   readonly snapshot?: Snapshot
 }
 /** A part of a state that is too large for one record. After the last one comes `installed`. */
-export interface InstalledPart {
+export interface SnapshotPartEntry {
   readonly kind: "part"
   readonly protocol: MethodId
   /** 0, 1, 2 … A crash may have ended an earlier row. */
@@ -43,13 +43,13 @@ export interface InstalledPart {
   readonly body: Uint8Array
 }
 /** The protocol offered the application's state after `index` to other members. */
-export interface Offered {
+export interface OfferedEntry {
   readonly kind: "offered"
   readonly protocol: MethodId
   readonly index: number
 }
 /** The commands that an index is decided to be. The application runs them again after a restart. */
-export interface Decided {
+export interface DecidedEntry {
   readonly kind: "decided"
   readonly protocol: MethodId
   readonly lane: LaneKey
@@ -57,13 +57,13 @@ export interface Decided {
   readonly items: Batch
 }
 /** A snapshot follows an index that is decided, and has not run yet. */
-export interface SnapshotDue {
+export interface SnapshotDueEntry {
   readonly kind: "snapshotDue"
   readonly protocol: MethodId
   readonly index: number
 }
 /** A message that the node delivered to its program. A restart delivers it again. */
-export interface Delivered {
+export interface DeliveredEntry {
   readonly kind: "delivered"
   readonly protocol: MethodId
   readonly lane: LaneKey
@@ -76,50 +76,50 @@ export interface Delivered {
  * Sessions opened at or below this time were evicted: none of their calls runs here again. The
  * first entry of its record.
  */
-export interface ExpiryWatermark {
+export interface ExpiryEntry {
   readonly kind: "expiryWatermark"
   readonly expiryWatermarkMs: number
 }
 /** The protocol needs no instance below `index` of its lane any more. */
-export interface LowWaterMark {
+export interface WatermarkEntry {
   readonly kind: "lowWaterMark"
   readonly lane: LaneKey
   readonly index: number
 }
 /** The group has lost members, and goes on from here. The log may lack what they had decided. */
-export interface Recovered {
+export interface RecoveredEntry {
   readonly kind: "recovered"
   /** A new one each time. */
   readonly name: string
 }
 /** Begins a checkpoint: a record that replaces the log before it. */
-export interface Checkpoint {
+export interface CheckpointHeader {
   readonly kind: "checkpoint"
   /** The sent log has no gap from here on: its messages are further entries of the record. */
   readonly firstSent: number
   readonly lastSent: number
 }
 /** The store that another member showed first, and how far it had finished this node's messages. */
-export interface MemberKept {
+export interface MemberEntry {
   readonly kind: "member"
   readonly node: NodeId
   readonly storeId: string
   readonly finished: number
 }
 /** This node has received the member's messages up to `sequence`, ever. */
-export interface Heard {
+export interface HeardEntry {
   readonly kind: "heard"
   readonly node: NodeId
   readonly sequence: number
 }
 /** The member can have received this node's messages up to `sequence`. */
-export interface HeardBy {
+export interface HeardByEntry {
   readonly kind: "heardBy"
   readonly node: NodeId
   readonly sequence: number
 }
-/** A session. Its answers follow as {@link Final}. */
-export interface SessionKept {
+/** A session. Its answers follow as {@link FinalEntry}. */
+export interface SessionEntry {
   readonly kind: "session"
   readonly session: LaneKey
   readonly ackedBelow: number
@@ -127,15 +127,15 @@ export interface SessionKept {
   readonly unfinished: ReadonlyArray<number>
 }
 /** A protocol lane. */
-export interface LaneKept {
+export interface LaneEntry {
   readonly kind: "lane"
   readonly lane: LaneKey
-  readonly firstUnfinished: number
-  /** Finished above `firstUnfinished`, rising. */
+  readonly lowWatermark: number
+  /** Finished above `lowWatermark`, rising. */
   readonly ahead: ReadonlyArray<number>
 }
 /** A protocol's durable state, as plain data. */
-export interface StateKept {
+export interface StateEntry {
   readonly kind: "state"
   readonly protocol: MethodId
   readonly body: Uint8Array
@@ -144,26 +144,26 @@ export interface StateKept {
  * Entries of checkpoints. A step also logs `member` when it first sees a store, and `lane` when a
  * handler threw in the lane.
  */
-export type CheckpointEntry = Checkpoint | MemberKept | SessionKept | LaneKept | StateKept
-export type LogEntry =
+export type CheckpointEntry = CheckpointHeader | MemberEntry | SessionEntry | LaneEntry | StateEntry
+export type WalEntry =
   | PhaseMessage
-  | Final
-  | Stored
-  | Decided
-  | SnapshotDue
-  | Delivered
-  | Installed
-  | InstalledPart
-  | Offered
-  | LowWaterMark
-  | ExpiryWatermark
+  | FinalEntry
+  | PersistedEntry
+  | DecidedEntry
+  | SnapshotDueEntry
+  | DeliveredEntry
+  | InstalledEntry
+  | SnapshotPartEntry
+  | OfferedEntry
+  | WatermarkEntry
+  | ExpiryEntry
   | EpochStatus
-  | Heard
-  | HeardBy
-  | Recovered
+  | HeardEntry
+  | HeardByEntry
+  | RecoveredEntry
   | CheckpointEntry
 
 /** Entries in the order in which the step made them. */
-export interface LogRecord {
-  readonly entries: ReadonlyArray<LogEntry>
+export interface WalRecord {
+  readonly entries: ReadonlyArray<WalEntry>
 }

@@ -1,8 +1,8 @@
 import type { MethodId } from "../../wire/messages/message.ts"
 import type { Proof } from "../../wire/messages/signedMessage.ts"
-import { decoded, type MethodSpec } from "./protocol.ts"
+import { type MethodSpec, tryDecode } from "./protocol.ts"
 
-type Methods = (id: MethodId) => Pick<MethodSpec, "input" | "proofs"> | undefined
+type MethodLookup = (id: MethodId) => Pick<MethodSpec, "input" | "proofs"> | undefined
 
 /** Depth of proofs within proofs. A view change holds certificates, which hold messages. */
 const DEPTH_MAX = 8
@@ -11,8 +11,8 @@ const DEPTH_MAX = 8
  * Finds the proofs in a message, and those in the messages that they prove.
  * @returns `undefined`: more signatures than `max`, or too deep
  */
-export const proofsIn = (
-  methods: Methods,
+export const collectProofs = (
+  methods: MethodLookup,
   spec: Pick<MethodSpec, "proofs">,
   message: object,
   max: number
@@ -28,8 +28,8 @@ export const proofsIn = (
       found.push(proof)
       const inner = methods(proof.method)
       if (inner?.proofs === undefined) continue
-      for (const body of bodiesOf(proof)) {
-        const within = decoded(inner.input, body)
+      for (const body of getBodies(proof)) {
+        const within = tryDecode(inner.input, body)
         if (within !== undefined && !add(inner, within, depth + 1)) return false
       }
     }
@@ -38,7 +38,7 @@ export const proofsIn = (
   return add(spec, message, 1) ? found : undefined
 }
 
-const bodiesOf = (proof: Proof): ReadonlyArray<Uint8Array> =>
+const getBodies = (proof: Proof): ReadonlyArray<Uint8Array> =>
   proof.kind === "certificate"
     ? [proof.body, ...proof.votes.flatMap(({ body }) => (body === undefined ? [] : [body]))]
     : [proof.body]

@@ -1,7 +1,7 @@
 /**
- * The outputs of an engine. An output may leave the node only when every `store` of its own and of
- * earlier steps that it depends on is durable (P11). The durability gate keeps outputs in one queue
- * and releases a prefix.
+ * The outputs of an engine. An output may leave the node only when every `persist` of its own and
+ * of earlier steps that it depends on is durable (P11). The durability gate keeps outputs in one
+ * queue and releases a prefix.
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
@@ -11,17 +11,17 @@ import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, Reply } from "../../wire/messages/message.ts"
 import type { Evidence } from "../../wire/messages/signedMessage.ts"
 import type { Route } from "./input.ts"
-import type { Delivered, LogRecord } from "./logRecord.ts"
+import type { DeliveredEntry, WalRecord } from "./logRecord.ts"
 
 export type Output =
   /** At most one a step, as its first output. */
-  | { readonly kind: "store"; readonly record: LogRecord }
+  | { readonly kind: "store"; readonly record: WalRecord }
   | { readonly kind: "send"; readonly to: NodeId; readonly message: PeerMessage }
   | { readonly kind: "reply"; readonly route: Route; readonly reply: Reply }
   /** Requests the input `durable` as soon as the log would allow a reply to leave. */
   | { readonly kind: "barrier"; readonly token: number }
   /** Gives a message to the node's own program. */
-  | { readonly kind: "deliver"; readonly delivered: Delivered }
+  | { readonly kind: "deliver"; readonly delivered: DeliveredEntry }
   /** Runs an Effect, which ends with the input `ran`, until `interrupt` stops it. */
   | { readonly kind: "run"; readonly token: number; readonly effect: unknown }
   | { readonly kind: "interrupt"; readonly token: number }
@@ -47,9 +47,9 @@ export type Output =
   /** An event for the operator. */
   | {
       readonly kind: "report"
-      readonly what: Report
+      readonly what: ReportKind
       readonly detail: string
-      readonly about?: ReportAbout
+      readonly about?: ReportSubject
     }
   /** A member broke the protocol, which no correct member does. */
   | {
@@ -78,7 +78,7 @@ export type Fault =
   | "spam"
 
 /** The member, lane and instance that a report concerns. */
-export interface ReportAbout {
+export interface ReportSubject {
   readonly peer?: NodeId
   readonly lane?: LaneKey
   readonly index?: number
@@ -86,7 +86,7 @@ export interface ReportAbout {
   readonly event?: string
 }
 
-export type Report =
+export type ReportKind =
   /** An incident that a protocol or a penalty reports. */
   | "event"
   | "poisoned"

@@ -4,14 +4,14 @@
  */
 
 import type { NodeId } from "../../base/NodeId.ts"
-import type { System } from "../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import type { VoteValue } from "../../quorum/tally.ts"
 import type { CallKind } from "../../wire/messages/message.ts"
 import type { Proof, SignedMessage } from "../../wire/messages/signedMessage.ts"
 import type { StateDigest } from "../stateDigests.ts"
 import type { CallView } from "./batch.ts"
 import type { CallId, Step } from "./directive.ts"
-import type { FetchedState } from "./snapshot.ts"
+import type { SnapshotMetadata } from "./snapshot.ts"
 
 /** Turns a message into bytes and back. `decode` throws on bytes that are no such message. */
 export interface Codec {
@@ -22,19 +22,19 @@ export interface Codec {
 
 export type HandlerFunction = (context: any) => unknown
 /** One function, or several that act each on its own. Synchronous and pure. */
-export type Acts<Run = HandlerFunction> = Run | ReadonlyArray<Run>
+export type Rules<Run = HandlerFunction> = Run | ReadonlyArray<Run>
 /** By the name of a quorum: those of `system`, and those that `system.named` takes. */
-export type ActsByQuorum<Run = HandlerFunction> =
-  | Acts<Run>
+export type RulesByQuorum<Run = HandlerFunction> =
+  | Rules<Run>
   | {
-      readonly quorum?: Acts<Run>
-      readonly oneCorrect?: Acts<Run>
-      readonly blocking?: Acts<Run>
-      readonly all?: Acts<Run>
-      readonly [named: string]: Acts<Run>
+      readonly quorum?: Rules<Run>
+      readonly oneCorrect?: Rules<Run>
+      readonly blocking?: Rules<Run>
+      readonly all?: Rules<Run>
+      readonly [named: string]: Rules<Run>
     }
 /** What a phase does, and upon what. `Part`: the result of `agreeOn`. */
-export interface KeyedHandler<
+export interface PhaseSpec<
   Message = any,
   Part = VoteValue,
   L extends string = string,
@@ -57,32 +57,32 @@ export interface KeyedHandler<
    * the time of a disk. Only for messages that a restarted node cannot contradict. An example: a
    * leader of Paxos proposes nothing more in a ballot of an earlier run.
    */
-  readonly mayForget?: boolean
+  readonly sendBeforeSync?: boolean
   /** A message for which it returns false, or throws, does not count. Pure. */
-  readonly valid?: (received: {
+  readonly isValid?: (received: {
     readonly message: Message
     readonly author: NodeId
-    readonly system: System
+    readonly system: QuorumSystem
     /** The size of the message as it was sent. */
     readonly bytes: number
   }) => boolean
   /** The part of the message that members must agree on, compared by value; default: all of it. */
   readonly agreeOn?: (message: Message) => Part
   /** Acts once for each message, at most one per author, index and round. */
-  readonly each?: Acts<UponMessage>
+  readonly each?: Rules<UponMessage>
   /** Acts once for each value that such a quorum has sent. A function alone: `system.quorum`. */
-  readonly agreed?: ActsByQuorum<UponVotes>
+  readonly agreed?: RulesByQuorum<UponVotes>
   /** Acts once in a round, when such a quorum has sent anything. */
-  readonly heard?: ActsByQuorum<UponVotes>
+  readonly heard?: RulesByQuorum<UponVotes>
   /**
-   * The messages of the same lane and index that this one names, by `Proof.nameOf`. `each` runs
-   * once the protocol's `named` finds all of them; the node fetches those that are missing. Needs a
-   * lane with rounds that are kept.
+   * The messages of the same lane and index that this one names, by `Proof.digestOf`. `each` runs
+   * once the protocol's `lookup` finds all of them; the node fetches those that are missing. Needs
+   * a lane with rounds that are kept.
    */
-  readonly refs?: (message: Message) => ReadonlyArray<Uint8Array>
+  readonly parents?: (message: Message) => ReadonlyArray<Uint8Array>
 }
 /** A function alone is `each`. */
-export type AnyHandler = HandlerFunction | KeyedHandler
+export type AnyHandler = HandlerFunction | PhaseSpec
 
 export interface MethodSpec {
   /** Local name, e.g. "preAccept". */
@@ -109,12 +109,12 @@ export interface MethodSpec {
   readonly proofs?: (message: object) => ReadonlyArray<Proof>
 }
 
-/** See {@link KeyedHandler.mayForget}. */
-export const mayForget = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
-  typeof handler === "object" && handler.mayForget === true
+/** See {@link PhaseSpec.sendBeforeSync}. */
+export const sendsBeforeSync = ({ handler }: Pick<MethodSpec, "handler">): boolean =>
+  typeof handler === "object" && handler.sendBeforeSync === true
 
 /** The message in bytes that came from outside. `undefined`: the bytes are no such message. */
-export const decoded = (codec: Codec, body: Uint8Array): object | undefined => {
+export const tryDecode = (codec: Codec, body: Uint8Array): object | undefined => {
   try {
     return codec.decode(body)
   } catch {
@@ -127,59 +127,60 @@ export interface LaneSpec {
   readonly window?: number
   /**
    * Rounds 0 … rounds-1 are kept, higher ones refused. Default 1. `"latest"`: any round, and in
-   * each phase only the message of an author's highest round counts. Without `finishBelow: true`
-   * the instances of such a lane never finish: there are `window` of them, by default one.
+   * each phase only the message of an author's highest round counts. Without
+   * `manualWatermark: true` the instances of such a lane never finish: there are `window` of them,
+   * by default one.
    */
   readonly rounds?: number | "latest"
   /**
-   * Only the directive `finishBelow` finishes instances: other nodes may still need this node's
+   * Only the directive `setLowWatermark` finishes instances: other nodes may still need this node's
    * votes where it has decided. The mark must move at least every half window.
    */
-  readonly finishBelow?: boolean
+  readonly manualWatermark?: boolean
 }
 
 /** Handlers of the node's own events. Synchronous. */
 export interface Hooks<Context = any, Result = unknown> {
   /** Runs when the node has read its log and starts; arms the first timers. */
-  readonly booted?: (context: Context) => Result
+  readonly onStart?: (context: Context) => Result
   /**
    * Runs when this node is stuck in `lane` while others are ahead and may have deleted the messages
-   * it lacks. `firstUnfinished`: the others' first unfinished index, or lower. Usually answered by
+   * it lacks. `lowWatermark`: the others' first unfinished index, or lower. Usually answered by
    * a state transfer: `fetch`.
    */
-  readonly lagging?: (
-    context: Context & { readonly lane: string; readonly firstUnfinished: number }
+  readonly onLagging?: (
+    context: Context & { readonly lane: string; readonly lowWatermark: number }
   ) => Result
   /** Runs when the application's state after `index` of `lane` has been installed. */
-  readonly installed?: (
+  readonly onSnapshotInstalled?: (
     context: Context & { readonly lane: string; readonly index: number }
   ) => Result
   /** Runs when the node has taken and offered the snapshot that `apply` asked for. */
-  readonly snapshotTaken?: (context: Context & FetchedState) => Result
+  readonly onSnapshotTaken?: (context: Context & SnapshotMetadata) => Result
   /**
    * Runs with the digest of the application's state after `index`. A node computes these digests
    * only if the hook is present, at indexes that all replicas with the same state choose alike.
    */
-  readonly digested?: (context: Context & StateDigest) => Result
+  readonly onStateDigest?: (context: Context & StateDigest) => Result
   /** Runs after the handlers of one turn of the event loop: the place to form batches. */
-  readonly turnEnd?: (context: Context) => Result
+  readonly onTurnEnd?: (context: Context) => Result
 }
 
 export type HookName = keyof Hooks
 export const HOOKS: ReadonlyArray<HookName> = [
-  "booted",
-  "lagging",
-  "installed",
-  "snapshotTaken",
-  "digested",
-  "turnEnd"
+  "onStart",
+  "onLagging",
+  "onSnapshotInstalled",
+  "onSnapshotTaken",
+  "onStateDigest",
+  "onTurnEnd"
 ]
 
 /**
  * What a protocol declares beside its handlers, the same for its author and for the engine. `Type`:
  * of records; `View`: the state for readers; `L`, `T`: the names of lanes and timers.
  */
-export interface Declared<
+export interface Declarations<
   Type = Codec,
   State = unknown,
   View = any,
@@ -190,15 +191,15 @@ export interface Declared<
   Volatile = object
 > extends Hooks<Context, Result> {
   /** Returns the initial durable state, as plain data. Only `evolve` changes it. */
-  readonly state?: (node: { readonly self: NodeId; readonly system: System }) => State
+  readonly state?: (node: { readonly self: NodeId; readonly system: QuorumSystem }) => State
   /**
-   * Returns the initial volatile state. `set.FIELD(value)` replaces a field without
+   * Returns the initial volatile state. `update.FIELD(value)` replaces a field without
    * logging it, and a restart resets every field. Handlers read these fields from `state`, but
    * `evolve` cannot access them. With this option, `state` must list all of its fields, even those
    * that start as `undefined`, and no field may appear in both.
    */
-  readonly volatile?: (node: { readonly self: NodeId; readonly system: System }) => Volatile
-  /** The message type of the records that `store` takes. */
+  readonly volatile?: (node: { readonly self: NodeId; readonly system: QuorumSystem }) => Volatile
+  /** The message type of the records that `persist` takes. */
   readonly record?: Type
   /**
    * Numbered sequences of instances that outlive calls: the slots of a log, the views of a primary.
@@ -206,11 +207,11 @@ export interface Declared<
    */
   readonly lanes?: { readonly [Name in L]: LaneSpec }
   /**
-   * Finds a signed message that the state holds, by its name (`Proof.nameOf`), for phases with
-   * `refs`. The node also sends it to members that ask for it. Pure. A message must be in the state
-   * once its handler has run.
+   * Finds a signed message that the state holds, by its name (`Proof.digestOf`), for phases with
+   * `parents`. The node also sends it to members that ask for it. Pure. A message must be in the
+   * state once its handler has run.
    */
-  readonly named?: (wanted: {
+  readonly lookup?: (wanted: {
     readonly state: View
     readonly lane: NoInfer<L>
     readonly index: number
@@ -218,8 +219,8 @@ export interface Declared<
     readonly name: Uint8Array
   }) => SignedMessage | undefined
   /**
-   * Handlers of timers that fire. `arm` starts a timer; a restart forgets it. Each handler also
-   * gets what `arm` was given, and names its type: `(context, at: Place) => …`.
+   * Handlers of timers that fire. `setTimer` starts a timer; a restart forgets it. Each handler
+   * also gets what `setTimer` was given, and names its type: `(context, at: Place) => …`.
    */
   readonly timers?: { readonly [Name in T]: (context: Context, argument: any) => Result }
   /**
@@ -228,7 +229,7 @@ export interface Declared<
    */
   readonly leader?: (node: {
     readonly self: NodeId
-    readonly system: System
+    readonly system: QuorumSystem
     readonly state: View
   }) => NodeId | 0
   /**
@@ -248,7 +249,7 @@ export interface Declared<
    * `undefined` to accept the group. Quorate calls it before it starts a node or a simulation,
    * and before it accepts a membership change. It must be pure, so that all nodes decide alike.
    */
-  readonly checkGroup?: (system: System) => GroupProblem | undefined
+  readonly checkGroup?: (system: QuorumSystem) => GroupProblem | undefined
 }
 
 /** Why a protocol rejects a group. Errors show both parts in one line. */
@@ -257,19 +258,19 @@ export interface GroupProblem {
   readonly remedy: string
 }
 
-export interface StatefulSpec extends Declared {
+export interface StatefulSpec extends Declarations {
   /** Present where a record is one of several cases. */
   readonly records?: RecordCases
   readonly evolve?: (state: any, record: any) => void
   /** Their context has the `argument`. */
   readonly timers?: { readonly [name: string]: HandlerFunction }
-  readonly application?: ApplicationSpec
+  readonly stateMachine?: StateMachineSpec
   readonly deliver?: DeliverSpec
 }
 
 export type Gauges = { readonly [metric: string]: number }
 
-/** The cases of the only `oneof` in a record. `store` has a function for each. */
+/** The cases of the only `oneof` in a record. `persist` has a function for each. */
 export interface RecordCases {
   /** The name of the `oneof`. */
   readonly oneof: string
@@ -302,7 +303,7 @@ export interface Delivery<Call = CallView> {
  * A replicated state machine: every node runs the decided commands in lane order. `Type`: of
  * commands; `View`: the state for readers.
  */
-export interface StateMachine<
+export interface StateMachineOptions<
   Type = Codec,
   State = any,
   View = any,
@@ -322,8 +323,8 @@ export interface StateMachine<
    */
   readonly read?: (state: View, query: Query) => Reply | undefined
   /**
-   * Returns the data that the hook `digested` hashes, for a state whose representation can differ
-   * between correct replicas.
+   * Returns the data that the hook `onStateDigest` hashes, for a state whose representation can
+   * differ between correct replicas.
    *
    * @defaultValue the whole state
    */
@@ -336,23 +337,23 @@ export interface StateMachine<
    * True: the members of a group can change, and the next members go on with the state. For that
    * the protocol must order all calls that `calls` has, and a new member must `fetch` the state.
    */
-  readonly membersChange?: boolean
+  readonly reconfigurable?: boolean
   /**
    * True: a quorum has each command on its disks before a node runs it. So an answer leaves while
    * this node logs the decision. After a crash the others tell the node again what they decided.
    */
-  readonly mayForget?: boolean
+  readonly sendBeforeSync?: boolean
   /**
    * Allows the protocol to execute commands before they are decided. See the option of the same
-   * name in `Application`.
+   * name in `StateMachine`.
    *
    * @defaultValue false
    */
   readonly tentative?: boolean
-  /** See `recovered` of `Application`. */
-  readonly recovered?: (state: NoInfer<State>, name: string) => void
+  /** See `onRecovered` of `StateMachine`. */
+  readonly onRecovered?: (state: NoInfer<State>, name: string) => void
 }
-export interface ApplicationSpec extends StateMachine {
+export interface StateMachineSpec extends StateMachineOptions {
   /** The call that a command names in its field of type `quorate.v1.CallId`. */
   readonly callOf?: (command: any) => CallId | undefined
   /** See src/runtime/protocol/stateful.ts. */
@@ -380,7 +381,7 @@ export interface ProtocolSpec {
 
 /** The states of applications go from epoch to epoch. */
 export const inheritsState = (protocols: ReadonlyArray<Pick<ProtocolSpec, "stateful">>): boolean =>
-  protocols.some(({ stateful }) => stateful?.application?.membersChange === true)
+  protocols.some(({ stateful }) => stateful?.stateMachine?.reconfigurable === true)
 
 /** Tells an Effect from a step: `Effect.isEffect`, which the engine does not import. */
 export type IsEffect = (value: unknown) => boolean
@@ -395,4 +396,4 @@ export const PER_CLIENT = Symbol("per client")
 export const RELEASED = Symbol("released")
 
 /** What a host tells of an Effect: its result, why it failed, or that it has let others begin. */
-export type EffectNews = HandlerResult | { readonly failure: string } | typeof RELEASED
+export type EffectOutcome = HandlerResult | { readonly failure: string } | typeof RELEASED

@@ -2,6 +2,6 @@
  * Thrown by a state machine's `apply` or `read` to fail the call with the code `invalid` instead of
  * halting the node. `apply` must throw it before changing the state, and on every replica alike.
  */
-export class Rejection extends Error {
-  override readonly name = "Rejection"
+export class OperationRejectedError extends Error {
+  override readonly name = "OperationRejectedError"
 }

@@ -1,6 +1,6 @@
-import { joinPieces } from "../../base/bytes.ts"
-import type { Blob, BlobLists } from "../../state/blob.ts"
-import { NotPlain, type Part, piecesOf } from "../../state/stateCodec.ts"
+import { concatAll } from "../../base/bytes.ts"
+import type { Blob, ManifestBuilder } from "../../state/blob.ts"
+import { type CapturedPart, encodeCaptured, NotSerializableError } from "../../state/stateCodec.ts"
 
 /**
  * An application's state after `index`, for the log, and for nodes that lag too far to replay it.
@@ -8,8 +8,8 @@ import { NotPlain, type Part, piecesOf } from "../../state/stateCodec.ts"
  */
 export class Snapshot implements Blob {
   readonly index: number
-  private parts: ReadonlyArray<Part>
-  private readonly lists: BlobLists
+  private parts: ReadonlyArray<CapturedPart>
+  private readonly lists: ManifestBuilder
   /** Encodes and hashes the state, a little in each step. */
   private readonly work: Generator<number, void>
   private chunks: Uint8Array | undefined
@@ -17,21 +17,21 @@ export class Snapshot implements Blob {
   /** Where each piece ends. */
   private readonly ends: Array<number> = []
 
-  /** @param parts see `capture` in src/state/stateCodec.ts */
-  constructor(index: number, parts: ReadonlyArray<Part>, lists: BlobLists) {
+  /** @param parts see `captureState` in src/state/stateCodec.ts */
+  constructor(index: number, parts: ReadonlyArray<CapturedPart>, lists: ManifestBuilder) {
     this.index = index
     this.parts = parts
     this.lists = lists
-    this.work = this.working()
+    this.work = this.prepareSteps()
   }
 
-  /** Encodes one piece after the other. @throws NotPlain */
+  /** Encodes one piece after the other. @throws NotSerializableError */
   encode(): Generator<Uint8Array, void> {
-    return piecesOf(this.parts)
+    return encodeCaptured(this.parts)
   }
   /** All in one copy. */
   get bytes(): Uint8Array {
-    return joinPieces([...this.encode()])
+    return concatAll([...this.encode()])
   }
 
   /**
@@ -42,7 +42,7 @@ export class Snapshot implements Blob {
     for (let left = bytes; left > 0 && this.chunks === undefined; ) {
       const { done, value } = this.work.next()
       if (done === true && this.chunks === undefined)
-        throw new NotPlain("the state is no plain data")
+        throw new NotSerializableError("the state is no plain data")
       left -= value ?? 0
     }
   }
@@ -51,27 +51,27 @@ export class Snapshot implements Blob {
     return this.chunks !== undefined
   }
 
-  private *working(): Generator<number, void> {
+  private *prepareSteps(): Generator<number, void> {
     const pieces: Array<Uint8Array> = []
     let length = 0
     for (const piece of this.encode()) {
       pieces.push(piece)
       this.ends.push((length += piece.length))
-      yield this.lists.knows(piece) ? 0 : piece.length
+      yield this.lists.hasPiece(piece) ? 0 : piece.length
     }
     // Most of them are pages of tables, which the snapshots before and after this one share.
     this.parts = pieces
-    this.chunks = yield* this.lists.steps(pieces)
+    this.chunks = yield* this.lists.buildSteps(pieces)
   }
 
   /** The length and the SHA-256 of each chunk. `digest` is the SHA-256 of this list. */
-  get list(): Uint8Array {
+  get manifest(): Uint8Array {
     this.prepare(Number.POSITIVE_INFINITY)
     return this.chunks!
   }
   /** 32 bytes, the same on every node that has applied the same indexes. */
   get digest(): Uint8Array {
-    return (this.listDigest ??= this.lists.hash(this.list))
+    return (this.listDigest ??= this.lists.hash(this.manifest))
   }
   get length(): number {
     this.prepare(Number.POSITIVE_INFINITY)
@@ -81,19 +81,19 @@ export class Snapshot implements Blob {
   slice(offset: number, length: number): Uint8Array {
     this.prepare(Number.POSITIVE_INFINITY)
     const found: Array<Uint8Array> = []
-    let at = firstAbove(this.ends, offset)
+    let at = upperBound(this.ends, offset)
     for (let left = length; left > 0 && at < this.ends.length; at++) {
       const piece = this.parts[at] as Uint8Array
       const from = found.length === 0 ? piece.length - (this.ends[at]! - offset) : 0
       found.push(piece.subarray(from, from + left))
       left -= found.at(-1)!.length
     }
-    return found.length === 1 ? found[0]! : joinPieces(found)
+    return found.length === 1 ? found[0]! : concatAll(found)
   }
 }
 
 /** The first place whose number is above `value`. */
-const firstAbove = (numbers: ReadonlyArray<number>, value: number): number => {
+const upperBound = (numbers: ReadonlyArray<number>, value: number): number => {
   let [low, high] = [0, numbers.length]
   while (low < high) {
     const middle = (low + high) >>> 1
@@ -104,7 +104,7 @@ const firstAbove = (numbers: ReadonlyArray<number>, value: number): number => {
 }
 
 /** Names the state of another node. */
-export interface FetchedState {
+export interface SnapshotMetadata {
   readonly index: number
   readonly digest: Uint8Array
   readonly length: number

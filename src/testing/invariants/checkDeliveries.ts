@@ -1,7 +1,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Delivered } from "../../server/types/logRecord.ts"
+import type { DeliveredEntry } from "../../server/types/logRecord.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
-import { isSession, laneText } from "../../wire/messages/laneKey.ts"
+import { formatLane, isSession } from "../../wire/messages/laneKey.ts"
 
 /** Checks that a correct node delivers each index once, and only after that is durable. */
 export class DeliveryChecker {
@@ -15,16 +15,16 @@ export class DeliveryChecker {
     this.durable = durable
   }
 
-  logged(node: NodeId, { lane, index }: Delivered): void {
-    const where = at(node, laneText(lane), index)
+  onLogged(node: NodeId, { lane, index }: DeliveredEntry): void {
+    const where = toDeliveryKey(node, formatLane(lane), index)
     if (this.loggedAt.has(where))
-      this.fail(`at most once: node ${node} delivered ${laneText(lane)}/${index} twice`)
+      this.fail(`at most once: node ${node} delivered ${formatLane(lane)}/${index} twice`)
     this.loggedAt.add(where)
   }
 
   /** In a lane of the protocol a delivery ends the instance. In a session the final reply does. */
-  finishedAt(node: NodeId, lane: string, index: number): boolean {
-    return !isSession(lane) && this.loggedAt.has(at(node, lane, index))
+  hasFinished(node: NodeId, lane: string, index: number): boolean {
+    return !isSession(lane) && this.loggedAt.has(toDeliveryKey(node, lane, index))
   }
 
   /** Returns the protocol with a check before each delivery. */
@@ -39,7 +39,7 @@ export class DeliveryChecker {
           ...deliver,
           to: (message, delivery) => {
             const { self, lane, index } = delivery
-            if (this.durable && !this.loggedAt.has(at(self, lane, index))) {
+            if (this.durable && !this.loggedAt.has(toDeliveryKey(self, lane, index))) {
               this.fail(`P11: node ${self} delivered ${lane}/${index} before that was durable`)
             }
             deliver.to(message, delivery)
@@ -50,4 +50,5 @@ export class DeliveryChecker {
   }
 }
 
-const at = (node: NodeId, lane: string, index: number): string => `${node} ${lane}/${index}`
+const toDeliveryKey = (node: NodeId, lane: string, index: number): string =>
+  `${node} ${lane}/${index}`

@@ -1,7 +1,7 @@
 import type { NodeId } from "../../base/NodeId.ts"
 import type { LaneKey } from "../../wire/messages/laneKey.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
-import { type CallKey, callText } from "./checkResults.ts"
+import { type CallKey, formatCall } from "./checkResults.ts"
 
 export interface EpochOptions {
   readonly number: number
@@ -12,9 +12,9 @@ export interface EpochOptions {
   /** The decisions of the epochs so far. All epochs of a run share this. */
   readonly decisions: Array<DecisionChecker>
   /** The epoch can end before every call is answered and every message has arrived. */
-  readonly brief: boolean
+  readonly mayEndEarly: boolean
   /** No process runs for one of its members. */
-  readonly lacksMember: boolean
+  readonly hasGhostMember: boolean
 }
 
 /**
@@ -25,35 +25,35 @@ export class EpochChecker {
   private readonly fail: (what: string) => void
   private readonly options: EpochOptions
   /** Calls that a node refused, as "node call". */
-  private readonly refusedCalls = new Set<string>()
+  private readonly rejectedCalls = new Set<string>()
   /** Calls that a node worked on, as "node call". */
-  private readonly worked = new Set<string>()
+  private readonly processedCalls = new Set<string>()
 
   constructor(fail: (what: string) => void, options: EpochOptions) {
     this.fail = fail
     this.options = options
   }
 
-  works(node: NodeId, key: CallKey): void {
-    this.worked.add(`${node} ${key}`)
-    this.both(node, key)
+  onProcessed(node: NodeId, key: CallKey): void {
+    this.processedCalls.add(`${node} ${key}`)
+    this.checkExclusive(node, key)
     const { number, sessions } = this.options
     const session = key.slice(0, key.lastIndexOf("/"))
     const other = sessions.get(session) ?? number
     sessions.set(session, other)
     if (other === number) return
-    const what = `${callText(key)}, which belongs to epoch ${other}`
+    const what = `${formatCall(key)}, which belongs to epoch ${other}`
     this.fail(`two epochs: node ${node} works in epoch ${number} on ${what}`)
   }
 
-  refused(node: NodeId, key: CallKey): void {
-    this.refusedCalls.add(`${node} ${key}`)
-    this.both(node, key)
+  onRejected(node: NodeId, key: CallKey): void {
+    this.rejectedCalls.add(`${node} ${key}`)
+    this.checkExclusive(node, key)
   }
 
-  private both(node: NodeId, key: CallKey): void {
+  private checkExclusive(node: NodeId, key: CallKey): void {
     const which = `${node} ${key}`
-    if (!this.refusedCalls.has(which) || !this.worked.has(which)) return
-    this.fail(`P7: node ${node} works on ${callText(key)}, which it refused for good`)
+    if (!this.rejectedCalls.has(which) || !this.processedCalls.has(which)) return
+    this.fail(`P7: node ${node} works on ${formatCall(key)}, which it refused for good`)
   }
 }

@@ -4,7 +4,7 @@ import { wrapHandlers } from "../../server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 
 /** The part of a phase handler's context that names its message. */
-interface Seen {
+interface MessageContext {
   readonly index: number
   readonly round: number
   readonly author?: NodeId
@@ -18,7 +18,7 @@ interface Seen {
  * message per lane, index, phase, round and author (P1). It may get one again for which it has
  * returned `wait`, and where messages name others, another value that others have named.
  */
-export const seenOnce = (
+export const withDuplicateCheck = (
   fail: (what: string) => void,
   spec: ProtocolSpec,
   node: NodeId
@@ -27,9 +27,9 @@ export const seenOnce = (
   return wrapHandlers(spec, (run, of) => {
     if (of.kind !== "method" || of.method.call !== "phase") return run
     const { name, handler } = of.method
-    const named = of.method.signed === true && spec.stateful?.named !== undefined
+    const named = of.method.signed === true && spec.stateful?.lookup !== undefined
     const lane = typeof handler === "function" ? undefined : handler.lane
-    return (context: Seen) => {
+    return (context: MessageContext) => {
       const author = context.author ?? context.votes?.author
       const instance = lane === undefined ? context.call?.key : `${lane}/${context.index}`
       const value = named ? `${context.proof?.body}` : ""

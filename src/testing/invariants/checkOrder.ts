@@ -9,12 +9,12 @@ interface Link {
   last: number | undefined
 }
 
-const pairOf = (node: NodeId, author: NodeId): number => node * (NODE_ID_MAX + 1) + author
+const toPairKey = (node: NodeId, author: NodeId): number => node * (NODE_ID_MAX + 1) + author
 
 /** The part of {@link Checkers} that {@link OrderChecker} needs. */
 export interface OrderCheckerRun {
   readonly fail: (what: string) => void
-  readonly messages: Pick<PhaseMessageChecker, "sentBy" | "outdated" | "mayOmit">
+  readonly messages: Pick<PhaseMessageChecker, "getSent" | "isSuperseded" | "canOmit">
   readonly options: { readonly sentLogBytesMax?: number }
 }
 
@@ -25,7 +25,7 @@ export interface OrderCheckerRun {
  */
 export class OrderChecker {
   private readonly run: OrderCheckerRun
-  // All maps have keys of `pairOf(node, author)`.
+  // All maps have keys of `toPairKey(node, author)`.
   private readonly links = new Map<number, Link>()
   /** The sequence number up to which the node has finished with the author's messages. */
   private readonly finished = new Map<number, number>()
@@ -38,35 +38,35 @@ export class OrderChecker {
     this.run = run
   }
 
-  linkUp(node: NodeId, from: NodeId): void {
-    this.links.set(pairOf(node, from), { last: undefined })
+  onLinkUp(node: NodeId, from: NodeId): void {
+    this.links.set(toPairKey(node, from), { last: undefined })
   }
 
   /** A message of a correct node reached a correct node. */
-  received(node: NodeId, from: NodeId, message: PeerMessage): void {
+  onReceived(node: NodeId, from: NodeId, message: PeerMessage): void {
     if (message.kind === "progress") {
-      const key = pairOf(from, node)
+      const key = toPairKey(from, node)
       this.finished.set(key, Math.max(message.finished, this.finished.get(key) ?? 0))
     }
     const received = message.kind === "progress" ? Math.max(message.received, message.finished) : 0
     this.confirm(from, node, message.kind === "retransmit" ? message.sequence - 1 : received)
     if (message.kind === "truncated") {
-      this.checkRoom(node, from, message.sequence)
-      const key = pairOf(node, from)
+      this.checkTruncation(node, from, message.sequence)
+      const key = toPairKey(node, from)
       this.truncated.set(key, Math.max(message.sequence, this.truncated.get(key) ?? 0))
     }
-    const link = this.links.get(pairOf(node, from))
+    const link = this.links.get(toPairKey(node, from))
     if (link === undefined) return
     if (message.kind === "rewind") link.last = message.sequence - 1
     if (message.kind === "phase") this.checkPhaseMessage(node, from, link, message)
   }
 
   /** A node may truncate messages that another node needs only when its sent log is full. */
-  private checkRoom(node: NodeId, from: NodeId, sequence: number): void {
-    const sent = this.run.messages.sentBy(from) ?? []
+  private checkTruncation(node: NodeId, from: NodeId, sequence: number): void {
+    const sent = this.run.messages.getSent(from) ?? []
     const needed = sent
-      .slice(this.finished.get(pairOf(node, from)) ?? 0, sequence - 1)
-      .find((it) => it.to?.includes(node) !== false && !this.run.messages.mayOmit(node, it))
+      .slice(this.finished.get(toPairKey(node, from)) ?? 0, sequence - 1)
+      .find((it) => it.to?.includes(node) !== false && !this.run.messages.canOmit(node, it))
     if (needed === undefined) return
     const bytes = sent.reduce((sum, { body }) => sum + body.length + OVERHEAD_BYTES, 0)
     if (2 * bytes >= (this.run.options.sentLogBytesMax ?? LIMITS.sentLogBytesMax)) return
@@ -75,39 +75,39 @@ export class OrderChecker {
   }
 
   private confirm(node: NodeId, author: NodeId, sequence: number): void {
-    const key = pairOf(node, author)
+    const key = toPairKey(node, author)
     this.lastReceived.set(key, Math.max(sequence, this.lastReceived.get(key) ?? 0))
   }
 
   /** True if the node has confirmed all messages for it below a sequence number. */
-  receivedBelow(node: NodeId, author: NodeId, sequence: number): boolean {
+  hasReceivedBelow(node: NodeId, author: NodeId, sequence: number): boolean {
     const { messages } = this.run
-    const before = (messages.sentBy(author) ?? []).slice(0, sequence - 1)
+    const before = (messages.getSent(author) ?? []).slice(0, sequence - 1)
     // An author never sends a message that a higher round has replaced.
     const last = before.findLast(
       (it) =>
         it.to?.includes(node) !== false &&
-        !messages.mayOmit(node, it) &&
-        !messages.outdated(author, it)
+        !messages.canOmit(node, it) &&
+        !messages.isSuperseded(author, it)
     )
-    return (last?.sequence ?? 0) <= (this.lastReceived.get(pairOf(node, author)) ?? 0)
+    return (last?.sequence ?? 0) <= (this.lastReceived.get(toPairKey(node, author)) ?? 0)
   }
 
   /** The sequence number below which the node knows that the author's messages are truncated. */
-  truncatedAt(node: NodeId, author: NodeId): number {
-    return this.truncated.get(pairOf(node, author)) ?? 0
+  getTruncationPoint(node: NodeId, author: NodeId): number {
+    return this.truncated.get(toPairKey(node, author)) ?? 0
   }
 
   private checkPhaseMessage(node: NodeId, from: NodeId, link: Link, message: PhaseMessage): void {
-    const sent = this.run.messages.sentBy(from)
+    const sent = this.run.messages.getSent(from)
     if (sent === undefined) return
     const { last } = link
     if (last === undefined) {
       const what = `node ${node} received message ${message.sequence} of node ${from}`
       return this.run.fail(`P6: ${what} before a rewind`)
     }
-    const finished = this.finished.get(pairOf(node, from)) ?? 0
-    const truncated = this.truncatedAt(node, from) - 1
+    const finished = this.finished.get(toPairKey(node, from)) ?? 0
+    const truncated = this.getTruncationPoint(node, from) - 1
     for (
       let sequence = Math.max(last, finished, truncated) + 1;
       sequence < message.sequence;
@@ -115,8 +115,8 @@ export class OrderChecker {
     ) {
       const before = sent[sequence - 1]
       if (before === undefined || before.to?.includes(node) === false) continue
-      if (this.run.messages.outdated(from, before)) continue
-      if (this.run.messages.mayOmit(node, before)) continue
+      if (this.run.messages.isSuperseded(from, before)) continue
+      if (this.run.messages.canOmit(node, before)) continue
       const what = `node ${node} received message ${message.sequence} of node ${from}`
       return this.run.fail(`P6: ${what} before message ${sequence}`)
     }

@@ -1,11 +1,11 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { decoded, type MethodSpec, mayForget } from "../../server/types/protocol.ts"
+import { type MethodSpec, sendsBeforeSync, tryDecode } from "../../server/types/protocol.ts"
 import { isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { type MethodId, methodId, type PhaseMessage } from "../../wire/messages/message.ts"
 import type { Checkers } from "./checkers.ts"
-import { callKey, callText } from "./checkResults.ts"
-import { difference } from "./diff.ts"
+import { formatCall, toCallKey } from "./checkResults.ts"
+import { formatDiff } from "./diff.ts"
 
 /**
  * Checks that a correct node sends one value per lane, index, phase and round, also after restarts
@@ -49,8 +49,8 @@ export class PhaseMessageChecker {
     )
   }
 
-  logged(node: NodeId, message: PhaseMessage): void {
-    this.note(this.loggedMessages, node, message, "logged")
+  onLogged(node: NodeId, message: PhaseMessage): void {
+    this.recordValue(this.loggedMessages, node, message, "logged")
     const messages = this.add(node, message)
     if (this.latestOnly.has(message.lane)) this.checkRound(node, message)
     const where = `${message.lane}/${message.index}`
@@ -75,29 +75,31 @@ export class PhaseMessageChecker {
     const before = this.latest.get(key)
     this.latest.set(key, message)
     if (before === undefined || before.round <= message.round) return
-    this.run.fail(`P4: node ${node} sent ${this.text(message)} after round ${before.round}`)
+    this.run.fail(
+      `P4: node ${node} sent ${this.formatMessage(message)} after round ${before.round}`
+    )
   }
 
   /** A message of a higher round has replaced this one. */
-  outdated(node: NodeId, message: PhaseMessage): boolean {
+  isSuperseded(node: NodeId, message: PhaseMessage): boolean {
     if (!this.latestOnly.has(message.lane)) return false
     const latest = this.latest.get(`${node} ${message.method}/${message.index}/${message.lane}`)
     return latest !== undefined && latest.round > message.round
   }
 
   /** A node may leave out messages of instances that their receiver has finished. */
-  mayOmit(node: NodeId, { lane, index }: PhaseMessage): boolean {
+  canOmit(node: NodeId, { lane, index }: PhaseMessage): boolean {
     if (this.run.options.voteTree !== true) return false
     // Without logs the checkers do not see what a node has finished.
-    return !this.durable || this.run.finishedAt(node, lane, index)
+    return !this.durable || this.run.hasFinished(node, lane, index)
   }
 
   /** Durable messages of a correct node; sequence number i is at i - 1. */
-  sentBy(node: NodeId): ReadonlyArray<PhaseMessage> | undefined {
+  getSent(node: NodeId): ReadonlyArray<PhaseMessage> | undefined {
     return this.durable ? this.messages.get(node) : undefined
   }
 
-  booted(node: NodeId): void {
+  onStart(node: NodeId): void {
     this.receivedBy.set(node, new Map())
     if (this.durable) return
     this.messages.delete(node)
@@ -105,59 +107,60 @@ export class PhaseMessageChecker {
   }
 
   /** A message reached a node. */
-  received(node: NodeId, author: NodeId, message: PhaseMessage): void {
+  onReceived(node: NodeId, author: NodeId, message: PhaseMessage): void {
     const received = this.receivedBy.get(node)
     const numbers = received?.get(author)
-    if (numbers === undefined) received?.set(author, new Set([identityOf(message)]))
-    else numbers.add(identityOf(message))
+    if (numbers === undefined) received?.set(author, new Set([toMessageKey(message)]))
+    else numbers.add(toMessageKey(message))
   }
 
   /** A correct node has received a message from this number on since its last start. */
   hasArrived(author: NodeId, sequence: number): boolean {
-    const messages = this.sentBy(author)?.slice(sequence - 1) ?? []
+    const messages = this.getSent(author)?.slice(sequence - 1) ?? []
     return this.run.live.some(
       (node) => node !== author && messages.some((it) => this.hasReceived(node, author, it))
     )
   }
 
   /** The number of correct nodes that have sent messages in this instance. */
-  senders(lane: LaneKey, index: number): number {
+  countSenders(lane: LaneKey, index: number): number {
     const sent = this.byInstance.get(`${lane}/${index}`) ?? []
     return this.run.live.filter((of) => sent.some(({ node }) => node === of)).length
   }
 
   /** A node may never finish the instance, because messages of it are truncated. */
-  truncatedIn(where: string): boolean {
+  isTruncated(where: string): boolean {
     const { live, order } = this.run
     return (this.byInstance.get(where) ?? []).some(({ node: author, message: { sequence } }) =>
-      live.some((node) => sequence < order.truncatedAt(node, author))
+      live.some((node) => sequence < order.getTruncationPoint(node, author))
     )
   }
 
   private hasReceived(node: NodeId, author: NodeId, message: PhaseMessage): boolean {
-    return this.receivedBy.get(node)?.get(author)?.has(identityOf(message)) === true
+    return this.receivedBy.get(node)?.get(author)?.has(toMessageKey(message)) === true
   }
 
   /**
    * Finds a message that has not reached a node that may still need it. A restless protocol never
    * stops sending, so only messages count that were sent before the last call ended.
    */
-  missing(): string | undefined {
-    const { served, order, restless, endedMs, leftMs } = this.run
-    const untilMs = restless ? endedMs : Number.POSITIVE_INFINITY
+  checkLiveness(): string | undefined {
+    const { mustProgress, order, hasTimers, callsEndedMs, leftMs } = this.run
+    const untilMs = hasTimers ? callsEndedMs : Number.POSITIVE_INFINITY
     for (const [author, messages] of this.messages) {
-      if (this.durable && !served.includes(author)) continue
+      if (this.durable && !mustProgress.includes(author)) continue
       for (const message of messages) {
         const loggedMs = this.loggedMs.get(message)!
-        if (loggedMs > untilMs || this.outdated(author, message)) continue
-        for (const node of served) {
+        if (loggedMs > untilMs || this.isSuperseded(author, message)) continue
+        for (const node of mustProgress) {
           if (node === author || message.to?.includes(node) === false) continue
           if (this.hasReceived(node, author, message)) continue
-          if (this.mayOmit(node, message)) continue
+          if (this.canOmit(node, message)) continue
           if (loggedMs > (leftMs.get(node) ?? untilMs)) continue
-          if (this.run.finishedAt(node, message.lane, message.index)) continue
-          if (message.sequence < order.truncatedAt(node, author)) continue
-          const which = `message ${message.sequence} of node ${author} (${this.text(message)})`
+          if (this.run.hasFinished(node, message.lane, message.index)) continue
+          if (message.sequence < order.getTruncationPoint(node, author)) continue
+          const which =
+            `message ${message.sequence} of node ${author} ` + `(${this.formatMessage(message)})`
           return `P5: ${which} never reached node ${node}`
         }
       }
@@ -166,9 +169,9 @@ export class PhaseMessageChecker {
   }
 
   /** @returns true if the node may forget the message, and its log lacks it */
-  sent(node: NodeId, message: PhaseMessage): boolean {
+  onSent(node: NodeId, message: PhaseMessage): boolean {
     if (this.approved.has(message)) return false
-    const key = this.note(this.sentMessages, node, message, "sent")
+    const key = this.recordValue(this.sentMessages, node, message, "sent")
     // Without logs a restart forgets messages, so the same one may count anew.
     if (!this.durable) {
       if (message.sequence > (this.messages.get(node)?.length ?? 0)) this.add(node, message)
@@ -177,18 +180,18 @@ export class PhaseMessageChecker {
     const logged = this.loggedMessages.get(key)
     if (logged === undefined) {
       const phase = this.phases.get(message.method)
-      if (phase !== undefined && mayForget(phase)) return true
-      this.run.fail(`P11: node ${node} sent ${this.text(message)} before it was durable`)
+      if (phase !== undefined && sendsBeforeSync(phase)) return true
+      this.run.fail(`P11: node ${node} sent ${this.formatMessage(message)} before it was durable`)
     } else if (!bytesEqual(logged, message.body)) {
       this.run.fail(
-        `P4: node ${node} sent ${this.text(message)} with other bytes than it had logged`
+        `P4: node ${node} sent ${this.formatMessage(message)} with other bytes than it had logged`
       )
     }
     this.approved.add(message)
     return false
   }
 
-  private note(
+  private recordValue(
     known: Map<string, Uint8Array>,
     node: NodeId,
     message: PhaseMessage,
@@ -199,20 +202,22 @@ export class PhaseMessageChecker {
     if (before === undefined) known.set(key, message.body)
     else if (!bytesEqual(before, message.body)) {
       const codec = this.phases.get(message.method)?.input
-      const [first, then] = [before, message.body].map((it) => (codec && decoded(codec, it)) ?? it)
-      const what = `P4: node ${node} ${did} two values for ${this.text(message)}`
-      this.run.fail(`${what}: ${difference("first", first, "then", then)}`)
+      const [first, then] = [before, message.body].map(
+        (it) => (codec && tryDecode(codec, it)) ?? it
+      )
+      const what = `P4: node ${node} ${did} two values for ${this.formatMessage(message)}`
+      this.run.fail(`${what}: ${formatDiff("first", first, "then", then)}`)
     }
     return key
   }
 
-  private text({ lane, index, method, round }: PhaseMessage): string {
+  private formatMessage({ lane, index, method, round }: PhaseMessage): string {
     const phase = this.phases.get(method)?.name ?? `0x${method.toString(16)}`
-    const where = isSession(lane) ? callText(callKey(lane, index)) : `${lane}/${index}`
+    const where = isSession(lane) ? formatCall(toCallKey(lane, index)) : `${lane}/${index}`
     return `phase ${phase} of round ${round} in ${where}`
   }
 }
 
 /** A sequence number alone is ambiguous, because a crash can free it for another message. */
-const identityOf = ({ sequence, method, index, round }: PhaseMessage): string =>
+const toMessageKey = ({ sequence, method, index, round }: PhaseMessage): string =>
   `${sequence} ${method} ${index} ${round}`

@@ -1,132 +1,137 @@
 import { bytesEqual } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { Final } from "../../server/types/logRecord.ts"
-import { type LaneKey, laneText } from "../../wire/messages/laneKey.ts"
+import type { FinalEntry } from "../../server/types/logRecord.ts"
+import { formatLane, type LaneKey } from "../../wire/messages/laneKey.ts"
 import type { Reply } from "../../wire/messages/message.ts"
 import type { DecisionChecker } from "./checkDecisions.ts"
 import type { Checkers } from "./checkers.ts"
-import { difference } from "./diff.ts"
+import { formatDiff } from "./diff.ts"
 
 /** Session and index in one string. */
 export type CallKey = string
-export const callKey = (session: LaneKey, index: number): CallKey => `${session}/${index}`
+export const toCallKey = (session: LaneKey, index: number): CallKey => `${session}/${index}`
 
 /**
  * Checks that a correct node gives at most one final reply to a call, also after restarts (P7),
  * that all correct nodes give the same reply, and that a reply is durable before it is sent (P11).
  * If one correct node finishes a call, all do in the end.
  */
-export class AnswerChecker {
+export class ReplyChecker {
   private readonly run: Checkers
   private readonly decisions: DecisionChecker
   /** Durable final replies, by call, then by node. */
-  private readonly finals = new Map<CallKey, Map<NodeId, Final>>()
+  private readonly finals = new Map<CallKey, Map<NodeId, FinalEntry>>()
   /** When the first node finished the call. */
   private readonly firstMs = new Map<CallKey, number>()
-  private readonly answers = new Map<CallKey, Uint8Array>()
+  private readonly results = new Map<CallKey, Uint8Array>()
   /** The answer of each node. */
-  private readonly nodes = new Map<CallKey, Map<NodeId, Uint8Array>>()
+  private readonly repliesByNode = new Map<CallKey, Map<NodeId, Uint8Array>>()
 
   constructor(run: Checkers, decisions: DecisionChecker) {
     this.run = run
     this.decisions = decisions
   }
 
-  logged(node: NodeId, final: Final): void {
-    const key = callKey(final.session, final.index)
+  onLogged(node: NodeId, final: FinalEntry): void {
+    const key = toCallKey(final.session, final.index)
     let finals = this.finals.get(key)
     if (finals === undefined) {
       this.finals.set(key, (finals = new Map()))
       this.firstMs.set(key, this.run.options.nowMs())
     }
     if (finals.has(node)) {
-      this.run.fail(`at most once: node ${node} finished ${callText(key)} twice`)
+      this.run.fail(`at most once: node ${node} finished ${formatCall(key)} twice`)
     }
     finals.set(node, final)
-    if (final.code === undefined) this.answered(node, key, final.body)
+    if (final.code === undefined) this.recordReply(node, key, final.body)
   }
 
   /** @returns true if a crash can make the node forget the decision, and its log lacks it */
-  replied(node: NodeId, reply: Reply): boolean {
-    const key = callKey(reply.session, reply.index)
+  onReplied(node: NodeId, reply: Reply): boolean {
+    const key = toCallKey(reply.session, reply.index)
     if (reply.code !== undefined || reply.tentative || !this.run.isMultiparty(key)) return false
-    this.answered(node, key, reply.body)
-    if (!this.run.options.durable || this.decisions.decidedAt(node, key)) return false
+    this.recordReply(node, key, reply.body)
+    if (!this.run.options.durable || this.decisions.hasDecided(node, key)) return false
     // The node got a state in which the call has run.
-    if (this.decisions.ranAt(node, key)) return false
+    if (this.decisions.hasExecuted(node, key)) return false
     const final = this.finals.get(key)?.get(node)
-    if (final === undefined && this.decisions.mayForget) return true
+    if (final === undefined && this.decisions.sendBeforeSync) return true
     if (final === undefined) {
-      this.run.fail(`P11: node ${node} answered ${callText(key)} before the reply was durable`)
+      this.run.fail(`P11: node ${node} answered ${formatCall(key)} before the reply was durable`)
     } else if (final.code !== undefined || !bytesEqual(final.body, reply.body)) {
-      const what = `P7: node ${node} logged another reply to ${callText(key)} than it sent`
-      this.run.fail(`${what}: ${this.difference(key, "logged", final.body, "sent", reply.body)}`)
+      const what = `P7: node ${node} logged another reply to ${formatCall(key)} than it sent`
+      this.run.fail(
+        `${what}: ${this.formatReplyDiff(key, "logged", final.body, "sent", reply.body)}`
+      )
     }
     return false
   }
 
-  finishedAt(node: NodeId, key: CallKey): boolean {
+  hasFinished(node: NodeId, key: CallKey): boolean {
     return this.finals.get(key)?.has(node) ?? false
   }
 
   /** The answer of correct nodes. */
-  answer(key: CallKey): Uint8Array | undefined {
-    return this.answers.get(key)
+  getResult(key: CallKey): Uint8Array | undefined {
+    return this.results.get(key)
   }
 
-  answersOf(key: CallKey): ReadonlyMap<NodeId, Uint8Array> {
-    return this.nodes.get(key) ?? NONE
+  getReplies(key: CallKey): ReadonlyMap<NodeId, Uint8Array> {
+    return this.repliesByNode.get(key) ?? NONE
   }
 
   /** Finds a call, among those `wanted`, that some of the nodes `served` never finished. */
-  missing(served: ReadonlyArray<NodeId>, wanted: (key: CallKey) => boolean): string | undefined {
+  checkLiveness(
+    served: ReadonlyArray<NodeId>,
+    wanted: (key: CallKey) => boolean
+  ): string | undefined {
     for (const [key, finals] of this.finals) {
-      if (!this.nodes.has(key) || !wanted(key)) continue
+      if (!this.repliesByNode.has(key) || !wanted(key)) continue
       const { live, leftMs } = this.run
       const firstMs = this.firstMs.get(key)!
       const without = served.find((node) => !finals.has(node) && !(leftMs.get(node)! < firstMs))
       const first = live.find((node) => finals.has(node))
       if (without !== undefined && first !== undefined)
-        return `totality: node ${first} finished ${callText(key)}, node ${without} never did`
+        return `totality: node ${first} finished ${formatCall(key)}, node ${without} never did`
     }
     return undefined
   }
 
-  private answered(node: NodeId, key: CallKey, body: Uint8Array): void {
+  private recordReply(node: NodeId, key: CallKey, body: Uint8Array): void {
     if (!this.run.isMultiparty(key)) return
-    let nodes = this.nodes.get(key)
-    if (nodes === undefined) this.nodes.set(key, (nodes = new Map()))
+    let nodes = this.repliesByNode.get(key)
+    if (nodes === undefined) this.repliesByNode.set(key, (nodes = new Map()))
     const own = nodes.get(node)
     if (own === undefined) nodes.set(node, body)
     else if (!bytesEqual(own, body)) {
-      const what = `P7: node ${node} gave two different answers to ${callText(key)}`
-      this.run.fail(`${what}: ${this.difference(key, "first", own, "then", body)}`)
+      const what = `P7: node ${node} gave two different answers to ${formatCall(key)}`
+      this.run.fail(`${what}: ${this.formatReplyDiff(key, "first", own, "then", body)}`)
     }
-    const answer = this.answers.get(key)
-    if (answer === undefined) this.answers.set(key, body)
+    const answer = this.results.get(key)
+    if (answer === undefined) this.results.set(key, body)
     else if (!bytesEqual(answer, body)) {
       // The first node that answered gave `answer`.
       const [first] = nodes.keys()
-      const mine = `agreement: node ${node} answered ${callText(key)} with`
-      this.run.fail(this.difference(key, mine, body, `node ${first} with`, answer))
+      const mine = `agreement: node ${node} answered ${formatCall(key)} with`
+      this.run.fail(this.formatReplyDiff(key, mine, body, `node ${first} with`, answer))
     }
   }
 
-  private difference(
+  private formatReplyDiff(
     key: CallKey,
     one: string,
     body: Uint8Array,
     other: string,
     unlike: Uint8Array
   ) {
-    const [value, otherValue] = [body, unlike].map((it) => this.run.answerIn(key, it))
-    return difference(one, value, other, otherValue)
+    const [value, otherValue] = [body, unlike].map((it) => this.run.decodeReply(key, it))
+    return formatDiff(one, value, other, otherValue)
   }
 }
 
 const NONE: ReadonlyMap<NodeId, Uint8Array> = new Map()
 
-export const callText = (key: CallKey): string => {
+export const formatCall = (key: CallKey): string => {
   const at = key.lastIndexOf("/")
-  return `call ${key.slice(at + 1)} of session ${laneText(key.slice(0, at))}`
+  return `call ${key.slice(at + 1)} of session ${formatLane(key.slice(0, at))}`
 }

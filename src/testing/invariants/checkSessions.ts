@@ -1,6 +1,6 @@
 import type { NodeId } from "../../base/NodeId.ts"
-import { isSession, type LaneKey, openedMs } from "../../wire/messages/laneKey.ts"
-import { type CallKey, callKey, callText } from "./checkResults.ts"
+import { getOpenedMs, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
+import { type CallKey, formatCall, toCallKey } from "./checkResults.ts"
 
 /** Checks that a node never works on a session that it has evicted. */
 export class SessionChecker {
@@ -12,7 +12,7 @@ export class SessionChecker {
   private readonly watermarksMs = new Map<NodeId, number>()
   private highestMs = 0
   /** Expiry watermarks of nodes that started without a log. */
-  private readonly beganMs = new Map<NodeId, number>()
+  private readonly startWatermarksMs = new Map<NodeId, number>()
   /** The highest index that a client used in each session. */
   private readonly newest = new Map<LaneKey, number>()
 
@@ -22,26 +22,26 @@ export class SessionChecker {
   }
 
   /** A client sends a call with this index, or acknowledges up to it. */
-  used(session: LaneKey, index: number): void {
+  onIndexUsed(session: LaneKey, index: number): void {
     this.newest.set(session, Math.max(index, this.newest.get(session) ?? 0))
   }
 
   /** The client is a window further, so a slow node may have given the call up. */
-  outrun(key: CallKey): boolean {
+  isBehindWindow(key: CallKey): boolean {
     const at = key.lastIndexOf("/")
     const newest = this.newest.get(key.slice(0, at)) ?? 0
     return Number(key.slice(at + 1)) + this.windowCalls <= newest
   }
 
-  began(node: NodeId, expiryWatermarkMs: number): void {
-    this.beganMs.set(node, expiryWatermarkMs)
+  onStart(node: NodeId, expiryWatermarkMs: number): void {
+    this.startWatermarksMs.set(node, expiryWatermarkMs)
   }
-  forgot(node: NodeId): void {
-    this.beganMs.delete(node)
+  onStateLost(node: NodeId): void {
+    this.startWatermarksMs.delete(node)
   }
 
   /** A node logged a new expiry watermark. */
-  evicted(node: NodeId, watermarkMs: number): void {
+  onEvicted(node: NodeId, watermarkMs: number): void {
     const before = this.watermarksMs.get(node) ?? 0
     if (watermarkMs <= before) {
       this.fail(`P7: node ${node} moved its expiry watermark from ${before} to ${watermarkMs}`)
@@ -51,14 +51,14 @@ export class SessionChecker {
     this.highestMs = Math.max(this.highestMs, watermarkMs)
   }
 
-  works(node: NodeId, lane: LaneKey, index: number): void {
-    if (!isSession(lane) || openedMs(lane) > (this.watermarksMs.get(node) ?? 0)) return
-    const call = callText(callKey(lane, index))
+  onProcessed(node: NodeId, lane: LaneKey, index: number): void {
+    if (!isSession(lane) || getOpenedMs(lane) > (this.watermarksMs.get(node) ?? 0)) return
+    const call = formatCall(toCallKey(lane, index))
     this.fail(`P7: node ${node} works on ${call}, whose session it evicted`)
   }
 
   /** A correct node has evicted the call's session, so the call may never finish. */
   isEvicted(key: CallKey): boolean {
-    return openedMs(key) <= Math.max(this.highestMs, ...this.beganMs.values())
+    return getOpenedMs(key) <= Math.max(this.highestMs, ...this.startWatermarksMs.values())
   }
 }

@@ -26,7 +26,7 @@ export interface StreamCheckerOptions {
 /** Messages that one side has sent on a channel, and the other side has not received. */
 interface InFlight {
   readonly messages: Fifo<Uint8Array>
-  /** Control messages by {@link keyOf}. Of each key only the newest must arrive. */
+  /** Control messages by {@link toControlKey}. Of each key only the newest must arrive. */
   readonly control: Map<string, Array<Uint8Array>>
 }
 
@@ -46,7 +46,7 @@ const makeDirection = (): Direction => ({
 })
 
 /** Codes with which a side never ends a link to a correct side. */
-const FAULTS: ReadonlySet<string> = new Set([
+const FAULT_CODES: ReadonlySet<string> = new Set([
   "malformed",
   "too_large",
   "unauthenticated",
@@ -70,7 +70,7 @@ export class StreamChecker {
   }
 
   /** A side sends a packet. */
-  packetSent(from: Side, packet: Packet): void {
+  onPacketSent(from: Side, packet: Packet): void {
     const { readable, limits } = this.options
     if (!readable || this.stream?.tampered !== false) return
     const frame = decodeFrame(packet.frame, limits)
@@ -99,27 +99,30 @@ export class StreamChecker {
   }
 
   /** A packet arrives as it was sent. */
-  packetArrived(to: Side, packet: Packet): void {
+  onPacketArrived(to: Side, packet: Packet): void {
     const frame = this.frames.get(packet)
     if (frame === undefined) return
     if (frame.credit > 0 && "channel" in frame.content)
       this.directions[to].granted.set(frame.content.channel, frame.credit)
   }
 
-  opened(side: Side): void {
+  onOpened(side: Side): void {
     this.channels[side]++
   }
 
-  closed(side: Side, wasOpen: boolean, { by, goodbye }: LinkEnd): void {
+  onClosed(side: Side, wasOpen: boolean, { by, goodbye }: LinkEnd): void {
     if (wasOpen && --this.channels[side] === 0) this.idleSinceMs[side] = this.options.nowMs()
     if (goodbye === undefined || by === "peer") return
-    if (goodbye.detail.startsWith("nothing was received") && this.stream?.holds(side) === true)
+    if (
+      goodbye.detail.startsWith("nothing was received") &&
+      this.stream?.hasHeldPackets(side) === true
+    )
       this.fail("a side takes it for dead while received packets wait")
     this.checkGoodbye(goodbye)
   }
 
   private checkGoodbye({ code, detail }: Goodbye): void {
-    if (!FAULTS.has(code) || this.stream?.tampered !== false) return
+    if (!FAULT_CODES.has(code) || this.stream?.tampered !== false) return
     this.fail(`a side ends it, though nobody tampers with it: ${code}: ${detail}`)
   }
 
@@ -127,11 +130,11 @@ export class StreamChecker {
    * A side sends a message on a channel.
    * @returns the number of its bytes
    */
-  sent(from: Side, channel: number, message: Message): number {
-    const inFlight = this.inFlightOn(from, channel)
+  onSent(from: Side, channel: number, message: Message): number {
+    const inFlight = this.getInFlight(from, channel)
     const bytes = encodeMessage(message)
     if (isControl(message)) {
-      const key = keyOf(message)
+      const key = toControlKey(message)
       inFlight.control.set(key, [...(inFlight.control.get(key) ?? []), bytes])
     } else inFlight.messages.push(bytes)
     return bytes.length
@@ -141,8 +144,8 @@ export class StreamChecker {
    * A channel delivers a message. Messages arrive in order and without gaps, control messages at
    * most once.
    */
-  received(to: Side, channel: number, message: Message): void {
-    const inFlight = this.inFlightOn(to === 0 ? 1 : 0, channel)
+  onReceived(to: Side, channel: number, message: Message): void {
+    const inFlight = this.getInFlight(to === 0 ? 1 : 0, channel)
     const bytes = encodeMessage(message)
     const what = `${message.kind} on channel ${channel}`
     if (!isControl(message)) {
@@ -150,7 +153,7 @@ export class StreamChecker {
       if (next === undefined || !bytesEqual(next, bytes)) this.fail(`FIFO: ${what} is not the next`)
       return
     }
-    const waiting = inFlight.control.get(keyOf(message)) ?? []
+    const waiting = inFlight.control.get(toControlKey(message)) ?? []
     const at = waiting.findIndex((one) => bytesEqual(one, bytes))
     if (at < 0) this.fail(`FIFO: ${what} was never sent, or is old`)
     else waiting.splice(0, at + 1)
@@ -171,7 +174,7 @@ export class StreamChecker {
     }
   }
 
-  private inFlightOn(from: Side, channel: number): InFlight {
+  private getInFlight(from: Side, channel: number): InFlight {
     const key = `${from} ${channel}`
     let inFlight = this.inFlight.get(key)
     if (inFlight === undefined) {
@@ -186,7 +189,7 @@ export class StreamChecker {
   }
 }
 
-const keyOf = (message: Message): string => {
+const toControlKey = (message: Message): string => {
   const lane = "lane" in message ? message.lane : ""
   return `${message.kind} ${lane} ${"from" in message ? message.from : ""}`
 }

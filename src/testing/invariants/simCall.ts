@@ -14,14 +14,14 @@ export interface SimCall {
   /** Absent until the call is sent. */
   key: CallKey | undefined
   /** The client waits for the call, so it must be answered. */
-  demanded: boolean
+  mustComplete: boolean
   result: CallResult<unknown> | undefined
   readonly calledMs: number
   endedMs: number
 }
 
 /** Tells why a call failed, with the outcome at each node. */
-export const failureOf = (result: Extract<CallResult<never>, { ok: false }>): string => {
+export const formatCallFailure = (result: Extract<CallResult<never>, { ok: false }>): string => {
   const outcomes = result.outcomes.map(
     ({ node, outcome, code, detail }) =>
       `node ${node} ${outcome}${code ? ` ${code}` : ""}${detail ? ` (${detail})` : ""}`

@@ -1,27 +1,31 @@
 import { describe, expect, it } from "vitest"
 import type { Learners } from "../../../src/quorum/learners.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { trustIn, type Waiting } from "../../../src/testing/invariants/trust.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { computeTrust, type LivenessOptions } from "../../../src/testing/invariants/trust.ts"
 import { RED } from "../../../test/support/learners.ts"
 
 const SEPARATE = RED.learners!
 const MERGED = { ...SEPARATE, agree: SEPARATE.agree.slice(-1) }
 
 /** Shows the nodes of each class, and "!" if all of its calls must be answered. */
-const classesOf = (learners: Learners, faulty: ReadonlyArray<number>, waiting: Waiting = {}) => {
-  const system = makeSystem(RED.members, "byzantine", 0, {}, learners)
-  const { classes, classOf } = trustIn(system, new Set(faulty), waiting)
-  return classes.map(({ learners, isServed }, at) => {
-    const nodes = system.members.filter((node) => classOf(node) === at)
-    return `${learners.join(" ")}: ${nodes.join(" ")}${isServed ? "!" : ""}`
+const classesOf = (
+  learners: Learners,
+  faulty: ReadonlyArray<number>,
+  waiting: LivenessOptions = {}
+) => {
+  const system = makeQuorumSystem(RED.members, "byzantine", 0, {}, learners)
+  const { classes, getClass } = computeTrust(system, new Set(faulty), waiting)
+  return classes.map(({ learners, mustProgress }, at) => {
+    const nodes = system.members.filter((node) => getClass(node) === at)
+    return `${learners.join(" ")}: ${nodes.join(" ")}${mustProgress ? "!" : ""}`
   })
 }
 
-describe("trustIn", () => {
+describe("computeTrust", () => {
   it("requires progress from learners with different quorums, unless calls may wait", () => {
     expect(classesOf(SEPARATE, [])).toEqual(["red blue: 1 2 3 4 5!"])
     expect(classesOf(SEPARATE, [1, 5])).toEqual(["red blue: 2 3 4!"])
-    expect(classesOf(SEPARATE, [], { mayWait: true })).toEqual(["red blue: 1 2 3 4 5"])
+    expect(classesOf(SEPARATE, [], { allowBlocking: true })).toEqual(["red blue: 1 2 3 4 5"])
   })
 
   it("separates the learners if a shared node is faulty", () => {

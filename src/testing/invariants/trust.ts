@@ -1,9 +1,9 @@
 /** Tells which nodes and clients of a run must agree, and which of them must not wait for ever. */
 import type { NodeId } from "../../base/NodeId.ts"
 import { NodeSet } from "../../base/nodeSet.ts"
-import { agreeing, type Learners, learnerOf } from "../../quorum/learners.ts"
-import type { System } from "../../quorum/QuorumSystem.ts"
-import { membersIn } from "../../quorum/quorumRule.ts"
+import { findLearner, getAgreementClasses, type Learners } from "../../quorum/learners.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { listRuleMembers } from "../../quorum/quorumRule.ts"
 import { isNode } from "../simulator/network/endpoints.ts"
 import type { Endpoint } from "../simulator/network/simNetwork.ts"
 
@@ -12,55 +12,59 @@ export interface LearnerClass {
   /** Empty in a group without learners, which is one class. */
   readonly learners: ReadonlyArray<string>
   /** None of them may wait for ever. */
-  readonly isServed: boolean
+  readonly mustProgress: boolean
 }
 
 export interface Trust {
   readonly classes: ReadonlyArray<LearnerClass>
   /** The learner whose view a node or client has; `undefined` in a group without learners. */
-  readonly learnerOf: (end: Endpoint) => string | undefined
+  readonly getLearner: (end: Endpoint) => string | undefined
   /** The place in `classes`; -1: it trusts faulty nodes, so nothing is promised to it. */
-  readonly classOf: (end: Endpoint) => number
+  readonly getClass: (end: Endpoint) => number
   /** It must finish everything once all faults have ended. Others may wait for ever. */
-  readonly isServed: (end: Endpoint) => boolean
+  readonly mustProgress: (end: Endpoint) => boolean
 }
 
 /** The options of a run that say who may wait for ever. */
-export interface Waiting {
+export interface LivenessOptions {
   /** Everybody may. */
-  readonly mayWait?: boolean | undefined
+  readonly allowBlocking?: boolean | undefined
   /** The protocol has a log, so a node may install the state of any nodes that it trusts. */
   readonly hasLog?: boolean
 }
 
 /** All trust the same nodes. */
-export const sameTrust = ({ mayWait = false }: Waiting = {}): Trust => ({
-  classes: [{ learners: [], isServed: !mayWait }],
-  learnerOf: () => undefined,
-  classOf: () => 0,
-  isServed: () => !mayWait
+export const makeUniformTrust = ({ allowBlocking = false }: LivenessOptions = {}): Trust => ({
+  classes: [{ learners: [], mustProgress: !allowBlocking }],
+  getLearner: () => undefined,
+  getClass: () => 0,
+  mustProgress: () => !allowBlocking
 })
 
 /** @param faulty Byzantine nodes, and those that lose their disk */
-export const trustIn = (system: System, faulty: ReadonlySet<NodeId>, waiting: Waiting): Trust => {
+export const computeTrust = (
+  system: QuorumSystem,
+  faulty: ReadonlySet<NodeId>,
+  waiting: LivenessOptions
+): Trust => {
   const { learners, members } = system
-  if (learners === undefined) return sameTrust(waiting)
+  if (learners === undefined) return makeUniformTrust(waiting)
   const names = Object.keys(learners.named)
   const viewOf = (end: Endpoint): string =>
-    (isNode(end) ? learnerOf(learners, end) : undefined) ?? names[end % names.length]!
+    (isNode(end) ? findLearner(learners, end) : undefined) ?? names[end % names.length]!
   const correct = members.filter((node) => !faulty.has(node))
-  const sound = agreeing(learners, faulty)
+  const sound = getAgreementClasses(learners, faulty)
   const isMerged = system.merged() !== undefined
   // In the merged view, all correct nodes agree while the assumptions of any learner hold.
   const classes = (isMerged && sound.length > 0 ? [sound.flat()] : sound).map((one) => {
     const nodes = correct.filter((node) => isMerged || one.includes(viewOf(node)))
-    const served = waiting.mayWait === true ? [] : servedIn(system, one, nodes)
+    const served = waiting.allowBlocking === true ? [] : findLiveLearners(system, one, nodes)
     return { learners: one, nodes, served }
   })
   /** A client gets its answers from the nodes that its learner trusts. */
   const answersOnly = (learner: string, nodes: ReadonlyArray<NodeId>): boolean =>
-    trustedBy(learners, learner).every((node) => faulty.has(node) || nodes.includes(node))
-  const classOf = (end: Endpoint): number =>
+    getTrustedNodes(learners, learner).every((node) => faulty.has(node) || nodes.includes(node))
+  const getClass = (end: Endpoint): number =>
     classes.findIndex(({ learners, nodes }) =>
       isNode(end)
         ? nodes.includes(end) && (waiting.hasLog !== true || answersOnly(viewOf(end), nodes))
@@ -69,29 +73,29 @@ export const trustIn = (system: System, faulty: ReadonlySet<NodeId>, waiting: Wa
   return {
     classes: classes.map(({ learners, served }) => ({
       learners,
-      isServed: served.length === learners.length
+      mustProgress: served.length === learners.length
     })),
-    learnerOf: viewOf,
-    classOf,
-    isServed: (end) => {
-      const { served = [] } = classes[classOf(end)] ?? {}
+    getLearner: viewOf,
+    getClass,
+    mustProgress: (end) => {
+      const { served = [] } = classes[getClass(end)] ?? {}
       return isMerged && isNode(end) ? served.length > 0 : served.includes(viewOf(end))
     }
   }
 }
 
-const trustedBy = ({ named, agree }: Learners, learner: string): ReadonlyArray<NodeId> => [
-  ...membersIn(named[learner]!.quorum),
-  ...agree.flatMap((one) => (one.learners.includes(learner) ? membersIn(one.while) : []))
+const getTrustedNodes = ({ named, agree }: Learners, learner: string): ReadonlyArray<NodeId> => [
+  ...listRuleMembers(named[learner]!.quorum),
+  ...agree.flatMap((one) => (one.learners.includes(learner) ? listRuleMembers(one.while) : []))
 ]
 
 /**
  * Returns the learners of a class that have a quorum of correct nodes, and so must make progress.
- * A learner graph that can stall is no excuse, even with `allowStalls`: only `mayWait` is.
+ * A learner graph that can stall is no excuse, even with `allowStalls`: only `allowBlocking` is.
  * @param nodes the correct ones of the class
  */
-const servedIn = (
-  { learners, size, rank, named, merged }: System,
+const findLiveLearners = (
+  { learners, size, rank, named, merged }: QuorumSystem,
   all: ReadonlyArray<string>,
   nodes: ReadonlyArray<NodeId>
 ): ReadonlyArray<string> => {
@@ -99,7 +103,7 @@ const servedIn = (
     // Without a merged view, a node stops once its own learner has no quorum.
     const up = merged()
       ? nodes
-      : nodes.filter((node) => served.includes(learnerOf(learners!, node)!))
+      : nodes.filter((node) => served.includes(findLearner(learners!, node)!))
     const set = NodeSet.of(size, up.map(rank))
     const next = served.filter((learner) => named(learner).has(set))
     if (next.length === served.length) return served

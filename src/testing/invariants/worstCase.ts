@@ -1,8 +1,8 @@
 /** Computes how much memory a node of a group can need, table by table. */
 import type { Limits } from "../../base/limits.ts"
-import { rangeBytesMax } from "../../replica/transfer/offers.ts"
+import { getRangeBytesMax } from "../../replica/transfer/offers.ts"
 
-export interface WorstGroup {
+export interface GroupShape {
   readonly members: number
   /** The number of phases of its protocols, times the rounds that are kept. */
   readonly rows: number
@@ -13,8 +13,8 @@ export interface WorstGroup {
   readonly rules?: number
 }
 
-export interface WorstRow {
-  readonly what: string
+export interface MemoryBound {
+  readonly description: string
   readonly count: number
   /** The table's name in `size()` of the engine. */
   readonly table?: string
@@ -31,12 +31,12 @@ const RING_BYTES = 96
 const VOTE_BYTES = 96
 const TRACKED_BYTES = 60
 /** Memory for a byte of a message: the byte, and a 64th of the entry of a signature (64 bytes). */
-const VERIFIED = 1 + ENTRY_BYTES / 64
+const VERIFY_OVERHEAD = 1 + ENTRY_BYTES / 64
 
 /** Description, count, bytes of each, and the name in `size()`. */
 type Row = readonly [string, number, number, string?]
 
-export const worstCase = (l: Limits, group: WorstGroup): ReadonlyArray<WorstRow> => {
+export const computeMemoryBounds = (l: Limits, group: GroupShape): ReadonlyArray<MemoryBound> => {
   const peers = group.members - 1
   const links = peers + l.clientLinksMax
   const session = 4 * ENTRY_BYTES + 8 * group.members + RING_BYTES * l.windowCalls
@@ -72,7 +72,12 @@ export const worstCase = (l: Limits, group: WorstGroup): ReadonlyArray<WorstRow>
       "missingVotes"
     ],
     ["deferred instances", l.earlyVotesMax, ENTRY_BYTES, "deferred"],
-    ["messages that wait for others", votes + group.members * l.namingMax, ENTRY_BYTES, "naming"],
+    [
+      "messages that wait for others",
+      votes + group.members * l.unresolvedMessagesMax,
+      ENTRY_BYTES,
+      "naming"
+    ],
     ["bytes of second values that wait", group.members, l.peerInFlightBytesMax],
     ["rules that wait", votes * (group.rules ?? 1), ENTRY_BYTES, "waits"],
     ["decisions that are not applied", undecided, l.bodyBytesMax, "decided"],
@@ -80,10 +85,14 @@ export const worstCase = (l: Limits, group: WorstGroup): ReadonlyArray<WorstRow>
     ["members' messages that are tracked", peers * l.peerUnfinishedMax, TRACKED_BYTES],
     ["bytes of the sent log", l.sentLogBytesMax, 1],
     ["bytes of blobs that the node offers", offered, 1],
-    ["answers to fetches, in flight", 2 * applies * peers * l.fetchAsksMax, rangeBytesMax(l)],
+    [
+      "answers to fetches, in flight",
+      2 * applies * peers * l.fetchRequestsMax,
+      getRangeBytesMax(l)
+    ],
     // A new fetch reuses the chunks of the last one.
     ["blobs that the node fetches", 2 * group.applications, l.fetchBytesMax],
-    ["running Effects of handlers", l.runsMax, 4 * ENTRY_BYTES, "effects"],
+    ["running Effects of handlers", l.handlerRunsMax, 4 * ENTRY_BYTES, "effects"],
     ["items of handlers' streams", l.streamsMax, l.streamBytesMax + l.bodyBytesMax],
     ["bytes in flight to and from members", peers, l.linkQueueBytesMax + l.creditBytes],
     ["bytes in flight to and from clients", l.clientLinksMax, 3 * l.creditBytes + l.bodyBytesMax],
@@ -95,9 +104,9 @@ export const worstCase = (l: Limits, group: WorstGroup): ReadonlyArray<WorstRow>
     [
       "bytes of members' messages that wait to be verified",
       peers,
-      VERIFIED * (waiting + l.bodyBytesMax)
+      VERIFY_OVERHEAD * (waiting + l.bodyBytesMax)
     ],
-    ["bytes of clients' messages that wait to be verified", l.unverifiedBytesMax, VERIFIED],
+    ["bytes of clients' messages that wait to be verified", l.unverifiedBytesMax, VERIFY_OVERHEAD],
     ["rates of members and clients", links, 2 * ENTRY_BYTES],
     ["bytes of requests that have not arrived whole", l.requestsArrivingBytesMax, 1],
     ["addresses that are remembered", l.addressesMax, 2 * ENTRY_BYTES],
@@ -108,8 +117,8 @@ export const worstCase = (l: Limits, group: WorstGroup): ReadonlyArray<WorstRow>
   return rows.map(toRow)
 }
 
-const toRow = ([what, count, bytesEach, table]: Row): WorstRow => ({
-  what,
+const toRow = ([description, count, bytesEach, table]: Row): MemoryBound => ({
+  description,
   count,
   ...(table !== undefined && { table }),
   bytesEach,

@@ -1,11 +1,11 @@
 /** Models of common objects. */
 
-import { plainText } from "./formatValue.ts"
-import type { Apply, Model } from "./model.ts"
+import { formatCanonical } from "./formatValue.ts"
+import type { Model, ModelStep } from "./model.ts"
 
-const read: Apply = (state) => ({ state, output: state })
-const compareAndSet: Apply = (state, { expected, value }) =>
-  plainText(state) === plainText(expected)
+const read: ModelStep = (state) => ({ state, output: state })
+const compareAndSet: ModelStep = (state, { expected, value }) =>
+  formatCanonical(state) === formatCanonical(expected)
     ? { state: value, output: true }
     : { state, output: false }
 
@@ -26,7 +26,7 @@ export const map = (unset: unknown = null): Model => ({
     compareAndSet,
     delete: () => ({ state: unset })
   },
-  keyOf: ({ input }) => input?.key,
+  partitionKey: ({ input }) => input?.key,
   isRead: ({ name }) => name === "get"
 })
 

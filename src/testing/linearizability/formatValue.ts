@@ -3,14 +3,14 @@
  * text if and only if they are equal. `null`, `undefined` and an absent property are equal. The
  * order of properties does not count.
  */
-import { hexOf } from "../../base/bytes.ts"
+import { toHex } from "../../base/bytes.ts"
 import { Table } from "../../state/Table.ts"
 
 /**
  * @param shown writes some objects in another way
  * @throws TypeError for a function, a symbol, or an object of a class without `toJSON`
  */
-export const plainText = (
+export const formatCanonical = (
   value: unknown,
   shown: (value: object) => string | undefined = () => undefined
 ): string => {
@@ -27,18 +27,18 @@ export const plainText = (
     case "object":
       return value === null
         ? "null"
-        : (shown(value) ?? objectText(value, (inner) => plainText(inner, shown)))
+        : (shown(value) ?? formatObject(value, (inner) => formatCanonical(inner, shown)))
     default:
       throw new TypeError(`a history holds plain data, not a ${typeof value}`)
   }
 }
 
 /** Properties that protobuf-es adds to messages. */
-const ADDED = new Set(["$typeName", "$unknown"])
+const PROTOBUF_PROPERTIES = new Set(["$typeName", "$unknown"])
 
-const objectText = (value: object, textOf: (value: unknown) => string): string => {
+const formatObject = (value: object, textOf: (value: unknown) => string): string => {
   if (Array.isArray(value)) return `[${value.map(textOf).join(", ")}]`
-  if (value instanceof Uint8Array) return `0x${hexOf(value)}`
+  if (value instanceof Uint8Array) return `0x${toHex(value)}`
   if (value instanceof Set) return `Set [${[...value].map(textOf).join(", ")}]`
   if (value instanceof Map || value instanceof Table) {
     const pairs = [...value.entries()].map(([key, item]) => `${textOf(key)}: ${textOf(item)}`)
@@ -52,9 +52,9 @@ const objectText = (value: object, textOf: (value: unknown) => string): string =
     throw new TypeError(`a history holds plain data, not an object of class ${String(name)}`)
   }
   const properties = Object.entries(value)
-    .filter(([name, item]) => item !== undefined && item !== null && !ADDED.has(name))
-    .map(([name, item]) => `${nameText(name)}: ${textOf(item)}`)
+    .filter(([name, item]) => item !== undefined && item !== null && !PROTOBUF_PROPERTIES.has(name))
+    .map(([name, item]) => `${formatKey(name)}: ${textOf(item)}`)
   return `{${properties.sort().join(", ")}}`
 }
 
-const nameText = (name: string): string => (/^\w+$/.test(name) ? name : JSON.stringify(name))
+const formatKey = (name: string): string => (/^\w+$/.test(name) ? name : JSON.stringify(name))

@@ -1,6 +1,6 @@
 /** What the checker tells people. */
 import { describe, expect, it } from "vitest"
-import { contradictionText } from "./formatViolation.ts"
+import { formatViolation } from "./formatViolation.ts"
 import { checkLinearizability, type SearchLimits } from "./linearizability.ts"
 import * as Models from "./Models.ts"
 import type { Model } from "./model.ts"
@@ -24,7 +24,7 @@ const historyOf = (...rows: ReadonlyArray<Row>): ReadonlyArray<Operation> =>
 
 const explain = (history: ReadonlyArray<Operation>, model: Model): string => {
   const result = checkLinearizability(history, model)
-  return result.kind === "not-linearizable" ? contradictionText(result.contradiction) : result.kind
+  return result.kind === "not-linearizable" ? formatViolation(result.contradiction) : result.kind
 }
 
 const write = (beganMs: number, endedMs: number, value: unknown): Row => [
@@ -128,7 +128,7 @@ describe("a search", () => {
   it("has no result if it reaches a limit", () => {
     expect(kindOf({ stepsMax: 5_000 })).toBe("unknown")
     let asked = 0
-    expect(kindOf({ isOver: () => ++asked === 5 })).toBe("unknown")
+    expect(kindOf({ shouldStop: () => ++asked === 5 })).toBe("unknown")
     expect(asked).toBe(5)
     expect(kindOf({})).toBe("not-linearizable")
   })

@@ -1,46 +1,46 @@
-import { plainText } from "./formatValue.ts"
+import { formatCanonical } from "./formatValue.ts"
 import type { Operation } from "./operation.ts"
-import type { Contradiction } from "./search.ts"
+import type { Violation } from "./search.ts"
 
 const OPERATIONS_SHOWN = 5
 const LENGTH_MAX = 60
 
 /** Tells a person in a few lines why a history is not linearizable. */
-export const contradictionText = (contradiction: Contradiction): string => {
+export const formatViolation = (contradiction: Violation): string => {
   const { operation, order, state, expected } = contradiction
   const hidden = order.length - OPERATIONS_SHOWN
   const before = [
     "An order that explains all earlier answers ends with",
     ...(hidden > 0 ? [`  … ${hidden} more`] : []),
-    ...order.slice(-OPERATIONS_SHOWN).map((earlier) => `  ${operationText(earlier)}`)
+    ...order.slice(-OPERATIONS_SHOWN).map((earlier) => `  ${formatOperation(earlier)}`)
   ]
   return [
-    operationText(operation),
+    formatOperation(operation),
     "No order of the operations explains this answer.",
     ...(order.length === 0 ? [] : before),
-    `Before it the state is ${textOf(state)}, so the answer must be ${textOf(expected)}.`
+    `Before it the state is ${formatShort(state)}, so the answer must be ${formatShort(expected)}.`
   ].join("\n")
 }
 
 /** For example `client 3, 120 to 130 ms: get {key: "a"} → 1`. */
-export const operationText = (operation: Operation): string => {
+export const formatOperation = (operation: Operation): string => {
   const { client, name, input, beganMs, endedMs, outcome } = operation
-  const asked = `${name} ${textOf(input)}`.replace(/ ({}|null)$/, "")
+  const asked = `${name} ${formatShort(input)}`.replace(/ ({}|null)$/, "")
   if (outcome.kind === "answered") {
-    const answer = outcome.output === undefined ? "done" : textOf(outcome.output)
-    return `client ${client}, ${msText(beganMs)} to ${msText(endedMs)} ms: ${asked} → ${answer}`
+    const answer = outcome.output === undefined ? "done" : formatShort(outcome.output)
+    return `client ${client}, ${formatMs(beganMs)} to ${formatMs(endedMs)} ms: ${asked} → ${answer}`
   }
-  const error = short(outcome.error.replace(/\n.*/s, ""))
-  return `client ${client}, from ${msText(beganMs)} ms: ${asked} → ${outcome.kind} (${error})`
+  const error = truncateMiddle(outcome.error.replace(/\n.*/s, ""))
+  return `client ${client}, from ${formatMs(beganMs)} ms: ${asked} → ${outcome.kind} (${error})`
 }
 
 /** Rounds to microseconds. */
-const msText = (ms: number): string => String(Math.round(ms * 1_000) / 1_000)
+const formatMs = (ms: number): string => String(Math.round(ms * 1_000) / 1_000)
 
-const textOf = (value: unknown): string => short(plainText(value))
+const formatShort = (value: unknown): string => truncateMiddle(formatCanonical(value))
 
 /** Cuts out the middle of a long text. */
-const short = (text: string): string => {
+const truncateMiddle = (text: string): string => {
   if (text.length <= LENGTH_MAX) return text
   const half = LENGTH_MAX / 2
   return `${text.slice(0, half)}…${text.slice(-half)}`

@@ -1,9 +1,9 @@
 /** The checker agrees with a slow and obvious twin, and with Porcupine. */
 import { readFileSync } from "node:fs"
 import { describe, expect, it } from "vitest"
-import { byTryingAll } from "../../../test/support/bruteForceLinearizability.ts"
-import { drawHistory, SUBJECTS } from "../../../test/support/histories.ts"
-import { seedsOf } from "../../../test/support/seeds.ts"
+import { checkByBruteForce } from "../../../test/support/bruteForceLinearizability.ts"
+import { generateHistory, SUBJECTS } from "../../../test/support/histories.ts"
+import { scaleSeeds } from "../../../test/support/seeds.ts"
 import { checkLinearizability } from "./linearizability.ts"
 import * as Models from "./Models.ts"
 import type { Model } from "./model.ts"
@@ -44,7 +44,7 @@ describe("linearizability", () => {
           const choice = CHOICES[Math.floor(i / CHOICES.length ** client) % CHOICES.length]!
           return { client, ...choice, ...times }
         })
-        const expected = byTryingAll(history, model)
+        const expected = checkByBruteForce(history, model)
         if (isLinearizable(history, model) !== expected) expect.fail(JSON.stringify(history))
         counts[expected ? "yes" : "no"]++
       }
@@ -69,9 +69,9 @@ describe("linearizability", () => {
 
   it.each(Object.entries(SUBJECTS))("of a %s is what trying all orders gives", (_, subject) => {
     let bad = 0
-    for (let seed = 1; seed <= seedsOf(300); seed++) {
-      const history = drawHistory(subject, seed, 4 + (seed % 3))
-      const expected = byTryingAll(history, subject.model)
+    for (let seed = 1; seed <= scaleSeeds(300); seed++) {
+      const history = generateHistory(subject, seed, 4 + (seed % 3))
+      const expected = checkByBruteForce(history, subject.model)
       expect([seed, isLinearizable(history, subject.model)]).toEqual([seed, expected])
       if (!expected) bad++
     }
@@ -87,7 +87,7 @@ describe("linearizability", () => {
   )("of a %s is what Porcupine finds", (name, results) => {
     const subject = SUBJECTS[name]
     const ours = Array.from(results, (_, seed) =>
-      isLinearizable(drawHistory(subject, seed, 5 + (seed % 20)), subject.model) ? "1" : "0"
+      isLinearizable(generateHistory(subject, seed, 5 + (seed % 20)), subject.model) ? "1" : "0"
     )
     expect(ours.join("")).toBe(results)
     expect(results.length).toBe(1_000)

@@ -5,14 +5,14 @@
  * @source M. Herlihy and J. Wing, Linearizability, TOPLAS 1990
  */
 
-import { plainText } from "./formatValue.ts"
+import { formatCanonical } from "./formatValue.ts"
 import type { Model } from "./model.ts"
 import type { Operation } from "./operation.ts"
-import { type Contradiction, searchOrder } from "./search.ts"
+import { findLinearization, type Violation } from "./search.ts"
 
-export type Linearizability =
+export type LinearizabilityResult =
   | { readonly kind: "linearizable" }
-  | { readonly kind: "not-linearizable"; readonly contradiction: Contradiction }
+  | { readonly kind: "not-linearizable"; readonly contradiction: Violation }
   /** The search was ended by a limit. */
   | { readonly kind: "unknown" }
 
@@ -23,12 +23,12 @@ export interface SearchLimits {
    */
   readonly stepsMax?: number
   /** Called now and then. If it returns true, the search ends: a time limit. */
-  readonly isOver?: () => boolean
+  readonly shouldStop?: () => boolean
 }
 
 const STEPS_MAX = 1_000_000
-/** The number of steps between two calls of `isOver`. */
-const STEPS_BETWEEN = 1_024
+/** The number of steps between two calls of `shouldStop`. */
+const STOP_CHECK_INTERVAL = 1_024
 
 /**
  * Checks whether some order of the operations explains all answers, and is the order in real time
@@ -39,15 +39,15 @@ export const checkLinearizability = (
   history: ReadonlyArray<Operation>,
   model: Model,
   limits: SearchLimits = {}
-): Linearizability => {
-  const { stepsMax = STEPS_MAX, isOver = () => false } = limits
-  let result: Linearizability = { kind: "linearizable" }
-  for (const part of partsOf(history, model)) {
+): LinearizabilityResult => {
+  const { stepsMax = STEPS_MAX, shouldStop = () => false } = limits
+  let result: LinearizabilityResult = { kind: "linearizable" }
+  for (const part of partitionByKey(history, model)) {
     let steps = 0
-    const found = searchOrder(
+    const found = findLinearization(
       model,
       part,
-      () => ++steps > stepsMax || (steps % STEPS_BETWEEN === 0 && isOver())
+      () => ++steps > stepsMax || (steps % STOP_CHECK_INTERVAL === 0 && shouldStop())
     )
     if (found === "over") result = { kind: "unknown" }
     else if (found !== "found") return { kind: "not-linearizable", contradiction: found }
@@ -56,9 +56,9 @@ export const checkLinearizability = (
 }
 
 /** Returns the operations of each key. Failed ones had no effect, and are left out. */
-const partsOf = (
+const partitionByKey = (
   history: ReadonlyArray<Operation>,
-  { operations, keyOf }: Model
+  { operations, partitionKey }: Model
 ): Iterable<ReadonlyArray<Operation>> => {
   const parts = new Map<string, Array<Operation>>()
   for (const operation of history) {
@@ -71,7 +71,7 @@ const partsOf = (
       throw new TypeError(`${name} ends at ${endedMs} ms, before it begins at ${beganMs} ms`)
     }
     if (outcome.kind === "failed") continue
-    const key = keyOf === undefined ? "" : plainText(keyOf(operation))
+    const key = partitionKey === undefined ? "" : formatCanonical(partitionKey(operation))
     if (key === "null") throw new TypeError(`the input of ${name} has no key`)
     const part = parts.get(key)
     if (part === undefined) parts.set(key, [operation])

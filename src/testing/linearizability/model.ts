@@ -5,13 +5,13 @@ export interface Model<S = any> {
   /** The state before the first operation. */
   readonly initial: S
   /** What each operation does, by its name. */
-  readonly operations: { readonly [name: string]: Apply<S> }
+  readonly operations: { readonly [name: string]: ModelStep<S> }
   /**
    * Returns the part of the object that an operation uses, for example a key of a map. Each part
    * has a state of its own, which begins as `initial`, and is checked alone. That is much faster.
    * Default: the object is one part.
    */
-  readonly keyOf?: (operation: Operation<any>) => unknown
+  readonly partitionKey?: (operation: Operation<any>) => unknown
   /**
    * True for an operation that changes no state, whatever came before. The search is much faster
    * where many reads overlap. Default: none
@@ -20,10 +20,10 @@ export interface Model<S = any> {
 }
 
 /** Runs one operation. Must not change `state`, and must depend on nothing but its arguments. */
-export type Apply<S = any> = (state: S, input: any, operation: Operation<any>) => Applied<S>
+export type ModelStep<S = any> = (state: S, input: any, operation: Operation<any>) => StepResult<S>
 
 /** States and answers are plain data, and are compared by content. */
-export interface Applied<S = any> {
+export interface StepResult<S = any> {
   readonly state: S
   /** The answer that the client must get. If the property is absent, any answer is right. */
   readonly output?: unknown

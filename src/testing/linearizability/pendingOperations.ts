@@ -3,9 +3,9 @@ import type { Operation } from "./operation.ts"
 const BITS = 16
 
 /** The operations that have no place in the order yet. */
-export class Remaining {
+export class RemainingOperations {
   /** Operations with an answer. The others need no place. */
-  answered: number
+  completed: number
   /** By the time at which they began. */
   private readonly operations: ReadonlyArray<Operation>
   /** A circular list of the remaining operations. Operation i is node i + 1; node 0 is the head. */
@@ -17,7 +17,7 @@ export class Remaining {
   /** @param operations by the time at which they began */
   constructor(operations: ReadonlyArray<Operation>) {
     const nodes = operations.length + 1
-    this.answered = operations.filter(({ outcome }) => outcome.kind === "answered").length
+    this.completed = operations.filter(({ outcome }) => outcome.kind === "answered").length
     this.operations = operations
     this.next = Int32Array.from({ length: nodes }, (_, node) => (node + 1) % nodes)
     this.previous = Int32Array.from({ length: nodes }, (_, node) => (node + nodes - 1) % nodes)
@@ -29,7 +29,7 @@ export class Remaining {
     this.next[this.previous[node]!] = this.next[node]!
     this.previous[this.next[node]!] = this.previous[node]!
     this.taken[Math.floor(index / BITS)]! |= 1 << (index % BITS)
-    if (this.operations[index]!.outcome.kind === "answered") this.answered--
+    if (this.operations[index]!.outcome.kind === "answered") this.completed--
   }
 
   /** Undoes the last {@link take} that was not undone. */
@@ -38,7 +38,7 @@ export class Remaining {
     this.next[this.previous[node]!] = node
     this.previous[this.next[node]!] = node
     this.taken[Math.floor(index / BITS)]! &= ~(1 << (index % BITS))
-    if (this.operations[index]!.outcome.kind === "answered") this.answered++
+    if (this.operations[index]!.outcome.kind === "answered") this.completed++
   }
 
   /**
@@ -61,7 +61,7 @@ export class Remaining {
   }
 
   /** Returns a text for the set of operations that were taken out. Only equal sets have it. */
-  takenText(): string {
+  getTakenKey(): string {
     const taken = this.taken
     let [from, to] = [0, taken.length]
     while (taken[from] === 0xffff) from++

@@ -1,27 +1,27 @@
 /** Properties of histories, for simulated and recorded ones. */
 
-import { plainText } from "./formatValue.ts"
-import { contradictionText, operationText } from "./formatViolation.ts"
+import { formatCanonical } from "./formatValue.ts"
+import { formatOperation, formatViolation } from "./formatViolation.ts"
 import { checkLinearizability } from "./linearizability.ts"
 import type { Model } from "./model.ts"
 import type { Operation } from "./operation.ts"
 
-export type Verdict = { readonly holds: true } | Broken
+export type Verdict = { readonly holds: true } | FailedVerdict
 
-export interface Broken {
+export interface FailedVerdict {
   readonly holds: false
   /** The reason; may have several lines. */
-  readonly why: string
+  readonly reason: string
   /** True if it may hold later: a simulated run then goes on, for up to a minute of its time. */
-  readonly yet?: boolean
+  readonly mayHoldLater?: boolean
 }
 
 type History = ReadonlyArray<Operation>
 
 export const HOLDS: Verdict = { holds: true }
-const broken = (what: string, ...operations: History): Verdict => ({
+const makeFailedVerdict = (what: string, ...operations: History): Verdict => ({
   holds: false,
-  why: [what, ...operations.map((one) => `  ${operationText(one)}`)].join("\n")
+  reason: [what, ...operations.map((one) => `  ${formatOperation(one)}`)].join("\n")
 })
 
 /**
@@ -32,16 +32,16 @@ export const linearizable = (history: History, model: Model): Verdict => {
   const result = checkLinearizability(history, model)
   if (result.kind === "linearizable") return HOLDS
   if (result.kind === "not-linearizable")
-    return { holds: false, why: `not linearizable\n${contradictionText(result.contradiction)}` }
-  return broken("linearizable or not: the search was too long. Let clients do less")
+    return { holds: false, reason: `not linearizable\n${formatViolation(result.contradiction)}` }
+  return makeFailedVerdict("linearizable or not: the search was too long. Let clients do less")
 }
 
 /** Every operation that began at `sinceMs` or later was answered. */
-export const allAnswered = (history: History, sinceMs = 0): Verdict => {
+export const allCompleted = (history: History, sinceMs = 0): Verdict => {
   const open = history.find(
     ({ beganMs, outcome }) => beganMs >= sinceMs && outcome.kind !== "answered"
   )
-  return open === undefined ? HOLDS : broken("this operation has no answer", open)
+  return open === undefined ? HOLDS : makeFailedVerdict("this operation has no answer", open)
 }
 
 /**
@@ -54,12 +54,12 @@ export const atMostOnce = (
   effectOf: (operation: Operation<any, any>) => unknown
 ): Verdict => {
   const seen = new Map<string, Operation>()
-  for (const operation of answeredOf(history)) {
+  for (const operation of sortCompleted(history)) {
     const effect = effectOf(operation)
     if (effect === undefined) continue
-    const text = plainText(effect)
+    const text = formatCanonical(effect)
     const first = seen.get(text)
-    if (first !== undefined) return broken(`${text} happened twice`, first, operation)
+    if (first !== undefined) return makeFailedVerdict(`${text} happened twice`, first, operation)
     seen.set(text, operation)
   }
   return HOLDS
@@ -74,7 +74,7 @@ export const inRealTimeOrder = (
   history: History,
   placeOf: (operation: Operation<any, any>) => number
 ): Verdict => {
-  const answered = answeredOf(history)
+  const answered = sortCompleted(history)
   const byEnd = answered.toSorted((a, b) => a.endedMs - b.endedMs)
   /** Of those that have ended, the one with the highest place. */
   let last: Operation | undefined
@@ -84,13 +84,13 @@ export const inRealTimeOrder = (
       if (last === undefined || placeOf(byEnd[next]!) > placeOf(last)) last = byEnd[next]
     }
     if (last !== undefined && placeOf(operation) < placeOf(last))
-      return broken("the second operation is placed before the first", last, operation)
+      return makeFailedVerdict("the second operation is placed before the first", last, operation)
   }
   return HOLDS
 }
 
 /** In the order in which they began. */
-const answeredOf = (history: History): History =>
+const sortCompleted = (history: History): History =>
   history
     .filter(({ outcome }) => outcome.kind === "answered")
     .toSorted((a, b) => a.beganMs - b.beganMs)

@@ -5,13 +5,13 @@
  * G. Lowe, Testing for linearizability, CCPE 2017 (no configuration is visited twice)
  */
 
-import { plainText } from "./formatValue.ts"
-import type { Applied, Model } from "./model.ts"
+import { formatCanonical } from "./formatValue.ts"
+import type { Model, StepResult } from "./model.ts"
 import type { Operation } from "./operation.ts"
-import { Remaining } from "./pendingOperations.ts"
+import { RemainingOperations } from "./pendingOperations.ts"
 
 /** Why no order explains a history. */
-export interface Contradiction {
+export interface Violation {
   /** No order explains the answer of this operation and all earlier answers. */
   readonly operation: Operation
   /** Operations in an order that explains the earlier answers. */
@@ -27,10 +27,10 @@ interface State {
   /** Written when somebody asks: most histories are explained at the first attempt. */
   stateText: string | undefined
 }
-const textOf = (it: State): string => (it.stateText ??= plainText(it.state))
+const getStateText = (it: State): string => (it.stateText ??= formatCanonical(it.state))
 
 /** So many states get their text at once, which tells whether the model writes into them. */
-const CHECKED = 16
+const MUTATION_CHECK_DEPTH = 16
 
 /** A beginning of an order, and the operations that can come next. */
 interface Configuration extends State {
@@ -45,36 +45,38 @@ interface Configuration extends State {
  * @param history operations on one part of an object, without failed ones
  * @param isOver called before each step; true ends the search
  */
-export const searchOrder = (
+export const findLinearization = (
   model: Model,
   history: ReadonlyArray<Operation>,
   isOver: () => boolean
-): "found" | "over" | Contradiction => {
+): "found" | "over" | Violation => {
   const operations = history.toSorted((a, b) => a.beganMs - b.beganMs)
-  const answers = operations.map(answerText)
-  const remaining = new Remaining(operations)
-  const failed = new Failed()
+  const answers = operations.map(formatOutput)
+  const remaining = new RemainingOperations(operations)
+  const failed = new DeadEndCache()
   const path: Array<Configuration> = []
   const enter = (from: State, last: number): void => {
-    if (path.length < CHECKED) textOf(from)
+    if (path.length < MUTATION_CHECK_DEPTH) getStateText(from)
     const { state, stateText } = from
     path.push({ state, stateText, last, candidates: remaining.candidates(), tried: 0 })
   }
   enter({ state: model.initial, stateText: undefined }, -1)
-  let furthest: Contradiction | undefined
-  while (remaining.answered > 0) {
+  let furthest: Violation | undefined
+  while (remaining.completed > 0) {
     const here = path.at(-1)
     if (here === undefined) return furthest!
     const index = here.candidates[here.tried++]
     if (index === undefined) {
-      const operation = firstToEnd(here.candidates.map((candidate) => operations[candidate]!))
+      const operation = findFirstCompleted(
+        here.candidates.map((candidate) => operations[candidate]!)
+      )
       if (furthest === undefined || operation.endedMs > furthest.operation.endedMs) {
         const order = path.slice(1).map(({ last }) => operations[last]!)
         const { output } = apply(model, here, operation)
         furthest = { operation, order, state: here.state, expected: output }
       }
       path.pop()
-      failed.add(textOf(here), remaining.takenText())
+      failed.add(getStateText(here), remaining.getTakenKey())
       if (here.last >= 0) remaining.putBack(here.last)
       // A read can stand here in any order that goes on. So if none does with it, none does.
       if (here.last >= 0 && model.isRead?.(operations[here.last]!) === true)
@@ -84,43 +86,43 @@ export const searchOrder = (
     if (isOver()) return "over"
     const applied = apply(model, here, operations[index]!)
     const answer = answers[index]
-    if (answer !== undefined && !explains(applied, answer)) continue
+    if (answer !== undefined && !matchesOutput(applied, answer)) continue
     // An operation without an answer and without an effect is as good as one that never ran.
-    if (answer === undefined && textOf(applied) === textOf(here)) continue
+    if (answer === undefined && getStateText(applied) === getStateText(here)) continue
     remaining.take(index)
-    if (failed.size > 0 && failed.has(textOf(applied), remaining.takenText()))
+    if (failed.size > 0 && failed.has(getStateText(applied), remaining.getTakenKey()))
       remaining.putBack(index)
     else enter(applied, index)
   }
   return "found"
 }
 
-const apply = (model: Model, from: State, operation: Operation): Applied & State => {
+const apply = (model: Model, from: State, operation: Operation): StepResult & State => {
   const { name, input } = operation
   const applied = model.operations[name]!(from.state, input, operation)
   if (applied.state !== from.state) return { ...applied, stateText: undefined }
   const { stateText } = from
-  if (stateText !== undefined && stateText !== plainText(applied.state)) {
+  if (stateText !== undefined && stateText !== formatCanonical(applied.state)) {
     throw new TypeError(`the model's ${name} has changed its state; it must return a new one`)
   }
   return { ...applied, stateText }
 }
 
 /** `undefined` if the operation got no answer. */
-const answerText = ({ outcome }: Operation): string | undefined =>
-  outcome.kind === "answered" ? plainText(outcome.output) : undefined
+const formatOutput = ({ outcome }: Operation): string | undefined =>
+  outcome.kind === "answered" ? formatCanonical(outcome.output) : undefined
 
-const explains = (applied: Applied, answer: string): boolean =>
-  !("output" in applied) || plainText(applied.output) === answer
+const matchesOutput = (applied: StepResult, answer: string): boolean =>
+  !("output" in applied) || formatCanonical(applied.output) === answer
 
 /** The answered candidate that ended first. There is one while an answer has no place. */
-const firstToEnd = (candidates: ReadonlyArray<Operation>): Operation =>
+const findFirstCompleted = (candidates: ReadonlyArray<Operation>): Operation =>
   candidates
     .filter(({ outcome }) => outcome.kind === "answered")
     .reduce((first, other) => (other.endedMs < first.endedMs ? other : first))
 
 /** Configurations from which no order went on: a state, and the operations that led to it. */
-class Failed {
+class DeadEndCache {
   private readonly ids = new Map<string, number>()
   private readonly seen = new Set<string>()
 

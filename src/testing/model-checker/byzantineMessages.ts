@@ -1,102 +1,102 @@
-import { hexOf } from "../../base/bytes.ts"
+import { toHex } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import { proofsIn } from "../../server/types/nestedProofs.ts"
+import { collectProofs } from "../../server/types/nestedProofs.ts"
 import type { MethodSpec } from "../../server/types/protocol.ts"
 import { type MethodId, methodId, type PhaseMessage } from "../../wire/messages/message.ts"
-import { messagesIn } from "../../wire/messages/signedMessage.ts"
-import type { Event, Events } from "./automaton.ts"
-import type { SituationOptions } from "./stateSpace.ts"
+import { unpackProof } from "../../wire/messages/signedMessage.ts"
+import type { Event, EventTable } from "./automaton.ts"
+import type { StateSpaceOptions } from "./stateSpace.ts"
 
-export interface Lie {
+export interface ByzantineMessage {
   readonly event: number
   /** Messages of correct nodes of which it has the signature. They must have been sent before. */
-  readonly needs: ReadonlyArray<number>
+  readonly dependencies: ReadonlyArray<number>
 }
 
 /**
  * Byzantine nodes send these messages: in each phase, to each node, every message of the right
  * type that anybody says in the group.
  */
-export class Lies {
-  readonly all: Array<Lie> = []
-  private readonly options: SituationOptions
-  private readonly events: Events
+export class ByzantineMessages {
+  readonly all: Array<ByzantineMessage> = []
+  private readonly options: StateSpaceOptions
+  private readonly events: EventTable
   private readonly bodies = new Map<string, Map<string, Uint8Array>>()
   /** Calls run their phases at this place. */
-  private readonly places = new Map<string, Pick<PhaseMessage, "lane" | "index">>()
+  private readonly instances = new Map<string, Pick<PhaseMessage, "lane" | "index">>()
   /** Signed messages of correct nodes, by signature. */
   private readonly signed = new Map<string, number>()
-  private heard = 0
+  private scanned = 0
 
-  constructor(options: SituationOptions, events: Events) {
+  constructor(options: StateSpaceOptions, events: EventTable) {
     this.options = options
     this.events = events
-    for (const event of options.told ?? [])
-      this.all.push({ event: events.number(event), needs: [] })
+    for (const event of options.byzantineEvents ?? [])
+      this.all.push({ event: events.intern(event), dependencies: [] })
   }
 
   /** Returns true if there is something new to say. */
-  invent(): boolean {
-    const { byzantine, spec, told } = this.options
+  generate(): boolean {
+    const { byzantine, spec, byzantineEvents } = this.options
     const before = this.all.length
-    if (byzantine.length === 0 || told !== undefined) return false
-    for (; this.heard < this.events.all.length; this.heard++)
-      this.hear(this.events.all[this.heard]!, this.heard)
+    if (byzantine.length === 0 || byzantineEvents !== undefined) return false
+    for (; this.scanned < this.events.all.length; this.scanned++)
+      this.learn(this.events.all[this.scanned]!, this.scanned)
     for (const method of spec.methods.filter(({ call }) => call === "phase"))
-      for (const body of this.bodies.get(typeOf(method))?.values() ?? [])
-        for (const from of byzantine) this.say(from, method, body)
+      for (const body of this.bodies.get(getTypeName(method))?.values() ?? [])
+        for (const from of byzantine) this.addMessage(from, method, body)
     return this.all.length > before
   }
 
-  private hear(event: Event, number: number): void {
+  private learn(event: Event, number: number): void {
     if (event.kind !== "phase" && event.kind !== "request") return
     if (event.kind === "phase" && event.message.signature !== undefined)
       if (!this.options.byzantine.includes(event.from))
-        this.signed.set(hexOf(event.message.signature), number)
+        this.signed.set(toHex(event.message.signature), number)
     const message = event.kind === "phase" ? event.message : event.request
     if (event.kind === "request") {
       const { session: lane, index } = event.request
-      this.places.set(`${lane}/${index}`, { lane, index })
+      this.instances.set(`${lane}/${index}`, { lane, index })
     }
     const method = this.options.spec.methods.find((it) => methodId(it.fullName) === message.method)!
-    const bodies = this.bodies.get(typeOf(method)) ?? new Map<string, Uint8Array>()
-    this.bodies.set(typeOf(method), bodies.set(`${message.body}`, message.body))
+    const bodies = this.bodies.get(getTypeName(method)) ?? new Map<string, Uint8Array>()
+    this.bodies.set(getTypeName(method), bodies.set(`${message.body}`, message.body))
   }
 
-  private say(from: NodeId, method: MethodSpec, body: Uint8Array): void {
+  private addMessage(from: NodeId, method: MethodSpec, body: Uint8Array): void {
     const keyed = typeof method.handler === "function" ? {} : method.handler
     const message = method.input.decode(body)
     const { system, identities } = this.options
-    if (this.options.mayLie?.(method.name, message) === false) return
+    if (this.options.byzantineMessages?.(method.name, message) === false) return
     // No node takes it, so it changes nothing.
-    if (keyed.valid?.({ message, author: from, system, bytes: body.length }) === false) return
+    if (keyed.isValid?.({ message, author: from, system, bytes: body.length }) === false) return
     const { lane } = keyed
     const places =
-      lane === undefined ? [...this.places.values()] : [{ lane, index: keyed.index!(message) }]
+      lane === undefined ? [...this.instances.values()] : [{ lane, index: keyed.index!(message) }]
     const round = keyed.round?.(message) ?? 0
     const about = { method: methodId(method.fullName), round, body, ackedBelow: 1 }
-    const needs = this.shownIn(method, message)
+    const dependencies = this.findDependencies(method, message)
     for (const place of places) {
       if (place.index < 1) continue
       const told: PhaseMessage = { kind: "phase", sequence: 1, ...place, ...about }
-      if (method.signed === true) told.signature = identities.signerOf(from)!(told)
-      const event = this.events.number({ kind: "phase", from, message: told })
-      if (!this.all.some((lie) => lie.event === event)) this.all.push({ event, needs })
+      if (method.signed === true) told.signature = identities.getSigner(from)!(told)
+      const event = this.events.intern({ kind: "phase", from, message: told })
+      if (!this.all.some((lie) => lie.event === event)) this.all.push({ event, dependencies })
     }
   }
 
   /** Returns the messages of correct nodes that a message shows with their signatures. */
-  private shownIn(method: MethodSpec, message: object): ReadonlyArray<number> {
+  private findDependencies(method: MethodSpec, message: object): ReadonlyArray<number> {
     const { methods } = this.options.spec
     const specOf = (id: MethodId) => methods.find(({ fullName }) => methodId(fullName) === id)
-    const proofs = proofsIn(specOf, method, message, Number.POSITIVE_INFINITY) ?? []
+    const proofs = collectProofs(specOf, method, message, Number.POSITIVE_INFINITY) ?? []
     return proofs.flatMap((proof) => {
-      const shown = proof.kind === "request" ? [] : messagesIn(proof)!
-      return shown.flatMap(({ signature }) => this.signed.get(hexOf(signature)) ?? [])
+      const shown = proof.kind === "request" ? [] : unpackProof(proof)!
+      return shown.flatMap(({ signature }) => this.signed.get(toHex(signature)) ?? [])
     })
   }
 }
 
 /** The name of a method's message type. Decoded messages of protobuf-es have it. */
-const typeOf = ({ input }: MethodSpec): string =>
+const getTypeName = ({ input }: MethodSpec): string =>
   (input.decode(new Uint8Array()) as { readonly $typeName: string }).$typeName

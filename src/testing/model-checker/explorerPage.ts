@@ -7,24 +7,25 @@ import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { EXPLORER_STYLE } from "../../telemetry/gen/page.ts"
 import { type MethodId, methodId } from "../../wire/messages/message.ts"
 import type { Event } from "./automaton.ts"
-import type { PlaceView, SituationView, StepView } from "./exploration.ts"
+import type { ColumnView, StateView, StepView } from "./exploration.ts"
 
 /** The path that searches for an order that breaks the property. */
-export const FIND = "find"
+export const FIND_PATH = "find"
 
-const CUT = "The rest of this address cannot happen: the protocol or its calls have changed."
+const TRUNCATED_NOTE =
+  "The rest of this address cannot happen: the protocol or its calls have changed."
 const HELP =
   "Choose what happens next. A message may arrive at any time, again, or never. " +
   "What is grey changes nothing. A click on an earlier step goes back to it."
 
-export const explorerPage = (
+export const renderExplorerPage = (
   spec: ProtocolSpec,
-  { steps, places, wrong, isCut }: SituationView,
-  note = isCut ? CUT : HELP
+  { steps, columns, violation, isTruncated }: StateView,
+  note = isTruncated ? TRUNCATED_NOTE : HELP
 ): string => {
-  const parts = new Parts(spec, places)
+  const parts = new PageRenderer(spec, columns)
   // The key Enter lets one message after the other arrive, then a timer fires or time passes.
-  const expected = places.flatMap((place) => place.steps.filter(isExpected))
+  const expected = columns.flatMap((place) => place.steps.filter(isExpected))
   const messages = expected.filter(({ event }) => event.kind !== "timer" && event.kind !== "clock")
   const last = steps.at(-1)?.to ?? 0
   const next = messages.find(({ to }) => to >= last) ?? messages[0] ?? expected[0]
@@ -35,23 +36,29 @@ export const explorerPage = (
     <meta name="viewport" content="width=device-width" />
     <meta name="color-scheme" content="light dark" />
     <link rel="icon" href="data:," />
-    <title>${safe(spec.name)}, step ${steps.length}</title>
+    <title>${escapeHtml(spec.name)}, step ${steps.length}</title>
     <style>${EXPLORER_STYLE}</style>
   </head>
-  <body style="--client: ${places[0]!.name === "" ? 0 : 90}px; --nodes: ${places.length - 1}">
+  <body style="--client: ${columns[0]!.name === "" ? 0 : 90}px; --nodes: ${columns.length - 1}">
     <header>
       <div class="row">
-        <h1>${safe(spec.name)}</h1>
+        <h1>${escapeHtml(spec.name)}</h1>
         <a class="button" href="/">Begin again</a>
-        <a class="button" href="/${FIND}">Find a violation</a>
+        <a class="button" href="/${FIND_PATH}">Find a violation</a>
       </div>
-      ${wrong === undefined ? `<p>${safe(note)}</p>` : `<pre id="failure">${safe(wrong)}</pre>`}
+      ${
+        violation === undefined
+          ? `<p>${escapeHtml(note)}</p>`
+          : `<pre id="failure">${escapeHtml(violation)}</pre>`
+      }
     </header>
-    <div class="columns">${places.map(({ name }) => `<b>${name}</b>`).join("")}</div>
+    <div class="columns">${columns.map(({ name }) => `<b>${name}</b>`).join("")}</div>
     <nav aria-label="What has happened">
-      <ol style="background: ${parts.lines}">${steps.map((step) => parts.row(step)).join("")}</ol>
+      <ol style="background: ${parts.lines}">${steps
+        .map((step) => parts.renderRow(step))
+        .join("")}</ol>
     </nav>
-    <main class="columns">${places.map((place) => parts.card(place, next)).join("")}</main>
+    <main class="columns">${columns.map((place) => parts.renderCard(place, next)).join("")}</main>
   </body>
 </html>
 `
@@ -63,60 +70,63 @@ const CHOICES_SHOWN = 6
 const isExpected = ({ isFault, address }: StepView): boolean => !isFault && address !== undefined
 
 /** Writes the parts of the page for one group. */
-class Parts {
-  private readonly places: ReadonlyArray<PlaceView>
+class PageRenderer {
+  private readonly columns: ReadonlyArray<ColumnView>
   private readonly phases: ReadonlyArray<MethodId>
 
-  constructor({ methods }: ProtocolSpec, places: ReadonlyArray<PlaceView>) {
-    this.places = places
+  constructor({ methods }: ProtocolSpec, places: ReadonlyArray<ColumnView>) {
+    this.columns = places
     const phases = methods.filter(({ call }) => call === "phase")
     this.phases = phases.map(({ fullName }) => methodId(fullName))
   }
 
   /** The lines of the client and the nodes. */
   get lines(): string {
-    return this.places
-      .map((_, column) => `linear-gradient(var(--line) 0 0) ${x(column)} 0 / 1px 100% no-repeat`)
+    return this.columns
+      .map(
+        (_, column) =>
+          `linear-gradient(var(--line) 0 0) ${getColumnX(column)} 0 / 1px 100% no-repeat`
+      )
       .join()
   }
 
   /** A step that has happened, as an arrow between two lines. */
-  row({ from, to, event, text, address }: StepView): string {
-    const [start, end] = [this.column(from), this.column(to)]
+  renderRow({ from, to, event, text, address }: StepView): string {
+    const [start, end] = [this.getColumn(from), this.getColumn(to)]
     const [first, last] = start < end ? [start, end] : [end, start]
     const way = start === end ? "own" : start < end ? "right" : "left"
-    const style = `left: ${x(first)}; right: calc(100% - ${x(last)})`
+    const style = `left: ${getColumnX(first)}; right: calc(100% - ${getColumnX(last)})`
     // A long text has room at the other side.
-    const side = 2 * first > this.places.length ? " ended" : ""
-    return `<li><a href="/${address}" title="${safe(text)}" style="${this.colour(event)}">
-      <span class="${way}${side}" style="${style}">${brief(text)}</span></a></li>`
+    const side = 2 * first > this.columns.length ? " ended" : ""
+    return `<li><a href="/${address}" title="${escapeHtml(text)}" style="${this.getColor(event)}">
+      <span class="${way}${side}" style="${style}">${abbreviate(text)}</span></a></li>`
   }
 
   /** A card shows what a node knows, and what can happen to it. */
-  card({ name, inside, steps }: PlaceView, next: StepView | undefined): string {
-    if (inside === undefined) return "<span></span>"
-    const { states, votes, results } = inside
+  renderCard({ name, details, steps }: ColumnView, next: StepView | undefined): string {
+    if (details === undefined) return "<span></span>"
+    const { states, votes, results } = details
     const counted = votes.map(([place, some]) => {
       const rows = some.map(({ text, authors }) => {
         const from = authors.map((author) => `<b>${author}</b>`).join("")
-        return `<tr><td title="${safe(text)}">${brief(text)}</td><td>${from}</td></tr>`
+        return `<tr><td title="${escapeHtml(text)}">${abbreviate(text)}</td><td>${from}</td></tr>`
       })
-      return `<h3>Votes of ${safe(place)}</h3><table>${rows.join("")}</table>`
+      return `<h3>Votes of ${escapeHtml(place)}</h3><table>${rows.join("")}</table>`
     })
     const list = (some: (step: StepView) => boolean): string => {
       const all = steps.filter(some)
       const shown = all.filter((step, i) => i < CHOICES_SHOWN || step === next)
       const more = all.filter((step) => !shown.includes(step))
       const [first, others] = [shown, more].map((part) =>
-        part.map((step) => this.choice(step, step === next)).join("")
+        part.map((step) => this.renderChoice(step, step === next)).join("")
       )
       if (more.length === 0) return first!
       return `${first}<details><summary>${more.length} more</summary>${others}</details>`
     }
     const faults = list(({ isFault, address }) => isFault && address !== undefined)
     return `<section aria-label="${name}">
-      ${states.map((state) => `<pre>${safe(withoutDigests(state))}</pre>`).join("")}
-      ${results.map((result) => `<p><i class="diamond"></i> ${safe(result)}</p>`).join("")}
+      ${states.map((state) => `<pre>${escapeHtml(shortenDigests(state))}</pre>`).join("")}
+      ${results.map((result) => `<p><i class="diamond"></i> ${escapeHtml(result)}</p>`).join("")}
       ${list(isExpected)}
       ${faults === "" ? "" : `<h3>Faults</h3>${faults}`}
       ${counted.join("")}
@@ -124,29 +134,29 @@ class Parts {
     </section>`
   }
 
-  private choice({ from, to, event, text, address }: StepView, isNext: boolean): string {
-    const sender = from > 0 ? from : this.places[this.column(from)]!.name
-    const content = `${from === to ? "" : `<b>${sender}</b> `}${brief(text)}`
-    const about = `class="step" title="${safe(text)}"`
+  private renderChoice({ from, to, event, text, address }: StepView, isNext: boolean): string {
+    const sender = from > 0 ? from : this.columns[this.getColumn(from)]!.name
+    const content = `${from === to ? "" : `<b>${sender}</b> `}${abbreviate(text)}`
+    const about = `class="step" title="${escapeHtml(text)}"`
     if (address === undefined) return `<span ${about}>${content}</span>`
     const focus = isNext ? " autofocus" : ""
-    return `<a ${about} href="/${address}" style="${this.colour(event)}"${focus}>${content}</a>`
+    return `<a ${about} href="/${address}" style="${this.getColor(event)}"${focus}>${content}</a>`
   }
 
   /** The colour that the phase has in a diagram of a recorded run. */
-  private colour(event: Event): string {
+  private getColor(event: Event): string {
     if (event.kind === "restart") return "--own: var(--bad)"
     if (event.kind !== "phase") return "--own: var(--request)"
     return `--own: var(--phase-${this.phases.indexOf(event.message.method) % 6})`
   }
 
-  private column(of: number): number {
-    return this.places.findIndex(({ place }) => place === of)
+  private getColumn(of: number): number {
+    return this.columns.findIndex(({ id }) => id === of)
   }
 }
 
 /** Returns where the line of a column stands. The column of the client is narrow. */
-const x = (column: number): string =>
+const getColumnX = (column: number): string =>
   column === 0 ? "calc(var(--client) / 2)" : `calc(var(--client) + ${column - 0.5} * var(--node))`
 
 const ESCAPES: { readonly [character: string]: string } = {
@@ -155,12 +165,13 @@ const ESCAPES: { readonly [character: string]: string } = {
   '"': "&quot;"
 }
 /** Texts never become markup. */
-const safe = (text: string): string => text.replace(/[&<"]/g, (character) => ESCAPES[character]!)
+const escapeHtml = (text: string): string =>
+  text.replace(/[&<"]/g, (character) => ESCAPES[character]!)
 
-const withoutDigests = (text: string): string => text.replace(/(0x[0-9a-f]{8})[0-9a-f]{8,}/g, "$1…")
+const shortenDigests = (text: string): string => text.replace(/(0x[0-9a-f]{8})[0-9a-f]{8,}/g, "$1…")
 
 const BRIEF_MAX = 120
-const brief = (text: string): string => {
-  const shorter = withoutDigests(text)
-  return safe(shorter.length > BRIEF_MAX ? `${shorter.slice(0, BRIEF_MAX)}…` : shorter)
+const abbreviate = (text: string): string => {
+  const shorter = shortenDigests(text)
+  return escapeHtml(shorter.length > BRIEF_MAX ? `${shorter.slice(0, BRIEF_MAX)}…` : shorter)
 }

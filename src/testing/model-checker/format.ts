@@ -1,53 +1,53 @@
 /** Describes a search to people. */
-import { hexOf } from "../../base/bytes.ts"
-import { decoded, type MethodSpec, type ProtocolSpec } from "../../server/types/protocol.ts"
-import { isSession, type LaneKey, laneOfBytes, laneText } from "../../wire/messages/laneKey.ts"
+import { toHex } from "../../base/bytes.ts"
+import { type MethodSpec, type ProtocolSpec, tryDecode } from "../../server/types/protocol.ts"
+import { decodeLane, formatLane, isSession, type LaneKey } from "../../wire/messages/laneKey.ts"
 import { type MethodId, methodId, type Reply } from "../../wire/messages/message.ts"
 import type {
   Certificate,
   SignedMessage,
   SignedRequest
 } from "../../wire/messages/signedMessage.ts"
-import { plainText } from "../linearizability/formatValue.ts"
-import type { End, Event, Events, Moment, Seen } from "./automaton.ts"
+import { formatCanonical } from "../linearizability/formatValue.ts"
+import type { Event, EventTable, HistoryEvent, Observation, ProcessId } from "./automaton.ts"
 import type { Identities } from "./identities.ts"
 import type { Choice } from "./search.ts"
-import { endText } from "./stateSpace.ts"
+import { formatProcess } from "./stateSpace.ts"
 
 /** Of longer values, such as digests, a text has the first bytes. */
 const BYTES_MAX = 16
 const BYTES_SHOWN = 4
 
-export class Texts {
+export class TraceFormatter {
   private readonly spec: ProtocolSpec
   private readonly identities: Identities
-  private readonly events: Events
+  private readonly events: EventTable
 
-  constructor(spec: ProtocolSpec, identities: Identities, events: Events) {
+  constructor(spec: ProtocolSpec, identities: Identities, events: EventTable) {
     this.spec = spec
     this.identities = identities
     this.events = events
   }
 
   /** For example `node 1 → node 2: echo {text: "a"} (call 1)`. */
-  step({ to, event }: Choice): string {
-    const text = this.event(event)
-    const from = this.senderOf(event)
+  formatStep({ to, event }: Choice): string {
+    const text = this.formatEvent(event)
+    const from = this.getSender(event)
     if (from !== undefined)
-      return `${from === 0 ? "client" : endText(from)} → ${endText(to)}: ${text}`
-    return `${endText(to)}${event.kind !== "restart" && to > 0 ? ":" : ""} ${text}`
+      return `${from === 0 ? "client" : formatProcess(from)} → ${formatProcess(to)}: ${text}`
+    return `${formatProcess(to)}${event.kind !== "restart" && to > 0 ? ":" : ""} ${text}`
   }
 
   /** Returns who sent a message; 0: who makes the calls of the options. */
-  senderOf(event: Event): End | 0 | undefined {
+  getSender(event: Event): ProcessId | 0 | undefined {
     if (event.kind === "request") {
       const { session, index } = event.request
-      return Math.min(0, this.identities.ownerOf(session, index))
+      return Math.min(0, this.identities.getOwner(session, index))
     }
     return "from" in event ? event.from : undefined
   }
 
-  event(event: Event): string {
+  formatEvent(event: Event): string {
     switch (event.kind) {
       case "restart":
         return "starts again"
@@ -59,38 +59,41 @@ export class Texts {
           : `${event.name.replace(`${this.spec.name} `, "")} fires`
       case "request": {
         const { method, body } = event.request
-        return this.message(method, body)
+        return this.formatMessage(method, body)
       }
       case "reply": {
         const { code, body } = event.reply
-        const { name, output } = this.called(event.reply)
-        return `${name} answers ${code ?? this.value(output.decode(body))}`
+        const { name, output } = this.getCalledMethod(event.reply)
+        return `${name} answers ${code ?? this.formatValue(output.decode(body))}`
       }
       case "phase": {
         const { lane, index, method, body } = event.message
-        return `${this.message(method, body)} (${this.place(lane, index)})`
+        return `${this.formatMessage(method, body)} (${this.formatInstance(lane, index)})`
       }
     }
   }
 
   /** Writes a proof as what it proves: keys and signatures tell people nothing. */
-  value(value: unknown): string {
-    return plainText(value, (inner) => {
+  formatValue(value: unknown): string {
+    return formatCanonical(value, (inner) => {
       if (inner instanceof Uint8Array && inner.length > BYTES_MAX)
-        return `0x${hexOf(inner.subarray(0, BYTES_SHOWN))}…`
+        return `0x${toHex(inner.subarray(0, BYTES_SHOWN))}…`
       switch ((inner as { readonly $typeName?: string }).$typeName) {
         case "quorate.v1.SignedRequest": {
           const { session, index, method, body } = inner as SignedRequest
-          return `${this.message(method, body)} (${this.place(laneOfBytes(session), index)})`
+          return (
+            `${this.formatMessage(method, body)} ` +
+            `(${this.formatInstance(decodeLane(session), index)})`
+          )
         }
         case "quorate.v1.SignedMessage": {
           const { author, method, body } = inner as SignedMessage
-          return `${this.message(method, body)} by node ${author}`
+          return `${this.formatMessage(method, body)} by node ${author}`
         }
         case "quorate.v1.Certificate": {
           const { method, body, votes } = inner as Certificate
-          const equal = Map.groupBy(votes, (vote) => this.message(method, vote.body ?? body))
-          return [...equal].map(([text, by]) => `${text} by ${nodesText(by)}`).join(", ")
+          const equal = Map.groupBy(votes, (vote) => this.formatMessage(method, vote.body ?? body))
+          return [...equal].map(([text, by]) => `${text} by ${formatAuthors(by)}`).join(", ")
         }
         default:
           return undefined
@@ -98,57 +101,60 @@ export class Texts {
     })
   }
 
-  private message(id: MethodId, body: Uint8Array): string {
-    const method = this.method(id)
-    const message = method && decoded(method.input, body)
-    return message === undefined ? "nonsense" : `${method!.name} ${this.value(message)}`
+  private formatMessage(id: MethodId, body: Uint8Array): string {
+    const method = this.findMethod(id)
+    const message = method && tryDecode(method.input, body)
+    return message === undefined ? "nonsense" : `${method!.name} ${this.formatValue(message)}`
   }
 
   /** Names an instance: a call, or the index of a lane. */
-  place(lane: LaneKey, index: number): string {
-    if (!isSession(lane)) return `${laneText(lane)}/${index}`
-    const owner = this.identities.ownerOf(lane, index)
+  formatInstance(lane: LaneKey, index: number): string {
+    if (!isSession(lane)) return `${formatLane(lane)}/${index}`
+    const owner = this.identities.getOwner(lane, index)
     // A Byzantine node of a simulated run may name any call.
     if (owner === undefined) return "an invented call"
-    return owner < 0 ? `${endText(owner)}, call ${index}` : `call ${owner}`
+    return owner < 0 ? `${formatProcess(owner)}, call ${index}` : `call ${owner}`
   }
 
   /** What a node has answered and decided, and its mistakes. */
-  results({ finals, decided, wrong }: Seen): ReadonlyArray<string> {
+  formatResults({ finals, decided, violations }: Observation): ReadonlyArray<string> {
     const decisions = decided.map(({ lane, index, items }) => {
       const commands = items.map(({ command, call }) =>
-        call === undefined ? `0x${hexOf(command)}` : this.place(call.session, call.index)
+        call === undefined ? `0x${toHex(command)}` : this.formatInstance(call.session, call.index)
       )
-      return `decides ${laneText(lane)}/${index}: ${commands.join(", ")}`
+      return `decides ${formatLane(lane)}/${index}: ${commands.join(", ")}`
     })
     const answers = finals.map((final) => {
       const { session, index, code, body } = final
-      const { output } = this.called(final)
-      return `answers ${this.place(session, index)}: ${code ?? this.value(output.decode(body))}`
+      const { output } = this.getCalledMethod(final)
+      return (
+        `answers ${this.formatInstance(session, index)}: ` +
+        `${code ?? this.formatValue(output.decode(body))}`
+      )
     })
-    return [...wrong, ...decisions, ...answers]
+    return [...violations, ...decisions, ...answers]
   }
 
   /** What the program of a client has done. */
-  moment({ name, input, outcome }: Moment): string {
-    const operation = `${name} ${this.value(input)}`
+  formatHistoryEvent({ name, input, outcome }: HistoryEvent): string {
+    const operation = `${name} ${this.formatValue(input)}`
     if (outcome === undefined) return `begins ${operation}`
-    const end = outcome.kind === "answered" ? this.value(outcome.output) : outcome.error
+    const end = outcome.kind === "answered" ? this.formatValue(outcome.output) : outcome.error
     return `ends ${operation}: ${end}`
   }
 
   /** Returns the method of a call. Its client has made a request. */
-  private called({ session, index }: Pick<Reply, "session" | "index">): MethodSpec {
+  private getCalledMethod({ session, index }: Pick<Reply, "session" | "index">): MethodSpec {
     const request = this.events.all.find(
       (it) => it.kind === "request" && it.request.session === session && it.request.index === index
     ) as Extract<Event, { kind: "request" }>
-    return this.method(request.request.method)!
+    return this.findMethod(request.request.method)!
   }
 
-  private method(id: MethodId): MethodSpec | undefined {
+  private findMethod(id: MethodId): MethodSpec | undefined {
     return this.spec.methods.find(({ fullName }) => methodId(fullName) === id)
   }
 }
 
-const nodesText = (votes: Certificate["votes"]): string =>
+const formatAuthors = (votes: Certificate["votes"]): string =>
   `${votes.length === 1 ? "node" : "nodes"} ${votes.map(({ author }) => author).join(", ")}`

@@ -8,19 +8,19 @@ import { Prng } from "../../base/prng.ts"
 import type { ClientKey } from "../../client/clientKey.ts"
 import type { Sign } from "../../server/handlers/registry.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
-import { type LaneKey, sessionKey } from "../../wire/messages/laneKey.ts"
+import { type LaneKey, makeSessionKey } from "../../wire/messages/laneKey.ts"
 import type { CallKind, Request } from "../../wire/messages/message.ts"
 import { phasePreimage } from "../../wire/signedBytes.ts"
 import { SimProofs } from "../simulator/replica/simProofs.ts"
-import type { End } from "./automaton.ts"
+import type { ProcessId } from "./automaton.ts"
 
 const OPENED_MS = 1_000
 
 export class Identities {
   private readonly proofs: SimProofs | undefined
-  private readonly keys = new Map<End, ClientKey>()
+  private readonly keys = new Map<ProcessId, ClientKey>()
   private readonly sessions = new Map<string, LaneKey>()
-  private readonly owners = new Map<LaneKey, End>()
+  private readonly owners = new Map<LaneKey, ProcessId>()
   /** The numbers of the calls of a simulated run, by session and index. */
   private readonly calls = new Map<string, number>()
 
@@ -29,46 +29,46 @@ export class Identities {
   }
 
   /** Returns how a node signs, or `undefined` if the protocol signs nothing. */
-  signerOf(author: NodeId): Sign | undefined {
+  getSigner(author: NodeId): Sign | undefined {
     if (this.proofs === undefined) return undefined
-    const { scope, signer } = this.proofs.keyringOf(author, () => {})
+    const { scope, signer } = this.proofs.makeKeyring(author, () => {})
     return (message) => signer.sign(phasePreimage(scope, { ...message, author }))
   }
 
   /** Calls that each node answers on its own have a session of their own. */
-  session(client: End, call: CallKind): LaneKey {
+  getSession(client: ProcessId, call: CallKind): LaneKey {
     const name = `${client} ${call === "multiparty"}`
     const known = this.sessions.get(name)
     if (known !== undefined) return known
     const made =
-      this.keyOf(client)?.session(OPENED_MS) ??
-      sessionKey(OPENED_MS, new Prng(this.owners.size).bytes(16))
+      this.getKey(client)?.createSession(OPENED_MS) ??
+      makeSessionKey(OPENED_MS, new Prng(this.owners.size).bytes(16))
     this.sessions.set(name, made)
     this.owners.set(made, client)
     return made
   }
 
   /** Gives a call of a simulated run its number. */
-  know(session: LaneKey, index: number, call: number): void {
+  registerCall(session: LaneKey, index: number, call: number): void {
     this.calls.set(`${session}/${index}`, call)
   }
 
   /** Returns the client, or the number of a call whose client has no program. */
-  ownerOf(session: LaneKey, index: number): End {
+  getOwner(session: LaneKey, index: number): ProcessId {
     return this.owners.get(session) ?? this.calls.get(`${session}/${index}`)!
   }
 
   /** Signs a request, if its method needs that. */
-  prove(client: End, request: Request): Request {
-    const key = this.keyOf(client)
-    return key === undefined ? request : (this.proofs!.proven(key, request) as Request)
+  signRequest(client: ProcessId, request: Request): Request {
+    const key = this.getKey(client)
+    return key === undefined ? request : (this.proofs!.signRequest(key, request) as Request)
   }
 
-  private keyOf(client: End): ClientKey | undefined {
+  private getKey(client: ProcessId): ClientKey | undefined {
     if (this.proofs === undefined) return undefined
     const known = this.keys.get(client)
     if (known !== undefined) return known
-    const key = this.proofs.clientKey(`client ${client}`, new Prng(this.keys.size))
+    const key = this.proofs.makeClientKey(`client ${client}`, new Prng(this.keys.size))
     this.keys.set(client, key)
     return key
   }

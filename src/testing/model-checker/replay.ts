@@ -3,15 +3,15 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Scope } from "effect/Scope"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { NodeEngine } from "../../replica/replicaCore.ts"
+import type { ReplicaEngine } from "../../replica/replicaCore.ts"
 import type { MethodsOf, Protocol } from "../../runtime/Service.ts"
 import type { Engine } from "../../server/engine.ts"
 import type { Input } from "../../server/types/input.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { methodId } from "../../wire/messages/message.ts"
-import { callKey } from "../invariants/checkResults.ts"
+import { toCallKey } from "../invariants/checkResults.ts"
 import { HOLDS, type Verdict } from "../linearizability/properties.ts"
-import { type Options, simulateOptionsOf } from "../Simulation.ts"
+import { type Options, toSimulateOptions } from "../Simulation.ts"
 import { START_MS } from "../simulator/network/world.ts"
 import { checkRun } from "../simulator/run/checkRun.ts"
 import { drawWindows } from "../simulator/run/randomGroup.ts"
@@ -19,20 +19,20 @@ import type { Run } from "../simulator/run/run.ts"
 import { shrink } from "../simulator/run/shrink.ts"
 import type { SimulateOptions, SimulationRun } from "../simulator/run/simulateOptions.ts"
 import type { Event } from "./automaton.ts"
-import { Exploration, placesOf, type Repeated } from "./exploration.ts"
-import { explorerPage, FIND } from "./explorerPage.ts"
-import { Texts } from "./format.ts"
-import { answersDiffer, type Call, checkedOn, type Group } from "./groupView.ts"
+import { Explorer, listColumns, type RecordedStep } from "./exploration.ts"
+import { FIND_PATH, renderExplorerPage } from "./explorerPage.ts"
+import { TraceFormatter } from "./format.ts"
+import { bindProperty, type Call, type GroupState, makeAgreementProperty } from "./groupView.ts"
 import { Identities } from "./identities.ts"
 import type { Choice } from "./search.ts"
-import { type Answer, serve } from "./serve.ts"
-import { Situations } from "./stateSpace.ts"
+import { type PageResponse, serve } from "./serve.ts"
+import { StateSpace } from "./stateSpace.ts"
 
 /**
- * Serves the page of `Exhaustive.explore` for a run of `Simulation.check`. It shows the steps up to
- * the one that breaks `property`, and leaves out those that this does not need. At each step people
- * can choose what happens instead. From there on time stands still, and clients make no other calls
- * than in the run. The page ends with the scope.
+ * Serves the page of `ModelChecker.explore` for a run of `Simulation.check`. It shows the steps up
+ * to the one that breaks `property`, and leaves out those that this does not need. At each step
+ * people can choose what happens instead. From there on time stands still, and clients make no
+ * other calls than in the run. The page ends with the scope.
  *
  * Of several epochs it shows the first. A property sees no operations of clients here. If it needs
  * them, the page has the whole run.
@@ -49,63 +49,69 @@ export const replay = <Self, RC = never>(
 ): Effect.Effect<string, never, Exclude<RC, Self> | Scope> =>
   Effect.gen(function* () {
     const context = yield* Effect.context<Exclude<RC, Self>>()
-    const given = simulateOptionsOf(protocol, options, context as Context.Context<never>)
+    const given = toSimulateOptions(protocol, options, context as Context.Context<never>)
     const check = (one: SimulateOptions) => checkRun(one, property as never)
     const seeded = { ...given, seed: options.seed }
     const smallest = { ...seeded, drop: shrink(seeded, check)?.drop ?? new Set() }
-    const happened: Array<Repeated> = []
-    const { run, why } = check({ ...smallest, decorate: noteIn(happened, given.spec) })
-    const { exploration, spec } = groupAfter(run, smallest, happened, soFar(run, property))
+    const happened: Array<RecordedStep> = []
+    const { run, reason } = check({ ...smallest, decorate: recordSteps(happened, given.spec) })
+    const { exploration, spec } = makeExplorer(
+      run,
+      smallest,
+      happened,
+      toStateProperty(run, property)
+    )
     // A node may crash while it starts.
-    const isWhole = ({ event, inputs }: Repeated): boolean =>
+    const isWhole = ({ event, inputs }: RecordedStep): boolean =>
       event.kind !== "restart" || inputs.some(({ kind }) => kind === "booted")
     const last = exploration.follow(happened.filter(isWhole))
-    const note = why === undefined ? "Nothing is wrong in this run." : `The run ended so: ${why}`
-    const pageAt = (path: string): Answer => ({
-      page: explorerPage(spec, exploration.view(path), ...(path === last ? [note] : []))
+    const note =
+      reason === undefined ? "Nothing is wrong in this run." : `The run ended so: ${reason}`
+    const pageAt = (path: string): PageResponse => ({
+      page: renderExplorerPage(spec, exploration.view(path), ...(path === last ? [note] : []))
     })
     const url = yield* serve(options.port ?? 0, (path) =>
-      Effect.sync(() => (path === FIND ? { address: last } : pageAt(path)))
+      Effect.sync(() => (path === FIND_PATH ? { address: last } : pageAt(path)))
     )
     return `${url}${last}`
   })
 
 /** Lets a property of whole runs check one situation. What may still come is not missing there. */
-const soFar =
+const toStateProperty =
   <M>(
     { seed, byzantine, faultsEndMs }: SimulationRun,
     property: (run: Run<M>) => Verdict | ReadonlyArray<Verdict>
   ) =>
-  (group: Group<M>): Verdict => {
+  (group: GroupState<M>): Verdict => {
     const about = { seed, byzantine, faultsEndMs, learners: [], calls: [] }
-    const later = { answered: () => HOLDS, totality: () => HOLDS, nothingOpen: () => HOLDS }
+    const later = { replied: () => HOLDS, totality: () => HOLDS, noPendingCalls: () => HOLDS }
     const verdicts = [property({ ...group, ...about, ...later })].flat()
-    return verdicts.find((verdict) => !verdict.holds && verdict.yet !== true) ?? HOLDS
+    return verdicts.find((verdict) => !verdict.holds && verdict.mayHoldLater !== true) ?? HOLDS
   }
 
 /** Notes what the engines of the first epoch take in, in order. */
-const noteIn =
-  (happened: Array<Repeated>, spec: ProtocolSpec): NonNullable<SimulateOptions["decorate"]> =>
+const recordSteps =
+  (happened: Array<RecordedStep>, spec: ProtocolSpec): NonNullable<SimulateOptions["decorate"]> =>
   (epoch) => {
-    const noted = (engine: Engine, to: NodeId): NodeEngine => {
+    const noted = (engine: Engine, to: NodeId): ReplicaEngine => {
       const begin = (event: Event): Array<Input> => {
         const inputs: Array<Input> = []
         happened.push({ to, event, inputs })
         return inputs
       }
       let inputs = begin({ kind: "restart" })
-      const step: NodeEngine["step"] = (input) => {
-        const event = eventIn(input, engine, to)
-        if (event !== undefined && isReadable(spec, event)) inputs = begin(event)
+      const step: ReplicaEngine["step"] = (input) => {
+        const event = toEvent(input, engine, to)
+        if (event !== undefined && isDecodable(spec, event)) inputs = begin(event)
         inputs.push(input)
         return engine.step(input)
       }
-      return Object.assign(Object.create(engine) as NodeEngine, { step })
+      return Object.assign(Object.create(engine) as ReplicaEngine, { step })
     }
     return epoch === 1 ? { engine: noted } : {}
   }
 
-const eventIn = (input: Input, { timers }: Engine, self: NodeId): Event | undefined => {
+const toEvent = (input: Input, { timers }: Engine, self: NodeId): Event | undefined => {
   switch (input.kind) {
     case "message": {
       const { message } = input
@@ -130,7 +136,7 @@ const eventIn = (input: Input, { timers }: Engine, self: NodeId): Event | undefi
 }
 
 /** Returns false for what rogue clients and Byzantine nodes send, and no node understands. */
-const isReadable = ({ methods }: ProtocolSpec, event: Event): boolean => {
+const isDecodable = ({ methods }: ProtocolSpec, event: Event): boolean => {
   if (event.kind !== "phase" && event.kind !== "request") return true
   const { method, body } = event.kind === "phase" ? event.message : event.request
   try {
@@ -142,24 +148,25 @@ const isReadable = ({ methods }: ProtocolSpec, event: Event): boolean => {
 }
 
 /** Makes the group of a run, with the calls of its clients and the lies of its Byzantine nodes. */
-const groupAfter = <M>(
+const makeExplorer = <M>(
   run: SimulationRun,
   options: SimulateOptions,
   happened: ReadonlyArray<Choice>,
-  property: (group: Group<M>) => Verdict
+  property: (group: GroupState<M>) => Verdict
 ) => {
   const { spec } = drawWindows(options)
   const { system } = run.epochs[0]!.plan
   const { byzantine, limits } = run
   const identities = new Identities(spec, system.members)
-  const calls = callsIn(run, spec, happened)
-  for (const { number, request } of calls) identities.know(request.session, request.index, number)
-  const situations = new Situations({
+  const calls = extractCalls(run, spec, happened)
+  for (const { number, request } of calls)
+    identities.registerCall(request.session, request.index, number)
+  const situations = new StateSpace({
     spec,
     system,
     limits,
     byzantine,
-    told: happened.flatMap(({ event }) =>
+    byzantineEvents: happened.flatMap(({ event }) =>
       event.kind === "phase" && byzantine.includes(event.from) ? [event] : []
     ),
     requests: happened.flatMap(({ event }) =>
@@ -171,18 +178,18 @@ const groupAfter = <M>(
     timers: () => Number.POSITIVE_INFINITY,
     clock: { beginMs: START_MS, stepMs: 0, steps: 0 }
   })
-  const exploration = new Exploration(situations, {
+  const exploration = new Explorer(situations, {
     property: (...situation) =>
-      checkedOn(calls, property)(...situation) ?? answersDiffer(calls)(...situation),
-    atRest: () => undefined,
-    texts: new Texts(spec, identities, situations.events),
-    places: placesOf(situations, system.members, true)
+      bindProperty(calls, property)(...situation) ?? makeAgreementProperty(calls)(...situation),
+    atQuiescence: () => undefined,
+    formatter: new TraceFormatter(spec, identities, situations.events),
+    columns: listColumns(situations, system.members, true)
   })
   return { exploration, spec }
 }
 
 /** Returns the requests that reached the group. They have the numbers of the run's calls. */
-const callsIn = (
+const extractCalls = (
   run: SimulationRun,
   { methods }: ProtocolSpec,
   happened: ReadonlyArray<Choice>
@@ -191,7 +198,7 @@ const callsIn = (
   return happened.flatMap(({ event }): ReadonlyArray<Call> => {
     if (event.kind !== "request") return []
     const { request } = event
-    const key = callKey(request.session, request.index)
+    const key = toCallKey(request.session, request.index)
     const method = methods.find(({ fullName }) => methodId(fullName) === request.method)!
     // A rogue client does not say how many calls it makes.
     const number = numbers.get(key) ?? numbers.size + 1

@@ -1,104 +1,104 @@
 /** A node as an automaton. The engine of production computes its transitions. */
-import { bytesEqual, hexOf } from "../../base/bytes.ts"
+import { bytesEqual, toHex } from "../../base/bytes.ts"
 import { LIMITS, type Limits } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
-import type { System } from "../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
 import { Engine } from "../../server/engine.ts"
 import type { Sign } from "../../server/handlers/registry.ts"
 import type { Input } from "../../server/types/input.ts"
-import type { Decided, Final, LogRecord } from "../../server/types/logRecord.ts"
+import type { DecidedEntry, FinalEntry, WalRecord } from "../../server/types/logRecord.ts"
 import type { Output } from "../../server/types/output.ts"
 import type { ProtocolSpec } from "../../server/types/protocol.ts"
 import { methodId, type PhaseMessage } from "../../wire/messages/message.ts"
-import { Automaton, type Event, type Events } from "./automaton.ts"
+import { Automaton, type Event, type EventTable } from "./automaton.ts"
 import type { Identities } from "./identities.ts"
-import { type Memento, Mementos } from "./memento.ts"
+import { type Memento, MementoStore } from "./memento.ts"
 
-interface Running {
+interface RunningReplica {
   engine: Engine
   /** The time of its last input in a simulated run, or 0. */
   repeatedMs: number
-  readonly log: Array<LogRecord>
+  readonly log: Array<WalRecord>
   readonly sent: Set<number>
   /** Timers that have fired early or late. */
   fired: number
   /** The steps of its clock. */
   clock: number
-  readonly finals: Map<string, Final>
-  readonly decided: Map<string, Decided>
+  readonly finals: Map<string, FinalEntry>
+  readonly decided: Map<string, DecidedEntry>
   readonly wrong: Set<string>
 }
 
 /** The clock of each node moves on `steps` times, by `stepMs`. */
-export interface Clock {
+export interface ClockOptions {
   /** All clocks begin here. Default: soon after the first sessions were opened */
   readonly beginMs?: number
   readonly stepMs: number
   readonly steps: number
 }
 
-export interface NumberedNodeOptions {
+export interface ReplicaAutomatonOptions {
   readonly self: NodeId
-  readonly system: System
+  readonly system: QuorumSystem
   readonly spec: ProtocolSpec
   /** Default: those of a real node */
   readonly limits?: Limits | undefined
-  readonly events: Events
+  readonly events: EventTable
   /** How often its timers may fire early or late, all together. */
   readonly timers: number
-  readonly clock: Clock
+  readonly clock: ClockOptions
   readonly isCorrect: (node: NodeId) => boolean
   readonly identities: Identities
 }
 
 /** Makes a short text of bytes. Different bytes have different texts. */
 const latin1 = new TextDecoder("latin1")
-const BEGIN_MS = 2_000
+const CLOCK_START_MS = 2_000
 /** Each node has a buffer for a chunk, and states here are small. */
-const SMALL = { ...LIMITS, fetchChunkBytes: 1_024 }
+const SMALL_LIMITS = { ...LIMITS, fetchChunkBytes: 1_024 }
 /** Some 10 KB each. */
 const MEMENTOS_MAX = 16_384
 
-export class NumberedNode extends Automaton {
-  private readonly options: NumberedNodeOptions
+export class ReplicaAutomaton extends Automaton {
+  private readonly options: ReplicaAutomatonOptions
   private readonly sign: Sign | undefined
-  private readonly running: Running
+  private readonly running: RunningReplica
   /** The state in which it is now. */
-  private at = 0
+  private current = 0
   /** By state. Later ones are some events away from one of these. */
   private readonly mementos = new Map<number, Memento>()
   /** By state: the next one after a message that the engine drops. */
   private readonly turns = new Map<number, number>()
   /** Objects that the engines of this node never change. */
   private readonly fixed: Set<object>
-  private readonly objects: Mementos
+  private readonly objects: MementoStore
 
-  constructor(options: NumberedNodeOptions) {
+  constructor(options: ReplicaAutomatonOptions) {
     super(options.events)
     this.options = options
-    this.sign = options.identities.signerOf(options.self)
-    const { limits = SMALL } = options
+    this.sign = options.identities.getSigner(options.self)
+    const { limits = SMALL_LIMITS } = options
     this.fixed = new Set([options.spec, options.system.merged() ?? options.system, limits])
     this.running = this.start()
-    this.objects = new Mementos(this.running, this.fixed)
-    this.comeTo(this.number(this.running, -1, -1))
+    this.objects = new MementoStore(this.running, this.fixed)
+    this.moveTo(this.internRunning(this.running, -1, -1))
   }
 
   protected compute(from: number, event: number): number {
-    const { state, dueMs = Number.POSITIVE_INFINITY } = this.engineIn(from)
-    if (!this.ignores(event)) return this.run(from, event)
+    const { state, dueMs = Number.POSITIVE_INFINITY } = this.restoreEngine(from)
+    if (!this.isIgnored(event)) return this.run(from, event)
     const known = this.turns.get(from)
     if (known !== undefined) return known
     // Such a message still ends a turn, and the node may have more to do there.
-    const isIdle = state.ran.size === 0 && dueMs > this.timeOf(this.running)
+    const isIdle = state.activeProtocols.size === 0 && dueMs > this.getTimeMs(this.running)
     const to = isIdle ? from : this.run(from, event)
     this.turns.set(from, to)
     return to
   }
 
   private run(from: number, event: number): number {
-    this.take(this.running, event)
-    return this.comeTo(this.number(this.running, from, event))
+    this.handleEvent(this.running, event)
+    return this.moveTo(this.internRunning(this.running, from, event))
   }
 
   /**
@@ -106,7 +106,7 @@ export class NumberedNode extends Automaton {
    * belongs to. That the message came before is not enough: the node may have had no place for it,
    * or have started again since.
    */
-  ignores(number: number): boolean {
+  isIgnored(number: number): boolean {
     const { events, identities, isCorrect } = this.options
     const { state } = this.running.engine
     const event = events.all[number]!
@@ -116,44 +116,44 @@ export class NumberedNode extends Automaton {
       const { session, index } = event.request
       const known = state.sessions.get(session)
       // The program of a client gets a reply to each request.
-      if (identities.ownerOf(session, index) < 0) return false
-      return known?.finished(index) === true || known?.call(index)?.refused === false
+      if (identities.getOwner(session, index) < 0) return false
+      return known?.isFinished(index) === true || known?.call(index)?.isRejected === false
     }
     if (event.kind !== "phase") return false
     const { lane, index, method, round, body } = event.message
-    if (state.finished(lane, index)) return true
+    if (state.isFinished(lane, index)) return true
     const instance = state.lane(lane)?.open.get(index)
-    const { number: phase, named } = state.handlers.byId.get(method)!
+    const { number: phase, isReferable } = state.handlers.byId.get(method)!
     const rank = state.system.rank(event.from)
-    if (instance?.isOld(phase, round, rank) === true) return true
-    const vote = instance?.votesIn(phase, round)?.of(rank)
+    if (instance?.isStaleRound(phase, round, rank) === true) return true
+    const vote = instance?.getTally(phase, round)?.getVote(rank)
     if (vote === undefined) return false
     // A second value counts nowhere. But it shows that the author lies, and messages may name it.
-    return bytesEqual(vote.body, body) || !(isCorrect(event.from) || named)
+    return bytesEqual(vote.body, body) || !(isCorrect(event.from) || isReferable)
   }
 
   /** Returns the engine in this state, until the next call. */
-  engineIn(state: number): Engine {
+  restoreEngine(state: number): Engine {
     const { running, mementos } = this
-    if (this.at === state) return running.engine
+    if (this.current === state) return running.engine
     const memento = mementos.get(state)
     if (memento !== undefined) this.objects.restore(memento)
     else {
       const { parent, event } = this.states[state]!
-      this.engineIn(parent)
-      this.take(running, event)
+      this.restoreEngine(parent)
+      this.handleEvent(running, event)
     }
-    this.at = state
+    this.current = state
     return running.engine
   }
 
-  private comeTo(state: number): number {
+  private moveTo(state: number): number {
     const { objects, mementos } = this
-    if (!mementos.has(state) && mementos.size < MEMENTOS_MAX) mementos.set(state, objects.note())
-    return (this.at = state)
+    if (!mementos.has(state) && mementos.size < MEMENTOS_MAX) mementos.set(state, objects.capture())
+    return (this.current = state)
   }
 
-  private start(): Running {
+  private start(): RunningReplica {
     const engine = this.makeEngine()
     const [sent, wrong] = [new Set<number>(), new Set<string>()]
     const running = {
@@ -167,12 +167,12 @@ export class NumberedNode extends Automaton {
       decided: new Map(),
       wrong
     }
-    this.step(running, { kind: "booted", atMs: this.timeOf(running), expiryWatermarkMs: 0 })
+    this.step(running, { kind: "booted", atMs: this.getTimeMs(running), expiryWatermarkMs: 0 })
     return running
   }
 
   private makeEngine(): Engine {
-    const { self, system, spec, limits = SMALL } = this.options
+    const { self, system, spec, limits = SMALL_LIMITS } = this.options
     const engine = new Engine({
       ...(this.sign && { sign: this.sign }),
       self,
@@ -195,13 +195,13 @@ export class NumberedNode extends Automaton {
     return engine
   }
 
-  private take(running: Running, number: number): void {
+  private handleEvent(running: RunningReplica, number: number): void {
     const { all, inputs } = this.options.events
     const event = all[number]!
     const repeated = inputs.get(number)
-    if (repeated !== undefined) return this.repeat(running, event, repeated)
+    if (repeated !== undefined) return this.replayInputs(running, event, repeated)
     if (event.kind === "clock") running.clock++
-    const atMs = this.timeOf(running)
+    const atMs = this.getTimeMs(running)
     switch (event.kind) {
       case "phase":
         return this.step(running, { ...event, kind: "message", atMs })
@@ -215,19 +215,19 @@ export class NumberedNode extends Automaton {
         return this.endTurn(running)
       case "restart":
         running.engine = this.makeEngine()
-        this.objects.forget()
+        this.objects.reset()
         for (const record of running.log) running.engine.step({ kind: "replay", record })
         return this.step(running, { kind: "booted", atMs, expiryWatermarkMs: 0 })
     }
   }
 
-  private timeOf({ clock, repeatedMs }: Pick<Running, "clock" | "repeatedMs">): number {
-    const { beginMs = BEGIN_MS, stepMs } = this.options.clock
+  private getTimeMs({ clock, repeatedMs }: Pick<RunningReplica, "clock" | "repeatedMs">): number {
+    const { beginMs = CLOCK_START_MS, stepMs } = this.options.clock
     return Math.max(repeatedMs, beginMs + clock * stepMs)
   }
 
   /** Takes what the engine took in a simulated run. */
-  private repeat(running: Running, event: Event, inputs: ReadonlyArray<Input>): void {
+  private replayInputs(running: RunningReplica, event: Event, inputs: ReadonlyArray<Input>): void {
     if (event.kind === "restart") {
       running.engine = this.makeEngine()
       // The disk has lost what it had not written.
@@ -240,40 +240,43 @@ export class NumberedNode extends Automaton {
       const ends = input.kind === "turnEnd" || input.kind === "tick"
       // If the step of a timer is left out, the timer does not fire in another one.
       const isEarly = ends && !(i === 0 && event.kind === "timer") && dueMs <= input.atMs
-      this.note(running, running.engine.step(isEarly ? { ...input, atMs: dueMs - 1 } : input))
+      this.recordOutputs(
+        running,
+        running.engine.step(isEarly ? { ...input, atMs: dueMs - 1 } : input)
+      )
     }
-    this.noteFinals(running)
+    this.recordFinals(running)
   }
 
   /** One event is one turn. */
-  private step(running: Running, input: Input): void {
-    this.note(running, running.engine.step(input))
+  private step(running: RunningReplica, input: Input): void {
+    this.recordOutputs(running, running.engine.step(input))
     this.endTurn(running)
   }
 
-  private endTurn(running: Running): void {
+  private endTurn(running: RunningReplica): void {
     const { engine } = running
-    const atMs = this.timeOf(running)
-    this.note(running, engine.step({ kind: "turnEnd", atMs }))
-    while (engine.readsDue) this.note(running, engine.step({ kind: "readAgain", atMs }))
-    this.noteFinals(running)
+    const atMs = this.getTimeMs(running)
+    this.recordOutputs(running, engine.step({ kind: "turnEnd", atMs }))
+    while (engine.readsDue) this.recordOutputs(running, engine.step({ kind: "readAgain", atMs }))
+    this.recordFinals(running)
   }
 
-  private noteFinals({ engine, finals }: Running): void {
+  private recordFinals({ engine, finals }: RunningReplica): void {
     const { identities } = this.options
     // The log has no answers of applications, which a replay gives again.
-    for (const { key: session, answers } of engine.state.sessions.table.values())
-      for (const index of answers.keys())
-        if (identities.ownerOf(session, index) > 0)
+    for (const { key: session, replies } of engine.state.sessions.table.values())
+      for (const index of replies.keys())
+        if (identities.getOwner(session, index) > 0)
           finals.set(`${session}/${index}`, {
-            ...answers.get(index)!,
+            ...replies.get(index)!,
             kind: "final",
             session,
             index
           })
   }
 
-  private note(running: Running, outputs: ReadonlyArray<Output>): void {
+  private recordOutputs(running: RunningReplica, outputs: ReadonlyArray<Output>): void {
     const { events, self, isCorrect, identities } = this.options
     const { log, sent, decided, wrong } = running
     for (const output of outputs) {
@@ -283,76 +286,82 @@ export class NumberedNode extends Automaton {
         wrong.add(`blames node ${output.of}, which is correct: ${output.fault}`)
       if (output.kind === "reply" && output.reply.tentative !== true) {
         const { reply } = output
-        const to = identities.ownerOf(reply.session, reply.index)
-        if (to < 0) sent.add(events.number({ kind: "reply", from: self, to, reply }))
+        const to = identities.getOwner(reply.session, reply.index)
+        if (to < 0) sent.add(events.intern({ kind: "reply", from: self, to, reply }))
       }
       if (output.kind !== "store") continue
       log.push(output.record)
       for (const entry of output.record.entries) {
-        if (entry.kind === "phase") sent.add(this.phase(entry))
+        if (entry.kind === "phase") sent.add(this.internPhase(entry))
         if (entry.kind === "decided") decided.set(`${entry.lane}/${entry.index}`, entry)
       }
     }
   }
 
   /** Returns the event that a message of this node is at others. */
-  private phase(entry: PhaseMessage): number {
+  private internPhase(entry: PhaseMessage): number {
     const { events, self, spec } = this.options
     // Its number on a link means nothing here.
     const message = { ...entry, sequence: 1 }
     const { length } = events.all
-    const number = events.number({ kind: "phase", from: self, message })
+    const number = events.intern({ kind: "phase", from: self, message })
     if (events.all.length === length) return number
     const method = spec.methods.find(({ fullName }) => methodId(fullName) === entry.method)
     if (method?.signed === true) message.signature = this.sign!(message)
     return number
   }
 
-  private number(running: Running, parent: number, event: number): number {
+  private internRunning(running: RunningReplica, parent: number, event: number): number {
     const { events, timers, clock } = this.options
     const { engine, fired } = running
-    const endMs = this.timeOf({ ...running, clock: clock.steps })
+    const endMs = this.getTimeMs({ ...running, clock: clock.steps })
     // Timers that come after the last step are alike.
     const due = [...engine.timers.values()].map((dueMs) => Math.min(dueMs, endMs + 1))
     const sent = [...running.sent].sort((a, b) => a - b)
-    const seen = this.seenOf(running)
+    const observationId = this.observe(running)
     const times = `${fired} ${running.clock} ${due}`
-    return this.add(`${sent} ${times} ${seen} ${latin1.decode(engine.facts)}`, () => {
-      const mayFire = fired < timers
-      const armed = mayFire ? [...engine.timers.keys()] : []
-      return {
-        parent,
-        event,
-        sent,
-        timers: armed.map((name) => events.number({ kind: "timer", name })),
-        hasIdleTimer: !mayFire && clock.steps === 0 && engine.timers.size > 0,
-        clock: running.clock,
-        seen,
-        moments: []
+    return this.internState(
+      `${sent} ${times} ${observationId} ${latin1.decode(engine.fingerprint)}`,
+      () => {
+        const mayFire = fired < timers
+        const armed = mayFire ? [...engine.timers.keys()] : []
+        return {
+          parent,
+          event,
+          sent,
+          timers: armed.map((name) => events.intern({ kind: "timer", name })),
+          hasIdleTimer: !mayFire && clock.steps === 0 && engine.timers.size > 0,
+          clock: running.clock,
+          observationId,
+          history: []
+        }
       }
-    })
+    )
   }
 
-  private seenOf({ finals, decided, wrong }: Running): number {
+  private observe({ finals, decided, wrong }: RunningReplica): number {
     const seen = {
-      end: this.options.self,
+      process: this.options.self,
       finals: sortedValues(finals),
       decided: sortedValues(decided),
-      wrong: [...wrong].sort()
+      violations: [...wrong].sort()
     }
     const answers = seen.finals.map(({ session, index, code, body }) => {
-      return `${session}/${index} ${code} ${hexOf(body)}`
+      return `${session}/${index} ${code} ${toHex(body)}`
     })
-    return this.see([...answers, ...seen.decided.map(decidedText), ...seen.wrong].join("\n"), seen)
+    return this.internObservation(
+      [...answers, ...seen.decided.map(formatDecided), ...seen.violations].join("\n"),
+      seen
+    )
   }
 }
 
 const sortedValues = <T>(map: ReadonlyMap<string, T>): ReadonlyArray<T> =>
   [...map].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, value]) => value)
 
-export const decidedText = ({ lane, index, items }: Decided): string => {
+export const formatDecided = ({ lane, index, items }: DecidedEntry): string => {
   const commands = items.map(
-    ({ command, call }) => `${hexOf(command)} ${call?.session}/${call?.index}`
+    ({ command, call }) => `${toHex(command)} ${call?.session}/${call?.index}`
   )
   return `${lane}/${index}: ${commands}`
 }

@@ -6,28 +6,28 @@
  * thing that others can see, with the messages that the node needs for it, and no others.
  * @source Godefroid, Partial-order methods for the verification of concurrent systems, 1996
  */
-import type { End, Event } from "./automaton.ts"
-import { endText, type Property, type Situations } from "./stateSpace.ts"
+import type { Event, ProcessId } from "./automaton.ts"
+import { formatProcess, type Property, type StateSpace } from "./stateSpace.ts"
 import { StateTable } from "./stateTable.ts"
 
 export interface SearchOptions {
   readonly statesMax: number
   readonly property: Property
   /** The same where nothing is left to happen but faults. */
-  readonly atRest: Property
+  readonly atQuiescence: Property
 }
 
 /** A choice of the schedule: what happened to whom. */
 export interface Choice {
-  readonly to: End
+  readonly to: ProcessId
   readonly event: Event
 }
 
-export interface Found {
-  readonly why: string
-  readonly schedule: ReadonlyArray<Choice>
+export interface Counterexample {
+  readonly reason: string
+  readonly trace: ReadonlyArray<Choice>
   /** If it is wrong at rest: the messages that arrive until then. They only count as votes. */
-  readonly untilRest: ReadonlyArray<Choice>
+  readonly untilQuiescence: ReadonlyArray<Choice>
 }
 
 /** Events that bring a part into the state `to`. Others can see only the last one. */
@@ -37,7 +37,7 @@ interface Step {
   readonly to: number
 }
 /** A part can do this while the same messages can reach it. */
-interface Steps {
+interface StepFrontier {
   readonly part: number
   readonly from: number
   /** Without faults, and all. */
@@ -46,41 +46,41 @@ interface Steps {
   /** Numbers of steps by their number of events, less one. */
   readonly found: Array<ReadonlyArray<number>>
   /** How the part comes into states that others cannot tell from `from`. */
-  readonly ways: Map<number, ReadonlyArray<number>>
+  readonly paths: Map<number, ReadonlyArray<number>>
   /** The newest of these states. */
-  edge: ReadonlyArray<number>
+  frontier: ReadonlyArray<number>
   /** Steps lead to these states. */
-  readonly ends: Set<number>
+  readonly targets: Set<number>
   /**
    * The way to the state after all that is expected, if that takes no step; false: it takes one.
    * Absent: nobody has looked yet.
    */
-  rest?: Step | false
+  quiescence?: Step | false
 }
 
 export class Search {
-  found: Found | undefined
+  counterexample: Counterexample | undefined
   /** All situations within the bounds were seen. */
   isComplete = false
   /** The number of events on the longest way. */
   depth = 0
-  private readonly situations: Situations
+  private readonly space: StateSpace
   private readonly options: SearchOptions
   private table: StateTable
   /**
    * Situations by the number of events that lead there. One of them comes again for steps with more
    * events, so that the shortest orders come first.
    */
-  private due: Array<Set<number>> = []
+  private queues: Array<Set<number>> = []
   private readonly steps: Array<Step> = []
-  private readonly known = new Map<string, Steps>()
+  private readonly known = new Map<string, StepFrontier>()
   /** By what each part has sent, part, and state. This is quicker than to list the messages. */
-  private readonly knownBySent = new Map<number, ReadonlyArray<Map<number, Steps>>>()
+  private readonly knownBySent = new Map<number, ReadonlyArray<Map<number, StepFrontier>>>()
 
-  constructor(situations: Situations, options: SearchOptions) {
-    this.situations = situations
+  constructor(situations: StateSpace, options: SearchOptions) {
+    this.space = situations
     this.options = options
-    this.table = new StateTable(situations.first.length)
+    this.table = new StateTable(situations.initial.length)
   }
 
   get states(): number {
@@ -88,79 +88,79 @@ export class Search {
   }
 
   /** With a higher limit the search would see more. */
-  get reached(): ReadonlyArray<"seconds" | "states" | "timers"> {
-    const { isComplete, options, situations, states } = this
+  get boundsReached(): ReadonlyArray<"seconds" | "states" | "timers"> {
+    const { isComplete, options, space, states } = this
     const ended = states > options.statesMax ? "states" : "seconds"
-    const hasIdle = situations.parts.some((part) => part.states.some((it) => it.hasIdleTimer))
+    const hasIdle = space.automata.some((part) => part.states.some((it) => it.hasIdleTimer))
     return [...(isComplete ? [] : ([ended] as const)), ...(hasIdle ? (["timers"] as const) : [])]
   }
 
   /** Situations from which longer ways go on. */
-  get waiting(): number {
-    return this.due[this.depth + 1]?.size ?? 0
+  get frontier(): number {
+    return this.queues[this.depth + 1]?.size ?? 0
   }
 
   /** Pauses often. */
   *run(): Generator<void> {
-    const { lies } = this.situations
+    const { adversary } = this.space
     do {
-      lies.invent()
+      adversary.generate()
       yield* this.searchAll()
       // New lies may have come up on the way.
-    } while (this.isComplete && this.found === undefined && lies.invent())
+    } while (this.isComplete && this.counterexample === undefined && adversary.generate())
   }
 
   private *searchAll(): Generator<void> {
-    const { first } = this.situations
-    const row = first.slice()
+    const { initial } = this.space
+    const row = initial.slice()
     this.isComplete = false
     this.known.clear()
     this.knownBySent.clear()
-    this.table = new StateTable(first.length)
-    this.due = [new Set([this.table.add(first, -1, -1, 0)])]
-    for (this.depth = 0; this.depth < this.due.length; this.depth++) {
-      for (const at of this.due[this.depth] ?? []) {
+    this.table = new StateTable(initial.length)
+    this.queues = [new Set([this.table.add(initial, -1, -1, 0)])]
+    for (this.depth = 0; this.depth < this.queues.length; this.depth++) {
+      for (const at of this.queues[this.depth] ?? []) {
         if (at % 64 === 0) yield
         this.table.read(at, row)
-        if (this.table.size > this.options.statesMax || this.goOn(at, row)) return
+        if (this.table.size > this.options.statesMax || this.expand(at, row)) return
       }
-      delete this.due[this.depth]
+      delete this.queues[this.depth]
     }
     this.isComplete = true
   }
 
   /** Tries what can happen in a situation. Returns true if something is wrong. */
-  private goOn(at: number, row: Int32Array): boolean {
-    const { situations, steps, table, depth } = this
-    const { property, atRest } = this.options
+  private expand(at: number, row: Int32Array): boolean {
+    const { space, steps, table, depth } = this
+    const { property, atQuiescence } = this.options
     const before = depth - table.cost(at)
     if (before === 0 && this.check(at, row, "always", property)) return true
     const next = row.slice()
-    const all = this.stepsOf(row)
+    const all = this.getFrontiers(row)
     for (const found of all) {
-      for (const number of this.withEvents(found, before)) {
+      for (const number of this.expandFrontier(found, before)) {
         const { part, events, to } = steps[number]!
         next.set(row)
-        situations.enter(next, part, to, events.at(-1) === situations.restart)
+        space.enter(next, part, to, events.at(-1) === space.restart)
         const id = table.add(next, at, number, depth + 1)
-        if (id >= 0) this.dueAt(depth + 1).add(id)
+        if (id >= 0) this.getQueue(depth + 1).add(id)
       }
     }
-    const more = all.some(({ edge, found }) => edge.length > 0 || found.length > before + 1)
-    if (more) this.dueAt(depth + 1).add(at)
-    else if (all.every((found) => (found.rest ??= this.restOf(found))))
+    const more = all.some(({ frontier, found }) => frontier.length > 0 || found.length > before + 1)
+    if (more) this.getQueue(depth + 1).add(at)
+    else if (all.every((found) => (found.quiescence ??= this.findQuiescence(found))))
       return this.check(
         at,
         row,
         "at rest",
-        atRest,
-        all.flatMap(({ rest }) => rest || [])
+        atQuiescence,
+        all.flatMap(({ quiescence }) => quiescence || [])
       )
     return false
   }
 
-  private dueAt(depth: number): Set<number> {
-    return (this.due[depth] ??= new Set())
+  private getQueue(depth: number): Set<number> {
+    return (this.queues[depth] ??= new Set())
   }
 
   private check(
@@ -170,112 +170,117 @@ export class Search {
     property: Property,
     resting: ReadonlyArray<Step> = []
   ): boolean {
-    const { situations, steps, table } = this
-    const wrong = situations.wrongIn(row, name, property)
+    const { space, steps, table } = this
+    const wrong = space.findViolation(row, name, property)
     if (wrong === undefined) return false
-    const idle = resting.filter(({ part, to }) => situations.parts[part]!.states[to]!.hasIdleTimer)
-    const why =
+    const idle = resting.filter(({ part, to }) => space.automata[part]!.states[to]!.hasIdleTimer)
+    const reason =
       idle.length === 0
         ? wrong
-        : `${wrong}\n${idleText(idle.map(({ part }) => situations.ends[part]!))}`
+        : `${wrong}\n${formatTimerHint(idle.map(({ part }) => space.processes[part]!))}`
     const choicesOf = ({ part, events }: Step): ReadonlyArray<Choice> =>
-      events.map((event) => ({ to: situations.ends[part]!, event: situations.events.all[event]! }))
-    const schedule = table.path(at).flatMap((number) => choicesOf(steps[number]!))
-    this.found = { why, schedule, untilRest: resting.flatMap(choicesOf) }
+      events.map((event) => ({ to: space.processes[part]!, event: space.events.all[event]! }))
+    const trace = table.path(at).flatMap((number) => choicesOf(steps[number]!))
+    this.counterexample = { reason, trace, untilQuiescence: resting.flatMap(choicesOf) }
     return true
   }
 
   /** What a part can do depends on its state, and on the messages that can reach it. */
-  private stepsOf(row: Int32Array): ReadonlyArray<Steps> {
-    const { knownBySent, situations } = this
-    const sent = situations.sent(row)
-    const known = knownBySent.get(sent) ?? situations.parts.map(() => new Map<number, Steps>())
+  private getFrontiers(row: Int32Array): ReadonlyArray<StepFrontier> {
+    const { knownBySent, space } = this
+    const sent = space.getNetworkId(row)
+    const known = knownBySent.get(sent) ?? space.automata.map(() => new Map<number, StepFrontier>())
     knownBySent.set(sent, known)
     return known.map((byState, part) => {
-      const steps = byState.get(row[part]!) ?? this.stepsWith(row, part)
+      const steps = byState.get(row[part]!) ?? this.getFrontier(row, part)
       byState.set(row[part]!, steps)
       return steps
     })
   }
 
-  private stepsWith(row: Int32Array, part: number): Steps {
-    const { situations, known } = this
-    const expected = situations.expected(row, part)
-    const faults = situations.faults(row, part)
+  private getFrontier(row: Int32Array, part: number): StepFrontier {
+    const { space, known } = this
+    const expected = space.getExpectedEvents(row, part)
+    const faults = space.getFaultEvents(row, part)
     const from = row[part]!
     const key = `${part} ${from} ${expected} ${faults}`
     const before = known.get(key)
     if (before !== undefined) return before
-    const ways = new Map([[from, []]])
+    const paths = new Map([[from, []]])
     const about = { part, from, expected, events: [...expected, ...faults] }
-    const steps = { ...about, found: [], ways, edge: [from], ends: new Set<number>() }
+    const steps = { ...about, found: [], paths, frontier: [from], targets: new Set<number>() }
     known.set(key, steps)
     return steps
   }
 
   /** Returns the steps that have so many events before the last one. */
-  private withEvents(steps: Steps, before: number): ReadonlyArray<number> {
-    const { part, from, events, found, ways, ends } = steps
-    const automaton = this.situations.parts[part]!
-    while (found.length <= before && steps.edge.length > 0) {
+  private expandFrontier(steps: StepFrontier, before: number): ReadonlyArray<number> {
+    const { part, from, events, found, paths, targets } = steps
+    const automaton = this.space.automata[part]!
+    while (found.length <= before && steps.frontier.length > 0) {
       const [edge, made]: [Array<number>, Array<number>] = [[], []]
-      for (const at of steps.edge) {
+      for (const at of steps.frontier) {
         for (const event of [...events, ...automaton.states[at]!.timers]) {
           const to = automaton.next(at, event)
           if (to === at) continue
-          const way = [...ways.get(at)!, event]
-          if (event !== this.situations.restart && this.isAlike(part, at, to)) {
-            if (ways.has(to)) continue
-            ways.set(to, way)
+          const way = [...paths.get(at)!, event]
+          if (event !== this.space.restart && this.isEquivalent(part, at, to)) {
+            if (paths.has(to)) continue
+            paths.set(to, way)
             edge.push(to)
-          } else if (!ends.has(to) && !this.isLater(part, from, way, to)) {
-            ends.add(to)
+          } else if (!targets.has(to) && !this.canPostpone(part, from, way, to)) {
+            targets.add(to)
             made.push(this.steps.push({ part, events: way, to }) - 1)
           }
         }
       }
-      steps.edge = edge
+      steps.frontier = edge
       found.push(made)
     }
     return found[before] ?? []
   }
 
   /** Returns true if one of the messages can as well arrive after the step. */
-  private isLater(part: number, from: number, way: ReadonlyArray<number>, to: number): boolean {
-    const automaton = this.situations.parts[part]!
+  private canPostpone(part: number, from: number, way: ReadonlyArray<number>, to: number): boolean {
+    const automaton = this.space.automata[part]!
     return way.slice(0, -1).some((late, i) => {
       let at = from
       for (const event of way.toSpliced(i, 1).slice(0, -1)) {
         const next = automaton.next(at, event)
-        if (!this.isAlike(part, at, next)) return false
+        if (!this.isEquivalent(part, at, next)) return false
         at = next
       }
       const stepped = automaton.next(at, way.at(-1)!)
-      return this.isAlike(part, stepped, to) && automaton.next(stepped, late) === to
+      return this.isEquivalent(part, stepped, to) && automaton.next(stepped, late) === to
     })
   }
 
   /** Others cannot tell the two states from each other. */
-  private isAlike(part: number, one: number, other: number): boolean {
-    const { states } = this.situations.parts[part]!
+  private isEquivalent(part: number, one: number, other: number): boolean {
+    const { states } = this.space.automata[part]!
     const [a, b] = [states[one]!, states[other]!]
-    return a.seen === b.seen && a.says === b.says && a.moments.length === b.moments.length
+    return (
+      a.observationId === b.observationId &&
+      a.outboxId === b.outboxId &&
+      a.history.length === b.history.length
+    )
   }
 
-  private restOf({ part, from, expected }: Steps): Step | false {
-    const automaton = this.situations.parts[part]!
+  private findQuiescence({ part, from, expected }: StepFrontier): Step | false {
+    const automaton = this.space.automata[part]!
     const ways = new Map<number, ReadonlyArray<number>>([[from, []]])
     for (const [at, way] of ways) {
       const events = [...expected, ...automaton.states[at]!.timers]
       const nexts = events.map((event) => automaton.next(at, event))
       if (nexts.every((to) => to === at)) return { part, events: way, to: at }
       for (const [i, to] of nexts.entries())
-        if (!ways.has(to) && this.isAlike(part, at, to)) ways.set(to, [...way, events[i]!])
+        if (!ways.has(to) && this.isEquivalent(part, at, to)) ways.set(to, [...way, events[i]!])
     }
     return false
   }
 }
 
-const idleText = (ends: ReadonlyArray<End>): string =>
-  `${ends.map(endText).join(", ")}: timers wait, and have fired as often as \`timers\` allows. ` +
+const formatTimerHint = (ends: ReadonlyArray<ProcessId>): string =>
+  `${ends.map(formatProcess).join(", ")}: timers wait, ` +
+  `and have fired as often as \`timers\` allows. ` +
   "If the group needs them here, raise it."

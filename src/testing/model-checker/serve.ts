@@ -7,13 +7,13 @@ import * as FiberSet from "effect/FiberSet"
 import type { Scope } from "effect/Scope"
 
 /** A page, or the path at which it is. */
-export type Answer = { readonly page: string } | { readonly address: string }
-type Answers<R> = (path: string) => Effect.Effect<Answer, never, R>
+export type PageResponse = { readonly page: string } | { readonly address: string }
+type PageHandler<R> = (path: string) => Effect.Effect<PageResponse, never, R>
 
 /** Serves pages on 127.0.0.1 until the scope ends. Returns their address. */
 export const serve = <R>(
   port: number,
-  answers: Answers<R>
+  answers: PageHandler<R>
 ): Effect.Effect<string, never, R | Scope> =>
   Effect.gen(function* () {
     const run = yield* FiberSet.makeRuntime<R>()
@@ -27,7 +27,7 @@ export const serve = <R>(
   })
 
 /** Shows what a handler or a property of the user has thrown. */
-const respond = <R>(response: ServerResponse, answer: Effect.Effect<Answer, never, R>) =>
+const respond = <R>(response: ServerResponse, answer: Effect.Effect<PageResponse, never, R>) =>
   Effect.match(Effect.sandbox(answer), {
     onFailure: (cause) => void response.writeHead(500).end(Cause.pretty(cause)),
     onSuccess: (answered) => {
@@ -40,7 +40,7 @@ const respond = <R>(response: ServerResponse, answer: Effect.Effect<Answer, neve
 const listen = (server: Server, port: number): Effect.Effect<void> =>
   Effect.callback((resume) => {
     server.on("error", ({ message }) =>
-      resume(Effect.die(new Error(`${message}; give Exhaustive.explore another port`)))
+      resume(Effect.die(new Error(`${message}; give ModelChecker.explore another port`)))
     )
     server.listen(port, "127.0.0.1", () => resume(Effect.void))
   })

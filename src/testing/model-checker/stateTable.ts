@@ -30,16 +30,16 @@ export class StateTable {
     for (let id = slots[slot]!; id >= 0; id = slots[slot]!) {
       let at = 0
       while (at < width && rows[id * width + at] === row[at]) at++
-      if (at === width) return cost < this.costs[id]! ? this.reach(id, parent, event, cost) : -1
+      if (at === width) return cost < this.costs[id]! ? this.setParent(id, parent, event, cost) : -1
       slot = (slot + 1) & mask
     }
     const id = this.size++
     slots[slot] = id
     rows.set(row, id * width)
-    return this.reach(id, parent, event, cost)
+    return this.setParent(id, parent, event, cost)
   }
 
-  private reach(id: number, parent: number, event: number, cost: number): number {
+  private setParent(id: number, parent: number, event: number, cost: number): number {
     this.parents[id] = parent
     this.events[id] = event
     this.costs[id] = cost
@@ -63,10 +63,10 @@ export class StateTable {
 
   private grow(): void {
     const { width, size } = this
-    this.rows = doubled(this.rows)
-    this.parents = doubled(this.parents)
-    this.events = doubled(this.events)
-    this.costs = doubled(this.costs)
+    this.rows = doubleCapacity(this.rows)
+    this.parents = doubleCapacity(this.parents)
+    this.events = doubleCapacity(this.events)
+    this.costs = doubleCapacity(this.costs)
     this.slots = new Int32Array(2 * this.slots.length).fill(-1)
     const mask = this.slots.length - 1
     for (let id = 0; id < size; id++) {
@@ -77,7 +77,7 @@ export class StateTable {
   }
 }
 
-const doubled = (from: Int32Array<ArrayBuffer>): Int32Array<ArrayBuffer> => {
+const doubleCapacity = (from: Int32Array<ArrayBuffer>): Int32Array<ArrayBuffer> => {
   const to = new Int32Array(2 * from.length)
   to.set(from)
   return to

@@ -1,7 +1,7 @@
 import { bytesEqual, NO_BYTES } from "../../base/bytes.ts"
 import { NodeSet } from "../../base/nodeSet.ts"
-import type { System } from "../../quorum/QuorumSystem.ts"
-import { type LaneKey, lastSession } from "./laneKey.ts"
+import type { QuorumSystem } from "../../quorum/QuorumSystem.ts"
+import { type LaneKey, makeStopSignSession } from "./laneKey.ts"
 import type { MethodId } from "./message.ts"
 
 /**
@@ -15,7 +15,7 @@ import type { MethodId } from "./message.ts"
 export const EPOCH_STATES = ["announced", "active", "closing", "over"] as const
 export type EpochState = (typeof EPOCH_STATES)[number]
 
-export const reached = (state: EpochState, least: EpochState): boolean =>
+export const hasReached = (state: EpochState, least: EpochState): boolean =>
   EPOCH_STATES.indexOf(state) >= EPOCH_STATES.indexOf(least)
 
 /**
@@ -30,7 +30,7 @@ export interface EpochStatus {
 }
 
 /** Returns the ranks of the members that have named this description. */
-export const alike = (
+export const findMatchingRanks = (
   named: ReadonlyArray<Uint8Array | undefined>,
   description: Uint8Array
 ): NodeSet => {
@@ -46,13 +46,13 @@ export class EpochProgress {
   readonly number: number
   state: EpochState
   /** Protocols whose last call is open or has run: see src/server/stopSign.ts. */
-  readonly lastCalls = new Set<MethodId>()
+  readonly stopSigns = new Set<MethodId>()
   /** The next page of the states that is encoded ahead of the end. */
   nextPage = 0
   /** The description of the next epoch, from `closing` on. */
   next: Uint8Array = NO_BYTES
   /** Told to peers as their links come up. Absent before the first change. */
-  told: EpochStatus | undefined
+  lastStatus: EpochStatus | undefined
 
   constructor(number: number) {
     this.number = number
@@ -60,33 +60,33 @@ export class EpochProgress {
   }
 
   /** True while new calls run. */
-  get runs(): boolean {
+  get acceptsCalls(): boolean {
     return this.state === "active" || this.state === "closing"
   }
 
   /** @returns false if the epoch has reached that state already */
   advance(to: EpochStatus): boolean {
     const turns = to.state === "closing" && !bytesEqual(to.next, this.next)
-    if (reached(this.state, turns ? "over" : to.state)) return false
+    if (hasReached(this.state, turns ? "over" : to.state)) return false
     this.state = to.state
     this.next = to.next
-    this.told = to
+    this.lastStatus = to
     return true
   }
 }
 
 /** True for the last call of the epoch, once the node knows which epoch follows. */
-export const knowsLastCall = (
+export const isKnownStopSign = (
   { number, next }: EpochProgress,
   session: LaneKey,
   index: number
-): boolean => next.length > 0 && index === number && session === lastSession(next)
+): boolean => next.length > 0 && index === number && session === makeStopSignSession(next)
 
 /** One epoch of a group. */
 export interface EpochPlan {
   /** 1, 2, 3 … */
   readonly number: number
-  readonly system: System
+  readonly system: QuorumSystem
   /** The group file of the epoch in one form, for members and clients. */
   readonly description: Uint8Array
 }

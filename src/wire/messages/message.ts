@@ -55,7 +55,7 @@ export interface PhaseMessage {
 }
 
 /** Names an instance. */
-export type Named = Pick<PhaseMessage, "lane" | "index">
+export type InstanceRef = Pick<PhaseMessage, "lane" | "index">
 
 /**
  * Asks a member for its phase messages from `sequence` on. 0: from the first one that the asker had
@@ -82,7 +82,7 @@ export interface Truncated {
 export interface Lagging {
   readonly kind: "lagging"
   readonly lane: LaneKey
-  readonly firstUnfinished: number
+  readonly lowWatermark: number
 }
 /** Asks for the phase messages of a lane in [from, to) again: the asker dropped them. */
 export interface RetransmitLane {

@@ -2,10 +2,10 @@
  * Proofs: signed messages that members show each other, as in proto/quorate/v1/proof.proto. Their
  * signatures are verified before a handler sees the message that holds them.
  */
-import { bigEndian, joinBytes } from "../../base/bytes.ts"
+import { concatBytes, toBigEndian } from "../../base/bytes.ts"
 import type { NodeId } from "../../base/NodeId.ts"
 import { sha256 } from "../../base/sha256.ts"
-import { COUNT_MAX, type LaneKey, laneBytes, laneOfBytes } from "./laneKey.ts"
+import { COUNT_MAX, decodeLane, encodeLane, type LaneKey } from "./laneKey.ts"
 import type { MethodId, PhaseMessage } from "./message.ts"
 
 /** `quorate.v1.SignedMessage` */
@@ -52,41 +52,41 @@ export type Proof =
   | ({ readonly kind: "request" } & SignedRequest)
 
 /** The signed fields of a phase message, with author and signature. */
-export type Signed = Pick<PhaseMessage, "lane" | "index" | "method" | "round" | "body"> & {
+export type SignedFields = Pick<PhaseMessage, "lane" | "index" | "method" | "round" | "body"> & {
   readonly author: NodeId
   readonly signature: Uint8Array
 }
 
 /** The fields of a phase message that its signature covers, and its author. */
-export const signedFields = (message: Omit<Signed, "signature">): Uint8Array => {
-  const lane = laneBytes(message.lane)
-  return joinBytes(
-    bigEndian(lane.length, 1),
+export const encodeSignedFields = (message: Omit<SignedFields, "signature">): Uint8Array => {
+  const lane = encodeLane(message.lane)
+  return concatBytes(
+    toBigEndian(lane.length, 1),
     lane,
-    bigEndian(message.index, 8),
-    bigEndian(message.method, 4),
-    bigEndian(message.round, 8),
-    bigEndian(message.author, 4),
+    toBigEndian(message.index, 8),
+    toBigEndian(message.method, 4),
+    toBigEndian(message.round, 8),
+    toBigEndian(message.author, 4),
     message.body
   )
 }
 
-export const NAME_BYTES = 32
+export const MESSAGE_DIGEST_BYTES = 32
 
 /** The name of a message: a digest without the signature, so that nobody can give it another. */
-export const nameOf = (message: Omit<Signed, "signature">): Uint8Array =>
-  sha256(signedFields(message))
+export const digestMessage = (message: Omit<SignedFields, "signature">): Uint8Array =>
+  sha256(encodeSignedFields(message))
 
 const isInRange = (value: number): boolean =>
   Number.isInteger(value) && value >= 0 && value <= COUNT_MAX
 
 /** Returns the messages of a proof, or `undefined` if its index or round is out of range. */
-export const messagesIn = (
+export const unpackProof = (
   proof: SignedMessage | Certificate
-): ReadonlyArray<Signed> | undefined => {
+): ReadonlyArray<SignedFields> | undefined => {
   const { index, method, round } = proof
   if (!isInRange(index) || !isInRange(round) || index === 0) return undefined
-  const at = { lane: laneOfBytes(proof.lane), index, method, round }
+  const at = { lane: decodeLane(proof.lane), index, method, round }
   if (!("votes" in proof)) {
     return [{ ...at, author: proof.author, body: proof.body, signature: proof.signature }]
   }
@@ -98,8 +98,8 @@ export const messagesIn = (
   }))
 }
 
-export const signedMessage = ({ lane, index, ...message }: Signed): SignedMessage => ({
-  lane: laneBytes(lane),
+export const toSignedMessage = ({ lane, index, ...message }: SignedFields): SignedMessage => ({
+  lane: encodeLane(lane),
   index,
   method: message.method,
   round: message.round,
@@ -109,10 +109,10 @@ export const signedMessage = ({ lane, index, ...message }: Signed): SignedMessag
 })
 
 /** @param messages of one phase and round, at least one */
-export const certificateOf = (messages: ReadonlyArray<Signed>): Certificate => {
+export const makeCertificate = (messages: ReadonlyArray<SignedFields>): Certificate => {
   const { lane, index, method, round, body } = messages[0]!
   return {
-    lane: laneBytes(lane),
+    lane: encodeLane(lane),
     index,
     method,
     round,

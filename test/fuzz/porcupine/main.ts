@@ -10,13 +10,13 @@ import { spawnSync } from "node:child_process"
 import { writeFileSync } from "node:fs"
 import { fileURLToPath } from "node:url"
 import { checkLinearizability } from "../../../src/testing/linearizability/linearizability.ts"
-import { drawHistory, SUBJECTS } from "../../support/histories.ts"
+import { generateHistory, SUBJECTS } from "../../support/histories.ts"
 
 const cwd = fileURLToPath(new URL("../../../tools/linearizability/porcupine", import.meta.url))
 const count = Number(process.argv[2] ?? 1_000)
 const results = Object.entries(SUBJECTS).map(([object, subject]) => {
   const histories = Array.from({ length: count }, (_, seed) =>
-    drawHistory(subject, seed, 5 + (seed % 20))
+    generateHistory(subject, seed, 5 + (seed % 20))
   )
   const input = histories.map((operations) => JSON.stringify({ object, operations })).join("\n")
   const go = spawnSync("go", ["run", "."], { cwd, input, encoding: "utf8", maxBuffer: 2 ** 30 })

@@ -1,13 +1,13 @@
 /** Trains small models with examples/allreduce in the simulator. */
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { checkRun, programsOf, type SimulateOptions, Simulation } from "quorate/testing"
+import { checkRun, type SimulateOptions, Simulation, toPrograms } from "quorate/testing"
 import { AllReduce } from "../../../examples/allreduce/gen/allreduce/v1/allreduce_quorate.ts"
 import type { Model } from "../../../examples/allreduce/model.ts"
 import { type Progress, train } from "../../../examples/allreduce/train.ts"
 import { makeWorker } from "../../../examples/allreduce/worker.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { matchesLocalTraining, SMALL_MODEL, training } from "../../../tools/sim/training.ts"
+import { matchesLocalTraining, SMALL_MODEL, trainingClient } from "../../../tools/sim/training.ts"
 
 /** Returns the options of a run with the default limits and without random faults. */
 const calm = (
@@ -18,7 +18,7 @@ const calm = (
   const worker = makeWorker(model)
   return {
     spec: worker.spec,
-    programs: programsOf(worker, [client]),
+    programs: toPrograms(worker, [client]),
     choices: [],
     nodes,
     model: "crash",
@@ -26,7 +26,7 @@ const calm = (
     byzantine: 0,
     faults: "none",
     crash: false,
-    promises: { totality: false, quorums: false },
+    guarantees: { totality: false, quorums: false },
     limits: LIMITS,
     seed: 2
   }
@@ -34,9 +34,9 @@ const calm = (
 
 /** Runs a simulation in which training must finish with the reference weights. */
 const finish = (options: SimulateOptions, label?: string) => {
-  const { run, why, seen } = checkRun(options, matchesLocalTraining)
-  expect(why, label).toBeUndefined()
-  expect(seen, label).toBeGreaterThan(0)
+  const { run, reason, resultsSeen } = checkRun(options, matchesLocalTraining)
+  expect(reason, label).toBeUndefined()
+  expect(resultsSeen, label).toBeGreaterThan(0)
   return run
 }
 
@@ -45,7 +45,7 @@ describe("the all-reduce example", () => {
     const losses: Array<number> = []
     const report = (it: Progress) => void (it.kind === "step" && losses.push(it.loss))
     const model = { ...SMALL_MODEL, features: 32 }
-    expect(checkRun(calm(model, 4, train(model, 20, report)), undefined).why).toBeUndefined()
+    expect(checkRun(calm(model, 4, train(model, 20, report)), undefined).reason).toBeUndefined()
     expect(losses).toHaveLength(20)
     expect(losses[0]).toBeCloseTo(Math.log(model.classes))
     expect(losses[19]).toBeLessThan(losses[0]! / 4)
@@ -54,7 +54,7 @@ describe("the all-reduce example", () => {
   it.effect.each(["envelopes", "links"] as const)(
     "matches local training with two coordinators under all faults, over %s",
     (transport) => {
-      const clients = [training(SMALL_MODEL, 4), training(SMALL_MODEL, 4)]
+      const clients = [trainingClient(SMALL_MODEL, 4), trainingClient(SMALL_MODEL, 4)]
       const options = { nodes: 4, durable: false, runs: 5, transport, clients }
       return Simulation.check(makeWorker(SMALL_MODEL), options, matchesLocalTraining)
     }
@@ -64,7 +64,7 @@ describe("the all-reduce example", () => {
     Effect.gen(function* () {
       let restored = 0
       const report = (it: Progress) => void (it.kind === "restored" && restored++)
-      const clients = [training(SMALL_MODEL, 10, report)]
+      const clients = [trainingClient(SMALL_MODEL, 10, report)]
       // Partitions would hold training at its first step for as long as workers crash.
       const faults = { cut: false, mute: false, delay: false, clientDies: false }
       const options = { nodes: 4, durable: false, runs: 10, faults, clients }
@@ -78,7 +78,7 @@ describe("the all-reduce example", () => {
     /** Returns false if training finishes before worker 1 has handled that many inputs. */
     const killAfter = (inputs: number): boolean => {
       let isTraining = true
-      const client = Effect.map(training(model, 2), () => (isTraining = false))
+      const client = Effect.map(trainingClient(model, 2), () => (isTraining = false))
       const kills: SimulateOptions["kills"] = (node, _, count) =>
         isTraining && node === 1 && count === inputs
       return finish({ ...calm(model, 3, client), kills }, `input ${inputs}`).nodes[0]!.boots > 1
@@ -93,7 +93,7 @@ describe("the all-reduce example", () => {
     const report = (it: Progress) => void (it.kind === "step" && steps.push(it.step))
     const alive = new Set([1, 2, 3, 4])
     finish({
-      ...calm(SMALL_MODEL, 4, training(SMALL_MODEL, 3, report)),
+      ...calm(SMALL_MODEL, 4, trainingClient(SMALL_MODEL, 3, report)),
       kills: (node) => steps.length === 2 && alive.delete(node)
     })
     expect(steps).toEqual([1, 2, 1, 2, 3])
@@ -101,7 +101,7 @@ describe("the all-reduce example", () => {
 
   it.each([4, 16])("sends at most 1.03 times the optimum with %d workers", (n) => {
     const model = { ...SMALL_MODEL, features: 512, classes: 128, chunks: 1 }
-    const { traffic } = finish(calm(model, n, training(model, 1)))
+    const { traffic } = finish(calm(model, n, trainingClient(model, 1)))
     const optimum = ((2 * (n - 1)) / n) * 4 * model.features * model.classes
     for (let worker = 1; worker <= n; worker++) {
       const toWorkers = traffic.filter(({ from, to }) => from === worker && to <= n)
@@ -123,7 +123,7 @@ describe("the all-reduce example", () => {
         reduce({ step: 1, chunk: 0 })
       ]
       for (const call of calls) failures.push((yield* Effect.flip(call)).outcomes[0]!.code)
-      yield* training(SMALL_MODEL, 1)
+      yield* trainingClient(SMALL_MODEL, 1)
     })
     finish(calm(SMALL_MODEL, 4, client))
     expect(failures).toEqual(["invalid", "invalid", "invalid", "conflict", "conflict"])

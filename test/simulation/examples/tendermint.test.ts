@@ -1,13 +1,13 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
-import { choicesOf, simulate } from "quorate/testing"
+import { encodeCalls, simulate } from "quorate/testing"
 import { VoteSchema } from "../../../examples/tendermint/gen/tendermint/v1/tendermint_pb.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 
 // Otherwise nobody could show it with its certificate, and the group would stop.
 it("nodes refuse a command that fills a message", () => {
   const { calls, ...group } = RUNS["tendermint"]!
-  const { method } = choicesOf(group.spec, calls)[0]!
+  const { method } = encodeCalls(group.spec, calls)[0]!
   // Decoded as a command, this message consists of one large unknown field.
   const long = create(VoteSchema, { id: new Uint8Array(1_048_000) })
   const choices = [{ method, body: toBinary(VoteSchema, long) }]

@@ -5,11 +5,11 @@
 import { describe, expect, it } from "vitest"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
-import { bracha, protocolOf } from "../../support/engines.ts"
-import { allSigned } from "../../support/proofs.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { proving } from "../../support/signedProtocol.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
+import { bracha, makeProtocol } from "../../support/engines.ts"
+import { withAllSigned } from "../../support/proofs.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { makeProofProtocol } from "../../support/signedProtocol.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 describe("P1", () => {
@@ -34,7 +34,7 @@ describe("P1", () => {
 
   it("a handler gets each message once, also if others relay it", () => {
     const seen: Array<number> = []
-    const spec = protocolOf("rb", {
+    const spec = makeProtocol("rb", {
       broadcast: ["multiparty", ({ wait }) => wait],
       echo: [
         "phase",
@@ -44,7 +44,7 @@ describe("P1", () => {
         }
       ]
     })
-    const group = new SteppedGroup(allSigned(spec, "broadcast"), 4, "byzantine")
+    const group = new SteppedGroup(withAllSigned(spec, "broadcast"), 4, "byzantine")
     group.call(1, "broadcast", { text: "a" })
     const signature = new Uint8Array(64)
     const echo = (from: number, author?: number) =>
@@ -58,14 +58,14 @@ describe("P1", () => {
 
   it("no handler gets a duplicate where Byzantine nodes replay and relay messages", () => {
     let votes = 0
-    const { spec } = proving()
-    const choices = choicesOf(spec, { submit: [{ text: "a" }, { text: "b" }] })
+    const { spec } = makeProofProtocol()
+    const choices = encodeCalls(spec, { submit: [{ text: "a" }, { text: "b" }] })
     const group = { nodes: 4, byzantine: 1, model: "byzantine", faults: "all" } as const
-    const promises = { totality: false, quorums: false }
-    for (let seed = 1; seed <= seedsOf(4); seed++) {
+    const guarantees = { totality: false, quorums: false }
+    for (let seed = 1; seed <= scaleSeeds(4); seed++) {
       const twice: Array<string> = []
       // Each start has a new map, because a restarted node receives all messages again.
-      const decorate: Decorate = {
+      const decorate: ReplicaDecorator = {
         spec: (it) =>
           watching(
             it,
@@ -74,7 +74,7 @@ describe("P1", () => {
             () => votes++
           )
       }
-      const run = simulate({ spec, choices, ...group, crash: true, promises, seed, decorate })
+      const run = simulate({ spec, choices, ...group, crash: true, guarantees, seed, decorate })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
       expect(twice, `seed ${seed}`).toEqual([])
     }

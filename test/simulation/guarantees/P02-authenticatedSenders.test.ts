@@ -7,18 +7,18 @@ import { describe, expect, it } from "vitest"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Engine } from "../../../src/server/engine.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { WalEntry } from "../../../src/server/types/logRecord.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { choicesOf, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
-import { laneBytes } from "../../../src/wire/messages/laneKey.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
+import { encodeLane } from "../../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
-import { echo, logged, receive } from "../../support/engineHelpers.ts"
-import { bracha, Nodes, request } from "../../support/engines.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { proving } from "../../support/signedProtocol.ts"
-import { stepping } from "../mutations.ts"
+import { echo, getLogEntries, receive } from "../../support/engineHelpers.ts"
+import { bracha, EngineGroup, makeRequest } from "../../support/engines.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { makeProofProtocol } from "../../support/signedProtocol.ts"
+import { wrapStep } from "../mutations.ts"
 
-const SEEDS = seedsOf(5)
+const SEEDS = scaleSeeds(5)
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")
 
@@ -33,13 +33,13 @@ class Watch {
   }> = []
 
   engine(engine: Engine, node: number) {
-    const note = (entry: LogEntry): void => {
+    const note = (entry: WalEntry): void => {
       if (entry.kind !== "phase") return
       const { lane, index, method, round } = entry
-      const key = `${hex(laneBytes(lane))}/${index} ${method} ${round}`
+      const key = `${hex(encodeLane(lane))}/${index} ${method} ${round}`
       this.sent.add(`${node} ${key} ${hex(entry.body)}`)
     }
-    return stepping((step) => (input) => {
+    return wrapStep((step) => (input) => {
       const outputs = step(input)
       for (const it of outputs) if (it.kind === "store") it.record.entries.forEach(note)
       return outputs
@@ -99,30 +99,32 @@ const tried = (options: Omit<SimulateOptions, "seed">) => {
 }
 
 const base = { nodes: 4, byzantine: 1, model: "byzantine", faults: "all", crash: true } as const
-const promises = { totality: false, quorums: false }
+const guarantees = { totality: false, quorums: false }
 
 describe("P2", () => {
   it("a signed phase counts only messages that their author sent", () => {
-    const { spec } = proving()
-    const choices = choicesOf(spec, { submit: [{ text: "a" }, { text: "b" }] })
-    const { votes, forged } = tried({ ...base, spec, choices, promises })
+    const { spec } = makeProofProtocol()
+    const choices = encodeCalls(spec, { submit: [{ text: "a" }, { text: "b" }] })
+    const { votes, forged } = tried({ ...base, spec, choices, guarantees })
     expect(votes).toBeGreaterThan(1000)
     expect(forged).toBeGreaterThan(50)
   })
 
   it("a message in another's name is dropped where no phase is signed", () => {
-    const nodes = new Nodes(bracha, 4, "byzantine")
-    nodes.call(1, request("rb", "broadcast", { text: "a" }))
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    nodes.call(1, makeRequest("rb", "broadcast", { text: "a" }))
     // Three echoes of "a" would make node 1 ready. It has its own, and these do not count.
     for (const author of [2, 3, 4]) receive(nodes, 1, 2, echo(author, { author, round: 0 }))
     const { counters } = nodes.engines.get(1)!
     expect(counters["unsigned_author"]).toBe(2)
-    expect(logged(nodes, 1, "phase").map(({ method }) => method)).toEqual([methodId("rb/echo")])
+    expect(getLogEntries(nodes, 1, "phase").map(({ method }) => method)).toEqual([
+      methodId("rb/echo")
+    ])
   })
 
   it("without signatures the sender is the author", () => {
     const { spec } = Bracha
-    const choices = choicesOf(spec, { broadcast: [{ text: "a" }, { text: "b" }] })
-    expect(tried({ ...base, spec, choices, promises }).votes).toBeGreaterThan(1000)
+    const choices = encodeCalls(spec, { broadcast: [{ text: "a" }, { text: "b" }] })
+    expect(tried({ ...base, spec, choices, guarantees }).votes).toBeGreaterThan(1000)
   })
 })

@@ -3,8 +3,8 @@
  * that lost its memory sends nothing in instances in which it may have sent messages before.
  */
 import { describe, expect, it } from "vitest"
-import { counterOf } from "../../support/counter.ts"
-import { bracha, protocolOf } from "../../support/engines.ts"
+import { makeCounter } from "../../support/counter.ts"
+import { bracha, makeProtocol } from "../../support/engines.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** Returns the number of messages of a node. Two values for one purpose fail the test. */
@@ -20,7 +20,7 @@ const checkValues = (group: SteppedGroup, id: number): number => {
 
 describe("P4", () => {
   it("a second value is counted, and not sent", () => {
-    const fickle = protocolOf("rb", {
+    const fickle = makeProtocol("rb", {
       broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
       echo: ["phase", ({ forward }) => forward.echo({ text: "other" })]
     })
@@ -46,7 +46,7 @@ describe("P4", () => {
   })
 
   it("the same in a lane of the protocol, for every prefix of every node's log", () => {
-    const whole = new SteppedGroup(counterOf(4), 3, "crash")
+    const whole = new SteppedGroup(makeCounter(4), 3, "crash")
     for (const by of [1, 2, 3]) {
       whole.call(1, "add", { by }, { index: by })
       whole.pass()
@@ -54,7 +54,7 @@ describe("P4", () => {
     for (const id of whole.ids) {
       const disk = whole.disk(id)
       for (let writes = 0; writes <= disk.length; writes++) {
-        const group = new SteppedGroup(counterOf(4), 3, "crash")
+        const group = new SteppedGroup(makeCounter(4), 3, "crash")
         group.restart(id, disk.slice(0, writes))
         group.back(id)
         group.call(id, "add", { by: 9 }, { client: 2 })

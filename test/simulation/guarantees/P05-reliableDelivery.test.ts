@@ -3,9 +3,9 @@
  * truncate its sent log after enough members have received it. Then it notifies the lagging peer.
  */
 import { describe, expect, it } from "vitest"
-import { counterOf } from "../../support/counter.ts"
+import { makeCounter } from "../../support/counter.ts"
 import { bracha } from "../../support/engines.ts"
-import { type Passing, SteppedGroup } from "../../support/steppedGroup.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
 
 const text = { text: "a" }
 /** The client makes this call, and has the answers to all before it. */
@@ -17,7 +17,7 @@ describe("P5: a message that a node dropped is retransmitted", () => {
    * window of two, drops half of them, and decides nothing more without that half.
    */
   const lagging = (limits = {}) => {
-    const group = new SteppedGroup(counterOf(2), 4, "byzantine", limits)
+    const group = new SteppedGroup(makeCounter(2), 4, "byzantine", limits)
     for (const by of [1, 2, 3, 4]) {
       group.call(1, "add", { by }, { index: by })
       group.pass(({ to }) => to !== 4)
@@ -29,7 +29,7 @@ describe("P5: a message that a node dropped is retransmitted", () => {
 
   it("also when the link broke before the author heard that it was dropped", () => {
     const group = lagging()
-    const isNews = ({ from, phase }: Passing) => from === 4 && phase === undefined
+    const isNews = ({ from, phase }: InFlightMessage) => from === 4 && phase === undefined
     group.pass((message) => !isNews(message))
     for (const id of [2, 3]) group.cut(id, 4)
     for (const id of [2, 3]) group.link(id, 4)

@@ -5,7 +5,7 @@
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
 import { bracha } from "../../support/engines.ts"
-import { type Passing, SteppedGroup } from "../../support/steppedGroup.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** Checks the order of all messages that pass, from link to link. */
 class Order {
@@ -19,7 +19,7 @@ class Order {
     this.group = group
   }
 
-  passed({ from, to, ...sent }: Passing): void {
+  passed({ from, to, ...sent }: InFlightMessage): void {
     if (sent.phase === undefined) return
     const link = `${from}>${to}`
     const name = JSON.stringify(sent)

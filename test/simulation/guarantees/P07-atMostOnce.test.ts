@@ -1,12 +1,12 @@
 /** P7: A call takes effect at most once, despite duplicates, retries, restarts and evictions. */
 import { describe, expect, it } from "vitest"
-import { counterOf } from "../../support/counter.ts"
-import { bracha, protocolOf } from "../../support/engines.ts"
-import { SteppedGroup, type Which } from "../../support/steppedGroup.ts"
+import { makeCounter } from "../../support/counter.ts"
+import { bracha, makeProtocol } from "../../support/engines.ts"
+import { type CallRef, SteppedGroup } from "../../support/steppedGroup.ts"
 
 const text = { text: "a" }
 /** The first call of client `n`, which has opened its session at `n` seconds. */
-const of = (n: number): Which => ({ client: n, openedMs: 1_000 * n })
+const of = (n: number): CallRef => ({ client: n, openedMs: 1_000 * n })
 
 /** Tables have room for two sessions. It is 20 seconds. */
 const TIGHT = { sessionsMax: 2 }
@@ -77,7 +77,7 @@ describe("P7: an evicted session", () => {
   })
 
   it("leaves no call of one node to a new session, because the call may have run", () => {
-    const asks = protocolOf("e", { ask: ["rpc", () => ({ effect: () => [] })] })
+    const asks = makeProtocol("e", { ask: ["rpc", () => ({ effect: () => [] })] })
     const group = tight({}, asks)
     for (const n of [1, 2, 3]) group.call(1, "ask", {}, of(n))
     // The client would make the call again after `session_expired`.
@@ -127,7 +127,7 @@ describe("P7: duplicates, retries and restarts", () => {
   })
 
   it("a command that is decided twice for one call answers it once", () => {
-    const group = new SteppedGroup(counterOf(4), 3, "crash")
+    const group = new SteppedGroup(makeCounter(4), 3, "crash")
     const add = (): ReadonlyArray<string> => {
       group.forgetAnswers()
       group.callAll("add", { by: 5 })
@@ -139,7 +139,7 @@ describe("P7: duplicates, retries and restarts", () => {
   })
 
   it("a late call can still finish after a restart", () => {
-    const some = protocolOf("rb", {
+    const some = makeProtocol("rb", {
       broadcast: [
         "multiparty",
         ({ message, forward, reply }) =>

@@ -3,24 +3,24 @@ import { describe, expect, it } from "vitest"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import type { Engine } from "../../../src/server/engine.ts"
-import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
-import { type WorstRow, worstCase } from "../../../src/testing/invariants/worstCase.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
+import { computeMemoryBounds, type MemoryBound } from "../../../src/testing/invariants/worstCase.ts"
 import { readSource } from "../../repository/sources.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { stepping } from "../mutations.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { wrapStep } from "../mutations.ts"
 
 const GROUP = { members: 4, rows: 2, laneInstances: 0, applications: 0 }
 
 /** The rows as a Markdown table. */
-const worstCaseTable = (rows: ReadonlyArray<WorstRow>): string =>
+const worstCaseTable = (rows: ReadonlyArray<MemoryBound>): string =>
   [
     "| what | at most | each | together |",
     "|---|---|---|---|",
     ...rows
       .filter(({ count }) => count > 0)
       .map(
-        ({ what, count, bytesEach, bytes }) =>
-          `| ${what} | ${grouped(count)} | ${sized(bytesEach)} | ${sized(bytes)} |`
+        ({ description, count, bytesEach, bytes }) =>
+          `| ${description} | ${grouped(count)} | ${sized(bytesEach)} | ${sized(bytes)} |`
       )
   ].join("\n")
 
@@ -35,15 +35,15 @@ const sized = (bytes: number): string => {
 
 describe("P8", () => {
   it("the guide has the table of the worst case with default limits", () => {
-    const table = worstCaseTable(worstCase(LIMITS, GROUP))
+    const table = worstCaseTable(computeMemoryBounds(LIMITS, GROUP))
     console.log(`the worst case of one node of four, with two phases:\n${table}`)
     expect(readSource("docs/reference/limits.md").text).toContain(table)
   })
 
   it("every table of the engine has a row in it", () => {
-    const rows = worstCase(LIMITS, GROUP).flatMap(({ table }) => table ?? [])
+    const rows = computeMemoryBounds(LIMITS, GROUP).flatMap(({ table }) => table ?? [])
     const sizes: Array<string> = []
-    const engine: Decorate["engine"] = (it) => {
+    const engine: ReplicaDecorator["engine"] = (it) => {
       sizes.push(...Object.keys(it.size()))
       return it
     }
@@ -64,11 +64,11 @@ describe("P8", () => {
     "Byzantine nodes, rogue clients and crashes fill no table beyond its limit: %s",
     (_, tight) => {
       const limits: Limits = { ...LIMITS, ...tight }
-      const rows = worstCase(limits, GROUP)
+      const rows = computeMemoryBounds(limits, GROUP)
       let looked = 0
       const most: Record<string, number> = {}
       const engine = (it: Engine) =>
-        stepping((step) => (input) => {
+        wrapStep((step) => (input) => {
           const outputs = step(input)
           const size = it.size()
           for (const { table, count } of rows) {
@@ -79,7 +79,7 @@ describe("P8", () => {
           looked++
           return outputs
         })(it, 1)
-      for (let seed = 1; seed <= seedsOf(8); seed++) {
+      for (let seed = 1; seed <= scaleSeeds(8); seed++) {
         const run = simulate({ ...RUN, seed, limits: tight, decorate: { engine } })
         expect(run.failure, `seed ${seed}`).toBeUndefined()
       }
@@ -94,9 +94,9 @@ const RUN = {
   nodes: 4,
   byzantine: 1,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
+  choices: encodeCalls(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
   faults: "all",
   crash: true,
   clients: 6,
-  promises: { totality: false, quorums: true }
+  guarantees: { totality: false, quorums: true }
 } as const

@@ -5,12 +5,12 @@
 import { assert, describe as describeRim, it as itRim } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { describe, expect, it } from "vitest"
-import type { CallFailed } from "../../../src/client/effect/CallError.ts"
+import type { CallError } from "../../../src/client/effect/CallError.ts"
 import * as Quorum from "../../../src/quorum/Policy.ts"
 import { Group } from "../../../src/runtime/group/Group.ts"
 import { Bracha, Kv } from "../../support/services.ts"
-import { EMPTY, TestClient, textOf } from "../../support/testClient.ts"
-import { type Kind, makeTestGroup } from "../../support/testGroup.ts"
+import { EMPTY_SIZE, formatResult, TestClient } from "../../support/testClient.ts"
+import { makeTestGroup, type NetworkKind } from "../../support/testGroup.ts"
 
 describe("P9: in the call table", () => {
   it("every order of answers and failures: open while an answer is possible, no longer", () => {
@@ -54,10 +54,10 @@ describe("P9: in the call table", () => {
     const told =
       "wrong_group 0/2; 1 failed (wrong_group: another digest); " +
       "2 pending (no link: not connected yet); 3 failed (wrong_group: another digest)"
-    expect([textOf(call.result), textOf(group.result)]).toEqual([told, told])
+    expect([formatResult(call.result), formatResult(group.result)]).toEqual([told, told])
     const later = client.call()
-    expect(textOf(later.result)).toBe(told)
-    expect(client.core.size()).toEqual(EMPTY)
+    expect(formatResult(later.result)).toBe(told)
+    expect(client.core.size()).toEqual(EMPTY_SIZE)
   })
 
   it("they are waited for again once they take this client, or are merely away", () => {
@@ -73,7 +73,7 @@ describe("P9: in the call table", () => {
   })
 })
 
-const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "unary", "slow lines"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "unary", "slow lines"]
 describeRim.each(KINDS)("P9: over %s", (kind) => {
   itRim.live("a client of another group fails at once, though it would wait long", () =>
     Effect.gen(function* () {
@@ -82,7 +82,7 @@ describeRim.each(KINDS)("P9: over %s", (kind) => {
       const other = Layer.orDie(Group.layer({ ...testGroup.config, durable: true }))
       const client = Layer.provide(Kv.layer, Layer.merge(testGroup.client, other))
       const read = Kv.use((it) => it.read({ key: "a" }, Quorum.majority(), { timeoutMs: 300_000 }))
-      const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallFailed
+      const failed = (yield* Effect.flip(Effect.provide(read, client))) as CallError
       assert.strictEqual(failed.code, "wrong_group")
       assert.deepStrictEqual([failed.needed, failed.got], [2, 0])
       assert.isAtLeast(failed.outcomes.filter(({ code }) => code === "wrong_group").length, 2)

@@ -4,16 +4,16 @@ import { Deferred, Effect, Exit, Fiber, Layer, Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { Prng } from "../../../src/base/prng.ts"
 import * as Quorum from "../../../src/quorum/Policy.ts"
-import { bracha, protocolOf } from "../../support/engines.ts"
+import { bracha, makeProtocol } from "../../support/engines.ts"
 import { eventually } from "../../support/eventually.ts"
-import { Kv, others } from "../../support/services.ts"
+import { Kv, unusedHandlers } from "../../support/services.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
-import { EMPTY, TestClient } from "../../support/testClient.ts"
-import { type Kind, makeTestGroup } from "../../support/testGroup.ts"
+import { EMPTY_SIZE, TestClient } from "../../support/testClient.ts"
+import { makeTestGroup, type NetworkKind } from "../../support/testGroup.ts"
 
 describe("P10: at the nodes", () => {
   /** Each handler's Effect ends when a test lets it. */
-  const asks = protocolOf("e", { ask: ["rpc", () => ({ effect: () => [] })] })
+  const asks = makeProtocol("e", { ask: ["rpc", () => ({ effect: () => [] })] })
   const indexes = [1, 2, 3]
   const called = (deadlineMs: number): SteppedGroup => {
     const group = new SteppedGroup(asks, 3, "crash")
@@ -74,7 +74,7 @@ describe("P10: in the call table", () => {
       }
       client.pass(3_000)
       const { sessions, ...rest } = client.core.size()
-      const { sessions: _, ...nothing } = EMPTY
+      const { sessions: _, ...nothing } = EMPTY_SIZE
       expect([seed, rest]).toEqual([seed, nothing])
       // One of the group, and one of each node that was there.
       expect(sessions).toBeLessThanOrEqual(4)
@@ -92,14 +92,14 @@ describe("P10: in the call table", () => {
   })
 })
 
-const KINDS: ReadonlyArray<Kind> = ["memory", "http2", "tcp", "unary", "slow lines"]
+const KINDS: ReadonlyArray<NetworkKind> = ["memory", "http2", "tcp", "unary", "slow lines"]
 describeRim.each(KINDS)("P10: over %s", (kind) => {
   const held = Deferred.makeUnsafe<void>()
   let inside = 0
   let mostInside = 0
   /** Counts those of its handler's Effects that run. */
   const Counting = Kv.protocol({
-    ...others,
+    ...unusedHandlers,
     read: ({ reply }) =>
       Effect.sync(() => {
         mostInside = Math.max(mostInside, ++inside)

@@ -2,36 +2,36 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { NodeCore } from "../../../src/replica/replicaCore.ts"
-import { Repeats } from "../../../src/replica/wal/dedup.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { ReplicaCore } from "../../../src/replica/replicaCore.ts"
+import { Dedup } from "../../../src/replica/wal/dedup.ts"
 import { decodeRecord } from "../../../src/replica/wal/recordCodec.ts"
-import { LogCore } from "../../../src/replica/wal/wal.ts"
-import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import { Wal } from "../../../src/replica/wal/wal.ts"
+import type { WalEntry } from "../../../src/server/types/logRecord.ts"
 import { methodId, type PeerMessage, type Reply } from "../../../src/wire/messages/message.ts"
-import { echo, rb } from "../../support/engineHelpers.ts"
-import { bracha, json } from "../../support/engines.ts"
+import { broadcastRequest, echo } from "../../support/engineHelpers.ts"
+import { bracha, jsonCodec } from "../../support/engines.ts"
 import { MemoryDisk } from "../../support/memoryDisk.ts"
 
 /** A node on a disk whose writes end when the test calls them. */
 class Watched {
-  readonly core: NodeCore
+  readonly core: ReplicaCore
   readonly left: Array<PeerMessage | Reply> = []
   readonly writes: Array<() => void> = []
   private readonly disk = new MemoryDisk({ later: (run) => this.writes.push(run) })
-  private readonly log: LogCore
+  private readonly log: Wal
 
   constructor(protocol = bracha) {
     const open = { disk: this.disk, limits: LIMITS, init: true, owner: "node 1" }
-    const log = LogCore.open({ ...open, storeId: new Uint8Array(16) })
-    if (!(log instanceof LogCore)) throw new Error(log.what)
-    this.log = log
-    this.core = new NodeCore({
+    const wal = Wal.open({ ...open, storeId: new Uint8Array(16) })
+    if (!(wal instanceof Wal)) throw new Error(wal.what)
+    this.log = wal
+    this.core = new ReplicaCore({
       self: 1,
-      system: makeSystem([1, 2, 3, 4], "byzantine"),
+      system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
       protocols: [protocol],
       limits: LIMITS,
-      log,
+      wal,
       isEffect: () => false,
       ports: {
         clock: { nowMs: () => 2_000 },
@@ -49,13 +49,13 @@ class Watched {
   }
 
   /** The log entries that would survive a crash now. */
-  durable(): ReadonlyArray<LogEntry> {
-    const entries: Array<LogEntry> = []
+  durable(): ReadonlyArray<WalEntry> {
+    const entries: Array<WalEntry> = []
     const open = { disk: this.disk, limits: LIMITS, init: false, owner: "node 1" }
-    const log = LogCore.open({ ...open, storeId: this.log.storeId })
-    if (!(log instanceof LogCore)) throw new Error(log.what)
+    const log = Wal.open({ ...open, storeId: this.log.storeId })
+    if (!(log instanceof Wal)) throw new Error(log.what)
     let count = 0
-    const repeats = new Repeats()
+    const repeats = new Dedup()
     log.replay((record) => {
       if (++count <= this.log.durable) entries.push(...decodeRecord(record, repeats)!.entries)
     })
@@ -74,9 +74,9 @@ describe("P11", () => {
         node.core.receive(peer, { kind: "retransmit", sequence: 0 })
       }
       for (let i = 1; i <= 12; i++) {
-        node.core.fromClient(7, rb(i))
+        node.core.handleClientMessage(7, broadcastRequest(i))
         for (const peer of [2, 3, 4]) {
-          const body = json.encode({ text: `m${i}` })
+          const body = jsonCodec.encode({ text: `m${i}` })
           const vote = { index: i, body, method: methodId("rb/ready") }
           if (random.chance(900)) node.core.receive(peer, echo(i, vote))
         }
@@ -103,7 +103,7 @@ describe("P11", () => {
     const methods = bracha.methods.map((method) => {
       const handler = method.handler as object
       return method.name === "echo"
-        ? { ...method, handler: { ...handler, mayForget: true } }
+        ? { ...method, handler: { ...handler, sendBeforeSync: true } }
         : method
     })
     const node = new Watched({ ...bracha, methods })
@@ -116,11 +116,11 @@ describe("P11", () => {
     }
     node.core.peerUp(2, "store 2")
     node.core.receive(2, { kind: "retransmit", sequence: 0 })
-    node.core.fromClient(7, rb(1))
+    node.core.handleClientMessage(7, broadcastRequest(1))
     expect(leaves()).toEqual(["echo 1"])
     // A quorum has echoed the call, so the node has its vote to log.
     for (const peer of [2, 3, 4]) node.core.receive(peer, echo(1))
-    node.core.fromClient(7, rb(2))
+    node.core.handleClientMessage(7, broadcastRequest(2))
     expect(leaves()).toEqual([])
     while (node.writes.length > 0) node.writes.shift()!()
     expect(leaves()).toEqual(["ready 1", "echo 2"])

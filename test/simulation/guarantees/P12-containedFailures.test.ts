@@ -3,7 +3,7 @@
  * nothing else. A faulty member cannot cause that, and a lane that never finishes goes on.
  */
 import { describe, expect, it } from "vitest"
-import { bracha, json, protocolOf } from "../../support/engines.ts"
+import { bracha, jsonCodec, makeProtocol } from "../../support/engines.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** A message that no codec can encode. */
@@ -21,7 +21,7 @@ const throwing = (
   const boom = (message: { text: string }): void => {
     if (message.text === "bad") throw thrown
   }
-  return protocolOf("rb", {
+  return makeProtocol("rb", {
     broadcast: [
       "multiparty",
       ({ message, forward }) => {
@@ -129,7 +129,7 @@ describe("P12", () => {
   it.each(["crash", "byzantine"] as const)(
     "a lane that never finishes takes the next message after a throw: %s group",
     (model) => {
-      const views = protocolOf(
+      const views = makeProtocol(
         "views",
         {
           go: ["multiparty", ({ message, forward }) => forward.view(message)],
@@ -139,16 +139,16 @@ describe("P12", () => {
               lane: "views",
               index: () => 1,
               round: (m) => m.round,
-              each: ({ message, store }) => {
+              each: ({ message, persist }) => {
                 if (message.round < 3) throw new Error("no view")
-                return store(message)
+                return persist(message)
               }
             }
           ]
         },
         {
           state: () => ({ rounds: [] as Array<number> }),
-          record: json,
+          record: jsonCodec,
           evolve: ({ rounds }, { round }) => void rounds.push(round),
           lanes: { views: { rounds: "latest" } }
         }
@@ -167,7 +167,7 @@ describe("P12", () => {
 
   it("an Effect that ends with no directive poisons its call", () => {
     for (const result of [undefined, null, 7, "x"]) {
-      const asks = protocolOf("w", { ask: ["rpc", () => ({ effect: () => result })] })
+      const asks = makeProtocol("w", { ask: ["rpc", () => ({ effect: () => result })] })
       const group = new SteppedGroup(asks, 3, "crash")
       group.call(1, "ask", {})
       expect(group.endEffect(1)).toBe(true)

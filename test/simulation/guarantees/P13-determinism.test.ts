@@ -2,13 +2,13 @@
 import { Clock, Effect, Random } from "effect"
 import { describe, expect, it } from "vitest"
 import { put } from "../../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
-import { choicesOf, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
-import { protocolOf } from "../../support/engines.ts"
+import { encodeCalls, type SimulateOptions, simulate } from "../../../src/testing/index.ts"
+import { makeProtocol } from "../../support/engines.ts"
 
 /** Each node answers with its clock and a random number. */
-const dice = protocolOf("dice", {
+const dice = makeProtocol("dice", {
   roll: [
     "quorum",
     ({ reply }) =>
@@ -16,7 +16,11 @@ const dice = protocolOf("dice", {
   ]
 })
 
-const common = { faults: "all", crash: true, promises: { totality: true, quorums: true } } as const
+const common = {
+  faults: "all",
+  crash: true,
+  guarantees: { totality: true, quorums: true }
+} as const
 const GROUPS: ReadonlyArray<readonly [string, Omit<SimulateOptions, "seed">]> = [
   [
     "reliable broadcast",
@@ -26,7 +30,7 @@ const GROUPS: ReadonlyArray<readonly [string, Omit<SimulateOptions, "seed">]> = 
       nodes: 4,
       byzantine: 1,
       model: "byzantine",
-      choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }] })
+      choices: encodeCalls(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }] })
     }
   ],
   [
@@ -37,8 +41,8 @@ const GROUPS: ReadonlyArray<readonly [string, Omit<SimulateOptions, "seed">]> = 
       nodes: 3,
       byzantine: 0,
       model: "crash",
-      choices: choicesOf(ReplicatedStore.spec, {
-        submit: [requestOf(put("k", "v"))]
+      choices: encodeCalls(ReplicatedStore.spec, {
+        submit: [encodeCommand(put("k", "v"))]
       })
     }
   ],
@@ -50,7 +54,7 @@ const GROUPS: ReadonlyArray<readonly [string, Omit<SimulateOptions, "seed">]> = 
       nodes: 3,
       byzantine: 0,
       model: "crash",
-      choices: choicesOf(dice, { roll: [{}] })
+      choices: encodeCalls(dice, { roll: [{}] })
     }
   ]
 ]

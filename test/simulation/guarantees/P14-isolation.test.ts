@@ -1,7 +1,7 @@
 /** P14: A slow or stuck peer, group or disk delays nobody but itself. */
 import { describe, expect, it } from "vitest"
-import { counterOf } from "../../support/counter.ts"
-import { bracha, protocolOf } from "../../support/engines.ts"
+import { makeCounter } from "../../support/counter.ts"
+import { bracha, makeProtocol } from "../../support/engines.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** Returns the number of messages until nodes 1 to 3 have answered all calls. */
@@ -41,7 +41,7 @@ describe("P14", () => {
   })
 
   it("a member that lags in a lane of the protocol stops no other", () => {
-    const group = new SteppedGroup(counterOf(2), 3, "crash")
+    const group = new SteppedGroup(makeCounter(2), 3, "crash")
     for (let index = 1; index <= 50; index++) {
       group.call(1, "add", { by: 1 }, { index, ackedBelow: index })
       group.pass(({ to }) => to !== 3)
@@ -52,7 +52,7 @@ describe("P14", () => {
   })
 
   it("a handler's Effect that never ends holds up no other call", () => {
-    const works = protocolOf("w", {
+    const works = makeProtocol("w", {
       slow: ["rpc", () => ({ effect: () => [] })],
       fast: ["rpc", ({ reply }) => reply({})]
     })

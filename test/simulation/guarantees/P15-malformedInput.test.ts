@@ -2,13 +2,25 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { Engine } from "../../../src/server/engine.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import { decodeMessage, encodeMessage } from "../../../src/wire/envelope.ts"
 import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
-import { alone, echo, finals, rb } from "../../support/engineHelpers.ts"
-import { bracha, bytesOf, json, Nodes, protocolOf, request } from "../../support/engines.ts"
+import {
+  broadcastRequest,
+  echo,
+  getFinalIndexes,
+  makeSingleEngine
+} from "../../support/engineHelpers.ts"
+import {
+  bracha,
+  EngineGroup,
+  jsonCodec,
+  latin1Bytes,
+  makeProtocol,
+  makeRequest
+} from "../../support/engines.ts"
 
 const PEER: ReadonlyArray<string> = [
   "phase",
@@ -23,7 +35,7 @@ const PEER: ReadonlyArray<string> = [
 describe("P15", () => {
   it("mutated messages of a peer are dropped and counted, and the group works on", () => {
     const random = new Prng(15)
-    const nodes = new Nodes(bracha, 4, "byzantine")
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.settle()
     let received = 0
     for (let i = 0; i < 20_000; i++) {
@@ -39,15 +51,15 @@ describe("P15", () => {
       nodes.input(1, { kind: "message", from: 2, message: message as PeerMessage })
     }
     expect(received).toBeGreaterThan(1_000)
-    for (const id of [1, 3, 4]) nodes.call(id, rb(3))
+    for (const id of [1, 3, 4]) nodes.call(id, broadcastRequest(3))
     for (let i = 0; i < 3; i++) nodes.settle()
-    expect(finals(nodes, 3)).toEqual([3])
-    expect(finals(nodes, 4)).toEqual([3])
+    expect(getFinalIndexes(nodes, 3)).toEqual([3])
+    expect(getFinalIndexes(nodes, 4)).toEqual([3])
   })
 
   it("a codec or an agreeOn that throws costs only that message, and so does a false key", () => {
-    const nodes = new Nodes(
-      protocolOf(
+    const nodes = new EngineGroup(
+      makeProtocol(
         "rb",
         {
           broadcast: ["multiparty", ({ message, forward }) => forward.echo(message)],
@@ -68,7 +80,7 @@ describe("P15", () => {
     )
     const hostile = ["{", "null", "7", '{"slot":null}', '{"slot":{"at":2}}', '{"slot":{"at":1}}']
     for (const [i, text] of hostile.entries()) {
-      const message = echo(i + 1, { lane: "slots", ackedBelow: 0, body: bytesOf(text) })
+      const message = echo(i + 1, { lane: "slots", ackedBelow: 0, body: latin1Bytes(text) })
       nodes.input(1, { kind: "message", from: 2, message })
     }
     const { counters } = nodes.engines.get(1)!
@@ -76,37 +88,41 @@ describe("P15", () => {
   })
 
   it("a message of a client that cannot be decoded is counted and not reported", () => {
-    const { engine, step, codes } = alone(protocolOf("w", { hint: ["unicast", () => []] }))
-    const message = { kind: "oneWay", method: methodId("w/hint"), body: bytesOf("{") }
+    const { engine, step, codes } = makeSingleEngine(
+      makeProtocol("w", { hint: ["unicast", () => []] })
+    )
+    const message = { kind: "oneWay", method: methodId("w/hint"), body: latin1Bytes("{") }
     expect(step({ kind: "oneWay", route: 1, message })).toEqual([])
     expect(engine.counters).toEqual({ malformed: 1 })
-    const asked = { ...request("w", "hint", {}), method: 7 }
+    const asked = { ...makeRequest("w", "hint", {}), method: 7 }
     expect(codes({ kind: "request", route: 1, request: asked })).toEqual(["unknown_method"])
   })
 
   it("a node that cannot read its own log reports that and stops", () => {
     const stateful = {
-      record: json,
+      record: jsonCodec,
       evolve: () => {
         throw new Error("no")
       }
     }
-    const nodes = new Nodes(bracha, 4, "byzantine")
-    nodes.call(1, rb(1))
+    const nodes = new EngineGroup(bracha, 4, "byzantine")
+    nodes.call(1, broadcastRequest(1))
     const record = nodes.logs.get(1)![0]!
     const torn = {
-      entries: record.entries.map((e) => (e.kind === "phase" ? { ...e, body: bytesOf("{") } : e))
+      entries: record.entries.map((e) =>
+        e.kind === "phase" ? { ...e, body: latin1Bytes("{") } : e
+      )
     }
     const boot = (protocol: ProtocolSpec, log: typeof record) =>
       new Engine({
         self: 1,
-        system: makeSystem([1, 2, 3, 4], "byzantine"),
+        system: makeQuorumSystem([1, 2, 3, 4], "byzantine"),
         protocols: [protocol],
         limits: LIMITS,
         isEffect: () => false
       }).step({ kind: "replay", record: log })
     expect(boot(bracha, torn)).toMatchObject([{ kind: "halt" }])
-    const stored = { kind: "stored", protocol: methodId("rb"), body: bytesOf("{}") } as const
+    const stored = { kind: "stored", protocol: methodId("rb"), body: latin1Bytes("{}") } as const
     expect(boot({ ...bracha, stateful }, { entries: [stored] })).toMatchObject([{ kind: "halt" }])
   })
 })

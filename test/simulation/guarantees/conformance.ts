@@ -7,16 +7,21 @@ import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { choicesOf } from "../../../src/testing/index.ts"
-import type { Drawn, Faults } from "../../../tools/lib/faultProxy.ts"
+import { encodeCalls } from "../../../src/testing/index.ts"
+import type { ConnectionFaults, StreamFaults } from "../../../tools/lib/faultProxy.ts"
 import type { RealTransport } from "../../support/realGroup.ts"
-import { type RealRun, type RealRunOptions, realRun, type Seen } from "../../support/realRun.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { simulatedRun } from "./simulatedRun.ts"
+import {
+  type Coverage,
+  type RealRun,
+  type RealRunOptions,
+  runRealGroup
+} from "../../support/realRun.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { runSimulated } from "./simulatedRun.ts"
 
 export type ScenarioName = "cuts" | "lanes" | "stuck" | "throws" | "bits"
 export type Run = RealRun
-export interface Transport {
+export interface TransportCase {
   readonly name: string
   /** How many seeds run: at least, and at most if the first ones do not test a promise. */
   readonly seeds: { readonly least: number; readonly most: number }
@@ -29,18 +34,18 @@ const texts = Array.from({ length: CALLS }, (_, i) => ({ text: `text ${i}` }))
 const amounts = Array.from({ length: CALLS }, (_, i) => ({ amount: i + 1 }))
 
 /** A bad connection. */
-const bad = (random: Prng): Faults => ({
+const bad = (random: Prng): StreamFaults => ({
   ...(random.chance(300) && { delayMs: random.below(5) }),
   ...(random.chance(200) && { bytesPerMs: 20 + random.below(500) }),
   ...(random.chance(300) && { resetAfter: random.below(20_000) }),
   ...(random.chance(60) && { swallowAfter: random.below(20_000) })
 })
 /** Flips a bit early in each direction: in a hello, a handshake or a call. */
-const flipped = (random: Prng): Drawn => ({
+const flipped = (random: Prng): ConnectionFaults => ({
   up: { flipAt: random.below(1_500) },
   down: { flipAt: random.below(1_500) }
 })
-const both = (random: Prng): Drawn => ({ up: bad(random), down: bad(random) })
+const both = (random: Prng): ConnectionFaults => ({ up: bad(random), down: bad(random) })
 
 /** Reliable broadcast in which one node's handler throws for every tenth text. */
 const throwing = (spec: ProtocolSpec): ProtocolSpec => ({
@@ -65,7 +70,7 @@ const RB = {
   model: "byzantine",
   promises: { totality: true, quorums: true }
 } as const
-const broadcasts = choicesOf(Bracha.spec, { broadcast: texts })
+const broadcasts = encodeCalls(Bracha.spec, { broadcast: texts })
 
 export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
   cuts: {
@@ -85,7 +90,7 @@ export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
     nodes: 3,
     model: "crash",
     promises: { totality: false, quorums: false },
-    choices: choicesOf(CounterNode.spec, { add: amounts }),
+    choices: encodeCalls(CounterNode.spec, { add: amounts }),
     faults: { draw: both, disturbMs: 100, killMs: 1_500 }
   },
   stuck: { ...RB, choices: broadcasts, faults: { stuck: 4 } },
@@ -105,14 +110,14 @@ export const SCENARIOS: { readonly [Name in ScenarioName]: Scenario } = {
   }
 }
 
-export interface Row {
+export interface GuaranteeCase {
   readonly promise: string
   readonly scenario: ScenarioName
   /** Numbers that are above 0 if the run has tested the promise. */
-  readonly tried: (seen: Seen) => ReadonlyArray<number>
+  readonly tried: (seen: Coverage) => ReadonlyArray<number>
 }
 
-export const BATTERY: ReadonlyArray<Row> = [
+export const GUARANTEE_CASES: ReadonlyArray<GuaranteeCase> = [
   {
     promise: "P1: a handler gets a message once, although links repeat it",
     scenario: "cuts",
@@ -185,10 +190,10 @@ export const BATTERY: ReadonlyArray<Row> = [
   }
 ]
 
-const simulated: Transport = {
+const simulated: TransportCase = {
   name: "the simulator",
-  seeds: { least: seedsOf(2), most: seedsOf(2) },
-  run: (scenario, seed) => Promise.resolve(simulatedRun(scenario, seed))
+  seeds: { least: scaleSeeds(2), most: scaleSeeds(2) },
+  run: (scenario, seed) => Promise.resolve(runSimulated(scenario, seed))
 }
 
 /**
@@ -213,13 +218,13 @@ const real = (
   name: string,
   transport: RealTransport,
   change = (scenario: Scenario): Scenario => scenario
-): Transport => ({
+): TransportCase => ({
   name,
   seeds: { least: 1, most: 8 },
-  run: (scenario, seed) => realRun({ ...change(scenario), transport, seed })
+  run: (scenario, seed) => runRealGroup({ ...change(scenario), transport, seed })
 })
 
-export const TRANSPORTS: ReadonlyArray<Transport> = [
+export const TRANSPORTS: ReadonlyArray<TransportCase> = [
   simulated,
   real("links on real sockets", "link"),
   real("links without HTTP/2 on real sockets", "tcp"),

@@ -1,28 +1,29 @@
 /** Runs a scenario of the battery in the simulator, with the simulator's faults too. */
 
 import type { Engine } from "../../../src/server/engine.ts"
-import { type Decorate, type SimulationParts, simulate } from "../../../src/testing/index.ts"
-import { callKey } from "../../../src/testing/invariants/checkResults.ts"
+import { type ReplicaDecorator, type ScriptContext, simulate } from "../../../src/testing/index.ts"
+import { toCallKey } from "../../../src/testing/invariants/checkResults.ts"
 import { isSession } from "../../../src/wire/messages/laneKey.ts"
-import type { RealRun, Seen } from "../../support/realRun.ts"
-import { stepping } from "../mutations.ts"
+import type { Coverage, RealRun } from "../../support/realRun.ts"
+import { wrapStep } from "../mutations.ts"
 import type { Scenario } from "./conformance.ts"
 
 /** The time for which the stuck node is cut off. It is longer than all other faults. */
 const STUCK_MS = 4_000
 
-export const simulatedRun = (scenario: Scenario, seed: number): RealRun => {
+export const runSimulated = (scenario: Scenario, seed: number): RealRun => {
   const { spec, nodes, model, promises, choices, garbled = [], faults } = scenario
   const { stuck, cancels, throws } = faults
   const tally = { rewinds: 0, early: 0, sizeChecks: 0 }
   const dropped: { [reason: string]: number } = {}
   const engines: Array<Engine> = []
-  const engine: Decorate["engine"] = (it, node) => {
+  const engine: ReplicaDecorator["engine"] = (it, node) => {
     engines.push(it)
     return counting(tally)(it, node)
   }
-  const over: Decorate["spec"] = (spec, node) => (node === throws?.node ? throws.over(spec) : spec)
-  const script = ({ world, nodes }: SimulationParts): void => {
+  const over: ReplicaDecorator["spec"] = (spec, node) =>
+    node === throws?.node ? throws.over(spec) : spec
+  const script = ({ world, nodes }: ScriptContext): void => {
     for (const { node } of nodes) {
       if (stuck === undefined || node === stuck) continue
       world.network.cut(stuck, node, STUCK_MS)
@@ -32,7 +33,7 @@ export const simulatedRun = (scenario: Scenario, seed: number): RealRun => {
     spec,
     nodes,
     model,
-    promises,
+    guarantees: promises,
     choices,
     seed,
     script,
@@ -40,10 +41,10 @@ export const simulatedRun = (scenario: Scenario, seed: number): RealRun => {
     byzantine: garbled.length,
     faults: "all",
     decorate: { engine, spec: over },
-    ...(cancels !== undefined && { habits: { cancels } }),
+    ...(cancels !== undefined && { behavior: { cancels } }),
     // A node whose handlers throw counts as faulty, so no other node may lose its disk.
     crash: throws === undefined,
-    mayPoison: throws !== undefined
+    allowHandlerThrows: throws !== undefined
   })
   for (const { counters } of engines) {
     for (const [reason, count] of Object.entries(counters)) {
@@ -51,10 +52,10 @@ export const simulatedRun = (scenario: Scenario, seed: number): RealRun => {
     }
   }
   const { checkers, breaks } = run
-  const seen: Seen = {
+  const seen: Coverage = {
     ...tally,
     dropped,
-    answered: checkers.answered,
+    answered: checkers.completedCalls,
     records: checkers.records,
     reconnects: breaks,
     boots: run.nodes.reduce((sum, { boots }) => sum + boots, 0),
@@ -66,14 +67,14 @@ export const simulatedRun = (scenario: Scenario, seed: number): RealRun => {
 
 const counting = (tally: { rewinds: number; early: number; sizeChecks: number }) => {
   const known = new Set<string>()
-  return stepping((step) => (input) => {
+  return wrapStep((step) => (input) => {
     tally.sizeChecks++
-    if (input.kind === "request") known.add(callKey(input.request.session, input.request.index))
+    if (input.kind === "request") known.add(toCallKey(input.request.session, input.request.index))
     if (input.kind === "message") {
       const { message } = input
       if (message.kind === "rewind") tally.rewinds++
       const session = message.kind === "phase" && isSession(message.lane)
-      if (session && !known.has(callKey(message.lane, message.index))) tally.early++
+      if (session && !known.has(toCallKey(message.lane, message.index))) tally.early++
     }
     return step(input)
   })

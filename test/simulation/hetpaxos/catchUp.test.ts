@@ -1,19 +1,19 @@
 import { expect, it } from "vitest"
-import { leaderOf, timeOf } from "../../../apps/hetpaxos/ballots.ts"
+import { getLeader, getTimeoutMs } from "../../../apps/hetpaxos/ballots.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import { choicesOf, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, simulate } from "../../../src/testing/index.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 
 it("a node that was away fetches the log, and takes part again", () => {
-  const { spec, model, nodes, calls, promises } = RUNS["hetpaxos"]!
+  const { spec, model, nodes, calls, guarantees } = RUNS["hetpaxos"]!
   const answeredMs: Array<number> = []
   let fetched = 0
   const { failure } = simulate({
     spec,
     model,
     nodes,
-    promises,
-    choices: choicesOf(spec, calls),
+    guarantees,
+    choices: encodeCalls(spec, calls),
     seed: 1,
     faults: "none",
     crash: false,
@@ -50,7 +50,7 @@ it("a node takes what a correct one has taken, although it has refused the clien
   const answeredMs: Array<number> = []
   const { failure } = simulate({
     ...run,
-    choices: choicesOf(run.spec, calls),
+    choices: encodeCalls(run.spec, calls),
     seed: 1,
     faults: "none",
     crash: false,
@@ -61,7 +61,7 @@ it("a node takes what a correct one has taken, although it has refused the clien
       spec: (spec, node) =>
         wrapHandlers(spec, (handler) => (context: any) => {
           if (node !== 4 || context.calls === undefined) return handler(context)
-          const refusing = Object.assign(Object.create(context.calls), { knows: () => false })
+          const refusing = Object.assign(Object.create(context.calls), { hasSeen: () => false })
           return handler({ ...context, calls: refusing })
         })
     },
@@ -85,7 +85,7 @@ it("replaces a leader without a timeout if the other nodes refuse a call in its 
   let longestWaitMs = 0
   const { failure } = simulate({
     ...run,
-    choices: choicesOf(run.spec, calls),
+    choices: encodeCalls(run.spec, calls),
     seed: 1,
     faults: "none",
     crash: false,
@@ -99,9 +99,12 @@ it("replaces a leader without a timeout if the other nodes refuse a call in its 
           const waiting = state?.waiting
           if (node === 4 || waiting === undefined || context.calls === undefined)
             return handler(context)
-          if (leaderOf(waiting.slot, waiting.ballot, system) !== 4) return handler(context)
-          longestWaitMs = Math.max(longestWaitMs, clock.uptimeMs - waiting.untilMs + timeOf(0))
-          const refusing = Object.assign(Object.create(context.calls), { knows: () => false })
+          if (getLeader(waiting.slot, waiting.ballot, system) !== 4) return handler(context)
+          longestWaitMs = Math.max(
+            longestWaitMs,
+            clock.uptimeMs - waiting.untilMs + getTimeoutMs(0)
+          )
+          const refusing = Object.assign(Object.create(context.calls), { hasSeen: () => false })
           return handler({ ...context, calls: refusing })
         })
     },
@@ -111,5 +114,5 @@ it("replaces a leader without a timeout if the other nodes refuse a call in its 
   })
   expect(failure).toBeUndefined()
   expect(changes).toBeGreaterThan(0)
-  expect(longestWaitMs).toBeLessThan(timeOf(0))
+  expect(longestWaitMs).toBeLessThan(getTimeoutMs(0))
 })

@@ -3,17 +3,17 @@ import { readFileSync } from "node:fs"
 import { Effect } from "effect"
 import type { GroupConfig, QuorumRule } from "quorate"
 import { describe, expect, it } from "vitest"
-import { clientOf } from "../../../apps/hetpaxos/client.ts"
+import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log as application } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import { programsOf, simulate } from "../../../src/testing/index.ts"
+import { simulate, toPrograms } from "../../../src/testing/index.ts"
 import type {
   LearnerOptions,
-  SimulationParts
+  ScriptContext
 } from "../../../src/testing/simulator/run/simulateOptions.ts"
-import { RUNS, withSlots } from "../../../tools/sim/protocols.ts"
-import { agree, some } from "../../support/hetpaxos/graphs.ts"
+import { RUNS, withWindow } from "../../../tools/sim/protocols.ts"
+import { agree, threshold } from "../../support/hetpaxos/graphs.ts"
 
 const learnersIn = (path: string) => {
   const { learners, agree, allowStalls }: GroupConfig = JSON.parse(readFileSync(path, "utf8"))
@@ -27,17 +27,17 @@ const both = (one: QuorumRule, other: QuorumRule) => ({ needed: 2, of: [one, oth
 const ORGANIZATIONS = {
   nodes: 9,
   learners: {
-    blue: { quorum: both(some(2, "123"), some(2, "456")) },
-    red: { quorum: both(some(2, "789"), some(2, "456")) }
+    blue: { quorum: both(threshold(2, "123"), threshold(2, "456")) },
+    red: { quorum: both(threshold(2, "789"), threshold(2, "456")) }
   },
-  agree: [agree("blue", some(6, "123456")), agree("red", some(6, "456789"))]
+  agree: [agree("blue", threshold(6, "123456")), agree("red", threshold(6, "456789"))]
 }
 
 const OUTAGE_MS = 10_000
 /** A checkpoint is due after half of the window. */
 const WINDOW = 4
 
-const client = clientOf(application, { timeoutMs: 2 * OUTAGE_MS })
+const client = makeClient(application, { timeoutMs: 2 * OUTAGE_MS })
 const appendAndRead = (appends: number) =>
   client.submit({ operation: { case: "append", value: "entry" } }).pipe(
     Effect.repeat({ times: appends - 1 }),
@@ -63,7 +63,7 @@ const outage = (
   let fetches = 0
   let downAtMs = 0
 
-  const script = ({ world: { time }, nodes }: SimulationParts): void => {
+  const script = ({ world: { time }, nodes }: ScriptContext): void => {
     const observe = () => {
       const { engine } = nodes[observer - 1]!.core!
       peak.sentBytes = Math.max(peak.sentBytes, engine.size()["sentBytes"]!)
@@ -81,7 +81,7 @@ const outage = (
     }
     crashAfterFirstAnswer()
   }
-  const observed = wrapHandlers(withSlots(run.spec, WINDOW), (handler) => (context: any) => {
+  const observed = wrapHandlers(withWindow(run.spec, WINDOW), (handler) => (context: any) => {
     const step = handler(context)
     if (context.self !== observer) return step
     peak.slots = Math.max(peak.slots, context.state.open.size + context.state.decided.size)
@@ -90,18 +90,18 @@ const outage = (
     return step
   })
 
-  const { failure, errors, answered, trust, limits } = simulate({
+  const { failure, errors, completed, trust, limits } = simulate({
     ...run,
     ...group,
     spec: observed,
     choices: [],
-    programs: programsOf(hetpaxos(application), [appendAndRead(appends), appendAndRead(appends)]),
+    programs: toPrograms(hetpaxos(application), [appendAndRead(appends), appendAndRead(appends)]),
     seed: 1,
     faults: "none",
     crash: false,
     byzantine: 0,
     clients: 0,
-    habits: { gapMsMax: 1 },
+    behavior: { gapMsMax: 1 },
     // With small limits, a short outage is enough for nodes to discard messages and log segments.
     limits: { bodyBytesMax: 4_096, sentLogBytesMax: 8_192 },
     decorate: {
@@ -121,11 +121,11 @@ const outage = (
     scriptMs: OUTAGE_MS,
     script
   })
-  expect([failure, errors, answered]).toEqual([undefined, [], 2 * (appends + 1)])
+  expect([failure, errors, completed]).toEqual([undefined, [], 2 * (appends + 1)])
   /** Returns how long after the restart the learner's client received each of its late answers. */
   const lateAnswers = (learner: string) =>
     answers
-      .filter(({ client }) => trust.learnerOf(client) === learner)
+      .filter(({ client }) => trust.getLearner(client) === learner)
       .map(({ atMs }) => atMs - downAtMs - OUTAGE_MS)
       .filter((ms) => ms > 0)
   return { lateAnswers, reports, peak, limits, indexes, fetches }

@@ -2,7 +2,7 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
-import { clientOf } from "../../../apps/hetpaxos/client.ts"
+import { makeClient } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 
@@ -22,7 +22,7 @@ it.effect.each([
 ] as const)("hetpaxos appends an entry with %s", ([, group]) =>
   Effect.gen(function* () {
     const places: Array<number> = []
-    const append = clientOf(log).submit({ operation: { case: "append", value: "a" } })
+    const append = makeClient(log).submit({ operation: { case: "append", value: "a" } })
     const clients = [Effect.map(append, ({ place }) => places.push(place))]
     const options = { runs: 1, clients, faults: "none", byzantine: 0, mayLag: true } as const
     yield* Simulation.check(hetpaxos(log), { ...options, ...group })

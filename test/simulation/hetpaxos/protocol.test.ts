@@ -1,21 +1,21 @@
 import { it } from "@effect/vitest"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
 import { Simulation } from "quorate/testing"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { hetpaxos } from "../../../apps/hetpaxos/protocol.ts"
 
 const submit = ["a", "b"].map((value) =>
-  Application.operationOf(log, { operation: { case: "append", value } })
+  StateMachine.encodeOperation(log, { operation: { case: "append", value } })
 )
-const placeOf = (result: Result): number => Application.resultOf(log, result).place
+const placeOf = (result: Result): number => StateMachine.decodeResult(log, result).place
 const calls = { submit }
 const options = { runs: 2, calls, mayLag: true }
 
 it.effect("correct nodes have the same log, with one Byzantine node of four", () =>
   Simulation.check(hetpaxos(log), { ...options, nodes: 4, byzantine: 1 }, (run) => [
     run.agreement("submit", placeOf),
-    run.answered("submit", 3)
+    run.replied("submit", 3)
   ])
 )
 

@@ -1,4 +1,4 @@
-import { Attack, choicesOf, simulate } from "quorate/testing"
+import { Attack, encodeCalls, simulate } from "quorate/testing"
 import { describe, expect, it } from "vitest"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
@@ -9,8 +9,8 @@ const FAULTY = 2
 
 const eventsUnder = (attack: Attack.Attack): ReadonlyArray<string> => {
   const { events, decorate } = recordEvents()
-  const { spec, model, promises, nodes, calls } = RUNS["hetpaxos-equal"]!
-  const group = { spec, model, promises, nodes, choices: choicesOf(spec, calls) }
+  const { spec, model, guarantees, nodes, calls } = RUNS["hetpaxos-equal"]!
+  const group = { spec, model, guarantees, nodes, choices: encodeCalls(spec, calls) }
   const faulty = { byzantine: [FAULTY], byzantineSpec: spec, attack }
   const calm = { seed: 1, faults: "none", crash: false, clients: 1, callsPerClient: 3 } as const
   expect(simulate({ ...group, ...faulty, ...calm, decorate }).failure).toBeUndefined()

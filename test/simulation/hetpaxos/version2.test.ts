@@ -12,7 +12,7 @@ import { readFileSync } from "node:fs"
 import { describe, expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { GroupConfig } from "quorate"
-import { Exhaustive } from "quorate/testing"
+import { ModelChecker } from "quorate/testing"
 import { ReliableBroadcast } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_quorate.ts"
 
 const { learners, agree }: GroupConfig = JSON.parse(
@@ -64,9 +64,9 @@ const votersIn = (ballot: Ballot) =>
   Effect.gen(function* () {
     const reached = new Map<string, ReadonlyArray<number>>()
     const calls = { broadcast: [{ text: ballot.value }] }
-    const reaches = () => ballot.reaches ?? ACCEPTORS
-    const options = { nodes: 5, learners, agree, calls, reaches, seconds: 60 }
-    const { isComplete } = yield* Exhaustive.check(protocolOf(ballot), options, (group) => {
+    const recipients = () => ballot.reaches ?? ACCEPTORS
+    const options = { nodes: 5, learners, agree, calls, recipients, cpuSecondsMax: 60 }
+    const { isComplete } = yield* ModelChecker.check(protocolOf(ballot), options, (group) => {
       const voters = group.replies("broadcast").map(({ from }) => from)
       if (voters.length > 0) reached.set(voters.join(), voters)
       return { holds: true }

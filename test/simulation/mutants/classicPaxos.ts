@@ -3,7 +3,7 @@ import { Ballot, type NodeId } from "quorate"
 import { Paxos } from "../../../examples/mistakes/gen/mistakes/v1/mistakes_quorate.ts"
 import { decision, newest, stateful, VOTER } from "../../../examples/mistakes/singleValue.ts"
 
-export interface Forms {
+export interface PaxosVariant {
   /** A node that accepts in a round takes part in no lower one. Default: true */
   readonly promises?: boolean
   /** A node replaces the proposal that it has accepted by these later ones. Default: all */
@@ -19,19 +19,19 @@ export const classicPaxos = ({
   renews = "all",
   askAll = [VOTER],
   isThrifty = false
-}: Forms = {}) =>
+}: PaxosVariant = {}) =>
   Paxos.protocol(
     {
       ...stateful,
-      booted: ({ self, system, arm }) => arm("propose", 100 + 100 * system.rank(self)),
+      onStart: ({ self, system, setTimer }) => setTimer("propose", 100 + 100 * system.rank(self)),
       timers: {
-        propose: ({ state, self, system, calls, forward, arm, wait }) => {
+        propose: ({ state, self, system, calls, forward, setTimer, wait }) => {
           const last = Math.max(state.round, state.proposal?.round ?? 0)
-          const round = Ballot.after(last, self, system)
+          const round = Ballot.next(last, self, system)
           const to = askAll.includes(self) ? system.members : [self, VOTER]
           return [
             calls.count === 0 ? wait : forward.prepare({ round }, { to }),
-            arm("propose", 200 + 100 * system.rank(self) + 20 * last)
+            setTimer("propose", 200 + 100 * system.rank(self) + 20 * last)
           ]
         }
       }
@@ -41,11 +41,11 @@ export const classicPaxos = ({
       propose: ({ wait }) => wait,
       prepare: {
         ...decision,
-        each: ({ message: { round }, author, state, store, forward, ignore }) =>
+        each: ({ message: { round }, author, state, persist, forward, ignore }) =>
           round <= state.round
             ? ignore("an old round")
             : [
-                store.round(round),
+                persist.round(round),
                 forward.promise({ round, proposal: state.proposal }, { to: author })
               ]
       },
@@ -63,15 +63,15 @@ export const classicPaxos = ({
       },
       accept: {
         ...decision,
-        each: ({ message, author, state, store, forward, ignore, wait }) => {
+        each: ({ message, author, state, persist, forward, ignore, wait }) => {
           const { round, proposal } = state
           const isNew = renews === "other texts" && proposal?.text !== message.text
           return message.round < round
             ? ignore("an old round")
             : [
-                promises ? store.round(message.round) : wait,
+                promises ? persist.round(message.round) : wait,
                 renews === "all" || proposal === undefined || isNew
-                  ? store.proposal(message)
+                  ? persist.proposal(message)
                   : wait,
                 forward.accepted(message, { to: author })
               ]

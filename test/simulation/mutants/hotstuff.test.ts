@@ -1,18 +1,18 @@
 /** The easiest mistake in HotStuff: the rule "safeNode" without its lock. */
 import { expect, it } from "@effect/vitest"
-import { choicesOf, simulate } from "quorate/testing"
+import { encodeCalls, simulate } from "quorate/testing"
 import { HotStuffNode } from "../../../examples/hotstuff/hotstuff.ts"
-import { changing } from "../../support/mutateHandlers.ts"
+import { mutateHandlers } from "../../support/mutateHandlers.ts"
 
 const { spec } = HotStuffNode
 /** Lets the handlers of this name see another state. */
 const seeing = (name: string, change: (state: any) => object): typeof spec =>
-  changing(spec, [name], (context, run) =>
+  mutateHandlers(spec, [name], (context, run) =>
     run({ ...context, state: { ...context.state, ...change(context.state) } })
   )
 const withoutLocks = seeing("propose", () => ({ locked: { height: 0, view: 0 } }))
 /** As the leader of a view, node 2 begins with the first height again. */
-const forgetful = seeing("turnEnd", ({ view, high }) =>
+const forgetful = seeing("onTurnEnd", ({ view, high }) =>
   high.chain.blocks[0]?.view === view ? {} : { high: { chain: { blocks: [] } } }
 )
 
@@ -27,11 +27,11 @@ const failureOf = (protocol: typeof spec, seed: number) =>
     byzantineSpec: forgetful,
     faults: "none",
     crash: false,
-    choices: choicesOf(spec, { submit: [{ amount: 1 }, { amount: 10 }] }),
+    choices: encodeCalls(spec, { submit: [{ amount: 1 }, { amount: 10 }] }),
     clients: 4,
     callsPerClient: 12,
-    habits: { gapMsMax: 10 },
-    promises: { totality: false, quorums: false },
+    behavior: { gapMsMax: 10 },
+    guarantees: { totality: false, quorums: false },
     scriptMs: 5300,
     script: ({ world: { time, network } }) =>
       time.after(1300, () => {

@@ -2,10 +2,10 @@
 import { it } from "@effect/vitest"
 import { Simulation } from "quorate/testing"
 import { Paxos } from "../../../examples/mistakes/gen/mistakes/v1/mistakes_quorate.ts"
-import { calls, oneText, VOTER } from "../../../examples/mistakes/singleValue.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { calls, checkAgreement, VOTER } from "../../../examples/mistakes/singleValue.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 import { classicPaxos } from "./classicPaxos.ts"
-import { searchBoth } from "./compareVariants.ts"
+import { modelCheckBoth } from "./compareVariants.ts"
 
 const rare = {
   "promises nothing when it accepts": classicPaxos({ promises: false }),
@@ -13,37 +13,37 @@ const rare = {
 }
 
 it.effect.each(Object.entries(rare))("Paxos chooses two texts if a node %s", ([, wrong]) =>
-  searchBoth({
+  modelCheckBoth({
     nodes: 3,
     calls,
     wrong,
     right: classicPaxos(),
-    reaches: (call) => [2 * call + 1],
+    recipients: (call) => [2 * call + 1],
     timers: [2, 0, 1],
-    seconds: 60,
+    cpuSecondsMax: 60,
     steps: 15,
-    property: oneText
+    property: checkAgreement
   })
 )
 
 // A node that does not write a text again shows an old round with it, so a leader prefers another.
 it.effect("Paxos chooses two texts if a node does not write a text in each round", () => {
   const form = { isThrifty: true, askAll: [VOTER, 3] }
-  return searchBoth({
+  return modelCheckBoth({
     nodes: 3,
     calls,
     wrong: classicPaxos({ ...form, renews: "other texts" }),
     right: classicPaxos(form),
-    reaches: (call) => [2 * call + 1],
+    recipients: (call) => [2 * call + 1],
     timers: [2, 0, 2],
-    seconds: 60,
+    cpuSecondsMax: 60,
     steps: 18,
-    property: oneText
+    property: checkAgreement
   })
 })
 
 /** SEEDS_TIMES=1000 makes 10,000 runs. */
-const draw = { nodes: 3, leader: VOTER, runs: seedsOf(10) }
+const draw = { nodes: 3, leader: VOTER, runs: scaleSeeds(10) }
 const { propose } = calls
 
 const drawn = {
@@ -56,5 +56,5 @@ const drawn = {
 }
 it.effect.each(Object.entries(drawn))("random runs do not notice a node that %s", ([, wrong]) => {
   const clients = propose.map((text) => Paxos.use((nodes) => nodes.propose(text)))
-  return Simulation.check(wrong, { ...draw, clients }, oneText)
+  return Simulation.check(wrong, { ...draw, clients }, checkAgreement)
 })

@@ -2,21 +2,21 @@
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Simulation } from "quorate/testing"
-import { twoFaced } from "../../../examples/tendermint/faulty.ts"
+import { equivocating } from "../../../examples/tendermint/faulty.ts"
 import { TendermintNode } from "../../../examples/tendermint/tendermint.ts"
 import { TWO_ROUNDS } from "../../../tools/sim/smallGroups.ts"
-import { changing } from "../../support/mutateHandlers.ts"
-import { acting } from "../../support/withQuorum.ts"
-import { searchBoth } from "./compareVariants.ts"
+import { mutateHandlers } from "../../support/mutateHandlers.ts"
+import { withQuorum } from "../../support/withQuorum.ts"
+import { modelCheckBoth } from "./compareVariants.ts"
 
 const changed = (
   protocol: typeof TendermintNode,
   name: string,
-  change: Parameters<typeof changing>[2]
-): typeof TendermintNode => ({ ...protocol, spec: changing(protocol.spec, [name], change) })
+  change: Parameters<typeof mutateHandlers>[2]
+): typeof TendermintNode => ({ ...protocol, spec: mutateHandlers(protocol.spec, [name], change) })
 
 /** The search is about one height, so that it ends soon: nobody proposes above it. */
-const Short = changed(TendermintNode, "turnEnd", (context, run) =>
+const Short = changed(TendermintNode, "onTurnEnd", (context, run) =>
   context.state.height === 1 ? run(context) : context.wait
 )
 /** Nor does a node tell others what it has decided: they decide by their own votes. */
@@ -28,11 +28,11 @@ const WithoutLocks = changed(Once, "propose", (context, run) =>
 )
 
 it.effect("nodes that forget their locks decide two values", () =>
-  searchBoth({
+  modelCheckBoth({
     wrong: WithoutLocks,
     right: Once,
     ...TWO_ROUNDS,
-    seconds: 60,
+    cpuSecondsMax: 60,
     steps: 13,
     property: (group) => group.agreement("submit", ({ sum }) => sum)
   })
@@ -40,19 +40,19 @@ it.effect("nodes that forget their locks decide two values", () =>
 
 it.effect("f + 1 votes for 2f + 1 let a node that lies give two nodes two values", () =>
   Effect.gen(function* () {
-    const spec = acting(TendermintNode.spec, ["prevote", "precommit"], "oneCorrect")
+    const spec = withQuorum(TendermintNode.spec, ["prevote", "precommit"], "oneCorrect")
     const found = yield* Effect.flip(
       Simulation.check(
         { ...TendermintNode, spec },
         {
           nodes: 4,
-          byzantine: { nodes: [4], attack: twoFaced },
+          byzantine: { nodes: [4], attack: equivocating },
           runs: 10,
           calls: { submit: [{ amount: 1 }, { amount: 2 }] }
         },
         (run) => run.agreement("submit", ({ sum }) => sum)
       )
     )
-    expect(found.why).toMatch(/agreement: node \d decided heights\/\d+ as/)
+    expect(found.reason).toMatch(/agreement: node \d decided heights\/\d+ as/)
   })
 )

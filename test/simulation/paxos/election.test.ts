@@ -2,10 +2,10 @@
 import { describe, expect, it } from "vitest"
 import { ask } from "../../../apps/paxos/election.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { initial } from "../../../apps/paxos/state.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { initialState } from "../../../apps/paxos/state.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
-import { KEPT, PATIENCE_MS, PaxosGroup } from "../../support/paxosGroup.ts"
+import { ELECTION_TIMEOUT_MS, PaxosGroup, RETAINED_SLOTS } from "../../support/paxosGroup.ts"
 
 const leaderOf = (group: PaxosGroup, id: number): number =>
   group.ids[group.promised(id) % group.ids.length]!
@@ -35,7 +35,7 @@ it("another node leads less than a second after the leader has died", () => {
     expect(leaderOf(group, 3)).not.toBe(dead)
     expect(group.applied(3)).toBeGreaterThan(before)
     group.back(dead)
-    group.later(PATIENCE_MS)
+    group.later(ELECTION_TIMEOUT_MS)
   }
 })
 
@@ -59,7 +59,7 @@ describe("the first candidate replaces a failed leader within a second", () => {
 
   it("while it fetches a snapshot that it no longer needs", () => {
     const group = ledByNode2()
-    const [{ lane }] = (group.engines.get(1) as any).state.applications.values()
+    const [{ lane }] = (group.engines.get(1) as any).state.machines.values()
     lane.fetching = { index: group.applied(1), digest: new Uint8Array(32), length: 1 }
     expectFailover(group)
   })
@@ -123,7 +123,7 @@ it("a node that was alone for long disturbs nobody when it is back", () => {
   group.away(3)
   group.later(60_000)
   group.back(3)
-  group.later(2 * PATIENCE_MS)
+  group.later(2 * ELECTION_TIMEOUT_MS)
   for (const id of group.ids) expect(group.promised(id)).toBe(ballot)
   expect(group.applied(3)).toBe(group.applied(1))
 })
@@ -134,7 +134,7 @@ it("a node without a link to the leader follows through another one", () => {
   const ballot = group.promised(1)
   group.cut(1, 3)
   group.put(5)
-  group.later(PATIENCE_MS)
+  group.later(ELECTION_TIMEOUT_MS)
   for (const id of group.ids) expect(group.promised(id)).toBe(ballot)
   expect(group.applied(3)).toBeGreaterThan(5)
 })
@@ -144,7 +144,7 @@ it("the only node that reaches a quorum leads", () => {
   group.put(1)
   expect(leaderOf(group, 3)).toBe(1)
   only(group, [1, 3], [2, 3], [3, 4], [3, 5])
-  group.later(6 * PATIENCE_MS)
+  group.later(6 * ELECTION_TIMEOUT_MS)
   const before = group.applied(3)
   group.put(1)
   expect(leaderOf(group, 3)).toBe(3)
@@ -216,7 +216,7 @@ const failElection = (group: PaxosGroup): void => {
 
 it.each([
   ["a few slots", 1],
-  ["slots that are deleted", 2 * KEPT]
+  ["slots that are deleted", 2 * RETAINED_SLOTS]
 ])("a leader goes on above the ballot of a node that cannot follow, and lacks %s", (_, lacks) => {
   const group = new PaxosGroup(3)
   group.put(1)
@@ -230,10 +230,10 @@ it.each([
   group.back(2)
   expect(group.promised(1)).toBe(ballot)
   for (let fetches = 0; fetches < group.fetches.length || fetches === 0; fetches++) {
-    group.later(2 * PATIENCE_MS)
+    group.later(2 * ELECTION_TIMEOUT_MS)
     if (group.fetches.length > fetches) group.fetched()
   }
-  group.later(2 * PATIENCE_MS)
+  group.later(2 * ELECTION_TIMEOUT_MS)
   for (const id of group.ids) {
     expect(leaderOf(group, id)).toBe(1)
     expect(group.promised(id)).toBeGreaterThan(promised)
@@ -263,7 +263,7 @@ it("a node leads only with all that a quorum has accepted", () => {
   group.away(1)
   // Node 2 hears the promises, but not the proposals, as if these stood above its window.
   group.lead(2)
-  group.later(3 * PATIENCE_MS)
+  group.later(3 * ELECTION_TIMEOUT_MS)
   group.put(1)
   expect(group.decided(2).size).toBeGreaterThan(5)
   expect(group.decided(2)).toEqual(group.decided(3))
@@ -277,9 +277,9 @@ it("a leader steps down for no node that lacks slots which are deleted", () => {
       message: { number: 1, slot, promised: 8, ordered },
       author: 3,
       self: 1,
-      system: makeSystem([1, 2, 3], "crash"),
-      state: { ...initial(), accepted, promised: 6, leading: 6 },
-      lanes: { slots: { applied: 515, firstUnfinished: 515 } },
+      system: makeQuorumSystem([1, 2, 3], "crash"),
+      state: { ...initialState(), accepted, promised: 6, leading: 6 },
+      lanes: { slots: { applied: 515, lowWatermark: 515 } },
       recentSnapshot: () => ({ index: 515, digest: "digest", length: 1 }),
       offer: () => "offers a state",
       store: { promised: (ballot: number) => `promises ${ballot}` },

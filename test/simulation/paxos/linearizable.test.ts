@@ -3,26 +3,26 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { linearizable, Simulation } from "quorate/testing"
 import { read, readLeased, readStale, submit as submitted } from "../../../apps/paxos/kv/client.ts"
-import { commandOf, compareAndSet, dataBytes, get, put } from "../../../apps/paxos/kv/commands.ts"
+import { compareAndSet, get, makeCommand, put, toBytes } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { asked, submit as submitAll } from "../../../tools/sim/storeClients.ts"
+import { recordCommand, submit as submitAll } from "../../../tools/sim/storeClients.ts"
 import { storeModel } from "../../../tools/sim/storeModel.ts"
 import { readSource } from "../../repository/sources.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 /** Moves the value of a key to another one, if it is still the value of this client. */
 const move = (from: string, to: string, value: string) => ({
   compare: compareAndSet(from, value, "").compare,
   operations: [
     ...put(to, value).operations,
-    ...commandOf({ case: "delete", value: dataBytes(from) }).operations
+    ...makeCommand({ case: "delete", value: toBytes(from) }).operations
   ],
-  otherwise: commandOf({ case: "range", value: {} }).operations
+  otherwise: makeCommand({ case: "range", value: {} }).operations
 })
 
 /** Asks the leader alone, and the others after a while. */
 const hedged: typeof submitAll = (command) =>
-  asked(command, (message) => submitted(message, { hedgeMs: 20 }))
+  recordCommand(command, (message) => submitted(message, { hedgeMs: 20 }))
 
 const client = (
   name: string,
@@ -35,7 +35,7 @@ const client = (
         yield* submit(put(key, `${name}${i}`))
         yield* submit(compareAndSet(key, `a${i}`, `${name}${i} again`))
         yield* submit(move(key, other, `${name}${i}`))
-        yield* asked(get(key), reading)
+        yield* recordCommand(get(key), reading)
       }
     }
   })
@@ -44,8 +44,8 @@ const client = (
 const flexible = JSON.parse(readSource("apps/paxos/flexible.json").text)
 
 it.effect.each([
-  ["three nodes", { group: "apps/paxos/group.json", runs: seedsOf(8) }],
-  ["flexible quorums", { group: flexible, runs: seedsOf(3) }]
+  ["three nodes", { group: "apps/paxos/group.json", runs: scaleSeeds(8) }],
+  ["flexible quorums", { group: flexible, runs: scaleSeeds(3) }]
 ] as const)("%s are like a single store for clients, whatever fails", ([, options]) =>
   Simulation.check(
     ReplicatedStore,

@@ -5,32 +5,32 @@ import { operation, type Property, Simulation } from "quorate/testing"
 import { read, submit } from "../../../apps/paxos/kv/client.ts"
 import {
   type CommandInit,
-  commandOf,
   del,
   get,
+  makeCommand,
   put,
-  putTemporary,
+  putWithTtl,
   renew
 } from "../../../apps/paxos/kv/commands.ts"
-import { type Owned, own, whileOwned, withLock } from "../../../apps/paxos/kv/lock.ts"
+import { acquireKey, ifOwned, type OwnedKey, withLock } from "../../../apps/paxos/kv/lock.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { countSeconds } from "../../../apps/paxos/kv/ttlTicker.ts"
+import { runTtlTicker } from "../../../apps/paxos/kv/ttlTicker.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
 import { Result_Outcome } from "../../../gen/paxos/v1/store_pb.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 /** In the simulator there are no replicas that count. So each client does, as long as it lives. */
-const counting = <A, E, R>(client: Effect.Effect<A, E, R>) => Effect.raceFirst(client, countSeconds)
+const counting = <A, E, R>(client: Effect.Effect<A, E, R>) => Effect.raceFirst(client, runTtlTicker)
 
 const pause = (mostMs: number) =>
   Effect.flatMap(Random.nextIntBetween(0, mostMs), (ms) => Effect.delay(Effect.void, ms))
 
 const numberIn = (value: Uint8Array | undefined) => Number(Buffer.from(value ?? []).toString())
 
-type Fence = (ticket: Owned) => Partial<ReturnType<typeof whileOwned>>
+type Fence = (ticket: OwnedKey) => Partial<ReturnType<typeof ifOwned>>
 
 /** Adds one in two steps, which others must not disturb. */
-const addOne = (fence: Fence) => (ticket: Owned) =>
+const addOne = (fence: Fence) => (ticket: OwnedKey) =>
   Effect.gen(function* () {
     const { answers } = yield* read(get("count"))
     // As if this owner had stood still for so long that others have its lock.
@@ -49,7 +49,7 @@ const adder = (fence: Fence) =>
     for (let turn = 0; turn < TURNS; turn++)
       yield* Effect.ignore(operation("add", null, withLock(lock, addOne(fence))))
     const range = { prefix: Buffer.from("count") }
-    const { answers } = yield* read(commandOf({ case: "changes", value: { range } }))
+    const { answers } = yield* read(makeCommand({ case: "changes", value: { range } }))
     const counts = answers[0]!.items.map(({ value }) => numberIn(value))
     assert.deepEqual(
       counts,
@@ -59,11 +59,13 @@ const adder = (fence: Fence) =>
 
 const checkAdders = (fence: Fence, runs: number) => {
   const clients = [1, 2, 3].map(() => counting(adder(fence)))
-  return Simulation.check(ReplicatedStore, { nodes: 3, runs, clients }, (run) => run.nothingOpen())
+  return Simulation.check(ReplicatedStore, { nodes: 3, runs, clients }, (run) =>
+    run.noPendingCalls()
+  )
 }
 
 it.effect("no two owners of a lock pass its fence, whatever fails", () =>
-  checkAdders(whileOwned, seedsOf(4))
+  checkAdders(ifOwned, scaleSeeds(4))
 )
 
 it.effect("without the fence some do", () =>
@@ -90,7 +92,7 @@ const renewer = (key: string) =>
       const renewed = { compare: [{ key: Buffer.from(key), test: IS_EMPTY }], ...renew(key) }
       isThere = yield* isThere
         ? ask("renew", renewed)
-        : ask("write", putTemporary(key, "", TTL_SECONDS))
+        : ask("write", putWithTtl(key, "", TTL_SECONDS))
       yield* pause(3_500 * TTL_SECONDS)
     }
   })
@@ -123,7 +125,7 @@ const inTime: Property = ({ operations, faultsEndMs }) => {
       })
   )
   const why = problems.find((problem) => problem !== undefined)
-  return why === undefined ? { holds: true } : { holds: false, why: `a key ${why}` }
+  return why === undefined ? { holds: true } : { holds: false, reason: `a key ${why}` }
 }
 
 it.effect("a key stays while its owner renews it, and goes soon after, whoever leads", () =>
@@ -131,7 +133,7 @@ it.effect("a key stays while its owner renews it, and goes soon after, whoever l
     ReplicatedStore,
     {
       nodes: 3,
-      runs: seedsOf(4),
+      runs: scaleSeeds(4),
       clients: [...["a", "b", "c"].map((key) => counting(renewer(key))), operator]
     },
     inTime
@@ -140,13 +142,13 @@ it.effect("a key stays while its owner renews it, and goes soon after, whoever l
 
 it.effect("an owner keeps its key while one leader follows another", () => {
   const owner = Effect.gen(function* () {
-    const { lost } = yield* own("a", "", 2 * TTL_SECONDS)
+    const { lost } = yield* acquireKey("a", "", 2 * TTL_SECONDS)
     yield* Effect.raceFirst(lost, Effect.delay(Effect.void, "20 seconds"))
   }).pipe(Effect.scoped, Effect.orDie)
-  const options = { nodes: 3, runs: seedsOf(2), faults: "none" } as const
+  const options = { nodes: 3, runs: scaleSeeds(2), faults: "none" } as const
   return Simulation.check(
     ReplicatedStore,
     { ...options, clients: [counting(owner), operator] },
-    (run) => run.nothingOpen()
+    (run) => run.noPendingCalls()
   )
 })

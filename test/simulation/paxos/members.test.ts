@@ -6,12 +6,12 @@ import { expect } from "vitest"
 import { read } from "../../../apps/paxos/kv/client.ts"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
-import { asked, submit } from "../../../tools/sim/storeClients.ts"
+import { recordCommand, submit } from "../../../tools/sim/storeClients.ts"
 import { storeModel } from "../../../tools/sim/storeModel.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { stepping } from "../mutations.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { wrapStep } from "../mutations.ts"
 
 /** Longer than all changes of members. */
 const client = (name: string) => {
@@ -20,7 +20,7 @@ const client = (name: string) => {
     const value = `${name}${++count}`
     yield* submit(put("x", value))
     yield* submit(compareAndSet("x", `a${count}`, `${value} again`))
-    yield* asked(get("x"), read)
+    yield* recordCommand(get("x"), read)
   })
   return Effect.repeat(round, { schedule: Schedule.spaced(200), times: 36 })
 }
@@ -28,23 +28,23 @@ const client = (name: string) => {
 it.effect("clients cannot tell the store from a single one while its members change", () =>
   Simulation.check(
     ReplicatedStore,
-    { nodes: 3, epochs: 5, runs: seedsOf(2), clients: [client("a"), client("b")] },
+    { nodes: 3, epochs: 5, runs: scaleSeeds(2), clients: [client("a"), client("b")] },
     (run) => linearizable(run.operations, storeModel)
   )
 )
 
-const { spec, model, nodes, promises, calls } = PROTOCOLS["paxos"]!
-const choices = choicesOf(spec, calls)
-const OPTIONS = { spec, model, nodes, promises, choices, epochs: 3, byzantine: 0, crash: true }
+const { spec, model, nodes, guarantees, calls } = PROTOCOLS["paxos"]!
+const choices = encodeCalls(spec, calls)
+const OPTIONS = { spec, model, nodes, guarantees, choices, epochs: 3, byzantine: 0, crash: true }
 
 /** The next epoch begins with the state that the node has, and the last call is not awaited. */
-const hasty: Decorate = {
+const hasty: ReplicaDecorator = {
   engine: (engine, node) => {
-    const begins = stepping((step) => (input) => {
+    const begins = wrapStep((step) => (input) => {
       if (input.kind !== "epoch" || input.status.state !== "closing") return step(input)
       return [...step(input), ...step({ ...input, status: { ...input.status, state: "over" } })]
     })(engine, node)
-    const all = () => [...engine.state.applications.values()]
+    const all = () => [...engine.state.machines.values()]
     return Object.create(begins, { ended: { get: all } })
   }
 }

@@ -2,14 +2,14 @@
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { put } from "../../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import { checkRun, choicesOf, Exhaustive } from "../../../src/testing/index.ts"
+import { checkRun, encodeCalls, ModelChecker } from "../../../src/testing/index.ts"
 import { PROTOCOLS, RUNS } from "../../../tools/sim/protocols.ts"
-import { brokenBy } from "../../support/paxosRun.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { acting } from "../../support/withQuorum.ts"
-import { applyBeforeDurable, firstFailure } from "../mutations.ts"
+import { findViolation } from "../../support/paxosRun.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { withQuorum } from "../../support/withQuorum.ts"
+import { applyBeforeDurable, findFirstFailure } from "../mutations.ts"
 
 /** Returns the first thing that one of the seeds breaks. */
 const firstBroken = (
@@ -23,7 +23,7 @@ const firstBroken = (
   return undefined
 }
 
-const { spec, model, nodes, promises, calls } = PROTOCOLS["paxos"]!
+const { spec, model, nodes, guarantees, calls } = PROTOCOLS["paxos"]!
 
 /** Returns what the correct handler sees in place of the true values. */
 type Change = (context: any) => object
@@ -73,30 +73,38 @@ const plantedBy = (changes: Bug["changes"], into = spec) => {
     return change === undefined ? run : (context) => run({ ...context, ...change(context) })
   })
   const few = Object.keys(changes).filter((name) => changes[name] === alone)
-  return acting(planted, few, "oneCorrect")
+  return withQuorum(planted, few, "oneCorrect")
 }
 
 it.each(Object.entries(bugs))("finds %s", (_, { changes, sign, first }) => {
   const planted = plantedBy(changes)
-  const choices = choicesOf(spec, calls)
-  const options = { spec: planted, model, nodes, promises, choices, byzantine: 0, crash: true }
-  expect(firstFailure({ ...options, faults: "all" }, 300, first)?.failure).toMatch(sign)
+  const choices = encodeCalls(spec, calls)
+  const options = { spec: planted, model, nodes, guarantees, choices, byzantine: 0, crash: true }
+  expect(findFirstFailure({ ...options, faults: "all" }, 300, first)?.failure).toMatch(sign)
 })
 
 it("finds a node that applies a decision before its own vote is durable", () => {
-  const choices = choicesOf(spec, calls)
+  const choices = encodeCalls(spec, calls)
   const faults = { byzantine: 0, crash: true, faults: "all" } as const
-  const options = { spec, model, nodes, promises, choices, ...faults, decorate: applyBeforeDurable }
-  expect(firstFailure(options, 20)?.failure).toMatch(/quorum: node \d finished slots/)
+  const options = {
+    spec,
+    model,
+    nodes,
+    guarantees,
+    choices,
+    ...faults,
+    decorate: applyBeforeDurable
+  }
+  expect(findFirstFailure(options, 20)?.failure).toMatch(/quorum: node \d finished slots/)
 })
 
 it("the clients of the store notice nodes that answer every read as they are", () => {
   const { calls, property, ...store } = RUNS["paxos"]!
   const hasty: Change = ({ message }) => ({ message: { ...message, leased: false, latest: false } })
-  const options = { ...store, spec: plantedBy({ read: hasty }), choices: choicesOf(spec, calls) }
+  const options = { ...store, spec: plantedBy({ read: hasty }), choices: encodeCalls(spec, calls) }
   const faulty = { ...options, byzantine: 0, crash: true, faults: "all" } as const
   // The search begins with seed 10, so that it ends soon.
-  const why = firstBroken(50, (seed) => checkRun({ ...faulty, seed: seed + 9 }, property).why)
+  const why = firstBroken(50, (seed) => checkRun({ ...faulty, seed: seed + 9 }, property).reason)
   expect(why).toMatch(/not linearizable/)
 })
 
@@ -123,7 +131,7 @@ const others: { readonly [name: string]: readonly [changes: Bug["changes"], sign
 }
 it.each(Object.entries(others))("finds %s", (_, [changes, sign]) => {
   const planted = plantedBy(changes)
-  expect(firstBroken(50, (seed) => brokenBy(seed, planted))).toMatch(sign)
+  expect(firstBroken(50, (seed) => findViolation(seed, planted))).toMatch(sign)
 })
 
 /**
@@ -131,9 +139,10 @@ it.each(Object.entries(others))("finds %s", (_, [changes, sign]) => {
  * must not matter to agreement, and an election has three events instead of ten.
  */
 const eager = wrapHandlers(spec, (run, { kind, ...of }) => {
-  if (kind === "hook" && "name" in of && of.name === "booted") return ({ arm }) => arm("look", 1)
+  if (kind === "hook" && "name" in of && of.name === "onStart")
+    return ({ setTimer }) => setTimer("look", 1)
   // No leader has such a ballot yet, so no lease forbids it.
-  if (kind === "timer") return ({ self, set }) => set.over(10 * self)
+  if (kind === "timer") return ({ self, update }) => update.transferBallot(10 * self)
   return run
 })
 
@@ -147,24 +156,24 @@ const STEPS = {
   "nodes that accept proposals of an old ballot": 12
 }
 // The others take longer, and run with `npm run test:long`.
-const searched = Object.entries(STEPS).slice(0, seedsOf(3))
+const searched = Object.entries(STEPS).slice(0, scaleSeeds(3))
 it.effect.each(searched)("finds in every order: %s", ([name, steps]) =>
   Effect.gen(function* () {
     const changes = bugs[name]?.changes ?? others[name]![0]
     const group = {
       nodes: 3,
-      calls: { submit: ["a", "b"].map((value) => requestOf(put("k", value))) },
-      reaches: (call: number) => [call + 1],
+      calls: { submit: ["a", "b"].map((value) => encodeCommand(put("k", value))) },
+      recipients: (call: number) => [call + 1],
       timers: [1, 1, 0],
-      seconds: 300
+      cpuSecondsMax: 300
     }
     const planted = { ...ReplicatedStore, spec: plantedBy(changes, eager) }
-    const found = yield* Effect.flip(Exhaustive.check(planted, group, () => ({ holds: true })))
+    const found = yield* Effect.flip(ModelChecker.check(planted, group, () => ({ holds: true })))
     expect(found.why).toMatch(/different commands|two commands/)
     expect(found.schedule, found.message).toHaveLength(steps)
   })
 )
 
 it("finds nothing where no bug is planted", () => {
-  expect(firstBroken(seedsOf(5), (seed) => brokenBy(seed))).toBeUndefined()
+  expect(firstBroken(scaleSeeds(5), (seed) => findViolation(seed))).toBeUndefined()
 })

@@ -1,11 +1,11 @@
 /** Elections among nodes that are far from each other. */
 import { expect, it } from "vitest"
-import { leads } from "../../../apps/paxos/state.ts"
+import { isLeader } from "../../../apps/paxos/state.ts"
 import { readSites } from "../../../bench/harness/sites.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { choicesOf, type SimulationParts, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, type ScriptContext, simulate } from "../../../src/testing/index.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 const world = readSites("bench/world.json")
 
@@ -16,12 +16,12 @@ const START_MS_MAX = 2_000
 const leadersOf = (seed: number, roundTripMs: typeof world.roundTripMs): ReadonlySet<number> => {
   const random = new Prng(seed)
   const ballots = new Set<number>()
-  const script = ({ world: { time }, nodes }: SimulationParts): void => {
+  const script = ({ world: { time }, nodes }: ScriptContext): void => {
     const look = (): void => {
       for (const { core } of nodes) {
         const { handlers } = (core?.engine as any)?.state ?? { handlers: { protocols: new Map() } }
         for (const { state } of handlers.protocols.values())
-          if (leads(state)) ballots.add(state.leading)
+          if (isLeader(state)) ballots.add(state.leading)
       }
       time.after(20, look)
     }
@@ -33,7 +33,7 @@ const leadersOf = (seed: number, roundTripMs: typeof world.roundTripMs): Readonl
       look()
     })
   }
-  const choices = choicesOf(paxos.spec, calls)
+  const choices = encodeCalls(paxos.spec, calls)
   const options = {
     ...paxos,
     nodes: 5,
@@ -49,12 +49,12 @@ const leadersOf = (seed: number, roundTripMs: typeof world.roundTripMs): Readonl
 }
 
 it("the first leader stays the leader, however far the others are", () => {
-  for (let seed = 1; seed <= seedsOf(8); seed++)
+  for (let seed = 1; seed <= scaleSeeds(8); seed++)
     expect(leadersOf(seed, world.roundTripMs).size).toBe(1)
 })
 
 it("nodes that hear each other after a third of a second have a leader soon", () => {
   const slow = world.roundTripMs.map((row) => row.map((ms) => 3 * ms))
-  for (let seed = 1; seed <= seedsOf(4); seed++)
+  for (let seed = 1; seed <= scaleSeeds(4); seed++)
     expect(leadersOf(seed, slow).size).toBeLessThanOrEqual(2)
 })

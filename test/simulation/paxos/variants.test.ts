@@ -1,20 +1,20 @@
 /** The variants of the store that benchmarks compare are correct, too. */
 import { expect, it } from "vitest"
 import { compareAndSet, get, put } from "../../../apps/paxos/kv/commands.ts"
-import { requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { WAYS } from "../../../bench/workloads/variants.ts"
-import { choicesOf } from "../../../src/testing/index.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { firstFailure } from "../mutations.ts"
+import { encodeCommand } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { PAXOS_VARIANTS } from "../../../bench/workloads/variants.ts"
+import { encodeCalls } from "../../../src/testing/index.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { findFirstFailure } from "../mutations.ts"
 
-const submit = [put("k", "v"), get("k"), compareAndSet("k", "v", "w")].map(requestOf)
+const submit = [put("k", "v"), get("k"), compareAndSet("k", "v", "w")].map(encodeCommand)
 
 it.each(["leader", "call"] as const)("%s keeps every promise, whatever fails", (way) => {
-  const { spec } = WAYS[way]
+  const { spec } = PAXOS_VARIANTS[way]
   const group = { nodes: 3, byzantine: 0, model: "crash", crash: true, faults: "all" } as const
   // The leader alone hears a quorum, and what it tells the others has no votes.
-  const promises = { totality: true, quorums: way !== "leader" }
-  const choices = choicesOf(spec, { submit })
-  const run = firstFailure({ ...group, spec, choices, promises }, seedsOf(4))
+  const guarantees = { totality: true, quorums: way !== "leader" }
+  const choices = encodeCalls(spec, { submit })
+  const run = findFirstFailure({ ...group, spec, choices, guarantees }, scaleSeeds(4))
   expect(run?.failure).toBeUndefined()
 })

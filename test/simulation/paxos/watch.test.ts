@@ -6,17 +6,17 @@ import { put } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { store } from "../../../apps/paxos/kv/store.ts"
 import { paxos } from "../../../apps/paxos/protocol.ts"
-import { follower, likeOneStore, submit } from "../../../tools/sim/storeClients.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { isLinearizableStore, submit, watcher } from "../../../tools/sim/storeClients.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 const writer = Effect.forEach([1, 2, 3, 4, 5, 6, 7, 8, 9], (i) => submit(put("seen", `${i}`)))
-const options = { nodes: 3, clients: [writer, writer, follower, follower] }
+const options = { nodes: 3, clients: [writer, writer, watcher, watcher] }
 
 it.effect("misses no change and repeats none, whatever fails", () =>
   Simulation.check(
     ReplicatedStore,
-    { ...options, runs: seedsOf(8), faults: { clientDies: false } },
-    likeOneStore
+    { ...options, runs: scaleSeeds(8), faults: { clientDies: false } },
+    isLinearizableStore
   )
 )
 
@@ -29,8 +29,8 @@ it.effect("finds a store that does not say that an answer is cut", () =>
     }
     const check = Simulation.check(
       paxos({ ...store, read }),
-      { nodes: 3, clients: [writer, follower], runs: 20, faults: "none" },
-      likeOneStore
+      { nodes: 3, clients: [writer, watcher], runs: 20, faults: "none" },
+      isLinearizableStore
     )
     const { message } = yield* Effect.flip(check)
     // The client may also wait for ever for a change that it has missed.

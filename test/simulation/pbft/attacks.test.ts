@@ -6,10 +6,10 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { Quorum } from "quorate"
-import { allAnswered, Simulation } from "quorate/testing"
-import { WINDOW, windowOf } from "../../../apps/pbft/checkpoints.ts"
+import { allCompleted, Simulation } from "quorate/testing"
+import { getWindow, WINDOW } from "../../../apps/pbft/checkpoints.ts"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
-import { batched } from "../../../apps/pbft/ordering.ts"
+import { takeBatch } from "../../../apps/pbft/ordering.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { checkGroup, MEMBERS_MAX } from "../../../apps/pbft/state.ts"
 import { store } from "../../../apps/pbft/store.ts"
@@ -23,23 +23,23 @@ import {
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
 import { CertificateSchema } from "../../../gen/quorate/v1/proof_pb.ts"
 import { LIMITS } from "../../../src/base/limits.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { TOGETHER_MAX } from "../../../src/replica/signing/batchSigner.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { SIGNING_BATCH_SIZE } from "../../../src/replica/signing/batchSigner.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
-import { SIGNATURE_BYTES_MAX, signatureTree } from "../../../src/wire/merkleBatch.ts"
+import { buildMerkleBatch, SIGNATURE_BYTES_MAX } from "../../../src/wire/merkleBatch.ts"
 import {
-  Accomplice,
-  afterMs,
-  evil,
+  ColludingClient,
+  expectTolerated,
   expectView,
   get,
-  inShort,
   map,
   oneAtATime,
-  proposingFirst,
+  overrideHandlers,
+  proposeFirst,
   put,
-  survives,
-  tryOut,
+  runScenario,
+  startAfter,
+  withSmallWindow,
   writer
 } from "./byzantine.ts"
 
@@ -55,7 +55,7 @@ const padded = (body: Uint8Array): Uint8Array => {
 }
 
 it.effect("clients never read the past, also if the Byzantine node holds back commits", () =>
-  survives({ attack: ATTACKS["forge"]!, clients: [writer("a", 4), writer("b", 4)] })
+  expectTolerated({ attack: ATTACKS["forge"]!, clients: [writer("a", 4), writer("b", 4)] })
 )
 
 it.effect.each(Object.keys(ATTACKS))(
@@ -73,7 +73,7 @@ it.effect.each(Object.keys(ATTACKS))(
       const status = yield* Effect.option(pbft.status(1, {}, options))
       assert.strictEqual(Option.isSome(status), name !== "silent")
     })
-    return survives({ attack: ATTACKS[name]!, clients: [client] })
+    return expectTolerated({ attack: ATTACKS[name]!, clients: [client] })
   }
 )
 
@@ -85,12 +85,15 @@ it.effect("a silent node, and one that it left behind, do not keep a read waitin
     toClient: () => undefined
   }
   const read = Effect.timeout(get("x"), 2_000)
-  return survives({ attack, clients: [Effect.andThen(put("x", "a"), afterMs(500, read))] })
+  return expectTolerated({
+    attack,
+    clients: [Effect.andThen(put("x", "a"), startAfter(500, read))]
+  })
 })
 
 it.effect("nodes whose clocks are wrong by years accept each other's batches", () => {
-  const clients = [writer("a"), writer("b"), afterMs(500, writer("c"))]
-  return survives({ attack: ATTACKS["forge"]!, clients })
+  const clients = [writer("a"), writer("b"), startAfter(500, writer("c"))]
+  return expectTolerated({ attack: ATTACKS["forge"]!, clients })
 })
 
 it.effect("an operation that no batch can hold blocks no other", () => {
@@ -98,11 +101,11 @@ it.effect("an operation that no batch can hold blocks no other", () => {
   const tooLong = Effect.ignore(
     map.submit({ operation: { case: "put", value: { key: "x", value } } })
   )
-  return survives({ node: 4, clients: [Effect.andThen(tooLong, put("x", "a"))] })
+  return expectTolerated({ node: 4, clients: [Effect.andThen(tooLong, put("x", "a"))] })
 })
 
 it.effect("a batch that fits view 0, and no later view, is not accepted", () => {
-  const client = new Accomplice()
+  const client = new ColludingClient()
   const session = client.session(1)
   const sized = (length: number) => {
     const batch = { requests: [client.put(session, 1, "y", "v".repeat(length))] }
@@ -110,9 +113,11 @@ it.effect("a batch that fits view 0, and no later view, is not accepted", () => 
   }
   const rest = toBinary(ProposalSchema, sized(bodyBytesMax - 1000)).length + 1000 - bodyBytesMax
   const proposal = sized(bodyBytesMax - rest)
-  const turnEnd = ({ state, forward, wait }: any) =>
+  const onTurnEnd = ({ state, forward, wait }: any) =>
     state.next === 1 ? forward.prePrepare(proposal) : wait
-  return survives({ runs: evil({ turnEnd, look: ({ wait }) => wait }) })
+  return expectTolerated({
+    faultyProtocol: overrideHandlers({ onTurnEnd, look: ({ wait }) => wait })
+  })
 })
 
 it.effect("a view begins, although the view change of one node fills a message", () => {
@@ -120,7 +125,7 @@ it.effect("a view begins, although the view change of one node fills a message",
     if (phase === "prePrepare") return undefined
     return phase === "viewChange" ? padded(body) : body
   }
-  return survives({ attack: { toMember: lengthened } })
+  return expectTolerated({ attack: { toMember: lengthened } })
 })
 
 const toMember = ({ phase, to, body }: { phase: string; to: number; body: Uint8Array }) =>
@@ -128,22 +133,27 @@ const toMember = ({ phase, to, body }: { phase: string; to: number; body: Uint8A
 
 it.effect("a correct primary proposes what another node had to give it", () => {
   const client = Effect.all([put("x", "a"), get("x"), expectView(1)])
-  return survives({ attack: { toMember }, clients: [client] })
+  return expectTolerated({ attack: { toMember }, clients: [client] })
 })
 
 it.effect("one node fills the tables of the others with sessions, and clients find room", () => {
-  const client = new Accomplice()
-  const look = ({ state, store, forward, arm }: any) => {
+  const client = new ColludingClient()
+  const look = ({ state, persist, forward, setTimer }: any) => {
     const number = state.relayed + 1
     const requests = Array.from({ length: 32 }, (_, at) =>
       client.put(client.session(32 * number + at, 50_000), 1, "y", "")
     )
-    const relayed = store.relayed(number)
-    return [relayed, forward.relay({ number, requests }), arm("look", number < 8 ? 50 : 5_000)]
+    const relayed = persist.relayed(number)
+    return [relayed, forward.relay({ number, requests }), setTimer("look", number < 8 ? 50 : 5_000)]
   }
-  const late = afterMs(1_000, put("x", "a"))
+  const late = startAfter(1_000, put("x", "a"))
   const limits = { sessionsMax: 128 }
-  return survives({ node: 4, runs: evil({ look }), clients: [late], limits })
+  return expectTolerated({
+    node: 4,
+    faultyProtocol: overrideHandlers({ look }),
+    clients: [late],
+    limits
+  })
 })
 
 it("a primary cannot order what the application refuses, although all nodes know the call", () => {
@@ -152,27 +162,29 @@ it("a primary cannot order what the application refuses, although all nodes know
   // It relies on its own check, as the key-value store for Paxos does.
   const strict: typeof store = {
     ...store,
-    wrong: (operation) => (isWrong(operation) ? "there is no such key" : undefined),
+    validate: (operation) => (isWrong(operation) ? "there is no such key" : undefined),
     apply: (state, operation, about) => {
       assert.isFalse(isWrong(operation))
       return store.apply(state, operation, about)
     }
   }
-  const client = new Accomplice()
+  const client = new ColludingClient()
   // The valid request may be executed, so it must not write the key that the clients check.
   const requests = ["wrong", "y"].map((key, at) => client.put(client.session(at), 1, key, "a"))
-  const protocol = inShort(pbft(strict))
-  assert.isUndefined(tryOut({ protocol, runs: proposingFirst(...requests) }).why)
+  const protocol = withSmallWindow(pbft(strict))
+  assert.isUndefined(runScenario({ protocol, faultyProtocol: proposeFirst(...requests) }).reason)
 })
 
-it.effect("a primary that serves one call after the other is replaced", () => survives(oneAtATime))
+it.effect("a primary that serves one call after the other is replaced", () =>
+  expectTolerated(oneAtATime)
+)
 
 it("a batch fits a message, however long its signatures are", () => {
-  const client = new Accomplice()
+  const client = new ColludingClient()
   const signed = client.put(client.session(1), 2 ** 32 - 1, "x", "a".repeat(2_000))
   const proof = { ...signed, signature: new Uint8Array(SIGNATURE_BYTES_MAX) }
   const calls = Array.from({ length: 1_000 }, (_, at) => ({ number: at + 1, proof }))
-  const { requests } = batched(calls, 100_000)
+  const { requests } = takeBatch(calls, 100_000)
   const [view, slot, timeMs] = [2 ** 52 - 1, 2 ** 52, START_MS]
   const proposal = create(ProposalSchema, { view, slot, batch: { requests, timeMs } })
   assert.isAtMost(toBinary(ProposalSchema, proposal).length, 100_000)
@@ -180,29 +192,29 @@ it("a batch fits a message, however long its signatures are", () => {
 })
 
 it("a batch of large calls has few, so that the primary can serve it in time", () => {
-  const client = new Accomplice()
+  const client = new ColludingClient()
   const batchOf = (bytes: number) => {
     const proof = client.put(client.session(1), 1, "x", "a".repeat(bytes))
     const calls = Array.from({ length: 64 }, (_, at) => ({ number: at + 1, proof }))
-    return batched(calls, bodyBytesMax).requests.length
+    return takeBatch(calls, bodyBytesMax).requests.length
   }
   assert.deepStrictEqual([16_384, 500_000].map(batchOf), [15, 1])
 })
 
 it.effect("eleven nodes replace a primary that proposes for more slots than they have", () => {
-  const turnEnd = ({ state, forward, wait }: any) =>
+  const onTurnEnd = ({ state, forward, wait }: any) =>
     state.next > 1
       ? wait
       : [2, 49, WINDOW].map((slot) => forward.prePrepare({ view: 0, slot, batch: {} }))
   const protocol = pbft(store)
-  const byzantine = { nodes: [1], runs: evil({ turnEnd }, protocol) }
+  const byzantine = { nodes: [1], faultyProtocol: overrideHandlers({ onTurnEnd }, protocol) }
   const clients = [Effect.andThen(put("x", "a"), expectView(1))]
   const options = { nodes: 11, runs: 1, faults: "none", mayLag: true, byzantine, clients } as const
-  return Simulation.check(protocol, options, (run) => allAnswered(run.operations, run.faultsEndMs))
+  return Simulation.check(protocol, options, (run) => allCompleted(run.operations, run.faultsEndMs))
 })
 
 const group = (size: number) =>
-  makeSystem(
+  makeQuorumSystem(
     Array.from({ length: size }, (_, at) => at + 1),
     "byzantine"
   )
@@ -216,11 +228,13 @@ const SIZES = Array.from({ length: MEMBERS_MAX - 3 }, (_, at) => at + 4)
 
 it.each(SIZES)("a new view of %i nodes fits a message, with all slots prepared", (size) => {
   const system = group(size)
-  const window = windowOf(system)
+  const window = getWindow(system)
   const { needed } = system.quorum
   const [lane, digest] = [new Uint8Array(22), new Uint8Array(32)]
   // The longest that a node makes: all prepared in one turn.
-  const tree = signatureTree(Array.from({ length: window }, () => digest).slice(0, TOGETHER_MAX))
+  const tree = buildMerkleBatch(
+    Array.from({ length: window }, () => digest).slice(0, SIGNING_BATCH_SIZE)
+  )
   const signature = tree.signatures(new Uint8Array(64))[0]!
   const [method, view, slot] = [2 ** 32 - 1, 2 ** 52 - 1, 2 ** 52]
   const signed = (body: Uint8Array) =>

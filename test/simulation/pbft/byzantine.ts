@@ -2,19 +2,19 @@
 import { create, toBinary } from "@bufbuild/protobuf"
 import { assert } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { OperationSchema } from "quorate/gen/quorate/v1/application_pb.js"
 import {
   type Attack,
-  allAnswered,
-  type Decorate,
+  allCompleted,
   linearizable,
   Models,
   operation,
+  type ReplicaDecorator,
   type SimulateOptions,
   Simulation
 } from "quorate/testing"
-import { clientOf } from "../../../apps/pbft/client.ts"
+import { makeClient } from "../../../apps/pbft/client.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
@@ -27,23 +27,23 @@ import { SimKeys } from "../../../src/testing/simulator/network/simKeys.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { type CheckedRun, checkRun } from "../../../src/testing/simulator/run/checkRun.ts"
 import type { Run } from "../../../src/testing/simulator/run/run.ts"
-import { type LaneKey, laneBytes } from "../../../src/wire/messages/laneKey.ts"
+import { encodeLane, type LaneKey } from "../../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
 import type { SignedRequest } from "../../../src/wire/messages/signedMessage.ts"
-import { withSlots } from "../../../tools/sim/protocols.ts"
-import { acting } from "../../support/withQuorum.ts"
+import { withWindow } from "../../../tools/sim/protocols.ts"
+import { withQuorum } from "../../support/withQuorum.ts"
 
 /** Slots from one checkpoint to the next. */
 export const CHECKPOINT_EVERY = 4
 
 /** PBFT with so few open slots that a short run has checkpoints. */
-export const inShort = (protocol: ReturnType<typeof pbft>) => ({
+export const withSmallWindow = (protocol: ReturnType<typeof pbft>) => ({
   ...protocol,
-  spec: withSlots(protocol.spec, 2 * CHECKPOINT_EVERY)
+  spec: withWindow(protocol.spec, 2 * CHECKPOINT_EVERY)
 })
-export const replicated = inShort(pbft(store))
+export const replicated = withSmallWindow(pbft(store))
 
-export const map = clientOf(store)
+export const map = makeClient(store)
 export const put = (key: string, value: string) =>
   operation(
     "put",
@@ -65,7 +65,7 @@ export const expectView = (expected: number) =>
   })
 
 /** Runs a client after others had so much time, which is virtual. */
-export const afterMs = <A, E, R>(ms: number, client: Effect.Effect<A, E, R>) =>
+export const startAfter = <A, E, R>(ms: number, client: Effect.Effect<A, E, R>) =>
   Effect.delay(client, ms)
 
 /** Writes and reads in turns. */
@@ -92,20 +92,23 @@ export interface Handlers {
 }
 
 /** The protocol with other handlers. */
-export const evil = (handlers: Handlers, protocol = replicated) => {
+export const overrideHandlers = (handlers: Handlers, protocol = replicated) => {
   const spec = wrapHandlers(protocol.spec, (run, of) => {
     const other = handlers[of.kind === "method" ? of.method.name : of.name]
     return other === undefined ? run : (context) => other(context, () => run(context), run)
   })
   const small = Object.keys(handlers).filter((name) => handlers[name]!.quorum !== undefined)
-  return { ...protocol, spec: acting(spec, small, "oneCorrect") }
+  return { ...protocol, spec: withQuorum(spec, small, "oneCorrect") }
 }
 
 /** Changes the batches that the node proposes as primary. */
-export const proposing = (change: (batch: any, state: any) => object, protocol = replicated) =>
-  evil(
+export const mutateProposals = (
+  change: (batch: any, state: any) => object,
+  protocol = replicated
+) =>
+  overrideHandlers(
     {
-      turnEnd: ({ state, forward }, correct) =>
+      onTurnEnd: ({ state, forward }, correct) =>
         [correct()].flat().map((step) => {
           if (step.method !== "prePrepare") return step
           return forward.prePrepare({ ...step.message, batch: change(step.message.batch, state) })
@@ -115,16 +118,16 @@ export const proposing = (change: (batch: any, state: any) => object, protocol =
   )
 
 /** Proposes these requests first. */
-export const proposingFirst = (...requests: ReadonlyArray<object>) =>
-  evil({
-    turnEnd: ({ state, clock, forward }, correct) => {
+export const proposeFirst = (...requests: ReadonlyArray<object>) =>
+  overrideHandlers({
+    onTurnEnd: ({ state, clock, forward }, correct) => {
       const batch = { requests, timeMs: clock.nowMs }
       return state.next > 1 ? correct() : forward.prePrepare({ view: 0, slot: 1, batch })
     }
   })
 
 /** Requests of a client that works for the Byzantine node 1, and uses its key. */
-export class Accomplice {
+export class ColludingClient {
   private readonly key: ClientKey
   private nonce = 0
 
@@ -145,12 +148,12 @@ export class Accomplice {
    */
   session(number: number, aheadMs = 0): LaneKey {
     this.nonce = number
-    return this.key.session(START_MS + aheadMs)
+    return this.key.createSession(START_MS + aheadMs)
   }
 
   put(session: LaneKey, index: number, key: string, value: string): SignedRequest {
     const operation = { case: "put", value: { key, value } } as const
-    return this.submit(session, index, Application.operationOf(store, { operation }).content)
+    return this.submit(session, index, StateMachine.encodeOperation(store, { operation }).content)
   }
 
   /** @param content any bytes */
@@ -158,22 +161,22 @@ export class Accomplice {
     const body = toBinary(OperationSchema, create(OperationSchema, { content }))
     const method = methodId("pbft.v1.Pbft/Submit")
     const at = { session, index, ackedBelow: 1, method, deadlineMs: 0, body }
-    const { proof } = this.key.prove({ kind: "request", ...at })
-    return { session: laneBytes(session), index, method, body, ...proof! }
+    const { proof } = this.key.attachProof({ kind: "request", ...at })
+    return { session: encodeLane(session), index, method, body, ...proof! }
   }
 }
 
 /** The primary serves one call after the other, and 16 of them wait. */
 export const oneAtATime = {
-  runs: evil({
-    look: ({ state, lanes, calls, clock, forward, arm }) => {
-      const again = arm("look", 100)
+  faultyProtocol: overrideHandlers({
+    look: ({ state, lanes, calls, clock, forward, setTimer }) => {
+      const again = setTimer("look", 100)
       const { next: slot, view } = state
       if (view > 0 || calls.oldest === undefined || slot > lanes.slots.applied + 1) return again
       const batch = { requests: [calls.oldest.proof], timeMs: clock.nowMs }
       return [again, forward.prePrepare({ view, slot, batch })]
     },
-    turnEnd: ({ wait }) => wait,
+    onTurnEnd: ({ wait }) => wait,
     relay: ({ wait }) => wait
   }),
   clients: [
@@ -188,10 +191,10 @@ export const oneAtATime = {
   limits: { windowCalls: 16, earlyVotesMax: 16 }
 }
 
-export interface Tried {
+export interface AttackOptions {
   /** The Byzantine node. Default: 1, the first primary. */
   readonly node?: number
-  readonly runs?: ReturnType<typeof evil>
+  readonly faultyProtocol?: ReturnType<typeof overrideHandlers>
   readonly attack?: Attack.Attack
   readonly clients?: ReadonlyArray<Effect.Effect<unknown, unknown, any>>
   readonly seed?: number
@@ -203,18 +206,18 @@ const BOTH = [writer("a"), writer("b")]
 /** Clients see a single map, and all their operations are answered once faults have ended. */
 const served = ({ operations, faultsEndMs }: Run<any>) => [
   linearizable(operations, Models.map()),
-  allAnswered(operations, faultsEndMs)
+  allCompleted(operations, faultsEndMs)
 ]
 
 /** Fails if clients see no single map, or one of their operations gets no answer. */
-export const survives = ({
+export const expectTolerated = ({
   node = 1,
   seed = 1,
   clients = BOTH,
   limits = {},
   faults = "none",
   ...evil
-}: Tried) =>
+}: AttackOptions) =>
   Simulation.check(
     replicated,
     {
@@ -230,7 +233,7 @@ export const survives = ({
     served
   )
 
-export interface Scripted extends Tried {
+export interface ScenarioOptions extends AttackOptions {
   /** Default: one that replicates a key-value store. */
   readonly protocol?: ReturnType<typeof pbft>
   /** Changes the network. */
@@ -239,13 +242,13 @@ export interface Scripted extends Tried {
 }
 
 /** Runs the same once, with bugs that are planted into the handlers of all nodes or around them. */
-export const tryOut = (
-  { node = 1, runs, attack, seed = 1, clients = BOTH, limits, ...tried }: Scripted,
+export const runScenario = (
+  { node = 1, faultyProtocol, attack, seed = 1, clients = BOTH, limits, ...tried }: ScenarioOptions,
   handlers: Handlers = {},
-  decorate: Decorate = {}
+  decorate: ReplicaDecorator = {}
 ): CheckedRun => {
   const { faults = "none", script, scriptMs = 0 } = tried
-  const protocol = evil(handlers, tried.protocol)
+  const protocol = overrideHandlers(handlers, tried.protocol)
   const programs = clients.map(
     (effect): Program =>
       (port) => ({
@@ -261,11 +264,11 @@ export const tryOut = (
     faults,
     crash: true,
     byzantine: [node],
-    byzantineSpec: (runs ?? protocol).spec,
+    byzantineSpec: (faultyProtocol ?? protocol).spec,
     attack,
     choices: [],
     programs,
-    promises: { totality: false, quorums: false },
+    guarantees: { totality: false, quorums: false },
     decorate,
     limits: { bodyBytesMax: LIMITS.bodyBytesMax, ...limits },
     scriptMs,

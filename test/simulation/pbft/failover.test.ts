@@ -1,32 +1,40 @@
 /** The time that PBFT needs to recover does not depend on earlier view changes. */
 import * as Effect from "effect/Effect"
 import { describe, expect, it } from "vitest"
-import { clientOf } from "../../../apps/pbft/client.ts"
+import { makeClient } from "../../../apps/pbft/client.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import type { SimulationParts } from "../../../src/testing/simulator/run/simulateOptions.ts"
-import { afterMs, CHECKPOINT_EVERY, evil, type Handlers, put, tryOut } from "./byzantine.ts"
+import type { ScriptContext } from "../../../src/testing/simulator/run/simulateOptions.ts"
+import {
+  CHECKPOINT_EVERY,
+  type Handlers,
+  overrideHandlers,
+  put,
+  runScenario,
+  startAfter
+} from "./byzantine.ts"
 
 const LAST_VIEW = 5
 
 /** The primaries of earlier views propose nothing, so the timeout grows to 32 times its base. */
-const slowStart = evil({
-  turnEnd: ({ state, wait }, correct) => (state.view < LAST_VIEW ? wait : correct())
+const slowStart = overrideHandlers({
+  onTurnEnd: ({ state, wait }, correct) => (state.view < LAST_VIEW ? wait : correct())
 })
 
-const firstCall = clientOf(store, { timeoutMs: 30_000 }).submit({
+const firstCall = makeClient(store, { timeoutMs: 30_000 }).submit({
   operation: { case: "put", value: { key: "first", value: "a" } }
 })
 
 /** Runs `scenario` as soon as the group has recovered from a series of view changes. */
 const afterViewChanges = (
-  scenario: (parts: SimulationParts) => Effect.Effect<unknown, unknown, Pbft>,
+  scenario: (parts: ScriptContext) => Effect.Effect<unknown, unknown, Pbft>,
   handlers: Handlers = {}
 ): string | undefined => {
-  let parts: SimulationParts
+  let parts: ScriptContext
   const client = Effect.andThen(firstCall, () => scenario(parts))
-  const script = (given: SimulationParts): void => void (parts = given)
-  return tryOut({ protocol: slowStart, clients: [client], script, scriptMs: 30_000 }, handlers).why
+  const script = (given: ScriptContext): void => void (parts = given)
+  return runScenario({ protocol: slowStart, clients: [client], script, scriptMs: 30_000 }, handlers)
+    .reason
 }
 
 describe("PBFT after five view changes", () => {
@@ -41,7 +49,7 @@ describe("PBFT after five view changes", () => {
           for (const node of nodes) node.crash()
           for (const node of nodes) node.boot()
           yield* put("x", "b")
-        } else yield* afterMs(4_000, Effect.void)
+        } else yield* startAfter(4_000, Effect.void)
         const { primary, view } = yield* (yield* Pbft).status(3, {})
         expect(view).toBe(LAST_VIEW)
         // The primary stays connected, because a closed connection bypasses the backoff.
@@ -77,7 +85,7 @@ describe("PBFT after five view changes", () => {
     const slots = 4 * CHECKPOINT_EVERY
     const scenario = Effect.gen(function* () {
       for (let slot = 2; slot <= slots; slot++) yield* put("x", `${slot}`)
-      applied = (yield* afterMs(750, (yield* Pbft).status(3, {}))).applied
+      applied = (yield* startAfter(750, (yield* Pbft).status(3, {}))).applied
     })
     // Replica 3 ignores commits, so only a fetched state can bring it up to date.
     const failure = afterViewChanges(() => scenario, {
@@ -93,12 +101,12 @@ describe("PBFT with one replica that times out alone", () => {
     const statuses: Array<{ view: number; active: boolean }> = []
     const client = Effect.gen(function* () {
       yield* put("x", "a")
-      const { view, active } = yield* afterMs(2_000, (yield* Pbft).status(3, {}))
+      const { view, active } = yield* startAfter(2_000, (yield* Pbft).status(3, {}))
       statuses.push({ view, active })
     })
     // Replica 3 ignores commits, so its call stays pending until its timer expires.
     const handlers: Handlers = { commit: ({ self }, correct) => (self === 3 ? [] : correct()) }
-    expect(tryOut({ clients: [client] }, handlers).why).toBeUndefined()
+    expect(runScenario({ clients: [client] }, handlers).reason).toBeUndefined()
     expect(statuses).toEqual([{ view: 0, active: true }])
   })
 })

@@ -5,46 +5,46 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { expect, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import { Application, Quorum } from "quorate"
+import { Quorum, StateMachine } from "quorate"
 import type { Result } from "quorate/gen/quorate/v1/application_pb.js"
-import { type Decorate, operation } from "quorate/testing"
+import { operation, type ReplicaDecorator } from "quorate/testing"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
-import { clientOf } from "../../../apps/pbft/client.ts"
+import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import { ProposalSchema, RelayedSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import { callsRunAgain, ignoresRetransmits, replyBeforeDurable, stepping } from "../mutations.ts"
+import { ignoresRetransmits, reexecutesCalls, replyBeforeDurable, wrapStep } from "../mutations.ts"
 import {
-  afterMs,
   CHECKPOINT_EVERY,
-  evil,
   expectView,
   get,
   type Handler,
-  inShort,
-  proposing,
-  proposingFirst,
+  mutateProposals,
+  overrideHandlers,
+  proposeFirst,
   put,
-  tryOut,
+  runScenario,
+  startAfter,
+  withSmallWindow,
   writer
 } from "./byzantine.ts"
 import {
   client,
-  DIFFERENT,
-  findsAll,
-  losing,
+  DISAGREEMENT,
+  dropMessages,
   oneCall,
   SEEDS,
-  STOPPED,
-  seeing,
-  twoOfFour
+  STALLED,
+  testMutants,
+  twoOfFour,
+  withContext
 } from "./mutate.ts"
 
 const WRONG = /^not linearizable/
 
-const reversed = seeing(({ self, apply }) => ({
+const reversed = withContext(({ self, apply }) => ({
   apply: (commands: ReadonlyArray<unknown>, how: object) =>
     apply(self % 2 === 0 ? commands.toReversed() : commands, how)
 }))
@@ -58,7 +58,7 @@ const fillingSlots: Handler = ({ state: { view, next }, forward }, correct) =>
       )
 
 /** Only node 3 learns that a quorum has prepared the first batches. */
-const toldNode3 = losing(
+const toldNode3 = dropMessages(
   (phase, to) =>
     phase === "commit" || (phase === "prePrepare" && to === 4) || (phase === "prepare" && to !== 3)
 )
@@ -67,14 +67,14 @@ const toldNode3 = losing(
 const invented = Array.from({ length: 70 }, (_, at) =>
   client.put(client.session(at + 1, 50_000), 1, at < 69 ? "y" : "z", "invented")
 )
-const readsZ = Effect.andThen(afterMs(200, put("x", "a")), get("z"))
+const readsZ = Effect.andThen(startAfter(200, put("x", "a")), get("z"))
 
-const nothingTakenBack: Decorate["engine"] = (engine) => {
-  for (const application of engine.state.applications.values()) {
+const nothingTakenBack: ReplicaDecorator["engine"] = (engine) => {
+  for (const application of engine.state.machines.values()) {
     const { rollback } = application
     Object.assign(application, {
       rollback(this: any, index: number) {
-        for (const { undos } of this.ahead) undos.length = 0
+        for (const { undos } of this.tentative) undos.length = 0
         rollback.call(this, index)
       }
     })
@@ -82,24 +82,24 @@ const nothingTakenBack: Decorate["engine"] = (engine) => {
   return engine
 }
 
-findsAll({
+testMutants({
   "batches that two of four nodes prepare": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: { prepare: twoOfFour, commit: twoOfFour },
     attack: ATTACKS["equivocate"]!,
-    small: { nodes: 3, reaches: (call) => [call + 1], timers: [0, 1, 0], steps: 4 }
+    small: { nodes: 3, recipients: (call) => [call + 1], timers: [0, 1, 0], steps: 4 }
   },
   "a prepared batch that is taken for a decided one": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: {
-      prepare: seeing(({ apply }) => ({ apply: (commands: unknown) => apply(commands) }))
+      prepare: withContext(({ apply }) => ({ apply: (commands: unknown) => apply(commands) }))
     },
     attack: toldNode3
   },
   "calls that run as often as they are ordered": {
     sign: /state: node \d holds at/,
-    planted: { engine: callsRunAgain },
-    runs: proposing((batch, { batches }) => {
+    planted: { engine: reexecutesCalls },
+    faultyProtocol: mutateProposals((batch, { batches }) => {
       const old = [...batches.values()].flatMap((one) => one.batch.requests)
       return { ...batch, requests: [...(batch.requests ?? []), ...old] }
     })
@@ -107,17 +107,17 @@ findsAll({
   "nodes that do not tell the primary what clients told them": {
     sign: /AssertionError/,
     handlers: {
-      look: seeing(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
+      look: withContext(({ forward, wait }) => ({ forward: { ...forward, relay: () => wait } }))
     },
     node: 4,
-    runs: evil({ look: ({ forward }) => forward.relay(oneCall) }),
-    attack: losing((phase, to) => phase === "relay" && to === 1),
-    clients: [Effect.andThen(afterMs(2_000, put("x", "a")), expectView(0))]
+    faultyProtocol: overrideHandlers({ look: ({ forward }) => forward.relay(oneCall) }),
+    attack: dropMessages((phase, to) => phase === "relay" && to === 1),
+    clients: [Effect.andThen(startAfter(2_000, put("x", "a")), expectView(0))]
   },
   "nodes that never send a large result whole": {
-    sign: STOPPED,
+    sign: STALLED,
     planted: {
-      engine: stepping((step) => (input) => {
+      engine: wrapStep((step) => (input) => {
         if (input.kind !== "request") return step(input)
         return step({ ...input, request: { ...input.request, designated: 1 } })
       })
@@ -128,27 +128,27 @@ findsAll({
   "water marks that rise one slot too far": {
     sign: /sets the low-water mark of "slots" at \d+, above what is applied/,
     handlers: {
-      checkpoint: seeing(({ finishBelow }) => ({
-        finishBelow: (lane: string, slot: number) => finishBelow(lane, slot + 1)
+      checkpoint: withContext(({ setLowWatermark }) => ({
+        setLowWatermark: (lane: string, slot: number) => setLowWatermark(lane, slot + 1)
       }))
     },
-    runs: evil({ turnEnd: fillingSlots }),
+    faultyProtocol: overrideHandlers({ onTurnEnd: fillingSlots }),
     small: { nodes: 1, slots: 2, steps: 1 }
   },
   "nodes that run the calls of a batch in another order": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: { prepare: reversed, commit: reversed },
     clients: ["a", "b", "c", "d"].map((name) => writer(name)),
     // The second primary proposes both calls at once.
-    small: { nodes: 2, reaches: () => [2], timers: [0, 1], steps: 12 }
+    small: { nodes: 2, recipients: () => [2], timers: [0, 1], steps: 12 }
   },
   "nodes that do not take back what they ran tentatively": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     planted: { engine: nothingTakenBack },
     attack: toldNode3,
-    protocol: inShort(pbft(ledger)),
+    protocol: withSmallWindow(pbft(ledger)),
     clients: ["ann", "bob"].map((value) =>
-      clientOf(ledger).submit({ operation: { case: "open", value } })
+      makeClient(ledger).submit({ operation: { case: "open", value } })
     )
   },
   "reads that do not wait for what was answered tentatively": {
@@ -161,27 +161,27 @@ findsAll({
   "checkpoints that two of four nodes have": {
     sign: /forwards to viewChange what its "valid" refuses/,
     handlers: { checkpoint: twoOfFour },
-    runs: evil({ turnEnd: fillingSlots }),
+    faultyProtocol: overrideHandlers({ onTurnEnd: fillingSlots }),
     attack: {
       toMember: ({ phase, body }) => {
         const { slot = 0 } = phase === "prePrepare" ? fromBinary(ProposalSchema, body) : {}
         return slot > CHECKPOINT_EVERY ? undefined : body
       }
     },
-    small: { nodes: 2, slots: 2, reaches: () => [1], timers: [1, 0], steps: 7 }
+    small: { nodes: 2, slots: 2, recipients: () => [1], timers: [1, 0], steps: 7 }
   },
   "nodes that fetch a state that only one node has": {
-    sign: STOPPED,
+    sign: STALLED,
     handlers: {
-      checkpoint: seeing(({ system }) => ({
+      checkpoint: withContext(({ system }) => ({
         system: { ...system, oneCorrect: { ...system.oneCorrect, has: () => true } }
       }))
     },
-    runs: evil({
+    faultyProtocol: overrideHandlers({
       look: ({ forward }) =>
         forward.checkpoint({ slot: 1_000, digest: new Uint8Array(32), length: 1 })
     }),
-    attack: losing((phase) => phase !== "checkpoint")
+    attack: dropMessages((phase) => phase !== "checkpoint")
   },
   "messages that are not repeated after a break": {
     sign: /P5|no answer/,
@@ -189,12 +189,14 @@ findsAll({
     faults: "all"
   },
   "nodes that do not follow others that prepare a call": {
-    sign: STOPPED,
+    sign: STALLED,
     handlers: {
-      prepare: seeing(({ forward, wait }) => ({ forward: { ...forward, prepare: () => wait } }))
+      prepare: withContext(({ forward, wait }) => ({
+        forward: { ...forward, prepare: () => wait }
+      }))
     },
     node: 4,
-    runs: evil({ look: ({ forward }) => forward.relay(oneCall) }),
+    faultyProtocol: overrideHandlers({ look: ({ forward }) => forward.relay(oneCall) }),
     // Node 3 has no room for the call that the others get.
     attack: {
       toMember: ({ phase, to }) => {
@@ -203,7 +205,7 @@ findsAll({
         return toBinary(RelayedSchema, create(RelayedSchema, relayed))
       }
     },
-    clients: [afterMs(1_000, put("x", "a"))],
+    clients: [startAfter(1_000, put("x", "a"))],
     limits: { sessionsMax: 128 }
   },
   "requests whose signatures nobody checks": {
@@ -211,7 +213,7 @@ findsAll({
     planted: {
       spec: (spec) => ({ ...spec, methods: spec.methods.map(({ proofs: _, ...rest }) => rest) })
     },
-    runs: proposingFirst({
+    faultyProtocol: proposeFirst({
       ...client.put(client.session(1), 1, "z", "a"),
       signature: new Uint8Array(64)
     }),
@@ -219,8 +221,8 @@ findsAll({
   },
   "nodes that prepare calls of clients that the primary invented": {
     sign: WRONG,
-    handlers: { prePrepare: seeing(() => ({ calls: { knows: () => true } })) },
-    runs: proposingFirst(...invented),
+    handlers: { prePrepare: withContext(() => ({ calls: { knows: () => true } })) },
+    faultyProtocol: proposeFirst(...invented),
     clients: [readsZ],
     limits: { sessionsMax: 128 }
   },
@@ -231,14 +233,16 @@ findsAll({
 })
 
 it("finds clients that do not order a read on which nodes disagree", () => {
-  const request = Application.operationOf(store, { operation: { case: "get", value: "x" } })
+  const request = StateMachine.encodeOperation(store, { operation: { case: "get", value: "x" } })
   const same = Quorum.matching(({ content }: Result) => content, { quorum: (it) => it.quorum })
   const reader = operation(
     "get",
     { key: "x" },
     Pbft.use((pbft) => pbft.read(request, same))
   )
-  const clients = [writer("a"), writer("b"), afterMs(200, reader)]
+  const clients = [writer("a"), writer("b"), startAfter(200, reader)]
   const tried = { attack: ATTACKS["forge"]!, clients }
-  expect(SEEDS.some((seed) => STOPPED.test(tryOut({ ...tried, seed }).why ?? ""))).toBe(true)
+  expect(SEEDS.some((seed) => STALLED.test(runScenario({ ...tried, seed }).reason ?? ""))).toBe(
+    true
+  )
 })

@@ -2,13 +2,13 @@
 import { describe, expect, it } from "vitest"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { recordEvents } from "../../support/recordEvents.ts"
-import { tryOut, writer } from "./byzantine.ts"
+import { runScenario, writer } from "./byzantine.ts"
 
 const underAttack = (name: string, node: number) => {
   const { events, decorate } = recordEvents()
   const clients = [writer("a", 6), writer("b", 6)]
-  const { why, run } = tryOut({ node, attack: ATTACKS[name]!, clients }, {}, decorate)
-  expect(why).toBeUndefined()
+  const { reason, run } = runScenario({ node, attack: ATTACKS[name]!, clients }, {}, decorate)
+  expect(reason).toBeUndefined()
   return {
     run,
     events: [...new Set(events.filter(({ by }) => by !== node).map(({ text }) => text))]

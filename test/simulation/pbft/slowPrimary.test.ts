@@ -1,15 +1,15 @@
 /** When a node finds its primary slow. */
 import { expect, it } from "vitest"
-import { initialPace, paceAfter } from "../../../apps/pbft/throughputMonitor.ts"
+import { INITIAL_THROUGHPUT, sampleThroughput } from "../../../apps/pbft/throughputMonitor.ts"
 
 /** So many looks, with so many calls open at each, and so many that end before each. */
 type Phase = readonly [looks: number, open: number, ending: number]
 
 const findsSlow = (...phases: ReadonlyArray<Phase>): boolean => {
-  let [pace, ended] = [initialPace, 0]
+  let [pace, ended] = [INITIAL_THROUGHPUT, 0]
   for (const [looks, open, ending] of phases)
     for (let look = 0; look < looks; look++) {
-      pace = paceAfter(pace, (ended += ending), open)
+      pace = sampleThroughput(pace, (ended += ending), open)
       if (pace.slow) return true
     }
   return false

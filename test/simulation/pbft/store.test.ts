@@ -1,8 +1,14 @@
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { linearizable, Models, Simulation } from "quorate/testing"
-import { CHECKPOINT_EVERY, evil, replicated, survives, writer } from "./byzantine.ts"
-import { losing } from "./mutate.ts"
+import {
+  CHECKPOINT_EVERY,
+  expectTolerated,
+  overrideHandlers,
+  replicated,
+  writer
+} from "./byzantine.ts"
+import { dropMessages } from "./mutate.ts"
 
 const clients = ["a", "b", "c"].map((name) => writer(name, 6))
 
@@ -16,17 +22,17 @@ it.effect("4.4: the primary is replaced before and after checkpoints", () =>
   Effect.gen(function* () {
     let above = 0
     for (let last = CHECKPOINT_EVERY - 1; last <= 2 * CHECKPOINT_EVERY; last++) {
-      const runs = evil({
-        turnEnd: ({ state: { view, next } }, correct) =>
+      const faultyProtocol = overrideHandlers({
+        onTurnEnd: ({ state: { view, next } }, correct) =>
           view === 0 && next > last ? [] : correct(),
-        commit: ({ state: { begins } }, correct) => {
-          above = Math.max(above, begins.above)
+        commit: ({ state: { viewStart } }, correct) => {
+          above = Math.max(above, viewStart.above)
           return correct()
         }
       })
       // The node shows nothing of what it has prepared.
-      const attack = losing(() => false)
-      yield* survives({ runs, attack, clients, seed: last, faults: "all" })
+      const attack = dropMessages(() => false)
+      yield* expectTolerated({ faultyProtocol, attack, clients, seed: last, faults: "all" })
     }
     assert.isAbove(above, 0, "a view began above a checkpoint")
   })

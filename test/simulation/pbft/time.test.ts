@@ -2,14 +2,14 @@
 import { assert, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import { Simulation } from "quorate/testing"
-import { clientOf } from "../../../apps/pbft/client.ts"
+import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
-import { evil, inShort, proposing } from "./byzantine.ts"
+import { mutateProposals, overrideHandlers, withSmallWindow } from "./byzantine.ts"
 
 const HOUR_MS = 3_600_000
-const bank = clientOf(ledger)
+const bank = makeClient(ledger)
 
 const saver = (name: string) =>
   Effect.gen(function* () {
@@ -20,7 +20,10 @@ const saver = (name: string) =>
 
 /** Proposes its batches with another time. */
 const lying = (aheadMs: number) =>
-  proposing((batch) => ({ ...batch, timeMs: batch.timeMs + aheadMs }), inShort(pbft(ledger)))
+  mutateProposals(
+    (batch) => ({ ...batch, timeMs: batch.timeMs + aheadMs }),
+    withSmallWindow(pbft(ledger))
+  )
 
 const check = (protocol: ReturnType<typeof pbft>, aheadMs: number) =>
   Simulation.check(
@@ -31,18 +34,18 @@ const check = (protocol: ReturnType<typeof pbft>, aheadMs: number) =>
       faults: "none",
       clients: ["a", "b"].map(saver),
       mayLag: true,
-      byzantine: { nodes: [1], runs: lying(aheadMs) }
+      byzantine: { nodes: [1], faultyProtocol: lying(aheadMs) }
     },
-    (run) => run.answered("submit", 3)
+    (run) => run.replied("submit", 3)
   )
 
 it.effect.each([HOUR_MS, -HOUR_MS])("a clock that is %d ms ahead", (aheadMs) =>
-  check(inShort(pbft(ledger)), aheadMs)
+  check(withSmallWindow(pbft(ledger)), aheadMs)
 )
 
 it.effect("the check finds nodes that believe any time", () =>
   Effect.gen(function* () {
-    const believing = evil(
+    const believing = overrideHandlers(
       {
         prePrepare: ({ message, clock, state, ...same }, _, handler) => {
           const { timeMs = clock.nowMs } = message.batch ?? {}
@@ -50,7 +53,7 @@ it.effect("the check finds nodes that believe any time", () =>
           return handler({ ...same, message, ...trusting })
         }
       },
-      inShort(pbft(ledger))
+      withSmallWindow(pbft(ledger))
     )
     const { message } = yield* Effect.flip(check(believing, HOUR_MS))
     assert.match(message, /AssertionError/)

@@ -8,15 +8,15 @@ import {
   ChoiceSchema,
   ProposalSchema
 } from "../../../gen/pbft/v1/pbft_pb.ts"
-import { laneBytes, lastSession } from "../../../src/wire/messages/laneKey.ts"
+import { encodeLane, makeStopSignSession } from "../../../src/wire/messages/laneKey.ts"
 import {
-  Accomplice,
-  afterMs,
-  evil,
-  proposing,
-  proposingFirst,
-  survives,
-  type Tried,
+  type AttackOptions,
+  ColludingClient,
+  expectTolerated,
+  mutateProposals,
+  overrideHandlers,
+  proposeFirst,
+  startAfter,
   writer
 } from "./byzantine.ts"
 
@@ -46,10 +46,10 @@ const changes = (phases: ReadonlyArray<string>, change: (message: any, to: numbe
 /** Sends the same again and again. */
 const repeats = (step: (context: any) => object) => ({
   node: 4,
-  runs: evil({ look: (it) => [it.arm("look", 50), step(it)] })
+  faultyProtocol: overrideHandlers({ look: (it) => [it.setTimer("look", 50), step(it)] })
 })
 
-const client = new Accomplice()
+const client = new ColludingClient()
 const request = client.put(client.session(1), 1, "y", "a")
 const undecodable = client.submit(client.session(2), 1, new Uint8Array(50).fill(255))
 const digest = new Uint8Array(32)
@@ -65,8 +65,8 @@ const crowding = () => {
       client.put(client.session(100 + 512 * slot + i, YEAR_MS), 1, "z", "crowd")
     )
   )
-  return evil({
-    turnEnd: ({ state: { view, next: slot }, lanes, clock, forward, wait }, correct) => {
+  return overrideHandlers({
+    onTurnEnd: ({ state: { view, next: slot }, lanes, clock, forward, wait }, correct) => {
       if (view > 0 || slot > batches.length) return correct()
       if (slot > lanes.slots.last) return wait
       const batch = { requests: batches[slot - 1]!, timeMs: clock.nowMs }
@@ -75,7 +75,7 @@ const crowding = () => {
   })
 }
 
-const TRIES: { readonly [name: string]: Tried } = {
+const TRIES: { readonly [name: string]: AttackOptions } = {
   "proposes to all but one node": sends(({ phase, to, body }) =>
     phase === "prePrepare" && to === 4 ? undefined : body
   ),
@@ -84,34 +84,37 @@ const TRIES: { readonly [name: string]: Tried } = {
     digest: new Uint8Array(32).fill(to)
   })),
   "orders each call twice": {
-    runs: proposing((batch) => ({ ...batch, requests: [...batch.requests, ...batch.requests] }))
+    faultyProtocol: mutateProposals((batch) => ({
+      ...batch,
+      requests: [...batch.requests, ...batch.requests]
+    }))
   },
   "orders more at once than a node can apply": {
     limits: { applyItemsMax: 512 },
-    runs: proposingFirst(...Array.from({ length: 513 }, () => request))
+    faultyProtocol: proposeFirst(...Array.from({ length: 513 }, () => request))
   },
   "says that a year has passed": {
-    runs: proposing((batch) => ({ ...batch, timeMs: 31_536_000_000 }))
+    faultyProtocol: mutateProposals((batch) => ({ ...batch, timeMs: 31_536_000_000 }))
   },
   "tells each node another time": changes(["prePrepare"], ({ batch }, to) => ({
     batch: batch && { ...batch, timeMs: batch.timeMs + to }
   })),
   "orders what does not decode": {
-    runs: proposingFirst(undecodable, { ...request, method: 7 })
+    faultyProtocol: proposeFirst(undecodable, { ...request, method: 7 })
   },
   "orders what no client signed": {
-    runs: proposingFirst({ ...request, signature: new Uint8Array(64) })
+    faultyProtocol: proposeFirst({ ...request, signature: new Uint8Array(64) })
   },
   "ends the epoch, although no operator wants that": {
-    runs: proposingFirst({
-      session: laneBytes(lastSession(digest)),
+    faultyProtocol: proposeFirst({
+      session: encodeLane(makeStopSignSession(digest)),
       index: 1,
       method: request.method
     })
   },
   "orders something in views that have not begun": {
-    runs: evil({
-      turnEnd: ({ state, forward, wait }) =>
+    faultyProtocol: overrideHandlers({
+      onTurnEnd: ({ state, forward, wait }) =>
         state.next > 1
           ? wait
           : [0, 4, 400, LAST - 3].map((view, at) =>
@@ -120,8 +123,8 @@ const TRIES: { readonly [name: string]: Tried } = {
     })
   },
   "orders calls of thousands of clients that it invented": {
-    clients: [afterMs(2_000, writer("a"))],
-    runs: crowding()
+    clients: [startAfter(2_000, writer("a"))],
+    faultyProtocol: crowding()
   },
   "hides what it has prepared, and falls silent": sends(({ phase, body }) => {
     const { slot = 0 } = phase === "prePrepare" ? fromBinary(ProposalSchema, body) : {}
@@ -156,4 +159,4 @@ const TRIES: { readonly [name: string]: Tried } = {
 }
 
 for (const [name, tried] of Object.entries(TRIES))
-  it.effect(`the Byzantine node ${name}`, () => survives(tried))
+  it.effect(`the Byzantine node ${name}`, () => expectTolerated(tried))

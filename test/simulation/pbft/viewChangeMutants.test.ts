@@ -4,29 +4,31 @@ import * as Effect from "effect/Effect"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
 import { ProposalSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
 import {
-  afterMs,
   CHECKPOINT_EVERY,
-  evil,
   type Handler,
   oneAtATime,
+  overrideHandlers,
   put,
-  type Scripted,
+  type ScenarioOptions,
+  startAfter,
   writer
 } from "./byzantine.ts"
 import {
-  DIFFERENT,
-  findsAll,
-  losing,
-  nothing,
+  DISAGREEMENT,
+  doNothing,
+  dropMessages,
   oneCall,
-  STOPPED,
-  seeing,
-  twoOfFour
+  STALLED,
+  testMutants,
+  twoOfFour,
+  withContext
 } from "./mutate.ts"
 
-const showingNothing = seeing(({ state }) => ({ state: { ...state, prepared: new Map() } }))
+const showingNothing = withContext(({ state }) => ({ state: { ...state, prepared: new Map() } }))
 /** The node still is in the view of the message. */
-const inItsView = seeing(({ state, round: view }) => ({ state: { ...state, view, active: true } }))
+const inItsView = withContext(({ state, round: view }) => ({
+  state: { ...state, view, active: true }
+}))
 
 /** Leaves the first view before anybody else does. */
 const leavingEarly: Handler = ({ state, forward }, correct) =>
@@ -35,7 +37,7 @@ const leavingEarly: Handler = ({ state, forward }, correct) =>
     : correct()
 
 /** Node 3 learns that the first batches are decided, and node 2 gets none of them. */
-const decidedAtNode3 = losing(
+const decidedAtNode3 = dropMessages(
   (phase, to) =>
     (phase === "commit" && to !== 3) ||
     (to === 2 && (phase === "prepare" || phase === "prePrepare"))
@@ -43,7 +45,7 @@ const decidedAtNode3 = losing(
 
 /** Phase messages take so long between these nodes. */
 const slow =
-  (ms: number, isSlow: (from: number, to: number) => boolean): Scripted["script"] =>
+  (ms: number, isSlow: (from: number, to: number) => boolean): ScenarioOptions["script"] =>
   ({ world: { network, time } }) => {
     const send = network.send.bind(network)
     const sendLate: typeof send = (from, to, bytes, kind) => {
@@ -55,76 +57,80 @@ const slow =
   }
 
 /** The node does not take the checkpoint with which the view begins. */
-const withoutCheckpoint = seeing(({ lanes }) => ({
+const withoutCheckpoint = withContext(({ lanes }) => ({
   lanes: { ...lanes, slots: { applied: 0 } }
 }))
 
-findsAll({
+testMutants({
   "nodes that go on in a view that they have left": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: { prePrepare: inItsView, prepare: inItsView },
-    runs: evil({
+    faultyProtocol: overrideHandlers({
       look: ({ forward }) => forward.suspect({ view: 1 }),
-      suspect: nothing,
-      viewChange: ({ votes, set, wait }) => (votes.count > 1 ? set.lastApplied(1) : wait),
+      suspect: doNothing,
+      viewChange: ({ votes, update, wait }) => (votes.count > 1 ? update.lastApplied(1) : wait),
       // Nodes 3 and 4 have left.
-      turnEnd: ({ state, forward, wait }) =>
+      onTurnEnd: ({ state, forward, wait }) =>
         state.lastApplied > 0 ? forward.prePrepare({ view: 0, slot: 1, batch: {} }) : wait
     }),
-    attack: losing((_, to) => to === 2),
+    attack: dropMessages((_, to) => to === 2),
     script: ({ world: { network } }) => {
       for (const node of [3, 4]) network.cut(2, node, 3_000)
     }
   },
   "nodes that never leave a view": {
-    sign: STOPPED,
-    handlers: { look: nothing },
+    sign: STALLED,
+    handlers: { look: doNothing },
     attack: ATTACKS["silent"]!
   },
   "nodes that wait for each primary as long as for the first": {
-    sign: STOPPED,
+    sign: STALLED,
     handlers: {
-      look: seeing(({ state }) => ({ state: { ...state, timer: { ...state.timer, backoff: 0 } } }))
+      look: withContext(({ state }) => ({
+        state: { ...state, timer: { ...state.timer, backoff: 0 } }
+      }))
     },
     script: slow(600, () => true)
   },
   "nodes that leave a view on their own timeout": {
-    sign: STOPPED,
+    sign: STALLED,
     handlers: {
-      suspect: seeing(({ votes, state }) => ({
+      suspect: withContext(({ votes, state }) => ({
         votes: { ...votes, reached: () => state.suspected }
       }))
     },
     // Node 4 replaces one primary after the other, and nobody hears of it in time.
-    runs: evil({ look: ({ forward }) => forward.relay(oneCall) }),
-    attack: losing((phase, to) => phase !== "relay" || to !== 4),
-    clients: [afterMs(30_000, put("x", "a"))]
+    faultyProtocol: overrideHandlers({ look: ({ forward }) => forward.relay(oneCall) }),
+    attack: dropMessages((phase, to) => phase !== "relay" || to !== 4),
+    clients: [startAfter(30_000, put("x", "a"))]
   },
   "nodes that do not echo the suspicions of others": {
-    sign: STOPPED,
+    sign: STALLED,
     handlers: {
-      suspect: seeing(({ system }) => ({ system: { ...system, oneCorrect: system.all } }))
+      suspect: withContext(({ system }) => ({ system: { ...system, oneCorrect: system.all } }))
     },
     // The timer of node 4 never expires, so only its echo can complete the quorum.
-    protocol: evil({ look: ({ self, wait }, correct) => (self === 4 ? wait : correct()) }),
+    protocol: overrideHandlers({
+      look: ({ self, wait }, correct) => (self === 4 ? wait : correct())
+    }),
     attack: ATTACKS["silent"]!
   },
   "view changes that do not show what was prepared": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: { suspect: showingNothing },
     attack: decidedAtNode3,
-    small: { nodes: 2, reaches: (call) => [call + 1], timers: [0, 1], steps: 15 }
+    small: { nodes: 2, recipients: (call) => [call + 1], timers: [0, 1], steps: 15 }
   },
   "a view that begins with what two of four nodes show": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: { viewChange: twoOfFour, newView: twoOfFour },
     attack: decidedAtNode3,
-    runs: evil({ look: leavingEarly })
+    faultyProtocol: overrideHandlers({ look: leavingEarly })
   },
   "a new primary that skips slots for which nothing was prepared": {
-    sign: STOPPED,
+    sign: STALLED,
     handlers: {
-      turnEnd: (_, correct) =>
+      onTurnEnd: (_, correct) =>
         [correct()]
           .flat()
           .filter(({ method, message }) => method !== "prePrepare" || message.batch.timeMs > 0)
@@ -137,47 +143,47 @@ findsAll({
     }
   },
   "nodes that take any batch from a new primary": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: {
-      prePrepare: seeing(({ state }) => ({
-        state: { ...state, begins: { ...state.begins, digests: [] } }
+      prePrepare: withContext(({ state }) => ({
+        state: { ...state, viewStart: { ...state.viewStart, digests: [] } }
       }))
     },
     node: 2,
-    runs: evil({
+    faultyProtocol: overrideHandlers({
       look: leavingEarly,
-      turnEnd: ({ state: { view, next, active, begins }, forward }, correct) =>
-        active && view === 1 && next <= begins.digests.length
+      onTurnEnd: ({ state: { view, next, active, viewStart }, forward }, correct) =>
+        active && view === 1 && next <= viewStart.digests.length
           ? forward.prePrepare({ view, slot: next, batch: {} })
           : correct()
     }),
-    attack: losing((phase, to) => phase === "commit" && to !== 1),
+    attack: dropMessages((phase, to) => phase === "commit" && to !== 1),
     script: ({ world }) => world.network.cut(1, 3, 4_000)
   },
   "nodes that fill slots again that a stable checkpoint covers": {
-    sign: DIFFERENT,
+    sign: DISAGREEMENT,
     handlers: {
-      prePrepare: seeing(({ state }) => ({
-        state: { ...state, begins: { above: 0, digests: [] } }
+      prePrepare: withContext(({ state }) => ({
+        state: { ...state, viewStart: { above: 0, digests: [] } }
       })),
       newView: withoutCheckpoint
     },
     node: 2,
     // Node 4 has run nothing when node 2 leads a view that begins above the checkpoint of node 1.
-    runs: evil({
-      checkpoint: nothing,
+    faultyProtocol: overrideHandlers({
+      checkpoint: doNothing,
       newView: withoutCheckpoint,
-      look: ({ state: { view }, lanes: { slots }, forward, arm }) => {
-        const again = arm("look", 400)
+      look: ({ state: { view }, lanes: { slots }, forward, setTimer }) => {
+        const again = setTimer("look", 400)
         return slots.applied < CHECKPOINT_EVERY || view > 0
           ? again
           : [again, forward.suspect({ view: 1 })]
       },
       viewChange: ({ votes }, correct) =>
         [correct()].flat().filter(({ method }) => method !== "newView" || votes.count === 4),
-      turnEnd: ({ state: { view, active, begins }, forward, wait }) =>
+      onTurnEnd: ({ state: { view, active, viewStart }, forward, wait }) =>
         active && view === 1
-          ? Array.from({ length: begins.above }, (_, at) =>
+          ? Array.from({ length: viewStart.above }, (_, at) =>
               forward.prePrepare({ view, slot: at + 1, batch: {} })
             )
           : wait
@@ -190,15 +196,15 @@ findsAll({
     },
     clients: [
       Effect.forEach(Array.from({ length: CHECKPOINT_EVERY }), () => put("x", "a")),
-      afterMs(7_000, writer("b"))
+      startAfter(7_000, writer("b"))
     ],
     script: slow(5_000, (from, to) => from === 1 && to === 4)
   },
   "nodes that keep a primary that serves one call after the other": {
     sign: /AssertionError/,
     handlers: {
-      look: seeing(({ calls: { oldest, ended, count } }) => ({
-        calls: { oldest, ended, count, after: () => (oldest === undefined ? [] : [oldest]) }
+      look: withContext(({ calls: { oldest, endedCount, count } }) => ({
+        calls: { oldest, endedCount, count, after: () => (oldest === undefined ? [] : [oldest]) }
       }))
     },
     ...oneAtATime

@@ -7,10 +7,10 @@ import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import { CallTable } from "../../../src/client/callTable.ts"
 import type { CallResult } from "../../../src/client/callTypes.ts"
 import { matching } from "../../../src/quorum/Policy.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { laneOfBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { decodeLane, makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
-import { bracha, json } from "../../support/engines.ts"
+import { bracha, jsonCodec } from "../../support/engines.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** Four nodes and the call table of a real client. At first it reaches only node 1. */
@@ -24,11 +24,11 @@ class Scene {
   constructor(limits: Partial<Limits> = {}) {
     this.nodes = new SteppedGroup(bracha, 4, "byzantine", limits)
     this.client = new CallTable({
-      system: makeSystem(this.nodes.ids, "byzantine"),
+      system: makeQuorumSystem(this.nodes.ids, "byzantine"),
       limits: LIMITS,
       ports: {
         clock: { nowMs: () => this.nodes.atMs },
-        sessionKey: (ms) => sessionKey(ms, new Uint8Array(16).fill(7)),
+        sessionKey: (ms) => makeSessionKey(ms, new Uint8Array(16).fill(7)),
         send: (to, message) => {
           if (!this.heard.has(to)) return true
           this.nodes.take(to, message, 1)
@@ -49,9 +49,9 @@ class Scene {
     const id = this.client.start<string, string>({
       method: methodId("rb/broadcast"),
       call: "multiparty",
-      body: () => json.encode({ text }),
+      body: () => jsonCodec.encode({ text }),
       targets: this.nodes.ids,
-      decode: laneOfBytes,
+      decode: decodeLane,
       policy: matching((reply: string) => reply),
       deadlineMs: 60_000,
       done: (result) => {

@@ -4,12 +4,12 @@
  * `evolve` itself throws.
  */
 import { describe, expect, it } from "vitest"
-import { frozen } from "../../../src/server/handlers/wrapHandlers.ts"
-import type { LogRecord } from "../../../src/server/types/logRecord.ts"
+import { withMutationCheck } from "../../../src/server/handlers/wrapHandlers.ts"
+import type { WalRecord } from "../../../src/server/types/logRecord.ts"
 import type { ProtocolSpec, StatefulSpec } from "../../../src/server/types/protocol.ts"
-import { decodePlain } from "../../../src/state/stateCodec.ts"
-import { json, protocolOf, request, session } from "../../support/engines.ts"
-import { NodeCores } from "../../support/replicaCores.ts"
+import { decodeState } from "../../../src/state/stateCodec.ts"
+import { jsonCodec, makeProtocol, makeRequest, makeSession } from "../../support/engines.ts"
+import { ReplicaCoreGroup } from "../../support/replicaCores.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 interface Pair {
@@ -19,16 +19,16 @@ interface Pair {
 /** Ways to write both fields. Only the first does not throw. */
 const both = (context: any, { to, how }: { to: number; how?: string }): unknown => {
   if (how === "write") context.state.left = to
-  const left = how === "set" ? context.set.touched(true) : context.store({ left: to })
+  const left = how === "set" ? context.update.touched(true) : context.persist({ left: to })
   if (how === "throw" || how === "set") throw new Error("between the two")
   if (how === "mistake") return [left, { kind: "store" }, context.forward.nobody?.() ?? null]
   if (how === "effect") return { effect: () => ({ failure: "between the two" }) }
-  return [left, context.store({ right: to })]
+  return [left, context.persist({ right: to })]
 }
 
 const stateful: StatefulSpec = {
   state: (): Pair => ({ left: 0, right: 0 }),
-  record: json,
+  record: jsonCodec,
   evolve: (state: Pair, { left, right, bad }) => {
     if (left !== undefined) state.left = left
     if (bad === true) throw new Error("between the two")
@@ -40,7 +40,7 @@ const stateful: StatefulSpec = {
 
 const application = (throws: boolean) => ({
   lane: "slots",
-  command: json,
+  command: jsonCodec,
   initial: (): Pair => ({ left: 0, right: 0 }),
   apply: (state: Pair, { to }: { to: number }) => {
     state.left += to
@@ -51,12 +51,12 @@ const application = (throws: boolean) => ({
 
 /** Every kind of handler writes both fields, in the way that its message names. */
 const pairs = (more: StatefulSpec = {}): ProtocolSpec =>
-  protocolOf(
+  makeProtocol(
     "p",
     {
       entry: ["multiparty", (it) => both(it, it.message) as never],
       run: ["multiparty", ({ message, forward }) => forward[message.phase](message)],
-      arm: ["multiparty", ({ arm }) => arm("late", 5)],
+      arm: ["multiparty", ({ setTimer }) => setTimer("late", 5)],
       each: [
         "phase",
         { lane: "slots", index: (m) => m.slot, each: (it) => both(it, it.message) as never }
@@ -73,7 +73,7 @@ const pairs = (more: StatefulSpec = {}): ProtocolSpec =>
         "phase",
         { lane: "slots", index: (m) => m.slot, each: ({ message, apply }) => apply(message) }
       ],
-      raw: ["rpc", ({ message, store }) => store(message.record)],
+      raw: ["rpc", ({ message, persist }) => persist(message.record)],
       read: ["rpc", ({ state, reply }) => reply({ left: state.left, right: state.right })]
     },
     { ...stateful, ...more }
@@ -91,7 +91,7 @@ class One extends SteppedGroup {
   /** The state for handlers, and the state that a restart would find. */
   states(): ReadonlyArray<unknown> {
     this.ask("read", {})
-    return [json.decode(this.takeReplies().at(-1)!.reply.body), this.state(1)]
+    return [jsonCodec.decode(this.takeReplies().at(-1)!.reply.body), this.state(1)]
   }
 }
 
@@ -122,7 +122,7 @@ describe("throw between two assignments: a handler leaves the state as it was", 
   })
 
   it.each(["entry", "each"])("a handler that writes into the state itself: %s", (phase) => {
-    const nodes = new One(frozen(pairs()))
+    const nodes = new One(withMutationCheck(pairs()))
     nodes.ask("entry", { to: 1 })
     const message = { phase, slot: 1, to: 2, how: "write" }
     nodes.ask(phase === "entry" ? "entry" : "run", message)
@@ -131,8 +131,8 @@ describe("throw between two assignments: a handler leaves the state as it was", 
   })
 
   it("a timer's, and a hook's", () => {
-    const booted = (it: any) => both(it, { to: 9, how: "throw" }) as never
-    const nodes = new One(pairs({ booted, turnEnd: booted }))
+    const onStart = (it: any) => both(it, { to: 9, how: "throw" }) as never
+    const nodes = new One(pairs({ onStart, onTurnEnd: onStart }))
     nodes.ask("entry", { to: 1 })
     nodes.ask("arm", {})
     nodes.later(10)
@@ -141,8 +141,8 @@ describe("throw between two assignments: a handler leaves the state as it was", 
   })
 })
 
-const keptIn = ({ entries }: LogRecord, kind: "state" | "installed"): any =>
-  entries.flatMap((e) => (e.kind === kind ? [decodePlain(e.body)] : []))[0]
+const keptIn = ({ entries }: WalRecord, kind: "state" | "installed"): any =>
+  entries.flatMap((e) => (e.kind === kind ? [decodeState(e.body)] : []))[0]
 
 describe("throw between two assignments: an evolve stops its node", () => {
   const SMALL = {
@@ -156,22 +156,22 @@ describe("throw between two assignments: an evolve stops its node", () => {
   const pad = "x".repeat(900)
   const mended = pairs({
     evolve: (state: Pair, record) => void Object.assign(state, record),
-    application: application(false)
+    stateMachine: application(false)
   })
-  const ask = (nodes: NodeCores, index: number, method: string, message: object): void => {
-    nodes.call(1, request("p", method, message, { index, session: session(1, 99_000) }))
+  const ask = (nodes: ReplicaCoreGroup, index: number, method: string, message: object): void => {
+    nodes.call(1, makeRequest("p", method, message, { index, session: makeSession(1, 99_000) }))
     nodes.settle()
   }
   /** A node whose log has some records, and soon needs a checkpoint. */
-  const filled = (spec: ProtocolSpec, before: number): NodeCores => {
-    const nodes = new NodeCores(spec, 1, { limits: SMALL })
+  const filled = (spec: ProtocolSpec, before: number): ReplicaCoreGroup => {
+    const nodes = new ReplicaCoreGroup(spec, 1, { limits: SMALL })
     nodes.atMs = 100_000
     ask(nodes, 1, "entry", { to: 1 })
     for (let n = 0; n < before; n++) ask(nodes, 2 + n, "raw", { record: { pad } })
     return nodes
   }
   /** After the restart the handlers do not throw. */
-  const mend = (nodes: NodeCores): NodeCores => {
+  const mend = (nodes: ReplicaCoreGroup): ReplicaCoreGroup => {
     expect(nodes.halted).toHaveLength(1)
     nodes.crash(1)
     nodes.protocol = mended
@@ -179,11 +179,11 @@ describe("throw between two assignments: an evolve stops its node", () => {
     expect(nodes.halted).toHaveLength(1)
     return nodes
   }
-  const stateOf = (nodes: NodeCores, kind: "state" | "installed"): any =>
+  const stateOf = (nodes: ReplicaCoreGroup, kind: "state" | "installed"): any =>
     keptIn(nodes.core(1).engine.checkpoint(), kind)
 
   it("with a reason, and the node answers nobody any more", () => {
-    const nodes = new NodeCores(pairs(), 1)
+    const nodes = new ReplicaCoreGroup(pairs(), 1)
     nodes.atMs = 100_000
     ask(nodes, 1, "entry", { to: 1 })
     ask(nodes, 2, "raw", { record: { left: 2, right: 2, bad: true } })
@@ -208,7 +208,7 @@ describe("throw between two assignments: an evolve stops its node", () => {
   it.each(Array.from({ length: 12 }, (_, i) => i))(
     "and so does an application, after %d records",
     (before) => {
-      const nodes = filled(pairs({ application: application(true) }), before)
+      const nodes = filled(pairs({ stateMachine: application(true) }), before)
       ask(nodes, 50, "run", { phase: "decide", slot: 1, to: 2, pad })
       expect(stateOf(mend(nodes), "installed")[2]).toEqual({ left: 2, right: 2 })
     }

@@ -1,20 +1,20 @@
 /** The leader's disk is put back from an older copy while all nodes are down. */
 import { expect, it } from "vitest"
-import { choicesOf, type Decorate, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, type ReplicaDecorator, simulate } from "../../../src/testing/index.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
-import { forgetting } from "../mutations.ts"
+import { skipOnReplay } from "../mutations.ts"
 
-const { spec, model, nodes, calls, promises } = PROTOCOLS["paxos"]!
+const { spec, model, nodes, calls, guarantees } = PROTOCOLS["paxos"]!
 
-const run = (decorate: Decorate = {}): { failure: string | undefined; trace: string } => {
+const run = (decorate: ReplicaDecorator = {}): { failure: string | undefined; trace: string } => {
   const lines: Array<string> = []
   const { failure } = simulate({
     spec,
     model,
     nodes,
-    promises,
+    guarantees,
     decorate,
-    choices: choicesOf(spec, calls),
+    choices: encodeCalls(spec, calls),
     seed: 1,
     faults: "none",
     crash: false,
@@ -49,5 +49,5 @@ it("it goes on only with its newest disk, as the others know how far they have h
 })
 
 it("it would go on if the others forgot how far they had heard it", () => {
-  expect(run(forgetting("heard")).trace).not.toMatch(/1: halted/)
+  expect(run(skipOnReplay("heard")).trace).not.toMatch(/1: halted/)
 })

@@ -5,14 +5,14 @@
  */
 import { describe, expect, it } from "vitest"
 import { bracha } from "../../support/engines.ts"
-import { type Passing, SteppedGroup } from "../../support/steppedGroup.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
 
 const NODE = 4
 const text = { text: "a" }
 /** A session that was opened before the call under test. */
 const older = { client: 9, openedMs: 500 }
 
-type Heard = (message: Passing) => boolean
+type Heard = (message: InFlightMessage) => boolean
 /** Node 2 never receives the ready of node 3. */
 const DEAF: Heard = ({ from, to, phase }) => !(from === 3 && to === 2 && phase === "ready")
 

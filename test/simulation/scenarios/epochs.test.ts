@@ -2,17 +2,17 @@
 import { describe, expect, it } from "vitest"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
-import type { NodePorts } from "../../../src/replica/ports.ts"
+import type { ReplicaPorts } from "../../../src/replica/ports.ts"
 import type { Output } from "../../../src/server/types/output.ts"
 import {
-  choicesOf,
-  type Decorate,
+  encodeCalls,
+  type ReplicaDecorator,
   type SimulateOptions,
   type SimulationRun,
   simulate
 } from "../../../src/testing/index.ts"
-import { seedsOf } from "../../support/seeds.ts"
-import { stepping } from "../mutations.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
+import { wrapStep } from "../mutations.ts"
 
 const SEVEN = [1, 2, 3, 4, 5, 6, 7]
 /** Longer than any fault lasts: every call is answered. */
@@ -26,20 +26,20 @@ const optionsOf = (seed: number, limits: Partial<Limits>): SimulateOptions => ({
   nodes: 4,
   byzantine: 1,
   epochs: 3,
-  choices: choicesOf(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
+  choices: encodeCalls(Bracha.spec, { broadcast: [{ text: "a" }, { text: "b" }, { text: "c" }] }),
   seed,
   limits,
   faults: "all",
   crash: true,
   clients: 4,
   callsPerClient: 15,
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 })
 
 const sum = (runs: ReadonlyArray<SimulationRun>, of: (run: SimulationRun) => number): number =>
   runs.reduce((total, run) => total + of(run), 0)
 const answered = (run: SimulationRun, epoch: number): number =>
-  run.epochs[epoch - 1]!.checkers.answered
+  run.epochs[epoch - 1]!.checkers.completedCalls
 const callsOf = (run: SimulationRun) => run.epochs.flatMap(({ checkers }) => checkers.calls)
 /** Calls whose outcome their client does not know. */
 const unknown = (run: SimulationRun): number =>
@@ -51,7 +51,7 @@ const moved = (run: SimulationRun): number => {
   return calls.length - new Set(calls.map(({ number }) => number)).size
 }
 
-const SEEDS = seedsOf(2)
+const SEEDS = scaleSeeds(2)
 const SEEDS_MAX = 60
 
 /** Runs some seeds, and more until they had `enough` of the events that the test needs. */
@@ -79,7 +79,7 @@ describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
         sum(some, (run) => run.crashes) > 10 &&
         sum(some, (run) => run.breaks) > 60
     )
-    const demanded = (run: SimulationRun) => callsOf(run).filter((call) => call.demanded)
+    const demanded = (run: SimulationRun) => callsOf(run).filter((call) => call.mustComplete)
     for (const run of runs) for (const { result } of demanded(run)) expect(result?.ok).toBe(true)
   })
 
@@ -103,10 +103,10 @@ describe("reliable broadcast in a group of 4, then 7, then 4 members", () => {
 })
 
 /** Refuses calls because the epoch is over, but still runs them. */
-const takesWhatItRefuses: Decorate = {
+const takesWhatItRefuses: ReplicaDecorator = {
   engine: (engine, node) => {
     let over = false
-    const refusing = stepping((step) => (input): ReadonlyArray<Output> => {
+    const refusing = wrapStep((step) => (input): ReadonlyArray<Output> => {
       if (input.kind === "epoch" && input.status.state === "over") {
         over = true
         const { status } = input
@@ -128,8 +128,8 @@ const takesWhatItRefuses: Decorate = {
 }
 
 /** One link for all epochs, and messages that do not name theirs. */
-const oneLinkForAll = (): ((number: number) => Decorate) => {
-  const last = new Map<number, NodePorts>()
+const oneLinkForAll = (): ((number: number) => ReplicaDecorator) => {
+  const last = new Map<number, ReplicaPorts>()
   return (number) => ({
     ports: (ports, node) => {
       if (number === 2) last.set(node, ports)

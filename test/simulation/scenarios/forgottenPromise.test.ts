@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { forgetful } from "../../support/amnesia.ts"
+import { withAmnesia } from "../../support/amnesia.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 const { spec } = CounterNode
@@ -37,7 +37,7 @@ it("a promise that is on disk lets nothing else be chosen", () => {
 
 it("a promise that is forgotten lets two proposals be chosen", () => {
   // The node falls back to the ballot of the last proposal that it accepted.
-  const broken = forgetful(spec, (state) => {
+  const broken = withAmnesia(spec, (state) => {
     state.promised = Math.max(0, ...Array.from(state.accepted.values(), (it: any) => it.ballot))
   })
   expect(secondSlot(broken)).toEqual(["1: 1", "2: 0", "3: 0"])

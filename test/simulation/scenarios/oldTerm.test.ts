@@ -6,11 +6,11 @@
 import { expect, it } from "vitest"
 import { RaftNode } from "../../../examples/raft/raft.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { type Passing, SteppedGroup } from "../../support/steppedGroup.ts"
+import { type InFlightMessage, SteppedGroup } from "../../support/steppedGroup.ts"
 
 const { spec } = RaftNode
 
-const isEntry = ({ phase }: Passing): boolean => phase === "appendEntries"
+const isEntry = ({ phase }: InFlightMessage): boolean => phase === "appendEntries"
 
 /** How many commands the second entry has, on each node that has committed it. */
 const secondEntry = (spec: ProtocolSpec): ReadonlyArray<string> => {

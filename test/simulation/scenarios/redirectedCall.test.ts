@@ -5,19 +5,19 @@ import type { NodeId } from "../../../src/base/NodeId.ts"
 import { CallTable } from "../../../src/client/callTable.ts"
 import type { CallResult } from "../../../src/client/callTypes.ts"
 import { matching } from "../../../src/quorum/Policy.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
-import { laneOfBytes, sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { decodeLane, makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import { methodId, type Reply, type Request } from "../../../src/wire/messages/message.ts"
-import { json, protocolOf } from "../../support/engines.ts"
+import { jsonCodec, makeProtocol } from "../../support/engines.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** A log whose leader assigns the slots. The test tells the nodes who leads. */
-const led = protocolOf(
+const led = makeProtocol(
   "led",
   {
     submit: [
       "multiparty",
-      ({ message, call, self, state, lanes, refuse, set, forward, wait }) =>
+      ({ message, call, self, state, lanes, refuse, update, forward, wait }) =>
         state.leader !== self
           ? refuse.redirect(state.leader)
           : state.pending.has(call.key)
@@ -25,7 +25,7 @@ const led = protocolOf(
             : lanes.slots.last < state.next
               ? refuse.overloaded()
               : [
-                  set.pending(new Set(state.pending).add(call.key)),
+                  update.pending(new Set(state.pending).add(call.key)),
                   forward.accept({
                     ...message,
                     slot: state.next,
@@ -35,17 +35,20 @@ const led = protocolOf(
                 ],
       { forwards: ["accept"] }
     ],
-    lead: ["rpc", ({ message, store, reply }) => [store({ leader: message.leader }), reply({})]],
+    lead: [
+      "rpc",
+      ({ message, persist, reply }) => [persist({ leader: message.leader }), reply({})]
+    ],
     accept: [
       "phase",
       {
         lane: "slots",
         index: (m) => m.slot,
-        each: ({ message, store, forward, reply }) => {
+        each: ({ message, persist, forward, reply }) => {
           const { session, index } = message
           const call = { session, index, method: "submit" }
           return [
-            store({ slot: message.slot }),
+            persist({ slot: message.slot }),
             reply.tentative({ slot: 0 }, { call }),
             forward.learn(message)
           ]
@@ -69,14 +72,14 @@ const led = protocolOf(
   {
     state: () => ({ leader: 1, next: 1 }),
     volatile: () => ({ pending: new Set<string>() }),
-    record: json,
+    record: jsonCodec,
     evolve: (state, record) => {
       if (record.leader !== undefined) state.leader = record.leader
       if (record.slot !== undefined) state.next = Math.max(state.next, record.slot + 1)
     },
     lanes: { slots: { window: 8 } },
-    application: {
-      command: json,
+    stateMachine: {
+      command: jsonCodec,
       initial: () => ({ log: [] as Array<string> }),
       apply: (state, { text }) => {
         state.log.push(text)
@@ -100,11 +103,11 @@ class Scene {
 
   constructor() {
     this.client = new CallTable({
-      system: makeSystem(this.nodes.ids, "crash"),
+      system: makeQuorumSystem(this.nodes.ids, "crash"),
       limits: LIMITS,
       ports: {
         clock: { nowMs: () => this.nowMs },
-        sessionKey: (ms) => sessionKey(ms, new Uint8Array(16).fill(7)),
+        sessionKey: (ms) => makeSessionKey(ms, new Uint8Array(16).fill(7)),
         send: (to, message) => {
           if (!this.up.has(to)) return false
           if (message.kind !== "request") return true
@@ -138,9 +141,9 @@ class Scene {
     this.client.start<string, string>({
       method: methodId("led/submit"),
       call: "multiparty",
-      body: () => json.encode({ text }),
+      body: () => jsonCodec.encode({ text }),
       targets: this.nodes.ids,
-      decode: laneOfBytes,
+      decode: decodeLane,
       policy: matching((reply: string) => reply, { quorum: (system) => system.quorum }),
       deadlineMs: 60_000,
       done: (result) => {
@@ -191,7 +194,7 @@ describe("redirected call", () => {
     expect(nodes.decided(1)).toHaveLength(1)
     nodes.take(1, scene.request!, 5)
     const { from, route, reply } = nodes.takeReplies().at(-1)!
-    expect([from, route, laneOfBytes(reply.body)]).toEqual([1, 5, '{"slot":1,"log":"a"}'])
+    expect([from, route, decodeLane(reply.body)]).toEqual([1, 5, '{"slot":1,"log":"a"}'])
   })
 
   it("a call that two leaders in turn take is answered once, and finally", () => {

@@ -5,16 +5,16 @@
  */
 import { describe, expect, it } from "vitest"
 import { methodId, type PeerMessage } from "../../../src/wire/messages/message.ts"
-import { bracha, json, request, session } from "../../support/engines.ts"
-import { NodeCores } from "../../support/replicaCores.ts"
+import { bracha, jsonCodec, makeRequest, makeSession } from "../../support/engines.ts"
+import { ReplicaCoreGroup } from "../../support/replicaCores.ts"
 import { SteppedDisk } from "../../support/wal.ts"
 
 const FAULTY = 4
 const OPENED_MS = 99_000
 const broadcast = (text: string) =>
-  request("rb", "broadcast", { text }, { session: session(1, OPENED_MS) })
+  makeRequest("rb", "broadcast", { text }, { session: makeSession(1, OPENED_MS) })
 
-class Attack extends NodeCores {
+class Attack extends ReplicaCoreGroup {
   private sentCount = 0
 
   constructor(durable: boolean) {
@@ -30,12 +30,12 @@ class Attack extends NodeCores {
       this.sendAs(FAULTY, id, {
         kind: "phase",
         sequence: ++this.sentCount,
-        lane: session(1, OPENED_MS),
+        lane: makeSession(1, OPENED_MS),
         index: 1,
         method: methodId(`rb/${phase}`),
         round: 0,
         ackedBelow: 1,
-        body: json.encode({ text })
+        body: jsonCodec.encode({ text })
       })
     }
   }
@@ -59,7 +59,7 @@ class Attack extends NodeCores {
     return entries.flatMap((e) => {
       if (e.kind !== "phase") return []
       const phase = ["echo", "ready"].find((name) => e.method === methodId(`rb/${name}`))
-      return `${phase} ${(json.decode(e.body) as { text: string }).text}`
+      return `${phase} ${(jsonCodec.decode(e.body) as { text: string }).text}`
     })
   }
 

@@ -2,12 +2,12 @@
 import { describe, expect, it } from "vitest"
 import type { LaneSpec } from "../../../src/server/types/protocol.ts"
 import { ballots } from "../../support/ballots.ts"
-import { json, protocolOf } from "../../support/engines.ts"
+import { jsonCodec, makeProtocol } from "../../support/engines.ts"
 import { SteppedGroup } from "../../support/steppedGroup.ts"
 
 /** Nodes vote for a value in a round of slot 1, and report a quorum. */
 const slots = (lane: LaneSpec) =>
-  protocolOf(
+  makeProtocol(
     "s",
     {
       vote: ["multiparty", ({ message, forward }) => forward.learn(message)],
@@ -18,14 +18,14 @@ const slots = (lane: LaneSpec) =>
           index: () => 1,
           round: (m) => m.round,
           agreeOn: (m) => m.value,
-          agreed: ({ votes, round, store }) =>
-            store({ round, value: votes.value, count: votes.count })
+          agreed: ({ votes, round, persist }) =>
+            persist({ round, value: votes.value, count: votes.count })
         }
       ]
     },
     {
       state: () => ({ decided: [] as Array<unknown> }),
-      record: json,
+      record: jsonCodec,
       evolve: ({ decided }, record) => void decided.push(record),
       lanes: { slots: lane }
     }
@@ -33,7 +33,10 @@ const slots = (lane: LaneSpec) =>
 const LANES: ReadonlyArray<readonly [string, LaneSpec]> = [
   ["four rounds", { window: 8, rounds: 4 }],
   ["the latest round", { rounds: "latest" }],
-  ["the latest round, below a low-water mark", { window: 8, rounds: "latest", finishBelow: true }]
+  [
+    "the latest round, below a low-water mark",
+    { window: 8, rounds: "latest", manualWatermark: true }
+  ]
 ]
 describe.each(LANES)("second leader, same slot: a lane that keeps %s", (_, lane) => {
   let calls = 0

@@ -2,19 +2,19 @@
 
 import { describe, expect, it } from "vitest"
 import { runLaneHook } from "../../../src/server/steps.ts"
-import { decodePlain } from "../../../src/state/stateCodec.ts"
+import { decodeState } from "../../../src/state/stateCodec.ts"
 import {
   methodId,
   type PeerMessage,
   type PhaseMessage
 } from "../../../src/wire/messages/message.ts"
 import { type Accepted, ballots } from "../../support/ballots.ts"
-import { Nodes, request } from "../../support/engines.ts"
+import { EngineGroup, makeRequest } from "../../support/engines.ts"
 
 const is = (message: PeerMessage, phase: string): message is PhaseMessage =>
   message.kind === "phase" && message.method === methodId(`bal/${phase}`)
 
-class Group extends Nodes {
+class Group extends EngineGroup {
   /** Messages that never arrive. */
   lost = (_to: number, _message: PeerMessage): boolean => false
   private calls = 0
@@ -22,18 +22,18 @@ class Group extends Nodes {
   constructor() {
     super(ballots, 3, "crash")
   }
-  override input(id: number, input: Parameters<Nodes["input"]>[1]): void {
+  override input(id: number, input: Parameters<EngineGroup["input"]>[1]): void {
     if (input.kind === "message" && this.lost(id, input.message)) return
     super.input(id, input)
   }
   lead(id: number, ballot: number): void {
-    this.call(id, request("bal", "lead", { ballot }, { index: ++this.calls }))
+    this.call(id, makeRequest("bal", "lead", { ballot }, { index: ++this.calls }))
   }
   put(id: number, ballot: number, slot: number, value: string): void {
-    this.call(id, request("bal", "put", { ballot, slot, value }, { index: ++this.calls }))
+    this.call(id, makeRequest("bal", "put", { ballot, slot, value }, { index: ++this.calls }))
   }
   told(id: number): void {
-    runLaneHook(this.engines.get(id)!.state, "lagging", "slots", { own: 1 })
+    runLaneHook(this.engines.get(id)!.state, "onLagging", "slots", { own: 1 })
     this.input(id, { kind: "turnEnd" })
   }
   /** Takes a node off the network, or brings it back. */
@@ -47,7 +47,7 @@ class Group extends Nodes {
   kept(id: number): { readonly log: ReadonlyArray<string>; readonly slots: ReadonlyArray<number> } {
     const { entries } = this.engines.get(id)!.checkpoint()
     const body = (kind: "installed" | "state") =>
-      entries.flatMap((e) => (e.kind === kind ? [decodePlain(e.body) as any] : []))[0]
+      entries.flatMap((e) => (e.kind === kind ? [decodeState(e.body) as any] : []))[0]
     const accepted: Map<number, Accepted> = body("state").accepted
     return { log: body("installed")[2], slots: [...accepted.keys()] }
   }

@@ -19,17 +19,17 @@ const climbing: ProtocolSpec = {
     method.name === "lead"
       ? {
           ...method,
-          handler: ({ message, forward, arm }: any) =>
-            message.climb === true ? arm("climb", 10) : forward.prepare(message)
+          handler: ({ message, forward, setTimer }: any) =>
+            message.climb === true ? setTimer("climb", 10) : forward.prepare(message)
         }
       : method
   ),
   stateful: {
     ...ballots.stateful!,
     timers: {
-      climb: ({ state, forward, arm }) => [
+      climb: ({ state, forward, setTimer }) => [
         forward.prepare({ ballot: state.promised + 1 }),
-        arm("climb", 10)
+        setTimer("climb", 10)
       ]
     }
   }

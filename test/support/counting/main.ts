@@ -13,7 +13,7 @@ const counter = replicated({
   }
 })
 const { PORT, SELF, NODES, DATA = "" } = process.env
-const node = await counter.start({ nodes: NODES, self: SELF, data: DATA })
+const node = await counter.start({ nodes: NODES, id: SELF, dataDir: DATA })
 /** Endless commands take a core from the others, so these may need long to find a new leader. */
 const PATIENT = { timeoutMs: 300_000 }
 createServer((request, response) => {

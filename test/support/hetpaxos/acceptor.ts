@@ -1,7 +1,13 @@
 /** Acceptors in one slot, whose messages a test passes on as it likes. */
 import type { Ballot, Message } from "../../../apps/hetpaxos/dag.ts"
-import { isAmong, type LearnerGraph } from "../../../apps/hetpaxos/learnerGraph.ts"
-import { add, type Draft, emptySlot, promise, vote } from "../../../apps/hetpaxos/slot.ts"
+import { containsSet, type LearnerGraph } from "../../../apps/hetpaxos/learnerGraph.ts"
+import {
+  addMessage,
+  type Draft,
+  draftPromise,
+  draftVote,
+  makeSlot
+} from "../../../apps/hetpaxos/slot.ts"
 
 export class Acceptor {
   readonly rank: number
@@ -16,15 +22,15 @@ export class Acceptor {
     this.graph = graph
     this.rank = rank
     this.name = name
-    this.slot = emptySlot(graph, rank)
+    this.slot = makeSlot(graph, rank)
   }
 
   promise(ballot: Ballot): void {
-    this.send(promise(this.slot, ballot))
+    this.send(draftPromise(this.slot, ballot))
   }
 
   vote(): void {
-    this.send(vote(this.graph, this.slot))
+    this.send(draftVote(this.graph, this.slot))
   }
 
   /** Receives the first messages that another acceptor has, by default all. */
@@ -42,20 +48,20 @@ export class Acceptor {
 
   private add(message: Message): void {
     if (this.slot.nodes.has(message.name)) return
-    add(this.graph, this.slot, message)
+    addMessage(this.graph, this.slot, message)
     if (this.slot.nodes.has(message.name)) this.messages.push(message)
   }
 }
 
 /** Returns by learner all values that the votes of these acceptors decide. */
-export const decisionsOf = (graph: LearnerGraph, acceptors: ReadonlyArray<Acceptor>) => {
+export const collectDecisions = (graph: LearnerGraph, acceptors: ReadonlyArray<Acceptor>) => {
   const observer = new Acceptor(graph, -1)
   for (const one of acceptors) observer.hear(one)
   return graph.quorums.map(
     (sets, l) =>
       new Set(
         [...observer.slot.votes]
-          .filter(([, voters]) => isAmong(sets, voters[l]!))
+          .filter(([, voters]) => containsSet(sets, voters[l]!))
           .map(([ballot]) => ballot.split("/")[1]!)
       )
   )

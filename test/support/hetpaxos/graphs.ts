@@ -1,15 +1,15 @@
 /** Learner graphs for tests. Each digit is a node. */
-import { graphOf as graphOfGroup } from "../../../apps/hetpaxos/groupGraph.ts"
+import { buildGraph as graphOfGroup } from "../../../apps/hetpaxos/groupGraph.ts"
 import type { LearnerGraph } from "../../../apps/hetpaxos/learnerGraph.ts"
 import type { Agreement, Learners } from "../../../src/quorum/learners.ts"
-import { makeSystem } from "../../../src/quorum/QuorumSystem.ts"
+import { makeQuorumSystem } from "../../../src/quorum/QuorumSystem.ts"
 import type { QuorumRule } from "../../../src/quorum/quorumRule.ts"
 
-export const some = (needed: number, nodes: string): QuorumRule => ({
+export const threshold = (needed: number, nodes: string): QuorumRule => ({
   needed,
   of: [...nodes].map(Number)
 })
-const all = (nodes: string): QuorumRule => some(nodes.length, nodes)
+const all = (nodes: string): QuorumRule => threshold(nodes.length, nodes)
 export const agree = (learners: string, rule: QuorumRule): Agreement => ({
   learners: learners.split(" "),
   while: rule
@@ -24,16 +24,19 @@ export const graph = (
 })
 
 /** Two of the three machines at each of two companies. */
-const both: QuorumRule = { needed: 2, of: [some(2, "123"), some(2, "456")] }
+const both: QuorumRule = { needed: 2, of: [threshold(2, "123"), threshold(2, "456")] }
 const either: QuorumRule = { needed: 1, of: [all("123"), all("456")] }
 
 export const GRAPHS = {
-  one: graph({ red: some(3, "1234") }, agree("red", some(3, "1234"))),
-  equal: graph({ red: some(2, "123"), blue: some(2, "123") }, agree("red blue", all("123"))),
+  one: graph({ red: threshold(3, "1234") }, agree("red", threshold(3, "1234"))),
+  equal: graph(
+    { red: threshold(2, "123"), blue: threshold(2, "123") },
+    agree("red blue", all("123"))
+  ),
   apart: graph(
     { red: all("12"), blue: all("34") },
-    agree("red", some(1, "12")),
-    agree("blue", some(1, "34"))
+    agree("red", threshold(1, "12")),
+    agree("blue", threshold(1, "34"))
   ),
   ring: graph(
     { red: all("12"), blue: all("23"), green: all("13") },
@@ -41,13 +44,16 @@ export const GRAPHS = {
     agree("red green", all("1"))
   ),
   redAndBlue: graph(
-    { red: some(3, "1234"), blue: some(3, "2345") },
-    agree("red", some(3, "1234")),
-    agree("blue", some(3, "2345")),
+    { red: threshold(3, "1234"), blue: threshold(3, "2345") },
+    agree("red", threshold(3, "1234")),
+    agree("blue", threshold(3, "2345")),
     agree("red blue", all("234"))
   ),
   /** The quorums of `redAndBlue`, but both learners rely on all nodes that they share. */
-  sharedCore: graph({ red: some(3, "1234"), blue: some(3, "2345") }, agree("red blue", all("234"))),
+  sharedCore: graph(
+    { red: threshold(3, "1234"), blue: threshold(3, "2345") },
+    agree("red blue", all("234"))
+  ),
   twoCompanies: graph({ red: both, blue: both }, agree("red blue", either)),
   /** No protocol can serve these two. */
   chain: graph(
@@ -55,13 +61,13 @@ export const GRAPHS = {
     agree("red blue", all("2")),
     agree("blue green", all("3"))
   ),
-  smallQuorums: graph({ red: some(2, "123") }, agree("red", all("23")))
+  smallQuorums: graph({ red: threshold(2, "123") }, agree("red", all("23")))
 }
 
 const nodesIn = ({ of }: QuorumRule): ReadonlyArray<number> =>
   of.flatMap((part) => (typeof part === "number" ? part : nodesIn(part)))
 
-export const graphOf = (learners: Learners): LearnerGraph => {
+export const toLearnerGraph = (learners: Learners): LearnerGraph => {
   const nodes = Object.values(learners.named).flatMap(({ quorum }) => nodesIn(quorum))
-  return graphOfGroup(makeSystem([...new Set(nodes)], "byzantine", 0, {}, learners))
+  return graphOfGroup(makeQuorumSystem([...new Set(nodes)], "byzantine", 0, {}, learners))
 }

@@ -3,10 +3,10 @@ import { generateKeyPairSync } from "node:crypto"
 import { Acceptor } from "../../../apps/hetpaxos/reference/acceptor.ts"
 import type { Config } from "../../../apps/hetpaxos/reference/config.ts"
 import {
-  hashOfValue,
+  findSigner,
+  hashValue,
   type Message,
-  propose,
-  signerOf,
+  makeProposal,
   signRefs
 } from "../../../apps/hetpaxos/reference/message.ts"
 import type { Learners, Sets } from "../../../apps/hetpaxos/reference/predicates.ts"
@@ -18,7 +18,7 @@ const sets = (text: string): Sets =>
   text.split(" ").map((set) => new Set(Array.from(set, (name) => "ABCD".indexOf(name))))
 
 /** Learners that all agree while one of the sets `safe` is correct. */
-export const learnersOf = (
+export const makeLearners = (
   quorums: { readonly [name: string]: string },
   safe: string
 ): Learners => {
@@ -27,13 +27,13 @@ export const learnersOf = (
   return new Map(names.map((name) => [name, { quorums: sets(quorums[name]!), agrees }]))
 }
 const THREE = "ABC ABD ACD BCD"
-export const EVE = learnersOf({ Eve: THREE }, THREE)
-export const proposal = (value: string, ballot: number): Message =>
-  propose(BigInt(ballot), 0, hashOfValue(value))
+export const EVE = makeLearners({ Eve: THREE }, THREE)
+export const proposeValue = (value: string, ballot: number): Message =>
+  makeProposal(BigInt(ballot), 0, hashValue(value))
 
-const signerOfMessage = (message: Message): number => signerOf(message, PUBLIC_KEYS)
+const signerOfMessage = (message: Message): number => findSigner(message, PUBLIC_KEYS)
 /** What an acceptor, a learner or a proposer reads from its file. */
-export const configOf = (ports: ReadonlyArray<number>, proposal: string): Config => ({
+export const makeConfig = (ports: ReadonlyArray<number>, proposal: string): Config => ({
   addresses: ports.map((port, rank) => ({
     name: "ABCD"[rank]!,
     hostname: "127.0.0.1",
@@ -46,12 +46,12 @@ export const configOf = (ports: ReadonlyArray<number>, proposal: string): Config
   proposal
 })
 
-export const signed = (rank: number, refs: ReadonlyArray<string>): Message =>
+export const signAs = (rank: number, refs: ReadonlyArray<string>): Message =>
   signRefs(refs, KEYS[rank]!.privateKey)
 
-export const acceptor = (learners: Learners, rank: number): Acceptor => {
-  const sign = (refs: ReadonlyArray<string>): Message => signed(rank, refs)
-  return new Acceptor({ learners, signerOf: signerOfMessage, signs: { rank, sign } })
+export const makeAcceptor = (learners: Learners, rank: number): Acceptor => {
+  const sign = (refs: ReadonlyArray<string>): Message => signAs(rank, refs)
+  return new Acceptor({ learners, findSigner: signerOfMessage, signer: { rank, sign } })
 }
-export const listener = (learners: Learners): Acceptor =>
-  new Acceptor({ learners, signerOf: signerOfMessage })
+export const makeListener = (learners: Learners): Acceptor =>
+  new Acceptor({ learners, findSigner: signerOfMessage })

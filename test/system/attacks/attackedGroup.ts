@@ -5,16 +5,16 @@ import type { DescService } from "@bufbuild/protobuf"
 import { createClient } from "@connectrpc/connect"
 import { createConnectTransport } from "@connectrpc/connect-node"
 import { Effect, Exit, Layer, ManagedRuntime, Scope } from "effect"
-import { Carrier, type GroupConfig, type Protocol } from "quorate"
+import { type GroupConfig, type Protocol, Transport } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { freePorts } from "../../../tools/lib/freePorts.ts"
+import { findFreePorts } from "../../../tools/lib/freePorts.ts"
 
 /** A folder for the attack, and additional fields for its group file. */
 const [folder = "", more = "{}"] = process.argv.slice(2)
 
 /** Longer than any machine takes. */
-export const PATIENT = { timeoutMs: 300_000 }
+export const LONG_TIMEOUT = { timeoutMs: 300_000 }
 
 export interface Key {
   readonly publicKey: string
@@ -28,14 +28,14 @@ export const makeKey = (name: string): Key => {
 }
 
 /** Prints what the attack has shown, and ends its process. */
-export const show = (shown: object): never => {
+export const printAndExit = (shown: object): never => {
   console.log(JSON.stringify(shown))
   process.exit()
 }
 
 /** Runs calls, and returns what they gave, or why they failed. */
 export type Run<S> = <A>(calls: Effect.Effect<A, Error, S>) => Promise<A | string>
-type Carrying = (carrier: Carrier["Service"]) => Carrier["Service"]
+type Carrying = (carrier: Transport["Service"]) => Transport["Service"]
 
 export class AttackedGroup {
   readonly config: GroupConfig
@@ -58,7 +58,7 @@ export class AttackedGroup {
     faults: GroupConfig["faults"],
     first = makeKey("node-1")
   ): Promise<AttackedGroup> {
-    const ports = await freePorts(faults === "crash" ? 3 : 4)
+    const ports = await findFreePorts(faults === "crash" ? 3 : 4)
     const keys = ports.map((_, i) => (i === 0 ? first : makeKey(`node-${i + 1}`)))
     const nodes = ports.map((port, i) => {
       return { id: i + 1, address: `127.0.0.1:${port}`, key: keys[i]!.publicKey }
@@ -70,7 +70,7 @@ export class AttackedGroup {
   /** @param change of the node's group file */
   async start(id: number, change: Partial<GroupConfig> = {}): Promise<void> {
     const member = NodeGroup.layerMember({ ...this.config, ...change }, id, {
-      dataFolder: join(folder, `data-${id}`),
+      dataDir: join(folder, `data-${id}`),
       init: !this.scopes.has(id),
       key: this.keys[id - 1]!.file
     })
@@ -94,7 +94,7 @@ export class AttackedGroup {
     carrying: Carrying = (carrier) => carrier
   ): Run<S> {
     const group = NodeGroup.layer(this.config, { key: key?.file })
-    const carried = Layer.effect(Carrier, Effect.map(Carrier, carrying))
+    const carried = Layer.effect(Transport, Effect.map(Transport, carrying))
     const links = carried.pipe(Layer.provideMerge(group))
     const runtime = ManagedRuntime.make(service.pipe(Layer.provide(links)) as Layer.Layer<S>)
     return (calls) =>

@@ -7,12 +7,12 @@ import { create, toBinary } from "@bufbuild/protobuf"
 import { Proof } from "quorate"
 import { NodeGroup } from "quorate/platform-node"
 import { BatchSchema, ChoiceSchema } from "../../../gen/pbft/v1/pbft_pb.ts"
-import { nodeVerifier, readSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
-import { Signing } from "../../../src/replica/signing/batchSigner.ts"
+import { nodeVerifier, parseSigner, verify } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { BatchSigner } from "../../../src/replica/signing/batchSigner.ts"
 import { type GroupConfig, parseGroup } from "../../../src/runtime/group/Group.ts"
 import { type MethodId, methodId, type PhaseMessage } from "../../../src/wire/messages/message.ts"
 import { phasePreimage } from "../../../src/wire/signedBytes.ts"
-import { show } from "./attackedGroup.ts"
+import { printAndExit } from "./attackedGroup.ts"
 
 /** With digests of 4 bytes a pair is missed once in e^32 times. */
 const TRIES = 2 ** 19
@@ -41,8 +41,8 @@ const voteFor = (timeMs: number, slot = SLOT): Uint8Array => {
 
 /** What a correct node signs: the vote, and another message of the same turn. */
 const signed = (author: number, body: Uint8Array): Uint8Array => {
-  const signer = readSigner(pairs[author - 1]!.privateKey)!
-  const signing = new Signing({
+  const signer = parseSigner(pairs[author - 1]!.privateKey)!
+  const signing = new BatchSigner({
     self: author,
     keyring: { scope, keys: group.keys, signer, verifier: nodeVerifier },
     methods: new Map<MethodId, any>([[place.method, { signed: true }]]),
@@ -51,7 +51,7 @@ const signed = (author: number, body: Uint8Array): Uint8Array => {
   const messages = [body, voteFor(START_MS, SLOT + 1)].map((body, i): PhaseMessage => {
     return { kind: "phase", ...place, index: SLOT + i, body } as PhaseMessage
   })
-  for (const message of messages) signing.take({ to: 1, link: 1, message })
+  for (const message of messages) signing.enqueue({ to: 1, link: 1, message })
   signing.flush()
   return messages[0]!.signature!
 }
@@ -98,7 +98,7 @@ const certified = (body: Uint8Array, others: ReadonlyArray<number>) => {
   return verdict.holds ? "prepared" : verdict.why
 }
 
-show({
+printAndExit({
   digestBytes,
   // Node 1 is faulty, and signs both.
   first: certified(first, [1, 4]),

@@ -10,7 +10,7 @@ const LENGTH = /(?<=DIGEST_BYTES = )\d+/g
 registerHooks({
   load: (url, context, next) => {
     const module = next(url, context)
-    if (!url.endsWith("/signatureTree.ts")) return module
+    if (!url.endsWith("/buildMerkleBatch.ts")) return module
     const source = String(module.source).replace(LENGTH, (bytes) => `${Number(bytes) - CUT}`)
     return { ...module, source }
   }

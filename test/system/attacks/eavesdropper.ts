@@ -2,10 +2,10 @@
  * Somebody between a client and its group. She knows the client's last session and signed request,
  * as if she could read its links, and delays what it sends. Her own clients then call in its place.
  */
-import { hexOf } from "../../../src/base/bytes.ts"
+import { toHex } from "../../../src/base/bytes.ts"
 import type { Connection, Packet } from "../../../src/base/ports.ts"
 import { ClientKey } from "../../../src/client/clientKey.ts"
-import type { Carrier } from "../../../src/runtime/transport/Transport.ts"
+import type { Transport } from "../../../src/runtime/transport/Transport.ts"
 import type { LaneKey } from "../../../src/wire/messages/laneKey.ts"
 import type { Request } from "../../../src/wire/messages/message.ts"
 import { type Key, makeKey } from "./attackedGroup.ts"
@@ -15,25 +15,25 @@ export const thief = makeKey("thief")
 
 let seen: { readonly name: LaneKey; readonly nonce: Uint8Array }
 let signed: Request
-const { session, prove } = ClientKey.prototype
-const isOf = ({ publicKey }: ClientKey, key: Key): boolean => hexOf(publicKey) === key.publicKey
+const { createSession, attachProof } = ClientKey.prototype
+const isOf = ({ publicKey }: ClientKey, key: Key): boolean => toHex(publicKey) === key.publicKey
 
-ClientKey.prototype.session = function (openedMs) {
+ClientKey.prototype.createSession = function (openedMs) {
   const nonces: Map<LaneKey, Uint8Array> = this["nonces"]
   if (isOf(this, thief)) {
     nonces.set(seen.name, seen.nonce)
     return seen.name
   }
-  const name = session.call(this, openedMs)
+  const name = createSession.call(this, openedMs)
   if (isOf(this, victim)) {
     seen = { name, nonce: nonces.get(name)! }
     opened()
   }
   return name
 }
-ClientKey.prototype.prove = function (request) {
+ClientKey.prototype.attachProof = function (request) {
   if (isOf(this, thief)) return signed
-  const proven = prove.call(this, request)
+  const proven = attachProof.call(this, request)
   if (isOf(this, victim)) signed = proven
   return proven
 }
@@ -46,15 +46,15 @@ let opened = (): void => {}
  * Delays all that the victim sends until `release`. `called` comes when it makes its next call in a
  * new session.
  */
-export const hold = () => {
+export const holdMessages = () => {
   const { promise, resolve: release } = Promise.withResolvers<void>()
   passes = promise
   return { called: new Promise<void>((resolve) => (opened = resolve)), release }
 }
 /** Wraps the victim's carrier. She is on the way to these addresses. */
-export const delaying =
+export const delayTransport =
   (addresses: ReadonlyArray<string>) =>
-  (carrier: Carrier["Service"]): Carrier["Service"] => ({
+  (carrier: Transport["Service"]): Transport["Service"] => ({
     ...carrier,
     dial: (address, events) => {
       const connection = carrier.dial(address, events)

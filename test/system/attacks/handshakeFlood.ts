@@ -27,7 +27,7 @@ const LINK = {
 /** A hello with a proof is longer than this, and a goodbye without a long text is not. */
 const PROOF_BYTES = 200
 
-export interface Flooded {
+export interface FloodResult {
   /** Handshakes for which the node exchanged keys and signed. */
   readonly signed: number
   /** The HTTP status of each refused stream. */
@@ -37,7 +37,7 @@ export interface Flooded {
 }
 
 /** Begins up to `count` handshakes, `atOnce` at a time, until the node ends it. */
-export const floodHandshakes = (port: number, count: number, atOnce = 16): Promise<Flooded> =>
+export const floodHandshakes = (port: number, count: number, atOnce = 16): Promise<FloodResult> =>
   new Promise((resolve) => {
     const message = firstMessage()
     const session = connect(`http://127.0.0.1:${port}`)

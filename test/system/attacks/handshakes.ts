@@ -3,7 +3,7 @@
  * a signature.
  */
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
-import { AttackedGroup, show } from "./attackedGroup.ts"
+import { AttackedGroup, printAndExit } from "./attackedGroup.ts"
 import { floodHandshakes } from "./handshakeFlood.ts"
 
 const TRIES = 1_000
@@ -11,4 +11,4 @@ const group = await AttackedGroup.make(ReplicatedStore, "crash")
 await group.startAll()
 const [, port] = group.config.nodes[0]!.address.split(":")
 const { signed, refused } = await floodHandshakes(Number(port), TRIES)
-show({ served: signed > 0.9 * TRIES ? "all" : "some", refused: [...new Set(refused)] })
+printAndExit({ served: signed > 0.9 * TRIES ? "all" : "some", refused: [...new Set(refused)] })

@@ -2,17 +2,17 @@
  * Finding 3: strangers spend each other's tokens. Finding 6: somebody repeats what a client has
  * signed, before it arrives, and takes the answer.
  */
-import { Application } from "quorate"
-import { clientOf } from "../../../apps/pbft/client.ts"
+import { StateMachine } from "quorate"
+import { makeClient } from "../../../apps/pbft/client.ts"
 import { ledger } from "../../../apps/pbft/ledger.ts"
 import { pbft } from "../../../apps/pbft/protocol.ts"
 import { type LedgerResult, LedgerResult_Outcome } from "../../../gen/pbft/v1/applications_pb.ts"
 import { Pbft as PbftService } from "../../../gen/pbft/v1/pbft_pb.ts"
 import { Pbft } from "../../../gen/pbft/v1/pbft_quorate.ts"
-import { AttackedGroup, PATIENT, show } from "./attackedGroup.ts"
-import { delaying, hold, thief, victim } from "./eavesdropper.ts"
+import { AttackedGroup, LONG_TIMEOUT, printAndExit } from "./attackedGroup.ts"
+import { delayTransport, holdMessages, thief, victim } from "./eavesdropper.ts"
 
-const bank = clientOf(ledger, PATIENT)
+const bank = makeClient(ledger, LONG_TIMEOUT)
 type Operation = NonNullable<Parameters<typeof bank.submit>[0]["operation"]>
 const open = (value: string): Operation => ({ case: "open", value })
 const transfer = (from: string, to: string, tokens: number): Operation => {
@@ -32,8 +32,8 @@ await group.startAll()
 const asked = (operation: Operation): Promise<string> =>
   group
     .stranger(PbftService, 2)
-    .submit(Application.operationOf(ledger, { operation }), PATIENT)
-    .then((result) => textOf(Application.resultOf(ledger, result)))
+    .submit(StateMachine.encodeOperation(ledger, { operation }), LONG_TIMEOUT)
+    .then((result) => textOf(StateMachine.decodeResult(ledger, result)))
     .catch(({ message }: Error) => message)
 const strangers = {
   ann: await asked(open("ann")),
@@ -46,10 +46,10 @@ const opens = group.client(Pbft.layer, victim)
 await Promise.all(["victim", "shop"].map((name) => opens(bank.submit({ operation: open(name) }))))
 
 const addresses = group.config.nodes.map(({ address }) => address)
-const calls = group.client(Pbft.layer, victim, delaying(addresses))
+const calls = group.client(Pbft.layer, victim, delayTransport(addresses))
 // The victim has links, and no session with the group.
-await calls(Pbft.use((pbft) => pbft.status(1, {}, PATIENT)))
-const { called, release } = hold()
+await calls(Pbft.use((pbft) => pbft.status(1, {}, LONG_TIMEOUT)))
+const { called, release } = holdMessages()
 const first = calls(bank.submit({ operation: pays() }))
 await called
 const steals = group.client(Pbft.layer, thief)
@@ -60,4 +60,4 @@ Object.assign(repeated, {
   balance: textOf(await opens(bank.submit({ operation: balance("victim") })))
 })
 
-show({ strangers, repeated })
+printAndExit({ strangers, repeated })

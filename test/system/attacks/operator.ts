@@ -3,13 +3,13 @@
  * restart: it still has the file without the list.
  */
 import { Effect } from "effect"
-import { makeLeader } from "../../../apps/paxos/kv/cli/transferLeadership.ts"
+import { transferLeadershipTo } from "../../../apps/paxos/kv/cli/transferLeadership.ts"
 import { submit } from "../../../apps/paxos/kv/client.ts"
-import { commandOf, get, put } from "../../../apps/paxos/kv/commands.ts"
+import { get, makeCommand, put } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
-import { AttackedGroup, makeKey, PATIENT, show } from "./attackedGroup.ts"
-import { asked, textOf } from "./storeResults.ts"
+import { AttackedGroup, LONG_TIMEOUT, makeKey, printAndExit } from "./attackedGroup.ts"
+import { formatResult, submitAnonymously } from "./storeResults.ts"
 
 const operator = makeKey("operator")
 const group = await AttackedGroup.make(ReplicatedStore, "crash")
@@ -17,20 +17,20 @@ const named = { operators: [operator.publicKey] }
 await Promise.all([group.start(1, named), group.start(2), group.start(3, named)])
 
 const grant = (client: Uint8Array, prefix: string) =>
-  commandOf({ case: "grant", value: { client, write: true, prefix: Buffer.from(prefix) } })
+  makeCommand({ case: "grant", value: { client, write: true, prefix: Buffer.from(prefix) } })
 const run = group.client(Paxos.layer, operator)
-await run(Effect.as(makeLeader(1, PATIENT.timeoutMs), "node 1 leads"))
+await run(Effect.as(transferLeadershipTo(1, LONG_TIMEOUT.timeoutMs), "node 1 leads"))
 // From now on nobody else may do anything.
-await run(submit(grant(Buffer.alloc(32, 1), "app/"), PATIENT))
+await run(submit(grant(Buffer.alloc(32, 1), "app/"), LONG_TIMEOUT))
 
 const shown = {
-  write: await asked(group, 2, put("app/x", "evil")),
-  read: await asked(group, 2, get("app/x")),
-  grant: await asked(group, 2, grant(Buffer.alloc(32, 2), ""))
+  write: await submitAnonymously(group, 2, put("app/x", "evil")),
+  read: await submitAnonymously(group, 2, get("app/x")),
+  grant: await submitAnonymously(group, 2, grant(Buffer.alloc(32, 2), ""))
 }
-const roles = await run(submit(commandOf({ case: "roles", value: {} }), PATIENT))
-show({
+const roles = await run(submit(makeCommand({ case: "roles", value: {} }), LONG_TIMEOUT))
+printAndExit({
   ...shown,
-  stored: textOf(await run(submit(get("app/x"), PATIENT))),
+  stored: formatResult(await run(submit(get("app/x"), LONG_TIMEOUT))),
   roles: typeof roles === "string" ? roles : roles.answers[0]!.roles.length
 })

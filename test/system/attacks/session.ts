@@ -3,31 +3,32 @@
  * session first. Finding 4: encrypted links do not keep strangers out.
  */
 import { Quorum } from "quorate"
-import { makeLeader } from "../../../apps/paxos/kv/cli/transferLeadership.ts"
+import { transferLeadershipTo } from "../../../apps/paxos/kv/cli/transferLeadership.ts"
 import { submit } from "../../../apps/paxos/kv/client.ts"
 import { get, put } from "../../../apps/paxos/kv/commands.ts"
 import { ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Paxos } from "../../../gen/paxos/v1/paxos_quorate.ts"
-import { AttackedGroup, PATIENT, show } from "./attackedGroup.ts"
-import { delaying, hold, thief, victim } from "./eavesdropper.ts"
-import { asked, textOf } from "./storeResults.ts"
+import { AttackedGroup, LONG_TIMEOUT, printAndExit } from "./attackedGroup.ts"
+import { delayTransport, holdMessages, thief, victim } from "./eavesdropper.ts"
+import { formatResult, submitAnonymously } from "./storeResults.ts"
 
 const group = await AttackedGroup.make(ReplicatedStore, "crash")
 await group.startAll()
 // She is on the way to two of three nodes, and one of them leads.
 const near = group.config.nodes.slice(0, 2)
 const addresses = near.map(({ address }) => address)
-const calls = group.client(Paxos.layer, victim, delaying(addresses))
+const calls = group.client(Paxos.layer, victim, delayTransport(addresses))
 const anybody = group.client(Paxos.layer)
-const leads = () => anybody(makeLeader(1, PATIENT.timeoutMs))
+const leads = () => anybody(transferLeadershipTo(1, LONG_TIMEOUT.timeoutMs))
 const writes = async (value: string, by = calls): Promise<string> =>
-  textOf(await by(submit(put("owner", value), PATIENT)))
-const owner = async (): Promise<string> => textOf(await anybody(submit(get("owner"), PATIENT)))
+  formatResult(await by(submit(put("owner", value), LONG_TIMEOUT)))
+const owner = async (): Promise<string> =>
+  formatResult(await anybody(submit(get("owner"), LONG_TIMEOUT)))
 
 // The victim has links to all nodes, and no session with the group.
-await calls(Paxos.use((paxos) => paxos.status({}, Quorum.all(), PATIENT)))
+await calls(Paxos.use((paxos) => paxos.status({}, Quorum.all(), LONG_TIMEOUT)))
 await leads()
-const { called, release } = hold()
+const { called, release } = holdMessages()
 const first = writes("victim")
 await called
 const delayed = { thief: await writes("thief", group.client(Paxos.layer, thief)) }
@@ -46,4 +47,8 @@ const restarted = {
   owner: await owner()
 }
 
-show({ delayed, restarted, stranger: await asked(group, 1, put("owner", "stranger")) })
+printAndExit({
+  delayed,
+  restarted,
+  stranger: await submitAnonymously(group, 1, put("owner", "stranger"))
+})

@@ -1,11 +1,11 @@
 /** The page of examples/booking in a real browser, while the instance behind it is killed. */
 import { expect, it } from "vitest"
-import { Theatre } from "../../support/bookingCluster.ts"
+import { BookingCluster } from "../../support/bookingCluster.ts"
 import { openUrl } from "../../support/browser.ts"
 import { eventually } from "../../support/eventually.ts"
 
 it("shows the seats live at all instances, also after one was killed", async () => {
-  const theatre = await Theatre.open()
+  const theatre = await BookingCluster.open()
   const [ann, bob] = await Promise.all(
     theatre.ports.slice(0, 2).map((port) => openUrl(`http://127.0.0.1:${port}`))
   )

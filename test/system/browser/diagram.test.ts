@@ -3,33 +3,33 @@ import { writeFileSync } from "node:fs"
 import { join } from "node:path"
 import type { Download, Page } from "playwright-core"
 import { describe, expect, it } from "vitest"
-import { diagram } from "../../../apps/cli/diagram.ts"
-import { Columns, HEADER } from "../../../packages/viewer/columns.ts"
+import { runDiagram } from "../../../apps/cli/diagram.ts"
+import { Columns, HEADER_HEIGHT } from "../../../packages/viewer/columns.ts"
 import { layOut } from "../../../packages/viewer/layout.ts"
-import { type At, readRun } from "../../../packages/viewer/run.ts"
-import { runJson } from "../../../src/telemetry/recordedRun.ts"
+import { type EventIndex, readRun } from "../../../packages/viewer/run.ts"
+import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
 import { openFile } from "../../support/browser.ts"
-import { temporaryFolder } from "../../support/processes.ts"
-import { broadcast } from "../../support/recordedRuns.ts"
+import { makeTempDir } from "../../support/processes.ts"
+import { makeBroadcastEvents } from "../../support/recordedRuns.ts"
 
 const CALLS = 800
 const events = Array.from({ length: CALLS }, (_, i) =>
-  broadcast(`019a${i}`.padEnd(44, "b"), 30 * i, i + 1)
+  makeBroadcastEvents(`019a${i}`.padEnd(44, "b"), 30 * i, i + 1)
 ).flat()
 const run = readRun({ events })
 const layout = layOut(run, { hidden: new Set(["control"]) })
 
 const openRun = async (failure?: string): Promise<Page> => {
-  const file = join(temporaryFolder(), "run.json")
-  writeFileSync(file, runJson({ title: "many <b>calls</b>", failure, events }))
-  const { code, stdout } = diagram([file])
+  const file = join(makeTempDir(), "run.json")
+  writeFileSync(file, serializeRun({ title: "many <b>calls</b>", failure, events }))
+  const { code, stdout } = runDiagram([file])
   expect([code, stdout]).toEqual([0, `${file.replace("json", "html")}\n`])
   return openFile(file.replace("json", "html"))
 }
 
 /** Returns the file of a download, with the name that it has for people. */
 const svgOf = async (saved: Download): Promise<string> => {
-  const file = join(temporaryFolder(), saved.suggestedFilename())
+  const file = join(makeTempDir(), saved.suggestedFilename())
   await saved.saveAs(file)
   return file
 }
@@ -38,11 +38,11 @@ const textOf = (page: Page, id: string): Promise<string | null> =>
   page.locator(`#${id}`).textContent()
 
 /** Returns where an event stands in the window before anybody scrolls or zooms. */
-const placeOf = async (page: Page, at: At) => {
+const placeOf = async (page: Page, at: EventIndex) => {
   const width = await page.locator("#scroll").evaluate(({ clientWidth }) => clientWidth)
   const box = (await page.locator("#canvas").boundingBox())!
   const columns = new Columns(layout.places, width)
-  return { x: box.x + columns.x(run.events[at]!.at)!, y: box.y + HEADER + layout.ys[at]! }
+  return { x: box.x + columns.x(run.events[at]!.at)!, y: box.y + HEADER_HEIGHT + layout.ys[at]! }
 }
 
 describe("the page of a run with 10,000 messages", () => {
@@ -134,15 +134,15 @@ const frameMs = (page: Page): Promise<number> =>
 
 describe("quorate diagram", () => {
   it("names what it cannot read, and what is wrong with it", () => {
-    const file = join(temporaryFolder(), "run.json")
+    const file = join(makeTempDir(), "run.json")
     const failed = (text: string) => {
       writeFileSync(file, text)
-      return diagram([file]).stderr
+      return runDiagram([file]).stderr
     }
-    expect(diagram([file]).stderr).toMatch(/no such file .*; check the path\n$/)
+    expect(runDiagram([file]).stderr).toMatch(/no such file .*; check the path\n$/)
     expect(failed("{")).toBe(`quorate diagram: ${file}: it is no JSON\n`)
     expect(failed("[]")).toBe(`quorate diagram: ${file}: it is no recorded run\n`)
     expect(failed('{"quorateRun":2,"events":[]}')).toContain("its version is 2")
-    expect(diagram([])).toMatchObject({ code: 2 })
+    expect(runDiagram([])).toMatchObject({ code: 2 })
   })
 })

@@ -1,7 +1,7 @@
 /** The page on which people choose the order of messages, in a real browser. */
 import { expect, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { Exhaustive } from "quorate/testing"
+import { ModelChecker } from "quorate/testing"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { openUrl } from "../../support/browser.ts"
 import { runSource } from "../../support/processes.ts"
@@ -32,13 +32,13 @@ it("lets one message after the other arrive, and goes back", async () => {
 
 it.live("shows the shortest way to a violation, and says if an address cannot happen", () =>
   Effect.gen(function* () {
-    const url = yield* Exhaustive.explore(
+    const url = yield* ModelChecker.explore(
       Bracha,
       { nodes: 3, calls: { broadcast: [{ text: "a" }] }, crashes: 1 },
       (group) =>
         group.replies("broadcast").length === 0
           ? { holds: true }
-          : { holds: false, why: "<b>an answer</b>" }
+          : { holds: false, reason: "<b>an answer</b>" }
     )
     yield* Effect.promise(async () => {
       const page = await openUrl(url)

@@ -7,12 +7,12 @@ import { FROM_PAPERS, PROTOCOLS } from "../../../docs/site/playground/examples.t
 import { sh } from "../../../tools/release/shell.ts"
 import { ENTRY_POINTS, ROOT, readSource } from "../../repository/sources.ts"
 import { openUrl } from "../../support/browser.ts"
-import { staticHost } from "../../support/staticHost.ts"
+import { serveStatic } from "../../support/staticHost.ts"
 
 const DIST = join(ROOT, "docs/site/dist")
 /** As on GitHub Pages. */
 const BASE = "/quorate/"
-const host = await staticHost(DIST, BASE)
+const host = await serveStatic(DIST, BASE)
 beforeAll(() => sh(`npm run site -- --base ${BASE}`, { cwd: ROOT, env: process.env }))
 afterAll(host.close)
 

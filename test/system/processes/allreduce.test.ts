@@ -2,13 +2,13 @@
 import { mkdirSync, symlinkSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { blocksOf } from "../../docs/pages.ts"
+import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
 import { Program } from "../../support/processes.ts"
-import { groupFolder, ready } from "../../support/spawn.ts"
+import { makeGroupDir, waitUntilListening } from "../../support/spawn.ts"
 
 const EXAMPLE = "examples/allreduce"
-const [setup, server, client] = blocksOf(readSource(`${EXAMPLE}/README.md`).text)
+const [setup, server, client] = parseCodeBlocks(readSource(`${EXAMPLE}/README.md`).text)
   .filter(({ language }) => language === "sh")
   .map(({ code }) => code)
 
@@ -16,7 +16,7 @@ const [setup, server, client] = blocksOf(readSource(`${EXAMPLE}/README.md`).text
 const makeTerminal = async () => {
   const shipped = JSON.parse(readSource(`${EXAMPLE}/group.json`).text)
   const { nodes, ...settings } = shipped
-  const { folder } = await groupFolder({ ...settings, size: nodes.length })
+  const { folder } = await makeGroupDir({ ...settings, size: nodes.length })
   mkdirSync(join(folder, EXAMPLE), { recursive: true })
   symlinkSync(join(folder, "group.json"), join(folder, EXAMPLE, "group.json"))
   for (const path of ["node_modules", `${EXAMPLE}/server.ts`, `${EXAMPLE}/client.ts`]) {
@@ -31,7 +31,7 @@ const makeTerminal = async () => {
 it("trains a million parameters exactly although a worker and the client are killed", async () => {
   const run = await makeTerminal()
   const workers = [1, 2, 3, 4].map((id) => run(server!, id))
-  await ready(workers)
+  await waitUntilListening(workers)
 
   // This client never finishes, so both kills interrupt the training however slow the machine is.
   const first = run(client!, 1_000_000)

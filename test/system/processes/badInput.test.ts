@@ -3,8 +3,8 @@ import { mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } fro
 import { createServer } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
-import { temporaryFolder } from "../../support/processes.ts"
-import { CLIENT, groupFolder, KV, SERVER, start } from "../../support/spawn.ts"
+import { makeTempDir } from "../../support/processes.ts"
+import { CLIENT, KV, makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
 
 /** Returns the error of a program, which must be one line. */
 const refusal = async (
@@ -12,7 +12,7 @@ const refusal = async (
   args: ReadonlyArray<string>,
   cwd: string
 ): Promise<string> => {
-  const { code, stdout, stderr } = await start(program, args, cwd).ended
+  const { code, stdout, stderr } = await startProgram(program, args, cwd).ended
   assert.strictEqual(code, 1, stderr)
   assert.strictEqual(stdout, "")
   const lines = stderr.split("\n")
@@ -31,7 +31,7 @@ const paxosArgs = (data: string, ...more: ReadonlyArray<string>) => [
 ]
 
 it("a group file that is not there", async () => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const line = await refusal(SERVER, ["1"], folder)
   assert.include(
     line,
@@ -41,13 +41,13 @@ it("a group file that is not there", async () => {
 })
 
 it("a group file that is no JSON, for a client", async () => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   writeFileSync(join(folder, "group.json"), '{\n  "group": "demo",\n}')
   assert.match(await refusal(CLIENT, [], folder), /^group\.json: it is no JSON: .*; correct it$/)
 })
 
 it("a duplicate node id", async () => {
-  const { folder } = await groupFolder({
+  const { folder } = await makeGroupDir({
     nodes: [1, 2, 2, 3].map((id, i) => ({ id, address: `127.0.0.1:${7001 + i}` }))
   })
   const line = await refusal(SERVER, ["1"], folder)
@@ -55,13 +55,13 @@ it("a duplicate node id", async () => {
 })
 
 it("a node that is not in the group file", async () => {
-  const { folder } = await groupFolder()
+  const { folder } = await makeGroupDir()
   const line = await refusal(SERVER, ["9"], folder)
   assert.strictEqual(line, 'group.json: group "demo" has no node 9; its nodes are 1, 2, 3, 4')
 })
 
 it.each([[[]], [["abc"]], [["1.5"]]])("a node id that is none: %j", async (args) => {
-  const { folder } = await groupFolder()
+  const { folder } = await makeGroupDir()
   const line = await refusal(SERVER, args, folder)
   assert.match(
     line,
@@ -71,7 +71,7 @@ it.each([[[]], [["abc"]], [["1.5"]]])("a node id that is none: %j", async (args)
 })
 
 it("a port in use", async () => {
-  const { folder, ports } = await groupFolder()
+  const { folder, ports } = await makeGroupDir()
   const other = createServer()
   await new Promise<void>((resolve) => other.listen(ports[0], "127.0.0.1", resolve))
   onTestFinished(() => void other.close())
@@ -80,43 +80,43 @@ it("a port in use", async () => {
 })
 
 it("a durable group without a data folder", async () => {
-  const { folder } = await groupFolder({ durable: true })
+  const { folder } = await makeGroupDir({ durable: true })
   const line = await refusal(SERVER, ["1"], folder)
   assert.match(line, /^group\.json: group "demo" is durable, and node 1 was given no data folder; /)
 })
 
 it("a group that is not durable, under a protocol that must remember", async () => {
-  const { folder } = await groupFolder({ size: 3, faults: "crash" })
+  const { folder } = await makeGroupDir({ size: 3, faults: "crash" })
   const line = await refusal(KV, paxosArgs("data", "--init"), folder)
   assert.match(line, /^node 1 of group "demo": paxos\.v1\.\w+ has lanes, .*; write "durable": true/)
 })
 
 it("a data folder that was never made", async () => {
-  const { folder } = await groupFolder({ size: 3, faults: "crash", durable: true })
+  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   const line = await refusal(KV, paxosArgs("data"), folder)
   assert.include(line, join(folder, "data"))
   assert.include(line, "init")
 })
 
 it("a data folder that is a file", async () => {
-  const { folder } = await groupFolder({ size: 3, faults: "crash", durable: true })
+  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   writeFileSync(join(folder, "data"), "")
   const line = await refusal(KV, paxosArgs("data", "--init"), folder)
   assert.match(line, /data: a file stands where the data folder should be; /)
 })
 
 it("a data folder that holds other things", async () => {
-  const { folder } = await groupFolder({ size: 3, faults: "crash", durable: true })
+  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   const line = await refusal(KV, paxosArgs(".", "--init"), folder)
   assert.include(line, `${folder}: it holds no store, but another file: group.json; name a folder`)
   assert.deepEqual(readdirSync(folder), ["group.json"])
 })
 
 it("a data folder with a corrupt log", async () => {
-  const { folder } = await groupFolder({ size: 3, faults: "crash", durable: true })
+  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   const data = join(folder, "data")
   mkdirSync(data)
-  const first = start(KV, paxosArgs("data", "--init"), folder)
+  const first = startProgram(KV, paxosArgs("data", "--init"), folder)
   const name = /store (\S+)/.exec(await first.started)![1]!
   assert.strictEqual(name, data)
   first.child.kill("SIGTERM")
@@ -131,10 +131,10 @@ it("a data folder with a corrupt log", async () => {
 })
 
 it("a client of another group learns of both digests", async () => {
-  const { folder } = await groupFolder()
-  const servers = ["1", "2", "3", "4"].map((id) => start(SERVER, [id], folder))
+  const { folder } = await makeGroupDir()
+  const servers = ["1", "2", "3", "4"].map((id) => startProgram(SERVER, [id], folder))
   await Promise.all(servers.map(({ started }) => started))
-  const other = await groupFolder({ f: 0 })
+  const other = await makeGroupDir({ f: 0 })
   const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
   writeFileSync(join(other.folder, "group.json"), JSON.stringify({ ...config, f: 0 }))
   const line = await refusal(CLIENT, [], other.folder)

@@ -1,16 +1,22 @@
 /** Clients book seats while the instances that sell them are killed and started again. */
 import { assert, it } from "vitest"
-import { blocksOf } from "../../docs/pages.ts"
+import { parseCodeBlocks } from "../../docs/pages.ts"
 import { readSource } from "../../repository/sources.ts"
-import { SIZE, Theatre } from "../../support/bookingCluster.ts"
+import { BookingCluster, SIZE } from "../../support/bookingCluster.ts"
 import { eventually } from "../../support/eventually.ts"
-import { execute, freePorts, Program, programOf, temporaryFolder } from "../../support/processes.ts"
+import {
+  execute,
+  findFreePorts,
+  getProgramArgs,
+  makeTempDir,
+  Program
+} from "../../support/processes.ts"
 
 const CLIENTS = 8
 const KILLS = 4
 
 it("no seat is sold twice or lost while instances are killed, and disks are lost", async () => {
-  const theatre = await Theatre.open()
+  const theatre = await BookingCluster.open()
   const sold = new Map<string, { readonly user: string; readonly number: number }>()
   let isOver = false
   const client = async (user: string): Promise<void> => {
@@ -45,11 +51,11 @@ it("no seat is sold twice or lost while instances are killed, and disks are lost
 })
 
 it("has three machines, then five, then three, by the commands of the guide", async () => {
-  const [make, start, begin, join, remove] = blocksOf(
+  const [make, start, begin, join, remove] = parseCodeBlocks(
     readSource("docs/do/three-machines.md").text
   ).flatMap(({ language, code }) => (language === "sh" && /secret/.test(code) ? [code] : []))
-  const ports = await freePorts(10)
-  const run = (file: string) => [process.execPath, ...programOf(file)].join(" ")
+  const ports = await findFreePorts(10)
+  const run = (file: string) => [process.execPath, ...getProgramArgs(file)].join(" ")
   // All machines are this one, by a name that does not say so.
   const here = (commands: string): string =>
     commands
@@ -58,7 +64,7 @@ it("has three machines, then five, then three, by the commands of the guide", as
       .replace("npx quorate", run("apps/cli/main.ts"))
       // Else the shell would get the signals of the program.
       .replace(/^NODES=/m, "exec env NODES=")
-  const cwd = temporaryFolder()
+  const cwd = makeTempDir()
   await execute("sh", ["-c", make!], { cwd })
   const startAt = (commands: string, self: number): Program => {
     const env = { PORT: `${ports[4 + self]}` }

@@ -5,17 +5,17 @@ import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { connect } from "node:tls"
 import { assert, it } from "vitest"
-import { keyFile, writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
+import { getKeyPath, writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
-import { type Certificate, makeAuthority, secure } from "../../support/certificates.ts"
+import { type Certificate, enableTls, makeAuthority } from "../../support/certificates.ts"
 import { eventually } from "../../support/eventually.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import {
-  freePorts,
+  findFreePorts,
+  getProgramArgs,
+  makeTempDir,
   Program,
-  programOf,
-  runSource,
-  temporaryFolder
+  runSource
 } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
@@ -29,7 +29,7 @@ const flagsOf = ({ cert, key }: Certificate) => [
 /** A group with mutual TLS, whose nodes do not run yet. */
 const secureCluster = async () => {
   const cluster = await PaxosCluster.make()
-  const nodes = secure(cluster.groupFile)
+  const nodes = enableTls(cluster.groupFile)
   const start = (id: number, certificate: Certificate, ...more: ReadonlyArray<string>) => {
     const flags = ["--client-ca", authority.file, ...flagsOf(certificate)]
     return cluster.start(id, "--init", ...flags, ...more)
@@ -110,7 +110,7 @@ it("a member that joins is dialled with TLS, like the others", async () => {
   const { cluster, start } = await secureCluster()
   const certificate = authority.issue()
   await Promise.all(cluster.ids.map((id) => start(id, certificate)))
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   // Variables save the flags.
   const env = {
     QUORATE_CA: authority.file,
@@ -126,15 +126,15 @@ it("a member that joins is dialled with TLS, like the others", async () => {
 })
 
 it("the ledger of apps/pbft takes the same flags", async () => {
-  const folder = temporaryFolder()
-  const addresses = (await freePorts(4)).map((port) => `127.0.0.1:${port}`)
+  const folder = makeTempDir()
+  const addresses = (await findFreePorts(4)).map((port) => `127.0.0.1:${port}`)
   const group = writeGroup(folder, addresses)
-  secure(group)
+  enableTls(group)
   const flags = ["--group", group, ...flagsOf(authority.issue())]
   const pbft = (args: ReadonlyArray<string>, input?: string) =>
     runSource("apps/pbft/cli/main.ts", [...args, ...flags], input === undefined ? {} : { input })
   const nodes = [1, 2, 3, 4].map((id) => {
-    const own = ["--id", `${id}`, "--key", keyFile(folder, id), "--data", join(folder, `${id}`)]
+    const own = ["--id", `${id}`, "--key", getKeyPath(folder, id), "--data", join(folder, `${id}`)]
     return pbft(["serve", ...own, "--init", "--client-ca", authority.file])
   })
   await Promise.all(nodes.map((node) => node.prints(/node \d: group pbft, address https:/m)))
@@ -160,16 +160,8 @@ it("SIGHUP leaves a node without TLS alone, unless its terminal was closed", asy
       socket.once("connect", () => resolve(true)).once("error", () => resolve(false))
       socket.once("connect", () => socket.destroy())
     })
-  const serve = [
-    "serve",
-    "--group",
-    cluster.groupFile,
-    "--id",
-    "1",
-    "--data",
-    cluster.dataFolder(1)
-  ]
-  const command = [process.execPath, ...programOf(KV), ...serve].join(" ")
+  const serve = ["serve", "--group", cluster.groupFile, "--id", "1", "--data", cluster.dataDir(1)]
+  const command = [process.execPath, ...getProgramArgs(KV), ...serve].join(" ")
   const terminal = new Program("script", ["-qec", command, "/dev/null"], { input: "open" })
   await terminal.prints(/node 1: group /m)
   assert.isTrue(await listens())

@@ -2,7 +2,7 @@
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
 import { type Program, type ProgramOptions, runSource } from "../../support/processes.ts"
-import { CLIENT, groupFolder, KV, ready, SERVER } from "../../support/spawn.ts"
+import { CLIENT, KV, makeGroupDir, SERVER, waitUntilListening } from "../../support/spawn.ts"
 
 const MINUTE_MS = 60_000
 const YEAR_MS = 365 * 24 * 60 * MINUTE_MS
@@ -27,7 +27,7 @@ it.each([
   ["5 minutes", 5 * MINUTE_MS],
   ["20 years", 20 * YEAR_MS]
 ])("commands go on with a leader %s behind, and a client as much ahead", async (_, ms) => {
-  const { folder: cwd } = await groupFolder({ size: 3, faults: "crash", durable: true })
+  const { folder: cwd } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   const servers: Array<Program> = []
   for (const [id, aheadMs] of [-ms, 0, 0].entries()) {
     const args = [
@@ -42,7 +42,7 @@ it.each([
     ]
     servers.push(runAhead(aheadMs, KV, args, { cwd }))
   }
-  await ready(servers)
+  await waitUntilListening(servers)
   const input = "put a 1\nget a\n"
   const client = runAhead(ms, KV, ["shell"], { cwd, input })
   const { code, stdout } = await client.ended
@@ -50,9 +50,11 @@ it.each([
 })
 
 it("a group without disks delivers a text with four clocks that all disagree", async () => {
-  const { folder: cwd } = await groupFolder()
+  const { folder: cwd } = await makeGroupDir()
   const clocks = [-YEAR_MS, -5 * MINUTE_MS, 0, YEAR_MS]
-  await ready(clocks.map((aheadMs, i) => runAhead(aheadMs, SERVER, [`${i + 1}`], { cwd })))
+  await waitUntilListening(
+    clocks.map((aheadMs, i) => runAhead(aheadMs, SERVER, [`${i + 1}`], { cwd }))
+  )
   // While the nodes do not agree on the time yet, two of them may refuse the session of a client.
   await eventually(async () => {
     const { code, stdout, stderr } = await runAhead(5 * MINUTE_MS, CLIENT, [], { cwd }).ended

@@ -24,7 +24,7 @@ import quorateKv from "../../../rolldown.config.ts"
 import { bundle } from "../../../tools/lib/bundle.ts"
 import { compileText } from "../../repository/compile.ts"
 import { readSource } from "../../repository/sources.ts"
-import { execute, Program, temporaryFolder } from "../../support/processes.ts"
+import { execute, makeTempDir, Program } from "../../support/processes.ts"
 
 const read = (file: string): string => readSource(`examples/deploy/${file}`).text
 const parse = (file: string): ReadonlyArray<any> => Result.getOrThrow(Yaml.parseAll(read(file)))
@@ -178,7 +178,7 @@ describe.runIf(isAllowed)("as given, at addresses that other machines reach", ()
     const { name, spec } = { ...replicas.metadata, ...replicas }
     const ids = Array.from({ length: spec.replicas }, (_, i) => spec.ordinals.start + i)
     const { all, answer } = await machines(ids.map((id) => `${name}-${id}.${spec.serviceName}`))
-    const keys = join(temporaryFolder(), "keys")
+    const keys = join(makeTempDir(), "keys")
     const made = ["keygen", "--from", "examples/deploy/kubernetes/group.json", "--out", keys]
     await execute(join(PROGRAMS, "quorate"), made)
 

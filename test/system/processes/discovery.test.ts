@@ -9,7 +9,7 @@ import { describe, expect, it } from "vitest"
 import quorateKv from "../../../rolldown.config.ts"
 import { readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
-import { execute, Program, programOf, temporaryFolder } from "../../support/processes.ts"
+import { execute, getProgramArgs, makeTempDir, Program } from "../../support/processes.ts"
 
 /** Connects machines 1 to 5, at 10.0.0.1 to 10.0.0.5, to a switch that floods multicast. */
 const NETWORK = `set -e
@@ -39,7 +39,7 @@ const isAllowed =
 // Creating network namespaces requires root.
 describe.runIf(isAllowed)("quorate-kv --discover", () => {
   it("serves with a quorum, adds a late node, and follows an unplugged node", async () => {
-    const cwd = temporaryFolder()
+    const cwd = makeTempDir()
     const { output, ...input } = quorateKv as RolldownOptions
     await (await rolldown(input)).write({ ...output, dir: cwd } as OutputOptions)
     const network = new Program("sh", ["-c", NETWORK], { within: APART, input: "open" })
@@ -61,7 +61,7 @@ describe.runIf(isAllowed)("quorate-kv --discover", () => {
         })
       })
 
-    const keygen = [...programOf("apps/cli/main.ts"), ...documented("quorate keygen")]
+    const keygen = [...getProgramArgs("apps/cli/main.ts"), ...documented("quorate keygen")]
     await execute(process.execPath, keygen, { cwd })
     const [one, two] = [kv(1, serve(1)), kv(2, serve(2))]
     await one.prints(/member discovered: node 2 at 10\.0\.0\.2:7002/)

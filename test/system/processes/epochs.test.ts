@@ -8,11 +8,11 @@ import * as NodeGroup from "../../../src/platform-node/NodeGroup.ts"
 import type { GroupConfig } from "../../../src/runtime/group/Group.ts"
 import type { Protocol } from "../../../src/runtime/Service.ts"
 import { Member } from "../../../src/runtime/server/Member.ts"
-import type { Operator } from "../../../src/runtime/server/Reconfigurator.ts"
+import type { Reconfigurator } from "../../../src/runtime/server/Reconfigurator.ts"
 import * as Replica from "../../../src/runtime/server/Replica.ts"
 import type { EpochState } from "../../../src/wire/messages/epochState.ts"
 import { eventually } from "../../support/eventually.ts"
-import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
 import { ReliableBroadcast } from "../../support/services.ts"
 
 const EPOCHS = [
@@ -28,9 +28,9 @@ interface Place {
 }
 
 const place = Effect.promise(async (): Promise<Place> => {
-  const ports = await freePorts(7)
+  const ports = await findFreePorts(7)
   const keys = ports.map(() => NodeGroup.generateKey())
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const files = EPOCHS.map((members, i): GroupConfig => {
     const nodes = members.map((id) => ({
       id,
@@ -75,12 +75,12 @@ const node = (
 ) =>
   Effect.gen(function* () {
     const scope = yield* Scope.make()
-    let operator: Operator | undefined
+    let operator: Reconfigurator | undefined
     const options = {
-      dataFolder: join(folder, `data-${id}`),
+      dataDir: join(folder, `data-${id}`),
       init: true,
       key: join(folder, `${id}.pem`),
-      operator: (it: Operator) => (operator = it)
+      operator: (it: Reconfigurator) => (operator = it)
     }
     const member = NodeGroup.layerMember(fileOf(folder, epoch), id, options)
     const hasty = Layer.effect(
@@ -132,7 +132,7 @@ describe("a group whose members change", () => {
           const inIt = members.map((id) => nodes.get(id)!)
           // Its channels are open before anybody activates it, and each member knows so.
           yield* until(() =>
-            inIt.every((it) => stateOf(it, epoch)?.linked.length === members.length - 1)
+            inIt.every((it) => stateOf(it, epoch)?.connected.length === members.length - 1)
           )
           assert.deepEqual(
             inIt.map((it) => stateOf(it, epoch)?.state),
@@ -192,7 +192,7 @@ describe("a group whose members change", () => {
           again.operator.epochs().map(({ epoch, state }) => [epoch, state]),
           [[2, "active"]]
         )
-        yield* until(() => stateOf(again, 2)?.linked.length === 3)
+        yield* until(() => stateOf(again, 2)?.connected.length === 3)
         const client = ReliableBroadcast.layer.pipe(
           Layer.provide(NodeGroup.layerFile(fileOf(at.folder, 2)))
         )
@@ -222,7 +222,7 @@ describe("a group whose members change", () => {
       assert.include(message, "it is not announced; announce it first")
       const group = at.files[0]!
       assert.deepEqual(operator.epochs(), [
-        { epoch: 1, state: "active", linked: [], seen: [], starting: [], group }
+        { epoch: 1, state: "active", connected: [], seen: [], starting: [], group }
       ])
     }).pipe(Effect.scoped)
   )
@@ -250,8 +250,8 @@ describe("a group whose members change", () => {
 
 it.live("the example goes from epoch to epoch as its operator signals", () =>
   Effect.promise(async () => {
-    const folder = temporaryFolder()
-    const nodes = [{ id: 1, address: `127.0.0.1:${(await freePorts(1))[0]}` }]
+    const folder = makeTempDir()
+    const nodes = [{ id: 1, address: `127.0.0.1:${(await findFreePorts(1))[0]}` }]
     const shape = { group: "rb", faults: "byzantine", f: 0, durable: true, nodes }
     writeFileSync(fileOf(folder, 1), JSON.stringify(shape))
     writeFileSync(join(folder, "next.json"), JSON.stringify({ ...shape, epoch: 2 }))

@@ -1,12 +1,12 @@
 /** A command that never ends takes one instance with it, and not the group. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
 
 it("two instances go on, and refuse the command that keeps the third one busy", async () => {
-  const ports = await freePorts(6)
+  const ports = await findFreePorts(6)
   const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`)
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const running = ports.slice(0, 3).map((port, i) => {
     const data = join(folder, `${i}`)
     const env = { PORT: `${port}`, SELF: `${i + 1}`, NODES: nodes.join(","), DATA: data }

@@ -12,10 +12,10 @@ import {
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { afterAll, beforeEach, describe, expect, it } from "vitest"
-import { keygen } from "../../../apps/cli/keygen.ts"
-import { hexOf } from "../../../src/base/bytes.ts"
-import { readSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
-import { type Group, GroupInvalid, parseGroup } from "../../../src/runtime/group/Group.ts"
+import { runKeygen } from "../../../apps/cli/keygen.ts"
+import { toHex } from "../../../src/base/bytes.ts"
+import { parseSigner } from "../../../src/platform-node/keys/nodeKeys.ts"
+import { type Group, GroupConfigError, parseGroup } from "../../../src/runtime/group/Group.ts"
 import { execute, Program } from "../../support/processes.ts"
 
 const root = mkdtempSync(join(tmpdir(), "quorate-keygen-"))
@@ -27,15 +27,15 @@ beforeEach(() => {
 })
 
 const GROUP = ["--group", "demo", "--nodes", "4"]
-const make = (...more: ReadonlyArray<string>) => keygen([...GROUP, "--out", out, ...more])
+const make = (...more: ReadonlyArray<string>) => runKeygen([...GROUP, "--out", out, ...more])
 const groupIn = (folder: string): Group["Service"] => {
   const file = join(folder, "group.json")
   const group = parseGroup(JSON.parse(readFileSync(file, "utf8")), file)
-  expect(group).not.toBeInstanceOf(GroupInvalid)
+  expect(group).not.toBeInstanceOf(GroupConfigError)
   return group as Group["Service"]
 }
 const publicKeyIn = (file: string): string =>
-  hexOf(readSigner(readFileSync(file, "utf8"))!.publicKey)
+  toHex(parseSigner(readFileSync(file, "utf8"))!.publicKey)
 const mode = (path: string): number => statSync(path).mode & 0o777
 
 describe("keys of a group", () => {
@@ -51,7 +51,7 @@ describe("keys of a group", () => {
     expect([...group.addresses.values()]).toEqual([1, 2, 3, 4].map((id) => `127.0.0.1:700${id}`))
     for (const [id, key] of group.keys) {
       const file = join(out, `node-${id}.pem`)
-      expect(publicKeyIn(file)).toBe(hexOf(key))
+      expect(publicKeyIn(file)).toBe(toHex(key))
       expect(mode(file)).toBe(0o600)
       expect(stdout).toContain(`${file}: private key of node ${id}\n`)
     }
@@ -65,7 +65,7 @@ describe("keys of a group", () => {
     const args = ["--group", "far", "--nodes", "3", "--out", out, "--faults", "crash", "--durable"]
     const at = addresses.flatMap((address) => ["--address", address])
     const more = ["--f", "0", "--links", "encrypted", "--clients", "2"]
-    expect(keygen([...args, ...at, ...more]).code).toBe(0)
+    expect(runKeygen([...args, ...at, ...more]).code).toBe(0)
     const group = groupIn(out)
     expect(group).toMatchObject({ faults: "crash", durable: true, links: "encrypted" })
     expect(group.system.faults).toBe(0)
@@ -89,7 +89,7 @@ describe("keys of a group", () => {
     expect(told.keys[1]).toEqual({
       owner: "node 2",
       file: join(out, "node-2.pem"),
-      publicKey: hexOf(groupIn(out).keys.get(2)!)
+      publicKey: toHex(groupIn(out).keys.get(2)!)
     })
   })
 
@@ -143,7 +143,7 @@ describe("keys for the nodes of a group file", () => {
   const from = (value: unknown, ...more: ReadonlyArray<string>) => {
     const file = join(root, `from-${count}.json`)
     writeFileSync(file, JSON.stringify(value))
-    return keygen(["--from", file, "--out", out, ...more])
+    return runKeygen(["--from", file, "--out", out, ...more])
   }
 
   it("are added, and all else stays", () => {
@@ -161,7 +161,7 @@ describe("keys for the nodes of a group file", () => {
   it("are of the next group, where a new node takes the place of one", () => {
     from(config)
     const [file, next] = [join(out, "group.json"), join(out, "next")]
-    const replace = (node: string) => keygen(["--from", file, "--replace", node, "--out", next])
+    const replace = (node: string) => runKeygen(["--from", file, "--replace", node, "--out", next])
     expect(replace("4")).toMatchObject({ code: 1, stderr: expect.stringContaining("no node 4") })
     expect(replace("2")).toMatchObject({ code: 0, stdout: expect.stringContaining("of node 2") })
     const made = JSON.parse(readFileSync(join(next, "group.json"), "utf8"))
@@ -190,7 +190,7 @@ describe("keys for the nodes of a group file", () => {
       code: 2,
       stderr: expect.stringContaining("--from keeps what stands in the file, without --durable; ")
     })
-    const missing = keygen(["--from", join(root, "missing.json"), "--out", out])
+    const missing = runKeygen(["--from", join(root, "missing.json"), "--out", out])
     expect(missing).toMatchObject({ code: 1, stderr: expect.stringContaining("cannot be read") })
   })
 })
@@ -199,13 +199,13 @@ describe("one key", () => {
   it("is a file, and its public half is printed", () => {
     mkdirSync(out)
     const file = join(out, "client.pem")
-    const { code, stdout } = keygen(["--key", file])
+    const { code, stdout } = runKeygen(["--key", file])
     expect([code, stdout]).toEqual([0, `${publicKeyIn(file)}\n`])
     expect(mode(file)).toBe(0o600)
-    const again = keygen(["--key", file, "--json"])
+    const again = runKeygen(["--key", file, "--json"])
     expect(again).toMatchObject({ code: 1, stderr: expect.stringContaining("nothing is overw") })
     const other = join(out, "other.pem")
-    const told = JSON.parse(keygen(["--key", other, "--json"]).stdout!)
+    const told = JSON.parse(runKeygen(["--key", other, "--json"]).stdout!)
     expect(told).toEqual({ file: other, publicKey: publicKeyIn(other) })
   })
 })
@@ -223,7 +223,7 @@ describe("a command line that is not understood", () => {
       ["--group", "demo", "--nodes", nodes, "--out", "x"]
     ])
   ])("%j: code 2, and where to read on", (args) => {
-    const { code, stderr } = keygen(args)
+    const { code, stderr } = runKeygen(args)
     expect(code).toBe(2)
     expect(stderr).toMatch(/^quorate keygen: [^\n]*; see quorate keygen --help\n$/)
     expect(existsSync("x") || existsSync("x.pem")).toBe(false)
@@ -237,7 +237,7 @@ describe("the command", () => {
     expect(told).toContain("private key of node 4")
     expect(groupIn(out).keys.size).toBe(4)
     expect(await execute(process.execPath, [MAIN, "--help"])).toContain("quorate keygen")
-    const { stdout } = keygen(["--help"])
+    const { stdout } = runKeygen(["--help"])
     expect(await execute(process.execPath, [MAIN, "keygen", "--help"])).toBe(stdout)
     const again = await new Program(process.execPath, [MAIN, "keygen", ...GROUP, "--out", out])
       .ended

@@ -1,15 +1,15 @@
 /** A group with keys from `keygen`: three processes, and clients with and without a key. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
 it("a group that keygen made runs, for the clients it lists", async () => {
-  const out = join(temporaryFolder(), "store")
+  const out = join(makeTempDir(), "store")
   const group = join(out, "group.json")
   const keyOf = (owner: string): ReadonlyArray<string> => ["--key", join(out, `${owner}.pem`)]
   const ids = [1, 2, 3]
-  const addresses = (await freePorts(ids.length)).flatMap((port) => [
+  const addresses = (await findFreePorts(ids.length)).flatMap((port) => [
     "--address",
     `127.0.0.1:${port}`
   ])

@@ -2,14 +2,14 @@
 import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import { expect, it } from "vitest"
-import { groupFolder, ready, start } from "../../support/spawn.ts"
+import { makeGroupDir, startProgram, waitUntilListening } from "../../support/spawn.ts"
 
 it("prints the latencies of the calls, and saves them as JSON", async () => {
-  const { folder } = await groupFolder({ size: 5, faults: "crash" })
-  await ready(
-    ["1", "2", "3", "4", "5"].map((id) => start("examples/ben-or/server.ts", [id], folder))
+  const { folder } = await makeGroupDir({ size: 5, faults: "crash" })
+  await waitUntilListening(
+    ["1", "2", "3", "4", "5"].map((id) => startProgram("examples/ben-or/server.ts", [id], folder))
   )
-  const { code, stdout } = await start("examples/ben-or/measure.ts", ["0.2"], folder).ended
+  const { code, stdout } = await startProgram("examples/ben-or/measure.ts", ["0.2"], folder).ended
   expect(code).toBe(0)
   const lines = stdout.split("\n").filter((line) => line.includes("'"))
   const rows = lines.map((line) => line.split("│").slice(2, -1).map(Number))

@@ -4,7 +4,7 @@ import { join } from "node:path"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { freePorts, runSource } from "../../support/processes.ts"
+import { findFreePorts, runSource } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
 /** Counts up a key of its own. A command that is lost or runs twice makes the next one fail. */
@@ -74,7 +74,7 @@ it("replaces, adds and removes a member, and no command fails, is lost or runs t
   const cluster = await PaxosCluster.make(3, { epochLingerMs: 2_000 })
   await cluster.startAll("--init")
   const counters = ["a", "b", "c"].map((key) => new Counter(cluster, key))
-  const [four, five] = await freePorts(2)
+  const [four, five] = await findFreePorts(2)
 
   const replaced = await change(cluster, 4, "replace", "3", `4=127.0.0.1:${four}`)
   assert.strictEqual(replaced, "the members are 1, 2, 4; stop node 3\n")
@@ -98,7 +98,7 @@ it("replaces a dead member, and one that was away goes on with its old file", as
   copyFileSync(cluster.groupFile, old)
   await cluster.startAll("--init")
   const counters = ["a", "b", "c"].map((key) => new Counter(cluster, key))
-  const [four, five] = await freePorts(2)
+  const [four, five] = await findFreePorts(2)
   await cluster.kill(1)
   await change(cluster, 4, "replace", "1", `4=127.0.0.1:${four}`)
   await cluster.kill(3)
@@ -122,7 +122,7 @@ it("takes a member that has lost its disk in again under its number", async () =
   await cluster.startAll("--init")
   const counter = new Counter(cluster, "a")
   await cluster.kill(2)
-  rmSync(cluster.dataFolder(2), { recursive: true })
+  rmSync(cluster.dataDir(2), { recursive: true })
   const { nodes } = JSON.parse(readFileSync(cluster.groupFile, "utf8"))
   const printed = await change(cluster, 2, "replace", "2", `2=${nodes[1].address}`)
   assert.strictEqual(printed, "the members are 1, 2, 3\n")
@@ -136,7 +136,7 @@ it("quorate-kv rejoin quarantines a corrupt log and restores the node in one com
   await cluster.startAll("--init")
   const client = cluster.client()
   assert.deepEqual(await client.everywhere("put a 1"), ["ok", "ok", "ok"])
-  const data = cluster.dataFolder(2)
+  const data = cluster.dataDir(2)
   const rejoin = () =>
     runSource(KV, ["rejoin", "--group", cluster.groupFile, "--id", "2", "--data", data])
   assert.match((await rejoin().ended).stderr, /has it open; stop that process first/)
@@ -162,7 +162,7 @@ it("changes the members once the new one has the state", async () => {
   const cluster = await PaxosCluster.make()
   await cluster.startAll("--init")
   assert.strictEqual(await cluster.client().execute("put a 1"), "ok")
-  const [four, metrics] = await freePorts(2)
+  const [four, metrics] = await findFreePorts(2)
   const isReady = async () => (await fetch(`http://127.0.0.1:${metrics}/readyz`)).ok
   const args = ["members", "replace", "3", `4=127.0.0.1:${four}`, "--group", cluster.groupFile]
   const stopped = runSource(KV, args)

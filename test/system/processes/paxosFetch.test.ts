@@ -6,8 +6,8 @@ import { readdirSync, statSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
-import { fetchedParts, PaxosCluster } from "../../support/paxosCluster.ts"
-import { freePorts } from "../../support/processes.ts"
+import { countFetchedChunks, PaxosCluster } from "../../support/paxosCluster.ts"
+import { findFreePorts } from "../../support/processes.ts"
 
 const VALUES = 130
 const CHARS = 262_000
@@ -18,7 +18,7 @@ const SMALL_LOGS = {
 }
 
 const logBytes = (cluster: PaxosCluster, id: number): number => {
-  const folder = cluster.dataFolder(id)
+  const folder = cluster.dataDir(id)
   return readdirSync(folder).reduce((sum, name) => sum + statSync(join(folder, name)).size, 0)
 }
 
@@ -31,7 +31,7 @@ it("a replica that has fetched a state answers like the others, also after a res
     const value = String.fromCharCode(97 + (i % 26)).repeat(CHARS)
     assert.strictEqual(await client.execute(`put k${i} ${value}`), "ok")
   }
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   await cluster.start(3, "--metrics", `${port}`)
   // Node 3 does not answer calls that are in the fetched state.
   await eventually(() => assert.isAbove(logBytes(cluster, 3), VALUES * CHARS))
@@ -40,7 +40,7 @@ it("a replica that has fetched a state answers like the others, also after a res
     answers.map((answer) => answer.length),
     [CHARS, CHARS, CHARS]
   )
-  assert.isAbove(await fetchedParts(port!), 0)
+  assert.isAbove(await countFetchedChunks(port!), 0)
   await cluster.kill(3)
   await cluster.start(3)
   assert.strictEqual((await client.everywhere("get k1"))[2], "b".repeat(CHARS))

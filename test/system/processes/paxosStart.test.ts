@@ -3,12 +3,12 @@ import { existsSync, readdirSync } from "node:fs"
 import { assert, it } from "vitest"
 import { eventually } from "../../support/eventually.ts"
 import {
+  getProgramArgs,
+  getSystemPath,
   isAlive,
-  outsidePath,
+  makeTempDir,
   Program,
-  programOf,
-  runSource,
-  temporaryFolder
+  runSource
 } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
@@ -20,8 +20,8 @@ const STOP_MS_MAX = 2_000
  * Temporary files go to a new folder.
  */
 const npmStart = (input: string): { program: Program; folder: string } => {
-  const folder = temporaryFolder()
-  const env = { TMPDIR: folder, PATH: outsidePath() }
+  const folder = makeTempDir()
+  const env = { TMPDIR: folder, PATH: getSystemPath() }
   return { program: new Program("npm", ["start", "--silent"], { input, env }), folder }
 }
 
@@ -31,8 +31,8 @@ const leftIn = (folder: string): ReadonlyArray<string> =>
 
 /** Runs the program without npm, so that its process can be killed. */
 const start = (): { program: Program; folder: string } => {
-  const folder = temporaryFolder()
-  const args = [...programOf(KV), "demo"]
+  const folder = makeTempDir()
+  const args = [...getProgramArgs(KV), "demo"]
   const program = new Program(process.execPath, args, { input: "open", env: { TMPDIR: folder } })
   return { program, folder }
 }
@@ -124,8 +124,8 @@ it("stops all within 2 s on SIGTERM and removes its folder", async () => {
 const SCRIPT = "/usr/bin/script"
 
 it.runIf(existsSync(SCRIPT))("is a prompt on a terminal, where Ctrl-C stops all", async () => {
-  const folder = temporaryFolder()
-  const command = `'${process.execPath}' ${programOf(KV).join(" ")} demo`
+  const folder = makeTempDir()
+  const command = `'${process.execPath}' ${getProgramArgs(KV).join(" ")} demo`
   const env = { TMPDIR: folder, TERM: "dumb" }
   const program = new Program(SCRIPT, ["-qec", command, "/dev/null"], { input: "open", env })
   const type = (text: string): void => void program.child.stdin!.write(text)

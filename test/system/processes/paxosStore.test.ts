@@ -15,7 +15,7 @@ import {
 import { join } from "node:path"
 import { assert, it } from "vitest"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { type Program, runSource, temporaryFolder } from "../../support/processes.ts"
+import { makeTempDir, type Program, runSource } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
 /** Returns the error of a program, which must be one line. */
@@ -63,7 +63,7 @@ it.each([
       "make keys with npx quorate keygen --from FILE --out DIR"
   ]
 ])("refuses a group file with %s", async (_, group, line) => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   writeFileSync(join(folder, "group.json"), JSON.stringify(group))
   const args = ["serve", "--group", "group.json", "--id", "1", "--data", "data", "--init"]
   const program = runSource(KV, args, { cwd: folder })
@@ -89,7 +89,7 @@ it("refuses wrong options with a line", async () => {
 
 it("refuses a missing or empty data folder without --init", async () => {
   const cluster = await PaxosCluster.make()
-  const data = cluster.dataFolder(1)
+  const data = cluster.dataDir(1)
   const empty =
     `${data}: the folder is empty or missing; check that the disk is mounted and the path is ` +
     "right; start with init only if this member has never run"
@@ -110,7 +110,7 @@ it("refuses a missing or empty data folder without --init", async () => {
 
 it.runIf(runs(MOUNTING))("names a full disk, and not the rights of the user", async () => {
   const cluster = await PaxosCluster.make()
-  const disk = temporaryFolder()
+  const disk = makeTempDir()
   const fill = 'mount -t tmpfs -o size=64k tmpfs "$0" && { cat /dev/zero > "$0/fill"; exec "$@"; }'
   const args = [
     "serve",
@@ -150,9 +150,9 @@ it("refuses the data folder of another node, by name", async () => {
   const cluster = await PaxosCluster.make()
   await cluster.start(3, "--init")
   await cluster.program(3).stop("SIGTERM")
-  cpSync(cluster.dataFolder(3), cluster.dataFolder(2), { recursive: true })
+  cpSync(cluster.dataDir(3), cluster.dataDir(2), { recursive: true })
   const wrong =
-    `${cluster.dataFolder(2)}: this is the store of node 3 of group "paxos-kv", not of node 2 of ` +
+    `${cluster.dataDir(2)}: this is the store of node 3 of group "paxos-kv", not of node 2 of ` +
     'group "paxos-kv"; name the data folder of node 2 of group "paxos-kv"'
   assert.strictEqual(await refusal(cluster.run(2)), wrong)
   assert.strictEqual(await refusal(cluster.run(2, "--init")), wrong)
@@ -161,7 +161,7 @@ it("refuses the data folder of another node, by name", async () => {
 
 it("members refuse one whose store is empty or older, until the newest is back", async () => {
   const cluster = await PaxosCluster.make()
-  const [leader, third] = [cluster.dataFolder(1), cluster.dataFolder(3)]
+  const [leader, third] = [cluster.dataDir(1), cluster.dataDir(3)]
   const backup = join(cluster.folder, "backup")
   const newest = join(cluster.folder, "newest")
   await cluster.startAll("--init")
@@ -207,7 +207,7 @@ const writtenStore = async (): Promise<{ cluster: PaxosCluster; segment: string 
     // With the streams of two replicas and of the client open.
     assert.isBelow(performance.now() - startMs, 2_000)
   }
-  const data = cluster.dataFolder(3)
+  const data = cluster.dataDir(3)
   assert.deepEqual(readdirSync(data), ["epochs", "lock", "log-0000000001"])
   return { cluster, segment: join(data, "log-0000000001") }
 }

@@ -5,10 +5,10 @@ import { assert, it } from "vitest"
 import { WINDOW } from "../../../apps/pbft/checkpoints.ts"
 import { writeGroup } from "../../../apps/pbft/cli/groupFiles.ts"
 import { eventually } from "../../support/eventually.ts"
-import { installedStates } from "../../support/installedStates.ts"
+import { readInstalledSnapshots } from "../../support/installedStates.ts"
 import { Payers } from "../../support/payers.ts"
 import { PbftCluster } from "../../support/pbftCluster.ts"
-import { runSource, temporaryFolder } from "../../support/processes.ts"
+import { makeTempDir, runSource } from "../../support/processes.ts"
 
 it("a primary that lies is replaced, then the next one is killed, then all: no payment is lost \
 or made twice", async () => {
@@ -46,12 +46,12 @@ it("a replica that begins with nothing fetches the state while clients pay", asy
   await payers.more(30)
   await payers.stop()
   await cluster.kill(4)
-  const installed = installedStates(cluster.dataFolder(4), 'node 4 of group "pbft"')
+  const installed = readInstalledSnapshots(cluster.dataDir(4), 'node 4 of group "pbft"')
   assert.isAbove(installed[0]!, WINDOW)
 })
 
 it("pbft keygen writes a group of the largest supported size", async () => {
-  const cwd = temporaryFolder()
+  const cwd = makeTempDir()
   const args = ["keygen", "--out", ".", "--nodes", "31"]
   assert.strictEqual((await runSource("apps/pbft/cli/main.ts", args, { cwd }).ended).code, 0)
   assert.include(readdirSync(cwd), "node-31.pem")
@@ -69,7 +69,7 @@ it.each([
   ["client --group group.json --key group.json", /group\.json: it holds no .*; make one with /],
   ["status --group none.json", /none\.json: .*; name the group's file$/]
 ])("refuses in one line: pbft %s", async (args, line) => {
-  const cwd = temporaryFolder()
+  const cwd = makeTempDir()
   writeGroup(cwd, ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003", "127.0.0.1:7004"])
   const files = readdirSync(cwd)
   const { code, stdout, stderr } = await runSource("apps/pbft/cli/main.ts", args.split(" "), {
@@ -83,7 +83,7 @@ it.each([
 })
 
 it("the demonstration ends well, and writes its page", async () => {
-  const folder = temporaryFolder()
+  const folder = makeTempDir()
   const { code, stdout, stderr } = await runSource("apps/pbft/cli/demo.ts", [], {
     env: { TMPDIR: folder }
   }).ended

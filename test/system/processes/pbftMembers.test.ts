@@ -3,10 +3,10 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { keyFile } from "../../../apps/pbft/cli/groupFiles.ts"
+import { getKeyPath } from "../../../apps/pbft/cli/groupFiles.ts"
 import { Payers } from "../../support/payers.ts"
 import { PbftCluster } from "../../support/pbftCluster.ts"
-import { freePorts, runSource } from "../../support/processes.ts"
+import { findFreePorts, runSource } from "../../support/processes.ts"
 
 it("replaces a replica for the operator, and for nobody else", async () => {
   const cluster = await PbftCluster.make()
@@ -21,9 +21,9 @@ it("replaces a replica for the operator, and for nobody else", async () => {
 
   const members = (...args: ReadonlyArray<string>) =>
     runSource("apps/pbft/cli/main.ts", ["members", ...args, "--group", cluster.groupFile])
-  const [port, nobody] = await freePorts(2)
+  const [port, nobody] = await findFreePorts(2)
   const newcomer = NodeGroup.generateKey()
-  writeFileSync(keyFile(cluster.folder, 5), newcomer.privateKey, { mode: 0o600 })
+  writeFileSync(getKeyPath(cluster.folder, 5), newcomer.privateKey, { mode: 0o600 })
   const change = ["replace", "4", `5=127.0.0.1:${port}`, "--public-key", newcomer.publicKey]
   const refused = await members(...change).ended
   assert.strictEqual(refused.code, 1)

@@ -1,21 +1,21 @@
 /** The commands of the guide, by which tools use a running group without its `.proto` files. */
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { blocksOf } from "../../docs/pages.ts"
+import { parseCodeBlocks } from "../../docs/pages.ts"
 import { ROOT, readSource } from "../../repository/sources.ts"
 import { eventually } from "../../support/eventually.ts"
 import { execute } from "../../support/processes.ts"
-import { groupFolder, SERVER, start } from "../../support/spawn.ts"
+import { makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
 
 const PLACE = "127.0.0.1:7001"
 const PAGE = readSource("docs/do/deploy.md").text
-const COMMANDS = blocksOf(PAGE).flatMap(({ code }) =>
+const COMMANDS = parseCodeBlocks(PAGE).flatMap(({ code }) =>
   code.split("\n").filter((line) => line.startsWith("npx buf curl"))
 )
 
 it("buf curl lists the methods of a group, calls one, and asks for its health", async () => {
-  const { folder, config } = await groupFolder()
-  const nodes = config.nodes.map(({ id }) => start(SERVER, [String(id)], folder))
+  const { folder, config } = await makeGroupDir()
+  const nodes = config.nodes.map(({ id }) => startProgram(SERVER, [String(id)], folder))
   await Promise.all(nodes.map((node) => node.started))
   const { address } = config.nodes[0]!
   const run = (command: string): Promise<string> => {

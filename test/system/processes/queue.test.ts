@@ -1,10 +1,10 @@
 /** examples/queue over HTTP, as its README has it. */
 import { expect, it } from "vitest"
-import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
 
 const makeServer = async () => {
-  const folder = temporaryFolder()
-  const [port] = await freePorts(1)
+  const folder = makeTempDir()
+  const [port] = await findFreePorts(1)
   const url = `http://127.0.0.1:${port}`
   const env = { PORT: `${port}`, DATA: `${folder}/data-1` }
   const start = async () => {

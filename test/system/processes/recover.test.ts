@@ -3,16 +3,16 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from "node:path"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, it } from "vitest"
-import { SIZE, Theatre } from "../../support/bookingCluster.ts"
+import { BookingCluster, SIZE } from "../../support/bookingCluster.ts"
 import { eventually } from "../../support/eventually.ts"
-import { openPaths } from "../../support/openPaths.ts"
+import { findExposedPaths } from "../../support/openPaths.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
 import { Payers } from "../../support/payers.ts"
 import { PbftCluster } from "../../support/pbftCluster.ts"
-import { type Ended, freePorts, runSource } from "../../support/processes.ts"
+import { type ExitResult, findFreePorts, runSource } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
-const recover = (...args: ReadonlyArray<string>): Promise<Ended> =>
+const recover = (...args: ReadonlyArray<string>): Promise<ExitResult> =>
   runSource("apps/cli/main.ts", ["recover", ...args]).ended
 
 /** The files of a folder, with what stands in them. */
@@ -41,9 +41,9 @@ it("a store goes on with what one replica has, and loses what only the others ha
     (await runSource(KV, [...args, "--group", group]).ended).stdout
   const last = JSON.parse(await kv(cluster.groupFile, "get", "late", "--json"))
   for (const id of [1, 3]) await cluster.kill(id)
-  rmSync(cluster.dataFolder(3), { recursive: true })
+  rmSync(cluster.dataDir(3), { recursive: true })
 
-  const [data, out] = [cluster.dataFolder(2), join(cluster.folder, "left")]
+  const [data, out] = [cluster.dataDir(2), join(cluster.folder, "left")]
   const before = contents(data)
   const made = await recover("--group", cluster.groupFile, "--id=2", "--data", data, "--out", out)
   assert.strictEqual(made.code, 0, made.stderr)
@@ -52,7 +52,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
     /^Group "paxos-kv" goes on with node 2 alone.*slots 1 to \d+\.\n\nLost: /s
   )
   assert.deepStrictEqual(contents(data), before)
-  assert.deepStrictEqual(openPaths(out), [])
+  assert.deepStrictEqual(findExposedPaths(out), [])
   const group = `${out}.json`
   const serve = (...args: ReadonlyArray<string>) => runSource(KV, ["serve", ...args])
   const left = serve("--group", group, "--id", "2", "--data", out)
@@ -67,18 +67,18 @@ it("a store goes on with what one replica has, and loses what only the others ha
   const watch = await runSource(KV, ["watch", "a", "--after", seen, "--group", group]).ended
   assert.match(watch.stderr, /it has forgotten them, or began anew/)
 
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   const add = runSource(KV, ["members", "add", `4=127.0.0.1:${port}`, "--group", group])
   const [, next] = await add.prints(/--group (\S+)/)
-  const newcomer = serve("--group", next!, "--id", "4", "--data", cluster.dataFolder(4), "--init")
+  const newcomer = serve("--group", next!, "--id", "4", "--data", cluster.dataDir(4), "--init")
   assert.strictEqual((await add.ended).stdout, "the members are 2, 4\n")
   const old = cluster.run(1)
   await old.prints(/epoch 1 is over: .* by quorate recover\. .* set aside in /)
   await left.prints(/node 1, which "quorate recover" has left behind, is back/)
   // What the store has lost can be read from there, while both run.
-  const [free] = await freePorts(1)
+  const [free] = await findFreePorts(1)
   const look = join(cluster.folder, "look")
-  const aside = ["--data", join(cluster.dataFolder(1), "set-aside"), "--out", look]
+  const aside = ["--data", join(cluster.dataDir(1), "set-aside"), "--out", look]
   const member = ["--group", cluster.groupFile, "--id=1", "--address", `127.0.0.1:${free}`]
   const read = await recover(...aside, ...member)
   assert.strictEqual(read.code, 0, read.stderr)
@@ -98,7 +98,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
 })
 
 it("a service goes on with what one instance has, and the others join it again", async () => {
-  const theatre = await Theatre.open()
+  const theatre = await BookingCluster.open()
   const sold = new Map<string, string>()
   let isOver = false
   const load = ["x", "yy", "zzz"].map(async (user, i) => {
@@ -155,14 +155,14 @@ it("a ledger is restored from a backup that a lying replica could not change", a
   await cluster.killAll()
 
   for (const id of [1, 2, 3, 4]) {
-    const out = `${cluster.dataFolder(id)}-new`
+    const out = `${cluster.dataDir(id)}-new`
     const member = ["--group", cluster.groupFile, `--id=${id}`]
     const made = await recover("--backup", file, "--out", out, ...member)
     assert.strictEqual(made.code, 0, made.stderr)
-    rmSync(cluster.dataFolder(id), { recursive: true })
-    renameSync(out, cluster.dataFolder(id))
+    rmSync(cluster.dataDir(id), { recursive: true })
+    renameSync(out, cluster.dataDir(id))
   }
-  renameSync(`${cluster.dataFolder(1)}-new.json`, cluster.groupFile)
+  renameSync(`${cluster.dataDir(1)}-new.json`, cluster.groupFile)
   await cluster.startAll()
   // What came after the backup is gone. All else is there, and belongs to the same keys.
   assert.strictEqual(

@@ -17,8 +17,8 @@ import { gzipSync } from "node:zlib"
 import { build } from "rolldown"
 import { afterAll, expect, it } from "vitest"
 import { VERSION } from "../../../src/base/version.ts"
-import { runJson } from "../../../src/telemetry/recordedRun.ts"
-import { Newcomer } from "../../../tools/release/quickstart.ts"
+import { serializeRun } from "../../../src/telemetry/recordedRun.ts"
+import { FreshInstall } from "../../../tools/release/quickstart.ts"
 import { pack, publish } from "../../../tools/release/registry.ts"
 import { sh } from "../../../tools/release/shell.ts"
 import { checkLinks } from "../../repository/checkTidy.ts"
@@ -33,7 +33,12 @@ afterAll(() => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-const newcomer = new Newcomer({ node: 22, manager: "npm", registry, home: join(folder, "home") })
+const newcomer = new FreshInstall({
+  node: 22,
+  manager: "npm",
+  registry,
+  home: join(folder, "home")
+})
 const project = join(newcomer.shell.cwd, "my-protocol")
 const inProject = (commands: string) => sh(commands, { ...newcomer.shell, cwd: project })
 
@@ -69,7 +74,7 @@ it("whoever reads the pages in the package can follow their links", () => {
 })
 
 it("its programs run, also where it is installed for all users", async () => {
-  writeFileSync(join(project, "run.json"), runJson({ title: "no events", events: [] }))
+  writeFileSync(join(project, "run.json"), serializeRun({ title: "no events", events: [] }))
   expect(await inProject("npx quorate diagram run.json")).toBe("run.html\n")
   await inProject("npx quorate keygen --group demo --nodes 4 --out keys && ls keys/node-4.pem")
   const printed = await inProject(`npm install --global --prefix ../all quorate >/dev/null

@@ -2,16 +2,16 @@
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { assert, it } from "vitest"
-import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
 import { KV } from "../../support/spawn.ts"
 
 const QUORATE = "apps/cli/main.ts"
 
 it("clients do what their roles allow, which operators change while the group runs", async () => {
-  const out = join(temporaryFolder(), "store")
+  const out = join(makeTempDir(), "store")
   const file = join(out, "group.json")
   const ids = [1, 2, 3]
-  const addresses = (await freePorts(ids.length)).flatMap((port) => [
+  const addresses = (await findFreePorts(ids.length)).flatMap((port) => [
     "--address",
     `127.0.0.1:${port}`
   ])

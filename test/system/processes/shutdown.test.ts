@@ -4,7 +4,7 @@ import { connect as connectSocket } from "node:net"
 import { join } from "node:path"
 import { assert, it, onTestFinished } from "vitest"
 import type { Program } from "../../support/processes.ts"
-import { COMES_AND_GOES, groupFolder, KV, SERVER, start } from "../../support/spawn.ts"
+import { COMES_AND_GOES, KV, makeGroupDir, SERVER, startProgram } from "../../support/spawn.ts"
 
 /** A stop takes two seconds on an idle machine. */
 const STOP_MS_MAX = 20_000
@@ -58,8 +58,8 @@ const stopped = async ({ child, ended }: Program, signal: NodeJS.Signals) => {
 }
 
 it("SIGTERM: open streams, silent sockets and unread output neither end nor delay it", async () => {
-  const { folder, ports } = await groupFolder()
-  const nodes = ["1", "2"].map((id) => start(SERVER, [id], folder))
+  const { folder, ports } = await makeGroupDir()
+  const nodes = ["1", "2"].map((id) => startProgram(SERVER, [id], folder))
   await Promise.all(nodes.map(({ started }) => started))
   // Its log collector goes, so nobody reads what the node prints.
   for (const output of [nodes[0]!.child.stdout!, nodes[0]!.child.stderr!]) output.destroy()
@@ -75,12 +75,12 @@ it("SIGTERM: open streams, silent sockets and unread output neither end nor dela
 })
 
 it("SIGINT: it exits with 130, and its data folder can be used again", async () => {
-  const { folder } = await groupFolder({ size: 3, faults: "crash", durable: true })
+  const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
   const args = ["serve", "--group", "group.json", "--id", "2", "--data", "data"]
-  const first = start(KV, [...args, "--init"], folder)
+  const first = startProgram(KV, [...args, "--init"], folder)
   assert.include(await first.started, `store ${join(folder, "data")} (made)`)
   assert.strictEqual((await stopped(first, "SIGINT")).code, 130)
-  const second = start(KV, args, folder)
+  const second = startProgram(KV, args, folder)
   assert.match(await second.started, /store \S+data$/)
   assert.strictEqual((await stopped(second, "SIGTERM")).code, 0)
 })
@@ -88,8 +88,8 @@ it("SIGINT: it exits with 130, and its data folder can be used again", async () 
 it.each(["link", "unary"])(
   "a process ends by itself after its node and client over %s have closed",
   async (transport) => {
-    const { folder } = await groupFolder({ size: 1, f: 0 })
-    const program = start(COMES_AND_GOES, [transport], folder)
+    const { folder } = await makeGroupDir({ size: 1, f: 0 })
+    const program = startProgram(COMES_AND_GOES, [transport], folder)
     const { code, stdout, stderr } = await program.ended
     assert.strictEqual(code, 0, stderr)
     assert.strictEqual(stdout.split("\n")[2], "a")

@@ -1,18 +1,18 @@
 /** What an operator turns on, and sees, without a change of a program. */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { collector } from "../../support/collector.ts"
+import { otlpCollector } from "../../support/collector.ts"
 import { PaxosCluster } from "../../support/paxosCluster.ts"
-import { freePorts, runSource } from "../../support/processes.ts"
-import { CLIENT, groupFolder, KV, ready, SERVER } from "../../support/spawn.ts"
+import { findFreePorts, runSource } from "../../support/processes.ts"
+import { CLIENT, KV, makeGroupDir, SERVER, waitUntilListening } from "../../support/spawn.ts"
 
 const QUORATE = "apps/cli/main.ts"
 
 it.live("variables turn on logs in JSON, and traces", () =>
   Effect.gen(function* () {
-    const { spans, url } = yield* collector
+    const { spans, url } = yield* otlpCollector
     yield* Effect.promise(async () => {
-      const { folder } = await groupFolder()
+      const { folder } = await makeGroupDir()
       const env = {
         QUORATE_LOG: "json",
         OTEL_EXPORTER_OTLP_ENDPOINT: url,
@@ -21,7 +21,7 @@ it.live("variables turn on logs in JSON, and traces", () =>
       const start = (program: string, ...args: ReadonlyArray<string>) =>
         runSource(program, args, { cwd: folder, env })
       const servers = ["1", "2", "3", "4"].map((id) => start(SERVER, id))
-      await ready(servers)
+      await waitUntilListening(servers)
       const { code, stdout } = await start(CLIENT).ended
       assert.strictEqual(code, 0)
       assert.deepInclude(JSON.parse(stdout), { message: "hello", level: "INFO" })
@@ -57,7 +57,7 @@ it("a node tells where the time of slow calls goes, while they wait and after th
 
 it("a replica tells all that a report of a bug needs, and none of the data", async () => {
   const cluster = await PaxosCluster.make()
-  const [port] = await freePorts(1)
+  const [port] = await findFreePorts(1)
   await Promise.all([
     cluster.start(1, "--init", "--metrics", `0.0.0.0:${port}`),
     cluster.start(2, "--init"),

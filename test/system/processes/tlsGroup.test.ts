@@ -13,24 +13,24 @@ import {
   ReliableBroadcast
 } from "../../../examples/reliable-broadcast/gen/rb/v1/broadcast_pb.ts"
 import {
-  type GroupInvalid,
+  type GroupConfigError,
   NodeGroup,
-  type StoreInvalid
+  type StorageError
 } from "../../../src/platform-node/index.ts"
 import {
   BroadcastClient,
   BroadcastCluster,
-  type ClusterShape
+  type ClusterOptions
 } from "../../support/broadcastCluster.ts"
-import { makeAuthority, testCertificate } from "../../support/certificates.ts"
+import { getTestCertificate, makeAuthority } from "../../support/certificates.ts"
 import { eventually } from "../../support/eventually.ts"
-import { freePorts, runSource, temporaryFolder } from "../../support/processes.ts"
+import { findFreePorts, makeTempDir, runSource } from "../../support/processes.ts"
 
-const { authority, certificate } = testCertificate()
+const { authority, certificate } = getTestCertificate()
 const listenTls = { cert: certificate.cert, key: certificate.key, clientCa: authority.file }
 const tls = { ca: authority.file, cert: certificate.cert, key: certificate.key }
 
-const start = (more: ClusterShape = {}) =>
+const start = (more: ClusterOptions = {}) =>
   BroadcastCluster.start({
     tls: { between: true, before: true },
     member: { listenTls, tls },
@@ -93,8 +93,8 @@ describe("a group with mutual TLS", () => {
 })
 
 it("the example ends TLS, as a program", async () => {
-  const folder = temporaryFolder()
-  const [port] = await freePorts(1)
+  const folder = makeTempDir()
+  const [port] = await findFreePorts(1)
   const nodes = [{ id: 1, address: `127.0.0.1:${port}`, tls: true }]
   const file = join(folder, "group.json")
   const group = { group: "one", faults: "byzantine", f: 0, durable: false, nodes }
@@ -116,13 +116,13 @@ const refusal = async (
   options: NodeGroup.MemberOptions & NodeGroup.FileOptions,
   { secure = true, client = false } = {}
 ): Promise<string> => {
-  const file = join(temporaryFolder(), "group.json")
+  const file = join(makeTempDir(), "group.json")
   const node = { id: 1, address: "127.0.0.1:7001", ...(secure && { tls: true }) }
   writeFileSync(
     file,
     JSON.stringify({ group: "g", faults: "crash", f: 0, durable: false, nodes: [node] })
   )
-  const layer: Layer.Layer<never, GroupInvalid | StoreInvalid> = Layer.effectDiscard(
+  const layer: Layer.Layer<never, GroupConfigError | StorageError> = Layer.effectDiscard(
     Effect.void
   ).pipe(
     Layer.provide(

@@ -3,10 +3,10 @@ import { assert, describe, it } from "vitest"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import { LinkDriver } from "../../../src/link/link.ts"
 import type { Handshake } from "../../../src/link/security/handshake.ts"
-import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
-import { listen, Side } from "../../support/connections.ts"
+import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
+import { ConnectionRecorder, listen } from "../../support/connections.ts"
 import { eventually } from "../../support/eventually.ts"
-import { plainAcceptor, plainDialer } from "../../support/link.ts"
+import { plaintextAcceptor, plaintextDialer } from "../../support/link.ts"
 import { IDLE_1S, PROXIES, StockProxy } from "../../support/proxies.ts"
 
 /** Times that fit an idle time of one second, as the defaults fit one minute. */
@@ -19,11 +19,11 @@ const makeLink = (handshake: Handshake) => {
     remote: "the other side",
     handshake,
     nowMs: () => performance.now(),
-    offered: () => ({ code: "wrong_group", detail: "none here" }),
-    opened: () => {},
-    leaving: () => {},
-    closed: (end) => void ends.push(end.text),
-    wake: () => queueMicrotask(() => link.flush())
+    onChannelOffer: () => ({ code: "wrong_group", detail: "none here" }),
+    onOpen: () => {},
+    onGoAway: () => {},
+    onClose: (end) => void ends.push(end.text),
+    scheduleFlush: () => queueMicrotask(() => link.flush())
   })
   return { link, ends }
 }
@@ -31,18 +31,18 @@ const makeLink = (handshake: Handshake) => {
 describe.each(PROXIES)("through %s that closes idle streams", (name) => {
   it("a link stays open, and a silent stream does not", async () => {
     const proxy = await StockProxy.start(name, "between", { changes: IDLE_1S[name] })
-    const carrier = makeConnectCarrier(limits)
-    const [near, far] = [makeLink(plainDialer()), makeLink(plainAcceptor())]
+    const carrier = makeConnectTransport(limits)
+    const [near, far] = [makeLink(plaintextDialer()), makeLink(plaintextAcceptor())]
     // The first connection is the link, the second one stays silent.
     const taken = [far.link]
     await listen(carrier, proxy.address(7101), (connection) => {
       const link = taken.shift()
       link?.begin(connection)
-      return link?.events ?? new Side().events
+      return link?.events ?? new ConnectionRecorder().events
     })
     near.link.begin(carrier.dial(proxy.address(7001), near.link.events))
     await eventually(() => near.link.core.isOpen)
-    const silent = new Side()
+    const silent = new ConnectionRecorder()
     carrier.dial(proxy.address(7001), silent.events)
     const cut = (): boolean => {
       near.link.tick()

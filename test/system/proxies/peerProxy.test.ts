@@ -1,24 +1,24 @@
 /** Every node has its own front, so peers and clients connect through proxies. */
 import { assert, describe, it } from "vitest"
-import { makeConnectCarrier } from "../../../src/platform-node/http2/connectTransport.ts"
+import { makeConnectTransport } from "../../../src/platform-node/http2/connectTransport.ts"
 import { BroadcastCluster } from "../../support/broadcastCluster.ts"
 import { makeAuthority } from "../../support/certificates.ts"
-import { listen, Side } from "../../support/connections.ts"
+import { ConnectionRecorder, listen } from "../../support/connections.ts"
 import { eventually } from "../../support/eventually.ts"
 import { watchLinks } from "../../support/linkWatch.ts"
 import {
-  type Changes,
+  type ConfigEdits,
   IDLE_1S,
   PROXIES,
   type ProxyName,
-  RELOADED,
+  RELOADABLE,
   StockProxy
 } from "../../support/proxies.ts"
 
 /** The options of a node that only a proxy reaches. */
 const BEHIND = { sharedAddress: true }
 
-const proxied = async (name: ProxyName, changes: Changes = []) => {
+const proxied = async (name: ProxyName, changes: ConfigEdits = []) => {
   const proxy = await StockProxy.start(name, "between", { changes })
   const between = proxy.addresses(7000)
   const listen = proxy.addresses(7100)
@@ -61,7 +61,7 @@ describe.each(PROXIES)("%s between the nodes", (name) => {
   )
 })
 
-describe.each(RELOADED)("%s is reloaded", (name) => {
+describe.each(RELOADABLE)("%s is reloaded", (name) => {
   it("under load, and links are replaced and calls answered", async () => {
     const links = watchLinks()
     const { proxy, cluster } = await proxied(name)
@@ -77,8 +77,8 @@ describe.each(RELOADED)("%s is reloaded", (name) => {
 
   it("and tells a dialer, whose stream goes on", async () => {
     const proxy = await StockProxy.start(name, "between")
-    const [near, far] = [new Side(), new Side()]
-    const carrier = makeConnectCarrier()
+    const [near, far] = [new ConnectionRecorder(), new ConnectionRecorder()]
+    const carrier = makeConnectTransport()
     await listen(carrier, proxy.address(7101), () => far.events)
     const dialled = carrier.dial(proxy.address(7001), near.events)
     dialled.send({ frame: Uint8Array.of(1) })
@@ -119,8 +119,8 @@ it.each([
 describe.each(PROXIES)("a dialer through %s", (name) => {
   it("learns that the proxy does not reach the node", async () => {
     const proxy = await StockProxy.start(name, "between")
-    const near = new Side()
-    makeConnectCarrier().dial(proxy.address(7001), near.events)
+    const near = new ConnectionRecorder()
+    makeConnectTransport().dial(proxy.address(7001), near.events)
     await near.until(() => near.closes.length > 0)
     assert.match(near.closes[0]!, /a proxy answers with HTTP status 50[23]: it does not reach/)
   })

@@ -1,53 +1,53 @@
 /** Nodes that write checkpoints, crash and restart from them; and bugs that must be found. */
 import { describe, expect, it } from "vitest"
 import { compareAndSet, put } from "../../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { CounterNode } from "../../../examples/counter/counter.ts"
 import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { Engine } from "../../../src/server/engine.ts"
-import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { WalEntry } from "../../../src/server/types/logRecord.ts"
 import {
-  choicesOf,
-  type Decorate,
+  encodeCalls,
+  type ReplicaDecorator,
   type SimulateOptions,
   simulate
 } from "../../../src/testing/index.ts"
-import { firstFailure, overEngine } from "../../simulation/mutations.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { findFirstFailure, overrideEngine } from "../../simulation/mutations.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
-const promises = { totality: true, quorums: true }
+const guarantees = { totality: true, quorums: true }
 const text = "a".repeat(300)
 const BRACHA: Omit<SimulateOptions, "seed"> = {
   spec: Bracha.spec,
   nodes: 4,
   byzantine: 1,
   model: "byzantine",
-  choices: choicesOf(Bracha.spec, { broadcast: [{ text }] }),
+  choices: encodeCalls(Bracha.spec, { broadcast: [{ text }] }),
   faults: "all",
   crash: true,
   callsPerClient: 16,
-  promises
+  guarantees
 }
 const PAXOS: Omit<SimulateOptions, "seed"> = {
   spec: ReplicatedStore.spec,
   nodes: 3,
   byzantine: 0,
   model: "crash",
-  choices: choicesOf(ReplicatedStore.spec, {
-    submit: [put("k", text), compareAndSet("k", text, "w")].map(requestOf)
+  choices: encodeCalls(ReplicatedStore.spec, {
+    submit: [put("k", text), compareAndSet("k", text, "w")].map(encodeCommand)
   }),
   faults: "all",
   crash: true,
   callsPerClient: 16,
-  promises
+  guarantees
 }
 
 /** Its nodes never fetch a state. */
 const COUNTER: Omit<SimulateOptions, "seed"> = {
   ...PAXOS,
   spec: CounterNode.spec,
-  choices: choicesOf(CounterNode.spec, { add: [{ amount: 1 }] }),
+  choices: encodeCalls(CounterNode.spec, { add: [{ amount: 1 }] }),
   limits: {
     bodyBytesMax: 1_024,
     batchBytesMax: 4_096,
@@ -61,9 +61,9 @@ const COUNTER: Omit<SimulateOptions, "seed"> = {
 }
 
 /** Checkpoints without entries of this kind. */
-const forgetful = (kind: LogEntry["kind"]): Decorate => ({
+const forgetful = (kind: WalEntry["kind"]): ReplicaDecorator => ({
   engine: (engine: Engine) =>
-    overEngine(engine, {
+    overrideEngine(engine, {
       checkpoint: () => ({
         entries: engine.checkpoint().entries.filter((entry) => entry.kind !== kind)
       })
@@ -76,7 +76,7 @@ describe("checkpoints", () => {
     ["paxos", PAXOS]
   ])("of %s keep every promise, made and read back in many runs", (_, options) => {
     let [made, read] = [0, 0]
-    for (let seed = 1; seed <= seedsOf(10); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(10); seed++) {
       const marks = recordMarks(() => {
         const run = simulate({ ...options, seed })
         expect(run.failure, `seed ${seed}`).toBeUndefined()
@@ -84,18 +84,18 @@ describe("checkpoints", () => {
       made += marks.get("node: checkpoint") ?? 0
       read += marks.get("engine: began with a checkpoint") ?? 0
     }
-    expect(made).toBeGreaterThan(seedsOf(20))
-    expect(read).toBeGreaterThan(seedsOf(1))
+    expect(made).toBeGreaterThan(scaleSeeds(20))
+    expect(read).toBeGreaterThan(scaleSeeds(1))
   })
 
   // The last value is the first seed. It is near one that finds the bug, which saves time.
-  it.each<[string, Omit<SimulateOptions, "seed">, Decorate, number]>([
+  it.each<[string, Omit<SimulateOptions, "seed">, ReplicaDecorator, number]>([
     ["answers", BRACHA, forgetful("final"), 19],
     ["sessions", BRACHA, forgetful("session"), 23],
     ["phase messages", BRACHA, forgetful("phase"), 19],
     // src/server/restart.checkpoint.test.ts has the state of the protocol.
     ["the application's state", COUNTER, forgetful("installed"), 1]
   ])("that forget %s are found", (_, options, decorate, first) => {
-    expect(firstFailure({ ...options, decorate }, 400, first)?.failure).toBeDefined()
+    expect(findFirstFailure({ ...options, decorate }, 400, first)?.failure).toBeDefined()
   })
 })

@@ -4,19 +4,24 @@ import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
-import { crashAt, crashPoints, type SimulationRun, simulate } from "../../../src/testing/index.ts"
+import {
+  crashAt,
+  listCrashPoints,
+  type SimulationRun,
+  simulate
+} from "../../../src/testing/index.ts"
 import { methodId } from "../../../src/wire/messages/message.ts"
-import { calmOf } from "../../../tools/sim/protocols.ts"
+import { makeFaultFreeRun } from "../../../tools/sim/protocols.ts"
 import { SCENARIOS } from "../../../tools/sim/scenarios.ts"
-import { forgetting } from "../../simulation/mutations.ts"
+import { skipOnReplay } from "../../simulation/mutations.ts"
 
 describe.each(Object.entries(SCENARIOS))("in %s", (_, scenario) => {
   it("a crash at any point breaks no promise", () => {
     // With this seed a second crash comes soon after the first.
     const seed = 2
     const options = scenario(seed)
-    const { nodes, durable = true, promises } = options
-    const points = crashPoints(options)
+    const { nodes, durable = true, guarantees } = options
+    const points = listCrashPoints(options)
     for (const what of ["step", "disk"] as const) {
       const dying = new Set(points.filter((p) => p.what === what).map(({ node }) => node))
       expect(dying.size).toBe(what === "disk" && !durable ? 0 : nodes)
@@ -27,7 +32,7 @@ describe.each(Object.entries(SCENARIOS))("in %s", (_, scenario) => {
       const run = crashAt(options, point, seed - 1)
       expect(run.failure, JSON.stringify(point)).toBeUndefined()
       const calls = options.clients! * options.callsPerClient!
-      if (promises.totality) expect(run.checkers.answered).toBe(calls)
+      if (guarantees.totality) expect(run.checkers.completedCalls).toBe(calls)
       // If it crashed at the very end, the run was over before its restart.
       const died = run.nodes.filter((node) => node.boots > 1 || !node.alive)
       expect(
@@ -39,8 +44,8 @@ describe.each(Object.entries(SCENARIOS))("in %s", (_, scenario) => {
 })
 
 it("a group goes on after a node has forgotten what it proposed or answered", () => {
-  const options = calmOf("paxos", 1)
-  const points = crashPoints(options).filter(({ what }) => what === "message")
+  const options = makeFaultFreeRun("paxos", 1)
+  const points = listCrashPoints(options).filter(({ what }) => what === "message")
   let forgot = 0
   for (const point of points) {
     const marks = recordMarks(() => {
@@ -63,7 +68,7 @@ describe("a scenario shows what it is for", () => {
       const { marks: all } = marksOf(name)
       expect(all.get("node: checkpoint"), name).toBeGreaterThan(2)
       expect(all.get("log: a checkpoint in many parts"), name).toBeGreaterThan(2)
-      const last = crashPoints(options)
+      const last = listCrashPoints(options)
         .filter(({ what }) => what === "step")
         .at(-30)!
       const marks = recordMarks(() => void crashAt(options, last))
@@ -76,14 +81,14 @@ describe("a scenario shows what it is for", () => {
     const senders = (name: string, method: string, seed = 1): ReadonlyArray<NodeId> => {
       const { nodes, checkers } = marksOf(name, seed).run
       const sent = (node: NodeId) =>
-        checkers.messages.sentBy(node)?.some((message) => message.method === methodId(method))
+        checkers.messages.getSent(node)?.some((message) => message.method === methodId(method))
       return nodes.map(({ node }) => node).filter(sent)
     }
     const prepared = senders("leader change", "counter.v1.Counter/Prepare")
     expect(prepared.filter((node) => node !== 1)).not.toEqual([])
     const { nodes } = marksOf("large state", 7).run
-    expect(nodes[2]!.core!.fetches.counters.chunks).toBeGreaterThan(2)
-    for (const i of [0, 1]) expect(nodes[i]!.core!.fetches.counters.given).toBeGreaterThan(3)
+    expect(nodes[2]!.core!.transfer.counters.chunks).toBeGreaterThan(2)
+    for (const i of [0, 1]) expect(nodes[i]!.core!.transfer.counters.given).toBeGreaterThan(3)
     let waits = 0
     simulate({ ...SCENARIOS["waiting"]!(6), decorate: { spec: counting(() => waits++) } })
     expect(waits).toBeGreaterThan(2)
@@ -100,16 +105,16 @@ const counting =
     })
 
 it("finds a node that forgets its messages, which random schedules find rarely", () => {
-  const options = { ...calmOf("reliable-broadcast", 1), decorate: forgetting("phase") }
-  const points = crashPoints(options).filter((_, i) => i % 4 === 0)
+  const options = { ...makeFaultFreeRun("reliable-broadcast", 1), decorate: skipOnReplay("phase") }
+  const points = listCrashPoints(options).filter((_, i) => i % 4 === 0)
   const found = points.filter((point) => crashAt(options, point).failure)
   expect(found.length).toBeGreaterThan(2)
 })
 
 it("a crash point is the same in each run", () => {
-  const options = calmOf("counter", 1)
-  const points = crashPoints(options)
-  expect(crashPoints(options)).toEqual(points)
+  const options = makeFaultFreeRun("counter", 1)
+  const points = listCrashPoints(options)
+  expect(listCrashPoints(options)).toEqual(points)
   const point = points.at(-1)!
   expect(crashAt(options, point).hash).toBe(crashAt(options, point).hash)
 })

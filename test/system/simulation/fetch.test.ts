@@ -1,27 +1,27 @@
 /** States that are larger than a message, and are fetched during all other faults. */
 import { afterEach, describe, expect, it, vi } from "vitest"
 import { put } from "../../../apps/paxos/kv/commands.ts"
-import { ReplicatedStore, requestOf } from "../../../apps/paxos/kv/replicatedStore.ts"
+import { encodeCommand, ReplicatedStore } from "../../../apps/paxos/kv/replicatedStore.ts"
 import { Prng } from "../../../src/base/prng.ts"
-import { Download } from "../../../src/replica/transfer/download.ts"
-import type { FetchAnswer } from "../../../src/replica/transfer/offers.ts"
+import { Downloader } from "../../../src/replica/transfer/download.ts"
+import type { RangeReply } from "../../../src/replica/transfer/offers.ts"
 import { PartialBlob } from "../../../src/replica/transfer/partialBlob.ts"
-import type { Decorate, SimulationParts, SimulationRun } from "../../../src/testing/index.ts"
-import { choicesOf, simulate } from "../../../src/testing/index.ts"
-import { falseAnswer } from "../../../src/testing/simulator/replica/serveFetches.ts"
-import { apart, type Group, PAXOS, TINY } from "../../simulation/instrumentedRun.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import type { ReplicaDecorator, ScriptContext, SimulationRun } from "../../../src/testing/index.ts"
+import { encodeCalls, simulate } from "../../../src/testing/index.ts"
+import { forgeFetchReply } from "../../../src/testing/simulator/replica/serveFetches.ts"
+import { type Group, isolate, PAXOS, TINY_LIMITS } from "../../simulation/instrumentedRun.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 const value = "a".repeat(900)
 const puts = Array.from({ length: 40 }, (_, i) => put(`k${i}`, value))
 const LARGE: Group = {
   ...PAXOS,
-  choices: choicesOf(ReplicatedStore.spec, { submit: puts.map(requestOf) }),
+  choices: encodeCalls(ReplicatedStore.spec, { submit: puts.map(encodeCommand) }),
   faults: "all",
   crash: true,
   callsPerClient: 80,
   limits: {
-    ...TINY,
+    ...TINY_LIMITS,
     bodyBytesMax: 4096,
     fetchBytesMax: 1_048_576,
     fetchChunkBytes: 512,
@@ -39,25 +39,25 @@ const counts = { fetched: 0, chunks: 0, reused: 0, wrong: 0 }
 const count = (run: SimulationRun): void => {
   for (const { core } of run.nodes) {
     if (core === undefined) continue
-    const { chunks, reused, wrong } = core.fetches.counters
+    const { chunks, reused, wrong } = core.transfer.counters
     counts.chunks += chunks
     counts.reused += reused
     counts.wrong += wrong
-    expect(core.fetches.size.offers).toBeLessThanOrEqual(2)
+    expect(core.transfer.size.offers).toBeLessThanOrEqual(2)
   }
 }
 
 const awayIn = (seed: number): number => 2 + (seed % 2)
 /** A run in which one member is cut off from all others for most of the time. */
-const wild = (seed: number, decorate: Decorate = {}): SimulationRun => {
-  const { habits: _, ...group } = LARGE
+const wild = (seed: number, decorate: ReplicaDecorator = {}): SimulationRun => {
+  const { behavior: _, ...group } = LARGE
   const away = awayIn(seed)
-  const script = (parts: SimulationParts): void => {
-    parts.world.time.after(500, () => apart(parts, away, 2_500))
+  const script = (parts: ScriptContext): void => {
+    parts.world.time.after(500, () => isolate(parts, away, 2_500))
   }
-  const start = Download.prototype.start
-  const starts = vi.spyOn(Download.prototype, "start").mockImplementation(function (
-    this: Download,
+  const start = Downloader.prototype.start
+  const starts = vi.spyOn(Downloader.prototype, "start").mockImplementation(function (
+    this: Downloader,
     ...args
   ) {
     counts.fetched++
@@ -71,7 +71,7 @@ const wild = (seed: number, decorate: Decorate = {}): SimulationRun => {
 
 const flipped = (bytes: Uint8Array, at: number): Uint8Array => bytes.with(at, bytes[at]! ^ 1)
 /** Changes a byte in the middle, which is part of a value. */
-const changed = (answer: FetchAnswer): FetchAnswer =>
+const changed = (answer: RangeReply): RangeReply =>
   answer.kind !== "given" || answer.bytes.length === 0
     ? answer
     : { kind: "given", bytes: flipped(answer.bytes, answer.bytes.length >> 1) }
@@ -81,18 +81,18 @@ afterEach(() => {
   Object.assign(counts, { fetched: 0, chunks: 0, reused: 0, wrong: 0 })
 })
 
-const SEEDS = seedsOf(2)
+const SEEDS = scaleSeeds(2)
 const SEEDS_MAX = 40
 /**
  * Runs some seeds, and more until the node that is behind has asked that member.
  * @param bad the answers of one member that is never away
  */
 const each = (
-  bad: (answer: FetchAnswer) => FetchAnswer | undefined = (answer) => answer,
+  bad: (answer: RangeReply) => RangeReply | undefined = (answer) => answer,
   hasAsked = () => true
 ): void => {
   for (let seed = 1; seed <= SEEDS || (seed <= SEEDS_MAX && !hasAsked()); seed++) {
-    const fetch: Decorate["fetch"] = (answer, node) =>
+    const fetch: ReplicaDecorator["fetch"] = (answer, node) =>
       node === 5 - awayIn(seed) ? bad(answer) : answer
     expect(wild(seed, { fetch }).failure, `seed ${seed}`).toBeUndefined()
   }
@@ -113,7 +113,7 @@ describe("a state of several messages", () => {
   it("is fetched, though a member gives false answers of all kinds", () => {
     const random = new Prng(7)
     each(
-      (answer) => (random.chance(500) ? answer : falseAnswer(random, answer)),
+      (answer) => (random.chance(500) ? answer : forgeFetchReply(random, answer)),
       () => counts.wrong > 0
     )
     expect(counts.wrong).toBeGreaterThan(0)
@@ -133,9 +133,9 @@ describe("a state of several messages", () => {
     })
     let found = ""
     // A member that changes the list is found at once.
-    const isList = (answer: FetchAnswer): boolean =>
+    const isList = (answer: RangeReply): boolean =>
       answer.kind === "given" && String.fromCharCode(...answer.bytes.subarray(0, 7)) === "quorate"
-    const fetch = (answer: FetchAnswer): FetchAnswer => (isList(answer) ? answer : changed(answer))
+    const fetch = (answer: RangeReply): RangeReply => (isList(answer) ? answer : changed(answer))
     const WRONG = /state: node \d installed/
     // In some runs nobody fetches from that member, and in others another promise breaks first.
     for (let seed = 1; !WRONG.test(found) && seed <= 100; seed++) {

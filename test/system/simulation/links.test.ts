@@ -11,13 +11,13 @@ import {
   KeepAlive,
   LinkCore,
   LinkDriver,
-  Reassembly,
+  Reassembler,
   SendQueue
 } from "../../../src/link/link.ts"
 import {
-  choicesOf,
+  encodeCalls,
+  type ScriptContext,
   type SimulateOptions,
-  type SimulationParts,
   shrink,
   simulate
 } from "../../../src/testing/index.ts"
@@ -25,21 +25,21 @@ import { SimCrypto } from "../../../src/testing/simulator/network/simCrypto.ts"
 import type { SimLinks } from "../../../src/testing/simulator/network/simLinks.ts"
 import { decodeFrame } from "../../../src/wire/frame.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
-import { firstFailure } from "../../simulation/mutations.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { findFirstFailure } from "../../simulation/mutations.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 const runsOf = (name: string): Omit<SimulateOptions, "seed"> => {
-  const { spec, model, nodes, calls, promises } = PROTOCOLS[name]!
+  const { spec, model, nodes, calls, guarantees } = PROTOCOLS[name]!
   const byzantine = model === "byzantine" ? Math.floor((nodes - 1) / 3) : 0
   const faults = { byzantine, faults: "all", crash: true, network: "links" } as const
-  return { spec, model, nodes, choices: choicesOf(spec, calls), promises, ...faults }
+  return { spec, model, nodes, choices: encodeCalls(spec, calls), guarantees, ...faults }
 }
 const RB = runsOf("reliable-broadcast")
 const CALM = { ...RB, byzantine: 0, faults: "none", crash: false } as const
 
 describe("over links", () => {
   it.each(["reliable-broadcast", "counter", "paxos"])("%s keeps its promises", (name) => {
-    const failed = firstFailure(runsOf(name), seedsOf(2))
+    const failed = findFirstFailure(runsOf(name), scaleSeeds(2))
     expect(failed?.failure, `seed ${failed?.seed}`).toBeUndefined()
   })
 
@@ -97,7 +97,7 @@ describe("without faults", () => {
       if (this.port.hello().group !== "noise") release.call(this)
     }
     try {
-      const quiet = { strength: "plaintext", bytesPerMs: 100_000, noise: false } as const
+      const quiet = { security: "plaintext", bytesPerMs: 100_000, noise: false } as const
       const [alone, beside] = [quiet, { ...quiet, noise: true }].map((links) => waits({ links }))
       expect(beside!.mean).toBeLessThan(1.5 * alone!.mean)
     } finally {
@@ -121,11 +121,11 @@ describe("bugs planted in links", () => {
   }
   /** @param first the first seed, near one that finds the bug, to save time */
   const found = (seeds: number, options: Partial<SimulateOptions> = {}, first = 1): string =>
-    firstFailure({ ...RB, ...options }, seeds, first)?.failure ?? "nothing was found"
+    findFirstFailure({ ...RB, ...options }, seeds, first)?.failure ?? "nothing was found"
 
   it("a sender that ignores credit", () => {
-    plant(SendQueue.prototype, "fits", () => () => true)
-    const links = { strength: "plaintext", noise: true } as const
+    plant(SendQueue.prototype, "hasCredit", () => () => true)
+    const links = { security: "plaintext", noise: true } as const
     expect(found(60, { links })).toMatch(/credit: \d+ bytes on channel/)
   })
 
@@ -139,7 +139,7 @@ describe("bugs planted in links", () => {
           return credit === 0 ? 0 : (this.granted = 2 * credit)
         }
     )
-    const links = { strength: "plaintext", noise: true } as const
+    const links = { security: "plaintext", noise: true } as const
     expect(found(60, { links })).toMatch(/credit: \d+ bytes are granted/)
   })
 
@@ -157,17 +157,17 @@ describe("bugs planted in links", () => {
       (old) =>
         function (this: any, packet: any) {
           const frame = decodeFrame(packet.frame)
-          if (frame !== undefined && this.session?.strength === "plaintext")
+          if (frame !== undefined && this.session?.security === "plaintext")
             this.received = frame.sequence - 1
           return old.call(this, packet)
         }
     )
-    expect(found(100, { links: { strength: "plaintext", noise: true } }, 5)).toMatch(/FIFO/)
+    expect(found(100, { links: { security: "plaintext", noise: true } }, 5)).toMatch(/FIFO/)
   })
 
   it("a dropped fragment", () => {
     plant(
-      Reassembly.prototype,
+      Reassembler.prototype,
       "take",
       (old) =>
         function (this: any, part: Uint8Array, left: number, bytesMax: number) {
@@ -211,8 +211,8 @@ describe("bugs planted in links", () => {
           return unchecked(old.call(this, key))
         }
     )
-    const links = { strength: "encrypted", noise: true } as const
-    const script = ({ world }: SimulationParts): void => {
+    const links = { security: "encrypted", noise: true } as const
+    const script = ({ world }: ScriptContext): void => {
       const network = world.network as SimLinks
       for (const to of [2, 3, 4]) {
         network.injectFault({ kind: "tamper", between: [1, to], forMs: 3000 })
@@ -249,7 +249,7 @@ describe("bugs planted in links", () => {
 
   it("is shrunk to the faults that it takes", () => {
     plant(KeepAlive.prototype, "tick", () => () => "alive")
-    const seed = firstFailure(RB, 100)!.seed
+    const seed = findFirstFailure(RB, 100)!.seed
     const { run, drop } = shrink({ ...RB, seed })!
     expect(run.failure).toBeDefined()
     expect(run.faults.length - drop.size).toBeLessThan(6)

@@ -1,54 +1,55 @@
 /** A member is away for long. The others neither wait for it nor keep much for it. */
 import { describe, expect, it } from "vitest"
 import type { Engine } from "../../../src/server/engine.ts"
-import type { SimulationParts } from "../../../src/testing/index.ts"
+import type { ScriptContext } from "../../../src/testing/index.ts"
 import {
-  apart,
   BRACHA,
   type Group,
-  latencyMs,
+  getSnapshot,
+  isolate,
+  meanLatencyMs,
   neverTruncate,
   PAXOS,
-  stateOf,
-  TINY,
+  runWatched,
+  TINY_LIMITS,
   truncateSilently,
-  type Watched,
-  watched
+  type WatchedRun
 } from "../../simulation/instrumentedRun.ts"
 
 const [LEFT_MS, BACK_MS, END_MS] = [2_000, 12_000, 24_000]
 const LOAD = {
   clients: 4,
   callsPerClient: 170,
-  habits: { ...BRACHA.habits, gapMsMax: 260, openMax: 4 },
+  behavior: { ...BRACHA.behavior, gapMsMax: 260, openMax: 4 },
   scriptMs: END_MS,
-  limits: TINY
+  limits: TINY_LIMITS
 } as const
 /** Bytes of the messages that one call makes a node send. */
 const CALL_BYTES = 300
 
 /** A member is away. When it is back another one leaves, so the group needs the first. */
-const away = (group: Group, plant?: (engine: Engine) => void): Watched => {
-  const script = (parts: SimulationParts): void => {
+const away = (group: Group, plant?: (engine: Engine) => void): WatchedRun => {
+  const script = (parts: ScriptContext): void => {
     const { time } = parts.world
-    time.after(LEFT_MS, () => apart(parts, group.nodes, BACK_MS - LEFT_MS))
-    time.after(BACK_MS + 5_000, () => apart(parts, group.nodes - 1, 5_000))
+    time.after(LEFT_MS, () => isolate(parts, group.nodes, BACK_MS - LEFT_MS))
+    time.after(BACK_MS + 5_000, () => isolate(parts, group.nodes - 1, 5_000))
   }
-  return watched({ ...group, ...LOAD, seed: 1 }, script, plant)
+  return runWatched({ ...group, ...LOAD, seed: 1 }, script, plant)
 }
 
-const check = ({ run, saw, sentBytes }: Watched): void => {
+const check = ({ run, saw, sentBytes }: WatchedRun): void => {
   expect(run.failure).toBeUndefined()
   const { calls } = run.checkers
   expect(calls.every((call) => call.result?.ok)).toBe(true)
   // The messages that it misses would fill the sent log several times.
   const missed = calls.filter((call) => call.calledMs > LEFT_MS && call.calledMs < BACK_MS)
-  expect(missed.length * CALL_BYTES).toBeGreaterThan(5 * TINY.sentLogBytesMax)
+  expect(missed.length * CALL_BYTES).toBeGreaterThan(5 * TINY_LIMITS.sentLogBytesMax)
   // Calls are refused above the limit, but open ones still send.
-  for (const bytes of sentBytes.values()) expect(bytes).toBeLessThan(1.25 * TINY.sentLogBytesMax)
+  for (const bytes of sentBytes.values())
+    expect(bytes).toBeLessThan(1.25 * TINY_LIMITS.sentLogBytesMax)
   // Calls are about as fast at the end as when the member had just left, over some fifty calls.
-  const first = latencyMs(run, LEFT_MS, LEFT_MS + 5_000)
-  expect(latencyMs(run, BACK_MS - 5_000, BACK_MS)).toBeLessThan(1.5 * first)
+  const first = meanLatencyMs(run, LEFT_MS, LEFT_MS + 5_000)
+  expect(meanLatencyMs(run, BACK_MS - 5_000, BACK_MS)).toBeLessThan(1.5 * first)
   const away = run.nodes.at(-1)!.node
   expect(saw.get(away)!.truncated).toBeGreaterThan(0)
   // Calls that need the member, since another one is away.
@@ -67,7 +68,7 @@ describe("one member away until its peers have deleted what it missed", () => {
     const { installed, lagging } = result.saw.get(3)!
     expect(installed).toBeGreaterThan(0)
     expect(lagging).toBeGreaterThan(0)
-    const [first, , away3] = result.run.nodes.map(stateOf)
+    const [first, , away3] = result.run.nodes.map(getSnapshot)
     expect(away3).toEqual(first)
   })
 

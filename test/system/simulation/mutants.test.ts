@@ -7,23 +7,23 @@ import type { NodeId } from "../../../src/base/NodeId.ts"
 import type { Quorum } from "../../../src/quorum/QuorumSystem.ts"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
 import type { Input } from "../../../src/server/types/input.ts"
-import type { LogEntry } from "../../../src/server/types/logRecord.ts"
+import type { WalEntry } from "../../../src/server/types/logRecord.ts"
 import type { Output } from "../../../src/server/types/output.ts"
 import type { ProtocolSpec } from "../../../src/server/types/protocol.ts"
 import {
-  choicesOf,
-  type Decorate,
+  encodeCalls,
+  type ReplicaDecorator,
   type SimulateOptions,
   simulate
 } from "../../../src/testing/index.ts"
 import type { PeerMessage } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
 import {
-  callsRunAgain,
-  forgetting,
-  overEngine,
+  overrideEngine,
+  reexecutesCalls,
   replyBeforeDurable,
-  stepping
+  skipOnReplay,
+  wrapStep
 } from "../../simulation/mutations.ts"
 
 const SEEDS = 300
@@ -31,18 +31,18 @@ const SEEDS = 300
 type Options = Omit<SimulateOptions, "seed">
 const runsOf = (name: string): Options => {
   const { spec, model, nodes, calls } = PROTOCOLS[name]!
-  const { totality } = PROTOCOLS[name]!.promises
+  const { totality } = PROTOCOLS[name]!.guarantees
   const byzantine = model === "byzantine" ? 1 : 0
-  const choices = choicesOf(spec, calls)
+  const choices = encodeCalls(spec, calls)
   const faults = { byzantine, faults: "all", crash: true } as const
   // Bugs must be found by their effects, not by counting senders.
-  const promises = { totality, quorums: false }
-  return { spec, model, nodes, choices, promises, ...faults }
+  const guarantees = { totality, quorums: false }
+  return { spec, model, nodes, choices, guarantees, ...faults }
 }
 const RB = runsOf("reliable-broadcast")
 const CROWDED: Options = {
   ...RB,
-  promises: { totality: false, quorums: false },
+  guarantees: { totality: false, quorums: false },
   clients: 6,
   limits: { sessionsMax: 3, sessionEvictAgeMs: 200 }
 }
@@ -50,23 +50,23 @@ const CROWDED: Options = {
 const CALM_MEET: Options = {
   ...runsOf("waiting"),
   faults: "none",
-  promises: { totality: true, quorums: true }
+  guarantees: { totality: true, quorums: true }
 }
 /** Calls with large texts, so that nodes write checkpoints. */
 const LONG: Options = {
   ...RB,
-  choices: choicesOf(RB.spec, { broadcast: [{ text: "a".repeat(300) }] }),
+  choices: encodeCalls(RB.spec, { broadcast: [{ text: "a".repeat(300) }] }),
   callsPerClient: 16
 }
 
 const receiving = (change: (message: PeerMessage, from: NodeId) => PeerMessage | undefined) =>
-  stepping((step) => (input) => {
+  wrapStep((step) => (input) => {
     if (input.kind !== "message") return step(input)
     const message = change(input.message, input.from)
     return message === undefined ? [] : step({ ...input, message })
   })
 const sending = (change: (message: PeerMessage) => PeerMessage | undefined) =>
-  stepping(
+  wrapStep(
     (step) => (input) =>
       step(input).flatMap((output): ReadonlyArray<Output> => {
         if (output.kind !== "send") return [output]
@@ -74,8 +74,8 @@ const sending = (change: (message: PeerMessage) => PeerMessage | undefined) =>
         return message === undefined ? [] : [{ ...output, message }]
       })
   )
-const logging = (change: (entries: ReadonlyArray<LogEntry>) => ReadonlyArray<LogEntry>) =>
-  stepping(
+const logging = (change: (entries: ReadonlyArray<WalEntry>) => ReadonlyArray<WalEntry>) =>
+  wrapStep(
     (step) => (input) =>
       step(input).flatMap((output): ReadonlyArray<Output> => {
         if (output.kind !== "store") return [output]
@@ -91,35 +91,35 @@ const oneFewer = (quorum: Quorum): Quorum => ({
 })
 
 /** Drops phase messages of sessions from which no request has come yet. */
-const earlyVotesLost: NonNullable<Decorate["engine"]> = (engine, node) => {
+const earlyVotesLost: NonNullable<ReplicaDecorator["engine"]> = (engine, node) => {
   const named = new Set<string>()
-  const drop = stepping((step) => (input: Input) => {
+  const drop = wrapStep((step) => (input: Input) => {
     if (input.kind === "request") named.add(input.request.session)
     const lost = input.kind === "message" && input.message.kind === "phase"
     return lost && !named.has(input.message.lane) ? [] : step(input)
   })
   return drop(engine, node)
 }
-const acknowledgesOneTooMany = stepping((step) => (input) => {
+const acknowledgesOneTooMany = wrapStep((step) => (input) => {
   if (input.kind !== "request") return step(input)
   const { request } = input
   const ackedBelow = Math.min(request.index, request.ackedBelow + 1)
   return step({ ...input, request: { ...request, ackedBelow } })
 })
 /** Counts the messages of node 2 as those of node 3. */
-const authorsMixedUp = stepping((step) => (input) => {
+const authorsMixedUp = wrapStep((step) => (input) => {
   const wrong = input.kind === "message" && input.message.kind === "phase" && input.from === 2
   return step(wrong ? { ...input, from: 3 } : input)
 })
-const lastMessageForgotten = stepping((step) => (input) => {
+const lastMessageForgotten = wrapStep((step) => (input) => {
   if (input.kind !== "replay") return step(input)
   const { entries } = input.record
   const last = entries.findLastIndex(({ kind }) => kind === "phase")
   return step({ ...input, record: { entries: entries.filter((_, i) => i !== last) } })
 })
-const repliesSwapped: NonNullable<Decorate["engine"]> = (engine, node) => {
+const repliesSwapped: NonNullable<ReplicaDecorator["engine"]> = (engine, node) => {
   let before: Uint8Array | undefined
-  const swap = stepping(
+  const swap = wrapStep(
     (step) => (input) =>
       step(input).map((output) => {
         if (output.kind !== "reply" || output.reply.code !== undefined) return output
@@ -132,9 +132,9 @@ const repliesSwapped: NonNullable<Decorate["engine"]> = (engine, node) => {
 }
 
 /** Counts a repeated message as that of the next member. */
-const votesCountedTwice: NonNullable<Decorate["engine"]> = (engine, node) => {
+const votesCountedTwice: NonNullable<ReplicaDecorator["engine"]> = (engine, node) => {
   const received = new Set<string>()
-  const count = stepping((step) => (input) => {
+  const count = wrapStep((step) => (input) => {
     if (input.kind !== "message" || input.message.kind !== "phase") return step(input)
     const { from, message } = input
     const again = received.has(`${from}/${message.sequence}`)
@@ -144,7 +144,7 @@ const votesCountedTwice: NonNullable<Decorate["engine"]> = (engine, node) => {
   return count(engine, node)
 }
 /** Does not repeat messages that a member received before it restarted. */
-const ackKeptPastRestart: NonNullable<Decorate["engine"]> = (engine, node) => {
+const ackKeptPastRestart: NonNullable<ReplicaDecorator["engine"]> = (engine, node) => {
   const confirmed = new Map<NodeId, number>()
   const keep = receiving((m, from) => {
     if (m.kind === "progress") confirmed.set(from, Math.max(m.received, confirmed.get(from) ?? 0))
@@ -154,9 +154,9 @@ const ackKeptPastRestart: NonNullable<Decorate["engine"]> = (engine, node) => {
   return keep(engine, node)
 }
 /** Does not repeat messages that a member has finished, although their instances never finish. */
-const standingSentOnce: NonNullable<Decorate["engine"]> = (engine, node) => {
+const standingSentOnce: NonNullable<ReplicaDecorator["engine"]> = (engine, node) => {
   const finished = new Map<NodeId, number>()
-  const once = stepping((step) => (input) => {
+  const once = wrapStep((step) => (input) => {
     if (input.kind === "message" && input.message.kind === "progress")
       finished.set(input.from, Math.max(input.message.finished, finished.get(input.from) ?? 0))
     return step(input).filter((output) => {
@@ -167,9 +167,9 @@ const standingSentOnce: NonNullable<Decorate["engine"]> = (engine, node) => {
   return once(engine, node)
 }
 /** After an eviction, repeats no earlier message, also not those of other sessions. */
-const evictionForgetsMessages: NonNullable<Decorate["engine"]> = (engine, node) => {
+const evictionForgetsMessages: NonNullable<ReplicaDecorator["engine"]> = (engine, node) => {
   let [last, gone] = [0, 0]
-  const forget = stepping((step) => (input) => {
+  const forget = wrapStep((step) => (input) => {
     const wants = input.kind === "message" && input.message.kind === "retransmit"
     if (wants && input.message.sequence > 0 && input.message.sequence <= gone) {
       return step({ ...input, message: { ...input.message, sequence: gone + 1 } })
@@ -186,40 +186,40 @@ const evictionForgetsMessages: NonNullable<Decorate["engine"]> = (engine, node) 
   })
   return forget(engine, node)
 }
-const checkpoints = (change: (entry: LogEntry) => ReadonlyArray<LogEntry>): Decorate => ({
+const checkpoints = (change: (entry: WalEntry) => ReadonlyArray<WalEntry>): ReplicaDecorator => ({
   engine: (engine) =>
-    overEngine(engine, {
+    overrideEngine(engine, {
       checkpoint: () => ({ entries: engine.checkpoint().entries.flatMap(change) })
     })
 })
 /** Runs the first command after a start twice. */
 const appliedTwice = (spec: ProtocolSpec): ProtocolSpec => {
-  const application = spec.stateful!.application!
+  const application = spec.stateful!.stateMachine!
   let first = true
   const apply: typeof application.apply = (...args) => {
     if (first) application.apply(...args)
     first = false
     return application.apply(...args)
   }
-  return { ...spec, stateful: { ...spec.stateful, application: { ...application, apply } } }
+  return { ...spec, stateful: { ...spec.stateful, stateMachine: { ...application, apply } } }
 }
 const waitsForNothing = (spec: ProtocolSpec): ProtocolSpec =>
   wrapHandlers(spec, (run) => (context) => {
     const step = run(context)
     return step === context.wait ? [] : step
   })
-const oneStore = stepping(
+const oneStore = wrapStep(
   (step) => (input) => step(input.kind === "peerUp" ? { ...input, storeId: "any" } : input)
 )
 
 /** Members do not remember how far they have heard a node. */
-const nothingHeard: NonNullable<Decorate["engine"]> = (engine) =>
-  overEngine(engine, { heard: () => ({ from: 0, by: 0 }) })
+const nothingHeard: NonNullable<ReplicaDecorator["engine"]> = (engine) =>
+  overrideEngine(engine, { getHeard: () => ({ from: 0, by: 0 }) })
 
 interface Bug {
   readonly bug: string
   readonly options?: Options
-  readonly planted: Decorate
+  readonly planted: ReplicaDecorator
   /** The failure that the checkers report. */
   readonly breaks: RegExp
   /** The first seed; near one that finds the bug, which saves time. Default: 1. */
@@ -235,7 +235,7 @@ const BUGS: ReadonlyArray<Bug> = [
     bug: "a checkpoint with a lane's first unfinished index one too high",
     options: { ...runsOf("sum"), callsPerClient: 30 },
     planted: checkpoints((e) => [
-      e.kind === "lane" ? { ...e, firstUnfinished: e.firstUnfinished + 1 } : e
+      e.kind === "lane" ? { ...e, lowWatermark: e.lowWatermark + 1 } : e
     ]),
     first: 93,
     breaks: /totality|hole|no answer|at most once|P5/
@@ -253,7 +253,7 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "an expiry watermark is not durable",
     options: CROWDED,
-    planted: forgetting("expiryWatermark"),
+    planted: skipOnReplay("expiryWatermark"),
     breaks: /P7|P8/
   },
   {
@@ -338,7 +338,7 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a decision is forgotten",
     options: runsOf("sum"),
-    planted: forgetting("decided"),
+    planted: skipOnReplay("decided"),
     breaks: /at most once/
   },
   {
@@ -350,7 +350,7 @@ const BUGS: ReadonlyArray<Bug> = [
   {
     bug: "a call that is decided twice runs twice",
     options: runsOf("counter"),
-    planted: { engine: callsRunAgain },
+    planted: { engine: reexecutesCalls },
     breaks: /sequential|state: node/
   },
   {

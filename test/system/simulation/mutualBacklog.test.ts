@@ -2,17 +2,17 @@
 import { describe, expect, it } from "vitest"
 import { LIMITS, type Limits } from "../../../src/base/limits.ts"
 import {
-  type Traffic,
-  trafficByKind,
-  trafficSince
+  diffTraffic,
+  sumTrafficByKind,
+  type Traffic
 } from "../../../src/testing/simulator/network/traffic.ts"
-import { BRACHA, type Group, watched } from "../../simulation/instrumentedRun.ts"
+import { BRACHA, type Group, runWatched } from "../../simulation/instrumentedRun.ts"
 
 const [PARTED_MS, HEALED_MS] = [1_500, 5_000]
 const LOAD = {
   clients: 16,
   callsPerClient: 60,
-  habits: { ...BRACHA.habits, gapMsMax: 60, openMax: 60 },
+  behavior: { ...BRACHA.behavior, gapMsMax: 60, openMax: 60 },
   scriptMs: HEALED_MS
 } as const
 const NODES_BELOW = 1_000
@@ -21,7 +21,7 @@ const NODES_BELOW = 1_000
 const parted = (group: Group, limits: Partial<Limits>, clientsToo: boolean) => {
   let [before, backlog]: [ReadonlyArray<Traffic>, number] = [[], 0]
   let [sentBefore, sentAfter] = [0, 0]
-  const result = watched(
+  const result = runWatched(
     { ...group, ...LOAD, seed: 2, limits: { ...LIMITS, ...limits } },
     ({ world, nodes, clients }) => {
       const { time, network } = world
@@ -51,10 +51,10 @@ const parted = (group: Group, limits: Partial<Limits>, clientsToo: boolean) => {
       time.after(HEALED_MS, look)
     }
   )
-  const after = trafficSince(before, result.run.traffic).filter(
+  const after = diffTraffic(before, result.run.traffic).filter(
     ({ from, to }) => from < NODES_BELOW && to < NODES_BELOW
   )
-  return { ...result, backlog, sentAfter, after: trafficByKind(after) }
+  return { ...result, backlog, sentAfter, after: sumTrafficByKind(after) }
 }
 
 describe.each<[string, Group, Partial<Limits>, boolean]>([

@@ -7,23 +7,23 @@ import { Bracha } from "../../../examples/reliable-broadcast/bracha.ts"
 import type { Limits } from "../../../src/base/limits.ts"
 import type { PenaltyPolicy } from "../../../src/replica/penalties.ts"
 import {
-  choicesOf,
+  encodeCalls,
+  type ScriptContext,
   type SimulateOptions,
-  type SimulationParts,
   type SimulationRun,
   simulate
 } from "../../../src/testing/index.ts"
-import { clientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
+import { makeClientChannels } from "../../../src/testing/simulator/network/endpoints.ts"
 import { START_MS } from "../../../src/testing/simulator/network/world.ts"
 import { encodeMessage } from "../../../src/wire/envelope.ts"
-import { sessionKey } from "../../../src/wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../../src/wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   methodId,
   type PeerMessage
 } from "../../../src/wire/messages/message.ts"
 import { PROTOCOLS } from "../../../tools/sim/protocols.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
 const STRICT: PenaltyPolicy = { onSpam: "disconnect", onFault: "disconnect" }
 /** The first fault has a penalty. */
@@ -46,13 +46,13 @@ const slowedMs = (run: SimulationRun): number =>
   Math.max(0, ...run.nodes.flatMap(({ penalties }) => [...penalties.slowedMs.values()]))
 
 const optionsOf = (name: string): Omit<SimulateOptions, "seed"> => {
-  const { spec, model, promises, nodes, calls } = PROTOCOLS[name]!
+  const { spec, model, guarantees, nodes, calls } = PROTOCOLS[name]!
   return {
     spec,
     model,
     nodes,
-    promises,
-    choices: choicesOf(spec, calls),
+    guarantees,
+    choices: encodeCalls(spec, calls),
     byzantine: model === "byzantine" ? 1 : 0,
     faults: "all",
     crash: true,
@@ -63,7 +63,7 @@ const optionsOf = (name: string): Omit<SimulateOptions, "seed"> => {
 describe("with every fault on, and penalties at their strictest", () => {
   it.each(Object.keys(PROTOCOLS))("no correct member of %s is disconnected", (name) => {
     let cut = 0
-    for (let seed = 1; seed <= seedsOf(2); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(2); seed++) {
       const run = simulate({ ...optionsOf(name), seed, limits: NO_FAULT })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
       cut += disconnected(run).length
@@ -75,7 +75,7 @@ describe("with every fault on, and penalties at their strictest", () => {
     "members of %s that are slowed down, also after a partition, get through",
     (name) => {
       let most = 0
-      for (let seed = 1; seed <= seedsOf(2); seed++) {
+      for (let seed = 1; seed <= scaleSeeds(2); seed++) {
         const run = simulate({ ...optionsOf(name), seed, limits: SLOWLY })
         expect(run.failure, `seed ${seed}`).toBeUndefined()
         most = Math.max(most, slowedMs(run) / run.virtualMs)
@@ -93,10 +93,10 @@ const SPAMMER = 120_000
 /** Sends `perMs` messages a millisecond to each node, from 100 ms to 3 s. */
 const spam =
   (from: number, perMs: number, messages: (n: number) => PeerMessage | ClientMessage) =>
-  ({ world: { network, time }, nodes: all }: SimulationParts): void => {
+  ({ world: { network, time }, nodes: all }: ScriptContext): void => {
     const nodes = new Set(all.map(({ node }) => node).filter((node) => node !== from))
     if (from === SPAMMER) {
-      network.attach(from, clientChannels(from))
+      network.attach(from, makeClientChannels(from))
       for (const node of nodes) network.join(from, node)
     }
     let sent = 0
@@ -112,7 +112,7 @@ const spam =
 
 const [{ body: text } = { body: new Uint8Array() }] = optionsOf("reliable-broadcast").choices
 const place = (n: number) => ({
-  session: sessionKey(START_MS, new Uint8Array(16).fill(n % 251)),
+  session: makeSessionKey(START_MS, new Uint8Array(16).fill(n % 251)),
   index: 1 + (n % 64)
 })
 const spamMessages = (n: number): PeerMessage => {
@@ -140,7 +140,7 @@ describe("spam", () => {
 
   it("of a faulty member slows that member down, and calls are answered", () => {
     let slowed = 0
-    for (let seed = 1; seed <= seedsOf(2); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(2); seed++) {
       const spammer = byzantineOf(seed)
       if (spammer === undefined) continue
       const run = simulate({ ...options, seed, script: spam(spammer, 2, spamMessages) })
@@ -154,7 +154,7 @@ describe("spam", () => {
 
   it("of a client is refused, the client is disconnected, and other calls are answered", () => {
     const total = { refused: 0, clientsDisconnected: 0 }
-    for (let seed = 1; seed <= seedsOf(2); seed++) {
+    for (let seed = 1; seed <= scaleSeeds(2); seed++) {
       const run = simulate({ ...options, seed, script: spam(SPAMMER, 4, calls) })
       expect(run.failure, `seed ${seed}`).toBeUndefined()
       for (const { core, node } of run.nodes) {

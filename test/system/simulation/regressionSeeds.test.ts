@@ -1,6 +1,6 @@
 /** Seeds of random runs that once failed, with the mistake that each of them showed. */
 import { expect, it } from "vitest"
-import { choicesOf, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, simulate } from "../../../src/testing/index.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 
 it.each([
@@ -17,10 +17,10 @@ it.each([
   ["hetpaxos-members", 8_012, "a node whose clock had jumped refused the time of all leaders"],
   ["tendermint", 880_000_177, "a node left a round without its votes, and the others stayed in it"]
 ])("%s, seed %i: %s", (name, seed) => {
-  const { spec, model, promises, nodes, epochs = 1, calls, limits = {} } = RUNS[name]!
-  const choices = choicesOf(spec, calls)
+  const { spec, model, guarantees, nodes, epochs = 1, calls, limits = {} } = RUNS[name]!
+  const choices = encodeCalls(spec, calls)
   // The seeds were found in runs without long link delays.
   const faults = { byzantine: 1, faults: { delay: false }, crash: true, limits } as const
-  const run = simulate({ spec, model, promises, nodes, epochs, seed, choices, ...faults })
+  const run = simulate({ spec, model, guarantees, nodes, epochs, seed, choices, ...faults })
   expect(run.failure).toBeUndefined()
 })

@@ -1,28 +1,28 @@
 /** Sent logs of a few dozen messages, and members that are away for longer. */
 import { describe, expect, it } from "vitest"
 import type { Engine } from "../../../src/server/engine.ts"
-import type { SimulationParts } from "../../../src/testing/index.ts"
+import type { ScriptContext } from "../../../src/testing/index.ts"
 import {
-  apart,
   BRACHA,
   type Group,
+  isolate,
   PAXOS,
-  TINY,
+  runWatched,
+  TINY_LIMITS,
   truncateEarly,
-  truncateSilently,
-  watched
+  truncateSilently
 } from "../../simulation/instrumentedRun.ts"
-import { seedsOf } from "../../support/seeds.ts"
+import { scaleSeeds } from "../../support/seeds.ts"
 
-const WILD = { faults: "all", crash: true, callsPerClient: 80, limits: TINY } as const
+const WILD = { faults: "all", crash: true, callsPerClient: 80, limits: TINY_LIMITS } as const
 
 /** @param away a member that is kept from all others for most of the run */
 const wild = (group: Group, seed: number, away: number, plant?: (engine: Engine) => void) => {
-  const { habits: _, ...drawn } = group
-  const script = (parts: SimulationParts): void => {
-    parts.world.time.after(500, () => apart(parts, away, 2_500))
+  const { behavior: _, ...drawn } = group
+  const script = (parts: ScriptContext): void => {
+    parts.world.time.after(500, () => isolate(parts, away, 2_500))
   }
-  return watched({ ...drawn, ...WILD, seed }, script, plant)
+  return runWatched({ ...drawn, ...WILD, seed }, script, plant)
 }
 
 const sum = (group: Group, seeds: number, away: (seed: number) => number) => {
@@ -39,7 +39,7 @@ const sum = (group: Group, seeds: number, away: (seed: number) => number) => {
   return total
 }
 
-const SEEDS = seedsOf(2)
+const SEEDS = scaleSeeds(2)
 
 describe("tiny sent logs and long partitions, with all other faults", () => {
   it("reliable broadcast keeps its promises where no message was truncated", () => {

@@ -1,27 +1,27 @@
 /** A member with more latency than the others. */
 import { describe, expect, it } from "vitest"
 import { LIMITS } from "../../../src/base/limits.ts"
-import type { SimulationParts } from "../../../src/testing/index.ts"
+import type { ScriptContext } from "../../../src/testing/index.ts"
 import {
   BRACHA,
   type Group,
-  latencyMs,
+  meanLatencyMs,
   PAXOS,
-  type Watched,
-  watched
+  runWatched,
+  type WatchedRun
 } from "../../simulation/instrumentedRun.ts"
 
 const WINDOW = 8
 const LOAD = {
   clients: 3,
   callsPerClient: 200,
-  habits: { ...BRACHA.habits, gapMsMax: 12, openMax: 4 },
+  behavior: { ...BRACHA.behavior, gapMsMax: 12, openMax: 4 },
   limits: { ...LIMITS, windowCalls: WINDOW, clientSessionsMax: 1 }
 } as const
 
 /** Messages to and from the last node take so much longer. */
-const slowBy = (ms: number, group: Group, seed: number): Watched =>
-  watched({ ...group, ...LOAD, seed }, ({ world, nodes }: SimulationParts) => {
+const slowBy = (ms: number, group: Group, seed: number): WatchedRun =>
+  runWatched({ ...group, ...LOAD, seed }, ({ world, nodes }: ScriptContext) => {
     const { network, time } = world
     const send = network.send.bind(network)
     const slow = nodes.at(-1)!.node
@@ -50,7 +50,10 @@ describe.each([
     for (const seen of slow.saw.values()) {
       expect(seen).toMatchObject({ truncated: 0, installed: 0, lost: 0 })
     }
-    const [alone, together] = [latencyMs(even.run, 0, END_MS), latencyMs(slow.run, 0, END_MS)]
+    const [alone, together] = [
+      meanLatencyMs(even.run, 0, END_MS),
+      meanLatencyMs(slow.run, 0, END_MS)
+    ]
     // Without the slow member a quorum needs all others.
     expect(together).toBeLessThan(1.6 * alone)
   })

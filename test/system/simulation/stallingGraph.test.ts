@@ -4,14 +4,14 @@
  */
 import { expect, it } from "vitest"
 import { wrapHandlers } from "../../../src/server/handlers/wrapHandlers.ts"
-import { choicesOf, FAULT_KINDS, groupOptions, simulate } from "../../../src/testing/index.ts"
+import { encodeCalls, FAULT_KINDS, loadGroupOptions, simulate } from "../../../src/testing/index.ts"
 import { RUNS } from "../../../tools/sim/protocols.ts"
 
 /** About one seed in twelve stalls. The search is long so that it survives changed schedules. */
 const SEEDS_MAX = 300
 
 it("link delays alone stall a learner graph that sets allowStalls", () => {
-  const { spec, calls, promises } = RUNS["hetpaxos"]!
+  const { spec, calls, guarantees } = RUNS["hetpaxos"]!
   const blocked: Array<string> = []
   const reporting = wrapHandlers(spec, (handler) => (context: unknown) => {
     const step = handler(context)
@@ -21,17 +21,17 @@ it("link delays alone stall a learner graph that sets allowStalls", () => {
   })
   const run = (file: string, seed: number) =>
     simulate({
-      ...groupOptions(file),
+      ...loadGroupOptions(file),
       spec: reporting,
-      promises,
+      guarantees,
       seed,
-      choices: choicesOf(spec, calls),
+      choices: encodeCalls(spec, calls),
       faults: Object.fromEntries(FAULT_KINDS.map((kind) => [kind, kind === "delay"])),
       crash: false,
       byzantine: 0,
       clients: 2,
       callsPerClient: 6,
-      habits: { equivocates: false, gapMsMax: 300, openMax: 2 }
+      behavior: { equivocates: false, gapMsMax: 300, openMax: 2 }
     })
   const stalls = (seed: number) => run("test/support/stallingPayments.json", seed)
   const seeds = Array.from({ length: SEEDS_MAX }, (_, i) => 48 + i)

@@ -8,7 +8,7 @@ import type { Replica } from "../replica.ts"
 import type { Cluster } from "./cluster.ts"
 
 /** Describes how to measure the pause that a fault caused. */
-export interface Injected {
+export interface InjectedFault {
   /** Distinguishes the variants of a fault in the report. */
   readonly variant?: string
   /** The time from which progress was possible. Default: the start of the fault. */
@@ -16,7 +16,7 @@ export interface Injected {
   /** The learners that had a quorum during the fault. Default: all learners. */
   readonly learners?: ReadonlyArray<string>
 }
-type Fault = (cluster: Cluster, random: Prng) => Promise<Injected>
+type Fault = (cluster: Cluster, random: Prng) => Promise<InjectedFault>
 
 /** This fault applies only to a group whose learners need different acceptors. */
 export const OTHER_LEARNERS_DOWN = "other learners down"
@@ -26,20 +26,20 @@ const DELAY_MS_MAX = 900
 /** Link delays are redrawn this many times per fault. */
 const DELAY_CHANGES = 8
 
-const hold = async (cluster: Cluster, random: Prng): Promise<void> => {
+const holdFault = async (cluster: Cluster, random: Prng): Promise<void> => {
   await cluster.progress()
   await sleep(random.below(HOLD_MS_MAX))
 }
 
-const crash = async (cluster: Cluster, replica: Replica, random: Prng): Promise<Injected> => {
+const crash = async (cluster: Cluster, replica: Replica, random: Prng): Promise<InjectedFault> => {
   await replica.kill()
-  await hold(cluster, random)
+  await holdFault(cluster, random)
   await replica.start()
   return {}
 }
 
 /** Prefers the leader, because a faulty follower rarely interrupts the clients. */
-const victim = async (cluster: Cluster, candidates: ReadonlyArray<Replica>, random: Prng) =>
+const pickVictim = async (cluster: Cluster, candidates: ReadonlyArray<Replica>, random: Prng) =>
   (random.chance(750) ? await cluster.leader() : undefined) ?? random.pick(candidates)
 
 export const BYZANTINE_FAULTS: { readonly [name: string]: Fault } = {
@@ -47,9 +47,9 @@ export const BYZANTINE_FAULTS: { readonly [name: string]: Fault } = {
   "killed as leader": async (cluster, random) =>
     crash(cluster, (await cluster.leader()) ?? random.pick(cluster.mayCrash), random),
   paused: async (cluster, random) => {
-    const replica = await victim(cluster, cluster.mayCrash, random)
+    const replica = await pickVictim(cluster, cluster.mayCrash, random)
     replica.signal("SIGSTOP")
-    await hold(cluster, random)
+    await holdFault(cluster, random)
     replica.signal("SIGCONT")
     return {}
   },
@@ -72,7 +72,7 @@ export const BYZANTINE_FAULTS: { readonly [name: string]: Fault } = {
     return {}
   },
   attacking: async (cluster, random) => {
-    const replica = await victim(cluster, cluster.mayBeByzantine, random)
+    const replica = await pickVictim(cluster, cluster.mayBeByzantine, random)
     const attack = cluster.nextAttack()
     // Without pending requests there is no view change, so a leader returns as a Byzantine leader.
     await cluster.whileIdle(async () => {
@@ -81,7 +81,7 @@ export const BYZANTINE_FAULTS: { readonly [name: string]: Fault } = {
     })
     const availableMs = performance.now()
     await sleep(HOLD_MS_MAX)
-    await hold(cluster, random)
+    await holdFault(cluster, random)
     await replica.kill()
     await replica.start()
     return { variant: attack, availableMs }

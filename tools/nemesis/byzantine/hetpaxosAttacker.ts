@@ -35,7 +35,7 @@ const { values } = parseArgs({
   options: { as: text, group: text, id: text, key: text, data: text }
 })
 const member = NodeGroup.layerMember(values.group!, Number(values.id), {
-  dataFolder: values.data!,
+  dataDir: values.data!,
   key: values.key
 })
 Replica.layer(hetpaxos(log)).pipe(

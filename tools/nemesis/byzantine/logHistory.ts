@@ -13,17 +13,17 @@ export interface LogHistory {
   readonly reads: ReadonlyArray<Operation>
 }
 
-const answered = (operations: ReadonlyArray<Operation>) =>
+const filterCompleted = (operations: ReadonlyArray<Operation>) =>
   operations.flatMap(({ outcome, ...operation }) =>
     outcome.kind === "answered" ? [{ ...operation, output: outcome.output }] : []
   )
 
 /** Describes the first anomaly in a history, or returns `undefined` if the history is correct. */
 export const findLogAnomaly = (history: LogHistory): string | undefined => {
-  const appends = answered(history.appends)
+  const appends = filterCompleted(history.appends)
     .map((append) => ({ ...append, value: append.input, position: append.output as number }))
     .sort((a, b) => a.position - b.position)
-  const reads = answered(history.reads)
+  const reads = filterCompleted(history.reads)
     .filter(({ output }) => output !== undefined)
     .map(({ input, output }) => ({ value: output, position: input as number }))
 

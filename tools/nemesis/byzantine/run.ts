@@ -9,7 +9,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { Prng } from "../../../src/base/prng.ts"
-import { freeAddresses } from "../../lib/freePorts.ts"
+import { findFreeAddresses } from "../../lib/freePorts.ts"
 import { Network } from "../network.ts"
 import { Cluster } from "./cluster.ts"
 import { BYZANTINE_FAULTS, OTHER_LEARNERS_DOWN } from "./faults.ts"
@@ -82,7 +82,7 @@ const injectFaults = async (
   }
 }
 
-const report = ({ history: { operations } }: Cluster, pauses: Pauses): string => {
+const formatReport = ({ history: { operations } }: Cluster, pauses: Pauses): string => {
   const unknown = operations.filter(({ outcome }) => outcome.kind === "unknown").length
   const rows = [...pauses.keys()].sort().map((name) => {
     const sorted = pauses.get(name)!.toSorted((a, b) => a - b)
@@ -96,7 +96,7 @@ const report = ({ history: { operations } }: Cluster, pauses: Pauses): string =>
 export const runByzantine = async (target: Target, options: ByzantineOptions): Promise<boolean> => {
   const config = target.group(options.nodes)
   const folder = await mkdtemp(join(tmpdir(), "quorate-nemesis-"))
-  const network = await Network.open(await freeAddresses(config.nodes.length), options.seed)
+  const network = await Network.open(await findFreeAddresses(config.nodes.length), options.seed)
   const cluster = new Cluster(target, config, network, folder)
   const pauses: Pauses = new Map()
   let failure: string | undefined
@@ -112,7 +112,9 @@ export const runByzantine = async (target: Target, options: ByzantineOptions): P
     await network.close()
   }
   const anomaly = target.findAnomaly(cluster.history.operations)
-  process.stdout.write(`${report(cluster, pauses)}${anomaly ?? "the history has no anomaly"}\n`)
+  process.stdout.write(
+    `${formatReport(cluster, pauses)}${anomaly ?? "the history has no anomaly"}\n`
+  )
   if (failure !== undefined) process.stderr.write(`nemesis: ${failure}\n`)
   const passed = failure === undefined && anomaly === undefined
   if (passed) await rm(folder, { recursive: true, force: true })

@@ -5,11 +5,11 @@ import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import type { GroupConfig } from "quorate"
 import { linearizable, Models, type Operation, operation } from "quorate/testing"
-import { clientOf as hetpaxosClientOf } from "../../../apps/hetpaxos/client.ts"
+import { makeClient as hetpaxosClientOf } from "../../../apps/hetpaxos/client.ts"
 import { log } from "../../../apps/hetpaxos/log.ts"
 import { HetPaxos } from "../../../apps/hetpaxos/protocol.ts"
 import { ATTACKS } from "../../../apps/pbft/cli/attacks.ts"
-import { clientOf as pbftClientOf } from "../../../apps/pbft/client.ts"
+import { makeClient as pbftClientOf } from "../../../apps/pbft/client.ts"
 import { Pbft } from "../../../apps/pbft/protocol.ts"
 import { store } from "../../../apps/pbft/store.ts"
 import type { Prng } from "../../../src/base/prng.ts"
@@ -54,9 +54,9 @@ const KEYS = 5
 /** Reads go to the newest entries, because the log application retains only its tail. */
 const RECENT_ENTRIES = 200
 
-const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
+const resolvePath = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
 
-const equalNodes = (count: number): GroupConfig => ({
+const makeUniformGroup = (count: number): GroupConfig => ({
   group: "nemesis",
   faults: "byzantine",
   durable: true,
@@ -64,9 +64,9 @@ const equalNodes = (count: number): GroupConfig => ({
 })
 
 const pbft: Target<Pbft> = {
-  group: (nodes = 4) => equalNodes(nodes),
+  group: (nodes = 4) => makeUniformGroup(nodes),
   command: (groupFile, attack) => [
-    pathOf("../../../apps/pbft/cli/main.ts"),
+    resolvePath("../../../apps/pbft/cli/main.ts"),
     ...(attack === undefined ? ["serve"] : ["attack", "--as", attack]),
     ...["--app", "store", "--group", groupFile]
   ],
@@ -99,19 +99,19 @@ const pbft: Target<Pbft> = {
   },
   findAnomaly: (history) => {
     const verdict = linearizable(history, Models.map())
-    return verdict.holds ? undefined : `the history is ${verdict.why}`
+    return verdict.holds ? undefined : `the history is ${verdict.reason}`
   }
 }
 
 const hetpaxos: Target<HetPaxos> = {
   group: (nodes) =>
     nodes === undefined
-      ? JSON.parse(readFileSync(pathOf("../../../apps/hetpaxos/payments.json"), "utf8"))
-      : equalNodes(nodes),
+      ? JSON.parse(readFileSync(resolvePath("../../../apps/hetpaxos/payments.json"), "utf8"))
+      : makeUniformGroup(nodes),
   command: (groupFile, attack) =>
     attack === undefined
-      ? [pathOf("../../../apps/hetpaxos/main.ts"), "serve", groupFile]
-      : [pathOf("./hetpaxosAttacker.ts"), "--as", attack, "--group", groupFile],
+      ? [resolvePath("../../../apps/hetpaxos/main.ts"), "serve", groupFile]
+      : [resolvePath("./hetpaxosAttacker.ts"), "--as", attack, "--group", groupFile],
   attacks: ["silent", "equivocate", "delay", "flood"],
   client: HetPaxos.layer,
   workload: () => {

@@ -1,7 +1,7 @@
 /** The service of the nemesis. Whatever fails, its state shows what each operation has done. */
 import { randomBytes } from "node:crypto"
 import { Table } from "quorate"
-import { Refused, replicated } from "quorate/replicated"
+import { RejectedError, replicated } from "quorate/replicated"
 
 const ACCOUNTS = ["ann", "bob", "cid", "eve"]
 const MONEY = 1_000
@@ -31,11 +31,11 @@ interface Payment extends Operation {
   readonly to: number
 }
 
-const ran = ({ runs }: Bank, { id }: Operation): void => {
+const recordExecution = ({ runs }: Bank, { id }: Operation): void => {
   runs.set(id, (runs.get(id) ?? 0) + 1)
 }
 
-export const bankOf = (version: number) =>
+export const makeBank = (version: number) =>
   replicated({
     name: "bank",
     version,
@@ -53,16 +53,16 @@ export const bankOf = (version: number) =>
     }),
     commands: {
       book: (state, { seat, ...operation }: Operation & { readonly seat: string }) => {
-        if (state.seats.get(seat) !== undefined) throw new Refused(`${seat} is taken`)
+        if (state.seats.get(seat) !== undefined) throw new RejectedError(`${seat} is taken`)
         state.seats.set(seat, operation.id)
-        ran(state, operation)
+        recordExecution(state, operation)
       },
       pay: (state, { from, to, ...operation }: Payment) => {
         const [payer, payee] = [ACCOUNTS[from]!, ACCOUNTS[to]!]
-        if (state.accounts[payer] === 0) throw new Refused(`${payer} has no money`)
+        if (state.accounts[payer] === 0) throw new RejectedError(`${payer} has no money`)
         state.accounts[payer]!--
         state.accounts[payee]!++
-        ran(state, operation)
+        recordExecution(state, operation)
       },
       load: ({ ballast }, { id }: Operation) => void ballast.set(id, randomBytes(LOAD_BYTES)),
       tick: (state) => {
@@ -70,20 +70,20 @@ export const bankOf = (version: number) =>
         state.nextMs = Date.now() + TICK_MS
       }
     },
-    timed: { tick: ({ nextMs }) => nextMs }
+    scheduled: { tick: ({ nextMs }) => nextMs }
   })
 
 /** What an instance tells of its state. */
-export const told = ({ accounts, seats, runs, moves }: Bank) => ({
+export const summarize = ({ accounts, seats, runs, moves }: Bank) => ({
   money: Object.values(accounts).reduce((sum, money) => sum + money, 0),
   seats: Object.fromEntries(seats.entries()),
   runs: Object.fromEntries(runs.entries()),
   moves
 })
-export type Told = ReturnType<typeof told>
+export type BankSummary = ReturnType<typeof summarize>
 
 /** An operation as its client has seen it. */
-export interface Seen {
+export interface ObservedOperation {
   readonly id: string
   /** Set for bookings. */
   readonly seat?: string | undefined
@@ -91,9 +91,9 @@ export interface Seen {
 }
 
 /** Returns what a state contradicts, if it was read after these operations had ended. */
-export const wrongWith = (
-  { money, seats, runs, moves }: Told,
-  operations: Iterable<Seen>,
+export const findAnomalies = (
+  { money, seats, runs, moves }: BankSummary,
+  operations: Iterable<ObservedOperation>,
   updates: number
 ): string | undefined => {
   if (money !== ACCOUNTS.length * MONEY) return `the accounts have ${money} together`

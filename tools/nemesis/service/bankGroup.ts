@@ -4,22 +4,22 @@ import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { Machines } from "../../lib/machines.ts"
-import { LOAD_BYTES, type Seen, wrongWith } from "./bank.ts"
-import { BankInstance } from "./bankReplica.ts"
+import { findAnomalies, LOAD_BYTES, type ObservedOperation } from "./bank.ts"
+import { BankReplica } from "./bankReplica.ts"
 
-const INSTANCES = 3
+const REPLICAS = 3
 /** After a fault all must work again within this time, also on a busy machine. */
-const CALM_MS_MAX = 60_000
+const RECOVERY_MS_MAX = 60_000
 /** A new member first fetches the state. For each megabyte everybody waits so much longer. */
 const MEGABYTE_MS = 500
 /** So late an instance or this process hears what is the case: messages take time. */
 const LATE_MS_MAX = 2_000
-const LOOK_MS = 100
+const POLL_MS = 100
 /** A client pauses, so that the instances have the processor. */
 const THINK_MS = 20
 
 /** The time in which nobody could write. */
-interface Silence {
+interface Outage {
   readonly ms: number
   readonly during: string
 }
@@ -27,18 +27,18 @@ interface Silence {
 export class BankGroup {
   readonly machines: Machines
   readonly folder: string
-  readonly instances: ReadonlyArray<BankInstance>
+  readonly replicas: ReadonlyArray<BankReplica>
   /** What goes on, for people. */
   fault = "the start"
   /** What went wrong first. Then all ends. */
   wrong: string | undefined
   readonly failed = Promise.withResolvers<void>()
-  longest: Silence = { ms: 0, during: "" }
+  longest: Outage = { ms: 0, during: "" }
   /** Operations that have ended, by their names. */
-  readonly seen = new Map<string, Seen>()
+  readonly seen = new Map<string, ObservedOperation>()
   updates = 0
   isOver = false
-  private patienceMs = CALM_MS_MAX
+  private patienceMs = RECOVERY_MS_MAX
   private writtenMs: number | undefined
   /** What should not be, and since when. */
   private readonly since = new Map<string, number>()
@@ -46,14 +46,14 @@ export class BankGroup {
   constructor(machines: Machines, folder: string, ports: ReadonlyArray<string>) {
     this.machines = machines
     this.folder = folder
-    const nodes = machines.addresses.slice(0, INSTANCES)
+    const nodes = machines.addresses.slice(0, REPLICAS)
     const secret = randomUUID()
-    this.instances = nodes.map((_, i) => {
-      const data = join(folder, `${i + 1}`)
+    this.replicas = nodes.map((_, i) => {
+      const dataDir = join(folder, `${i + 1}`)
       const metrics = ports[i]!
-      const first = { version: 1, aheadMs: 0, begin: true, stateBytesMax: 2 ** 30, secret }
-      return new BankInstance(
-        { nodes, self: i + 1, data, metrics, ...first },
+      const first = { version: 1, aheadMs: 0, bootstrap: true, stateBytesMax: 2 ** 30, secret }
+      return new BankReplica(
+        { nodes, id: i + 1, dataDir, metrics, ...first },
         machines.within(i + 1)
       )
     })
@@ -66,8 +66,8 @@ export class BankGroup {
   }
 
   /** Loses what the first one of each pair sends the second one, until the result is called. */
-  cut(ways: ReadonlyArray<readonly [BankInstance, BankInstance]>): () => void {
-    const ids = ways.map(([from, to]) => [from.settings.self, to.settings.self] as const)
+  cut(ways: ReadonlyArray<readonly [BankReplica, BankReplica]>): () => void {
+    const ids = ways.map(([from, to]) => [from.settings.id, to.settings.id] as const)
     for (const [from, to] of ids) this.machines.cut(from, to)
     return () => {
       for (const [from, to] of ids) this.machines.heal(from, to)
@@ -80,8 +80,7 @@ export class BankGroup {
     for (let i = 0; i * LOAD_BYTES < megabytes * 1e6; i++)
       await this.until(
         () => "the state does not grow",
-        async () =>
-          (await this.instances[0]!.run("load", { id: `${i}` }, `${i}`)).outcome === "done"
+        async () => (await this.replicas[0]!.run("load", { id: `${i}` }, `${i}`)).outcome === "done"
       )
   }
 
@@ -92,15 +91,15 @@ export class BankGroup {
       // Others want the same seat.
       const seat = random.chance(500) ? `seat ${i}` : undefined
       const [from, to] = [random.below(4), random.below(4)]
-      const ask = (at: BankInstance) =>
+      const ask = (at: BankReplica) =>
         seat === undefined ? at.run("pay", { from, to, id }, id) : at.run("book", { seat, id }, id)
-      const serving = this.instances.filter(({ isServing }) => isServing)
+      const serving = this.replicas.filter(({ isServing }) => isServing)
       if (serving.length === 0) {
-        await sleep(LOOK_MS)
+        await sleep(POLL_MS)
         continue
       }
       // So some client always asks those that can write.
-      const home = this.instances[name % this.instances.length]!
+      const home = this.replicas[name % this.replicas.length]!
       let { outcome } = await ask(home.isServing ? home : random.pick(serving))
       // The first try may run later.
       if (outcome === "unknown" && (await ask(random.pick(serving))).outcome === "done")
@@ -121,15 +120,15 @@ export class BankGroup {
     const untilMs = performance.now() + this.patienceMs
     while (this.wrong === undefined && !(await ask())) {
       if (performance.now() > untilMs) return this.found(`${this.patienceMs} ms later ${what()}`)
-      await sleep(LOOK_MS)
+      await sleep(POLL_MS)
     }
   }
 
   /** Waits until the probe of an instance says that it is ready. */
-  ready(instance: BankInstance): Promise<void> {
+  ready(instance: BankReplica): Promise<void> {
     const { settings } = instance
     return this.until(
-      () => `instance ${settings.self} is not ready: ${instance.errors}`,
+      () => `instance ${settings.id} is not ready: ${instance.errors}`,
       async () => {
         // Something starts an instance again that has ended by itself.
         if (instance.hasEnded) await instance.start().catch(() => {})
@@ -141,8 +140,8 @@ export class BankGroup {
   /** Waits until each instance writes, and timed commands run. */
   async calm(): Promise<void> {
     await Promise.all(
-      this.instances.map(async (instance) => {
-        const who = `instance ${instance.settings.self}`
+      this.replicas.map(async (instance) => {
+        const who = `instance ${instance.settings.id}`
         await this.ready(instance)
         await this.until(
           () => `${who} writes nothing`,
@@ -162,19 +161,16 @@ export class BankGroup {
 
   /** Compares what each instance has with what its clients were told. */
   async audit(): Promise<void> {
-    for (const instance of this.instances) {
+    for (const instance of this.replicas) {
       const seen = new Map(this.seen)
       const told = await instance.read()
-      const wrong = told && wrongWith(told, seen.values(), this.updates)
-      if (wrong !== undefined) this.found(`at instance ${instance.settings.self} ${wrong}`)
+      const wrong = told && findAnomalies(told, seen.values(), this.updates)
+      if (wrong !== undefined) this.found(`at instance ${instance.settings.id} ${wrong}`)
     }
   }
 
   /** The state of an instance is all that is left. Returns what the group has lost since then. */
-  async forget(
-    instance: BankInstance,
-    before: ReadonlySet<string>
-  ): Promise<ReadonlyArray<string>> {
+  async forget(instance: BankReplica, before: ReadonlySet<string>): Promise<ReadonlyArray<string>> {
     const told = await instance.read()
     const lost = [...this.seen.values()].flatMap(({ id, outcome }) =>
       outcome === "done" && !before.has(id) && told?.runs[id] === undefined ? [id] : []
@@ -185,11 +181,11 @@ export class BankGroup {
 
   /** Watches what must never be, until all is over. */
   async watch(): Promise<void> {
-    for (; !this.isOver; await sleep(LOOK_MS)) {
-      const working = this.instances.filter(({ job, isStopped }) => job > 0 && !isStopped)
+    for (; !this.isOver; await sleep(POLL_MS)) {
+      const working = this.replicas.filter(({ job, isStopped }) => job > 0 && !isStopped)
       this.never("two instances do the same job", working.length > 1)
-      for (const { settings, isReady, isServing } of this.instances) {
-        const what = `instance ${settings.self} is ready, and has no state yet`
+      for (const { settings, isReady, isServing } of this.replicas) {
+        const what = `instance ${settings.id} is ready, and has no state yet`
         this.never(what, isReady && !isServing)
       }
     }

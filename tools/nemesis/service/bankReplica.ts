@@ -2,17 +2,17 @@
 import { spawn } from "node:child_process"
 import { fileURLToPath } from "node:url"
 import { FaultyProcess } from "../faultyProcess.ts"
-import type { Told } from "./bank.ts"
-import type { News, Order, Settings } from "./main.ts"
+import type { BankSummary } from "./bank.ts"
+import type { FromReplica, Settings, ToReplica } from "./main.ts"
 
 const PROGRAM = fileURLToPath(new URL("./main.ts", import.meta.url))
 /** A process that stands still gives no answer. */
-const ANSWER_MS_MAX = 15_000
+const REPLY_MS_MAX = 15_000
 
-type Answer = Pick<Extract<News, { kind: "answer" }>, "outcome" | "told">
-const UNKNOWN: Answer = { outcome: "unknown" }
+type Reply = Pick<Extract<FromReplica, { kind: "answer" }>, "outcome" | "told">
+const UNKNOWN: Reply = { outcome: "unknown" }
 
-export class BankInstance extends FaultyProcess {
+export class BankReplica extends FaultyProcess {
   settings: Settings
   /** It has started, and takes orders. */
   isServing = false
@@ -24,7 +24,7 @@ export class BankInstance extends FaultyProcess {
   /** The last lines of standard error. */
   errors = ""
   private readonly within: ReadonlyArray<string>
-  private readonly waiting = new Map<number, (answer: Answer) => void>()
+  private readonly waiting = new Map<number, (answer: Reply) => void>()
   private last = 0
 
   /** @param within a command that starts others on the machine of this instance */
@@ -43,7 +43,7 @@ export class BankInstance extends FaultyProcess {
     this.errors = ""
     child.stderr!.on("data", (text) => (this.errors = `${this.errors}${text}`.slice(-4_000)))
     return new Promise((resolve, reject) => {
-      child.on("message", (news: News) => {
+      child.on("message", (news: FromReplica) => {
         this.hear(news)
         if (news.kind === "started") resolve()
       })
@@ -52,16 +52,16 @@ export class BankInstance extends FaultyProcess {
         this.isReady = false
         this.job = 0
         for (const answer of this.waiting.values()) answer(UNKNOWN)
-        const why = `instance ${this.settings.self} ended (${code}): ${this.errors}`
+        const why = `instance ${this.settings.id} ended (${code}): ${this.errors}`
         reject(new Error(why))
       })
     })
   }
 
-  run(command: "book" | "pay" | "load", input: object, once: string): Promise<Answer> {
+  run(command: "book" | "pay" | "load", input: object, once: string): Promise<Reply> {
     return this.ask((id) => ({ kind: "run", id, command, input, once }))
   }
-  async read(): Promise<Told | undefined> {
+  async read(): Promise<BankSummary | undefined> {
     return (await this.ask((id) => ({ kind: "read", id }))).told
   }
   setClock(aheadMs: number): void {
@@ -77,11 +77,11 @@ export class BankInstance extends FaultyProcess {
     return this.child?.exitCode === null && this.child.signalCode === null
   }
 
-  private ask(orderOf: (id: number) => Order): Promise<Answer> {
+  private ask(orderOf: (id: number) => ToReplica): Promise<Reply> {
     if (!this.isServing) return Promise.resolve(UNKNOWN)
     const id = ++this.last
-    const { promise, resolve } = Promise.withResolvers<Answer>()
-    const timer = setTimeout(resolve, ANSWER_MS_MAX, UNKNOWN)
+    const { promise, resolve } = Promise.withResolvers<Reply>()
+    const timer = setTimeout(resolve, REPLY_MS_MAX, UNKNOWN)
     this.waiting.set(id, resolve)
     this.send(orderOf(id))
     return promise.finally(() => {
@@ -89,11 +89,11 @@ export class BankInstance extends FaultyProcess {
       this.waiting.delete(id)
     })
   }
-  private send(order: Order): void {
+  private send(order: ToReplica): void {
     if (this.child?.connected) this.child.send(order, () => {})
   }
 
-  private hear(news: News): void {
+  private hear(news: FromReplica): void {
     if (news.kind === "started") this.isServing = true
     else if (news.kind === "answer") this.waiting.get(news.id)?.(news)
     else if (news.kind === "job") this.job = news.fence

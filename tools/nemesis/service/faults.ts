@@ -6,50 +6,51 @@ import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import type { Prng } from "../../../src/base/prng.ts"
 import type { BankGroup } from "./bankGroup.ts"
-import type { BankInstance } from "./bankReplica.ts"
+import type { BankReplica } from "./bankReplica.ts"
 
-interface Place {
+interface FaultContext {
   readonly group: BankGroup
   /** The one that is hit. */
-  readonly instance: BankInstance
-  readonly others: ReadonlyArray<BankInstance>
+  readonly instance: BankReplica
+  readonly others: ReadonlyArray<BankReplica>
   readonly random: Prng
 }
 
 const FAULT_MS_MAX = 4_000
-const lasts = (random: Prng): Promise<void> => sleep(random.below(FAULT_MS_MAX))
+const holdFault = (random: Prng): Promise<void> => sleep(random.below(FAULT_MS_MAX))
 
 /** An instance that hears nobody for three seconds says so. Its next probe is here by then. */
-const ALONE_MS = 6_000
+const ISOLATION_MS = 6_000
 export const HOUR_MS = 3_600_000
 /** One machine comes back so much later than another one, unless that has ended before. */
-const BACK_MS = 10_000
+const REJOIN_DELAY_MS = 10_000
 /** Operations that one instance lacks. */
-const NEWER = 20
+const MISSED_OPERATIONS = 20
 
-export const SERVICE_FAULTS: { readonly [name: string]: (place: Place) => Promise<void> } = {
+export const SERVICE_FAULTS: { readonly [name: string]: (place: FaultContext) => Promise<void> } = {
   killed: async ({ instance, random }) => {
     await instance.kill()
-    await lasts(random)
+    await holdFault(random)
     await instance.start()
   },
   stopped: async ({ instance, random }) => {
     instance.signal("SIGSTOP")
-    await lasts(random)
+    await holdFault(random)
     instance.signal("SIGCONT")
   },
   "cut off": async ({ group, instance, others }) => {
     const heal = group.cut(
       others.flatMap((other) => [[instance, other] as const, [other, instance] as const])
     )
-    await sleep(ALONE_MS)
-    if (instance.isReady) group.found(`it hears nobody for ${ALONE_MS} ms, and says it is ready`)
+    await sleep(ISOLATION_MS)
+    if (instance.isReady)
+      group.found(`it hears nobody for ${ISOLATION_MS} ms, and says it is ready`)
     heal()
   },
   // It hears the others, and one of them does not hear it.
   "cut off one way": async ({ group, instance, others, random }) => {
     const heal = group.cut([[instance, random.pick(others)]])
-    await lasts(random)
+    await holdFault(random)
     heal()
   },
   // Another instance leads then, and asks the clocks.
@@ -65,7 +66,7 @@ export const SERVICE_FAULTS: { readonly [name: string]: (place: Place) => Promis
   },
   updated: async ({ group }) => {
     const version = ++group.updates + 1
-    for (const instance of group.instances) {
+    for (const instance of group.replicas) {
       await instance.kill("SIGTERM")
       instance.settings = { ...instance.settings, version }
       await instance.start()
@@ -77,7 +78,7 @@ export const SERVICE_FAULTS: { readonly [name: string]: (place: Place) => Promis
     const starts: Array<Promise<void>> = []
     for (const one of [instance, ...others]) {
       await one.kill()
-      await rm(one.settings.data, { recursive: true })
+      await rm(one.settings.dataDir, { recursive: true })
       starts.push(one.start().catch(({ message }) => group.found(message)))
       await group.until(
         () => `${one.errors} is not ready`,
@@ -92,33 +93,33 @@ export const SERVICE_FAULTS: { readonly [name: string]: (place: Place) => Promis
     await instance.kill()
     await group.until(
       () => "the others write nothing",
-      () => group.seen.size > before.size + NEWER
+      () => group.seen.size > before.size + MISSED_OPERATIONS
     )
     await Promise.all(others.map((other) => other.kill()))
-    const { data } = instance.settings
-    instance.settings = { ...instance.settings, data: `${data}+` }
-    await quorate("recover", "--data", data, "--out", `${data}+`)
+    const { dataDir } = instance.settings
+    instance.settings = { ...instance.settings, dataDir: `${dataDir}+` }
+    await runCli("recover", "--data", dataDir, "--out", `${dataDir}+`)
     await instance.start()
     const lost = await group.forget(instance, before)
-    await lasts(random)
+    await holdFault(random)
     // On a busy machine both at once could serve the old state, until they reach the new group.
     const back: Array<Promise<unknown>> = []
     for (const other of others) {
       // It ends when it meets the group.
       back.push(other.start().catch(() => {}))
-      await Promise.race([back.at(-1), sleep(BACK_MS)])
+      await Promise.race([back.at(-1), sleep(REJOIN_DELAY_MS)])
     }
     await Promise.all(back)
     await group.calm()
-    const isKept = ({ settings }: BankInstance) =>
-      spawnSync("grep", ["-rqF", lost.at(-1)!, settings.data]).status === 0
+    const isKept = ({ settings }: BankReplica) =>
+      spawnSync("grep", ["-rqF", lost.at(-1)!, settings.dataDir]).status === 0
     if (lost.length > 0 && !others.some(isKept))
       group.found(`${lost.length} operations are deleted`)
   }
 }
 
 const QUORATE = fileURLToPath(new URL("../../../apps/cli/main.ts", import.meta.url))
-const quorate = async (...args: ReadonlyArray<string>): Promise<void> => {
+const runCli = async (...args: ReadonlyArray<string>): Promise<void> => {
   const node = ["--conditions=quorate-source", QUORATE]
   await promisify(execFile)(process.execPath, [...node, ...args])
 }

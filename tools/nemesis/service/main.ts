@@ -1,11 +1,11 @@
 /** An instance of the bank, as a process that does what the nemesis tells it. */
-import { OutcomeUnknown, Refused } from "quorate/replicated"
-import { bankOf, type Told, told } from "./bank.ts"
+import { OutcomeUnknownError, RejectedError } from "quorate/replicated"
+import { type BankSummary, makeBank, summarize } from "./bank.ts"
 
 export interface Settings {
   readonly nodes: ReadonlyArray<string>
-  readonly self: number
-  readonly data: string
+  readonly id: number
+  readonly dataDir: string
   readonly version: number
   /** `host:port` */
   readonly metrics: string
@@ -13,10 +13,10 @@ export interface Settings {
   readonly aheadMs: number
   readonly stateBytesMax: number
   readonly secret: string
-  readonly begin: boolean
+  readonly bootstrap: boolean
 }
 
-export type Order =
+export type ToReplica =
   | { readonly kind: "clock"; readonly aheadMs: number }
   | { readonly kind: "read"; readonly id: number }
   | {
@@ -27,7 +27,7 @@ export type Order =
       readonly once: string
     }
 
-export type News =
+export type FromReplica =
   | { readonly kind: "started" }
   /** `fence` is 0 where the instance does no job. */
   | { readonly kind: "job"; readonly fence: number }
@@ -36,12 +36,12 @@ export type News =
       readonly kind: "answer"
       readonly id: number
       readonly outcome: "done" | "refused" | "unknown"
-      readonly told?: Told
+      readonly told?: BankSummary
     }
 
-const LOOK_MS = 250
+const POLL_MS = 250
 const { version, metrics, aheadMs, ...options }: Settings = JSON.parse(process.argv[2]!)
-const tell = (news: News): void => void process.send?.(news, () => {})
+const sendToParent = (news: FromReplica): void => void process.send?.(news, () => {})
 process.once("disconnect", () => process.exit())
 
 const { now } = Date
@@ -51,40 +51,41 @@ Date.now = () => now() + clock.aheadMs
 let ticks = 0
 setInterval(async () => {
   const answer = await fetch(`http://${metrics}/readyz`).catch(() => undefined)
-  tell({ kind: "state", isReady: answer?.status === 200, ticks })
-}, LOOK_MS).unref()
+  sendToParent({ kind: "state", isReady: answer?.status === 200, ticks })
+}, POLL_MS).unref()
 
-const report = (line: string): void => console.error(line)
-const node = await bankOf(version).start({ ...options, metrics, report })
+const onWarning = (line: string): void => console.error(line)
+const node = await makeBank(version).start({ ...options, metrics, onWarning })
 node.stopped.catch(({ message }) => {
   console.error(message)
   process.exit(1)
 })
 process.once("SIGTERM", () => node.stop().finally(() => process.exit()))
 
-process.on("message", async (order: Order) => {
+process.on("message", async (order: ToReplica) => {
   if (order.kind === "clock") {
     clock.aheadMs = order.aheadMs
     return
   }
   const { id } = order
-  const answer = (outcome: "done" | "refused" | "unknown", told?: Told): void =>
-    tell({ kind: "answer", id, outcome, ...(told && { told }) })
+  const answer = (outcome: "done" | "refused" | "unknown", told?: BankSummary): void =>
+    sendToParent({ kind: "answer", id, outcome, ...(told && { told }) })
   const failed = (error: unknown): void => {
-    if (!(error instanceof Refused || error instanceof OutcomeUnknown)) console.error(error)
-    answer(error instanceof Refused ? "refused" : "unknown")
+    if (!(error instanceof RejectedError || error instanceof OutcomeUnknownError))
+      console.error(error)
+    answer(error instanceof RejectedError ? "refused" : "unknown")
   }
-  if (order.kind === "read") await node.read(told).then((it) => answer("done", it), failed)
+  if (order.kind === "read") await node.read(summarize).then((it) => answer("done", it), failed)
   else {
     const { command, input, once } = order
-    await node[command](input, { once }).then(() => answer("done"), failed)
+    await node[command](input, { idempotencyKey: once }).then(() => answer("done"), failed)
   }
 })
-tell({ kind: "started" })
+sendToParent({ kind: "started" })
 
 void node.whileLeader(async (signal, fence) => {
-  tell({ kind: "job", fence })
+  sendToParent({ kind: "job", fence })
   await new Promise((done) => signal.addEventListener("abort", done))
-  tell({ kind: "job", fence: 0 })
+  sendToParent({ kind: "job", fence: 0 })
 })
 for await (const state of node.states()) ticks = state.ticks

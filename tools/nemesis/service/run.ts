@@ -3,7 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { Prng } from "../../../src/base/prng.ts"
-import { freeAddresses } from "../../lib/freePorts.ts"
+import { findFreeAddresses } from "../../lib/freePorts.ts"
 import { Machines } from "../../lib/machines.ts"
 import { BankGroup } from "./bankGroup.ts"
 import { HOUR_MS, SERVICE_FAULTS } from "./faults.ts"
@@ -17,14 +17,14 @@ export interface ServiceOptions {
 }
 const MACHINES = 3
 
-const faultsOf = ({ machines }: BankGroup): ReadonlyArray<string> =>
+const listFaults = ({ machines }: BankGroup): ReadonlyArray<string> =>
   Object.keys(SERVICE_FAULTS).filter((name) => machines.canCut || !name.startsWith("cut off"))
 
 /** The group learns the time when it begins. One clock of three is wrong, and leads perhaps. */
-const begin = async (group: BankGroup, { megabytes }: ServiceOptions): Promise<void> => {
-  const first = group.instances[0]!
+const bootstrap = async (group: BankGroup, { megabytes }: ServiceOptions): Promise<void> => {
+  const first = group.replicas[0]!
   first.setClock(HOUR_MS)
-  await Promise.all(group.instances.map((instance) => instance.start()))
+  await Promise.all(group.replicas.map((instance) => instance.start()))
   await group.load(megabytes)
   await group.calm()
   first.setClock(0)
@@ -34,7 +34,7 @@ const begin = async (group: BankGroup, { megabytes }: ServiceOptions): Promise<v
 }
 
 /** Hits one instance after the other, and counts how often each fault did. */
-const haunt = async (
+const injectFaults = async (
   group: BankGroup,
   { seconds, seed, fault }: ServiceOptions,
   count: Record<string, number>
@@ -43,12 +43,12 @@ const haunt = async (
   const untilMs = performance.now() + seconds * 1_000
   let left: ReadonlyArray<string> = []
   while (performance.now() < untilMs && group.wrong === undefined) {
-    if (left.length === 0) left = random.shuffled(fault ? [fault] : faultsOf(group))
+    if (left.length === 0) left = random.shuffled(fault ? [fault] : listFaults(group))
     const name = left[0]!
     left = left.slice(1)
-    const instance = random.pick(group.instances)
-    group.fault = `instance ${instance.settings.self} ${name}`
-    const others = group.instances.filter((other) => other !== instance)
+    const instance = random.pick(group.replicas)
+    group.fault = `instance ${instance.settings.id} ${name}`
+    const others = group.replicas.filter((other) => other !== instance)
     await SERVICE_FAULTS[name]!({ group, instance, others, random })
     await group.calm()
     await group.audit()
@@ -57,12 +57,12 @@ const haunt = async (
 }
 
 /** Returns true if nothing went wrong. */
-export const hauntService = async (options: ServiceOptions): Promise<boolean> => {
+export const runServiceNemesis = async (options: ServiceOptions): Promise<boolean> => {
   const folder = await mkdtemp(join(tmpdir(), "quorate-nemesis-"))
   const machines = await Machines.open(MACHINES)
   const probes = machines.canCut
     ? machines.addresses.map(() => "127.0.0.1:9464")
-    : await freeAddresses(MACHINES)
+    : await findFreeAddresses(MACHINES)
   const group = new BankGroup(machines, folder, probes)
   try {
     const clients = Array.from({ length: options.clients }, (_, i) =>
@@ -70,8 +70,8 @@ export const hauntService = async (options: ServiceOptions): Promise<boolean> =>
     )
     const watching = group.watch()
     const count: Record<string, number> = {}
-    const haunting = begin(group, options)
-      .then(() => haunt(group, options, count))
+    const haunting = bootstrap(group, options)
+      .then(() => injectFaults(group, options, count))
       .catch(({ message }) => group.found(message))
     // A fault may wait for ever for what went wrong.
     await Promise.race([haunting, group.failed.promise])
@@ -90,7 +90,7 @@ ${wrong ?? "each operation took effect once"}
     return wrong === undefined
   } finally {
     group.isOver = true
-    await Promise.all(group.instances.map((instance) => instance.kill()))
+    await Promise.all(group.replicas.map((instance) => instance.kill()))
     machines.close()
     await rm(folder, { recursive: true, force: true })
   }

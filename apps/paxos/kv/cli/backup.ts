@@ -17,21 +17,21 @@ import {
   ItemSchema,
   Result_Outcome
 } from "../../../../gen/paxos/v1/store_pb.ts"
-import { readInOrder, readPages, revisionText, submit } from "../client.ts"
+import { formatRevision, readInOrder, readPages, submit } from "../client.ts"
 import {
   COMMAND_BYTES_MAX,
   COMMAND_PARTS_MAX,
   type CommandInit,
-  charsOf,
-  commandOf,
+  makeCommand,
   put,
-  putTemporary,
-  wrongWith
+  putWithTtl,
+  toLatin1,
+  validateCommand
 } from "../commands.ts"
-import { LOST_MAX } from "../store.ts"
-import { groupAnswers, patientRead, untilAnswered } from "./retry.ts"
+import { LOST_REVISIONS_MAX } from "../store.ts"
+import { checkAvailable, readWithRetry, retryTransient } from "./retry.ts"
 
-export class BackupFailed extends Data.TaggedError("BackupFailed")<{ readonly message: string }> {}
+export class BackupError extends Data.TaggedError("BackupError")<{ readonly message: string }> {}
 
 const FILE = Argument.String("file")
 
@@ -39,18 +39,18 @@ const FILE = Argument.String("file")
 const HEADER = { contents: "items" }
 
 /** After the header, a backup contains one line of JSON for each item, in key order. */
-const lineOf = (item: Item): Buffer => Buffer.from(`${toJsonString(ItemSchema, item)}\n`)
-const itemIn = (line: Buffer): Item => fromJsonString(ItemSchema, line.toString())
+const encodeItem = (item: Item): Buffer => Buffer.from(`${toJsonString(ItemSchema, item)}\n`)
+const decodeItem = (line: Buffer): Item => fromJsonString(ItemSchema, line.toString())
 /** The same without the value, which may be large. */
-const headIn = (line: Buffer): { readonly key: string; readonly revision: number } => {
+const decodeItemHeader = (line: Buffer): { readonly key: string; readonly revision: number } => {
   const { key, revision = 0 } = JSON.parse(line.toString())
-  return { key: charsOf(Buffer.from(key, "base64")), revision: Number(revision) }
+  return { key: toLatin1(Buffer.from(key, "base64")), revision: Number(revision) }
 }
 
 /** Streams the item lines of a backup, which may be larger than memory. */
-const linesIn = (file: string): Iterable<Buffer> => {
-  const { about, state } = Backup.open(file)
-  if ("contents" in about && about.contents === HEADER.contents) return splitLines(state)
+const readItemLines = (file: string): Iterable<Buffer> => {
+  const { header, state } = Backup.open(file)
+  if ("contents" in header && header.contents === HEADER.contents) return splitLines(state)
   throw new Error("not a key-value backup: see quorate restore --help")
 }
 
@@ -68,7 +68,7 @@ function* splitLines(pieces: Iterable<Uint8Array>): Generator<Buffer, void> {
 }
 
 /** Few large pieces are written faster than many small ones. */
-function* joined(lines: Iterable<Buffer>): Generator<Buffer, void> {
+function* batchLines(lines: Iterable<Buffer>): Generator<Buffer, void> {
   let [waiting, bytes] = [[] as Buffer[], 0]
   for (const line of lines) {
     waiting.push(line)
@@ -85,13 +85,13 @@ const WRITE_BYTES = 1_048_576
  * Puts other lines among those of a file, in the order of their keys. One takes the place of a line
  * with the same key. Where it is `undefined`, the key is gone.
  */
-function* merged(
+function* mergeLines(
   lines: Iterable<Buffer>,
   others: ReadonlyMap<string, Buffer | undefined>
 ): Generator<Buffer, void> {
   const left = [...others].sort(([a], [b]) => (a < b ? 1 : -1))
   for (const line of lines) {
-    const key = left.length > 0 ? headIn(line).key : ""
+    const key = left.length > 0 ? decodeItemHeader(line).key : ""
     let isOld = false
     while (left.length > 0 && left.at(-1)![0] <= key) {
       const [other, instead] = left.pop()!
@@ -103,12 +103,13 @@ function* merged(
   for (const [, line] of left.reverse()) if (line !== undefined) yield line
 }
 
-const failureOn = (file: string) => (cause: unknown) =>
-  new BackupFailed({ message: `${file}: ${(cause as Error).message}` })
-const onFile = <A>(file: string, run: () => A) => Effect.try({ try: run, catch: failureOn(file) })
+const toBackupError = (file: string) => (cause: unknown) =>
+  new BackupError({ message: `${file}: ${(cause as Error).message}` })
+const tryFile = <A>(file: string, run: () => A) =>
+  Effect.try({ try: run, catch: toBackupError(file) })
 
 /** Beside the backup, because a folder for temporary files may be in memory. */
-const spoolOf = (file: string): string => {
+const getSpoolPath = (file: string): string => {
   const isPlain = file !== "-" && statSync(file, { throwIfNoEntry: false })?.isFile() !== false
   return `${isPlain ? file : join(tmpdir(), "quorate-kv")}.${process.pid}.items`
 }
@@ -117,40 +118,40 @@ export const BACKUP = Command.make(
   "backup",
   { file: FILE },
   Effect.fnUntraced(function* ({ file }) {
-    yield* groupAnswers
+    yield* checkAvailable
     // What changes while the items are read has its place among them only in the end.
-    const spool = yield* onFile(file, () => spoolOf(file))
-    const read = yield* onFile(file, () => new Backup.NewFile(spool))
+    const spool = yield* tryFile(file, () => getSpoolPath(file))
+    const read = yield* tryFile(file, () => new Backup.AtomicFileWriter(spool))
     const write = Effect.gen(function* () {
       const take = (items: ReadonlyArray<Item>) =>
-        onFile(file, () => read.write(Buffer.concat(items.map(lineOf))))
-      const { changed, ...revision } = yield* readInOrder(patientRead, take)
+        tryFile(file, () => read.write(Buffer.concat(items.map(encodeItem))))
+      const { changed, ...revision } = yield* readInOrder(readWithRetry, take)
       const later = Array.from(
         changed,
-        ([key, item]) => [key, item.deleted ? undefined : lineOf(item)] as const
+        ([key, item]) => [key, item.deleted ? undefined : encodeItem(item)] as const
       )
       let count = 0
       const lines = function* () {
-        for (const line of merged(splitLines(Backup.unsealed(spool)), new Map(later))) {
+        for (const line of mergeLines(splitLines(Backup.readSealed(spool)), new Map(later))) {
           count++
           yield line
         }
       }
-      yield* onFile(file, () => {
+      yield* tryFile(file, () => {
         read.seal()
-        read.end()
+        read.commit()
       })
       const isFile = yield* Effect.tryPromise({
-        try: () => Backup.writeStream(file, HEADER, joined(lines())),
-        catch: failureOn(file)
+        try: () => Backup.writeStream(file, HEADER, batchLines(lines())),
+        catch: toBackupError(file)
       })
-      const told = `${count} items at revision ${revisionText(revision)}`
+      const told = `${count} items at revision ${formatRevision(revision)}`
       yield* isFile ? Console.log(told) : Console.error(told)
     })
     yield* Effect.ensuring(
       write,
       Effect.sync(() => {
-        read.drop()
+        read.abort()
         rmSync(spool, { force: true })
       })
     )
@@ -162,89 +163,95 @@ export const BACKUP = Command.make(
 )
 
 /** What must be known of a backup before anything is written. */
-interface Survey {
+interface BackupSummary {
   readonly count: number
-  readonly highest: number
+  readonly highestRevision: number
 }
 
 /** @throws Error if the file is damaged, or no backup */
-const surveyOf = (file: string): Survey => {
+const scanBackup = (file: string): BackupSummary => {
   // Nobody looks into a damaged one.
-  for (const _ of Backup.unsealed(file));
-  let [count, highest, last] = [0, 0, ""]
-  for (const line of linesIn(file)) {
-    const { key, revision } = headIn(line)
+  for (const _ of Backup.readSealed(file));
+  let [count, highestRevision, last] = [0, 0, ""]
+  for (const line of readItemLines(file)) {
+    const { key, revision } = decodeItemHeader(line)
     if (key <= last) throw new Error(`invalid backup: item ${count + 1} is not in key order`)
     last = key
-    highest = Math.max(highest, revision)
+    highestRevision = Math.max(highestRevision, revision)
     count++
   }
-  return { count, highest }
+  return { count, highestRevision }
 }
 
-function* itemsIn(file: string): Generator<Item, void> {
-  for (const line of linesIn(file)) yield itemIn(line)
+function* readItems(file: string): Generator<Item, void> {
+  for (const line of readItemLines(file)) yield decodeItem(line)
 }
 
-const OTHERS = "the store has items that the backup lacks; restore into an empty one"
-const isSame = (a: Item | undefined, b: Item): boolean =>
-  a !== undefined && charsOf(a.key) === charsOf(b.key) && Buffer.compare(a.value, b.value) === 0
+const NOT_EMPTY_MESSAGE = "the store has items that the backup lacks; restore into an empty one"
+const isSameItem = (a: Item | undefined, b: Item): boolean =>
+  a !== undefined && toLatin1(a.key) === toLatin1(b.key) && Buffer.compare(a.value, b.value) === 0
 
 export const RESTORE = Command.make(
   "restore",
   { file: FILE },
   Effect.fnUntraced(function* ({ file }) {
-    const survey = yield* onFile(file, () => surveyOf(file))
-    yield* groupAnswers
+    const survey = yield* tryFile(file, () => scanBackup(file))
+    yield* checkAvailable
     // An earlier start may have written a part: the first ones, and perhaps some others.
-    const known = itemsIn(file)
+    const known = readItems(file)
     let [passed, first] = [0, 0]
     const compare = (there: Item) => {
       for (;;) {
         const { value: item } = known.next()
         passed++
-        if (item !== undefined && charsOf(item.key) < charsOf(there.key)) continue
+        if (item !== undefined && toLatin1(item.key) < toLatin1(there.key)) continue
         if (first === passed - 1) first = passed
-        return isSame(item ?? undefined, there)
+        return isSameItem(item ?? undefined, there)
       }
     }
-    yield* Stream.runForEach(readPages({ limit: 0 }, patientRead), ({ answers }) =>
+    yield* Stream.runForEach(readPages({ limit: 0 }, readWithRetry), ({ answers }) =>
       Effect.flatMap(
-        onFile(file, () => answers[0]!.items.every(compare)),
-        (fits) => (fits ? Effect.void : new BackupFailed({ message: OTHERS }))
+        tryFile(file, () => answers[0]!.items.every(compare)),
+        (fits) => (fits ? Effect.void : new BackupError({ message: NOT_EMPTY_MESSAGE }))
       )
     )
     known.return()
     // Before the first item is there, so that no lock gets a lower number.
-    yield* submit(commandOf({ case: "raise", value: yield* aboveAll(survey) }))
-    const parts = partsOf(itemsIn(file), first)
+    yield* submit(makeCommand({ case: "raise", value: yield* getRestoreRevision(survey) }))
+    const parts = batchItems(readItems(file), first)
     const writeParts = Effect.gen(function* () {
       for (;;) {
-        const { value: part } = yield* onFile(file, () => parts.next())
+        const { value: part } = yield* tryFile(file, () => parts.next())
         if (part === undefined) return
-        yield* write(part)
+        yield* writeMissing(part)
       }
     })
     yield* Effect.all(
-      Array.from({ length: UNDER_WAY }, () => writeParts),
-      { concurrency: UNDER_WAY, discard: true }
+      Array.from({ length: IN_FLIGHT_MAX }, () => writeParts),
+      { concurrency: IN_FLIGHT_MAX, discard: true }
     )
     yield* Console.log(`${survey.count} items`)
   })
 ).pipe(Command.withDescription("Writes a backup into an empty store, or what it still lacks."))
 
 /** Writes what the store lacks of some items. */
-const write = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {
+const writeMissing = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {
   for (let left = items; left.length > 0; ) {
-    const { outcome, answers } = yield* untilAnswered((options) => submit(putNew(left), options))
+    const { outcome, answers } = yield* retryTransient((options) =>
+      submit(putIfAbsent(left), options)
+    )
     if (outcome === Result_Outcome.FULL)
-      return yield* new BackupFailed({ message: "the store is full" })
+      return yield* new BackupError({ message: "the store is full" })
     if (outcome !== Result_Outcome.OTHERWISE) return
     // An earlier attempt has written some of them, unless somebody else did.
-    const there = new Map(answers.flatMap(({ items }) => items.map((it) => [charsOf(it.key), it])))
-    const others = left.filter((item) => !there.has(charsOf(item.key)))
-    if (left.some((item) => !others.includes(item) && !isSame(there.get(charsOf(item.key)), item)))
-      return yield* new BackupFailed({ message: OTHERS })
+    const there = new Map(answers.flatMap(({ items }) => items.map((it) => [toLatin1(it.key), it])))
+    const others = left.filter((item) => !there.has(toLatin1(item.key)))
+    if (
+      left.some(
+        (item) => !others.includes(item) && !isSameItem(there.get(toLatin1(item.key)), item)
+      )
+    )
+      return yield* new BackupError({ message: NOT_EMPTY_MESSAGE })
     left = others
   }
 })
@@ -254,18 +261,18 @@ const write = Effect.fnUntraced(function* (items: ReadonlyArray<Item>) {
  * store went on after the backup. But it wrote less than a million commands a second. If a clock is
  * wrong, the revisions of the backup still count.
  */
-const aboveAll = ({ highest }: Survey) =>
+const getRestoreRevision = ({ highestRevision }: BackupSummary) =>
   Effect.map(Clock.currentTimeMillis, (nowMs) =>
-    BigInt(Math.max(highest + LOST_MAX, 1_000 * nowMs))
+    BigInt(Math.max(highestRevision + LOST_REVISIONS_MAX, 1_000 * nowMs))
   )
 
 /** Commands that are under way at once. More would make each other late on a slow line. */
-const UNDER_WAY = 4
+const IN_FLIGHT_MAX = 4
 /** An item takes a comparison, and an operation in each branch. */
 const ITEM_PARTS = 3
 
 /** Items that fit one command. @param from the number of the first one */
-function* partsOf(items: Iterable<Item>, from: number): Generator<ReadonlyArray<Item>, void> {
+function* batchItems(items: Iterable<Item>, from: number): Generator<ReadonlyArray<Item>, void> {
   let part: Array<Item> = []
   let [bytes, number] = [0, 0]
   for (const item of items) {
@@ -284,18 +291,18 @@ function* partsOf(items: Iterable<Item>, from: number): Generator<ReadonlyArray<
 }
 
 /** Writes nothing if the store has one of the keys: then it gets all of them. */
-const putNew = (items: ReadonlyArray<Item>): CommandInit => {
+const putIfAbsent = (items: ReadonlyArray<Item>): CommandInit => {
   const command = {
     compare: items.map(({ key }) => ({ key, test: { case: "revision", value: 0n } as const })),
     operations: items.flatMap(({ key, value, ttlSeconds }) => {
-      const written = ttlSeconds > 0 ? putTemporary(key, value, ttlSeconds) : put(key, value)
+      const written = ttlSeconds > 0 ? putWithTtl(key, value, ttlSeconds) : put(key, value)
       return written.operations
     }),
-    otherwise: commandOf(...items.map(({ key }) => ({ case: "get", value: key }) as const))
+    otherwise: makeCommand(...items.map(({ key }) => ({ case: "get", value: key }) as const))
       .operations
   }
   // The largest items leave no room for a comparison. Writing one twice does no harm.
-  return wrongWith(create(CommandSchema, command)) === undefined
+  return validateCommand(create(CommandSchema, command)) === undefined
     ? command
     : { operations: command.operations }
 }

@@ -22,20 +22,20 @@ const KeyFile = GlobalFlag.Setting("key")({
 })
 
 /** A PEM file. A variable saves typing it for each command. */
-const pemFile = (flag: string, variable: string, about: string) =>
+const makePemFlag = (flag: string, variable: string, about: string) =>
   Flag.String(flag).pipe(
     Flag.withFallbackConfig(Config.String(variable)),
     Flag.optional,
     Flag.withDescription(`${about}; default: $${variable}`)
   )
 const CaFile = GlobalFlag.Setting("ca")({
-  flag: pemFile("ca", "QUORATE_CA", "TLS: the authorities that this side trusts")
+  flag: makePemFlag("ca", "QUORATE_CA", "TLS: the authorities that this side trusts")
 })
 const CertFile = GlobalFlag.Setting("cert")({
-  flag: pemFile("cert", "QUORATE_CERT", "TLS: the certificate of this side")
+  flag: makePemFlag("cert", "QUORATE_CERT", "TLS: the certificate of this side")
 })
 const CertKeyFile = GlobalFlag.Setting("cert-key")({
-  flag: pemFile("cert-key", "QUORATE_CERT_KEY", "TLS: the private key of that certificate")
+  flag: makePemFlag("cert-key", "QUORATE_CERT_KEY", "TLS: the private key of that certificate")
 })
 export const ACCESS_FLAGS = [GroupFile, KeyFile, CaFile, CertFile, CertKeyFile] as const
 
@@ -52,7 +52,7 @@ export const discovery = Effect.map(Effect.serviceOption(Discover), (flag) =>
 )
 
 /** The private key of this host, and its TLS. */
-export const access = Effect.gen(function* () {
+export const credentials = Effect.gen(function* () {
   return {
     key: Option.getOrUndefined(yield* KeyFile),
     ca: Option.getOrUndefined(yield* CaFile),
@@ -62,22 +62,22 @@ export const access = Effect.gen(function* () {
 })
 
 /** Reaches the members of the group as a client. */
-export const Links = Layer.unwrap(
+export const GroupLayer = Layer.unwrap(
   Effect.gen(function* () {
-    const { key, ...files } = yield* access
-    const { tls } = CommandLine.tlsOptions(files)
+    const { key, ...files } = yield* credentials
+    const { tls } = CommandLine.toTlsOptions(files)
     return NodeGroup.layerFile(yield* GroupFile, { key, tls, discovery: yield* discovery })
   })
 )
-export const StoreClient = Paxos.layer.pipe(Layer.provide(Links))
+export const StoreClient = Paxos.layer.pipe(Layer.provide(GroupLayer))
 
 /** The same for a group that the command itself has started. */
-export const clientOf = (groupFile: string) =>
+export const layerClient = (groupFile: string) =>
   Paxos.layer.pipe(Layer.provide(NodeGroup.layerFile(groupFile)))
 
 /** Ends the program when nobody reads its output any more, as in `… | head -1`. */
-export const endWithReader = Effect.sync(() => {
+export const exitOnBrokenPipe = Effect.sync(() => {
   process.stdout.once("error", () => process.kill(process.pid, "SIGTERM"))
 })
 
-export const Client = Layer.unwrap(Effect.as(endWithReader, StoreClient))
+export const Client = Layer.unwrap(Effect.as(exitOnBrokenPipe, StoreClient))

@@ -4,7 +4,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { Metrics } from "quorate/platform-node"
-import { NotDone } from "./results.ts"
+import { ReportedError } from "./results.ts"
 
 export const DEBUG = Command.make(
   "debug",
@@ -19,6 +19,6 @@ export const DEBUG = Command.make(
       catch: (error) => (error as Error).message
     }).pipe(
       Effect.flatMap(Console.log),
-      Effect.catch((message) => Effect.andThen(Console.error(message), new NotDone()))
+      Effect.catch((message) => Effect.andThen(Console.error(message), new ReportedError()))
     )
 ).pipe(Command.withDescription("Prints what a node can tell about itself, for a report of a bug."))

@@ -1,6 +1,6 @@
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { wordsOf } from "./encoding.ts"
+import { splitArgs } from "./encoding.ts"
 
 describe("a line is split into words", () => {
   it.each([
@@ -11,11 +11,11 @@ describe("a line is split into words", () => {
     ["put ключ €\u2028\u0085🎉", ["put", "ключ", "€\u2028\u0085🎉"]],
     ["\t\r ", []]
   ])("%j", (line, words) => {
-    expect(Effect.runSync(wordsOf(line))).toEqual(words)
+    expect(Effect.runSync(splitArgs(line))).toEqual(words)
   })
 
   it.each([`put a "b`, `put a it's`, `put a 'b" c`])("%j has an open quote", (line) => {
-    expect(Effect.runSync(Effect.flip(wordsOf(line))).message).toBe(
+    expect(Effect.runSync(Effect.flip(splitArgs(line))).message).toBe(
       "a quote is not closed, or has an unknown escape"
     )
   })

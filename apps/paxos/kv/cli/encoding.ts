@@ -4,10 +4,10 @@ import * as Flag from "effect/cli/Flag"
 import * as GlobalFlag from "effect/cli/GlobalFlag"
 import * as Effect from "effect/Effect"
 import { CommandLine } from "quorate/platform-node"
-import { BEGINNING } from "../client.ts"
-import { dataBytes } from "../commands.ts"
+import { ZERO_REVISION } from "../client.ts"
+import { toBytes } from "../commands.ts"
 
-const InBase64 = GlobalFlag.Setting("base64")({
+const Base64 = GlobalFlag.Setting("base64")({
   flag: Flag.Boolean("base64").pipe(
     Flag.withDefault(false),
     Flag.withDescription("keys and values are in base64, here and in the output")
@@ -19,30 +19,30 @@ export const Json = GlobalFlag.Setting("json")({
     Flag.withDescription("prints each result as a line of JSON, with keys and values in base64")
   )
 })
-export const OUTPUT_FLAGS = [InBase64, Json] as const
+export const OUTPUT_FLAGS = [Base64, Json] as const
 
 /** A mistake of the user, with its remedy. */
 export const usageError = (message: string) => new CliError.ValidationError({ message })
 
-export const bytesOf = Effect.fnUntraced(function* (text: string) {
-  if (yield* InBase64) {
+export const parseBytes = Effect.fnUntraced(function* (text: string) {
+  if (yield* Base64) {
     const bytes = Buffer.from(text, "base64")
     return bytes.toString("base64") === text ? bytes : yield* usageError(`${text} is no base64`)
   }
-  return dataBytes(text)
+  return toBytes(text)
 })
 
 /** Fails if one of the words is no UTF-8. */
-export const typed = Effect.fnUntraced(function* (words: ReadonlyArray<string>) {
-  const altered = words.find(CommandLine.isAltered)
+export const validateArgs = Effect.fnUntraced(function* (words: ReadonlyArray<string>) {
+  const altered = words.find(CommandLine.hasInvalidUtf8)
   if (altered !== undefined) return yield* usageError(`${altered} is no UTF-8; use --base64`)
   return words
 })
 
-/** Reads what `revisionText` writes. 0 is before the first revision of any store. */
-export const revisionOf = Effect.fnUntraced(function* (text: string) {
+/** Reads what `formatRevision` writes. 0 is before the first revision of any store. */
+export const parseRevision = Effect.fnUntraced(function* (text: string) {
   const [, revision, origin] = /^([1-9]\d*)@(\w+)$/.exec(text) ?? []
-  if (text === "0") return BEGINNING
+  if (text === "0") return ZERO_REVISION
   if (revision === undefined || origin === undefined) {
     const remedy = "write 0, or a revision as `watch` prints it, with its @"
     return yield* usageError(`${text} is no revision; ${remedy}`)
@@ -53,7 +53,7 @@ export const revisionOf = Effect.fnUntraced(function* (text: string) {
 const UNITS: { readonly [unit: string]: number } = { s: 1, m: 60, h: 3_600, d: 86_400 }
 
 /** Reads a time such as 30s. */
-export const secondsOf = Effect.fnUntraced(function* (text: string) {
+export const parseSeconds = Effect.fnUntraced(function* (text: string) {
   const [, count, unit] = /^([1-9]\d{0,3})([smhd])$/.exec(text) ?? []
   if (count === undefined || unit === undefined)
     return yield* usageError(`${text} is no time; write it as 30s, 5m, 2h or 7d`)
@@ -63,9 +63,9 @@ export const secondsOf = Effect.fnUntraced(function* (text: string) {
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 
 /** The value alone, as it is. */
-export const textOf = Effect.fnUntraced(function* (bytes: Uint8Array) {
+export const formatRaw = Effect.fnUntraced(function* (bytes: Uint8Array) {
   const base64 = Buffer.from(bytes).toString("base64")
-  if (yield* InBase64) return base64
+  if (yield* Base64) return base64
   return yield* Effect.try({
     try: () => utf8.decode(bytes),
     catch: () => usageError(`the bytes ${base64} (base64) are no UTF-8; use --base64`)
@@ -73,14 +73,14 @@ export const textOf = Effect.fnUntraced(function* (bytes: Uint8Array) {
 })
 
 /** The value as a part of a line, whatever bytes it has. */
-export const lineOf = Effect.fnUntraced(function* (bytes: Uint8Array) {
-  return (yield* InBase64) ? Buffer.from(bytes).toString("base64") : CommandLine.shown(bytes)
+export const formatEscaped = Effect.fnUntraced(function* (bytes: Uint8Array) {
+  return (yield* Base64) ? Buffer.from(bytes).toString("base64") : CommandLine.formatValue(bytes)
 })
 
 /** Splits a line as a shell does: what stands in quotes keeps its spaces. */
-export const wordsOf = Effect.fnUntraced(function* (line: string) {
+export const splitArgs = Effect.fnUntraced(function* (line: string) {
   const words = CommandLine.split(line)
   if (words === undefined)
     return yield* usageError("a quote is not closed, or has an unknown escape")
-  return yield* typed(words)
+  return yield* validateArgs(words)
 })

@@ -7,12 +7,12 @@ import { BACKUP, RESTORE } from "./backup.ts"
 import { ACCESS_FLAGS, Client, Discover } from "./connect.ts"
 import { DEBUG } from "./debug.ts"
 import { DEMO } from "./demo.ts"
-import { OUTPUT_FLAGS, typed } from "./encoding.ts"
+import { OUTPUT_FLAGS, validateArgs } from "./encoding.ts"
 import { HOLD, LOCK } from "./lock.ts"
 import { MEMBERS, MembersClient } from "./members.ts"
 import { GET, RANGE, WATCH } from "./readCommands.ts"
 import { ROLES } from "./roles.ts"
-import { runWords, WrongUsage } from "./run.ts"
+import { runArgs, UsageError } from "./run.ts"
 import { REJOIN, SERVE } from "./serve.ts"
 import { SHELL } from "./shell.ts"
 import { STATUS } from "./status.ts"
@@ -47,23 +47,23 @@ const KV = Command.make("quorate-kv").pipe(
 )
 
 /** Ends the program: the exit code, and a line on standard error where nothing told why. */
-const end = (exitCode: number, message?: string) =>
+const exitWith = (exitCode: number, message?: string) =>
   Effect.sync(() => {
     if (message !== undefined) console.error(message)
     process.exitCode = exitCode
   })
 
-typed(process.argv.slice(2)).pipe(
-  Effect.mapError(({ message }) => new WrongUsage({ message })),
-  Effect.flatMap((words) => runWords(KV, words)),
+validateArgs(process.argv.slice(2)).pipe(
+  Effect.mapError(({ message }) => new UsageError({ message })),
+  Effect.flatMap((words) => runArgs(KV, words)),
   Effect.catchTags({
-    NotDone: () => end(1),
-    BackupFailed: ({ message }) => end(1, message),
-    Denied: ({ message }) => end(1, message),
-    ChangesForgotten: ({ message }) => end(1, message),
-    NotLeading: ({ message }) => end(1, message),
-    NodesFailed: ({ message }) => end(1, message),
-    WrongUsage: ({ message }) => end(2, message)
+    ReportedError: () => exitWith(1),
+    BackupError: ({ message }) => exitWith(1, message),
+    AccessDeniedError: ({ message }) => exitWith(1, message),
+    CompactedError: ({ message }) => exitWith(1, message),
+    LeaderTransferError: ({ message }) => exitWith(1, message),
+    ClusterStartError: ({ message }) => exitWith(1, message),
+    UsageError: ({ message }) => exitWith(2, message)
   }),
   runMain
 )

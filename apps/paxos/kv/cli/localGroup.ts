@@ -1,7 +1,7 @@
 /** The group file of a cluster that `quorate-kv` starts on this machine. */
 import type { GroupConfig } from "quorate"
 
-export const localGroup = (ports: ReadonlyArray<number>): GroupConfig => ({
+export const makeLocalGroup = (ports: ReadonlyArray<number>): GroupConfig => ({
   group: "paxos-kv",
   faults: "crash",
   durable: true,

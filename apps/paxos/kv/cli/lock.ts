@@ -8,10 +8,10 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import { isUnanswered, revisionText } from "../client.ts"
-import { type KeyLost, type NotWritten, own, withLock } from "../lock.ts"
-import { bytesOf, lineOf, secondsOf } from "./encoding.ts"
-import { NotDone, outcomeText, print } from "./results.ts"
+import { formatRevision, isTransient } from "../client.ts"
+import { acquireKey, type KeyLostError, type KeyWriteError, withLock } from "../lock.ts"
+import { formatEscaped, parseBytes, parseSeconds } from "./encoding.ts"
+import { formatOutcome, printResult, ReportedError } from "./results.ts"
 
 const COMMAND = Argument.String("command").pipe(
   Argument.withDescription("the command and its arguments, after --"),
@@ -26,60 +26,68 @@ export const LOCK = Command.make(
   "lock",
   { name: Argument.String("name"), command: COMMAND, ttl: TTL },
   Effect.fnUntraced(function* ({ name, command, ttl }) {
-    const ttlSeconds = yield* secondsOf(ttl)
-    const lock = { name: yield* bytesOf(name), owner: `${hostname()} ${process.pid}`, ttlSeconds }
+    const ttlSeconds = yield* parseSeconds(ttl)
+    const lock = {
+      name: yield* parseBytes(name),
+      owner: `${hostname()} ${process.pid}`,
+      ttlSeconds
+    }
     yield* withLock(lock, (ticket) =>
-      Effect.flatMap(lineOf(ticket.key), (key) =>
-        run(command, {
+      Effect.flatMap(formatEscaped(ticket.key), (key) =>
+        runChild(command, {
           QUORATE_LOCK_NUMBER: `${ticket.revision}`,
-          QUORATE_LOCK: `${key} ${revisionText(ticket)}`
+          QUORATE_LOCK: `${key} ${formatRevision(ticket)}`
         })
       )
     ).pipe(
       Effect.catchTags({
-        NotWritten: notWritten,
-        KeyLost: ({ message }: KeyLost) =>
-          Console.error(`the lock is lost: ${message}`).pipe(Effect.andThen(new NotDone()))
+        KeyWriteError: reportWriteError,
+        KeyLostError: ({ message }: KeyLostError) =>
+          Console.error(`the lock is lost: ${message}`).pipe(Effect.andThen(new ReportedError()))
       })
     )
   })
 ).pipe(Command.withDescription("Runs a command at one place at a time, and waits in line for it."))
 
-const AGAIN_MS = 1_000
+const RETRY_MS = 1_000
 
 export const HOLD = Command.make(
   "hold",
   { key: Argument.String("key"), value: Argument.String("value"), command: COMMAND, ttl: TTL },
   Effect.fnUntraced(function* ({ key, value, command, ttl }) {
-    const owning = own(yield* bytesOf(key), yield* bytesOf(value), yield* secondsOf(ttl))
+    const owning = acquireKey(
+      yield* parseBytes(key),
+      yield* parseBytes(value),
+      yield* parseSeconds(ttl)
+    )
     const held = Effect.scoped(Effect.flatMap(owning, ({ lost }) => lost)).pipe(
       // The command may be well although nobody could renew its key. So the key comes back.
       Effect.retry({
-        while: (error) => error._tag === "KeyLost" || isUnanswered(error),
-        schedule: Schedule.spaced(AGAIN_MS)
+        while: (error) => error._tag === "KeyLostError" || isTransient(error),
+        schedule: Schedule.spaced(RETRY_MS)
       }),
-      Effect.catchTag("NotWritten", notWritten)
+      Effect.catchTag("KeyWriteError", reportWriteError)
     )
-    yield* Effect.raceFirst(held, run(command))
+    yield* Effect.raceFirst(held, runChild(command))
   })
 ).pipe(Command.withDescription("Writes a key that goes with a command, or with its machine."))
 
-const notWritten = ({ result }: NotWritten) =>
-  print(result, outcomeText).pipe(Effect.andThen(new NotDone()))
+const reportWriteError = ({ result }: KeyWriteError) =>
+  printResult(result, formatOutcome).pipe(Effect.andThen(new ReportedError()))
 
 /** What shells answer for a command that does not exist, and for one that a signal has ended. */
-const [NO_COMMAND, SIGNALLED] = [127, 128]
+const [EXIT_NOT_FOUND, EXIT_SIGNAL_BASE] = [127, 128]
 
 /** Windows has no groups of processes. */
-const HAS_GROUPS = process.platform !== "win32"
+const HAS_PROCESS_GROUPS = process.platform !== "win32"
 /** A process that ignores SIGTERM is killed then: somebody else may have the lock. */
-const END_MS_MAX = 3_000
+const TERM_TIMEOUT_MS = 3_000
 /** A killed process that waits for a disk may take so long to end. */
-const KILLED_MS_MAX = 10_000
-const LOOK_MS = 20
+const KILL_TIMEOUT_MS = 10_000
+const POLL_MS = 20
 
 /** Ends a group of processes: the command, and all that it has started. */
-const endGroup = async (leader: number, signal: NodeJS.Signals): Promise<void> => {
+const killProcessGroup = async (leader: number, signal: NodeJS.Signals): Promise<void> => {
   const send = (sent: NodeJS.Signals | 0): boolean => {
     try {
       return process.kill(-leader, sent)
@@ -87,12 +95,12 @@ const endGroup = async (leader: number, signal: NodeJS.Signals): Promise<void> =
       return false
     }
   }
-  const untilMs = performance.now() + END_MS_MAX
+  const untilMs = performance.now() + TERM_TIMEOUT_MS
   send(signal)
   // In a container without an init process nobody removes those that have ended.
-  while (send(0) && performance.now() < untilMs + KILLED_MS_MAX) {
+  while (send(0) && performance.now() < untilMs + KILL_TIMEOUT_MS) {
     if (performance.now() > untilMs) send("SIGKILL")
-    await sleep(LOOK_MS)
+    await sleep(POLL_MS)
   }
 }
 
@@ -100,24 +108,24 @@ const endGroup = async (leader: number, signal: NodeJS.Signals): Promise<void> =
  * Runs a command, and passes on its exit code. If it is interrupted, it ends the command with all
  * that this has started: a shell would leave its steps behind.
  */
-const run = (
+const runChild = (
   [file, ...args]: ReadonlyArray<string>,
   env: { readonly [name: string]: string } = {}
-): Effect.Effect<void, NotDone> =>
+): Effect.Effect<void, ReportedError> =>
   Effect.callback((resume) => {
     const child = spawn(file!, args, {
       stdio: "inherit",
       env: { ...process.env, ...env },
-      detached: HAS_GROUPS
+      detached: HAS_PROCESS_GROUPS
     })
     const ended = new Promise<void>((end) => {
       child.once("error", ({ message }) => {
         console.error(message)
-        process.exitCode = NO_COMMAND
+        process.exitCode = EXIT_NOT_FOUND
         end()
       })
       child.once("exit", (code, signal) => {
-        process.exitCode = code ?? SIGNALLED + constants.signals[signal!]
+        process.exitCode = code ?? EXIT_SIGNAL_BASE + constants.signals[signal!]
         end()
       })
     })
@@ -126,7 +134,7 @@ const run = (
     process.prependOnceListener("SIGINT", () => (signal = "SIGINT"))
     ended.then(() => resume(Effect.void))
     return Effect.promise(async () => {
-      if (HAS_GROUPS && child.pid !== undefined) await endGroup(child.pid, signal)
+      if (HAS_PROCESS_GROUPS && child.pid !== undefined) await killProcessGroup(child.pid, signal)
       else child.kill(signal)
       await ended
     })

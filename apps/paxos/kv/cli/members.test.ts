@@ -2,7 +2,7 @@
 import { create } from "@bufbuild/protobuf"
 import { assert, it } from "vitest"
 import { HereSchema } from "../../../../gen/paxos/v1/members_pb.ts"
-import { epochsOf } from "../../members.ts"
+import { mergeEpochs } from "../../members.ts"
 
 const epoch = (number: number, state: string, group = "old", linked = [1]) => ({
   number,
@@ -11,12 +11,12 @@ const epoch = (number: number, state: string, group = "old", linked = [1]) => ({
   group: JSON.stringify({ group })
 })
 const here = (...epochs: Array<ReturnType<typeof epoch>>) => create(HereSchema, { epochs })
-const told = (known: ReturnType<typeof epochsOf>) =>
+const told = (known: ReturnType<typeof mergeEpochs>) =>
   known.map(({ number, state, group, linked }) => [number, state, group.group, linked])
 
 it("joins the answers, as members reach a state one after the other", () => {
   const answers = [here(epoch(2, "announced"), epoch(1, "active")), here(epoch(1, "closing"))]
-  assert.deepStrictEqual(told(epochsOf(answers)), [
+  assert.deepStrictEqual(told(mergeEpochs(answers)), [
     [1, "closing", "old", [1]],
     [2, "announced", "old", [1]]
   ])
@@ -25,7 +25,8 @@ it("joins the answers, as members reach a state one after the other", () => {
 it("tells which members have begun with an epoch", () => {
   const connected = { ...epoch(2, "active"), linked: [3, 4] }
   const starting = { ...connected, starting: [4] }
-  const begunIn = (...answers: Parameters<typeof epochsOf>) => epochsOf(...answers)[0]!.begun
+  const begunIn = (...answers: Parameters<typeof mergeEpochs>) =>
+    mergeEpochs(...answers)[0]!.caughtUp
   assert.deepStrictEqual(begunIn([here(starting)]), [3])
   assert.deepStrictEqual(begunIn([here(starting), here(connected)], 2), [3])
   assert.deepStrictEqual(begunIn([here(connected), here(connected)], 2), [3, 4])
@@ -35,5 +36,5 @@ it("believes no single member where one may lie, however often that says it", ()
   const lie = epoch(9, "active", "mine", [4])
   const liar = here(lie, lie, epoch(1, "over", "mine", [4, 4]))
   const answers = [liar, here(epoch(1, "active")), here(epoch(1, "active"))]
-  assert.deepStrictEqual(told(epochsOf(answers, 2)), [[1, "active", "old", [1]]])
+  assert.deepStrictEqual(told(mergeEpochs(answers, 2)), [[1, "active", "old", [1]]])
 })

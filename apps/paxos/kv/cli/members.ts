@@ -13,12 +13,12 @@ import * as Stream from "effect/Stream"
 import { Group, type GroupConfig } from "quorate"
 import type { Epoch, Here } from "../../../../gen/paxos/v1/members_pb.ts"
 import { Members } from "../../../../gen/paxos/v1/members_quorate.ts"
-import { epochsOf, type Known, withNodes } from "../../members.ts"
-import { GroupFile, Links } from "./connect.ts"
-import { secondsOf, usageError } from "./encoding.ts"
-import { NotDone } from "./results.ts"
+import { type EpochView, mergeEpochs, withNodes } from "../../members.ts"
+import { GroupFile, GroupLayer } from "./connect.ts"
+import { parseSeconds, usageError } from "./encoding.ts"
+import { ReportedError } from "./results.ts"
 
-type Node = GroupConfig["nodes"][number]
+type MemberConfig = GroupConfig["nodes"][number]
 
 const NODE = Argument.String("NODE").pipe(
   Argument.withDescription("the new member, for example 4=10.0.0.4:7101")
@@ -33,11 +33,15 @@ export const WAIT = Flag.String("wait").pipe(
   Flag.withDescription("gives the change up if the member does not come in time; default: 1h")
 )
 
-const nodeOf = (text: string, key: Option.Option<string>) => {
+const parseMember = (text: string, key: Option.Option<string>) => {
   const [, id, address] = /^(\d+)=(.+)$/.exec(text) ?? []
   if (id === undefined || address === undefined)
     return usageError(`${text} is no member; write ID=HOST:PORT`)
-  const node: Node = { id: Number(id), address, ...(Option.isSome(key) && { key: key.value }) }
+  const node: MemberConfig = {
+    id: Number(id),
+    address,
+    ...(Option.isSome(key) && { key: key.value })
+  }
   return Effect.succeed(node)
 }
 
@@ -45,29 +49,30 @@ const ADD = Command.make(
   "add",
   { node: NODE, key: PUBLIC_KEY, wait: WAIT },
   ({ node, key, wait }) =>
-    Effect.flatMap(nodeOf(node, key), (added) => change(undefined, added, wait))
+    Effect.flatMap(parseMember(node, key), (added) => changeMembers(undefined, added, wait))
 ).pipe(Command.withDescription("Adds a member."))
 
-const REMOVE = Command.make("remove", { id: ID }, ({ id }) => change(id)).pipe(
+const REMOVE = Command.make("remove", { id: ID }, ({ id }) => changeMembers(id)).pipe(
   Command.withDescription("Removes a member.")
 )
 
 const REPLACE = Command.make(
   "replace",
   { id: ID, node: NODE, key: PUBLIC_KEY, wait: WAIT },
-  ({ id, node, key, wait }) => Effect.flatMap(nodeOf(node, key), (added) => change(id, added, wait))
+  ({ id, node, key, wait }) =>
+    Effect.flatMap(parseMember(node, key), (added) => changeMembers(id, added, wait))
 ).pipe(Command.withDescription("Puts a new member in the place of another one."))
 
 const MOVE = Command.make("move", { node: NODE, wait: WAIT }, ({ node, wait }) =>
   Effect.gen(function* () {
-    const { id, address } = yield* nodeOf(node, Option.none())
+    const { id, address } = yield* parseMember(node, Option.none())
     const { known, newest } = yield* currentMembers
     const member = newest.group.nodes.find((it) => it.id === id)
-    if (member === undefined) return yield* notMember(id, newest)
+    if (member === undefined) return yield* notMemberError(id, newest)
     const nodes = newest.group.nodes.map((it) => (it === member ? { ...it, address } : it))
     const start = (serve: string) =>
       `stop it, and start it at ${address} with its data folder: ${serve}`
-    yield* complete(known, { ...newest.group, nodes }, { id, start, wait })
+    yield* reconfigure(known, { ...newest.group, nodes }, { id, start, wait })
     yield* Console.log(`node ${id} is at ${address}`)
   })
 ).pipe(Command.withDescription("Gives a member another address."))
@@ -75,7 +80,8 @@ const MOVE = Command.make("move", { node: NODE, wait: WAIT }, ({ node, wait }) =
 const LIST = Command.make("list", {}, () =>
   Effect.gen(function* () {
     const { known } = yield* currentMembers
-    for (const epoch of known) if (epoch.state !== "cancelled") yield* Console.log(lineOf(epoch))
+    for (const epoch of known)
+      if (epoch.state !== "cancelled") yield* Console.log(formatEpoch(epoch))
   })
 ).pipe(Command.withDescription("Prints the members, and changes that are not complete."))
 
@@ -84,11 +90,11 @@ const CANCEL = Command.make("cancel", {}, () =>
     const announced = (yield* currentMembers).known.filter(isAnnounced)
     if (announced.length === 0) {
       yield* Console.error("no change is announced")
-      return yield* new NotDone()
+      return yield* new ReportedError()
     }
     for (const { number, group } of announced) {
-      yield* tell({ case: "cancel", value: number })
-      yield* Console.log(`cancelled: ${membersOf(group)}`)
+      yield* broadcastStep({ case: "cancel", value: number })
+      yield* Console.log(`cancelled: ${formatMembers(group)}`)
     }
   })
 ).pipe(Command.withDescription("Cancels a change that does not take effect yet."))
@@ -98,14 +104,14 @@ export const MEMBERS = Command.make("members").pipe(
   Command.withSubcommands([LIST, ADD, REMOVE, REPLACE, MOVE, CANCEL])
 )
 
-const change = Effect.fnUntraced(function* (left?: number, added?: Node, wait = "") {
+const changeMembers = Effect.fnUntraced(function* (left?: number, added?: MemberConfig, wait = "") {
   const { known, newest } = yield* currentMembers
   const { nodes, quorums } = newest.group
   const isMember = nodes.some(({ id }) => id === left)
   // The same command was stopped while the new member fetched the state.
   const isAgain =
     !isMember && nodes.some((it) => it.id === added?.id && it.address === added.address)
-  if (left !== undefined && !isMember && !isAgain) return yield* notMember(left, newest)
+  if (left !== undefined && !isMember && !isAgain) return yield* notMemberError(left, newest)
   // A member that has lost its disk may keep its id: in the next epoch it is like a new one.
   const former = nodes.find(({ id }) => id === left && id === added?.id)
   if (added !== undefined && !isAgain && !former && nodes.some(({ id }) => id === added.id)) {
@@ -119,40 +125,40 @@ const change = Effect.fnUntraced(function* (left?: number, added?: Node, wait = 
   const members = [...staying, ...joining].sort((a, b) => a.id - b.id)
   const next: GroupConfig = {
     ...withNodes(newest.group, members),
-    ...(quorums && { quorums: renamed(quorums, left, added?.id) })
+    ...(quorums && { quorums: replaceInQuorums(quorums, left, added?.id) })
   }
-  const starting = newest.linked.filter((id) => id !== left && !newest.begun.includes(id))
+  const starting = newest.linked.filter((id) => id !== left && !newest.caughtUp.includes(id))
   // After an earlier change a member may still need the one that leaves now.
-  for (const id of isAgain ? [added!.id] : starting) yield* fetched(id, newest.number)
+  for (const id of isAgain ? [added!.id] : starting) yield* waitForCatchUp(id, newest.number)
   const start = (serve: string) => `start it: ${serve} --init`
-  if (!isAgain) yield* complete(known, next, added && { id: added.id, start, wait })
+  if (!isAgain) yield* reconfigure(known, next, added && { id: added.id, start, wait })
   const ids = members.map(({ id }) => id).join(", ")
   const stops = left === undefined || former !== undefined ? "" : `; stop node ${left}`
   yield* Console.log(`the members are ${ids}${stops}`)
 })
 
-export const notMember = (id: number, { group }: Known) =>
-  usageError(`node ${id} is no member; the members are ${membersOf(group)}`)
+export const notMemberError = (id: number, { group }: EpochView) =>
+  usageError(`node ${id} is no member; the members are ${formatMembers(group)}`)
 
 /** The epochs that most members know, and the one that takes calls. */
 export const currentMembers = Effect.gen(function* () {
   for (let tries = 1; ; tries++) {
-    const answers = yield* tell({ case: undefined })
-    const known = epochsOf(answers.values(), yield* needed)
+    const answers = yield* broadcastStep({ case: undefined })
+    const known = mergeEpochs(answers.values(), yield* oneCorrectSize)
     const newest = known.findLast(({ state }) => state === "active")
     // Between two epochs none is active.
     if (newest !== undefined && answers.size * 2 > newest.group.nodes.length)
       return { known, newest }
-    if (tries === TRIES_MAX) {
+    if (tries === ATTEMPTS_MAX) {
       yield* Console.error(`${answers.size} members answer, and a change needs most of them`)
-      return yield* new NotDone()
+      return yield* new ReportedError()
     }
-    yield* Effect.sleep(LOOK_MS)
+    yield* Effect.sleep(POLL_MS)
   }
 })
 
 /** A member that must start before the change can take effect. */
-interface Awaited {
+interface JoiningMember {
   readonly id: number
   /**
    * Tells the operator how to start the member, given the command that serves it. If this process
@@ -167,25 +173,25 @@ interface Awaited {
  * Takes the group to its next epoch. Waits until the member `awaited` runs there and has the state.
  * It can be stopped and started again at any time. Another change then takes the place of this one.
  */
-export const complete = Effect.fnUntraced(function* (
-  known: ReadonlyArray<Known>,
+export const reconfigure = Effect.fnUntraced(function* (
+  known: ReadonlyArray<EpochView>,
   next: GroupConfig,
-  awaited?: Awaited
+  awaited?: JoiningMember
 ) {
   const path = yield* GroupFile
-  const lateMs = awaited && performance.now() + 1_000 * (yield* secondsOf(awaited.wait))
+  const lateMs = awaited && performance.now() + 1_000 * (yield* parseSeconds(awaited.wait))
   const isLocal = awaited !== undefined && typeof awaited.start !== "function"
   // A local member starts with an empty log, so it must not reuse an epoch that it may have joined.
-  const same = known.find((it) => !isLocal && isAnnounced(it) && isSame(it.group, next))
+  const same = known.find((it) => !isLocal && isAnnounced(it) && isSameGroup(it.group, next))
   const epoch = same?.number ?? known.at(-1)!.number + 1
-  const text = fileOf({ ...next, epoch })
-  const least = yield* needed
+  const text = formatGroupFile({ ...next, epoch })
+  const least = yield* oneCorrectSize
   const agree = (epochs: ReadonlyArray<Epoch>): boolean => epochs.length >= least
   let [isReady, told] = [false, ""]
   let waiting: string | undefined
   for (;;) {
-    const answers = yield* tell({ case: "announce", value: text })
-    if (isReady) yield* tell({ case: "activate", value: epoch })
+    const answers = yield* broadcastStep({ case: "announce", value: text })
+    if (isReady) yield* broadcastStep({ case: "activate", value: epoch })
     const here = next.nodes.flatMap(({ id }) => {
       const known = answers.get(id)?.epochs.find(({ number }) => number === epoch)
       return known === undefined || id === awaited?.id ? [] : [known]
@@ -197,7 +203,7 @@ export const complete = Effect.fnUntraced(function* (
     const wasReady = isReady
     isReady = agree(here.filter(({ linked }) => !awaited || linked.includes(awaited.id)))
     if (awaited !== undefined && !isReady && performance.now() > lateMs!)
-      return yield* giveUp(epoch, awaited)
+      return yield* cancelChange(epoch, awaited)
     if (awaited !== undefined && agree(here) && (!isReady || wasReady)) {
       waiting ??= yield* requestStart(awaited, { ...next, epoch })
       const line = isReady
@@ -206,101 +212,111 @@ export const complete = Effect.fnUntraced(function* (
       if (line !== told) yield* Console.error(line)
       told = line
     }
-    yield* Effect.sleep(LOOK_MS)
+    yield* Effect.sleep(POLL_MS)
   }
   if (!isLocal) writeFileSync(path, text)
-  if (awaited !== undefined) yield* fetched(awaited.id, epoch)
+  if (awaited !== undefined) yield* waitForCatchUp(awaited.id, epoch)
 })
 
 /** Hands the next group to whoever starts the member, and returns the line for the operator. */
-const requestStart = Effect.fnUntraced(function* ({ id, start }: Awaited, group: GroupConfig) {
+const requestStart = Effect.fnUntraced(function* (
+  { id, start }: JoiningMember,
+  group: GroupConfig
+) {
   if (typeof start !== "function") {
     yield* Deferred.succeed(start, group)
     return `starting node ${id} in epoch ${group.epoch}`
   }
   const file = `${(yield* GroupFile).replace(/\.json$/, "")}.epoch-${group.epoch}.json`
-  writeFileSync(file, fileOf(group))
-  const serve = `${yield* Serve} --group ${file} --id ${id} --data FOLDER`
+  writeFileSync(file, formatGroupFile(group))
+  const serve = `${yield* ServeCommand} --group ${file} --id ${id} --data FOLDER`
   return `waiting for node ${id}; ${start(serve)}`
 })
 
-const fileOf = (group: GroupConfig): string => `${JSON.stringify(group, undefined, 2)}\n`
+const formatGroupFile = (group: GroupConfig): string => `${JSON.stringify(group, undefined, 2)}\n`
 
-const giveUp = Effect.fnUntraced(function* (epoch: number, { id, wait }: Awaited) {
-  yield* tell({ case: "cancel", value: epoch })
+const cancelChange = Effect.fnUntraced(function* (epoch: number, { id, wait }: JoiningMember) {
+  yield* broadcastStep({ case: "cancel", value: epoch })
   yield* Console.error(`node ${id} did not come within ${wait}: the members stay as they are`)
-  return yield* new NotDone()
+  return yield* new ReportedError()
 })
 
 /**
  * Waits until the member has the state. Before that nobody may stop the one that it replaces.
  * @param epoch has begun. A member that leaves may know only earlier ones
  */
-const fetched = Effect.fnUntraced(function* (id: number, epoch: number) {
+const waitForCatchUp = Effect.fnUntraced(function* (id: number, epoch: number) {
   let told = ""
   for (;;) {
-    const known = epochsOf((yield* tell({ case: undefined })).values(), yield* needed)
+    const known = mergeEpochs(
+      (yield* broadcastStep({ case: undefined })).values(),
+      yield* oneCorrectSize
+    )
     const newest = known.findLast(({ number, state }) => number >= epoch && state === "active")
-    if (newest?.begun.includes(id) === true) return
+    if (newest?.caughtUp.includes(id) === true) return
     if (newest !== undefined && !newest.group.nodes.some((node) => node.id === id))
-      return yield* notMember(id, newest)
+      return yield* notMemberError(id, newest)
     const line = newest?.linked.includes(id)
       ? `node ${id} fetches the state; stop no other node before it has that`
       : `node ${id} has not got the state, and is not connected; start it again`
     if (newest !== undefined && line !== told) yield* Console.error(line)
     told = line
-    yield* Effect.sleep(LOOK_MS)
+    yield* Effect.sleep(POLL_MS)
   }
 })
 
-const isAnnounced = ({ state }: Known): boolean => state === "announced"
+const isAnnounced = ({ state }: EpochView): boolean => state === "announced"
 
-const isSame = (one: GroupConfig, other: GroupConfig): boolean =>
+const isSameGroup = (one: GroupConfig, other: GroupConfig): boolean =>
   JSON.stringify({ ...one, epoch: 0 }) === JSON.stringify({ ...other, epoch: 0 })
 
-const membersOf = ({ nodes }: GroupConfig): string =>
+const formatMembers = ({ nodes }: GroupConfig): string =>
   nodes.map(({ id, address }) => `${id}=${address}`).join(" ")
 
-const lineOf = ({ number, state, linked, begun, group }: Known): string => {
+const formatEpoch = ({ number, state, linked, caughtUp, group }: EpochView): string => {
   const missing = group.nodes.filter(({ id }) => !linked.includes(id)).map(({ id }) => id)
   const away = missing.length === 0 ? "" : `; no connection to ${missing.join(", ")}`
-  const fetching = state === "active" ? linked.filter((id) => !begun.includes(id)) : []
+  const fetching = state === "active" ? linked.filter((id) => !caughtUp.includes(id)) : []
   const lacking = fetching.length === 0 ? "" : `; no state yet at ${fetching.join(", ")}`
-  return `epoch ${number}, ${state}: ${membersOf(group)}${away}${lacking}`
+  return `epoch ${number}, ${state}: ${formatMembers(group)}${away}${lacking}`
 }
 
 /** The new member takes the place of the other one in the quorums of the group file. */
-const renamed = (quorums: NonNullable<GroupConfig["quorums"]>, left?: number, added?: number) =>
+const replaceInQuorums = (
+  quorums: NonNullable<GroupConfig["quorums"]>,
+  left?: number,
+  added?: number
+) =>
   JSON.parse(JSON.stringify(quorums), (name, value) =>
     name !== "needed" && value === left ? (added ?? left) : value
   )
 
-const LOOK_MS = 200
+const POLL_MS = 200
 /** The first answers may need new links. */
-const TRIES_MAX = 10
+const ATTEMPTS_MAX = 10
 /** Nodes that are down do not answer. */
-const ANSWER_MS_MAX = 1_000
+const REPLY_TIMEOUT_MS = 1_000
 
 /** The command that starts a member. */
-export const Serve = Context.Reference("quorate-kv/Serve", {
+export const ServeCommand = Context.Reference("quorate-kv/Serve", {
   defaultValue: () => "quorate-kv serve"
 })
 
 /** One of so many members is correct. */
-const needed = Effect.map(Group, ({ system }) => system.oneCorrect.needed)
+const oneCorrectSize = Effect.map(Group, ({ system }) => system.oneCorrect.needed)
 
 /** Tells all members. Returns the answers. Fails if a correct member has a problem. */
-const tell = Effect.fnUntraced(function* (step: Parameters<typeof take>[0]) {
-  const answers = yield* take(step)
+const broadcastStep = Effect.fnUntraced(function* (step: Parameters<typeof collectReplies>[0]) {
+  const answers = yield* collectReplies(step)
   const problems = [...answers].filter(([, { problem }]) => problem !== "")
-  const least = yield* needed
+  const least = yield* oneCorrectSize
   if (problems.length < least) return answers
   for (const [node, { problem }] of problems.slice(0, least))
     yield* Console.error(`node ${node}: ${problem}`)
-  return yield* new NotDone()
+  return yield* new ReportedError()
 })
 
-const take = Effect.fnUntraced(function* (
+const collectReplies = Effect.fnUntraced(function* (
   step:
     | { readonly case: undefined }
     | { readonly case: "announce"; readonly value: string }
@@ -308,12 +324,12 @@ const take = Effect.fnUntraced(function* (
 ) {
   const answers = new Map<number, Here>()
   const { change } = yield* Members
-  yield* change.replies({ step }, { timeoutMs: ANSWER_MS_MAX }).pipe(
+  yield* change.replies({ step }, { timeoutMs: REPLY_TIMEOUT_MS }).pipe(
     Stream.runForEach(({ from, message }) => Effect.sync(() => answers.set(from, message))),
-    Effect.catchTag("CallFailed", () => Effect.void)
+    Effect.catchTag("CallError", () => Effect.void)
   )
   return answers
 })
 
 /** Reaches the members through all their epochs. */
-export const MembersClient = Members.layer.pipe(Layer.provideMerge(Links))
+export const MembersClient = Members.layer.pipe(Layer.provideMerge(GroupLayer))

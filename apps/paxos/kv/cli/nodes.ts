@@ -7,16 +7,18 @@ import { createServer } from "node:net"
 import { join } from "node:path"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
-import { localGroup } from "./localGroup.ts"
+import { makeLocalGroup } from "./localGroup.ts"
 
 /** The nodes could not be started; `what` is the first one's error. */
-export class NodesFailed extends Data.TaggedError("NodesFailed")<{ readonly what: string }> {
+export class ClusterStartError extends Data.TaggedError("ClusterStartError")<{
+  readonly what: string
+}> {
   override get message(): string {
     return `the nodes do not start: ${this.what}`
   }
 }
 
-export interface Nodes {
+export interface LocalCluster {
   readonly groupFile: string
   /** In the order of the node ids: 1, 2, 3 … */
   readonly processes: ReadonlyArray<ChildProcess>
@@ -25,9 +27,9 @@ export interface Nodes {
 /** Another program may take a free port before the node listens on it. */
 const ATTEMPTS_MAX = 5
 const IN_USE = /address is in use/
-const START_MS_MAX = 30_000
+const START_TIMEOUT_MS = 30_000
 /** A node stops in less by itself; the whole program has two seconds. */
-const STOP_MS_MAX = 1_500
+const STOP_TIMEOUT_MS = 1_500
 /** The end of a node's output is kept, to explain its end. */
 const OUTPUT_CHARS_MAX = 4_096
 
@@ -41,28 +43,31 @@ export const startNodes = Effect.fnUntraced(function* (
   lost: (what: string) => void
 ) {
   const running = yield* Effect.acquireRelease(
-    Effect.sync(() => new Set<NodeProcess>()),
+    Effect.sync(() => new Set<ServerProcess>()),
     (nodes) => Effect.promise(() => stopAll(nodes))
   )
   for (let attempt = 1; ; attempt++) {
     const place = join(folder, `try-${attempt}`)
     const groupFile = yield* Effect.promise(() => writeGroup(place, count))
-    const nodes = Array.from({ length: count }, (_, i) => new NodeProcess(groupFile, place, i + 1))
+    const nodes = Array.from(
+      { length: count },
+      (_, i) => new ServerProcess(groupFile, place, i + 1)
+    )
     for (const node of nodes) running.add(node)
     const refused = yield* Effect.all(
       nodes.map((node) => node.started),
       { concurrency: "unbounded" }
     ).pipe(
       Effect.as(undefined),
-      Effect.catchTag("NodesFailed", (failed) => Effect.succeed(failed))
+      Effect.catchTag("ClusterStartError", (failed) => Effect.succeed(failed))
     )
     if (refused === undefined) {
       for (const node of nodes) {
-        node.ended.then(() => {
-          if (running.has(node)) lost(node.end)
+        node.exited.then(() => {
+          if (running.has(node)) lost(node.exitSummary)
         })
       }
-      return { groupFile, processes: nodes.map(({ child }) => child) } satisfies Nodes
+      return { groupFile, processes: nodes.map(({ child }) => child) } satisfies LocalCluster
     }
     yield* Effect.promise(() => stopAll(running))
     if (attempt === ATTEMPTS_MAX || !IN_USE.test(refused.what)) return yield* refused
@@ -71,13 +76,13 @@ export const startNodes = Effect.fnUntraced(function* (
 
 const writeGroup = async (folder: string, count: number): Promise<string> => {
   mkdirSync(folder, { recursive: true })
-  const group = localGroup(await freePorts(count))
+  const group = makeLocalGroup(await findFreePorts(count))
   const groupFile = join(folder, "group.json")
   writeFileSync(groupFile, `${JSON.stringify(group, undefined, 2)}\n`)
   return groupFile
 }
 
-const freePorts = async (count: number): Promise<ReadonlyArray<number>> => {
+const findFreePorts = async (count: number): Promise<ReadonlyArray<number>> => {
   const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"))
   const ports: Array<number> = []
   for (const server of servers) {
@@ -90,11 +95,11 @@ const freePorts = async (count: number): Promise<ReadonlyArray<number>> => {
   return ports
 }
 
-class NodeProcess {
+class ServerProcess {
   readonly id: number
   readonly child: ChildProcess
   /** Resolves when the process has ended and its output was read. */
-  readonly ended: Promise<void>
+  readonly exited: Promise<void>
   private output = ""
   private failure = ""
 
@@ -115,7 +120,7 @@ class NodeProcess {
     }
     this.child.stdout?.on("data", read)
     this.child.stderr?.on("data", read)
-    this.ended = new Promise((resolve) => {
+    this.exited = new Promise((resolve) => {
       this.child.once("close", () => resolve())
       this.child.once("error", (error) => {
         this.failure = error.message
@@ -125,23 +130,23 @@ class NodeProcess {
   }
 
   /** Waits for the line that a node prints once it serves; fails with any other output. */
-  get started(): Effect.Effect<void, NodesFailed> {
-    const fail = (what: string) => Effect.fail(new NodesFailed({ what }))
-    return Effect.callback<void, NodesFailed>((resume) => {
+  get started(): Effect.Effect<void, ClusterStartError> {
+    const fail = (what: string) => Effect.fail(new ClusterStartError({ what }))
+    return Effect.callback<void, ClusterStartError>((resume) => {
       this.child.stdout?.on("data", () => {
         if (/node \d+: group .*\n/m.test(this.output)) resume(Effect.void)
       })
-      this.ended.then(() => resume(fail(this.output.trim() || this.end)))
+      this.exited.then(() => resume(fail(this.output.trim() || this.exitSummary)))
     }).pipe(
       Effect.timeoutOrElse({
-        duration: START_MS_MAX,
-        orElse: () => fail(`not within ${START_MS_MAX} ms`)
+        duration: START_TIMEOUT_MS,
+        orElse: () => fail(`not within ${START_TIMEOUT_MS} ms`)
       })
     )
   }
 
   /** How the node ended, in one line. */
-  get end(): string {
+  get exitSummary(): string {
     const { pid, exitCode, signalCode } = this.child
     const how = this.failure || (signalCode ?? `exit code ${exitCode}`)
     const error = /^.*Error.*$/m.exec(this.output)
@@ -150,14 +155,14 @@ class NodeProcess {
 
   async stop(): Promise<void> {
     this.child.kill("SIGTERM")
-    const late = setTimeout(() => this.child.kill("SIGKILL"), STOP_MS_MAX)
-    await this.ended
+    const late = setTimeout(() => this.child.kill("SIGKILL"), STOP_TIMEOUT_MS)
+    await this.exited
     clearTimeout(late)
   }
 }
 
 /** Empties the set first: the end of a node in it is reported as a loss. */
-const stopAll = async (running: Set<NodeProcess>): Promise<void> => {
+const stopAll = async (running: Set<ServerProcess>): Promise<void> => {
   const nodes = [...running]
   running.clear()
   await Promise.all(nodes.map((node) => node.stop()))

@@ -9,19 +9,19 @@ import {
   Result_Outcome,
   ResultSchema
 } from "../../../../gen/paxos/v1/store_pb.ts"
-import { Json, lineOf } from "./encoding.ts"
+import { formatEscaped, Json } from "./encoding.ts"
 
 /** The store did not do what was asked. The user has read why. */
-export class NotDone extends Data.TaggedError("NotDone") {}
+export class ReportedError extends Data.TaggedError("ReportedError") {}
 
 /** Prints a result: as JSON, or as the lines that `text` makes of it. */
-export const print = Effect.fnUntraced(function* <E, R>(
+export const printResult = Effect.fnUntraced(function* <E, R>(
   result: Result,
   text: (result: Result) => Effect.Effect<ReadonlyArray<string>, E, R>
 ) {
   if (yield* Json) yield* Console.log(toJsonString(ResultSchema, result))
   else for (const line of yield* text(result)) yield* Console.log(line)
-  if (result.outcome !== Result_Outcome.DONE) yield* new NotDone()
+  if (result.outcome !== Result_Outcome.DONE) yield* new ReportedError()
 })
 
 const OUTCOMES: { readonly [outcome: number]: string } = {
@@ -30,14 +30,14 @@ const OUTCOMES: { readonly [outcome: number]: string } = {
   [Result_Outcome.FULL]: "full",
   [Result_Outcome.TOO_LARGE]: "too large"
 }
-export const outcomeText = ({ outcome }: Result) => Effect.succeed([OUTCOMES[outcome]!])
+export const formatOutcome = ({ outcome }: Result) => Effect.succeed([OUTCOMES[outcome]!])
 
 /** A line for each item: the key, a tab and the value. */
-export const itemsText = ({ answers }: Result) =>
+export const formatItems = ({ answers }: Result) =>
   Effect.forEach(
     answers.flatMap(({ items }) => items),
-    itemText
+    formatItem
   )
 
-export const itemText = ({ key, value }: Item) =>
-  Effect.zipWith(lineOf(key), lineOf(value), (name, text) => `${name}\t${text}`)
+export const formatItem = ({ key, value }: Item) =>
+  Effect.zipWith(formatEscaped(key), formatEscaped(value), (name, text) => `${name}\t${text}`)

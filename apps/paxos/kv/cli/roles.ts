@@ -6,45 +6,45 @@ import * as Effect from "effect/Effect"
 import { Group } from "quorate"
 import type { Role } from "../../../../gen/paxos/v1/store_pb.ts"
 import { submit } from "../client.ts"
-import { commandOf, type OperationInit } from "../commands.ts"
-import { bytesOf, lineOf, usageError } from "./encoding.ts"
-import { complete, currentMembers } from "./members.ts"
-import { NotDone } from "./results.ts"
+import { makeCommand, type OperationInit } from "../commands.ts"
+import { formatEscaped, parseBytes, usageError } from "./encoding.ts"
+import { currentMembers, reconfigure } from "./members.ts"
+import { ReportedError } from "./results.ts"
 
 const CLIENT = Argument.String("CLIENT").pipe(
   Argument.withDescription('the public key of a client, or "everybody"')
 )
-const RIGHT = Argument.Literals("RIGHT", ["read", "write", "operator"]).pipe(
+const PERMISSION = Argument.Literals("RIGHT", ["read", "write", "operator"]).pipe(
   Argument.withDescription("write includes read, and an operator may do everything")
 )
 const PREFIX = Argument.String("PREFIX").pipe(
   Argument.withDefault(""),
   Argument.withDescription("only keys that begin with it; default: all keys")
 )
-const ROLE = { client: CLIENT, right: RIGHT, prefix: PREFIX }
+const ROLE = { client: CLIENT, right: PERMISSION, prefix: PREFIX }
 
-interface Typed {
+interface RoleArgs {
   readonly client: string
   readonly right: "read" | "write" | "operator"
   readonly prefix: string
 }
 const EVERYBODY = "everybody"
-const KEY = /^[0-9a-f]{64}$/i
+const PUBLIC_KEY_PATTERN = /^[0-9a-f]{64}$/i
 
-const roleOf = Effect.fnUntraced(function* ({ client, right, prefix }: Typed) {
-  if (client !== EVERYBODY && !KEY.test(client))
+const parseRole = Effect.fnUntraced(function* ({ client, right, prefix }: RoleArgs) {
+  if (client !== EVERYBODY && !PUBLIC_KEY_PATTERN.test(client))
     return yield* usageError(`${client} is no public key; \`quorate keygen --key FILE\` makes one`)
   return {
     client: client === EVERYBODY ? new Uint8Array() : Buffer.from(client, "hex"),
     write: right === "write",
-    prefix: yield* bytesOf(prefix)
+    prefix: yield* parseBytes(prefix)
   }
 })
 
 /** Returns what the roles were before the operations. */
-const run = (...operations: ReadonlyArray<OperationInit>) =>
+const submitRoleChanges = (...operations: ReadonlyArray<OperationInit>) =>
   Effect.map(
-    submit(commandOf({ case: "roles", value: {} }, ...operations)),
+    submit(makeCommand({ case: "roles", value: {} }, ...operations)),
     ({ answers }) => answers[0]!
   )
 
@@ -52,24 +52,24 @@ const run = (...operations: ReadonlyArray<OperationInit>) =>
  * The group file lists the operators. So the group goes on with another file, and the same members.
  * @returns false if the client is an operator already, or is none
  */
-const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: Typed, adds: boolean) {
-  if (!KEY.test(client) || prefix !== "")
+const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: RoleArgs, adds: boolean) {
+  if (!PUBLIC_KEY_PATTERN.test(client) || prefix !== "")
     return yield* usageError("an operator has a public key, and may do everything: leave the rest")
   const { known, newest } = yield* currentMembers
   const { operators = [] } = newest.group
   const key = client.toLowerCase()
   if (operators.includes(key) === adds) return false
   const next = adds ? [...operators, key].sort() : operators.filter((one) => one !== key)
-  yield* complete(known, { ...newest.group, operators: next })
+  yield* reconfigure(known, { ...newest.group, operators: next })
   return true
 })
 
-const hexOf = (key: Uint8Array): string => Buffer.from(key).toString("hex")
+const toHex = (key: Uint8Array): string => Buffer.from(key).toString("hex")
 
-const textOf = Effect.fnUntraced(function* ({ client, write, prefix }: Role) {
-  const who = client.length === 0 ? EVERYBODY : hexOf(client)
+const formatRole = Effect.fnUntraced(function* ({ client, write, prefix }: Role) {
+  const who = client.length === 0 ? EVERYBODY : toHex(client)
   const right = write ? "write" : "read"
-  return prefix.length === 0 ? `${who} ${right}` : `${who} ${right} ${yield* lineOf(prefix)}`
+  return prefix.length === 0 ? `${who} ${right}` : `${who} ${right} ${yield* formatEscaped(prefix)}`
 })
 
 /** A role has no effect for a client that a closed group does not admit. */
@@ -85,7 +85,7 @@ const GRANT = Command.make(
   ROLE,
   Effect.fnUntraced(function* (typed) {
     if (typed.right === "operator") return void (yield* changeOperators(typed, true))
-    const before = yield* run({ case: "grant", value: yield* roleOf(typed) })
+    const before = yield* submitRoleChanges({ case: "grant", value: yield* parseRole(typed) })
     yield* warnIfUnlisted(typed.client)
     if (before.roleChanges.length > 0) return
     yield* Console.error("from now on a client may do only what its roles allow")
@@ -98,32 +98,32 @@ const REVOKE = Command.make(
   Effect.fnUntraced(function* (typed) {
     if (yield* typed.right === "operator" ? changeOperators(typed, false) : revoke(typed)) return
     yield* Console.error("there is no such role; `roles list` shows all")
-    yield* new NotDone()
+    yield* new ReportedError()
   })
 ).pipe(Command.withDescription("Takes back a role."))
 
-const revoke = Effect.fnUntraced(function* (typed: Typed) {
-  const value = yield* roleOf(typed)
-  const text = yield* textOf(value as Role)
-  const { roles } = yield* run({ case: "revoke", value })
-  return (yield* Effect.forEach(roles, textOf)).includes(text)
+const revoke = Effect.fnUntraced(function* (typed: RoleArgs) {
+  const value = yield* parseRole(typed)
+  const text = yield* formatRole(value as Role)
+  const { roles } = yield* submitRoleChanges({ case: "revoke", value })
+  return (yield* Effect.forEach(roles, formatRole)).includes(text)
 })
 
 const LIST = Command.make("list", {}, () =>
   Effect.gen(function* () {
-    const { roles } = yield* run()
+    const { roles } = yield* submitRoleChanges()
     const { operators = [] } = (yield* currentMembers).newest.group
     for (const key of operators) yield* Console.log(`${key} operator`)
-    for (const role of roles) yield* Console.log(yield* textOf(role))
+    for (const role of roles) yield* Console.log(yield* formatRole(role))
   })
 ).pipe(Command.withDescription("Prints all roles."))
 
 const LOG = Command.make("log", {}, () =>
   Effect.gen(function* () {
-    const { roleChanges } = yield* run()
+    const { roleChanges } = yield* submitRoleChanges()
     for (const { role, revoked, by, timeMs } of roleChanges) {
-      const what = `${revoked ? "revoke" : "grant"} ${yield* textOf(role!)}`
-      yield* Console.log(`${new Date(timeMs).toISOString()} ${hexOf(by)} ${what}`)
+      const what = `${revoked ? "revoke" : "grant"} ${yield* formatRole(role!)}`
+      yield* Console.log(`${new Date(timeMs).toISOString()} ${toHex(by)} ${what}`)
     }
   })
 ).pipe(Command.withDescription("Prints who has granted and revoked roles to read and write."))

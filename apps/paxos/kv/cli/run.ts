@@ -15,22 +15,22 @@ import * as Terminal from "effect/Terminal"
 import { VERSION } from "quorate"
 
 /** The words are no command. */
-export class WrongUsage extends Data.TaggedError("WrongUsage")<{ readonly message: string }> {}
+export class UsageError extends Data.TaggedError("UsageError")<{ readonly message: string }> {}
 
-/** Fails with the errors of the command, and with `WrongUsage`. */
-export const runWords = <Name extends string, Input, E, R, Context>(
+/** Fails with the errors of the command, and with `UsageError`. */
+export const runArgs = <Name extends string, Input, E, R, Context>(
   command: Command.Command<Name, Input, Context, E, R>,
   words: ReadonlyArray<string>
 ) =>
   Command.runWith(command, { version: VERSION })(words).pipe(
     Effect.catchIf(CliError.isCliError, (error) => {
       const oneLine = (text: string) => text.replaceAll(/\s*\n\s*/g, " ")
-      if (error._tag !== "ShowHelp") return new WrongUsage({ message: oneLine(error.message) })
+      if (error._tag !== "ShowHelp") return new UsageError({ message: oneLine(error.message) })
       if (error.errors.length === 0) return Effect.void
       const [first] = error.errors
-      return new WrongUsage({ message: `${oneLine(first!.message)}; try --help` })
+      return new UsageError({ message: `${oneLine(first!.message)}; try --help` })
     }),
-    Effect.provide(LIBRARY)
+    Effect.provide(CLI_SERVICES)
   )
 
 const unused = Effect.die("no command reads keys or starts programs through the library")
@@ -56,7 +56,7 @@ const PLATFORM = Layer.mergeAll(
     })
   )
 )
-const LIBRARY = Layer.mergeAll(
+const CLI_SERVICES = Layer.mergeAll(
   PLATFORM,
   CliConfig.layer({ builtIns: [GlobalFlag.Help, GlobalFlag.Version, GlobalFlag.Completions] }),
   // An error is one line, and not the whole help.

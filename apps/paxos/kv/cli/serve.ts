@@ -7,16 +7,16 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type { GroupConfig } from "quorate"
-import { CommandLine, Metrics, NodeGroup, ReplicaFailed } from "quorate/platform-node"
+import { CommandLine, Metrics, NodeGroup, ReplicaError } from "quorate/platform-node"
 import { Replica } from "quorate/server"
-import { changingMembers } from "../../members.ts"
+import { makeMembership } from "../../members.ts"
 import { ReplicatedStore } from "../replicatedStore.ts"
-import { countSeconds } from "../ttlTicker.ts"
-import { access, discovery, GroupFile, StoreClient } from "./connect.ts"
-import { complete, currentMembers, MembersClient, notMember, WAIT } from "./members.ts"
-import { handOver } from "./transferLeadership.ts"
+import { runTtlTicker } from "../ttlTicker.ts"
+import { credentials, discovery, GroupFile, StoreClient } from "./connect.ts"
+import { currentMembers, MembersClient, notMemberError, reconfigure, WAIT } from "./members.ts"
+import { stepDown } from "./transferLeadership.ts"
 
-const NODE_FLAGS = {
+const SERVER_FLAGS = {
   id: Flag.Int("id").pipe(Flag.withDescription("which member of the group this process is")),
   data: Flag.String("data").pipe(Flag.withDescription("folder of this member's log")),
   listen: Flag.String("listen").pipe(
@@ -37,22 +37,22 @@ const NODE_FLAGS = {
 const serve = Effect.fnUntraced(function* (
   group: string | GroupConfig,
   init: boolean,
-  { id, data, metrics, clientCa, listen }: Command.Command.Config.Infer<typeof NODE_FLAGS>
+  { id, data, metrics, clientCa, listen }: Command.Command.Config.Infer<typeof SERVER_FLAGS>
 ) {
-  const { key, ...files } = yield* access
-  const tls = CommandLine.tlsOptions({ ...files, clientCa: Option.getOrUndefined(clientCa) })
+  const { key, ...files } = yield* credentials
+  const tls = CommandLine.toTlsOptions({ ...files, clientCa: Option.getOrUndefined(clientCa) })
   // With a parent that started it over a channel, a node does not outlive the parent.
   process.on("disconnect", () => process.kill(process.pid, "SIGTERM"))
   const network = { listen: Option.getOrUndefined(listen), discovery: yield* discovery, ...tls }
-  const { changes, operator } = changingMembers()
+  const { changes, operator } = makeMembership()
   const options = { init, key, operator, ...network }
   const server = Replica.layer(ReplicatedStore, changes).pipe(
-    Layer.provide(NodeGroup.layerMember(group, id, { dataFolder: data, ...options }))
+    Layer.provide(NodeGroup.layerMember(group, id, { dataDir: data, ...options }))
   )
   // The node hands over before it stops. The nodes of one parent all stop at once.
   const stopping = process.connected
     ? Effect.void
-    : handOver(id).pipe(
+    : stepDown(id).pipe(
         Effect.catch(({ message }) => Effect.logWarning(`stopped without a successor: ${message}`))
       )
   const scraped = Option.match(metrics, {
@@ -62,7 +62,7 @@ const serve = Effect.fnUntraced(function* (
   const beside = Effect.gen(function* () {
     // The client has its connections already, so this takes a moment.
     yield* Effect.addFinalizer(() => stopping)
-    yield* Effect.forkScoped(countSeconds)
+    yield* Effect.forkScoped(runTtlTicker)
   })
   yield* Layer.effectDiscard(beside).pipe(
     Layer.provide(StoreClient),
@@ -73,17 +73,17 @@ const serve = Effect.fnUntraced(function* (
 })
 
 /** Adds the command that resolves a data loss to the error's remedy. */
-const withRejoinHint = (failure: ReplicaFailed): ReplicaFailed => {
+const withRejoinHint = (failure: ReplicaError): ReplicaError => {
   const { where, what, remedy, dataLoss = false } = failure
   if (!dataLoss) return failure
   const hint = 'to rejoin the group, run this command with "rejoin" instead of "serve"'
-  return new ReplicaFailed({ where, what, remedy: `${remedy}; ${hint}`, dataLoss })
+  return new ReplicaError({ where, what, remedy: `${remedy}; ${hint}`, dataLoss })
 }
 
 export const SERVE = Command.make(
   "serve",
   {
-    ...NODE_FLAGS,
+    ...SERVER_FLAGS,
     init: Flag.Boolean("init").pipe(
       Flag.withDefault(false),
       Flag.withDescription("makes the folder, for a member that has never run")
@@ -91,7 +91,7 @@ export const SERVE = Command.make(
   },
   ({ init, ...flags }) =>
     Effect.flatMap(GroupFile, (group) => serve(group, init, flags)).pipe(
-      Effect.catchTag("ReplicaFailed", (failure) => Effect.fail(withRejoinHint(failure)))
+      Effect.catchTag("ReplicaError", (failure) => Effect.fail(withRejoinHint(failure)))
     )
 ).pipe(
   Command.withDescription(
@@ -105,17 +105,18 @@ export const SERVE = Command.make(
  */
 export const REJOIN = Command.make(
   "rejoin",
-  { ...NODE_FLAGS, wait: WAIT },
+  { ...SERVER_FLAGS, wait: WAIT },
   Effect.fnUntraced(function* ({ wait, ...flags }) {
     const { id, data } = flags
     const start = yield* Deferred.make<GroupConfig>()
     const replace = Effect.gen(function* () {
       // Without a majority this fails first, and leaves the data in place for `quorate recover`.
       const { known, newest } = yield* currentMembers
-      if (!newest.group.nodes.some((node) => node.id === id)) return yield* notMember(id, newest)
+      if (!newest.group.nodes.some((node) => node.id === id))
+        return yield* notMemberError(id, newest)
       const moved = yield* NodeGroup.quarantine(data)
       if (moved !== undefined) yield* Console.error(`node data quarantined: ${moved}`)
-      yield* complete(known, newest.group, { id, start, wait })
+      yield* reconfigure(known, newest.group, { id, start, wait })
       yield* Console.log(`node ${id} has rejoined; from now on, start it with "serve"`)
     })
     const run = Effect.flatMap(Deferred.await(start), (group) => serve(group, true, flags))

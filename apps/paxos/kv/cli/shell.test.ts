@@ -3,17 +3,17 @@ import { PassThrough } from "node:stream"
 import { text } from "node:stream/consumers"
 import { create } from "@bufbuild/protobuf"
 import { Console, Effect, Exit, Fiber, type Layer } from "effect"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { assert, describe, it } from "vitest"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { CommandSchema } from "../../../../gen/quorate/v1/application_pb.ts"
 import { LIMITS } from "../../../../src/base/limits.ts"
-import { initial, store } from "../store.ts"
+import { initialState, store } from "../store.ts"
 import { runShell } from "./shell.ts"
 
 /** One replica without the others. */
-const replica = (state = initial()): Layer.Layer<Paxos> => {
-  const { apply, read } = Application.hosted(store)
+const replica = (state = initialState()): Layer.Layer<Paxos> => {
+  const { apply, read } = StateMachine.toSpec(store)
   return Paxos.mock(
     {
       submit: ({ content }) =>
@@ -31,7 +31,7 @@ const replica = (state = initial()): Layer.Layer<Paxos> => {
 const shell = async (
   interactive: boolean,
   write: (input: PassThrough) => void,
-  state = initial()
+  state = initialState()
 ) => {
   const [input, output, errors] = [new PassThrough(), new PassThrough(), new PassThrough()]
   const printed = Promise.all([text(output), text(errors)])
@@ -115,7 +115,7 @@ describe("lines from a pipe", () => {
   })
 
   it("that are longer than a message may be are cut, and still too long", async () => {
-    const state = initial()
+    const state = initialState()
     const write = (input: PassThrough): void => {
       input.write("put a ")
       for (let mebibytes = 0; mebibytes < 5; mebibytes++) input.write("x".repeat(1_048_576))

@@ -5,10 +5,10 @@ import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import { CommandLine } from "quorate/platform-node"
-import { OUTPUT_FLAGS, wordsOf } from "./encoding.ts"
+import { OUTPUT_FLAGS, splitArgs } from "./encoding.ts"
 import { GET_LINE, RANGE } from "./readCommands.ts"
-import { NotDone } from "./results.ts"
-import { runWords } from "./run.ts"
+import { ReportedError } from "./results.ts"
+import { runArgs } from "./run.ts"
 import { STATUS } from "./status.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
 
@@ -22,7 +22,7 @@ export interface Terminal {
 
 const GREETING = 'a replicated store; "help" lists the commands, "quit" ends'
 
-const LINE = Command.make("store").pipe(
+const SHELL_COMMANDS = Command.make("store").pipe(
   Command.withSubcommands([GET_LINE, PUT, DEL, CAS, TXN, RANGE, STATUS]),
   Command.withGlobalFlags(OUTPUT_FLAGS)
 )
@@ -30,18 +30,20 @@ const LINE = Command.make("store").pipe(
 /** Executes lines until the input ends, or until `quit`. Fails in the end if a line has failed. */
 export const runShell = ({ input, output, interactive }: Terminal) =>
   Effect.gen(function* () {
-    const summary = new Summary()
+    const summary = new LatencySummary()
     let number = 0
-    const prompt = interactive ? promptOn(input, output) : undefined
+    const prompt = interactive ? makePrompt(input, output) : undefined
     const nextLine = yield* CommandLine.readLines(
-      prompt === undefined ? CommandLine.pipedLines(input) : promptedLines(prompt)
+      prompt === undefined ? CommandLine.makeLineSource(input) : toLineSource(prompt)
     )
 
     const execute = Effect.fnUntraced(function* (line: string) {
-      const words = line.trim() === "help" ? ["--help"] : yield* wordsOf(line)
+      const words = line.trim() === "help" ? ["--help"] : yield* splitArgs(line)
       if (words.length === 0) return
       const start = performance.now()
-      yield* runWords(LINE, words).pipe(Effect.catchTag("NotDone", () => Effect.void))
+      yield* runArgs(SHELL_COMMANDS, words).pipe(
+        Effect.catchTag("ReportedError", () => Effect.void)
+      )
       summary.add(words[0]!, performance.now() - start)
     })
 
@@ -60,11 +62,11 @@ export const runShell = ({ input, output, interactive }: Terminal) =>
       )
     }
     yield* Console.error(summary.lines().join("\n"))
-    if (summary.failures > 0) yield* new NotDone()
+    if (summary.failures > 0) yield* new ReportedError()
   }).pipe(Effect.scoped)
 
 /** The shell on standard input and output. */
-export const standardShell = Effect.suspend(() =>
+export const stdioShell = Effect.suspend(() =>
   runShell({
     input: process.stdin,
     output: process.stdout,
@@ -72,11 +74,11 @@ export const standardShell = Effect.suspend(() =>
   })
 )
 
-export const SHELL = Command.make("shell", {}, () => standardShell).pipe(
+export const SHELL = Command.make("shell", {}, () => stdioShell).pipe(
   Command.withDescription("Executes the lines of standard input. On a terminal it is a prompt.")
 )
 
-const promptOn = (input: NodeJS.ReadableStream, output: NodeJS.WritableStream): Interface => {
+const makePrompt = (input: NodeJS.ReadableStream, output: NodeJS.WritableStream): Interface => {
   const lines = createInterface({ input, output, prompt: "> " })
   // In raw mode a terminal sends no signal for Ctrl-C, so this does.
   lines.on("SIGINT", () => {
@@ -86,7 +88,7 @@ const promptOn = (input: NodeJS.ReadableStream, output: NodeJS.WritableStream): 
   return lines
 }
 
-const promptedLines = (lines: Interface): CommandLine.LineSource => ({
+const toLineSource = (lines: Interface): CommandLine.LineSource => ({
   listen: (line, end) => {
     lines.on("line", line)
     lines.once("close", end)
@@ -97,7 +99,7 @@ const promptedLines = (lines: Interface): CommandLine.LineSource => ({
 })
 
 /** Latencies by kind of command, and a table of them. */
-class Summary {
+class LatencySummary {
   private readonly samplesMs = new Map<string, Array<number>>()
   /** Lines that could not be read or executed. */
   failures = 0

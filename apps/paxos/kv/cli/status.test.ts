@@ -1,16 +1,16 @@
 import { create } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { Result_Outcome, ResultSchema } from "../../../../gen/paxos/v1/store_pb.ts"
-import { statusLine } from "./status.ts"
+import { formatStatus } from "./status.ts"
 
 describe("quorate-kv status", () => {
   const status = { leader: 1, accepted: 5, applied: 5, version: "1.2.3" }
 
   it("prints unknown, not zero, if a node did not reply to the size query", () => {
-    expect(statusLine(3, status, undefined, false)).toContain(
+    expect(formatStatus(3, status, undefined, false)).toContain(
       "revision unknown, unknown keys, unknown bytes"
     )
-    expect(JSON.parse(statusLine(3, status, undefined, true))).toMatchObject({
+    expect(JSON.parse(formatStatus(3, status, undefined, true))).toMatchObject({
       revision: "unknown",
       keys: "unknown",
       bytes: "unknown"
@@ -19,7 +19,7 @@ describe("quorate-kv status", () => {
 
   it("omits the size if the client may not read it", () => {
     const denied = create(ResultSchema, { outcome: Result_Outcome.DENIED })
-    expect(statusLine(1, status, denied, false)).toBe(
+    expect(formatStatus(1, status, denied, false)).toBe(
       "node 1: leads, ran 5 of 5 slots; version 1.2.3"
     )
   })

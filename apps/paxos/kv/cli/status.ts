@@ -3,16 +3,16 @@ import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import { Application } from "quorate"
+import { StateMachine } from "quorate"
 import { type NodeStatus, Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
 import { type Result, Result_Outcome } from "../../../../gen/paxos/v1/store_pb.ts"
-import { SIZE } from "../client.ts"
+import { SIZE_QUERY } from "../client.ts"
 import { store } from "../store.ts"
 import { Json } from "./encoding.ts"
-import { NotDone } from "./results.ts"
+import { ReportedError } from "./results.ts"
 
 /** Nodes that are down or stuck do not answer. */
-const ANSWER_MS_MAX = 2_000
+const REPLY_TIMEOUT_MS = 2_000
 const UNKNOWN = "unknown"
 
 export const STATUS = Command.make("status", {}, () =>
@@ -20,22 +20,24 @@ export const STATUS = Command.make("status", {}, () =>
     const { status, read } = yield* Paxos
     const json = yield* Json
     const stores = new Map<number, Result>()
-    yield* read.replies(Application.operationOf(store, SIZE), { timeoutMs: ANSWER_MS_MAX }).pipe(
-      Stream.runForEach(({ from, message }) =>
-        Effect.sync(() => stores.set(from, Application.resultOf(store, message)))
-      ),
-      // The next call names the nodes that do not answer.
-      Effect.ignore
-    )
+    yield* read
+      .replies(StateMachine.encodeOperation(store, SIZE_QUERY), { timeoutMs: REPLY_TIMEOUT_MS })
+      .pipe(
+        Stream.runForEach(({ from, message }) =>
+          Effect.sync(() => stores.set(from, StateMachine.decodeResult(store, message)))
+        ),
+        // The next call names the nodes that do not answer.
+        Effect.ignore
+      )
     const print = (node: number, it: NodeStatus) =>
-      Console.log(statusLine(node, it, stores.get(node), json))
-    yield* status.replies({}, { timeoutMs: ANSWER_MS_MAX }).pipe(
+      Console.log(formatStatus(node, it, stores.get(node), json))
+    yield* status.replies({}, { timeoutMs: REPLY_TIMEOUT_MS }).pipe(
       Stream.runForEach(({ from, message }) => print(from, message)),
-      Effect.catchTag("CallFailed", ({ outcomes }) => {
+      Effect.catchTag("CallError", ({ outcomes }) => {
         const silent = outcomes.filter(({ outcome }) => outcome !== "replied")
         return Effect.forEach(silent, ({ node, detail = "no reply" }) =>
           Console.error(`node ${node}: ${UNKNOWN} (${detail})`)
-        ).pipe(Effect.andThen(new NotDone()))
+        ).pipe(Effect.andThen(new ReportedError()))
       })
     )
   })
@@ -45,13 +47,13 @@ export const STATUS = Command.make("status", {}, () =>
  * Formats a node's status as text or JSON.
  * @param size the node's reply to the size query; `undefined` if it did not reply in time
  */
-export const statusLine = (
+export const formatStatus = (
   node: number,
   { leader, accepted, applied, version }: Omit<NodeStatus, "$typeName">,
   size: Result | undefined,
   json: boolean
 ): string => {
-  const store = storeOf(size)
+  const store = getStoreStats(size)
   if (json) return JSON.stringify({ node, leader, accepted, applied, ...store, version })
   const role = leader === node ? "leads" : leader === 0 ? "has no leader" : `follows node ${leader}`
   const slots = `ran ${applied} of ${accepted} slots`
@@ -60,7 +62,7 @@ export const statusLine = (
 }
 
 /** Returns `undefined` if the client is not authorized to read the size of the store. */
-const storeOf = (result: Result | undefined) => {
+const getStoreStats = (result: Result | undefined) => {
   if (result === undefined) return { revision: UNKNOWN, keys: UNKNOWN, bytes: UNKNOWN }
   if (result.outcome === Result_Outcome.DENIED) return undefined
   const { keys, bytes } = result.answers[0]!.size!

@@ -4,7 +4,7 @@ import { Effect, Fiber } from "effect"
 import { TestClock } from "effect/testing"
 import { expect } from "vitest"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { handOver } from "./transferLeadership.ts"
+import { stepDown } from "./transferLeadership.ts"
 
 /** Returns who leads after node `self` of five has stopped. Node 2 has run more slots. */
 const leaderAfter = Effect.fnUntraced(function* (self: number, before: number) {
@@ -15,7 +15,7 @@ const leaderAfter = Effect.fnUntraced(function* (self: number, before: number) {
     return {}
   }
   const nodes = Paxos.mock({ status, lead }, { nodes: 5, faults: "crash" })
-  const stopping = yield* Effect.forkChild(Effect.provide(handOver(self), nodes))
+  const stopping = yield* Effect.forkChild(Effect.provide(stepDown(self), nodes))
   yield* TestClock.adjust("1 second")
   yield* Fiber.join(stopping)
   return leader

@@ -4,35 +4,37 @@ import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { Paxos } from "../../../../gen/paxos/v1/paxos_quorate.ts"
-import { isUnanswered } from "../client.ts"
+import { isTransient } from "../client.ts"
 
 /** The node did not become the leader in time. */
-export class NotLeading extends Data.TaggedError("NotLeading")<{ readonly message: string }> {}
+export class LeaderTransferError extends Data.TaggedError("LeaderTransferError")<{
+  readonly message: string
+}> {}
 
 /** Followers notice in less than a second that they have no leader, and elect one. */
-export const LEAD_MS_MAX = 10_000
+export const TRANSFER_TIMEOUT_MS = 10_000
 
 export const LEAD = Command.make(
   "lead",
   {
     node: Argument.Int("NODE").pipe(Argument.withDescription("the member that leads from now on"))
   },
-  ({ node }) => makeLeader(node, LEAD_MS_MAX)
+  ({ node }) => transferLeadershipTo(node, TRANSFER_TIMEOUT_MS)
 ).pipe(Command.withDescription("Makes a node the leader, in place of the one that leads now."))
 
-const AGAIN_MS = 100
-const STATUS_MS_MAX = 500
+const RETRY_MS = 100
+const STATUS_TIMEOUT_MS = 500
 
 /**
  * Tells the node to lead until most nodes follow it. An election, or a broken link, can undo an
  * order. A leader before it may not know yet that it leads no more, if much else waits for it.
  */
-export const makeLeader = Effect.fnUntraced(function* (node: number, timeoutMs: number) {
+export const transferLeadershipTo = Effect.fnUntraced(function* (node: number, timeoutMs: number) {
   const { lead, status } = yield* Paxos
   const order = lead(node, {}).pipe(
-    Effect.andThen(Effect.sleep(AGAIN_MS)),
-    Effect.andThen(status({}, undefined, { timeoutMs: STATUS_MS_MAX })),
-    Effect.catchIf(isUnanswered, () => Effect.succeed([]))
+    Effect.andThen(Effect.sleep(RETRY_MS)),
+    Effect.andThen(status({}, undefined, { timeoutMs: STATUS_TIMEOUT_MS })),
+    Effect.catchIf(isTransient, () => Effect.succeed([]))
   )
   yield* order.pipe(
     Effect.repeat({
@@ -42,24 +44,24 @@ export const makeLeader = Effect.fnUntraced(function* (node: number, timeoutMs: 
       duration: timeoutMs,
       orElse: () => {
         const remedy = "`status` tells whether it runs, and lacks slots"
-        return new NotLeading({ message: `node ${node} does not lead yet: ${remedy}` })
+        return new LeaderTransferError({ message: `node ${node} does not lead yet: ${remedy}` })
       }
     })
   )
 })
 
 /** A group without a leader needs no longer to replace it. */
-const HAND_OVER_MS_MAX = 2_000
+const STEP_DOWN_TIMEOUT_MS = 2_000
 
 /** If the node leads, makes the follower that is most up to date the leader. */
-export const handOver = (self: number) =>
+export const stepDown = (self: number) =>
   Effect.gen(function* () {
     const { status } = yield* Paxos
-    const nodes = yield* status({}, undefined, { timeoutMs: STATUS_MS_MAX })
+    const nodes = yield* status({}, undefined, { timeoutMs: STATUS_TIMEOUT_MS })
     // Enough others may have answered before this node did.
     const leads = nodes.some(({ message }) => message.leader === self)
     const followers = nodes.filter(({ from }) => from !== self)
     if (!leads || followers.length === 0) return
     const next = followers.reduce((a, b) => (a.message.applied < b.message.applied ? b : a))
-    yield* makeLeader(next.from, HAND_OVER_MS_MAX)
+    yield* transferLeadershipTo(next.from, STEP_DOWN_TIMEOUT_MS)
   })

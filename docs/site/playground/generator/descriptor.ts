@@ -32,7 +32,7 @@ type Message = MessageInitShape<typeof DescriptorProtoSchema>
  * @param importable the files that it may import
  * @throws Error that names the line, where that is known
  */
-export const descriptorOf = (
+export const parseProtoFile = (
   name: string,
   text: string,
   importable: ReadonlyArray<DescFile>
@@ -86,7 +86,7 @@ export const descriptorOf = (
         label: repeated ? Label.REPEATED : Label.OPTIONAL,
         ...(partOf && { oneofIndex: message.oneofsArray.indexOf(partOf) }),
         ...(field.options?.["proto3_optional"] && { proto3Optional: true }),
-        ...(field.options?.[`(${counter.typeName})`] === true && { options: counterOptions() })
+        ...(field.options?.[`(${counter.typeName})`] === true && { options: makeCounterOptions() })
       }
     }
     const field = message.fieldsArray.map(fieldOf)
@@ -94,8 +94,8 @@ export const descriptorOf = (
       name: message.name,
       field,
       oneofDecl: message.oneofsArray.map(({ name }) => ({ name })),
-      nestedType: [...entries, ...inside(message, protobuf.Type).map(messageOf)],
-      enumType: inside(message, protobuf.Enum).map(enumOf)
+      nestedType: [...entries, ...listNested(message, protobuf.Type).map(messageOf)],
+      enumType: listNested(message, protobuf.Enum).map(toEnumDescriptor)
     }
   }
 
@@ -121,14 +121,14 @@ export const descriptorOf = (
   }
 
   const scope = parsed.package === undefined ? parsed.root : parsed.root.define(parsed.package)
-  const services = inside(scope, protobuf.Service)
+  const services = listNested(scope, protobuf.Service)
   return create(FileDescriptorProtoSchema, {
     name,
     package: parsed.package ?? "",
     syntax: "proto3",
     dependency: imported.map(({ proto }) => proto.name),
-    messageType: inside(scope, protobuf.Type).map(messageOf),
-    enumType: inside(scope, protobuf.Enum).map(enumOf),
+    messageType: listNested(scope, protobuf.Type).map(messageOf),
+    enumType: listNested(scope, protobuf.Enum).map(toEnumDescriptor),
     service: services.map(({ name, methodsArray }) => ({
       name,
       method: methodsArray.map((method) => ({
@@ -152,16 +152,16 @@ export const descriptorOf = (
   })
 }
 
-const counterOptions = () => {
+const makeCounterOptions = () => {
   const options = create(FieldOptionsSchema)
   setExtension(options, counter, true)
   return options
 }
 
-const inside = <T>(scope: protobuf.NamespaceBase, kind: new (...args: never) => T): Array<T> =>
+const listNested = <T>(scope: protobuf.NamespaceBase, kind: new (...args: never) => T): Array<T> =>
   scope.nestedArray.filter((it) => it instanceof kind) as Array<T>
 
-const enumOf = ({ name, values }: protobuf.Enum) => ({
+const toEnumDescriptor = ({ name, values }: protobuf.Enum) => ({
   name,
   value: Object.entries(values).map(([name, number]) => ({ name, number }))
 })

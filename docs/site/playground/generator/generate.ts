@@ -12,7 +12,7 @@ import { file_quorate_v1_options } from "../../../../gen/quorate/v1/options_pb.t
 import { file_quorate_v1_proof } from "../../../../gen/quorate/v1/proof_pb.ts"
 import { plugin } from "../../../../packages/protoc-gen-quorate/src/plugin.ts"
 import type { Files } from "../examples.ts"
-import { descriptorOf } from "./descriptor.ts"
+import { parseProtoFile } from "./descriptor.ts"
 
 /** Each file stands behind those that it imports. */
 const IMPORTABLE: ReadonlyArray<DescFile> = [
@@ -34,7 +34,7 @@ const PLUGINS: ReadonlyArray<readonly [Pick<Plugin, "run">, string]> = [
  * @throws Error if the text is wrong
  */
 export const generate = (path: string, text: string): Files => {
-  const own = descriptorOf(path.replace(/^proto\//, ""), text, IMPORTABLE)
+  const own = parseProtoFile(path.replace(/^proto\//, ""), text, IMPORTABLE)
   const protoFile = [...IMPORTABLE.map(({ proto }) => proto), own]
   const files = PLUGINS.flatMap(([{ run }, parameter]) => {
     const request = { fileToGenerate: [own.name], protoFile, parameter }

@@ -15,11 +15,11 @@ import * as vitest from "./vitest.ts"
 /** The arguments of the first check of each kind. */
 export interface Checks {
   random?: Parameters<typeof testing.Simulation.check<any, never>>
-  everyOrder?: Parameters<typeof testing.Exhaustive.check<any>>
+  everyOrder?: Parameters<typeof testing.ModelChecker.check<any>>
 }
 
 /** @param program the files as CommonJS */
-export const checksIn = (program: Files): Checks => {
+export const collectChecks = (program: Files): Checks => {
   const checks: Checks = {}
   // A test ends at its check. The page runs that, with the options that people have chosen.
   const noting =
@@ -42,7 +42,7 @@ export const checksIn = (program: Files): Checks => {
       "quorate/testing": {
         ...testing,
         Simulation: { ...testing.Simulation, check: noting("random") },
-        Exhaustive: { ...testing.Exhaustive, check: noting("everyOrder") }
+        ModelChecker: { ...testing.ModelChecker, check: noting("everyOrder") }
       }
     })
   )

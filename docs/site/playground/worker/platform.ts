@@ -7,29 +7,29 @@ import type * as Server from "../../../../src/testing/model-checker/serve.ts"
 import type * as Files from "../../../../src/testing/simulator/run/files.ts"
 
 /** A browser has no disk and no port, so the diagram and the server are kept here. */
-export const kept: {
+export const captured: {
   page?: string
-  answer?: (path: string) => Effect.Effect<Server.Answer>
+  answer?: (path: string) => Effect.Effect<Server.PageResponse>
 } = {}
 
 export const readText: typeof Files.readText = (path) => {
   throw new Error(`cannot read ${path} in the playground: pass the contents of the file instead`)
 }
 
-export const keptSeeds: typeof Files.keptSeeds = () => []
-export const keepSeed: typeof Files.keepSeed = () => {}
+export const keptSeeds: typeof Files.loadSeeds = () => []
+export const keepSeed: typeof Files.saveSeed = () => {}
 
 export const writePage: typeof Files.writePage = (_folder, name, page) => {
-  kept.page = page
+  captured.page = page
   return name
 }
 
 export const serve: typeof Server.serve = <R>(
   _port: number,
-  answers: (path: string) => Effect.Effect<Server.Answer, never, R>
+  answers: (path: string) => Effect.Effect<Server.PageResponse, never, R>
 ) =>
   Effect.map(Effect.context<R>(), (context) => {
-    kept.answer = (path) => Effect.provideContext(answers(path), context)
+    captured.answer = (path) => Effect.provideContext(answers(path), context)
     return ""
   })
 

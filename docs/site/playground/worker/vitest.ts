@@ -7,7 +7,7 @@ type Test = () => Effect<unknown, unknown>
 export const tests: Array<Test> = []
 
 export const it = {
-  /** Declares a test. The playground runs its `Simulation.check` or its `Exhaustive.check`. */
+  /** Declares a test. The playground runs its `Simulation.check` or its `ModelChecker.check`. */
   effect: (_name: string, test: Test): void => void tests.push(test)
 }
 

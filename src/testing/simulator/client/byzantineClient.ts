@@ -5,13 +5,13 @@
  */
 import type { Limits } from "../../../base/limits.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { System } from "../../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { ProtocolSpec } from "../../../server/types/protocol.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
-import { type LaneKey, sessionKey } from "../../../wire/messages/laneKey.ts"
+import { type LaneKey, makeSessionKey } from "../../../wire/messages/laneKey.ts"
 import { type ClientMessage, methodId } from "../../../wire/messages/message.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
-import { clientChannels } from "../network/endpoints.ts"
+import { makeClientChannels } from "../network/endpoints.ts"
 import type { Endpoint } from "../network/simNetwork.ts"
 import { START_MS, type World } from "../network/world.ts"
 import type { CallChoice } from "./randomCalls.ts"
@@ -19,7 +19,7 @@ import type { CallChoice } from "./randomCalls.ts"
 export interface RogueClientOptions {
   readonly world: World
   readonly endpoint: Endpoint
-  readonly system: System
+  readonly system: QuorumSystem
   readonly limits: Limits
   readonly random: Prng
   readonly checkers: Checkers
@@ -30,7 +30,7 @@ export interface RogueClientOptions {
 }
 
 /** An index that no correct client reaches. */
-const FAR = 2 ** 40
+const HUGE_INDEX = 2 ** 40
 const SESSIONS_MAX = 24
 
 export class RogueClient {
@@ -45,7 +45,7 @@ export class RogueClient {
 
   start(fromMs: number, untilMs: number): void {
     const { world, system, random } = this.options
-    world.network.attach(this.endpoint, clientChannels(this.endpoint))
+    world.network.attach(this.endpoint, makeClientChannels(this.endpoint))
     for (const node of system.members) world.network.join(this.endpoint, node)
     const act = (): void => {
       if (world.time.nowMs > untilMs) return
@@ -58,18 +58,18 @@ export class RogueClient {
 
   private act(): void {
     const { random, system, world } = this.options
-    const session = this.session()
+    const session = this.drawSession()
     const number = 1 + random.below(6)
-    const index = random.chance(150) ? this.far(number) : number
-    const ackedBelow = random.chance(300) ? this.far(index) : 1
+    const index = random.chance(150) ? this.drawIndex(number) : number
+    const ackedBelow = random.chance(300) ? this.drawIndex(index) : 1
     for (const node of system.members) {
       if (random.chance(200)) continue
-      const message = this.message(session, index, ackedBelow)
+      const message = this.drawMessage(session, index, ackedBelow)
       world.network.send(this.endpoint, node, encodeMessage(message), message.kind)
     }
   }
 
-  private message(session: LaneKey, index: number, ackedBelow: number): ClientMessage {
+  private drawMessage(session: LaneKey, index: number, ackedBelow: number): ClientMessage {
     const { random, choices, spec, checkers, equivocates } = this.options
     const number = (session.charCodeAt(9) + index) % choices.length
     const choice = equivocates ? random.pick(choices) : choices[number]!
@@ -82,12 +82,12 @@ export class RogueClient {
     const other = dice < 18 ? random.pick(spec.methods) : choice.method
     const method = dice < 20 && dice > 17 ? random.below(2 ** 31) : methodId(other.fullName)
     const deadlineMs = random.pick([0, 0, 1, 500, 2 ** 31])
-    checkers.sentByRogue(session, index, ackedBelow)
+    checkers.onRogueCall(session, index, ackedBelow)
     return { kind: "request", session, index, ackedBelow, method, deadlineMs, body }
   }
 
   /** Returns one of its sessions, or a new one that was opened now, long ago, or in the future. */
-  private session(): LaneKey {
+  private drawSession(): LaneKey {
     const { random, world } = this.options
     const full = this.sessions.length >= SESSIONS_MAX
     if (full || (this.sessions.length > 0 && random.chance(700))) {
@@ -95,14 +95,21 @@ export class RogueClient {
     }
     const awayMs = random.pick([0, 0, 0, -10_000, 50_000, 10_000_000])
     const openedMs = START_MS + world.time.nowMs + awayMs
-    const session = sessionKey(openedMs, random.bytes(16))
+    const session = makeSessionKey(openedMs, random.bytes(16))
     this.sessions.push(session)
     return session
   }
 
-  private far(from: number): number {
+  private drawIndex(from: number): number {
     const { random, limits } = this.options
     const { windowCalls } = limits
-    return random.pick([from, from + 1, from + windowCalls - 1, from + windowCalls, 2000, FAR])
+    return random.pick([
+      from,
+      from + 1,
+      from + windowCalls - 1,
+      from + windowCalls,
+      2000,
+      HUGE_INDEX
+    ])
   }
 }

@@ -12,9 +12,9 @@ import type { CallPort, CallSpec } from "../../../client/callTypes.ts"
 import type { MethodSpec } from "../../../server/types/protocol.ts"
 import type { History } from "../../History.ts"
 import { START_MS } from "../network/world.ts"
-import { programMachine } from "../time/effectServices.ts"
+import { makeProgramServices } from "../time/effectServices.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import type { ClientWork, SimClient } from "./simClient.ts"
+import type { SimClient, Workload } from "./simClient.ts"
 
 /** Returns what a client runs, and its services. `port` makes calls to the simulated group. */
 export type Program = (port: CallPort) => {
@@ -32,12 +32,12 @@ export interface ClientProgramOptions {
   /** The longest pause before a call. */
   readonly pauseMsMax: number
   /** Reports a defect of the program, which fails the run. */
-  readonly fail: (what: string) => void
+  readonly onDefect: (what: string) => void
   /** Reports the error with which the program ended. */
-  readonly failed: (what: string) => void
+  readonly onError: (what: string) => void
 }
 
-export class ClientProgram implements ClientWork {
+export class ClientProgram implements Workload {
   private readonly options: ClientProgramOptions
   private fiber: Fiber.Fiber<unknown, unknown> | undefined
   private isDone = false
@@ -51,16 +51,16 @@ export class ClientProgram implements ClientWork {
   }
 
   start(delayMs: number): void {
-    const { client, program, time, history, fail, failed } = this.options
+    const { client, program, time, history, onDefect, onError } = this.options
     time.after(delayMs, () => {
       if (client.dead) return
-      const { effect, context } = program(this.port())
-      const run = Effect.runForkWith(Context.merge(context, this.services()))
+      const { effect, context } = program(this.makePort())
+      const run = Effect.runForkWith(Context.merge(context, this.makeServices()))
       this.fiber = run(history.record(client.endpoint, effect))
       this.fiber.addObserver((exit) => {
         this.isDone = true
         if (Exit.isSuccess(exit)) return
-        const report = Cause.hasDies(exit.cause) ? fail : failed
+        const report = Cause.hasDies(exit.cause) ? onDefect : onError
         report(`client ${client.endpoint}: ${Cause.pretty(exit.cause)}`)
       })
     })
@@ -71,7 +71,7 @@ export class ClientProgram implements ClientWork {
   }
 
   /** What Effect takes from the machine, taken from the simulation. */
-  private services(): Context.Context<never> {
+  private makeServices(): Context.Context<never> {
     const { client, time, random } = this.options
     const later = (run: () => void, delayMs = 0): (() => void) => {
       let cancelled = false
@@ -81,11 +81,11 @@ export class ClientProgram implements ClientWork {
         cancelled = true
       }
     }
-    return programMachine(random, () => START_MS + time.nowMs, later)
+    return makeProgramServices(random, () => START_MS + time.nowMs, later)
   }
 
   /** Starts calls after a pause drawn from the seed, as a busy machine would. */
-  private port(): CallPort {
+  private makePort(): CallPort {
     const { client, time, random, pauseMsMax } = this.options
     return {
       get system() {
@@ -97,8 +97,8 @@ export class ClientProgram implements ClientWork {
         let cancelled = false
         const begin = (): void => {
           if (cancelled || client.dead) return
-          const method = this.methodOf(spec)
-          cancel = client.call(spec, { method, consistent: true, demanded: false })
+          const method = this.getMethod(spec)
+          cancel = client.call(spec, { method, consistent: true, mustComplete: false })
         }
         time.after(random.chance(500) ? random.below(pauseMsMax) : 0, begin)
         return () => {
@@ -109,7 +109,7 @@ export class ClientProgram implements ClientWork {
     }
   }
 
-  private methodOf(spec: CallSpec<any, any>): MethodSpec {
+  private getMethod(spec: CallSpec<any, any>): MethodSpec {
     return this.options.methods.find(({ fullName }) => fullName === spec.name)!
   }
 }

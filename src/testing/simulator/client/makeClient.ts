@@ -4,15 +4,15 @@ import type { History } from "../../History.ts"
 import type { Trust } from "../../invariants/trust.ts"
 import type { SimEpoch } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
-import { drawHabits } from "../run/randomGroup.ts"
+import { drawBehavior } from "../run/randomGroup.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
 import { drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { ClientProgram, type Program } from "./clientProgram.ts"
-import { DrawnCalls } from "./randomCalls.ts"
-import { type ClientWork, SimClient } from "./simClient.ts"
+import { RandomWorkload } from "./randomCalls.ts"
+import { SimClient, type Workload } from "./simClient.ts"
 
-interface Parts {
+interface ClientContext {
   readonly options: SimulateOptions
   readonly time: VirtualTime
   readonly random: Prng
@@ -31,18 +31,18 @@ interface Parts {
 export const makeClient = (
   endpoint: number,
   program: Program | undefined,
-  { options, trust, operations, calls, errors, ...same }: Parts
+  { options, trust, operations, calls, errors, ...same }: ClientContext
 ): SimClient => {
   const { time, random, limits, epochs } = same
   const { spec, choices } = options
-  const isMisled = trust.classOf(endpoint) < 0
-  const isServed = trust.isServed(endpoint)
+  const trustsFaulty = trust.getClass(endpoint) < 0
+  const mustProgress = trust.mustProgress(endpoint)
   const skewMs = drawSkewMs(random)
-  const habits = drawHabits(random, options)
-  const work = (client: SimClient): ClientWork => {
+  const behavior = drawBehavior(random, options)
+  const work = (client: SimClient): Workload => {
     if (program === undefined) {
       const deadlineMs = limits.callTimeoutMsMax
-      return new DrawnCalls({ client, time, random, habits, choices, deadlineMs })
+      return new RandomWorkload({ client, time, random, behavior, choices, deadlineMs })
     }
     return new ClientProgram({
       client,
@@ -51,12 +51,12 @@ export const makeClient = (
       program,
       methods: spec.methods,
       history: operations,
-      pauseMsMax: habits.gapMsMax,
-      fail: (what) => (isMisled ? errors.push(what) : epochs[0]!.checkers.fail(what)),
-      failed: (what) => errors.push(what)
+      pauseMsMax: behavior.gapMsMax,
+      onDefect: (what) => (trustsFaulty ? errors.push(what) : epochs[0]!.checkers.fail(what)),
+      onError: (what) => errors.push(what)
     })
   }
-  const { duplicates } = habits
+  const { duplicates } = behavior
   return new SimClient({
     ...same,
     endpoint,
@@ -64,7 +64,7 @@ export const makeClient = (
     duplicates,
     history: calls,
     work,
-    isMisled,
-    isServed
+    trustsFaulty,
+    mustProgress
   })
 }

@@ -2,10 +2,10 @@
  * The client with which the bounded-recovery check measures latency. The run's other clients are
  * unsuitable, because they may be dead, equivocate, or have a full window of pending calls.
  */
-import { type CallChoice, callSpecOf } from "./randomCalls.ts"
+import { type CallChoice, makeCallSpec } from "./randomCalls.ts"
 import { SimClient, type SimClientOptions } from "./simClient.ts"
 
-type Parts = Pick<
+type ProbeContext = Pick<
   SimClientOptions,
   "endpoint" | "epochs" | "limits" | "random" | "signs" | "history" | "nextNumber"
 >
@@ -16,7 +16,7 @@ type Parts = Pick<
  */
 export const connectProbe = (
   { method, body }: CallChoice,
-  parts: Parts
+  parts: ProbeContext
 ): ((answered: () => void) => void) => {
   const { endpoint, epochs, limits } = parts
   const { plan, world } = epochs.at(-1)!
@@ -24,8 +24,8 @@ export const connectProbe = (
     ...parts,
     firstEpoch: plan,
     skewMs: 0,
-    isMisled: false,
-    isServed: true,
+    trustsFaulty: false,
+    mustProgress: true,
     duplicates: 0,
     work: () => ({ start: () => {}, done: true })
   })
@@ -34,13 +34,13 @@ export const connectProbe = (
     const request = body.slice()
     client.call<Uint8Array, unknown>(
       {
-        ...callSpecOf(method, client),
+        ...makeCallSpec(method, client),
         body: () => request,
         deadlineMs: limits.callTimeoutMsMax,
         done: ({ ok }) =>
           ok ? answered() : world.time.after(limits.retryMsMin, () => call(answered))
       },
-      { method, consistent: true, demanded: false }
+      { method, consistent: true, mustComplete: false }
     )
   }
   return call

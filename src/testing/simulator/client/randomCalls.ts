@@ -4,7 +4,7 @@ import { all, first, matching, type Policy, quorum } from "../../../quorum/Polic
 import type { MethodSpec } from "../../../server/types/protocol.ts"
 import { methodId } from "../../../wire/messages/message.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import type { ClientWork, SimClient } from "./simClient.ts"
+import type { SimClient, Workload } from "./simClient.ts"
 
 /** A call that clients may make. */
 export interface CallChoice {
@@ -14,7 +14,7 @@ export interface CallChoice {
 }
 
 /** How a client behaves. Chances are per mille. */
-export interface ClientHabits {
+export interface ClientBehavior {
   /** Number of calls it makes. */
   readonly calls: number
   /** The highest number of open calls. */
@@ -31,67 +31,67 @@ export interface ClientHabits {
   readonly duplicates: number
 }
 
-export interface DrawnCallsOptions {
+export interface RandomWorkloadOptions {
   readonly client: SimClient
   readonly time: VirtualTime
   readonly random: Prng
-  readonly habits: ClientHabits
+  readonly behavior: ClientBehavior
   readonly choices: ReadonlyArray<CallChoice>
   readonly deadlineMs: number
 }
 
-export class DrawnCalls implements ClientWork {
-  private readonly options: DrawnCallsOptions
-  private left: number
-  private open = 0
+export class RandomWorkload implements Workload {
+  private readonly options: RandomWorkloadOptions
+  private remaining: number
+  private pending = 0
   private next: number
 
-  constructor(options: DrawnCallsOptions) {
+  constructor(options: RandomWorkloadOptions) {
     this.options = options
-    this.left = options.habits.calls
+    this.remaining = options.behavior.calls
     this.next = options.random.below(options.choices.length)
   }
 
   /** All calls are made. Those that need an answer are known to the checkers. */
   get done(): boolean {
-    return this.options.habits.equivocates || this.left === 0
+    return this.options.behavior.equivocates || this.remaining === 0
   }
 
   start(delayMs: number): void {
-    const { client, time, random, habits } = this.options
+    const { client, time, random, behavior } = this.options
     const more = (): void => {
-      if (client.dead || this.left === 0) return
-      if (this.open < habits.openMax) this.call()
-      time.after(1 + random.below(habits.gapMsMax), more)
+      if (client.dead || this.remaining === 0) return
+      if (this.pending < behavior.openMax) this.call()
+      time.after(1 + random.below(behavior.gapMsMax), more)
     }
     time.after(delayMs, more)
   }
 
   private call(): void {
-    const { client, time, choices, habits, random, deadlineMs } = this.options
+    const { client, time, choices, behavior, random, deadlineMs } = this.options
     const choice = choices[this.next++ % choices.length]!
     const { method } = choice
-    const hurried = random.chance(habits.shortDeadlines)
-    const cancelled = random.chance(habits.cancels)
-    const bodies = this.bodies(choice)
+    const hurried = random.chance(behavior.shortDeadlines)
+    const cancelled = random.chance(behavior.cancels)
+    const bodies = this.drawBodies(choice)
     let ended = false
     const end = (): void => {
       ended = true
-      this.open--
+      this.pending--
     }
-    this.left--
-    this.open++
+    this.remaining--
+    this.pending++
     const cancel = client.call<Uint8Array, unknown>(
       {
-        ...callSpecOf(method, client),
+        ...makeCallSpec(method, client),
         body: (node) => bodies[node % bodies.length],
         deadlineMs: hurried ? 20 + random.below(1000) : deadlineMs,
         done: end
       },
       {
         method,
-        consistent: !habits.equivocates,
-        demanded: !hurried && !cancelled && !habits.equivocates
+        consistent: !behavior.equivocates,
+        mustComplete: !hurried && !cancelled && !behavior.equivocates
       }
     )
     if (!cancelled) return
@@ -103,27 +103,27 @@ export class DrawnCalls implements ClientWork {
   }
 
   /** Returns one body for all nodes, or one for each half of them. */
-  private bodies({ method, body }: CallChoice): ReadonlyArray<Uint8Array> {
-    const { choices, habits, random } = this.options
-    if (!habits.equivocates) return [body.slice()]
+  private drawBodies({ method, body }: CallChoice): ReadonlyArray<Uint8Array> {
+    const { choices, behavior, random } = this.options
+    if (!behavior.equivocates) return [body.slice()]
     const others = choices.filter((other) => other.method === method)
     return [body.slice(), random.pick(others).body.slice()]
   }
 }
 
 /** Describes a call to all members whose replies stay encoded. */
-export const callSpecOf = (method: MethodSpec, client: SimClient) => ({
+export const makeCallSpec = (method: MethodSpec, client: SimClient) => ({
   method: methodId(method.fullName),
   name: method.fullName,
   call: method.call,
   readOnly: method.readOnly,
   targets: client.system.members,
   decode: (body: Uint8Array) => body,
-  policy: policyOf(method)
+  policy: getDefaultPolicy(method)
 })
 
 /** The policies that production uses by default. */
-const policyOf = ({ call }: MethodSpec): Policy<Uint8Array, unknown> => {
+const getDefaultPolicy = ({ call }: MethodSpec): Policy<Uint8Array, unknown> => {
   if (call === "multiparty") return matching((body: Uint8Array) => body)
   if (call === "rpc") return first()
   return call === "quorum" ? quorum() : all()

@@ -1,36 +1,36 @@
 /**
  * A simulated client: production's call tables, one for each epoch, over the simulated network. Its
- * {@link ClientWork} decides what it calls.
+ * {@link Workload} decides what it calls.
  */
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import { tookEffect } from "../../../client/callOutcome.ts"
 import { CallTable } from "../../../client/callTable.ts"
-import type { CallResult, CallSpec, NodeState } from "../../../client/callTypes.ts"
-import { ClientEpochs, inEpoch } from "../../../client/clientEpochs.ts"
+import type { CallResult, CallSpec, PeerStatus } from "../../../client/callTypes.ts"
+import { adaptToEpoch, ClientEpochs } from "../../../client/clientEpochs.ts"
 import type { ClientKey } from "../../../client/clientKey.ts"
-import type { System } from "../../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import type { Vote } from "../../../quorum/Vote.ts"
 import type { MethodSpec } from "../../../server/types/protocol.ts"
-import type { ClientEvents } from "../../../telemetry/eventRecorders.ts"
+import type { ClientEventRecorder } from "../../../telemetry/eventRecorders.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import type { EpochPlan } from "../../../wire/messages/epochState.ts"
-import { sessionKey } from "../../../wire/messages/laneKey.ts"
+import { makeSessionKey } from "../../../wire/messages/laneKey.ts"
 import type { ClientMessage } from "../../../wire/messages/message.ts"
 import type { History } from "../../History.ts"
-import { callKey } from "../../invariants/checkResults.ts"
+import { toCallKey } from "../../invariants/checkResults.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
 import type { Outcome } from "../../linearizability/operation.ts"
-import { clientChannels } from "../network/endpoints.ts"
+import { makeClientChannels } from "../network/endpoints.ts"
 import type { Endpoint } from "../network/simNetwork.ts"
 import { START_MS } from "../network/world.ts"
 import { observeClient } from "../replica/simEvents.ts"
-import { planOf, type SimEpoch } from "../replica/simHost.ts"
+import { findPlan, type SimEpoch } from "../replica/simHost.ts"
 import type { SimProofs } from "../replica/simProofs.ts"
 
 /** What a client does in a run. */
-export interface ClientWork {
+export interface Workload {
   readonly start: (delayMs: number) => void
   /** The client will make no more calls, and needs no more answers. */
   readonly done: boolean
@@ -50,24 +50,24 @@ export interface SimClientOptions {
   readonly signs: SimProofs | undefined
   readonly skewMs: number
   /** It trusts nodes that lie, so nothing is promised to it. */
-  readonly isMisled: boolean
+  readonly trustsFaulty: boolean
   /** Its calls must be answered. */
-  readonly isServed: boolean
+  readonly mustProgress: boolean
   /** The chance per mille that it sends a message again up to 2 s later, also after the answer. */
   readonly duplicates: number
   /** Numbers the calls of all clients: 1, 2, 3 … */
   readonly nextNumber: () => number
   /** Records all calls, except those that tell nodes different things. */
   readonly history: History
-  readonly work: (client: SimClient) => ClientWork
+  readonly work: (client: SimClient) => Workload
 }
 
 /** How the checkers see a call. */
-export interface CallNotes {
+export interface CallExpectations {
   readonly method: MethodSpec
   /** See {@link SimCall}. */
   readonly consistent: boolean
-  readonly demanded: boolean
+  readonly mustComplete: boolean
 }
 
 export class SimClient {
@@ -79,8 +79,8 @@ export class SimClient {
   private readonly tables = new Map<number, CallTable>()
   /** Calls by the bytes of their request, which the call table does not copy. */
   private readonly byBody = new WeakMap<Uint8Array, SimCall>()
-  private readonly events: ClientEvents | undefined
-  private readonly work: ClientWork
+  private readonly events: ClientEventRecorder | undefined
+  private readonly work: Workload
   private isDead = false
 
   constructor(options: SimClientOptions) {
@@ -91,7 +91,7 @@ export class SimClient {
     this.events = observeClient(epochs[0]!.world, endpoint)
     this.clientEpochs = new ClientEpochs(options.firstEpoch ?? epochs[0]!.plan, {
       clock: { nowMs: () => this.nowMs() },
-      read: (description) => planOf(epochs, description),
+      read: (description) => findPlan(epochs, description),
       open: (plan) => this.makeTable(epochs[plan.number - 1]!),
       close: (number) => {
         this.tables.delete(number)
@@ -112,15 +112,15 @@ export class SimClient {
     return this.isDead ? [] : this.clientEpochs.numbers
   }
   /** The quorum system of the newest epoch that it knows. */
-  get system(): System {
+  get system(): QuorumSystem {
     return this.clientEpochs.newest.system
   }
   /** See `CallPort.nodes`. */
-  nodes(): ReadonlyArray<NodeState> {
+  nodes(): ReadonlyArray<PeerStatus> {
     return this.tables.get(this.clientEpochs.newest.number)!.nodes()
   }
   /** It has open calls, which keep their epochs. */
-  get waits(): boolean {
+  get hasPendingCalls(): boolean {
     return [...this.tables.values()].some((table) => table.size()["calls"]! > 0)
   }
   private nowMs(): number {
@@ -142,35 +142,36 @@ export class SimClient {
   /** Interrupts the client's program, which may still clean up. */
   interrupt(): void {
     if (this.isDead) return
-    if (this.work.interrupt === undefined) this.die()
+    if (this.work.interrupt === undefined) this.kill()
     else this.work.interrupt()
   }
 
   /** Ends the client's process. Its calls need no answers any more. */
-  die(): void {
+  kill(): void {
     if (this.isDead) return
     this.isDead = true
     for (const [number, table] of this.tables) {
       const { world, checkers } = this.options.epochs[number - 1]!
-      world.happened("client dies", this.endpoint, number)
-      for (const call of checkers.calls) if (call.client === this.endpoint) call.demanded = false
+      world.record("client dies", this.endpoint, number)
+      for (const call of checkers.calls)
+        if (call.client === this.endpoint) call.mustComplete = false
       world.network.detach(this.endpoint)
       table.close()
     }
   }
 
   /** A node refused the link of an epoch. */
-  refused(epoch: number, node: NodeId, next?: Uint8Array): void {
-    this.clientEpochs.ended(epoch, node, next)
+  onEpochRejected(epoch: number, node: NodeId, next?: Uint8Array): void {
+    this.clientEpochs.handleEpochEnded(epoch, node, next)
   }
 
   /** Makes a call. Returns a function that cancels it. */
-  call<R, A>(spec: CallSpec<R, A>, wanted: CallNotes): () => void {
-    const { epochs, nextNumber, isMisled, isServed } = this.options
-    const notes: CallNotes = {
+  call<R, A>(spec: CallSpec<R, A>, wanted: CallExpectations): () => void {
+    const { epochs, nextNumber, trustsFaulty, mustProgress } = this.options
+    const notes: CallExpectations = {
       ...wanted,
-      consistent: wanted.consistent && !isMisled,
-      demanded: wanted.demanded && isServed
+      consistent: wanted.consistent && !trustsFaulty,
+      mustComplete: wanted.mustComplete && mustProgress
     }
     const { system } = this
     const number = nextNumber()
@@ -180,8 +181,8 @@ export class SimClient {
     const cancel = this.clientEpochs.start<R, A>((plan) => {
       const epoch = epochs[plan.number - 1]!
       const { world, checkers } = epoch
-      const moved = inEpoch(spec, system, plan)
-      if (call !== undefined) call.demanded = false
+      const moved = adaptToEpoch(spec, system, plan)
+      if (call !== undefined) call.mustComplete = false
       if (moved === undefined) return undefined
       const made: SimCall = {
         ...notes,
@@ -194,7 +195,7 @@ export class SimClient {
       }
       call = made
       checkers.calls.push(made)
-      world.happened("call", this.endpoint, number)
+      world.record("call", this.endpoint, number)
       return {
         ...moved,
         body: (node) => {
@@ -205,9 +206,9 @@ export class SimClient {
         done: (result) => {
           // A dead process learns nothing.
           if (this.isDead) return
-          this.ended(epoch, made, result)
+          this.recordEnd(epoch, made, result)
           // One that trusts nodes that lie may have got bytes that are no answer.
-          if (notes.consistent) end(outcomeOf(notes.method, result))
+          if (notes.consistent) end(toOutcome(notes.method, result))
           moved.done(result)
         }
       }
@@ -220,7 +221,7 @@ export class SimClient {
 
   private record(
     spec: CallSpec<any, any>,
-    { method, consistent }: CallNotes
+    { method, consistent }: CallExpectations
   ): (end: Outcome) => void {
     if (!consistent) return () => {}
     const body = spec.targets.map((node) => spec.body(node)).find((one) => one !== undefined)
@@ -228,22 +229,27 @@ export class SimClient {
     return this.options.history.recorder(this.endpoint)(method.name, input)
   }
 
-  private ended({ world, checkers }: SimEpoch, call: SimCall, result: CallResult<unknown>): void {
-    world.happened(result.ok ? "answered" : result.code, this.endpoint, call.number)
-    checkers.ended(call, result)
+  private recordEnd(
+    { world, checkers }: SimEpoch,
+    call: SimCall,
+    result: CallResult<unknown>
+  ): void {
+    world.record(result.ok ? "answered" : result.code, this.endpoint, call.number)
+    checkers.onCallEnded(call, result)
   }
 
   private makeTable(epoch: SimEpoch): CallTable {
     const { limits, random, signs } = this.options
     const { plan, world } = epoch
-    const key = signs?.clientKey(`client ${this.endpoint}`, random, plan.number)
+    const key = signs?.makeClientKey(`client ${this.endpoint}`, random, plan.number)
     if (key !== undefined) this.keys.set(plan.number, key)
     const table: CallTable = new CallTable({
       system: plan.system,
       limits,
       ports: {
         clock: { nowMs: () => this.nowMs() },
-        sessionKey: (openedMs) => key?.session(openedMs) ?? sessionKey(openedMs, random.bytes(16)),
+        sessionKey: (openedMs) =>
+          key?.createSession(openedMs) ?? makeSessionKey(openedMs, random.bytes(16)),
         send: (node, message) => this.send(epoch, node, message),
         random: (below) => random.below(below),
         watch: this.events,
@@ -254,7 +260,7 @@ export class SimClient {
       }
     })
     this.tables.set(plan.number, table)
-    const channels = clientChannels(this.endpoint, {
+    const channels = makeClientChannels(this.endpoint, {
       opened: (node, theirs) => {
         this.events?.link("up", node)
         table.linkUp(node, theirs)
@@ -277,10 +283,10 @@ export class SimClient {
     if (message.kind === "request") {
       const call = this.byBody.get(message.body)
       if (call === undefined) checkers.fail("the call table sent a request that nobody made")
-      else checkers.sentCall(call, callKey(message.session, message.index))
+      else checkers.onCallSent(call, toCallKey(message.session, message.index))
     }
     const key = this.keys.get(plan.number)
-    const bytes = encodeMessage(key === undefined ? message : signs!.proven(key, message))
+    const bytes = encodeMessage(key === undefined ? message : signs!.signRequest(key, message))
     const send = () => world.network.send(this.endpoint, node, bytes, message.kind)
     if (random.chance(duplicates)) {
       world.time.after(random.below(2000), () => void (this.isDead || send()))
@@ -291,14 +297,14 @@ export class SimClient {
   }
 }
 
-const outcomeOf = (method: MethodSpec, result: CallResult<unknown>): Outcome => {
-  if (result.ok) return { kind: "answered", output: decoded(method, result.answer) }
+const toOutcome = (method: MethodSpec, result: CallResult<unknown>): Outcome => {
+  if (result.ok) return { kind: "answered", output: decodeResult(method, result.answer) }
   const kind = tookEffect(result.outcomes) === "no" ? "failed" : "unknown"
   return { kind, error: result.code }
 }
 
 /** Decodes the answers of calls that compare encoded replies. */
-const decoded = ({ output }: MethodSpec, answer: unknown): unknown => {
+const decodeResult = ({ output }: MethodSpec, answer: unknown): unknown => {
   if (answer instanceof Uint8Array) return output.decode(answer)
   if (!Array.isArray(answer)) return answer
   return answer.map((vote: Vote<unknown>) =>

@@ -2,8 +2,8 @@
 import { NO_BYTES } from "../../../base/bytes.ts"
 import { NODE_ID_MAX, type NodeId } from "../../../base/NodeId.ts"
 import { sha256 } from "../../../base/sha256.ts"
-import { SENDER } from "../../../link/link.ts"
-import type { NodeChannel } from "../../../replica/endpoint.ts"
+import { SENDER_ROLE } from "../../../link/link.ts"
+import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import {
   type Hello,
   INCARNATION_BYTES,
@@ -12,18 +12,19 @@ import {
 } from "../../../wire/channelHello.ts"
 import type { Message, Reply } from "../../../wire/messages/message.ts"
 import { KEY_BYTES } from "../../../wire/signedBytes.ts"
-import type { Endpoint, PortTo } from "./simNetwork.ts"
+import type { Endpoint, PortFactory } from "./simNetwork.ts"
 
 export const GROUP = { name: "simulated", digest: sha256(Uint8Array.of(1)) }
 
 export const isNode = (endpoint: Endpoint): boolean => endpoint <= NODE_ID_MAX
 
-export const named = (end: Endpoint): string => (isNode(end) ? `node ${end}` : `client ${end}`)
-export const pairText = ([a, b]: readonly [Endpoint, Endpoint]): string =>
-  `${named(a)} and ${named(b)}`
+export const formatEndpoint = (end: Endpoint): string =>
+  isNode(end) ? `node ${end}` : `client ${end}`
+export const formatPair = ([a, b]: readonly [Endpoint, Endpoint]): string =>
+  `${formatEndpoint(a)} and ${formatEndpoint(b)}`
 
-/** The hello of an endpoint without a {@link GroupNode}. */
-export const helloOf = (endpoint: Endpoint, group = GROUP.name): Hello => {
+/** The hello of an endpoint without a {@link ReplicaEndpoint}. */
+export const makeHello = (endpoint: Endpoint, group = GROUP.name): Hello => {
   const clientKey = new Uint8Array(KEY_BYTES)
   new DataView(clientKey.buffer).setUint32(0, endpoint)
   return {
@@ -40,12 +41,12 @@ export const helloOf = (endpoint: Endpoint, group = GROUP.name): Hello => {
   }
 }
 
-export const endpointOf = ({ node, clientKey }: Hello): Endpoint =>
+export const getEndpoint = ({ node, clientKey }: Hello): Endpoint =>
   node === 0 ? new DataView(clientKey.buffer, clientKey.byteOffset).getUint32(0) : node
 
 /** A channel accepts such messages of `from` to `to`. */
-export const maySend = (from: Endpoint, to: Endpoint, { kind }: Message): boolean =>
-  SENDER[kind] === (!isNode(from) ? "client" : isNode(to) ? "member" : "node")
+export const canSend = (from: Endpoint, to: Endpoint, { kind }: Message): boolean =>
+  SENDER_ROLE[kind] === (!isNode(from) ? "client" : isNode(to) ? "member" : "node")
 
 /** The events of a client's channels. */
 export interface ClientPort {
@@ -57,12 +58,12 @@ export interface ClientPort {
 const IGNORE: ClientPort = { opened: () => {}, closed: () => {}, receive: () => {} }
 
 /** The channels of a client. It keeps the newest one to each node. */
-export const clientChannels = (client: Endpoint, port = IGNORE): PortTo => {
-  const channels = new Map<NodeId | undefined, NodeChannel>()
+export const makeClientChannels = (client: Endpoint, port = IGNORE): PortFactory => {
+  const channels = new Map<NodeId | undefined, EndpointChannel>()
   return (node) => ({
-    hello: () => helloOf(client),
+    hello: () => makeHello(client),
     check: () => undefined,
-    opened: (channel, theirs) => {
+    onOpen: (channel, theirs) => {
       const old = channels.get(node)
       old?.close({ code: "replaced", detail: "the client has a newer channel" })
       channels.set(node, channel)
@@ -72,7 +73,7 @@ export const clientChannels = (client: Endpoint, port = IGNORE): PortTo => {
       channel.release()
       port.receive(node!, message as Reply)
     },
-    closed: (channel) => {
+    onClose: (channel) => {
       if (channels.get(node) !== channel) return
       channels.delete(node)
       port.closed(node!)

@@ -15,5 +15,5 @@ export interface LinkDelay {
 export const NO_DELAY: LinkDelay = { delayMs: 0, untilMs: 0 }
 
 /** Returns the time at which a message that is sent at `nowMs` leaves. */
-export const departureMs = ({ delayMs, untilMs }: LinkDelay, nowMs: number): number =>
+export const computeDepartureMs = ({ delayMs, untilMs }: LinkDelay, nowMs: number): number =>
   Math.max(nowMs, Math.min(nowMs + delayMs, untilMs))

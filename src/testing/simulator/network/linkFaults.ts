@@ -2,12 +2,12 @@
 import { unreachable } from "../../../base/assert.ts"
 import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { LinkStrength } from "../../../wire/linkHello.ts"
-import { named, pairText } from "./endpoints.ts"
+import type { SecurityLevel } from "../../../wire/linkHello.ts"
+import { formatEndpoint, formatPair } from "./endpoints.ts"
 import type { Endpoint } from "./simNetwork.ts"
 
 export interface LinkPlan {
-  readonly strength: LinkStrength
+  readonly security: SecurityLevel
   /** The rate at which a socket accepts bytes. */
   readonly bytesPerMs: number
   /** A second group floods the same links, and stops reading now and then. */
@@ -15,7 +15,7 @@ export interface LinkPlan {
 }
 
 export const drawLinkPlan = (random: Prng): LinkPlan => ({
-  strength: random.pick(["plaintext", "encrypted"] as const),
+  security: random.pick(["plaintext", "encrypted"] as const),
   bytesPerMs: random.pick([100_000, 100_000, 2000, 300]),
   noise: random.chance(250)
 })
@@ -39,7 +39,7 @@ export const drawLinkLimits = (random: Prng, limits: Limits): Partial<Limits> =>
     fragmentBytes,
     creditBytes: random.chance(500) ? creditBytes : least,
     backlogBytesMax: random.pick([1, 1000, LIMITS.backlogBytesMax]),
-    redialRefusedMsMax: 3000
+    redialRejectedMsMax: 3000
   }
   return { ...drawn, linkAgeMsMax: drawn.linkRenewMs + 2_000 }
 }
@@ -80,16 +80,16 @@ export const drawLinkFault = (
   return { kind: "tamper", between, forMs }
 }
 
-export const linkFaultText = (fault: LinkFault): string => {
+export const formatLinkFault = (fault: LinkFault): string => {
   switch (fault.kind) {
     case "drain":
-      return `the proxy before ${named(fault.node)} closes its connections`
+      return `the proxy before ${formatEndpoint(fault.node)} closes its connections`
     case "slow":
-      return `${pairText(fault.between)}: ${fault.bytesPerMs} bytes a ms, for ${fault.forMs} ms`
+      return `${formatPair(fault.between)}: ${fault.bytesPerMs} bytes a ms, for ${fault.forMs} ms`
     case "suspend":
-      return `${named(fault.node)} stands still for ${fault.forMs} ms`
+      return `${formatEndpoint(fault.node)} stands still for ${fault.forMs} ms`
     case "tamper":
-      return `${pairText(fault.between)}: a man in the middle for ${fault.forMs} ms`
+      return `${formatPair(fault.between)}: a man in the middle for ${fault.forMs} ms`
     default:
       return unreachable(fault)
   }

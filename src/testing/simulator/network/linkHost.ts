@@ -5,20 +5,20 @@ import type { Prng } from "../../../base/prng.ts"
 import type { Channel, ChannelPort } from "../../../link/link.ts"
 import { LinkPool } from "../../../link/linkPool.ts"
 import {
-  acceptorHandshake,
-  dialerHandshake,
   type Handshake,
-  type LinkSession
+  type LinkSession,
+  makeAcceptorHandshake,
+  makeDialerHandshake
 } from "../../../link/security/handshake.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
-import type { LinkStrength } from "../../../wire/linkHello.ts"
+import type { SecurityLevel } from "../../../wire/linkHello.ts"
 import type { Message } from "../../../wire/messages/message.ts"
 import type { StreamChecker } from "../../invariants/checkStreams.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { endpointOf, GROUP, isNode } from "./endpoints.ts"
+import { GROUP, getEndpoint, isNode } from "./endpoints.ts"
 import type { SimCrypto } from "./simCrypto.ts"
-import type { Endpoint, PortTo } from "./simNetwork.ts"
+import type { Endpoint, PortFactory } from "./simNetwork.ts"
 import type { Side, SimStream } from "./simStream.ts"
 import { START_MS } from "./world.ts"
 
@@ -33,15 +33,15 @@ export interface StreamEnd {
 export interface LinkWorld {
   readonly time: VirtualTime
   readonly limits: Limits
-  readonly strength: LinkStrength
+  readonly security: SecurityLevel
   readonly crypto: SimCrypto
-  readonly signerOf: (endpoint: Endpoint) => Signer
+  readonly getSigner: (endpoint: Endpoint) => Signer
   /** Finds the endpoint that has this key. */
-  readonly ownerOf: (key: Uint8Array) => Endpoint | undefined
+  readonly findKeyOwner: (key: Uint8Array) => Endpoint | undefined
   readonly dial: (from: Endpoint, to: Endpoint, events: ConnectionEvents) => StreamEnd
-  readonly sent: (from: Endpoint, to: Endpoint, kind: Message["kind"], bytes: number) => void
+  readonly onSent: (from: Endpoint, to: Endpoint, kind: Message["kind"], bytes: number) => void
   /** An endpoint has lost its last channel to a peer. */
-  readonly down: () => void
+  readonly onDown: () => void
 }
 
 type Port = ChannelPort & { readonly failed?: () => void }
@@ -50,12 +50,12 @@ export class LinkHost {
   readonly endpoint: Endpoint
   readonly links: LinkPool
   private readonly world: LinkWorld
-  private readonly portTo: PortTo
+  private readonly portTo: PortFactory
   private readonly random: Prng
   /** The stream of each link session. */
   private readonly streams = new WeakMap<LinkSession, StreamEnd>()
   /** The stream that is being dialled or accepted. The pool makes its handshake meanwhile. */
-  private making: { stream: StreamEnd | undefined } = { stream: undefined }
+  private connecting: { stream: StreamEnd | undefined } = { stream: undefined }
   /** The peers of open channels; `undefined` for channels of the noisy group. */
   private readonly open = new Map<Channel, Endpoint | undefined>()
   /** The process is suspended until this time. */
@@ -63,7 +63,7 @@ export class LinkHost {
   private woken = false
   private dead = false
 
-  constructor(world: LinkWorld, endpoint: Endpoint, portTo: PortTo, random: Prng) {
+  constructor(world: LinkWorld, endpoint: Endpoint, portTo: PortFactory, random: Prng) {
     this.endpoint = endpoint
     this.world = world
     this.portTo = portTo
@@ -75,12 +75,14 @@ export class LinkHost {
       random: (below) => random.below(below),
       dial: (address, events) => {
         const stream = world.dial(endpoint, Number(address), events)
-        this.making.stream = stream
+        this.connecting.stream = stream
         return stream.stream.ends[0]
       },
-      ...(isNode(endpoint) && { accepting: () => this.tracked(this.accepting()) }),
-      wake: () => this.wake(),
-      broke: () => {}
+      ...(isNode(endpoint) && {
+        makeAcceptHandshake: () => this.trackSession(this.makeAcceptorHandshake())
+      }),
+      scheduleFlush: () => this.wake(),
+      onLinkEnd: () => {}
     })
     if (isNode(endpoint)) this.offer(GROUP.name, portTo())
     const tick = (): void => {
@@ -94,27 +96,29 @@ export class LinkHost {
   }
 
   /** Keeps a channel to a node, of the run's group or another. */
-  keep(peer: Endpoint, port: Port = this.portTo(peer)): void {
-    const { strength, crypto: suite, signerOf } = this.world
-    const expected = signerOf(peer).publicKey
-    const keys = { suite, signer: signerOf(this.endpoint), expected }
+  keepChannel(peer: Endpoint, port: Port = this.portTo(peer)): void {
+    const { security, crypto: suite, getSigner } = this.world
+    const expectedKey = getSigner(peer).publicKey
+    const keys = { suite, signer: getSigner(this.endpoint), expectedKey }
     const handshake = (): Handshake => {
-      this.making = { stream: undefined }
-      return this.tracked(dialerHandshake({ strength, ...(strength !== "plaintext" && keys) }))
+      this.connecting = { stream: undefined }
+      return this.trackSession(
+        makeDialerHandshake({ security, ...(security !== "plaintext" && keys) })
+      )
     }
-    const failed = (): void => {
+    const onDialFailed = (): void => {
       if (!this.dead) port.failed?.()
     }
     const target = { name: String(peer), address: String(peer), handshake }
-    this.links.keepChannel(target, { ...this.checked(port), failed })
+    this.links.openPersistentChannel(target, { ...this.withChecks(port), onDialFailed })
   }
 
   offer(name: string, port: Port): void {
-    this.links.offer({ name, digest: GROUP.digest }, this.checked(port))
+    this.links.offer({ name, digest: GROUP.digest }, this.withChecks(port))
   }
 
   accept(end: StreamEnd, connection: Connection): ConnectionEvents {
-    this.making = { stream: end }
+    this.connecting = { stream: end }
     return this.links.accept(connection)
   }
 
@@ -125,7 +129,7 @@ export class LinkHost {
 
   /** Writes bytes that no link sends into the stream of a channel. */
   inject(channel: Channel, frame: Uint8Array): void {
-    const { stream, side } = this.streamOf(channel)
+    const { stream, side } = this.getStream(channel)
     stream.inject(side, { frame })
   }
 
@@ -135,80 +139,80 @@ export class LinkHost {
   }
 
   /** Ends the process. Its ports are not called any more. */
-  die(): void {
+  kill(): void {
     this.dead = true
   }
 
-  private streamOf(channel: Channel): StreamEnd {
+  private getStream(channel: Channel): StreamEnd {
     return this.streams.get(channel.session!)!
   }
 
   /** Wraps the port, so that the stream's checker sees all messages of its channels. */
-  private checked(port: Port): ChannelPort {
+  private withChecks(port: Port): ChannelPort {
     return {
       hello: port.hello,
       check: (theirs, channel) => this.checkKey(theirs, channel) ?? port.check(theirs, channel),
-      opened: (channel, theirs) => {
-        const { checker, side } = this.streamOf(channel)
-        checker.opened(side)
+      onOpen: (channel, theirs) => {
+        const { checker, side } = this.getStream(channel)
+        checker.onOpened(side)
         this.watch(channel, theirs)
-        if (!this.dead) port.opened(channel, theirs)
+        if (!this.dead) port.onOpen(channel, theirs)
       },
       receive: (channel, message) => {
-        const { checker, side } = this.streamOf(channel)
-        checker.received(side, channel.number, message)
+        const { checker, side } = this.getStream(channel)
+        checker.onReceived(side, channel.number, message)
         if (!this.dead) port.receive(channel, message)
       },
-      closed: (channel, end) => {
+      onClose: (channel, end) => {
         const peer = this.open.get(channel)
         const wasOpen = this.open.delete(channel)
-        const stream = channel.session && this.streamOf(channel)
-        stream?.checker.closed(stream.side, wasOpen, end)
+        const stream = channel.session && this.getStream(channel)
+        stream?.checker.onClosed(stream.side, wasOpen, end)
         if (this.dead) return
-        if (peer !== undefined && this.channelTo(peer) === undefined) this.world.down()
-        port.closed(channel, end)
+        if (peer !== undefined && this.channelTo(peer) === undefined) this.world.onDown()
+        port.onClose(channel, end)
       }
     }
   }
 
   /** Counts all messages that the channel sends, and passes them to the stream's checker. */
   private watch(channel: Channel, theirs: Hello): void {
-    const { checker, side } = this.streamOf(channel)
-    const peer = theirs.group === GROUP.name ? endpointOf(theirs) : undefined
+    const { checker, side } = this.getStream(channel)
+    const peer = theirs.group === GROUP.name ? getEndpoint(theirs) : undefined
     this.open.set(channel, peer)
     const send = channel.send.bind(channel)
     channel.send = (message) => {
       if (channel.isClosed) return
-      const bytes = checker.sent(side, channel.number, message)
-      if (peer !== undefined) this.world.sent(this.endpoint, peer, message.kind, bytes)
+      const bytes = checker.onSent(side, channel.number, message)
+      if (peer !== undefined) this.world.onSent(this.endpoint, peer, message.kind, bytes)
       send(message)
     }
   }
 
   private checkKey(theirs: Hello, { session }: Channel): Goodbye | undefined {
-    const proven = session?.proven
+    const proven = session?.auth
     if (proven === undefined) return undefined
-    if (this.world.ownerOf(proven.peerKey) === endpointOf(theirs)) return undefined
+    if (this.world.findKeyOwner(proven.peerKey) === getEndpoint(theirs)) return undefined
     return { code: "unauthenticated", detail: "its host has the key of another endpoint" }
   }
 
-  private accepting(): Handshake {
-    const { strength, crypto: suite, signerOf, ownerOf } = this.world
+  private makeAcceptorHandshake(): Handshake {
+    const { security, crypto: suite, getSigner, findKeyOwner } = this.world
     const unknown: Goodbye = { code: "unauthenticated", detail: "nobody has this key" }
-    return acceptorHandshake({
-      strengths: [strength],
-      allow: (key) => (ownerOf(key) === undefined ? unknown : undefined),
-      ...(strength !== "plaintext" && { suite, signer: signerOf(this.endpoint) })
+    return makeAcceptorHandshake({
+      securityLevels: [security],
+      allow: (key) => (findKeyOwner(key) === undefined ? unknown : undefined),
+      ...(security !== "plaintext" && { suite, signer: getSigner(this.endpoint) })
     })
   }
 
   /** Remembers the stream of the session that the handshake makes. */
-  private tracked({ start, take }: Handshake): Handshake {
-    const making = this.making
+  private trackSession({ start, receive }: Handshake): Handshake {
+    const making = this.connecting
     return {
       start,
-      take: (parts) => {
-        const step = take(parts)
+      receive: (parts) => {
+        const step = receive(parts)
         if ("session" in step && step.session !== undefined)
           this.streams.set(step.session, making.stream!)
         return step

@@ -10,16 +10,16 @@ import type { SimStream } from "./simStream.ts"
 /** The number of packets that he remembers. */
 const SEEN_MAX = 32
 /** The number of packets in 1,000 that he leaves alone. */
-const UNCHANGED = 800
+const UNCHANGED_PER_MILLE = 800
 
 export class ManInTheMiddle {
   private readonly random: Prng
   private readonly seen: Array<Packet> = []
-  private readonly plain: boolean
+  private readonly isPlaintext: boolean
 
   constructor(random: Prng, plain: boolean) {
     this.random = random
-    this.plain = plain
+    this.isPlaintext = plain
   }
 
   /** Returns the packets that arrive in place of this one. */
@@ -28,10 +28,10 @@ export class ManInTheMiddle {
     const seen = this.seen
     if (seen.length < SEEN_MAX) seen.push(packet)
     else seen[random.below(SEEN_MAX)] = packet
-    if (random.chance(UNCHANGED)) return [packet]
+    if (random.chance(UNCHANGED_PER_MILLE)) return [packet]
     stream.tampered = true
     const other = random.pick(seen)
-    switch (random.below(this.plain ? 2 : 7)) {
+    switch (random.below(this.isPlaintext ? 2 : 7)) {
       case 0:
         return []
       case 1:
@@ -39,9 +39,9 @@ export class ManInTheMiddle {
       case 2:
         return [other, packet]
       case 3:
-        return [{ ...packet, frame: this.flipped(packet.frame) }]
+        return [{ ...packet, frame: this.flipBit(packet.frame) }]
       case 4:
-        return [packet.tag ? { ...packet, tag: this.flipped(packet.tag) } : other]
+        return [packet.tag ? { ...packet, tag: this.flipBit(packet.tag) } : other]
       case 5:
         return [{ frame: packet.frame }]
       default:
@@ -49,7 +49,7 @@ export class ManInTheMiddle {
     }
   }
 
-  private flipped(bytes: Uint8Array): Uint8Array {
+  private flipBit(bytes: Uint8Array): Uint8Array {
     const changed = bytes.slice()
     if (changed.length > 0) {
       const at = this.random.below(changed.length)

@@ -5,7 +5,7 @@
 import type { Prng } from "../../../base/prng.ts"
 import type { Channel, ChannelPort } from "../../../link/link.ts"
 import type { Message } from "../../../wire/messages/message.ts"
-import { helloOf } from "./endpoints.ts"
+import { makeHello } from "./endpoints.ts"
 import type { LinkHost, LinkWorld } from "./linkHost.ts"
 import type { Endpoint } from "./simNetwork.ts"
 
@@ -22,9 +22,9 @@ export class NoisyGroup {
   private readonly untilMs: number
   private readonly open = new Set<Channel>()
   private readonly port: ChannelPort = {
-    hello: () => helloOf(this.host.endpoint, NAME),
+    hello: () => makeHello(this.host.endpoint, NAME),
     check: () => undefined,
-    opened: (channel, { node }) => {
+    onOpen: (channel, { node }) => {
       channel.id = node
       for (const old of this.open) {
         if (old.id === node) old.close({ code: "replaced", detail: "there is a newer one" })
@@ -32,7 +32,7 @@ export class NoisyGroup {
       this.open.add(channel)
     },
     receive: () => {},
-    closed: (channel) => this.open.delete(channel)
+    onClose: (channel) => this.open.delete(channel)
   }
   private sequence = 0
   private dead = false
@@ -51,11 +51,11 @@ export class NoisyGroup {
     this.act()
   }
 
-  keep(peer: Endpoint): void {
-    this.host.keep(peer, this.port)
+  keepChannel(peer: Endpoint): void {
+    this.host.keepChannel(peer, this.port)
   }
 
-  die(): void {
+  kill(): void {
     this.dead = true
   }
 
@@ -67,13 +67,13 @@ export class NoisyGroup {
     if (!sends || random.chance(300)) for (const channel of this.open) channel.release()
     for (const channel of sends ? this.open : []) {
       for (let left = random.below(BURST_MAX); left > 0; left--) {
-        if (channel.queuedBytes < limits.linkQueueBytesMax / 2) channel.send(this.message())
+        if (channel.queuedBytes < limits.linkQueueBytesMax / 2) channel.send(this.drawMessage())
       }
     }
     time.after(1 + random.below(sends ? GAP_MS_MAX : 1000), () => this.act())
   }
 
-  private message(): Message {
+  private drawMessage(): Message {
     const random = this.random
     const { bodyBytesMax, fragmentBytes } = this.world.limits
     const large = Math.min(bodyBytesMax, PARTS_MAX * fragmentBytes, LARGE_BYTES_MAX)

@@ -2,12 +2,12 @@
  * The cryptography of simulated links. It is fast and not secret, but a changed, moved or repeated
  * byte is detected as in production.
  */
-import { asciiBytes, bytesEqual, hexOf, joinBytes } from "../../../base/bytes.ts"
+import { bytesEqual, concatBytes, encodeAscii, toHex } from "../../../base/bytes.ts"
 import {
   type Cipher,
   type Crypto,
-  type Exchange,
-  type Sealed,
+  type KeyExchange,
+  type SealedFrame,
   TAG_BYTES
 } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -30,27 +30,28 @@ export class SimCrypto implements Crypto {
     return this.prng.bytes(length)
   }
 
-  makeExchange(): Exchange {
+  makeKeyExchange(): KeyExchange {
     const secret = this.prng.bytes(32)
     const publicKey = sha256(secret)
-    this.secrets.set(hexOf(publicKey), secret)
+    this.secrets.set(toHex(publicKey), secret)
     return {
       publicKey,
       // If nobody made `theirs`, the two sides get different keys.
-      agree: (theirs) => combined(secret, this.secrets.get(hexOf(theirs)) ?? sha256(theirs))
+      deriveSecret: (theirs) =>
+        combineSecrets(secret, this.secrets.get(toHex(theirs)) ?? sha256(theirs))
     }
   }
 
   hmac(key: Uint8Array, bytes: Uint8Array): Uint8Array {
-    return sha256(joinBytes(key, bytes))
+    return sha256(concatBytes(key, bytes))
   }
 
   cipher(key: Uint8Array): Cipher {
     return new SimCipher(key)
   }
 
-  verifyNow(key: Uint8Array, message: Uint8Array, signature: Uint8Array): boolean {
-    return this.keys.verifyNow(key, message, signature)
+  verifySync(key: Uint8Array, message: Uint8Array, signature: Uint8Array): boolean {
+    return this.keys.verifySync(key, message, signature)
   }
 }
 
@@ -61,27 +62,27 @@ class SimCipher implements Cipher {
     this.key = key
   }
 
-  encrypt(nonce: Uint8Array, bytes: Uint8Array): Sealed {
-    const frame = this.masked(nonce, bytes)
+  encrypt(nonce: Uint8Array, bytes: Uint8Array): SealedFrame {
+    const frame = this.applyMask(nonce, bytes)
     return { frame, tag: this.tag(nonce, frame) }
   }
 
-  decrypt(nonce: Uint8Array, { frame, tag }: Sealed): Uint8Array | undefined {
-    return bytesEqual(this.tag(nonce, frame), tag) ? this.masked(nonce, frame) : undefined
+  decrypt(nonce: Uint8Array, { frame, tag }: SealedFrame): Uint8Array | undefined {
+    return bytesEqual(this.tag(nonce, frame), tag) ? this.applyMask(nonce, frame) : undefined
   }
 
   private tag(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {
     const hash = new EventHash()
     for (const part of [this.key, nonce, bytes]) hash.bytes(part)
-    return asciiBytes(hash.digest()).subarray(0, TAG_BYTES)
+    return encodeAscii(hash.digest()).subarray(0, TAG_BYTES)
   }
 
-  private masked(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {
+  private applyMask(nonce: Uint8Array, bytes: Uint8Array): Uint8Array {
     const mask = this.tag(nonce, this.key)
     return bytes.map((byte, i) => byte ^ mask[i % TAG_BYTES]!)
   }
 }
 
 /** Gives the same result for (a, b) and (b, a). */
-const combined = (a: Uint8Array, b: Uint8Array): Uint8Array =>
-  sha256(hexOf(a) < hexOf(b) ? joinBytes(a, b) : joinBytes(b, a))
+const combineSecrets = (a: Uint8Array, b: Uint8Array): Uint8Array =>
+  sha256(toHex(a) < toHex(b) ? concatBytes(a, b) : concatBytes(b, a))

@@ -1,12 +1,12 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { FetchAsk, FetchResult } from "../../../replica/transfer/download.ts"
-import type { FetchAnswer, FetchRange } from "../../../replica/transfer/offers.ts"
+import type { FetchResult, PeerFetch } from "../../../replica/transfer/download.ts"
+import type { FetchRange, RangeReply } from "../../../replica/transfer/offers.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import type { Network } from "./simNetwork.ts"
 
 /** Answers a fetch; `undefined`: never. */
-export type ServeFetch = (peer: NodeId, range: FetchRange) => FetchAnswer | undefined
+export type ServeFetch = (peer: NodeId, range: FetchRange) => RangeReply | undefined
 
 /** A request or an answer takes 1 to this many ms. Some are slow, and some time out. */
 const DELAY_MS_MAX = 20
@@ -19,7 +19,7 @@ export class SimFetches {
   private readonly network: Pick<Network, "isUp">
   /** Servers by node. Twins are two servers of one node. */
   private readonly servers = new Map<NodeId, Map<object, ServeFetch>>()
-  private timelyMs: number | undefined
+  private delayLimitMs: number | undefined
 
   constructor(time: VirtualTime, network: Pick<Network, "isUp">) {
     this.time = time
@@ -37,11 +37,11 @@ export class SimFetches {
 
   /** From now on, a request or an answer takes at most this many milliseconds. */
   limitDelay(ms: number): void {
-    this.timelyMs = ms
+    this.delayLimitMs = ms
   }
 
   /** @param done at most once, and never within this call */
-  ask(from: NodeId, ask: FetchAsk, random: Prng, done: (result: FetchResult) => void): void {
+  request(from: NodeId, ask: PeerFetch, random: Prng, done: (result: FetchResult) => void): void {
     const { peer } = ask
     const broken = (): boolean => {
       if (this.network.isUp(from, peer)) return false
@@ -62,7 +62,7 @@ export class SimFetches {
 
   private after(random: Prng, then: () => void): void {
     const slow = random.chance(SLOW_PER_MILLE)
-    const delayMsMax = this.timelyMs ?? (slow ? SLOW_MS_MAX : DELAY_MS_MAX)
+    const delayMsMax = this.delayLimitMs ?? (slow ? SLOW_MS_MAX : DELAY_MS_MAX)
     this.time.after(1 + random.below(delayMsMax), then)
   }
 }

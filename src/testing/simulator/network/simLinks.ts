@@ -3,7 +3,7 @@
  * are slow, break at any byte, die silently, are drained by proxies, and are tampered with.
  */
 import { assert } from "../../../base/assert.ts"
-import { hexOf } from "../../../base/bytes.ts"
+import { toHex } from "../../../base/bytes.ts"
 import type { Limits } from "../../../base/limits.ts"
 import type { ConnectionEvents, Packet, Signer } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
@@ -11,7 +11,7 @@ import { decodeMessage } from "../../../wire/envelope.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import { StreamChecker } from "../../invariants/checkStreams.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { isNode, maySend } from "./endpoints.ts"
+import { canSend, isNode } from "./endpoints.ts"
 import { type LinkDelay, NO_DELAY } from "./linkDelay.ts"
 import type { LinkFault, LinkPlan } from "./linkFaults.ts"
 import { LinkHost, type LinkWorld, type StreamEnd } from "./linkHost.ts"
@@ -21,13 +21,13 @@ import { SimCrypto } from "./simCrypto.ts"
 import { SimKeys } from "./simKeys.ts"
 import {
   type Endpoint,
+  makePath,
   type Network,
   type NetworkTiming,
-  type PortTo,
-  pathOf
+  type PortFactory
 } from "./simNetwork.ts"
 import { type Side, SimStream } from "./simStream.ts"
-import { type Traffic, TrafficCount } from "./traffic.ts"
+import { type Traffic, TrafficCounter } from "./traffic.ts"
 
 export interface SimLinksOptions {
   readonly time: VirtualTime
@@ -51,15 +51,15 @@ interface Pair {
   tamperedUntilMs: number
   /** The time from which one of the two has had no channel to the other. */
   downSinceMs: number | undefined
-  readonly traffic: readonly [TrafficCount, TrafficCount]
+  readonly traffic: readonly [TrafficCounter, TrafficCounter]
 }
 
 const CHECK_MS = 200
 /** The number of processes in 1,000 that a signal stops. The others are killed. */
-const STOPPED = 300
+const GRACEFUL_STOP_PER_MILLE = 300
 const STOPPING: Goodbye = { code: "not_ready", detail: "the process stops" }
 /** The number of failed dials in 1,000 that get no answer. The others are refused. */
-const UNANSWERED = 300
+const DIAL_TIMEOUT_PER_MILLE = 300
 
 export class SimLinks implements Network {
   private readonly options: SimLinksOptions
@@ -82,20 +82,20 @@ export class SimLinks implements Network {
   constructor(options: SimLinksOptions) {
     this.options = options
     const { random, limits, plan, time } = options
-    this.manInTheMiddle = new ManInTheMiddle(random.fork(), plan.strength === "plaintext")
+    this.manInTheMiddle = new ManInTheMiddle(random.fork(), plan.security === "plaintext")
     this.world = {
       time,
       limits,
-      strength: plan.strength,
+      security: plan.security,
       crypto: new SimCrypto(random.fork(), this.keys),
-      signerOf: (endpoint) => this.signerOf(endpoint),
-      ownerOf: (key) => this.owners.get(hexOf(key)),
+      getSigner: (endpoint) => this.getSigner(endpoint),
+      findKeyOwner: (key) => this.owners.get(toHex(key)),
       dial: (from, to, events) => this.dial(from, to, events),
-      sent: (from, to, kind, bytes) => {
+      onSent: (from, to, kind, bytes) => {
         const pair = this.pairs.get(pairKey(from, to))!
-        pair.traffic[sideOf(pair, from)].add(kind, bytes)
+        pair.traffic[getSide(pair, from)].add(kind, bytes)
       },
-      down: () => {
+      onDown: () => {
         this.breaks++
       }
     }
@@ -114,16 +114,16 @@ export class SimLinks implements Network {
       slow: { untilMs: 0, bytesPerMs: 1 },
       tamperedUntilMs: 0,
       downSinceMs: undefined,
-      traffic: [new TrafficCount(), new TrafficCount()]
+      traffic: [new TrafficCounter(), new TrafficCounter()]
     }
     this.pairs.set(key, pair)
-    for (const end of pair.ends) this.signerOf(end)
-    this.keep(pair)
+    for (const end of pair.ends) this.getSigner(end)
+    this.keepChannels(pair)
   }
 
-  attach(endpoint: Endpoint, portTo: PortTo): void {
+  attach(endpoint: Endpoint, portTo: PortFactory): void {
     assert(!this.hosts.has(endpoint), "an endpoint is attached once at a time")
-    this.signerOf(endpoint)
+    this.getSigner(endpoint)
     const { random, plan, faultsUntilMs: untilMs } = this.options
     const world = this.world
     const host = new LinkHost(world, endpoint, portTo, random.fork())
@@ -133,23 +133,23 @@ export class SimLinks implements Network {
       new NoisyGroup({ host, world, random: random.fork(), untilMs })
     this.known.add(endpoint)
     this.hosts.set(endpoint, { host, ...(noise && { noise }) })
-    for (const pair of this.pairs.values()) if (pair.ends[0] === endpoint) this.keep(pair)
+    for (const pair of this.pairs.values()) if (pair.ends[0] === endpoint) this.keepChannels(pair)
   }
 
-  private keep({ ends: [dialer, acceptor] }: Pair): void {
+  private keepChannels({ ends: [dialer, acceptor] }: Pair): void {
     const near = this.hosts.get(dialer)
-    near?.host.keep(acceptor)
-    near?.noise?.keep(acceptor)
+    near?.host.keepChannel(acceptor)
+    near?.noise?.keepChannel(acceptor)
   }
 
   detach(endpoint: Endpoint): void {
     const gone = this.hosts.get(endpoint)
     if (gone === undefined) return
-    gone.host.die()
-    gone.noise?.die()
+    gone.host.kill()
+    gone.noise?.kill()
     this.hosts.delete(endpoint)
     // A process that is stopped sends its queues and a goodbye first.
-    if (this.options.random.chance(STOPPED)) return gone.host.links.close(STOPPING)
+    if (this.options.random.chance(GRACEFUL_STOP_PER_MILLE)) return gone.host.links.close(STOPPING)
     for (const pair of this.pairs.values()) {
       const side = pair.ends.indexOf(endpoint)
       if (side < 0) continue
@@ -166,12 +166,13 @@ export class SimLinks implements Network {
 
   mute(from: Endpoint, to: Endpoint, muteMs: number): void {
     const pair = this.pairs.get(pairKey(from, to))
-    if (pair !== undefined) pair.mutedUntilMs[sideOf(pair, from)] = this.options.time.nowMs + muteMs
+    if (pair !== undefined)
+      pair.mutedUntilMs[getSide(pair, from)] = this.options.time.nowMs + muteMs
   }
 
   delay(from: Endpoint, to: Endpoint, delay: LinkDelay): void {
     const pair = this.pairs.get(pairKey(from, to))
-    if (pair !== undefined) pair.delays[sideOf(pair, from)] = delay
+    if (pair !== undefined) pair.delays[getSide(pair, from)] = delay
   }
 
   heal(): void {
@@ -203,7 +204,7 @@ export class SimLinks implements Network {
     if (host === undefined || channel === undefined) return false
     const { bodyBytesMax } = this.options.limits
     const message = decodeMessage(bytes, 0, bytes.length, { bodyBytesMax, copy: false })
-    if (message !== undefined && maySend(from, to, message)) channel.send(message)
+    if (message !== undefined && canSend(from, to, message)) channel.send(message)
     else host.inject(channel, bytes)
     return true
   }
@@ -224,7 +225,10 @@ export class SimLinks implements Network {
    * longer than the endpoints need to notice it and to dial.
    * @param counts which endpoints are checked
    */
-  unlinked(faultsUntilMs: number, counts: (endpoint: Endpoint) => boolean): string | undefined {
+  findDisconnected(
+    faultsUntilMs: number,
+    counts: (endpoint: Endpoint) => boolean
+  ): string | undefined {
     const { nowMs } = this.options.time
     for (const { ends, downSinceMs } of this.pairs.values()) {
       if (downSinceMs === undefined || !ends.every(counts)) continue
@@ -237,8 +241,8 @@ export class SimLinks implements Network {
   }
 
   private get boundMs(): number {
-    const { helloTimeoutMs, silenceMsMax, redialRefusedMsMax } = this.options.limits
-    return 2 * (helloTimeoutMs + redialRefusedMsMax) + silenceMsMax
+    const { helloTimeoutMs, silenceMsMax, redialRejectedMsMax } = this.options.limits
+    return 2 * (helloTimeoutMs + redialRejectedMsMax) + silenceMsMax
   }
 
   private check(): void {
@@ -257,17 +261,17 @@ export class SimLinks implements Network {
   /** A link must end soon after a newer one has replaced it. */
   private checkOldLinks({ ends, streams }: Pair): void {
     const old = this.options.time.nowMs - this.boundMs
-    const live = [...streams].filter(({ stream }) => stream.bornMs < old && stream.isLive)
+    const live = [...streams].filter(({ stream }) => stream.createdMs < old && stream.isLive)
     if (live.length < 3) return
     this.options.fail(`links: ${live.length} old links of ${ends[0]} and ${ends[1]} still live`)
   }
 
-  private signerOf(endpoint: Endpoint): Signer {
+  private getSigner(endpoint: Endpoint): Signer {
     let signer = this.signers.get(endpoint)
     if (signer === undefined) {
       signer = this.keys.signer(`host ${endpoint}`)
       this.signers.set(endpoint, signer)
-      this.owners.set(hexOf(signer.publicKey), endpoint)
+      this.owners.set(toHex(signer.publicKey), endpoint)
     }
     return signer
   }
@@ -282,7 +286,7 @@ export class SimLinks implements Network {
     const delayMs = 1 + random.below(timing.dialMsMax)
     if (time.nowMs < pair.blockedUntilMs || !this.hosts.has(to)) {
       // A dial to an endpoint that never ran is always refused.
-      if (!this.known.has(to) || !random.chance(UNANSWERED)) stream.refuse(delayMs)
+      if (!this.known.has(to) || !random.chance(DIAL_TIMEOUT_PER_MILLE)) stream.refuse(delayMs)
       return end
     }
     time.after(delayMs, () => {
@@ -298,35 +302,35 @@ export class SimLinks implements Network {
     const { time, random, timing, limits, plan, fail } = this.options
     const [a, b] = pair.ends
     const name = `${++this.streams} of ${a} and ${b}`
-    const readable = plan.strength !== "encrypted"
+    const readable = plan.security !== "encrypted"
     const checker = new StreamChecker({ limits, name, readable, nowMs: () => time.nowMs, fail })
     const stream: SimStream = new SimStream({
       time,
       random,
       timing,
-      paths: [pathOf(timing, a, b), pathOf(timing, b, a)],
+      paths: [makePath(timing, a, b), makePath(timing, b, a)],
       handshakeFrameBytesMax: limits.handshakeFrameBytesMax,
       remotes: [`${b}`, `${a}`],
       bytesPerMs: () => (time.nowMs < pair.slow.untilMs ? pair.slow.bytesPerMs : plan.bytesPerMs),
       mutedUntilMs: (side) => pair.mutedUntilMs[side],
       delay: (side) => pair.delays[side],
       pausedUntilMs: (side) => this.hosts.get(pair.ends[side])?.host.pausedUntilMs ?? 0,
-      sent: (side, packet) => checker.packetSent(side, packet),
-      arriving: (side, packet) => this.arriving(pair, end, side, packet),
-      over: () => void pair.streams.delete(end)
+      onSent: (side, packet) => checker.onPacketSent(side, packet),
+      intercept: (side, packet) => this.interceptPacket(pair, end, side, packet),
+      onEnded: () => void pair.streams.delete(end)
     })
     checker.stream = stream
     const end: StreamEnd = { stream, side: 0, checker }
     return end
   }
 
-  private arriving(
+  private interceptPacket(
     pair: Pair,
     { stream, checker }: StreamEnd,
     to: Side,
     packet: Packet
   ): ReadonlyArray<Packet> {
-    checker.packetArrived(to, packet)
+    checker.onPacketArrived(to, packet)
     if (this.options.time.nowMs >= pair.tamperedUntilMs) return [packet]
     return this.manInTheMiddle.replace(stream, packet)
   }
@@ -344,4 +348,4 @@ export class SimLinks implements Network {
 }
 
 const pairKey = (a: Endpoint, b: Endpoint): string => (a < b ? `${a} ${b}` : `${b} ${a}`)
-const sideOf = (pair: Pair, endpoint: Endpoint): Side => (pair.ends[0] === endpoint ? 0 : 1)
+const getSide = (pair: Pair, endpoint: Endpoint): Side => (pair.ends[0] === endpoint ? 0 : 1)

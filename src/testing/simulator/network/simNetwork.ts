@@ -1,27 +1,27 @@
 import { assert } from "../../../base/assert.ts"
 import { Fifo } from "../../../base/fifo.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { type ChannelPort, type LinkEnd, textOf } from "../../../link/link.ts"
-import type { NodeChannel } from "../../../replica/endpoint.ts"
+import { type ChannelPort, formatGoodbye, type LinkEnd } from "../../../link/link.ts"
+import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
 import { decodeMessage, encodeMessage } from "../../../wire/envelope.ts"
 import type { Goodbye } from "../../../wire/goodbye.ts"
 import type { Message } from "../../../wire/messages/message.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { maySend } from "./endpoints.ts"
-import { departureMs, type LinkDelay, NO_DELAY } from "./linkDelay.ts"
-import { Path, type Sites, siteOf } from "./sites.ts"
-import { type Traffic, TrafficCount } from "./traffic.ts"
+import { canSend } from "./endpoints.ts"
+import { computeDepartureMs, type LinkDelay, NO_DELAY } from "./linkDelay.ts"
+import { getNodeSite, type Sites, WanPath } from "./sites.ts"
+import { type Traffic, TrafficCounter } from "./traffic.ts"
 
 /** A node by its id, a client by a number above every node id. */
 export type Endpoint = number
 
-export interface SimPort extends ChannelPort<NodeChannel> {
+export interface SimPort extends ChannelPort<EndpointChannel> {
   /** A dial failed. */
   readonly failed?: () => void
 }
 /** Returns the port of channels that this endpoint dials, or of those that others open. */
-export type PortTo = (dialled?: Endpoint) => SimPort
+export type PortFactory = (dialled?: Endpoint) => SimPort
 
 /** Delays in integer milliseconds. */
 export interface NetworkTiming {
@@ -39,8 +39,8 @@ export interface NetworkTiming {
 }
 
 /** Draws when bytes arrive that leave now. Without sites, any message may be slow. */
-export const arrivalMs = (
-  path: Path | undefined,
+export const drawArrivalMs = (
+  path: WanPath | undefined,
   bytes: number,
   nowMs: number,
   random: Prng,
@@ -52,15 +52,19 @@ export const arrivalMs = (
 }
 
 /** Returns the way between two endpoints at sites. Clients are spread over them, as nodes are. */
-export const pathOf = ({ sites }: NetworkTiming, from: Endpoint, to: Endpoint): Path | undefined =>
-  sites && new Path(sites, siteOf(sites, from), siteOf(sites, to))
+export const makePath = (
+  { sites }: NetworkTiming,
+  from: Endpoint,
+  to: Endpoint
+): WanPath | undefined =>
+  sites && new WanPath(sites, getNodeSite(sites, from), getNodeSite(sites, to))
 
 /** A network of a run: `envelopes` ({@link SimNetwork}) or `links` ({@link SimLinks}). */
 export interface Network {
   /** From now on the two keep a connection while both are attached. */
   readonly join: (dialer: Endpoint, acceptor: Endpoint) => void
   /** The endpoint's process starts. */
-  readonly attach: (endpoint: Endpoint, portTo: PortTo) => void
+  readonly attach: (endpoint: Endpoint, portTo: PortFactory) => void
   /** The endpoint's process ends. Its port is not called any more. */
   readonly detach: (endpoint: Endpoint) => void
   readonly cut: (a: Endpoint, b: Endpoint, apartMs: number) => void
@@ -75,7 +79,7 @@ export interface Network {
    */
   send: (from: Endpoint, to: Endpoint, bytes: Uint8Array, kind?: string) => boolean
   readonly isUp: (from: Endpoint, to: Endpoint) => boolean
-  /** All messages so far, by direction, then by kind. `trafficSince` compares two readings. */
+  /** All messages so far, by direction, then by kind. `diffTraffic` compares two readings. */
   readonly traffic: () => ReadonlyArray<Traffic>
   readonly breaks: number
   /** Gets all messages that arrive. Only the `envelopes` network calls it. */
@@ -98,11 +102,11 @@ interface Pair {
   /** Messages of an end are lost before this time. */
   readonly mutedUntilMs: [number, number]
   readonly delays: [LinkDelay, LinkDelay]
-  readonly traffic: readonly [TrafficCount, TrafficCount]
+  readonly traffic: readonly [TrafficCounter, TrafficCounter]
 }
 
 /** One end of a connection. */
-class SimChannel implements NodeChannel {
+class SimChannel implements EndpointChannel {
   id = 0
   client = ""
   theirs: Hello | undefined
@@ -119,13 +123,13 @@ class SimChannel implements NodeChannel {
   /** Bytes that the port has received and not released. Above `CREDIT_BYTES` messages wait. */
   unreleased = 0
   readonly waiting = new Fifo<Uint8Array>()
-  readonly path: Path | undefined
+  readonly path: WanPath | undefined
   private readonly network: SimNetwork
   private mine: Hello | undefined
 
   constructor(network: SimNetwork, pair: Pair, side: 0 | 1, port: SimPort) {
     this.network = network
-    this.path = pathOf(network.timing, pair.ends[side], pair.ends[1 - side]!)
+    this.path = makePath(network.timing, pair.ends[side], pair.ends[1 - side]!)
     this.pair = pair
     this.side = side
     this.port = port
@@ -152,10 +156,15 @@ class SimChannel implements NodeChannel {
 /** An endpoint notices within this time that a direction is dead. */
 const DEAD_MS_MAX = 1500
 /** A refused endpoint tries again after this time. */
-const REFUSED_MS = 1000
+const REDIAL_REJECTED_MS = 1000
 const CREDIT_BYTES = 32_768
 const ENDPOINTS_MAX = 2_097_152
-const BROKE: LinkEnd = { what: "link", by: "us", goodbye: undefined, text: "the connection broke" }
+const CONNECTION_BROKEN: LinkEnd = {
+  what: "link",
+  by: "us",
+  goodbye: undefined,
+  text: "the connection broke"
+}
 const MALFORMED: Goodbye = { code: "malformed", detail: "the sender may not send this" }
 
 /**
@@ -167,9 +176,9 @@ export class SimNetwork implements Network {
   private readonly time: VirtualTime
   private readonly random: Prng
   readonly timing: NetworkTiming
-  private readonly ports = new Map<Endpoint, PortTo>()
+  private readonly ports = new Map<Endpoint, PortFactory>()
   private readonly pairs = new Map<number, Pair>()
-  private readonly pairsOf = new Map<Endpoint, Array<Pair>>()
+  private readonly pairsByEndpoint = new Map<Endpoint, Array<Pair>>()
   received: Network["received"]
   /** The number of messages that were lost in breaks. */
   lost = 0
@@ -191,27 +200,27 @@ export class SimNetwork implements Network {
       blockedUntilMs: 0,
       mutedUntilMs: [0, 0],
       delays: [NO_DELAY, NO_DELAY],
-      traffic: [new TrafficCount(), new TrafficCount()]
+      traffic: [new TrafficCounter(), new TrafficCounter()]
     }
     this.pairs.set(key, pair)
     for (const end of pair.ends) {
-      const pairs = this.pairsOf.get(end)
-      if (pairs === undefined) this.pairsOf.set(end, [pair])
+      const pairs = this.pairsByEndpoint.get(end)
+      if (pairs === undefined) this.pairsByEndpoint.set(end, [pair])
       else pairs.push(pair)
     }
-    this.planDial(pair, 0)
+    this.scheduleDial(pair, 0)
   }
 
-  attach(endpoint: Endpoint, portTo: PortTo): void {
+  attach(endpoint: Endpoint, portTo: PortFactory): void {
     assert(!this.ports.has(endpoint), "an endpoint is attached once at a time")
     this.ports.set(endpoint, portTo)
-    for (const pair of this.pairsOf.get(endpoint) ?? []) this.planDial(pair, 0)
+    for (const pair of this.pairsByEndpoint.get(endpoint) ?? []) this.scheduleDial(pair, 0)
   }
 
   detach(endpoint: Endpoint): void {
     this.ports.delete(endpoint)
-    for (const pair of this.pairsOf.get(endpoint) ?? []) {
-      const side = sideOf(pair, endpoint)
+    for (const pair of this.pairsByEndpoint.get(endpoint) ?? []) {
+      const side = getSide(pair, endpoint)
       const opening = side === 0 ? pair.current : pair.current?.other
       for (const end of [opening, pair.open[side]]) if (end !== undefined) end.closed = true
       pair.open[side] = undefined
@@ -225,7 +234,7 @@ export class SimNetwork implements Network {
     if (pair === undefined) return
     pair.blockedUntilMs = Math.max(pair.blockedUntilMs, this.time.nowMs + apartMs)
     this.break(pair.current)
-    this.planDial(pair, pair.blockedUntilMs - this.time.nowMs)
+    this.scheduleDial(pair, pair.blockedUntilMs - this.time.nowMs)
   }
 
   /**
@@ -234,12 +243,12 @@ export class SimNetwork implements Network {
    */
   mute(from: Endpoint, to: Endpoint, muteMs: number): void {
     const pair = this.pairs.get(pairKey(from, to))
-    if (pair !== undefined) pair.mutedUntilMs[sideOf(pair, from)] = this.time.nowMs + muteMs
+    if (pair !== undefined) pair.mutedUntilMs[getSide(pair, from)] = this.time.nowMs + muteMs
   }
 
   delay(from: Endpoint, to: Endpoint, delay: LinkDelay): void {
     const pair = this.pairs.get(pairKey(from, to))
-    if (pair !== undefined) pair.delays[sideOf(pair, from)] = delay
+    if (pair !== undefined) pair.delays[getSide(pair, from)] = delay
   }
 
   /** Ends all effects of `cut` and `mute`. */
@@ -247,14 +256,14 @@ export class SimNetwork implements Network {
     for (const pair of this.pairs.values()) {
       pair.blockedUntilMs = 0
       pair.mutedUntilMs.fill(0)
-      this.planDial(pair, 0)
+      this.scheduleDial(pair, 0)
     }
   }
 
   send(from: Endpoint, to: Endpoint, bytes: Uint8Array, kind = "bytes"): boolean {
     const pair = this.pairs.get(pairKey(from, to))
     if (pair === undefined) return false
-    const side = sideOf(pair, from)
+    const side = getSide(pair, from)
     const end = pair.open[side]
     if (end === undefined) return false
     pair.traffic[side].add(kind, bytes.length)
@@ -264,7 +273,7 @@ export class SimNetwork implements Network {
 
   isUp(from: Endpoint, to: Endpoint): boolean {
     const pair = this.pairs.get(pairKey(from, to))
-    return pair?.open[sideOf(pair, from)] !== undefined
+    return pair?.open[getSide(pair, from)] !== undefined
   }
 
   traffic(): ReadonlyArray<Traffic> {
@@ -280,7 +289,7 @@ export class SimNetwork implements Network {
     if (end.waiting.length === 0) return
     this.time.after(0, () => {
       while (end.waiting.length > 0 && end.unreleased < CREDIT_BYTES) {
-        this.hand(end, end.waiting.shift()!)
+        this.deliver(end, end.waiting.shift()!)
       }
     })
   }
@@ -288,16 +297,16 @@ export class SimNetwork implements Network {
   /** Closes the channel from one end. The goodbye arrives after the messages of this end. */
   close(end: SimChannel, goodbye: Goodbye): void {
     if (end.closed) return
-    const text = textOf(goodbye)
+    const text = formatGoodbye(goodbye)
     const wasOpen = end.pair.open[end.side] === end
     const ended = (by: "us" | "peer"): LinkEnd => ({ what: "channel", by, goodbye, text })
-    const arrives = this.transmit(end, () => this.ended(end.other, ended("peer")))
-    if (!arrives) this.notice(end.other, DEAD_MS_MAX)
-    if (end.pair.current === connectionOf(end)) {
+    const arrives = this.transmit(end, () => this.finishClose(end.other, ended("peer")))
+    if (!arrives) this.scheduleClose(end.other, DEAD_MS_MAX)
+    if (end.pair.current === getDialerEnd(end)) {
       end.pair.current = undefined
-      this.planDial(end.pair, wasOpen ? 0 : REFUSED_MS)
+      this.scheduleDial(end.pair, wasOpen ? 0 : REDIAL_REJECTED_MS)
     }
-    this.ended(end, ended("us"))
+    this.finishClose(end, ended("us"))
   }
 
   /** @returns false if it is lost on the way */
@@ -308,8 +317,11 @@ export class SimNetwork implements Network {
       return false
     }
     const now = this.time.nowMs
-    const leftMs = departureMs(end.pair.delays[end.side], now)
-    end.lastMs = Math.max(end.lastMs, arrivalMs(end.path, bytes, leftMs, this.random, this.timing))
+    const leftMs = computeDepartureMs(end.pair.delays[end.side], now)
+    end.lastMs = Math.max(
+      end.lastMs,
+      drawArrivalMs(end.path, bytes, leftMs, this.random, this.timing)
+    )
     this.time.after(end.lastMs - now, arrive)
     return true
   }
@@ -317,15 +329,15 @@ export class SimNetwork implements Network {
   private arrive(end: SimChannel, bytes: Uint8Array): void {
     if (end.closed || end.theirs === undefined) this.lost++
     else if (end.unreleased >= CREDIT_BYTES || end.waiting.length > 0) end.waiting.push(bytes)
-    else this.hand(end, bytes)
+    else this.deliver(end, bytes)
   }
 
-  private hand(end: SimChannel, bytes: Uint8Array): void {
+  private deliver(end: SimChannel, bytes: Uint8Array): void {
     if (end.closed) return
     const [from, to] = [end.pair.ends[1 - end.side]!, end.pair.ends[end.side]]
     this.received?.(from, to, bytes)
     const message = decodeMessage(bytes, 0, bytes.length)
-    if (message === undefined || !maySend(from, to, message)) return this.close(end, MALFORMED)
+    if (message === undefined || !canSend(from, to, message)) return this.close(end, MALFORMED)
     end.unreleased += bytes.length
     end.port.receive(end, message)
   }
@@ -335,13 +347,13 @@ export class SimNetwork implements Network {
     if (end.dead) return
     end.dead = true
     this.time.after(1 + this.random.below(DEAD_MS_MAX), () => {
-      if (end.pair.current !== connectionOf(end)) return
+      if (end.pair.current !== getDialerEnd(end)) return
       this.break(end.pair.current)
-      this.planDial(end.pair, 0)
+      this.scheduleDial(end.pair, 0)
     })
   }
 
-  private planDial(pair: Pair, apartMs: number): void {
+  private scheduleDial(pair: Pair, apartMs: number): void {
     const delayMs = apartMs + 1 + this.random.below(this.timing.dialMsMax)
     this.time.after(delayMs, () => this.dial(pair))
   }
@@ -361,17 +373,17 @@ export class SimNetwork implements Network {
     pair.current = near
     const hello = near.ours
     this.transmit(near, () => {
-      if (!this.accepts(far, hello)) return
+      if (!this.acceptHello(far, hello)) return
       const answer = far.ours
       this.transmit(far, () => {
-        if (this.accepts(near, answer)) this.open(near, answer)
+        if (this.acceptHello(near, answer)) this.open(near, answer)
       })
       this.open(far, hello)
     })
   }
 
-  private accepts(end: SimChannel, theirs: Hello): boolean {
-    if (end.closed || end.pair.current !== connectionOf(end)) return false
+  private acceptHello(end: SimChannel, theirs: Hello): boolean {
+    if (end.closed || end.pair.current !== getDialerEnd(end)) return false
     end.theirs = theirs
     const refusal = end.port.check(theirs, end)
     if (refusal !== undefined) this.close(end, refusal)
@@ -380,15 +392,15 @@ export class SimNetwork implements Network {
 
   private open(end: SimChannel, theirs: Hello): void {
     end.pair.open[end.side] = end
-    end.port.opened(end, theirs)
+    end.port.onOpen(end, theirs)
   }
 
-  private ended(end: SimChannel, how: LinkEnd): void {
+  private finishClose(end: SimChannel, how: LinkEnd): void {
     if (end.closed) return
     end.closed = true
     const { pair, side } = end
     if (pair.open[side] === end) pair.open[side] = undefined
-    end.port.closed(end, how)
+    end.port.onClose(end, how)
   }
 
   /** Breaks the connection. Its ends notice within `noticeMsMax`. */
@@ -399,21 +411,21 @@ export class SimNetwork implements Network {
     for (const end of [connection, connection.other]) {
       end.dead = true
       // Half of the ends notice at once, and lose all messages in flight. The others notice later.
-      this.notice(end, this.random.chance(500) ? 0 : this.timing.noticeMsMax)
+      this.scheduleClose(end, this.random.chance(500) ? 0 : this.timing.noticeMsMax)
     }
   }
 
-  private notice(end: SimChannel, withinMs: number): void {
+  private scheduleClose(end: SimChannel, withinMs: number): void {
     const delayMs = withinMs === 0 ? 0 : this.random.below(withinMs)
-    this.time.after(delayMs, () => this.ended(end, BROKE))
+    this.time.after(delayMs, () => this.finishClose(end, CONNECTION_BROKEN))
   }
 }
 
 /** Returns the dialer's end, which is the same for both ends. */
-const connectionOf = (end: SimChannel): SimChannel => (end.side === 0 ? end : end.other)
+const getDialerEnd = (end: SimChannel): SimChannel => (end.side === 0 ? end : end.other)
 
 const pairKey = (a: Endpoint, b: Endpoint): number => {
   assert(a !== b && a < ENDPOINTS_MAX && b < ENDPOINTS_MAX, "two endpoints differ")
   return a < b ? a * ENDPOINTS_MAX + b : b * ENDPOINTS_MAX + a
 }
-const sideOf = (pair: Pair, endpoint: Endpoint): 0 | 1 => (pair.ends[0] === endpoint ? 0 : 1)
+const getSide = (pair: Pair, endpoint: Endpoint): 0 | 1 => (pair.ends[0] === endpoint ? 0 : 1)

@@ -8,9 +8,9 @@ import { Fifo } from "../../../base/fifo.ts"
 import type { Connection, ConnectionEvents, Packet } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
-import { departureMs, type LinkDelay } from "./linkDelay.ts"
-import { arrivalMs, type NetworkTiming } from "./simNetwork.ts"
-import type { Path } from "./sites.ts"
+import { computeDepartureMs, type LinkDelay } from "./linkDelay.ts"
+import { drawArrivalMs, type NetworkTiming } from "./simNetwork.ts"
+import type { WanPath } from "./sites.ts"
 
 /** 0 is the dialer, 1 the acceptor. */
 export type Side = 0 | 1
@@ -20,7 +20,7 @@ export interface StreamOptions {
   readonly random: Prng
   readonly timing: NetworkTiming
   /** The way of what each side sends, if the hosts are at sites. */
-  readonly paths: readonly [Path | undefined, Path | undefined]
+  readonly paths: readonly [WanPath | undefined, WanPath | undefined]
   readonly handshakeFrameBytesMax: number
   /** The address of the other end, for each side. */
   readonly remotes: readonly [string, string]
@@ -32,11 +32,11 @@ export interface StreamOptions {
   readonly delay: (from: Side) => LinkDelay
   /** The time until which the process is suspended. Packets wait for it in order. */
   readonly pausedUntilMs: (to: Side) => number
-  readonly sent: (from: Side, packet: Packet) => void
+  readonly onSent: (from: Side, packet: Packet) => void
   /** Returns the packets that arrive in place of this one. */
-  readonly arriving: (to: Side, packet: Packet) => ReadonlyArray<Packet>
+  readonly intercept: (to: Side, packet: Packet) => ReadonlyArray<Packet>
   /** Both ends have noticed that the connection is over. */
-  readonly over: () => void
+  readonly onEnded: () => void
 }
 
 /** Packets that arrive together. */
@@ -47,16 +47,16 @@ interface Burst {
 /** The framing of HTTP/2 and of the stream. */
 const PACKET_EXTRA_BYTES = 14
 /** The number of bursts in 1,000 that arrive in two parts. */
-const PARTS = 200
+const SPLIT_PER_MILLE = 200
 /** The number of packets in 1,000 that TCP sends again after a mute. The others are lost. */
-const REPEATED = 400
+const RETRANSMIT_PER_MILLE = 400
 
-const sizeOf = ({ frame, tag }: Packet): number =>
+const getPacketSize = ({ frame, tag }: Packet): number =>
   frame.length + (tag?.length ?? 0) + PACKET_EXTRA_BYTES
 
 const sum = (sizes: ReadonlyArray<number>): number => sizes.reduce((all, size) => all + size, 0)
 
-class End implements Connection {
+class SimConnection implements Connection {
   readonly remote: string
   readonly queue = new Fifo<Packet>()
   backlogBytes = 0
@@ -78,10 +78,10 @@ class End implements Connection {
     if (this.over || this.closing) return
     this.sent(packet)
     this.queue.push(packet)
-    this.backlogBytes += sizeOf(packet)
+    this.backlogBytes += getPacketSize(packet)
     this.busy()
   }
-  trust(): void {
+  markAuthenticated(): void {
     this.trusted = true
   }
   close(): void {
@@ -93,7 +93,7 @@ class End implements Connection {
 
 class Direction {
   /** Bytes that the socket accepts now. */
-  room = 0
+  budgetBytes = 0
   pumping = false
   /** The time at which the last packet arrives. Later ones arrive after it. */
   lastMs = 0
@@ -105,10 +105,10 @@ class Direction {
 }
 
 export class SimStream {
-  readonly ends: readonly [End, End]
+  readonly ends: readonly [SimConnection, SimConnection]
   /** Packets were changed or invented, so no side is to blame for an error. */
   tampered = false
-  readonly bornMs: number
+  readonly createdMs: number
   private readonly options: StreamOptions
   private readonly directions = [new Direction(), new Direction()] as const
   private connected = false
@@ -116,12 +116,12 @@ export class SimStream {
 
   constructor(options: StreamOptions) {
     this.options = options
-    this.bornMs = options.time.nowMs
-    const end = (side: Side): End =>
-      new End(
+    this.createdMs = options.time.nowMs
+    const end = (side: Side): SimConnection =>
+      new SimConnection(
         options.remotes[side],
-        (packet) => options.sent(side, packet),
-        () => this.busy(side)
+        (packet) => options.onSent(side, packet),
+        () => this.scheduleFlush(side)
       )
     this.ends = [end(0), end(1)]
   }
@@ -132,7 +132,7 @@ export class SimStream {
   }
 
   /** Packets wait for the process of this side. */
-  holds(to: Side): boolean {
+  hasHeldPackets(to: Side): boolean {
     return this.directions[to === 0 ? 1 : 0].held.length > 0
   }
 
@@ -140,13 +140,13 @@ export class SimStream {
   connect(far: ConnectionEvents): void {
     this.ends[1].events = far
     this.connected = true
-    for (const side of [0, 1] as const) this.busy(side)
+    for (const side of [0, 1] as const) this.scheduleFlush(side)
   }
 
   /** The dial fails. */
   refuse(delayMs: number): void {
     this.ends[1].over = true
-    this.options.time.after(delayMs, () => this.ended(0, "connection refused"))
+    this.options.time.after(delayMs, () => this.finishClose(0, "connection refused"))
   }
 
   /** Resets the connection. Of the bytes in flight a part of random length still arrives. */
@@ -157,7 +157,7 @@ export class SimStream {
     for (const side of [0, 1] as const) {
       this.cutAnywhere(this.directions[side])
       const delayMs = random.chance(500) ? 0 : random.below(timing.noticeMsMax)
-      time.after(delayMs, () => this.ended(side, "connection reset"))
+      time.after(delayMs, () => this.finishClose(side, "connection reset"))
     }
   }
 
@@ -166,7 +166,7 @@ export class SimStream {
     this.ends[side].over = true
     if (this.options.random.chance(500)) this.break()
     else for (const direction of this.directions) direction.dead = true
-    this.check()
+    this.checkEnded()
   }
 
   /** A proxy between the two takes no new streams. This one goes on. */
@@ -174,7 +174,7 @@ export class SimStream {
     const end = this.ends[side]
     if (end.over || end.draining || !this.connected) return
     end.draining = true
-    end.events?.leaving("a proxy is drained")
+    end.events?.onGoAway("a proxy is drained")
   }
 
   /** Ends the connection in order, as a proxy does. */
@@ -188,50 +188,55 @@ export class SimStream {
     this.ends[from].send(packet)
   }
 
-  private busy(side: Side): void {
+  private scheduleFlush(side: Side): void {
     const direction = this.directions[side]
     const { time } = this.options
     if (!this.connected) {
-      if (this.ends[side].closing) time.after(1, () => this.ended(side, "closed by this side"))
+      if (this.ends[side].closing)
+        time.after(1, () => this.finishClose(side, "closed by this side"))
       return
     }
     if (direction.pumping) return
     direction.pumping = true
-    time.after(0, () => this.pump(side))
+    time.after(0, () => this.flush(side))
   }
 
   /** Moves packets from the queue to the socket, as far as its rate allows. */
-  private pump(side: Side): void {
+  private flush(side: Side): void {
     const { time, bytesPerMs } = this.options
     const [direction, end] = [this.directions[side], this.ends[side]]
     direction.pumping = false
     if (end.over || this.broken) return
     const rate = bytesPerMs(side)
-    direction.room = Math.max(direction.room, rate)
+    direction.budgetBytes = Math.max(direction.budgetBytes, rate)
     const leaving: Array<Packet> = []
     let next = end.queue.peek()
-    for (; next !== undefined && sizeOf(next) <= direction.room; next = end.queue.peek()) {
+    for (
+      ;
+      next !== undefined && getPacketSize(next) <= direction.budgetBytes;
+      next = end.queue.peek()
+    ) {
       end.queue.shift()
-      direction.room -= sizeOf(next)
-      end.backlogBytes -= sizeOf(next)
+      direction.budgetBytes -= getPacketSize(next)
+      end.backlogBytes -= getPacketSize(next)
       leaving.push(next)
     }
     if (leaving.length > 0) this.transmit(side, leaving)
     if (next !== undefined) {
-      const waitMs = Math.ceil((sizeOf(next) - direction.room) / rate)
-      direction.room = sizeOf(next)
+      const waitMs = Math.ceil((getPacketSize(next) - direction.budgetBytes) / rate)
+      direction.budgetBytes = getPacketSize(next)
       direction.pumping = true
-      return time.after(waitMs, () => this.pump(side))
+      return time.after(waitMs, () => this.flush(side))
     }
-    direction.room = 0
+    direction.budgetBytes = 0
     assert(end.backlogBytes === 0, "an empty queue has no bytes")
-    if (end.closing) return this.endInOrder(side)
-    if (leaving.length > 0) end.events?.drained()
+    if (end.closing) return this.closeGracefully(side)
+    if (leaving.length > 0) end.events?.onDrain()
   }
 
   private transmit(from: Side, packets: Array<Packet>): void {
     const { random } = this.options
-    if (packets.length > 1 && random.chance(PARTS)) {
+    if (packets.length > 1 && random.chance(SPLIT_PER_MILLE)) {
       const at = 1 + random.below(packets.length - 1)
       this.burst(from, packets.slice(0, at))
       return this.burst(from, packets.slice(at))
@@ -242,7 +247,7 @@ export class SimStream {
   private burst(from: Side, packets: Array<Packet>): void {
     const direction = this.directions[from]
     const { time } = this.options
-    const arrivesMs = this.arrivalMs(from, sum(packets.map(sizeOf)))
+    const arrivesMs = this.scheduleArrival(from, sum(packets.map(getPacketSize)))
     if (direction.dead) return
     const burst = { packets }
     direction.bursts.push(burst)
@@ -270,61 +275,62 @@ export class SimStream {
   }
 
   /** Draws the time at which a burst arrives, after all earlier ones and after a mute. */
-  private arrivalMs(from: Side, bytes = 0): number {
+  private scheduleArrival(from: Side, bytes = 0): number {
     const { time, random, timing, mutedUntilMs, delay, paths } = this.options
     const direction = this.directions[from]
     const mutedMs = Math.max(time.nowMs, mutedUntilMs(from))
-    if (mutedMs > time.nowMs && !random.chance(REPEATED)) direction.dead = true
-    const leftMs = departureMs(delay(from), mutedMs)
-    const arrivesMs = arrivalMs(paths[from], bytes, leftMs, random, timing)
+    if (mutedMs > time.nowMs && !random.chance(RETRANSMIT_PER_MILLE)) direction.dead = true
+    const leftMs = computeDepartureMs(delay(from), mutedMs)
+    const arrivesMs = drawArrivalMs(paths[from], bytes, leftMs, random, timing)
     return (direction.lastMs = Math.max(direction.lastMs, arrivesMs))
   }
 
   private arrive(to: Side, { packets }: Burst): void {
     const end = this.ends[to]
     for (const packet of packets) {
-      for (const arrived of this.options.arriving(to, packet)) {
+      for (const arrived of this.options.intercept(to, packet)) {
         if (end.over) return
         if (!end.trusted && arrived.frame.length > this.options.handshakeFrameBytesMax) {
           return this.break()
         }
-        end.events?.packet(arrived)
+        end.events?.onPacket(arrived)
       }
     }
   }
 
   private cutAnywhere(direction: Direction): void {
-    const bursts = direction.bursts.all()
-    const bytes = bursts.flatMap(({ packets }) => packets.map(sizeOf))
+    const bursts = direction.bursts.toArray()
+    const bytes = bursts.flatMap(({ packets }) => packets.map(getPacketSize))
     let left = this.options.random.below(1 + sum(bytes))
     for (const { packets } of bursts) {
-      const whole = packets.findIndex((packet) => (left -= sizeOf(packet)) < 0)
+      const whole = packets.findIndex((packet) => (left -= getPacketSize(packet)) < 0)
       if (whole >= 0) packets.splice(whole)
     }
     direction.dead = true
   }
 
   /** Ends the connection after the packets that this side has sent. */
-  private endInOrder(side: Side): void {
+  private closeGracefully(side: Side): void {
     const { time } = this.options
     const other = side === 0 ? 1 : 0
-    const arrivesMs = this.arrivalMs(side)
+    const arrivesMs = this.scheduleArrival(side)
     const direction = this.directions[side]
     time.after(arrivesMs - time.nowMs, () => {
-      if (!direction.dead) this.whenAwake(side, () => this.ended(other, "closed by the other side"))
-      this.ended(side, "closed by this side")
+      if (!direction.dead)
+        this.whenAwake(side, () => this.finishClose(other, "closed by the other side"))
+      this.finishClose(side, "closed by this side")
     })
   }
 
-  private ended(side: Side, reason: string): void {
+  private finishClose(side: Side, reason: string): void {
     const end = this.ends[side]
     if (end.over) return
     end.over = true
-    end.events?.closed(reason)
-    this.check()
+    end.events?.onClose(reason)
+    this.checkEnded()
   }
 
-  private check(): void {
-    if (this.ends.every(({ over }) => over)) this.options.over()
+  private checkEnded(): void {
+    if (this.ends.every(({ over }) => over)) this.options.onEnded()
   }
 }

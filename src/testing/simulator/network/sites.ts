@@ -22,20 +22,20 @@ export const checkSites = ({ names, roundTripMs, loss = 0, mbitPerSec = 1 }: Sit
 }
 
 /** Returns the place of a site; default the first. @throws RangeError if none has this name */
-export const placeOf = ({ names }: Sites, name = names[0]!): number => {
+export const findSiteIndex = ({ names }: Sites, name = names[0]!): number => {
   const place = names.indexOf(name)
   if (place < 0) throw new RangeError(`no site "${name}"; it has ${names.join(", ")}`)
   return place
 }
 
 /** Returns the place of a node's site. */
-export const siteOf = ({ names }: Sites, node: number): number => (node - 1) % names.length
+export const getNodeSite = ({ names }: Sites, node: number): number => (node - 1) % names.length
 
 const PACKET_BYTES = 1460
-const CHANCES = 1_000_000_000
+const LOSS_RESOLUTION = 1_000_000_000
 
 /** One direction of a TCP connection between two sites. */
-export class Path {
+export class WanPath {
   readonly roundTripMs: number
   private readonly loss: number
   private readonly bytesPerMs: number
@@ -59,7 +59,7 @@ export class Path {
     const { roundTripMs, loss, bytesPerMs } = this
     this.leftMs = Math.max(this.leftMs, nowMs) + bytes / bytesPerMs
     const arrives = (1 - loss) ** Math.ceil(bytes / PACKET_BYTES)
-    const isLost = loss > 0 && random(CHANCES) >= arrives * CHANCES
+    const isLost = loss > 0 && random(LOSS_RESOLUTION) >= arrives * LOSS_RESOLUTION
     const travelMs = roundTripMs * (isLost ? 1.5 : 0.5)
     return (this.lastMs = Math.max(this.lastMs, this.leftMs + travelMs))
   }

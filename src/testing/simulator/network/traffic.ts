@@ -11,14 +11,14 @@ export interface Traffic {
   readonly bytes: number
 }
 
-export interface Amount {
+export interface TrafficTotals {
   messages: number
   bytes: number
 }
 
 /** One direction of a pair. */
-export class TrafficCount {
-  private readonly kinds = new Map<string, Amount>()
+export class TrafficCounter {
+  private readonly kinds = new Map<string, TrafficTotals>()
 
   add(kind: string, bytes: number): void {
     const amount = this.kinds.get(kind)
@@ -35,10 +35,10 @@ export class TrafficCount {
 }
 
 /** Sums messages and bytes by kind, in alphabetical order. */
-export const trafficByKind = (
+export const sumTrafficByKind = (
   ...all: ReadonlyArray<ReadonlyArray<Omit<Traffic, "from" | "to">>>
-): { readonly [kind: string]: Readonly<Amount> } => {
-  const sums = new Map<string, Amount>()
+): { readonly [kind: string]: Readonly<TrafficTotals> } => {
+  const sums = new Map<string, TrafficTotals>()
   for (const { kind, messages, bytes } of all.flat()) {
     const sum = sums.get(kind) ?? { messages: 0, bytes: 0 }
     sums.set(kind, { messages: sum.messages + messages, bytes: sum.bytes + bytes })
@@ -47,7 +47,7 @@ export const trafficByKind = (
 }
 
 /** Returns the traffic between two readings of the same network. */
-export const trafficSince = (
+export const diffTraffic = (
   before: ReadonlyArray<Traffic>,
   now: ReadonlyArray<Traffic>
 ): ReadonlyArray<Traffic> => {

@@ -15,7 +15,7 @@ export interface World {
   /** The event log of the run, if it has one. */
   readonly events: EventLog | undefined
   /** Notes an event for the hash and the trace. */
-  readonly happened: (what: string, who: Endpoint, value: number) => void
+  readonly record: (what: string, who: Endpoint, value: number) => void
 }
 
 /** Receives the events of a run as text. */
@@ -39,7 +39,7 @@ export const makeWorld = (
     network,
     fetches: new SimFetches(time, network),
     events: eventLog,
-    happened: (what, who, value) => {
+    record: (what, who, value) => {
       hash.int(time.nowMs)
       hash.text(what)
       hash.int(who)

@@ -7,7 +7,7 @@ import type { LaneKey } from "../../../wire/messages/laneKey.ts"
 import type { MethodId, PeerMessage, PhaseMessage, Reply } from "../../../wire/messages/message.ts"
 import { START_MS } from "../network/world.ts"
 import { drawSkewMs } from "../time/randomTimings.ts"
-import { FAR, garbled, InventedMessages } from "./forgedMessages.ts"
+import { garble, HUGE_NUMBER, MessageForger } from "./forgedMessages.ts"
 
 /**
  * The attacks of Byzantine nodes. A Byzantine node wraps a correct one, and changes its messages:
@@ -32,7 +32,7 @@ export const ATTACKS = [
   "flood",
   "garble"
 ] as const
-export type Attack = (typeof ATTACKS)[number]
+export type AttackKind = (typeof ATTACKS)[number]
 
 /** The number of bodies that are remembered per phase. */
 const POOL_MAX = 16
@@ -41,9 +41,9 @@ const SENT_MAX = 4096
 
 /** Changes the messages that a correct node core sends. For each message it draws an attack. */
 export class Adversary {
-  readonly attacks: ReadonlyArray<Attack>
+  readonly attacks: ReadonlyArray<AttackKind>
   private readonly random: Prng
-  private readonly inventions: InventedMessages
+  private readonly forger: MessageForger
   /** Valid bodies by phase, in the order in which they were seen. */
   private readonly pool = new Map<MethodId, Array<Uint8Array>>()
   /** Valid bodies by phase and instance. */
@@ -52,27 +52,31 @@ export class Adversary {
   private readonly sent = new Map<string, Uint8Array>()
 
   /** @param attacks default: one to three at random */
-  constructor(random: Prng, ...attacks: ReadonlyArray<Attack>) {
+  constructor(random: Prng, ...attacks: ReadonlyArray<AttackKind>) {
     this.random = random
-    this.inventions = new InventedMessages(random)
-    const drawn = (): Attack => random.pick(ATTACKS)
+    this.forger = new MessageForger(random)
+    const drawn = (): AttackKind => random.pick(ATTACKS)
     this.attacks = attacks.length > 0 ? attacks : Array.from({ length: 1 + random.below(3) }, drawn)
   }
 
   /** Remembers a message that this node has sent or received, so that attacks can use its body. */
-  saw(message: PhaseMessage): void {
-    this.inventions.saw(message)
+  observe(message: PhaseMessage): void {
+    this.forger.observe(message)
     remember(this.pool, message.method, message.body)
-    remember(this.instances, instanceOf(message.lane, message.index, message.method), message.body)
+    remember(
+      this.instances,
+      toInstanceKey(message.lane, message.index, message.method),
+      message.body
+    )
   }
 
   /** Returns the messages that leave in place of this one. */
-  toPeer(to: NodeId, message: PeerMessage): ReadonlyArray<PeerMessage> {
+  mutatePeerMessage(to: NodeId, message: PeerMessage): ReadonlyArray<PeerMessage> {
     const attack = this.random.pick(this.attacks)
     // An answer to a member that has asked for messages by their names.
     if (message.kind === "phase" && message.sequence === 0)
       return attack === "silent" || attack === "withhold" ? NOTHING : [message]
-    if (message.kind === "phase") this.saw(message)
+    if (message.kind === "phase") this.observe(message)
     switch (attack) {
       case "silent":
         return NOTHING
@@ -80,13 +84,17 @@ export class Adversary {
         return [this.random.chance(700) ? message : this.miscount(message)]
       case "flood":
         if (this.random.chance(900)) return [message]
-        return [message, ...this.inventions.flood(message)]
+        return [message, ...this.forger.flood(message)]
       default:
         return message.kind === "phase" ? this.replace(attack, to, message) : [message]
     }
   }
 
-  private replace(attack: Attack, to: NodeId, message: PhaseMessage): ReadonlyArray<PhaseMessage> {
+  private replace(
+    attack: AttackKind,
+    to: NodeId,
+    message: PhaseMessage
+  ): ReadonlyArray<PhaseMessage> {
     const random = this.random
     switch (attack) {
       case "withhold":
@@ -96,66 +104,66 @@ export class Adversary {
       case "mixed":
         return this.mixed(message)
       case "replay":
-        return random.chance(500) ? [message] : [message, this.inventions.replayed(message)]
+        return random.chance(500) ? [message] : [message, this.forger.replay(message)]
       case "invent":
-        return random.chance(500) ? [message] : [message, this.inventions.invented(message)]
+        return random.chance(500) ? [message] : [message, this.forger.forge(message)]
       case "garble":
-        return [random.chance(700) ? message : withBody(message, garbled(random, message.body))]
+        return [random.chance(700) ? message : withBody(message, garble(random, message.body))]
       default:
         return [message]
     }
   }
 
   /** Changes the bytes of a message now and then. */
-  bytes(bytes: Uint8Array): Uint8Array {
+  mutateBytes(bytes: Uint8Array): Uint8Array {
     if (!this.attacks.includes("garble") || !this.random.chance(20)) return bytes
-    return garbled(this.random, bytes)
+    return garble(this.random, bytes)
   }
 
   /** Returns the hello that leaves in place of this one. */
-  hello(correct: Hello): Hello {
+  mutateHello(correct: Hello): Hello {
     const random = this.random
     const expiryWatermarkMs = random.chance(300)
-      ? random.pick([0, START_MS + random.below(30_000), FAR])
+      ? random.pick([0, START_MS + random.below(30_000), HUGE_NUMBER])
       : correct.expiryWatermarkMs
     const { heard, clockMs } = correct
     return {
       ...correct,
       expiryWatermarkMs,
-      heard: random.chance(100) ? this.number(heard) : heard,
+      heard: random.chance(100) ? this.mutateNumber(heard) : heard,
       clockMs: random.chance(300) ? START_MS + drawSkewMs(random) : clockMs
     }
   }
 
   /** Returns the reply that leaves in place of this one, if any. */
-  toClient(reply: Reply): Reply | undefined {
+  mutateReply(reply: Reply): Reply | undefined {
     const attack = this.random.pick(this.attacks)
     if (attack === "silent" || (attack !== "split" && this.random.chance(300))) return undefined
     if (reply.code !== undefined || !this.random.chance(500)) return reply
     if (this.random.chance(200)) {
-      const code = this.random.pick(REFUSALS)
+      const code = this.random.pick(REJECTION_CODES)
       const { tentative: _, ...final } = reply
-      return { ...final, code, body: NO_BYTES, expiryWatermarkMs: FAR, node: 1 }
+      return { ...final, code, body: NO_BYTES, expiryWatermarkMs: HUGE_NUMBER, node: 1 }
     }
     if (this.random.chance(300)) {
       // A digest in place of the whole answer, or the other way round.
       const { node, ...whole } = reply
       return node === undefined ? { ...reply, node: 1 } : whole
     }
-    const body = this.anyBody()
+    const body = this.pickBody()
     return body === undefined ? reply : { ...reply, body }
   }
 
   /** Camp 0 gets the first known value of the instance, camp 1 the second, or one of another. */
   private split(to: NodeId, message: PhaseMessage): PhaseMessage {
     const { sequence, lane, index, method } = message
-    const key = `${to} ${sequence} ${instanceOf(lane, index, method)}`
+    const key = `${to} ${sequence} ${toInstanceKey(lane, index, method)}`
     const sent = this.sent.get(key)
     if (sent !== undefined) return sent === message.body ? message : withBody(message, sent)
     let camp = this.camps.get(to)
     if (camp === undefined) this.camps.set(to, (camp = this.random.below(2)))
-    const known = this.instances.get(instanceOf(message.lane, message.index, message.method))!
-    const body = known[camp] ?? this.other(message)
+    const known = this.instances.get(toInstanceKey(message.lane, message.index, message.method))!
+    const body = known[camp] ?? this.pickOtherBody(message)
     if (this.sent.size < SENT_MAX) this.sent.set(key, body)
     return withBody(message, body)
   }
@@ -163,7 +171,7 @@ export class Adversary {
   private mixed(message: PhaseMessage): ReadonlyArray<PhaseMessage> {
     const sent: Array<PhaseMessage> = []
     if (!this.random.chance(200)) {
-      sent.push(this.random.chance(500) ? message : withBody(message, this.other(message)))
+      sent.push(this.random.chance(500) ? message : withBody(message, this.pickOtherBody(message)))
     }
     if (this.random.chance(150)) {
       // A message of another phase, which the correct node has not sent.
@@ -179,51 +187,51 @@ export class Adversary {
         const { sequence, index, ackedBelow } = message
         return {
           ...withBody(message, message.body),
-          sequence: this.number(sequence),
-          index: this.number(index),
-          ackedBelow: this.number(ackedBelow)
+          sequence: this.mutateNumber(sequence),
+          index: this.mutateNumber(index),
+          ackedBelow: this.mutateNumber(ackedBelow)
         }
       }
       case "progress":
         return {
           ...message,
-          received: this.number(message.received),
-          finished: this.number(message.finished)
+          received: this.mutateNumber(message.received),
+          finished: this.mutateNumber(message.finished)
         }
       case "lagging":
-        return { ...message, firstUnfinished: this.number(message.firstUnfinished) }
+        return { ...message, lowWatermark: this.mutateNumber(message.lowWatermark) }
       case "retransmitNamed":
-        return { ...message, index: this.number(message.index) }
+        return { ...message, index: this.mutateNumber(message.index) }
       case "retransmitLane": {
-        const from = this.number(message.from)
-        return { ...message, from, to: Math.max(from + 1, this.number(message.to)) }
+        const from = this.mutateNumber(message.from)
+        return { ...message, from, to: Math.max(from + 1, this.mutateNumber(message.to)) }
       }
       case "epoch":
         return { ...message, state: this.random.pick(EPOCH_STATES) }
       default:
-        return { ...message, sequence: this.number(message.sequence) }
+        return { ...message, sequence: this.mutateNumber(message.sequence) }
     }
   }
 
   /** Returns the number, a neighbour, or one far away. */
-  private number(correct: number): number {
-    const others = [correct, correct + 1, Math.max(1, correct - 1), 1, 2 * correct + 7, FAR]
+  private mutateNumber(correct: number): number {
+    const others = [correct, correct + 1, Math.max(1, correct - 1), 1, 2 * correct + 7, HUGE_NUMBER]
     return this.random.pick(others)
   }
 
-  private other(message: PhaseMessage): Uint8Array {
+  private pickOtherBody(message: PhaseMessage): Uint8Array {
     const pool = this.pool.get(message.method)!
     const others = pool.filter((body) => !bytesEqual(body, message.body))
     return others.length === 0 ? message.body : this.random.pick(others)
   }
 
-  private anyBody(): Uint8Array | undefined {
+  private pickBody(): Uint8Array | undefined {
     const bodies = [...this.pool.values()].flat()
     return bodies.length === 0 ? undefined : this.random.pick(bodies)
   }
 }
 
-const REFUSALS = ["session_expired", "conflict", "overloaded", "redirect", "window"] as const
+const REJECTION_CODES = ["session_expired", "conflict", "overloaded", "redirect", "window"] as const
 const NOTHING: ReadonlyArray<never> = []
 
 const withBody = (message: PhaseMessage, body: Uint8Array): PhaseMessage => {
@@ -232,7 +240,7 @@ const withBody = (message: PhaseMessage, body: Uint8Array): PhaseMessage => {
   return { ...other, body }
 }
 
-const instanceOf = (lane: LaneKey, index: number, method: MethodId): string =>
+const toInstanceKey = (lane: LaneKey, index: number, method: MethodId): string =>
   `${lane}/${index}/${method}`
 
 const remember = <K>(pool: Map<K, Array<Uint8Array>>, key: K, body: Uint8Array): void => {

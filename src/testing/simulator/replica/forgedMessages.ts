@@ -3,7 +3,7 @@
  * messages in other places, floods of control messages, and bytes that are no message.
  */
 import type { Prng } from "../../../base/prng.ts"
-import { isSession, sessionKey } from "../../../wire/messages/laneKey.ts"
+import { isSession, makeSessionKey } from "../../../wire/messages/laneKey.ts"
 import type { PeerMessage, PhaseMessage } from "../../../wire/messages/message.ts"
 import { START_MS } from "../network/world.ts"
 
@@ -12,9 +12,9 @@ const HISTORY_MAX = 64
 /** The most messages in one flood. */
 const FLOOD_MAX = 12
 /** A number that no correct node reaches. */
-export const FAR = 2 ** 40
+export const HUGE_NUMBER = 2 ** 40
 
-export class InventedMessages {
+export class MessageForger {
   private readonly random: Prng
   private readonly history: Array<PhaseMessage> = []
 
@@ -22,14 +22,14 @@ export class InventedMessages {
     this.random = random
   }
 
-  saw(message: PhaseMessage): void {
+  observe(message: PhaseMessage): void {
     if (this.history.length >= HISTORY_MAX) this.history.shift()
     this.history.push(message)
   }
 
   /** Returns an old message unchanged, with a new sequence number, or in another instance. */
-  replayed(now: PhaseMessage): PhaseMessage {
-    const old = this.old(now)
+  replay(now: PhaseMessage): PhaseMessage {
+    const old = this.pickOld(now)
     switch (this.random.below(3)) {
       case 0:
         return old
@@ -41,54 +41,54 @@ export class InventedMessages {
   }
 
   /** Returns a message about a call that no client made, in this session or in an invented one. */
-  invented(now: PhaseMessage): PhaseMessage {
-    const old = this.old(now)
+  forge(now: PhaseMessage): PhaseMessage {
+    const old = this.pickOld(now)
     const random = this.random
     if (random.chance(300)) return { ...old, index: old.index + 1 + random.below(8) }
     if (!isSession(old.lane)) return { ...old, round: random.below(4) }
     const openedMs = START_MS + random.below(70_000)
-    const lane = sessionKey(openedMs, random.bytes(16))
+    const lane = makeSessionKey(openedMs, random.bytes(16))
     return { ...old, lane, index: 1 + random.below(3), ackedBelow: 1 }
   }
 
   /** Returns many messages at once. Each costs its receiver work. */
   flood(now: PeerMessage): ReadonlyArray<PeerMessage> {
     const count = 1 + this.random.below(FLOOD_MAX)
-    return Array.from({ length: count }, () => this.any(now))
+    return Array.from({ length: count }, () => this.drawMessage(now))
   }
 
-  private any(now: PeerMessage): PeerMessage {
+  private drawMessage(now: PeerMessage): PeerMessage {
     const random = this.random
     const message = now.kind === "phase" ? now : this.history[0]
     if (message === undefined) return { kind: "retransmit", sequence: random.below(3) }
     switch (random.below(7)) {
       case 0:
-        return { kind: "retransmit", sequence: random.pick([0, 1, message.sequence, FAR]) }
+        return { kind: "retransmit", sequence: random.pick([0, 1, message.sequence, HUGE_NUMBER]) }
       case 1:
-        return { kind: "rewind", sequence: random.pick([1, message.sequence, FAR]) }
+        return { kind: "rewind", sequence: random.pick([1, message.sequence, HUGE_NUMBER]) }
       case 2:
         return {
           kind: "retransmitLane",
           lane: message.lane,
           from: 1,
-          to: random.pick([2, 50, FAR])
+          to: random.pick([2, 50, HUGE_NUMBER])
         }
       case 3:
-        return this.invented(message)
+        return this.forge(message)
       case 4:
-        return { kind: "truncated", sequence: random.pick([1, message.sequence, FAR]) }
+        return { kind: "truncated", sequence: random.pick([1, message.sequence, HUGE_NUMBER]) }
       case 5:
         return {
           kind: "lagging",
           lane: message.lane,
-          firstUnfinished: random.pick([1, message.index + 1, FAR])
+          lowWatermark: random.pick([1, message.index + 1, HUGE_NUMBER])
         }
       default:
-        return this.replayed(message)
+        return this.replay(message)
     }
   }
 
-  private old(now: PhaseMessage): PhaseMessage {
+  private pickOld(now: PhaseMessage): PhaseMessage {
     const old = this.history.length === 0 ? now : this.random.pick(this.history)
     const { wire: _, ...message } = old
     return message
@@ -96,7 +96,7 @@ export class InventedMessages {
 }
 
 /** Changes, removes or adds some bytes. */
-export const garbled = (random: Prng, bytes: Uint8Array): Uint8Array => {
+export const garble = (random: Prng, bytes: Uint8Array): Uint8Array => {
   const longer = random.chance(200) ? 1 + random.below(8) : 0
   const length = random.chance(200) ? random.below(bytes.length + 1) : bytes.length
   const other = new Uint8Array(length + longer)

@@ -2,22 +2,22 @@ import * as Context from "effect/Context"
 import type { Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { frozen, twice } from "../../../server/handlers/wrapHandlers.ts"
+import { withDeterminismCheck, withMutationCheck } from "../../../server/handlers/wrapHandlers.ts"
 import { inheritsState } from "../../../server/types/protocol.ts"
 import type { NodeNetwork } from "../network/simNetwork.ts"
 import { skipAhead } from "../run/highIndexes.ts"
 import type { SimulateOptions } from "../run/simulateOptions.ts"
-import { diskTiming, drawSkewMs } from "../time/randomTimings.ts"
+import { drawDiskTiming, drawSkewMs } from "../time/randomTimings.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 import { Adversary } from "./byzantine.ts"
 import { SimDisk } from "./simDisk.ts"
-import { type HostPorts, type SimEpoch, SimHost } from "./simHost.ts"
-import { SimNode } from "./simNode.ts"
+import { type SimEpoch, SimHost, type SimHostPorts } from "./simHost.ts"
+import { SimReplica } from "./simNode.ts"
 import type { SimProofs } from "./simProofs.ts"
 import { Twins } from "./twins.ts"
-import { Upgrade } from "./upgrade.ts"
+import { RollingUpgrade } from "./upgrade.ts"
 
-interface Parts {
+interface HostContext {
   readonly options: SimulateOptions
   readonly time: VirtualTime
   readonly random: Prng
@@ -37,7 +37,7 @@ interface Parts {
 const STRICT_EVERY = 16
 
 /** Makes the host of a node. One Byzantine node in eight is a pair of twins. */
-export const makeHosts = (node: NodeId, parts: Parts): ReadonlyArray<SimHost> => {
+export const makeHosts = (node: NodeId, parts: HostContext): ReadonlyArray<SimHost> => {
   const { options, epochs, byzantine } = parts
   const random = parts.random.fork()
   const isByzantine = byzantine.has(node)
@@ -54,7 +54,7 @@ export const makeHosts = (node: NodeId, parts: Parts): ReadonlyArray<SimHost> =>
 
 const makeHost = (
   node: NodeId,
-  parts: Parts,
+  parts: HostContext,
   networkOf: (epoch: SimEpoch) => NodeNetwork,
   adversary: Adversary | undefined
 ): SimHost => {
@@ -64,7 +64,8 @@ const makeHost = (
   const agree = options.durable === false && byzantine.size > 0
   const skewMs = agree ? random.below(200) : drawSkewMs(random)
   const previous = byzantine.has(node) ? undefined : options.previous
-  const upgrade = previous && new Upgrade(previous, parts.time, random, (ms) => host.restart(ms))
+  const upgrade =
+    previous && new RollingUpgrade(previous, parts.time, random, (ms) => host.restart(ms))
   const host = new SimHost({
     node,
     random,
@@ -91,24 +92,26 @@ const makeHost = (
 
 const makeNode = (
   node: NodeId,
-  { options, time, limits, signs, byzantine, skipped }: Parts,
+  { options, time, limits, signs, byzantine, skipped }: HostContext,
   { plan, world, checkers }: SimEpoch,
-  host: HostPorts,
+  host: SimHostPorts,
   own: Pick<
-    ConstructorParameters<typeof SimNode>[0],
+    ConstructorParameters<typeof SimReplica>[0],
     "network" | "adversary" | "skewMs" | "random"
   >,
-  upgrade: Upgrade | undefined
-): SimNode => {
+  upgrade: RollingUpgrade | undefined
+): SimReplica => {
   const { byzantineSpec, services = Context.empty(), durable = true } = options
   const isByzantine = byzantine.has(node)
-  const { kills, mayPoison = false, policy, epochs = 1, decorate: planted = {} } = options
+  const { kills, allowHandlerThrows = false, policy, epochs = 1, decorate: planted = {} } = options
   const decorate = typeof planted === "function" ? planted(plan.number) : planted
   const { random } = own
   const spec: typeof decorate.spec = (current, ...of) => {
-    const plain = upgrade?.boot(current) ?? current
+    const plain = upgrade?.selectVersion(current) ?? current
     const changed = decorate.spec?.(plain, ...of) ?? plain
-    return options.seed % STRICT_EVERY === 1 ? twice(frozen(changed)) : changed
+    return options.seed % STRICT_EVERY === 1
+      ? withDeterminismCheck(withMutationCheck(changed))
+      : changed
   }
   const ports: typeof decorate.ports = (given) => {
     const ports = decorate.ports?.(given, node) ?? given
@@ -117,19 +120,19 @@ const makeNode = (
       host.halt(reason)
     }
     const hosted = epochs > 1 ? { ...ports, epoch: host.epoch, halt } : ports
-    return upgrade?.watch(hosted) ?? hosted
+    return upgrade?.wrapPorts(hosted) ?? hosted
   }
   const engine: typeof decorate.engine = (made) => {
     skipAhead(made, skipped)
     return decorate.engine?.(made, node) ?? made
   }
-  return new SimNode({
+  return new SimReplica({
     ...own,
     world,
     node,
     checkers,
     services,
-    mayPoison,
+    allowHandlerThrows,
     policy,
     spec: (isByzantine ? byzantineSpec : undefined) ?? options.spec,
     system: plan.system,
@@ -137,7 +140,7 @@ const makeNode = (
     signs,
     isByzantine,
     attack: isByzantine ? options.attack : undefined,
-    disk: durable ? new SimDisk(time, random.fork(), diskTiming(random)) : undefined,
+    disk: durable ? new SimDisk(time, random.fork(), drawDiskTiming(random)) : undefined,
     decorate: { ...decorate, ports, spec, ...(skipped > 0 && { engine }) },
     epoch: plan.number,
     ...(kills && { kills })

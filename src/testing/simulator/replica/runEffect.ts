@@ -9,7 +9,7 @@ import type { HandlerResult } from "../../../server/types/protocol.ts"
 /** Runs the Effect of a handler or an application synchronously. */
 type RunEffect = (effect: unknown) => HandlerResult | { readonly failure: string } | "async"
 
-/** The error of an entry handler's Effect, with the fields of `Failed` of src/runtime. */
+/** The error of an entry handler's Effect, with the fields of `HandlerError` of src/runtime. */
 interface Failure {
   readonly code: FailCode
   readonly detail: string
@@ -19,7 +19,7 @@ interface Failure {
  * Runs entry handlers' Effects synchronously, with the services of `context`. An Effect that waits
  * for real time or IO cannot be repeated from a seed. It gives "async".
  */
-export const runEffectIn = (context: Context.Context<never>): RunEffect => {
+export const makeEffectRunner = (context: Context.Context<never>): RunEffect => {
   const run = Effect.runSyncExitWith(context)
   return (effect) => {
     const exit = run(effect as Effect.Effect<Step, Failure>)

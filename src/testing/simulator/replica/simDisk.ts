@@ -1,7 +1,7 @@
 import { assert } from "../../../base/assert.ts"
 import type { Disk, DiskFailure } from "../../../base/ports.ts"
 import type { Prng } from "../../../base/prng.ts"
-import { ProcessKilled, untilKilled } from "../time/processKilled.ts"
+import { ProcessKilledError, runUntilKilled } from "../time/processKilled.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 
 /** Times of a write and its sync, in milliseconds. */
@@ -39,9 +39,9 @@ export class SimDisk {
   /** The number of files made, truncated and removed, and of writes begun and synced. */
   operations = 0
   /** Called after each operation, before its callback. True kills the process. */
-  kills: (operation: number) => boolean = () => false
+  shouldKill: (operation: number) => boolean = () => false
   /** A write was refused since the last crash. */
-  refused = false
+  hasFailedWrite = false
   /** No sync ends before this time. */
   private stalledUntilMs = 0
   private failing = false
@@ -61,19 +61,19 @@ export class SimDisk {
     this.killed = false
     const open = (): void => assert(mount === this.mounts, "a dead process uses its disk")
     return {
-      where: "memory",
+      path: "memory",
       list: () => {
         open()
         return [...this.files.keys()].sort().filter((name) => !this.files.get(name)!.removed)
       },
       read: (name) => {
         open()
-        const file = this.existing(name)
+        const file = this.getFile(name)
         return file.bytes.slice(0, file.length)
       },
       readInto: (name, from, into) => {
         open()
-        return readInto(this.existing(name), from, into)
+        return readInto(this.getFile(name), from, into)
       },
       readAsync: (name, from, into, done) => {
         open()
@@ -85,23 +85,23 @@ export class SimDisk {
       },
       sync: (name) => {
         open()
-        const file = this.existing(name)
+        const file = this.getFile(name)
         file.synced = file.length
-        this.operated()
+        this.countOperation()
       },
       create: (name, bytes) => {
         open()
         const length = bytes.length
         this.files.set(name, { bytes: bytes.slice(), length, synced: length, busy: false })
-        this.operated()
+        this.countOperation()
       },
       truncate: (name, length) => {
         open()
-        const file = this.existing(name)
+        const file = this.getFile(name)
         assert(length <= file.length, `${name} is shorter than ${length} bytes`)
         file.length = length
         file.synced = Math.min(file.synced, length)
-        this.operated()
+        this.countOperation()
       },
       append: (name, chunks, done) => {
         open()
@@ -111,15 +111,15 @@ export class SimDisk {
         open()
         const file = this.files.get(name)
         if (file !== undefined) file.removed = true
-        this.time.after(this.syncMs(), () => {
+        this.time.after(this.drawSyncMs(), () => {
           if (mount !== this.mounts) return
           this.files.delete(name)
-          untilKilled(() => {
-            this.operated()
+          runUntilKilled(() => {
+            this.countOperation()
             done(undefined)
           })
         })
-        this.operated()
+        this.countOperation()
       },
       close: () => {
         if (mount === this.mounts) this.mounts++
@@ -142,7 +142,7 @@ export class SimDisk {
       if (gone && this.random.chance(500)) this.files.delete(name)
     }
     this.failing = false
-    this.refused = false
+    this.hasFailedWrite = false
   }
 
   /** Lets all writes fail until the next crash. A random part of them may stay. */
@@ -191,9 +191,9 @@ export class SimDisk {
     return this.files.size === 0
   }
 
-  /** @throws ProcessKilled when the process that mounted it last is dead */
-  live(): void {
-    if (this.killed) throw new ProcessKilled()
+  /** @throws ProcessKilledError when the process that mounted it last is dead */
+  throwIfKilled(): void {
+    if (this.killed) throw new ProcessKilledError()
   }
 
   /** The number of bytes that are written and not synced. */
@@ -224,28 +224,28 @@ export class SimDisk {
     const ended = (): void => {
       if (mount !== this.mounts) return
       written.busy = false
-      if (failing) this.refused = true
+      if (failing) this.hasFailedWrite = true
       else written.synced = end
-      this.operated()
+      this.countOperation()
       done(failing ? "no space left on device" : undefined)
     }
-    this.operated()
-    const delayMs = stalledMs + this.syncMs()
+    this.countOperation()
+    const delayMs = stalledMs + this.drawSyncMs()
     if (delayMs === 0) ended()
-    else this.time.after(delayMs, () => untilKilled(ended))
+    else this.time.after(delayMs, () => runUntilKilled(ended))
   }
 
-  private operated(): void {
-    this.killed = this.kills(++this.operations)
-    if (this.killed) throw new ProcessKilled()
+  private countOperation(): void {
+    this.killed = this.shouldKill(++this.operations)
+    if (this.killed) throw new ProcessKilledError()
   }
 
-  private syncMs(): number {
+  private drawSyncMs(): number {
     const { syncMsMax, slowPerMille, slowMsMax } = this.timing
     return this.random.below(1 + (this.random.chance(slowPerMille) ? slowMsMax : syncMsMax))
   }
 
-  private existing(name: string): SimFile {
+  private getFile(name: string): SimFile {
     const file = this.files.get(name)
     if (file === undefined) throw new Error(`${name}: no such file`)
     return file

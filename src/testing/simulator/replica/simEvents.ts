@@ -1,9 +1,9 @@
 /** Records the events of nodes and clients in the event log of the run, in virtual time. */
 import type { NodeId } from "../../../base/NodeId.ts"
-import { NodeObservers } from "../../../replica/observers.ts"
-import type { NodeCoreOptions } from "../../../replica/replicaCore.ts"
+import { ReplicaObservers } from "../../../replica/observers.ts"
+import type { ReplicaCoreOptions } from "../../../replica/replicaCore.ts"
 import type { ProtocolSpec } from "../../../server/types/protocol.ts"
-import { ClientEvents, NodeEvents } from "../../../telemetry/eventRecorders.ts"
+import { ClientEventRecorder, ReplicaEventRecorder } from "../../../telemetry/eventRecorders.ts"
 import { recordHandlers } from "../../../telemetry/recordHandlers.ts"
 import type { World } from "../network/world.ts"
 
@@ -12,30 +12,35 @@ export const observeNode = (
   { events: eventLog, time }: World,
   node: NodeId,
   spec: ProtocolSpec
-): Pick<NodeCoreOptions, "protocols" | "observers"> => {
+): Pick<ReplicaCoreOptions, "protocols" | "observers"> => {
   if (eventLog === undefined) return { protocols: [spec] }
   const nowMs = (): number => time.nowMs
-  const nodeEvents = new NodeEvents({
+  const nodeEvents = new ReplicaEventRecorder({
     events: eventLog,
     at: node,
     nowMs,
     protocols: [spec],
-    clientName: (key) => nameOf(Number.parseInt(key.slice(0, 8), 16))
+    clientName: (key) => formatClientName(Number.parseInt(key.slice(0, 8), 16))
   })
   return {
     protocols: [recordHandlers(spec, nodeEvents)],
-    observers: new NodeObservers({ events: nodeEvents })
+    observers: new ReplicaObservers({ events: nodeEvents })
   }
 }
 
 export const observeClient = (
   { events: eventLog, time }: World,
   endpoint: number
-): ClientEvents | undefined =>
-  eventLog && new ClientEvents({ events: eventLog, at: nameOf(endpoint), nowMs: () => time.nowMs })
+): ClientEventRecorder | undefined =>
+  eventLog &&
+  new ClientEventRecorder({
+    events: eventLog,
+    at: formatClientName(endpoint),
+    nowMs: () => time.nowMs
+  })
 
 /** The key of a simulated client begins with its number: see `helloOf`. */
-const nameOf = (endpoint: number): string => `client ${endpoint}`
+const formatClientName = (endpoint: number): string => `client ${endpoint}`
 
 export const recordByzantine = ({ events: eventLog, time }: World, node: NodeId): void => {
   const detail = `node ${node} is Byzantine`

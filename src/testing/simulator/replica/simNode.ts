@@ -1,64 +1,70 @@
 import * as Context from "effect/Context"
-import { restTickMs } from "../../../base/limits.ts"
+import { idleTickMs } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { ChannelPort, LinkEnd } from "../../../link/link.ts"
-import { isHealthy } from "../../../link/linkPool.ts"
-import { GroupNode, type GroupNodePorts, type NodeChannel } from "../../../replica/endpoint.ts"
+import { isGraceful } from "../../../link/linkPool.ts"
+import {
+  type EndpointChannel,
+  type EndpointPorts,
+  ReplicaEndpoint
+} from "../../../replica/endpoint.ts"
 import type { Penalty } from "../../../replica/penalties.ts"
-import type { NodePorts } from "../../../replica/ports.ts"
-import { NodeCore, type NodeEngine } from "../../../replica/replicaCore.ts"
-import type { LogCore } from "../../../replica/wal/wal.ts"
-import { attackedPorts } from "../../../runtime/server/Attack.ts"
+import type { ReplicaPorts } from "../../../replica/ports.ts"
+import { ReplicaCore, type ReplicaEngine } from "../../../replica/replicaCore.ts"
+import type { Wal } from "../../../replica/wal/wal.ts"
+import { makeAttackPorts } from "../../../runtime/server/Attack.ts"
 import type { Engine } from "../../../server/engine.ts"
 import { encodeMessage } from "../../../wire/envelope.ts"
 import type { PeerMessage } from "../../../wire/messages/message.ts"
-import { endpointOf, GROUP } from "../network/endpoints.ts"
+import { GROUP, getEndpoint } from "../network/endpoints.ts"
 import { START_MS } from "../network/world.ts"
-import { machineOf } from "../time/effectServices.ts"
-import { ProcessKilled, untilKilled } from "../time/processKilled.ts"
-import { isEffect, runEffectIn } from "./runEffect.ts"
+import { makeSimServices } from "../time/effectServices.ts"
+import { ProcessKilledError, runUntilKilled } from "../time/processKilled.ts"
+import { isEffect, makeEffectRunner } from "./runEffect.ts"
 import { serveFetches } from "./serveFetches.ts"
 import { observeNode, recordByzantine, recordCrash } from "./simEvents.ts"
-import type { KillPoint, SimNodeOptions } from "./simNodeOptions.ts"
-import { SimStore } from "./simStore.ts"
+import type { KillPoint, SimReplicaOptions } from "./simNodeOptions.ts"
+import { SimStorage } from "./simStore.ts"
 
 /** A process that `kills` has killed starts again after this time. */
 const KILLED_DOWN_MS = 60
 
-/** One node: production's {@link GroupNode} over a simulated disk. It lasts through restarts. */
-export class SimNode {
+/**
+ * One node: production's {@link ReplicaEndpoint} over a simulated disk. It lasts through restarts.
+ */
+export class SimReplica {
   readonly node: NodeId
-  private readonly options: SimNodeOptions
+  private readonly options: SimReplicaOptions
   /** `undefined` in a group without durability. */
-  private readonly store: SimStore | undefined
+  private readonly storage: SimStorage | undefined
   /** Members that this node disconnected, and how long it slowed each one down. */
   readonly penalties = { disconnected: [] as NodeId[], slowedMs: new Map<NodeId, number>() }
   /** `undefined` while the process is down. */
-  group: GroupNode | undefined
+  group: ReplicaEndpoint | undefined
   private isAlive = false
   private skewMs: number
   private failedDownMs = 0
   /** Present while the node has an older copy of its disk: puts the newest one back. */
-  private newest: (() => void) | undefined
+  private restoreNewestDisk: (() => void) | undefined
   /** The number of steps of the engine, over all restarts. */
   steps = 0
   /** The number of messages that left before their records were durable. */
-  private unwritten = 0
+  private unsyncedSends = 0
   /** The epoch is over here. */
   isOver = false
   /** The node has refused to start, because its disk is empty. */
-  lostLog = false
+  lostWal = false
   /** Counts boots and crashes, so that timers and callbacks of an earlier process do nothing. */
   private incarnation = 0
   private bootCount = 0
 
-  constructor(options: SimNodeOptions) {
+  constructor(options: SimReplicaOptions) {
     this.options = options
     this.node = options.node
     this.skewMs = options.skewMs
     const { disk } = options
-    this.store = disk && new SimStore({ ...options, disk })
-    if (disk !== undefined) disk.kills = (count) => this.kills("disk", count)
+    this.storage = disk && new SimStorage({ ...options, disk })
+    if (disk !== undefined) disk.shouldKill = (count) => this.maybeKill("disk", count)
   }
 
   get alive(): boolean {
@@ -67,13 +73,13 @@ export class SimNode {
   get boots(): number {
     return this.bootCount
   }
-  get core(): NodeCore | undefined {
+  get core(): ReplicaCore | undefined {
     return this.group?.core
   }
 
   /** Starts the process from the contents of its disk. */
   boot(): void {
-    if (!this.isAlive) untilKilled(() => this.bootUp())
+    if (!this.isAlive) runUntilKilled(() => this.bootUp())
   }
 
   private bootUp(): void {
@@ -81,31 +87,33 @@ export class SimNode {
     this.isAlive = true
     const incarnation = ++this.incarnation
     this.bootCount++
-    world.happened("boot", this.node, this.bootCount)
-    world.happened("clock is ahead", this.node, this.skewMs)
+    world.record("boot", this.node, this.bootCount)
+    world.record("clock is ahead", this.node, this.skewMs)
     if (this.bootCount === 1 && isByzantine) recordByzantine(world, this.node)
-    const log = this.openLog()
-    this.lostLog = log === undefined && this.store !== undefined
-    if (this.lostLog) return this.crash()
-    checkers.booted(this.node)
+    const log = this.openWal()
+    this.lostWal = log === undefined && this.storage !== undefined
+    if (this.lostWal) return this.crash()
+    checkers.onStart(this.node)
     const group = this.makeNode(incarnation, log)
     const { core } = group
     const invalid = group.boot()
     // It may have died while it cut off a torn write.
-    disk?.live()
+    disk?.throwIfKilled()
     if (invalid !== undefined) {
       return checkers.fail(`node ${this.node} does not boot: ${invalid.where}: ${invalid.what}`)
     }
     this.group = group
     network.attach(this.node, (node) =>
-      this.checkedPort(group.port(node === undefined ? node : { node, address: `node ${node}` }))
+      this.withChannelChecks(
+        group.makePort(node === undefined ? node : { node, address: `node ${node}` })
+      )
     )
     world.fetches.attach(this.node, this, serveFetches(core, this.options))
     let skippedMs = 0
     const tick = (): void => {
       if (incarnation !== this.incarnation) return
       skippedMs += limits.tickMs
-      if (!core.rests || skippedMs >= restTickMs(limits)) skippedMs = 0
+      if (!core.isIdle || skippedMs >= idleTickMs(limits)) skippedMs = 0
       if (skippedMs === 0) core.tick()
       world.time.after(limits.tickMs, tick)
     }
@@ -119,10 +127,10 @@ export class SimNode {
     this.incarnation++
     this.isAlive = false
     this.group = undefined
-    world.happened("crash", this.node, disk?.unsyncedBytes ?? 0)
+    world.record("crash", this.node, disk?.unsyncedBytes ?? 0)
     recordCrash(world, this.node)
     disk?.crash()
-    if (disk === undefined) checkers.forgot(this.node)
+    if (disk === undefined) checkers.onStateLost(this.node)
     network.detach(this.node)
     world.fetches.detach(this.node, this)
   }
@@ -148,11 +156,11 @@ export class SimNode {
   /** Kills the node, and empties its disk. */
   loseDisk(): void {
     this.crash()
-    this.store?.lose()
+    this.storage?.wipe()
   }
   /** Orders a new log on the empty disk. */
   initDisk(): void {
-    this.store?.init()
+    this.storage?.init()
   }
 
   /**
@@ -162,46 +170,46 @@ export class SimNode {
   copyDisk(): (forGood: boolean) => void {
     const { disk, checkers } = this.options
     const copy = disk?.copy()
-    const sent = checkers.messages.sentBy(this.node)?.length ?? 0
+    const sent = checkers.messages.getSent(this.node)?.length ?? 0
     const wasOver = this.isOver
     return (forGood) => {
       this.crash()
-      if (copy === undefined || this.newest !== undefined) return
-      if (forGood) checkers.forgot(this.node)
+      if (copy === undefined || this.restoreNewestDisk !== undefined) return
+      if (forGood) checkers.onStateLost(this.node)
       // Nobody has received what the copy lacks, or all was decided: it is as good as the newest.
       else if (wasOver || !checkers.messages.hasArrived(this.node, sent + 1)) return
-      this.newest = this.store?.goBack(copy)
+      this.restoreNewestDisk = this.storage?.rollBack(copy)
     }
   }
 
-  endedAt(member: NodeId): void {
-    this.group?.endedAt(member, { code: "epoch_gone", detail: "" })
+  onEpochEnded(member: NodeId): void {
+    this.group?.handleEpochEnded(member, { code: "epoch_gone", detail: "" })
   }
 
   restoreDisk(): void {
     this.crash()
-    this.newest?.()
-    this.newest = undefined
+    this.restoreNewestDisk?.()
+    this.restoreNewestDisk = undefined
   }
 
   jumpClock(byMs: number): void {
     this.skewMs += byMs
   }
 
-  private kills(what: KillPoint, count: number): boolean {
+  private maybeKill(what: KillPoint, count: number): boolean {
     if (this.options.kills?.(this.node, what, count) !== true) return false
     this.crash()
     this.options.world.time.after(KILLED_DOWN_MS, () => this.boot())
     return true
   }
 
-  private openLog(): LogCore | undefined {
+  private openWal(): Wal | undefined {
     const { decorate } = this.options
-    const log = this.store?.open()
+    const log = this.storage?.open()
     return log && (decorate.log?.(log, this.node) ?? log)
   }
 
-  private makeNode(incarnation: number, log: LogCore | undefined): GroupNode {
+  private makeNode(incarnation: number, wal: Wal | undefined): ReplicaEndpoint {
     const { system, limits, decorate, checkers, signs, random } = this.options
     const { spec: plain, world, disk, epoch = 1, policy, attack } = this.options
     const spec = decorate.spec?.(plain, this.node, checkers.isCorrect(this.node)) ?? plain
@@ -212,24 +220,24 @@ export class SimNode {
       if (delayMs === 0) then()
       else later(delayMs, then)
     }
-    const keyring = signs?.keyringOf(this.node, verifyLater, epoch)
+    const keyring = signs?.makeKeyring(this.node, verifyLater, epoch)
     const makeEngine = this.wrapEngine()
-    return new GroupNode({
+    return new ReplicaEndpoint({
       self: this.node,
       system: decorate.system?.(system, this.node) ?? system,
       ...observeNode(world, this.node, checkers.wrap(spec, this.node)),
       limits,
-      log,
+      wal,
       isEffect,
       epoch,
       penalties: { ...policy, onDuplicate: (peer) => this.checkDuplicate(peer) },
       keyring,
       group: { ...GROUP, durable: disk !== undefined, keys: new Map() },
-      ports: this.ports(incarnation),
+      ports: this.makePorts(incarnation),
       makeCore: (core) => {
-        const checked = { ...core, ports: this.checkedPorts(core.ports) }
-        const ports = attack === undefined ? checked.ports : attackedPorts(attack, checked, later)
-        return new NodeCore({
+        const checked = { ...core, ports: this.withSendChecks(core.ports) }
+        const ports = attack === undefined ? checked.ports : makeAttackPorts(attack, checked, later)
+        return new ReplicaCore({
           ...core,
           ports: decorate.ports?.(ports, this.node) ?? ports,
           makeEngine: makeEngine && ((make) => makeEngine(make()))
@@ -239,35 +247,36 @@ export class SimNode {
   }
 
   /** Wraps the engine for planted bugs, and for kills between two steps. */
-  private wrapEngine(): ((engine: Engine) => NodeEngine) | undefined {
+  private wrapEngine(): ((engine: Engine) => ReplicaEngine) | undefined {
     const { decorate, kills } = this.options
-    const planted = (engine: Engine): NodeEngine => decorate.engine?.(engine, this.node) ?? engine
+    const planted = (engine: Engine): ReplicaEngine =>
+      decorate.engine?.(engine, this.node) ?? engine
     if (kills === undefined) return decorate.engine && planted
     return (engine) => {
       const inner = planted(engine)
-      const step: NodeEngine["step"] = (input) => {
+      const step: ReplicaEngine["step"] = (input) => {
         const outputs = inner.step(input)
-        if (this.kills("step", ++this.steps)) throw new ProcessKilled()
+        if (this.maybeKill("step", ++this.steps)) throw new ProcessKilledError()
         return outputs
       }
-      return Object.assign(Object.create(inner) as NodeEngine, { step })
+      return Object.assign(Object.create(inner) as ReplicaEngine, { step })
     }
   }
 
   /** Runs `then` after the delay if the process still runs. */
   private later(incarnation: number, delayMs: number, then: () => void): void {
     this.options.world.time.after(delayMs, () => {
-      if (incarnation === this.incarnation) untilKilled(then)
+      if (incarnation === this.incarnation) runUntilKilled(then)
     })
   }
 
-  private ports(incarnation: number): GroupNodePorts {
-    const { world, checkers, random, services, mayPoison } = this.options
+  private makePorts(incarnation: number): EndpointPorts {
+    const { world, checkers, random, services, allowHandlerThrows } = this.options
     const correct = (): boolean => checkers.isCorrect(this.node)
     // Like the clock of production, it notices a jump of the machine's clock at the next start.
     const startMs = START_MS + this.skewMs
     const nowMs = (): number => startMs + world.time.nowMs
-    const runEffect = runEffectIn(Context.merge(services, machineOf(random, nowMs)))
+    const runEffect = makeEffectRunner(Context.merge(services, makeSimServices(random, nowMs)))
     const later = (delayMs: number, then: () => void): void =>
       this.later(incarnation, delayMs, then)
     return {
@@ -277,24 +286,24 @@ export class SimNode {
         const result = runEffect(effect)
         if (result === "async") {
           checkers.fail("an entry handler's Effect is asynchronous: the simulator runs none")
-        } else later(random.below(5), () => this.core?.ran(token, result))
+        } else later(random.below(5), () => this.core?.handleEffectResult(token, result))
       },
       interrupt: () => {},
       ask: (ask) =>
-        world.fetches.ask(this.node, ask, random, (result) =>
-          later(0, () => this.core?.fetches.answered(ask.id, result))
+        world.fetches.request(this.node, ask, random, (result) =>
+          later(0, () => this.core?.transfer.handleResult(ask.id, result))
         ),
       report: (what, detail) => {
-        world.happened(`${what} ${detail}`, this.node, 0)
+        world.record(`${what} ${detail}`, this.node, 0)
         if (what === "stuck") checkers.stuck.set(this.node, detail)
-        if (what === "poisoned" && !mayPoison && correct()) {
+        if (what === "poisoned" && !allowHandlerThrows && correct()) {
           checkers.fail(`node ${this.node} poisoned an instance: ${detail}`)
         }
       },
       halt: (reason) => {
-        world.happened("halted", this.node, 0)
-        if (this.options.disk?.refused === true) return later(0, () => this.restartHalted())
-        if (correct() && this.newest === undefined)
+        world.record("halted", this.node, 0)
+        if (this.options.disk?.hasFailedWrite === true) return later(0, () => this.restartHalted())
+        if (correct() && this.restoreNewestDisk === undefined)
           checkers.fail(`node ${this.node} halted: ${reason}`)
       },
       wake: () =>
@@ -305,7 +314,7 @@ export class SimNode {
       // A real timer may fire late, but not early.
       wakeAt: (atMs) => {
         const delayMs = Math.max(0, Math.ceil(atMs) - nowMs())
-        later(delayMs + random.below(5), () => this.core?.timeUp())
+        later(delayMs + random.below(5), () => this.core?.handleTimer())
       }
     }
   }
@@ -313,8 +322,8 @@ export class SimNode {
   /** Tells the checkers the watermark of a node without a log, which can rise after it begins. */
   private reportWatermark(): void {
     const { core } = this
-    if (this.store !== undefined || core?.begun !== true) return
-    this.options.checkers.startedWithoutLog(this.node, core.expiryWatermarkMs)
+    if (this.storage !== undefined || core?.begun !== true) return
+    this.options.checkers.onStartWithoutWal(this.node, core.expiryWatermarkMs)
   }
 
   private restartHalted(): void {
@@ -323,48 +332,49 @@ export class SimNode {
   }
 
   /** Checks what the core sends. On a Byzantine node the adversary changes it first. */
-  private checkedPorts(ports: NodePorts): NodePorts {
+  private withSendChecks(ports: ReplicaPorts): ReplicaPorts {
     const { checkers, adversary, network } = this.options
     return {
       ...ports,
       sendToPeer: (peer, message) => {
         if (adversary === undefined) {
-          const isUnwritten = checkers.sent(this.node, message)
+          const isUnwritten = checkers.onSent(this.node, message)
           ports.sendToPeer(peer, message)
-          return this.left(isUnwritten)
+          return this.afterSend(isUnwritten)
         }
-        for (const changed of adversary.toPeer(peer, message)) {
-          const signed = this.signed(changed)
-          checkers.sent(this.node, signed)
-          network.send(this.node, peer, adversary.bytes(encodeMessage(signed)), signed.kind)
+        for (const changed of adversary.mutatePeerMessage(peer, message)) {
+          const signed = this.signForged(changed)
+          checkers.onSent(this.node, signed)
+          network.send(this.node, peer, adversary.mutateBytes(encodeMessage(signed)), signed.kind)
         }
       },
       sendToClient: (route, reply) => {
-        const sent = adversary === undefined ? reply : adversary.toClient(reply)
+        const sent = adversary === undefined ? reply : adversary.mutateReply(reply)
         if (sent === undefined) return
-        const isUnwritten = checkers.replied(this.node, sent)
+        const isUnwritten = checkers.onReplied(this.node, sent)
         ports.sendToClient(route, sent)
-        this.left(isUnwritten)
+        this.afterSend(isUnwritten)
       },
-      penalise: (penalty) => {
-        this.note(penalty, ports.clock.nowMs())
-        ports.penalise?.(penalty)
+      penalize: (penalty) => {
+        this.recordPenalty(penalty, ports.clock.nowMs())
+        ports.penalize?.(penalty)
       }
     }
   }
 
-  /** @throws ProcessKilled if the process dies now */
-  private left(isUnwritten: boolean): void {
-    if (isUnwritten && this.kills("message", ++this.unwritten)) throw new ProcessKilled()
+  /** @throws ProcessKilledError if the process dies now */
+  private afterSend(isUnwritten: boolean): void {
+    if (isUnwritten && this.maybeKill("message", ++this.unsyncedSends))
+      throw new ProcessKilledError()
   }
 
-  private signed(message: PeerMessage): PeerMessage {
+  private signForged(message: PeerMessage): PeerMessage {
     const { signs, random, epoch } = this.options
     if (signs === undefined || message.kind !== "phase" || message.sequence === 0) return message
-    return signs.signFalsely(this.node, message, random, epoch)
+    return signs.signForged(this.node, message, random, epoch)
   }
 
-  private note(penalty: Penalty, atMs: number): void {
+  private recordPenalty(penalty: Penalty, atMs: number): void {
     const { disconnected, slowedMs } = this.penalties
     if (penalty.kind === "disconnect") disconnected.push(penalty.member)
     if (penalty.kind !== "throttle") return
@@ -373,34 +383,34 @@ export class SimNode {
   }
 
   /** Wraps the port, so that the checkers see all messages. */
-  private checkedPort(port: ChannelPort<NodeChannel>): ChannelPort<NodeChannel> {
+  private withChannelChecks(port: ChannelPort<EndpointChannel>): ChannelPort<EndpointChannel> {
     const { checkers, adversary, signs } = this.options
     return {
       hello: (theirs) => {
         const hello = port.hello(theirs)
-        return adversary === undefined ? hello : adversary.hello(hello)
+        return adversary === undefined ? hello : adversary.mutateHello(hello)
       },
       // Members have received more than the correct core of a Byzantine node has sent.
       check: (theirs, channel) =>
         port.check(adversary === undefined ? theirs : { ...theirs, heard: 0 }, channel),
-      opened: (channel, theirs) => {
-        if (theirs.node !== 0) checkers.order.linkUp(this.node, theirs.node)
+      onOpen: (channel, theirs) => {
+        if (theirs.node !== 0) checkers.order.onLinkUp(this.node, theirs.node)
         // A restarted node may begin now.
-        untilKilled(() => port.opened(channel, theirs))
+        runUntilKilled(() => port.onOpen(channel, theirs))
         this.reportWatermark()
       },
       receive: (channel, message) => {
         const { node } = channel.theirs!
         if (adversary !== undefined && message.kind === "phase" && message.sequence > 0) {
-          adversary.saw(message)
-          signs?.saw(this.node, node, message)
+          adversary.observe(message)
+          signs?.observe(this.node, node, message)
         }
-        if (node !== 0) checkers.received(this.node, node, message as PeerMessage)
+        if (node !== 0) checkers.onReceived(this.node, node, message as PeerMessage)
         port.receive(channel, message)
       },
-      closed: (channel, end) => {
+      onClose: (channel, end) => {
         this.checkEnd(channel, end)
-        port.closed(channel, end)
+        port.onClose(channel, end)
       }
     }
   }
@@ -413,14 +423,14 @@ export class SimNode {
   }
 
   /** A correct node must not refuse or disconnect a correct member. */
-  private checkEnd({ theirs }: NodeChannel, { what, by, goodbye, text }: LinkEnd): void {
+  private checkEnd({ theirs }: EndpointChannel, { what, by, goodbye, text }: LinkEnd): void {
     const { world, checkers } = this.options
     if (what === "link" || by === "peer" || goodbye === undefined || theirs === undefined) return
-    if (isHealthy(goodbye) || goodbye.code === "link_overrun") return
-    const peer = endpointOf(theirs)
-    world.happened(`refused: ${goodbye.code}`, this.node, peer)
+    if (isGraceful(goodbye) || goodbye.code === "link_overrun") return
+    const peer = getEndpoint(theirs)
+    world.record(`refused: ${goodbye.code}`, this.node, peer)
     if (!checkers.isCorrect(this.node) || !checkers.isCorrect(peer)) return
-    if (this.newest !== undefined) return
+    if (this.restoreNewestDisk !== undefined) return
     checkers.fail(`node ${this.node} disconnected node ${peer}, which is correct: ${text}`)
   }
 }

@@ -6,7 +6,7 @@ import type { Prng } from "../../../base/prng.ts"
 import { sha256 } from "../../../base/sha256.ts"
 import { ClientKey } from "../../../client/clientKey.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
-import { laneOfBytes } from "../../../wire/messages/laneKey.ts"
+import { decodeLane } from "../../../wire/messages/laneKey.ts"
 import {
   type ClientMessage,
   type MethodId,
@@ -18,15 +18,15 @@ import {
   type Keyring,
   phasePreimage,
   requestPreimage,
-  type Scope
+  type SigningScope
 } from "../../../wire/signedBytes.ts"
-import { type Later, SimKeys } from "../network/simKeys.ts"
+import { type Defer, SimKeys } from "../network/simKeys.ts"
 
 /** The number of signed messages that a Byzantine node remembers. */
 const SEEN_MAX = 16
 
 /** As in production, the digest of a group has the number of the epoch. */
-const scopeOf = (epoch = 1): Scope => ({ digest: sha256(Uint8Array.of(epoch)), epoch: 0 })
+const makeScope = (epoch = 1): SigningScope => ({ digest: sha256(Uint8Array.of(epoch)), epoch: 0 })
 
 export class SimProofs {
   private readonly simulated = new SimKeys()
@@ -52,16 +52,16 @@ export class SimProofs {
     return this.simulated.signer(`node ${node}`)
   }
 
-  keyringOf(node: NodeId, later: Later, epoch?: number): Keyring {
+  makeKeyring(node: NodeId, later: Defer, epoch?: number): Keyring {
     const verifier = this.simulated.verifier(later)
-    return { scope: scopeOf(epoch), keys: this.keys, signer: this.signer(node), verifier }
+    return { scope: makeScope(epoch), keys: this.keys, signer: this.signer(node), verifier }
   }
 
-  clientKey(name: string, random: Prng, epoch?: number): ClientKey {
+  makeClientKey(name: string, random: Prng, epoch?: number): ClientKey {
     const signer = this.simulated.signer(name)
     const bytes = (length: number): Uint8Array => random.bytes(length)
     return new ClientKey({
-      scope: scopeOf(epoch),
+      scope: makeScope(epoch),
       publicKey: signer.publicKey,
       signer,
       random: bytes,
@@ -69,15 +69,15 @@ export class SimProofs {
     })
   }
 
-  proven(key: ClientKey, message: ClientMessage): ClientMessage {
+  signRequest(key: ClientKey, message: ClientMessage): ClientMessage {
     const isSigned = message.kind === "request" && this.methods.get(message.method)?.signed
-    return isSigned === true ? key.prove(message) : message
+    return isSigned === true ? key.attachProof(message) : message
   }
 
   /**
    * Remembers a message that a Byzantine node has received, so that it can misuse the signature.
    */
-  saw(node: NodeId, from: NodeId, message: PhaseMessage): void {
+  observe(node: NodeId, from: NodeId, message: PhaseMessage): void {
     if (message.signature === undefined) return
     const seen = this.seen.get(node) ?? []
     this.seen.set(node, seen)
@@ -89,8 +89,8 @@ export class SimProofs {
    * Signs a message of a Byzantine node with its own key, or shows a false or missing signature,
    * perhaps one of an earlier epoch.
    */
-  signFalsely(node: NodeId, sent: PhaseMessage, random: Prng, epoch?: number): PhaseMessage {
-    const scope = scopeOf(epoch)
+  signForged(node: NodeId, sent: PhaseMessage, random: Prng, epoch?: number): PhaseMessage {
+    const scope = makeScope(epoch)
     const message = random.chance(300) ? this.withForgedProof(node, sent, random, scope) : sent
     const { wire: _, signature: __, ...bare } = message
     const other = random.pick(this.members)
@@ -107,19 +107,19 @@ export class SimProofs {
         return { ...bare, author: other, signature }
       case 2:
         // A valid message of another author, relayed.
-        return seen === undefined ? { ...bare, signature } : moved(seen, message, {})
+        return seen === undefined ? { ...bare, signature } : relocate(seen, message, {})
       case 3:
         return seen === undefined
           ? bare
           : { ...bare, author: seen.author!, signature: seen.signature! }
       case 4:
-        return seen === undefined ? bare : moved(seen, message, { index: seen.index + 1 })
+        return seen === undefined ? bare : relocate(seen, message, { index: seen.index + 1 })
       case 5:
         return seen === undefined
           ? bare
-          : moved(seen, message, { lane: message.lane, index: message.index })
+          : relocate(seen, message, { lane: message.lane, index: message.index })
       case 6:
-        return seen === undefined ? bare : moved(seen, message, { method: message.method })
+        return seen === undefined ? bare : relocate(seen, message, { method: message.method })
       default:
         return { ...bare, signature }
     }
@@ -130,7 +130,7 @@ export class SimProofs {
     node: NodeId,
     outer: PhaseMessage,
     random: Prng,
-    scope: Scope
+    scope: SigningScope
   ): PhaseMessage {
     const method = this.methods.get(outer.method)
     if (method?.proofs === undefined) return outer
@@ -149,20 +149,20 @@ export class SimProofs {
   }
 
   /** Changes the proof in place. Its bytes are those of the message. */
-  private forge(node: NodeId, proof: Proof, random: Prng, scope: Scope): void {
+  private forge(node: NodeId, proof: Proof, random: Prng, scope: SigningScope): void {
     if (proof.kind === "certificate") {
       const signatures = proof.votes.map(({ signature }) => signature)
-      if (signatures.length < 2) return flip(proof.body, random)
+      if (signatures.length < 2) return flipBit(proof.body, random)
       return overwrite(random.pick(signatures), random.pick(signatures))
     }
     const bytes = [proof.body, proof.signature]
-    if (proof.kind === "message") return flip(random.pick([...bytes, proof.lane]), random)
+    if (proof.kind === "message") return flipBit(random.pick([...bytes, proof.lane]), random)
     const others = [proof.session, proof.clientKey, proof.nonce]
-    flip(random.chance(500) ? proof.body : random.pick([...bytes, ...others]), random)
+    flipBit(random.chance(500) ? proof.body : random.pick([...bytes, ...others]), random)
     if (random.chance(500)) return
     // The node signs the request as if it were the client.
     const { publicKey, sign } = this.signer(node)
-    const session = laneOfBytes(proof.session)
+    const session = decodeLane(proof.session)
     if (random.chance(500)) overwrite(proof.clientKey, publicKey)
     overwrite(proof.signature, sign(requestPreimage(scope, { ...proof, session })))
   }
@@ -172,12 +172,12 @@ const overwrite = (bytes: Uint8Array, other: Uint8Array): void => {
   if (bytes.length === other.length) bytes.set(other)
 }
 
-const flip = (bytes: Uint8Array, random: Prng): void => {
+const flipBit = (bytes: Uint8Array, random: Prng): void => {
   if (bytes.length > 0) bytes[random.below(bytes.length)]! ^= 1 << random.below(8)
 }
 
 /** Puts a message of another author in the place of one of the node's own. */
-const moved = (
+const relocate = (
   seen: PhaseMessage,
   { sequence, ackedBelow }: PhaseMessage,
   to: Partial<PhaseMessage>

@@ -6,21 +6,24 @@
  */
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
-import type { NodeChannel } from "../../../replica/endpoint.ts"
+import type { EndpointChannel } from "../../../replica/endpoint.ts"
 import type { Hello } from "../../../wire/channelHello.ts"
-import { endpointOf } from "../network/endpoints.ts"
-import type { Endpoint, NodeNetwork, PortTo, SimPort } from "../network/simNetwork.ts"
+import { getEndpoint } from "../network/endpoints.ts"
+import type { Endpoint, NodeNetwork, PortFactory, SimPort } from "../network/simNetwork.ts"
 
 /** The number of new channels in 1,000 that go to the same copy as the last one of the peer. */
-const SAME = 900
+const SAME_COPY_PER_MILLE = 900
 
 export class Twins {
   private readonly network: NodeNetwork
   private readonly node: NodeId
   private readonly random: Prng
   /** The ports of running copies. */
-  private readonly copies: [PortTo | undefined, PortTo | undefined] = [undefined, undefined]
-  private readonly channels = new Map<NodeChannel, 0 | 1>()
+  private readonly copies: [PortFactory | undefined, PortFactory | undefined] = [
+    undefined,
+    undefined
+  ]
+  private readonly channels = new Map<EndpointChannel, 0 | 1>()
   /** The copy to which an endpoint was connected last. */
   private readonly last = new Map<Endpoint, 0 | 1>()
 
@@ -57,7 +60,7 @@ export class Twins {
   }
 
   private port(dialled: Endpoint | undefined): SimPort {
-    const portOf = (channel: NodeChannel): SimPort | undefined => {
+    const portOf = (channel: EndpointChannel): SimPort | undefined => {
       const copy = this.channels.get(channel)
       return copy === undefined ? undefined : this.copies[copy]?.(dialled)
     }
@@ -69,20 +72,20 @@ export class Twins {
         // A member may have received more from the other copy.
         return portOf(channel)!.check({ ...theirs, heard: 0 }, channel)
       },
-      opened: (channel, theirs) => portOf(channel)?.opened(channel, theirs),
+      onOpen: (channel, theirs) => portOf(channel)?.onOpen(channel, theirs),
       receive: (channel, message) => portOf(channel)?.receive(channel, message),
-      closed: (channel, end) => {
-        portOf(channel)?.closed(channel, end)
+      onClose: (channel, end) => {
+        portOf(channel)?.onClose(channel, end)
         this.channels.delete(channel)
       }
     }
   }
 
   private choose(theirs: Hello): 0 | 1 {
-    const peer = endpointOf(theirs)
+    const peer = getEndpoint(theirs)
     const last = this.last.get(peer)
     const drawn = this.random.chance(500) ? 0 : 1
-    const wanted = last !== undefined && this.random.chance(SAME) ? last : drawn
+    const wanted = last !== undefined && this.random.chance(SAME_COPY_PER_MILLE) ? last : drawn
     const copy = this.copies[wanted] === undefined ? ((1 - wanted) as 0 | 1) : wanted
     this.last.set(peer, copy)
     return copy

@@ -3,15 +3,15 @@
  * run of the new version, so an old node that misinterprets an operation fails the run.
  */
 import type { Prng } from "../../../base/prng.ts"
-import type { NodePorts } from "../../../replica/ports.ts"
+import type { ReplicaPorts } from "../../../replica/ports.ts"
 import type { ProtocolSpec } from "../../../server/types/protocol.ts"
 import type { VirtualTime } from "../time/virtualTime.ts"
 
 /** Every node is upgraded within this time, which is before the faults end. */
-const UPGRADED_MS = 3_000
+const UPGRADE_MS_MAX = 3_000
 const DOWN_MS_MAX = 200
 
-export class Upgrade {
+export class RollingUpgrade {
   private readonly previous: ProtocolSpec
   /** Schedules the upgrade. */
   private readonly upgradeAfter: (delayMs: number) => void
@@ -32,11 +32,11 @@ export class Upgrade {
         this.isUpgraded = true
         restart(random.below(DOWN_MS_MAX))
       })
-    this.upgradeAfter(random.below(UPGRADED_MS))
+    this.upgradeAfter(random.below(UPGRADE_MS_MAX))
   }
 
   /** Returns the version that the node runs if it starts now. */
-  boot(current: ProtocolSpec): ProtocolSpec {
+  selectVersion(current: ProtocolSpec): ProtocolSpec {
     if (this.isUpgraded) return current
     // The run draws the lane windows, which must be equal on all nodes.
     const { previous } = this
@@ -47,7 +47,7 @@ export class Upgrade {
   }
 
   /** Upgrades an old node that halts on an unknown operation. Any other halt fails the run. */
-  watch(ports: NodePorts): NodePorts {
+  wrapPorts(ports: ReplicaPorts): ReplicaPorts {
     if (this.isUpgraded) return ports
     const halt = (reason: string): void =>
       reason.includes("cannot interpret") ? this.upgradeAfter(0) : ports.halt(reason)

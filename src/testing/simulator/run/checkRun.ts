@@ -1,6 +1,6 @@
 /** Runs a protocol once, and checks the run by Quorate's promises and by a property. */
-import type { Broken, Verdict } from "../../linearizability/properties.ts"
-import { type Run, runOf } from "./run.ts"
+import type { FailedVerdict, Verdict } from "../../linearizability/properties.ts"
+import { type Run, toRunView } from "./run.ts"
 import { simulate } from "./simulate.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
@@ -9,36 +9,36 @@ export type Property = (run: Run<any>) => Verdict | ReadonlyArray<Verdict>
 export interface CheckedRun {
   readonly run: SimulationRun
   /** Why the run fails, if it does. */
-  readonly why: string | undefined
+  readonly reason: string | undefined
   /** The number of answers that the property looked at. */
-  readonly seen: number
+  readonly resultsSeen: number
 }
 
 export const checkRun = (options: SimulateOptions, property: Property | undefined): CheckedRun => {
-  let broken: Broken | undefined
-  let seen = 0
+  let broken: FailedVerdict | undefined
+  let resultsSeen = 0
   const run = simulate({
     ...options,
-    awaits: (run) => {
+    findPending: (run) => {
       if (property === undefined) return undefined
       const look = (answers: number): void => {
-        seen += answers
+        resultsSeen += answers
       }
-      const verdicts = run.trust.classes.flatMap(({ isServed }, at) =>
-        [property(runOf(run, options.spec, at, look))]
+      const verdicts = run.trust.classes.flatMap(({ mustProgress }, at) =>
+        [property(toRunView(run, options.spec, at, look))]
           .flat()
           // Who may wait for ever may also never do what is missing yet.
-          .filter((verdict) => verdict.holds || isServed || verdict.yet !== true)
+          .filter((verdict) => verdict.holds || mustProgress || verdict.mayHoldLater !== true)
       )
-      broken = firstBroken(verdicts)
-      return broken?.yet === true ? broken.why : undefined
+      broken = pickFailure(verdicts)
+      return broken?.mayHoldLater === true ? broken.reason : undefined
     }
   })
-  return { run, why: run.failure ?? broken?.why, seen }
+  return { run, reason: run.failure ?? broken?.reason, resultsSeen }
 }
 
 /** Prefers what can never hold any more. */
-const firstBroken = (verdicts: ReadonlyArray<Verdict>): Broken | undefined => {
+const pickFailure = (verdicts: ReadonlyArray<Verdict>): FailedVerdict | undefined => {
   const broken = verdicts.filter((verdict) => !verdict.holds)
-  return broken.find(({ yet }) => yet !== true) ?? broken[0]
+  return broken.find(({ mayHoldLater }) => mayHoldLater !== true) ?? broken[0]
 }

@@ -3,68 +3,72 @@ import type { ProtocolSpec } from "../../../server/types/protocol.ts"
 import type { CheckedRun } from "./checkRun.ts"
 import type { Faults, SimulateOptions } from "./simulateOptions.ts"
 
-type Wanted = Partial<Pick<SimulateOptions, "faults" | "recovery">>
+type CoverageOptions = Partial<Pick<SimulateOptions, "faults" | "recovery">>
 
-export class Evidence {
+export class VacuityCheck {
   runs = 0
-  answered = 0
+  completed = 0
   steps = 0
   private readonly faults: Faults
   private readonly hasProperty: boolean
-  private seen = 0
+  private resultsSeen = 0
   /** The options ask for bounded recovery, and no run has crashed a leader yet. */
-  private lacksFailover: boolean
+  private needsFailover: boolean
   private readonly multiparty: ReadonlySet<string>
   /** Answers of multiparty calls: Quorate itself checks that correct nodes agree on them. */
   private compared = 0
   /** The first error with which a client ended. */
   private error: string | undefined
   /** Faults that happened, by kind. */
-  private readonly happened = new Set<string>()
+  private readonly faultKinds = new Set<string>()
 
-  constructor(spec: ProtocolSpec, { faults = "all", recovery }: Wanted, hasProperty: boolean) {
+  constructor(
+    spec: ProtocolSpec,
+    { faults = "all", recovery }: CoverageOptions,
+    hasProperty: boolean
+  ) {
     const multiparty = spec.methods.filter(({ call }) => call === "multiparty")
     this.multiparty = new Set(multiparty.map(({ name }) => name))
     this.faults = faults
-    this.lacksFailover = recovery !== undefined
+    this.needsFailover = recovery !== undefined
     this.hasProperty = hasProperty
   }
 
-  add({ run, seen }: CheckedRun): void {
+  add({ run, resultsSeen }: CheckedRun): void {
     this.runs++
-    this.answered += run.answered
+    this.completed += run.completed
     this.steps += run.steps
-    this.seen += seen
-    if (run.recovery?.wasLeader === true) this.lacksFailover = false
+    this.resultsSeen += resultsSeen
+    if (run.recovery?.wasLeader === true) this.needsFailover = false
     this.error ??= run.errors[0]
     for (const { name, outcome } of run.calls) {
       if (outcome.kind === "answered" && this.multiparty.has(name)) this.compared++
     }
-    for (const { kind, atMs } of run.faults) if (atMs < run.virtualMs) this.happened.add(kind)
+    for (const { kind, atMs } of run.faults) if (atMs < run.virtualMs) this.faultKinds.add(kind)
   }
 
   /** Returns why the runs prove nothing, if so. */
-  missing(): string | undefined {
+  findGap(): string | undefined {
     const runs = this.runs === 1 ? "1 run" : `${this.runs} runs`
     const vain = `The check proves nothing. In ${runs}`
-    if (this.answered === 0) {
+    if (this.completed === 0) {
       const error = this.error === undefined ? "" : ` The first error of a client:\n${this.error}`
       return `${vain} no call was answered.${error}`
     }
-    if (this.hasProperty && this.seen === 0) return `${vain} the property saw no answer.`
+    if (this.hasProperty && this.resultsSeen === 0) return `${vain} the property saw no answer.`
     if (!this.hasProperty && this.compared === 0) {
       const remedy = "Add a property, for example `linearizable`"
       return `${vain} nobody checked an answer: nodes answer these calls on their own. ${remedy}.`
     }
-    if (this.lacksFailover) {
+    if (this.needsFailover) {
       const remedy = "Ask for more runs, or for fewer Byzantine nodes"
       return `${vain} the fault budget never allowed the leader to crash. ${remedy}.`
     }
     if (this.faults === "none") return undefined
-    if (this.happened.size === 0) return `${vain} no fault happened.`
+    if (this.faultKinds.size === 0) return `${vain} no fault happened.`
     const wanted = this.faults === "all" ? [] : Object.entries(this.faults)
     const absent = wanted.flatMap(([kind, isWanted]) =>
-      isWanted && !this.happened.has(kind) ? [kind] : []
+      isWanted && !this.faultKinds.has(kind) ? [kind] : []
     )
     if (absent.length === 0) return undefined
     return `${vain} these faults did not happen: ${absent.join(", ")}. Ask for more runs.`

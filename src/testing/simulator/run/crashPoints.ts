@@ -16,7 +16,7 @@ export interface CrashPoint {
 }
 
 /** Returns all crash points of a run. The run must have no faults. */
-export const crashPoints = (options: SimulateOptions): ReadonlyArray<CrashPoint> => {
+export const listCrashPoints = (options: SimulateOptions): ReadonlyArray<CrashPoint> => {
   const points: Array<CrashPoint> = []
   const run = simulate({
     ...options,

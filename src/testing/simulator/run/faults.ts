@@ -8,8 +8,8 @@
 import type { NodeId } from "../../../base/NodeId.ts"
 import type { Prng } from "../../../base/prng.ts"
 import type { SimClient } from "../client/simClient.ts"
-import { named, pairText } from "../network/endpoints.ts"
-import { drawLinkFault, linkFaultText } from "../network/linkFaults.ts"
+import { formatEndpoint, formatPair } from "../network/endpoints.ts"
+import { drawLinkFault, formatLinkFault } from "../network/linkFaults.ts"
 import type { SimLinks } from "../network/simLinks.ts"
 import type { Endpoint, Network } from "../network/simNetwork.ts"
 import type { World } from "../network/world.ts"
@@ -23,7 +23,7 @@ export interface FaultOptions {
   /** Nodes that may crash. */
   readonly crashing: ReadonlyArray<NodeId>
   /** Nodes that lose their disk, once each. */
-  readonly forgetting: ReadonlyArray<NodeId>
+  readonly losingDisk: ReadonlyArray<NodeId>
   /**
    * A node may go on for good with an empty disk, or with an older copy of it. Only a Byzantine
    * group survives that, because some members may not notice.
@@ -47,8 +47,8 @@ export interface FaultOptions {
 }
 
 /** The parts of a run in which faults happen. */
-export interface FaultyRun {
-  readonly world: Pick<World, "time" | "happened" | "events">
+export interface FaultTargets {
+  readonly world: Pick<World, "time" | "record" | "events">
   readonly random: Prng
   /** One for each epoch of the group. */
   readonly networks: ReadonlyArray<
@@ -63,36 +63,37 @@ interface FaultKind<Drawn> {
   readonly weight: (run: FaultOptions) => number
   readonly draw: (random: Prng, run: FaultOptions) => Drawn
   /** Tells people what happens, e.g. "node 2 loses its disk". */
-  readonly text: (drawn: Drawn) => string
-  readonly happen: (drawn: Drawn, run: FaultyRun) => void
+  readonly describe: (drawn: Drawn) => string
+  readonly inject: (drawn: Drawn, run: FaultTargets) => void
 }
-const kind = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<Drawn> => fault
+const defineFault = <Drawn extends object>(fault: FaultKind<Drawn>): FaultKind<Drawn> => fault
 
 const FAULTS = {
   /** Pairs lose their connections and get no new ones for a while: a partition of any shape. */
-  cut: kind({
+  cut: defineFault({
     weight: () => 61,
-    draw: (random, run) => ({ apartMs: apartMs(random), pairs: drawPairs(random, run) }),
-    text: ({ pairs, apartMs }) => `no connection for ${apartMs} ms: ${pairsText(pairs)}`,
-    happen: ({ pairs, apartMs }, { networks }) => {
+    draw: (random, run) => ({ apartMs: drawPartitionMs(random), pairs: drawPairs(random, run) }),
+    describe: ({ pairs, apartMs }) => `no connection for ${apartMs} ms: ${formatPairs(pairs)}`,
+    inject: ({ pairs, apartMs }, { networks }) => {
       for (const network of networks) for (const [a, b] of pairs) network.cut(a, b, apartMs)
     }
   }),
   /** One direction of a connection loses all messages. Both ends still see it as open. */
-  mute: kind({
+  mute: defineFault({
     weight: () => 4,
     draw: (random, { nodes, clients }) => {
       const from = random.pick(nodes)
       const to = random.pick([...nodes, ...clients].filter((end) => end !== from))
-      return { from, to, muteMs: apartMs(random) }
+      return { from, to, muteMs: drawPartitionMs(random) }
     },
-    text: ({ from, to, muteMs }) => `${named(from)} does not reach ${named(to)} for ${muteMs} ms`,
-    happen: ({ from, to, muteMs }, { networks }) => {
+    describe: ({ from, to, muteMs }) =>
+      `${formatEndpoint(from)} does not reach ${formatEndpoint(to)} for ${muteMs} ms`,
+    inject: ({ from, to, muteMs }, { networks }) => {
       for (const network of networks) network.mute(from, to, muteMs)
     }
   }),
   /** One direction of a link delivers its messages late, but completely and in order. */
-  delay: kind({
+  delay: defineFault({
     // Delays overlap the other faults, so they have their own schedule in `planFaults`.
     weight: () => 0,
     draw: (random, { nodes, clients, fromMs, untilMs }) => {
@@ -104,115 +105,117 @@ const FAULTS = {
       // Most delays hold all messages until they end. The others are a sustained high latency.
       return { from, to, forMs, delayMs: random.chance(750) ? forMs : Math.ceil(forMs / 2) }
     },
-    text: ({ from, to, delayMs, forMs }) =>
-      `messages from ${named(from)} to ${named(to)} are delayed by up to ${delayMs} ms, ` +
+    describe: ({ from, to, delayMs, forMs }) =>
+      `messages from ${formatEndpoint(from)} to ${formatEndpoint(to)} ` +
+      `are delayed by up to ${delayMs} ms, ` +
       `for ${forMs} ms`,
-    happen: ({ from, to, delayMs, forMs }, { networks, world }) => {
+    inject: ({ from, to, delayMs, forMs }, { networks, world }) => {
       const delay = { delayMs, untilMs: world.time.nowMs + forMs }
       for (const network of networks) network.delay(from, to, delay)
     }
   }),
   /** Hosts are killed, and start again from what their disks kept. */
-  crash: kind({
+  crash: defineFault({
     weight: ({ crashing }) => (crashing.length > 0 ? 25 : 0),
     draw: (random, { crashing, downMsMax }) => {
       const nodes = random.chance(120) ? crashing : [random.pick(crashing)]
       return { nodes: nodes.map((node) => ({ node, downMs: 20 + random.below(downMsMax) })) }
     },
-    text: ({ nodes }) =>
+    describe: ({ nodes }) =>
       nodes.map(({ node, downMs }) => `node ${node} crashes, down for ${downMs} ms`).join(", "),
-    happen: ({ nodes }, run) => {
+    inject: ({ nodes }, run) => {
       for (const { node, downMs } of nodes) {
-        for (const host of hostsOf(run, node)) host.restart(downMs)
+        for (const host of pickHosts(run, node)) host.restart(downMs)
       }
     }
   }),
   /** The disk refuses the next write: the node halts, and is started again. */
-  diskFails: kind({
+  diskFails: defineFault({
     weight: ({ durable, crashing }) => (durable && crashing.length > 0 ? 3 : 0),
     draw: (random, { crashing, downMsMax }) => ({
       node: random.pick(crashing),
       downMs: 20 + random.below(downMsMax)
     }),
-    text: ({ node }) => `the disk of node ${node} refuses the next write`,
-    happen: ({ node, downMs }, run) => {
-      for (const host of hostsOf(run, node)) host.failDisk(downMs)
+    describe: ({ node }) => `the disk of node ${node} refuses the next write`,
+    inject: ({ node, downMs }, run) => {
+      for (const host of pickHosts(run, node)) host.failDisk(downMs)
     }
   }),
   /** The disk finishes no sync for a while. */
-  diskStalls: kind({
+  diskStalls: defineFault({
     weight: ({ durable }) => (durable ? 2 : 0),
     draw: (random, { nodes }) => ({
       node: random.pick(nodes),
       stallMs: 200 + random.below(2500)
     }),
-    text: ({ node, stallMs }) => `the disk of node ${node} stalls for ${stallMs} ms`,
-    happen: ({ node, stallMs }, run) => {
-      for (const host of hostsOf(run, node)) host.each((one) => one.stallDisk(stallMs))
+    describe: ({ node, stallMs }) => `the disk of node ${node} stalls for ${stallMs} ms`,
+    inject: ({ node, stallMs }, run) => {
+      for (const host of pickHosts(run, node)) host.forEachNode((one) => one.stallDisk(stallMs))
     }
   }),
   /** The disk is empty after a restart; `anew`: an operator starts the node nevertheless. */
-  diskLost: kind({
+  diskLost: defineFault({
     // Planned once for each node that may lose its disk, not drawn among the others.
     weight: () => 0,
-    draw: (random, { forgetting, downMsMax, amnesia }) => ({
-      node: random.pick(forgetting),
+    draw: (random, { losingDisk, downMsMax, amnesia }) => ({
+      node: random.pick(losingDisk),
       downMs: 20 + random.below(downMsMax),
       anew: random.chance(500) && amnesia
     }),
-    text: ({ node, anew }) =>
+    describe: ({ node, anew }) =>
       `node ${node} loses its disk${anew ? ", and starts as a new node" : ""}`,
-    happen: ({ node, downMs, anew }, run) => {
-      for (const host of hostsOf(run, node)) host.loseDisk(downMs, anew)
+    inject: ({ node, downMs, anew }, run) => {
+      for (const host of pickHosts(run, node)) host.loseDisk(downMs, anew)
     }
   }),
   /** A node starts from an older copy of its disk. `backMs` later it gets the newest one back. */
-  diskOlder: kind({
+  diskOlder: defineFault({
     // Planned like `diskLost`.
     weight: () => 0,
-    draw: (random, { forgetting, downMsMax, amnesia }) => ({
-      node: random.pick(forgetting),
+    draw: (random, { losingDisk, downMsMax, amnesia }) => ({
+      node: random.pick(losingDisk),
       ageMs: 200 + random.below(2300),
       downMs: 20 + random.below(amnesia ? downMsMax : 100),
-      backMs: amnesia ? 0 : BACK_MS
+      backMs: amnesia ? 0 : ROLLBACK_MS
     }),
-    text: ({ node, ageMs }) => `${ageMs} ms later node ${node} goes back to its disk of this time`,
-    happen: ({ node, ...times }, run) => {
-      for (const host of hostsOf(run, node)) host.goBack(times)
+    describe: ({ node, ageMs }) =>
+      `${ageMs} ms later node ${node} goes back to its disk of this time`,
+    inject: ({ node, ...times }, run) => {
+      for (const host of pickHosts(run, node)) host.rollBackDisk(times)
     }
   }),
   /** Somebody sets the clock of a machine. Its node notices it when it starts next. */
-  clockJumps: kind({
+  clockJumps: defineFault({
     weight: () => 2,
     draw: (random, { nodes }) => ({ node: random.pick(nodes), byMs: drawSkewMs(random) }),
-    text: ({ node, byMs }) => `the clock of node ${node} jumps by ${byMs} ms`,
-    happen: ({ node, byMs }, run) => {
-      for (const host of hostsOf(run, node)) host.each((one) => one.jumpClock(byMs))
+    describe: ({ node, byMs }) => `the clock of node ${node} jumps by ${byMs} ms`,
+    inject: ({ node, byMs }, run) => {
+      for (const host of pickHosts(run, node)) host.forEachNode((one) => one.jumpClock(byMs))
     }
   }),
   /** A client's process is killed, or its program is interrupted. */
-  clientDies: kind({
+  clientDies: defineFault({
     weight: () => 3,
     draw: (random, { clients }) => ({
       client: random.pick(clients),
       interrupted: random.chance(500)
     }),
-    text: ({ client, interrupted }) =>
-      `${named(client)} ${interrupted ? "is interrupted" : "dies"}`,
-    happen: ({ client, interrupted }, { clients }) => {
+    describe: ({ client, interrupted }) =>
+      `${formatEndpoint(client)} ${interrupted ? "is interrupted" : "dies"}`,
+    inject: ({ client, interrupted }, { clients }) => {
       for (const one of clients) {
         if (one.endpoint !== client) continue
         if (interrupted) one.interrupt()
-        else one.die()
+        else one.kill()
       }
     }
   }),
   /** A fault that only the `links` network has. */
-  link: kind({
+  link: defineFault({
     weight: ({ links }) => (links === true ? 50 : 0),
     draw: (random, { nodes, clients }) => drawLinkFault(random, nodes, clients),
-    text: linkFaultText,
-    happen: (fault, { networks }) => {
+    describe: formatLinkFault,
+    inject: (fault, { networks }) => {
       for (const network of networks) network.injectFault?.(fault)
     }
   })
@@ -221,12 +224,12 @@ const FAULTS = {
 /** After the faults all members are up and connected within this time. */
 const HEALED_MS = 500
 /** A node on an older disk runs for so long, which is more than `startWaitMs`. */
-const BACK_MS = 2500
+const ROLLBACK_MS = 2500
 /** With the most delays, about half of the links among five nodes are slow at once. */
 const DELAYS_PER_NODE_MAX = 16
 
 /** This long after the faults, a node that ran on an older disk is back on its newest disk. */
-export const RESTORED_MS = HEALED_MS + BACK_MS + 100
+export const RESTORED_MS = HEALED_MS + ROLLBACK_MS + 100
 
 type Faults = typeof FAULTS
 type Kind = keyof Faults
@@ -238,8 +241,9 @@ export type PlannedFault = {
   }
 }[Kind]
 
-const kindOf = ({ kind }: PlannedFault) => FAULTS[kind] as unknown as FaultKind<unknown>
-export const faultText = (fault: PlannedFault): string => kindOf(fault).text(fault.drawn)
+const getFaultKind = ({ kind }: PlannedFault) => FAULTS[kind] as unknown as FaultKind<unknown>
+export const formatFault = (fault: PlannedFault): string =>
+  getFaultKind(fault).describe(fault.drawn)
 
 export const FAULT_KINDS = Object.keys(FAULTS) as ReadonlyArray<Kind>
 
@@ -258,13 +262,13 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
   for (let atMs = fromMs; atMs < untilMs; atMs += 1 + random.below(run.gapMsMax)) {
     planned.push(plan(atMs, pick(), run))
   }
-  for (const node of run.forgetting) {
+  for (const node of run.losingDisk) {
     const atMs = fromMs + random.below(untilMs - fromMs)
     const kind = run.amnesia && random.chance(500) ? "diskOlder" : "diskLost"
-    planned.push(plan(atMs, kind, { ...run, forgetting: [node] }))
+    planned.push(plan(atMs, kind, { ...run, losingDisk: [node] }))
   }
   for (const node of run.restored) {
-    const fault = plan(0, "diskOlder", { ...run, amnesia: false, forgetting: [node] })
+    const fault = plan(0, "diskOlder", { ...run, amnesia: false, losingDisk: [node] })
     const { ageMs } = fault.drawn as { readonly ageMs: number }
     planned.push({ ...fault, atMs: untilMs + HEALED_MS - ageMs })
   }
@@ -283,12 +287,12 @@ export const planFaults = (random: Prng, run: FaultOptions): ReadonlyArray<Plann
  * @param drop numbers, from 1, of faults that are left out
  */
 export const startFaults = (
-  run: FaultyRun,
+  run: FaultTargets,
   planned: ReadonlyArray<PlannedFault>,
   untilMs: number,
   drop: ReadonlySet<number>
 ): void => {
-  const { time, happened, events: eventLog } = run.world
+  const { time, record: happened, events: eventLog } = run.world
   const record = (what: string, detail: string): void =>
     eventLog?.push({ atMs: time.nowMs, at: "simulator", kind: "fault", what, detail })
   for (const [i, fault] of planned.entries()) {
@@ -296,8 +300,8 @@ export const startFaults = (
     const { atMs, kind, drawn } = fault
     time.after(atMs, () => {
       happened(`fault ${kind}`, 0, i + 1)
-      record(kind, faultText(fault))
-      kindOf(fault).happen(drawn, run)
+      record(kind, formatFault(fault))
+      getFaultKind(fault).inject(drawn, run)
     })
   }
   time.after(untilMs, () => {
@@ -305,19 +309,19 @@ export const startFaults = (
     record("end", "all faults end")
     for (const network of run.networks) network.heal()
     for (const host of run.hosts) {
-      host.each((node) => node.healDisk())
+      host.forEachNode((node) => node.healDisk())
       time.after(run.random.below(200), () => host.boot())
     }
   })
 }
 
 /** Returns the host of a node. If the node has twins: one of them, or both. */
-const hostsOf = ({ hosts, random }: FaultyRun, node: NodeId): ReadonlyArray<SimHost> => {
+const pickHosts = ({ hosts, random }: FaultTargets, node: NodeId): ReadonlyArray<SimHost> => {
   const all = hosts.filter((host) => host.node === node)
   return all.length > 1 && random.chance(700) ? [random.pick(all)] : all
 }
 
-const apartMs = (random: Prng): number => random.below(random.chance(250) ? 3000 : 300)
+const drawPartitionMs = (random: Prng): number => random.below(random.chance(250) ? 3000 : 300)
 
 type Pairs = ReadonlyArray<readonly [Endpoint, Endpoint]>
 
@@ -325,7 +329,7 @@ type Pairs = ReadonlyArray<readonly [Endpoint, Endpoint]>
 const drawPairs = (random: Prng, { nodes, clients }: FaultOptions): Pairs => {
   const node = random.pick(nodes)
   const dice = random.below(61)
-  if (dice < 6) return partition(random, nodes, clients)
+  if (dice < 6) return drawPartition(random, nodes, clients)
   const others = [...nodes, ...clients].filter((end) => end !== node)
   if (dice < 13) return others.map((end) => [node, end])
   return [[node, random.pick(dice < 27 ? clients : others)]]
@@ -336,7 +340,7 @@ const drawPairs = (random: Prng, { nodes, clients }: FaultOptions): Pairs => {
  * bridge), or into a ring in which each node reaches two others. A client reaches the nodes of one
  * part, or in a ring one node.
  */
-const partition = (
+const drawPartition = (
   random: Prng,
   nodes: ReadonlyArray<NodeId>,
   clients: ReadonlyArray<Endpoint>
@@ -359,8 +363,8 @@ const partition = (
 }
 
 const PAIRS_MAX = 4
-const pairsText = (pairs: Pairs): string => {
+const formatPairs = (pairs: Pairs): string => {
   const more = pairs.length - PAIRS_MAX
-  const texts = pairs.slice(0, PAIRS_MAX).map(pairText).join(", ")
+  const texts = pairs.slice(0, PAIRS_MAX).map(formatPair).join(", ")
   return more > 0 ? `${texts}, and ${more} more` : texts
 }

@@ -6,9 +6,9 @@
  * limits as they are. Addresses, keys, access lists, the transport and the epoch number are
  * validated but not simulated.
  */
-import { hexOf } from "../../../base/bytes.ts"
+import { toHex } from "../../../base/bytes.ts"
 import { sha256 } from "../../../base/sha256.ts"
-import { type GroupConfig, GroupInvalid, parseGroup } from "../../../runtime/group/Group.ts"
+import { type GroupConfig, GroupConfigError, parseGroup } from "../../../runtime/group/Group.ts"
 import { readText } from "./files.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 
@@ -19,23 +19,24 @@ export type GroupOptions = Pick<SimulateOptions, "group" | "nodes" | "model" | "
 /**
  * Returns the options of `simulate` that a group file determines.
  * @param file the path of a group file, or its contents
- * @throws GroupInvalid if a node would reject the file for any reason other than missing keys
+ * @throws GroupConfigError if a node would reject the file for any reason other than missing keys
  */
-export const groupOptions = (file: string | GroupConfig): GroupOptions => {
+export const loadGroupOptions = (file: string | GroupConfig): GroupOptions => {
   const where = typeof file === "string" ? file : "group"
   const config: GroupConfig = typeof file === "string" ? JSON.parse(readText(file)) : file
   const unchanged = parseGroup(config, where)
-  const group = unchanged instanceof GroupInvalid ? parseGroup(withKeys(config), where) : unchanged
-  if (group instanceof GroupInvalid) throw group
-  const { system, faults: model, durable, links: strength } = group
+  const group =
+    unchanged instanceof GroupConfigError ? parseGroup(withKeys(config), where) : unchanged
+  if (group instanceof GroupConfigError) throw group
+  const { system, faults: model, durable, links: security } = group
   const f = system.learners === undefined ? system.faults : undefined
-  return { group, nodes: system.size, model, f, durable, links: { strength } }
+  return { group, nodes: system.size, model, f, durable, links: { security } }
 }
 
 /** Adds placeholder keys to a file that is meant as input for `quorate keygen`. */
 const withKeys = (config: GroupConfig): GroupConfig => {
   if (!Array.isArray(config?.nodes) || config.nodes.some((node) => node?.key !== undefined))
     return config
-  const nodes = config.nodes.map((node, i) => ({ ...node, key: hexOf(sha256(Uint8Array.of(i))) }))
+  const nodes = config.nodes.map((node, i) => ({ ...node, key: toHex(sha256(Uint8Array.of(i))) }))
   return { ...config, nodes }
 }

@@ -28,8 +28,8 @@ export const skipAhead = ({ state }: Engine, skipped: number): void => {
   for (const { calls } of state.handlers.protocols.values()) calls.skip(skipped)
   // A later epoch continues from the last index of the previous epoch.
   if (state.epoch.number > 1) return
-  for (const { lane } of state.applications.values()) {
+  for (const { lane } of state.machines.values()) {
     lane.applied = skipped
-    lane.raise(skipped + 1)
+    lane.raiseWatermark(skipped + 1)
   }
 }

@@ -4,13 +4,13 @@ import { checkLimits } from "../../../base/checkLimits.ts"
 import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { Prng } from "../../../base/prng.ts"
-import { makeSystem, type System } from "../../../quorum/QuorumSystem.ts"
-import { limitsIn } from "../../../runtime/group/groupLimits.ts"
+import { makeQuorumSystem, type QuorumSystem } from "../../../quorum/QuorumSystem.ts"
+import { applyGroupLimits } from "../../../runtime/group/groupLimits.ts"
 import { parseLearners } from "../../../runtime/group/parseLearners.ts"
-import { groupProblem } from "../../../runtime/group/requirements.ts"
+import { validateGroup } from "../../../runtime/group/requirements.ts"
 import { isStanding } from "../../../server/lanes.ts"
 import { inheritsState, type ProtocolSpec } from "../../../server/types/protocol.ts"
-import type { ClientHabits } from "../client/randomCalls.ts"
+import type { ClientBehavior } from "../client/randomCalls.ts"
 import { drawLinkLimits } from "../network/linkFaults.ts"
 import { checkSites } from "../network/sites.ts"
 import type { RecoveryBound } from "./recovery.ts"
@@ -19,16 +19,30 @@ import type { LearnerOptions, SimulateOptions } from "./simulateOptions.ts"
 /**
  * Every second epoch has this many members more. A Byzantine group then tolerates one more fault.
  */
-const MORE_MEMBERS = 3
+const EXTRA_MEMBERS = 3
 
-type Quorums = Pick<SimulateOptions, "group" | "model" | "f" | "quorums" | keyof LearnerOptions>
+type QuorumOptions = Pick<
+  SimulateOptions,
+  "group" | "model" | "f" | "quorums" | keyof LearnerOptions
+>
 
-/** Makes the quorums of the simulated group. @throws GroupInvalid if its learners are invalid */
-export const systemOf = (options: Quorums, members: ReadonlyArray<NodeId>): System => {
+/**
+ * Makes the quorums of the simulated group. @throws GroupConfigError if its learners are invalid
+ */
+export const buildQuorumSystem = (
+  options: QuorumOptions,
+  members: ReadonlyArray<NodeId>
+): QuorumSystem => {
   if (options.group !== undefined) return options.group.system
   const { model, f, quorums, learners, agree, allowStalls } = options
   const config = { faults: model, f, learners, agree, allowStalls }
-  return makeSystem(members, model, f, quorums, parseLearners(config, members, "the simulation"))
+  return makeQuorumSystem(
+    members,
+    model,
+    f,
+    quorums,
+    parseLearners(config, members, "the simulation")
+  )
 }
 
 /** @throws RangeError for a group that cannot be simulated */
@@ -48,7 +62,7 @@ export const checkOptions = (options: SimulateOptions): void => {
   if (epochs > 1 && options.group !== undefined)
     throw new RangeError("epochs: a group file fixes the members; use `nodes` instead of `group`")
   if (options.recovery !== undefined) checkRecovery(options.recovery, choices)
-  firstSystem(spec, options, nodes)
+  buildInitialSystem(spec, options, nodes)
 }
 
 const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]): void => {
@@ -62,12 +76,16 @@ const checkRecovery = (bound: RecoveryBound, choices: SimulateOptions["choices"]
 }
 
 /** @throws RangeError if the protocol rejects the group of the members 1 to `nodes` */
-export const firstSystem = (spec: ProtocolSpec, options: Quorums, nodes: number): System => {
-  const system = systemOf(
+export const buildInitialSystem = (
+  spec: ProtocolSpec,
+  options: QuorumOptions,
+  nodes: number
+): QuorumSystem => {
+  const system = buildQuorumSystem(
     options,
     Array.from({ length: nodes }, (_, i) => i + 1)
   )
-  const problem = groupProblem([spec], system)
+  const problem = validateGroup([spec], system)
   if (problem !== undefined) throw new RangeError(`quorums: ${problem.what}; ${problem.remedy}`)
   return system
 }
@@ -83,7 +101,7 @@ export const drawMembers = (
   if (group !== undefined) return [group.system.members]
   if (epochs > 1 && inheritsState([spec]) && random.chance(500))
     return changeOneByOne(random, nodes, epochs)
-  const all = Array.from({ length: nodes + MORE_MEMBERS }, (_, i) => i + 1)
+  const all = Array.from({ length: nodes + EXTRA_MEMBERS }, (_, i) => i + 1)
   return Array.from({ length: epochs }, (_, i) => {
     if (i === 0) return all.slice(0, nodes)
     if (i % 2 === 1) return all
@@ -100,7 +118,7 @@ const GHOSTS_FROM = 900
  * that does not exist in place of a new one.
  * @param ghosts true: the group survives one more faulty member
  */
-export const drawGivenUp = (
+export const drawAbandoned = (
   random: Prng,
   epochs: ReadonlyArray<ReadonlyArray<NodeId>>,
   ghosts: boolean
@@ -114,8 +132,8 @@ export const drawGivenUp = (
     const ghost = wrong > 0 ? [GHOSTS_FROM + i] : []
     return [{ members: [...others, ...ghost], givenUp: true }, change]
   })
-export const isGhost = ({ givesUp }: SimulateOptions, node: NodeId): boolean =>
-  givesUp === true && node >= GHOSTS_FROM
+export const isGhost = ({ abandonsChanges }: SimulateOptions, node: NodeId): boolean =>
+  abandonsChanges === true && node >= GHOSTS_FROM
 
 /** Decides whether the operator of this run shuts down removed members. */
 export const drawDecommissions = ({ decommissions, faults, seed }: SimulateOptions): boolean =>
@@ -152,7 +170,7 @@ export const drawFaulty = (
   const named = typeof byzantine === "number" ? [] : byzantine
   const order =
     faults !== "none" ? random.shuffled(first.filter((node) => !named.includes(node))) : []
-  const { faults: most } = makeSystem(first, model, f)
+  const { faults: most } = makeQuorumSystem(first, model, f)
   // The recovery check can crash a correct leader only if the faulty nodes leave room for it.
   const reserved = recovery !== undefined && most > 0 && seed % 3 === 0 ? 1 : 0
   const wanted = typeof byzantine === "number" ? byzantine : 0
@@ -161,7 +179,7 @@ export const drawFaulty = (
   const spared = random.chance(200) ? random.below(drawn + 1) : 0
   const byzantineNodes = new Set([...named, ...order.splice(0, drawn - spared)])
   const left = most - reserved - byzantineNodes.size
-  const mayForget = durable && !random.chance(200) ? spared : left
+  const forgetfulMax = durable && !random.chance(200) ? spared : left
   // Checks skip faulty nodes, so no node counts as faulty for a fault that the run excludes.
   const keepsDisks =
     durable && typeof faults === "object" && faults.diskLost === false && faults.diskOlder === false
@@ -169,16 +187,19 @@ export const drawFaulty = (
   // A node that is a member only of larger epochs may be Byzantine too: these tolerate one more.
   const visitors = (epochs[1] ?? []).filter((node) =>
     epochs.every(
-      (members) => !members.includes(node) || makeSystem(members, model, f).faults > most
+      (members) => !members.includes(node) || makeQuorumSystem(members, model, f).faults > most
     )
   )
   if (byzantineNodes.size > 0 && visitors.length > 0 && random.chance(500))
     byzantineNodes.add(random.pick(visitors))
-  return { byzantineNodes, forgetting: forgetting.slice(0, Math.max(0, Math.min(left, mayForget))) }
+  return {
+    byzantineNodes,
+    forgetting: forgetting.slice(0, Math.max(0, Math.min(left, forgetfulMax)))
+  }
 }
 
-export const drawHabits = (random: Prng, options: SimulateOptions): ClientHabits => {
-  const { model, callsPerClient, faults, epochs = 1, habits } = options
+export const drawBehavior = (random: Prng, options: SimulateOptions): ClientBehavior => {
+  const { model, callsPerClient, faults, epochs = 1, behavior } = options
   const wild = faults !== "none"
   return {
     calls: callsPerClient ?? epochs * (2 + random.below(7)),
@@ -188,7 +209,7 @@ export const drawHabits = (random: Prng, options: SimulateOptions): ClientHabits
     cancels: wild ? 60 : 0,
     shortDeadlines: wild ? 60 : 0,
     duplicates: wild ? 80 : 0,
-    ...habits
+    ...behavior
   }
 }
 
@@ -201,9 +222,9 @@ export const drawWindows = (options: SimulateOptions): SimulateOptions => {
   const more = random.below(4)
   const narrow = (one: ProtocolSpec): ProtocolSpec => {
     const lanes = Object.entries(one.stateful?.lanes ?? {}).map(([name, lane]) => {
-      const { window = 1, finishBelow } = lane
+      const { window = 1, manualWatermark: setLowWatermark } = lane
       // The protocol moves its low-water mark in steps that may need the window.
-      const least = windows[name] ?? (finishBelow === true ? window : 1)
+      const least = windows[name] ?? (setLowWatermark === true ? window : 1)
       return [name, isStanding(lane) ? lane : { ...lane, window: Math.min(window, least + more) }]
     })
     return lanes.length === 0
@@ -218,7 +239,7 @@ export const drawWindows = (options: SimulateOptions): SimulateOptions => {
 }
 
 /** Small limits, which are reached at once. One run in three has them. */
-const TIGHT: Partial<Limits> = {
+const TIGHT_LIMITS: Partial<Limits> = {
   windowCalls: 4,
   earlyVotesMax: 4,
   drainInputsMax: 2,
@@ -228,7 +249,7 @@ const TIGHT: Partial<Limits> = {
 /** The largest message in such a run. Limits on bytes are no smaller. */
 const TIGHT_BYTES = 1024
 /** Limits on bytes that leave just enough room for messages of this size. */
-const roomFor = (bodyBytesMax: number): Partial<Limits> => ({
+const scaleByteLimits = (bodyBytesMax: number): Partial<Limits> => ({
   bodyBytesMax,
   batchBytesMax: 4 * bodyBytesMax,
   batchBytesTarget: bodyBytesMax,
@@ -242,9 +263,9 @@ const roomFor = (bodyBytesMax: number): Partial<Limits> => ({
   logBytesMax: 32 * bodyBytesMax
 })
 /** An epoch lingers for longer than any fault, so that every call is answered. */
-const PATIENT: Partial<Limits> = { epochLingerMs: 12_000 }
+const LONG_LINGER: Partial<Limits> = { epochLingerMs: 12_000 }
 /** An epoch may end before its clients notice, so that calls may fail. */
-const hasty = (random: Prng): Partial<Limits> => ({
+const drawShortLinger = (random: Prng): Partial<Limits> => ({
   epochLingerMs: 400 + random.below(600),
   retryMsMin: 20,
   retryMsMax: 200
@@ -258,16 +279,16 @@ export const drawLimits = (
   const bodyBytesMax = given?.bodyBytesMax ?? (tight ? TIGHT_BYTES : undefined)
   const drawn = {
     ...LIMITS,
-    ...(tight && TIGHT),
-    ...(bodyBytesMax !== undefined && roomFor(Math.max(bodyBytesMax, TIGHT_BYTES))),
+    ...(tight && TIGHT_LIMITS),
+    ...(bodyBytesMax !== undefined && scaleByteLimits(Math.max(bodyBytesMax, TIGHT_BYTES))),
     // The built-in adversary would soon be banned for its duplicates, and then test nothing.
     ...(attack === undefined && policy === undefined && { duplicatesMax: 2 ** 30 }),
     // Most faults are shorter than the wait of production.
     ...(random.chance(700) && { startWaitMs: random.below(200) }),
-    ...(epochs > 1 && (random.chance(500) ? PATIENT : hasty(random)))
+    ...(epochs > 1 && (random.chance(500) ? LONG_LINGER : drawShortLinger(random)))
   }
   const links = network === "links" && drawLinkLimits(random, drawn)
-  const limits = { ...(group ? limitsIn(group, drawn) : drawn), ...links, ...given }
+  const limits = { ...(group ? applyGroupLimits(group, drawn) : drawn), ...links, ...given }
   checkLimits(limits)
   return limits
 }

@@ -9,12 +9,12 @@ const STAGE_MS = 1300
 /** The longest downtime of a host that the operator restarts. */
 const RESTART_MS_MAX = 500
 
-export interface OperatorOptions {
+export interface SimOperatorOptions {
   readonly random: Prng
   readonly hosts: ReadonlyArray<SimHost>
   readonly epochs: ReadonlyArray<SimEpoch>
   /** The time at which faults end. */
-  readonly calmMs: number
+  readonly faultsEndMs: number
   /** The operator shuts down removed members and restarts others. */
   readonly decommissions: boolean
   /** Nodes that are Byzantine or may lose their disk. */
@@ -24,17 +24,17 @@ export interface OperatorOptions {
 }
 
 /** Takes a group from one epoch to the next, as a human operator does. */
-export class Operator {
-  private readonly options: OperatorOptions
+export class SimOperator {
+  private readonly options: SimOperatorOptions
   /** The number of planned shutdowns and restarts that have not happened yet. */
   private pending = 0
 
-  constructor(options: OperatorOptions) {
+  constructor(options: SimOperatorOptions) {
     this.options = options
     let stage = 0
-    for (const { givenUp, plan } of options.epochs.slice(1)) {
-      if (givenUp) this.giveUp(plan.number, stage * STAGE_MS)
-      else this.begin(plan.number, ++stage * STAGE_MS)
+    for (const { abandoned, plan } of options.epochs.slice(1)) {
+      if (abandoned) this.abandonChange(plan.number, stage * STAGE_MS)
+      else this.reconfigure(plan.number, ++stage * STAGE_MS)
     }
   }
 
@@ -43,24 +43,27 @@ export class Operator {
    * have ended. Activates it at a few correct members. After the faults it activates it at all
    * members, because some were away until the epoch before had ended.
    */
-  private begin(number: number, fromMs: number): void {
-    const { random, epochs, calmMs } = this.options
-    const [before, { plan, world }] = [this.before(number), epochs[number - 1]!]
+  private reconfigure(number: number, fromMs: number): void {
+    const { random, epochs, faultsEndMs } = this.options
+    const [before, { plan, world }] = [this.getPrevious(number), epochs[number - 1]!]
     const { time } = world
     const count = before.plan.system.oneCorrect.needed + random.below(2)
     const early = random.shuffled(before.checkers.live).slice(0, count)
     let mustDecommission = this.options.decommissions
     const act = (): void => {
-      const calm = time.nowMs > calmMs
+      const calm = time.nowMs > faultsEndMs
       if (mustDecommission && this.isEstablished(number)) {
         mustDecommission = false
         this.decommission(number)
       }
-      for (const host of this.isInForce(before.plan.number) ? this.concerned(number) : []) {
+      for (const host of this.isActiveEverywhere(before.plan.number)
+        ? this.getAffectedHosts(number)
+        : []) {
         host.operate("announce", plan)
         if (calm || early.includes(host.node)) host.operate("activate", plan)
       }
-      const isDone = this.isInForce(number) && this.old(number) === undefined
+      const isDone =
+        this.isActiveEverywhere(number) && this.findLingeringEpoch(number) === undefined
       if (!calm || !isDone) time.after(OPERATE_MS, act)
     }
     time.after(fromMs + random.below(STAGE_MS), act)
@@ -88,16 +91,16 @@ export class Operator {
   }
 
   /** Takes each step at some members only, or not at all. */
-  private giveUp(number: number, fromMs: number): void {
+  private abandonChange(number: number, fromMs: number): void {
     const { random, epochs } = this.options
     const { plan, world } = epochs[number - 1]!
-    const before = this.before(number).plan.number
+    const before = this.getPrevious(number).plan.number
     let atMs = fromMs + random.below(STAGE_MS)
     for (const step of ["announce", "activate", "cancel"] as const) {
       const share = random.pick([0, 500, 1000])
       world.time.after(atMs, () => {
-        if (!this.isInForce(before)) return
-        for (const host of this.concerned(number))
+        if (!this.isActiveEverywhere(before)) return
+        for (const host of this.getAffectedHosts(number))
           if (random.chance(share)) host.operate(step, plan)
       })
       atMs += random.below(2 * OPERATE_MS)
@@ -105,14 +108,16 @@ export class Operator {
   }
 
   /** The last epoch before this one that the operator has not given up. */
-  private before(number: number): SimEpoch {
-    return this.options.epochs.findLast(({ plan, givenUp }) => plan.number < number && !givenUp)!
+  private getPrevious(number: number): SimEpoch {
+    return this.options.epochs.findLast(
+      ({ plan, abandoned }) => plan.number < number && !abandoned
+    )!
   }
 
   /** The members that a change concerns. */
-  private concerned(number: number): ReadonlyArray<SimHost> {
+  private getAffectedHosts(number: number): ReadonlyArray<SimHost> {
     const { hosts, epochs } = this.options
-    const from = this.before(number).plan.number
+    const from = this.getPrevious(number).plan.number
     const known = epochs.slice(from - 1, number)
     return hosts.filter(({ node }) => known.some(({ plan }) => plan.system.rank(node) >= 0))
   }
@@ -121,14 +126,17 @@ export class Operator {
    * Checks the liveness property "every old epoch ends". Returns the reason why the last epoch is
    * not yet the only one at all correct hosts, or `undefined` if it is.
    */
-  unfinished(): string | undefined {
+  checkLiveness(): string | undefined {
     if (this.pending > 0) return "the operator has not finished its shutdowns and restarts"
     const last = this.options.epochs.length
-    return this.old(last) ?? (this.isInForce(last) ? undefined : `epoch ${last} is not active`)
+    return (
+      this.findLingeringEpoch(last) ??
+      (this.isActiveEverywhere(last) ? undefined : `epoch ${last} is not active`)
+    )
   }
 
   /** All correct members have activated the epoch. */
-  private isInForce(number: number): boolean {
+  private isActiveEverywhere(number: number): boolean {
     const { live } = this.options.epochs[number - 1]!.checkers
     return this.options.hosts.every((it) => !live.includes(it.node) || hasActivated(it, number))
   }
@@ -143,14 +151,14 @@ export class Operator {
   }
 
   /** Finds an epoch before this one that has not ended at a correct node. */
-  private old(number: number): string | undefined {
+  private findLingeringEpoch(number: number): string | undefined {
     const { hosts, epochs } = this.options
     for (const host of hosts) {
       for (const old of host.liveEpochs) {
         // An epoch without this host matters only if it takes up room at a current member.
         const { live } = epochs[(host.nodes.has(old) ? old : number) - 1]!.checkers
         if (old >= number || !live.includes(host.node)) continue
-        const state = host.stateOf(old) ?? "announced"
+        const state = host.getEpochState(old) ?? "announced"
         return `every old epoch ends: epoch ${old} is still ${state} at node ${host.node}`
       }
     }
@@ -159,4 +167,4 @@ export class Operator {
 }
 
 const hasActivated = (host: SimHost, number: number): boolean =>
-  host.hasEnded(number) || (host.stateOf(number) ?? "announced") !== "announced"
+  host.hasEnded(number) || (host.getEpochState(number) ?? "announced") !== "announced"

@@ -6,7 +6,7 @@ import type { SimulateOptions } from "./simulateOptions.ts"
 /** The newest events are kept: those that led to a failure. Their page has some 15 MB. */
 const EVENTS_MAX = 100_000
 
-/** Runs a simulation again, which gives the same run, and records it for `runPage`. */
+/** Runs a simulation again, which gives the same run, and records it for `renderRunPage`. */
 export const recordRun = (
   options: SimulateOptions,
   about: Pick<RecordedRun, "title" | "failure">,

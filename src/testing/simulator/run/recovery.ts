@@ -56,7 +56,7 @@ export interface Recovery {
   /** False if faulty nodes had used up the fault budget, so that a faulty follower crashed. */
   readonly wasLeader: boolean
   /** The longest time that a call took after the crash. */
-  readonly tookMs: number
+  readonly latencyMs: number
   readonly boundMs: number
 }
 
@@ -144,8 +144,8 @@ export class RecoveryCheck {
   private *failLeaders(count: number): Steps {
     const { random, bound, epoch } = this.options
     for (let i = 0; i < count; i++) {
-      const node = this.leader() ?? random.pick(epoch.plan.system.members)
-      const downMs = this.boundMs(1) + random.below(4 * bound.timeoutMs)
+      const node = this.findLeader() ?? random.pick(epoch.plan.system.members)
+      const downMs = this.computeBoundMs(1) + random.below(4 * bound.timeoutMs)
       this.crash(node, downMs)
       this.call()
       yield* this.sleep(downMs + bound.timeoutMs)
@@ -158,7 +158,7 @@ export class RecoveryCheck {
     const { random, bound, epoch } = this.options
     const { network, time } = epoch.world
     const { members } = epoch.plan.system
-    const delayMs = bound.timeoutMs + random.below(this.boundMs(1))
+    const delayMs = bound.timeoutMs + random.below(this.computeBoundMs(1))
     const delay = { delayMs, untilMs: time.nowMs + SLOW_DELAYS * delayMs }
     for (const from of members) {
       for (const to of members) if (from !== to) network.delay(from, to, delay)
@@ -197,27 +197,32 @@ export class RecoveryCheck {
   private *measure(): Steps {
     const { random, epoch, faulty, tolerates } = this.options
     const { members } = epoch.plan.system
-    const leader = this.leader()
+    const leader = this.findLeader()
     const candidates = members.filter((node) => faulty.includes(node) || tolerates(node))
     if (candidates.length === 0) return
     const node = candidates.find((it) => it === leader) ?? random.pick(candidates)
-    const boundMs = this.boundMs(new Set([...faulty, node]).size, faulty.length)
+    const boundMs = this.computeBoundMs(new Set([...faulty, node]).size, faulty.length)
     // Without a stable leader, the crashed node's turn comes within one call per member.
     const calls = leader === undefined ? members.length : 1
     // A closed connection lets a protocol skip its timeout, which would hide a backoff.
     const isSilent = !faulty.includes(node) && random.chance(500)
     if (isSilent) this.silence(node, calls * boundMs + 1)
     else this.crash(node, calls * (boundMs + STALLED_MS))
-    let tookMs = 0
+    let latencyMs = 0
     for (let i = 0; i < calls; i++) {
       const startMs = epoch.world.time.nowMs
       const isAnswered = yield* this.request(boundMs + STALLED_MS)
-      tookMs = Math.max(tookMs, epoch.world.time.nowMs - startMs)
-      this.measured = { node, wasLeader: leader === undefined || node === leader, tookMs, boundMs }
-      if (tookMs <= boundMs) continue
+      latencyMs = Math.max(latencyMs, epoch.world.time.nowMs - startMs)
+      this.measured = {
+        node,
+        wasLeader: leader === undefined || node === leader,
+        latencyMs,
+        boundMs
+      }
+      if (latencyMs <= boundMs) continue
       const { timeoutMs } = this.options.bound
       return this.fail(
-        `a call ${isAnswered ? "took" : "had no answer after"} ${tookMs} ms when ` +
+        `a call ${isAnswered ? "took" : "had no answer after"} ${latencyMs} ms when ` +
           `${node === leader ? `the leader, node ${node},` : `node ${node}`} ` +
           `${isSilent ? "became unresponsive" : "crashed"}; ` +
           `the bound is ${boundMs} ms (${boundMs / timeoutMs} × ${timeoutMs} ms)`
@@ -225,7 +230,7 @@ export class RecoveryCheck {
     }
   }
 
-  private boundMs(faulty: number, alreadyFaulty = 0): number {
+  private computeBoundMs(faulty: number, alreadyFaulty = 0): number {
     const { timeoutMs, multiple } = this.options.bound
     const nodes = this.options.epoch.plan.system.size
     const group = { nodes, faulty, alreadyFaulty }
@@ -234,7 +239,7 @@ export class RecoveryCheck {
   }
 
   /** Returns the leader that the `leader` hooks of most correct nodes report. */
-  private leader(): NodeId | undefined {
+  private findLeader(): NodeId | undefined {
     const { hosts, epoch, faulty } = this.options
     const reported = hosts
       .filter(({ node }) => !faulty.includes(node))
@@ -261,7 +266,7 @@ export class RecoveryCheck {
 
   private crash(node: NodeId, downMs: number): void {
     const { hosts, epoch } = this.options
-    epoch.world.happened("recovery check crashes", node, downMs)
+    epoch.world.record("recovery check crashes", node, downMs)
     for (const host of hosts) if (host.node === node) host.restart(downMs)
   }
 
@@ -269,7 +274,7 @@ export class RecoveryCheck {
   private silence(node: NodeId, durationMs: number): void {
     const { epoch, client } = this.options
     const { network, time } = epoch.world
-    epoch.world.happened("recovery check silences", node, durationMs)
+    epoch.world.record("recovery check silences", node, durationMs)
     const delay = { delayMs: durationMs, untilMs: time.nowMs + durationMs }
     for (const to of [client, ...epoch.plan.system.members])
       if (to !== node) network.delay(node, to, delay)

@@ -6,8 +6,8 @@ import type { KeyOf, Output } from "../../../runtime/Service.ts"
 import type { MethodSpec, ProtocolSpec } from "../../../server/types/protocol.ts"
 import type { AgreementChecker } from "../../invariants/checkAgreement.ts"
 import type { Checkers } from "../../invariants/checkers.ts"
-import { callText } from "../../invariants/checkResults.ts"
-import { difference } from "../../invariants/diff.ts"
+import { formatCall } from "../../invariants/checkResults.ts"
+import { formatDiff } from "../../invariants/diff.ts"
 import type { SimCall } from "../../invariants/simCall.ts"
 import type { Operation } from "../../linearizability/operation.ts"
 import { HOLDS, type Verdict } from "../../linearizability/properties.ts"
@@ -56,33 +56,33 @@ export interface Run<M> {
    * A client asks until it has its answer. So a node that votes only when it is asked may never
    * vote. Then more than one answer is sure only if no node stops for good.
    */
-  readonly answered: (method: KeyOf<M, "multiparty">, needed: number) => Verdict
+  readonly replied: (method: KeyOf<M, "multiparty">, needed: number) => Verdict
   /** No correct node still works on a call. */
-  readonly nothingOpen: () => Verdict
+  readonly noPendingCalls: () => Verdict
 }
 
 /**
  * @param at the place of the class in `run.trust`
  * @param look is told how many answers the property gets to see
  */
-export const runOf = <M>(
+export const toRunView = <M>(
   run: SimulationRun,
   spec: ProtocolSpec,
   at: number,
   look: (answers: number) => void
 ): Run<M> => {
   const { learners } = run.trust.classes[at]!
-  const isShown = (end: Endpoint): boolean => run.trust.classOf(end) === at
-  const callsOf = (name: string): ReadonlyArray<ShownCall> =>
+  const isShown = (end: Endpoint): boolean => run.trust.getClass(end) === at
+  const callsOf = (name: string): ReadonlyArray<VisibleCall> =>
     run.epochs.flatMap(({ checkers }) =>
       checkers.calls.flatMap((call) => {
         const agreement = checkers.agreements[at]!
-        const answers = agreement.answers.answersOf(call.key ?? "")
+        const answers = agreement.replies.getReplies(call.key ?? "")
         return call.method.name === name ? [{ call, checkers, agreement, answers }] : []
       })
     )
   const replies = (name: string): ReadonlyArray<SimulatedReply<any>> => {
-    const { output } = methodOf(spec, name)
+    const { output } = getMethod(spec, name)
     const found = callsOf(name).flatMap(({ call, agreement, answers }) =>
       agreement.live.flatMap((from) => {
         const body = answers.get(from)
@@ -109,41 +109,44 @@ export const runOf = <M>(
       return seen(run.calls)
     },
     replies: (method) => replies(String(method)),
-    agreement: (method, key) => agreementOf(replies(String(method)), key),
+    agreement: (method, key) => checkAgreement(replies(String(method)), key),
     totality: (method) => {
       look(replies(String(method)).length)
       for (const { checkers } of run.epochs) {
-        const why = checkers.partlyFinished(String(method), [checkers.agreements[at]!])
-        if (why !== undefined) return { holds: false, why, yet: true }
+        const reason = checkers.findUnfinished(String(method), [checkers.agreements[at]!])
+        if (reason !== undefined) return { holds: false, reason, mayHoldLater: true }
       }
       return HOLDS
     },
-    answered: (method, needed) => {
+    replied: (method, needed) => {
       const calls = callsOf(String(method))
       for (const { answers } of calls) look(answers.size)
       const own = calls.filter(({ call }) => isShown(call.client))
       // A class of learners may have fewer nodes that must answer.
-      const { served } = run.epochs[0]!.checkers.agreements[at]!
-      return answeredBy(own, learners.length === 0 ? needed : Math.min(needed, served.length))
+      const { mustProgress } = run.epochs[0]!.checkers.agreements[at]!
+      return checkReplyCount(
+        own,
+        learners.length === 0 ? needed : Math.min(needed, mustProgress.length)
+      )
     },
-    nothingOpen: () => {
-      look(run.answered)
-      return nothingOpen(run, isShown)
+    noPendingCalls: () => {
+      look(run.completed)
+      return checkNoPendingCalls(run, isShown)
     }
   }
 }
 
 /** A call in one epoch, and the answers of the class that a run shows. */
-interface ShownCall {
+interface VisibleCall {
   readonly call: SimCall
   readonly checkers: Checkers
   readonly agreement: AgreementChecker
   readonly answers: ReadonlyMap<NodeId, Uint8Array>
 }
 
-const answeredBy = (calls: ReadonlyArray<ShownCall>, needed: number): Verdict => {
+const checkReplyCount = (calls: ReadonlyArray<VisibleCall>, needed: number): Verdict => {
   for (const { call, checkers, agreement, answers } of calls) {
-    const isAwaited = call.demanded || call.result?.ok === true
+    const isAwaited = call.mustComplete || call.result?.ok === true
     if (!isAwaited || answers.size >= needed) continue
     const { key = "" } = call
     // A call whose session has expired may end with an unknown outcome, for example because nodes
@@ -151,17 +154,17 @@ const answeredBy = (calls: ReadonlyArray<ShownCall>, needed: number): Verdict =>
     if (call.result?.ok === false && key !== "" && checkers.sessions.isEvicted(key)) continue
     // A client that has its answer asks no other node, which may have one too.
     const silent = agreement.live.filter((node) => !answers.has(node))
-    const got = answers.size + silent.filter((n) => agreement.decisions.ranAt(n, key)).length
+    const got = answers.size + silent.filter((n) => agreement.decisions.hasExecuted(n, key)).length
     // A node that was away may have given the call up.
-    if (got >= needed || checkers.sessions.outrun(key)) continue
-    const name = key === "" ? "a call that was never sent" : callText(key)
-    const why = `answered: ${name} has ${got} of ${needed} answers`
-    return { holds: false, why, yet: true }
+    if (got >= needed || checkers.sessions.isBehindWindow(key)) continue
+    const name = key === "" ? "a call that was never sent" : formatCall(key)
+    const reason = `answered: ${name} has ${got} of ${needed} answers`
+    return { holds: false, reason, mayHoldLater: true }
   }
   return HOLDS
 }
 
-const nothingOpen = (
+const checkNoPendingCalls = (
   { nodes, correct }: SimulationRun,
   isShown: (node: NodeId) => boolean
 ): Verdict => {
@@ -169,19 +172,23 @@ const nothingOpen = (
     const running =
       correct.includes(node) && isShown(node) ? (core?.engine.size()["running"] ?? 0) : 0
     if (running === 0) continue
-    return { holds: false, why: `node ${node} still works on ${running} calls`, yet: true }
+    return {
+      holds: false,
+      reason: `node ${node} still works on ${running} calls`,
+      mayHoldLater: true
+    }
   }
   return HOLDS
 }
 
 /** @throws RangeError if the protocol has no such method */
-export const methodOf = (spec: ProtocolSpec, name: string): MethodSpec => {
+export const getMethod = (spec: ProtocolSpec, name: string): MethodSpec => {
   const method = spec.methods.find((method) => method.name === name)
   if (method === undefined) throw new RangeError(`calls: ${spec.name} has no method ${name}`)
   return method
 }
 
-export const agreementOf = (
+export const checkAgreement = (
   replies: ReadonlyArray<SimulatedReply<any>>,
   key: (reply: any) => VoteValue
 ): Verdict => {
@@ -196,8 +203,8 @@ export const agreementOf = (
         `node ${from} answered call ${call} with`,
         `node ${first.reply.from} with`
       ]
-      const what = difference(mine, message, other, first.reply.message)
-      return { holds: false, why: `agreement: ${what}` }
+      const what = formatDiff(mine, message, other, first.reply.message)
+      return { holds: false, reason: `agreement: ${what}` }
     }
   }
   return HOLDS

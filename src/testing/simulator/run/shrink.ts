@@ -2,11 +2,11 @@ import type { CheckedRun } from "./checkRun.ts"
 import { simulate } from "./simulate.ts"
 import type { SimulateOptions } from "./simulateOptions.ts"
 
-type Failing = Pick<CheckedRun, "run" | "why">
+type RunOutcome = Pick<CheckedRun, "run" | "reason">
 
-const byPromises = (options: SimulateOptions): Failing => {
+const checkGuarantees = (options: SimulateOptions): RunOutcome => {
   const run = simulate(options)
-  return { run, why: run.failure }
+  return { run, reason: run.failure }
 }
 
 /** The search ends after this many steps of runs, which take about ten seconds. */
@@ -19,21 +19,21 @@ const STEPS_MAX = 100_000
  */
 export const shrink = (
   options: SimulateOptions,
-  check: (options: SimulateOptions) => Failing = byPromises
-): (Failing & { readonly drop: ReadonlySet<number> }) | undefined => {
+  check: (options: SimulateOptions) => RunOutcome = checkGuarantees
+): (RunOutcome & { readonly drop: ReadonlySet<number> }) | undefined => {
   let drop = new Set(options.drop)
   let checked = check({ ...options, drop })
-  if (checked.why === undefined) return undefined
+  if (checked.reason === undefined) return undefined
   const all = checked.run.faults.map((_, i) => i + 1)
   let steps = 0
-  fewest(
+  minimize(
     all.filter((number) => !drop.has(number)),
     (some) => {
       if (steps >= STEPS_MAX) return false
       const others = new Set(all.filter((number) => !some.includes(number)))
       const tried = check({ ...options, drop: others })
       steps += tried.run.steps
-      if (tried.why === undefined) return false
+      if (tried.reason === undefined) return false
       drop = others
       checked = tried
       return true
@@ -43,7 +43,7 @@ export const shrink = (
 }
 
 /** Leaves out elements while the others still fail: first many at once, then one by one. */
-export const fewest = <A>(
+export const minimize = <A>(
   all: ReadonlyArray<A>,
   fail: (some: ReadonlyArray<A>) => boolean
 ): ReadonlyArray<A> => {

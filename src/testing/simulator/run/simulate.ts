@@ -3,12 +3,12 @@ import { LIMITS, type Limits } from "../../../base/limits.ts"
 import type { NodeId } from "../../../base/NodeId.ts"
 import { NodeSet } from "../../../base/nodeSet.ts"
 import { Prng } from "../../../base/prng.ts"
-import type { System } from "../../../quorum/QuorumSystem.ts"
+import type { QuorumSystem } from "../../../quorum/QuorumSystem.ts"
 import { inheritsState } from "../../../server/types/protocol.ts"
 import { History } from "../../History.ts"
 import type { EpochOptions } from "../../invariants/checkEpochs.ts"
 import { Checkers } from "../../invariants/checkers.ts"
-import { type Trust, trustIn } from "../../invariants/trust.ts"
+import { computeTrust, type Trust } from "../../invariants/trust.ts"
 import { RogueClient } from "../client/byzantineClient.ts"
 import { makeClient } from "../client/makeClient.ts"
 import { connectProbe } from "../client/probeClient.ts"
@@ -24,28 +24,28 @@ import {
 } from "../network/simNetwork.ts"
 import { makeWorld, START_MS } from "../network/world.ts"
 import { makeHosts } from "../replica/makeHosts.ts"
-import { isEffect, runEffectIn } from "../replica/runEffect.ts"
+import { isEffect, makeEffectRunner } from "../replica/runEffect.ts"
 import type { SimEpoch, SimHost } from "../replica/simHost.ts"
-import type { SimNode } from "../replica/simNode.ts"
+import type { SimReplica } from "../replica/simNode.ts"
 import { SimProofs } from "../replica/simProofs.ts"
-import { machineOf } from "../time/effectServices.ts"
+import { makeSimServices } from "../time/effectServices.ts"
 import { EventHash } from "../time/eventHash.ts"
-import { networkTiming } from "../time/randomTimings.ts"
+import { drawNetworkTiming } from "../time/randomTimings.ts"
 import { VirtualTime } from "../time/virtualTime.ts"
 import { type PlannedFault, planFaults, RESTORED_MS, startFaults } from "./faults.ts"
 import { drawSkipped } from "./highIndexes.ts"
 import {
+  buildQuorumSystem,
   checkOptions,
+  drawAbandoned,
   drawDecommissions,
   drawFaulty,
-  drawGivenUp,
   drawLimits,
   drawMembers,
   drawWindows,
-  isGhost,
-  systemOf
+  isGhost
 } from "./randomGroup.ts"
-import { Operator } from "./reconfiguration.ts"
+import { SimOperator } from "./reconfiguration.ts"
 import { RecoveryCheck, TIMELY_MS } from "./recovery.ts"
 import type { SimulateOptions, SimulationRun } from "./simulateOptions.ts"
 
@@ -62,14 +62,14 @@ const STRANDED_MS_MAX = 20_000
 const QUIET_CHECKS = 5
 /** The first endpoint of clients. All node ids are below it. */
 const CLIENTS_FROM = 100_000
-const ROGUE = 110_000
+const ROGUE_ENDPOINT = 110_000
 /** The first endpoint that the client of the recovery check may have. */
 const PROBES_FROM = 105_000
 
 /** Runs a protocol once. A run is a pure function of its options. */
-export const simulate = (options: SimulateOptions): SimulationRun => new Run(options).run()
+export const simulate = (options: SimulateOptions): SimulationRun => new Simulator(options).run()
 
-class Run {
+class Simulator {
   private readonly options: SimulateOptions
   private readonly random: Prng
   private readonly time = new VirtualTime()
@@ -78,19 +78,19 @@ class Run {
   /** The indexes that the application's lane skips at the start. */
   private readonly skipped: number
   private readonly epochs: ReadonlyArray<SimEpoch>
-  private readonly signs: SimProofs | undefined
+  private readonly proofs: SimProofs | undefined
   private readonly byzantine: ReadonlySet<NodeId>
   /** Nodes that may lose their disk. With the Byzantine nodes they are no more than may fail. */
-  private readonly forgetting: ReadonlyArray<NodeId>
+  private readonly losingDisk: ReadonlyArray<NodeId>
   private readonly trust: Trust
   private readonly hosts: ReadonlyArray<SimHost>
   private readonly clients: ReadonlyArray<SimClient>
   private readonly planned: ReadonlyArray<PlannedFault>
-  private readonly operator: Operator
+  private readonly operator: SimOperator
   /** The operator shuts down removed members, so old epochs may lose their quorum. */
   private readonly decommissions: boolean
   /** The time at which faults end. */
-  private readonly calmMs: number
+  private readonly faultsEndMs: number
   private readonly operations = new History(() => this.time.nowMs)
   private readonly calls = new History(() => this.time.nowMs)
   private readonly errors: Array<string> = []
@@ -108,41 +108,41 @@ class Run {
     const random = this.random
     this.limits = drawLimits(random, options)
     this.skipped = drawSkipped(options)
-    this.calmMs = faults === "none" ? 0 : 2750 + 750 * epochs
+    this.faultsEndMs = faults === "none" ? 0 : 2750 + 750 * epochs
     this.decommissions = drawDecommissions(options)
     const members = drawMembers(random, options)
     const all = [...new Set(members.flat())]
-    this.signs = SimProofs.of(spec, all)
+    this.proofs = SimProofs.of(spec, all)
     const { byzantineNodes, forgetting } = drawFaulty(random, options, members)
     this.byzantine = byzantineNodes
-    this.forgetting = forgetting
-    this.trust = this.trustWith(systemOf(options, members[0]!), this.faulty)
+    this.losingDisk = forgetting
+    this.trust = this.getTrust(buildQuorumSystem(options, members[0]!), this.faulty)
     const shared = { sessions: new Map<string, number>(), decisions: [] }
-    const mostFaulty = Math.min(...members.map((some) => systemOf(options, some).faults))
-    const changes = options.givesUp
-      ? drawGivenUp(random, members, mostFaulty > this.faulty.size)
+    const mostFaulty = Math.min(...members.map((some) => buildQuorumSystem(options, some).faults))
+    const changes = options.abandonsChanges
+      ? drawAbandoned(random, members, mostFaulty > this.faulty.size)
       : members.map((some) => ({ members: some, givenUp: false }))
     this.epochs = changes.map(({ members, givenUp }, i) => {
       const { epochLingerMs, epochsMax } = this.limits
       // With so many epochs the first ones make room for others.
       const makesRoom = inheritsState([spec]) && changes.length >= epochsMax
-      const isHasty = givenUp || makesRoom || this.decommissions || epochLingerMs < this.calmMs
+      const isHasty = givenUp || makesRoom || this.decommissions || epochLingerMs < this.faultsEndMs
       const epoch = {
         number: i + 1,
         ...shared,
-        lacksMember: members.some((node) => isGhost(options, node)),
-        brief: i + 1 < changes.length && isHasty
+        hasGhostMember: members.some((node) => isGhost(options, node)),
+        mayEndEarly: i + 1 < changes.length && isHasty
       }
-      return { givenUp, ...this.makeEpoch(members, epoch) }
+      return { abandoned: givenUp, ...this.makeEpoch(members, epoch) }
     })
-    const same = { options, time: this.time, limits: this.limits, signs: this.signs }
+    const same = { options, time: this.time, limits: this.limits, signs: this.proofs }
     this.hosts = all.flatMap((node) =>
       makeHosts(node, {
         ...same,
         random,
         skipped: this.skipped,
         byzantine: byzantineNodes,
-        epochs: this.seenBy(node)
+        epochs: this.getEpochViews(node)
       })
     )
     const { choices, clients = choices.length > 0 ? 2 + random.below(4) : 0 } = options
@@ -151,7 +151,7 @@ class Run {
       makeClient(CLIENTS_FROM + i, program, {
         ...same,
         random: random.fork(),
-        epochs: this.seenBy(CLIENTS_FROM + i),
+        epochs: this.getEpochViews(CLIENTS_FROM + i),
         trust: this.trust,
         nextNumber: () => ++this.lastCall,
         operations: this.operations,
@@ -160,10 +160,10 @@ class Run {
       })
     )
     this.planned = faults !== "none" ? this.planFaults(all) : []
-    this.operator = new Operator({
+    this.operator = new SimOperator({
       hosts: this.hosts,
       epochs: this.epochs,
-      calmMs: this.calmMs,
+      faultsEndMs: this.faultsEndMs,
       decommissions: this.decommissions,
       faulty: this.faulty,
       lingerMs: this.limits.epochLingerMs,
@@ -173,41 +173,44 @@ class Run {
 
   /** Byzantine nodes, and those that lose their disk. */
   private get faulty(): ReadonlySet<NodeId> {
-    return new Set([...this.byzantine, ...this.forgetting])
+    return new Set([...this.byzantine, ...this.losingDisk])
   }
 
-  private trustWith(system: System, faulty: ReadonlySet<NodeId>): Trust {
-    const { mayWait, spec } = this.options
-    return trustIn(system, faulty, { mayWait, hasLog: spec.stateful?.application !== undefined })
+  private getTrust(system: QuorumSystem, faulty: ReadonlySet<NodeId>): Trust {
+    const { allowBlocking, spec } = this.options
+    return computeTrust(system, faulty, {
+      allowBlocking,
+      hasLog: spec.stateful?.stateMachine !== undefined
+    })
   }
 
   /** Returns the epochs with the quorums of the learner that a node or client has. */
-  private seenBy(end: Endpoint): ReadonlyArray<SimEpoch> {
-    const learner = this.trust.learnerOf(end)
+  private getEpochViews(end: Endpoint): ReadonlyArray<SimEpoch> {
+    const learner = this.trust.getLearner(end)
     if (learner === undefined) return this.epochs
     return this.epochs.map(({ plan, ...parts }) => {
       const merged = isNode(end) ? plan.system.merged() : undefined
-      return { ...parts, plan: { ...plan, system: merged ?? plan.system.viewOf(learner) } }
+      return { ...parts, plan: { ...plan, system: merged ?? plan.system.forLearner(learner) } }
     })
   }
 
   private makeEpoch(
     members: ReadonlyArray<NodeId>,
     epoch: EpochOptions
-  ): Omit<SimEpoch, "givenUp"> {
-    const { spec, model, promises, trace, events, durable = true, epochs = 1 } = this.options
+  ): Omit<SimEpoch, "abandoned"> {
+    const { spec, model, guarantees, trace, events, durable = true, epochs = 1 } = this.options
     const { seed, services = Context.empty() } = this.options
-    const machine = machineOf(new Prng(seed), () => START_MS)
-    const runEffect = runEffectIn(Context.merge(services, machine))
+    const machine = makeSimServices(new Prng(seed), () => START_MS)
+    const runEffect = makeEffectRunner(Context.merge(services, machine))
     const { windowCalls, sentLogBytesMax, voteFanOut } = this.limits
-    const system = systemOf(this.options, members)
+    const system = buildQuorumSystem(this.options, members)
     const trust = this.trust
     const learners = Object.keys(system.learners?.named ?? {})
-    const views = learners.length === 0 ? [system] : learners.map(system.viewOf)
+    const views = learners.length === 0 ? [system] : learners.map(system.forLearner)
     const hasCustomQuorums = learners.length > 0 || Object.keys(system.rules).length > 0
     const checkers = new Checkers({
       spec,
-      promises,
+      guarantees,
       model,
       durable,
       windowCalls,
@@ -218,13 +221,13 @@ class Run {
       members: members.length,
       correct: members.filter(
         (node) =>
-          !this.byzantine.has(node) && !isGhost(this.options, node) && trust.classOf(node) >= 0
+          !this.byzantine.has(node) && !isGhost(this.options, node) && trust.getClass(node) >= 0
       ),
       nowMs: () => this.time.nowMs,
-      end: (result) => (isEffect(result) ? runEffect(result) : result),
+      resolveEffect: (result) => (isEffect(result) ? runEffect(result) : result),
       // The quorum check counts senders, so it applies only to the fault model's own quorums.
-      ...(hasCustomQuorums && { promises: { ...promises, quorums: false } }),
-      awayMax: Math.max(...views.map(({ quorum }) => system.size - quorum.needed)),
+      ...(hasCustomQuorums && { guarantees: { ...guarantees, quorums: false } }),
+      unreachableMax: Math.max(...views.map(({ quorum }) => system.size - quorum.needed)),
       ...(epochs > 1 && { epoch })
     })
     const network = this.makeNetwork(checkers)
@@ -236,7 +239,7 @@ class Run {
 
   private makeNetwork(checkers: Checkers): Network {
     const random = this.random.fork()
-    const timing = { ...networkTiming(this.random), sites: this.options.sites }
+    const timing = { ...drawNetworkTiming(this.random), sites: this.options.sites }
     this.timings.push(timing)
     const parts = { time: this.time, random, timing }
     if (this.options.network !== "links") return new SimNetwork(parts.time, random, parts.timing)
@@ -244,7 +247,7 @@ class Run {
       ...parts,
       limits: this.limits,
       plan: { ...drawLinkPlan(random), ...this.options.links },
-      faultsUntilMs: this.calmMs,
+      faultsUntilMs: this.faultsEndMs,
       fail: (what) => checkers.fail(what)
     })
   }
@@ -258,17 +261,17 @@ class Run {
     const meet = isUndisturbed && this.limits.startWaitMs === LIMITS.startWaitMs
     const restored = restores && meet ? [random.pick(nodes)] : []
     // Byzantine nodes may crash at any time.
-    const crashing = durable ? nodes : [...this.byzantine, ...this.forgetting]
+    const crashing = durable ? nodes : [...this.byzantine, ...this.losingDisk]
     const planned = planFaults(random, {
       nodes,
       durable,
       clients: this.clients.map((client) => client.endpoint),
       crashing: crash ? crashing : [],
-      forgetting: crash && durable ? this.forgetting : [],
+      losingDisk: crash && durable ? this.losingDisk : [],
       amnesia: model === "byzantine",
       restored,
       fromMs: FAULTS_FROM_MS,
-      untilMs: this.calmMs,
+      untilMs: this.faultsEndMs,
       gapMsMax: 100 + random.below(400),
       downMsMax: 100 + random.below(2000),
       links: network === "links",
@@ -280,8 +283,8 @@ class Run {
   run(): SimulationRun {
     try {
       this.start()
-      this.runUntil(() => this.over)
-      if (this.failure === undefined && this.left === undefined) this.checkRecovery()
+      this.runUntil(() => this.isFinished)
+      if (this.failure === undefined && this.livenessFailure === undefined) this.checkRecovery()
       if (this.failure === undefined) this.conclude()
     } catch (thrown) {
       const what = thrown instanceof Error ? thrown.stack : String(thrown)
@@ -305,11 +308,11 @@ class Run {
       checkers: first!.checkers,
       steps: this.time.steps,
       virtualMs: this.time.nowMs,
-      faultsEndMs: this.calmMs,
+      faultsEndMs: this.faultsEndMs,
       hash: this.hash.digest(),
       recovery: this.recovery?.measured,
       crashes: this.hosts.reduce((count, { crashes }) => count + crashes, 0),
-      answered: sum(({ checkers }) => checkers.answered),
+      completed: sum(({ checkers }) => checkers.completedCalls),
       operations: this.operations.operations,
       calls: this.calls.operations,
       errors: this.errors,
@@ -327,7 +330,7 @@ class Run {
   private get failure(): string | undefined {
     return this.epochs.find(({ checkers }) => checkers.failure !== undefined)?.checkers.failure
   }
-  private get nodes(): ReadonlyArray<SimNode> {
+  private get nodes(): ReadonlyArray<SimReplica> {
     return this.hosts.flatMap((host) => [...host.nodes.values()])
   }
 
@@ -351,13 +354,13 @@ class Run {
     }
     if (faults !== "none") {
       const run = { world, random: random.fork(), networks, hosts, clients }
-      startFaults(run, this.planned, this.calmMs, drop)
+      startFaults(run, this.planned, this.faultsEndMs, drop)
     }
     // Some runs have a rogue client.
     const rogue = faults !== "none" && random.chance(300) && choices.length > 0
     for (const { plan, world, checkers } of rogue ? this.epochs : []) {
       new RogueClient({
-        endpoint: ROGUE,
+        endpoint: ROGUE_ENDPOINT,
         world,
         system: plan.system,
         limits: this.limits,
@@ -366,7 +369,7 @@ class Run {
         spec,
         choices,
         equivocates: model === "byzantine"
-      }).start(0, this.calmMs)
+      }).start(0, this.faultsEndMs)
     }
     this.watch()
     script?.({ world, nodes: this.nodes, clients })
@@ -374,45 +377,47 @@ class Run {
 
   /** Clients that may wait for ever get some time after the faults. */
   private isDone(client: SimClient): boolean {
-    const untilMs = Math.max(this.calmMs, CLIENTS_UNTIL_MS) + WAIT_MS_MAX
-    const mayWait = !this.trust.isServed(client.endpoint)
+    const untilMs = Math.max(this.faultsEndMs, CLIENTS_UNTIL_MS) + WAIT_MS_MAX
+    const allowBlocking = !this.trust.mustProgress(client.endpoint)
     // A call of an epoch that has ended elsewhere may wait for a host that has lost its disk.
-    const lacksHost = this.epochs.length > 1 && this.forgetting.length > 0
-    const isStranded = client.waits && (lacksHost || this.hosts.some(({ isGone }) => isGone))
+    const lacksHost = this.epochs.length > 1 && this.losingDisk.length > 0
+    const isStranded =
+      client.hasPendingCalls && (lacksHost || this.hosts.some(({ isGone }) => isGone))
     const { nowMs } = this.time
     return (
       client.done ||
-      (mayWait && nowMs > untilMs) ||
+      (allowBlocking && nowMs > untilMs) ||
       (isStranded && nowMs > untilMs + STRANDED_MS_MAX)
     )
   }
 
   /** Ends the run after everything that must happen has happened. */
   private watch(): void {
-    const untilMs = Math.max(this.calmMs, this.options.scriptMs ?? 0, this.time.nowMs)
+    const untilMs = Math.max(this.faultsEndMs, this.options.scriptMs ?? 0, this.time.nowMs)
     // An epoch that is over waits for twice this time, and the next one may begin late.
     const lingerMs = 2 * (this.epochs.length - 1) * this.limits.epochLingerMs
     let [quiet, records] = [0, 0]
     const check = (): void => {
       const { nowMs } = this.time
       this.checkSizes()
-      this.refuseEndedEpochs()
+      this.rejectEndedEpochs()
       const before = records
       records = this.epochs.reduce((sum, { checkers }) => sum + checkers.records, 0)
-      const isQuiet = this.epochs[0]!.checkers.restless || records === before
+      const isQuiet = this.epochs[0]!.checkers.hasTimers || records === before
       const isDone = nowMs > untilMs && this.clients.every((client) => this.isDone(client))
-      if (isDone) for (const { checkers } of this.epochs) checkers.callsEnded()
+      if (isDone) for (const { checkers } of this.epochs) checkers.onCallsEnded()
       quiet = isDone && isQuiet ? quiet + 1 : 0
       const isLate = nowMs > untilMs + QUIET_MS_MAX + lingerMs
-      if (quiet >= QUIET_CHECKS || isLate) this.left = this.missing()
-      if (isLate || (quiet >= QUIET_CHECKS && this.left === undefined)) this.over = true
+      if (quiet >= QUIET_CHECKS || isLate) this.livenessFailure = this.checkLiveness()
+      if (isLate || (quiet >= QUIET_CHECKS && this.livenessFailure === undefined))
+        this.isFinished = true
       else this.time.after(CHECK_MS, check)
     }
     this.time.after(CHECK_MS, check)
   }
-  private over = false
+  private isFinished = false
   /** What has not happened although it must. */
-  private left: string | undefined
+  private livenessFailure: string | undefined
 
   private checkSizes(): void {
     for (const { node, nodes } of this.hosts) {
@@ -424,35 +429,39 @@ class Run {
   }
 
   /** Refuses links to members that have ended the epoch. */
-  private refuseEndedEpochs(): void {
+  private rejectEndedEpochs(): void {
     const ended = this.hosts.flatMap((host) =>
       this.epochs.flatMap(({ plan: { number } }) =>
         host.hasEnded(number) ? [{ number, node: host.node, next: host.newest }] : []
       )
     )
     for (const { number, node, next } of ended) {
-      for (const host of this.hosts) host.refused(number, node, next)
-      for (const client of this.clients) client.refused(number, node, next)
+      for (const host of this.hosts) host.onEpochRejected(number, node, next)
+      for (const client of this.clients) client.onEpochRejected(number, node, next)
     }
   }
 
   /** Finds something that must happen before the run may end. */
-  private missing(): string | undefined {
+  private checkLiveness(): string | undefined {
     for (const { world, checkers } of this.epochs) {
       const counts = (end: number): boolean =>
-        end !== ROGUE && (end >= CLIENTS_FROM || checkers.served.includes(end))
+        end !== ROGUE_ENDPOINT && (end >= CLIENTS_FROM || checkers.mustProgress.includes(end))
       const { network } = world
       const missing =
-        checkers.missing() ??
-        (network instanceof SimLinks ? network.unlinked(this.calmMs, counts) : undefined)
+        checkers.checkLiveness() ??
+        (network instanceof SimLinks
+          ? network.findDisconnected(this.faultsEndMs, counts)
+          : undefined)
       if (missing !== undefined) return missing
     }
     const busy = this.clients.find((client) => !this.isDone(client))
     if (busy !== undefined) return `client ${busy.endpoint} has not ended its program`
-    const client = this.clients.find(({ epochs, waits }) => epochs.length > 1 && !waits)
+    const client = this.clients.find(
+      ({ epochs, hasPendingCalls }) => epochs.length > 1 && !hasPendingCalls
+    )
     if (client !== undefined) return `client ${client.endpoint} keeps epochs ${client.epochs}`
-    const unfinished = this.epochs.length > 1 ? this.operator.unfinished() : undefined
-    return unfinished ?? this.options.awaits?.(this.result())
+    const unfinished = this.epochs.length > 1 ? this.operator.checkLiveness() : undefined
+    return unfinished ?? this.options.findPending?.(this.result())
   }
 
   /** Continues the run with the bounded-recovery check, if the options ask for it. */
@@ -467,11 +476,11 @@ class Run {
     // The endpoint determines the client's learner. Nothing is promised to some learners.
     const endpoint = Object.keys(system.learners?.named ?? { all: true })
       .map((_, i) => PROBES_FROM + i)
-      .find((end) => this.trust.isServed(end))
+      .find((end) => this.trust.mustProgress(end))
     if (endpoint === undefined) return
     for (const timing of this.timings)
       Object.assign(timing, { delayMsMax: TIMELY_MS, slowPerMille: 0 })
-    for (const host of hosts) host.each((node) => node.limitDiskLatency(TIMELY_MS))
+    for (const host of hosts) host.forEachNode((node) => node.limitDiskLatency(TIMELY_MS))
     epoch.world.fetches.limitDelay(TIMELY_MS)
     const allows = (kind: PlannedFault["kind"]): boolean =>
       typeof faults === "string" ? faults === "all" : faults[kind] !== false
@@ -487,30 +496,30 @@ class Run {
       client: endpoint,
       call: connectProbe(request, {
         endpoint,
-        epochs: this.seenBy(endpoint),
+        epochs: this.getEpochViews(endpoint),
         limits: this.limits,
         random: random.fork(),
-        signs: this.signs,
+        signs: this.proofs,
         history: this.calls,
         nextNumber: () => ++this.lastCall
       })
     })
     this.recovery = check
     const isRestored = this.planned.some(({ kind }) => kind === "diskOlder")
-    const startMs = Math.max(this.time.nowMs, isRestored ? this.calmMs + RESTORED_MS : 0)
+    const startMs = Math.max(this.time.nowMs, isRestored ? this.faultsEndMs + RESTORED_MS : 0)
     this.time.at(startMs, () => check.start())
     this.runUntil(() => check.isOver)
     // The crashed node is back, and all other checks apply to the longer run too.
-    this.over = false
+    this.isFinished = false
     this.watch()
-    this.runUntil(() => this.over)
+    this.runUntil(() => this.isFinished)
   }
 
   /** Returns true if the client's calls must be answered although these members have failed. */
-  private tolerates(system: System, failed: ReadonlySet<NodeId>, client: Endpoint): boolean {
+  private tolerates(system: QuorumSystem, failed: ReadonlySet<NodeId>, client: Endpoint): boolean {
     const { spec, leader } = this.options
     if (leader !== undefined && failed.has(leader)) return false
-    if (system.learners !== undefined) return this.trustWith(system, failed).isServed(client)
+    if (system.learners !== undefined) return this.getTrust(system, failed).mustProgress(client)
     const running = system.members.filter((node) => !failed.has(node))
     const set = NodeSet.of(system.size, running.map(system.rank))
     const named = (spec.stateful?.intersecting ?? []).flat().map(system.named)
@@ -519,13 +528,14 @@ class Run {
 
   private conclude(): void {
     const { checkers: first } = this.epochs[0]!
-    if (this.left !== undefined) return first.fail(this.left)
+    if (this.livenessFailure !== undefined) return first.fail(this.livenessFailure)
     for (const { node, nodes } of this.options.durable === false ? [] : this.hosts) {
       for (const [number, { core }] of nodes) {
         const { checkers } = this.epochs[number - 1]!
         if (!checkers.live.includes(node)) continue
         for (const entry of core?.engine.checkpoint().entries ?? []) {
-          if (entry.kind === "installed") checkers.agreementOf(node).decisions.held(node, entry)
+          if (entry.kind === "installed")
+            checkers.getAgreement(node).decisions.onFinalState(node, entry)
         }
       }
     }
@@ -533,7 +543,7 @@ class Run {
     for (const { checkers } of this.epochs) {
       checkers.conclude()
       for (const { number, key } of checkers.calls) {
-        const isAnswered = checkers.agreements.some(({ answers }) => answers.answer(key ?? ""))
+        const isAnswered = checkers.agreements.some(({ replies }) => replies.getResult(key ?? ""))
         if (!isAnswered) continue
         if (ran.has(number)) first.fail(`P7: call ${number} ran in two epochs`)
         ran.add(number)

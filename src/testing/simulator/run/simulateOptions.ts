@@ -4,23 +4,23 @@ import type { NodeId } from "../../../base/NodeId.ts"
 import type { FaultModel } from "../../../quorum/FaultModel.ts"
 import type { QuorumRules } from "../../../quorum/QuorumSystem.ts"
 import type { PenaltyPolicy } from "../../../replica/penalties.ts"
-import type { GroupConfig, GroupValue } from "../../../runtime/group/Group.ts"
+import type { GroupConfig, ParsedGroup } from "../../../runtime/group/Group.ts"
 import type { Attack } from "../../../runtime/server/Attack.ts"
 import type { ProtocolSpec } from "../../../server/types/protocol.ts"
 import type { EventLog } from "../../../telemetry/eventLog.ts"
-import type { Checkers, Promises } from "../../invariants/checkers.ts"
+import type { Checkers, Guarantees } from "../../invariants/checkers.ts"
 import type { Trust } from "../../invariants/trust.ts"
 import type { Operation } from "../../linearizability/operation.ts"
 import type { Program } from "../client/clientProgram.ts"
-import type { CallChoice, ClientHabits } from "../client/randomCalls.ts"
+import type { CallChoice, ClientBehavior } from "../client/randomCalls.ts"
 import type { SimClient } from "../client/simClient.ts"
 import type { LinkPlan } from "../network/linkFaults.ts"
 import type { Sites } from "../network/sites.ts"
 import type { Traffic } from "../network/traffic.ts"
 import type { Trace, World } from "../network/world.ts"
 import type { SimEpoch } from "../replica/simHost.ts"
-import type { SimNode } from "../replica/simNode.ts"
-import type { Decorate, SimNodeOptions } from "../replica/simNodeOptions.ts"
+import type { SimReplica } from "../replica/simNode.ts"
+import type { ReplicaDecorator, SimReplicaOptions } from "../replica/simNodeOptions.ts"
 import type { PlannedFault } from "./faults.ts"
 import type { Recovery, RecoveryBound } from "./recovery.ts"
 
@@ -44,9 +44,9 @@ export interface SimulateOptions extends LearnerOptions {
   readonly nodes: number
   /**
    * A parsed group file, which supplies the members, their quorums and learners, and its limits.
-   * Use `groupOptions` to set it together with the other options that the file determines.
+   * Use `loadGroupOptions` to set it together with the other options that the file determines.
    */
-  readonly group?: GroupValue | undefined
+  readonly group?: ParsedGroup | undefined
   /** The number of Byzantine nodes, or their ids. With `faults: "none"` a number counts as 0. */
   readonly byzantine: number | ReadonlyArray<NodeId>
   /** What Byzantine nodes run. Default: the protocol, with messages that are changed or lost. */
@@ -67,7 +67,7 @@ export interface SimulateOptions extends LearnerOptions {
    * Calls need no answer, for example because the learners of the group can make each other wait.
    * Answers and decisions must agree all the same.
    */
-  readonly mayWait?: boolean | undefined
+  readonly allowBlocking?: boolean | undefined
   readonly seed: number
   /** The number of epochs. The members differ from one to the next; default 1. */
   readonly epochs?: number
@@ -75,7 +75,7 @@ export interface SimulateOptions extends LearnerOptions {
    * The operator also begins changes of members that he gives up at any point. Such a change may
    * name a member that does not exist. It counts as an epoch of the run.
    */
-  readonly givesUp?: boolean | undefined
+  readonly abandonsChanges?: boolean | undefined
   /**
    * In half of the runs with faults, the operator permanently shuts down removed members soon after
    * each change and restarts other members. Old epochs can then lose their quorum before they end.
@@ -100,26 +100,26 @@ export interface SimulateOptions extends LearnerOptions {
   readonly leader?: NodeId | undefined
   /** Numbers, from 1, of planned faults that are left out. */
   readonly drop?: ReadonlySet<number>
-  /** See {@link SimNodeOptions.kills}. */
-  readonly kills?: SimNodeOptions["kills"]
+  /** See {@link SimReplicaOptions.kills}. */
+  readonly kills?: SimReplicaOptions["kills"]
   /** Handlers of correct nodes may throw. */
-  readonly mayPoison?: boolean
+  readonly allowHandlerThrows?: boolean
   /** Plans events for a test. */
-  readonly script?: (parts: SimulationParts) => void
+  readonly script?: (parts: ScriptContext) => void
   /** The time at which the script has repaired all that it broke; default 0. */
   readonly scriptMs?: number
   /** Promises of this protocol, beyond those of Quorate. */
-  readonly promises: Promises
+  readonly guarantees: Guarantees
   /** Default: 2 to 5. */
   readonly clients?: number
   /** Default: 2 to 8, for each epoch. */
   readonly callsPerClient?: number
   /** Habits of clients that are not drawn from the seed. */
-  readonly habits?: Partial<ClientHabits>
+  readonly behavior?: Partial<ClientBehavior>
   /** The services of the Effects that handlers return; default: none. */
   readonly services?: Context.Context<never>
   /** Plants a bug in the nodes of all epochs, or in those of an epoch by its number. */
-  readonly decorate?: Decorate | ((epoch: number) => Decorate)
+  readonly decorate?: ReplicaDecorator | ((epoch: number) => ReplicaDecorator)
   /** The penalties for spam and faults; default: the policy of the fault model. */
   readonly policy?: PenaltyPolicy
   /**
@@ -138,7 +138,7 @@ export interface SimulateOptions extends LearnerOptions {
   /**
    * Finds what may still happen after the last answer. The run waits for it, for up to a minute.
    */
-  readonly awaits?: (run: SimulationRun) => string | undefined
+  readonly findPending?: (run: SimulationRun) => string | undefined
   /**
    * Checks bounded recovery at the end of the run: after a stable period, the group must survive a
    * crash of its leader within this bound. The protocol's `leader` hook identifies the leader.
@@ -155,9 +155,9 @@ export interface SimulateOptions extends LearnerOptions {
 }
 
 /** The parts of a run that {@link SimulateOptions.script} may use. */
-export interface SimulationParts {
+export interface ScriptContext {
   readonly world: World
-  readonly nodes: ReadonlyArray<SimNode>
+  readonly nodes: ReadonlyArray<SimReplica>
   readonly clients: ReadonlyArray<SimClient>
 }
 
@@ -180,7 +180,7 @@ export interface SimulationRun {
   readonly crashes: number
   readonly breaks: number
   /** The number of calls that were answered. */
-  readonly answered: number
+  readonly completed: number
   /** What programs did, as they name it. */
   readonly operations: ReadonlyArray<Operation>
   /** All calls of clients, named by method. */
@@ -199,7 +199,7 @@ export interface SimulationRun {
   readonly faults: ReadonlyArray<PlannedFault>
   /** Messages and bytes over each link, by direction and kind. */
   readonly traffic: ReadonlyArray<Traffic>
-  readonly nodes: ReadonlyArray<SimNode>
+  readonly nodes: ReadonlyArray<SimReplica>
   /** Limits of nodes and clients, some of them drawn from the seed. */
   readonly limits: Limits
 }

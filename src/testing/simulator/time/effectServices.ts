@@ -10,7 +10,7 @@ import type { Prng } from "../../../base/prng.ts"
  * Gives Effects the time and the random numbers of the simulation, so that one seed repeats them.
  * @param sleep default: an Effect that sleeps never goes on
  */
-export const machineOf = (
+export const makeSimServices = (
   random: Prng,
   nowMs: () => number,
   sleep: Clock.Clock["sleep"] = () => Effect.never
@@ -37,7 +37,7 @@ export const machineOf = (
  * Gives programs the same, and lets them sleep and take turns.
  * @param later runs a function after a delay, and returns one that cancels this
  */
-export const programMachine = (
+export const makeProgramServices = (
   random: Prng,
   nowMs: () => number,
   later: (run: () => void, delayMs?: number) => () => void
@@ -50,5 +50,5 @@ export const programMachine = (
     )
   }
   const scheduler = new Scheduler.MixedScheduler("async", later)
-  return Context.add(machineOf(random, nowMs, sleep), Scheduler.Scheduler, scheduler)
+  return Context.add(makeSimServices(random, nowMs, sleep), Scheduler.Scheduler, scheduler)
 }

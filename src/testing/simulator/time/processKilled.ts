@@ -1,13 +1,13 @@
 /** Unwinds the stack of a process that was killed in the middle of a step or a write. */
-export class ProcessKilled extends Error {
-  override readonly name = "ProcessKilled"
+export class ProcessKilledError extends Error {
+  override readonly name = "ProcessKilledError"
 }
 
 /** Runs code of a process until its end, or until the process is killed. */
-export const untilKilled = (run: () => void): void => {
+export const runUntilKilled = (run: () => void): void => {
   try {
     run()
   } catch (thrown) {
-    if (!(thrown instanceof ProcessKilled)) throw thrown
+    if (!(thrown instanceof ProcessKilledError)) throw thrown
   }
 }

@@ -9,7 +9,7 @@ export const drawSkewMs = (random: Prng): number => {
   return (random.below(steps) - steps / 2) * stepMs
 }
 
-export const networkTiming = (random: Prng) => ({
+export const drawNetworkTiming = (random: Prng) => ({
   delayMsMax: 1 + random.below(20),
   slowPerMille: random.below(100),
   slowMsMax: 20 + random.below(200),
@@ -17,7 +17,7 @@ export const networkTiming = (random: Prng) => ({
   noticeMsMax: 1 + random.below(300)
 })
 
-export const diskTiming = (random: Prng) => ({
+export const drawDiskTiming = (random: Prng) => ({
   syncMsMax: 1 + random.below(15),
   slowPerMille: random.below(100),
   slowMsMax: 20 + random.below(150)

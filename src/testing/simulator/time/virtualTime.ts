@@ -1,12 +1,12 @@
 import { assert } from "../../../base/assert.ts"
 import { Fifo } from "../../../base/fifo.ts"
-import { type Timed, Timers } from "../../../client/timerHeap.ts"
+import { type TimerEntry, TimerHeap } from "../../../client/timerHeap.ts"
 
 /** The most events of one simulated run. A run with more is in an endless loop. */
 const EVENTS_MAX = 16_777_216
 
 /** Everything that happens at one time, in the order in which it was planned. */
-interface Moment extends Timed {
+interface TimeSlot extends TimerEntry {
   readonly actions: Fifo<() => void>
 }
 
@@ -18,8 +18,8 @@ export class VirtualTime {
   /** Milliseconds since the run began. */
   nowMs = 0
   steps = 0
-  private readonly moments = new Timers<Moment>()
-  private readonly byTime = new Map<number, Moment>()
+  private readonly slots = new TimerHeap<TimeSlot>()
+  private readonly byTime = new Map<number, TimeSlot>()
 
   /** Runs `action` in `delayMs` milliseconds, which must be an integer of at least 0. */
   after(delayMs: number, action: () => void): void {
@@ -32,21 +32,21 @@ export class VirtualTime {
   at(atMs: number, action: () => void): void {
     let moment = this.byTime.get(atMs)
     if (moment === undefined) {
-      moment = { atMs, place: -1, actions: new Fifo() }
+      moment = { atMs, heapIndex: -1, actions: new Fifo() }
       this.byTime.set(atMs, moment)
-      this.moments.add(moment)
+      this.slots.add(moment)
     }
     moment.actions.push(action)
   }
 
   /** Runs the next event; false if there is none. */
   next(): boolean {
-    const moment = this.moments.first
+    const moment = this.slots.first
     if (moment === undefined) return false
     const { atMs, actions } = moment
     const action = actions.shift()!
     if (actions.length === 0) {
-      this.moments.remove(moment)
+      this.slots.remove(moment)
       this.byTime.delete(atMs)
     }
     this.nowMs = atMs
