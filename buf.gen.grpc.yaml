@@ -1,5 +1,5 @@
-# npm run generate:grpc. The services of gRPC's own that every node serves. Their .proto files come
-# with packages of the gRPC project.
+# npm run tool -- generate-grpc. The services of gRPC's own that every node serves. Their .proto
+# files come with packages of the gRPC project.
 version: v2
 inputs:
   - directory: node_modules/grpc-health-check/proto

@@ -1,5 +1,5 @@
 /**
- * `npm run generate:check`: generates anew and fails where the checked-in files differ from it.
+ * Part of `npm run check`: regenerates the code and fails if the checked-in files differ.
  * The new files stay, so the remedy is to look at them and commit them.
  */
 import { spawnSync } from "node:child_process"

@@ -1,7 +1,7 @@
-// Runs before the scripts of this repository, and installs the packages that are missing: those of
-// the repository, and those of the folders that it is given. One of them is the Node.js that the
-// scripts run in, because `npm run` puts node_modules/.bin first in PATH. This is plain JavaScript
-// without packages, because an old Node.js must run it in a new clone.
+// Installs missing or outdated packages, for the repository and for each directory passed as an
+// argument. It runs before `npm start`, the test scripts and `npm run tool`. One of the packages is
+// the Node.js version that all scripts use, because `npm run` puts node_modules/.bin first in PATH.
+// This file is plain JavaScript without dependencies so that an old Node.js can run it.
 import { spawnSync } from "node:child_process"
 import { existsSync, readFileSync } from "node:fs"
 import { join } from "node:path"

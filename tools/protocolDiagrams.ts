@@ -1,6 +1,6 @@
 /**
- * `npm run pictures`: draws the pictures of docs/protocols. Each shows the messages of one call in
- * a simulated run without faults.
+ * `npm run tool -- diagrams`: draws the pictures of docs/protocols. Each shows the messages of one
+ * call in a simulated run without faults.
  */
 import { writeFileSync } from "node:fs"
 import * as Context from "effect/Context"

@@ -25,8 +25,8 @@ jobs:
       - run: >-
           npm pkg set --workspaces --include-workspace-root
           "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
-      - run: npm run release
-      - run: npm run site -- --base "/${GITHUB_REPOSITORY#*/}/"
+      - run: npm run tool -- release
+      - run: npm run tool -- site --base "/${GITHUB_REPOSITORY#*/}/"
       - uses: actions/upload-artifact@v4
         with:
           name: archives

@@ -16,5 +16,5 @@ export const readRows = (file: string): ReadonlyArray<Row> => {
 export const formatSource = (name: string, rows: ReadonlyArray<Row>): string => {
   const all = (field: string): string => [...new Set(rows.map((row) => row[field]))].join("; ")
   return `[${rows.length} runs](figures/${name}.csv) on ${all("machine")}, commit
-${all("commit")}. Repeat them with \`npm run figures -- --only ${name} --again\`.`
+${all("commit")}. Repeat them with \`npm run tool -- figures --only ${name} --again\`.`
 }

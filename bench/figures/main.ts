@@ -1,4 +1,4 @@
-/** `npm run figures`: measures the figures of docs/evaluation.md, and puts them into the page. */
+/** `npm run tool -- figures`: measures the figures of docs/evaluation.md and updates the page. */
 import { execFile } from "node:child_process"
 import {
   appendFileSync,
@@ -21,7 +21,7 @@ import { BASELINE_ARGS, formatBaselines, toBaselinesCsv } from "./peers.ts"
 import { formatLibraryTable, formatSizeTable } from "./size.ts"
 
 const PARTS = ["peers", ...FIGURES.map(({ name }) => name), "size"]
-const HELP = `npm run figures -- [options]
+const HELP = `npm run tool -- figures [options]
 
 Measures the figures of docs/evaluation.md, draws them, and puts them into the page. It takes four
 hours, and nothing else should run meanwhile. Stopped, it goes on where it was: runs that the CSV

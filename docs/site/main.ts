@@ -1,4 +1,4 @@
-/** `npm run site`: builds the site from the pages of the repository. */
+/** `npm run tool -- site`: builds the site from the pages of the repository. */
 import { execFileSync } from "node:child_process"
 import { cpSync, rmSync } from "node:fs"
 import { join } from "node:path"
@@ -8,7 +8,7 @@ import { writeApi } from "./api.ts"
 import { PACKAGE, PAGES, ROOT } from "./folders.ts"
 import { writePages } from "./pages.ts"
 
-const HELP = `npm run site -- [options]
+const HELP = `npm run tool -- site [options]
 
 Builds the site, with the playground, into docs/site/dist. Any host of static files can serve it.
 

@@ -51,16 +51,16 @@ export const checkCodeBlocks = (
     return broken(`differs from ${file}`)
   })
 
-/** `npm run X`, `npm test` and `npm start` must be scripts of package.json. */
+/** `npm run X`, `npm test` and `npm start` must name scripts, and `tool -- X` must name a tool. */
 export const checkCommands = (
   { path, text }: Source,
-  scripts: ReadonlySet<string>
+  commands: ReadonlySet<string>
 ): ReadonlyArray<Violation> =>
   text.split("\n").flatMap((content, at) =>
-    [...content.matchAll(/\bnpm (?:run (?:--?\S+ )*([\w:]+)|(test|start)\b)/g)]
+    [...content.matchAll(/\bnpm (?:run (?:--?\S+ )*(tool -- [a-z][\w-]*|[\w:]+)|(test|start)\b)/g)]
       .map(([, run, short]) => run ?? short!)
-      .filter((script) => !scripts.has(script))
-      .map((script) => ({ path, line: at + 1, what: `package.json has no script ${script}` }))
+      .filter((command) => !commands.has(command))
+      .map((command) => ({ path, line: at + 1, what: `unknown command: ${command}` }))
   )
 
 /** Rows `| \`limit\` | 1,024 | … |` must give the limit's value. */

@@ -24,7 +24,8 @@ describe("a README", () => {
   })
 
   it("names commands that exist, like every other page", () => {
-    const known = new Set(Object.keys(scripts))
+    const tools = Object.keys(JSON.parse(readSource("tools/tools.json").text))
+    const known = new Set([...Object.keys(scripts), ...tools.map((name) => `tool -- ${name}`)])
     expect(formatViolations(docs.flatMap((source) => checkCommands(source, known)))).toEqual([])
   })
 })
@@ -125,7 +126,8 @@ describe("the check of READMEs", () => {
     expect(commands("npm test, npm ci, `npm run sim -- --seed 1`, npm run --silent sim")).toEqual(
       []
     )
-    expect(commands("npm start < input")).toEqual(["package.json has no script start"])
-    expect(commands("npm run bench -- x")).toEqual(["package.json has no script bench"])
+    expect(commands("npm start < input")).toEqual(["unknown command: start"])
+    expect(commands("npm run bench -- x")).toEqual(["unknown command: bench"])
+    expect(commands("npm run tool -- x --help")).toEqual(["unknown command: tool -- x"])
   })
 })

@@ -1,5 +1,5 @@
 /**
- * `npm run fuzz -- [--target NAME] [--inputs N] [--seed S] [--json]`: decoders against mutated
+ * `npm run tool -- fuzz [--target NAME] [--inputs N] [--seed S] [--json]`: decoders against mutated
  * bytes. Without a target all of them share the inputs. An input that breaks a decoder is
  * kept in test/fuzz/findings, and the command ends with 1.
  */

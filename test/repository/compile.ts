@@ -1,4 +1,4 @@
-/** Runs the compiler as `npm run types` does, and gives what it says. */
+/** Runs the compiler as `npm run typecheck` does, and gives what it says. */
 import { execFile } from "node:child_process"
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"

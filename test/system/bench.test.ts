@@ -51,7 +51,7 @@ const ownProtocol = async (): Promise<string> => {
   return join(folder, "bench.ts")
 }
 
-describe("npm run figures", () => {
+describe("npm run tool -- figures", () => {
   const figures = async (...options: ReadonlyArray<string>): Promise<string> => {
     const command = ["--conditions=quorate-source", "bench/figures/main.ts", "--quick", ...options]
     return (await promisify(execFile)(process.execPath, command, { cwd: ROOT })).stderr

@@ -1,4 +1,4 @@
-/** The output and the exit codes of `npm run lin`. */
+/** The output and the exit codes of `npm run tool -- linearizability`. */
 import { spawnSync } from "node:child_process"
 import { readFileSync } from "node:fs"
 import { tmpdir } from "node:os"
@@ -20,7 +20,7 @@ const lin = (args: ReadonlyArray<string>, { from = ROOT, cwd = ROOT } = {}) => {
   return { stdout, stderr, status }
 }
 
-describe("npm run lin", () => {
+describe("npm run tool -- linearizability", () => {
   it.each(["etcd", "kv"])("prints one line for each history of %s", (model) => {
     const known = readFileSync(join(FOLDER, "verdicts.tsv"), "utf8")
       .split("\n")
@@ -56,8 +56,8 @@ describe("npm run lin", () => {
     client 0, 54 to 55 ms: append {key: "7", value: "x 0 3 y"} → "x 0 3 y"
   Before it the state is "x 0 0 yx 0 3 y", so the answer must be "x 0 0 yx 0 3 y".
 `)
-    expect(stderr).toBe(`lin: none: ENOENT: no such file or directory, open 'none'
-lin: package.json: no line has an operation in this format
+    expect(stderr).toBe(`linearizability: none: ENOENT: no such file or directory, open 'none'
+linearizability: package.json: no line has an operation in this format
 `)
     expect(status).toBe(2)
   })
@@ -68,7 +68,9 @@ lin: package.json: no line has an operation in this format
       expect([stdout, status]).toEqual(["", 2])
       return stderr
     }
-    expect(refusal()).toBe("lin: --model is missing, one of etcd, kv; --help lists the options\n")
+    expect(refusal()).toBe(
+      "linearizability: --model is missing, one of etcd, kv; --help lists the options\n"
+    )
     expect(refusal("--model", "x", "a")).toContain("--model x is none of etcd, kv;")
     expect(refusal("--model", "etcd", join(FOLDER, "kv/c01-ok.txt"))).toContain(
       "line 1 is no event of this format"

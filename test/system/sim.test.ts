@@ -1,4 +1,4 @@
-/** The output and the exit codes of `npm run sim` and `npm run sim:crashes`. */
+/** The output and the exit codes of `npm run sim` and `npm run tool -- crash-points`. */
 import { execFile } from "node:child_process"
 import { mkdtemp, readFile, rm } from "node:fs/promises"
 import { tmpdir } from "node:os"
@@ -106,7 +106,7 @@ describe("npm run sim", () => {
   })
 })
 
-describe("npm run sim:crashes", () => {
+describe("npm run tool -- crash-points", () => {
   it("tries every K-th crash point, from the I-th on", async () => {
     const { code, stdout } = await crashes("--scenario", "sum", "--every", "100", "--first", "150")
     const [, tried, all] = stdout.match(/^sum: (\d+) of (\d+) crash points, .*\n0 failures\n$/)!
@@ -120,7 +120,7 @@ describe("npm run sim:crashes", () => {
     [["--scenario", "sum", "--first", "99999"], "--first 99999 is above the last crash point"]
   ])("never passes for having tried nothing: %j", async (args, what) => {
     const { code, stderr } = await crashes(...args)
-    expect([code, stderr.slice(0, 13 + what.length)]).toEqual([2, `sim:crashes: ${what}`])
+    expect([code, stderr.slice(0, 14 + what.length)]).toEqual([2, `crash-points: ${what}`])
     expect(stderr.trimEnd().split("\n")).toHaveLength(1)
   })
 })

@@ -1,4 +1,4 @@
-/** What `npm run tla` gives to TLC. The specifications are not in this repository. */
+/** What `npm run tool -- tla` gives to TLC. The specifications are not in this repository. */
 import { expect, it } from "vitest"
 import { hpaxos } from "../../tools/tla/hpaxos.ts"
 import { paxos } from "../../tools/tla/paxos.ts"

@@ -1,4 +1,4 @@
-/** `npm run lin`: tells whether recorded histories are linearizable. */
+/** `npm run tool -- linearizability`: tells whether recorded histories are linearizable. */
 import { existsSync, readFileSync } from "node:fs"
 import { resolve } from "node:path"
 import { parseArgs } from "node:util"
@@ -8,7 +8,7 @@ import { FORMATS, type Format, readHistory } from "./recordedHistories.ts"
 
 const HELP = `Tells whether recorded histories are linearizable.
 
-  npm run lin -- --model NAME [options] FILE...
+  npm run tool -- linearizability --model NAME [options] FILE...
 
   --model NAME   etcd: a register with read, write and compare-and-set, as Jepsen logs it
                  kv: a map with get, put and append
@@ -25,7 +25,7 @@ Exit code: 0, whatever the result; 2 for wrong options, or if a file cannot be r
 /** They take about a gigabyte, for each key. */
 const STEPS_MAX = 5_000_000
 
-const usage: FailUsage = makeUsage("lin")
+const usage: FailUsage = makeUsage("linearizability")
 const parseInteger = makeIntegerParser(usage)
 
 const readOptions = () =>
@@ -71,7 +71,7 @@ const main = (): void => {
     try {
       check(file, format, seconds, values.explain)
     } catch (error) {
-      process.stderr.write(`lin: ${file}: ${(error as Error).message}\n`)
+      process.stderr.write(`linearizability: ${file}: ${(error as Error).message}\n`)
       process.exitCode = 2
     }
   }

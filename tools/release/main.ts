@@ -1,4 +1,4 @@
-/** `npm run release`: does all that comes before `npm publish`. */
+/** `npm run tool -- release`: does all that comes before `npm publish`. */
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join, relative } from "node:path"
@@ -8,7 +8,7 @@ import { FreshInstall, MANAGERS } from "./quickstart.ts"
 import { pack, publish } from "./registry.ts"
 import { ROOT, sh } from "./shell.ts"
 
-const HELP = `npm run release -- [options]
+const HELP = `npm run tool -- release [options]
 
 Checks the repository, and packs its three packages into tmp/release. Then it publishes them to a
 registry on this machine, and follows the first pages of the guide in empty folders: with Node 22

@@ -1,4 +1,4 @@
-/** `npm run sim:crashes`: kills a node at every step and disk operation, one run for each. */
+/** `npm run tool -- crash-points`: crashes a node at every step and disk operation in turn. */
 import { parseArgs } from "node:util"
 import { crashAt, listCrashPoints } from "quorate/testing"
 import { type FailUsage, makeIntegerParser, makeUsage, parseOrExit } from "../lib/options.ts"
@@ -10,7 +10,7 @@ const NAMES = Object.keys(SCENARIOS)
 
 const HELP = `Kills a node after each step of its engine and operation of its disk, one run each.
 
-  npm run sim:crashes -- [options]
+  npm run tool -- crash-points [options]
 
   --scenario NAME   default: each in turn. One of
 ${NAMES}  --seed S          seed of the scenario; default 1
@@ -23,7 +23,7 @@ Exit code: 0; 1 when a run broke a promise, with a line that repeats it; 2 for w
 `
 const FAILURES_SHOWN = 10
 
-const usage: FailUsage = makeUsage("sim:crashes")
+const usage: FailUsage = makeUsage("crash-points")
 const parseInteger = makeIntegerParser(usage)
 
 const readOptions = () => {
@@ -73,7 +73,7 @@ const main = (): void => {
       const line =
         `--scenario "${name}" --seed ${seed} --again ${again} ` +
         `--every ${all.length} --first ${at}`
-      process.stderr.write(`${where}: ${failure}\n  repeat: npm run sim:crashes -- ${line}\n`)
+      process.stderr.write(`${where}: ${failure}\n  repeat: npm run tool -- crash-points ${line}\n`)
     }
     const seconds = Math.round(performance.now() - startMs) / 1000
     process.stdout.write(`${name}: ${points.length} of ${all.length} crash points, ${seconds} s\n`)

@@ -60,7 +60,7 @@ const HELP = `Runs a protocol under random schedules in virtual time, and checks
   --diagram FILE    writes a page that shows the run as a space-time diagram, or with a name that
                     ends in .json the recorded run; with --runs 1, of one protocol
   --trace           prints the events of each run on stderr
-  --exhaust         tries every order of messages in small groups instead, one a core; --protocol
+  --model-check     tries every order of messages in small groups instead, one a core; --protocol
                     has some of ${Object.keys(SMALL_GROUPS).join(", ")}
   --seconds S       of each such group; default 60
   --help            this text
@@ -99,7 +99,7 @@ const readOptions = () =>
         traffic: { type: "boolean", default: false },
         diagram: { type: "string" },
         trace: { type: "boolean", default: false },
-        exhaust: { type: "boolean", default: false },
+        "model-check": { type: "boolean", default: false },
         seconds: { type: "string", default: "60" },
         help: { type: "boolean", default: false }
       }
@@ -313,7 +313,7 @@ const main = async (): Promise<void> => {
   const values = readOptions()
   if (values.help) return void process.stdout.write(HELP)
   const { protocol, group, faults } = values
-  if (values.exhaust)
+  if (values["model-check"])
     return modelCheck(protocol, parseInteger("seconds", values.seconds, 1, 86_400))
   const targets = group === undefined ? protocolTargets(protocol) : groupTargets(group, values)
   const networks = NETWORKS[values.network]

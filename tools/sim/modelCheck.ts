@@ -1,4 +1,4 @@
-/** `npm run sim -- --exhaust`: tries every order of messages in small groups, one a core. */
+/** `npm run sim -- --model-check`: tries every order of messages in small groups, one a core. */
 import { availableParallelism } from "node:os"
 import { Worker } from "node:worker_threads"
 import type { ModelChecker } from "quorate/testing"

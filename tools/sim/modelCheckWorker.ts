@@ -1,4 +1,4 @@
-/** A thread that searches one group for `npm run sim -- --exhaust`. */
+/** A thread that searches one group for `npm run sim -- --model-check`. */
 import { parentPort, workerData } from "node:worker_threads"
 import * as Effect from "effect/Effect"
 import type { WorkerEvent } from "./modelCheck.ts"

@@ -1,4 +1,4 @@
-/** Runs without faults. `npm run sim:crashes` repeats them with a crash at every step. */
+/** Runs without faults. `npm run tool -- crash-points` repeats them with a crash at every step. */
 import { encodeCalls, type SimulateOptions } from "quorate/testing"
 import { put } from "../../apps/paxos/kv/commands.ts"
 import { encodeCommand } from "../../apps/paxos/kv/replicatedStore.ts"

@@ -1,4 +1,4 @@
-/** Groups of which `npm run sim -- --exhaust` tries every order of messages. */
+/** Groups of which `npm run sim -- --model-check` tries every order of messages. */
 import type * as Effect from "effect/Effect"
 import { StateMachine } from "quorate"
 import { linearizable, ModelChecker, Models, operation, type Verdict } from "quorate/testing"

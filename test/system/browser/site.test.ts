@@ -13,7 +13,7 @@ const DIST = join(ROOT, "docs/site/dist")
 /** As on GitHub Pages. */
 const BASE = "/quorate/"
 const host = await serveStatic(DIST, BASE)
-beforeAll(() => sh(`npm run site -- --base ${BASE}`, { cwd: ROOT, env: process.env }))
+beforeAll(() => sh(`npm run tool -- site --base ${BASE}`, { cwd: ROOT, env: process.env }))
 afterAll(host.close)
 
 const html = (path: string): string => readFileSync(join(DIST, path), "utf8")

@@ -1,6 +1,6 @@
 /**
- * A slice of `npm run release`: one machine follows the first pages, with the packages from a
- * registry. Then the tests look at what it has installed.
+ * A slice of `npm run tool -- release`: one machine follows the first pages, with the packages from
+ * a registry. Then the tests look at what it has installed.
  */
 import {
   existsSync,

@@ -1,4 +1,4 @@
-/** Crashes a node at one crash point in 151. `npm run sim:crashes` tries all. */
+/** Crashes a node at one crash point in 151. `npm run tool -- crash-points` tries all. */
 import { describe, expect, it } from "vitest"
 import { recordMarks } from "../../../src/base/coverageMark.ts"
 import type { NodeId } from "../../../src/base/NodeId.ts"
