@@ -34,7 +34,7 @@ options of a new group
   --faults byzantine|crash   what a faulty node does (default byzantine)
   --f F                      how many may be faulty (default: the most that N nodes allow)
   --durable                  nodes log their messages to disk, and survive restarts
-  --links STRENGTH           encrypted (default) or plaintext
+  --security LEVEL           encrypted (default) or plaintext
   --address HOST:PORT        of node 1, again for node 2 … (default 127.0.0.1:7001 …)
   --clients N                create and list DIR/client-1.pem … instead of client.pem
   --clients any              open the group to everyone who can reach it
@@ -65,7 +65,7 @@ const parseOptions = (args: ReadonlyArray<string>) =>
         faults: { type: "string" },
         f: { type: "string" },
         durable: { type: "boolean" },
-        links: { type: "string" },
+        security: { type: "string" },
         address: { type: "string", multiple: true },
         clients: { type: "string" },
         key: { type: "string" },
@@ -196,7 +196,7 @@ interface KeylessGroup {
 }
 
 const makeKeylessGroup = (options: Options): KeylessGroup => {
-  const { group, faults = "byzantine", f, durable = false, links = "encrypted" } = options
+  const { group, faults = "byzantine", f, durable = false, security: links = "encrypted" } = options
   if (group === undefined || options.nodes === undefined) throw new CliError(2, USAGE)
   const count = parseIntegerFlag("nodes", options.nodes, 1)
   const addresses =

@@ -11,7 +11,7 @@ import { runRecover } from "./recover.ts"
 
 const HELP = `quorate keygen     makes keys of nodes with their group file, or one key
 quorate diagram    makes a page that shows a recorded run
-quorate begin      begins a new group of quorate/replicated
+quorate bootstrap      begins a new group of quorate/replicated
 quorate remove     takes stopped instances out of such a group
 quorate state      shows the state of a service with quorate/replicated
 quorate backup     writes it to a file
@@ -29,8 +29,8 @@ const run = ([command, ...args]: ReadonlyArray<string>): CommandResult | Promise
   if (altered !== undefined) return { code: 2, stderr: `quorate: ${altered} is no UTF-8\n` }
   if (command === "keygen") return runKeygen(args)
   if (command === "diagram") return runDiagram(args)
-  if (command === "begin")
-    return import("./replicated/bootstrap.ts").then(({ begin }) => begin(args))
+  if (command === "bootstrap")
+    return import("./replicated/bootstrap.ts").then(({ bootstrap }) => bootstrap(args))
   if (command === "recover") return runRecover(args)
   if (command === "debug") return runDebug(args)
   if (command === "remove")

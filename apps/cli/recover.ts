@@ -36,8 +36,8 @@ import { SurvivorWals } from "./survivorLogs.ts"
 
 export const RECOVER_HELP = `quorate recover: lets a group go on after most members are lost
 
-  quorate recover --data FOLDER --out NEW [--group FILE --id N] [--address HOST:PORT]
-      --data FOLDER          the data folder of the member that is left; it stays as it is
+  quorate recover --data-dir FOLDER --out NEW [--group FILE --id N] [--address HOST:PORT]
+      --data-dir FOLDER          the data folder of the member that is left; it stays as it is
       --out NEW              the data folder with which this member goes on, alone
       --group FILE --id N    the group file, and which member it is. Not for quorate/replicated,
                              whose folder knows both
@@ -53,7 +53,7 @@ If several members are left, take the one that wrote last.
 A corrupt log is salvaged up to the corruption, and the output states what is missing.
 
 A member that was left behind, and comes back, sets its data aside. To read them, give the folder
-"set-aside" as --data, and a free address.
+"set-aside" as --data-dir, and a free address.
 
 Exit codes: 0 made, 1 not made, 2 not understood.
 `
@@ -61,17 +61,24 @@ Exit codes: 0 made, 1 not made, 2 not understood.
 export const runRecover = (args: ReadonlyArray<string>): CommandResult =>
   runCommand("recover", () => {
     const text = { type: "string" } as const
-    const options = { data: text, backup: text, out: text, group: text, id: text, address: text }
+    const options = {
+      "data-dir": text,
+      backup: text,
+      out: text,
+      group: text,
+      id: text,
+      address: text
+    }
     const help = { type: "boolean" } as const
     const { values } = readOptions(() =>
       parseArgs({ args: [...args], options: { ...options, help } })
     )
     if (values.help === true) return { code: 0, stdout: RECOVER_HELP }
-    const { data, backup, group, id, address } = values
+    const { "data-dir": data, backup, group, id, address } = values
     // The new group file is named after the directory, so a trailing slash must go.
     const out = values.out?.replace(/(?<=.)\/+$/, "")
     if (out === undefined || (data === undefined) === (backup === undefined))
-      throw new CliError(2, "give --out, and --data or --backup")
+      throw new CliError(2, "give --out, and --data-dir or --backup")
     try {
       const stdout = createDataDirectory(out, (staging) =>
         data === undefined
@@ -144,7 +151,7 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
     if (store.live.length === 0 && disk.list().includes(QUARANTINE_DIR))
       throw new CliError(
         1,
-        `${folder} has set its data aside; give --data ${join(folder, QUARANTINE_DIR)}`
+        `${folder} has set its data aside; give --data-dir ${join(folder, QUARANTINE_DIR)}`
       )
     const plans = store.live.length > 0 ? store.live : [given]
     const previous = [...plans, ...store.cancelled]
@@ -235,7 +242,7 @@ Clients need this group file, too.
 }
 
 const formatStartHint = (id: number, out: string): string =>
-  `Start node ${id} with --data ${out} --group ${out}.json`
+  `Start node ${id} with --data-dir ${out} --group ${out}.json`
 
 const NAME_BYTES = 6
 

@@ -8,7 +8,7 @@ const USAGE = `hetpaxos: learners that trust different nodes
   check GROUP [--svg FILE]
       describe the learner graph of the group file GROUP; --svg also draws it. Exits with 1 if
       nodes reject the graph: it is invalid, or it can stall and does not set "allowStalls"
-  serve GROUP --id N --key FILE --data FOLDER [--init] [--metrics PORT]
+  serve GROUP --id N --key FILE --data-dir FOLDER [--init] [--metrics PORT]
       runs node N of a log until it is told to stop; --init makes the folder, at the first start;
       --metrics serves /metrics, /healthz and /readyz on a local port, or on HOST:PORT
   append GROUP TEXT [--learner NAME] [--key FILE]
@@ -24,7 +24,7 @@ const OPTIONS = {
   svg: text,
   id: text,
   key: text,
-  data: text,
+  "data-dir": text,
   metrics: text,
   init: flag,
   help: flag,
@@ -34,7 +34,7 @@ const OPTIONS = {
 
 const main = async (): Promise<void> => {
   const { values, positionals } = parseArgs({ options: OPTIONS, allowPositionals: true })
-  const { svg, id, key, data, init, help, learner, from } = values
+  const { svg, id, key, "data-dir": data, init, help, learner, from } = values
   const [command, group, what, ...more] = positionals
   if (help) return console.log(USAGE)
   const { CommandLine } = await import("quorate/platform-node")

@@ -117,9 +117,9 @@ export interface StartOptions {
   readonly dataDir: string
   /**
    * True: a new group begins once all instances run, and none has a state. False: they also wait
-   * for a person, who runs `npx quorate begin` once; with a group file they end. After a power cut
-   * they may be an old group that has lost its disks. Default: true where all addresses are on this
-   * machine.
+   * for a person, who runs `npx quorate bootstrap` once; with a group file they end. After a power
+   * cut they may be an old group that has lost its disks. Default: true where all addresses are on
+   * this machine.
    */
   readonly bootstrap?: boolean | undefined
   /**

@@ -131,7 +131,7 @@ const startQuorate = async (): Promise<QueueSystem> => {
   const [ports, own] = [await findFreePorts(3), await findFreePorts(3)]
   const nodes = own.map((port) => `127.0.0.1:${port}`)
   const instances = ports.map((port, i) => {
-    const env = { ...process.env, PORT: `${port}`, SELF: `${i + 1}`, NODES: nodes.join() }
+    const env = { ...process.env, PORT: `${port}`, ID: `${i + 1}`, NODES: nodes.join() }
     return start(process.execPath, [...SOURCE, resolvePath("../../examples/queue/server.ts")], {
       env
     })

@@ -8,8 +8,8 @@ const NODES = IDS.map((self) => `127.0.0.1:710${self}`).join(",")
 
 const keepRunning = async (self: number): Promise<void> => {
   for (;;) {
-    const DATA = fileURLToPath(new URL(`data-${self}`, import.meta.url))
-    const env = { ...process.env, NODES, DATA, SELF: `${self}`, PORT: `800${self}` }
+    const DATA_DIR = fileURLToPath(new URL(`data-${self}`, import.meta.url))
+    const env = { ...process.env, NODES, DATA_DIR, ID: `${self}`, PORT: `800${self}` }
     const instance = fork(fileURLToPath(new URL("server.ts", import.meta.url)), { env })
     console.log(`instance ${self}: end it with kill -9 ${instance.pid}`)
     const end = () => void instance.kill()

@@ -1,13 +1,13 @@
 /**
- * One instance: PORT=8001 SELF=1 NODES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103. On several
+ * One instance: PORT=8001 ID=1 NODES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103. On several
  * machines all of them need the same QUORATE_SECRET.
  */
 import { readFileSync } from "node:fs"
 import { createServer, type ServerResponse } from "node:http"
 import { seats } from "./seats.ts"
 
-const { PORT = "8001", SELF = "1", NODES, DATA = `data-${SELF}` } = process.env
-const node = await seats.start({ nodes: NODES, id: SELF, dataDir: DATA })
+const { PORT = "8001", ID = "1", NODES, DATA_DIR = `data-${ID}` } = process.env
+const node = await seats.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
 // An instance cannot go on if its disk is full, for example. Something must start it again.
 node.stopped.catch(({ message }) => {
   console.error(message)

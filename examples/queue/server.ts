@@ -1,12 +1,12 @@
 /**
- * One instance: PORT=8001 SELF=1 NODES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103. On several
+ * One instance: PORT=8001 ID=1 NODES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103. On several
  * machines all of them need the same QUORATE_SECRET.
  */
 import Fastify from "fastify"
 import { byTime, type Job, queue } from "./queue.ts"
 
-const { PORT = "8001", SELF = "1", NODES, DATA = `data-${SELF}` } = process.env
-const node = await queue.start({ nodes: NODES, id: SELF, dataDir: DATA })
+const { PORT = "8001", ID = "1", NODES, DATA_DIR = `data-${ID}` } = process.env
+const node = await queue.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
 // An instance cannot go on if its disk is full, for example. Something must start it again.
 node.stopped.catch(({ message }) => {
   console.error(message)
@@ -86,5 +86,5 @@ process.once("SIGTERM", async () => {
   process.exit()
 })
 console.log(await app.listen({ port: Number(PORT), host: "127.0.0.1" }))
-const address = NODES?.split(",")[Number(SELF) - 1] ?? "127.0.0.1:7100"
+const address = NODES?.split(",")[Number(ID) - 1] ?? "127.0.0.1:7100"
 console.log(`see what it has: npx quorate state ${address}`)

@@ -147,7 +147,7 @@ describe("a group that keygen made with its defaults", () => {
     const stop = await run(storeNode(file, 1, { key: keyOf(1), dataDir: data }))
     await stop()
     expect(
-      (await runRecover(["--data", data, "--out", out, "--group", file, "--id", "1"])).code
+      (await runRecover(["--data-dir", data, "--out", out, "--group", file, "--id", "1"])).code
     ).toBe(0)
     await run(storeNode(`${out}.json`, 1, { key: keyOf(1), dataDir: out, init: false }))
 

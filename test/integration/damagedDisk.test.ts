@@ -132,7 +132,7 @@ describe("a replica with a damaged disk", () => {
     await cluster.warns(/^replica data quarantined: .* has received message/)
     stop.abort()
     assert.match(await stale, /abort/i)
-    const { stdout } = runRecover(["--data", cluster.path(2), "--out", cluster.path("out")])
+    const { stdout } = runRecover(["--data-dir", cluster.path(2), "--out", cluster.path("out")])
     assert.match(stdout!, /was quarantined: .* has received message/)
     // With its log deleted, only the marker can make the replica report the same cause again.
     rmSync(cluster.log(2))
@@ -157,7 +157,7 @@ describe("a replica with a damaged disk", () => {
   it("logs a truncated tail and keeps its identity after a torn write", async () => {
     const cluster = await Cluster.stopped(1)
     appendFileSync(cluster.log(1), "torn")
-    const { stdout } = runRecover(["--data", cluster.path(1), "--out", cluster.path("out")])
+    const { stdout } = runRecover(["--data-dir", cluster.path(1), "--out", cluster.path("out")])
     assert.match(stdout!, /Warning: log tail truncated: .* cut 4 bytes/)
     const replica = await cluster.start(1)
     await cluster.warns(/^log tail truncated: .*log-0000000001: cut 4 bytes/)
@@ -169,7 +169,12 @@ describe("a replica with a damaged disk", () => {
     flip(cluster.log(1), () => 11)
     const failure = await cluster.start(1).then(() => "started", String)
     assert.match(failure, /at byte 0: the log is damaged.*no other replica exists.*quorate recover/)
-    const { code, stderr } = runRecover(["--data", cluster.path(1), "--out", cluster.path("out")])
+    const { code, stderr } = runRecover([
+      "--data-dir",
+      cluster.path(1),
+      "--out",
+      cluster.path("out")
+    ])
     assert.strictEqual(code, 1)
     assert.match(stderr!, /no complete state precedes the corruption.*restore a backup/)
   })
@@ -187,7 +192,7 @@ describe("a service whose disks are all damaged", () => {
     assert.match(await third, /abort/i)
 
     const out = cluster.path("recovered", "3")
-    const { stdout, stderr } = runRecover(["--data", cluster.path(3), "--out", out])
+    const { stdout, stderr } = runRecover(["--data-dir", cluster.path(3), "--out", out])
     assert.match(stdout ?? stderr!, /Warning: .*log-0000000001 at byte \d+: the log is damaged/)
     const [, from, to] = /Missing: slots (\d+) to at least (\d+)\./.exec(stdout!)!
     assert.isAtLeast(Number(to) - Number(from), 1)

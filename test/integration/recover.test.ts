@@ -29,7 +29,7 @@ const folder = () => {
     )
   write({})
   const run = (id = "1") =>
-    runRecover(["--data", data!, "--out", out!, "--group", group!, "--id", id]).stderr
+    runRecover(["--data-dir", data!, "--out", out!, "--group", group!, "--id", id]).stderr
   return { data: data!, out: out!, group: group!, write, run }
 }
 
@@ -71,7 +71,7 @@ it("recovers a backup into an empty volume whose name ends in a slash", () => {
     "--id",
     "1"
   ])
-  assert.include(stdout, `--data ${out} --group ${out}.json`)
+  assert.include(stdout, `--data-dir ${out} --group ${out}.json`)
   assert.includeMembers(readdirSync(out), ["epoch-2", "epochs", "lost+found"])
 })
 

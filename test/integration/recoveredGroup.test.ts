@@ -49,7 +49,7 @@ class Parted {
     return join(this.folder, `${name}`)
   }
   recover(data: string, out: string, ...more: ReadonlyArray<string>): void {
-    const { code, stderr } = runRecover(["--data", data, "--out", out, ...more])
+    const { code, stderr } = runRecover(["--data-dir", data, "--out", out, ...more])
     assert.strictEqual(code, 0, stderr)
   }
   async start(id: number, dataDir = this.data(id), nodes = this.nodes): Promise<Shop> {
@@ -73,8 +73,8 @@ class Parted {
       await eventually(() => assert.isTrue(isTold(new RegExp(back)), this.lines.join("\n")))
       const gone = `from index \\d+, .* was at index \\d+; its data are set aside in ${aside}`
       assert.isTrue(isTold(new RegExp(gone)), this.lines.join("\n"))
-      const empty = runRecover(["--data", this.data(self), "--out", this.data("none")])
-      assert.include(empty.stderr, `has set its data aside; give --data ${aside}`)
+      const empty = runRecover(["--data-dir", this.data(self), "--out", this.data("none")])
+      assert.include(empty.stderr, `has set its data aside; give --data-dir ${aside}`)
       const [port] = await findFreePorts(1)
       const [address, copy] = [`127.0.0.1:${port}`, this.data(`copy-${self}`)]
       this.recover(aside, copy, "--address", address)

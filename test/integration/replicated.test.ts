@@ -3,7 +3,7 @@ import { join } from "node:path"
 import { Effect, Layer, Option, Schema } from "effect"
 import { NodeGroup } from "quorate/platform-node"
 import { assert, describe, it, onTestFinished, vi } from "vitest"
-import { begin } from "../../apps/cli/replicated/bootstrap.ts"
+import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
 import { remove } from "../../apps/cli/replicated/remove.ts"
 import { makeClient } from "../../apps/paxos/client.ts"
 import { mergeEpochs } from "../../apps/paxos/members.ts"
@@ -306,7 +306,7 @@ describe("three instances", () => {
       addresses.map((_, i) => seats.start({ nodes: addresses, id: i + 1, dataDir: makeTempDir() }))
     )
     onTestFinished(() => Promise.all([first!.stop(), second!.stop()]).then(() => {}))
-    const removeThird = () => remove([addresses[2]!, "--from", addresses[0]!])
+    const removeThird = () => remove([addresses[2]!, "--endpoint", addresses[0]!])
     assert.match((await removeThird()).stderr!, /runs, and would join the group again: stop it/)
     await third!.stop()
     assert.strictEqual(
@@ -368,17 +368,17 @@ describe("three instances", () => {
       seats.start({ nodes, id: i + 1, dataDir: makeTempDir(), onWarning })
     const first = start(0)
     await eventually(() => reported.length === 1)
-    const command = `with the secret in QUORATE_SECRET, run: npx quorate begin ${addresses[0]}`
+    const command = `with the secret in QUORATE_SECRET, run: npx quorate bootstrap ${addresses[0]}`
     assert.include(reported[0], command)
-    const early = await begin([addresses[0]!])
+    const early = await bootstrap([addresses[0]!])
     assert.match(early.stderr!, /does not wait for a first start: start all instances/)
 
     const others = [start(1), start(2)]
-    await eventually(async () => (await begin([addresses[1]!])).code === 0)
+    await eventually(async () => (await bootstrap([addresses[1]!])).code === 0)
     const started = await Promise.all([first, ...others])
     onTestFinished(() => Promise.all(started.map((node) => node.stop())).then(() => {}))
     assert.strictEqual((await started[0]!.book({ seat: "1A", user: "ann" })).number, 1)
-    assert.match((await begin([addresses[0]!])).stderr!, /so the group has begun/)
+    assert.match((await bootstrap([addresses[0]!])).stderr!, /so the group has begun/)
   })
 
   it("stop waiting for the others when their program is interrupted", async () => {

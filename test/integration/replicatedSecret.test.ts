@@ -3,7 +3,7 @@ import { once } from "node:events"
 import { connect as connectHttp2 } from "node:http2"
 import { connect, getCACertificates, setDefaultCACertificates } from "node:tls"
 import { assert, it, onTestFinished, vi } from "vitest"
-import { begin } from "../../apps/cli/replicated/bootstrap.ts"
+import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
 import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { LIMITS } from "../../src/base/limits.ts"
@@ -90,7 +90,7 @@ it("keeps out whoever does not know the secret", async () => {
   onTestFinished(() => void vi.unstubAllEnvs())
   const beginWith = (secret: string) => {
     vi.stubEnv("QUORATE_SECRET", secret)
-    return begin([nodes[0]!])
+    return bootstrap([nodes[0]!])
   }
   await eventually(async () =>
     assert.match((await beginWith("")).stderr!, /no instance waits .*; if it has a secret, set/)
@@ -130,11 +130,11 @@ it("lets whoever has the key that may only look do that, and nothing else", asyn
   const { nodes, start } = await makeGroup("127.0.0.1")
   onTestFinished(() => void vi.unstubAllEnvs())
   vi.stubEnv("QUORATE_SECRET", SECRET)
-  const text = (await state(["--make-key"])).stdout!.trim()
+  const text = (await state(["--read-only-key"])).stdout!.trim()
   vi.stubEnv("QUORATE_SECRET", text)
   const [at] = nodes
   const first = start(1, makeTempDir(), { secret: SECRET })
-  await eventually(async () => assert.match((await begin([at!])).stderr!, /read-only access/))
+  await eventually(async () => assert.match((await bootstrap([at!])).stderr!, /read-only access/))
   await Promise.all([first, ...[2, 3].map((i) => start(i, makeTempDir(), { secret: SECRET }))])
   const { stdout, stderr } = await state([at!, "--json"])
   assert.deepEqual(JSON.parse(stdout ?? stderr!), { owners: {} })

@@ -1,6 +1,6 @@
 /** TLS between the instances of a service, over real sockets. */
 import { assert, it, onTestFinished } from "vitest"
-import { begin } from "../../apps/cli/replicated/bootstrap.ts"
+import { bootstrap } from "../../apps/cli/replicated/bootstrap.ts"
 import { state } from "../../apps/cli/replicated/state.ts"
 import { replicated, type StartOptions } from "../../apps/replicated/index.ts"
 import { makeAuthority } from "../support/certificates.ts"
@@ -56,15 +56,15 @@ it("refuses an instance with a wrong certificate, and names it", async () => {
   const named = `instance 1: no TLS with ${nodes[2]}: `
   await reports(`${named}no authority that this side knows issued its certificate`)
   const flags = ["--ca", tls.ca, "--cert", tls.cert, "--cert-key", tls.key]
-  const early = await begin([nodes[0]!, ...flags])
+  const early = await bootstrap([nodes[0]!, ...flags])
   assert.include(early.stderr, `${nodes[2]} does not wait for a first start`)
-  assert.match((await begin([nodes[0]!])).stderr!, /no instance waits .*give --ca, --cert/)
+  assert.match((await bootstrap([nodes[0]!])).stderr!, /no instance waits .*give --ca, --cert/)
   assert.strictEqual((await get("/readyz")).status, 503)
   refused.abort()
   assert.match(await wrong, /AbortError/)
 
   const all = [...others, start(3, makeTempDir(), options)]
-  await eventually(async () => (await begin([nodes[1]!, ...flags])).code === 0)
+  await eventually(async () => (await bootstrap([nodes[1]!, ...flags])).code === 0)
   const [first, , third] = await Promise.all(all)
   assert.strictEqual(await third!.book({ seat: "1A", user: "ann" }), "ann")
   const seen = await state([nodes[1]!, "owners", "--csv", ...flags])

@@ -20,7 +20,7 @@ const makeGroup = async (links: string) => {
   const folder = join(makeTempDir(), "keys")
   const addresses = (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
   const at = addresses.flatMap((address) => ["--address", address])
-  const args = ["--group", "calls", "--nodes", "4", "--out", folder, ...at, "--links", links]
+  const args = ["--group", "calls", "--nodes", "4", "--out", folder, ...at, "--security", links]
   expect(runKeygen(args)).toMatchObject({ code: 0 })
   const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
   const file = (transport: string): string => {

@@ -33,9 +33,9 @@ export class BookingCluster {
   async start(i: number): Promise<void> {
     const env = {
       NODES: this.nodes,
-      SELF: `${i + 1}`,
+      ID: `${i + 1}`,
       PORT: `${this.ports[i]}`,
-      DATA: this.data(i)
+      DATA_DIR: this.data(i)
     }
     this.running[i] = runSource("examples/booking/server.ts", [], { env, input: "open" })
     await this.running[i].started

@@ -57,7 +57,7 @@ export class PaxosCluster {
   /** Runs `quorate-kv serve` for a replica. Another `--group` takes the place of the cluster's. */
   run(id: number, ...more: ReadonlyArray<string>): Program {
     const group = more.includes("--group") ? [] : ["--group", this.groupFile]
-    const options = [...group, "--id", String(id), "--data", this.dataDir(id)]
+    const options = [...group, "--id", String(id), "--data-dir", this.dataDir(id)]
     const args = [...getProgramArgs(KV), "serve", ...options, ...more]
     const env = this.limits && { NODE_OPTIONS: limitsOption(this.limits) }
     return new Program(process.execPath, args, { env: env ?? {} })

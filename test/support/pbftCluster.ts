@@ -44,9 +44,9 @@ export class PbftCluster {
    * @param attack what it does to its group. Default: it is correct
    */
   async start(id: number, attack?: string, group = this.groupFile): Promise<void> {
-    const command = attack === undefined ? ["serve"] : ["attack", "--as", attack]
+    const command = attack === undefined ? ["serve"] : ["attack", "--strategy", attack]
     const member = ["--group", group, "--id", `${id}`, "--key", getKeyPath(this.folder, id)]
-    const data = ["--data", this.dataDir(id), ...(this.running.has(id) ? [] : ["--init"])]
+    const data = ["--data-dir", this.dataDir(id), ...(this.running.has(id) ? [] : ["--init"])]
     const program = runSource("apps/pbft/cli/main.ts", [...command, ...member, ...data])
     this.running.set(id, program)
     await program.started

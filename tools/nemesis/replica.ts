@@ -13,7 +13,7 @@ export class Replica extends FaultyProcess {
   private readonly preloaded: PreloadOptions
   private errors = ""
 
-  /** @param command the program and its arguments, without `--id`, `--data` and `--init` */
+  /** @param command the program and its arguments, without `--id`, `--data-dir` and `--init` */
   constructor(
     id: number,
     command: ReadonlyArray<string>,
@@ -34,7 +34,7 @@ export class Replica extends FaultyProcess {
   start(command = this.command): Promise<void> {
     const { id, dataDir: data } = this
     const node = ["--conditions=quorate-source", `--import=${PRELOAD}`]
-    const member = ["--id", `${id}`, "--data", data, ...(existsSync(data) ? [] : ["--init"])]
+    const member = ["--id", `${id}`, "--data-dir", data, ...(existsSync(data) ? [] : ["--init"])]
     const child = spawn(process.execPath, [...node, ...command, ...member], {
       stdio: ["ignore", "pipe", "pipe", "ipc"],
       env: { ...process.env, NEMESIS: JSON.stringify(this.preloaded) }

@@ -119,7 +119,7 @@ const issueCertificate = async (name: string): Promise<void> => {
 
 const serve = async (id: number, more = "", group = "group.json"): Promise<void> => {
   const tls = `--client-ca ca.pem --cert node-${id}.pem --cert-key node-${id}.key`
-  const line = `quorate-kv serve --group ${group} --id ${id} --data data-${id} ${tls}${more}`
+  const line = `quorate-kv serve --group ${group} --id ${id} --data-dir data-${id} ${tls}${more}`
   const child = spawnCommand(line)
   members.set(id, child)
   await waitForOutput(child, /node \d+: group /)
@@ -275,7 +275,7 @@ const JOBS: { readonly [name: string]: () => Promise<void> } = {
     }
   },
   "a moved address": () =>
-    changeMembers(`move 3=${seventh}`, async (group) => {
+    changeMembers(`update 3=${seventh}`, async (group) => {
       await stop(3)
       await serve(3, "", group)
     }),

@@ -9,9 +9,9 @@ import { Inspector } from "./source.ts"
 
 const HELP = `quorate remove: takes instances that you have stopped out of their group
 
-  quorate remove HOST:PORT [HOST:PORT ...] --from HOST:PORT
+  quorate remove HOST:PORT [HOST:PORT ...] --endpoint HOST:PORT
       HOST:PORT              the addresses of those that go, as in the list of nodes
-      --from HOST:PORT       the address of any instance that stays
+      --endpoint HOST:PORT       the address of any instance that stays
 ${TLS_HELP}
 Until then the group counts them among those of which more than half must run. One that starts
 again joins the group again.
@@ -22,15 +22,18 @@ Exit codes: 0 removed, 1 not removed, 2 not understood.
 export const remove = (args: ReadonlyArray<string>): CommandResult | Promise<CommandResult> =>
   runCommand("remove", async (): Promise<CommandResult> => {
     const text = { type: "string" } as const
-    const options = { ...TLS_OPTIONS, from: text, help: { type: "boolean" } } as const
+    const options = { ...TLS_OPTIONS, endpoint: text, help: { type: "boolean" } } as const
     const { values, positionals: leaving } = readOptions(() =>
       parseArgs({ args: [...args], options, allowPositionals: true })
     )
     if (values.help === true) return { code: 0, stdout: HELP }
-    const { from } = values
-    if (from === undefined || leaving.length === 0)
-      throw new CliError(2, "give each HOST:PORT that goes, and one that stays: --from HOST:PORT")
-    const { addresses } = (await new Inspector(from, values).show([], 0)).about
+    const { endpoint } = values
+    if (endpoint === undefined || leaving.length === 0)
+      throw new CliError(
+        2,
+        "give each HOST:PORT that goes, and one that stays: --endpoint HOST:PORT"
+      )
+    const { addresses } = (await new Inspector(endpoint, values).show([], 0)).about
     const dial = resolveDialTls(values)
     const control = makeHttpControlPlane(dial && { dial })
     const staying = await removeReplicas(addresses, leaving, control).catch((error) => {

@@ -25,7 +25,7 @@ const HELP = `quorate state: shows the state of a service, while it runs
   quorate state HOST:PORT jobs mail-7    one of them
   quorate state HOST:PORT jobs --jsonl   stream a collection as JSON Lines, for jq or DuckDB
   quorate state HOST:PORT --follow       each command that runs from now on, with its answer
-  quorate state --make-key               prints a key that may only look
+  quorate state --read-only-key               prints a key that may only look
       HOST:PORT              the address of any instance, as in its list of nodes
       --all                  all entries of the part
       --json, --csv          all that was asked for, for programs
@@ -41,7 +41,7 @@ Exit codes: 0 shown, 1 not shown, 2 not understood.
 const FLAG = { type: "boolean" } as const
 const OPTIONS = {
   ...SOURCE_OPTIONS,
-  "make-key": FLAG,
+  "read-only-key": FLAG,
   all: FLAG,
   json: FLAG,
   jsonl: FLAG,
@@ -58,7 +58,7 @@ export const state = (args: ReadonlyArray<string>): CommandResult | Promise<Comm
       parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true })
     )
     if (values.help === true) return { code: 0, stdout: HELP }
-    if (values["make-key"] === true) return makeKey()
+    if (values["read-only-key"] === true) return makeKey()
     const [address, ...path] = positionals
     if (address === undefined) throw new CliError(2, "give HOST:PORT")
     const source = new Inspector(address, values)

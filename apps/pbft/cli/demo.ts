@@ -48,9 +48,9 @@ class LocalCluster {
 
   async start(id: number, attack?: string): Promise<void> {
     const data = join(this.dir, `data-${id}`)
-    const args = ["--group", this.group, "--id", `${id}`, "--data", data, "--init"]
+    const args = ["--group", this.group, "--id", `${id}`, "--data-dir", data, "--init"]
     const own = ["--key", getKeyPath(this.dir, id), "--events", this.events(id)]
-    const command = attack === undefined ? ["serve"] : ["attack", "--as", attack]
+    const command = attack === undefined ? ["serve"] : ["attack", "--strategy", attack]
     const child = spawn(
       process.execPath,
       [...process.execArgv, MAIN, ...command, ...args, ...own],

@@ -24,7 +24,7 @@ const getTlsOptions = ({ ca, cert, "cert-key": certKey, "client-ca": clientCa }:
   CommandLine.toTlsOptions({ ca, cert, certKey, clientCa })
 
 const layerMember = (values: Values) => {
-  const { group, id, data, init = false, key } = values
+  const { group, id, "data-dir": data, init = false, key } = values
   const options = { dataDir: data!, init, key, watch: true, operator, ...getTlsOptions(values) }
   return NodeGroup.layerMember(group!, Number(id), options)
 }
@@ -60,9 +60,11 @@ const serve = (values: Values, member = layerMember(values)): void => {
 const attack = async (values: Values): Promise<void> => {
   const { ATTACKS } = await import("./attacks.ts")
   const { Attack } = await import("quorate/testing")
-  const chosen = lookup(ATTACKS, values.as!)
+  const chosen = lookup(ATTACKS, values.strategy!)
   if (chosen === undefined)
-    return fail(`there is no attack ${values.as}: give one of ${Object.keys(ATTACKS).join(", ")}`)
+    return fail(
+      `there is no attack ${values.strategy}: give one of ${Object.keys(ATTACKS).join(", ")}`
+    )
   serve(values, Layer.provideMerge(Attack.layer(chosen), layerMember(values)))
   console.error(`node ${values.id} is Byzantine: it ${chosen.about}`)
 }
@@ -122,7 +124,7 @@ const keygen = ({ out, nodes = "4" }: Values): void => {
   console.log(writeOrExit(() => writeGroup(out!, addresses), "give --out a new folder"))
 }
 
-const MEMBER_FLAGS = ["group", "id", "data", "key"] as const
+const MEMBER_FLAGS = ["group", "id", "data-dir", "key"] as const
 const TLS_FLAGS = ["ca", "cert", "cert-key"] as const
 await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of which f may lie)", {
   keygen: {
@@ -163,7 +165,7 @@ await runCommand("pbft: a group that survives Byzantine nodes (3f + 1 nodes, of 
   },
   attack: {
     about: "runs a node that attacks its group: apps/pbft/README.md has the attacks",
-    needs: [...MEMBER_FLAGS, "as"],
+    needs: [...MEMBER_FLAGS, "strategy"],
     takes: ["init", "app", "events", "metrics", ...TLS_FLAGS, "client-ca"],
     run: attack
   }

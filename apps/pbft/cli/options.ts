@@ -5,7 +5,7 @@ import { CommandLine } from "quorate/platform-node"
 const FLAGS = {
   group: "FILE     the group file",
   id: "N        which member of the group this process is",
-  data: "FOLDER   the folder of this member's log",
+  "data-dir": "FOLDER   the folder of this member's log",
   init: "         make that folder, for a member that has never run",
   key: "FILE     the private key of the node or client",
   ca: "FILE     TLS: the authorities that this side trusts",
@@ -13,7 +13,7 @@ const FLAGS = {
   "cert-key": "FILE  TLS: the private key of that certificate",
   "client-ca": "FILE TLS: all who dial the node must show a certificate of these authorities",
   app: "NAME     ledger (default) or store",
-  as: "NAME     the attack",
+  strategy: "NAME     the attack",
   file: "FILE     the backup",
   events: "FILE     record the run, for: npx quorate diagram FILE",
   metrics: " PORT    serve /metrics, /healthz and /readyz on this local port, or on HOST:PORT",

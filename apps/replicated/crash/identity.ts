@@ -143,7 +143,7 @@ const quarantine = async (
   address: string
 ): Promise<ReplicaIdentity> => {
   const { initialGroup, data, control, dataLoss, report } = options
-  const salvage = `npx quorate recover --data ${data.path} --out NEW`
+  const salvage = `npx quorate recover --data-dir ${data.path} --out NEW`
   if (initialGroup.nodes.length === 1)
     throw new Error(`${dataLoss}; no other replica exists, so restore a backup or run: ${salvage}`)
   report(
@@ -237,7 +237,7 @@ const waitForIdentity = async (
       quietUntilMs = Number.POSITIVE_INFINITY
       const files = tls?.dial.ca === undefined ? "" : " --ca FILE --cert FILE --cert-key FILE"
       const secret = tls?.dial.shared === undefined ? "" : "with the secret in QUORATE_SECRET, "
-      const command = `${secret}run: npx quorate begin ${address}${files}`
+      const command = `${secret}run: npx quorate bootstrap ${address}${files}`
       const what =
         answers.length > 0
           ? "this instance takes its place once more than half of the group runs with its state"

@@ -57,7 +57,7 @@ spec:
             - --group=/etc/quorate/group.json
             - --id=$(ID)
             - --key=/run/quorate/node.pem
-            - --data=/var/lib/quorate/data
+            - --data-dir=/var/lib/quorate/data
             - --listen=0.0.0.0:7001
             - --metrics=0.0.0.0:9464
           ports:

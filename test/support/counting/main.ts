@@ -12,8 +12,8 @@ const counter = replicated({
     }
   }
 })
-const { PORT, SELF, NODES, DATA = "" } = process.env
-const node = await counter.start({ nodes: NODES, id: SELF, dataDir: DATA })
+const { PORT, ID, NODES, DATA_DIR = "" } = process.env
+const node = await counter.start({ nodes: NODES, id: ID, dataDir: DATA_DIR })
 /** Endless commands take a core from the others, so these may need long to find a new leader. */
 const PATIENT = { timeoutMs: 300_000 }
 createServer((request, response) => {

@@ -25,7 +25,7 @@ const paxosArgs = (data: string, ...more: ReadonlyArray<string>) => [
   "group.json",
   "--id",
   "1",
-  "--data",
+  "--data-dir",
   data,
   ...more
 ]

@@ -68,7 +68,7 @@ it("has three machines, then five, then three, by the commands of the guide", as
   await execute("sh", ["-c", make!], { cwd })
   const startAt = (commands: string, self: number): Program => {
     const env = { PORT: `${ports[4 + self]}` }
-    const ofIt = here(commands).replace(/SELF=\d/, `SELF=${self}`)
+    const ofIt = here(commands).replace(/ID=\d/, `ID=${self}`)
     return new Program("sh", ["-c", ofIt], { cwd, env })
   }
   const three = [1, 2, 3].map((self) => startAt(start!, self))

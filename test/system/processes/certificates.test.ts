@@ -134,7 +134,14 @@ it("the ledger of apps/pbft takes the same flags", async () => {
   const pbft = (args: ReadonlyArray<string>, input?: string) =>
     runSource("apps/pbft/cli/main.ts", [...args, ...flags], input === undefined ? {} : { input })
   const nodes = [1, 2, 3, 4].map((id) => {
-    const own = ["--id", `${id}`, "--key", getKeyPath(folder, id), "--data", join(folder, `${id}`)]
+    const own = [
+      "--id",
+      `${id}`,
+      "--key",
+      getKeyPath(folder, id),
+      "--data-dir",
+      join(folder, `${id}`)
+    ]
     return pbft(["serve", ...own, "--init", "--client-ca", authority.file])
   })
   await Promise.all(nodes.map((node) => node.prints(/node \d: group pbft, address https:/m)))
@@ -160,7 +167,15 @@ it("SIGHUP leaves a node without TLS alone, unless its terminal was closed", asy
       socket.once("connect", () => resolve(true)).once("error", () => resolve(false))
       socket.once("connect", () => socket.destroy())
     })
-  const serve = ["serve", "--group", cluster.groupFile, "--id", "1", "--data", cluster.dataDir(1)]
+  const serve = [
+    "serve",
+    "--group",
+    cluster.groupFile,
+    "--id",
+    "1",
+    "--data-dir",
+    cluster.dataDir(1)
+  ]
   const command = [process.execPath, ...getProgramArgs(KV), ...serve].join(" ")
   const terminal = new Program("script", ["-qec", command, "/dev/null"], { input: "open" })
   await terminal.prints(/node 1: group /m)

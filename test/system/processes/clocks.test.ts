@@ -36,7 +36,7 @@ it.each([
       "group.json",
       "--id",
       `${id + 1}`,
-      "--data",
+      "--data-dir",
       `${id + 1}`,
       "--init"
     ]

@@ -9,7 +9,7 @@ it("two instances go on, and refuse the command that keeps the third one busy", 
   const folder = makeTempDir()
   const running = ports.slice(0, 3).map((port, i) => {
     const data = join(folder, `${i}`)
-    const env = { PORT: `${port}`, SELF: `${i + 1}`, NODES: nodes.join(","), DATA: data }
+    const env = { PORT: `${port}`, ID: `${i + 1}`, NODES: nodes.join(","), DATA_DIR: data }
     return runSource("test/support/counting/main.ts", [], { env, input: "open" })
   })
   await Promise.all(running.map(({ started }) => started))

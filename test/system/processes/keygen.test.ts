@@ -64,7 +64,7 @@ describe("keys of a group", () => {
     const addresses = ["a.example.org:1", "b.example.org:2", "[fe80::1]:3"]
     const args = ["--group", "far", "--nodes", "3", "--out", out, "--faults", "crash", "--durable"]
     const at = addresses.flatMap((address) => ["--address", address])
-    const more = ["--f", "0", "--links", "encrypted", "--clients", "2"]
+    const more = ["--f", "0", "--security", "encrypted", "--clients", "2"]
     expect(runKeygen([...args, ...at, ...more]).code).toBe(0)
     const group = groupIn(out)
     expect(group).toMatchObject({ faults: "crash", durable: true, links: "encrypted" })
@@ -76,7 +76,7 @@ describe("keys of a group", () => {
 
   it.each([
     ["--clients", "any"],
-    ["--links", "plaintext"]
+    ["--security", "plaintext"]
   ])("come without a client key for a group that is open by %s %s", (...args) => {
     expect(make(...args).stdout).toContain("open to any client")
     expect(groupIn(out).clients).toBe("any")
@@ -120,7 +120,7 @@ describe("keys of a group", () => {
     ["an address that is none", ["--nodes", "1", "--f", "0", "--address", "x"], /is no address/],
     ["too few nodes", ["--nodes", "3"], /3 nodes are too few/],
     ["an unknown fault model", ["--faults", "lazy"], /no fault model/],
-    ["an unknown strength", ["--links", "mac"], /"mac" is no strength/]
+    ["an unknown strength", ["--security", "mac"], /"mac" is no strength/]
   ])("are not made for %s: code 1, and no folder", (_what, args, line) => {
     const { code, stderr } = make(...args)
     expect([code, existsSync(out)]).toEqual([1, false])

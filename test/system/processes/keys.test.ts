@@ -14,14 +14,24 @@ it("a group that keygen made runs, for the clients it lists", async () => {
     `127.0.0.1:${port}`
   ])
   const shape = ["--group", "store", "--nodes", "3", "--faults", "crash", "--durable"]
-  const more = ["--links", "encrypted", "--clients", "1", "--out", out]
+  const more = ["--security", "encrypted", "--clients", "1", "--out", out]
   const keygen = ["keygen", ...shape, ...more, ...addresses]
   const made = await runSource("apps/cli/main.ts", keygen).ended
   assert.strictEqual(made.code, 0, made.stderr)
 
   const start = (id: number, key: ReadonlyArray<string>, ...init: ReadonlyArray<string>) => {
     const data = join(out, `data-${id}`)
-    const options = ["serve", "--group", group, "--id", String(id), "--data", data, ...key, ...init]
+    const options = [
+      "serve",
+      "--group",
+      group,
+      "--id",
+      String(id),
+      "--data-dir",
+      data,
+      ...key,
+      ...init
+    ]
     return runSource(KV, options)
   }
   const run = (input: string, ...key: ReadonlyArray<string>) =>

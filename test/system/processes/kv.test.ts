@@ -121,7 +121,7 @@ it("a lock has one owner at a time, and the next one gets it from the dead", asy
   const ticketOf = async (owner: Program) => (await owner.prints(/^a\/lock-\w+ (\d+)@\w+$/m))!
   const first = lock('echo "$QUORATE_LOCK"; cat')
   const [ticket, number] = await ticketOf(first)
-  const second = lock('echo "$QUORATE_LOCK_NUMBER"; exit 7')
+  const second = lock('echo "$QUORATE_FENCING_TOKEN"; exit 7')
   while ((await run("range", "a/"))[1].split("\n").length < 3);
   assert.strictEqual(second.stdout, "")
   // The command itself goes on, and may still write. So it names its ticket.

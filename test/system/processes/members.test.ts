@@ -138,7 +138,7 @@ it("quorate-kv rejoin quarantines a corrupt log and restores the node in one com
   assert.deepEqual(await client.everywhere("put a 1"), ["ok", "ok", "ok"])
   const data = cluster.dataDir(2)
   const rejoin = () =>
-    runSource(KV, ["rejoin", "--group", cluster.groupFile, "--id", "2", "--data", data])
+    runSource(KV, ["rejoin", "--group", cluster.groupFile, "--id", "2", "--data-dir", data])
   assert.match((await rejoin().ended).stderr, /has it open; stop that process first/)
 
   await cluster.kill(2)

@@ -65,7 +65,7 @@ it.each([
 ])("refuses a group file with %s", async (_, group, line) => {
   const folder = makeTempDir()
   writeFileSync(join(folder, "group.json"), JSON.stringify(group))
-  const args = ["serve", "--group", "group.json", "--id", "1", "--data", "data", "--init"]
+  const args = ["serve", "--group", "group.json", "--id", "1", "--data-dir", "data", "--init"]
   const program = runSource(KV, args, { cwd: folder })
   assert.strictEqual(await refusal(program), `group.json: ${line}`)
   assert.deepEqual(readdirSync(folder), ["group.json"])
@@ -101,7 +101,7 @@ it("refuses a missing or empty data folder without --init", async () => {
   assert.match(await cluster.start(1, "--init"), /\(made\)$/)
   const twice = await refusal(cluster.run(1))
   assert.match(twice, /: process \d+ has it open; stop that process first, or give every node /)
-  const args = ["serve", "--group", cluster.groupFile, "--id", "1", "--data", data]
+  const args = ["serve", "--group", cluster.groupFile, "--id", "1", "--data-dir", data]
   const apart = await refusal(runSource(KV, args, { within: runs(APART) ? APART : [] }))
   assert.match(apart, /: (another )?process .*has it open/)
   await cluster.kill(1)
@@ -118,7 +118,7 @@ it.runIf(runs(MOUNTING))("names a full disk, and not the rights of the user", as
     cluster.groupFile,
     "--id",
     "1",
-    "--data",
+    "--data-dir",
     join(disk, "data"),
     "--init"
   ]
@@ -136,7 +136,7 @@ it("refuses a port in use", async () => {
     cluster.groupFile,
     "--id",
     "1",
-    "--data",
+    "--data-dir",
     join(cluster.folder, "more")
   ]
   const line = await refusal(runSource(KV, [...args, "--init"]))

@@ -57,7 +57,7 @@ it("pbft keygen writes a group of the largest supported size", async () => {
   assert.include(readdirSync(cwd), "node-31.pem")
 })
 
-const SERVE = "serve --group group.json --data data --init --id"
+const SERVE = "serve --group group.json --data-dir data --init --id"
 
 it.each([
   ["frob", /^pbft: there is no command frob; see npm run --silent pbft -- --help$/],

@@ -30,7 +30,7 @@ it("replaces a replica for the operator, and for nobody else", async () => {
   assert.match(refused.stderr, /^(node \d: the client \w+ is no operator of the group: .*\n){2}$/)
 
   const wrong = ["replace", "4", `6=127.0.0.1:${nobody}`, "--public-key", newcomer.publicKey]
-  const givenUp = await members(...wrong, "--wait", "1s", "--key", key).ended
+  const givenUp = await members(...wrong, "--timeout", "1s", "--key", key).ended
   assert.strictEqual(givenUp.code, 1, givenUp.stdout)
   assert.match(givenUp.stderr, /^node 6 did not come within 1s: the members stay as they are$/m)
 

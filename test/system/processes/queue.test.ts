@@ -6,7 +6,7 @@ const makeServer = async () => {
   const folder = makeTempDir()
   const [port] = await findFreePorts(1)
   const url = `http://127.0.0.1:${port}`
-  const env = { PORT: `${port}`, DATA: `${folder}/data-1` }
+  const env = { PORT: `${port}`, DATA_DIR: `${folder}/data-1` }
   const start = async () => {
     const program = runSource("examples/queue/server.ts", [], { env })
     expect((await program.started).split("\n")[0]).toBe(url)

@@ -45,7 +45,15 @@ it("a store goes on with what one replica has, and loses what only the others ha
 
   const [data, out] = [cluster.dataDir(2), join(cluster.folder, "left")]
   const before = contents(data)
-  const made = await recover("--group", cluster.groupFile, "--id=2", "--data", data, "--out", out)
+  const made = await recover(
+    "--group",
+    cluster.groupFile,
+    "--id=2",
+    "--data-dir",
+    data,
+    "--out",
+    out
+  )
   assert.strictEqual(made.code, 0, made.stderr)
   assert.match(
     made.stdout,
@@ -55,7 +63,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
   assert.deepStrictEqual(findExposedPaths(out), [])
   const group = `${out}.json`
   const serve = (...args: ReadonlyArray<string>) => runSource(KV, ["serve", ...args])
-  const left = serve("--group", group, "--id", "2", "--data", out)
+  const left = serve("--group", group, "--id", "2", "--data-dir", out)
   for (const { key, count } of clients) {
     // The next write was under way.
     const value = Number(await kv(group, "get", key))
@@ -70,7 +78,7 @@ it("a store goes on with what one replica has, and loses what only the others ha
   const [port] = await findFreePorts(1)
   const add = runSource(KV, ["members", "add", `4=127.0.0.1:${port}`, "--group", group])
   const [, next] = await add.prints(/--group (\S+)/)
-  const newcomer = serve("--group", next!, "--id", "4", "--data", cluster.dataDir(4), "--init")
+  const newcomer = serve("--group", next!, "--id", "4", "--data-dir", cluster.dataDir(4), "--init")
   assert.strictEqual((await add.ended).stdout, "the members are 2, 4\n")
   const old = cluster.run(1)
   await old.prints(/epoch 1 is over: .* by quorate recover\. .* set aside in /)
@@ -78,11 +86,11 @@ it("a store goes on with what one replica has, and loses what only the others ha
   // What the store has lost can be read from there, while both run.
   const [free] = await findFreePorts(1)
   const look = join(cluster.folder, "look")
-  const aside = ["--data", join(cluster.dataDir(1), "set-aside"), "--out", look]
+  const aside = ["--data-dir", join(cluster.dataDir(1), "set-aside"), "--out", look]
   const member = ["--group", cluster.groupFile, "--id=1", "--address", `127.0.0.1:${free}`]
   const read = await recover(...aside, ...member)
   assert.strictEqual(read.code, 0, read.stderr)
-  serve("--group", `${look}.json`, "--id", "1", "--data", look)
+  serve("--group", `${look}.json`, "--id", "1", "--data-dir", look)
   assert.strictEqual(await kv(`${look}.json`, "get", "late"), "1\n")
 
   // Again, while the state is still spread over the logs of two epochs.
@@ -91,9 +99,9 @@ it("a store goes on with what one replica has, and loses what only the others ha
   await left.stop("SIGKILL")
   await newcomer.stop("SIGKILL")
   const second = join(cluster.folder, "second")
-  const more = await recover("--group", group, "--id=2", "--data", out, "--out", second)
+  const more = await recover("--group", group, "--id=2", "--data-dir", out, "--out", second)
   assert.strictEqual(more.code, 0, more.stderr)
-  serve("--group", `${second}.json`, "--id", "2", "--data", second)
+  serve("--group", `${second}.json`, "--id", "2", "--data-dir", second)
   assert.strictEqual(await kv(`${second}.json`, "range", ""), values)
 })
 
@@ -114,7 +122,7 @@ it("a service goes on with what one instance has, and the others join it again",
   await Promise.all(load)
   for (const i of [0, 2]) theatre.loseDisk(i)
   const out = `${theatre.data(1)}-left`
-  const made = await recover("--data", theatre.data(1), "--out", out)
+  const made = await recover("--data-dir", theatre.data(1), "--out", out)
   assert.strictEqual(made.code, 0, made.stderr)
   theatre.loseDisk(1)
   renameSync(out, theatre.data(1))

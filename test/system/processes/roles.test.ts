@@ -30,7 +30,7 @@ it("clients do what their roles allow, which operators change while the group ru
 
   const keyOf = (name: string) => ["--group", file, "--key", join(out, `${name}.pem`)]
   const servers = ids.map((id) => {
-    const data = ["--id", `${id}`, "--data", join(out, `data-${id}`), "--init"]
+    const data = ["--id", `${id}`, "--data-dir", join(out, `data-${id}`), "--init"]
     return runSource(KV, ["serve", ...data, ...keyOf(`node-${id}`)])
   })
   await Promise.all(servers.map((server) => server.prints(/node \d: group store, /m)))
@@ -47,7 +47,10 @@ it("clients do what their roles allow, which operators change while the group ru
   )
   assert.match(await run("ann", "members", "remove", "3"), noOperator)
   assert.match(await run("ann", "roles", "grant", ann, "write"), noOperator)
-  assert.match(await run("ann", "lead", "2"), /^1 .*only "operators" in the group file may choose/)
+  assert.match(
+    await run("ann", "move-leader", "2"),
+    /^1 .*only "operators" in the group file may choose/
+  )
   assert.match(await run("olga", "roles", "grant", ann, "write", "a/"), /^0 from now on a client/)
 
   const denied = (what: string) => `the client ${ann} may not ${what}: an operator can allow it`
@@ -76,17 +79,17 @@ it("clients do what their roles allow, which operators change while the group ru
   assert.match((await watch.ended).stderr, /may not read keys from "a\/" on/)
 
   assert.strictEqual(await run("olga", "roles", "grant", oleg, "operator"), "0")
-  assert.strictEqual(await run("oleg", "roles", "grant", "everybody", "read"), "0")
+  assert.strictEqual(await run("oleg", "roles", "grant", "everyone", "read"), "0")
   assert.strictEqual(await run("ann", "get", "b/1"), "0 secret")
   assert.strictEqual(
     await run("oleg", "roles", "list"),
-    `0 ${[olga, oleg].sort().join(" operator\n")} operator\neverybody read`
+    `0 ${[olga, oleg].sort().join(" operator\n")} operator\neveryone read`
   )
   const log = (await run("oleg", "roles", "log")).split("\n").map((line) => line.split("Z ")[1])
   assert.deepEqual(log, [
     `${olga} grant ${ann} write a/`,
     `${olga} revoke ${ann} write a/`,
-    `${oleg} grant everybody read`
+    `${oleg} grant everyone read`
   ])
   for (const server of servers) assert.strictEqual((await server.stop("SIGTERM")).code, 0)
   const { stdout } = await servers[0]!.ended

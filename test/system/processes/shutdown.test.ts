@@ -76,7 +76,7 @@ it("SIGTERM: open streams, silent sockets and unread output neither end nor dela
 
 it("SIGINT: it exits with 130, and its data folder can be used again", async () => {
   const { folder } = await makeGroupDir({ size: 3, faults: "crash", durable: true })
-  const args = ["serve", "--group", "group.json", "--id", "2", "--data", "data"]
+  const args = ["serve", "--group", "group.json", "--id", "2", "--data-dir", "data"]
   const first = startProgram(KV, [...args, "--init"], folder)
   assert.include(await first.started, `store ${join(folder, "data")} (made)`)
   assert.strictEqual((await stopped(first, "SIGINT")).code, 130)

@@ -32,14 +32,14 @@ const ATTACKS: { readonly [name: string]: Attack.Attack } = {
 
 const text = { type: "string" } as const
 const { values } = parseArgs({
-  options: { as: text, group: text, id: text, key: text, data: text }
+  options: { strategy: text, group: text, id: text, key: text, "data-dir": text }
 })
 const member = NodeGroup.layerMember(values.group!, Number(values.id), {
-  dataDir: values.data!,
+  dataDir: values["data-dir"]!,
   key: values.key
 })
 Replica.layer(hetpaxos(log)).pipe(
-  Layer.provide(Layer.provideMerge(Attack.layer(ATTACKS[values.as!]!), member)),
+  Layer.provide(Layer.provideMerge(Attack.layer(ATTACKS[values.strategy!]!), member)),
   Layer.launch,
   runMain
 )

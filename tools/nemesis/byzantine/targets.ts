@@ -67,7 +67,7 @@ const pbft: Target<Pbft> = {
   group: (nodes = 4) => makeUniformGroup(nodes),
   command: (groupFile, attack) => [
     resolvePath("../../../apps/pbft/cli/main.ts"),
-    ...(attack === undefined ? ["serve"] : ["attack", "--as", attack]),
+    ...(attack === undefined ? ["serve"] : ["attack", "--strategy", attack]),
     ...["--app", "store", "--group", groupFile]
   ],
   attacks: Object.keys(ATTACKS),
@@ -111,7 +111,7 @@ const hetpaxos: Target<HetPaxos> = {
   command: (groupFile, attack) =>
     attack === undefined
       ? [resolvePath("../../../apps/hetpaxos/main.ts"), "serve", groupFile]
-      : [resolvePath("./hetpaxosAttacker.ts"), "--as", attack, "--group", groupFile],
+      : [resolvePath("./hetpaxosAttacker.ts"), "--strategy", attack, "--group", groupFile],
   attacks: ["silent", "equivocate", "delay", "flood"],
   client: HetPaxos.layer,
   workload: () => {

@@ -98,7 +98,7 @@ export const SERVICE_FAULTS: { readonly [name: string]: (place: FaultContext) =>
     await Promise.all(others.map((other) => other.kill()))
     const { dataDir } = instance.settings
     instance.settings = { ...instance.settings, dataDir: `${dataDir}+` }
-    await runCli("recover", "--data", dataDir, "--out", `${dataDir}+`)
+    await runCli("recover", "--data-dir", dataDir, "--out", `${dataDir}+`)
     await instance.start()
     const lost = await group.forget(instance, before)
     await holdFault(random)

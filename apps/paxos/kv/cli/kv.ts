@@ -16,7 +16,7 @@ import { runArgs, UsageError } from "./run.ts"
 import { REJOIN, SERVE } from "./serve.ts"
 import { SHELL } from "./shell.ts"
 import { STATUS } from "./status.ts"
-import { LEAD } from "./transferLeadership.ts"
+import { MOVE_LEADER } from "./transferLeadership.ts"
 import { CAS, DEL, PUT, TXN } from "./writeCommands.ts"
 
 const KV = Command.make("quorate-kv").pipe(
@@ -32,7 +32,7 @@ const KV = Command.make("quorate-kv").pipe(
     Command.provide(LOCK, Client),
     Command.provide(HOLD, Client),
     Command.provide(STATUS, Client),
-    Command.provide(LEAD, Client),
+    Command.provide(MOVE_LEADER, Client),
     Command.provide(MEMBERS, MembersClient),
     Command.provide(ROLES, Layer.merge(Client, MembersClient)),
     Command.provide(BACKUP, Client),

@@ -35,7 +35,7 @@ export const LOCK = Command.make(
     yield* withLock(lock, (ticket) =>
       Effect.flatMap(formatEscaped(ticket.key), (key) =>
         runChild(command, {
-          QUORATE_LOCK_NUMBER: `${ticket.revision}`,
+          QUORATE_FENCING_TOKEN: `${ticket.revision}`,
           QUORATE_LOCK: `${key} ${formatRevision(ticket)}`
         })
       )

@@ -28,7 +28,7 @@ const PUBLIC_KEY = Flag.String("public-key").pipe(
   Flag.optional,
   Flag.withDescription("the public key of the new member, for groups that list keys")
 )
-export const WAIT = Flag.String("wait").pipe(
+export const WAIT = Flag.String("timeout").pipe(
   Flag.withDefault("1h"),
   Flag.withDescription("gives the change up if the member does not come in time; default: 1h")
 )
@@ -63,7 +63,7 @@ const REPLACE = Command.make(
     Effect.flatMap(parseMember(node, key), (added) => changeMembers(id, added, wait))
 ).pipe(Command.withDescription("Puts a new member in the place of another one."))
 
-const MOVE = Command.make("move", { node: NODE, wait: WAIT }, ({ node, wait }) =>
+const UPDATE = Command.make("update", { node: NODE, wait: WAIT }, ({ node, wait }) =>
   Effect.gen(function* () {
     const { id, address } = yield* parseMember(node, Option.none())
     const { known, newest } = yield* currentMembers
@@ -101,7 +101,7 @@ const CANCEL = Command.make("cancel", {}, () =>
 
 export const MEMBERS = Command.make("members").pipe(
   Command.withDescription("Shows and changes the members while clients use the store."),
-  Command.withSubcommands([LIST, ADD, REMOVE, REPLACE, MOVE, CANCEL])
+  Command.withSubcommands([LIST, ADD, REMOVE, REPLACE, UPDATE, CANCEL])
 )
 
 const changeMembers = Effect.fnUntraced(function* (left?: number, added?: MemberConfig, wait = "") {
@@ -115,7 +115,7 @@ const changeMembers = Effect.fnUntraced(function* (left?: number, added?: Member
   // A member that has lost its disk may keep its id: in the next epoch it is like a new one.
   const former = nodes.find(({ id }) => id === left && id === added?.id)
   if (added !== undefined && !isAgain && !former && nodes.some(({ id }) => id === added.id)) {
-    const remedy = "give a new member another id, or move this one with: members move"
+    const remedy = "give a new member another id, or move this one with: members update"
     return yield* usageError(`node ${added.id} is a member; ${remedy}`)
   }
   const staying = nodes.filter(({ id }) => id !== left && id !== added?.id)
@@ -229,7 +229,7 @@ const requestStart = Effect.fnUntraced(function* (
   }
   const file = `${(yield* GroupFile).replace(/\.json$/, "")}.epoch-${group.epoch}.json`
   writeFileSync(file, formatGroupFile(group))
-  const serve = `${yield* ServeCommand} --group ${file} --id ${id} --data FOLDER`
+  const serve = `${yield* ServeCommand} --group ${file} --id ${id} --data-dir FOLDER`
   return `waiting for node ${id}; ${start(serve)}`
 })
 

@@ -105,7 +105,7 @@ class ServerProcess {
 
   constructor(groupFile: string, folder: string, id: number) {
     const data = join(folder, `node-${id}`)
-    const args = ["serve", "--group", groupFile, "--id", String(id), "--data", data, "--init"]
+    const args = ["serve", "--group", groupFile, "--id", String(id), "--data-dir", data, "--init"]
     this.id = id
     // They may name the certificates of another group. This one has no TLS.
     const none = { QUORATE_CA: undefined, QUORATE_CERT: undefined, QUORATE_CERT_KEY: undefined }

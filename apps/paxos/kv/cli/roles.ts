@@ -12,7 +12,7 @@ import { currentMembers, reconfigure } from "./members.ts"
 import { ReportedError } from "./results.ts"
 
 const CLIENT = Argument.String("CLIENT").pipe(
-  Argument.withDescription('the public key of a client, or "everybody"')
+  Argument.withDescription('the public key of a client, or "everyone"')
 )
 const PERMISSION = Argument.Literals("RIGHT", ["read", "write", "operator"]).pipe(
   Argument.withDescription("write includes read, and an operator may do everything")
@@ -28,14 +28,14 @@ interface RoleArgs {
   readonly right: "read" | "write" | "operator"
   readonly prefix: string
 }
-const EVERYBODY = "everybody"
+const EVERYONE = "everyone"
 const PUBLIC_KEY_PATTERN = /^[0-9a-f]{64}$/i
 
 const parseRole = Effect.fnUntraced(function* ({ client, right, prefix }: RoleArgs) {
-  if (client !== EVERYBODY && !PUBLIC_KEY_PATTERN.test(client))
+  if (client !== EVERYONE && !PUBLIC_KEY_PATTERN.test(client))
     return yield* usageError(`${client} is no public key; \`quorate keygen --key FILE\` makes one`)
   return {
-    client: client === EVERYBODY ? new Uint8Array() : Buffer.from(client, "hex"),
+    client: client === EVERYONE ? new Uint8Array() : Buffer.from(client, "hex"),
     write: right === "write",
     prefix: yield* parseBytes(prefix)
   }
@@ -67,7 +67,7 @@ const changeOperators = Effect.fnUntraced(function* ({ client, prefix }: RoleArg
 const toHex = (key: Uint8Array): string => Buffer.from(key).toString("hex")
 
 const formatRole = Effect.fnUntraced(function* ({ client, write, prefix }: Role) {
-  const who = client.length === 0 ? EVERYBODY : toHex(client)
+  const who = client.length === 0 ? EVERYONE : toHex(client)
   const right = write ? "write" : "read"
   return prefix.length === 0 ? `${who} ${right}` : `${who} ${right} ${yield* formatEscaped(prefix)}`
 })
@@ -76,7 +76,7 @@ const formatRole = Effect.fnUntraced(function* ({ client, write, prefix }: Role)
 const warnIfUnlisted = Effect.fnUntraced(function* (client: string) {
   const { clients, operators } = yield* Group
   const key = client.toLowerCase()
-  if (client === EVERYBODY || clients === "any" || clients.has(key) || operators?.has(key)) return
+  if (client === EVERYONE || clients === "any" || clients.has(key) || operators?.has(key)) return
   yield* Console.error(`client ${key} cannot connect yet: add it to "clients" in each group file`)
 })
 

@@ -18,7 +18,7 @@ import { stepDown } from "./transferLeadership.ts"
 
 const SERVER_FLAGS = {
   id: Flag.Int("id").pipe(Flag.withDescription("which member of the group this process is")),
-  data: Flag.String("data").pipe(Flag.withDescription("folder of this member's log")),
+  data: Flag.String("data-dir").pipe(Flag.withDescription("folder of this member's log")),
   listen: Flag.String("listen").pipe(
     Flag.optional,
     Flag.withDescription("HOST:PORT, if others reach this process at another address")

@@ -1,4 +1,4 @@
-/** `quorate-kv lead`, and what a leader does before it stops. */
+/** `quorate-kv move-leader`, and what a leader does before it stops. */
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Data from "effect/Data"
@@ -14,8 +14,8 @@ export class LeaderTransferError extends Data.TaggedError("LeaderTransferError")
 /** Followers notice in less than a second that they have no leader, and elect one. */
 export const TRANSFER_TIMEOUT_MS = 10_000
 
-export const LEAD = Command.make(
-  "lead",
+export const MOVE_LEADER = Command.make(
+  "move-leader",
   {
     node: Argument.Int("NODE").pipe(Argument.withDescription("the member that leads from now on"))
   },
