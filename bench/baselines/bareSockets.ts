@@ -220,7 +220,7 @@ class Replica {
 
   constructor({ addresses, folder }: ClusterSettings, id: number, phases: number, quorum: number) {
     const { O_WRONLY, O_CREAT, O_DSYNC = 0 } = constants
-    this.disk = openSync(`${folder}/floor-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
+    this.disk = openSync(`${folder}/baseline-${id}`, O_WRONLY | O_CREAT | O_DSYNC)
     this.id = id
     this.leads = id === 1
     this.quorum = quorum
@@ -319,26 +319,26 @@ const common = {
 const suffix = "by hand on bare sockets: as little as it can cost"
 
 export const baselines = {
-  "floor-call": {
+  "baseline-call": {
     ...common,
     about: `the messages of quorum-call ${suffix}`,
     node: serveEcho,
     client: (settings) => connectClient(settings, majoritySize(settings.nodes))
   },
-  "floor-broadcast": {
+  "baseline-broadcast": {
     ...common,
     about: `the messages of all-to-all ${suffix}`,
     nodes: 4,
     node: serveBroadcast,
     client: (settings) => connectClient(settings, maxByzantine(settings.nodes) + 1)
   },
-  "floor-paxos": {
+  "baseline-paxos": {
     ...common,
     about: `the messages of paxos, durable, ${suffix}`,
     node: replicate(1, majoritySize),
     client: (settings) => connectClient(settings, 1)
   },
-  "floor-pbft": {
+  "baseline-pbft": {
     ...common,
     about: `the messages of pbft, durable but not signed, ${suffix}`,
     nodes: 4,

@@ -66,7 +66,7 @@ const ABLATIONS = {
   "… without encryption": ["paxos", "--logs=disk"],
   "… nor HTTP/2": [...STORE, "--logs=disk"],
   [NO_DISK]: STORE,
-  "Paxos by hand": ["floor-paxos"]
+  "Paxos by hand": ["baseline-paxos"]
 }
 /** Without sessions, a follower would wait for ever with a call that comes after its command. */
 const SESSIONS = {
@@ -76,12 +76,12 @@ const SESSIONS = {
 const SIGNED = {
   "PBFT without HTTP/2 and a disk": ["pbft", "--transport=tcp"],
   "… nor signatures": ["pbft-unsigned", "--transport=tcp"],
-  "PBFT by hand": ["floor-pbft"]
+  "PBFT by hand": ["baseline-pbft"]
 }
 const TYPED = {
   "reliable broadcast": ["all-to-all", "--transport=tcp"],
   "… without the typed layer": ["untyped-broadcast", "--transport=tcp"],
-  "broadcast by hand": ["floor-broadcast"]
+  "broadcast by hand": ["baseline-broadcast"]
 }
 const UNBATCHED = "Paxos without a disk and batches"
 /** The table divides each step by the one before. */
@@ -129,11 +129,11 @@ export const FIGURES: ReadonlyArray<Figure> = [
     ...FIVE_PROTOCOLS,
     name: "protocols-faults",
     title: "Five protocols while node 1 fails",
-    x: { label: "fault of node 1", option: "fault", values: ["dies", "lies"] },
+    x: { label: "fault of node 1", option: "fault", values: ["crash", "byzantine"] },
     measures: ["maxUs", "opsPerSec"],
     args: [...FOUR_NODES, "--inflight=16", "--seconds=6"],
     networks: WAN_NETWORKS,
-    has: ({ curve, x }) => x === "dies" || !curve.startsWith("Paxos")
+    has: ({ curve, x }) => x === "crash" || !curve.startsWith("Paxos")
   },
   {
     name: "regions",
@@ -186,7 +186,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     x: { label: "time between two looks (ms)", option: "timeout", values: [500, 2000] },
     measures: ["maxUs"],
     // Only timers count here, so nothing has to be warm.
-    args: ["--fault=dies", "--inflight=16", "--warmup=1.5", "--seconds=3"],
+    args: ["--fault=crash", "--inflight=16", "--warmup=1.5", "--seconds=3"],
     curves: { Quorate: ["pbft", "--transport=tcp"], "BFT-SMaRt": ["bftsmart"] }
   },
   {
@@ -213,7 +213,7 @@ export const FIGURES: ReadonlyArray<Figure> = [
     curves: { Quorate: STORE, etcd: ["etcd"] }
   },
   {
-    name: "ways",
+    name: "variants",
     title: "What all-to-all phases cost on one machine",
     x: { label: "nodes", option: "nodes", values: [3, 5, 7] },
     measures: ["opsPerSec", "p50Us", NODES_CPU],

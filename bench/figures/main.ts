@@ -17,10 +17,10 @@ import { getMachineInfo } from "../harness/report.ts"
 import { readRows } from "./csv.ts"
 import { drawFigure, formatFigure, formatPredictionErrors, selectRuns } from "./figure.ts"
 import { FIGURES, type Figure, listNetworks, listXValues, PROTOCOLS, type XValue } from "./list.ts"
-import { BASELINE_ARGS, formatBaselines, toBaselinesCsv } from "./peers.ts"
+import { BASELINE_ARGS, formatBaselines, toBaselinesCsv } from "./baselines.ts"
 import { formatLibraryTable, formatSizeTable } from "./size.ts"
 
-const PARTS = ["peers", ...FIGURES.map(({ name }) => name), "size"]
+const PARTS = ["baselines", ...FIGURES.map(({ name }) => name), "size"]
 const HELP = `npm run tool -- figures [options]
 
 Measures the figures of docs/evaluation.md, draws them, and puts them into the page. It takes four
@@ -28,14 +28,14 @@ hours, and nothing else should run meanwhile. Stopped, it goes on where it was: 
 files have are not repeated.
 
 Options
-  --only NAMES   some parts, such as peers,regions: ${PARTS.join(", ")}
+  --only NAMES   some parts, such as baselines,regions: ${PARTS.join(", ")}
   --runs N       runs of each point, default 5
   --again        deletes earlier runs first
   --hosts FILE   the machines for what runs on hosts. Default: network namespaces of this one
   --with FILE    adds the curve of your own protocol to the figures of the five, in the folder
                  tmp/figures. The guide "Measure a protocol" says what the file has
   --quick        one short run of the first point of each curve, in the folder tmp/figures: shows in
-                 two minutes that all works. It leaves peers out. Repeat it with --again
+                 two minutes that all works. It leaves baselines out. Repeat it with --again
   --out DIR      the folder of the page, default docs
   --help         this text
 
@@ -178,11 +178,11 @@ const measure = async (figure: Figure): Promise<ReadonlyMap<string, string>> => 
 
 /** Measures unless the CSV file is there. Until then the runs of this commit are kept elsewhere. */
 const measureBaselines = async (): Promise<string> => {
-  const csv = getCsvPath({ name: "peers" })
+  const csv = getCsvPath({ name: "baselines" })
   if (values.again) rmSync(csv, { force: true })
   if (!existsSync(csv)) {
-    const kept = join(tmpdir(), `quorate-peers-${MACHINE.commit}.jsonl`)
-    process.stderr.write(`peers: this takes an hour, and ${kept} has the runs so far\n`)
+    const kept = join(tmpdir(), `quorate-baselines-${MACHINE.commit}.jsonl`)
+    process.stderr.write(`baselines: this takes an hour, and ${kept} has the runs so far\n`)
     await runBench([...BASELINE_ARGS, `--keep=${kept}`])
     writeFileSync(csv, toBaselinesCsv(read(kept)))
     rmSync(kept)
@@ -239,11 +239,11 @@ const main = async (): Promise<number> => {
       "prediction",
       formatPredictionErrors(figures.map((it) => [it, readRows(getCsvPath(it))]))
     )
-  if (SELECTED.includes("peers") && !quick) {
+  if (SELECTED.includes("baselines") && !quick) {
     try {
-      texts.set("peers", await measureBaselines())
+      texts.set("baselines", await measureBaselines())
     } catch (error) {
-      process.stderr.write(`peers lacks runs: ${error}\n`)
+      process.stderr.write(`baselines lacks runs: ${error}\n`)
       isWhole = false
     }
   }

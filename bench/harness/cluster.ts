@@ -23,7 +23,7 @@ const WORKER = fileURLToPath(new URL("./worker.ts", import.meta.url))
 export const DATA_ROOTS = { memory: "/dev/shm", disk: "/var/tmp" } as const
 
 /** Node 1 gets them. A node that can lie begins with SIGUSR2. */
-export const SIGNALS = { dies: "SIGKILL", hangs: "SIGSTOP", lies: "SIGUSR2" } as const
+export const SIGNALS = { crash: "SIGKILL", pause: "SIGSTOP", byzantine: "SIGUSR2" } as const
 
 type WorkerReply<K extends FromWorker["kind"]> = Extract<FromWorker, { readonly kind: K }>
 
@@ -255,7 +255,7 @@ const measure = async (
   nodes: ReadonlyArray<Worker>
 ): Promise<Measurement> => {
   const { fault, seconds } = settings
-  const counted = fault === "dies" ? nodes.slice(1) : nodes
+  const counted = fault === "crash" ? nodes.slice(1) : nodes
   const usages = () =>
     Promise.all([client, ...counted].map((w) => w.ask({ kind: "usage" }, "usage", START_MS_MAX)))
   const measureMsMax = seconds * 1000 + START_MS_MAX
@@ -265,8 +265,8 @@ const measure = async (
   const begins = fault && setTimeout(() => nodes[0]!.signal(SIGNALS[fault]), (seconds * 1000) / 3)
   const measured = await client.ask({ kind: "measure" }, "measured", measureMsMax)
   clearTimeout(begins)
-  if (fault === "dies") await nodes[0]!.died()
-  for (const node of fault === "hangs" ? [nodes[0]!, ...stopped] : stopped) node.signal("SIGCONT")
+  if (fault === "crash") await nodes[0]!.died()
+  for (const node of fault === "pause" ? [nodes[0]!, ...stopped] : stopped) node.signal("SIGCONT")
   const { kind: _, ...found } = measured
   return { ...found, ...diffUsage(before, await usages()) }
 }

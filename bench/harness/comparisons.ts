@@ -19,11 +19,11 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     ]
   },
   "compare-etcd": {
-    about: "puts to the leader of apps/paxos without HTTP/2, beside puts into etcd, and the floor",
+    about: "puts to the leader of apps/paxos without HTTP/2, beside puts into etcd, and a baseline",
     runs: [
       { bench: "paxos", transport: "tcp", hedgeMs: 500 },
       { bench: "etcd" },
-      { bench: "floor-paxos" }
+      { bench: "baseline-paxos" }
     ]
   },
   "compare-idle": {
@@ -34,18 +34,22 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
     ]
   },
   "compare-gorums": {
-    about: "a quorum call over links without HTTP/2, beside one of Gorums, and the floor",
-    runs: [{ bench: "quorum-call", transport: "tcp" }, { bench: "gorums" }, { bench: "floor-call" }]
+    about: "a quorum call over links without HTTP/2, beside one of Gorums, and a baseline",
+    runs: [
+      { bench: "quorum-call", transport: "tcp" },
+      { bench: "gorums" },
+      { bench: "baseline-call" }
+    ]
   },
   "compare-broadcast": {
-    about: "reliable broadcast over links without HTTP/2, beside the floor",
-    runs: [{ bench: "all-to-all", transport: "tcp" }, { bench: "floor-broadcast" }]
+    about: "reliable broadcast over links without HTTP/2, beside a baseline",
+    runs: [{ bench: "all-to-all", transport: "tcp" }, { bench: "baseline-broadcast" }]
   },
   "compare-bftsmart": {
-    about: "puts into apps/pbft over links without HTTP/2, beside BFT-SMaRt, and the floor",
-    runs: [{ bench: "pbft", transport: "tcp" }, { bench: "bftsmart" }, { bench: "floor-pbft" }]
+    about: "puts into apps/pbft over links without HTTP/2, beside BFT-SMaRt, and a baseline",
+    runs: [{ bench: "pbft", transport: "tcp" }, { bench: "bftsmart" }, { bench: "baseline-pbft" }]
   },
-  "compare-ways": {
+  "compare-variants": {
     about: "the key-value store with three ways to agree",
     runs: [{ bench: "paxos" }, { bench: "paxos-leader" }, { bench: "paxos-call" }]
   },
@@ -78,7 +82,7 @@ export const COMPARISONS: { readonly [name: string]: Comparison } = {
   }
 }
 
-/** The rows of `peers`, which stand for everything: each is a command line. */
+/** The rows of `baselines`, which stand for everything: each is a command line. */
 export const BASELINE_RUNS: ReadonlyArray<ReadonlyArray<string>> = [
   ...["memory", "disk"].flatMap((logs) =>
     [1, 64, 256].map((inflight) => ["compare-etcd", `--inflight=${inflight}`, `--logs=${logs}`])

@@ -68,7 +68,7 @@ const parse = (args: ReadonlyArray<string>) => {
   }
 }
 
-const BASELINES_COMMAND = "peers"
+const BASELINES_COMMAND = "baselines"
 
 /** Returns a command for each row of a table, or only one. None: `--help`. @throws Usage */
 export const readCommands = async (
@@ -140,8 +140,8 @@ const checkNetwork = (name: string, bench: Bench, values: Values, nodes: number)
   const needsHosts = bench.kind === "local" && bench.needsHosts === true
   if (virtual && (bench.kind === "local" || bench.virtual === undefined))
     refuse(`${name} cannot run in virtual time: leave --virtual out`)
-  if (virtual && (hosts !== undefined || fault === "hangs"))
-    refuse("--virtual has no processes: leave --hosts and --fault hangs out")
+  if (virtual && (hosts !== undefined || fault === "pause"))
+    refuse("--virtual has no processes: leave --hosts and --fault pause out")
   if (needsHosts && hosts === undefined) refuse(`${name} needs --hosts FILE, or ${NAMESPACES}`)
   if (bench.kind === "local" && !needsHosts && (hosts ?? sites) !== undefined)
     refuse(`${name} runs in one place: leave --sites and --hosts out`)
@@ -206,11 +206,11 @@ const parseTransport = (name: string, bench: Bench, given: string | undefined): 
 }
 
 const parseFault = (name: string, bench: Bench, given: string): Fault => {
-  const { faults: known = bench.kind === "cluster" ? (["dies", "hangs"] as const) : [] } = bench
+  const { faults: known = bench.kind === "cluster" ? (["crash", "pause"] as const) : [] } = bench
   const fault = known.find((each) => each === given)
   if (fault !== undefined) return fault
   if (known.length === 0) throw new UsageError(`no node of ${name} can fail: leave --fault out`)
-  throw new UsageError(`in ${name} node 1 ${known.join(" or ")}, not "${given}"`)
+  throw new UsageError(`${name} supports --fault ${known.join(" or ")}, not "${given}"`)
 }
 
 const parseFanOut = (given: string | undefined, nodes: number): number => {
@@ -252,11 +252,11 @@ export const formatHelp = async (): Promise<string> => {
     BENCH_NAMES.map(async (name) => {
       const { about, nodes, transports } = await loadBench(name)
       const defaults = `${nodes} nodes; ${transports.join(" or ")}`
-      return `  ${name.padEnd(17)} ${about} (${defaults})`
+      return `  ${name.padEnd(18)} ${about} (${defaults})`
     })
   )
   const comparisons = Object.entries(COMPARISONS)
-    .map(([name, { about }]) => `  ${name.padEnd(17)} ${about}`)
+    .map(([name, { about }]) => `  ${name.padEnd(18)} ${about}`)
     .join("\n")
   return `npm run bench -- NAME [options]
 
@@ -267,7 +267,7 @@ ${names.join("\n")}
 
 Several benchmarks in turns, with the ratios of the first one to the others:
 ${comparisons}
-  ${BASELINES_COMMAND.padEnd(17)} compare with etcd, Gorums and BFT-SMaRt, each with its floor
+  ${BASELINES_COMMAND.padEnd(18)} compare with etcd, Gorums, BFT-SMaRt and bare sockets
 
 Options
   --nodes N         nodes of the group
@@ -281,14 +281,14 @@ Options
   --keep FILE       puts results there, and measures only what the file lacks of this commit: so a
                     command that was stopped goes on
   --seconds S       measured time, default ${SECONDS}
-  --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and floors, more
+  --warmup S        least time before it, default ${WARMUP_SECONDS}; less for Go and baselines, more
                     for Java. It takes up to 6 times as long, until its last quarter has as many
                     operations as the one before, to 5 %. Else the result counts as "not warm"
   --logs WHERE      where nodes have their data folders: memory (${DATA_ROOTS.memory}), or
                     disk (${DATA_ROOTS.disk}), which is the default without ${DATA_ROOTS.memory}
   --transport T     one of those that the benchmark has
   --links L         plaintext or encrypted; default: the first that the benchmark has
-  --fault F         dies, hangs or lies: what happens to node 1 after a third of the time
+  --fault F         crash, pause or byzantine: what happens to node 1 after a third of the time
   --fan-out N       "voteFanOut" of the group file, or "one" (one node gathers all votes) or "tree"
   --hedge MS        paxos: asks the leader alone, and the others after so long
   --clients N       paxos, etcd: operations take turns with so many clients

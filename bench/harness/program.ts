@@ -22,7 +22,7 @@ export interface Program<Self> {
   readonly durable?: boolean
   /** The client runs it again and again. Each time is one operation. */
   readonly call: BySettings<Effect.Effect<unknown, unknown, Self>>
-  /** Node 1 attacks so with `--fault lies`. */
+  /** The attack that node 1 runs with `--fault byzantine`. */
   readonly attack?: Attack.Attack
   /** A client that is a process runs it before its calls. */
   readonly first?: BySettings<Effect.Effect<unknown, unknown, Self>>
@@ -39,18 +39,18 @@ export const makeBench = <Self>(about: string, program: Program<Self>): ClusterB
     about,
     transports: ["link", "tcp"],
     links: isByzantine ? ["encrypted"] : ["plaintext", "encrypted"],
-    faults: attack === undefined ? ["dies", "hangs"] : ["dies", "hangs", "lies"],
+    faults: attack === undefined ? ["crash", "pause"] : ["crash", "pause", "byzantine"],
     nodes: isByzantine ? 4 : 3,
     inflight: 64,
     payloadBytes: 16,
     prepare: (settings) => writeGroup(settings, { faults, durable }),
     node: (settings, id) => {
-      const lies = settings.fault === "lies" && id === 1
+      const isAttacking = settings.fault === "byzantine" && id === 1
       return serve(
         settings,
         id,
         resolveSetting(protocol, settings),
-        lies ? { attack: attackOnSignal(attack!) } : {}
+        isAttacking ? { attack: attackOnSignal(attack!) } : {}
       )
     },
     client: (settings) => {
@@ -63,9 +63,9 @@ export const makeBench = <Self>(about: string, program: Program<Self>): ClusterB
 
 /** The node tells the truth until it gets a signal. */
 const attackOnSignal = (attack: Attack.Attack): Attack.Attack => {
-  let lies = false
-  process.once("SIGUSR2", () => (lies = true))
-  return { ...attack, isActive: () => lies }
+  let isAttacking = false
+  process.once("SIGUSR2", () => (isAttacking = true))
+  return { ...attack, isActive: () => isAttacking }
 }
 
 /**
@@ -79,7 +79,7 @@ const measureSimulated = async <Self>(
   given: Settings
 ): Promise<Measurement> => {
   const { nodes, inflight, ratePerSec, voteFanOut = 0, seconds, warmupSeconds, sites } = given
-  const attack = given.fault === "lies" ? { attack: program.attack! } : {}
+  const attack = given.fault === "byzantine" ? { attack: program.attack! } : {}
   const { opsPerSec, nodesUsPerOp, messagesPerOp, ...measured } = await Effect.runPromise(
     Simulation.measure(
       resolveSetting(program.protocol, given),

@@ -28,11 +28,14 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   "relab-hotstuff": async () => (await import("../peers/externalPrograms.ts")).relabHotstuff,
   gorums: async () => (await import("../peers/gorums.ts")).gorums,
   "gorums-paxos": async () => (await import("../peers/gorumsPaxos.ts")).gorumsPaxos,
-  "floor-call": async () => (await import("../baselines/bareSockets.ts")).baselines["floor-call"],
-  "floor-broadcast": async () =>
-    (await import("../baselines/bareSockets.ts")).baselines["floor-broadcast"],
-  "floor-paxos": async () => (await import("../baselines/bareSockets.ts")).baselines["floor-paxos"],
-  "floor-pbft": async () => (await import("../baselines/bareSockets.ts")).baselines["floor-pbft"],
+  "baseline-call": async () =>
+    (await import("../baselines/bareSockets.ts")).baselines["baseline-call"],
+  "baseline-broadcast": async () =>
+    (await import("../baselines/bareSockets.ts")).baselines["baseline-broadcast"],
+  "baseline-paxos": async () =>
+    (await import("../baselines/bareSockets.ts")).baselines["baseline-paxos"],
+  "baseline-pbft": async () =>
+    (await import("../baselines/bareSockets.ts")).baselines["baseline-pbft"],
   pbft: async () => (await import("../workloads/pbft.ts")).pbft,
   "pbft-unsigned": async () => (await import("../workloads/ablations.ts")).unsigned,
   hetpaxos: async () => (await import("../workloads/hetpaxos.ts")).hetpaxos,
@@ -41,7 +44,7 @@ const loaders: { readonly [name: string]: () => Promise<Bench> } = {
   raw: async () => (await import("../baselines/rawHttp2.ts")).raw,
   engine: async () => (await import("../micro/engine.ts")).engine,
   proofs: async () => (await import("../micro/proofs.ts")).proofs,
-  observe: async () => (await import("../micro/telemetry.ts")).telemetry
+  telemetry: async () => (await import("../micro/telemetry.ts")).telemetry
 }
 
 export const BENCH_NAMES: ReadonlyArray<string> = Object.keys(loaders)

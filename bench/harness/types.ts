@@ -52,8 +52,8 @@ export interface Settings {
  */
 export type Points = readonly [Settings, ...ReadonlyArray<Settings>]
 
-/** `hangs`: its process stands still. `lies`: it sends different messages to different nodes. */
-export type Fault = "dies" | "hangs" | "lies"
+/** `pause` stops the process with SIGSTOP. `byzantine` activates the attack of the benchmark. */
+export type Fault = "crash" | "pause" | "byzantine"
 
 /** The settings of a run with several processes. */
 export interface ClusterSettings extends Settings {
@@ -79,7 +79,7 @@ interface BenchBase {
   readonly payloadBytes: number
   /** The least time of its warm-up. Default: what Node needs. */
   readonly warmupSeconds?: number
-  /** Node 1 can suffer these faults. Default: it dies or hangs, if nodes are processes. */
+  /** Node 1 can suffer these faults. Default: `crash` and `pause`, if nodes are processes. */
   readonly faults?: ReadonlyArray<Fault>
 }
 

@@ -1,4 +1,4 @@
-/** The process of the benchmark `observe`: six groups with their clients, which take turns. */
+/** The process of the benchmark `telemetry`: six groups with their clients, which take turns. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { Effect, Layer, Tracer } from "effect"
 import { Quorum, Telemetry } from "quorate"

@@ -83,7 +83,7 @@ export const makeBaselineBench = ({
   kind: "local",
   about,
   transports: ["link"],
-  faults: ["dies", "hangs"],
+  faults: ["crash", "pause"],
   nodes,
   inflight: 64,
   payloadBytes,
@@ -127,7 +127,7 @@ const measure = async (
   const { payloadBytes, seconds, ratePerSec = 0, clients, fault } = settings
   const client = load(...[payloadBytes, seconds, ratePerSec, clients].map(String))
   const exited = once(client, "exit")
-  const counted = [client, ...(fault === "dies" ? nodes.slice(1) : nodes)]
+  const counted = [client, ...(fault === "crash" ? nodes.slice(1) : nodes)]
   const usages = (): ReadonlyArray<ResourceUsage> =>
     counted.map(({ pid }) => readProcessUsage(pid!))
   const lines = createInterface(client.stdout!)[Symbol.asyncIterator]()

@@ -10,7 +10,7 @@ import {
   selectRuns
 } from "../../bench/figures/figure.ts"
 import { FIGURES, listNetworks, listXValues, VIRTUAL } from "../../bench/figures/list.ts"
-import { formatBaselines } from "../../bench/figures/peers.ts"
+import { formatBaselines } from "../../bench/figures/baselines.ts"
 import { ROOT } from "../repository/sources.ts"
 
 const read = (file: string): string => readFileSync(join(ROOT, "docs", file), "utf8")
@@ -43,7 +43,7 @@ it.each(FIGURES)("$name has five runs of each point, and no others", (figure) =>
 
 it("the folder has no figure that the page lacks", () => {
   const files = FIGURES.flatMap(({ name }) => [`${name}.csv`, `${name}.svg`])
-  expect(readdirSync(join(ROOT, "docs/figures")).sort()).toEqual([...files, "peers.csv"].sort())
+  expect(readdirSync(join(ROOT, "docs/figures")).sort()).toEqual([...files, "baselines.csv"].sort())
 })
 
 it("the errors of virtual time are those of the runs", () => {
@@ -52,6 +52,6 @@ it("the errors of virtual time are those of the runs", () => {
   )
 })
 
-it("so is the table of all peers", () => {
-  expect(onPage("peers")).toBe(formatBaselines(runsOf("peers")))
+it("so is the table of baselines", () => {
+  expect(onPage("baselines")).toBe(formatBaselines(runsOf("baselines")))
 })

@@ -107,7 +107,7 @@ describe("npm run bench", () => {
     const found = first.lines.map((line) => JSON.parse(line))
     const [ours, floor] = [
       { bench: "all-to-all", transport: "tcp", errors: 0 },
-      { bench: "floor-broadcast", errors: 0 }
+      { bench: "baseline-broadcast", errors: 0 }
     ]
     expect(found.slice(0, 4)).toMatchObject([ours, floor, floor, ours])
     const [one, two] = [
@@ -116,15 +116,15 @@ describe("npm run bench", () => {
     ]
     const opsPerSec = { median: (one + two) / 2, low: Math.min(one, two), high: Math.max(one, two) }
     expect(found.slice(4)).toMatchObject([
-      { ratio: "all-to-all/floor-broadcast", rounds: 2, opsPerSec }
+      { ratio: "all-to-all/baseline-broadcast", rounds: 2, opsPerSec }
     ])
     expect(await compare()).toEqual(first)
   })
 
   // Each node is a process, and takes a second to start.
   it.each([
-    ["floor-call", 1],
-    ["floor-pbft", 2],
+    ["baseline-call", 1],
+    ["baseline-pbft", 2],
     ["paxos-no-sessions", 1],
     ["pbft-unsigned", 1],
     ["untyped-broadcast", 1]
@@ -136,7 +136,7 @@ describe("npm run bench", () => {
     const file = join(await newFolder(), "hosts.json")
     const result = await withHosts("namespaces", 3, async (hosts) => {
       await writeFile(file, JSON.stringify(hosts))
-      const options = ["--fault", "dies", "--warmup", "0.1", "--seconds", "1", "--rate", "20"]
+      const options = ["--fault", "crash", "--warmup", "0.1", "--seconds", "1", "--rate", "20"]
       return bench("paxos", "--hosts", file, ...options, "--json")
     })
     expect(result.code, result.errors).toBe(0)
@@ -144,7 +144,7 @@ describe("npm run bench", () => {
   })
 
   it("measures a list of loads, one after the other", async () => {
-    const { code, lines } = await bench("floor-paxos", "--inflight", "8,1", ...MOMENT, "--json")
+    const { code, lines } = await bench("baseline-paxos", "--inflight", "8,1", ...MOMENT, "--json")
     expect(code).toBe(0)
     expect(lines.map((line) => JSON.parse(line).inflight)).toEqual([8, 1])
   })
@@ -177,7 +177,7 @@ describe("npm run bench", () => {
   })
 
   it("peers has a row for each point", async () => {
-    const rows = await readCommands(["peers", "--pairs", "10", "--logs", "memory"])
+    const rows = await readCommands(["baselines", "--pairs", "10", "--logs", "memory"])
     for (const { rounds, compare } of rows) expect([rounds, compare]).toEqual([10, true])
     expect(new Set(rows.map(({ runs }) => JSON.stringify(runs[0]!.points))).size).toBe(13)
   })
@@ -198,7 +198,7 @@ describe("npm run bench", () => {
     [["raw", "--pairs", "2"], "raw is no comparison"],
     [["compare-etcd", "--inflight", "1,64"], "take one point, and no list"],
     [["raw", "--virtual"], "raw cannot run in virtual time"],
-    [["pbft", "--virtual", "--fault", "hangs"], "--virtual has no processes"],
+    [["pbft", "--virtual", "--fault", "pause"], "--virtual has no processes"],
     [["epaxos"], "epaxos needs --hosts"],
     [["pbft", "--hosts", "bench/world.json"], 'needs "folder", "client" with "ssh"'],
     [["pbft", "--hosts", "namespaces", "--sites", "bench/world.json"], "are for one machine"],

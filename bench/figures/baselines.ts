@@ -1,4 +1,4 @@
-/** The table of `npm run bench -- peers`, for the page: ours, a peer and the floor in each row. */
+/** Formats the results of `npm run bench -- baselines` as a table for the evaluation page. */
 import {
   computeMedians,
   computeRatio,
@@ -8,7 +8,7 @@ import {
 } from "../harness/report.ts"
 import { formatSource, type Row } from "./csv.ts"
 
-export const BASELINE_ARGS = ["peers", "--pairs=10", "--seconds=2"]
+export const BASELINE_ARGS = ["baselines", "--pairs=10", "--seconds=2"]
 
 const TEXT_COLUMNS = ["machine", "commit", "bench", "links", "logs"]
 const KEY_COLUMNS = ["row", "round", "inflight", "clients", "payloadBytes"]
@@ -58,5 +58,5 @@ export const formatBaselines = (runs: ReadonlyArray<Row>): string => {
       )
     }
   )
-  return [ROW_TITLES, ...rows, "", formatSource("peers", runs)].join("\n")
+  return [ROW_TITLES, ...rows, "", formatSource("baselines", runs)].join("\n")
 }
