@@ -32,7 +32,7 @@ const RETRY_POLICY = {
 export const backup = Effect.gen(function* () {
   const { members } = (yield* Group).system
   const pbft = yield* Pbft
-  yield* pbft.submit({ backsUp: true }, EXECUTED)
+  yield* pbft.submit({ isBackup: true }, EXECUTED)
   return yield* pbft.offered({}, OFFERED).pipe(
     Effect.flatMap((wanted) =>
       // All at once: while one that has stopped is waited for, the others go on to other states.

@@ -50,13 +50,13 @@ const decodeCached = (batch: Batch) => {
 }
 
 const decode = (batch: Batch) => {
-  let backsUp = false
+  let isBackup = false
   const commands = Batches.toCommands(batch, (signed) => {
     const request = Proof.readRequest(Pbft, "submit", signed)
-    backsUp ||= request?.message.backsUp === true
+    isBackup ||= request?.message.isBackup === true
     return request
   })
-  return { commands, backsUp }
+  return { commands, isBackup }
 }
 
 /** Clients sign their calls. Nobody signs the last one of an epoch. */
@@ -285,10 +285,10 @@ export const commit: On<"commit"> = {
     if (slot <= lanes.slots.applied) return []
     const time = getNextClusterTime(state, view, batch, clock.nowMs)
     const timed = time && persist.time(time)
-    const { commands, backsUp } = decodeCached(batch)
+    const { commands, isBackup } = decodeCached(batch)
     // After the last call no checkpoint would come, and nodes that lack a batch need the state.
     const isLast = batch.requests.some(isStopSign)
-    const snapshot = backsUp || isLast || Batches.isCheckpoint(slot, getWatermarks(context))
+    const snapshot = isBackup || isLast || Batches.isCheckpoint(slot, getWatermarks(context))
     return [apply(commands, { snapshot }), timed ?? wait]
   }
 }

@@ -40,7 +40,7 @@ const makeHello = (node: number): Hello => ({
   storeId: makeBytes(node === 0 ? 0 : 16),
   incarnation: makeBytes(16),
   expiryWatermarkMs: 0,
-  heard: 0,
+  receivedSequence: 0,
   clockMs: 0
 })
 

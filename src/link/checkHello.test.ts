@@ -54,8 +54,8 @@ describe("two hellos", () => {
 })
 
 it("a node whose log ends before what a member has received is told to put the newest back", () => {
-  expect(checkRollback(1, makeHello(2, { heard: 7 }), 7)).toBeUndefined()
-  expect(checkRollback(1, makeHello(2, { heard: 7 }), 6)).toEqual({
+  expect(checkRollback(1, makeHello(2, { receivedSequence: 7 }), 7)).toBeUndefined()
+  expect(checkRollback(1, makeHello(2, { receivedSequence: 7 }), 6)).toEqual({
     what:
       "node 2 has received message 7 of node 1, whose log ends at 6: " +
       "its data folder is empty or an older copy",

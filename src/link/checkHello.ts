@@ -53,11 +53,11 @@ export const checkStoreId = (first: string | undefined, theirs: Hello): Goodbye 
  */
 export const checkRollback = (
   self: NodeId,
-  { node, heard }: Hello,
+  { node, receivedSequence }: Hello,
   last: number
 ): { readonly what: string; readonly remedy: string } | undefined => {
-  if (heard <= last) return undefined
-  const missing = `node ${node} has received message ${heard} of node ${self}`
+  if (receivedSequence <= last) return undefined
+  const missing = `node ${node} has received message ${receivedSequence} of node ${self}`
   return {
     what: `${missing}, whose log ends at ${last}: its data folder is empty or an older copy`,
     remedy: "put the newest folder back, or replace this node by a member with a new id"

@@ -78,12 +78,12 @@ const tampered = (random: Prng, packets: ReadonlyArray<Packet>, known: Known): A
 const same = (a: ReadonlyArray<Packet>, b: ReadonlyArray<Packet>): boolean =>
   a.length === b.length && a.every((packet, i) => packet === b[i])
 
-describe.each(["encrypted"] as const)("on %s links", (strength) => {
+describe.each(["encrypted"] as const)("on %s links", (security) => {
   it.each([
     ["altered", 100],
     ["too_large", SMALL_LIMITS.batchBytesMax + 1]
   ])("an injected frame ends the link with %s, but is not the peer's fault", (code, length) => {
-    const [, b] = proven(strength)
+    const [, b] = proven(security)
     const channel = b.channel!
     b.core.receive({ frame: new Uint8Array(length), tag: new Uint8Array(16) })
     expect(b.core.end?.goodbye?.code).toBe(code)
@@ -91,7 +91,7 @@ describe.each(["encrypted"] as const)("on %s links", (strength) => {
   })
 
   it("large and small messages arrive in order", () => {
-    const [a, b] = proven(strength)
+    const [a, b] = proven(security)
     for (let i = 1; i <= 20; i++) {
       a.channel!.send(phaseMessage(i, (i * 397) % 2000))
       b.take(a.flushAll())
@@ -105,8 +105,8 @@ describe.each(["encrypted"] as const)("on %s links", (strength) => {
     let [cuts, arrived] = [0, 0]
     for (let seed = 0; seed < scaleSeeds(75); seed++) {
       const random = new Prng(seed)
-      const [a, b] = proven(strength)
-      const [, other] = proven(strength)
+      const [a, b] = proven(security)
+      const [, other] = proven(security)
       other.channel!.send(retransmit(9))
       const known: Known = { all: other.flushAll(), sent: 0 }
       let sequence = 0

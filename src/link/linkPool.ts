@@ -16,7 +16,7 @@ import { toUnaryLimits } from "./unary/unaryLink.ts"
 
 /** A host to dial. Targets of the same `name` share a link. */
 export interface LinkTarget {
-  /** Stands for address, strength and expected key. */
+  /** Stands for address, security level and expected key. */
   readonly name: string
   readonly address: string
   /** The public key that the host must prove. Absent on a plaintext link. */

@@ -59,7 +59,7 @@ describe("DuplicateFilter", () => {
   it("allows one relayed message for each name that this node has requested", () => {
     const filter = new DuplicateFilter()
     filter.recordSent({
-      kind: "retransmitNamed",
+      kind: "retransmitByDigest",
       lane: "slots",
       index: 1,
       body: new Uint8Array(64)

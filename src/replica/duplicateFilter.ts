@@ -55,7 +55,7 @@ export class DuplicateFilter {
     const { outstanding } = this
     if (message.kind === "retransmit") outstanding.rewind = true
     else if (message.kind === "retransmitLane") outstanding.searches++
-    else if (message.kind === "retransmitNamed")
+    else if (message.kind === "retransmitByDigest")
       outstanding.names += message.body.length / MESSAGE_DIGEST_BYTES
     else if (message.kind === "rewind") this.isRewindDue = false
   }
@@ -81,7 +81,7 @@ export class DuplicateFilter {
     }
   }
 
-  /** A message without a sequence number answers RETRANSMIT_NAMED, or belongs to a vote tree. */
+  /** A message without a sequence number answers RETRANSMIT_BY_DIGEST or is in a vote tree. */
   private isUnrequested({ voters }: PhaseMessage): boolean {
     // Only crash-tolerant groups have vote trees. Elsewhere the engine treats these as faults.
     if (voters !== undefined) return false

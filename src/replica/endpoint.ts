@@ -307,7 +307,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
       incarnation: this.incarnation,
       expiryWatermarkMs: this.core.expiryWatermarkMs,
       protocols: this.protocols,
-      heard: group.durable ? this.core.engine.getHeard(to).from : 0,
+      receivedSequence: group.durable ? this.core.engine.getHeard(to).from : 0,
       clockMs: this.time.nowMs(),
       applied: this.applied
     }

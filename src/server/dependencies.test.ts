@@ -78,7 +78,7 @@ const texts = (nodes: EngineGroup, id: number) => {
 const waiting = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["naming"]
 const asked = (nodes: EngineGroup, by: number) =>
   nodes.outputs.flatMap(({ from, output }) =>
-    from === by && output.kind === "send" && output.message.kind === "retransmitNamed"
+    from === by && output.kind === "send" && output.message.kind === "retransmitByDigest"
       ? [{ to: output.to, names: output.message.body.length / 32 }]
       : []
   )
@@ -184,7 +184,7 @@ describe("two values of an author in one place", () => {
 
 describe("a request for messages by name", () => {
   const wanted = (body: Uint8Array, index = 1, lane = "slots") =>
-    ({ kind: "retransmitNamed", lane, index, body }) as const
+    ({ kind: "retransmitByDigest", lane, index, body }) as const
   const answers = (nodes: EngineGroup) =>
     nodes.queues.get("2>1")!.flatMap((it) => (it.kind === "phase" ? [it] : []))
 

@@ -169,7 +169,7 @@ const sendRequest = (
 ): void => {
   if (peer?.up !== true || names.length === 0) return
   const body = concatAll(names)
-  state.send(peer, { kind: "retransmitNamed", lane: lane.key, index, body })
+  state.send(peer, { kind: "retransmitByDigest", lane: lane.key, index, body })
 }
 
 /** Returns the message that a peer wants, as an answer, if this node has it. */

@@ -78,7 +78,7 @@ class EventRecorder {
         return { method: this.getMethodName(message.method) }
       case "lagging":
         return this.getPosition(message.lane, message.lowWatermark)
-      case "retransmitNamed":
+      case "retransmitByDigest":
         return this.getPosition(message.lane, message.index)
       case "finished":
         return this.getPosition(message.lane, message.below)

@@ -246,7 +246,7 @@ const protobufMeaning = (bytes: Uint8Array, read: Message): Uint8Array => {
     truncated: ["sequence"],
     lagging: ["lane", "index"],
     retransmitLane: ["lane", "index", "indexEnd"],
-    retransmitNamed: ["lane", "index", "body"],
+    retransmitByDigest: ["lane", "index", "body"],
     progress: ["sequence", "finished"],
     finished: ["lane", "index", "sequence"],
     epoch: ["sequence", "body"],

@@ -12,7 +12,7 @@ import { decodeFields, encodeFields } from "./smallMessageCodec.ts"
  */
 export type SecurityLevel = "plaintext" | "encrypted"
 
-/** On the wire a strength is its place here, from 1 on. */
+/** On the wire a security level is its position here, from 1 on. */
 export const SECURITY_LEVELS: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
 
 export const LINK_NONCE_BYTES = 32
@@ -24,7 +24,7 @@ const VERSIONS_MAX = 16
 
 export interface LinkHello {
   readonly version: number
-  readonly strength: SecurityLevel
+  readonly security: SecurityLevel
   /** 32 bytes each, or none on a plaintext link. */
   readonly hostKey: Uint8Array
   readonly nonce: Uint8Array
@@ -46,7 +46,7 @@ export interface HandshakeParts {
 
 const NO_HELLO = {
   version: 0,
-  strength: 0,
+  security: 0,
   hostKey: NO_BYTES,
   nonce: NO_BYTES,
   ephemeralKey: NO_BYTES,
@@ -55,7 +55,7 @@ const NO_HELLO = {
 const NO_PROOF: LinkProof = { signature: NO_BYTES, mac: NO_BYTES }
 
 const isWellFormed = (h: LinkHello): boolean => {
-  const [key, nonce] = h.strength === "plaintext" ? [0, 0] : [KEY_BYTES, LINK_NONCE_BYTES]
+  const [key, nonce] = h.security === "plaintext" ? [0, 0] : [KEY_BYTES, LINK_NONCE_BYTES]
   return (
     [h.version, ...h.versions].every((version) => version >= 1 && version <= UINT32_MAX) &&
     h.versions.length < VERSIONS_MAX &&
@@ -67,16 +67,16 @@ const isWellFormed = (h: LinkHello): boolean => {
 
 export const encodeLinkHello = (hello: LinkHello): Uint8Array => {
   assert(isWellFormed(hello), "this side's hello is well formed")
-  const strength = 1 + SECURITY_LEVELS.indexOf(hello.strength)
-  return encodeFields(NO_HELLO, { ...hello, strength, versions: packed(hello.versions) })
+  const security = 1 + SECURITY_LEVELS.indexOf(hello.security)
+  return encodeFields(NO_HELLO, { ...hello, security, versions: packed(hello.versions) })
 }
 
 export const decodeLinkHello = (bytes: Uint8Array): LinkHello | undefined => {
   const found = bytes.length <= MESSAGE_BYTES_MAX ? decodeFields(NO_HELLO, bytes) : undefined
-  const strength = found && SECURITY_LEVELS[found.strength - 1]
+  const security = found && SECURITY_LEVELS[found.security - 1]
   const versions = found && unpacked(found.versions)
-  if (strength === undefined || versions === undefined) return undefined
-  const hello = { ...found!, strength, versions }
+  if (security === undefined || versions === undefined) return undefined
+  const hello = { ...found!, security, versions }
   return isWellFormed(hello) ? hello : undefined
 }
 

@@ -87,7 +87,7 @@ export const computeSessionDigest = (
   return sha256(concatBytes(clientKey, group, nonce, opened)).subarray(0, SESSION_DIGEST_BYTES)
 }
 
-const ANONYMOUS_CLIENTS = encodeAscii("quorate-plain-clients/1")
+const ANONYMOUS_CLIENTS = encodeAscii("quorate-anonymous-clients/1")
 
 /**
  * Stands for the key of the plain clients whose calls a member brings. So their sessions belong to

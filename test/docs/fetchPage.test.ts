@@ -32,12 +32,12 @@ it("the protocol page shows an ask and its answer", () => {
     node: 3,
     token: new Uint8Array(16).fill(0x70),
     digest: blob.digest,
-    list: false,
+    manifest: false,
     offset: 2,
     length: 8
   })
   expect(bytesEqual(encodeFetchCall(call), shown("request"))).toBe(true)
   const answer = decodeFetchReply(shown("reply"))!
-  expect(answer).toEqual({ kind: "given", bytes: Uint8Array.of(2, 3, 4, 5, 6, 7, 8, 9) })
+  expect(answer).toEqual({ kind: "ok", bytes: Uint8Array.of(2, 3, 4, 5, 6, 7, 8, 9) })
   expect(bytesEqual(encodeFetchReply(answer), shown("reply"))).toBe(true)
 })

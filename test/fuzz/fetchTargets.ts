@@ -21,14 +21,14 @@ const call = fc.record({
   node: fc.integer({ min: 1, max: 65_535 }),
   token: arbBytes(16),
   digest: fc.oneof(arbBytes(32), fc.constant(blob.digest)),
-  list: fc.boolean(),
+  manifest: fc.boolean(),
   offset: fc.integer({ min: 0, max: 60 }),
   length: fc.integer({ min: 0, max: 60 })
 })
 const answer = fc.oneof(
-  fc.record({ kind: fc.constant("given" as const), bytes: fc.uint8Array({ maxLength: 40 }) }),
+  fc.record({ kind: fc.constant("ok" as const), bytes: fc.uint8Array({ maxLength: 40 }) }),
   fc.constant({ kind: "not_offered" as const }),
-  fc.record({ kind: fc.constant("later" as const), waitMs: fc.nat(100_000) })
+  fc.record({ kind: fc.constant("throttled" as const), waitMs: fc.nat(100_000) })
 )
 
 const calls: Target = {
@@ -42,7 +42,7 @@ const calls: Target = {
     const store = new Offers(LIMITS)
     store.offer(1, blob, 0)
     const given = store.serve(asked.node, asked, 0)
-    if (given.kind === "given" && given.bytes.length > blob.manifest.length)
+    if (given.kind === "ok" && given.bytes.length > blob.manifest.length)
       throw new Error("too much")
     return read
   }

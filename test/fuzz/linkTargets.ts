@@ -19,11 +19,11 @@ const made = (seed: number, one: (random: Prng) => Uint8Array): ReadonlyArray<Ui
 }
 
 const helloOf = (random: Prng): LinkHello => {
-  const strength = random.pick(SECURITY_LEVELS)
-  const bytes = (): Uint8Array => random.bytes(strength === "plaintext" ? 0 : 32)
+  const security = random.pick(SECURITY_LEVELS)
+  const bytes = (): Uint8Array => random.bytes(security === "plaintext" ? 0 : 32)
   return {
     version: 1 + random.below(300),
-    strength,
+    security,
     hostKey: bytes(),
     nonce: bytes(),
     ephemeralKey: bytes(),

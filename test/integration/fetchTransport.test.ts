@@ -27,7 +27,7 @@ const CALL: FetchCall = {
   node: 3,
   token: new Uint8Array(16).fill(2),
   digest: new Uint8Array(32).fill(3),
-  list: false,
+  manifest: false,
   offset: 2 ** 40,
   length: 262_144
 }
@@ -67,10 +67,10 @@ describe.each([
   it("an ask is answered, whatever the answer", async () => {
     const [carrier, at] = [make(), await findFreeAddress()]
     const answers: ReadonlyArray<RangeReply> = [
-      { kind: "given", bytes },
-      { kind: "given", bytes: new Uint8Array(0) },
+      { kind: "ok", bytes },
+      { kind: "ok", bytes: new Uint8Array(0) },
       { kind: "not_offered" },
-      { kind: "later", waitMs: 70_000 }
+      { kind: "throttled", waitMs: 70_000 }
     ]
     const calls: Array<FetchCall> = []
     await listen(carrier, at, (call) => {
@@ -85,13 +85,13 @@ describe.each([
   it("many are answered at once, each with its own", async () => {
     const [carrier, at] = [make(), await findFreeAddress()]
     await listen(carrier, at, ({ offset }) => ({
-      kind: "given",
+      kind: "ok",
       bytes: new Uint8Array(9).fill(offset)
     }))
     const channel = channelTo(carrier, at)
     const asked = Array.from({ length: 8 }, (_, offset) => ask(channel, { ...CALL, offset }))
     for (const [offset, result] of (await Promise.all(asked)).entries()) {
-      assert.deepEqual(result, { kind: "given", bytes: new Uint8Array(9).fill(offset) })
+      assert.deepEqual(result, { kind: "ok", bytes: new Uint8Array(9).fill(offset) })
     }
   })
 
@@ -105,8 +105,8 @@ describe.each([
     const refuses = await listen(carrier, at, () => ({ code: "unauthenticated", detail: "who?" }))
     assert.deepEqual(await ask(channel), { kind: "unreachable" })
     await stop(refuses)
-    await listen(carrier, at, () => ({ kind: "given", bytes }))
-    assert.deepEqual(await ask(channel), { kind: "given", bytes })
+    await listen(carrier, at, () => ({ kind: "ok", bytes }))
+    assert.deepEqual(await ask(channel), { kind: "ok", bytes })
   })
 })
 
@@ -154,7 +154,7 @@ describe("over http2", () => {
 
   it("P8: a member that does not read its answers gets only a few of them", async () => {
     const [carrier, at] = [makeConnectTransport(limits), await findFreeAddress()]
-    await listen(carrier, at, () => ({ kind: "given", bytes }))
+    await listen(carrier, at, () => ({ kind: "ok", bytes }))
     const session = connect(`http://${at}`, { settings: { initialWindowSize: 1_000 } })
     onTestFinished(() => session.destroy())
     const headers = { ":method": "POST", ":path": FETCH_PATH, "content-type": "application/proto" }

@@ -33,7 +33,7 @@ const hello = (change: Partial<Hello> = {}): Hello => ({
   storeId: bytes(0, 0),
   incarnation: bytes(16, 2),
   expiryWatermarkMs: 0,
-  heard: 0,
+  receivedSequence: 0,
   clockMs: 0,
   ...change
 })

@@ -49,7 +49,7 @@ it("go on over another session where one is used up", async () => {
     if (count === 30) session.close()
   })
   for (let round = 0; round < 8; round++) {
-    const replies = await Promise.all(Array.from({ length: 20 }, () => call("tell")))
+    const replies = await Promise.all(Array.from({ length: 20 }, () => call("send")))
     expect(replies.map(({ code }) => code)).toEqual(Array(20).fill(undefined))
   }
   expect(sessions.size).toBeGreaterThan(2)
@@ -60,7 +60,7 @@ it("are made once more after a cut, or a proxy's answer; a handshake is not", as
     if (cut.sessions.size === 1 && count === 2) session.destroy()
     else if (cut.sessions.size > 1) yes(stream)
   })
-  const replies = await Promise.all([call(cut, "phase"), call(cut, "tell"), call(cut, "shake")])
+  const replies = await Promise.all([call(cut, "phase"), call(cut, "send"), call(cut, "handshake")])
   expect(replies.map(({ code }) => code)).toEqual([undefined, undefined, "unavailable"])
   let asked = 0
   const proxied = await serving((stream) => {
@@ -68,14 +68,14 @@ it("are made once more after a cut, or a proxy's answer; a handshake is not", as
     stream.respond({ ":status": 502 })
     stream.end("bad gateway")
   })
-  expect(await proxied.call("tell")).toEqual({ body: new Uint8Array(0) })
+  expect(await proxied.call("send")).toEqual({ body: new Uint8Array(0) })
 })
 const call = (it: { readonly call: (kind: string) => Promise<LinkReply> }, kind: string) =>
   it.call(kind)
 
 it("end with their link, also where the other side stands still", async () => {
   const { call, sessions, caller } = await serving(() => {})
-  const open = [call("tell"), call("phase")]
+  const open = [call("send"), call("phase")]
   await eventually(() => sessions.size > 0)
   caller.close()
   const replies = await Promise.all(open)
@@ -88,13 +88,13 @@ it("fail with the reason: what a node says at once, silence in time", async () =
     stream.respond({ ":status": 503, "quorate-code": "not_ready" })
     stream.end('{"code":"unavailable","message":"dial again"}')
   })
-  expect(await refusing.call("tell")).toMatchObject({ code: "not_ready", detail: "dial again" })
+  expect(await refusing.call("send")).toMatchObject({ code: "not_ready", detail: "dial again" })
   const silent = await serving(() => {}, { unaryTimeoutMs: 60 })
-  expect(await silent.call("tell")).toMatchObject({ code: "deadline_exceeded" })
+  expect(await silent.call("send")).toMatchObject({ code: "deadline_exceeded" })
   const caller = new LinkCaller("127.0.0.1:1", LIMITS, undefined)
   const gone = await new Promise<LinkReply>((done) => {
     caller.call(
-      { method: "p.S/M", headers: { "quorate-call": "tell" }, body: new Uint8Array(0) },
+      { method: "p.S/M", headers: { "quorate-call": "send" }, body: new Uint8Array(0) },
       done
     )
   })

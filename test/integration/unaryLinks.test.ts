@@ -38,12 +38,12 @@ beforeEach(async () => {
 
 let count = 0
 /** The first call of a link; its code, once it is answered. */
-const shake = (body: Uint8Array, more: object = {}): { code?: string } => {
+const handshake = (body: Uint8Array, more: object = {}): { code?: string } => {
   const stream = session.request({
     ":method": "POST",
-    ":path": "/quorate.v1.Peer/Shake",
+    ":path": "/quorate.v1.Peer/Handshake",
     "content-type": "application/proto",
-    "quorate-call": "shake",
+    "quorate-call": "handshake",
     "quorate-link": (++count).toString(16).padStart(32, "0"),
     "quorate-group": "g",
     "quorate-from": "1",
@@ -63,38 +63,38 @@ const shake = (body: Uint8Array, more: object = {}): { code?: string } => {
 
 describe("handshakes by calls", () => {
   it("are bounded by address until they are done, or over", async () => {
-    const first = [1, 2, 3].map(() => shake(hello))
+    const first = [1, 2, 3].map(() => handshake(hello))
     await eventually(() => accepted.length === 3)
-    const more = [shake(hello), shake(hello)]
+    const more = [handshake(hello), handshake(hello)]
     await eventually(() => more.every(({ code }) => code === "overloaded"))
     expect(first).toEqual([{}, {}, {}])
     expect(garbage[0]).toContain("have not done their handshake")
     accepted[0]!.close()
     accepted[1]!.markAuthenticated()
     await eventually(() => first[0]!.code === "not_ready")
-    shake(hello)
-    shake(hello)
+    handshake(hello)
+    handshake(hello)
     await eventually(() => accepted.length === 5)
-    const last = shake(hello)
+    const last = handshake(hello)
     await eventually(() => last.code === "overloaded")
     expect(accepted.length).toBe(5)
   })
 
   it("are small, and come first", async () => {
-    const large = shake(new Uint8Array(5_000))
+    const large = handshake(new Uint8Array(5_000))
     await eventually(() => large.code === "too_large")
-    const late = shake(hello, { "quorate-frame": "2" })
-    const told = shake(hello, { "quorate-call": "tell" })
-    const nobody = shake(hello, { "quorate-from": "0" })
+    const late = handshake(hello, { "quorate-frame": "2" })
+    const told = handshake(hello, { "quorate-call": "send" })
+    const nobody = handshake(hello, { "quorate-from": "0" })
     await eventually(() => [late, told, nobody].every(({ code }) => code !== undefined))
     expect([late.code, told.code, nobody.code]).toEqual(["not_ready", "not_ready", "malformed"])
   })
 
   it("of another member do not reach a link that there is", async () => {
     const link = { "quorate-link": "ab".repeat(16) }
-    shake(hello, link)
+    handshake(hello, link)
     await eventually(() => accepted.length === 1)
-    const other = shake(hello, { ...link, "quorate-from": "3", "quorate-call": "tell" })
+    const other = handshake(hello, { ...link, "quorate-from": "3", "quorate-call": "send" })
     await eventually(() => other.code === "malformed")
     expect(accepted.length).toBe(1)
   })

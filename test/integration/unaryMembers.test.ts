@@ -97,7 +97,7 @@ const ask = (
 const ECHO = "/rb.v1.ReliableBroadcast/Echo"
 const PROTO = { "content-type": "application/proto" }
 const MEMBER = { "quorate-link": "ab".repeat(16), "quorate-from": "1", "quorate-to": "2" }
-const SHAKE = { ...PROTO, ...MEMBER, "quorate-call": "shake", "quorate-frame": "1" }
+const HANDSHAKE = { ...PROTO, ...MEMBER, "quorate-call": "handshake", "quorate-frame": "1" }
 
 describe("a member by calls", () => {
   it("refuses members of another transport, and calls that are none of theirs", async () => {
@@ -105,12 +105,12 @@ describe("a member by calls", () => {
     await start(2)
     await start(3, "link")
     const [, unary, link] = addresses as [string, string, string]
-    const of = (group: string) => ({ ...SHAKE, "quorate-group": group })
-    const shake = "/quorate.v1.Peer/Shake"
+    const of = (group: string) => ({ ...HANDSHAKE, "quorate-group": group })
+    const handshake = "/quorate.v1.Peer/Handshake"
     const [wrong, other, unknown] = await Promise.all([
-      ask(unary, shake, of("other")),
-      ask(link, shake, { ...of("calls"), "quorate-to": "3" }),
-      ask(unary, shake, { ...of("calls"), "quorate-from": "77" })
+      ask(unary, handshake, of("other")),
+      ask(link, handshake, { ...of("calls"), "quorate-to": "3" }),
+      ask(unary, handshake, { ...of("calls"), "quorate-from": "77" })
     ])
     expect([wrong.code, other.code, unknown.code]).toEqual(Array(3).fill("wrong_group"))
     expect(other.text).toContain('write the same \\"transport\\" in every group file')
@@ -146,7 +146,7 @@ describe("a member by calls", () => {
     await start(1)
     const json = { "content-type": "application/json" }
     const [, known, plain, binary] = await Promise.all([
-      ask(addresses[0]!, "/quorate.v1.Peer/Tell", { ...json, ...MEMBER }, "{}"),
+      ask(addresses[0]!, "/quorate.v1.Peer/Send", { ...json, ...MEMBER }, "{}"),
       ask(addresses[0]!, ECHO, { ...json, ...MEMBER, "quorate-call": "phase" }, "{}"),
       ask(addresses[0]!, ECHO, json, "{}"),
       ask(addresses[0]!, ECHO, PROTO)

@@ -35,11 +35,11 @@ export type PeerBehavior = (
 export const PEER_BEHAVIORS = {
   correct: (_ask, correct) => correct,
   wrong: (_ask, correct) =>
-    correct.kind === "given" ? { kind: "given", bytes: correct.bytes.with(0, 255) } : correct,
+    correct.kind === "ok" ? { kind: "ok", bytes: correct.bytes.with(0, 255) } : correct,
   short: (_ask, correct) =>
-    correct.kind === "given" ? { kind: "given", bytes: correct.bytes.subarray(1) } : correct,
+    correct.kind === "ok" ? { kind: "ok", bytes: correct.bytes.subarray(1) } : correct,
   silent: () => undefined,
-  busy: () => ({ kind: "later", waitMs: 1e9 }),
+  busy: () => ({ kind: "throttled", waitMs: 1e9 }),
   empty: () => ({ kind: "not_offered" }),
   away: () => ({ kind: "unreachable" })
 } satisfies { readonly [name: string]: PeerBehavior }
@@ -109,7 +109,7 @@ export class FetchHarness {
     const correct = this.stores.get(peer)!.serve(9, ask, this.nowMs)
     const result = this.habits.get(peer)!(ask, correct, this.nowMs)
     if (result === undefined) return
-    if (result.kind === "given") {
+    if (result.kind === "ok") {
       this.gave.set(peer, (this.gave.get(peer) ?? 0) + result.bytes.length)
     }
     const delayMs = this.delays.get(peer) ?? 1 + this.random.below(20)

@@ -25,11 +25,11 @@ import {
 
 const channel = arbCounter(1)
 const anyChannel = fc.oneof(channel, fc.constant(0))
-const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((strength) => {
-  const keyed = strength === "plaintext" ? arbEmpty : arbBytes(32)
+const linkHello = fc.constantFrom("plaintext" as const, "encrypted" as const).chain((security) => {
+  const keyed = security === "plaintext" ? arbEmpty : arbBytes(32)
   return fc.record({
     version: fc.integer({ min: 1, max: 9 }),
-    strength: fc.constant(strength),
+    security: fc.constant(security),
     hostKey: keyed,
     nonce: keyed,
     ephemeralKey: keyed,
@@ -108,7 +108,7 @@ export const encodeFrameProtobuf = ({ sequence, credit, content }: Frame): Uint8
             open: create(HelloSchema, {
               ...content.hello,
               expiryWatermarkMs: BigInt(content.hello.expiryWatermarkMs),
-              heard: BigInt(content.hello.heard),
+              receivedSequence: BigInt(content.hello.receivedSequence),
               clockMs: BigInt(content.hello.clockMs),
               applied: BigInt(content.hello.applied ?? 0)
             })

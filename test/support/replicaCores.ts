@@ -25,7 +25,7 @@ const HELLO: Hello = {
   storeId: NONE,
   incarnation: NONE,
   expiryWatermarkMs: 0,
-  heard: 0,
+  receivedSequence: 0,
   clockMs: 0
 }
 

@@ -155,7 +155,8 @@ export class UnaryNet {
 
   private accept(to: Host, link: string, { headers }: LinkCall): UnaryLink | undefined {
     if (this.options.refusal !== undefined) return undefined
-    if (headers["quorate-call"] !== "shake" || headers["quorate-frame"] !== "1") return undefined
+    if (headers["quorate-call"] !== "handshake" || headers["quorate-frame"] !== "1")
+      return undefined
     const made = this.linkOf(to, { link, group: headers["quorate-group"]!, from: 2, to: 1 })
     made.events = to.links.accept(made)
     return made

@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/application.proto.
  */
 export const file_quorate_v1_application: GenFile = /*@__PURE__*/
-  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi4KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhAKCGJhY2tzX3VwGAUgASgIIhkKBlJlc3VsdBIPCgdjb250ZW50GAEgASgMInUKB0NvbW1hbmQSDwoHY29udGVudBgBIAEoDBISCgpjbGllbnRfa2V5GAIgASgMEg8KB3RpbWVfbXMYAyABKAESDwoHdmVyc2lvbhgEIAEoDRIQCghvcGVyYXRvchgGIAEoCBIRCglyZWplY3Rpb24YByABKAkiKwoFQmF0Y2gSIgoHZW50cmllcxgBIAMoCzIRLnF1b3JhdGUudjEuRW50cnkiOgoFRW50cnkSIAoEY2FsbBgBIAEoCzISLnF1b3JhdGUudjEuQ2FsbElkEg8KB2NvbW1hbmQYAiABKAxiBnByb3RvMw", [file_quorate_v1_call]);
+  fileDesc("ChxxdW9yYXRlL3YxL2FwcGxpY2F0aW9uLnByb3RvEgpxdW9yYXRlLnYxIi8KCU9wZXJhdGlvbhIPCgdjb250ZW50GAEgASgMEhEKCWlzX2JhY2t1cBgFIAEoCCIZCgZSZXN1bHQSDwoHY29udGVudBgBIAEoDCJ1CgdDb21tYW5kEg8KB2NvbnRlbnQYASABKAwSEgoKY2xpZW50X2tleRgCIAEoDBIPCgd0aW1lX21zGAMgASgBEg8KB3ZlcnNpb24YBCABKA0SEAoIb3BlcmF0b3IYBiABKAgSEQoJcmVqZWN0aW9uGAcgASgJIisKBUJhdGNoEiIKB2VudHJpZXMYASADKAsyES5xdW9yYXRlLnYxLkVudHJ5IjoKBUVudHJ5EiAKBGNhbGwYASABKAsyEi5xdW9yYXRlLnYxLkNhbGxJZBIPCgdjb21tYW5kGAIgASgMYgZwcm90bzM", [file_quorate_v1_call]);
 
 /**
  * What clients send to a group that replicates an application, and what they get. The application
@@ -30,9 +30,9 @@ export type Operation = Message<"quorate.v1.Operation"> & {
    * The nodes agree on their state after this operation, and offer it for a backup. No field of
    * Command has this number.
    *
-   * @generated from field: bool backs_up = 5;
+   * @generated from field: bool is_backup = 5;
    */
-  backsUp: boolean;
+  isBackup: boolean;
 };
 
 /**

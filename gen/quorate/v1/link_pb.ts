@@ -12,7 +12,7 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/link.proto.
  */
 export const file_quorate_v1_link: GenFile = /*@__PURE__*/
-  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIv0BCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBITCgtmZXRjaF90b2tlbhgJIAEoDBIRCglwcm90b2NvbHMYCiABKAwSDQoFaGVhcmQYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQSDwoHYXBwbGllZBgNIAEoBCJlCgdHb29kYnllEiMKBGNvZGUYASABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYAiABKAkSEgoKbmV4dF9lcG9jaBgDIAEoDBIRCglyZWNvdmVyZWQYBCABKAgi3AEKCUxpbmtIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEjAKCHN0cmVuZ3RoGAIgASgOMh4ucXVvcmF0ZS52MS5MaW5rSGVsbG8uU3RyZW5ndGgSEAoIaG9zdF9rZXkYAyABKAwSDQoFbm9uY2UYBCABKAwSFQoNZXBoZW1lcmFsX2tleRgFIAEoDBIQCgh2ZXJzaW9ucxgGIAMoDSJCCghTdHJlbmd0aBIYChRTVFJFTkdUSF9VTlNQRUNJRklFRBAAEg0KCVBMQUlOVEVYVBABEg0KCUVOQ1JZUFRFRBACIisKCUxpbmtQcm9vZhIRCglzaWduYXR1cmUYASABKAwSCwoDbWFjGAIgASgMIscFCghFbnZlbG9wZRInCgRraW5kGAEgASgOMhkucXVvcmF0ZS52MS5FbnZlbG9wZS5LaW5kEhAKCHNlcXVlbmNlGAIgASgEEhAKCGZpbmlzaGVkGAMgASgEEgwKBGxhbmUYBCABKAwSDQoFaW5kZXgYBSABKAQSEQoJaW5kZXhfZW5kGAYgASgEEg4KBm1ldGhvZBgHIAEoBxINCgVyb3VuZBgIIAEoBBIaChJhY2tub3dsZWRnZWRfYmVsb3cYCSABKAQSEwoLZGVhZGxpbmVfbXMYCiABKA0SDAoEYm9keRgLIAEoDBIjCgRjb2RlGAwgASgOMhUucXVvcmF0ZS52MS5FcnJvckNvZGUSDgoGZGV0YWlsGA0gASgJEgwKBG5vZGUYDiABKA0SGwoTZXhwaXJ5X3dhdGVybWFya19tcxgPIAEoBBIRCgl0ZW50YXRpdmUYECABKAgSDgoGYXV0aG9yGBEgASgNEhEKCXNpZ25hdHVyZRgSIAEoDBISCgpjbGllbnRfa2V5GBQgASgMEg0KBW5vbmNlGBUgASgMEg0KBXRyYWNlGBYgASgMEhAKCG1ldGFkYXRhGBcgASgMEg4KBnZvdGVycxgYIAEoDBIRCglhZGRyZXNzZWQYGSABKAgi4gEKBEtpbmQSFAoQS0lORF9VTlNQRUNJRklFRBAAEgkKBVBIQVNFEAESDgoKUkVUUkFOU01JVBACEhMKD1JFVFJBTlNNSVRfTEFORRADEgwKCFBST0dSRVNTEAQSCwoHUkVRVUVTVBAFEgsKB09ORV9XQVkQBhIKCgZDQU5DRUwQBxIJCgVSRVBMWRAIEgoKBlJFV0lORBAJEg0KCVRSVU5DQVRFRBAKEgsKB0xBR0dJTkcQCxIJCgVFUE9DSBAMEhQKEFJFVFJBTlNNSVRfTkFNRUQQDRIMCghGSU5JU0hFRBAOIm4KCE1ldGFkYXRhEjIKB2VudHJpZXMYASADKAsyIS5xdW9yYXRlLnYxLk1ldGFkYXRhLkVudHJpZXNFbnRyeRouCgxFbnRyaWVzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ASJ/CgxGZXRjaFJlcXVlc3QSFAoMZ3JvdXBfZGlnZXN0GAEgASgMEgwKBG5vZGUYAiABKA0SDQoFdG9rZW4YAyABKAwSDgoGZGlnZXN0GAQgASgMEgwKBGxpc3QYBSABKAgSDgoGb2Zmc2V0GAYgASgEEg4KBmxlbmd0aBgHIAEoDSKoAQoKRmV0Y2hSZXBseRIvCgdvdXRjb21lGAEgASgOMh4ucXVvcmF0ZS52MS5GZXRjaFJlcGx5Lk91dGNvbWUSDQoFYnl0ZXMYAiABKAwSDwoHd2FpdF9tcxgDIAEoDSJJCgdPdXRjb21lEhcKE09VVENPTUVfVU5TUEVDSUZJRUQQABIJCgVHSVZFThABEg8KC05PVF9PRkZFUkVEEAISCQoFTEFURVIQAzKFAgoEUGVlchIyCgRMaW5rEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldCgBMAESLQoFR3JlZXQSES5xdW9yYXRlLnYxLkhlbGxvGhEucXVvcmF0ZS52MS5IZWxsbxIvCgVTaGFrZRISLnF1b3JhdGUudjEuUGFja2V0GhIucXVvcmF0ZS52MS5QYWNrZXQSLgoEVGVsbBISLnF1b3JhdGUudjEuUGFja2V0GhIucXVvcmF0ZS52MS5QYWNrZXQSOQoFRmV0Y2gSGC5xdW9yYXRlLnYxLkZldGNoUmVxdWVzdBoWLnF1b3JhdGUudjEuRmV0Y2hSZXBseWIGcHJvdG8z", [file_quorate_v1_error]);
+  fileDesc("ChVxdW9yYXRlL3YxL2xpbmsucHJvdG8SCnF1b3JhdGUudjEiJAoGUGFja2V0Eg0KBWZyYW1lGAEgASgMEgsKA3RhZxgCIAEoDCKfAgoFRnJhbWUSEAoIc2VxdWVuY2UYASABKAQSDwoHY2hhbm5lbBgCIAEoBBIOCgZjcmVkaXQYAyABKAQSJwoJZW52ZWxvcGVzGAQgAygLMhQucXVvcmF0ZS52MS5FbnZlbG9wZRIfCgRvcGVuGAUgASgLMhEucXVvcmF0ZS52MS5IZWxsbxIkCgdnb29kYnllGAYgASgLMhMucXVvcmF0ZS52MS5Hb29kYnllEhAKCGZyYWdtZW50GAcgASgMEhUKDWZyYWdtZW50X2xlZnQYCCABKA0SJAoFaGVsbG8YCSABKAsyFS5xdW9yYXRlLnYxLkxpbmtIZWxsbxIkCgVwcm9vZhgKIAEoCzIVLnF1b3JhdGUudjEuTGlua1Byb29mIokCCgVIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEg0KBWdyb3VwGAIgASgJEhQKDGdyb3VwX2RpZ2VzdBgDIAEoDBIMCgRub2RlGAQgASgNEhIKCmNsaWVudF9rZXkYBSABKAwSEAoIc3RvcmVfaWQYBiABKAwSEwoLaW5jYXJuYXRpb24YByABKAwSGwoTZXhwaXJ5X3dhdGVybWFya19tcxgIIAEoBBITCgtmZXRjaF90b2tlbhgJIAEoDBIRCglwcm90b2NvbHMYCiABKAwSGQoRcmVjZWl2ZWRfc2VxdWVuY2UYCyABKAQSEAoIY2xvY2tfbXMYDCABKAQSDwoHYXBwbGllZBgNIAEoBCJlCgdHb29kYnllEiMKBGNvZGUYASABKA4yFS5xdW9yYXRlLnYxLkVycm9yQ29kZRIOCgZkZXRhaWwYAiABKAkSEgoKbmV4dF9lcG9jaBgDIAEoDBIRCglyZWNvdmVyZWQYBCABKAgi7AEKCUxpbmtIZWxsbxIPCgd2ZXJzaW9uGAEgASgNEjUKCHNlY3VyaXR5GAIgASgOMiMucXVvcmF0ZS52MS5MaW5rSGVsbG8uU2VjdXJpdHlMZXZlbBIQCghob3N0X2tleRgDIAEoDBINCgVub25jZRgEIAEoDBIVCg1lcGhlbWVyYWxfa2V5GAUgASgMEhAKCHZlcnNpb25zGAYgAygNIk0KDVNlY3VyaXR5TGV2ZWwSHgoaU0VDVVJJVFlfTEVWRUxfVU5TUEVDSUZJRUQQABINCglQTEFJTlRFWFQQARINCglFTkNSWVBURUQQAiIrCglMaW5rUHJvb2YSEQoJc2lnbmF0dXJlGAEgASgMEgsKA21hYxgCIAEoDCLLBQoIRW52ZWxvcGUSJwoEa2luZBgBIAEoDjIZLnF1b3JhdGUudjEuRW52ZWxvcGUuS2luZBIQCghzZXF1ZW5jZRgCIAEoBBIQCghmaW5pc2hlZBgDIAEoBBIMCgRsYW5lGAQgASgMEg0KBWluZGV4GAUgASgEEhEKCWluZGV4X2VuZBgGIAEoBBIOCgZtZXRob2QYByABKAcSDQoFcm91bmQYCCABKAQSGgoSYWNrbm93bGVkZ2VkX2JlbG93GAkgASgEEhMKC2RlYWRsaW5lX21zGAogASgNEgwKBGJvZHkYCyABKAwSIwoEY29kZRgMIAEoDjIVLnF1b3JhdGUudjEuRXJyb3JDb2RlEg4KBmRldGFpbBgNIAEoCRIMCgRub2RlGA4gASgNEhsKE2V4cGlyeV93YXRlcm1hcmtfbXMYDyABKAQSEQoJdGVudGF0aXZlGBAgASgIEg4KBmF1dGhvchgRIAEoDRIRCglzaWduYXR1cmUYEiABKAwSEgoKY2xpZW50X2tleRgUIAEoDBINCgVub25jZRgVIAEoDBINCgV0cmFjZRgWIAEoDBIQCghtZXRhZGF0YRgXIAEoDBIOCgZ2b3RlcnMYGCABKAwSEQoJYWRkcmVzc2VkGBkgASgIIuYBCgRLaW5kEhQKEEtJTkRfVU5TUEVDSUZJRUQQABIJCgVQSEFTRRABEg4KClJFVFJBTlNNSVQQAhITCg9SRVRSQU5TTUlUX0xBTkUQAxIMCghQUk9HUkVTUxAEEgsKB1JFUVVFU1QQBRILCgdPTkVfV0FZEAYSCgoGQ0FOQ0VMEAcSCQoFUkVQTFkQCBIKCgZSRVdJTkQQCRINCglUUlVOQ0FURUQQChILCgdMQUdHSU5HEAsSCQoFRVBPQ0gQDBIYChRSRVRSQU5TTUlUX0JZX0RJR0VTVBANEgwKCEZJTklTSEVEEA4ibgoITWV0YWRhdGESMgoHZW50cmllcxgBIAMoCzIhLnF1b3JhdGUudjEuTWV0YWRhdGEuRW50cmllc0VudHJ5Gi4KDEVudHJpZXNFbnRyeRILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAk6AjgBIoMBCgxGZXRjaFJlcXVlc3QSFAoMZ3JvdXBfZGlnZXN0GAEgASgMEgwKBG5vZGUYAiABKA0SDQoFdG9rZW4YAyABKAwSDgoGZGlnZXN0GAQgASgMEhAKCG1hbmlmZXN0GAUgASgIEg4KBm9mZnNldBgGIAEoBBIOCgZsZW5ndGgYByABKA0iqQEKCkZldGNoUmVwbHkSLwoHb3V0Y29tZRgBIAEoDjIeLnF1b3JhdGUudjEuRmV0Y2hSZXBseS5PdXRjb21lEg0KBWJ5dGVzGAIgASgMEg8KB3dhaXRfbXMYAyABKA0iSgoHT3V0Y29tZRIXChNPVVRDT01FX1VOU1BFQ0lGSUVEEAASBgoCT0sQARIPCgtOT1RfT0ZGRVJFRBACEg0KCVRIUk9UVExFRBADMpECCgRQZWVyEjIKBExpbmsSEi5xdW9yYXRlLnYxLlBhY2tldBoSLnF1b3JhdGUudjEuUGFja2V0KAEwARI1Cg1FeGNoYW5nZUhlbGxvEhEucXVvcmF0ZS52MS5IZWxsbxoRLnF1b3JhdGUudjEuSGVsbG8SMwoJSGFuZHNoYWtlEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBIuCgRTZW5kEhIucXVvcmF0ZS52MS5QYWNrZXQaEi5xdW9yYXRlLnYxLlBhY2tldBI5CgVGZXRjaBIYLnF1b3JhdGUudjEuRmV0Y2hSZXF1ZXN0GhYucXVvcmF0ZS52MS5GZXRjaFJlcGx5YgZwcm90bzM", [file_quorate_v1_error]);
 
 /**
  * One message of the stream. `frame` is a serialized Frame, encrypted on an encrypted link.
@@ -201,9 +201,9 @@ export type Hello = Message<"quorate.v1.Hello"> & {
    * Members only: the highest number of the receiver's phase messages that the sender has ever
    * received.
    *
-   * @generated from field: uint64 heard = 11;
+   * @generated from field: uint64 received_sequence = 11;
    */
-  heard: bigint;
+  receivedSequence: bigint;
 
   /**
    * Members only: the group's time as the sender knows it, in milliseconds since 1970.
@@ -283,9 +283,9 @@ export type LinkHello = Message<"quorate.v1.LinkHello"> & {
   /**
    * The dialer's choice. The acceptor repeats it, or refuses.
    *
-   * @generated from field: quorate.v1.LinkHello.Strength strength = 2;
+   * @generated from field: quorate.v1.LinkHello.SecurityLevel security = 2;
    */
-  strength: LinkHello_Strength;
+  security: LinkHello_SecurityLevel;
 
   /**
    * The sender's ed25519 key, 32 bytes.
@@ -324,13 +324,13 @@ export const LinkHelloSchema: GenMessage<LinkHello> = /*@__PURE__*/
   messageDesc(file_quorate_v1_link, 4);
 
 /**
- * @generated from enum quorate.v1.LinkHello.Strength
+ * @generated from enum quorate.v1.LinkHello.SecurityLevel
  */
-export const LinkHello_Strength = {
+export const LinkHello_SecurityLevel = {
   /**
-   * @generated from enum value: STRENGTH_UNSPECIFIED = 0;
+   * @generated from enum value: SECURITY_LEVEL_UNSPECIFIED = 0;
    */
-  STRENGTH_UNSPECIFIED: 0,
+  SECURITY_LEVEL_UNSPECIFIED: 0,
 
   /**
    * Nothing is proven. The next three fields are absent.
@@ -348,14 +348,14 @@ export const LinkHello_Strength = {
 } as const;
 
 /**
- * @generated from enum quorate.v1.LinkHello.Strength
+ * @generated from enum quorate.v1.LinkHello.SecurityLevel
  */
-export type LinkHello_Strength = (typeof LinkHello_Strength)[keyof typeof LinkHello_Strength] | UnknownEnum;
+export type LinkHello_SecurityLevel = (typeof LinkHello_SecurityLevel)[keyof typeof LinkHello_SecurityLevel] | UnknownEnum;
 
 /**
- * Describes the enum quorate.v1.LinkHello.Strength.
+ * Describes the enum quorate.v1.LinkHello.SecurityLevel.
  */
-export const LinkHello_StrengthSchema: GenEnum<LinkHello_Strength> = /*@__PURE__*/
+export const LinkHello_SecurityLevelSchema: GenEnum<LinkHello_SecurityLevel> = /*@__PURE__*/
   enumDesc(file_quorate_v1_link, 4, 0);
 
 /**
@@ -399,8 +399,8 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
 
   /**
    * PHASE: the message's number in the log of its sender; absent in an answer to
-   * RETRANSMIT_NAMED. RETRANSMIT, REWIND, TRUNCATED: such a number. PROGRESS: the last one
-   * received. EPOCH: the state, 1 to 4.
+   * RETRANSMIT_BY_DIGEST. RETRANSMIT, REWIND, TRUNCATED: such a number. PROGRESS: the last
+   * one received. EPOCH: the state, 1 to 4.
    *
    * @generated from field: uint64 sequence = 2;
    */
@@ -457,7 +457,7 @@ export type Envelope = Message<"quorate.v1.Envelope"> & {
   deadlineMs: number;
 
   /**
-   * RETRANSMIT_NAMED: the names of messages, 32 bytes each.
+   * RETRANSMIT_BY_DIGEST: the digests of messages, 32 bytes each.
    *
    * @generated from field: bytes body = 11;
    */
@@ -627,9 +627,9 @@ export const Envelope_Kind = {
   EPOCH: 12,
 
   /**
-   * @generated from enum value: RETRANSMIT_NAMED = 13;
+   * @generated from enum value: RETRANSMIT_BY_DIGEST = 13;
    */
-  RETRANSMIT_NAMED: 13,
+  RETRANSMIT_BY_DIGEST: 13,
 
   /**
    * @generated from enum value: FINISHED = 14;
@@ -668,7 +668,7 @@ export const MetadataSchema: GenMessage<Metadata> = /*@__PURE__*/
   messageDesc(file_quorate_v1_link, 7);
 
 /**
- * Asks for a range of a blob, or of the blob's list of chunk digests.
+ * Asks for a range of a blob, or of the blob's manifest (its list of chunk digests).
  *
  * @generated from message quorate.v1.FetchRequest
  */
@@ -700,11 +700,11 @@ export type FetchRequest = Message<"quorate.v1.FetchRequest"> & {
   digest: Uint8Array;
 
   /**
-   * Whether the range is in the list.
+   * Whether the range is in the manifest instead of the blob.
    *
-   * @generated from field: bool list = 5;
+   * @generated from field: bool manifest = 5;
    */
-  list: boolean;
+  manifest: boolean;
 
   /**
    * @generated from field: uint64 offset = 6;
@@ -763,9 +763,9 @@ export const FetchReply_Outcome = {
   OUTCOME_UNSPECIFIED: 0,
 
   /**
-   * @generated from enum value: GIVEN = 1;
+   * @generated from enum value: OK = 1;
    */
-  GIVEN: 1,
+  OK: 1,
 
   /**
    * The member does not offer this blob, or this range of it.
@@ -777,9 +777,9 @@ export const FetchReply_Outcome = {
   /**
    * The member asks too much at once: ask again after `wait_ms`.
    *
-   * @generated from enum value: LATER = 3;
+   * @generated from enum value: THROTTLED = 3;
    */
-  LATER: 3,
+  THROTTLED: 3,
 } as const;
 
 /**
@@ -812,9 +812,9 @@ export const Peer: GenService<{
   /**
    * Exchanges hellos with a client that makes unary calls instead of opening a link.
    *
-   * @generated from rpc quorate.v1.Peer.Greet
+   * @generated from rpc quorate.v1.Peer.ExchangeHello
    */
-  greet: {
+  exchangeHello: {
     methodKind: "unary";
     input: typeof HelloSchema;
     output: typeof HelloSchema;
@@ -823,17 +823,17 @@ export const Peer: GenService<{
    * Frames of a link on the unary transport: the handshake, and all frames that are not a single
    * phase message.
    *
-   * @generated from rpc quorate.v1.Peer.Shake
+   * @generated from rpc quorate.v1.Peer.Handshake
    */
-  shake: {
+  handshake: {
     methodKind: "unary";
     input: typeof PacketSchema;
     output: typeof PacketSchema;
   },
   /**
-   * @generated from rpc quorate.v1.Peer.Tell
+   * @generated from rpc quorate.v1.Peer.Send
    */
-  tell: {
+  send: {
     methodKind: "unary";
     input: typeof PacketSchema;
     output: typeof PacketSchema;

@@ -10,15 +10,15 @@ import type { Message, UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/stream.proto.
  */
 export const file_quorate_v1_stream: GenFile = /*@__PURE__*/
-  fileDesc("ChdxdW9yYXRlL3YxL3N0cmVhbS5wcm90bxIKcXVvcmF0ZS52MSLCAQoKUmVhZFN0cmVhbRIOCgZzdHJlYW0YASABKAwSEAoIcmVjZWl2ZWQYAiABKAQSFAoHcmVxdWVzdBgDIAEoDEgAiAEBEi8KB3B1cnBvc2UYBCABKA4yHi5xdW9yYXRlLnYxLlJlYWRTdHJlYW0uUHVycG9zZSI/CgdQdXJwb3NlEhEKDVBVUlBPU0VfSVRFTVMQABIQCgxQVVJQT1NFX0tFRVAQARIPCgtQVVJQT1NFX0VORBACQgoKCF9yZXF1ZXN0IisKC1N0cmVhbUl0ZW1zEg0KBWl0ZW1zGAEgAygMEg0KBWVuZGVkGAIgASgIYgZwcm90bzM");
+  fileDesc("ChdxdW9yYXRlL3YxL3N0cmVhbS5wcm90bxIKcXVvcmF0ZS52MSLRAQoRUmVhZFN0cmVhbVJlcXVlc3QSDgoGc3RyZWFtGAEgASgMEhAKCHJlY2VpdmVkGAIgASgEEhQKB3JlcXVlc3QYAyABKAxIAIgBARI0CgZhY3Rpb24YBCABKA4yJC5xdW9yYXRlLnYxLlJlYWRTdHJlYW1SZXF1ZXN0LkFjdGlvbiJCCgZBY3Rpb24SDwoLQUNUSU9OX1JFQUQQABIVChFBQ1RJT05fS0VFUF9BTElWRRABEhAKDEFDVElPTl9DTE9TRRACQgoKCF9yZXF1ZXN0IjIKElJlYWRTdHJlYW1SZXNwb25zZRINCgVpdGVtcxgBIAMoDBINCgVlbmRlZBgCIAEoCGIGcHJvdG8z");
 
 /**
  * The request of a call that reads a stream. A method that `returns (stream …)` gets one such call
  * after the other, each with a number of its own.
  *
- * @generated from message quorate.v1.ReadStream
+ * @generated from message quorate.v1.ReadStreamRequest
  */
-export type ReadStream = Message<"quorate.v1.ReadStream"> & {
+export type ReadStreamRequest = Message<"quorate.v1.ReadStreamRequest"> & {
   /**
    * 16 random bytes, which name the stream at its node.
    *
@@ -41,59 +41,59 @@ export type ReadStream = Message<"quorate.v1.ReadStream"> & {
   request?: Uint8Array | undefined;
 
   /**
-   * @generated from field: quorate.v1.ReadStream.Purpose purpose = 4;
+   * @generated from field: quorate.v1.ReadStreamRequest.Action action = 4;
    */
-  purpose: ReadStream_Purpose;
+  action: ReadStreamRequest_Action;
 };
 
 /**
- * Describes the message quorate.v1.ReadStream.
- * Use `create(ReadStreamSchema)` to create a new message.
+ * Describes the message quorate.v1.ReadStreamRequest.
+ * Use `create(ReadStreamRequestSchema)` to create a new message.
  */
-export const ReadStreamSchema: GenMessage<ReadStream> = /*@__PURE__*/
+export const ReadStreamRequestSchema: GenMessage<ReadStreamRequest> = /*@__PURE__*/
   messageDesc(file_quorate_v1_stream, 0);
 
 /**
- * @generated from enum quorate.v1.ReadStream.Purpose
+ * @generated from enum quorate.v1.ReadStreamRequest.Action
  */
-export const ReadStream_Purpose = {
+export const ReadStreamRequest_Action = {
   /**
    * Waits for the next items.
    *
-   * @generated from enum value: PURPOSE_ITEMS = 0;
+   * @generated from enum value: ACTION_READ = 0;
    */
-  ITEMS: 0,
+  READ: 0,
 
   /**
    * The reader is busy, and will read on.
    *
-   * @generated from enum value: PURPOSE_KEEP = 1;
+   * @generated from enum value: ACTION_KEEP_ALIVE = 1;
    */
-  KEEP: 1,
+  KEEP_ALIVE: 1,
 
   /**
    * The reader reads no more.
    *
-   * @generated from enum value: PURPOSE_END = 2;
+   * @generated from enum value: ACTION_CLOSE = 2;
    */
-  END: 2,
+  CLOSE: 2,
 } as const;
 
 /**
- * @generated from enum quorate.v1.ReadStream.Purpose
+ * @generated from enum quorate.v1.ReadStreamRequest.Action
  */
-export type ReadStream_Purpose = (typeof ReadStream_Purpose)[keyof typeof ReadStream_Purpose] | UnknownEnum;
+export type ReadStreamRequest_Action = (typeof ReadStreamRequest_Action)[keyof typeof ReadStreamRequest_Action] | UnknownEnum;
 
 /**
- * Describes the enum quorate.v1.ReadStream.Purpose.
+ * Describes the enum quorate.v1.ReadStreamRequest.Action.
  */
-export const ReadStream_PurposeSchema: GenEnum<ReadStream_Purpose> = /*@__PURE__*/
+export const ReadStreamRequest_ActionSchema: GenEnum<ReadStreamRequest_Action> = /*@__PURE__*/
   enumDesc(file_quorate_v1_stream, 0, 0);
 
 /**
- * @generated from message quorate.v1.StreamItems
+ * @generated from message quorate.v1.ReadStreamResponse
  */
-export type StreamItems = Message<"quorate.v1.StreamItems"> & {
+export type ReadStreamResponse = Message<"quorate.v1.ReadStreamResponse"> & {
   /**
    * The next items, encoded. There are none if the node had none for a while.
    *
@@ -110,9 +110,9 @@ export type StreamItems = Message<"quorate.v1.StreamItems"> & {
 };
 
 /**
- * Describes the message quorate.v1.StreamItems.
- * Use `create(StreamItemsSchema)` to create a new message.
+ * Describes the message quorate.v1.ReadStreamResponse.
+ * Use `create(ReadStreamResponseSchema)` to create a new message.
  */
-export const StreamItemsSchema: GenMessage<StreamItems> = /*@__PURE__*/
+export const ReadStreamResponseSchema: GenMessage<ReadStreamResponse> = /*@__PURE__*/
   messageDesc(file_quorate_v1_stream, 1);
 

@@ -86,7 +86,7 @@ describe("downgrades", () => {
     for (const place of [0, 1]) {
       const none = encodeLinkHello({
         version: LINK_VERSION,
-        strength: "plaintext",
+        security: "plaintext",
         hostKey: NO_BYTES,
         nonce: NO_BYTES,
         ephemeralKey: NO_BYTES,

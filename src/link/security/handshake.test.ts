@@ -82,9 +82,9 @@ describe("the dialer", () => {
 })
 
 describe("the acceptor", () => {
-  const strengths: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
-  it.each(strengths)("accepts only its own strengths when asked for %s", (security) => {
-    for (const own of strengths) {
+  const levels: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
+  it.each(levels)("accepts only its own security levels when asked for %s", (security) => {
+    for (const own of levels) {
       const { refused } = runHandshake(
         makeDialer({ security }),
         makeAcceptor({ securityLevels: [own] })

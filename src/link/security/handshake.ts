@@ -136,12 +136,12 @@ export const makeDialerHandshake = (options: DialerOptions): Handshake => {
   const own = makeSide("dialer", options, {
     version: version!,
     versions: others,
-    strength: security
+    security
   })
   const take = (parts: HandshakeParts): HandshakeStep => {
     const theirs = parseHello(parts)
     if (!versions.includes(theirs.version)) throw rejectVersion([theirs.version], versions)
-    if (theirs.strength !== security) throw rejectSecurityLevel(theirs.strength, [security])
+    if (theirs.security !== security) throw rejectSecurityLevel(theirs.security, [security])
     if ((parts.proof === undefined) !== (security === "plaintext")) {
       throw rejectMalformed("a missing or unexpected proof")
     }
@@ -176,17 +176,17 @@ export const makeAcceptorHandshake = (options: AcceptorOptions): Handshake => {
     const theirs = parseHello(parts)
     if (parts.proof !== undefined) throw rejectMalformed("an unexpected proof")
     const version = negotiateVersion(options.versions ?? LINK_VERSIONS, theirs)
-    const { strength } = theirs
-    if (!options.securityLevels.includes(strength))
-      throw rejectSecurityLevel(strength, options.securityLevels)
-    if (strength !== "plaintext") {
+    const { security } = theirs
+    if (!options.securityLevels.includes(security))
+      throw rejectSecurityLevel(security, options.securityLevels)
+    if (security !== "plaintext") {
       checkKey(theirs.hostKey)
       const no = options.allow(theirs.hostKey)
       if (no !== undefined) throw new HandshakeRejection(no)
     }
-    session = { version, security: strength }
-    const own = makeSide("acceptor", options, { version, versions: [], strength })
-    if (strength === "plaintext") return { send: { hello: own.hello }, session }
+    session = { version, security }
+    const own = makeSide("acceptor", options, { version, versions: [], security })
+    if (security === "plaintext") return { send: { hello: own.hello }, session }
     exchanged = agreeOnKeys(options, own, theirs, parts.hello!)
     return { send: { hello: own.hello, proof: exchanged.prove() } }
   }
@@ -202,9 +202,9 @@ interface Side {
 const makeSide = (
   role: LinkRole,
   options: HandshakeOptions,
-  chosen: Pick<LinkHello, "version" | "versions" | "strength">
+  chosen: Pick<LinkHello, "version" | "versions" | "security">
 ): Side => {
-  if (chosen.strength === "plaintext") {
+  if (chosen.security === "plaintext") {
     const none = { hostKey: NO_BYTES, nonce: NO_BYTES, ephemeralKey: NO_BYTES }
     return { role, pair: undefined, hello: encodeLinkHello({ ...chosen, ...none }) }
   }

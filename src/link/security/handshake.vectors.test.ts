@@ -85,7 +85,7 @@ const session = hashTranscript({
 const secret = d.exchange.deriveSecret(a.exchange.publicKey)!
 const keys = deriveLinkKeys(nodeCrypto, session, secret)
 const FRAME = bytesOf("0803")
-const RANGE = { digest: new Uint8Array(32).fill(0xd4), list: false, offset: 8, length: 4 }
+const RANGE = { digest: new Uint8Array(32).fill(0xd4), manifest: false, offset: 8, length: 4 }
 const fetching = makeSealedCredential(
   { ...nodeCrypto, random: (length) => new Uint8Array(length).fill(0xc3) },
   keys.exporter,

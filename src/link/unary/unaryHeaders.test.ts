@@ -73,10 +73,10 @@ describe("a phase message as a call", () => {
 
   it("is sent as a whole frame if its method is unknown, or its packet is encrypted", () => {
     const frame = frameOf(messageWith({ method: 7 }))
-    expect(encodeLinkCall({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Tell" })
+    expect(encodeLinkCall({ frame }, options)).toMatchObject({ method: "quorate.v1.Peer/Send" })
     const packet = { frame: frameOf(messageWith()), tag: new Uint8Array(16) }
     const call = encodeLinkCall(packet, options)
-    expect(call.method).toBe("quorate.v1.Peer/Tell")
+    expect(call.method).toBe("quorate.v1.Peer/Send")
     expect(decodeLinkCall(call, LIMITS)).toEqual({ sequence: 3, packet })
   })
 })
@@ -94,8 +94,8 @@ describe("a malformed call", () => {
     ["lane", "00".repeat(21)],
     ["signature", "00"],
     ["trace", "xx"],
-    ["call", "tell"],
-    ["call", "shake"]
+    ["call", "send"],
+    ["call", "handshake"]
   ] as const)("is refused: %s %s", (name, value) => {
     const headers: Record<string, unknown> = { ...call.headers, [LINK_HEADER[name]]: value }
     if (value === undefined) delete headers[LINK_HEADER[name]]

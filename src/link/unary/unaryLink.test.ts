@@ -27,23 +27,23 @@ const proven = (security: SecurityLevel): UnaryNetOptions =>
 const kinds = (net: UnaryNet): ReadonlyArray<string> =>
   net.made.map(({ headers }) => `${headers["quorate-from"]} ${headers["quorate-call"]}`)
 
-describe.each(["plaintext", "encrypted"] as const)("a %s link", (strength) => {
+describe.each(["plaintext", "encrypted"] as const)("a %s link", (security) => {
   it("opens with calls of the dialer only, then both sides call", () => {
-    const net = open(proven(strength))
-    const shakes = strength === "plaintext" ? ["1 shake"] : ["1 shake", "1 shake"]
-    expect(kinds(net).toSorted()).toEqual([...shakes, "1 tell", "2 tell"].toSorted())
+    const net = open(proven(security))
+    const handshakes = security === "plaintext" ? ["1 handshake"] : ["1 handshake", "1 handshake"]
+    expect(kinds(net).toSorted()).toEqual([...handshakes, "1 send", "2 send"].toSorted())
     expect(net.hosts.map(({ opened }) => opened.map(({ node }) => node))).toEqual([[2], [1]])
   })
 
   it("sends a phase message as a call of its method, which gets an empty answer", () => {
-    const net = open(proven(strength))
+    const net = open(proven(security))
     net.made.splice(0)
     net.dialer.channel!.send(wordOf(1, 2000))
     net.pass(500)
     expect(receivedSequences(net.acceptor)).toEqual([1])
     expect(net.made.length, "the answer acknowledges").toBe(1)
     const [call] = net.made
-    if (strength === "encrypted") expect(call!.method).toBe("quorate.v1.Peer/Tell")
+    if (security === "encrypted") expect(call!.method).toBe("quorate.v1.Peer/Send")
     else {
       expect(call!.method).toBe(PHASE)
       expect(call!.body).toEqual(new Uint8Array(2000))
@@ -54,7 +54,7 @@ describe.each(["plaintext", "encrypted"] as const)("a %s link", (strength) => {
   it("delivers each message once and in order, under every schedule", () => {
     const marks = recordMarks(() =>
       fc.assert(
-        fc.property(fc.integer(), (seed) => runSchedule(seed, strength)),
+        fc.property(fc.integer(), (seed) => runSchedule(seed, security)),
         // In this schedule an old link opens after a newer one.
         { numRuns: 40, examples: [[-1490079546]] }
       )
@@ -69,9 +69,9 @@ describe.each(["plaintext", "encrypted"] as const)("a %s link", (strength) => {
  * Both sides send while calls arrive in any order, some twice, some never, or after their caller
  * has given up. The messages of each channel are numbered from 1.
  */
-const runSchedule = (seed: number, strength: SecurityLevel): void => {
+const runSchedule = (seed: number, security: SecurityLevel): void => {
   const prng = new Prng(seed)
-  const net = new UnaryNet(prng, proven(strength))
+  const net = new UnaryNet(prng, proven(security))
   const latest = new Map<Channel, number>()
   for (let step = 0; step < 300; step++) {
     const { channel } = net.hosts[prng.below(2)]!
@@ -215,7 +215,7 @@ describe("a link of calls", () => {
 
   it("has the reason of a refused handshake in an answer", () => {
     const net = open({ dialer: () => makeDialer({ security: "encrypted" }) })
-    expect(kinds(net)).toEqual(["1 shake"])
+    expect(kinds(net)).toEqual(["1 handshake"])
     expect(net.broke.some((text) => text.startsWith("unauthenticated"))).toBe(true)
   })
 

@@ -169,7 +169,7 @@ export class UnaryLink implements Connection {
       return respond(makeErrorReply("overloaded", what))
     }
     if (sequence !== this.received + 1) mark("unary link: out of order")
-    const isHandshake = call.headers[LINK_HEADER.call] === "shake"
+    const isHandshake = call.headers[LINK_HEADER.call] === "handshake"
     this.bufferCall(sequence, { packet, isHandshake, respond })
     this.deliver()
   }
@@ -190,21 +190,21 @@ export class UnaryLink implements Connection {
       const { sequence, packet } = next
       const { route, methodName } = this.options
       const call = encodeLinkCall(packet, { route, limits: this.limits, sequence, methodName })
-      const isShake = call.headers[LINK_HEADER.call] === "shake"
+      const isHandshake = call.headers[LINK_HEADER.call] === "handshake"
       this.inFlight++
-      this.options.call(call, (reply) => this.handleReply(sequence, isShake, reply))
+      this.options.call(call, (reply) => this.handleReply(sequence, isHandshake, reply))
     }
   }
 
-  private handleReply(sequence: number, isShake: boolean, reply: LinkReply): void {
+  private handleReply(sequence: number, isHandshake: boolean, reply: LinkReply): void {
     if (this.state === "over") return
     if (reply.code !== undefined) {
-      if (isShake && reply.lost !== true) this.handleRejection(reply.code, reply.detail ?? "")
+      if (isHandshake && reply.lost !== true) this.handleRejection(reply.code, reply.detail ?? "")
       return this.end(`a call failed: ${reply.detail ?? reply.code}`)
     }
     const wasFull = this.full
     this.inFlight--
-    const packet = isShake && reply.body.length > 0 ? decodePacket(reply.body) : undefined
+    const packet = isHandshake && reply.body.length > 0 ? decodePacket(reply.body) : undefined
     // The answer to the first call of the handshake holds the peer's first frame, and so on.
     if (this.state === "open" && packet !== undefined && sequence > this.received) {
       this.bufferCall(sequence, { packet, isHandshake: false, respond: () => {} })

@@ -16,8 +16,8 @@ export const FETCH_REQUEST_BYTES_MAX = 256
 /** The largest overhead of a reply. */
 export const FETCH_REPLY_OVERHEAD_BYTES = 32 + FETCH_SEAL_BYTES
 
-const { GIVEN, NOT_OFFERED, LATER } = FetchReply_Outcome
-const OUTCOME = { given: GIVEN, not_offered: NOT_OFFERED, later: LATER }
+const { OK, NOT_OFFERED, THROTTLED } = FetchReply_Outcome
+const OUTCOME = { ok: OK, not_offered: NOT_OFFERED, throttled: THROTTLED }
 
 export const encodeFetchCall = ({ offset, ...call }: FetchCall): Uint8Array =>
   toBinary(FetchRequestSchema, create(FetchRequestSchema, { ...call, offset: BigInt(offset) }))
@@ -25,13 +25,13 @@ export const encodeFetchCall = ({ offset, ...call }: FetchCall): Uint8Array =>
 /** `undefined`: these bytes are no request. */
 export const decodeFetchCall = (bytes: Uint8Array): FetchCall | undefined => {
   try {
-    const { groupDigest, node, token, digest, list, length, ...more } = fromBinary(
+    const { groupDigest, node, token, digest, manifest, length, ...more } = fromBinary(
       FetchRequestSchema,
       bytes
     )
     const offset = Number(more.offset)
     if (node < 1 || node > NODE_ID_MAX || !Number.isSafeInteger(offset)) return undefined
-    return { groupDigest, node, token, digest, list, offset, length }
+    return { groupDigest, node, token, digest, manifest, offset, length }
   } catch {
     return undefined
   }
@@ -44,9 +44,9 @@ export const encodeFetchReply = ({ kind, ...answer }: RangeReply): Uint8Array =>
 export const decodeFetchReply = (body: Uint8Array): RangeReply | undefined => {
   try {
     const { outcome, bytes, waitMs } = fromBinary(FetchReplySchema, body)
-    if (outcome === GIVEN) return { kind: "given", bytes }
+    if (outcome === OK) return { kind: "ok", bytes }
     if (outcome === NOT_OFFERED) return { kind: "not_offered" }
-    return outcome === LATER ? { kind: "later", waitMs } : undefined
+    return outcome === THROTTLED ? { kind: "throttled", waitMs } : undefined
   } catch {
     return undefined
   }

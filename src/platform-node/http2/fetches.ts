@@ -80,9 +80,10 @@ export class FetchServer {
     given: RangeReply,
     stream: ServerHttp2Stream
   ): RangeReply {
-    if (given.kind !== "given") return given
+    if (given.kind !== "ok") return given
     const sending = this.sending.get(node) ?? 0
-    if (sending >= 2 * this.limits.fetchRequestsMax) return { kind: "later", waitMs: BUSY_WAIT_MS }
+    if (sending >= 2 * this.limits.fetchRequestsMax)
+      return { kind: "throttled", waitMs: BUSY_WAIT_MS }
     this.sending.set(node, sending + 1)
     stream.once("close", () => this.sending.set(node, this.sending.get(node)! - 1))
     return given

@@ -49,7 +49,7 @@ export class LinkCaller {
     )
     const cancel = (): void => give("cancelled", "the link is over")
     this.cancels.add(cancel)
-    const again = call.headers[LINK_HEADER.call] !== "shake"
+    const again = call.headers[LINK_HEADER.call] !== "handshake"
     const missed = (why: string): void => {
       if (over) return
       if (!again) return end(makeLostReply("unavailable", why))

@@ -111,7 +111,7 @@ export class UnaryLinks {
       if (known.link.unary.to === theirs.from) return known
       return makeUnaryError("malformed", `the link is with node ${known.link.unary.to}`)
     }
-    const begins = headers[LINK_HEADER.call] === "shake" && headers[LINK_HEADER.frame] === "1"
+    const begins = headers[LINK_HEADER.call] === "handshake" && headers[LINK_HEADER.frame] === "1"
     if (!begins) return makeUnaryError("not_ready", "there is no such link: dial again")
     return this.accept(theirs, options)
   }

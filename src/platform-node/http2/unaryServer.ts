@@ -29,7 +29,7 @@ import {
 } from "./connectCode.ts"
 
 export const CONTENT_TYPE = "application/proto"
-export const HELLO_PATH = "/quorate.v1.Peer/Greet"
+export const HELLO_PATH = "/quorate.v1.Peer/ExchangeHello"
 
 /** Returns a function that answers a call. It sends the first answer only. */
 export const makeResponder = (stream: ServerHttp2Stream): ((reply: UnaryReply) => void) => {

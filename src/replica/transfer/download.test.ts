@@ -39,7 +39,7 @@ describe("a fetch", () => {
     test.start(blob, test.peers(blob, [correct, correct, correct]))
     test.run(5_000)
     const { asks, core } = test
-    const chunks = asks.filter(({ list }) => !list)
+    const chunks = asks.filter(({ manifest }) => !manifest)
     expect(new Set(chunks.map(({ offset }) => offset)).size).toBe(chunks.length)
     expect(core.counters).toEqual({ chunks: 51, reused: 0, wrong: 0, slow: 0, late: 0 })
   })
@@ -105,7 +105,7 @@ describe("a peer that sends wrong bytes", () => {
     const test = fetched([late, correct])
     expect(test.ended).toEqual(done)
     expect(test.core.counters).toMatchObject({ wrong: 1, chunks: 51 })
-    const wasted = test.asks.filter(({ list }) => !list).length - 51
+    const wasted = test.asks.filter(({ manifest }) => !manifest).length - 51
     expect(wasted).toBeLessThanOrEqual(TINY_LIMITS.fetchRequestsMax)
   })
 
@@ -129,17 +129,17 @@ describe("a peer that is slow", () => {
   it("delays only its own ranges, gets one request at a time, and is dropped", () => {
     const test = fetched([silent, correct], 600)
     expect(test.ended).toEqual(done)
-    const mute: PeerBehavior = (ask, given) => (ask.list ? given : undefined)
+    const mute: PeerBehavior = (ask, given) => (ask.manifest ? given : undefined)
     const other = fetched([mute, correct], 3_000)
     expect(other.ended).toEqual(done)
-    expect(other.asks.filter(({ peer, list }) => peer === 1 && !list).length).toBeLessThanOrEqual(
-      TINY_LIMITS.fetchRequestsMax + 2
-    )
+    expect(
+      other.asks.filter(({ peer, manifest }) => peer === 1 && !manifest).length
+    ).toBeLessThanOrEqual(TINY_LIMITS.fetchRequestsMax + 2)
   })
 
   it.each<[string, PeerBehavior]>([
     ["answers nothing", silent],
-    ["answers only the request for the list", (ask, given) => (ask.list ? given : undefined)]
+    ["answers only the request for the list", (ask, given) => (ask.manifest ? given : undefined)]
   ])("does not make the fetch wait for a timeout if it %s", (_, habit) => {
     const small = randomBlob(250)
     const test = new FetchHarness()
@@ -311,12 +311,12 @@ describe("a request", () => {
   it("asks for several chunks, and each is checked alone", () => {
     const test = new FetchHarness({ fetchRangeBytes: 1_000 })
     const last: PeerBehavior = (ask, given) =>
-      given.kind === "given" && !ask.list ? { ...given, bytes: given.bytes.with(-1, 255) } : given
+      given.kind === "ok" && !ask.manifest ? { ...given, bytes: given.bytes.with(-1, 255) } : given
     test.start(blob, test.peers(blob, [last, correct]))
     test.run(1_000)
     expect(test.ended).toEqual(done)
     expect(test.core.counters).toMatchObject({ chunks: 51, wrong: 1 })
-    const ranges = test.asks.filter(({ list }) => !list)
+    const ranges = test.asks.filter(({ manifest }) => !manifest)
     expect(ranges.length).toBeLessThan(10)
     for (const { length } of ranges) expect(length).toBeLessThanOrEqual(1_000)
   })

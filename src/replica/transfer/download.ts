@@ -157,7 +157,7 @@ export class Downloader {
     nowMs: number
   ): boolean {
     switch (result.kind) {
-      case "given": {
+      case "ok": {
         if (span === undefined && this.acceptManifest(blob, result.bytes, nowMs)) return true
         if (span !== undefined && blob.accept(span, result.bytes, this.ports.sha256)) {
           this.counters.chunks += span.end - span.first
@@ -170,7 +170,7 @@ export class Downloader {
       case "not_offered":
         source.dropped ??= "not_offered"
         return false
-      case "later":
+      case "throttled":
         source.notBeforeMs = nowMs + Math.min(result.waitMs, this.limits.fetchTimeoutMs)
         return false
       case "unreachable": {
@@ -247,7 +247,7 @@ export class Downloader {
       if (!this.rate.tryTake(getManifestBytesMax(blob.length, fetchChunkBytes), nowMs)) return false
       // `blob.length` may be wrong, and no fault of this source: ask for the whole list.
       const length = getRangeBytesMax(this.limits)
-      this.sendRequest(blob, source, undefined, { list: true, offset: 0, length }, nowMs)
+      this.sendRequest(blob, source, undefined, { manifest: true, offset: 0, length }, nowMs)
       return true
     }
     if (source.inFlight >= (source.timeouts > 0 ? 1 : fetchRequestsMax)) return false
@@ -260,7 +260,7 @@ export class Downloader {
       this.requeue({ blob, span })
       return false
     }
-    this.sendRequest(blob, source, span, { list: false, ...range }, nowMs)
+    this.sendRequest(blob, source, span, { manifest: false, ...range }, nowMs)
     return true
   }
 

@@ -10,7 +10,12 @@ import type { FetchRange } from "../../../src/replica/transfer/offers.ts"
 
 const exporter = nodeCrypto.random(32)
 const token = nodeCrypto.random(16)
-const range: FetchRange = { digest: nodeCrypto.random(32), list: false, offset: 0, length: 1000 }
+const range: FetchRange = {
+  digest: nodeCrypto.random(32),
+  manifest: false,
+  offset: 0,
+  length: 1000
+}
 const bytes = nodeCrypto.random(1000)
 const pass = (secret = exporter, told = token) => makeSealedCredential(nodeCrypto, secret, told)
 
@@ -44,7 +49,7 @@ describe("a range beside a proven link", () => {
     }
     const others: ReadonlyArray<Partial<FetchRange>> = [
       { digest: nodeCrypto.random(32) },
-      { list: true },
+      { manifest: true },
       { offset: 1 },
       { offset: 2 ** 32 },
       { length: 999 }

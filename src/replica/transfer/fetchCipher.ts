@@ -56,5 +56,10 @@ export const makeSealedCredential = (
   }
 }
 
-const encodeRange = ({ digest, list, offset, length }: FetchRange): Uint8Array =>
-  concatBytes(digest, toBigEndian(list ? 1 : 0, 1), toBigEndian(offset, 8), toBigEndian(length, 4))
+const encodeRange = ({ digest, manifest, offset, length }: FetchRange): Uint8Array =>
+  concatBytes(
+    digest,
+    toBigEndian(manifest ? 1 : 0, 1),
+    toBigEndian(offset, 8),
+    toBigEndian(length, 4)
+  )

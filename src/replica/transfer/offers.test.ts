@@ -16,9 +16,9 @@ const limits = {
 }
 const blob = (fill: number): Blob => makeBlob(new Uint8Array(250).fill(fill), 100)
 const ask = (store: Offers, { digest }: Blob, nowMs: number, peer = 2) =>
-  store.serve(peer, { digest, list: false, offset: 200, length: 100 }, nowMs)
+  store.serve(peer, { digest, manifest: false, offset: 200, length: 100 }, nowMs)
 const has = (store: Offers, of: Blob): boolean =>
-  store.serve(9, { digest: of.digest, list: false, offset: 0, length: 0 }, 0).kind === "given"
+  store.serve(9, { digest: of.digest, manifest: false, offset: 0, length: 0 }, 0).kind === "ok"
 
 describe("offers", () => {
   it("give ranges of a blob and of its list", () => {
@@ -27,18 +27,18 @@ describe("offers", () => {
     expect(ask(store, offered, 0)).toEqual({ kind: "not_offered" })
     store.offer(1, offered, 0)
     const given = ask(store, offered, 0)
-    expect(given).toEqual({ kind: "given", bytes: new Uint8Array(50).fill(1) })
-    expect(given.kind === "given" && given.bytes.buffer).toBe(offered.bytes.buffer)
+    expect(given).toEqual({ kind: "ok", bytes: new Uint8Array(50).fill(1) })
+    expect(given.kind === "ok" && given.bytes.buffer).toBe(offered.bytes.buffer)
     const { digest, manifest } = offered
-    const all = store.serve(2, { digest, list: true, offset: 0, length: 300 }, 0)
-    expect(all).toEqual({ kind: "given", bytes: manifest })
+    const all = store.serve(2, { digest, manifest: true, offset: 0, length: 300 }, 0)
+    expect(all).toEqual({ kind: "ok", bytes: manifest })
   })
 
   it("give no range that is too long or behind the end", () => {
     const store = new Offers(limits)
     const { digest } = blob(1)
     store.offer(1, blob(1), 0)
-    const range = { digest, list: false, offset: 0, length: 100 }
+    const range = { digest, manifest: false, offset: 0, length: 100 }
     for (const wrong of [
       { ...range, length: 1_465 },
       { ...range, offset: 251 },
@@ -59,7 +59,7 @@ describe("offers", () => {
     expect(store.size).toEqual({ offers: 1, bytes: 250 })
     // A member that was away for days still gets it.
     store.expire(1_000_000)
-    expect(ask(store, blob(2), 1_000_000)).toMatchObject({ kind: "given" })
+    expect(ask(store, blob(2), 1_000_000)).toMatchObject({ kind: "ok" })
   })
 
   it("keep the newest of each protocol", () => {
@@ -99,13 +99,13 @@ describe("offers", () => {
     const store = new Offers(limits)
     const { digest } = blob(1)
     store.offer(1, blob(1), 0)
-    const range = { digest, list: false, offset: 0, length: 100 }
+    const range = { digest, manifest: false, offset: 0, length: 100 }
     const kinds = (peer: number, nowMs: number) =>
       Array.from({ length: 5 }, () => store.serve(peer, range, nowMs).kind)
-    const burst = ["given", "given", "later", "later", "later"]
+    const burst = ["ok", "ok", "throttled", "throttled", "throttled"]
     expect(kinds(2, 0)).toEqual(burst)
     expect(kinds(3, 0)).toEqual(burst)
-    expect(store.serve(2, range, 10)).toEqual({ kind: "later", waitMs: 90 })
-    expect(store.serve(2, range, 100).kind).toBe("given")
+    expect(store.serve(2, range, 10)).toEqual({ kind: "throttled", waitMs: 90 })
+    expect(store.serve(2, range, 100).kind).toBe("ok")
   })
 })

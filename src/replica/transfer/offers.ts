@@ -13,16 +13,16 @@ import type { MethodId } from "../../wire/messages/message.ts"
 export interface FetchRange {
   readonly digest: Uint8Array
   /** The range is in the blob's list of chunk digests, not in the blob. */
-  readonly list: boolean
+  readonly manifest: boolean
   readonly offset: number
   /** The answer is shorter where the blob ends. */
   readonly length: number
 }
 export type RangeReply =
-  | { readonly kind: "given"; readonly bytes: Uint8Array }
+  | { readonly kind: "ok"; readonly bytes: Uint8Array }
   | { readonly kind: "not_offered" }
   /** The peer has used up its rate. */
-  | { readonly kind: "later"; readonly waitMs: number }
+  | { readonly kind: "throttled"; readonly waitMs: number }
 
 /** The longest range: of chunks, or the list of the largest blob. */
 export const getRangeBytesMax = (limits: Limits): number =>
@@ -71,7 +71,7 @@ export const decodeOffers = (bytes: Uint8Array): ReadonlyArray<OfferInfo> | unde
 const NOT_OFFERED: RangeReply = { kind: "not_offered" }
 
 export class Offers {
-  readonly counters = { given: 0, givenBytes: 0, later: 0 }
+  readonly counters = { served: 0, servedBytes: 0, throttled: 0 }
   private readonly limits: Limits
   /** By digest. */
   private readonly offers = new Map<string, Offer>()
@@ -100,34 +100,34 @@ export class Offers {
   }
 
   serve(peer: NodeId, range: FetchRange, nowMs: number): RangeReply {
-    const { digest, list, offset, length } = range
+    const { digest, manifest, offset, length } = range
     if (digest.length === 0) {
       this.lastRequestMs.set(peer, nowMs)
-      return { kind: "given", bytes: this.encodeNewestOffers() }
+      return { kind: "ok", bytes: this.encodeNewestOffers() }
     }
     if (this.lastRequestMs.has(peer)) this.lastRequestMs.set(peer, nowMs)
     const offer = digest.length === DIGEST_BYTES ? this.offers.get(toHex(digest)) : undefined
     if (offer === undefined) return NOT_OFFERED
     const { blob } = offer
-    const isInside = offset <= (list ? blob.manifest : blob).length
+    const isInside = offset <= (manifest ? blob.manifest : blob).length
     if (!isInside || length > getRangeBytesMax(this.limits)) return NOT_OFFERED
     offer.usedMs = nowMs
     offer.wasRequested = true
-    if (!list && offset === blob.length) offer.fetchedBy.add(peer)
+    if (!manifest && offset === blob.length) offer.fetchedBy.add(peer)
     let rate = this.rates.get(peer)
     if (rate === undefined) this.rates.set(peer, (rate = makeFetchLimiter(this.limits)))
     // Check the rate first, so that a flood of requests does not make the node copy ranges.
     if (rate.waitMs(nowMs) > 0) {
-      this.counters.later++
-      return { kind: "later", waitMs: Math.ceil(rate.waitMs(nowMs)) }
+      this.counters.throttled++
+      return { kind: "throttled", waitMs: Math.ceil(rate.waitMs(nowMs)) }
     }
-    const bytes = list
+    const bytes = manifest
       ? blob.manifest.subarray(offset, offset + length)
       : blob.slice(offset, length)
     rate.take(bytes.length, nowMs)
-    this.counters.given++
-    this.counters.givenBytes += bytes.length
-    return { kind: "given", bytes }
+    this.counters.served++
+    this.counters.servedBytes += bytes.length
+    return { kind: "ok", bytes }
   }
 
   /**

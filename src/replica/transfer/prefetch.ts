@@ -28,7 +28,7 @@ const TURN_MS = 10_000
 
 const KEEP_ALIVE_MS = 5_000
 /** The request for the list of states. */
-const LIST_OFFERS: FetchRange = { digest: NO_BYTES, list: true, offset: 0, length: 0 }
+const LIST_OFFERS: FetchRange = { digest: NO_BYTES, manifest: true, offset: 0, length: 0 }
 
 export class Prefetcher {
   private readonly limits: Limits
@@ -76,7 +76,7 @@ export class Prefetcher {
   }
 
   handleResult(id: number, result: FetchResult): void {
-    if (id !== this.pollId || this.left.length > 0 || result.kind !== "given") return
+    if (id !== this.pollId || this.left.length > 0 || result.kind !== "ok") return
     const { fetchBytesMax } = this.limits
     const offered = decodeOffers(result.bytes)?.filter(({ length }) => length <= fetchBytesMax)
     this.left = this.ports.protocols.flatMap(
@@ -108,7 +108,7 @@ export class Prefetcher {
         return this.ports.start(protocol, { digest, length, from: [this.from] })
       this.left.shift()
       // Tells the member that this one has all of it.
-      this.sendRequest({ digest, list: false, offset: length, length: 0 })
+      this.sendRequest({ digest, manifest: false, offset: length, length: 0 })
     }
   }
 

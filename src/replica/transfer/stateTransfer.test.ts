@@ -31,8 +31,8 @@ it("a fetch asks again when time has passed", () => {
   time.atMs += LIMITS.fetchTimeoutMs
   transfer.tick()
   expect(asks).toHaveLength(2)
-  transfer.handleResult(asks[1]!.id, { kind: "given", bytes: blob.manifest })
-  transfer.handleResult(asks[2]!.id, { kind: "given", bytes: blob.bytes })
+  transfer.handleResult(asks[1]!.id, { kind: "ok", bytes: blob.manifest })
+  transfer.handleResult(asks[2]!.id, { kind: "ok", bytes: blob.bytes })
   const { protocol, digest } = wanted
   const { atMs } = time
   expect(inputs).toEqual([{ kind: "fetched", atMs, protocol, digest, result: blob.bytes }])
@@ -45,7 +45,7 @@ it.each([
   const asks: Array<PeerFetch> = []
   const { fetches: transfer, inputs, time } = make((ask) => asks.push(ask))
   transfer.start(wanted)
-  if (hasList) transfer.handleResult(asks[0]!.id, { kind: "given", bytes: blob.manifest })
+  if (hasList) transfer.handleResult(asks[0]!.id, { kind: "ok", bytes: blob.manifest })
   time.atMs += patienceMs - 1
   transfer.failIfStuck(wanted.protocol)
   expect(inputs).toEqual([])
@@ -117,12 +117,12 @@ describe("a new member", () => {
     }
     const last = large(3)
     others[0]!.offer(7, last)
-    const before = others[0]!.counters.givenBytes
+    const before = others[0]!.counters.servedBytes
     const { digest, length } = last
     fetches.start({ kind: "fetch", protocol: 7, digest, length, from: [1] })
     look()
     expect(inputs).toMatchObject([{ kind: "fetched", atMs: time.atMs, result: last.bytes }])
-    expect(others[0]!.counters.givenBytes - before).toBeLessThan(length / 2)
+    expect(others[0]!.counters.servedBytes - before).toBeLessThan(length / 2)
   })
 
   it("ignores what was offered before, once it fetches what the group has decided", () => {
@@ -161,7 +161,7 @@ describe("a new member", () => {
   it("is forgotten when it asks no more, because it has the state from elsewhere", () => {
     const { fetches, time } = make()
     fetches.offer(7, blob)
-    fetches.serve(9, { digest: new Uint8Array(), list: true, offset: 0, length: 0 })
+    fetches.serve(9, { digest: new Uint8Array(), manifest: true, offset: 0, length: 0 })
     expect(fetches.hasFetched(9)).toBe(false)
     time.atMs += LIMITS.fetchStallMs
     expect(fetches.hasFetched(9)).toBe(undefined)

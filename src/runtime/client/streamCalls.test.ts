@@ -1,7 +1,10 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf"
 import { Effect, Stream } from "effect"
 import { expect, it } from "vitest"
-import { ReadStreamSchema, StreamItemsSchema } from "../../../gen/quorate/v1/stream_pb.ts"
+import {
+  ReadStreamRequestSchema,
+  ReadStreamResponseSchema
+} from "../../../gen/quorate/v1/stream_pb.ts"
 import type { CallPort } from "../../../src/client/callTypes.ts"
 import { readStreams } from "../../../src/runtime/client/streamCalls.ts"
 
@@ -9,8 +12,8 @@ import { readStreams } from "../../../src/runtime/client/streamCalls.ts"
 const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ended: boolean }) => {
   const port: Pick<CallPort, "start"> = {
     start: ({ body, decode, done }) => {
-      const items = create(StreamItemsSchema, answer(body(1)!))
-      done({ ok: true, answer: decode(toBinary(StreamItemsSchema, items)) as never })
+      const items = create(ReadStreamResponseSchema, answer(body(1)!))
+      done({ ok: true, answer: decode(toBinary(ReadStreamResponseSchema, items)) as never })
       return () => {}
     }
   }
@@ -29,7 +32,7 @@ const read = (answer: (request: Uint8Array) => { items?: Array<Uint8Array>; ende
 it("asks for a stream until the node has answered, and then never for a second one", async () => {
   const asked: Array<boolean> = []
   const answer = (request: Uint8Array) => {
-    asked.push(fromBinary(ReadStreamSchema, request).request !== undefined)
+    asked.push(fromBinary(ReadStreamRequestSchema, request).request !== undefined)
     return { ended: asked.length === 3 }
   }
   expect(await read(answer)).toBe(0)

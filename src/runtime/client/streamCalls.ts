@@ -5,9 +5,9 @@ import * as Exit from "effect/Exit"
 import * as Queue from "effect/Queue"
 import * as Stream from "effect/Stream"
 import {
-  ReadStream_Purpose as Purpose,
-  ReadStreamSchema,
-  StreamItemsSchema
+  ReadStreamRequest_Action as Action,
+  ReadStreamRequestSchema,
+  ReadStreamResponseSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
 import type { NodeId } from "../../base/NodeId.ts"
@@ -68,20 +68,21 @@ class StreamReader<R> {
 
   read(take: ItemSink<R>): Effect.Effect<void, CallError> {
     // Also while `take` waits for the program.
-    const keep = () => setInterval(() => this.sendControl(Purpose.KEEP), LIMITS.streamIdleMsMax / 3)
+    const keep = () =>
+      setInterval(() => this.sendControl(Action.KEEP_ALIVE), LIMITS.streamIdleMsMax / 3)
     return Effect.acquireUseRelease(
       Effect.sync(keep),
       () => this.readAll(take),
       (timer, exit) =>
         Effect.sync(() => {
           clearInterval(timer)
-          if (Exit.isFailure(exit)) this.sendControl(Purpose.END)
+          if (Exit.isFailure(exit)) this.sendControl(Action.CLOSE)
         })
     )
   }
 
   private readAll(take: ItemSink<R>): Effect.Effect<void, CallError> {
-    const ask = quorumCall(this.port, this.makeSpec(Purpose.ITEMS))
+    const ask = quorumCall(this.port, this.makeSpec(Action.READ))
     // The node has forgotten the session of the call, but perhaps not the stream.
     const mayAskAgain = ({ code }: CallError): boolean =>
       this.isStarted && code === "outcome_unknown"
@@ -94,18 +95,18 @@ class StreamReader<R> {
     })
   }
 
-  private sendControl(purpose: Purpose): void {
-    this.port.start({ ...this.makeSpec(purpose), done: () => {} })
+  private sendControl(action: Action): void {
+    this.port.start({ ...this.makeSpec(action), done: () => {} })
   }
 
-  private makeSpec(purpose: Purpose) {
+  private makeSpec(action: Action) {
     const { body, decode, deadlineMs, ...spec } = this.spec
     const from = this.node
-    const makes = purpose === Purpose.ITEMS && !this.isStarted
+    const makes = action === Action.READ && !this.isStarted
     const [stream, received] = [this.name, BigInt(this.received)]
     const request = makes ? { request: body(from)! } : {}
-    const read = create(ReadStreamSchema, { stream, received, purpose, ...request })
-    const encoded = toBinary(ReadStreamSchema, read)
+    const read = create(ReadStreamRequestSchema, { stream, received, action, ...request })
+    const encoded = toBinary(ReadStreamRequestSchema, read)
     return {
       ...spec,
       targets: this.targets,
@@ -115,7 +116,7 @@ class StreamReader<R> {
       deadlineMs: Math.min(deadlineMs + LIMITS.streamWaitMs, LIMITS.callTimeoutMsMax),
       policy: FIRST,
       decode: (bytes: Uint8Array): StreamBatch<R> => {
-        const { items, ended } = fromBinary(StreamItemsSchema, bytes)
+        const { items, ended } = fromBinary(ReadStreamResponseSchema, bytes)
         // A faulty node may send half a million empty ones.
         if (items.length > ITEMS_MAX) throw new Error(`${items.length} items; at most ${ITEMS_MAX}`)
         return { items: items.map((item) => ({ from, message: decode(item) })), ended }

@@ -41,7 +41,7 @@ const hello = (node: number, clientKey = NO_BYTES): Hello => ({
   storeId: NO_BYTES,
   incarnation: new Uint8Array(16),
   expiryWatermarkMs: 0,
-  heard: 0,
+  receivedSequence: 0,
   clockMs: 0
 })
 /** The session of a link to a host that proved this key. */

@@ -3,10 +3,10 @@ import { create, type DescMethod, fromBinary, toBinary } from "@bufbuild/protobu
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import {
-  type ReadStream,
-  ReadStream_Purpose,
-  ReadStreamSchema,
-  StreamItemsSchema
+  type ReadStreamRequest,
+  ReadStreamRequest_Action,
+  ReadStreamRequestSchema,
+  ReadStreamResponseSchema
 } from "../../../gen/quorate/v1/stream_pb.ts"
 import { LIMITS } from "../../base/limits.ts"
 import { ITEM_OVERHEAD_BYTES } from "../../replica/streamBuffer.ts"
@@ -16,7 +16,7 @@ import { getCodec } from "./codec.ts"
 import type { HandlerError } from "./HandlerError.ts"
 
 /** The request of a call that reads a stream, with the method's own request decoded. */
-interface DecodedRead extends Omit<ReadStream, "request"> {
+interface DecodedRead extends Omit<ReadStreamRequest, "request"> {
   readonly request: object | undefined
 }
 type StreamResult =
@@ -30,9 +30,9 @@ export const makeStreamMethod = (
 ): Pick<MethodSpec, "input" | "output" | "handler" | "waits"> => ({
   waits: true,
   input: makeReadCodec(getCodec(input)),
-  output: getCodec(StreamItemsSchema),
+  output: getCodec(ReadStreamResponseSchema),
   handler: (context: any) => {
-    const { stream, received, purpose, request }: DecodedRead = context.message
+    const { stream, received, action, request }: DecodedRead = context.message
     const { client } = context.call
     const start =
       request &&
@@ -42,8 +42,9 @@ export const makeStreamMethod = (
       })
     const encode = encodeItem(getCodec(output))
     const answer = Effect.flatMap(HandlerStreams, (streams) => {
-      if (purpose === ReadStream_Purpose.KEEP) return Effect.succeed(streams.keepAlive(stream))
-      if (purpose === ReadStream_Purpose.END) return Effect.succeed(streams.end(stream))
+      if (action === ReadStreamRequest_Action.KEEP_ALIVE)
+        return Effect.succeed(streams.keepAlive(stream))
+      if (action === ReadStreamRequest_Action.CLOSE) return Effect.succeed(streams.end(stream))
       return streams.read({ stream, client, received: Number(received), start, encode })
     })
     return Effect.map(answer, (items) =>
@@ -54,11 +55,11 @@ export const makeStreamMethod = (
 
 const makeReadCodec = (request: Codec): Codec => ({
   decode: (bytes) => {
-    const read = fromBinary(ReadStreamSchema, bytes)
+    const read = fromBinary(ReadStreamRequestSchema, bytes)
     if (read.stream.length !== STREAM_ID_BYTES) throw new Error("this names no stream")
     return { ...read, request: read.request && request.decode(read.request) }
   },
-  encode: (read) => toBinary(ReadStreamSchema, create(ReadStreamSchema, read))
+  encode: (read) => toBinary(ReadStreamRequestSchema, create(ReadStreamRequestSchema, read))
 })
 
 export const STREAM_ID_BYTES = 16

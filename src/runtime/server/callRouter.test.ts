@@ -65,11 +65,11 @@ it("a fetch goes to the epoch that it names by its digest, and to no other", () 
   const all = new CallRouter({} as Host)
   for (const epoch of [1, 2]) {
     const group = { name: "rb", epoch, digest: Uint8Array.of(epoch) }
-    const fetch = () => ({ kind: "later", waitMs: epoch })
+    const fetch = () => ({ kind: "throttled", waitMs: epoch })
     all.add({ group, services: [], fetch } as Partial<ReplicaServices> as ReplicaServices)
   }
   const fetched = (digest: number) => all.fetch({ groupDigest: Uint8Array.of(digest) } as FetchCall)
-  assert.deepEqual(fetched(2), { kind: "later", waitMs: 2 })
+  assert.deepEqual(fetched(2), { kind: "throttled", waitMs: 2 })
   assert.include(fetched(3), { code: "wrong_group" })
 })
 

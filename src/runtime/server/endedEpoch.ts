@@ -33,7 +33,7 @@ export const makeEndedEpochPort = (ended: EndedEpoch): ChannelPort => {
     storeId: new Uint8Array(STORE_ID_BYTES),
     incarnation: new Uint8Array(INCARNATION_BYTES),
     expiryWatermarkMs: 0,
-    heard: 0,
+    receivedSequence: 0,
     clockMs: 0
   }
   return {

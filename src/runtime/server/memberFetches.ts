@@ -40,10 +40,10 @@ export class PeerFetcher {
     if (pass === undefined) return void setImmediate(answered, id, UNREACHABLE)
     const call = { groupDigest: group.digest, node: self, token: pass.token, ...range }
     this.channelTo(peer).request(call, (result) => {
-      if (result.kind !== "given") return answered(id, result)
+      if (result.kind !== "ok") return answered(id, result)
       const bytes = pass.open(range, result.bytes)
       // Bytes that were changed on the way are no fault of the member.
-      answered(id, bytes === undefined ? UNREACHABLE : { kind: "given", bytes })
+      answered(id, bytes === undefined ? UNREACHABLE : { kind: "ok", bytes })
     })
   }
 
@@ -52,8 +52,8 @@ export class PeerFetcher {
     if (pass === undefined || !timingSafeEqual(pass.token, token))
       return { code: "unauthenticated", detail: `node ${node} was given another token` }
     const answer = this.getNode().core.transfer.serve(node, range)
-    if (answer.kind !== "given") return answer
-    return { kind: "given", bytes: pass.seal(range, answer.bytes) }
+    if (answer.kind !== "ok") return answer
+    return { kind: "ok", bytes: pass.seal(range, answer.bytes) }
   }
 
   stop(): void {

@@ -21,7 +21,7 @@ export interface PhaseMessage {
   readonly kind: "phase"
   /**
    * 1, 2, 3 … in the sent log of its sender. 0: it has votes of others, or answers
-   * {@link RetransmitNamed}.
+   * {@link RetransmitByDigest}.
    */
   readonly sequence: number
   readonly lane: LaneKey
@@ -92,8 +92,8 @@ export interface RetransmitLane {
   readonly to: number
 }
 /** Asks for messages of one instance, of any author, that others have named. */
-export interface RetransmitNamed {
-  readonly kind: "retransmitNamed"
+export interface RetransmitByDigest {
+  readonly kind: "retransmitByDigest"
   readonly lane: LaneKey
   readonly index: number
   /** The names of the messages, 32 bytes each. */
@@ -124,7 +124,7 @@ export type PeerMessage =
   | Truncated
   | Lagging
   | RetransmitLane
-  | RetransmitNamed
+  | RetransmitByDigest
   | Progress
   | Finished
   | EpochStatus

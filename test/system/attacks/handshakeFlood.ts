@@ -10,9 +10,9 @@ const field = (number: number, bytes: Uint8Array): Uint8Array =>
   Buffer.concat([Uint8Array.of((number << 3) | 2, bytes.length), bytes])
 
 const firstMessage = (): Uint8Array => {
-  const versionAndStrength = Uint8Array.of(0x08, 1, 0x10, 2)
+  const versionAndSecurity = Uint8Array.of(0x08, 1, 0x10, 2)
   const keys = [3, 4, 5].map((number) => field(number, randomBytes(32)))
-  const hello = Buffer.concat([versionAndStrength, ...keys])
+  const hello = Buffer.concat([versionAndSecurity, ...keys])
   const frame = Buffer.concat([Uint8Array.of(0x08, 1), field(9, hello)])
   const packet = field(1, frame)
   return Buffer.concat([Uint8Array.of(0, 0, 0, 0, packet.length), packet])

@@ -88,7 +88,7 @@ describe("a scenario shows what it is for", () => {
     expect(prepared.filter((node) => node !== 1)).not.toEqual([])
     const { nodes } = marksOf("large state", 7).run
     expect(nodes[2]!.core!.transfer.counters.chunks).toBeGreaterThan(2)
-    for (const i of [0, 1]) expect(nodes[i]!.core!.transfer.counters.given).toBeGreaterThan(3)
+    for (const i of [0, 1]) expect(nodes[i]!.core!.transfer.counters.served).toBeGreaterThan(3)
     let waits = 0
     simulate({ ...SCENARIOS["waiting"]!(6), decorate: { spec: counting(() => waits++) } })
     expect(waits).toBeGreaterThan(2)

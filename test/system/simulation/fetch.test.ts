@@ -72,9 +72,9 @@ const wild = (seed: number, decorate: ReplicaDecorator = {}): SimulationRun => {
 const flipped = (bytes: Uint8Array, at: number): Uint8Array => bytes.with(at, bytes[at]! ^ 1)
 /** Changes a byte in the middle, which is part of a value. */
 const changed = (answer: RangeReply): RangeReply =>
-  answer.kind !== "given" || answer.bytes.length === 0
+  answer.kind !== "ok" || answer.bytes.length === 0
     ? answer
-    : { kind: "given", bytes: flipped(answer.bytes, answer.bytes.length >> 1) }
+    : { kind: "ok", bytes: flipped(answer.bytes, answer.bytes.length >> 1) }
 
 afterEach(() => {
   vi.restoreAllMocks()
@@ -134,7 +134,7 @@ describe("a state of several messages", () => {
     let found = ""
     // A member that changes the list is found at once.
     const isList = (answer: RangeReply): boolean =>
-      answer.kind === "given" && String.fromCharCode(...answer.bytes.subarray(0, 7)) === "quorate"
+      answer.kind === "ok" && String.fromCharCode(...answer.bytes.subarray(0, 7)) === "quorate"
     const fetch = (answer: RangeReply): RangeReply => (isList(answer) ? answer : changed(answer))
     const WRONG = /state: node \d installed/
     // In some runs nobody fetches from that member, and in others another promise breaks first.

@@ -36,7 +36,7 @@ export const makeHello = (endpoint: Endpoint, group = GROUP.name): Hello => {
     storeId: isNode(endpoint) ? new Uint8Array(STORE_ID_BYTES) : NO_BYTES,
     incarnation: new Uint8Array(INCARNATION_BYTES),
     expiryWatermarkMs: 0,
-    heard: 0,
+    receivedSequence: 0,
     clockMs: 0
   }
 }

@@ -126,11 +126,11 @@ export class Adversary {
     const expiryWatermarkMs = random.chance(300)
       ? random.pick([0, START_MS + random.below(30_000), HUGE_NUMBER])
       : correct.expiryWatermarkMs
-    const { heard, clockMs } = correct
+    const { receivedSequence, clockMs } = correct
     return {
       ...correct,
       expiryWatermarkMs,
-      heard: random.chance(100) ? this.mutateNumber(heard) : heard,
+      receivedSequence: random.chance(100) ? this.mutateNumber(receivedSequence) : receivedSequence,
       clockMs: random.chance(300) ? START_MS + drawSkewMs(random) : clockMs
     }
   }
@@ -200,7 +200,7 @@ export class Adversary {
         }
       case "lagging":
         return { ...message, lowWatermark: this.mutateNumber(message.lowWatermark) }
-      case "retransmitNamed":
+      case "retransmitByDigest":
         return { ...message, index: this.mutateNumber(message.index) }
       case "retransmitLane": {
         const from = this.mutateNumber(message.from)

@@ -31,8 +31,8 @@ export const serveFetches =
 /** Returns the answer of a Byzantine node in place of `answer`. */
 export const forgeFetchReply = (random: Prng, answer: RangeReply): RangeReply | undefined => {
   if (random.chance(200)) return undefined
-  if (random.chance(200)) return { kind: "later", waitMs: random.below(10_000) }
-  if (answer.kind !== "given") return { kind: "given", bytes: garble(random, new Uint8Array(99)) }
+  if (random.chance(200)) return { kind: "throttled", waitMs: random.below(10_000) }
+  if (answer.kind !== "ok") return { kind: "ok", bytes: garble(random, new Uint8Array(99)) }
   if (random.chance(200)) return { kind: "not_offered" }
-  return { kind: "given", bytes: garble(random, answer.bytes) }
+  return { kind: "ok", bytes: garble(random, answer.bytes) }
 }

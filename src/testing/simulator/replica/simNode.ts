@@ -392,7 +392,7 @@ export class SimReplica {
       },
       // Members have received more than the correct core of a Byzantine node has sent.
       check: (theirs, channel) =>
-        port.check(adversary === undefined ? theirs : { ...theirs, heard: 0 }, channel),
+        port.check(adversary === undefined ? theirs : { ...theirs, receivedSequence: 0 }, channel),
       onOpen: (channel, theirs) => {
         if (theirs.node !== 0) checkers.order.onLinkUp(this.node, theirs.node)
         // A restarted node may begin now.

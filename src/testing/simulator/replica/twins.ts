@@ -70,7 +70,7 @@ export class Twins {
       check: (theirs, channel) => {
         this.channels.set(channel, this.choose(theirs))
         // A member may have received more from the other copy.
-        return portOf(channel)!.check({ ...theirs, heard: 0 }, channel)
+        return portOf(channel)!.check({ ...theirs, receivedSequence: 0 }, channel)
       },
       onOpen: (channel, theirs) => portOf(channel)?.onOpen(channel, theirs),
       receive: (channel, message) => portOf(channel)?.receive(channel, message),
