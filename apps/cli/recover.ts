@@ -154,7 +154,7 @@ const recoverSurvivor = (survivor: Survivor, making: string, out: string): strin
         `${folder} has set its data aside; give --data-dir ${join(folder, QUARANTINE_DIR)}`
       )
     const plans = store.live.length > 0 ? store.live : [given]
-    const previous = [...plans, ...store.cancelled]
+    const previous = [...plans, ...store.canceled]
     const plan = planSoloEpoch(previous, id, address)
     const disks = new Map(
       plans.map(({ number }) => [number, withoutRepairs(store.getDisk(number))])

@@ -101,7 +101,7 @@ const startPreVote = ({ state, lanes, persist, update, forward }: HookContext, o
 /** An operator, or a leader that stops, wants this node to lead. So it asks for room. */
 export const lead: On<"lead"> = ({ call, setTimer, reply, fail }) =>
   call.isOperator === false
-    ? fail("invalid", 'only "operators" in the group file may choose the leader')
+    ? fail("invalid_argument", 'only "operators" in the group file may choose the leader')
     : [setTimer("order", 0), reply({})]
 
 export const order: When = (context) => startPreVote(context, true)

@@ -101,4 +101,4 @@ const countEqual = <A>(values: ReadonlyArray<A>, value: A): number =>
   values.filter((it) => it === value).length
 
 /** Members reach the states of an epoch one after the other. */
-const STATES_LATEST_FIRST = ["over", "closing", "active", "cancelled", "announced"]
+const STATES_LATEST_FIRST = ["over", "closing", "active", "canceled", "announced"]

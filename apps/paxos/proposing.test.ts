@@ -22,7 +22,7 @@ it("refuses an operation that fits no proposal, which then delays no other", () 
     group.put(1)
     expect(group.applied(1), `${length} characters`).toBeGreaterThan(before)
   }
-  expect(codes).toEqual(new Set([undefined, "invalid"]))
+  expect(codes).toEqual(new Set([undefined, "invalid_argument"]))
 })
 
 it("lets no client set the key and the version of its command", () => {

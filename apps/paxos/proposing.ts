@@ -16,10 +16,10 @@ export const submit =
   ({ message, bodyBytesMax, fail, wait }) => {
     if (!StateMachine.fitsBatch(message, bodyBytesMax - PROPOSAL_OVERHEAD_BYTES)) {
       const { length } = message.content
-      return fail("invalid", `the operation has ${length} bytes; it must fit a message`)
+      return fail("invalid_argument", `the operation has ${length} bytes; it must fit a message`)
     }
     const wrong = StateMachine.validateOperation(application, message)
-    return wrong === undefined ? wait : fail("invalid", wrong)
+    return wrong === undefined ? wait : fail("invalid_argument", wrong)
   }
 
 export const onTurnEnd =

@@ -25,7 +25,7 @@ const RETRY_POLICY = {
   times: 100,
   schedule: Schedule.spaced("100 millis"),
   // This client never gets it.
-  while: (error: object) => !("code" in error && error.code === "invalid")
+  while: (error: object) => !("code" in error && error.code === "invalid_argument")
 }
 
 /** Gets the state of the group, with all operations that had ended before. */

@@ -92,7 +92,7 @@ const CHUNK_BYTES = 131_072
 export const download: On<"download"> = ({ message: { slot }, call, offeredSnapshot }) => {
   if (!(call.isOperator ?? call.clientKey.length > 0)) {
     const detail = 'only "operators" in the group file may back up the state'
-    return Stream.fail(new HandlerError({ code: "invalid", detail }))
+    return Stream.fail(new HandlerError({ code: "invalid_argument", detail }))
   }
   const state = offeredSnapshot()
   if (state?.index !== slot) {

@@ -67,7 +67,7 @@ export const submit =
   ({ message, proof, bodyBytesMax, fail, wait }) => {
     const room = bodyBytesMax - Batches.REQUEST_OVERHEAD_BYTES
     const wrong = Batches.validateRequest(application, { message, proof }, room)
-    return wrong === undefined ? wait : fail("invalid", wrong)
+    return wrong === undefined ? wait : fail("invalid_argument", wrong)
   }
 
 /** Reads after all that the node may have answered tentatively, so no client reads the past. */
@@ -75,7 +75,7 @@ export const read =
   <Op extends DescMessage>(application: StateMachine.OperationValidator<Op>): On<"read"> =>
   ({ message, call, state, lanes: { slots }, read, fail }) => {
     const wrong = StateMachine.validateOperation(application, message, true)
-    if (wrong !== undefined) return fail("invalid", wrong)
+    if (wrong !== undefined) return fail("invalid_argument", wrong)
     let index = slots.applied
     while (state.prepared.has(index + 1)) index++
     return read(StateMachine.toQuery(message, call), { index })

@@ -185,9 +185,9 @@ describe("preflight", () => {
       asked.push(fields.includes("cc"))
       if (!fields.includes("cc")) return
       const outcomes = [
-        { node: 2, outcome: "failed", ran: "yes", code: "invalid", detail: "no cc" }
+        { node: 2, outcome: "failed", ran: "yes", code: "invalid_argument", detail: "no cc" }
       ] as const
-      throw new CallError({ code: "invalid", method: "Read", needed: 3, got: 1, outcomes })
+      throw new CallError({ code: "invalid_argument", method: "Read", needed: 3, got: 1, outcomes })
     })
     const service = serviceOf(({ sent }, { to, cc }) => sent.push(to, cc))
     const reasons = []

@@ -55,7 +55,7 @@ export const makeInspection = <State>(
   ): Stream.Stream<A, HandlerError> =>
     ownerKey === undefined || isOperator === true || bytesEqual(clientKey, ownerKey)
       ? items
-      : Stream.fail(new HandlerError({ code: "invalid", detail: NOT_OWNER }))
+      : Stream.fail(new HandlerError({ code: "invalid_argument", detail: NOT_OWNER }))
   const [show, follow] = [makeShow(instance, about), makeFollow(instance)]
   const protocol = Inspection.protocol({
     show: ({ call, message }) => answer(call, show(message)),

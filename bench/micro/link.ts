@@ -136,6 +136,6 @@ const connect = async (settings: ClusterSettings): Promise<Client> => {
       const call = { session: SESSION, index, ackedBelow: 1, method: 1, deadlineMs: 5_000, body }
       for (const channel of opened) channel.send({ kind: "request", ...call })
     },
-    close: async () => links.close({ code: "cancelled", detail: "" })
+    close: async () => links.close({ code: "canceled", detail: "" })
   }
 }

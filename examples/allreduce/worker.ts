@@ -37,15 +37,15 @@ export const makeWorker = (model: Model) => {
         Effect.map(sentBytes, (sentBytes) => reply({ step: training.step, sentBytes })),
 
       compute: ({ message: { step }, state: { training }, self, update, reply, fail }) => {
-        if (step !== training.step) return fail("conflict", formatStepError(step, training))
+        if (step !== training.step) return fail("aborted", formatStepError(step, training))
         const { loss, gradient } = backpropagate(model, toFloats(training.weights), self, step)
         return [update.training({ ...training, gradient: toBytes(gradient) }), reply({ loss })]
       },
 
       reduce: ({ message: { step, chunk }, state: { training }, system, forward, fail }) => {
-        if (chunk >= model.chunks) return fail("invalid", `unknown chunk ${chunk}`)
-        if (step !== training.step) return fail("conflict", formatStepError(step, training))
-        if (training.gradient === undefined) return fail("conflict", "no gradient: call Compute")
+        if (chunk >= model.chunks) return fail("invalid_argument", `unknown chunk ${chunk}`)
+        if (step !== training.step) return fail("aborted", formatStepError(step, training))
+        if (training.gradient === undefined) return fail("aborted", "no gradient: call Compute")
         const gradient = chunkOf(training.gradient, chunk)
         return system.members.map((to, owner) => {
           const values = toBytes(getPart(gradient, owner, system.size))
@@ -69,7 +69,7 @@ export const makeWorker = (model: Model) => {
         heard: {
           all: ({ votes, state: { training }, update, reply, fail }) => {
             const { step, chunk } = votes.message
-            if (step !== training.step) return fail("conflict", formatStepError(step, training))
+            if (step !== training.step) return fail("aborted", formatStepError(step, training))
             const gradient = concat(votes.all.map(({ message }) => toFloats(message.values)))
             const weights = toBytes(descend(model, chunkOf(training.weights, chunk), gradient))
             return [update.training(stage(training, step + 1, chunk, weights)), reply({})]
@@ -80,12 +80,15 @@ export const makeWorker = (model: Model) => {
       download: ({ message: { step, chunk }, state: { training }, reply, fail }) =>
         step === training.step
           ? reply({ step, chunk, values: toBytes(chunkOf(training.weights, chunk)) })
-          : fail("conflict", formatStepError(step, training)),
+          : fail("aborted", formatStepError(step, training)),
 
       upload: ({ message: { step, chunk, values }, state: { training }, update, reply, fail }) =>
         chunk < model.chunks && values.length === chunkOf(training.weights, chunk).byteLength
           ? [update.training(stage(training, step, chunk, values)), reply({})]
-          : fail("invalid", `chunk ${chunk} with ${values.length} bytes does not fit the model`)
+          : fail(
+              "invalid_argument",
+              `chunk ${chunk} with ${values.length} bytes does not fit the model`
+            )
     }
   )
 }

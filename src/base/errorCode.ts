@@ -5,28 +5,28 @@
  */
 export const ERROR_CODES = {
   /** The handler refused the request's content. */
-  invalid: { number: 1, retry: false },
+  invalid_argument: { number: 1, retry: false },
   not_found: { number: 2, retry: false },
   /** A call of this session and index had other bytes, or a handler reports a conflict. */
-  conflict: { number: 3, retry: false },
+  aborted: { number: 3, retry: false },
   unavailable: { number: 4, retry: false },
   internal: { number: 5, retry: false },
   /** A handler threw, so the instance has ended on that node. */
-  poisoned: { number: 6, retry: false },
+  handler_threw: { number: 6, retry: false },
   already_acknowledged: { number: 7, retry: false },
   session_expired: { number: 8, retry: false },
-  unknown_method: { number: 9, retry: false },
+  unimplemented: { number: 9, retry: false },
   malformed: { number: 10, retry: false },
   too_large: { number: 11, retry: false },
   deadline_exceeded: { number: 12, retry: false },
-  cancelled: { number: 13, retry: false },
+  canceled: { number: 13, retry: false },
   outcome_unknown: { number: 14, retry: false },
-  overloaded: { number: 20, retry: true },
+  resource_exhausted: { number: 20, retry: true },
   too_early: { number: 21, retry: true },
   /** Another node takes this call; the reply names it. */
   redirect: { number: 22, retry: true },
   /** The index is above the session's window: acknowledge older calls first. */
-  window: { number: 23, retry: true },
+  window_full: { number: 23, retry: true },
   /** The node stops or starts, or its link is down. */
   not_ready: { number: 24, retry: true },
   wrong_group: { number: 30, retry: false },
@@ -37,7 +37,7 @@ export const ERROR_CODES = {
   /** A member came back with another store, so it has lost its log. */
   wrong_store: { number: 35, retry: false },
   /** A frame was changed or injected on its way. The peer is not at fault. */
-  altered: { number: 37, retry: true },
+  integrity_failure: { number: 37, retry: true },
   /** The node runs the call, but later calls belong to the next epoch. */
   epoch_closing: { number: 45, retry: true },
   /** The call's epoch is over at this node, which will never run the call. */
@@ -51,11 +51,11 @@ export const ERROR_CODES = {
 export type ErrorCode = keyof typeof ERROR_CODES
 
 /** Codes with which a handler may fail a call. */
-export type FailCode = "invalid" | "not_found" | "conflict" | "unavailable" | "internal"
+export type FailCode = "invalid_argument" | "not_found" | "aborted" | "unavailable" | "internal"
 const FAIL_CODES: ReadonlySet<ErrorCode> = new Set<FailCode>([
-  "invalid",
+  "invalid_argument",
   "not_found",
-  "conflict",
+  "aborted",
   "unavailable",
   "internal"
 ])
@@ -63,10 +63,10 @@ export const isFailCode = (code: ErrorCode): boolean => FAIL_CODES.has(code)
 
 /** Codes of nodes that have not run the call. Every other code may follow an effect. */
 const NOT_RUN: ReadonlyArray<ErrorCode> = [
-  "unknown_method",
+  "unimplemented",
   "too_early",
   "redirect",
-  "window",
+  "window_full",
   "epoch_ended",
   "bad_signature"
 ]

@@ -27,13 +27,16 @@ export const LIMITS = {
   // ---------------------------------------------------------------- Client calls
   /** Body of one message. Its sender gets `too_large`; a receiver closes the link. */
   bodyBytesMax: 1_048_576,
-  /** Encoded metadata of a call or reply. A longer one is `invalid`; a receiver closes the link. */
+  /**
+   * Encoded metadata of a call or reply. A longer one is `invalid_argument`; a receiver closes the
+   * link.
+   */
   metadataBytesMax: 4_096,
   /** Deadline of a call that names none. After it the call fails with `deadline_exceeded`. */
   callTimeoutMs: 5_000,
-  /** Longest deadline that a call may name. A longer one is `invalid`. */
+  /** Longest deadline that a call may name. A longer one is `invalid_argument`. */
   callTimeoutMsMax: 3_600_000,
-  /** Open calls of one client. One more fails with `overloaded`. */
+  /** Open calls of one client. One more fails with `resource_exhausted`. */
   callsOpenMax: 65_536,
   /** Shortest wait before a client repeats a call that a node refused for now. */
   retryMsMin: 100,
@@ -46,30 +49,31 @@ export const LIMITS = {
   digestedBytesMin: 1_024,
   /**
    * Open calls of one client at a node, with those that the client no longer waits for. One more
-   * gets `overloaded`. Then the node ends those that ran out `sessionEvictAgeMs` ago.
+   * gets `resource_exhausted`. Then the node ends those that ran out `sessionEvictAgeMs` ago.
    */
   callsPerClientMax: 32_768,
   /**
    * Open calls of all clients at a node, with instances that other members named first. One more
-   * call gets `overloaded`; messages of members about it wait as early votes do.
+   * call gets `resource_exhausted`; messages of members about it wait as early votes do.
    */
   callsMax: 262_144,
   /**
    * Bodies that a node keeps for one client: of open calls, and of answers that the client has not
    * acknowledged. The node first deletes answers of its earlier sessions. Then a call gets
-   * `overloaded`, and an answer is sent once and not kept: a repeated call gets `outcome_unknown`.
+   * `resource_exhausted`, and an answer is sent once and not kept: a repeated call gets
+   * `outcome_unknown`.
    */
   clientBytesMax: 33_554_432,
   /** The same for all clients together. The node first deletes the oldest answers. */
   clientsBytesMax: 268_435_456,
   /**
    * Effects of entry handlers that run at a node at once. One client gets at most what is free. A
-   * call beyond it gets `overloaded`.
+   * call beyond it gets `resource_exhausted`.
    */
   handlerRunsMax: 2048,
   /**
    * Streams of a node's handlers that run at once, `streamBytesMax` and one item each. One client
-   * gets at most what is free. A call that would start one more gets `overloaded`.
+   * gets at most what is free. A call that would start one more gets `resource_exhausted`.
    */
   streamsMax: 512,
   /** Items of a stream that its client has not acknowledged. Beyond it the handler waits. */
@@ -80,12 +84,12 @@ export const LIMITS = {
   streamIdleMsMax: 30_000,
   /**
    * Reads of one application that wait for an index, or for news. One client gets at most what is
-   * free. One more gets `overloaded`.
+   * free. One more gets `resource_exhausted`.
    */
   readsMax: 2048,
   /**
    * Messages of clients whose signatures a node has not verified yet. One client gets at most what
-   * is free. A request beyond it gets `overloaded`, a one-way is dropped.
+   * is free. A request beyond it gets `resource_exhausted`, a one-way is dropped.
    */
   unverifiedBytesMax: 67_108_864,
   /**
@@ -97,18 +101,21 @@ export const LIMITS = {
   // ---------------------------------------------------------------- Sessions
   /**
    * Calls of one session from the first unacknowledged one to the newest. A node answers a later
-   * one with `window`; clients wait instead.
+   * one with `window_full`; clients wait instead.
    */
   windowCalls: 1024,
   /**
    * Sessions that a node keeps for a group. One more evicts the oldest session, whose calls then
    * get `session_expired`. If all are younger than `sessionEvictAgeMs`, the new one gets
-   * `overloaded`.
+   * `resource_exhausted`.
    */
   sessionsMax: 4096,
   /** A node evicts no session that was opened within this time. */
   sessionEvictAgeMs: 10_000,
-  /** Sessions that one client may open within `sessionEvictAgeMs`. One more gets `overloaded`. */
+  /**
+   * Sessions that one client may open within `sessionEvictAgeMs`. One more gets
+   * `resource_exhausted`.
+   */
   sessionsPerClientMax: 64,
   /** A session may begin so far ahead of the group's time. Otherwise its calls get `too_early`. */
   sessionAheadMsMax: 60_000,
@@ -126,7 +133,8 @@ export const LIMITS = {
   peerInFlightBytesMax: 4_194_304,
   /**
    * Phase messages that a node keeps for members that have not finished them. Beyond it the node
-   * deletes the oldest that enough members received; if that is not enough, calls get `overloaded`.
+   * deletes the oldest that enough members received; if that is not enough, calls get
+   * `resource_exhausted`.
    */
   sentLogBytesMax: 67_108_864,
   /**
@@ -263,8 +271,8 @@ export const LIMITS = {
 
   // ---------------------------------------------------------------- A node's work
   /**
-   * Inputs that wait for the engine. Requests beyond it get `overloaded`. Messages of members are
-   * taken all the same: their credit bounds them.
+   * Inputs that wait for the engine. Requests beyond it get `resource_exhausted`. Messages of
+   * members are taken all the same: their credit bounds them.
    */
   inboxMax: 65_536,
   /** Inputs that a node processes in one turn, while others on its host wait. */
@@ -282,8 +290,8 @@ export const LIMITS = {
   // ---------------------------------------------------------------- Log
   /**
    * Records of one node since its last checkpoint. At half of it the next checkpoint is due, and
-   * beyond it calls get `overloaded` until that one is on disk. On the disk are at most twice this
-   * and two checkpoints, each as large as the state.
+   * beyond it calls get `resource_exhausted` until that one is on disk. On the disk are at most
+   * twice this and two checkpoints, each as large as the state.
    */
   logBytesMax: 1_073_741_824,
   /** One file of the log. The next record opens a new file. */
@@ -347,7 +355,7 @@ export const LIMITS = {
   memberBytesPerSecond: 268_435_456,
   /**
    * Messages a second of one client's link, after a burst, also those that it repeats: what one
-   * core can process. A call beyond it gets `overloaded`, a one-way is dropped.
+   * core can process. A call beyond it gets `resource_exhausted`, a one-way is dropped.
    */
   clientMessagesPerSecond: 131_072,
   /** Bytes a second of one client, likewise. */

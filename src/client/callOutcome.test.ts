@@ -33,7 +33,7 @@ describe("a call that failed", () => {
       client.asked()
       client.down(1)
       client.up(1)
-      refusing("unknown_method")(client)
+      refusing("unimplemented")(client)
     }
     expect(told(new TestClient().up(1), again)).toEqual(unclear)
   })
@@ -49,10 +49,10 @@ describe("a call that failed", () => {
         }).tookEffect === "no"
     )
     expect(certain).toEqual([
-      "unknown_method",
+      "unimplemented",
       "too_early",
       "redirect",
-      "window",
+      "window_full",
       "epoch_ended",
       "bad_signature"
     ])
@@ -64,6 +64,6 @@ describe("a call that failed", () => {
 
   it("leaves it to the answers of the nodes where handlers failed it", () => {
     const answered = { tookEffect: "maybe", text: "" }
-    expect(told(new TestClient().up(1), refusing("invalid"))).toEqual(answered)
+    expect(told(new TestClient().up(1), refusing("invalid_argument"))).toEqual(answered)
   })
 })

@@ -9,10 +9,16 @@ import { threshold } from "../quorum/Policy.ts"
 import { getOpenedMs } from "../wire/messages/laneKey.ts"
 import type { Reply, Request } from "../wire/messages/message.ts"
 
-const TRANSIENT = ["overloaded", "too_early", "redirect", "window", "not_ready"] as const
-const FINAL = ["invalid", "internal", "conflict", "poisoned"] as const
+const TRANSIENT = [
+  "resource_exhausted",
+  "too_early",
+  "redirect",
+  "window_full",
+  "not_ready"
+] as const
+const FINAL = ["invalid_argument", "internal", "aborted", "handler_threw"] as const
 /** Codes that say for certain that the attempt did not run. */
-const NOT_RUN: ReadonlySet<ErrorCode> = new Set(["too_early", "redirect", "window"])
+const NOT_RUN: ReadonlySet<ErrorCode> = new Set(["too_early", "redirect", "window_full"])
 const KINDS = ["multiparty", "quorum", "quorum", "rpc", "multicast"] as const
 
 interface Attempt {
@@ -92,7 +98,7 @@ class Run {
       attempts: new Map(),
       unclear: new Map(),
       repeated: false,
-      cancelled: false,
+      canceled: false,
       ends: 0,
       endedStep: 0,
       result: undefined
@@ -133,7 +139,7 @@ class Run {
     const open = this.oracle.open()
     if (open.length === 0) return
     const call = this.random.pick(open)
-    call.cancelled = true
+    call.canceled = true
     this.client.core.cancel(this.ids.get(call)!)
     call.endedStep = this.oracle.step
   }

@@ -20,7 +20,7 @@ describe("replies", () => {
     client.reply(one!, 1)
     client.reply(one!, 2)
     client.fail(one!, "internal")
-    client.fail(one!, "overloaded")
+    client.fail(one!, "resource_exhausted")
     expect(call.result).toBeUndefined()
     expect(client.core.counters.repliesDropped).toBe(3)
     client.reply(two!, 3)
@@ -75,7 +75,7 @@ describe("replies", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call()
     const [one, two] = client.asked()
-    client.fail(one!, "overloaded")
+    client.fail(one!, "resource_exhausted")
     client.reply(one!, 1)
     client.down(2)
     client.reply(two!, 1)
@@ -117,7 +117,7 @@ describe("replies", () => {
     const call = client.call(spec)
     for (const { to, message } of client.take()) {
       if (message.kind !== "request") continue
-      if (what === "failed") client.fail({ to, message }, "conflict")
+      if (what === "failed") client.fail({ to, message }, "aborted")
       else client.reply({ to, message }, 1)
     }
     expect(call.result).toMatchObject({ ok: false, code: "internal" })
@@ -133,13 +133,18 @@ describe("a call", () => {
     const call = client.call()
     const [one, two, three, four] = client.asked()
     client.reply(one!, 1)
-    client.fail(two!, "invalid", { detail: "too odd" })
+    client.fail(two!, "invalid_argument", { detail: "too odd" })
     client.fail(three!, "internal")
     expect(call.result).toBeUndefined()
-    client.core.onReply(4, { ...four!.message, kind: "reply", code: "invalid", body: bytes(1) })
+    client.core.onReply(4, {
+      ...four!.message,
+      kind: "reply",
+      code: "invalid_argument",
+      body: bytes(1)
+    })
     expect(formatResult(call.result)).toBe(
-      "unavailable 1/3; 1 replied; 2 failed (invalid: too odd); 3 failed (internal); " +
-        "4 failed (invalid); 5 pending (no link: connection refused)"
+      "unavailable 1/3; 1 replied; 2 failed (invalid_argument: too odd); 3 failed (internal); " +
+        "4 failed (invalid_argument); 5 pending (no link: connection refused)"
     )
     expect(idle(client)).toEqual(EMPTY_SIZE)
   })
@@ -171,11 +176,11 @@ describe("a call", () => {
     expect(client.take()).toEqual([])
   })
 
-  it("that has failed is cancelled at the nodes that have not answered", () => {
+  it("that has failed is canceled at the nodes that have not answered", () => {
     const client = new TestClient().up(1, 2, 3)
     client.call({ policy: all() })
     const [one] = client.asked()
-    client.fail(one!, "invalid")
+    client.fail(one!, "invalid_argument")
     expect(getRecipients(client.cancels())).toEqual([2, 3])
   })
 
@@ -185,13 +190,14 @@ describe("a call", () => {
     const call = client.call({ deadlineMs: 400, policy: all() })
     const [one, two] = client.asked()
     client.reply(one!, 1)
-    client.fail(two!, "overloaded")
+    client.fail(two!, "resource_exhausted")
     client.pass(100)
     client.pass(299)
     expect(call.result).toBeUndefined()
     client.pass(1)
     expect(formatResult(call.result)).toBe(
-      "deadline_exceeded 1/4; 1 replied; 2 pending (overloaded: refused once; no answer yet); " +
+      "deadline_exceeded 1/4; 1 replied; " +
+        "2 pending (resource_exhausted: refused once; no answer yet); " +
         "3 pending (no link: connection refused); 4 pending (no link: not connected yet)"
     )
     expect(idle(client)).toEqual(EMPTY_SIZE)
@@ -212,21 +218,21 @@ describe("a call", () => {
     const open = [client.call(), client.call()]
     const refused = client.call()
     expect(formatResult(refused.result)).toBe(
-      "overloaded (2 calls are open) 0/3; 1 pending (not sent); 2 pending (not sent); " +
+      "resource_exhausted (2 calls are open) 0/3; 1 pending (not sent); 2 pending (not sent); " +
         "3 pending (not sent)"
     )
     expect(refused.ends).toBe(1)
     client.core.cancel(open[0]!.id)
     expect(client.call().result).toBeUndefined()
-    expect(client.core.counters.overloaded).toBe(1)
+    expect(client.core.counters.resourceExhausted).toBe(1)
   })
 
-  it("is cancelled at the nodes that work on it, and later replies are dropped", () => {
+  it("is canceled at the nodes that work on it, and later replies are dropped", () => {
     const client = new TestClient({ nodes: 4 }).up(1, 2, 3)
     const call = client.call({ policy: all() })
     const [one, two, three] = client.asked()
     client.reply(one!, 1)
-    client.fail(two!, "overloaded")
+    client.fail(two!, "resource_exhausted")
     client.core.cancel(call.id)
     expect(client.cancels()).toEqual([
       { to: 3, message: { kind: "cancel", session: three!.message.session, index: 1 } }
@@ -240,7 +246,7 @@ describe("a call", () => {
     expect(idle(client)).toEqual(EMPTY_SIZE)
   })
 
-  it("can be cancelled during its own reply", () => {
+  it("can be canceled during its own reply", () => {
     const client = new TestClient().up(1, 2, 3)
     const call = client.call({ onReply: () => client.core.cancel(call.id) })
     const asked = client.asked()
@@ -263,13 +269,13 @@ describe("a call", () => {
     expect(getRecipients(client.cancels())).toEqual([1, 2])
     for (const call of calls) {
       expect(call.ends).toBe(1)
-      expect(call.result).toMatchObject({ ok: false, code: "cancelled" })
+      expect(call.result).toMatchObject({ ok: false, code: "canceled" })
     }
     expect(client.core.size()).toEqual(EMPTY_SIZE)
     client.up(3)
     for (const attempt of asked) client.reply(attempt, 1)
     client.pass(10_000)
-    expect(formatResult(client.call().result)).toContain("cancelled (the client is closed)")
+    expect(formatResult(client.call().result)).toContain("canceled (the client is closed)")
     expect(client.take()).toEqual([])
     expect(client.core.size()).toEqual(EMPTY_SIZE)
   })

@@ -55,7 +55,7 @@ export class CallTable {
     repliesDropped: 0,
     malformed: 0,
     refusedForNow: 0,
-    overloaded: 0
+    resourceExhausted: 0
   }
   private readonly limits: Limits
   private readonly ports: CallPorts
@@ -152,14 +152,14 @@ export class CallTable {
     assert(spec.call !== "phase", "clients do not call phases")
     const targets = this.targets.get(spec.targets)
     const { callTimeoutMsMax, callsOpenMax } = this.limits
-    if (this.closed) return rejectCall(spec, targets, "cancelled", "the client is closed")
+    if (this.closed) return rejectCall(spec, targets, "canceled", "the client is closed")
     if (this.calls.size >= callsOpenMax) {
-      this.counters.overloaded++
-      return rejectCall(spec, targets, "overloaded", `${callsOpenMax} calls are open`)
+      this.counters.resourceExhausted++
+      return rejectCall(spec, targets, "resource_exhausted", `${callsOpenMax} calls are open`)
     }
     if (!(spec.deadlineMs > 0 && spec.deadlineMs <= callTimeoutMsMax)) {
       const range = `a deadline is more than 0 and at most ${callTimeoutMsMax} ms`
-      return rejectCall(spec, targets, "invalid", range)
+      return rejectCall(spec, targets, "invalid_argument", range)
     }
     const nowMs = this.ports.clock.nowMs()
     const call = new PendingCall(++this.ids, spec, targets, nowMs + Math.ceil(spec.deadlineMs))
@@ -255,12 +255,12 @@ export class CallTable {
     this.scheduleWake()
   }
 
-  /** Fails all open calls with `cancelled`, and every later one. */
+  /** Fails all open calls with `canceled`, and every later one. */
   close(): void {
     this.closed = true
     this.sequencer.close()
     for (const call of this.calls.values()) {
-      if (!call.isDone) this.fail(call, "cancelled", "the client is closed")
+      if (!call.isDone) this.fail(call, "canceled", "the client is closed")
     }
   }
 

@@ -122,7 +122,10 @@ export interface PeerStatus {
 /** Starts calls in a call table. */
 export interface CallPort {
   readonly system: QuorumSystem
-  /** Members come and go: a call to one that has left is `unavailable`. Absent: it is `invalid`. */
+  /**
+   * Members come and go: a call to one that has left is `unavailable`. Absent: it is
+   * `invalid_argument`.
+   */
   readonly hasDynamicMembers?: true
   /** The members: those with a link first, and of these the nearest. */
   readonly nodes: () => ReadonlyArray<PeerStatus>

@@ -174,7 +174,7 @@ describe("a call whose epoch is over", () => {
   it("waits for the refusals of all correct members, although a faulty one has answered", () => {
     const client = new Client()
     client.call()
-    client.reply(1, [2], "conflict")
+    client.reply(1, [2], "aborted")
     client.reply(1, [1, 4], "epoch_ended", TWO.description)
     expect(client.ends).toEqual([])
     client.reply(1, [3], "epoch_ended", TWO.description)
@@ -261,7 +261,7 @@ describe("a call whose epoch is over", () => {
     expect(client.ends).toEqual([7])
   })
 
-  it("keeps its deadline, and can be cancelled", () => {
+  it("keeps its deadline, and can be canceled", () => {
     const client = new Client()
     client.call(5_000)
     const cancel = client.call(5_000)

@@ -44,7 +44,7 @@ describe("indexes", () => {
       client.core.cancel(calls[0]!.caller.id)
       client.take()
       expect(start().attempt.message).toMatchObject({ index: 5, ackedBelow: 3 })
-      client.fail(calls[2]!.attempt, "invalid")
+      client.fail(calls[2]!.attempt, "invalid_argument")
       expect(start().attempt.message).toMatchObject({ index: 6, ackedBelow: 4 })
     }
   )
@@ -78,7 +78,7 @@ describe("indexes", () => {
     const [, two] = client.asked()
     client.core.cancel(one!.id)
     client.take()
-    client.fail(two!, "window")
+    client.fail(two!, "window_full")
     client.pass(100)
     expect(client.asked()[0]!.message).toMatchObject({ index: 2, ackedBelow: 2 })
   })
@@ -388,7 +388,7 @@ describe("a session", () => {
     const calls = [callNode(client, 1), callNode(client, 2), callNode(client, 3)]
     const [one, two, three] = client.asked()
     const expiryWatermarkMs = START_MS + 9
-    client.fail(one!, "overloaded")
+    client.fail(one!, "resource_exhausted")
     client.pass(100)
     client.down(2)
     client.up(2)

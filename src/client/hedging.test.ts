@@ -78,7 +78,7 @@ describe("a hedged call", () => {
 
   it.each<[string, (client: TestClient, attempt: SentRequest) => void]>([
     ["fails", (client, attempt) => client.fail(attempt, "internal")],
-    ["refuses the call for now", (client, attempt) => client.fail(attempt, "overloaded")],
+    ["refuses the call for now", (client, attempt) => client.fail(attempt, "resource_exhausted")],
     ["loses its link", (client, { to }) => client.down(to)]
   ])("asks the others at once if a near node %s", (_, happens) => {
     const client = measured()
@@ -142,7 +142,7 @@ describe("a hedged call", () => {
     expect(outcomes.map(({ ran }) => ran)).toEqual(["no", "maybe", "maybe", "maybe", "no"])
   })
 
-  it("leaves nothing behind when it is cancelled, or the client closes", () => {
+  it("leaves nothing behind when it is canceled, or the client closes", () => {
     const client = measured()
     const call = client.call(hedged)
     client.take()

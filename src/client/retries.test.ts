@@ -111,7 +111,7 @@ describe("refused attempts", () => {
       const names = client.asked()
       let attempt = names[1]!
       for (const delay of delays) {
-        client.fail(attempt, "overloaded")
+        client.fail(attempt, "resource_exhausted")
         client.pass(delay - 1)
         expect(client.take()).toEqual([])
         client.pass(1)
@@ -124,7 +124,7 @@ describe("refused attempts", () => {
     }
   })
 
-  it.each(["overloaded", "too_early", "redirect", "window", "not_ready"] as const)(
+  it.each(["resource_exhausted", "too_early", "redirect", "window_full", "not_ready"] as const)(
     "are repeated after %s",
     (code) => {
       const client = new TestClient().up(1, 2, 3)
@@ -143,7 +143,7 @@ describe("refused attempts", () => {
     const call = client.call({ deadlineMs: 350 })
     for (let i = 0; i < 10; i++) {
       for (const attempt of client.asked())
-        client.fail(attempt, "overloaded", { detail: "inbox full" })
+        client.fail(attempt, "resource_exhausted", { detail: "inbox full" })
       client.pass(50)
     }
     expect(formatResult(call.result)).toBe(
@@ -151,7 +151,8 @@ describe("refused attempts", () => {
         [1, 2, 3]
           .map(
             (node) =>
-              `${node} pending (overloaded: refused 4 times, last: inbox full; to be tried again)`
+              `${node} pending (resource_exhausted: refused 4 times, last: inbox full; ` +
+              "to be tried again)"
           )
           .join("; ")
     )
@@ -182,7 +183,7 @@ describe("refused attempts", () => {
   it("keep their back-off when a link comes up", () => {
     const client = new TestClient().up(1, 2, 3)
     client.call()
-    client.fail(client.asked()[0]!, "overloaded")
+    client.fail(client.asked()[0]!, "resource_exhausted")
     client.down(1)
     client.up(1)
     expect(client.take()).toEqual([])
@@ -194,7 +195,7 @@ describe("refused attempts", () => {
     const client = new TestClient().up(1, 2, 3)
     client.call({ call: "multiparty" })
     const [one, two] = client.asked()
-    client.fail(two!, "overloaded")
+    client.fail(two!, "resource_exhausted")
     const marks = recordMarks(() => client.fail(one!, "redirect", { node: 2 }))
     expect(marks.get("redirected to a node that backs off")).toBe(1)
     expect(getRecipients(client.asked())).toEqual([2])
@@ -240,7 +241,7 @@ describe("bodies", () => {
       for (const attempt of asked) client.reply(attempt, 1)
       expect(unwrapResult(call)).toEqual(called.map((from) => ({ from, message: 1 })))
       const failing = client.call({ body, policy: majority() })
-      for (const attempt of client.asked()) client.fail(attempt, "invalid")
+      for (const attempt of client.asked()) client.fail(attempt, "invalid_argument")
       const outcomes = failing.result?.ok === false ? failing.result.outcomes : []
       expect(outcomes.map(({ node }) => node)).toEqual(called)
     }

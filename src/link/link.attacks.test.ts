@@ -80,7 +80,7 @@ const same = (a: ReadonlyArray<Packet>, b: ReadonlyArray<Packet>): boolean =>
 
 describe.each(["encrypted"] as const)("on %s links", (security) => {
   it.each([
-    ["altered", 100],
+    ["integrity_failure", 100],
     ["too_large", SMALL_LIMITS.batchBytesMax + 1]
   ])("an injected frame ends the link with %s, but is not the peer's fault", (code, length) => {
     const [, b] = proven(security)
@@ -138,7 +138,7 @@ describe.each(["encrypted"] as const)("on %s links", (security) => {
       expect([seed, b.core.isClosed]).toEqual([seed, touched])
       if (!touched) continue
       cuts++
-      expect(b.core.end).toMatchObject({ by: "us", goodbye: { code: "altered" } })
+      expect(b.core.end).toMatchObject({ by: "us", goodbye: { code: "integrity_failure" } })
     }
     expect(cuts).toBeGreaterThan(scaleSeeds(25))
     expect(arrived).toBeGreaterThan(scaleSeeds(250))
@@ -167,6 +167,6 @@ describe("a goodbye without a tag", () => {
     b.channel!.send(phaseMessage(1, 10))
     a.take(b.flushAll())
     a.take([bye(4)])
-    expect(a.core.end).toMatchObject({ by: "us", goodbye: { code: "altered" } })
+    expect(a.core.end).toMatchObject({ by: "us", goodbye: { code: "integrity_failure" } })
   })
 })

@@ -113,7 +113,10 @@ describe("opening a channel", () => {
     for (let i = 0; i < 3; i++) a.core.open(a.port)
     deliverAll(a, b)
     expect(a.opened.length).toBe(2)
-    expect(a.ends.map((end) => end.goodbye?.code)).toEqual(["overloaded", "overloaded"])
+    expect(a.ends.map((end) => end.goodbye?.code)).toEqual([
+      "resource_exhausted",
+      "resource_exhausted"
+    ])
     expect(b.core.channelCount).toBe(2)
   })
 })

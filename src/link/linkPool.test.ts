@@ -192,7 +192,7 @@ describe("the links of a host", () => {
 
   it("are dialled as long as a group needs them", () => {
     const { hosts, hostA, a } = two()
-    a.keep!.close({ code: "cancelled", detail: "" })
+    a.keep!.close({ code: "canceled", detail: "" })
     hosts.pass(2 * LIMITS.helloTimeoutMs)
     expect(hostA.size).toEqual({ links: 0, channels: 0, targets: 0 })
     expect(hosts.dials.length).toBe(1)
@@ -224,7 +224,7 @@ describe("a link that broke", () => {
 
   it.each<[ErrorCode, number]>([
     ["wrong_group", LIMITS.redialRejectedMsMax],
-    ["overloaded", LIMITS.redialMsMax]
+    ["resource_exhausted", LIMITS.redialMsMax]
   ])("is opened with growing pauses while it is refused: %s", (code, mostMs) => {
     const { hosts, a } = two({}, () => ({ code, detail: "why" }))
     const at: Array<number> = []
@@ -338,7 +338,7 @@ describe("a link that wears out", () => {
   it("stays in use while its group is refused on the new one", () => {
     let refused: Goodbye | undefined
     const { hosts, hostA, a, b } = two({ linkRenewMs: 5_000 }, () => refused)
-    refused = { code: "overloaded", detail: "1 client is connected" }
+    refused = { code: "resource_exhausted", detail: "1 client is connected" }
     hosts.pass(30_000)
     expect([a.opened.length, a.channel!.isOpen, b.channel!.isOpen]).toEqual([1, true, true])
     expect(hostA.size.links).toBeLessThanOrEqual(2)
@@ -349,7 +349,7 @@ describe("a link that wears out", () => {
 
   it("is not replaced when no group needs it", () => {
     const { hosts, a } = two()
-    a.keep!.close({ code: "cancelled", detail: "" })
+    a.keep!.close({ code: "canceled", detail: "" })
     hosts.ends[0]!.events!.onGoAway("the other side takes no new streams")
     hosts.settle()
     expect(hosts.dials.length).toBe(1)

@@ -383,7 +383,7 @@ export interface BackoffOptions {
   readonly random: (below: number) => number
 }
 
-const GRACEFUL_CODES: ReadonlySet<string> = new Set(["not_ready", "replaced", "cancelled"])
+const GRACEFUL_CODES: ReadonlySet<string> = new Set(["not_ready", "replaced", "canceled"])
 /** Returns true for a goodbye without a fault: a side stops, or has a newer link or channel. */
 export const isGraceful = ({ code }: Goodbye): boolean => GRACEFUL_CODES.has(code)
 

@@ -247,7 +247,7 @@ export interface MemberOptions
 export interface ReplicaLimits {
   /** Connected clients, at most 1,024, which is the default. One more is refused. */
   readonly clientLinksMax?: number
-  /** Open calls of all clients, and of one. One more is refused with `overloaded`. */
+  /** Open calls of all clients, and of one. One more is refused with `resource_exhausted`. */
   readonly callsMax?: number
   readonly callsPerClientMax?: number
   /** Bytes that are kept for the calls and answers of all clients, and of one. */

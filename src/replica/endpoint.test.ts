@@ -136,8 +136,8 @@ describe("a session belongs to the key that opened it", () => {
     const session = victim.key.createSession(OPENED_MS)
     // The thief has read everything that the victim sent elsewhere.
     const seen = victim.key.attachNonce(ask(session))
-    expect(thief.send(seen)).toBe("conflict")
-    expect(thief.send(thief.key.attachNonce(ask(session)))).toBe("conflict")
+    expect(thief.send(seen)).toBe("aborted")
+    expect(thief.send(thief.key.attachNonce(ask(session)))).toBe("aborted")
     expect(victim.send(seen)).toBeUndefined()
     expect(node.core.engine.size()).toMatchObject({ instances: 1 })
   })

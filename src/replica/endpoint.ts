@@ -97,7 +97,7 @@ const COIN_SECRET_BYTES = 16
 const READY_DELAY_MS = 1_500
 
 const FOREIGN_SESSION = {
-  code: "conflict",
+  code: "aborted",
   detail: "the session belongs to another client"
 } as const
 
@@ -354,7 +354,7 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     const { node } = theirs
     if (this.stopping) return STOPPING
     const out = this.core.penalties.getBanReason(node, this.options.ports.clock.nowMs())
-    if (out !== undefined) return { code: "overloaded", detail: out }
+    if (out !== undefined) return { code: "resource_exhausted", detail: out }
     if (dialled !== undefined) {
       const wrong = checkNodeId(dialled.node, dialled.address, theirs)
       return wrong ?? this.checkStores(theirs)
@@ -362,7 +362,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     if (node === 0) {
       if (this.notReadyReason !== undefined) return this.notReadyReason
       if (this.clientCount < limits.clientLinksMax) return undefined
-      return { code: "overloaded", detail: `${limits.clientLinksMax} clients are connected` }
+      return {
+        code: "resource_exhausted",
+        detail: `${limits.clientLinksMax} clients are connected`
+      }
     }
     if (system.rank(node) < 0) {
       return { code: "wrong_group", detail: `node ${node} is no member of group "${group.name}"` }
@@ -491,10 +494,10 @@ export class ReplicaEndpoint<C extends EndpointChannel = EndpointChannel> {
     }
     const { detail } = penalty
     if (penalty.kind === "disconnectClient") {
-      this.routes.get(penalty.route)?.close?.({ code: "overloaded", detail })
+      this.routes.get(penalty.route)?.close?.({ code: "resource_exhausted", detail })
       return
     }
-    this.peers.get(penalty.member)?.close({ code: "overloaded", detail })
+    this.peers.get(penalty.member)?.close({ code: "resource_exhausted", detail })
   }
 
   /** A slowed member may use up its credit, but gets no more for now. */

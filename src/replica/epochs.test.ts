@@ -210,7 +210,7 @@ describe("an announced epoch", () => {
 describe("an announced epoch that is given up", () => {
   const THREE = PLANS[2]!
 
-  it("is cancelled, or gives way to a later one", () => {
+  it("is canceled, or gives way to a later one", () => {
     const host = inTwo(2)
     host.links(2, 3, 4, 5)
     host.epochs.cancel(2)
@@ -521,7 +521,7 @@ describe("an epoch of applications", () => {
   })
 })
 
-it("keeps so many cancelled epochs, and deletes the oldest", () => {
+it("keeps so many canceled epochs, and deletes the oldest", () => {
   const host = new Host(2)
   host.epochs.announce(ONE)
   const count = LIMITS.epochsMax + 2

@@ -8,7 +8,7 @@
  *
  * An operator may give a change up at any point. So an announced epoch takes no part in anything,
  * and another one may take its place. If some members have begun with an epoch that others have
- * cancelled, all go on with it, or all with another one.
+ * canceled, all go on with it, or all with another one.
  *
  * Invariant: every old epoch ends. Its members may have been shut down, so ending it must never
  * depend on them: a quorum of any later epoch suffices (see `supersede`). Otherwise old epochs
@@ -52,7 +52,7 @@ export interface EpochPorts {
   readonly parsePlan: (description: Uint8Array) => EpochPlan | undefined
   /**
    * Makes the node core of an epoch, from its log if there is one, and opens its links. Discards
-   * the log of a different, cancelled epoch with the same number.
+   * the log of a different, canceled epoch with the same number.
    */
   readonly open: (plan: EpochPlan) => void
   /** The node of an epoch; `undefined`: it does not run. */
@@ -122,7 +122,7 @@ export class Epochs {
   private readonly live = new Map<number, LiveEpoch>()
   /** Announced epochs without this host. An epoch of this host closes when one of them begins. */
   private readonly foreign = new Map<number, EpochPlan>()
-  /** Cancelled epochs. Other members may go on with them all the same. */
+  /** Canceled epochs. Other members may go on with them all the same. */
   private readonly suspended: Map<number, EpochPlan>
   /** The highest number of an epoch that has ended here. */
   private lastEnded: number
@@ -131,7 +131,7 @@ export class Epochs {
 
   /**
    * @param ended the highest number of an epoch that ended here before this process started
-   * @param resting those that were cancelled before that
+   * @param resting those that were canceled before that
    */
   constructor(
     self: NodeId,
@@ -151,7 +151,7 @@ export class Epochs {
   get numbers(): ReadonlyArray<number> {
     return [...this.live.keys()]
   }
-  /** Changes that were cancelled, or gave way to others. */
+  /** Changes that were canceled, or gave way to others. */
   get canceled(): ReadonlyArray<EpochPlan> {
     return [...this.suspended.values()]
   }
@@ -172,7 +172,7 @@ export class Epochs {
     return live && this.durableState(live, member)
   }
 
-  /** An operator announces an epoch, in place of earlier ones that can be cancelled. */
+  /** An operator announces an epoch, in place of earlier ones that can be canceled. */
   announce(plan: EpochPlan): void {
     if (!this.canAnnounce(plan)) return this.reportFull(plan, this.limits.epochsMax)
     for (const { number } of this.plans) if (number < plan.number) this.cancel(number)
@@ -229,7 +229,7 @@ export class Epochs {
     this.ports.suspend(plan)
     if (this.suspended.size <= this.limits.epochsMax) return
     const [oldest] = this.suspended.keys()
-    // A cancelled epoch took no part in anything. If others went on with it, this node needs the
+    // A canceled epoch took no part in anything. If others went on with it, this node needs the
     // next one.
     this.suspended.delete(oldest!)
     this.ports.drop(oldest!)
@@ -704,7 +704,7 @@ export class Epochs {
     this.forgetUnreachable()
   }
 
-  /** Forgets the foreign and cancelled epochs that cannot follow any epoch that runs here. */
+  /** Forgets the foreign and canceled epochs that cannot follow any epoch that runs here. */
   private forgetUnreachable(): void {
     for (const known of this.foreign.keys()) if (!this.canFollow(known)) this.foreign.delete(known)
     for (const known of [...this.suspended.keys()].filter((it) => !this.canFollow(it))) {

@@ -20,7 +20,7 @@ import type { Evidence } from "../wire/messages/signedMessage.ts"
 export interface PenaltyPolicy {
   /**
    * For senders above their rate. `throttle`: a member gets no more credit for a while; a client's
-   * calls are `overloaded`. `disconnect`: a client that continues is also disconnected.
+   * calls are `resource_exhausted`. `disconnect`: a client that continues is also disconnected.
    */
   readonly onSpam: "report" | "throttle" | "disconnect"
   /** For a member that breaks the protocol again and again. */
@@ -210,7 +210,7 @@ export class Penalties {
     }
     if (atMs >= client.quietUntilMs) {
       client.quietUntilMs = atMs + REPORT_INTERVAL_MS
-      const done = onSpam === "report" ? "nothing is done about it" : "the rest is overloaded"
+      const done = onSpam === "report" ? "nothing is done about it" : "the excess is rejected"
       const who =
         getClientIdentity(name) === ""
           ? `callers without a link ${name} send`

@@ -188,7 +188,7 @@ describe("the durability gate", () => {
       node.drain()
     }
     expect(node.queues()["gate"]).toBeLessThanOrEqual(16)
-    expect(take()).toContain("overloaded to client 7")
+    expect(take()).toContain("resource_exhausted to client 7")
   })
 
   it("stays closed when the log cannot be written, and the node halts", () => {
@@ -221,7 +221,7 @@ describe("the inbox", () => {
     })
     node.boot()
     for (let i = 0; i < 3; i++) node.handleClientMessage(7, broadcast)
-    expect(take()).toEqual(["overloaded to client 7"])
+    expect(take()).toEqual(["resource_exhausted to client 7"])
   })
 
   it("asks for one wake per turn, and is drained in several turns when it is long", () => {

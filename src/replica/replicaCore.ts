@@ -568,7 +568,13 @@ export class ReplicaCore {
   private rejectOverloaded(route: Route, message: ClientMessage): void {
     if (message.kind !== "request") return
     const { session, index } = message
-    const reply = { kind: "reply", session, index, body: NO_BYTES, code: "overloaded" } as const
+    const reply = {
+      kind: "reply",
+      session,
+      index,
+      body: NO_BYTES,
+      code: "resource_exhausted"
+    } as const
     this.observers?.onReject(route, reply)
     this.ports.sendToClient(route, reply)
   }

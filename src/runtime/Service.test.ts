@@ -117,7 +117,7 @@ describe("calls in the call table", () => {
     Effect.gen(function* () {
       const { specs, kv } = recorder()
       const wrong = yield* Effect.flip(kv.put({ mode: 1.5 as 1 }))
-      assert.include(wrong.message, "[invalid] kv.v1.Kv/Put")
+      assert.include(wrong.message, "[invalid_argument] kv.v1.Kv/Put")
       assert.include(wrong.message, "kv.v1.PutRequest.mode")
       const half = yield* Effect.flip(kv.put({ key: "\u{1f600}".slice(0, 1) }))
       assert.include(half.message, "key has half a character")

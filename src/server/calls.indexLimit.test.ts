@@ -11,7 +11,7 @@ it("P15: a call numbered above what a CallId holds never reaches its handler", (
   const { codes, call } = makeSingleEngine(spec)
   const far = 2 ** 32
   expect(codes(call("ask", far - 1, { ackedBelow: far - 1 }))).toEqual(["answer"])
-  expect(codes(call("ask", far, { ackedBelow: far - 1 }))).toEqual(["window"])
-  expect(codes(call("ask", 2 ** 40, { ackedBelow: 2 ** 40 }))).toEqual(["window"])
+  expect(codes(call("ask", far, { ackedBelow: far - 1 }))).toEqual(["window_full"])
+  expect(codes(call("ask", 2 ** 40, { ackedBelow: 2 ** 40 }))).toEqual(["window_full"])
   expect(ran).toEqual([far - 1])
 })

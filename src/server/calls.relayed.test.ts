@@ -100,7 +100,7 @@ describe("a request that another member shows", () => {
     nodes.call(1, run())
     nodes.settle(toNode2)
     nodes.call(2, run(), 5)
-    expect(nodes.answers()).toContain("2: conflict")
+    expect(nodes.answers()).toContain("2: aborted")
   })
 
   it("never runs in a session that was evicted, and evicts none", () => {
@@ -110,7 +110,7 @@ describe("a request that another member shows", () => {
     nodes.call(2, other)
     nodes.call(1, run())
     nodes.settle(toNode2)
-    expect(nodes.engines.get(2)!.counters).toMatchObject({ overloaded: 1 })
+    expect(nodes.engines.get(2)!.counters).toMatchObject({ resource_exhausted: 1 })
     expect(nodes.engines.get(2)!.counters["session_evicted"]).toBeUndefined()
     nodes.boot(2, 60_000)
     nodes.link(1, 2)
@@ -151,7 +151,7 @@ describe("a request that another member shows", () => {
       nodes.call(1, run())
       nodes.settle(toNode2)
       expect(nodes.engines.get(2)!.counters["ignored"], JSON.stringify(junk)).toBe(1)
-      expect(nodes.engines.get(2)!.counters["poisoned"]).toBeUndefined()
+      expect(nodes.engines.get(2)!.counters["handler_threw"]).toBeUndefined()
     }
   })
 
@@ -159,7 +159,7 @@ describe("a request that another member shows", () => {
     const plain = new EngineGroup(relaying(), 4, "byzantine")
     plain.call(1, run())
     plain.settle(toNode2)
-    expect(plain.engines.get(2)!.counters).toMatchObject({ poisoned: 1 })
+    expect(plain.engines.get(2)!.counters).toMatchObject({ handler_threw: 1 })
     const { methods, ...rest } = relaying()
     const signed = {
       ...rest,

@@ -68,7 +68,7 @@ describe("Effects of one client in order", () => {
     expect(ofEffects(step({ kind: "tick", atMs: 2_500 }))).toEqual(["interrupt 1", "run 2"])
   })
 
-  it("a cancelled call leaves its place, whether it runs or waits", () => {
+  it("a canceled call leaves its place, whether it runs or waits", () => {
     const { engine, make, ran, cancel } = client()
     for (const index of [1, 2, 3, 4]) make("write", index)
     expect(cancel(2)).toEqual(["interrupt 2"])
@@ -102,9 +102,13 @@ describe("Effects of one client in order", () => {
     const { make } = client({ handlerRunsMax: 4 })
     make("write", 1)
     make("write", 2)
-    expect(make("write", 3)).toMatchObject([{ kind: "reply", reply: { code: "overloaded" } }])
+    expect(make("write", 3)).toMatchObject([
+      { kind: "reply", reply: { code: "resource_exhausted" } }
+    ])
     expect(ofEffects(make("write", 1, "b"))).toEqual(["run 3"])
-    expect(make("free", 2, "b")).toMatchObject([{ kind: "reply", reply: { code: "overloaded" } }])
+    expect(make("free", 2, "b")).toMatchObject([
+      { kind: "reply", reply: { code: "resource_exhausted" } }
+    ])
     expect(ofEffects(make("free", 3, "c"))).toEqual(["run 4"])
   })
 })

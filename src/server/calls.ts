@@ -64,7 +64,7 @@ export const handleRequest = (
   const refuse = (code: ErrorCode, more?: Partial<Reply>): void =>
     rejectRequest(state, route, request, { code, ...more })
   if (method === undefined || kind === "phase" || kind === "unicast" || kind === "multicast")
-    return refuse("unknown_method")
+    return refuse("unimplemented")
   if (epoch.state === "announced") return refuse("not_ready")
   if (request.forged === true) return refuse("bad_signature")
   // A client's own request evicts older sessions. A request that a member showed does not.
@@ -78,7 +78,7 @@ export const handleRequest = (
   if (index < session.ackedBelow && (route !== NO_ROUTE || session.isFinished(index)))
     return refuse("already_acknowledged")
   if (index >= Math.min(session.ackedBelow + session.window, CALL_INDEX_MAX + 1))
-    return refuse("window")
+    return refuse("window_full")
   const known = session.call(index)
   if (known === undefined && epoch.state === "over" && !session.open.has(index)) {
     return sendReply(state, route, request, completeAfterEpoch(state, method, request))
@@ -87,7 +87,7 @@ export const handleRequest = (
   if (epoch.state !== "active" && (epoch.state === "over" || !usesStopSign(state)))
     refuse("epoch_closing", { body: epoch.next })
   if (known === undefined) return openCall(state, route, request, method, session)
-  if (!bytesEqual(known.body, request.body) || known.method !== method) return refuse("conflict")
+  if (!bytesEqual(known.body, request.body) || known.method !== method) return refuse("aborted")
   handleRetry(state, route, request, known)
 }
 
@@ -144,7 +144,7 @@ const createSession = (
   if (sessions.isFlooding(client, atMs)) {
     const most = `${limits.sessionsPerClientMax} in ${limits.sessionEvictAgeMs} ms`
     const detail = `this client opens too many sessions: at most ${most}`
-    return { code: "overloaded", detail }
+    return { code: "resource_exhausted", detail }
   }
   if (sessions.isFull && evicts) evictSessions(state, key)
   // The new session itself may be the oldest one.
@@ -152,7 +152,7 @@ const createSession = (
   const session = evicts ? sessions.open(key, alone) : sessions.openRelayed(key)
   if (session === undefined)
     return {
-      code: "overloaded",
+      code: "resource_exhausted",
       detail: `${limits.sessionsMax} sessions are open, all of them new`
     }
   session.sinceMs = atMs
@@ -219,7 +219,7 @@ const openCall = (
   const detail = checkCapacity(state, method, session, request)
   if (detail !== undefined) {
     state.overloadedAtMs ||= state.atMs
-    return rejectRequest(state, route, request, { code: "overloaded", detail })
+    return rejectRequest(state, route, request, { code: "resource_exhausted", detail })
   }
   const { index, body, proof, designated, metadata, caller: client = session.client.name } = request
   const message = tryDecode(method.spec.input, body)
@@ -328,7 +328,7 @@ export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): v
   if (!state.epoch.acceptsCalls) return state.count("one_way_refused")
   const method = state.handlers.byId.get(id)
   if (method?.call !== "unicast" && method?.call !== "multicast")
-    return state.count("unknown_method")
+    return state.count("unimplemented")
   if (forged === true) return state.count("bad_signature")
   if (!state.canRunEffect(client)) return state.count("one_way_overloaded")
   const message = tryDecode(method.spec.input, body)
@@ -346,7 +346,8 @@ export const handleOneWay = (state: EngineState, oneWay: OneWay, client = ""): v
 const handleEntryResult = (state: EngineState, invocation: Invocation, result: unknown): void => {
   if (!state.isEffect(result)) return executeStep(state, invocation, result)
   const { call, client = "" } = invocation
-  if (!state.canRunEffect(call?.client ?? client)) return rejectAttempt(state, call, "overloaded")
+  if (!state.canRunEffect(call?.client ?? client))
+    return rejectAttempt(state, call, "resource_exhausted")
   const isQueued = PER_CLIENT in (result as object)
   const token = state.runEffect(result, isQueued ? getQueueKey(invocation) : undefined)
   if (call !== undefined) call.token = token
@@ -390,7 +391,7 @@ export const handleEffectResult = (
 export const cancelCall = (state: EngineState, key: LaneKey, index: number, route: Route): void => {
   const call = state.sessions.call(key, index)
   // The client has left an older route, and waits at a newer one.
-  if (call !== undefined && call.route <= route) abandon(state, call, "cancelled")
+  if (call !== undefined && call.route <= route) abandon(state, call, "canceled")
 }
 
 /** Ends calls after their deadlines. Runs at each tick. */
@@ -433,7 +434,7 @@ const ABANDONED: FinalReply = {
 const abandon = (
   state: EngineState,
   call: CallState,
-  code: "cancelled" | "deadline_exceeded"
+  code: "canceled" | "deadline_exceeded"
 ): void => {
   const { session, index, method, token } = call
   const ends = state.abandonable.has(call)

@@ -238,7 +238,7 @@ describe("an author's mistake", () => {
       "byzantine"
     )
     tellAll(nodes, 1, by(3, 0, "b", by(2, 0, "a")))
-    expect([waiting(nodes, 1), nodes.engines.get(1)!.counters["poisoned"]]).toEqual([1, 1])
+    expect([waiting(nodes, 1), nodes.engines.get(1)!.counters["handler_threw"]]).toEqual([1, 1])
   })
 
   it("a name of another length makes the message malformed", () => {

@@ -71,7 +71,7 @@ describe("P8: a client fills only bounded tables", () => {
   it("Effects of multiparty calls are bounded like all others", () => {
     const slow = makeProtocol("w", { ask: ["multiparty", () => ({ effect: 1 })] })
     const { engine, codes, call, step } = makeSingleEngine(slow, { handlerRunsMax: 4 })
-    expect([1, 2, 3].flatMap((i) => codes(call("ask", i)))).toEqual(["overloaded"])
+    expect([1, 2, 3].flatMap((i) => codes(call("ask", i)))).toEqual(["resource_exhausted"])
     expect(engine.size()["effects"]).toBe(2)
     step({ kind: "ran", token: 1, result: [] })
     const again = step(call("ask", 3)).map(({ kind }) => kind)
@@ -101,7 +101,7 @@ describe("P7: a call takes effect once, and its answer stays the same", () => {
     expect(step({ kind: "cancel", route: 1, session: makeSession(1), index: 1 })).toMatchObject([
       { kind: "interrupt", token: 1 }
     ])
-    expect(codes(call("ask", 1))).toEqual(["cancelled"])
+    expect(codes(call("ask", 1))).toEqual(["canceled"])
     step(call("ask", 2, { deadlineMs: 5 }))
     step({ kind: "tick", atMs: 2_005 })
     expect(codes(call("ask", 2))).toEqual(["deadline_exceeded"])
@@ -113,7 +113,7 @@ describe("P7: a call takes effect once, and its answer stays the same", () => {
     const ask: HandlerFunction = ({ refuse, reply }) => (full ? refuse.overloaded() : reply({}))
     const busy = makeProtocol("w", { ask: ["quorum", ask] })
     const { codes, call } = makeSingleEngine(busy)
-    expect(codes(call("ask", 1))).toEqual(["overloaded"])
+    expect(codes(call("ask", 1))).toEqual(["resource_exhausted"])
     full = false
     expect(codes(call("ask", 1))).toEqual(["answer"])
   })

@@ -94,14 +94,14 @@ describe("sessions", () => {
     for (const id of nodes.ids) nodes.call(id, rb("a", last))
     nodes.settle()
     nodes.call(1, rb("b", { ...last, index: CALL_INDEX_MAX + 1 }))
-    expect(nodes.answers()).toEqual([...delivered(nodes.ids, "a"), "1: window"].sort())
+    expect(nodes.answers()).toEqual([...delivered(nodes.ids, "a"), "1: window_full"].sort())
   })
 
   it("other bytes under the same name are a conflict while the call is open", () => {
     const nodes = new EngineGroup(bracha, 4, "byzantine")
     nodes.call(1, rb("a"))
     nodes.call(1, rb("b"))
-    expect(nodes.answers()).toEqual(["1: conflict"])
+    expect(nodes.answers()).toEqual(["1: aborted"])
   })
 
   it("an acknowledged call is refused, its reply freed", () => {
@@ -138,7 +138,9 @@ describe("sessions", () => {
     for (const id of nodes.ids) nodes.call(id, rb("a"))
     nodes.call(1, rb("a", { session: makeSession(2) }))
     nodes.settle()
-    expect(nodes.answers()).toEqual([...delivered([1, 2, 3, 4], "a"), "1: overloaded"].sort())
+    expect(nodes.answers()).toEqual(
+      [...delivered([1, 2, 3, 4], "a"), "1: resource_exhausted"].sort()
+    )
   })
 })
 
@@ -237,7 +239,7 @@ describe("sent messages", () => {
     for (const id of [2, 3, 4]) nodes.cut(1, id)
     nodes.call(1, rb("b", { index: 2 }))
     for (let i = 3; i < 6; i++) nodes.call(1, rb("c", { index: i }))
-    expect(nodes.answers()).toContain("1: overloaded")
+    expect(nodes.answers()).toContain("1: resource_exhausted")
     for (const id of [2, 3, 4]) nodes.link(1, id)
     nodes.settle()
     expect(nodes.answers()).toEqual(expect.arrayContaining([...delivered(nodes.ids, "a")]))
@@ -322,8 +324,8 @@ describe("handlers", () => {
     const nodes = new EngineGroup(boom, 1, "crash")
     nodes.call(1, rb("boom"))
     nodes.call(1, rb("fine", { index: 2 }))
-    expect(nodes.answers()).toEqual(["1: poisoned"])
-    expect(nodes.engines.get(1)!.counters).toMatchObject({ poisoned: 1 })
+    expect(nodes.answers()).toEqual(["1: handler_threw"])
+    expect(nodes.engines.get(1)!.counters).toMatchObject({ handler_threw: 1 })
   })
 
   it("a step with an undeclared forward changes nothing, not even by its other directives", () => {
@@ -339,7 +341,7 @@ describe("handlers", () => {
     })
     const nodes = new EngineGroup(wrong, 3, "crash")
     nodes.call(1, rb("a"))
-    expect(nodes.answers()).toEqual(["1: poisoned"])
+    expect(nodes.answers()).toEqual(["1: handler_threw"])
     expect(
       nodes.logs
         .get(1)!

@@ -113,7 +113,8 @@ describe("a low-water mark that the protocol sets", () => {
   it("forwards end at the window, which moves with the mark", () => {
     const nodes = start()
     vote(nodes, 1, 5)
-    const refused = () => nodes.replies.filter(({ reply }) => reply.code === "overloaded").length
+    const refused = () =>
+      nodes.replies.filter(({ reply }) => reply.code === "resource_exhausted").length
     expect(refused()).toBe(1)
     decide(nodes, 1, 2, 3, 4)
     vote(nodes, 2, 5)

@@ -19,7 +19,7 @@ describe("protocol lanes", () => {
   it("a full window refuses calls, and moves as indexes are applied", () => {
     const nodes = new EngineGroup(counter, 3, "crash")
     for (let index = 1; index <= 6; index++) nodes.call(1, add(index))
-    expect(nodes.answers()).toEqual(["1: overloaded", "1: overloaded"])
+    expect(nodes.answers()).toEqual(["1: resource_exhausted", "1: resource_exhausted"])
     nodes.settle()
     for (let index = 5; index <= 6; index++) nodes.call(1, add(index))
     nodes.settle()
@@ -85,7 +85,7 @@ describe("protocol lanes", () => {
     const nodes = new EngineGroup({ ...counter, methods }, 3, "crash", { bodyBytesMax: 500 })
     for (const index of [1, 2, 3]) nodes.call(1, add(index))
     nodes.settle()
-    expect(nodes.answers()).toEqual(["1: poisoned", "1: poisoned", '1: {"total":3}'])
+    expect(nodes.answers()).toEqual(["1: handler_threw", "1: handler_threw", '1: {"total":3}'])
     expect(nodes.outputs.some(({ output: { kind } }) => kind === "halt")).toBe(false)
   })
 

@@ -88,7 +88,7 @@ describe("a node that replies tentatively", () => {
   it("cannot do so for a call without phases", () => {
     const nodes = new EngineGroup(eager, 1, "crash")
     nodes.call(1, makeRequest("eager", "plain", {}))
-    expect(nodes.replies[0]!.reply.code).toBe("poisoned")
+    expect(nodes.replies[0]!.reply.code).toBe("handler_threw")
     expect(nodes.replies[0]!.reply.detail).toBe("eager/plain replies tentatively, without phases")
   })
 })

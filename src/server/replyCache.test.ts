@@ -29,7 +29,7 @@ describe("the calls that have run", () => {
     const ran = new ReplyCache()
     const answers = Array.from({ length: 300 }, (_, length) => ({
       body: new Uint8Array(length).fill(length),
-      ...(length % 7 === 0 && { code: "poisoned" as const })
+      ...(length % 7 === 0 && { code: "handler_threw" as const })
     }))
     for (const [client, one] of answers.entries()) ran.add(name(1, 1, client + 1), one)
     expect(answers.map((_, client) => ran.getReply(name(1, 1, client + 1)))).toEqual(answers)

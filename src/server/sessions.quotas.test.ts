@@ -52,7 +52,7 @@ describe("sessions of one client", () => {
     for (const n of [1, 2, 3]) expect(codes("a", n, { bytes: 1 })).toEqual(["answer"])
     expect(ask("a", 4, { bytes: 1 })).toMatchObject([
       {
-        code: "overloaded",
+        code: "resource_exhausted",
         detail: "this client opens too many sessions: at most 3 in 10000 ms"
       }
     ])
@@ -78,7 +78,7 @@ describe("open calls of one client", () => {
     expect(codes("a", 1)).toEqual([])
     expect(codes("a", 2)).toEqual([])
     expect(ask("a", 3)[0]).toMatchObject({
-      code: "overloaded",
+      code: "resource_exhausted",
       detail: "2 calls of this client are open"
     })
     expect(codes("b", 4, { bytes: 1 })).toEqual(["answer"])
@@ -88,27 +88,27 @@ describe("open calls of one client", () => {
     const { codes, engine } = node(limits)
     codes("a", 1, { deadlineMs: 500 })
     codes("a", 2)
-    expect(codes("a", 3)).toEqual(["overloaded"])
+    expect(codes("a", 3)).toEqual(["resource_exhausted"])
     const tick = (afterMs: number) => engine.step({ kind: "tick", atMs: NOW + afterMs })
     tick(1_000)
-    expect(codes("a", 3)).toEqual(["overloaded"])
+    expect(codes("a", 3)).toEqual(["resource_exhausted"])
     tick(500 + LIMITS.sessionEvictAgeMs)
     expect(codes("a", 3)).toEqual([])
     expect(codes("a", 1)).toEqual(["outcome_unknown"])
-    expect(codes("a", 4)).toEqual(["overloaded"])
+    expect(codes("a", 4)).toEqual(["resource_exhausted"])
   })
 
   it("hinder neither further attempts of open calls nor answers", () => {
     const { codes } = node(limits)
     for (const index of [1, 2]) for (const n of [1, 2]) codes(`${n}`, n, { index })
-    expect(codes("c", 3)).toEqual(["overloaded"])
+    expect(codes("c", 3)).toEqual(["resource_exhausted"])
     expect(codes("1", 1, { index: 2 })).toEqual([])
   })
 
   it("count no longer once their session is evicted", () => {
     const { codes, engine } = node({ ...limits, sessionsMax: 1, sessionEvictAgeMs: -1_000 })
     for (const index of [1, 2]) codes("a", 1, { index })
-    expect(codes("a", 1, { index: 3 })).toEqual(["overloaded"])
+    expect(codes("a", 1, { index: 3 })).toEqual(["resource_exhausted"])
     // Clients that wait in the evicted session are told.
     expect(codes("a", 2)).toEqual(["session_expired", "session_expired"])
     expect(codes("a", 2, { index: 2 })).toEqual([])
@@ -147,7 +147,7 @@ describe("bytes of one client", () => {
     expect(ask("a", 1, { body: body(900) })).toEqual([])
     expect(ask("a", 2, { body: body(900) })).toEqual([])
     expect(ask("a", 3, { body: body(900) })[0]).toMatchObject({
-      code: "overloaded",
+      code: "resource_exhausted",
       detail: "1822 bytes of this client are kept: calls and their answers"
     })
     expect(codes("b", 4, { body: body(900) })).toEqual([])
@@ -157,7 +157,7 @@ describe("bytes of one client", () => {
     const { ask, codes } = node(limits)
     for (const n of [1, 2]) ask("", n, { body: body(900) })
     for (const n of [1, 2]) ask("a", n, { body: body(900) })
-    expect(codes("a", 3, { body: body(900) })).toEqual(["overloaded"])
+    expect(codes("a", 3, { body: body(900) })).toEqual(["resource_exhausted"])
   })
 
   it("include answers: one too many is sent but not kept, and its call never runs again", () => {
@@ -207,7 +207,7 @@ describe("bytes of one client", () => {
     const { ask } = node(limits)
     for (let n = 1; n <= 6; n++) ask(`c${n}`, n, { body: body(900) })
     expect(ask("c7", 7, { body: body(900) })).toMatchObject([
-      { code: "overloaded", detail: "5466 bytes of all clients' calls are kept" }
+      { code: "resource_exhausted", detail: "5466 bytes of all clients' calls are kept" }
     ])
   })
 })

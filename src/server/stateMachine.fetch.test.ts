@@ -248,7 +248,7 @@ it("a state that is too large to be fetched is not offered, and the operator is 
 
 describe("an author's mistake", () => {
   const poisoned = (nodes: EngineGroup, id: number): string | undefined =>
-    outputs(nodes, id, "report").find(({ what }) => what === "poisoned")?.detail
+    outputs(nodes, id, "report").find(({ what }) => what === "handler_threw")?.detail
 
   it("is to fetch from a node that is no member", () => {
     const nodes = group()

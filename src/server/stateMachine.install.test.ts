@@ -75,7 +75,7 @@ describe("a read", () => {
     const nodes = new EngineGroup(makeLedger(script, { ...readable, read }), 1, "crash")
     nodes.call(1, ask(1, { prefix: "" }))
     expect(nodes.replies[0]!.reply).toMatchObject({
-      code: "poisoned",
+      code: "handler_threw",
       detail: "read of ledger threw: Error: no"
     })
   })
@@ -104,11 +104,11 @@ describe("a read", () => {
     for (const index of [1, 2, 3]) call("x", index, { prefix: "z" })
     call("y", 1, { prefix: "z", at: 9 })
     call("x", 4, { prefix: "a" })
-    expect(nodes.answers()).toEqual(["1: overloaded", '1: {"all":"a"}'])
+    expect(nodes.answers()).toEqual(["1: resource_exhausted", '1: {"all":"a"}'])
     expect(waiting()).toBe(3)
     take()
     call("x", 3, { prefix: "z" })
-    expect(nodes.replies.at(-1)!.reply.code).toBe("overloaded")
+    expect(nodes.replies.at(-1)!.reply.code).toBe("resource_exhausted")
     expect(take()).toEqual([])
   })
 

@@ -37,7 +37,7 @@ describe("a slow application", () => {
     const last = 8 + 4
     expect(nodes.answers().filter((a) => a.includes("total"))).toHaveLength(last)
     for (const id of [2, 3]) expect(getDecisions(nodes, id)).toHaveLength(last)
-    expect(nodes.answers()).toContain("1: overloaded")
+    expect(nodes.answers()).toContain("1: resource_exhausted")
   })
 
   it("that has caught up has run everything once, in order", () => {

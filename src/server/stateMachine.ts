@@ -374,7 +374,7 @@ export class StateMachineRunner {
       const detail = `the result for ${call.method} of ${this.protocol.spec.name} is no reply: `
       return {
         call,
-        answer: { code: "poisoned", detail: detail + formatThrown(thrown), body: NO_BYTES }
+        answer: { code: "handler_threw", detail: detail + formatThrown(thrown), body: NO_BYTES }
       }
     }
   }
@@ -1003,8 +1003,8 @@ const tryRead = (
     if (thrown instanceof OperationRejectedError) answer = toRejectionReply(thrown)
     else {
       const detail = `read of ${protocol.spec.name} threw: ${formatThrown(thrown)}`
-      state.report("poisoned", detail)
-      answer = { code: "poisoned", detail, body: NO_BYTES }
+      state.report("handler_threw", detail)
+      answer = { code: "handler_threw", detail, body: NO_BYTES }
     }
   }
   completeCall(state, read.call, answer, getDurability(protocol.methods.get(read.call.method)))
@@ -1012,7 +1012,7 @@ const tryRead = (
 }
 
 const toRejectionReply = ({ message }: OperationRejectedError): FinalReply => ({
-  code: "invalid",
+  code: "invalid_argument",
   detail: message,
   body: NO_BYTES
 })
@@ -1021,7 +1021,7 @@ const replyToApplied = (state: EngineState, applied: CallOutcome | undefined): v
   if (applied === undefined) return
   const { call, answer } = applied
   const about = { lane: call.session, index: call.index }
-  if (answer.code === "poisoned") state.report("poisoned", answer.detail ?? "", about)
+  if (answer.code === "handler_threw") state.report("handler_threw", answer.detail ?? "", about)
   completeCall(state, call, answer, "decided")
 }
 

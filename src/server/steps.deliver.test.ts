@@ -122,7 +122,7 @@ describe("deliver in a lane", () => {
     expect(delivered(nodes, 1)).toEqual(["3 n3", "2 n2", "4 n4"])
     nodes.call(1, post(5))
     // Its client tries again, once there is room.
-    expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 5, code: "overloaded" })
+    expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 5, code: "resource_exhausted" })
     nodes.call(1, post(1))
     nodes.call(1, makeRequest("ntc", "post", { note: 8, text: "n8" }, { index: 6 }))
     expect(delivered(nodes, 1)).toEqual(["3 n3", "2 n2", "4 n4", "1 n1", "8 n8"])
@@ -139,7 +139,7 @@ describe("deliver in a lane", () => {
     nodes.call(1, makeRequest("ntc", "post", { note: 5, text: "n5" }, { index: 5 }))
     nodes.call(1, makeRequest("ntc", "post", { note: 6, text: "n6" }, { index: 6 }))
     expect(delivered(nodes, 1)).toEqual(["5 n5"])
-    expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 6, code: "overloaded" })
+    expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 6, code: "resource_exhausted" })
   })
 
   it("a node that was away catches up, whatever the order of the others", () => {

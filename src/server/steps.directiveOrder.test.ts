@@ -47,7 +47,7 @@ const IN: { readonly [method: string]: { readonly [name: string]: Make } } = {
     reply: ({ reply }) => reply({ ok: 1 }),
     deliver: ({ deliver }) => deliver({ text: "d" }),
     "forward in the session": ({ forward }) => forward.next({ text: "n" }, { to: "others" }),
-    fail: ({ fail }) => fail("invalid", "no")
+    fail: ({ fail }) => fail("invalid_argument", "no")
   },
   inSlot: {
     apply: ({ apply }) => apply({ add: 1 }),

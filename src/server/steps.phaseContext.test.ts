@@ -112,5 +112,5 @@ it("the next free index is above all that the node has sent, also after a restar
   for (const index of [3, 4]) add(index)
   // A full lane refuses calls until a slot is finished.
   add(5)
-  expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 5, code: "overloaded" })
+  expect(nodes.replies.at(-1)!.reply).toMatchObject({ index: 5, code: "resource_exhausted" })
 })

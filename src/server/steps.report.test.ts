@@ -18,6 +18,6 @@ describe("the report directive", () => {
 
   it("rejects a peer that is not a member, because the peer becomes a metric label", () => {
     const detail = expect.stringContaining("node 9, which is not a member")
-    expect(reportsAbout(9)).toMatchObject([{ what: "poisoned", detail }])
+    expect(reportsAbout(9)).toMatchObject([{ what: "handler_threw", detail }])
   })
 })

@@ -51,12 +51,12 @@ describe("a step", () => {
     ])
     expect(nodes.logged(1)).toEqual(["final"])
     expect(nodes.replies[0]!.reply).toMatchObject({
-      code: "poisoned",
+      code: "handler_threw",
       detail: 'reg/put arms "other", which is no timer of its protocol'
     })
   })
   it("that refuses its call has no other effect", () => {
-    const refuse = { kind: "refuse", code: "overloaded" } as const
+    const refuse = { kind: "refuse", code: "resource_exhausted" } as const
     const nodes = nodeWith([{ kind: "store", record: { value: "a" } }, refuse])
     expect(nodes.logged(1)).toEqual(["final"])
     expect(nodes.replies[0]!.reply.detail).toMatch("refuses, and returns other directives as well")

@@ -21,7 +21,7 @@ const views = (vote: PhaseSpec, stateful: StatefulSpec = {}) =>
       propose: ["multiparty", ({ message, forward }) => forward.vote(message)],
       tell: ["multiparty", ({ message, forward }) => forward.other(message)],
       open: ["multiparty", ({ wait }) => wait],
-      refuse: ["multiparty", ({ fail }) => fail("invalid", "no")],
+      refuse: ["multiparty", ({ fail }) => fail("invalid_argument", "no")],
       vote: ["phase", { lane: "slots", index: (m) => m.slot, ...vote }],
       other: ["phase", { lane: "slots", index: (m) => m.slot, each: () => [] }]
     },
@@ -198,7 +198,7 @@ it("P15: a handler that sends to itself without end poisons its instance alone",
   )
   const nodes = new EngineGroup(spec, 1, "crash")
   nodes.call(1, makeRequest("climb", "ask", { round: 1 }))
-  expect(nodes.engines.get(1)!.counters["poisoned"]).toBe(1)
+  expect(nodes.engines.get(1)!.counters["handler_threw"]).toBe(1)
   expect(nodes.answers()).toEqual(["1: {}"])
 })
 

@@ -15,7 +15,7 @@ const KvNode = Kv.protocol({
   // MULTIPARTY: the phases below answer.
   put: ({ message, forward, fail }) =>
     message.key === ""
-      ? fail("invalid", "no key")
+      ? fail("invalid_argument", "no key")
       : forward.accept({ command: Uint8Array.of(PUT, ...message.value) }),
   // The handler of a call may return an Effect, which fails with `HandlerError` only.
   get: ({ message, forward }) =>
@@ -129,7 +129,7 @@ const fewer = Effect.gen(function* () {
 const nodes = Kv.mock({
   read: ({ key }, node) => ({ value: new TextEncoder().encode(key), labels: { by: `${node}` } }),
   info: (_, node) => ({ labels: { node: `${node}` } }),
-  plain: () => new HandlerError({ code: "conflict", detail: "taken" })
+  plain: () => new HandlerError({ code: "aborted", detail: "taken" })
 })
 
 const East = Kv.named("east")
@@ -149,7 +149,7 @@ describe("the calls of the guide", () => {
     Effect.gen(function* () {
       const { some, own, two, info, code } = yield* calls
       assert.deepEqual([some.length, own.length, two.length], [2, 3, 2])
-      assert.deepEqual([info.labels["node"], code], ["2", "conflict"])
+      assert.deepEqual([info.labels["node"], code], ["2", "aborted"])
     }).pipe(Effect.provide(nodes))
   )
   it.effect("to chosen nodes", () =>

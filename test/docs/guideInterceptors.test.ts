@@ -17,7 +17,7 @@ const Echo = Kv.protocol({
 
 const Guarded = Interceptor.protocol(Echo, (call, next) =>
   call.metadata["tenant"] === undefined
-    ? Effect.fail(new HandlerError({ code: "invalid", detail: "name a tenant" }))
+    ? Effect.fail(new HandlerError({ code: "invalid_argument", detail: "name a tenant" }))
     : next(call)
 )
 

@@ -15,7 +15,7 @@ const FeedNode = Feed.protocol({
   // items.
   watch: ({ message }) =>
     message.name === ""
-      ? Stream.fail(new HandlerError({ code: "invalid", detail: "no topic" }))
+      ? Stream.fail(new HandlerError({ code: "invalid_argument", detail: "no topic" }))
       : Stream.unwrap(Effect.map(News, Stream.fromPubSub)),
   follow: ({ message }) =>
     Stream.range(message.from, message.from + 9).pipe(Stream.map((number) => ({ number }))),

@@ -24,7 +24,7 @@ const listening = async (change: Partial<Limits>, sharedAddress = false) => {
   })
   const onProtocolError = (_: string, what: string): void => void reported.push(what)
   const unary: HostServices["unary"] = ({ method }, done) => {
-    if (method === REFUSED) done(makeUnaryError("overloaded", "too many"))
+    if (method === REFUSED) done(makeUnaryError("resource_exhausted", "too many"))
     else if (method !== WAITS) done({ body: new Uint8Array(0) })
     return () => {}
   }

@@ -61,7 +61,7 @@ describe.each(["http2", "unary alone"] as const)("a group over %s", (kind) => {
       yield* Effect.promise(() => client.tell({ key: "e" }))
       assert.strictEqual(yield* told(client.read({ key: "missing" })), "NotFound not_found")
       const phase = client.accept({ command: new Uint8Array(1) })
-      assert.strictEqual(yield* told(phase), "Unimplemented unknown_method")
+      assert.strictEqual(yield* told(phase), "Unimplemented unimplemented")
       const late = yield* told(client.read({ key: "never" }, { timeoutMs: 150 }))
       assert.match(late, /^DeadlineExceeded/)
       const stopper = new AbortController()

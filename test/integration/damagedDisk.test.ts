@@ -142,7 +142,7 @@ describe("a replica with a damaged disk", () => {
     assert.deepEqual(damaged.state.seats, SEATS)
   })
 
-  it("is quarantined if the group activates a cancelled epoch whose log is corrupt", async () => {
+  it("is quarantined if the group activates a canceled epoch whose log is corrupt", async () => {
     const cluster = await Cluster.create()
     const [, damaged] = await cluster.startAll()
     const next = JSON.stringify({ ...cluster.place(2).group, epoch: 2 })

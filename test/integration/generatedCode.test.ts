@@ -82,7 +82,7 @@ for (const [target, service] of [
         const silent = yield* Effect.flip(kv.read({ key: "" }, Quorum.all()))
         assert.deepEqual([silent.code, silent.needed, silent.got], ["deadline_exceeded", 4, 3])
         const left = yield* Effect.flip(kv.plain(1, {}))
-        assert.equal(left.code, "unknown_method")
+        assert.equal(left.code, "unimplemented")
       })
     )
   })

@@ -22,14 +22,14 @@ const textOf = (reply: { readonly value: Uint8Array }): string =>
 const textsOf = (votes: ReadonlyArray<{ readonly message: { readonly value: Uint8Array } }>) =>
   votes.map(({ message }) => textOf(message))
 
-/** Counts the tasks of a node that have started, and those that were cancelled. */
+/** Counts the tasks of a node that have started, and those that were canceled. */
 class Ledger extends Context.Service<
   Ledger,
-  { readonly cancelled: Ref.Ref<number>; readonly running: Ref.Ref<number> }
+  { readonly canceled: Ref.Ref<number>; readonly running: Ref.Ref<number> }
 >()("test/GorumsLedger") {}
 
 /**
- * `get` runs two phases; the key decides how. `read` of "long" runs until it is cancelled. `read`
+ * `get` runs two phases; the key decides how. `read` of "long" runs until it is canceled. `read`
  * of another key returns how often that has happened.
  */
 const Battery = Kv.protocol({
@@ -63,10 +63,10 @@ const Battery = Kv.protocol({
   },
   read: ({ message, reply }) =>
     Effect.gen(function* () {
-      const { cancelled, running } = yield* Ledger
-      if (message.key !== "long") return reply({ value: bytes(`${yield* Ref.get(cancelled)}`) })
+      const { canceled, running } = yield* Ledger
+      if (message.key !== "long") return reply({ value: bytes(`${yield* Ref.get(canceled)}`) })
       yield* Ref.update(running, (n) => n + 1)
-      const count = Ref.update(cancelled, (n) => n + 1)
+      const count = Ref.update(canceled, (n) => n + 1)
       return yield* Effect.onInterrupt(Effect.never, () => count)
     }),
   info: ({ reply, self }) => reply({ value: bytes(`${self}`) }),
@@ -77,7 +77,7 @@ const Battery = Kv.protocol({
 
 const ledger = Effect.map(
   Effect.all([Ref.make(0), Ref.make(0)]),
-  ([cancelled, running]): Ledger["Service"] => ({ cancelled, running })
+  ([canceled, running]): Ledger["Service"] => ({ canceled, running })
 )
 
 interface Node {
@@ -167,9 +167,9 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
   const longRunning = (timeoutMs: number) =>
     Effect.flip(Kv.use((kv) => kv.read({ key: "long" }, Quorum.all(), { timeoutMs })))
   /** Waits until each of these nodes has seen `count` cancellations. */
-  const cancelled = (nodes: ReadonlyArray<Node>, count: number) =>
+  const canceled = (nodes: ReadonlyArray<Node>, count: number) =>
     Effect.forEach(nodes, ({ ledger }) =>
-      Effect.repeat(Ref.get(ledger.cancelled), {
+      Effect.repeat(Ref.get(ledger.canceled), {
         schedule: Schedule.spaced(5),
         until: (n) => n === count
       })
@@ -187,7 +187,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       const nodes = yield* startAll(at)
       for (let round = 1; round <= 3; round++) {
         yield* longRunning(100)
-        yield* cancelled(nodes, round)
+        yield* canceled(nodes, round)
         const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
         assert.deepStrictEqual(textsOf(values), Array(3).fill(`${round}`))
       }
@@ -199,7 +199,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* stop(nodes[2]!)
       for (let round = 1; round <= 10; round++) {
         yield* longRunning(40)
-        yield* cancelled(nodes.slice(0, 2), round)
+        yield* canceled(nodes.slice(0, 2), round)
       }
       const values = yield* Kv.use((kv) =>
         kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
@@ -207,12 +207,12 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       assert.deepStrictEqual(textsOf(values), ["10", "10"])
     }))
 
-  test("B6 BroadcastCancelOneSrvFails: node 3 stops after the call was cancelled", (at) =>
+  test("B6 BroadcastCancelOneSrvFails: node 3 stops after the call was canceled", (at) =>
     Effect.gen(function* () {
       const nodes = yield* startAll(at)
       yield* longRunning(100)
       yield* stop(nodes[2]!)
-      yield* cancelled(nodes.slice(0, 2), 1)
+      yield* canceled(nodes.slice(0, 2), 1)
       const values = yield* Kv.use((kv) =>
         kv.read({ key: "count" }, Quorum.majority(), LONG_TIMEOUT)
       )
@@ -228,7 +228,7 @@ describe.each<NetworkKind>(["memory", "http2"])("over %s", (kind) => {
       yield* Effect.forkIn(Effect.provide(ask, other), scope)
       yield* begun(nodes, 1)
       yield* Scope.close(scope, Exit.void)
-      yield* cancelled(nodes, 1)
+      yield* canceled(nodes, 1)
       const values = yield* Kv.use((kv) => kv.read({ key: "count" }, Quorum.all(), LONG_TIMEOUT))
       assert.deepStrictEqual(textsOf(values), ["1", "1", "1"])
     }))

@@ -14,7 +14,7 @@ const Echo = Kv.protocol({
   ...unusedHandlers,
   read: ({ message, metadata, self, reply, fail }) =>
     message.key === "fail" && self === 3
-      ? fail("conflict", "as asked")
+      ? fail("aborted", "as asked")
       : reply({ labels: { ...metadata, key: message.key } }, { metadata: { node: `${self}` } }),
   tell: ({ metadata, wait }) => {
     told.push(metadata["user"] ?? "nobody")
@@ -30,7 +30,7 @@ const Node = Interceptor.protocol(
   Echo,
   (call, next) =>
     call.metadata["user"] === "eve"
-      ? Effect.fail(new HandlerError({ code: "conflict", detail: "not eve" }))
+      ? Effect.fail(new HandlerError({ code: "aborted", detail: "not eve" }))
       : next({ ...call, metadata: { ...call.metadata, outer: "1", both: "outer" } }),
   (call, next) =>
     Effect.map(next({ ...call, metadata: { ...call.metadata, both: "inner" } }), (step) =>
@@ -79,7 +79,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind
         )
       )
       assert.strictEqual((yield* Effect.flip(watched(read("fai")))).outcomes.length, 3)
-      assert.include(seen, "3 conflict")
+      assert.include(seen, "3 aborted")
       seen.length = 0
       const [first] = yield* watched(read("a"))
       assert.strictEqual(first!.message.labels["user"], "ann")
@@ -106,7 +106,7 @@ describe.each<NetworkKind>(["memory", "http2", "tcp", "unary"])("over %s", (kind
       )
       yield* Effect.promise(() => eventually(() => assert.deepEqual(told, ["one way"])))
       const much = yield* Effect.flip(read("a", { much: "x".repeat(5_000) }))
-      assert.match(much.message, /invalid.*5\d\d\d bytes of metadata: at most 4096 fit/)
+      assert.match(much.message, /invalid_argument.*5\d\d\d bytes of metadata: at most 4096 fit/)
     }).pipe(Effect.scoped)
   )
 })

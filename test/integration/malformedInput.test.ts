@@ -362,7 +362,7 @@ describe("beyond a limit", () => {
     const first = post(opening(), {}, small.port)
     while (small.hosted.node.clientCount < 1) await new Promise(setImmediate)
     const { frames } = await post(opening(), {}, small.port)
-    assert.strictEqual(lastCode(frames), "overloaded")
+    assert.strictEqual(lastCode(frames), "resource_exhausted")
     const late = new Promise<string>((resolve) => setImmediate(resolve, "stays"))
     assert.strictEqual(await Promise.race([first, late]), "stays")
   })

@@ -79,7 +79,7 @@ it("end with their link, also where the other side stands still", async () => {
   await eventually(() => sessions.size > 0)
   caller.close()
   const replies = await Promise.all(open)
-  expect(replies.map(({ code }) => code)).toEqual(["cancelled", "cancelled"])
+  expect(replies.map(({ code }) => code)).toEqual(["canceled", "canceled"])
   await eventually(() => [...sessions].every(({ closed }) => closed))
 })
 

@@ -128,7 +128,7 @@ it("a member that breaks the protocol is kept out; the others go on", async () =
   const { penalties } = hosts[0]!.node.core
   for (let i = 0; i <= 3; i++) penalties.recordFault(4, "malformed", Date.now())
   await until(() =>
-    printed.some((line) => line.includes("overloaded: node 4 is temporarily banned"))
+    printed.some((line) => line.includes("resource_exhausted: node 4 is temporarily banned"))
   )
   await broadcast(hosts.slice(0, 3), 3)
   assert.isTrue(printed.some((line) => line.startsWith("node 1: ")))

@@ -39,7 +39,7 @@ it("says what is wrong, and makes nothing", () => {
   mkdirSync(data)
   writeFileSync(
     join(data, "epochs"),
-    encodeMetadataFile({ ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] })
+    encodeMetadataFile({ ended: 0, digests: [], formerKeys: [], live: [], canceled: [] })
   )
   assert.match(run()!, /data: the folder is empty or missing/)
   assert.match(run("7")!, /group "g" has no node 7; its nodes are 1, 2, 3, 4/)

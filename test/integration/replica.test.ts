@@ -37,7 +37,7 @@ const Waiting = Kv.protocol({
     Effect.gen(function* () {
       const { entered, left } = yield* Ledger
       if (message.key === "fail") {
-        return yield* new HandlerError({ code: "conflict", detail: "as it was told" })
+        return yield* new HandlerError({ code: "aborted", detail: "as it was told" })
       }
       if (message.key === "throw") throw new Error("a bug in a handler")
       if (message.key !== "wait") return reply({ value: ONE })
@@ -78,9 +78,9 @@ describe.each(KINDS)("an entry handler's Effect, over %s", (kind) => {
       yield* Effect.gen(function* () {
         assert.deepStrictEqual((yield* read("a")).value, ONE)
         const failed = yield* outcomeOf("fail")
-        assert.strictEqual(failed?.code, "conflict")
+        assert.strictEqual(failed?.code, "aborted")
         assert.strictEqual(failed?.detail, "as it was told")
-        assert.strictEqual((yield* outcomeOf("throw"))?.code, "poisoned")
+        assert.strictEqual((yield* outcomeOf("throw"))?.code, "handler_threw")
         assert.deepStrictEqual((yield* read("a")).value, ONE)
       }).pipe(Effect.provide(Layer.provide(Kv.layer, it.client)))
     }).pipe(Effect.scoped)

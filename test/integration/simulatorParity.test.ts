@@ -21,7 +21,7 @@ const KvNode = Kv.protocol(
     get: ({ fail }) => fail("not_found", "this node keeps nothing"),
     read: ({ message, self, reply }) => reply({ labels: { [message.key]: `${self}` } }),
     info: ({ state, reply }) => reply({ labels: { hints: state.hints.join() } }),
-    plain: ({ fail }) => fail("conflict", "taken"),
+    plain: ({ fail }) => fail("aborted", "taken"),
     hint: ({ message, persist }) => persist(message),
     tell: ({ message, persist }) => persist(message),
     accept: ({ message, forward }) => forward.learn(message),
@@ -55,7 +55,7 @@ const program = Effect.gen(function* () {
   return [ok, all.length, two.length, hinted.labels["hints"]!.includes("all"), code]
 }).pipe(Effect.provide(Key.layer))
 
-const EXPECTED = [true, 3, 2, true, "conflict"]
+const EXPECTED = [true, 3, 2, true, "aborted"]
 
 it.effect("in the simulator", () =>
   Effect.gen(function* () {

@@ -37,7 +37,7 @@ const feed = (seen: Seen) => {
       name === "faulty"
         ? Stream.concat(
             made,
-            Stream.fail(new HandlerError({ code: "conflict", detail: "as planned" }))
+            Stream.fail(new HandlerError({ code: "aborted", detail: "as planned" }))
           )
         : made
     return Stream.ensuring(
@@ -94,7 +94,7 @@ describe.each(KINDS)("over %s", (kind) => {
           Stream.runForEach(({ number }) => Effect.sync(() => before.push(number))),
           Effect.flip
         )
-        assert.deepStrictEqual([before, error.code], [[1, 2, 3], "conflict"])
+        assert.deepStrictEqual([before, error.code], [[1, 2, 3], "aborted"])
         assert.strictEqual(error.outcomes[0]!.detail, "as planned")
         // A reader that stops slows the nodes down, and then ends their streams.
         const made = seen.map((it) => it.made)

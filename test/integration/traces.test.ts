@@ -125,7 +125,7 @@ describe.each<NetworkKind>(["memory", "http2", "unary"])("a traced call, over %s
         info: ({ reply }) => reply({}),
         hint: ({ ignore }) => ignore("nothing"),
         tell: ({ ignore }) => ignore("nothing"),
-        plain: ({ fail }) => fail("conflict", "taken"),
+        plain: ({ fail }) => fail("aborted", "taken"),
         accept: ({ wait }) => wait,
         learn: ({ wait }) => wait,
         read: ({ reply }) => Effect.withSpan(Effect.succeed(reply({})), "look up")

@@ -66,7 +66,7 @@ describe("handshakes by calls", () => {
     const first = [1, 2, 3].map(() => handshake(hello))
     await eventually(() => accepted.length === 3)
     const more = [handshake(hello), handshake(hello)]
-    await eventually(() => more.every(({ code }) => code === "overloaded"))
+    await eventually(() => more.every(({ code }) => code === "resource_exhausted"))
     expect(first).toEqual([{}, {}, {}])
     expect(garbage[0]).toContain("have not done their handshake")
     accepted[0]!.close()
@@ -76,7 +76,7 @@ describe("handshakes by calls", () => {
     handshake(hello)
     await eventually(() => accepted.length === 5)
     const last = handshake(hello)
-    await eventually(() => last.code === "overloaded")
+    await eventually(() => last.code === "resource_exhausted")
     expect(accepted.length).toBe(5)
   })
 

@@ -154,7 +154,7 @@ describe("a member by calls", () => {
     expect(known).toMatchObject({ status: 400, code: "malformed" })
     expect(known.text).toContain("members send application/proto, and this is application/json")
     for (const answer of [plain, binary]) {
-      expect(answer).toMatchObject({ status: 501, code: "unknown_method" })
+      expect(answer).toMatchObject({ status: 501, code: "unimplemented" })
       expect(answer.text).toContain("is a phase: only members send it")
     }
   })

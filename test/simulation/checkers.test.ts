@@ -173,9 +173,9 @@ describe("the checkers", () => {
     ["two calls were sent as", (c) => c.onCallSent(newCall(2), CALL)],
     ["cannot be decoded", (c) => c.onDurable(1, undefined)],
     [
-      "call 1 failed: conflict",
+      "call 1 failed: aborted",
       (c, call) =>
-        c.onCallEnded(call, { ok: false, code: "conflict", needed: 2, got: 0, outcomes: [] })
+        c.onCallEnded(call, { ok: false, code: "aborted", needed: 2, got: 0, outcomes: [] })
     ]
   ]
   it.each(planted)("find: %s", (what, history) => {

@@ -182,7 +182,7 @@ describe("P12: a handler that throws", () => {
     let [answered, failed] = [0, 0]
     for (let seed = 1; seed <= 20; seed++) {
       const run = simulate({ ...options, faults: "none", seed, decorate })
-      expect(run.failure).toMatch(/call \d+ failed: poisoned/)
+      expect(run.failure).toMatch(/call \d+ failed: handler_threw/)
       const calls = run.checkers.calls.filter(({ result }) => result !== undefined)
       answered += calls.filter(({ result }) => result!.ok).length
       failed += calls.filter(({ result }) => !result!.ok).length

@@ -364,9 +364,9 @@ describe("entry handlers' Effects", () => {
 
   it("run synchronously, and may fail", () => {
     expect(run(Effect.succeed({ kind: "wait" }))).toEqual({ kind: "wait" })
-    expect(run(Effect.fail({ code: "conflict", detail: "progress" }))).toEqual({
+    expect(run(Effect.fail({ code: "aborted", detail: "progress" }))).toEqual({
       kind: "fail",
-      code: "conflict",
+      code: "aborted",
       detail: "progress"
     })
     expect(run(Effect.die(new Error("boom")))).toEqual({ failure: "Error: boom" })

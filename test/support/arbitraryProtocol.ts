@@ -21,9 +21,9 @@ const anything = (c: any): unknown => {
     case "replyTo":
       return { kind: "reply", message: { text: "r" }, call: message.call }
     case "refuse":
-      return { kind: "refuse", code: "overloaded" }
+      return { kind: "refuse", code: "resource_exhausted" }
     case "fail":
-      return { kind: "fail", code: "invalid", detail: message.junk }
+      return { kind: "fail", code: "invalid_argument", detail: message.junk }
     case "apply":
       return { kind: "apply", items: itemsOf(message.slot) }
     case "tentative":

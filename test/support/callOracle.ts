@@ -28,7 +28,7 @@ export interface TrackedCall {
   /** Attempts by node, without those that the node certainly did not run. */
   readonly unclear: Map<NodeId, number>
   repeated: boolean
-  cancelled: boolean
+  canceled: boolean
   ends: number
   endedStep: number
   result: CallResult<unknown> | undefined
@@ -65,8 +65,8 @@ export class CallOracle {
   /** What the table should have made of the call by now. */
   expected(
     call: TrackedCall
-  ): "open" | "cancelled" | "ok" | "deadline_exceeded" | "outcome_unknown" | "failed" {
-    if (call.cancelled) return "cancelled"
+  ): "open" | "canceled" | "ok" | "deadline_exceeded" | "outcome_unknown" | "failed" {
+    if (call.canceled) return "canceled"
     if (call.replied.size >= call.needed) return "ok"
     const pending = call.targets.length - call.replied.size - call.failed.size
     if (call.replied.size + pending < call.needed) return "failed"
@@ -138,7 +138,7 @@ export class CallOracle {
     const number = Number(this.owner.get(nameOf(cancel))?.split("@")[0])
     const call = this.calls.find((other) => other.number === number)
     if (call === undefined) throw new Error("a cancel names a call that was sent")
-    this.must(this.expected(call) !== "open", "what is open is not cancelled")
+    this.must(this.expected(call) !== "open", "what is open is not canceled")
     this.must(
       call.attempts.get(to)?.link === this.link.get(to),
       "a cancel goes where the attempt went"
@@ -170,7 +170,7 @@ export class CallOracle {
     const is = call.result === undefined ? "open" : JSON.stringify(call.result)
     const told = `call ${call.number} is ${is}, not ${expected}`
     this.must(new Set(call.counted).size === call.counted.length, "one reply a node is counted")
-    this.must(call.ends === (expected === "open" || expected === "cancelled" ? 0 : 1), told)
+    this.must(call.ends === (expected === "open" || expected === "canceled" ? 0 : 1), told)
     if (call.result === undefined) return
     this.must(call.result.ok === (expected === "ok"), told)
     if (call.result.ok) return

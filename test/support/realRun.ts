@@ -65,7 +65,7 @@ export interface RealFaults {
 /** Counts that show whether a run has tested a promise. */
 export interface Coverage {
   readonly answered: number
-  readonly cancelled: number
+  readonly canceled: number
   /** Connections through a proxy after its first one. */
   readonly reconnects: number
   readonly boots: number
@@ -117,7 +117,7 @@ class Run {
   private real!: RealGroup
   private calm = false
   private readonly tally = {
-    cancelled: 0,
+    canceled: 0,
     boots: 0,
     sizeChecks: 0,
     refused: 0,
@@ -309,14 +309,14 @@ class Run {
 
   private call(client: GroupClient, number: number, { method, body }: CallChoice): Promise<void> {
     const { cancels = 0 } = this.options.faults
-    const cancelled = this.random.chance(cancels)
+    const canceled = this.random.chance(cancels)
     const call: SimCall = {
       number: this.checkers.calls.length + 1,
       client: number,
       method,
       consistent: true,
       key: undefined,
-      mustComplete: !cancelled,
+      mustComplete: !canceled,
       result: undefined,
       calledMs: Math.round(performance.now() - this.startMs),
       endedMs: 0
@@ -335,10 +335,10 @@ class Run {
           over()
         }
       })
-      if (!cancelled) return
+      if (!canceled) return
       const interrupt = (): void => {
         if (call.result !== undefined) return
-        this.tally.cancelled++
+        this.tally.canceled++
         cancel()
         over()
       }

@@ -56,9 +56,9 @@ protocol({
     refuse.overloaded()
     // @ts-expect-error '"out of paper"' is not assignable to type 'FailCode'
     fail("out of paper", "")
-    // @ts-expect-error Argument of type '"overloaded"' is not assignable: a refusal, no failure
-    fail("overloaded", "")
-    return [reply({ text: "at once" }), fail("conflict", "why")]
+    // @ts-expect-error Argument of type '"resource_exhausted"' is not assignable
+    fail("resource_exhausted", "")
+    return [reply({ text: "at once" }), fail("aborted", "why")]
   },
   echo: ({ reply, message, author, call, ...context }) => {
     is<typeof author, number>(true)

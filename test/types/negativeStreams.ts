@@ -36,7 +36,7 @@ export const Broken = Feed.protocol({
   total: idle
 })
 export const Single = Feed.protocol({
-  watch: () => Stream.fail(new HandlerError({ code: "invalid", detail: "a" })),
+  watch: () => Stream.fail(new HandlerError({ code: "invalid_argument", detail: "a" })),
   // @ts-expect-error a stream has no reply
   follow: ({ reply }) => reply({ text: "a" }),
   total: idle

@@ -54,7 +54,7 @@ export const SIZE_QUERY = makeCommand({ case: "size", value: {} })
 const TRANSIENT_CODES: ReadonlyArray<string> = [
   "deadline_exceeded",
   "outcome_unknown",
-  "overloaded",
+  "resource_exhausted",
   "unavailable"
 ]
 /** True if the same call may get an answer later. */

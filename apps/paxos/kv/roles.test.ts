@@ -124,8 +124,8 @@ describe("roles", () => {
 
 it("a node lets only operators change the members, also where the file names none", async () => {
   const { changes, operator } = makeMembership()
-  const cancelled: Array<number> = []
-  const cancel = (epoch: number) => Effect.sync(() => void cancelled.push(epoch))
+  const canceled: Array<number> = []
+  const cancel = (epoch: number) => Effect.sync(() => void canceled.push(epoch))
   operator({ epochs: () => [], cancel } as never)
   const change = changes.spec.methods[0]!.handler as (context: object) => unknown
   const step = { case: "cancel", value: 2 }
@@ -137,9 +137,9 @@ it("a node lets only operators change the members, also where the file names non
   }
   expect(await ask(undefined)).toMatch(/^the client (aa){32} is no operator of the group/)
   expect(await ask(false)).toMatch(/is no operator of the group/)
-  expect(cancelled).toEqual([])
+  expect(canceled).toEqual([])
   expect(await ask(true)).toBe("")
-  expect(cancelled).toEqual([2])
+  expect(canceled).toEqual([2])
 })
 
 /** Keys that begin like others, and bytes that are no UTF-8. */

@@ -57,8 +57,8 @@ const quote = (text: string): string => JSON.stringify(text.slice(0, TEXT_MAX))
 
 /** Returns the reason that a replica gave, if the call failed because replicas rejected it. */
 export const getRejection = (error: unknown): string | undefined =>
-  error instanceof CallError && error.code === "invalid"
-    ? error.outcomes.find(({ code }) => code === "invalid")?.detail
+  error instanceof CallError && error.code === "invalid_argument"
+    ? error.outcomes.find(({ code }) => code === "invalid_argument")?.detail
     : undefined
 
 const SHAPES_MAX = 1_024

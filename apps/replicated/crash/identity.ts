@@ -348,8 +348,8 @@ export const activateEpoch = async (
     await broadcastStep(others, { case: "activate", value: epoch }, control)
     const answers = await broadcastStep(others, { case: undefined }, control)
     const here = mergeEpochs(answers).find(({ number }) => number === epoch)
-    if (here !== undefined && here.state !== "announced" && here.state !== "cancelled") return
-    if (here?.state === "cancelled")
+    if (here !== undefined && here.state !== "announced" && here.state !== "canceled") return
+    if (here?.state === "canceled")
       throw new JoinPreemptedError("another change of the group came first: try again")
     // The instance fetches the state first, which may take minutes.
     if (here?.linked.includes(id)) untilMs = performance.now() + JOIN_TIMEOUT_MS

@@ -71,7 +71,7 @@ export const joinCrashGroup = <State>(
   const newestGroup = () =>
     calls.reconfigurator
       ?.epochs()
-      .findLast(({ state }) => state !== "announced" && state !== "cancelled")?.group ?? group
+      .findLast(({ state }) => state !== "announced" && state !== "canceled")?.group ?? group
   // A founding member was not added by this start: the operator has listed it.
   const isJoining = !isTaken && (group.epoch ?? 1) > 1
   const hasMetPeer = () =>

@@ -92,7 +92,7 @@ export type Epoch = Message<"paxos.v1.Epoch"> & {
   number: number;
 
   /**
-   * "announced", "active", "closing", "over" or "cancelled".
+   * "announced", "active", "closing", "over" or "canceled".
    *
    * @generated from field: string state = 2;
    */

@@ -10,7 +10,7 @@ import type { UnknownEnum } from "@bufbuild/protobuf";
  * Describes the file quorate/v1/error.proto.
  */
 export const file_quorate_v1_error: GenFile = /*@__PURE__*/
-  fileDesc("ChZxdW9yYXRlL3YxL2Vycm9yLnByb3RvEgpxdW9yYXRlLnYxKpIECglFcnJvckNvZGUSBgoCT0sQABILCgdJTlZBTElEEAESDQoJTk9UX0ZPVU5EEAISDAoIQ09ORkxJQ1QQAxIPCgtVTkFWQUlMQUJMRRAEEgwKCElOVEVSTkFMEAUSDAoIUE9JU09ORUQQBhIYChRBTFJFQURZX0FDS05PV0xFREdFRBAHEhMKD1NFU1NJT05fRVhQSVJFRBAIEhIKDlVOS05PV05fTUVUSE9EEAkSDQoJTUFMRk9STUVEEAoSDQoJVE9PX0xBUkdFEAsSFQoRREVBRExJTkVfRVhDRUVERUQQDBINCglDQU5DRUxMRUQQDRITCg9PVVRDT01FX1VOS05PV04QDhIOCgpPVkVSTE9BREVEEBQSDQoJVE9PX0VBUkxZEBUSDAoIUkVESVJFQ1QQFhIKCgZXSU5ET1cQFxINCglOT1RfUkVBRFkQGBIPCgtXUk9OR19HUk9VUBAeEhcKE1VOU1VQUE9SVEVEX1ZFUlNJT04QHxITCg9VTkFVVEhFTlRJQ0FURUQQIBIQCgxMSU5LX09WRVJSVU4QIRIMCghSRVBMQUNFRBAiEg8KC1dST05HX1NUT1JFECMSCwoHQUxURVJFRBAlEhEKDUVQT0NIX0NMT1NJTkcQLRIPCgtFUE9DSF9FTkRFRBAuEg4KCkVQT0NIX0dPTkUQLxIRCg1CQURfU0lHTkFUVVJFEDJiBnByb3RvMw");
+  fileDesc("ChZxdW9yYXRlL3YxL2Vycm9yLnByb3RvEgpxdW9yYXRlLnYxKrQECglFcnJvckNvZGUSBgoCT0sQABIUChBJTlZBTElEX0FSR1VNRU5UEAESDQoJTk9UX0ZPVU5EEAISCwoHQUJPUlRFRBADEg8KC1VOQVZBSUxBQkxFEAQSDAoISU5URVJOQUwQBRIRCg1IQU5ETEVSX1RIUkVXEAYSGAoUQUxSRUFEWV9BQ0tOT1dMRURHRUQQBxITCg9TRVNTSU9OX0VYUElSRUQQCBIRCg1VTklNUExFTUVOVEVEEAkSDQoJTUFMRk9STUVEEAoSDQoJVE9PX0xBUkdFEAsSFQoRREVBRExJTkVfRVhDRUVERUQQDBIMCghDQU5DRUxFRBANEhMKD09VVENPTUVfVU5LTk9XThAOEhYKElJFU09VUkNFX0VYSEFVU1RFRBAUEg0KCVRPT19FQVJMWRAVEgwKCFJFRElSRUNUEBYSDwoLV0lORE9XX0ZVTEwQFxINCglOT1RfUkVBRFkQGBIPCgtXUk9OR19HUk9VUBAeEhcKE1VOU1VQUE9SVEVEX1ZFUlNJT04QHxITCg9VTkFVVEhFTlRJQ0FURUQQIBIQCgxMSU5LX09WRVJSVU4QIRIMCghSRVBMQUNFRBAiEg8KC1dST05HX1NUT1JFECMSFQoRSU5URUdSSVRZX0ZBSUxVUkUQJRIRCg1FUE9DSF9DTE9TSU5HEC0SDwoLRVBPQ0hfRU5ERUQQLhIOCgpFUE9DSF9HT05FEC8SEQoNQkFEX1NJR05BVFVSRRAyYgZwcm90bzM");
 
 /**
  * All error codes. docs/reference/errors.md has the reason and the remedy of each.
@@ -28,9 +28,9 @@ export const ErrorCode = {
   /**
    * A handler failed the call.
    *
-   * @generated from enum value: INVALID = 1;
+   * @generated from enum value: INVALID_ARGUMENT = 1;
    */
-  INVALID: 1,
+  INVALID_ARGUMENT: 1,
 
   /**
    * @generated from enum value: NOT_FOUND = 2;
@@ -38,9 +38,9 @@ export const ErrorCode = {
   NOT_FOUND: 2,
 
   /**
-   * @generated from enum value: CONFLICT = 3;
+   * @generated from enum value: ABORTED = 3;
    */
-  CONFLICT: 3,
+  ABORTED: 3,
 
   /**
    * @generated from enum value: UNAVAILABLE = 4;
@@ -55,9 +55,9 @@ export const ErrorCode = {
   /**
    * The node failed the call.
    *
-   * @generated from enum value: POISONED = 6;
+   * @generated from enum value: HANDLER_THREW = 6;
    */
-  POISONED: 6,
+  HANDLER_THREW: 6,
 
   /**
    * @generated from enum value: ALREADY_ACKNOWLEDGED = 7;
@@ -70,9 +70,9 @@ export const ErrorCode = {
   SESSION_EXPIRED: 8,
 
   /**
-   * @generated from enum value: UNKNOWN_METHOD = 9;
+   * @generated from enum value: UNIMPLEMENTED = 9;
    */
-  UNKNOWN_METHOD: 9,
+  UNIMPLEMENTED: 9,
 
   /**
    * @generated from enum value: MALFORMED = 10;
@@ -90,9 +90,9 @@ export const ErrorCode = {
   DEADLINE_EXCEEDED: 12,
 
   /**
-   * @generated from enum value: CANCELLED = 13;
+   * @generated from enum value: CANCELED = 13;
    */
-  CANCELLED: 13,
+  CANCELED: 13,
 
   /**
    * @generated from enum value: OUTCOME_UNKNOWN = 14;
@@ -102,9 +102,9 @@ export const ErrorCode = {
   /**
    * The node failed this attempt of the call: try again.
    *
-   * @generated from enum value: OVERLOADED = 20;
+   * @generated from enum value: RESOURCE_EXHAUSTED = 20;
    */
-  OVERLOADED: 20,
+  RESOURCE_EXHAUSTED: 20,
 
   /**
    * @generated from enum value: TOO_EARLY = 21;
@@ -117,9 +117,9 @@ export const ErrorCode = {
   REDIRECT: 22,
 
   /**
-   * @generated from enum value: WINDOW = 23;
+   * @generated from enum value: WINDOW_FULL = 23;
    */
-  WINDOW: 23,
+  WINDOW_FULL: 23,
 
   /**
    * @generated from enum value: NOT_READY = 24;
@@ -159,9 +159,9 @@ export const ErrorCode = {
   WRONG_STORE: 35,
 
   /**
-   * @generated from enum value: ALTERED = 37;
+   * @generated from enum value: INTEGRITY_FAILURE = 37;
    */
-  ALTERED: 37,
+  INTEGRITY_FAILURE: 37,
 
   /**
    * The members of the group change.

@@ -9,9 +9,9 @@ const DETAIL_SHOWN_MAX = 200
 
 /**
  * A call without an answer. If all failed nodes have one code, `code` is that code. Otherwise it is
- * `unavailable` (no answer is possible any more), `deadline_exceeded`, `overloaded` (too many calls
- * are open), `outcome_unknown` (the nodes have evicted the session, and the call may have taken
- * effect), `cancelled` (the client is closed), `invalid` or `internal`.
+ * `unavailable` (no answer is possible any more), `deadline_exceeded`, `resource_exhausted` (too
+ * many calls are open), `outcome_unknown` (the nodes have evicted the session, and the call may
+ * have taken effect), `canceled` (the client is closed), `invalid_argument` or `internal`.
  */
 export class CallError extends Data.TaggedError("CallError")<{
   readonly code: ErrorCode

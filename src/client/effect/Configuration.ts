@@ -2,7 +2,7 @@
  * Sets of nodes, for the option `to` of a call. A configuration is an array of node ids. Arrays
  * have `filter` and `slice`; here are the other operations. They change no argument, and return a
  * new array without repetitions, in the order of the first argument. An empty result is no error,
- * but a call to it fails with `invalid`.
+ * but a call to it fails with `invalid_argument`.
  */
 import type { NodeId } from "../../base/NodeId.ts"
 import type { CallError } from "./CallError.ts"

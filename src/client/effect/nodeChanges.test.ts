@@ -64,7 +64,7 @@ describe("the nodes of a client", () => {
     client.pass(10)
     client.reply(three!, 1)
     client.call()
-    client.fail(client.asked()[0]!, "overloaded")
+    client.fail(client.asked()[0]!, "resource_exhausted")
     const latencies = client.port.nodes().map(({ latencyMs }) => latencyMs)
     assert.deepEqual(latencies, [10, 10, 20])
   })

@@ -100,18 +100,16 @@ describe("a quorum call", () => {
     })
   )
 
-  it.effect(
-    "P10: is cancelled at its nodes when it is interrupted, and leaves nothing behind",
-    () =>
-      Effect.gen(function* () {
-        const client = upOf({ nodes: 3 })
-        const fiber = yield* Effect.forkChild(callOf(client, all()), { startImmediately: true })
-        const [one] = client.asked()
-        client.reply(one!, 1)
-        yield* Fiber.interrupt(fiber)
-        expect(getRecipients(client.cancels())).toEqual([2, 3])
-        expect(client.core.size()).toMatchObject({ ...EMPTY_SIZE, sessions: 3 })
-      })
+  it.effect("P10: is canceled at its nodes when it is interrupted, and leaves nothing behind", () =>
+    Effect.gen(function* () {
+      const client = upOf({ nodes: 3 })
+      const fiber = yield* Effect.forkChild(callOf(client, all()), { startImmediately: true })
+      const [one] = client.asked()
+      client.reply(one!, 1)
+      yield* Fiber.interrupt(fiber)
+      expect(getRecipients(client.cancels())).toEqual([2, 3])
+      expect(client.core.size()).toMatchObject({ ...EMPTY_SIZE, sessions: 3 })
+    })
   )
 
   it.effect("sends no cancel when it is interrupted after its end", () =>
@@ -128,9 +126,9 @@ describe("a quorum call", () => {
     Effect.gen(function* () {
       const client = new TestClient({ limits: { callsOpenMax: 0 } })
       const failed = yield* Effect.flip(callOf(client, majority()))
-      expect(failed.code).toBe("overloaded")
+      expect(failed.code).toBe("resource_exhausted")
       client.core.close()
-      expect((yield* Effect.flip(callOf(client, majority()))).code).toBe("cancelled")
+      expect((yield* Effect.flip(callOf(client, majority()))).code).toBe("canceled")
     })
   )
 
@@ -142,8 +140,8 @@ describe("a quorum call", () => {
       const fiber = yield* Effect.forkChild(Effect.flip(call), { startImmediately: true })
       const [one, two, three] = client.asked()
       client.reply(one!, 1)
-      client.fail(two!, "invalid", { detail: "line one\r\nline two" })
-      client.fail(three!, "overloaded")
+      client.fail(two!, "invalid_argument", { detail: "line one\r\nline two" })
+      client.fail(three!, "resource_exhausted")
       client.pass(1_000)
       const failed = yield* Fiber.join(fiber)
       expect(failed).toBeInstanceOf(CallError)
@@ -158,8 +156,8 @@ describe("a quorum call", () => {
       expect(failed.message).toBe(
         `[deadline_exceeded] ${NAME}: 1 of 3; it may have taken effect, or may still do so; ` +
           "node 1 replied; " +
-          "node 2 failed (invalid: line one line two); " +
-          "node 3 pending (overloaded: refused once; no answer yet); " +
+          "node 2 failed (invalid_argument: line one line two); " +
+          "node 3 pending (resource_exhausted: refused once; no answer yet); " +
           "node 4 pending (no answer yet); node 5 pending (no link: connection refused)"
       )
     })
@@ -196,7 +194,7 @@ describe("the replies of a call", () => {
         client.reply(asked[to - 1]!, i)
         while (seen.length <= i) yield* Effect.yieldNow
       }
-      client.fail(asked[1]!, "invalid")
+      client.fail(asked[1]!, "invalid_argument")
       yield* Fiber.join(fiber)
       expect(seen.map(({ from }) => from)).toEqual([3, 1, 4])
       expect(client.core.size()).toMatchObject({ ...EMPTY_SIZE, sessions: 4 })

@@ -163,7 +163,7 @@ describe("a link of calls", () => {
     for (const { call } of net.moving.slice(1)) {
       link.handleCall({ ...call, body }, ({ code }) => codes.add(code))
     }
-    expect([...codes]).toEqual(["overloaded"])
+    expect([...codes]).toEqual(["resource_exhausted"])
   })
 
   it("ignores a repeated call, unless the first one still waits", () => {
@@ -241,7 +241,7 @@ describe("a link of calls", () => {
     for (const header of ["sequence", "sequence", "index", "lane", "channel", "credit"]) {
       take({ [`quorate-${header}`]: "-1" })
     }
-    expect(replies).toEqual(["overloaded", ...Array(6).fill("malformed")])
+    expect(replies).toEqual(["resource_exhausted", ...Array(6).fill("malformed")])
     net.settle()
     expect(receivedSequences(net.acceptor)).toEqual([1])
   })
@@ -256,6 +256,6 @@ describe("a link of calls", () => {
     body[body.length >> 1]! ^= 1
     link.handleCall({ ...call, body }, () => {})
     expect(receivedSequences(net.acceptor)).toEqual([])
-    expect(net.acceptor.ends.map(({ goodbye }) => goodbye?.code)).toEqual(["altered"])
+    expect(net.acceptor.ends.map(({ goodbye }) => goodbye?.code)).toEqual(["integrity_failure"])
   })
 })

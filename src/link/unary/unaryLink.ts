@@ -155,7 +155,9 @@ export class UnaryLink implements Connection {
     const ahead = this.trusted ? this.limits.unaryInFlight : EARLY_FRAMES_MAX
     if (sequence > this.received + ahead) {
       const what = `frame ${sequence} where ${this.received + 1} is due`
-      return respond(makeErrorReply("overloaded", `${what}: at most ${ahead} may be in flight`))
+      return respond(
+        makeErrorReply("resource_exhausted", `${what}: at most ${ahead} may be in flight`)
+      )
     }
     const before = this.waiting.get(sequence)
     if (before !== undefined) {
@@ -166,7 +168,7 @@ export class UnaryLink implements Connection {
     const { linkQueueBytesMax } = this.limits
     if (this.waitingBytes + packet.frame.length > linkQueueBytesMax) {
       const what = `more than ${linkQueueBytesMax} bytes wait for an earlier frame`
-      return respond(makeErrorReply("overloaded", what))
+      return respond(makeErrorReply("resource_exhausted", what))
     }
     if (sequence !== this.received + 1) mark("unary link: out of order")
     const isHandshake = call.headers[LINK_HEADER.call] === "handshake"

@@ -427,7 +427,7 @@ class NodeServer implements Listener {
 
 /** The node refuses such a call before any handler sees it. */
 const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set([
-  "overloaded",
+  "resource_exhausted",
   "too_early",
   "session_expired"
 ])

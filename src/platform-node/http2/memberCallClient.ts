@@ -47,7 +47,7 @@ export class LinkCaller {
       () => give("deadline_exceeded", `no answer within ${unaryTimeoutMs} ms`),
       unaryTimeoutMs
     )
-    const cancel = (): void => give("cancelled", "the link is over")
+    const cancel = (): void => give("canceled", "the link is over")
     this.cancels.add(cancel)
     const again = call.headers[LINK_HEADER.call] !== "handshake"
     const missed = (why: string): void => {
@@ -58,7 +58,7 @@ export class LinkCaller {
     stream = this.attempt(call, end, missed)
   }
 
-  /** Ends all open calls with `cancelled`. */
+  /** Ends all open calls with `canceled`. */
   close(): void {
     for (const cancel of this.cancels) cancel()
     this.sessions.close()

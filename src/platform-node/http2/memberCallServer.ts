@@ -95,7 +95,7 @@ export class UnaryLinks {
       served.bytes += chunk.length
       if (served.bytes <= this.limits.linkQueueBytesMax) return
       const what = `calls of more than ${this.limits.linkQueueBytesMax} bytes are in flight`
-      answer(makeUnaryError("overloaded", what))
+      answer(makeUnaryError("resource_exhausted", what))
       stream.close(constants.NGHTTP2_CANCEL)
     })
     stream.once("close", () => {
@@ -128,11 +128,11 @@ export class UnaryLinks {
     }
     const linksMax = 2 * this.limits.membersMax + this.limits.handshakesOpenMax
     if (this.links.size >= linksMax)
-      return makeUnaryError("overloaded", `${linksMax} links are open`)
+      return makeUnaryError("resource_exhausted", `${linksMax} links are open`)
     const refused = admit()
     if (refused !== undefined) {
       host.onProtocolError(remote, refused)
-      return makeUnaryError("overloaded", refused)
+      return makeUnaryError("resource_exhausted", refused)
     }
     const made = this.open(peer, { route: { ...ends, link }, remote, settled: onHandshakeEnd })
     made.events = host.accept(made)

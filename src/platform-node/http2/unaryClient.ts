@@ -213,7 +213,7 @@ export const makeRequestHeaders = (path: string, deadlineMs: number) => ({
 type ResponseHeaders = IncomingHttpHeaders & IncomingHttpStatusHeader
 type ReplyContent = Omit<Reply, "kind" | "session" | "index">
 
-/** Calls `done` with the answer: once, or never if the stream was cancelled or lost its session. */
+/** Calls `done` with the answer: once, or never if the stream was canceled or lost its session. */
 export const readReply = (
   stream: ClientHttp2Stream,
   bytesMax: number,

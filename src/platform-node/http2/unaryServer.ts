@@ -77,7 +77,7 @@ export const serveWithIds = (
     const call = { method, body, address, deadlineMs, ids, trace, ...decodeMetadataHeader(headers) }
     const { session } = stream
     const end = calls.unary(call, answer)
-    stream.once("close", () => end(session?.destroyed === true ? "broke" : "cancelled"))
+    stream.once("close", () => end(session?.destroyed === true ? "broke" : "canceled"))
   })
 }
 

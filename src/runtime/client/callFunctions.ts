@@ -236,7 +236,7 @@ class MethodCaller {
       if (!(error instanceof InvalidCallError)) throw error
       const { message: detail } = error
       return new CallError({
-        code: "invalid",
+        code: "invalid_argument",
         method: name,
         needed: 1,
         got: 0,

@@ -141,7 +141,7 @@ export class GroupClient implements CallPort {
     return this.epochs.start((plan) => adaptToEpoch(spec, system, plan))
   }
 
-  /** Fails open calls with `cancelled`, and closes all links. */
+  /** Fails open calls with `canceled`, and closes all links. */
   close(): void {
     this.ticker.stop()
     for (const [number, { core }] of this.live) {

@@ -68,7 +68,7 @@ const readMockStream = <R, A>(
       const { code, detail } =
         error instanceof HandlerError
           ? error
-          : ({ code: "poisoned", detail: getErrorMessage(error) } as const)
+          : ({ code: "handler_threw", detail: getErrorMessage(error) } as const)
       const outcome = { node, outcome: "failed", code, detail, ran: "yes" } as const
       done({ ok: false, code, needed: 1, got: 0, outcomes: [outcome] })
     }
@@ -125,7 +125,7 @@ class MockCall<R, A> {
   private callNode(node: NodeId, body: Uint8Array): object | undefined {
     const handler = this.nodes[this.info.name]
     if (handler === undefined)
-      return this.recordFailure(node, "unknown_method", "the mock leaves it out")
+      return this.recordFailure(node, "unimplemented", "the mock leaves it out")
     const reply = handler(getCodec(this.info.desc.input).decode(body), node)
     if (reply instanceof HandlerError) return this.recordFailure(node, reply.code, reply.detail)
     this.outcomes.set(

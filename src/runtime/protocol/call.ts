@@ -154,7 +154,7 @@ type MockMethod<Method> =
           : never
 /**
  * One function per call of a service, run for each node in turn. A call without a function fails
- * with `unknown_method`.
+ * with `unimplemented`.
  */
 export type Mock<M> = {
   readonly [K in Exclude<keyof M, KeyOf<M, "phase">>]?: MockMethod<M[K]>

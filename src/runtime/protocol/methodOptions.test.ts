@@ -1,4 +1,4 @@
-/** The option `on_cancel`: nodes end a call that its client has cancelled. */
+/** The option `on_cancel`: nodes end a call that its client has canceled. */
 import { createFileRegistry } from "@bufbuild/protobuf"
 import { describe, expect, it } from "vitest"
 import { getMethods } from "../../../src/runtime/protocol/methodOptions.ts"
@@ -17,7 +17,7 @@ const open = (nodes: EngineGroup, id: number) => nodes.engines.get(id)!.size()["
 const cancel = { kind: "cancel", route: 1, session: makeSession(1), index: 1 } as const
 
 describe("on_cancel", () => {
-  it("CONTINUE: nodes finish a cancelled call", () => {
+  it("CONTINUE: nodes finish a canceled call", () => {
     const nodes = new EngineGroup(bracha, 4, "byzantine")
     for (const id of nodes.ids) nodes.call(id, broadcast())
     for (const id of nodes.ids) nodes.input(id, cancel)
@@ -38,11 +38,11 @@ describe("on_cancel", () => {
     expect(nodes.logged(1)).toEqual(["phase", "final"])
     expect(nodes.answers()).toEqual([])
     nodes.call(1, broadcast())
-    expect(nodes.answers()).toEqual(["1: cancelled"])
+    expect(nodes.answers()).toEqual(["1: canceled"])
     nodes.boot(1)
     nodes.replies.length = 0
     nodes.call(1, broadcast())
-    expect([nodes.answers(), open(nodes, 1)]).toEqual([["1: cancelled"], 0])
+    expect([nodes.answers(), open(nodes, 1)]).toEqual([["1: canceled"], 0])
   })
 
   it("ABANDON: nodes end a call after its deadline, which a later attempt may extend", () => {

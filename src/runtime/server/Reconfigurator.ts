@@ -9,7 +9,7 @@ export interface Reconfigurator {
   /**
    * Announces the next epoch, which `config` describes. Call it with the same `config` at each
    * member of the old and of the new epoch. The members of the new epoch connect to each other, and
-   * take no calls in it yet. An epoch that was announced before and is not active yet is cancelled.
+   * take no calls in it yet. An epoch that was announced before and is not active yet is canceled.
    */
   readonly announce: (config: GroupConfig) => Effect.Effect<void, GroupConfigError | ReplicaError>
   /**
@@ -33,7 +33,7 @@ export interface Reconfigurator {
 
 export interface EpochInfo {
   readonly epoch: number
-  readonly state: EpochState | "cancelled"
+  readonly state: EpochState | "canceled"
   /** The content of its group file. */
   readonly group: GroupConfig
   /** The members to which this node has an open channel in this epoch. */

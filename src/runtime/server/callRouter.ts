@@ -72,7 +72,7 @@ export class CallRouter implements HostServices {
     const groups = `groups "${name}" and "${otherName}" both run it: call over a link`
     const detail = `${call.method} is not a method of one group here`
     const why = node === undefined ? "the host runs no such service" : groups
-    done({ body: NO_BYTES, code: "unknown_method", detail: `${detail}: ${why}` })
+    done({ body: NO_BYTES, code: "unimplemented", detail: `${detail}: ${why}` })
     return () => {}
   }
 

@@ -163,7 +163,7 @@ describe("a data folder", () => {
     disk.close()
   })
 
-  it("discards the store of a cancelled epoch only for a rival with the same number", async () => {
+  it("discards the store of a canceled epoch only for a rival with the same number", async () => {
     const disk = diskAt(join(makeTempDir(), "data"))
     const store = storeAt(disk)
     store.getDisk(2).create("log-1", bytes("two"))
@@ -175,7 +175,7 @@ describe("a data folder", () => {
     const deleted = new Promise((done) => store.discardConflicting(rival, done))
     assert.deepEqual(store.getDisk(2).list(), [])
     assert.isUndefined(await deleted)
-    assert.deepEqual([storeAt(disk).cancelled, disk.list()], [[], ["epoch-2", "epochs"]])
+    assert.deepEqual([storeAt(disk).canceled, disk.list()], [[], ["epoch-2", "epochs"]])
     disk.close()
   })
 

@@ -36,15 +36,15 @@ interface EpochManifest {
   readonly formerKeys: ReadonlyArray<string>
   /** The running epochs. */
   readonly live: ReadonlyArray<GroupPlan>
-  /** Cancelled epochs. Their stores stay until an earlier epoch has ended. */
-  readonly cancelled: ReadonlyArray<GroupPlan>
+  /** Canceled epochs. Their stores stay until an earlier epoch has ended. */
+  readonly canceled: ReadonlyArray<GroupPlan>
   readonly recovered?: RecoveryPoint | undefined
 }
 
 /** The name prefix of a directory that is being deleted. */
 const DISCARDED_PREFIX = "discarded-"
 
-const NO_EPOCHS: EpochManifest = { ended: 0, digests: [], formerKeys: [], live: [], cancelled: [] }
+const NO_EPOCHS: EpochManifest = { ended: 0, digests: [], formerKeys: [], live: [], canceled: [] }
 
 /** {@link EpochManifest} as it is stored, with digests in hex and each epoch as its group file. */
 interface EpochsFile {
@@ -52,7 +52,7 @@ interface EpochsFile {
   readonly digests: ReadonlyArray<string>
   readonly formerKeys: ReadonlyArray<string>
   readonly live: ReadonlyArray<unknown>
-  readonly cancelled: ReadonlyArray<unknown>
+  readonly canceled: ReadonlyArray<unknown>
   readonly recovered?: { readonly index: number; readonly digests: ReadonlyArray<string> }
 }
 
@@ -107,8 +107,8 @@ export class EpochStore {
   get live(): ReadonlyArray<GroupPlan> {
     return this.manifest.live
   }
-  get cancelled(): ReadonlyArray<GroupPlan> {
-    return this.manifest.cancelled
+  get canceled(): ReadonlyArray<GroupPlan> {
+    return this.manifest.canceled
   }
   get recovered(): RecoveryPoint | undefined {
     return this.manifest.recovered
@@ -134,8 +134,8 @@ export class EpochStore {
    * @throws Error, as `getDisk`
    */
   discardConflicting(plan: GroupPlan, done: DiskCallback): void {
-    const { live, cancelled } = this.manifest
-    const listed = [...live, ...cancelled].find(({ number }) => number === plan.number)
+    const { live, canceled } = this.manifest
+    const listed = [...live, ...canceled].find(({ number }) => number === plan.number)
     if (listed !== undefined && bytesEqual(listed.group.digest, plan.group.digest)) return
     if (listed !== undefined) this.write({ ...this.manifest, ...this.without(plan) })
     const name = getEpochDir(plan.number)
@@ -149,18 +149,18 @@ export class EpochStore {
 
   /** Lists an epoch as running, before its node sends anything. @throws Error, as `getDisk` */
   add(plan: GroupPlan): void {
-    const { live, cancelled } = this.without(plan)
+    const { live, canceled } = this.without(plan)
     this.write({
       ...this.manifest,
-      cancelled,
+      canceled,
       live: [...live, plan].sort((a, b) => a.number - b.number)
     })
   }
 
-  /** Lists an epoch as cancelled, and keeps its store. @throws Error, as `getDisk` */
+  /** Lists an epoch as canceled, and keeps its store. @throws Error, as `getDisk` */
   cancel(plan: GroupPlan): void {
-    const { live, cancelled } = this.without(plan)
-    this.write({ ...this.manifest, live, cancelled: [...cancelled, plan] })
+    const { live, canceled } = this.without(plan)
+    this.write({ ...this.manifest, live, canceled: [...canceled, plan] })
   }
 
   /**
@@ -171,7 +171,7 @@ export class EpochStore {
     const { ended, digests, formerKeys, live } = this.manifest
     const keys = new Set([...plan.group.keys.values()].map(toHex))
     const older = formerKeys.filter((key) => !keys.has(key))
-    // A cancelled epoch can end before an earlier one.
+    // A canceled epoch can end before an earlier one.
     const isFirst = live.every(({ number }) => number >= plan.number)
     this.write({
       ...this.without(plan),
@@ -199,20 +199,20 @@ export class EpochStore {
     this.write({ ...this.manifest, recovered: { index, digests: this.manifest.digests } })
   }
 
-  private without({ number }: GroupPlan): Pick<EpochManifest, "live" | "cancelled"> {
-    const { live, cancelled } = this.manifest
+  private without({ number }: GroupPlan): Pick<EpochManifest, "live" | "canceled"> {
+    const { live, canceled } = this.manifest
     const others = (plans: ReadonlyArray<GroupPlan>) => plans.filter((it) => it.number !== number)
-    return { live: others(live), cancelled: others(cancelled) }
+    return { live: others(live), canceled: others(canceled) }
   }
 
   private write(kept: EpochManifest): void {
-    const { ended, digests, formerKeys, live, cancelled, recovered } = kept
+    const { ended, digests, formerKeys, live, canceled, recovered } = kept
     const file: EpochsFile = {
       ended,
       digests: digests.map(toHex),
       formerKeys,
       live: live.map(toGroupJson),
-      cancelled: cancelled.map(toGroupJson),
+      canceled: canceled.map(toGroupJson),
       ...(recovered && {
         recovered: { index: recovered.index, digests: recovered.digests.map(toHex) }
       })
@@ -274,15 +274,15 @@ const getEpochDir = (number: number): string => `epoch-${number}`
 const parseManifest = (file: EpochsFile, group: string, view?: View): EpochManifest | undefined => {
   const plan = (config: unknown) =>
     decodePlan(new TextEncoder().encode(JSON.stringify(config)), group, view)
-  const [live, cancelled] = [file.live.map(plan), file.cancelled.map(plan)]
-  if (!isEveryDefined(live) || !isEveryDefined(cancelled)) return undefined
+  const [live, canceled] = [file.live.map(plan), file.canceled.map(plan)]
+  if (!isEveryDefined(live) || !isEveryDefined(canceled)) return undefined
   const digestsOf = (hexes: ReadonlyArray<string>) => hexes.map((hex) => fromHex(hex)!)
   const recovered = file.recovered && {
     index: file.recovered.index,
     digests: digestsOf(file.recovered.digests)
   }
   const { ended, formerKeys } = file
-  return { ended, digests: digestsOf(file.digests), formerKeys, live, cancelled, recovered }
+  return { ended, digests: digestsOf(file.digests), formerKeys, live, canceled, recovered }
 }
 
 const isEveryDefined = <T>(items: ReadonlyArray<T | undefined>): items is ReadonlyArray<T> =>

@@ -91,7 +91,7 @@ it("cancels the call of a client that stops waiting, not of one whose connection
   const ids = { session: makeSession(1), index: 1, ackedBelow: 1 }
   const call = { method: "rb/broadcast", address: "", body: NO_BYTES, deadlineMs: 0, ids }
   gateway.call(call, () => {})("broke")
-  gateway.call(call, () => {})("cancelled")
+  gateway.call(call, () => {})("canceled")
   expect(sent).toEqual(["request", "closed", "request", "cancel", "closed"])
 })
 

@@ -77,7 +77,7 @@ export class Gateway {
     const method = this.methods.get(call.method)
     if (method === undefined) {
       return replyNow(
-        makeUnaryError("unknown_method", `${call.method} is not a method of this node`),
+        makeUnaryError("unimplemented", `${call.method} is not a method of this node`),
         done
       )
     }
@@ -97,7 +97,7 @@ export class Gateway {
     const { group } = this.options
     if (method.call === "phase") {
       const detail = `${call.method} is a phase: only members send it, over their links`
-      return makeUnaryError("unknown_method", detail)
+      return makeUnaryError("unimplemented", detail)
     }
     if (this.closed) return makeUnaryError("not_ready", "the node stops")
     if (method.signed === true && call.ids === undefined) {
@@ -158,9 +158,9 @@ export class Gateway {
       ...(call.metadata && { metadata: call.metadata })
     }
     node.handleClientMessage(route, request, nameClientsAt(address))
-    return (why = "cancelled") => {
+    return (why = "canceled") => {
       if (!this.open.delete(end)) return
-      if (why === "cancelled") node.handleClientMessage(route, { kind: "cancel", session, index })
+      if (why === "canceled") node.handleClientMessage(route, { kind: "cancel", session, index })
       node.closeRoute(route)
     }
   }

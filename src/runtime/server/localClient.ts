@@ -41,7 +41,7 @@ export class ReplicaClient implements CallPort {
     return this.getClient().nodes()
   }
 
-  /** Fails open calls, and every later one, with `cancelled`. */
+  /** Fails open calls, and every later one, with `canceled`. */
   close(): void {
     this.closed = true
     this.client?.close()

@@ -74,7 +74,7 @@ export class ReplicaEpochs implements Reconfigurator {
       quarantine: (number, next) => this.quarantine(number, next),
       report: (what) => this.report(what)
     }
-    this.core = new Epochs(this.self, parts.limits, ports, store?.ended ?? 0, store?.cancelled)
+    this.core = new Epochs(this.self, parts.limits, ports, store?.ended ?? 0, store?.canceled)
   }
 
   /**
@@ -161,7 +161,7 @@ export class ReplicaEpochs implements Reconfigurator {
     }
     return [
       ...plans.map((plan) => here(plan, this.core.getState(plan.number) ?? "announced")),
-      ...canceled.map((plan) => here(plan, "cancelled"))
+      ...canceled.map((plan) => here(plan, "canceled"))
     ].sort((a, b) => a.epoch - b.epoch)
   }
 
@@ -193,7 +193,7 @@ export class ReplicaEpochs implements Reconfigurator {
       return fail("other members were announced under this number", another)
     const isKnown = this.core.plans.some((it) => it.number === number)
     if (!isKnown && number <= last)
-      return fail("it is cancelled, or another change took its place", another)
+      return fail("it is canceled, or another change took its place", another)
     const specs = parts.protocols.map(({ spec }) => spec)
     const inherits = inheritsState(specs)
     if (before === undefined && !this.core.canAnnounce(plan)) {
@@ -258,8 +258,8 @@ export class ReplicaEpochs implements Reconfigurator {
   private plans(): ReadonlyArray<GroupPlan> {
     const { group, store } = this
     const file = toEpochPlan(group)
-    const { live = [], cancelled = [], ended = 0 } = store ?? {}
-    const last = Math.max(ended, ...[...live, ...cancelled].map(({ number }) => number))
+    const { live = [], canceled = [], ended = 0 } = store ?? {}
+    const last = Math.max(ended, ...[...live, ...canceled].map(({ number }) => number))
     if (file.number > last) return [...live, file]
     // Until a second epoch is announced, the file alone describes the group.
     if (last === 1 && ended === 0) return [file]
@@ -333,7 +333,7 @@ export class ReplicaEpochs implements Reconfigurator {
     return run
   }
 
-  /** Ends an epoch that was cancelled, and keeps its store. */
+  /** Ends an epoch that was canceled, and keeps its store. */
   private suspend(plan: GroupPlan): void {
     const { number } = plan
     const run = this.runs.get(number)
@@ -344,9 +344,9 @@ export class ReplicaEpochs implements Reconfigurator {
       return this.halt(getErrorMessage(thrown))
     }
     this.runs.delete(number)
-    run?.end({ code: "not_ready", detail: `epoch ${number} is cancelled here` })
+    run?.end({ code: "not_ready", detail: `epoch ${number} is canceled here` })
     if (run !== undefined) Effect.runFork(run.stopHandlers)
-    this.report(`epoch ${number} is cancelled here`)
+    this.report(`epoch ${number} is canceled here`)
   }
 
   private handleStatus(number: number, of: NodeId, status: EpochStatus): void {
@@ -442,7 +442,7 @@ export class ReplicaEpochs implements Reconfigurator {
   ): EpochRuntime | undefined {
     const { store } = this
     const run = this.runs.get(number)
-    const kept = [...(store?.live ?? []), ...(store?.cancelled ?? [])]
+    const kept = [...(store?.live ?? []), ...(store?.canceled ?? [])]
     const plan = run ? toEpochPlan(run.group) : kept.find((it) => it.number === number)
     try {
       if (plan !== undefined) close(plan)

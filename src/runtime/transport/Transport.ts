@@ -97,7 +97,7 @@ export interface UnaryHandler {
   readonly unary: (
     call: UnaryCall,
     done: (reply: UnaryReply) => void
-  ) => (why?: "cancelled" | "broke") => void
+  ) => (why?: "canceled" | "broke") => void
 }
 
 /** The services of a host at its address. */

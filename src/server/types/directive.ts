@@ -95,7 +95,7 @@ export type Directive =
    * client tries again, elsewhere or later.
    */
   | { readonly kind: "refuse"; readonly code: "redirect"; readonly node: NodeId }
-  | { readonly kind: "refuse"; readonly code: "overloaded" }
+  | { readonly kind: "refuse"; readonly code: "resource_exhausted" }
   | {
       readonly kind: "fail"
       readonly code: FailCode

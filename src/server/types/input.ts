@@ -75,7 +75,7 @@ export type Input =
       readonly digest: Uint8Array
       readonly result: Uint8Array | string
     }
-  /** While the log is full, calls that would make it grow are `overloaded`. */
+  /** While the log is full, calls that would make it grow are `resource_exhausted`. */
   | { readonly kind: "logFull"; readonly atMs: number; readonly full: boolean }
   /** The epoch enters another state. */
   | {

@@ -89,7 +89,7 @@ export interface ReportSubject {
 export type ReportKind =
   /** An incident that a protocol or a penalty reports. */
   | "event"
-  | "poisoned"
+  | "handler_threw"
   | "lost"
   | "stuck"
   | "truncated"

@@ -1,6 +1,7 @@
 /**
- * Thrown by a state machine's `apply` or `read` to fail the call with the code `invalid` instead of
- * halting the node. `apply` must throw it before changing the state, and on every replica alike.
+ * Thrown by a state machine's `apply` or `read` to fail the call with the code `invalid_argument`
+ * instead of halting the node. `apply` must throw it before changing the state, and on every
+ * replica alike.
  */
 export class OperationRejectedError extends Error {
   override readonly name = "OperationRejectedError"

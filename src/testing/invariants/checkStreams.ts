@@ -50,7 +50,7 @@ const FAULT_CODES: ReadonlySet<string> = new Set([
   "malformed",
   "too_large",
   "unauthenticated",
-  "altered"
+  "integrity_failure"
 ])
 
 export class StreamChecker {

@@ -126,6 +126,12 @@ describe("the all-reduce example", () => {
       yield* trainingClient(SMALL_MODEL, 1)
     })
     finish(calm(SMALL_MODEL, 4, client))
-    expect(failures).toEqual(["invalid", "invalid", "invalid", "conflict", "conflict"])
+    expect(failures).toEqual([
+      "invalid_argument",
+      "invalid_argument",
+      "invalid_argument",
+      "aborted",
+      "aborted"
+    ])
   })
 })

@@ -62,7 +62,7 @@ describe("P7: an evicted session", () => {
   it("is at least sessionEvictAgeMs old, else the new session is refused as overloaded", () => {
     const group = tight()
     everywhere(group, 11, 12)
-    expect(again(group, 13)).toEqual(["overloaded"])
+    expect(again(group, 13)).toEqual(["resource_exhausted"])
     expect(group.told[0]!.detail).toBe("2 sessions are open, all of them new")
     group.atMs = 21_000
     expect(again(group, 13, 11)).toEqual(["session_expired"])

@@ -30,7 +30,7 @@ describe("P10: at the nodes", () => {
       group.call(1, "ask", {}, { index })
     }
     expect(group.sizes(1)).toMatchObject({ effects: 0, running: 0 })
-    expect(group.told.map(({ code }) => code)).toEqual(["cancelled", "cancelled", "cancelled"])
+    expect(group.told.map(({ code }) => code)).toEqual(["canceled", "canceled", "canceled"])
   })
 
   it("so does its deadline", () => {

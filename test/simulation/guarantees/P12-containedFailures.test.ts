@@ -55,15 +55,15 @@ const throwing = (
 
 describe("P12", () => {
   it.each(["entry", "each", "quorum", "forward"] as const)(
-    "a throw in %s fails this call as poisoned, and the next one works",
+    "a throw in %s fails this call with handler_threw, and the next one works",
     (where) => {
       const group = new SteppedGroup(throwing(where), 3, "crash")
       group.callAll("broadcast", bad)
       group.callAll("broadcast", good, { index: 2 })
       group.pass()
       const codes = group.told.map(({ index, code = "answer" }) => `${index} ${code}`)
-      expect([...new Set(codes)].sort()).toEqual(["1 poisoned", "2 answer"])
-      const { detail } = group.told.find(({ code }) => code === "poisoned")!
+      expect([...new Set(codes)].sort()).toEqual(["1 handler_threw", "2 answer"])
+      const { detail } = group.told.find(({ code }) => code === "handler_threw")!
       expect(detail).toMatch(/^rb\/(broadcast|echo|ready) /)
       expect(group.hasHalted).toBe(false)
     }
@@ -73,7 +73,7 @@ describe("P12", () => {
     const group = new SteppedGroup(throwing("quorum", Object.create(null)), 3, "crash")
     group.callAll("broadcast", bad)
     group.pass()
-    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["poisoned"]))
+    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["handler_threw"]))
   })
 
   it("if agreeOn throws, only that vote does not count", () => {
@@ -95,7 +95,7 @@ describe("P12", () => {
     group.forgetAnswers()
     group.call(1, "broadcast", bad)
     group.pass()
-    expect(group.answers()).toEqual(["1: poisoned"])
+    expect(group.answers()).toEqual(["1: handler_threw"])
     expect(group.sent(1)).toEqual(sent)
     expect(group.disk(1)).toHaveLength(written)
   })
@@ -116,14 +116,14 @@ describe("P12", () => {
     group.send(4, 1, "ready", bad)
     group.pass()
     expect(group.answers()).toEqual([1, 2, 3].map((id) => `${id}: {"text":"good"}`))
-    expect(group.counts(1)).toMatchObject({ poisoned: 1 })
+    expect(group.counts(1)).toMatchObject({ handler_threw: 1 })
   })
 
   it("poisons a call in a Byzantine group once a correct member's message made it throw", () => {
     const group = new SteppedGroup(throwing("each"), 4, "byzantine")
     group.callAll("broadcast", bad)
     group.pass()
-    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["poisoned"]))
+    expect(new Set(group.told.map(({ code }) => code))).toEqual(new Set(["handler_threw"]))
   })
 
   it.each(["crash", "byzantine"] as const)(
@@ -160,7 +160,7 @@ describe("P12", () => {
       }
       for (const id of group.ids) {
         expect(group.state(id)).toEqual({ rounds: [3] })
-        expect(group.counts(id)).toMatchObject({ poisoned: 2 })
+        expect(group.counts(id)).toMatchObject({ handler_threw: 2 })
       }
     }
   )
@@ -171,7 +171,7 @@ describe("P12", () => {
       const group = new SteppedGroup(asks, 3, "crash")
       group.call(1, "ask", {})
       expect(group.endEffect(1)).toBe(true)
-      expect(group.answers()).toEqual(["1: poisoned"])
+      expect(group.answers()).toEqual(["1: handler_threw"])
     }
   })
 })

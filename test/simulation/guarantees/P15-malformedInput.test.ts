@@ -95,7 +95,7 @@ describe("P15", () => {
     expect(step({ kind: "oneWay", route: 1, message })).toEqual([])
     expect(engine.counters).toEqual({ malformed: 1 })
     const asked = { ...makeRequest("w", "hint", {}), method: 7 }
-    expect(codes({ kind: "request", route: 1, request: asked })).toEqual(["unknown_method"])
+    expect(codes({ kind: "request", route: 1, request: asked })).toEqual(["unimplemented"])
   })
 
   it("a node that cannot read its own log reports that and stops", () => {

@@ -166,7 +166,7 @@ export const GUARANTEE_CASES: ReadonlyArray<GuaranteeCase> = [
   {
     promise: "P10: interrupted calls leave no data at the client",
     scenario: "throws",
-    tried: ({ cancelled }) => [cancelled]
+    tried: ({ canceled }) => [canceled]
   },
   {
     promise: "P11: no message leaves before it is durable",
@@ -176,7 +176,7 @@ export const GUARANTEE_CASES: ReadonlyArray<GuaranteeCase> = [
   {
     promise: "P12: a handler that throws fails only its call at its node",
     scenario: "throws",
-    tried: ({ dropped, answered }) => [dropped["poisoned"] ?? 0, answered]
+    tried: ({ dropped, answered }) => [dropped["handler_threw"] ?? 0, answered]
   },
   {
     promise: "P14: a silent member delays nobody",

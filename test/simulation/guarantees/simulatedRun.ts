@@ -60,7 +60,7 @@ export const runSimulated = (scenario: Scenario, seed: number): RealRun => {
     reconnects: breaks,
     boots: run.nodes.reduce((sum, { boots }) => sum + boots, 0),
     refused: breaks,
-    cancelled: checkers.calls.filter(({ result }) => result === undefined).length
+    canceled: checkers.calls.filter(({ result }) => result === undefined).length
   }
   return { failure: run.failure, seen }
 }

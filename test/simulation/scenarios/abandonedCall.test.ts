@@ -102,7 +102,7 @@ describe("the call that opened nowhere", () => {
     expect(sentBytes).toBeLessThan(sentLogBytesMax)
     // The node refused no call, and still has its message of call 1.
     expect(sent).toBeGreaterThan(0)
-    expect(nodes.counts(1)["overloaded"]).toBeUndefined()
+    expect(nodes.counts(1)["resource_exhausted"]).toBeUndefined()
     nodes.compact(1)
     expect(nodes.sent(1).filter(({ index }) => index === 1)).toHaveLength(1)
   })

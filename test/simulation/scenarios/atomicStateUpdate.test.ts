@@ -112,7 +112,7 @@ describe("throw between two assignments: a handler leaves the state as it was", 
     nodes.ask("entry", { to: 1 })
     nodes.ask(method, message)
     if (message.how === "effect") expect(nodes.endEffect(1)).toBe(true)
-    expect(nodes.counts(1)["poisoned"]).toBe(1)
+    expect(nodes.counts(1)["handler_threw"]).toBe(1)
     expect(nodes.states()).toEqual(AS_IT_WAS)
     nodes.restart(1)
     expect(nodes.states()).toEqual(AS_IT_WAS)
@@ -126,7 +126,7 @@ describe("throw between two assignments: a handler leaves the state as it was", 
     nodes.ask("entry", { to: 1 })
     const message = { phase, slot: 1, to: 2, how: "write" }
     nodes.ask(phase === "entry" ? "entry" : "run", message)
-    expect(nodes.counts(1)["poisoned"]).toBe(1)
+    expect(nodes.counts(1)["handler_threw"]).toBe(1)
     expect(nodes.states()).toEqual(AS_IT_WAS)
   })
 
@@ -136,7 +136,7 @@ describe("throw between two assignments: a handler leaves the state as it was", 
     nodes.ask("entry", { to: 1 })
     nodes.ask("arm", {})
     nodes.later(10)
-    expect(nodes.counts(1)["poisoned"]).toBe(3)
+    expect(nodes.counts(1)["handler_threw"]).toBe(3)
     expect(nodes.states()).toEqual(AS_IT_WAS)
   })
 })

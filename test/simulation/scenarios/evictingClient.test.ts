@@ -20,7 +20,7 @@ describe("a client that opens sessions to evict those of others", () => {
       for (const aheadMs of [60_000, 60_001])
         group.call(1, "broadcast", text, { client, openedMs: NOW + aheadMs })
     const codes = group.told.map(({ code }) => code)
-    expect(new Set(codes)).toEqual(new Set(["overloaded", "too_early"]))
+    expect(new Set(codes)).toEqual(new Set(["resource_exhausted", "too_early"]))
     group.forgetAnswers()
     for (const other of others) group.call(1, "broadcast", text, other)
     expect(group.told).toEqual([])

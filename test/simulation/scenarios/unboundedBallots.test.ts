@@ -75,7 +75,7 @@ describe("ballots without end", () => {
     const group = parted(CLIMBS)
     expect(group.promised(LONE)).toBe(CLIMBS + 1)
     expect(group.prepares(LONE)).toHaveLength(CLIMBS)
-    expect(group.counts(LONE)["poisoned"]).toBeUndefined()
+    expect(group.counts(LONE)["handler_threw"]).toBeUndefined()
     // Nobody needs the ballots before the last one.
     expect(group.sizes(LONE)["sent"]).toBeLessThan(10)
     for (const id of [1, 2]) {

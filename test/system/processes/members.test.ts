@@ -81,7 +81,7 @@ it("replaces, adds and removes a member, and no command fails, is lost or runs t
   await cluster.program(3).stop("SIGTERM")
   await giveUp(cluster, "add", "5=127.0.0.1:1")
   assert.match(await change(cluster, 0, "list"), /^epoch 3, announced: .* 5=127.0.0.1:1; /m)
-  assert.match(await change(cluster, 0, "cancel"), /^cancelled: .* 5=127.0.0.1:1\n$/)
+  assert.match(await change(cluster, 0, "cancel"), /^canceled: .* 5=127.0.0.1:1\n$/)
   // The next change takes the place of this one.
   await giveUp(cluster, "add", "5=127.0.0.1:2")
   const added = await change(cluster, 5, "add", `5=127.0.0.1:${five}`)

@@ -79,7 +79,7 @@ it("reports lines that it cannot execute, goes on, and exits with 1", async () =
       "$'zäh €\\xe2\\x80\\xa8🎉'",
       'error: Unknown subcommand "frob" for "store"; try --help (line 6)',
       'error: Unexpected positional argument: "b"; try --help (line 7)',
-      "error: [invalid]",
+      "error: [invalid_argument]",
       "error: [too_large]",
       "ok",
       "ok",

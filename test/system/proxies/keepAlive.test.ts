@@ -51,7 +51,7 @@ describe.each(PROXIES)("through %s that closes idle streams", (name) => {
     }
     await eventually(cut)
     assert.deepEqual([near.ends, far.ends], [[], []])
-    near.link.close({ code: "cancelled", detail: "enough" })
+    near.link.close({ code: "canceled", detail: "enough" })
     await eventually(() => far.ends.length > 0)
   })
 })

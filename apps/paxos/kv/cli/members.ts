@@ -81,7 +81,7 @@ const LIST = Command.make("list", {}, () =>
   Effect.gen(function* () {
     const { known } = yield* currentMembers
     for (const epoch of known)
-      if (epoch.state !== "cancelled") yield* Console.log(formatEpoch(epoch))
+      if (epoch.state !== "canceled") yield* Console.log(formatEpoch(epoch))
   })
 ).pipe(Command.withDescription("Prints the members, and changes that are not complete."))
 
@@ -94,7 +94,7 @@ const CANCEL = Command.make("cancel", {}, () =>
     }
     for (const { number, group } of announced) {
       yield* broadcastStep({ case: "cancel", value: number })
-      yield* Console.log(`cancelled: ${formatMembers(group)}`)
+      yield* Console.log(`canceled: ${formatMembers(group)}`)
     }
   })
 ).pipe(Command.withDescription("Cancels a change that does not take effect yet."))

@@ -74,11 +74,11 @@ export class ClientProgram implements Workload {
   private makeServices(): Context.Context<never> {
     const { client, time, random } = this.options
     const later = (run: () => void, delayMs = 0): (() => void) => {
-      let cancelled = false
+      let canceled = false
       // A dead process runs nothing.
-      time.after(delayMs, () => void (cancelled || client.dead || run()))
+      time.after(delayMs, () => void (canceled || client.dead || run()))
       return () => {
-        cancelled = true
+        canceled = true
       }
     }
     return makeProgramServices(random, () => START_MS + time.nowMs, later)
@@ -94,15 +94,15 @@ export class ClientProgram implements Workload {
       nodes: () => client.nodes(),
       start: (spec) => {
         let cancel: (() => void) | undefined
-        let cancelled = false
+        let canceled = false
         const begin = (): void => {
-          if (cancelled || client.dead) return
+          if (canceled || client.dead) return
           const method = this.getMethod(spec)
           cancel = client.call(spec, { method, consistent: true, mustComplete: false })
         }
         time.after(random.chance(500) ? random.below(pauseMsMax) : 0, begin)
         return () => {
-          cancelled = true
+          canceled = true
           cancel?.()
         }
       }

@@ -72,7 +72,7 @@ export class RandomWorkload implements Workload {
     const choice = choices[this.next++ % choices.length]!
     const { method } = choice
     const hurried = random.chance(behavior.shortDeadlines)
-    const cancelled = random.chance(behavior.cancels)
+    const canceled = random.chance(behavior.cancels)
     const bodies = this.drawBodies(choice)
     let ended = false
     const end = (): void => {
@@ -91,10 +91,10 @@ export class RandomWorkload implements Workload {
       {
         method,
         consistent: !behavior.equivocates,
-        mustComplete: !hurried && !cancelled && !behavior.equivocates
+        mustComplete: !hurried && !canceled && !behavior.equivocates
       }
     )
-    if (!cancelled) return
+    if (!canceled) return
     time.after(random.below(600), () => {
       if (client.dead || ended) return
       end()

@@ -231,7 +231,13 @@ export class Adversary {
   }
 }
 
-const REJECTION_CODES = ["session_expired", "conflict", "overloaded", "redirect", "window"] as const
+const REJECTION_CODES = [
+  "session_expired",
+  "aborted",
+  "resource_exhausted",
+  "redirect",
+  "window_full"
+] as const
 const NOTHING: ReadonlyArray<never> = []
 
 const withBody = (message: PhaseMessage, body: Uint8Array): PhaseMessage => {

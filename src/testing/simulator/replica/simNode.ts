@@ -296,7 +296,7 @@ export class SimReplica {
       report: (what, detail) => {
         world.record(`${what} ${detail}`, this.node, 0)
         if (what === "stuck") checkers.stuck.set(this.node, detail)
-        if (what === "poisoned" && !allowHandlerThrows && correct()) {
+        if (what === "handler_threw" && !allowHandlerThrows && correct()) {
           checkers.fail(`node ${this.node} poisoned an instance: ${detail}`)
         }
       },
