@@ -79,6 +79,7 @@ describe("the check of a replicated service", () => {
     const check = (ticket: () => object | string | number) =>
       checkReplicated(ticketsWith(ticket), { take: () => null }, { faults: "byzantine", runs: 1 })
     await check(() => {
+      // biome-ignore lint/nursery/noJsRestrictedProperties: tests Math.random in a command
       const { random } = Math
       return [new Date().toISOString(), Date.now(), random()]
     })

@@ -37,6 +37,7 @@ const serviceWith = (isFree: (owner: string | undefined) => boolean) =>
         if (!isFree(state.owners[seat])) throw new RejectedError("taken")
         state.owners[seat] = user
         // Each instance runs this. They must get the same.
+        // biome-ignore lint/nursery/noJsRestrictedProperties: tests Math.random in a command
         const { random } = Math
         const ticket = `${new Date().toISOString()} ${random()}`
         state.tickets.push(ticket)

@@ -1,8 +1,42 @@
-/** The checks of tidy.test.ts: each takes sources, and gives the rules that they break. */
+/** The repository checks that Biome cannot express. tidy.test.ts runs them on every file. */
 import { posix } from "node:path"
 import type { Source, Violation } from "./sources.ts"
-import { parseSyntax } from "./syntax.ts"
-import { BANS, COLUMNS_MAX, IMPORT_BANS, TEXT_BANS } from "./tidyRules.ts"
+
+interface TextBan {
+  readonly names: RegExp
+  readonly except: RegExp
+  readonly instead: string
+}
+
+/** References that a reader of the repository cannot follow, and markers of unfinished work. */
+const TEXT_BANS: ReadonlyArray<TextBan> = [
+  {
+    names: /\/work\/|\.\.\/shared\b(?!\.|\/\w+\.ts)/,
+    except: /^$/,
+    instead: "no path outside the repository"
+  },
+  {
+    names: /\b(DESIGN|STYLE)\.md\b|\bdesign\/\w+\.md\b/,
+    except: /^$/,
+    instead: "docs/ARCHITECTURE.md, or the reason itself"
+  },
+  { names: /\bissues? \d+\b/i, except: /^$/, instead: "say `a later release`" },
+  { names: /\b(TODO|FIXME|XXX|HACK)\b/, except: /^$/, instead: "do it, or leave it out cleanly" },
+  {
+    // Biome's rules miss it.effect.only, it.todo and ctx.skip.
+    names: /\b((it|test|describe)(\.\w+)*|ctx|context)\.(skip|only|todo)\(/,
+    except: /^$/,
+    instead: "fix the test or delete it"
+  },
+  { names: /@ts-(ignore|nocheck)\b/, except: /^$/, instead: "fix the type" },
+  {
+    names: /@ts-expect-error\b/,
+    except: /^test\/(types\/|integration\/generatedCode\.test\.ts$)/,
+    instead: "what must not compile is tested in test/types"
+  }
+]
+
+const COLUMNS_MAX = 100
 
 /** An address, or an import: no formatter can break them. */
 const UNBREAKABLE = /:\/\/|^(import|export|}) .*from "[^"]+"$/
@@ -15,28 +49,6 @@ export const checkColumns = ({ path, text }: Source): ReadonlyArray<Violation> =
         ? []
         : [{ path, line: at + 1, what: `${[...line].length} columns; at most ${COLUMNS_MAX}` }]
     )
-
-export const checkBans = (source: Source): ReadonlyArray<Violation> => {
-  const { path } = source
-  const { errors, imports, uses } = parseSyntax(source)
-  const used = uses.flatMap(({ name, line }) =>
-    BANS.filter(({ where, names }) => where.test(path) && names.test(name)).map(({ instead }) => ({
-      path,
-      line,
-      what: `${name} may not stand here; instead: ${instead}`
-    }))
-  )
-  const imported = imports.flatMap(({ specifier, line }) =>
-    IMPORT_BANS.filter(({ where, names }) => where.test(path) && names.test(specifier)).map(
-      ({ instead }) => ({
-        path,
-        line,
-        what: `${specifier} may not be imported here; instead: ${instead}`
-      })
-    )
-  )
-  return [...errors.map((error) => ({ path, line: 1, what: error })), ...used, ...imported]
-}
 
 export const checkText = ({ path, text }: Source): ReadonlyArray<Violation> =>
   text.split("\n").flatMap((content, at) =>
@@ -92,6 +104,8 @@ export const checkLinks = (source: Source, read: ReadText): ReadonlyArray<Violat
     })
   )
 
+/** The part of a line that is a comment, as the formatter lays comments out. */
+const COMMENT = /(^\s*(\/\/|\/?\*)| \/\/ ).*/
 const FOLDERS = "src|test|docs|proto|packages|gen|apps|examples|bench|tools"
 const MENTION = new RegExp(
   `(?<![\\w./@-])((?:${FOLDERS})/[\\w./-]+\\.(?:ts|md|proto|json|js|yaml)|[A-Z]{4,}\\.md)\\b`,
@@ -103,11 +117,11 @@ export const checkMentions = (
   source: Source,
   exists: (path: string) => boolean
 ): ReadonlyArray<Violation> => {
-  const prose = /\.[cm]?[jt]s$/.test(source.path)
-    ? parseSyntax(source).comments.flatMap(({ text, line }) =>
-        text.split("\n").map((content, at) => ({ content, line: line + at }))
-      )
-    : source.text.split("\n").map((content, at) => ({ content, line: at + 1 }))
+  const isCode = /\.[cm]?[jt]s$/.test(source.path)
+  const prose = source.text.split("\n").map((text, at) => ({
+    content: isCode ? (COMMENT.exec(text)?.[0] ?? "") : text,
+    line: at + 1
+  }))
   const folder = posix.dirname(source.path)
   return prose.flatMap(({ content, line }) =>
     [...content.matchAll(MENTION)]

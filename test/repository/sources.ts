@@ -31,7 +31,7 @@ export const PATHS: ReadonlyArray<string> = walk("").toSorted()
 
 const read = new Map<string, Source>()
 
-/** Reads a file once, so that it is also parsed once. */
+/** Reads a file, and caches its text. */
 export const readSource = (path: string): Source => {
   const source = read.get(path) ?? { path, text: readFileSync(ROOT + path, "utf8") }
   read.set(path, source)
@@ -44,10 +44,6 @@ const GENERATED = /(^|\/)(gen|golden)\//
 /** Written by hand, in TypeScript or JavaScript. */
 export const listCodePaths = (): ReadonlyArray<string> =>
   PATHS.filter((path) => CODE.test(path) && !GENERATED.test(path))
-
-/** Made by `npm run generate`, or by the plugin and kept to compare with. */
-export const listGeneratedPaths = (): ReadonlyArray<string> =>
-  PATHS.filter((path) => CODE.test(path) && GENERATED.test(path))
 
 /** One line each, for a failing test. */
 export const formatViolations = (violations: ReadonlyArray<Violation>): ReadonlyArray<string> =>

@@ -1,8 +1,6 @@
-/** Lint as a test: what may not stand where, columns, links, dead files. */
+/** Checks line lengths, forbidden text, links, file names and lock files. */
 import { describe, expect, it } from "vitest"
-import { findUnusedFiles, makeTree } from "./checkImports.ts"
 import {
-  checkBans,
   checkCase,
   checkColumns,
   checkLinks,
@@ -11,10 +9,8 @@ import {
   checkText
 } from "./checkTidy.ts"
 import {
-  ENTRY_POINTS,
   formatViolations,
   listCodePaths,
-  listGeneratedPaths,
   PATHS,
   readSource,
   type Source,
@@ -33,23 +29,11 @@ const broken = (
 ): ReadonlyArray<string> => formatViolations(sources.flatMap(check))
 
 /** These two name what they ban. */
-const NAMES_THE_BANNED = /^test\/repository\/(tidy\.test|tidyRules)\.ts$/
-
-/**
- * Nothing imports an entry: a command line, a test or its setup, a configuration, what is only
- * compiled.
- */
-const FOLDERS =
-  /^(apps|examples|bench|tools|test\/types|packages\/create-quorate)\/|\/(bin|\.vitepress)\//
-const ENTRY = /\.(test|setup|d)\.ts$|^[^/]+$|\/main\.ts$/
+const NAMES_THE_BANNED = /^test\/repository\/(tidy\.test|checkTidy)\.ts$/
 
 describe("every file", () => {
   it("has lines that fit beside another file", () => {
     expect(broken([...code, ...protos], checkColumns)).toEqual([])
-  })
-
-  it("uses nothing that is banned where it stands", () => {
-    expect(broken(code, checkBans)).toEqual([])
   })
 
   it("says nothing that a reader cannot follow", () => {
@@ -71,16 +55,6 @@ describe("every file", () => {
     expect(broken(docs, (source) => checkLinks(source, read))).toEqual([])
   })
 
-  it("is reached from an entry point or a program", () => {
-    const generated = new Set(listGeneratedPaths())
-    const tree = makeTree([...code, ...[...generated].map(readSource)], ENTRY_POINTS)
-    const roots = [
-      ...ENTRY_POINTS.values(),
-      ...listCodePaths().filter((path) => FOLDERS.test(path) || ENTRY.test(path))
-    ]
-    expect(findUnusedFiles(tree, roots).filter((path) => !generated.has(path))).toEqual([])
-  })
-
   it("has a name of its own on every file system", () => {
     expect(formatViolations(checkCase(PATHS))).toEqual([])
   })
@@ -94,58 +68,6 @@ describe("package-lock.json", () => {
 })
 
 const whats = (violations: ReadonlyArray<Violation>) => violations.map(({ what }) => what)
-
-describe("the check of bans", () => {
-  it.each([
-    ["src/server/engine.ts", "const now = Date.now()"],
-    ["src/server/engine.ts", "const at = new Date()"],
-    ["src/server/engine.ts", "const now = performance.now()"],
-    ["src/server/engine.ts", "const x = Math.random()"],
-    ["src/server/engine.ts", "setTimeout(f, 1)"],
-    ["src/server/engine.ts", "setInterval(f, 1)"],
-    ["src/server/engine.ts", "setImmediate(f)"],
-    ["src/replica/replicaCore.ts", "queueMicrotask(f)"],
-    ["src/replica/replicaCore.ts", "const f = async () => 1"],
-    ["src/replica/replicaCore.ts", "class A { async m() {} }"],
-    ["src/replica/replicaCore.ts", "export const x = await y"],
-    ["src/replica/replicaCore.ts", "const f = (): Promise<number> => g()"],
-    ["src/replica/replicaCore.ts", "for await (const x of y) f(x)"],
-    ["src/base/prng.ts", 'import { Effect } from "effect"'],
-    ["src/base/prng.ts", 'import type { Effect } from "effect/Effect"'],
-    ["src/base/prng.ts", "console.log(1)"],
-    ["src/quorum/tally.ts", "process.exit(1)"],
-    ["src/quorum/tally.ts", "const log = globalThis.console"],
-    ["src/quorum/tally.ts", "a.localeCompare(b)"],
-    ["src/testing/Simulation.ts", "const x = Math.random()"],
-    ["src/testing/Simulation.ts", "const x = Math.log(2)"],
-    ["apps/paxos/protocol.ts", "const x = Math.random()"],
-    ["test/a.test.ts", 'it.skip("a", () => {})'],
-    ["test/a.test.ts", 'it.effect.only("a", () => {})'],
-    ["test/a.test.ts", 'describe.todo("a")'],
-    ["test/a.test.ts", 'it("a", (ctx) => ctx.skip())'],
-    ["test/a.test.ts", "await new Promise((done) => setTimeout(done, 10))"],
-    ["test/a.test.ts", "yield* Effect.sleep(10)"],
-    ["test/a.test.ts", 'import { setTimeout as wait } from "node:timers/promises"'],
-    ["apps/paxos/test/a.test.ts", "await sleep(10)"]
-  ])("refuses, in %s, %s, and names what to write instead", (path, text) => {
-    const found = whats(checkBans({ path, text }))
-    expect(found.length).toBeGreaterThan(0)
-    for (const what of found) expect(what).toMatch(/; instead: \S/)
-  })
-
-  it("lets comments, property names and other folders say the same words", () => {
-    const text = `
-      // Date.now and setTimeout are not used here
-      const step = { process: 1, setTimeout: 2 }
-      export const taken = step.process
-    `
-    expect(checkBans({ path: "src/server/engine.ts", text })).toEqual([])
-    expect(
-      checkBans({ path: "src/runtime/server/hostBinding.ts", text: "const now = Date.now()" })
-    ).toEqual([])
-    expect(checkBans({ path: "src/client/effect/quorumCall.ts", text: "await x" })).toEqual([])
-  })
-})
 
 describe("the check of columns", () => {
   it("lets only addresses and imports be wide", () => {
@@ -166,6 +88,9 @@ describe("the check of texts", () => {
     "(design/engine.md 4)",
     "comes with issue 7",
     "// TODO: later",
+    'it.effect.only("a", () => {})',
+    'describe.todo("a")',
+    "ctx.skip()",
     "// @ts-ignore",
     "// @ts-expect-error"
   ])("refuses: %s", (text) => {
@@ -200,18 +125,6 @@ describe("the check of texts", () => {
 })
 
 describe("the check of files", () => {
-  it("finds what no entry point and no program reaches", () => {
-    const tree = makeTree([
-      { path: "src/index.ts", text: 'export type { A } from "./a.ts"' },
-      { path: "src/a.ts", text: "export type A = 1" },
-      { path: "src/dead.ts", text: 'import "./a.ts"' }
-    ])
-    expect(findUnusedFiles(tree, ["src/index.ts"])).toEqual(["src/dead.ts"])
-    const main = { path: "test/main.ts", text: "export {}" }
-    const starts = { path: "test/a.test.ts", text: 'new URL("./main.ts", import.meta.url)' }
-    expect(findUnusedFiles(makeTree([main, starts]), ["test/a.test.ts"])).toEqual([])
-  })
-
   it("finds what a lock file lacks", () => {
     const found = (packages: object) =>
       whats(checkLock({ path: "package-lock.json", text: JSON.stringify({ packages }) }))

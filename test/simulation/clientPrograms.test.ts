@@ -1,3 +1,4 @@
+// biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 /** Programs of clients run in virtual time against a simulated group. */
 import { expect, it } from "@effect/vitest"
 import { Cause, Clock, Context, Effect, Exit, Fiber } from "effect"

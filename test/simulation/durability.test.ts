@@ -1,3 +1,4 @@
+// biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 /** What `quorate/replicated` exposes while a command is not yet durable on a quorum. */
 import { assert, describe, it } from "vitest"
 import { replicated } from "../../apps/replicated/index.ts"

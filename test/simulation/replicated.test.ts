@@ -1,3 +1,4 @@
+// biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 import { randomUUID } from "node:crypto"
 import { assert, describe, it } from "vitest"
 import { withSimulatedGlobals } from "../../apps/replicated/simulation/globals.ts"

@@ -5,6 +5,7 @@ const WAIT_MS_MAX = 120_000
 
 /** Repeats `check` until it neither throws nor returns false. In the end it fails like `check`. */
 export const eventually = (check: () => unknown, intervalMs = 5): Promise<void> =>
+  // biome-ignore lint/nursery/noJsRestrictedProperties: this is the one permitted use
   vi.waitFor(
     async () => {
       if ((await check()) === false) throw new Error(`it never became true: ${check}`)

@@ -156,6 +156,7 @@ describe("an update where instances may lie", () => {
 it("draws different random numbers for commands whose 32-bit hashes collide", () => {
   // These names have the same FNV-1a hash.
   const draw = () => {
+    // biome-ignore lint/nursery/noJsRestrictedProperties: tests Math.random in a command
     const { random } = Math
     return random()
   }

@@ -1,3 +1,4 @@
+// biome-ignore-all lint/style/noRestrictedImports: the playground replaces this module
 /** The web server of the page on which people choose the order of messages. */
 import { createServer, type Server, type ServerResponse } from "node:http"
 import type { AddressInfo } from "node:net"

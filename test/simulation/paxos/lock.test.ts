@@ -1,3 +1,4 @@
+// biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 /** Locks and temporary keys in the simulator: with crashes, changes of leaders, and dead owners. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Random } from "effect"

@@ -1,3 +1,4 @@
+// biome-ignore-all lint/nursery/noJsRestrictedProperties: these sleeps use virtual time
 /** Makes Byzantine replicas, and runs clients against a group that has one. */
 import { create, toBinary } from "@bufbuild/protobuf"
 import { assert } from "@effect/vitest"

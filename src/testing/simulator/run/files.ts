@@ -1,3 +1,4 @@
+// biome-ignore-all lint/style/noRestrictedImports: the playground replaces this module
 /** The files that `Simulation.check` reads and writes. */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"

@@ -1,3 +1,4 @@
+// biome-ignore-all lint/style/noRestrictedImports: the playground replaces this module
 import { threadCpuUsage } from "node:process"
 
 /**

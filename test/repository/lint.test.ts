@@ -1,0 +1,116 @@
+/** Runs Biome with this repository's configuration on files that break its rules. */
+import { spawnSync } from "node:child_process"
+import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs"
+import { tmpdir } from "node:os"
+import { dirname, join, posix } from "node:path"
+import { describe, expect, it } from "vitest"
+import { PATHS, ROOT, readSource } from "./sources.ts"
+
+/** A file name, in which `*` is replaced by a unique number, and the file's text. */
+type Sample = readonly [path: string, text: string]
+
+/** Lints the samples in a temporary directory. Returns those that `rule` did not report. */
+const findAccepted = (rule: string, samples: ReadonlyArray<Sample>): ReadonlyArray<Sample> => {
+  const root = mkdtempSync(join(tmpdir(), "quorate-lint-"))
+  try {
+    for (const path of ["biome.json", "tools/lint"]) {
+      cpSync(join(ROOT, path), join(root, path), { recursive: true })
+    }
+    const paths = samples.map(([path], i) => path.replace("*", String(i)))
+    for (const [i, path] of paths.entries()) {
+      mkdirSync(dirname(join(root, path)), { recursive: true })
+      writeFileSync(join(root, path), samples[i]![1])
+    }
+    const { stdout, stderr } = spawnSync(
+      join(ROOT, "node_modules/.bin/biome"),
+      ["lint", "--reporter=github", "--max-diagnostics=none"],
+      { cwd: root, encoding: "utf8" }
+    )
+    const errors = stdout.split("\n").filter((line) => line.includes(`${rule},file=`))
+    expect(errors, stderr).not.toEqual([])
+    return samples.filter((_, i) => !errors.some((error) => error.includes(`${paths[i]},`)))
+  } finally {
+    rmSync(root, { recursive: true })
+  }
+}
+
+const importFolder = (from: string, to: string): Sample => [
+  `${from}/*.ts`,
+  `import type { X } from "./${posix.relative(from, to)}/x.ts"`.replace("./../", "../")
+]
+
+/** The rows for src in the folder table, from the lowest layer to the highest. */
+const layers = [
+  ...readSource("docs/ARCHITECTURE.md").text.matchAll(/^\| (src\/\S+) \|.*\| (yes )?\|$/gm)
+].map(([, folder, pure]) => ({ folder: folder!, isPure: pure !== undefined }))
+const folders = layers.map(({ folder }) => folder)
+const pureFolders = layers.filter(({ isPure }) => isPure).map(({ folder }) => folder)
+const inPureFolders = (...texts: ReadonlyArray<string>): ReadonlyArray<Sample> =>
+  pureFolders.flatMap((folder) => texts.map((text): Sample => [`${folder}/*.ts`, text]))
+
+it("docs/ARCHITECTURE.md lists every folder of src", () => {
+  const topFolders = (paths: ReadonlyArray<string>) =>
+    new Set(paths.flatMap((path) => /^src\/[\w-]+\//.exec(path) ?? []))
+  expect(topFolders(folders.map((folder) => `${folder}/`))).toEqual(topFolders(PATHS))
+})
+
+describe("Biome", () => {
+  it("reports imports that break the layering, and accepts imports of lower layers", () => {
+    const allowed: ReadonlyArray<Sample> = [
+      importFolder("src/replica", "src/server"),
+      ["src/base/*.ts", 'import "@noble/hashes/sha2.js"'],
+      ["examples/bus/*.ts", 'import "quorate/server"']
+    ]
+    const forbidden: ReadonlyArray<Sample> = [
+      ...folders.flatMap((from, i) =>
+        [...folders.slice(i + 1), "apps/replicated/state", "test"].map((to) =>
+          importFolder(from, to)
+        )
+      ),
+      ...inPureFolders('import "effect/Effect"', 'import("node:fs")', 'export * from "quorate"'),
+      importFolder("apps/paxos", "src/server"),
+      importFolder("tools/lib", "bench"),
+      importFolder("tools/sim", "test/support"),
+      importFolder("bench/harness", "test/support"),
+      importFolder("examples/bus", "src/runtime"),
+      importFolder("examples/bus", "apps/paxos"),
+      ["examples/bus/*.ts", 'import "#internal/runtime"'],
+      ["src/runtime/*.ts", 'import "node:http2"'],
+      ["src/server/*.test.ts", 'import "../../apps/index.ts"'],
+      ["apps/paxos/*.ts", 'import "effect"'],
+      ["test/*.ts", 'import "node:timers/promises"']
+    ]
+    expect(findAccepted("noRestrictedImports", [...allowed, ...forbidden])).toEqual(allowed)
+  })
+
+  it.each<[string, ReadonlyArray<Sample>]>([
+    [
+      "noImportCycles",
+      [
+        ["src/base/a.ts", 'export { b } from "./b.ts"'],
+        ["src/base/b.ts", 'export { a } from "./a.ts"']
+      ]
+    ],
+    [
+      "noRestrictedGlobals",
+      [
+        ...inPureFolders("Date.now()", "new Promise(f)", "globalThis.console"),
+        ["src/testing/*.ts", "performance.now()"],
+        ["test/*.ts", "setTimeout(f, 1)"]
+      ]
+    ],
+    [
+      "noJsRestrictedProperties",
+      [
+        ...inPureFolders("Math.random()", "a.localeCompare(b)"),
+        ["src/testing/*.ts", "Math.log(2)"],
+        ["apps/paxos/*.ts", "Math.random()"],
+        ["apps/paxos/*.test.ts", "Effect.sleep(1)"]
+      ]
+    ],
+    ["useAwait", inPureFolders("export const f = async () => { g() }")],
+    ["plugin", inPureFolders("await x", "for await (const x of y) f(x)")]
+  ])("reports violations of %s", (rule, samples) => {
+    expect(findAccepted(rule, samples)).toEqual([])
+  })
+})
