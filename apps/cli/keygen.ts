@@ -131,7 +131,7 @@ const createGroup = (options: Options): CommandResult => {
   const trust = learners
     ? `for the learners ${Object.keys(learners.named).join(", ")}`
     : `of which ${faults} may be faulty`
-  const what = `group ${group.name}, ${nodes.length} nodes ${trust}, ${group.links} links`
+  const what = `group ${group.name}, ${nodes.length} nodes ${trust}, ${group.security} links`
   const access = group.clients === "any" ? "open to any client" : "closed to unlisted clients"
   return { code: 0, stdout: `${file}: ${what}, ${access}\n${lines.join("")}` }
 }
@@ -149,7 +149,9 @@ const listClients = (
       { length: parseIntegerFlag("clients", clients, 0) },
       (_, i) => `client ${i + 1}`
     )
-  return group.links === "plaintext" || group.clients !== undefined ? undefined : [DEFAULT_CLIENT]
+  return group.security === "plaintext" || group.clients !== undefined
+    ? undefined
+    : [DEFAULT_CLIENT]
 }
 
 const USAGE = "give --group, --nodes and --out, or --from and --out, or --key"
@@ -190,13 +192,13 @@ const replaceMember = (options: Options, file: string): CommandResult => {
 
 /** A group file whose nodes have no keys. */
 interface KeylessGroup {
-  readonly links?: unknown
+  readonly security?: unknown
   readonly clients?: unknown
   readonly nodes: ReadonlyArray<{ readonly id?: unknown }>
 }
 
 const makeKeylessGroup = (options: Options): KeylessGroup => {
-  const { group, faults = "byzantine", f, durable = false, security: links = "encrypted" } = options
+  const { group, faults = "byzantine", f, durable = false, security = "encrypted" } = options
   if (group === undefined || options.nodes === undefined) throw new CliError(2, USAGE)
   const count = parseIntegerFlag("nodes", options.nodes, 1)
   const addresses =
@@ -213,7 +215,7 @@ const makeKeylessGroup = (options: Options): KeylessGroup => {
     faults,
     ...(f !== undefined && { f: parseIntegerFlag("f", f, 0) }),
     durable,
-    links
+    security
   }
   return { ...given, nodes }
 }

@@ -144,7 +144,7 @@ export interface StartOptions {
   /**
    * The paths of three PEM files: the instances then use TLS 1.3, and refuse whoever shows no
    * certificate of `ca`. Files that are renewed count without a restart. Give it to all instances,
-   * or to none. With a group file, write `"links": "encrypted"` there instead.
+   * or to none. With a group file, write `"security": "encrypted"` there instead.
    */
   readonly tls?: ReplicaTlsFiles | undefined
   /**
@@ -444,7 +444,7 @@ const checkStateLimit = ({ stateBytesMax, onWarning }: StartOptions, group: Grou
 const checkTls = ({ tls, group }: StartOptions): void => {
   if (tls === undefined) return
   if (group !== undefined)
-    throw new TypeError('"tls" is for "nodes": write "links": "encrypted" in the group file')
+    throw new TypeError('"tls" is for "nodes": write "security": "encrypted" in the group file')
   // Types do not keep a program from passing on a variable that nobody has set.
   const missing = (["ca", "cert", "key"] as const).find((file) => !tls[file])
   if (missing !== undefined) throw new TypeError(`"tls" lacks "${missing}", the path of a file`)
@@ -531,7 +531,7 @@ const makeCrashGroup = (
       durable: true,
       ...(stateBytesMax !== undefined && { stateBytesMax }),
       // The instances have no keys: they trust their network.
-      ...(!addresses.every(isLoopback) && { links: "plaintext" }),
+      ...(!addresses.every(isLoopback) && { security: "plaintext" }),
       nodes: addresses.map((address, i) => ({ id: i + 1, address }))
     }
   }

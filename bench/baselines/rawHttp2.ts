@@ -13,7 +13,7 @@ const HTTP2 = { settings: { initialWindowSize: WINDOW_BYTES } }
 export const raw: ClusterBench = {
   kind: "cluster",
   about: "bare node:http2 echo with own framing, waiting for a majority: the limit",
-  transports: ["link"],
+  transports: ["http2"],
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,

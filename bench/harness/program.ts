@@ -37,7 +37,7 @@ export const makeBench = <Self>(about: string, program: Program<Self>): ClusterB
   return {
     kind: "cluster",
     about,
-    transports: ["link", "tcp"],
+    transports: ["http2", "tcp"],
     links: isByzantine ? ["encrypted"] : ["plaintext", "encrypted"],
     faults: attack === undefined ? ["crash", "pause"] : ["crash", "pause", "byzantine"],
     nodes: isByzantine ? 4 : 3,

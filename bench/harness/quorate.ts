@@ -35,10 +35,18 @@ export const writeGroup = async (
   })
   // Benchmarks may use groups that are too small to survive a fault.
   const few = keys.length < (faults === "crash" ? 3 : 4)
-  const among = { link: "link", tcp: "tcp", unary: "link", "unary-alone": "unary" } as const
+  const among = { http2: "http2", tcp: "tcp", unary: "http2", "unary-alone": "unary" } as const
   const transport = among[settings.transport]
   const { voteFanOut = 0 } = settings
-  const own = { group: "bench", faults, durable, links, clients: "any", transport, voteFanOut }
+  const own = {
+    group: "bench",
+    faults,
+    durable,
+    security: links,
+    clients: "any",
+    transport,
+    voteFanOut
+  }
   const shape = { ...own, ...(few && { f: 0 }) }
   const nodes = keys.map((key, i) => ({ id: i + 1, ...key }))
   await writeFile(join(settings.folder, GROUP_FILE), JSON.stringify({ ...shape, nodes }))
@@ -88,7 +96,7 @@ export const connect = async <Self, C>(
   const scope = Scope.makeUnsafe()
   const { transport } = settings
   // Without this option, clients use the transport of the group file if they can.
-  const options = transport === "link" || transport === "unary" ? { transport } : {}
+  const options = transport === "http2" || transport === "unary" ? { transport } : {}
   const group = NodeGroup.layerFile(writeGroupFile(settings, 0), options)
   const layer = service.layer.pipe(Layer.provide(group), Layer.provideMerge(observed))
   const make = async () => {

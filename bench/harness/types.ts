@@ -6,7 +6,7 @@ import type { Sites } from "quorate/testing"
  * `tcp`: links without HTTP/2.
  * `unary`: clients make unary calls. `unary-alone`: members do so too.
  */
-export type TransportKind = "link" | "tcp" | "unary" | "unary-alone"
+export type TransportKind = "http2" | "tcp" | "unary" | "unary-alone"
 /** The protection of links, as in a group file. */
 export type SecurityLevel = "plaintext" | "encrypted"
 

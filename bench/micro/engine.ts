@@ -39,7 +39,7 @@ export const engine: LocalBench = {
   about:
     "the pure engine in this process: an operation is one message, so nsPerMessage is 10^9 by " +
     "op/s; memory per open instance",
-  transports: ["link"],
+  transports: ["http2"],
   nodes: NODES_MIN,
   inflight: 64,
   payloadBytes: 16,

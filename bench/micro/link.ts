@@ -20,7 +20,7 @@ import type { Client, ClusterBench, ClusterSettings } from "../harness/types.ts"
 export const link: ClusterBench = {
   kind: "cluster",
   about: "an envelope echoed through a link to each node, waiting for a majority: no engine",
-  transports: ["link"],
+  transports: ["http2"],
   links: ["plaintext", "encrypted"],
   nodes: 1,
   inflight: 1024,

@@ -18,7 +18,7 @@ export const proofs: LocalBench = {
   about:
     "ed25519 of messages, --inflight of them a batch: µs each on threads, of which on the main " +
     "thread, and one by one on the main thread; CPU of a reliable broadcast of four nodes",
-  transports: ["link"],
+  transports: ["http2"],
   nodes: 1,
   inflight: 64,
   payloadBytes: 16,

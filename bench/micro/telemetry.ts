@@ -23,7 +23,7 @@ const ROUND_MS = 100
 export const telemetry: LocalBench = {
   kind: "local",
   about: "a QUORUM call with nothing on, with metrics, with metrics and 1 % traced; ratios of CPU",
-  transports: ["link", "unary"],
+  transports: ["http2", "unary"],
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,

@@ -23,7 +23,7 @@ const makeExternalBench = (
 ): LocalBench => ({
   kind: "local",
   about: `${about}, in Go; needs ${program} and --hosts`,
-  transports: ["link"],
+  transports: ["http2"],
   payloadBytes: 16,
   needsHosts: true,
   ...defaults,

@@ -82,7 +82,7 @@ export const makeBaselineBench = ({
 }: BaselineOptions): LocalBench => ({
   kind: "local",
   about,
-  transports: ["link"],
+  transports: ["http2"],
   faults: ["crash", "pause"],
   nodes,
   inflight: 64,

@@ -16,7 +16,7 @@ const makeBroadcastBench = (faults: FaultModel, about: string): ClusterBench => 
       return ReliableBroadcast.use((rb) => rb.broadcast({ text }))
     }
   }),
-  transports: ["link", "tcp", "unary", "unary-alone"],
+  transports: ["http2", "tcp", "unary", "unary-alone"],
   links: ["plaintext", "encrypted"],
   nodes: 4
 })

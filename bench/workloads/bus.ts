@@ -14,7 +14,7 @@ const makeBusBench = (
 ): ClusterBench => ({
   kind: "cluster",
   about,
-  transports: ["link", "tcp", "unary"],
+  transports: ["http2", "tcp", "unary"],
   nodes: 3,
   inflight: 64,
   payloadBytes: 16,

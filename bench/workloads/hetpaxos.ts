@@ -41,7 +41,7 @@ const NODES = 4
 export const hetpaxosRules: LocalBench = {
   kind: "local",
   about: `the rules of apps/hetpaxos, for ${MESSAGES} messages in one slot: an operation is one`,
-  transports: ["link"],
+  transports: ["http2"],
   nodes: NODES,
   inflight: 1,
   payloadBytes: 0,

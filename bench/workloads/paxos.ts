@@ -33,7 +33,7 @@ const makePaxosBench = (way: keyof typeof PAXOS_VARIANTS, about: string): Cluste
     // The leader matters if nodes are far from each other, or if node 1 is to fail.
     first: ({ sites, fault }) => (sites || fault ? electFirstNode : Effect.void)
   }),
-  transports: ["link", "tcp", "unary"]
+  transports: ["http2", "tcp", "unary"]
 })
 
 export const paxos = makePaxosBench(

@@ -21,7 +21,7 @@ const makeClient =
 export const quorumCall: ClusterBench = {
   kind: "cluster",
   about: "a QUORUM call to every node through quorate, waiting for a majority",
-  transports: ["link", "tcp", "unary"],
+  transports: ["http2", "tcp", "unary"],
   links: ["plaintext", "encrypted"],
   nodes: 3,
   inflight: 64,

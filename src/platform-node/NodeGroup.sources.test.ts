@@ -16,7 +16,7 @@ const groupOf = (nodes: GroupConfig["nodes"]): GroupConfig => ({
 /** From a variable such as "10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001". */
 const fromEnvironment = (name: string) => NodeGroup.layer(groupOf(Group.nodes(process.env[name])))
 
-const kv = { group: "kv", faults: "crash", durable: false, links: "plaintext" } as const
+const kv = { group: "kv", faults: "crash", durable: false, security: "plaintext" } as const
 
 /** The members and addresses of a group, or the line of its error. */
 const seen = <E extends Error>(layer: Layer.Layer<Group, E>): Promise<string> =>

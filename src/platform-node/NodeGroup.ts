@@ -53,7 +53,7 @@ export { type GeneratedKey, generateKey, verify } from "./keys/nodeKeys.ts"
 
 export interface FileOptions {
   /**
-   * `link`: one long-lived stream over HTTP/2 per node, which carries many calls in each message.
+   * `http2`: one long-lived stream over HTTP/2 per node, which carries many calls in each message.
    * `unary`: an ordinary Connect call for each call, for networks that let nothing else pass; takes
    * about ten times the CPU. Default: that of the group file, which may be `tcp`. On proven links
    * `unary` is no default.
@@ -174,7 +174,7 @@ const makeTransport = Effect.fnUntraced(function* (
     listen,
     sharedAddress: options?.sharedAddress
   })
-  const usual = group.links === "plaintext" ? group.transport : "link"
+  const usual = group.security === "plaintext" ? group.transport : "http2"
   if ((options?.transport ?? usual) === "unary") {
     return { ...carrier, unary: (channel: ClientChannelOptions) => openUnaryChannel(channel, dial) }
   }
@@ -203,7 +203,7 @@ const makeMemberTransport = Effect.fnUntraced(function* (
 })
 
 export interface MemberOptions
-  extends Pick<Member["Service"], "learner" | "operator" | "penalties" | "plainClients"> {
+  extends Pick<Member["Service"], "learner" | "operator" | "penalties" | "allowAnonymous"> {
   /** Folder for the node's log; required in a durable group. No two processes may share it. */
   readonly dataDir?: string
   /**
@@ -347,7 +347,7 @@ const makeMember = Effect.fnUntraced(function* (
   const listensAt = shared?.address ?? listen.listen
   const reached = checkListenAddress(group, listensAt)
   if (reached !== undefined) return yield* new GroupConfigError({ where: path, ...reached })
-  const { plainClients, learner, penalties, limits } = options ?? {}
+  const { allowAnonymous, learner, penalties, limits } = options ?? {}
   // A port may serve several nodes. It has room for the usual number of clients.
   const { clientLinksMax } = LIMITS
   const broken = limits && findViolatedConstraint({ ...LIMITS, ...limits, clientLinksMax })
@@ -369,7 +369,7 @@ const makeMember = Effect.fnUntraced(function* (
     ...listen,
     development: process.env["NODE_ENV"] === "development",
     signer,
-    plainClients,
+    allowAnonymous,
     learner,
     penalties,
     limits,

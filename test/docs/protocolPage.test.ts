@@ -85,8 +85,8 @@ describe("the protocol page", () => {
     const told = /in this order: ([^.]*)\./.exec(text)![1]!.split(/,\s/)
     const key = (digit: number) => `${digit}`.repeat(64)
     const nodes = [1, 2, 3, 4, 5].map((id) => ({ id, address: `10.0.0.${id}:1`, key: key(id) }))
-    const links = { links: "encrypted", voteFanOut: 2, stateBytesMax: 9e6 }
-    const file = { group: "all", faults: "crash", durable: true, nodes, ...links }
+    const optional = { security: "encrypted", voteFanOut: 2, stateBytesMax: 9e6 }
+    const file = { group: "all", faults: "crash", durable: true, nodes, ...optional }
     const rule = { needed: 4, of: [1, 2, 3, 4, 5] }
     const groups = [
       { ...file, clients: [key(6)], operators: [key(6)], quorums: { fast: rule } },
@@ -95,7 +95,7 @@ describe("the protocol page", () => {
         ...file,
         faults: "byzantine",
         clients: "any",
-        plainClients: true,
+        allowAnonymous: true,
         allowStalls: true
       }
     ]

@@ -85,7 +85,7 @@ describe("a group that keygen made with its defaults", () => {
   it("rejects a stranger on every path, without revealing the group's name", async () => {
     const { file, config, keyOf, address } = await generate()
     // A node's own option must not open the group either.
-    await run(storeNode(file, 1, { key: keyOf(1), plainClients: true }))
+    await run(storeNode(file, 1, { key: keyOf(1), allowAnonymous: true }))
     const at = { baseUrl: `http://${address}`, httpVersion: "2" } as const
     const connect = <S extends DescService>(service: S) =>
       createClient(service, createConnectTransport(at))
@@ -95,7 +95,7 @@ describe("a group that keygen made with its defaults", () => {
     const rejections = {
       link: await write(NodeGroup.layer(config)),
       guessedName: await write(NodeGroup.layer({ ...config, group: "guess" })),
-      plaintext: await write(NodeGroup.layer({ ...config, links: "plaintext", clients: "any" })),
+      plaintext: await write(NodeGroup.layer({ ...config, security: "plaintext", clients: "any" })),
       unary: await write(NodeGroup.layer(config, { transport: "unary" })),
       connect: await failureOf(connect(PaxosService).submit(operation)),
       grpc: await failureOf(createClient(PaxosService, createGrpcTransport(at)).submit(operation)),

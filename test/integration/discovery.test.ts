@@ -212,7 +212,7 @@ describe("the discovery option", () => {
 
   it.each([
     ["no keys", { nodes: keyless }, /requires encrypted links.*quorate keygen/],
-    ["plaintext links", { links: "plaintext" }, /requires encrypted links.*set "links"/],
+    ["plaintext links", { security: "plaintext" }, /requires encrypted links.*set "security"/],
     ["the unary transport", { transport: "unary" }, /does not support transport "unary"/],
     ["TLS at some nodes", { nodes: nodes.map((it) => ({ ...it, tls: it.id > 1 })) }, /set "tls"/]
   ] as const)("is rejected by nodes and clients of a group with %s", async (_, change, error) => {

@@ -108,7 +108,9 @@ describe("a group with encrypted links", () => {
   it("refuses who asks for another strength, from either side", async () => {
     const made = await keys()
     await startAll(made)
-    const told = await caller(otherFile(made.config, { links: "plaintext", clients: "any" }))(TEXT)
+    const told = await caller(otherFile(made.config, { security: "plaintext", clients: "any" }))(
+      TEXT
+    )
     expect(told).toContain("the other side wants its link plaintext, this one encrypted")
   })
 

@@ -46,15 +46,15 @@ const start = async (first: object, options?: (port: number) => NodeGroup.Member
   return { address, group, publicKey, key, stop, operator: await promise }
 }
 
-it.each(["plainClients", "clients"])("closes the group to plain clients by %s", async (field) => {
+it.each(["allowAnonymous", "clients"])("closes the group to plain clients by %s", async (field) => {
   const open = { clients: "any" } as const
-  const { address, group, publicKey, operator } = await start({ ...open, plainClients: true })
+  const { address, group, publicKey, operator } = await start({ ...open, allowAnonymous: true })
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const plain = createClient(Paxos, transport)
   const write = () =>
     plain.submit(StateMachine.encodeOperation(store, put("key", "value")), LONG_TIMEOUT)
   await write()
-  const closed = field === "clients" ? { clients: [publicKey] } : { plainClients: false }
+  const closed = field === "clients" ? { clients: [publicKey] } : { allowAnonymous: false }
   await Effect.runPromise(operator.announce({ ...group, ...open, ...closed, epoch: 2 }))
   await Effect.runPromise(operator.activate(2))
   await eventually(() => assert.strictEqual(operator.epochs().at(-1)!.state, "active"))
@@ -73,7 +73,7 @@ it("does not open links to other machines by a file that forgets the keys", asyn
 
 it("logs a command once, and starts a new log for the next epoch", async () => {
   const dataDir = join(makeTempDir(), "data")
-  const { address, group, operator } = await start({ links: "plaintext" }, () => ({ dataDir }))
+  const { address, group, operator } = await start({ security: "plaintext" }, () => ({ dataDir }))
   const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" })
   const value = "a value of some length".repeat(10)
   const { submit } = createClient(Paxos, transport)
@@ -88,7 +88,7 @@ it("logs a command once, and starts a new log for the next epoch", async () => {
 
 it("continues the first epoch when a node restarts with the next group file", async () => {
   const dataDir = join(makeTempDir(), "data")
-  const plaintext = { links: "plaintext" } as const
+  const plaintext = { security: "plaintext" } as const
   const { group, key, stop } = await start(plaintext, () => ({ dataDir }))
   await stop()
 

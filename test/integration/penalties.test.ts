@@ -39,7 +39,7 @@ const open = async (
   const nodes = [...signers].map(([id, { publicKey }]) => {
     return { id, address: `127.0.0.1:${7000 + id}`, key: toHex(publicKey) }
   })
-  const config = { group: "p", faults: "byzantine", durable: false, links: "plaintext", nodes }
+  const config = { group: "p", faults: "byzantine", durable: false, security: "plaintext", nodes }
   const group = parseGroup(config, "test")
   if (!("system" in group)) throw group
   const { carrier } = makeMemoryNetwork()

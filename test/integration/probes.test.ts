@@ -241,7 +241,7 @@ describe("reflection", () => {
   it.each([
     ["describes services that plain clients may call", true, ["kv.v1.Kv", ...GRPC]],
     ["keeps quiet about others", undefined, GRPC]
-  ])("%s", async (_, plainClients, services) => {
+  ])("%s", async (_, allowAnonymous, services) => {
     const keys = [1, 2, 3].map(() => NodeGroup.generateKey())
     const [address, ...others] = (await findFreePorts(3)).map((port) => `127.0.0.1:${port}`)
     const nodes = [address!, ...others].map((address, i) => {
@@ -250,7 +250,7 @@ describe("reflection", () => {
     const folder = makeTempDir()
     const [file, key] = [join(folder, "group.json"), join(folder, "key.pem")]
     const group = { group: "demo", faults: "crash", durable: false, clients: "any" }
-    writeFileSync(file, JSON.stringify({ ...group, nodes, plainClients }))
+    writeFileSync(file, JSON.stringify({ ...group, nodes, allowAnonymous }))
     writeFileSync(key, keys[0]!.privateKey, { mode: 0o600 })
     const node = Replica.layer(makeKv()).pipe(
       Layer.provide(NodeGroup.layerMember(file, 1, { key }))

@@ -140,7 +140,7 @@ it("sells each seat once, although one instance follows other rules", async () =
 })
 
 it("goes on with a new instance in the place of one that has lost its disk", async () => {
-  const { folder, keys, file, start } = await makeGroup({ links: "encrypted" })
+  const { folder, keys, file, start } = await makeGroup({ security: "encrypted" })
   const [ann, bob] = await Promise.all([
     start(1, seats),
     start(2, seats),

@@ -220,7 +220,7 @@ it.each([
   [{ QUORATE_SECRET: `${SECRET},` }, {}, /needs at least 16 characters/],
   [{}, { secret: SECRET, tls: TLS }, /"secret" and "tls" exclude each other/],
   [{}, { secret: SECRET, group: "group.json" }, /"secret" and "group" exclude each other/],
-  [{ QUORATE_SECRET: SECRET }, { security: "plaintext" }, /QUORATE_SECRET and "links" exclude/]
+  [{ QUORATE_SECRET: SECRET }, { security: "plaintext" }, /QUORATE_SECRET and "security" exclude/]
 ])("refuses to start with %o and %o", async (env, wrong, what) => {
   for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value)
   onTestFinished(() => void vi.unstubAllEnvs())

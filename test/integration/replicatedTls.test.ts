@@ -97,7 +97,7 @@ it("goes on with TLS where it began without, and the other way round", async () 
 
 it.each([
   [{ tls: { ca: "ca.pem", cert: "node.pem", key: "" } }, /"tls" lacks "key", the path of a file/],
-  [{ tls: filesOf(), group: "group.json" }, /write "links": "encrypted" in the group file/],
+  [{ tls: filesOf(), group: "group.json" }, /write "security": "encrypted" in the group file/],
   [
     { tls: { ...filesOf(), cert: "none.pem" } },
     /none\.pem: it cannot be read: .*; name a file in PEM/

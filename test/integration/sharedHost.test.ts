@@ -22,7 +22,7 @@ interface Place {
 }
 
 /** Two group files, whose nodes are on the same four hosts, in another order. */
-const groups = (ports: ReadonlyArray<number>, transport = "link"): Place => {
+const groups = (ports: ReadonlyArray<number>, transport = "http2"): Place => {
   const folder = makeTempDir()
   const keys = ports.map(() => NodeGroup.generateKey())
   const nodes = (order: ReadonlyArray<number>) =>
@@ -109,7 +109,7 @@ const clients = ({ folder }: Place) =>
 
 describe("a host with nodes of two groups", () => {
   it.live.each([
-    ["streams", "link", [3, 6]],
+    ["streams", "http2", [3, 6]],
     ["a stream, and unary calls of their own", "unary", [6, 6]]
   ] as const)("that speak over %s: both answer", ([, transport, expected]) =>
     Effect.gen(function* () {

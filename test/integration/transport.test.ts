@@ -219,5 +219,5 @@ it("says so if the listener at an address is no node", async () => {
   const dialled = makeConnectTransport(limits).dial(`tcp://127.0.0.1:${port}`, plain.events)
   dialled.send(frame(9))
   await plain.until(() => plain.closes.length > 0)
-  assert.match(plain.closes[0]!, /before the link began: a proxy there needs "transport": "link"/)
+  assert.match(plain.closes[0]!, /before the link began: a proxy there needs "transport": "http2"/)
 })

@@ -16,11 +16,11 @@ import { findFreePorts, makeTempDir } from "../support/processes.ts"
 const NODES = [1, 2, 3, 4]
 
 /** Makes a Byzantine group of four with keys, whose members use unary calls. */
-const makeGroup = async (links: string) => {
+const makeGroup = async (security: string) => {
   const folder = join(makeTempDir(), "keys")
   const addresses = (await findFreePorts(NODES.length)).map((port) => `127.0.0.1:${port}`)
   const at = addresses.flatMap((address) => ["--address", address])
-  const args = ["--group", "calls", "--nodes", "4", "--out", folder, ...at, "--security", links]
+  const args = ["--group", "calls", "--nodes", "4", "--out", folder, ...at, "--security", security]
   expect(runKeygen(args)).toMatchObject({ code: 0 })
   const config = JSON.parse(readFileSync(join(folder, "group.json"), "utf8"))
   const file = (transport: string): string => {
@@ -58,9 +58,9 @@ const makeGroup = async (links: string) => {
   return { addresses, start, call }
 }
 
-describe.each(["plaintext", "encrypted"])("members with %s links", (links) => {
+describe.each(["plaintext", "encrypted"])("members with %s links", (security) => {
   it("answer clients, small and large", async () => {
-    const { start, call } = await makeGroup(links)
+    const { start, call } = await makeGroup(security)
     for (const id of NODES) await start(id)
     const broadcast = call()
     for (let i = 0; i < 20; i++) expect(await broadcast(`${i}`)).toBe(`${i}`)
@@ -103,7 +103,7 @@ describe("a member by calls", () => {
   it("refuses members of another transport, and calls that are none of theirs", async () => {
     const { addresses, start } = await makeGroup("plaintext")
     await start(2)
-    await start(3, "link")
+    await start(3, "http2")
     const [, unary, link] = addresses as [string, string, string]
     const of = (group: string) => ({ ...HANDSHAKE, "quorate-group": group })
     const handshake = "/quorate.v1.Peer/Handshake"
@@ -127,8 +127,8 @@ describe("a member by calls", () => {
     for (const [id, transport] of [
       [1, "unary"],
       [2, "unary"],
-      [3, "link"],
-      [4, "link"]
+      [3, "http2"],
+      [4, "http2"]
     ] as const) {
       await start(id, transport)
     }

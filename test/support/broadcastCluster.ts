@@ -23,7 +23,7 @@ export interface ClusterOptions {
   readonly listen?: ReadonlyArray<string>
   readonly member?: NodeGroup.MemberOptions
   /** The strength of links; default: plaintext. */
-  readonly links?: "encrypted"
+  readonly security?: "encrypted"
   /** The transport between members; default: links. */
   readonly transport?: "unary"
 }
@@ -31,21 +31,21 @@ export interface ClusterOptions {
 interface FileParts {
   readonly addresses: ReadonlyArray<string>
   readonly tls: boolean | undefined
-  readonly links: string | undefined
+  readonly security: string | undefined
   readonly transport: string | undefined
   readonly keys: ReadonlyArray<NodeGroup.GeneratedKey>
 }
 
-const groupFile = ({ addresses, tls, links, transport, keys }: FileParts): string => {
+const groupFile = ({ addresses, tls, security, transport, keys }: FileParts): string => {
   const file = join(makeTempDir(), "group.json")
   const nodes = addresses.map((address, i) => ({
     id: i + 1,
     address,
     ...(tls && { tls }),
-    ...(links && { key: keys[i]!.publicKey })
+    ...(security && { key: keys[i]!.publicKey })
   }))
   const group = { group: "proxied", faults: "byzantine", durable: false, nodes }
-  writeFileSync(file, JSON.stringify({ ...group, links, clients: "any", transport }))
+  writeFileSync(file, JSON.stringify({ ...group, security, clients: "any", transport }))
   return file
 }
 
@@ -64,8 +64,8 @@ export class BroadcastCluster {
   private constructor(shape: ClusterOptions, listen: ReadonlyArray<string>) {
     this.shape = shape
     this.listen = listen
-    const { between = listen, before = between, tls, links, transport } = shape
-    const same = { links, transport, keys: this.keys }
+    const { between = listen, before = between, tls, security, transport } = shape
+    const same = { security, transport, keys: this.keys }
     this.members = groupFile({ addresses: between, tls: tls?.between, ...same })
     this.file = groupFile({ addresses: before, tls: tls?.before, ...same })
   }
@@ -82,10 +82,10 @@ export class BroadcastCluster {
   }
 
   async node(id: number): Promise<void> {
-    const { links, member } = this.shape
+    const { security, member } = this.shape
     const key = join(makeTempDir(), "key.pem")
     writeFileSync(key, this.keys[id - 1]!.privateKey, { mode: 0o600 })
-    const options = { listen: this.listen[id - 1]!, ...member, ...(links && { key }) }
+    const options = { listen: this.listen[id - 1]!, ...member, ...(security && { key }) }
     const layer = Replica.layer(Bracha).pipe(
       Layer.provide(NodeGroup.layerMember(this.members, id, options))
     )

@@ -26,7 +26,7 @@ import { RealGroup, type RealTransport } from "./realGroup.ts"
 export interface RealRunOptions {
   readonly transport: RealTransport
   /** Default: plaintext. */
-  readonly links?: SecurityLevel
+  readonly security?: SecurityLevel
   readonly spec: ProtocolSpec
   readonly descriptor: DescService
   readonly nodes: number

@@ -29,7 +29,7 @@ export const startSigning = (
     const { size = 4, faults = "byzantine", carrierOf = (_, it) => it } = options
     const testGroup = yield* makeTestGroup(kind, { size, faults })
     const nodes = testGroup.config.nodes.map((n, i) => ({ ...n, key: pairs[i]!.publicKey }))
-    const config = { ...testGroup.config, links: "plaintext", nodes } as const
+    const config = { ...testGroup.config, security: "plaintext", nodes } as const
     const group = Layer.orDie(Group.layer(config))
     const over = (layer: typeof testGroup.layer, change: (it: Transport["Service"]) => typeof it) =>
       Layer.merge(

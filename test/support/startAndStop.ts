@@ -7,7 +7,9 @@ import { Bracha, ReliableBroadcast } from "./services.ts"
 const node = Replica.layer(Bracha).pipe(Layer.provide(NodeGroup.layerMember("group.json", 1)))
 const client = ReliableBroadcast.layer.pipe(
   Layer.provide(
-    NodeGroup.layerFile("group.json", { transport: process.argv[2] === "unary" ? "unary" : "link" })
+    NodeGroup.layerFile("group.json", {
+      transport: process.argv[2] === "unary" ? "unary" : "http2"
+    })
   )
 )
 const call = ReliableBroadcast.use((rb) => rb.broadcast({ text: "a" }))

@@ -114,7 +114,7 @@ const KINDS = [
 /** Starts a group with keys and an operator. Returns its file, and the file of each key. */
 const start = async (
   { config, size, protocol }: (typeof KINDS)[number],
-  { plainClients, nodes: count }: { readonly plainClients: boolean; readonly nodes: number }
+  { allowAnonymous, nodes: count }: { readonly allowAnonymous: boolean; readonly nodes: number }
 ) => {
   const folder = makeTempDir()
   const files = new Map<string, string>()
@@ -130,7 +130,7 @@ const start = async (
     durable: true,
     ...config,
     operators: [makeKey("operator")],
-    ...(plainClients ? { clients: "any", plainClients } : { clients: [makeKey("listed")] }),
+    ...(allowAnonymous ? { clients: "any", allowAnonymous } : { clients: [makeKey("listed")] }),
     nodes: ports.map((port, i) => ({
       id: i + 1,
       address: `127.0.0.1:${port}`,
@@ -202,8 +202,8 @@ const connected = async (file: string, key: string) => {
 it.each(KINDS)("$kind", async (kind) => {
   const { client, service } = kind
   const cells = cellsOf(kind.kind)
-  const closed = await start(kind, { plainClients: false, nodes: kind.size })
-  const open = await start(kind, { plainClients: true, nodes: kind.size })
+  const closed = await start(kind, { allowAnonymous: false, nodes: kind.size })
+  const open = await start(kind, { allowAnonymous: true, nodes: kind.size })
   const found = {
     "Anyone with network access, without a key": await done(plainWith(closed.address, service)),
     "Anyone with network access, with an unlisted key": await done(client(closed.file, undefined)),
@@ -213,7 +213,7 @@ it.each(KINDS)("$kind", async (kind) => {
     'Any client with a key, if the file has `"clients": "any"`': await done(
       client(open.file, undefined)
     ),
-    'A standard gRPC or Connect client, if it also has `"plainClients": true`': await done(
+    'A standard gRPC or Connect client, if it also has `"allowAnonymous": true`': await done(
       plainWith(open.address, service)
     )
   }
@@ -221,7 +221,7 @@ it.each(KINDS)("$kind", async (kind) => {
 })
 
 it("only operators back up a state: it has what the application shows to some alone", async () => {
-  const { file, address, keyOf } = await start(KINDS[1], { plainClients: true, nodes: 4 })
+  const { file, address, keyOf } = await start(KINDS[1], { allowAnonymous: true, nodes: 4 })
   const backUp = (key?: string) => {
     const links = NodeGroup.layerFile(file, { key })
     return Effect.runPromise(Effect.provide(pbftBackup, Layer.provideMerge(Pbft.layer, links)))
@@ -235,7 +235,7 @@ it("only operators back up a state: it has what the application shows to some al
 })
 
 it("whoever was an operator is none any more in a group that has gone on without him", async () => {
-  const { file, keyOf } = await start(KINDS[0], { plainClients: true, nodes: 3 })
+  const { file, keyOf } = await start(KINDS[0], { allowAnonymous: true, nodes: 3 })
   const group = JSON.parse(readFileSync(file, "utf8"))
   const olga = await connected(file, keyOf("operator"))
   const former = await connected(file, keyOf("operator"))

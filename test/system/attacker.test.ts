@@ -29,8 +29,8 @@ let group: RealGroup
 let client: GroupClient
 beforeAll(async () => {
   group = await RealGroup.open({
-    transport: "link",
-    links: "encrypted",
+    transport: "http2",
+    security: "encrypted",
     nodes: 4,
     model: "byzantine",
     seed: 1,
@@ -162,7 +162,7 @@ it("a recorded handshake with all later bytes is refused when it is repeated", a
 it.each([
   ["another group", { name: "other" }],
   ["another digest", { digest: new Uint8Array(32) }],
-  ["the same group with plaintext links", { links: "plaintext" }]
+  ["the same group with plaintext links", { security: "plaintext" }]
 ])("a client of %s is refused", async (_, other) => {
   const before = refusals()
   const result = await call(group.client({ group: other }), "foreign", 3_000)

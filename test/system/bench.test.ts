@@ -87,10 +87,10 @@ describe("npm run tool -- figures", () => {
 
 describe("npm run bench", () => {
   it.each([
-    ["quorum-call", "link", 3],
-    ["link", "link", 1],
-    ["engine", "link", 4],
-    ["proofs", "link", 1]
+    ["quorum-call", "http2", 3],
+    ["link", "http2", 1],
+    ["engine", "http2", 4],
+    ["proofs", "http2", 1]
   ])("%s on %s", async (name, transport, nodes) => {
     const result = await measure(name, "--transport", transport, "--inflight", "8")
     expect(result).toMatchObject({ bench: name, transport, nodes, inflight: 8, errors: 0 })
@@ -187,7 +187,7 @@ describe("npm run bench", () => {
     [["raw", "unary"], "one benchmark a run"],
     [["raw", "--nodes", "0"], "--nodes is a whole number"],
     [["raw", "--seconds", "soon"], "--seconds is a number of seconds"],
-    [["raw", "--transport", "unary"], "raw runs on --transport link"],
+    [["raw", "--transport", "unary"], "raw runs on --transport http2"],
     [["raw", "--links", "encrypted"], "raw runs on --links plaintext"],
     [["raw", "--sites", "bench/none.json"], "no such file"],
     [["raw", "--sites", "bench/world.json", "--site", "Mars"], 'no site "Mars"; it has Ireland'],

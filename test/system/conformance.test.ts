@@ -29,7 +29,7 @@ it("the checkers find a wrong answer on real sockets", async () => {
   const { throws } = SCENARIOS
   const planted = { throws: { node: 2, over: otherwise } }
   const few = throws.choices.slice(0, 8)
-  const options = { ...throws, choices: few, faults: planted, transport: "link", seed: 1 } as const
+  const options = { ...throws, choices: few, faults: planted, transport: "http2", seed: 1 } as const
   const { failure } = await runRealGroup(options)
   expect(failure).toMatch(
     /agreement: node \d answered call \d of session .* with {text: .*}, node \d with {text: /

@@ -26,7 +26,7 @@ const attack = async (program: URL, more = {}): Promise<unknown> => {
   return JSON.parse(output.trimEnd().split("\n").at(-1)!)
 }
 /** Otherwise they are refused before they reach what an attack is about. */
-const OPEN = { plainClients: true }
+const OPEN = { allowAnonymous: true }
 const says = (text: string) => expect.stringContaining(text)
 
 const NO_KEY = "a client that has proven no key may not"

@@ -36,7 +36,7 @@ describe("a curve of memory", () => {
   })
 })
 
-describe.each(["link", "unary"])("a slice of the soak, clients on %s", (transport) => {
+describe.each(["http2", "unary"])("a slice of the soak, clients on %s", (transport) => {
   it("answers and delivers each call once, though connections are cut", async () => {
     const calls = 400
     const args = ["--calls", String(calls), "--cut-every", "40", "--transport", transport]

@@ -28,7 +28,7 @@ after the first tenth of the calls, and no table may exceed its limit.
   --interrupt P     percent of the calls that the client interrupts at random moments; default 0
   --cut-every MS    one connection each MS milliseconds; default 200; 0: none
   --seed S          decides which connection is cut; default 1
-  --transport T     link | unary: how the client calls | unary-alone: nodes too; default link
+  --transport T     http2 | unary: how the client calls | unary-alone: nodes too; default http2
   --links L         plaintext | encrypted; default plaintext
   --durable         nodes log their messages to disk
   --json            one JSON object on stdout
@@ -66,7 +66,7 @@ const readOptions = () => {
         interrupt: { type: "string", default: "0" },
         "cut-every": { type: "string", default: "200" },
         seed: { type: "string", default: "1" },
-        transport: { type: "string", default: "link" },
+        transport: { type: "string", default: "http2" },
         links: { type: "string", default: "plaintext" },
         durable: { type: "boolean", default: false },
         json: { type: "boolean", default: false },
@@ -86,7 +86,7 @@ const readOptions = () => {
     interrupt: parseInteger("interrupt", values.interrupt, 0, 100),
     cutEveryMs: parseInteger("cut-every", values["cut-every"], 0, 3_600_000),
     seed: parseInteger("seed", values.seed, 1, 1_000_000),
-    transport: parseChoice("transport", values.transport, ["link", "unary", "unary-alone"]),
+    transport: parseChoice("transport", values.transport, ["http2", "unary", "unary-alone"]),
     links: parseChoice("links", values.links, ["plaintext", "encrypted"]),
     durable: values.durable,
     json: values.json

@@ -78,7 +78,7 @@ export interface ClusterOptions {
   readonly open: number
   readonly interrupt: number
   readonly seed: number
-  readonly transport: "link" | "unary" | "unary-alone"
+  readonly transport: "http2" | "unary" | "unary-alone"
   readonly links: "plaintext" | "encrypted"
   readonly durable: boolean
 }
@@ -104,9 +104,9 @@ export const startCluster = async (
     group: "soak",
     faults: "byzantine",
     durable,
-    links,
+    security: links,
     clients: "any",
-    transport: transport === "unary-alone" ? "unary" : "link",
+    transport: transport === "unary-alone" ? "unary" : "http2",
     nodes: targets.map((address, i) => ({
       address,
       ...(links !== "plaintext" && { key: keys[i]!.publicKey })

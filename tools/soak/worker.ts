@@ -23,7 +23,7 @@ export interface StartMessage {
         readonly open: number
         /** Percent of the calls that the client interrupts. */
         readonly interrupt: number
-        readonly transport?: "link" | "unary"
+        readonly transport?: "http2" | "unary"
       }
 }
 /** `enough` makes the client start no more calls. */

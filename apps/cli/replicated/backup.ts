@@ -200,7 +200,7 @@ const initDataDir = (
     f: 0,
     durable: true,
     ...(stateBytesMax > 0 && { stateBytesMax }),
-    ...(!isLoopback(address) && { links: "plaintext" }),
+    ...(!isLoopback(address) && { security: "plaintext" }),
     nodes: [{ id: 1, address }]
   }
   const plan = toPlan({ ...first, epoch: 2 })

@@ -78,7 +78,7 @@ describe("roles", () => {
     const state = initialState()
     for (const [by, why] of [
       [ANN, /^the client (aa){32} is no operator of the group: list it under "operators"/],
-      [NOBODY, /^only operators may do this, .*: write "links": "encrypted" and "operators"/]
+      [NOBODY, /^only operators may do this, .*: write "security": "encrypted" and "operators"/]
     ] as const)
       for (const command of [grant(ANN, true), revoke(ANN, true), roles])
         expect(run(state, by, command).denied).toMatch(why)

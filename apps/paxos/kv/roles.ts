@@ -66,7 +66,7 @@ const ROLE_OPERATIONS: ReadonlySet<string | undefined> = new Set(["grant", "revo
 export const formatNotOperator = (clientKey: Uint8Array): string => {
   const list = 'list it under "operators" in each group file, and restart the nodes'
   if (clientKey.length > 0) return `${formatClient(clientKey)} is no operator of the group: ${list}`
-  const remedy = 'write "links": "encrypted" and "operators" into each group file'
+  const remedy = 'write "security": "encrypted" and "operators" into each group file'
   return `only operators may do this, and this client has proven no key: ${remedy}`
 }
 

@@ -94,7 +94,7 @@ export const joinCrashGroup = <State>(
         dataDir: join(data.path, `${id}`),
         listen,
         // Whoever may connect is trusted. New instances ask for a place without knowing the group.
-        plainClients: true,
+        allowAnonymous: true,
         init: !isTaken,
         operator: (running) => {
           calls.reconfigurator = running

@@ -203,7 +203,7 @@ export class Cluster {
       return { id, address: replica.address, key: toHex(publicKey) }
     })
     const { groupName: group, epoch } = this
-    return { group, epoch, faults: "byzantine", durable: true, links: "encrypted", nodes }
+    return { group, epoch, faults: "byzantine", durable: true, security: "encrypted", nodes }
   }
 }
 

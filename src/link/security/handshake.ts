@@ -105,7 +105,7 @@ const rejectSecurityLevel = (
   if (ours.length === 0)
     return makeRejection("not_ready", "this host has no group now", "try again")
   const what = `the other side wants its link ${theirs}, this one ${ours.join(" or ")}`
-  return makeRejection("unauthenticated", what, 'write the same "links" in both group files')
+  return makeRejection("unauthenticated", what, 'write the same "security" in both group files')
 }
 
 /** Nothing revives a handshake that has failed. */

@@ -101,19 +101,19 @@ const checkGroup = (
   group: Group["Service"],
   where: string
 ): Effect.Effect<void, GroupConfigError> => {
-  if (group.links === "plaintext") {
+  if (group.security === "plaintext") {
     const what = "discovery requires encrypted links, because any host could pose as a member"
     const remedy =
       group.keys.size === 0
         ? "create keys with npx quorate keygen --from FILE --out DIR"
-        : 'set "links" to "encrypted"'
+        : 'set "security" to "encrypted"'
     return makeConfigError(where, what, remedy)
   }
   if (group.transport === "unary")
     return makeConfigError(
       where,
       'discovery does not support transport "unary"',
-      'use "link" or "tcp"'
+      'use "http2" or "tcp"'
     )
   if (new Set([...group.addresses.values()].map(isTlsAddress)).size > 1) {
     const what = "discovery cannot tell whether an address needs TLS, because the nodes differ"

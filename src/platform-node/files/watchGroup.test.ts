@@ -29,7 +29,7 @@ it.effect("a client follows its group file, and warns once of a version that it 
     )
     const versions = [
       {},
-      { links: "plaintext", nodes: nodes(11) },
+      { security: "plaintext", nodes: nodes(11) },
       { nodes: "none" },
       { nodes: nodes(11, 4) },
       { epoch: 2, nodes: nodes(11, 4) },

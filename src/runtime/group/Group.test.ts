@@ -113,12 +113,12 @@ const wrong: ReadonlyArray<readonly [string, unknown, RegExp]> = [
   [
     "a transport that is none",
     { ...config, transport: "carrier pigeon" },
-    /^g\.json: "transport": "carrier pigeon" is no transport; write "link", "tcp" or "unary"$/
+    /^g\.json: "transport": "carrier pigeon" is no transport; write "http2", "tcp" or "unary"$/
   ],
   [
     "tcp links with TLS",
     { ...nodes({ id: 1, address: "127.0.0.1:7001", tls: true }), transport: "tcp" },
-    /^g\.json: "transport" is "tcp", which has no TLS, .*; write "links": "encrypted" in place of/
+    /^g\.json: "transport" is "tcp", which has no TLS, .*; write "security": "encrypted" in place/
   ],
   [
     "a quorum of strangers",
@@ -271,14 +271,14 @@ const linked = (addresses: ReadonlyArray<string>, keyed: boolean, more: object =
 })
 
 it("defaults to plaintext links only without keys and on one machine", () => {
-  const links = (...args: Parameters<typeof linked>) => parsed(linked(...args)).links
-  assert.equal(links(near, false), "plaintext")
-  assert.equal(links(near, true), "encrypted")
-  assert.equal(links(near, true, { links: "encrypted" }), "encrypted")
-  assert.equal(links(far, true), "encrypted")
-  assert.equal(links(far, true, { links: "encrypted" }), "encrypted")
-  assert.equal(links(far, true, { links: "plaintext" }), "plaintext")
-  assert.equal(links(far, false, { links: "plaintext" }), "plaintext")
+  const security = (...args: Parameters<typeof linked>) => parsed(linked(...args)).security
+  assert.equal(security(near, false), "plaintext")
+  assert.equal(security(near, true), "encrypted")
+  assert.equal(security(near, true, { security: "encrypted" }), "encrypted")
+  assert.equal(security(far, true), "encrypted")
+  assert.equal(security(far, true, { security: "encrypted" }), "encrypted")
+  assert.equal(security(far, true, { security: "plaintext" }), "plaintext")
+  assert.equal(security(far, false, { security: "plaintext" }), "plaintext")
   const elsewhere = [
     "example.org:1",
     "0.0.0.0:1",
@@ -287,7 +287,7 @@ it("defaults to plaintext links only without keys and on one machine", () => {
     "[fe80::1]:1"
   ]
   for (const address of elsewhere) {
-    assert.equal(links([address, ...near], true), "encrypted", address)
+    assert.equal(security([address, ...near], true), "encrypted", address)
     const told = refusal(linked([...near, address], false))
     const what = "is not on this machine, and nodes have no keys; make keys with npx quorate keygen"
     assert.include(told, `g.json: node 4's address ${address} ${what}`)
@@ -297,7 +297,7 @@ it("defaults to plaintext links only without keys and on one machine", () => {
 it("has them whether nodes are dialled with TLS or not", () => {
   const secure = (addresses: ReadonlyArray<string>) => {
     const group = linked(addresses, true)
-    return parsed({ ...group, nodes: group.nodes.map((node) => ({ ...node, tls: true })) }).links
+    return parsed({ ...group, nodes: group.nodes.map((node) => ({ ...node, tls: true })) }).security
   }
   assert.deepEqual([near, far].map(secure), ["encrypted", "encrypted"])
 })
@@ -307,17 +307,17 @@ it("lets a node listen for other machines only with keys or explicit plaintext l
     checkListenAddress(parsed(linked(near, keyed, more)), listen)
   assert.match(problem("0.0.0.0:1", {})!.what, /^0\.0\.0\.0:1 is reached from other machines, /)
   assert.isUndefined(problem("127.0.0.1:9", {}))
-  assert.isUndefined(problem("0.0.0.0:1", { links: "plaintext" }))
+  assert.isUndefined(problem("0.0.0.0:1", { security: "plaintext" }))
   assert.isUndefined(problem("0.0.0.0:1", {}, true))
 })
 
 it("refuses unknown strengths, and strengths that need keys where there are none", () => {
-  for (const links of ["mac", "", 1, null, ["plaintext"]]) {
-    const names = /^g\.json: "links": .* is no strength; write "plaintext" or "encrypted"$/
-    assert.match(refusal(linked(near, true, { links })), names)
+  for (const security of ["mac", "", 1, null, ["plaintext"]]) {
+    const names = /^g\.json: "security": .* is no security level; write "plaintext" or "encrypted"$/
+    assert.match(refusal(linked(near, true, { security })), names)
   }
-  const keyless = /^g\.json: "links": encrypted links need a key of each node; make keys with/
-  assert.match(refusal(linked(near, false, { links: "encrypted" })), keyless)
+  const keyless = /^g\.json: "security": encrypted links need a key of each node; make keys with/
+  assert.match(refusal(linked(near, false, { security: "encrypted" })), keyless)
 })
 
 it("admits only members and listed clients unless the file opens the group", () => {
@@ -363,20 +363,20 @@ it("takes a list of operators, which may link, and gives no rights to plain clie
 
   const plaintext = parsed(linked(near, false))
   assert.deepEqual(getCaller(plaintext, key), { key: new Uint8Array(), isOperator: true })
-  const why = /"operators": on plaintext links no client proves its key; write "links": "enc/
+  const why = /"operators": on plaintext links no client proves its key; write "security": "enc/
   assert.match(refusal(linked(near, false, { operators: [key] })), why)
 })
 
 it("serves plain clients only if its file says so, or on one machine with plaintext links", () => {
   const serves = (...args: Parameters<typeof linked>) => allowsAnonymous(parsed(linked(...args)))
   assert.isTrue(serves(near, false))
-  assert.isFalse(serves(near, false, { plainClients: false }))
+  assert.isFalse(serves(near, false, { allowAnonymous: false }))
   assert.isFalse(serves(near, true))
   assert.isFalse(serves(far, true, { clients: "any" }))
-  assert.isFalse(serves(far, true, { links: "plaintext" }))
-  assert.isTrue(serves(far, true, { clients: "any", plainClients: true }))
-  const told = refusal(linked(far, true, { plainClients: true }))
-  assert.match(told, /"plainClients" admits callers without a key, but the group is closed/)
+  assert.isFalse(serves(far, true, { security: "plaintext" }))
+  assert.isTrue(serves(far, true, { clients: "any", allowAnonymous: true }))
+  const told = refusal(linked(far, true, { allowAnonymous: true }))
+  assert.match(told, /"allowAnonymous" admits callers without a key, but the group is closed/)
 })
 
 it("has the same digest with other links and clients, which each host decides itself", () => {
@@ -384,8 +384,8 @@ it("has the same digest with other links and clients, which each host decides it
     Buffer.from(parsed(linked(far, true, more)).digest).toString("hex")
   const demands = [
     {},
-    { links: "plaintext" },
-    { links: "encrypted" },
+    { security: "plaintext" },
+    { security: "encrypted" },
     { clients: [] },
     { operators: [] }
   ]
@@ -396,9 +396,12 @@ it("has a notice for plaintext links", () => {
   const notice = (...args: Parameters<typeof linked>) =>
     getPlaintextWarning(parsed(linked(...args)))
   assert.match(notice(near, false)!, /^links are plaintext: any process of this machine can /)
-  assert.match(notice(far, true, { links: "plaintext" })!, /: whoever reaches an address of the /)
+  assert.match(
+    notice(far, true, { security: "plaintext" })!,
+    /: whoever reaches an address of the /
+  )
   assert.isUndefined(notice(far, true))
-  const { nodes, ...plain } = linked(far, true, { links: "plaintext" })
+  const { nodes, ...plain } = linked(far, true, { security: "plaintext" })
   const tls = { ...plain, nodes: nodes.map((node) => ({ ...node, tls: true })) }
   assert.match(getPlaintextWarning(parsed(tls))!, /^TLS protects the links /)
 })

@@ -15,7 +15,7 @@ export { GroupConfigError } from "./errors.ts"
 export type { Addresses } from "./nodeLists.ts"
 export { isAddress, parseGroup } from "./parseGroup.ts"
 
-export type TransportKind = "link" | "tcp" | "unary"
+export type TransportKind = "http2" | "tcp" | "unary"
 
 /** The contents of a group file. */
 export interface GroupConfig {
@@ -47,9 +47,9 @@ export interface GroupConfig {
    * else can read or change a message. Default: `encrypted`. Only a group that has no keys and runs
    * entirely on this machine defaults to `plaintext`.
    */
-  readonly links?: SecurityLevel
+  readonly security?: SecurityLevel
   /**
-   * How members reach each other. `link` (default): one long-lived stream over HTTP/2. `tcp`: the
+   * How members reach each other. `http2` (default): one long-lived stream over HTTP/2. `tcp`: the
    * same without HTTP/2, which takes less CPU; for networks without proxies and TLS. `unary`:
    * ordinary Connect calls, for networks that let nothing else pass; the same in every file.
    */
@@ -77,7 +77,7 @@ export interface GroupConfig {
    * gRPC client. Default: true only where all nodes are on this machine, and links are plaintext.
    * On encrypted links it requires `"clients": "any"`.
    */
-  readonly plainClients?: boolean
+  readonly allowAnonymous?: boolean
   /**
    * Public keys of the clients that may operate the group, for example change its members. In a
    * crash group the keys of the members may, too.
@@ -105,8 +105,8 @@ export interface ParsedGroup {
   readonly durable: boolean
   /** Ed25519 public keys, 32 bytes each: of all members, or of none. */
   readonly keys: ReadonlyMap<NodeId, Uint8Array>
-  readonly links: SecurityLevel
-  /** False: `links` is the default, not a value of the file. */
+  readonly security: SecurityLevel
+  /** False: `security` is the default, not a value of the file. */
   readonly hasExplicitSecurity: boolean
   readonly transport: TransportKind
   readonly voteFanOut: number
@@ -114,10 +114,12 @@ export interface ParsedGroup {
   /** The keys of the listed clients, in hexadecimal, or `"any"` if the group is open. */
   readonly clients: ReadonlySet<string> | "any"
   /** `undefined`: the file does not say it. See `allowsAnonymous`. */
-  readonly plainClients: boolean | undefined
+  readonly allowAnonymous: boolean | undefined
   /** Keys of the operators, in hexadecimal; `undefined`: the file names none. */
   readonly operators: ReadonlySet<string> | undefined
-  /** SHA-256 of all that members must agree on: not of addresses, links, clients and operators. */
+  /**
+   * SHA-256 of all that members must agree on: not of addresses, security, clients and operators.
+   */
   readonly digest: Uint8Array
   /** Calls `changed` with each later version of the group. Absent: nobody watches its file. */
   readonly watch?: (changed: (group: ParsedGroup) => void) => Effect.Effect<never>

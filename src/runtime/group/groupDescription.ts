@@ -17,13 +17,13 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
     epoch,
     faults,
     durable,
-    links,
+    security,
     hasExplicitSecurity,
     transport,
     voteFanOut,
     stateBytesMax,
     clients,
-    plainClients,
+    allowAnonymous,
     operators,
     system
   } = group
@@ -37,12 +37,12 @@ export const toEpochPlan = (group: Group["Service"]): GroupPlan => {
     ...(learners && { learners: learners.named, agree: learners.agree }),
     ...(learners?.allowStalls && { allowStalls: true }),
     ...(Object.keys(system.rules).length > 0 && { quorums: system.rules }),
-    ...(hasExplicitSecurity && { links }),
+    ...(hasExplicitSecurity && { security }),
     transport,
     ...(voteFanOut > 0 && { voteFanOut }),
     ...(stateBytesMax !== LIMITS.stateBytesMax && { stateBytesMax }),
-    ...(links === "encrypted" && { clients: clients === "any" ? clients : [...clients].sort() }),
-    ...(plainClients !== undefined && { plainClients }),
+    ...(security === "encrypted" && { clients: clients === "any" ? clients : [...clients].sort() }),
+    ...(allowAnonymous !== undefined && { allowAnonymous }),
     ...(operators && { operators: [...operators].sort() }),
     nodes: system.members.map((id) => {
       const address = group.addresses.get(id)!
@@ -68,7 +68,7 @@ export const toGroupConfig = ({ system, description }: EpochPlan): GroupConfig =
   return {
     ...config,
     ...(f !== undefined && !isDefault && { f }),
-    ...(transport !== "link" && { transport }),
+    ...(transport !== "http2" && { transport }),
     nodes: plain
   }
 }

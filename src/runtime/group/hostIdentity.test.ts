@@ -17,7 +17,7 @@ import { deriveAnonymousKey } from "../../../src/wire/signedBytes.ts"
 import { alice, bob, eve, makeDialer, runHandshake } from "../../../test/support/handshakes.ts"
 
 /** Alice is node 1, Bob is node 2, and Eve is no member. */
-const group = (links: SecurityLevel, clients?: ReadonlyArray<Uint8Array>): AccessConfig => ({
+const group = (security: SecurityLevel, clients?: ReadonlyArray<Uint8Array>): AccessConfig => ({
   addresses: new Map([
     [1, "127.0.0.1:7001"],
     [2, "127.0.0.1:7002"]
@@ -27,9 +27,9 @@ const group = (links: SecurityLevel, clients?: ReadonlyArray<Uint8Array>): Acces
     [2, bob.publicKey]
   ]),
   faults: "crash",
-  links,
+  security,
   clients: clients === undefined ? "any" : new Set(clients.map(toHex)),
-  plainClients: undefined,
+  allowAnonymous: undefined,
   operators: undefined
 })
 const hello = (node: number, clientKey = NO_BYTES): Hello => ({
@@ -78,10 +78,10 @@ describe("a channel on a link that is not plaintext", () => {
 
   it("needs a link that is as strong as its group asks, or stronger", () => {
     const strengths: ReadonlyArray<SecurityLevel> = ["plaintext", "encrypted"]
-    const taken = strengths.map((links) =>
+    const taken = strengths.map((security) =>
       strengths.map((strength) => {
         const key = strength === "plaintext" ? undefined : bob.publicKey
-        return code(group(links), hello(2), session(strength, key)) === undefined
+        return code(group(security), hello(2), session(strength, key)) === undefined
       })
     )
     expect(taken).toEqual([
@@ -92,7 +92,7 @@ describe("a channel on a link that is not plaintext", () => {
   })
 
   it("is of a plain client without a key if a member brings it, and the group serves them", () => {
-    const open = { ...ours, plainClients: true }
+    const open = { ...ours, allowAnonymous: true }
     const brought = (by: typeof bob, its: AccessConfig = open) =>
       code(its, hello(0, deriveAnonymousKey(by.publicKey)), session("encrypted", by.publicKey))
     expect(brought(bob)).toBeUndefined()
@@ -153,13 +153,13 @@ describe("the handshakes of a group", () => {
 
 describe("calls outside links", () => {
   it("are accepted with plaintext links, and from plain clients if the group serves them", () => {
-    const serving = (links: SecurityLevel, plainClients: boolean): AccessConfig => ({
-      ...group(links),
-      plainClients
+    const serving = (security: SecurityLevel, allowAnonymous: boolean): AccessConfig => ({
+      ...group(security),
+      allowAnonymous
     })
-    const taken = (["plaintext", "encrypted"] as const).flatMap((links) => [
-      serving(links, true),
-      serving(links, false)
+    const taken = (["plaintext", "encrypted"] as const).flatMap((security) => [
+      serving(security, true),
+      serving(security, false)
     ])
     expect(
       taken.map((it) => [

@@ -35,12 +35,12 @@ const toKeyOptions = ({ signer, suite }: Identity) => ({
  * name.
  */
 export const getLinkTarget = (
-  { addresses, keys, links, transport }: AccessConfig & Pick<Group["Service"], "transport">,
+  { addresses, keys, security, transport }: AccessConfig & Pick<Group["Service"], "transport">,
   node: NodeId
 ): Pick<LinkTarget, "name" | "address" | "key"> => {
-  const key = links === "plaintext" ? undefined : keys.get(node)
+  const key = security === "plaintext" ? undefined : keys.get(node)
   const address = `${transport === "tcp" ? "tcp://" : ""}${addresses.get(node)}`
-  return { name: `${address} ${links} ${key === undefined ? "" : toHex(key)}`, address, key }
+  return { name: `${address} ${security} ${key === undefined ? "" : toHex(key)}`, address, key }
 }
 
 /**
@@ -54,7 +54,7 @@ export const makeAcceptHandshake = (
 ): Handshake =>
   makeAcceptorHandshake({
     ...toKeyOptions(identity),
-    securityLevels: [...new Set(groups.map(({ links }) => links))],
+    securityLevels: [...new Set(groups.map(({ security }) => security))],
     allow: (key) => (admits(key) ? undefined : rejectUnlistedKey(key))
   })
 
@@ -67,7 +67,7 @@ export const makeDialHandshake = (
   const expectedKey = group.keys.get(node)
   return makeDialerHandshake({
     ...toKeyOptions(identity),
-    security: group.links,
+    security: group.security,
     ...(expectedKey && { expectedKey })
   })
 }
@@ -80,11 +80,11 @@ export const checkAdmitted = (
   group: AccessConfig,
   peerKey: Uint8Array | undefined
 ): Goodbye | undefined => {
-  if (group.links === "plaintext") return undefined
+  if (group.security === "plaintext") return undefined
   if (peerKey !== undefined)
     return canConnect(group, peerKey) ? undefined : rejectUnlistedKey(peerKey)
   const what = "the group's links are encrypted, and this one is plaintext"
-  return rejectIdentity(`${what}: write the same "links" in every group file`)
+  return rejectIdentity(`${what}: write the same "security" in every group file`)
 }
 
 /** Refuses a channel whose hello names a node or client that its host has not proven to be. */
@@ -93,7 +93,7 @@ export const checkIdentity = (
   theirs: Hello,
   session: LinkSession | undefined
 ): Goodbye | undefined => {
-  if (group.links === "plaintext") return undefined
+  if (group.security === "plaintext") return undefined
   const shown = session?.auth?.peerKey
   const rejected = checkAdmitted(group, shown)
   if (rejected !== undefined || shown === undefined) return rejected
@@ -119,14 +119,14 @@ export const checkUnaryAccess = (
   isPlainClient: boolean
 ): string | undefined => {
   if (isPlainClient) return allowsAnonymous(group) ? undefined : ANONYMOUS_DENIED
-  if (group.links === "plaintext") return undefined
-  const remedy = 'call over links (transport "link")'
-  return `the group's links are ${group.links}, and this call came outside any: ${remedy}`
+  if (group.security === "plaintext") return undefined
+  const remedy = 'call over links (transport "http2")'
+  return `the group's links are ${group.security}, and this call came outside any: ${remedy}`
 }
 
 const ANONYMOUS_DENIED =
   'the group serves only clients of Quorate: to open it, write "clients": "any" and ' +
-  '"plainClients": true in each group file'
+  '"allowAnonymous": true in each group file'
 
 const rejectIdentity = (detail: string): Goodbye => ({ code: "unauthenticated", detail })
 const rejectUnlistedKey = (key: Uint8Array): Goodbye => {

@@ -14,7 +14,7 @@ export const isLoopback = (address: string): boolean => LOOPBACK.test(address)
 
 export type AccessConfig = Pick<
   Group["Service"],
-  "addresses" | "clients" | "faults" | "keys" | "links" | "operators" | "plainClients"
+  "addresses" | "clients" | "faults" | "keys" | "security" | "operators" | "allowAnonymous"
 >
 
 /** True where a host that proved this key may link and call: it is listed, or a member. */
@@ -37,11 +37,11 @@ export const isMember = (keys: AccessConfig["keys"], hostKey: Uint8Array): boole
  * @param own the key of the node itself
  */
 export const getCaller = (
-  { links, operators, keys, faults }: AccessConfig,
+  { security, operators, keys, faults }: AccessConfig,
   name: string,
   own: Uint8Array = NO_BYTES
 ): Caller => {
-  if (links === "plaintext") return UNAUTHENTICATED
+  if (security === "plaintext") return UNAUTHENTICATED
   const key = name === LOCAL_CLIENT ? own : (fromHex(name) ?? NO_BYTES)
   const hex = toHex(key)
   const trusted = faults === "crash" && isMember(keys, key)
@@ -54,22 +54,22 @@ export const getCaller = (
  */
 export const allowsAnonymous = ({
   clients,
-  plainClients,
-  links,
+  allowAnonymous,
+  security,
   addresses
 }: AccessConfig): boolean =>
   clients === "any" &&
-  (plainClients ?? (links === "plaintext" && [...addresses.values()].every(isLoopback)))
+  (allowAnonymous ?? (security === "plaintext" && [...addresses.values()].every(isLoopback)))
 
 /** Refuses to listen off this machine with plaintext links that the file does not ask for. */
 export const checkListenAddress = (
-  { links, hasExplicitSecurity }: Pick<Group["Service"], "links" | "hasExplicitSecurity">,
+  { security, hasExplicitSecurity }: Pick<Group["Service"], "security" | "hasExplicitSecurity">,
   listen: string | undefined
 ): { readonly what: string; readonly remedy: string } | undefined => {
-  if (links !== "plaintext" || hasExplicitSecurity || listen === undefined || isLoopback(listen))
+  if (security !== "plaintext" || hasExplicitSecurity || listen === undefined || isLoopback(listen))
     return undefined
   const what = `${listen} is reached from other machines, and links are plaintext by default only`
-  return { what, remedy: 'write "links": "encrypted" in the group file, or "plaintext"' }
+  return { what, remedy: 'write "security": "encrypted" in the group file, or "plaintext"' }
 }
 
 /**
@@ -77,10 +77,10 @@ export const checkListenAddress = (
  * @param isSecure they all have TLS
  */
 export const getPlaintextWarning = (
-  { addresses, links }: AccessConfig,
+  { addresses, security }: AccessConfig,
   isSecure = [...addresses.values()].every((address) => address.startsWith("https://"))
 ): string | undefined => {
-  if (links !== "plaintext") return undefined
+  if (security !== "plaintext") return undefined
   // Certificates say who may connect, and not which member that is.
   if (isSecure) {
     const who = "whoever may connect there can pose as any member or client"

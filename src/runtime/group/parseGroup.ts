@@ -34,12 +34,12 @@ const GROUP_KEYS = [
   "f",
   "quorums",
   "durable",
-  "links",
+  "security",
   "transport",
   "voteFanOut",
   "stateBytesMax",
   "clients",
-  "plainClients",
+  "allowAnonymous",
   "operators",
   "epoch",
   "learners",
@@ -57,11 +57,11 @@ const FIELD_TYPES: { readonly [key: string]: readonly [string, string] } = {
   epoch: ["epoch", `a whole number from 1 to ${EPOCH_MAX}`],
   faults: ["fault model", '"crash" (members may stop) or "byzantine" (they may do anything)'],
   durable: ["boolean", "true or false"],
-  links: ["strength", '"plaintext" or "encrypted"'],
-  transport: ["transport", '"link", "tcp" or "unary"'],
+  security: ["security level", '"plaintext" or "encrypted"'],
+  transport: ["transport", '"http2", "tcp" or "unary"'],
   voteFanOut: ["fan-out", `a whole number from 0 to ${LIMITS.membersMax}`],
   stateBytesMax: ["size", `a number of bytes from ${STATE_BYTES_MIN} to ${STATE_BYTES_MAX}`],
-  plainClients: ["boolean", "true or false"],
+  allowAnonymous: ["boolean", "true or false"],
   clients: ["list", `up to ${LIMITS.clientsListedMax} public keys, or "any"`],
   operators: ["list", `up to ${LIMITS.clientsListedMax} public keys`],
   nodes: ["list", '[{ "id": 1, "address": "127.0.0.1:7001" }, …]'],
@@ -96,7 +96,7 @@ const isEpoch = (value: unknown): value is number =>
   Number.isInteger(value) && (value as number) >= 1 && (value as number) <= EPOCH_MAX
 const isBoolean = (value: unknown): value is boolean => typeof value === "boolean"
 const isTransportKind = (value: unknown): value is TransportKind =>
-  value === "link" || value === "tcp" || value === "unary"
+  value === "http2" || value === "tcp" || value === "unary"
 const isFanOut = (value: unknown): value is number =>
   Number.isInteger(value) && (value as number) >= 0 && (value as number) <= LIMITS.membersMax
 const isStateSize = (value: unknown): value is number =>
@@ -123,13 +123,13 @@ const parseOrThrow = (value: unknown, where: string): Parsed => {
   const epoch = parseField(config, "epoch", where, isEpoch, 1)
   const faults = parseField(config, "faults", where, isFaultModel)
   const durable = parseField(config, "durable", where, isBoolean)
-  const transport = parseField(config, "transport", where, isTransportKind, "link")
+  const transport = parseField(config, "transport", where, isTransportKind, "http2")
   const voteFanOut = parseField(config, "voteFanOut", where, isFanOut, 0)
   const { stateBytesMax: usual } = LIMITS
   const stateBytesMax = parseField(config, "stateBytesMax", where, isStateSize, usual)
   const { addresses, keys } = parseNodes(parseField(config, "nodes", where, isList), where)
   if (transport === "tcp" && [...addresses.values()].some((it) => it.startsWith("https://"))) {
-    const remedy = 'write "links": "encrypted" in place of "tls", or "transport": "link"'
+    const remedy = 'write "security": "encrypted" in place of "tls", or "transport": "http2"'
     throw makeConfigError(
       where,
       '"transport" is "tcp", which has no TLS, and a node has it',
@@ -137,11 +137,11 @@ const parseOrThrow = (value: unknown, where: string): Parsed => {
     )
   }
   const system = parseQuorumSystem([...addresses.keys()], faults, config, where)
-  const hasExplicitSecurity = config["links"] !== undefined
-  const links = parseSecurity(config, addresses, keys, where)
-  const clients = parseClients(config, links, where)
-  const operators = parseKeyList(config, "operators", links, where)
-  const plainClients = parseAllowAnonymous(config, clients, where)
+  const hasExplicitSecurity = config["security"] !== undefined
+  const security = parseSecurity(config, addresses, keys, where)
+  const clients = parseClients(config, security, where)
+  const operators = parseKeyList(config, "operators", security, where)
+  const allowAnonymous = parseAllowAnonymous(config, clients, where)
   const digest = computeGroupDigest({ name, epoch, faults, durable, system, keys, stateBytesMax })
   return {
     name,
@@ -151,13 +151,13 @@ const parseOrThrow = (value: unknown, where: string): Parsed => {
     faults,
     durable,
     keys,
-    links,
+    security,
     hasExplicitSecurity,
     transport,
     voteFanOut,
     stateBytesMax,
     clients,
-    plainClients,
+    allowAnonymous,
     operators,
     digest
   }
@@ -252,21 +252,30 @@ const parseSecurity = (
 ): SecurityLevel => {
   const remote = [...addresses].find(([, address]) => !isLoopback(address))
   const byDefault = remote === undefined && keys.size === 0 ? "plaintext" : "encrypted"
-  const links = parseField(config, "links", where, isSecurityLevel, byDefault)
-  if (links === "plaintext" || keys.size > 0) return links
+  const security = parseField(config, "security", where, isSecurityLevel, byDefault)
+  if (security === "plaintext" || keys.size > 0) return security
   const remedy = "make keys with npx quorate keygen --from FILE --out DIR"
-  if (config["links"] !== undefined) {
-    throw makeConfigError(`${where}: "links"`, `${links} links need a key of each node`, remedy)
+  if (config["security"] !== undefined) {
+    throw makeConfigError(
+      `${where}: "security"`,
+      `${security} links need a key of each node`,
+      remedy
+    )
   }
   const what = `node ${remote![0]}'s address ${remote![1]} is not on this machine`
   throw makeConfigError(where, `${what}, and nodes have no keys`, remedy)
 }
 
 /** A group that can authenticate clients is closed unless its file opens it. */
-const parseClients = (config: Fields, links: SecurityLevel, where: string): Parsed["clients"] => {
+const parseClients = (
+  config: Fields,
+  security: SecurityLevel,
+  where: string
+): Parsed["clients"] => {
   if (config["clients"] === "any") return "any"
   return (
-    parseKeyList(config, "clients", links, where) ?? (links === "plaintext" ? "any" : new Set())
+    parseKeyList(config, "clients", security, where) ??
+    (security === "plaintext" ? "any" : new Set())
   )
 }
 
@@ -274,16 +283,16 @@ const parseClients = (config: Fields, links: SecurityLevel, where: string): Pars
 const parseKeyList = (
   config: Fields,
   list: "clients" | "operators",
-  links: SecurityLevel,
+  security: SecurityLevel,
   where: string
 ): ReadonlySet<string> | undefined => {
   if (config[list] === undefined) return undefined
   const isShort = (value: unknown): value is ReadonlyArray<unknown> =>
     isList(value) && value.length <= LIMITS.clientsListedMax
   const keys = parseField(config, list, where, isShort)
-  if (links === "plaintext") {
+  if (security === "plaintext") {
     const what = "on plaintext links no client proves its key"
-    const remedy = 'write "links": "encrypted", or leave the list out'
+    const remedy = 'write "security": "encrypted", or leave the list out'
     throw makeConfigError(`${where}: "${list}"`, what, remedy)
   }
   return new Set(keys.map((key, i) => toHex(parseKey(key, `${where}: ${list}[${i}]`))))
@@ -294,11 +303,15 @@ const parseAllowAnonymous = (
   clients: Parsed["clients"],
   where: string
 ): boolean | undefined => {
-  if (config["plainClients"] === undefined) return undefined
-  const plainClients = parseField(config, "plainClients", where, isBoolean)
-  if (!plainClients || clients === "any") return plainClients
-  const what = '"plainClients" admits callers without a key, but the group is closed'
-  throw makeConfigError(where, what, 'write "clients": "any" to open it, or remove "plainClients"')
+  if (config["allowAnonymous"] === undefined) return undefined
+  const allowAnonymous = parseField(config, "allowAnonymous", where, isBoolean)
+  if (!allowAnonymous || clients === "any") return allowAnonymous
+  const what = '"allowAnonymous" admits callers without a key, but the group is closed'
+  throw makeConfigError(
+    where,
+    what,
+    'write "clients": "any" to open it, or remove "allowAnonymous"'
+  )
 }
 
 type DigestFields = Pick<

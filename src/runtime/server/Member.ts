@@ -24,8 +24,8 @@ export class Member extends Context.Service<
     readonly learner?: string | undefined
     /** `host:port` to listen at; default: the node's address in the group file. */
     readonly listen?: string
-    /** Overrides the group file's `plainClients` at this node. It cannot open a closed group. */
-    readonly plainClients?: boolean | undefined
+    /** Overrides the group file's `allowAnonymous` at this node. It cannot open a closed group. */
+    readonly allowAnonymous?: boolean | undefined
     /** The node's private key: for links that are not plaintext, and for signed methods. */
     readonly signer?: Signer | undefined
     /** Verifies the signatures of others; signed methods need it. */

@@ -266,7 +266,7 @@ export class EpochRuntime {
         keyring,
         makeCore,
         warn: member.warn,
-        penalties: toPenaltyOptions(member.penalties ?? {}, group.links !== "plaintext"),
+        penalties: toPenaltyOptions(member.penalties ?? {}, group.security !== "plaintext"),
         getCaller: (name) => getCaller(group, name, signer?.publicKey),
         ports: {
           ...ports,
@@ -293,7 +293,7 @@ const withAnonymousPolicy = ({
 }: EpochRuntimeOptions): Group["Service"] => {
   // The file may have addresses of this machine alone, behind which others reach the node.
   const byDefault = isLoopback(sharedHost.address) ? undefined : false
-  return { ...group, plainClients: member.plainClients ?? group.plainClients ?? byDefault }
+  return { ...group, allowAnonymous: member.allowAnonymous ?? group.allowAnonymous ?? byDefault }
 }
 
 /** Adds clients of the node's own services, except where the program has given others. */

@@ -40,7 +40,7 @@ const storeAt = (disk: FileDisk): EpochStore => {
 
 describe("the description of an epoch", () => {
   it("is the same for equal group files", () => {
-    const other = { ...config(1, 3, 1, 2), transport: "link", f: 1 }
+    const other = { ...config(1, 3, 1, 2), transport: "http2", f: 1 }
     assert.equal(text(toEpochPlan(groupOf(other)).description), text(ONE.description))
   })
 
@@ -52,13 +52,13 @@ describe("the description of an epoch", () => {
       tls: id === 2,
       key: key(String(id))
     }))
-    const full = { ...config(7), links: "encrypted", clients: [key("b"), key("a")], nodes }
+    const full = { ...config(7), security: "encrypted", clients: [key("b"), key("a")], nodes }
     const group = groupOf(full)
     const read = decodePlan(toEpochPlan(group).description, "demo")!.group
     assert.equal(toHex(read.digest), toHex(group.digest))
     assert.deepEqual([...read.addresses], [...group.addresses])
     assert.deepEqual(read.clients, group.clients)
-    assert.equal(read.links, "encrypted")
+    assert.equal(read.security, "encrypted")
     for (const clients of ["any", undefined] as const) {
       const { description } = toEpochPlan(groupOf({ ...full, clients }))
       assert.deepEqual(decodePlan(description, "demo")!.group.clients, clients ?? new Set())

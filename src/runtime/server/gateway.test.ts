@@ -16,9 +16,9 @@ it("a plain client with many open calls has sessions apart from those of others"
     }
   }
   const group = {
-    links: "plaintext",
+    security: "plaintext",
     clients: "any",
-    plainClients: true,
+    allowAnonymous: true,
     epoch: 1,
     system: { members: [1] }
   }
@@ -49,9 +49,9 @@ it("names the address of a caller for its quotas, for calls of all kinds", () =>
     node: { openRoute: () => 1, handleClientMessage: name, handleOneWay: name },
     client: { start: ({ caller }: { readonly caller: string }) => name(caller) },
     group: {
-      links: "plaintext",
+      security: "plaintext",
       clients: "any",
-      plainClients: true,
+      allowAnonymous: true,
       epoch: 1,
       system: { members: [1] }
     },
@@ -77,9 +77,9 @@ it("cancels the call of a client that stops waiting, not of one whose connection
       handleClientMessage: (_: number, { kind }: { readonly kind: string }) => sent.push(kind)
     },
     group: {
-      links: "plaintext",
+      security: "plaintext",
       clients: "any",
-      plainClients: true,
+      allowAnonymous: true,
       epoch: 1,
       system: { members: [1] }
     },
@@ -98,9 +98,9 @@ it("cancels the call of a client that stops waiting, not of one whose connection
 it("refuses signed calls of plain clients: a node signs for nobody else", () => {
   const gateway = new Gateway({
     group: {
-      links: "encrypted",
+      security: "encrypted",
       clients: "any",
-      plainClients: true,
+      allowAnonymous: true,
       epoch: 1,
       system: { members: [1] }
     },
@@ -118,7 +118,7 @@ it("refuses signed calls of plain clients: a node signs for nobody else", () => 
 it("rejects an unauthenticated greeting without describing the next epoch", () => {
   const gateway = new Gateway({
     node: { notReadyReason: { code: "epoch_gone", detail: "", nextEpoch: Uint8Array.of(1) } },
-    group: { links: "encrypted", clients: new Set(), epoch: 1 },
+    group: { security: "encrypted", clients: new Set(), epoch: 1 },
     self: 1,
     protocols: []
   } as unknown as GatewayOptions)

@@ -57,7 +57,7 @@ export class ReplicaClient implements CallPort {
       ...this.options,
       followsEpochs: false,
       // On other links than plaintext ones a channel must show the key of its host.
-      signer: group.links === "plaintext" ? undefined : signer,
+      signer: group.security === "plaintext" ? undefined : signer,
       open: (_, member, options) =>
         member === self
           ? new LocalChannel(node, name, options)

@@ -61,7 +61,7 @@ export class PeerDialer {
     if (theirs.node === 0) return undefined
     const isUnary = unary !== undefined
     if (isUnary !== (group.transport === "unary"))
-      return this.rejectTransport(theirs.node, isUnary ? "unary" : "link")
+      return this.rejectTransport(theirs.node, isUnary ? "unary" : "http2")
     if (unary === undefined || unary.to === theirs.node) return undefined
     return rejectWrongGroup(
       `node ${theirs.node} uses the link of node ${unary.to}: dial for each node`

@@ -223,7 +223,7 @@ export class ReplicaEpochs implements Reconfigurator {
       )
     }
     if (group.transport === "unary" || ours.transport === "unary") {
-      return fail('members that use transport "unary" have one epoch', 'use transport "link"')
+      return fail('members that use transport "unary" have one epoch', 'use transport "http2"')
     }
     if (description.length > parts.limits.bodyBytesMax) {
       const most = `${parts.limits.bodyBytesMax} bytes`

@@ -25,13 +25,13 @@ export const validateMember = (
     const members = group.system.members.join(", ")
     return fail("the group has no such node", `start one of its nodes: ${members}`)
   }
-  if (group.links !== "plaintext") {
+  if (group.security !== "plaintext") {
     if (member.signer === undefined) {
-      const what = `links are ${group.links}, and this node was given no private key`
+      const what = `links are ${group.security}, and this node was given no private key`
       return fail(what, 'name the file of its key with "key"')
     }
     if (carrier.suite === undefined) {
-      return fail(`links are ${group.links}, and this carrier has none`, "take another carrier")
+      return fail(`links are ${group.security}, and this carrier has none`, "take another carrier")
     }
   }
   if (group.transport === "unary" && carrier.dialUnary === undefined) {
@@ -39,7 +39,7 @@ export const validateMember = (
   }
   if (group.epoch > 1 && (!group.durable || group.transport === "unary")) {
     const what = `it is epoch ${group.epoch}, and its members cannot change`
-    return fail(what, 'leave "epoch" out, or write "durable": true and "transport": "link"')
+    return fail(what, 'leave "epoch" out, or write "durable": true and "transport": "http2"')
   }
   if (group.durable && member.disk === undefined) {
     return fail("the group is durable, and this node has no data folder", "give it a dataDir")

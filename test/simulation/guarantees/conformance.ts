@@ -211,8 +211,8 @@ const flippedLater: typeof flipped = (random) => ({
  */
 const proven = (scenario: Scenario): Scenario =>
   scenario.garbled === undefined
-    ? { ...scenario, links: "encrypted" }
-    : { ...scenario, links: "encrypted", garbled: [], faults: { draw: flippedLater } }
+    ? { ...scenario, security: "encrypted" }
+    : { ...scenario, security: "encrypted", garbled: [], faults: { draw: flippedLater } }
 
 const real = (
   name: string,
@@ -226,8 +226,8 @@ const real = (
 
 export const TRANSPORTS: ReadonlyArray<TransportCase> = [
   simulated,
-  real("links on real sockets", "link"),
+  real("links on real sockets", "http2"),
   real("links without HTTP/2 on real sockets", "tcp"),
-  real("encrypted links on real sockets", "link", proven),
+  real("encrypted links on real sockets", "http2", proven),
   real("unary calls alone on real sockets", "unary alone")
 ]

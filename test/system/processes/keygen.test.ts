@@ -44,7 +44,7 @@ describe("keys of a group", () => {
     expect([code, stderr]).toEqual([0, undefined])
     const group = groupIn(out)
     expect(group).toMatchObject({ name: "demo", faults: "byzantine", durable: false })
-    expect(group.links).toBe("encrypted")
+    expect(group.security).toBe("encrypted")
     expect(group.clients).toEqual(new Set([publicKeyIn(join(out, "client.pem"))]))
     expect(mode(join(out, "client.pem"))).toBe(0o600)
     expect(group.system.members).toEqual([1, 2, 3, 4])
@@ -67,7 +67,7 @@ describe("keys of a group", () => {
     const more = ["--f", "0", "--security", "encrypted", "--clients", "2"]
     expect(runKeygen([...args, ...at, ...more]).code).toBe(0)
     const group = groupIn(out)
-    expect(group).toMatchObject({ faults: "crash", durable: true, links: "encrypted" })
+    expect(group).toMatchObject({ faults: "crash", durable: true, security: "encrypted" })
     expect(group.system.faults).toBe(0)
     expect([...group.addresses.values()]).toEqual(addresses)
     const clients = [1, 2].map((i) => publicKeyIn(join(out, `client-${i}.pem`)))

@@ -44,8 +44,8 @@ const APART = container("--mount-proc")
 const MOUNTING = container("--mount")
 
 const KEYS =
-  "group, faults, f, quorums, durable, links, transport, voteFanOut, stateBytesMax, " +
-  "clients, plainClients, operators, epoch, learners, agree, allowStalls, nodes"
+  "group, faults, f, quorums, durable, security, transport, voteFanOut, stateBytesMax, " +
+  "clients, allowAnonymous, operators, epoch, learners, agree, allowStalls, nodes"
 const GOOD = {
   group: "kv",
   faults: "crash",

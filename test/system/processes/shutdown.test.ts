@@ -85,7 +85,7 @@ it("SIGINT: it exits with 130, and its data folder can be used again", async () 
   assert.strictEqual((await stopped(second, "SIGTERM")).code, 0)
 })
 
-it.each(["link", "unary"])(
+it.each(["http2", "unary"])(
   "a process ends by itself after its node and client over %s have closed",
   async (transport) => {
     const { folder } = await makeGroupDir({ size: 1, f: 0 })

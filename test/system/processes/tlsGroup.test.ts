@@ -38,13 +38,13 @@ const start = (more: ClusterOptions = {}) =>
   })
 
 describe("a group with mutual TLS", () => {
-  it.each(["link", "unary"] as const)("answers a client over %s", async (transport) => {
+  it.each(["http2", "unary"] as const)("answers a client over %s", async (transport) => {
     const cluster = await start()
     await cluster.client({ transport, tls }).load(50)
   })
 
   it("has members that speak by unary calls", async () => {
-    const cluster = await start({ transport: "unary", links: "encrypted" })
+    const cluster = await start({ transport: "unary", security: "encrypted" })
     await cluster.client({ tls }).load(30)
   })
 
@@ -78,18 +78,21 @@ describe("a group with mutual TLS", () => {
     assert.strictEqual(reply, "by gRPC")
   })
 
-  it.each(["link", "unary"] as const)("tells a client over %s what it lacks", async (transport) => {
-    const cluster = await start()
-    const client = cluster.client({ transport, tls: { ca: authority.file } })
-    // On a busy machine the deadline comes before the node's refusal.
-    await eventually(async () => {
-      const failure = await client.call("never", 1_000).then(
-        () => "an answer",
-        (error: Error) => error.message
-      )
-      assert.match(failure, /asks for a certificate of this side/)
-    })
-  })
+  it.each(["http2", "unary"] as const)(
+    "tells a client over %s what it lacks",
+    async (transport) => {
+      const cluster = await start()
+      const client = cluster.client({ transport, tls: { ca: authority.file } })
+      // On a busy machine the deadline comes before the node's refusal.
+      await eventually(async () => {
+        const failure = await client.call("never", 1_000).then(
+          () => "an answer",
+          (error: Error) => error.message
+        )
+        assert.match(failure, /asks for a certificate of this side/)
+      })
+    }
+  )
 })
 
 it("the example ends TLS, as a program", async () => {

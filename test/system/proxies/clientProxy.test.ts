@@ -50,7 +50,7 @@ const grpcCall = async (address: string, text: string): Promise<string> => {
 describe.each(PROXIES)("%s before the group", (name) => {
   it("carries calls over TLS, on links and as unary calls", async () => {
     const { cluster } = await fronted(name)
-    for (const transport of ["link", "unary"] as const) {
+    for (const transport of ["http2", "unary"] as const) {
       await cluster.client({ transport, tls: { ca: authority.file } }).load(50)
     }
   })

@@ -29,7 +29,7 @@ const proxied = async (name: ProxyName, changes: ConfigEdits = []) => {
 const LINKS = 6 + 4
 
 describe.each(PROXIES)("%s between the nodes", (name) => {
-  it.each(["link", "unary"] as const)("carries calls over %s", async (transport) => {
+  it.each(["http2", "unary"] as const)("carries calls over %s", async (transport) => {
     const { cluster } = await proxied(name)
     await cluster.client({ transport }).load(100)
   })
@@ -45,7 +45,7 @@ describe.each(PROXIES)("%s between the nodes", (name) => {
     await Promise.all([busy.load(20), idle.load(20)])
   })
 
-  it.each(["link", "unary"] as const)(
+  it.each(["http2", "unary"] as const)(
     "restarts under load over %s, and calls are answered",
     async (transport) => {
       const { proxy, cluster } = await proxied(name)
@@ -108,11 +108,11 @@ it.each([
   ["haproxy", "encrypted"],
   ["nghttpx", "encrypted"],
   ["envoy", "encrypted"]
-] as const)("%s carries %s links", async (name, links) => {
+] as const)("%s carries %s links", async (name, security) => {
   const proxy = await StockProxy.start(name, "between")
   const listen = proxy.addresses(7100)
   const between = proxy.addresses(7000)
-  const cluster = await BroadcastCluster.start({ between, listen, links, member: BEHIND })
+  const cluster = await BroadcastCluster.start({ between, listen, security, member: BEHIND })
   await cluster.client().load(100, { bytes: 5_000 })
 })
 
@@ -167,7 +167,7 @@ it("haproxy with TLS to it and mutual TLS to the nodes carries calls", async () 
       listenTls: { cert: node.cert, key: node.key, clientCa: authority.file }
     }
   })
-  for (const transport of ["link", "unary"] as const) {
+  for (const transport of ["http2", "unary"] as const) {
     await cluster.client({ transport, tls }).load(50)
   }
 })

@@ -28,7 +28,7 @@ export const loadGroupOptions = (file: string | GroupConfig): GroupOptions => {
   const group =
     unchanged instanceof GroupConfigError ? parseGroup(withKeys(config), where) : unchanged
   if (group instanceof GroupConfigError) throw group
-  const { system, faults: model, durable, links: security } = group
+  const { system, faults: model, durable, security } = group
   const f = system.learners === undefined ? system.faults : undefined
   return { group, nodes: system.size, model, f, durable, links: { security } }
 }
